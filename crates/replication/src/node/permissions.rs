@@ -48,6 +48,8 @@ fn check(session: Option<&Session>, path: &str) -> Result<(), Status> {
 #[derive(Clone)]
 pub(crate) struct Guarded<S> {
     pub(crate) service: S,
+    /// Serves users. It takes only small requests, because their ACLs are checked after the body is read.
+    pub(crate) for_users: S,
     /// Without TLS, callers have no identity and nothing is checked.
     pub(crate) has_tls: bool,
 }
@@ -62,6 +64,7 @@ impl<S: Service<http::Request<Body>, Response = http::Response<Body>>> Service<h
     type Future = Either<S::Future, Ready<Result<S::Response, S::Error>>>;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        std::task::ready!(self.for_users.poll_ready(context))?;
         self.service.poll_ready(context)
     }
 
@@ -71,7 +74,8 @@ impl<S: Service<http::Request<Body>, Response = http::Response<Body>>> Service<h
         {
             return Either::Right(ready(Ok(status.into_http())));
         }
-        Either::Left(self.service.call(request))
+        let is_user = session(request.extensions()).is_some_and(|session| session.principal != Principal::Node);
+        Either::Left(if is_user { &mut self.for_users } else { &mut self.service }.call(request))
     }
 }
 
@@ -91,6 +95,21 @@ mod tests {
         assert!(methods.contains(&"Vote"), "{methods:?}");
         for method in methods {
             assert!(permission(method).is_some(), "{method} names no permission");
+        }
+    }
+
+    #[tokio::test]
+    async fn users_get_their_own_service() {
+        let service = |status| {
+            tower::service_fn(move |_: http::Request<Body>| {
+                ready(http::Response::builder().status(status).body(Body::empty()))
+            })
+        };
+        let mut guarded = Guarded { service: service(200_u16), for_users: service(413), has_tls: true };
+        for (principal, expected) in [(Principal::Node, 200), (Principal::User("ann".into()), 413)] {
+            let session = Session::new(principal, [127, 0, 0, 1].into(), "grpc".into());
+            let request = http::Request::post("/Cluster/Admin").extension(Some(session)).body(Body::empty()).unwrap();
+            assert_eq!(guarded.call(request).await.unwrap().status().as_u16(), expected);
         }
     }
 }

@@ -29,6 +29,8 @@ use crate::util::disk_space::DiskState;
 /// Maximum bytes of in-flight appends per stream. Further requests wait in the connection.
 const IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
 
+/// Largest request from a user certificate.
+const USER_REQUEST_BYTES_MAX: usize = 64 << 10;
 /// Maximum requests per connection that the client reset before this node accepted them.
 const RESET_CALLS_MAX: usize = 10_000;
 /// Largest HTTP/2 frame that peers may send. Each frame is a write of its own. With its header, a frame of the default
@@ -104,7 +106,11 @@ pub(crate) async fn listen(shared: Arc<Shared>) -> Result<(), StartError> {
         .max_frame_size(FRAME_BYTES_MAX)
         .initial_stream_window_size(8 << 20)
         .initial_connection_window_size(8 << 20)
-        .add_service(Guarded { service, has_tls })
+        .add_service(Guarded {
+            for_users: service.clone().max_decoding_message_size(USER_REQUEST_BYTES_MAX),
+            service,
+            has_tls,
+        })
         .serve_with_incoming(incoming);
     tasks.spawn("grpc-server", None, async move {
         if let Err(error) = server.await {
