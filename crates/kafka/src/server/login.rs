@@ -18,7 +18,7 @@ use duolog_frontend::handshake::{Stream, log_refusal};
 use duolog_security::audit;
 use duolog_security::login::{CREDENTIALS_BYTES_MAX, FAILURE_DELAY, Login, LoginError};
 use duolog_security::sasl::{Mechanism, ServerExchange, Step};
-use duolog_types::{Principal, Session, UserStatus};
+use duolog_types::{Principal, ScramVerifier, Session, User, UserStatus};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{
     ApiKey, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
@@ -50,6 +50,8 @@ pub(super) struct Gate {
     state: State,
     /// The mechanism of the first login.
     mechanism: Option<Mechanism>,
+    /// Those of the last password login. A user that has none of them is another user, or has a new password.
+    verifiers: Vec<ScramVerifier>,
     expires: Option<Instant>,
     reauthenticated: Option<Instant>,
     user_checked: Option<Instant>,
@@ -89,7 +91,16 @@ impl Gate {
         let state = if principal.is_some() { State::Serving } else { State::Handshake };
         let session = Session::new(principal.unwrap_or(Principal::Anonymous), address.ip(), listener);
         let peer = Peer::new(address.ip(), session);
-        Self { peer, address, state, mechanism: None, expires: None, reauthenticated: None, user_checked: None }
+        Self {
+            peer,
+            address,
+            state,
+            mechanism: None,
+            verifiers: Vec::new(),
+            expires: None,
+            reauthenticated: None,
+            user_checked: None,
+        }
     }
 
     /// Serves ApiVersions and SASL until the connection has a principal. The caller limits the duration.
@@ -131,7 +142,7 @@ impl Gate {
     /// Whether a request after the first login is for [`sasl_request`](Self::sasl_request), not for its handler.
     ///
     /// # Errors
-    /// The session has expired, or its user is disabled or deleted.
+    /// The session has expired, or its user is disabled or deleted, or has a new password.
     pub(super) fn intercepts(
         &mut self,
         server: &ServerState<impl KafkaBroker>,
@@ -156,9 +167,12 @@ impl Gate {
         }
         if self.user_checked.is_none_or(|last| now - last >= USER_CHECK_INTERVAL) {
             self.user_checked = Some(now);
-            let has_password = self.mechanism.is_some_and(|mechanism| mechanism != Mechanism::OAuthBearer);
-            let user = server.broker.user(name);
-            if user.is_ok_and(|user| user.map_or(has_password, |user| user.status == UserStatus::Disabled)) {
+            let has_password = !self.verifiers.is_empty();
+            let is_revoked = |user: User| {
+                user.status == UserStatus::Disabled
+                    || (has_password && !user.scram.values().any(|verifier| self.verifiers.contains(verifier)))
+            };
+            if server.broker.user(name).is_ok_and(|user| user.map_or(has_password, is_revoked)) {
                 server.metrics.sessions_ended.inc();
                 let mechanism = self.mechanism.map_or("certificate", Mechanism::name);
                 let listener = &self.peer.session.listener;
@@ -167,9 +181,9 @@ impl Gate {
                     self.address.ip(),
                     mechanism,
                     Some(name),
-                    "the user is disabled or deleted",
+                    "the user is disabled or deleted, or has a new password",
                 );
-                return Err(CloseReason(format!("user {name:?} is disabled or deleted")));
+                return Err(CloseReason(format!("user {name:?} is disabled or deleted, or has a new password")));
             }
         }
         Ok(false)
@@ -296,6 +310,7 @@ impl Gate {
             return Err(reason.to_owned());
         }
         server.metrics.logins.inc();
+        self.verifiers = login.verifiers;
         let limit = Some(Duration::from_millis(server.config.reauthentication_ms)).filter(|limit| !limit.is_zero());
         self.expires =
             limit.into_iter().chain(login.expires_in).min().and_then(|life| Instant::now().checked_add(life));

@@ -171,6 +171,18 @@ async fn disabled_or_deleted_user_loses_its_connection() {
     server.stop().await;
 }
 
+#[tokio::test]
+async fn recreated_user_loses_its_connection() {
+    let (server, broker) = start(KafkaConfig::default()).await;
+    let mut client = server.client().await;
+    log_in(&mut client, Mechanism::Plain, "ann", PASSWORD).await;
+    assert!(is_served(&mut client).await);
+    let scram = scram::verifiers(&duolog_types::Password::new(PASSWORD).unwrap());
+    broker.set_user("ann", Some(User { scram, ..User::default() }));
+    wait_until_closed(&mut client).await;
+    server.stop().await;
+}
+
 fn upsertion(name: &'static str, mechanism: i8, iterations: i32) -> ScramCredentialUpsertion {
     let salted = scram::salted_password(ScramMechanism::Sha512, PASSWORD, b"salt", 8_192);
     let upsertion = ScramCredentialUpsertion::default().with_name(name.into()).with_mechanism(mechanism);

@@ -38,6 +38,8 @@ pub struct Login {
     pub user: Arc<str>,
     /// The remaining life of the token; `None` for a password.
     pub expires_in: Option<Duration>,
+    /// The verifiers that the user had at a password login; empty for a token.
+    pub verifiers: Vec<ScramVerifier>,
 }
 
 /// Why a login did not succeed.
@@ -209,7 +211,9 @@ pub(crate) fn password_login(name: &str, user: Option<&User>, is_correct: bool) 
         Some(user) if user.scram.is_empty() => "the user has no password",
         Some(_) if !is_correct => "wrong password, or none for this mechanism",
         Some(user) if user.status == UserStatus::Disabled => DISABLED,
-        Some(_) => return Ok(Login { user: name.into(), expires_in: None }),
+        Some(user) => {
+            return Ok(Login { user: name.into(), expires_in: None, verifiers: user.scram.values().cloned().collect() });
+        }
     };
     Err(LoginError::rejected(Some(name), reason))
 }

@@ -64,7 +64,7 @@ impl TokenValidator {
         let end = claims["exp"].as_f64().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
         let left = end.and_then(|end| end.checked_sub(SystemTime::UNIX_EPOCH.elapsed().ok()?));
         let left = left.ok_or_else(|| LoginError::rejected(Some(user), "the token has expired"))?;
-        Ok(Login { user: user.into(), expires_in: Some(left) })
+        Ok(Login { user: user.into(), expires_in: Some(left), verifiers: Vec::new() })
     }
 }
 

@@ -69,7 +69,7 @@ async fn only_the_password_of_an_enabled_user_logs_in() {
         assert_eq!(mechanism.to_string().parse(), Ok(mechanism));
         for name in ["ann", ODD_NAME] {
             let login = log_in(&server, mechanism, name, PASSWORD).await;
-            assert_eq!(login, Ok(Login { user: name.into(), expires_in: None }));
+            assert_eq!(login.map(|login| (login.user, login.expires_in)), Ok((name.into(), None)));
         }
         for (name, password) in [("ann", "wrong"), ("bob", PASSWORD), ("disabled", PASSWORD), ("no-password", "x")] {
             assert!(is_rejected(&log_in(&server, mechanism, name, password).await), "{mechanism} {name}");
