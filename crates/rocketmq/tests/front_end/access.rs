@@ -302,6 +302,13 @@ async fn a_user_that_is_disabled_loses_its_stream() {
     assert!(silent.is_err(), "no command while authorized: {silent:?}");
     let disabled = user(UserType::Normal, UserStatus::Disabled);
     nodes[0].broker.state.lock().users.insert("ann".to_owned(), disabled);
+    // Commands that the node ignores must not postpone the check.
+    let to_node = stream.to_node.clone();
+    tokio::spawn(async move {
+        while to_node.send(TelemetryCommand::default()).await.is_ok() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    });
     assert_eq!(stream.next().await.unwrap().status.unwrap().code(), Code::Unauthorized);
     assert!(stream.next().await.is_none(), "the stream ends");
 }

@@ -18,7 +18,7 @@ use tonic::Streaming;
 const LIMIT: Duration = Duration::from_secs(10);
 
 pub struct Stream {
-    to_node: mpsc::Sender<TelemetryCommand>,
+    pub to_node: mpsc::Sender<TelemetryCommand>,
     pub from_node: Streaming<TelemetryCommand>,
 }
 

@@ -63,10 +63,13 @@ async fn listen<B: MessageApi>(
     sender: &Commands,
 ) {
     let mut needs = Vec::new();
+    let interval = server.config.access.stream_check_interval();
+    let mut check = std::pin::pin!(sleep(interval));
     loop {
         let command = tokio::select! {
             command = commands.message() => command,
-            () = sleep(server.config.access.stream_check_interval()) => {
+            () = &mut check => {
+                check.set(sleep(interval));
                 // The stream is long-lived and carries half messages, so check again for revoked users and permissions.
                 let still = verify_signature(server, context).and_then(|()| authorize(server, context, || Ok(needs.clone())));
                 match still {
