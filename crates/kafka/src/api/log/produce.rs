@@ -152,7 +152,7 @@ async fn produce<B: KafkaBroker>(
     for (name, ..) in &mut topics {
         *name = TopicName(StrBytes::from_string(name.to_string()));
     }
-    let listener = listener.to_owned();
+    let listener = context.session.listener.clone();
     Ok(Response::Late(Box::new(move || reply(&server, &listener, header, acks, topics, results, throttle_ms))))
 }
 
