@@ -4,6 +4,7 @@ import argparse
 import contextlib
 import os
 import shutil
+import signal
 import sys
 import tempfile
 import traceback
@@ -60,6 +61,8 @@ def main():
             # No address, mount or process outlives these namespaces.
             unshare = ["unshare", "--net", "--mount", "--pid", "--mount-proc", "--kill-child"]
             os.execvp("unshare", [*unshare, *sys.orig_argv, "--isolated"])
+        # The first process of a PID namespace ignores signals for which it has no handler.
+        signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
         os.umask(0o022)
         prepare_outside()
     for part, name, way, procedures in CLUSTERS:

@@ -13,7 +13,7 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaExcepti
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from sandbox import in_background
-from tools import attempt, expect, run, succeeded, wait_until
+from tools import attempt, expect, failure, run, succeeded, wait_while
 
 TOPIC = "orders"
 PARTITIONS = 6
@@ -53,27 +53,34 @@ class Cluster:
     def administer(self, *arguments):
         return succeeded(self.way.administer(self.nodes[1], *arguments))
 
+    def await_node(self, node, problem):
+        def described():
+            has_exited, text = node.process.poll() is not None, problem()
+            expect(not (has_exited and text), f"{node.log.name}: the node exited: {node.log.read_text()[-1000:]}")
+            return text and f"{node.log.name}: {text}"
+
+        wait_while(described)
+
     def await_log(self, node, text):
-        wait_until(f"{node.log} has {text!r}", lambda: text in node.log.read_text() or node.process.poll() is not None)
-        expect(text in node.log.read_text(), f"the node exited: {node.log.read_text()[-1000:]}")
+        self.await_node(node, lambda: text not in node.log.read_text() and f"no line has {text!r}")
 
     def await_health(self):
         for node in self.nodes.values():
-            wait_until(f"{node.log} is ready", lambda: node.process.poll() is not None or self.way.is_ready(node))
-            expect(node.process.poll() is None, f"the node exited: {node.log.read_text()[-1000:]}")
-        wait_until("the cluster is healthy", lambda: self.way.administer(self.nodes[1], "health").returncode == 0)
+            self.await_node(node, lambda: self.way.unready(node))
+        wait_while(lambda: failure(self.way.administer(self.nodes[1], "health")))
         expected = dict(zip(self.ids, self.way.addresses("kafka")))
 
-        def brokers():
-            found = AdminClient(self.client()).list_topics(timeout=60).brokers.values()
-            return {broker.id: (broker.host, broker.port) for broker in found}
+        def difference():
+            admin = AdminClient(self.client())
+            found = {broker.id: (broker.host, broker.port) for broker in admin.list_topics(timeout=60).brokers.values()}
+            return found != expected and f"the advertised brokers are {found}, not {expected}"
 
-        wait_until(f"the advertised brokers are {expected}", lambda: brokers() == expected)
+        wait_while(difference)
 
     def deploy(self):
         for ordinal in [0, 1]:
             self.await_log(self.start(ordinal), "waiting to form or join a cluster")
-        expect(not self.way.is_ready(self.nodes[0]), "a node without a cluster is ready")
+        expect(self.way.unready(self.nodes[0]), "a node without a cluster is ready")
         self.start(2)
         self.await_health()
         for node in self.nodes.values():
@@ -91,7 +98,7 @@ class Cluster:
         for command in commands:
             command = [self.engine.image.binary, *command, "--tls-ca", self.way.ca]
             expect(attempt(*command).returncode != 0, f"{command} needs no credentials")
-            output = run(*command, "--user", "admin", "--password", self.way.password)
+            output = run(*command, "--username", "admin", "--password", self.way.password)
             expect(TOPIC in output and "unreachable" not in output, f"{command}: {output}")
         if "DUOLOG_CLIENT_USERNAME" in self.nodes[0].spec.environment:
             expect(TOPIC in self.nodes[0].run("duolog", "topic", "list"), "the command line in a container fails")
@@ -112,7 +119,7 @@ class Cluster:
 
         def await_records():
             goal = len(self.acknowledged) + 5 * PARTITIONS
-            wait_until("records are acknowledged", lambda: errors or len(self.acknowledged) >= goal)
+            wait_while(lambda: not errors and len(self.acknowledged) < goal and "no records are acknowledged")
 
         thread = in_background(produce)
         try:

@@ -42,10 +42,16 @@ def refused(result, reason):
     expect(result.returncode != 0 and reason in result.stderr, f"expected an error with {reason!r}: {result.stderr}")
 
 
-def wait_until(what, condition, seconds=120):
+def failure(result):
+    """Describes a command's failure. It is empty after a success."""
+    return f"exit code {result.returncode}: {result.stdout}{result.stderr}" if result.returncode else ""
+
+
+def wait_while(problem, seconds=120):
+    """Polls until `problem` returns no text."""
     deadline = time.monotonic() + seconds
-    while not condition():
-        expect(time.monotonic() < deadline, f"waited {seconds} s until {what}")
+    while text := problem():
+        expect(time.monotonic() < deadline, f"after {seconds} s: {text}")
         time.sleep(0.3)
 
 

@@ -1,7 +1,7 @@
 """The ways to deploy. Each does what its page tells the operator to do, and what its orchestrator does with the files.
 
-A way has `ca`, `password`, `spec(ordinal)`, `data(ordinal)`, `addresses(protocol)` by ordinal, `is_ready(container)` and
-`set_id(ordinal, id)`.
+A way has `ca`, `password`, `spec(ordinal)`, `data(ordinal)`, `addresses(protocol)` by ordinal, `set_id(ordinal, id)` and
+`unready(container)`, which returns the reason why the health check fails, if it does.
 """
 
 import http.client
@@ -15,7 +15,7 @@ import ssl
 import tomllib
 
 from sandbox import Spec
-from tools import DEPLOY, attempt, compose_config, compose_project, expect, helm_objects, run, succeeded
+from tools import DEPLOY, attempt, compose_config, compose_project, expect, failure, helm_objects, run, succeeded
 
 
 class Way:
@@ -85,8 +85,8 @@ class Systemd(Way):
     def addresses(self, protocol):
         return [(node["host"], node[f"{protocol}_port"]) for node in self.nodes]
 
-    def is_ready(self, container):
-        return container.attempt("duolog", "ready", *container.spec.command[2:]).returncode == 0
+    def unready(self, container):
+        return failure(container.attempt("duolog", "ready", *container.spec.command[2:]))
 
     def set_id(self, ordinal, node_id):
         self.config = self.config.replace(f"\nid = {ordinal}\n", f"\nid = {node_id}\n")
@@ -136,8 +136,8 @@ class Compose(Way):
         first = {"kafka": 9092, "rocketmq": 8081, "http": 8090}[protocol]
         return [("127.0.0.1", first + 100 * ordinal) for ordinal in range(3)]
 
-    def is_ready(self, container):
-        return container.attempt(*self.image.health_check).returncode == 0
+    def unready(self, container):
+        return failure(container.attempt(*self.image.health_check))
 
     def set_id(self, ordinal, node_id):
         with (self.project / ".env").open("a") as file:
@@ -256,8 +256,8 @@ class Helm(Way):
         published = [self.published(ordinal).get(protocol) for ordinal in range(self.values["replicas"])]
         return [(host, port) for host, _, port, _ in filter(None, published)]
 
-    def is_ready(self, container):
-        return all(self.probe(container, self.container[probe]["httpGet"]) for probe in ["livenessProbe", "readinessProbe"])
+    def unready(self, container):
+        return "".join(self.probe(container, self.container[probe]["httpGet"]) for probe in ["livenessProbe", "readinessProbe"])
 
     def probe(self, container, request):
         """Like the kubelet, it does not verify the certificate."""
@@ -270,8 +270,9 @@ class Helm(Way):
             connection = http.client.HTTPConnection(*address, timeout=3)
         try:
             connection.request("GET", request["path"])
-            return connection.getresponse().status == 200
-        except (OSError, http.client.HTTPException):
-            return False
+            response = connection.getresponse()
+            return "" if response.status == 200 else f"{response.status} {response.read().decode()}"
+        except (OSError, http.client.HTTPException) as error:
+            return repr(error)
         finally:
             connection.close()

@@ -78,7 +78,6 @@ services:
       - |
         cd /var/lib/duolog
         test -f ca.crt || duolog cert ca --dir .
-        rm -f node.crt node.key
         duolog cert node node --dir . --host duolog-0 --host duolog-1 --host duolog-2 \
           --host localhost --host 127.0.0.1 --host "${ADVERTISED_HOST:-127.0.0.1}"
         cp ca.crt node.crt node.key /etc/duolog/tls
