@@ -19,7 +19,7 @@ from ways import Compose, Helm, Systemd
 
 # The part, a variant's name, its way and its procedures.
 CLUSTERS = [
-    ("systemd", "systemd", Systemd, ["restart", "replace", "restore"]),
+    ("systemd", "systemd", Systemd, ["restart", "crash", "replace", "restore"]),
     ("compose", "compose", Compose, ["restart", "replace", "restore"]),
     ("helm", "helm-node-port", partial(Helm, service_type="NodePort"), ["restart", "replace", "scale", "restore"]),
     ("helm", "helm-load-balancer", partial(Helm, service_type="LoadBalancer"), []),

@@ -3,6 +3,7 @@
 import itertools
 import logging
 import shutil
+import signal
 import socket
 import ssl
 import threading
@@ -12,7 +13,7 @@ from pathlib import Path
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from sandbox import in_background
+from sandbox import in_background, ip
 from tools import attempt, expect, failure, run, succeeded, wait_while
 
 TOPIC = "orders"
@@ -153,6 +154,16 @@ class Cluster:
             self.stop(ordinal)
             self.start(ordinal)
             self.await_health()
+
+    def crash(self):
+        """The machine vanishes, so the other nodes' connections to the old address get no reset."""
+        node = self.nodes.pop(2)
+        ip(f"link set {node.namespace} down")
+        node.signal(signal.SIGKILL)
+        node.process.wait(60)
+        self.engine.remove(node)
+        self.start(2)
+        self.await_health()
 
     def replace(self):
         """Node 0 is the one that could start a second cluster on an empty volume."""
