@@ -60,7 +60,7 @@ impl Shared {
     /// The node is unreachable.
     pub(crate) async fn probe(&self, host: &str, grpc_port: u16) -> Result<proto::ProbeReply, String> {
         let announced = Some(codec::member_to_wire(self.node_id(), self.own_member()));
-        let request = proto::ProbeRequest { announced, cluster_id: self.identity.get().cluster_id.unwrap_or_default() };
+        let request = proto::ProbeRequest { announced };
         let address = (host.to_owned(), grpc_port);
         let reply = client::probe(self.dialer.open(address.clone()), request).await;
         if reply.is_err()

@@ -442,10 +442,8 @@ impl proto::cluster_server::Cluster for ClusterService {
     }
 
     async fn probe(&self, request: Request<proto::ProbeRequest>) -> Result<Response<proto::ProbeReply>, Status> {
-        let proto::ProbeRequest { announced, cluster_id } = request.into_inner();
-        let is_foreign =
-            !cluster_id.is_empty() && self.0.identity.get().cluster_id.is_some_and(|own| own != cluster_id);
-        if let Some(announced) = announced.filter(|_| !is_foreign) {
+        // A node of another cluster is recorded too: probing it reveals whether this node has wrongly formed its own cluster.
+        if let Some(announced) = request.into_inner().announced {
             let (shared, known) = (self.0.clone(), self.0.known_member(NodeId(announced.node_id)));
             // Checking the previous address can take longer than the caller waits.
             self.0.tasks.spawn(
