@@ -5,6 +5,7 @@ mod logging;
 pub(crate) mod open_files;
 pub(crate) mod ports;
 pub(crate) mod private_files;
+mod signals;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,7 +22,6 @@ use duolog_security::scram;
 use duolog_security::tls::Connector;
 use duolog_types::{NodeId, Protocol, User, UserType};
 use prometheus_client::registry::Registry;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
@@ -29,6 +29,7 @@ use crate::config::{self, FromEnvironment, Loaded, Node, NodeConfig, ResolvedLis
 use crate::http;
 use crate::node::open_files::ConnectionLimits;
 use crate::node::ports::BoundPorts;
+use crate::node::signals::ShutdownSignals;
 
 /// Longest time that the client ports stay closed while the node loads topics, groups and users. Until then its
 /// metadata may be as old as its previous start. Kafka brokers also wait, so clients treat an unknown topic as deleted.
@@ -54,9 +55,13 @@ pub fn run(loaded: Loaded) -> anyhow::Result<()> {
     let stage = http::HttpState::default();
     let listener = runtime.block_on(async { http.listen() })?;
     let limits = ConnectionLimits::of_this_process();
+    let listen = || runtime.block_on(async { ShutdownSignals::listen() });
+    let (signals, early_exit) = (listen()?, runtime.spawn(listen()?.exit_during_recovery()));
     let http = runtime.spawn(http::serve(listener, limits.http, stage.clone()));
     let broker = Broker::start(settings(&config), options, runtime.handle()).map_err(start_error)?;
-    let result = runtime.block_on(serve(&config, limits, broker.clone(), (kafka, rocketmq, tls), (&stage, http)));
+    early_exit.abort();
+    let result =
+        runtime.block_on(serve(&config, limits, broker.clone(), signals, (kafka, rocketmq, tls), (&stage, http)));
     let result = match result {
         Ok(()) => broker.stop().context("failed to shut down cleanly").inspect(|()| tracing::info!("stopped cleanly")),
         // The node can no longer keep its guarantees: exit immediately, without flushing.
@@ -82,6 +87,7 @@ async fn serve(
     config: &NodeConfig,
     limits: ConnectionLimits,
     broker: Broker,
+    mut signals: ShutdownSignals,
     (kafka_ports, rocketmq_ports, tls): (BoundPorts, BoundPorts, Option<Connector>),
     (stage, mut http): (&http::HttpState, JoinHandle<()>),
 ) -> anyhow::Result<()> {
@@ -133,12 +139,9 @@ async fn serve(
     });
     let rocketmq_listen = config.listen.rocketmq.map(|address| address.to_string());
     tracing::info!(node_id = config.node_id, kafka = %config.listen.kafka, rocketmq = rocketmq_listen, http = %config.listen.http, grpc = %config.listen.grpc, "node started");
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut interrupt = signal(SignalKind::interrupt())?;
     let mut fatal = broker.fatal();
     let outcome = tokio::select! {
-        _ = terminate.recv() => Ok("SIGTERM"),
-        _ = interrupt.recv() => Ok("SIGINT"),
+        signal = signals.next() => Ok(signal),
         reason = fatal.wait_for(Option::is_some) => {
             Err(anyhow::anyhow!(reason.ok().and_then(|reason| reason.clone()).unwrap_or_default()))
         }

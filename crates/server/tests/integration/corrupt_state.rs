@@ -113,6 +113,7 @@ fn recovering_node_is_live_but_not_ready() {
         let is_recovering = |(code, text): (u16, String)| code == 503 && text.contains("log recovery in progress");
         live.is_some_and(|(code, _)| code == 200) && health.is_some_and(is_recovering)
     });
+    assert!(cluster.node_mut(0).terminate().success(), "SIGTERM is handled during recovery");
 }
 
 #[test]
