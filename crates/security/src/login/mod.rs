@@ -212,7 +212,11 @@ pub(crate) fn password_login(name: &str, user: Option<&User>, is_correct: bool) 
         Some(_) if !is_correct => "wrong password, or none for this mechanism",
         Some(user) if user.status == UserStatus::Disabled => DISABLED,
         Some(user) => {
-            return Ok(Login { user: name.into(), expires_in: None, verifiers: user.scram.values().cloned().collect() });
+            return Ok(Login {
+                user: name.into(),
+                expires_in: None,
+                verifiers: user.scram.values().cloned().collect(),
+            });
         }
     };
     Err(LoginError::rejected(Some(name), reason))

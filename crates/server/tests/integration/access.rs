@@ -171,10 +171,10 @@ fn invalid_certificate_is_reported_at_startup() {
     let mut cluster = Cluster::down(Layout { nodes: 1, broker_groups: 1, tables: "" });
     let path = cluster.node(0).config();
     let text = std::fs::read_to_string(&path).unwrap();
-    let keys = "[listen]\nrocketmq_certificate_path = \"/nowhere/chain.pem\"\nrocketmq_key_path = \"/nowhere/key.pem\"";
-    std::fs::write(&path, text.replace("[listen]", keys)).unwrap();
+    let tls = "[tls]\ncertificate_path = '/nowhere/chain.pem'\nkey_path = '/nowhere/key.pem'\nca_path = '/nowhere/ca.pem'\n[listen]";
+    std::fs::write(&path, text.replace("[listen]", tls)).unwrap();
     cluster.node_mut(0).start();
-    assert_eq!(cluster.node_mut(0).wait_for_end().code(), Some(1));
+    assert_eq!(cluster.node_mut(0).wait_for_end().code(), Some(78));
     let output = cluster.node(0).output();
     assert!(output.contains("/nowhere/chain.pem") && output.contains("cannot be read"), "{output}");
 }
