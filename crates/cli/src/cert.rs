@@ -99,6 +99,7 @@ impl CertCommand {
 impl IssueArgs {
     fn authority(&self) -> anyhow::Result<Authority> {
         check_user_name(&self.name)?;
+        ensure!(!self.name.contains('/'), "name {:?}: expected no '/', because it also names the files", self.name);
         ensure!(!self.name.eq_ignore_ascii_case(CA), "the name {CA:?} belongs to the CA's own files");
         let read = |kind| {
             let (dir, path) = (self.dir.display(), self.dir.join(CA).with_extension(kind));

@@ -74,7 +74,7 @@ Environment variables override the keys in the file: see docs/reference/config.m
     /// Kafka transactions and RocketMQ half messages: list, describe, abort, commit.
     #[command(subcommand)]
     Transaction(TransactionCommand),
-    /// Users that authenticate RocketMQ clients: create, list, describe, alter, delete.
+    /// Users and their credentials: create, list, describe, alter, delete.
     #[command(subcommand)]
     User(UserCommand),
     /// Access control lists (ACLs): create, list, delete.

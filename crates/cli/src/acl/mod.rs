@@ -133,6 +133,11 @@ impl AclCommand {
     }
 }
 
+/// Accepts a user name, or a principal in Kafka's form.
+fn principal(user: &str) -> String {
+    Acl::principal_of(user.strip_prefix(Acl::USER_PREFIX).unwrap_or(user))
+}
+
 impl CreateCommand {
     /// One rule per operation and resource.
     fn acls(&self) -> anyhow::Result<Vec<Acl>> {
@@ -142,6 +147,13 @@ impl CreateCommand {
         let cluster = self.cluster.then_some((AclResourceType::Cluster, Acl::CLUSTER_NAME));
         let resources: Vec<_> = topics.chain(groups).chain(ids).chain(cluster).collect();
         ensure!(!resources.is_empty(), "no resource given: expected --topic, --group, --transactional-id or --cluster");
+        if let Some(name) =
+            self.topic.iter().find(|name| name.contains('*') && (*name != Acl::WILDCARD || self.prefixed))
+        {
+            anyhow::bail!(
+                "--topic {name:?} would match no topic: expected `*` alone, or a prefix without `*` and --prefixed"
+            );
+        }
         let mut acls = Vec::new();
         for operation in &self.operation {
             for (resource_type, name) in &resources {
@@ -152,7 +164,7 @@ impl CreateCommand {
                         false => PatternType::Literal,
                     },
                     name: (*name).to_owned(),
-                    principal: Acl::principal_of(&self.user),
+                    principal: principal(&self.user),
                     host: self.host.clone(),
                     operation: *operation,
                     permission: if self.deny { AclPermission::Deny } else { AclPermission::Allow },
@@ -178,7 +190,7 @@ impl FilterArgs {
             resource_type,
             name,
             pattern: if self.matching { AclPatternFilter::Match } else { AclPatternFilter::Any },
-            principal: self.user.as_deref().map(Acl::principal_of),
+            principal: self.user.as_deref().map(principal),
             host: None,
             operation: self.operation,
             permission: None,
@@ -266,6 +278,18 @@ mod tests {
         assert_eq!((acls[5].resource_type, acls[5].operation), (AclResourceType::Group, AclOperation::Write));
         let AclCommand::Create(nothing) = parse("x create --user ann --operation read") else { panic!() };
         assert!(nothing.acls().unwrap_err().to_string().contains("--topic"));
+    }
+
+    #[test]
+    fn a_rule_that_would_match_nothing_is_corrected_or_rejected() {
+        let acls = |words: &str| match parse(&format!("x create --operation read {words}")) {
+            AclCommand::Create(command) => command.acls(),
+            _ => panic!(),
+        };
+        assert_eq!(acls("--user User:ann --topic *").unwrap()[0].principal, "User:ann");
+        for words in ["--user ann --topic ord*", "--user ann --topic * --prefixed"] {
+            assert!(acls(words).unwrap_err().to_string().contains("would match no topic"));
+        }
     }
 
     #[test]

@@ -161,6 +161,9 @@ impl Connection {
         self.stream.write_all(frame).await.map_err(io)?;
         self.stream.flush().await.map_err(io)?;
         let length = self.stream.read_u32().await.map_err(io)? as usize;
+        if length == u32::from_be_bytes(*b"HTTP") as usize {
+            return Err("this is an HTTP port".to_owned());
+        }
         if length > RESPONSE_BYTES_MAX {
             return Err(format!("response size of {length} bytes exceeds the limit of {RESPONSE_BYTES_MAX}"));
         }

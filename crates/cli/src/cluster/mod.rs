@@ -134,9 +134,14 @@ impl AdminClient {
                 Err(error) => errors.push(error),
             }
         }
+        let hint = match self.tls {
+            None => "If the cluster uses TLS, set --tls-ca, --tls-cert and --tls-key",
+            Some(_) => {
+                "--tls-cert must be a node certificate, or belong to a user with the permission (`duolog acl create --cluster`)"
+            }
+        };
         bail!(
-            "no node is reachable; is one running there, and is this its gRPC port (listen.grpc)? With TLS, it needs --tls-ca, --tls-cert and \
-             --tls-key. {}",
+            "the request failed on every node: {}. --node must name gRPC ports (listen.grpc). {hint}",
             errors.join("; ")
         )
     }

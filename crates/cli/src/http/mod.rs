@@ -94,8 +94,9 @@ impl HttpClient {
         }
         let request = request.body(body.to_owned())?;
         let stream = timeout(LIMIT, self.security.connect(address)).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
-        let stream = stream.with_context(|| {
-            format!("cannot connect to {address}; is a node running there, and is this its HTTP port (listen.http)?")
+        let stream = stream.map_err(|error| match error.kind() {
+            std::io::ErrorKind::InvalidData => anyhow::anyhow!("cannot connect to {address}: {error}"),
+            _ => anyhow::anyhow!("cannot connect to {address}: {error}; is a node running there, and is this its HTTP port (listen.http)?"),
         })?;
         let round_trip = async {
             let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;

@@ -357,11 +357,16 @@ async fn at_any(http: &HttpArgs, method: &str, path: &str, body: &str) -> anyhow
             Ok(Response { status: 404, body }) if body.is_empty() => {
                 bail!("{address} does not support {path}: its Duolog version differs from this command's")
             }
+            Ok(Response { status: 401, body }) if method == "POST" => {
+                bail!(
+                    "{address}: {body}. They are your own login; --new-password or --password-stdin sets the user's password"
+                )
+            }
             Ok(Response { status, body }) => bail!("{} (status {status} of {address})", body.trim()),
             Err(error) => errors.push(format!("{error:#}")),
         }
     }
-    bail!("no node is reachable: {}", errors.join("; "))
+    bail!("the request failed on every node: {}", errors.join("; "))
 }
 
 #[cfg(test)]

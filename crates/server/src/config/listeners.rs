@@ -206,10 +206,15 @@ impl NodeConfig {
         if let Some((key, address)) = ports.iter().find(|(_, address)| address.port() == 0) {
             return Err(format!("{key} = {address}: expected a port of 1 to 65535"));
         }
-        let is_secure = self.tls.files().is_some() && self.auth.authentication_enabled;
+        let required = [
+            (self.tls.files().is_some(), "[tls]"),
+            (self.auth.authentication_enabled, "auth.authentication_enabled = true"),
+        ];
+        let missing =
+            required.iter().filter(|(is_set, _)| !is_set).map(|(_, what)| *what).collect::<Vec<_>>().join(" and ");
         match ports.iter().find(|(key, address)| key.starts_with("listen.") && is_exposed(*address)) {
-            Some((key, address)) if !is_secure && !self.listen.allow_insecure => Err(format!(
-                "{key} = {address}: other machines could read and change everything. Set [tls] and auth.authentication_enabled = true \
+            Some((key, address)) if !missing.is_empty() && !self.listen.allow_insecure => Err(format!(
+                "{key} = {address}: other machines could read and change everything. Set {missing} \
                  (docs/operations/security.md), or listen on 127.0.0.1, or set listen.allow_insecure = true on a trusted network"
             )),
             _ => Ok(()),

@@ -99,7 +99,7 @@ fn invalid_or_locked_data_directory_is_rejected() {
     let http = format!("127.0.0.1:{}", cluster.node(0).ports.http);
     ends_with(&["verify", "--http", &http], FAILURE, &["node 0 is reachable, but knows no member"]);
     // Neither of the ports speaks the other one's protocol.
-    ends_with(&["cluster", "status", "--node", &http], FAILURE, &["no node is reachable", "listen.grpc"]);
+    ends_with(&["cluster", "status", "--node", &http], FAILURE, &["failed on every node", "listen.grpc"]);
     ends_with(&["topic", "list", "--timeout", "1", "--bootstrap", &http], FAILURE, &["is this its Kafka port?"]);
 }
 
