@@ -9,7 +9,7 @@ use duolog_broker::api::AccessApi;
 use duolog_broker::{BrokerError, UserEdit, UserError};
 use duolog_cli::user_report::{UserChange, UserReport, UserRow};
 use duolog_security::scram;
-use duolog_types::{Acl, AclFilter, User};
+use duolog_types::{Acl, AclFilter, User, UserStatus, UserType};
 
 use super::access::Caller;
 use super::{HttpError, NodeHandles};
@@ -35,10 +35,10 @@ pub(super) async fn create(
     Path(name): Path<String>,
     body: String,
 ) -> Result<&'static str, HttpError> {
-    let user = protect(&parts, &name, read(&body)?).await?.applied_to(User::default());
-    let user_type = user.user_type;
+    let edit = protect(&parts, &name, read(&body)?).await?;
+    let (changes, user) = (describe(&edit), edit.applied_to(User::default()));
     parts.broker.controller().create_user(&name, user).await.map_err(http_error)?;
-    caller.changed(format_args!("created user {name}: type {user_type:?}"));
+    caller.changed(format_args!("created user {name}: {changes}"));
     Ok("done\n")
 }
 
@@ -49,12 +49,12 @@ pub(super) async fn alter(
     body: String,
 ) -> Result<&'static str, HttpError> {
     let edit = protect(&parts, &name, read(&body)?).await?;
-    let (user_type, status) = (edit.user_type, edit.status);
-    let (changes_password, changes_secret) = (edit.scram.is_some(), edit.signing_secret.is_some());
+    if edit.user_type == Some(UserType::Normal) || edit.status == Some(UserStatus::Disabled) {
+        keep_a_super_user(&parts, &name).await?;
+    }
+    let changes = describe(&edit);
     parts.broker.controller().alter_user(&name, edit).await.map_err(http_error)?;
-    caller.changed(format_args!(
-        "altered user {name}: type {user_type:?}, status {status:?}, new password {changes_password}, new secret {changes_secret}"
-    ));
+    caller.changed(format_args!("altered user {name}: {changes}"));
     Ok("done\n")
 }
 
@@ -63,9 +63,37 @@ pub(super) async fn delete(
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
 ) -> Result<&'static str, HttpError> {
+    keep_a_super_user(&parts, &name).await?;
     parts.broker.controller().delete_user(&name).await.map_err(http_error)?;
     caller.changed(format_args!("deleted user {name}"));
     Ok("done\n")
+}
+
+/// Rejects the loss of the only enabled super user while ACLs are enforced. It guards against a mistake, not against a race.
+async fn keep_a_super_user(parts: &NodeHandles, name: &str) -> Result<(), HttpError> {
+    let mut users = parts.broker.controller().users().await;
+    users.retain(|(_, user)| user.user_type == UserType::Super && user.status == UserStatus::Enabled);
+    match &users[..] {
+        [(only, _)] if only == name && parts.broker.enforces_acls() => Err((
+            StatusCode::CONFLICT,
+            format!(
+                "user {name:?} is the only enabled super user; create another first: duolog user create NAME --type super\n"
+            ),
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// The fields that an edit sets, for the audit log.
+fn describe(edit: &UserEdit) -> String {
+    let credential = |is_set: bool| if is_set { "set" } else { "removed" };
+    let fields = [
+        edit.user_type.map(|user_type| format!("type {user_type:?}").to_lowercase()),
+        edit.status.map(|status| format!("status {status:?}").to_lowercase()),
+        edit.scram.as_ref().map(|verifiers| format!("password {}", credential(!verifiers.is_empty()))),
+        edit.signing_secret.as_ref().map(|secret| format!("signing secret {}", credential(secret.is_some()))),
+    ];
+    fields.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
 /// Replaces the password by verifiers and encrypts the secret, so that neither is ever proposed.
@@ -94,7 +122,10 @@ async fn protect(parts: &NodeHandles, name: &str, change: UserChange) -> Result<
 /// Parses the body. Errors give only the position, because the text may contain a secret.
 fn read(body: &str) -> Result<UserChange, HttpError> {
     serde_json::from_str(body).map_err(|error| {
-        let place = format!("invalid request body at column {}\n", error.column());
+        let place = format!(
+            "invalid request body at column {}: expected a JSON object; see docs/reference/http.md\n",
+            error.column()
+        );
         (StatusCode::BAD_REQUEST, place)
     })
 }

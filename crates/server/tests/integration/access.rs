@@ -122,6 +122,13 @@ fn users_survive_restart_and_bootstrap_user_is_created_once() {
     let commands = Commands::of(&cluster).with_login("admin", ADMIN_PASSWORD);
     commands.run(&["topic", "create", "t", "--partitions", "1"]);
     wait_for("the first super user", LIMIT, || send(&cluster, Some(("admin", ADMIN_SECRET)), "t").code() == Code::Ok);
+    for change in [
+        &["delete", "admin", "--yes"][..],
+        &["alter", "admin", "--status", "disabled"],
+        &["alter", "admin", "--type", "normal"],
+    ] {
+        assert!(commands.fails(&[&["user"], change].concat()).contains("the only enabled super user"));
+    }
     commands.run(&["user", "create", "root", "--type", "super", "--secret", "a-good-secret", "--new-password", "p"]);
     commands.run(&["user", "delete", "admin", "--yes"]);
     cluster.node_mut(0).kill();
