@@ -84,7 +84,7 @@ pub fn up(options: &UpOptions) -> Result<()> {
     }
     if running == nodes.len() {
         println!("already running:");
-        return print_endpoints(&nodes, secure);
+        return print_endpoints(options, &nodes, secure);
     }
     native::ensure()?;
     let binary = build::server()?;
@@ -103,14 +103,15 @@ pub fn up(options: &UpOptions) -> Result<()> {
         process::stop(&started, STOP_LIMIT)?;
         return Err(error);
     }
-    print_endpoints(&nodes, secure)?;
+    print_endpoints(options, &nodes, secure)?;
+    println!("the command line is {}", binary.display());
     // Built after the start, so that the cluster is usable in the meantime.
     println!("the cluster is ready; building the program behind `duolog chaos`");
     if let Err(error) = build::binary(build::CHAOS_RUNNER, Profile::Release) {
         eprintln!("`duolog chaos` is not available: {error:#}. Run `cargo xtask chaos` to build it.");
     }
     if options.detach {
-        println!("stop with: cargo xtask down");
+        println!("stop with: cargo xtask down{}", options.place.option());
         return Ok(());
     }
     println!("stop with Ctrl-C; the data is kept in {}", dir.display());
@@ -127,6 +128,11 @@ pub fn down(options: &DownOptions) -> Result<()> {
 }
 
 impl DirectoryArgs {
+    /// The option as given, with a leading space, for commands that the user is told to run.
+    fn option(&self) -> String {
+        self.data_dir.as_ref().map(|dir| format!(" --data-dir {}", dir.display())).unwrap_or_default()
+    }
+
     fn dir(&self) -> Result<PathBuf> {
         let dir = match &self.data_dir {
             Some(dir) => dir.clone(),
@@ -213,11 +219,13 @@ fn create_topics(binary: &Path, node_count: u16, secure: Option<&SecureFiles>) -
     Ok(())
 }
 
-fn print_endpoints(nodes: &[NodeFiles], secure: Option<&SecureFiles>) -> Result<()> {
+fn print_endpoints(options: &UpOptions, nodes: &[NodeFiles], secure: Option<&SecureFiles>) -> Result<()> {
     let bootstrap = node_config::bootstrap(nodes.len() as u16);
     let scheme = if secure.is_some() { "https" } else { "http" };
     let kcat = secure.map_or("kcat".to_owned(), |secure| format!("kcat -F {}", secure.path("kcat.conf").display()));
-    let up = if secure.is_some() { "up --secure" } else { "up" };
+    let flags = [(options.secure, " --secure"), (options.nodes == 1, " --nodes 1")];
+    let flags: String = flags.iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| *flag).collect();
+    let up = format!("up{flags}{}", options.place.option());
     println!();
     for (id, node) in (0..).zip(nodes) {
         let pid = node.pid().with_context(|| format!("node {id} exited; see {}", node.log().display()))?;
@@ -232,6 +240,7 @@ fn print_endpoints(nodes: &[NodeFiles], secure: Option<&SecureFiles>) -> Result<
             "\nevery port requires TLS and a login; the files of the super user {} are in {}:\n  \
              client.env          source it, and `duolog` commands log in\n  \
              client.properties   --command-config of Kafka's tools\n  \
+             kcat.conf           -F of kcat\n  \
              ca.crt, password    for other Kafka clients and curl\n  \
              secret              the secret key of RocketMQ clients",
             secure::USER,
