@@ -46,7 +46,7 @@ impl<'a> Peer<'a> {
         group: BrokerGroupId,
         (node, member): (NodeId, &'a Member),
     ) -> Self {
-        Self { client: dialer.open(dialer.address(node, member)), group, identity, node, member }
+        Self { client: dialer.connect(node, member), group, identity, node, member }
     }
 
     /// Builds a request with the identity metadata.

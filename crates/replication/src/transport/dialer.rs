@@ -4,13 +4,14 @@
 //! therefore find each other before they have the quorum that updates the membership.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use duolog_security::net::CONNECT_TIMEOUT;
 use duolog_security::tls::Connector;
 use duolog_types::NodeId;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
@@ -18,14 +19,19 @@ use crate::model::identity::NodeFile;
 use crate::model::type_config::Member;
 use crate::transport::client::{self, Client};
 use crate::transport::codec::{member_from_wire, proto};
+use crate::transport::connector::Connection;
 use crate::transport::hooks::Hooks;
 use crate::transport::tls;
 
 /// How long single requests share a TLS connection. A connection to an outdated address is not used for longer.
 const REUSE_TIME: Duration = Duration::from_secs(5);
+/// After a failed attempt, the requests that share the connection fail for this long without another attempt.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// A host and a gRPC port.
 pub(crate) type Address = (String, u16);
+
+type Attempt = BoxFuture<'static, io::Result<Connection>>;
 
 /// Creates the clients of one node.
 pub(crate) struct Dialer {
@@ -40,8 +46,6 @@ pub(crate) struct Dialer {
 struct Reusable {
     client: Client,
     created: Instant,
-    /// Requests must not queue behind connection attempts to a node that is down.
-    is_connected: Arc<AtomicBool>,
 }
 
 impl Dialer {
@@ -110,7 +114,7 @@ impl Dialer {
     }
 
     /// A client for a short request to a member. With TLS, such requests share a connection, because a handshake costs
-    /// more than they do.
+    /// more than they do. They also share the attempt to open it: a handshake per waiting request would overload a slow peer.
     pub(crate) fn connect(&self, node: NodeId, member: &Member) -> Client {
         let address = self.address(node, member);
         if self.tls.is_none() {
@@ -118,34 +122,29 @@ impl Dialer {
         }
         let mut reusable = self.reusable.lock();
         reusable.retain(|_, known| known.created.elapsed() < REUSE_TIME);
-        if let Some(known) = reusable.get(&address).filter(|known| known.is_connected.load(Ordering::Relaxed)) {
-            return known.client.clone();
-        }
-        let is_connected = Arc::<AtomicBool>::default();
-        let client = self.open_observed(address.clone(), is_connected.clone());
-        reusable.insert(address, Reusable { client: client.clone(), created: Instant::now(), is_connected });
-        client
+        let open = || Reusable {
+            client: client::over(client::channel(with_retry_delay(self.dial(address.clone())))),
+            created: Instant::now(),
+        };
+        reusable.entry(address.clone()).or_insert_with(open).client.clone()
     }
 
     /// A client with a connection of its own.
     pub(crate) fn open(&self, address: Address) -> Client {
-        self.open_observed(address, Arc::default())
+        client::over(client::channel(self.dial(address)))
     }
 
-    fn open_observed(&self, (host, port): Address, is_connected: Arc<AtomicBool>) -> Client {
+    fn dial(&self, (host, port): Address) -> impl Fn() -> Attempt + Send + 'static {
         let (net, tls) = (self.hooks.net.clone(), self.tls.clone());
-        client::over(client::channel(move || {
-            let (host, net, tls, is_connected) = (host.clone(), net.clone(), tls.clone(), is_connected.clone());
-            async move {
-                is_connected.store(false, Ordering::Relaxed);
-                let connection = match net {
-                    Some(net) => timeout(CONNECT_TIMEOUT, net.connect(host, port)).await??,
-                    None => client::dial(host, port, tls).await?,
-                };
-                is_connected.store(true, Ordering::Relaxed);
-                Ok(connection)
-            }
-        }))
+        move || {
+            let (host, net, tls) = (host.clone(), net.clone(), tls.clone());
+            Box::pin(async move {
+                match net {
+                    Some(net) => timeout(CONNECT_TIMEOUT, net.connect(host, port)).await?,
+                    None => client::dial(host, port, tls).await,
+                }
+            })
+        }
     }
 
     /// Explains a failed request, if TLS is the cause.
@@ -155,6 +154,20 @@ impl Dialer {
         }
         let found = tls::mismatch(host, port, self.tls.as_ref()).await?;
         Some(format!("{host}:{port} {found}; set [tls] on all nodes or on none, with the same CA and tls.node_name"))
+    }
+}
+
+/// A channel makes one attempt per queued request, one after the other. With the delay, one failure ends all of them.
+fn with_retry_delay(dial: impl Fn() -> Attempt + Send + 'static) -> impl Fn() -> Attempt + Send + 'static {
+    let last_failure = Arc::new(Mutex::new(None::<(Instant, String)>));
+    move || {
+        let (attempt, last_failure) = (dial(), last_failure.clone());
+        Box::pin(async move {
+            if let Some((_, cause)) = last_failure.lock().clone().filter(|(at, _)| at.elapsed() < RETRY_DELAY) {
+                return Err(io::Error::other(cause));
+            }
+            attempt.await.inspect_err(|error| *last_failure.lock() = Some((Instant::now(), error.to_string())))
+        })
     }
 }
 
@@ -179,6 +192,22 @@ mod tests {
             dialer.forget(NodeId(1), Some(&member(committed, "same")));
             assert_eq!(dialer.address(NodeId(1), &member("old", "same")).0, expected);
         }
+    }
+
+    #[tokio::test]
+    async fn waiting_requests_share_one_tls_handshake() {
+        let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let member = Member {
+            host: "127.0.0.1".to_owned(),
+            grpc_port: silent.local_addr().unwrap().port(),
+            ..Member::default()
+        };
+        let dialer =
+            Dialer::new(Hooks::default(), Some(Connector::for_client(&Default::default(), true).unwrap()), Vec::new());
+        let probes = (0..20).map(|_| client::probe(dialer.connect(NodeId(1), &member), Default::default()));
+        assert!(futures_util::future::join_all(probes).await.iter().all(Result::is_err));
+        let silent = silent.into_std().unwrap();
+        assert_eq!(std::iter::from_fn(|| silent.accept().ok()).count(), 1);
     }
 
     /// Starts a server that answers every request as node 1, and returns that member.

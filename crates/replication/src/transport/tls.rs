@@ -20,7 +20,7 @@ use crate::transport::connector::{Connection, Incoming};
 /// Time limit of a TLS handshake, on both sides.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Handshakes in progress. A further one replaces the oldest one of the address that has the most.
-const HANDSHAKES_MAX: usize = 64;
+const HANDSHAKES_MAX: usize = 256;
 /// Backoff after a failed accept, so that running out of file descriptors does not cause a busy loop.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 /// Time limit of a diagnosis.
