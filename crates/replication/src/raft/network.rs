@@ -133,6 +133,12 @@ impl Peer {
         self.client.get_or_insert_with(|| (address.clone(), dialer.open(address))).1.clone()
     }
 
+    /// openraft creates a peer for each vote request. A TLS handshake for each would not fit the election timeout on a slow link
+    /// or machine, so they use the node's shared connection.
+    fn election_client(&self) -> Client {
+        self.shared.dialer.connect(NodeId(self.target), &self.member)
+    }
+
     /// After an identity mismatch the host name is resolved again, because another node may have taken the IP address.
     fn failed(&mut self, status: &Status) -> RPCError<TypeConfig> {
         self.client.take_if(|_| status.code() == Code::FailedPrecondition);
@@ -334,7 +340,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         _: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let request = self.timed(codec::vote_request_to_wire(self.shared.group, &rpc), CONTROL_TIMEOUT);
-        let reply = self.client().vote(request).await.map_err(|status| self.failed(&status))?;
+        let reply = self.election_client().vote(request).await.map_err(|status| self.failed(&status))?;
         codec::vote_reply_from_wire(reply.get_ref()).map_err(|status| rpc_error(&status))
     }
 
@@ -345,7 +351,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         _: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let request = self.timed(codec::vote_request_to_wire(self.shared.group, &rpc), CONTROL_TIMEOUT);
-        let reply = self.client().pre_vote(request).await.map_err(|status| self.failed(&status))?;
+        let reply = self.election_client().pre_vote(request).await.map_err(|status| self.failed(&status))?;
         codec::vote_reply_from_wire(reply.get_ref()).map_err(|status| rpc_error(&status))
     }
 
@@ -382,7 +388,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         _: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         let request = self.timed(codec::transfer_to_wire(self.shared.group, &req), CONTROL_TIMEOUT);
-        let reply = self.client().transfer_leader(request).await.map_err(|status| self.failed(&status))?;
+        let reply = self.election_client().transfer_leader(request).await.map_err(|status| self.failed(&status))?;
         match reply.into_inner().rejection {
             rejected if rejected.is_empty() => Ok(Ok(())),
             rejected => Err(RPCError::Unreachable(Unreachable::from_string(rejected))),
