@@ -343,10 +343,8 @@ async fn dispatch(shared: &Arc<Shared>, request: AdminRequest) -> Result<AdminRe
 
 async fn status(shared: &Arc<Shared>) -> StatusReply {
     let file = shared.identity.get();
-    let mut groups = Vec::new();
-    for group in shared.groups() {
-        groups.push(group_status(shared, group).await);
-    }
+    // An unreachable node costs one timeout, not one per group.
+    let groups = futures_util::future::join_all(shared.groups().map(|group| group_status(shared, group))).await;
     StatusReply { cluster_name: file.cluster_name, cluster_id: file.cluster_id, node_id: file.node_id.0, groups }
 }
 

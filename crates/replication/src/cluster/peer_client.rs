@@ -62,7 +62,7 @@ impl Shared {
         let announced = Some(codec::member_to_wire(self.node_id(), self.own_member()));
         let request = proto::ProbeRequest { announced };
         let address = (host.to_owned(), grpc_port);
-        let reply = client::probe(self.dialer.open(address.clone()), request).await;
+        let reply = client::probe(self.dialer.connect_to(address.clone()), request).await;
         if reply.is_err()
             && let Some(reason) = self.dialer.tls_mismatch(host, grpc_port).await
         {

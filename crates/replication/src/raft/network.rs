@@ -133,8 +133,8 @@ impl Peer {
         self.client.get_or_insert_with(|| (address.clone(), dialer.open(address))).1.clone()
     }
 
-    /// openraft creates a peer for each vote request. A TLS handshake for each would not fit the election timeout on a slow link
-    /// or machine, so they use the node's shared connection.
+    /// openraft creates a peer for each vote request. A new connection for each would not fit the election timeout on a slow
+    /// link or machine, so they use the node's shared connection.
     fn election_client(&self) -> Client {
         self.shared.dialer.connect(NodeId(self.target), &self.member)
     }

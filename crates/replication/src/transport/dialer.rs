@@ -6,14 +6,15 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use duolog_security::net::CONNECT_TIMEOUT;
 use duolog_security::tls::Connector;
 use duolog_types::NodeId;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use tokio::time::timeout;
+use tokio::runtime::Handle;
+use tokio::time::{Instant, timeout};
 
 use crate::model::identity::NodeFile;
 use crate::model::type_config::Member;
@@ -23,7 +24,7 @@ use crate::transport::connector::Connection;
 use crate::transport::hooks::Hooks;
 use crate::transport::tls;
 
-/// How long single requests share a TLS connection. A connection to an outdated address is not used for longer.
+/// How long short requests share a connection. A connection to an outdated address is not used for longer.
 const REUSE_TIME: Duration = Duration::from_secs(5);
 /// After a failed attempt, the requests that share the connection fail for this long without another attempt.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -37,6 +38,8 @@ type Attempt = BoxFuture<'static, io::Result<Connection>>;
 pub(crate) struct Dialer {
     hooks: Hooks,
     tls: Option<Connector>,
+    /// Drives the shared connections. They carry votes, which a busy caller's runtime must not delay.
+    runtime: Handle,
     /// The addresses of the other nodes in the config.
     pub(crate) configured: Vec<Address>,
     announced: Mutex<BTreeMap<NodeId, Member>>,
@@ -49,8 +52,16 @@ struct Reusable {
 }
 
 impl Dialer {
+    /// Must be called on the Raft runtime.
     pub(crate) fn new(hooks: Hooks, tls: Option<Connector>, configured: Vec<Address>) -> Self {
-        Self { hooks, tls, configured, announced: Mutex::default(), reusable: Mutex::default() }
+        Self {
+            hooks,
+            tls,
+            runtime: Handle::current(),
+            configured,
+            announced: Mutex::default(),
+            reusable: Mutex::default(),
+        }
     }
 
     /// Records a node's description of itself, unless it would move a node that still runs at its previous address.
@@ -113,13 +124,15 @@ impl Dialer {
         (current.host.clone(), current.grpc_port)
     }
 
-    /// A client for a short request to a member. With TLS, such requests share a connection, because a handshake costs
-    /// more than they do. They also share the attempt to open it: a handshake per waiting request would overload a slow peer.
+    /// A client for a short request to a member.
     pub(crate) fn connect(&self, node: NodeId, member: &Member) -> Client {
-        let address = self.address(node, member);
-        if self.tls.is_none() {
-            return self.open(address);
-        }
+        self.connect_to(self.address(node, member))
+    }
+
+    /// A client for a short request. Such requests share a connection, because opening one costs more than they do. They
+    /// also share the attempt to open it: a TLS handshake per waiting request would overload a slow peer.
+    pub(crate) fn connect_to(&self, address: Address) -> Client {
+        let _runtime = self.runtime.enter();
         let mut reusable = self.reusable.lock();
         reusable.retain(|_, known| known.created.elapsed() < REUSE_TIME);
         let open = || Reusable {
@@ -195,19 +208,20 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn waiting_requests_share_one_tls_handshake() {
-        let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let member = Member {
-            host: "127.0.0.1".to_owned(),
-            grpc_port: silent.local_addr().unwrap().port(),
-            ..Member::default()
-        };
-        let dialer =
-            Dialer::new(Hooks::default(), Some(Connector::for_client(&Default::default(), true).unwrap()), Vec::new());
-        let probes = (0..20).map(|_| client::probe(dialer.connect(NodeId(1), &member), Default::default()));
-        assert!(futures_util::future::join_all(probes).await.iter().all(Result::is_err));
-        let silent = silent.into_std().unwrap();
-        assert_eq!(std::iter::from_fn(|| silent.accept().ok()).count(), 1);
+    async fn waiting_requests_share_one_connection() {
+        for tls in [None, Some(Connector::for_client(&Default::default(), true).unwrap())] {
+            let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let member = Member {
+                host: "127.0.0.1".to_owned(),
+                grpc_port: silent.local_addr().unwrap().port(),
+                ..Member::default()
+            };
+            let dialer = Dialer::new(Hooks::default(), tls, Vec::new());
+            let probes = (0..20).map(|_| client::probe(dialer.connect(NodeId(1), &member), Default::default()));
+            assert!(futures_util::future::join_all(probes).await.iter().all(Result::is_err));
+            let silent = silent.into_std().unwrap();
+            assert_eq!(std::iter::from_fn(|| silent.accept().ok()).count(), 1);
+        }
     }
 
     /// Starts a server that answers every request as node 1, and returns that member.
