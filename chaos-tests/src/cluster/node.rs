@@ -72,11 +72,16 @@ impl Node {
         }
         // A separate process group: Ctrl-C reaches only the runner, which stops the nodes.
         command.process_group(0);
-        // SAFETY: prctl is async-signal-safe and touches nothing of the parent.
+        // SAFETY: both system calls are async-signal-safe and touch nothing of the parent.
         unsafe {
-            command.pre_exec(|| match libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL) {
-                0 => Ok(()),
-                _ => Err(std::io::Error::last_os_error()),
+            command.pre_exec(|| {
+                // librdkafka's pipes would be inherited, and slow down the relay's search of the node's descriptors. The call
+                // fails before Linux 5.11, which is harmless.
+                libc::syscall(libc::SYS_close_range, 3, u32::MAX, libc::CLOSE_RANGE_CLOEXEC);
+                match libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL) {
+                    0 => Ok(()),
+                    _ => Err(std::io::Error::last_os_error()),
+                }
             });
         }
         let child = command.spawn().with_context(|| format!("cannot start {}", self.binary.display()))?;

@@ -36,13 +36,14 @@ pub async fn serve(shared: Arc<Shared>, route: Route, listener: std::net::TcpLis
 
 async fn begin(shared: &Arc<Shared>, route: Route, from: TcpStream) -> Option<()> {
     let client_port = from.peer_addr().ok()?.port();
-    let of_search = shared.clone();
-    let source = tokio::task::spawn_blocking(move || source(&of_search, client_port, route)).await.ok()??;
     // If the node is down, the relay resets the connection.
     let to = match TcpStream::connect(("127.0.0.1", route.target_port)).await {
         Ok(to) => to,
         Err(_) => return from.set_zero_linger().ok(),
     };
+    // The search is expensive, so it is skipped for the frequent attempts to reach a node that is down.
+    let of_search = shared.clone();
+    let source = tokio::task::spawn_blocking(move || source(&of_search, client_port, route)).await.ok()??;
     let task = tokio::spawn(pass(shared.clone(), source, route.node, from, to));
     if let Some(source) = source {
         let mut connections = shared.lock();
