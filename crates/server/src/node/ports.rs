@@ -67,7 +67,7 @@ pub fn listener_config(config: &NodeConfig, listener: &ResolvedListener) -> Resu
     };
     let tls = match config.tls.files().filter(|_| listener.tls) {
         Some(files) => TlsMode::Required(Acceptor::new(&files, options)?),
-        // RocketMQ clients use TLS by default, and do not verify the certificate.
+        // RocketMQ's Java and Go clients use TLS by default, and do not verify the certificate.
         None if is_rocketmq => TlsMode::Optional(Acceptor::self_signed(&listener.endpoint.host)?),
         None => TlsMode::Off,
     };
