@@ -13,6 +13,7 @@ from pathlib import Path
 
 import cluster
 import files
+import monitoring
 from sandbox import Engine, Image, prepare_outside
 from tools import Failure
 from ways import Compose, Helm, Systemd
@@ -24,7 +25,9 @@ CLUSTERS = [
     ("helm", "helm-node-port", partial(Helm, service_type="NodePort"), ["restart", "replace", "scale", "restore"]),
     ("helm", "helm-load-balancer", partial(Helm, service_type="LoadBalancer"), []),
 ]
-PARTS = ["files", "systemd", "compose", "helm"]
+# The parts that run no nodes.
+STATIC = {"files": files.check, "monitoring": monitoring.check}
+PARTS = [*STATIC, "systemd", "compose", "helm"]
 
 
 def run_cluster(binary, way, procedures, directory):
@@ -53,10 +56,10 @@ def main():
     parts = options.parts or PARTS
     if unknown := set(parts) - set(PARTS):
         parser.error(f"unknown part {unknown.pop()}: expected one of {', '.join(PARTS)}")
-    checks = [("files", files.check)] if "files" in parts else []
-    if set(parts) != {"files"}:
+    checks = [(part, check) for part, check in STATIC.items() if part in parts]
+    if set(parts) - set(STATIC):
         if not options.binary or os.geteuid() != 0:
-            parser.error("all parts but `files` need --binary, and root to create namespaces")
+            parser.error("all parts but `files` and `monitoring` need --binary, and root to create namespaces")
         if not options.isolated:
             # No address, mount or process outlives these namespaces.
             unshare = ["unshare", "--net", "--mount", "--pid", "--mount-proc", "--kill-child"]

@@ -94,13 +94,15 @@ class Cluster:
         for host, port in self.way.addresses("rocketmq"):
             context.wrap_socket(socket.create_connection((host, port), 10), server_hostname=host).close()
         host, port = self.way.addresses("kafka")[0]
-        commands = [["topic", "list", "--bootstrap", f"{host}:{port}", "--timeout", "10"]]
-        commands += [["durability", "--http", f"{host}:{port}"] for host, port in self.way.addresses("http")[:1]]
-        for command in commands:
-            command = [self.engine.image.binary, *command, "--tls-ca", self.way.ca]
+        kafka = f"{host}:{port}"
+        commands = [(["consume", TOPIC, "--until-end", "-b", kafka], "")]
+        for host, port in self.way.addresses("http")[:1]:
+            commands += [(["topic", "list", "-b", kafka], TOPIC), (["durability", "-b", f"{host}:{port}"], TOPIC)]
+        for command, expected in commands:
+            command = [self.engine.image.binary, *command, "--profile", "none", "--timeout", "10", "--tls-ca", self.way.ca]
             expect(attempt(*command).returncode != 0, f"{command} needs no credentials")
             output = run(*command, "--username", "admin", "--password", self.way.password)
-            expect(TOPIC in output and "unreachable" not in output, f"{command}: {output}")
+            expect(expected in output and "unreachable" not in output, f"{command}: {output}")
         if "DUOLOG_CLIENT_USERNAME" in self.nodes[0].spec.environment:
             expect(TOPIC in self.nodes[0].run("duolog", "topic", "list"), "the command line in a container fails")
 

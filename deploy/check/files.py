@@ -4,13 +4,13 @@ import json
 
 import kubernetes_validate
 from cloudcoil.models.cert_manager.v1 import Certificate, Issuer
-from cloudcoil.models.prometheus_operator.v1 import ServiceMonitor
+from cloudcoil.models.prometheus_operator.v1 import PrometheusRule, ServiceMonitor
 
 from tools import DEPLOY, attempt, compose_config, compose_project, expect, helm, helm_objects, refused, run, succeeded
 
 # The oldest version that the chart allows, and the newest.
 KUBERNETES_VERSIONS = ["1.28", "1.37"]
-CUSTOM_RESOURCES = {"Certificate": Certificate, "Issuer": Issuer, "ServiceMonitor": ServiceMonitor}
+CUSTOM_RESOURCES = {model.__name__: model for model in [Certificate, Issuer, PrometheusRule, ServiceMonitor]}
 
 SECRET = {"tls": {"existingSecret": "tls"}}
 VALID_VALUES = [
@@ -20,6 +20,8 @@ VALID_VALUES = [
         "tls": {"certManager": {"enabled": True}},
         "external": {"enabled": True, "host": "192.0.2.1"},
         "serviceMonitor": {"enabled": True},
+        "prometheusRule": {"enabled": True, "runbookUrl": "https://example.com/runbook", "labels": {"a": "b"}},
+        "grafanaDashboard": {"enabled": True},
         "config": {"auth.public_metrics": True},
     },
     {

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs the tools, and runs check.py. Usage: run.sh [--binary PATH] [files] [systemd] [compose] [helm]
+# Installs the tools, and runs check.py. Usage: run.sh [--binary PATH] [files] [monitoring] [systemd] [compose] [helm]
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/duolog/deploy-check
@@ -24,6 +24,15 @@ if ! is_current tools conda-packages.txt; then
   rm -rf "$cache/tools"
   micromamba create --yes --quiet --override-channels --channel conda-forge --prefix "$cache/tools" --file "$here/conda-packages.txt"
   cp "$here/conda-packages.txt" "$cache/tools/.manifest"
+fi
+
+# conda-forge has no promtool. Up to Debian 12 it comes with the server, which an installation would start, so it is only unpacked.
+PATH=$PATH:$cache/promtool/usr/bin
+if ! command -v promtool > /dev/null; then
+  command -v apt-get > /dev/null || fail "Install promtool. It is part of Prometheus."
+  rm -rf "$cache/promtool" && mkdir -p "$cache/promtool"
+  [ "$(id -u)" != 0 ] || apt-get update
+  (cd "$cache/promtool" && { apt-get download promtool 2> /dev/null || apt-get download prometheus; } && dpkg-deb --extract ./*.deb . && rm ./*.deb)
 fi
 
 if ! is_current python requirements.txt; then

@@ -57,7 +57,6 @@ class Systemd(Way):
         self.config = (DEPLOY / "node.toml").read_text()
         self.nodes = tomllib.loads(self.config)["nodes"]
         self.certificates = self.issue(node["host"] for node in self.nodes)
-        run(self.image.binary, "cert", "user", "admin", "--dir", self.certificates)
         self.password = secrets.token_hex(24)
         self.environment = {
             "DUOLOG_AUTH_INIT_USER": "admin",
@@ -92,10 +91,9 @@ class Systemd(Way):
         self.config = self.config.replace(f"\nid = {ordinal}\n", f"\nid = {node_id}\n")
 
     def administer(self, container, *arguments):
-        """From the operator's machine, with a user certificate."""
-        files = {"ca": "ca.crt", "cert": "admin.crt", "key": "admin.key"}
-        options = [f"--tls-{option}={self.certificates / name}" for option, name in files.items()]
-        return attempt(self.image.binary, "cluster", *arguments, f"--node={container.spec.dns_name}:7070", *options)
+        """From the operator's machine."""
+        options = ["--profile=none", f"--tls-ca={self.ca}", "--username=admin", f"--password={self.password}"]
+        return attempt(self.image.binary, "cluster", *arguments, "-b", f"{container.spec.dns_name}:8090", *options)
 
 
 class Compose(Way):

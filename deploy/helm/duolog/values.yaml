@@ -67,6 +67,19 @@ serviceMonitor:
   interval: 30s
   labels: {}
 
+# The alert rules of deploy/monitoring. They cover every Duolog cluster that Prometheus scrapes, so enable them in one release.
+prometheusRule:
+  enabled: false
+  # The address of your copy of docs/operations/runbook.md, for the alerts' links.
+  runbookUrl: ""
+  labels: {}
+
+# The dashboard of deploy/monitoring, in a ConfigMap that Grafana's sidecar finds by these labels.
+grafanaDashboard:
+  enabled: false
+  labels:
+    grafana_dashboard: "1"
+
 # The page cache counts towards a memory limit, so a low limit slows consumers that are behind.
 resources:
   requests:

@@ -8,7 +8,7 @@ metadata:
     {{- include "duolog.labels" . | nindent 4 }}
     {{- with .Values.serviceMonitor.labels }}{{ toYaml . | nindent 4 }}{{ end }}
 spec:
-  # job="duolog", as in the runbook's alerts.
+  # job="duolog", as in the alert rules.
   jobLabel: app.kubernetes.io/name
   selector:
     matchLabels:

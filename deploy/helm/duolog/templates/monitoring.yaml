@@ -1,0 +1,26 @@
+{{- if .Values.prometheusRule.enabled }}
+{{- $runbook := "docs/operations/runbook.md" }}
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+metadata:
+  name: {{ include "duolog.name" . }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels:
+    {{- include "duolog.labels" . | nindent 4 }}
+    {{- with .Values.prometheusRule.labels }}{{ toYaml . | nindent 4 }}{{ end }}
+spec:
+  {{- .Files.Get "files/alerts.yaml" | replace $runbook (.Values.prometheusRule.runbookUrl | default $runbook) | fromYaml | toYaml | nindent 2 }}
+{{- end }}
+{{- if .Values.grafanaDashboard.enabled }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ include "duolog.name" . }}-dashboard
+  namespace: {{ .Release.Namespace | quote }}
+  labels:
+    {{- include "duolog.labels" . | nindent 4 }}
+    {{- with .Values.grafanaDashboard.labels }}{{ toYaml . | nindent 4 }}{{ end }}
+data:
+  duolog.json: {{ .Files.Get "files/dashboard.json" | quote }}
+{{- end }}

@@ -1,0 +1,274 @@
+# `promtool test rules` cases for alerts.yaml. Each case checks all firing alerts twice: just before its alert is due,
+# and when it is.
+rule_files: [alerts.yaml]
+tests:
+  - name: DuologNoLeader
+    interval: 1m
+    input_series:
+      - { series: 'duolog_broker_group_leader{job="duolog", instance="a", broker_group="1"}', values: 1 0x60 }
+      - { series: 'duolog_broker_group_leader{job="duolog", instance="b", broker_group="1"}', values: 0x60 }
+      - { series: 'duolog_broker_group_leader{job="duolog", instance="a", broker_group="2"}', values: 1 0x60 }
+      - { series: 'duolog_broker_group_leader{job="duolog", instance="b", broker_group="2"}', values: 0 1x60 }
+    promql_expr_test:
+      - expr: &firing sum without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 1m
+      - expr: *firing
+        eval_time: 2m
+        exp_samples:
+          - { labels: '{alertname="DuologNoLeader", job="duolog", broker_group="1"}', value: 1 }
+
+  - name: DuologPartitionsOffline
+    interval: 1m
+    input_series:
+      - { series: 'duolog_partitions_offline{job="duolog", instance="a"}', values: 4x60 }
+      - { series: 'duolog_partitions_offline{job="duolog", instance="b"}', values: 0x9 4x50 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 9m
+      - expr: *firing
+        eval_time: 11m
+        exp_samples:
+          - { labels: '{alertname="DuologPartitionsOffline", job="duolog"}', value: 1 }
+
+  - name: DuologNodeReadOnly
+    interval: 1m
+    input_series:
+      - { series: 'duolog_node_read_only{job="duolog", instance="a"}', values: 1x60 }
+      - { series: 'duolog_node_read_only{job="duolog", instance="b"}', values: 0x60 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 0m
+      - expr: *firing
+        eval_time: 1m
+        exp_samples:
+          - { labels: '{alertname="DuologNodeReadOnly", job="duolog", instance="a"}', value: 1 }
+
+  - name: DuologLogDamaged
+    interval: 1m
+    input_series:
+      - { series: 'duolog_broker_group_log_damaged{job="duolog", instance="a", broker_group="1"}', values: 1x60 }
+      - { series: 'duolog_broker_group_log_damaged{job="duolog", instance="b", broker_group="1"}', values: 0x60 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 4m
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="DuologLogDamaged", job="duolog", instance="a", broker_group="1"}', value: 1 }
+
+  - name: DuologNodeDown
+    interval: 1m
+    input_series:
+      - { series: 'up{job="duolog", instance="a"}', values: 0x60 }
+      - { series: 'up{job="duolog", instance="b"}', values: 1x60 }
+      - { series: 'up{job="other", instance="c"}', values: 0x60 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 1m
+      - expr: *firing
+        eval_time: 2m
+        exp_samples:
+          - { labels: '{alertname="DuologNodeDown", job="duolog", instance="a"}', value: 1 }
+
+  - name: DuologNodeRestarting
+    interval: 1m
+    input_series:
+      - { series: 'duolog_node_uptime_seconds{job="duolog", instance="a"}', values: 900 30 90 20 80 10 70 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 4m
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="DuologNodeRestarting", job="duolog", instance="a"}', value: 1 }
+
+  - name: DuologPartitionsUnderReplicated
+    interval: 1m
+    input_series:
+      - { series: 'duolog_partitions_under_replicated{job="duolog", instance="a"}', values: 3x2 0x60 }
+      - { series: 'duolog_partitions_under_replicated{job="duolog", instance="b"}', values: 0x2 3x60 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 4m
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="DuologPartitionsUnderReplicated", job="duolog"}', value: 1 }
+
+  - name: DuologApplyLagging
+    interval: 1m
+    input_series:
+      - { series: 'duolog_broker_group_applied_index{job="duolog", instance="a", broker_group="1"}', values: 0x60 }
+      - { series: 'duolog_broker_group_applied_index{job="duolog", instance="b", broker_group="1"}', values: 0+60000x60 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 6m
+      - expr: *firing
+        eval_time: 7m
+        exp_samples:
+          - { labels: '{alertname="DuologApplyLagging", job="duolog", instance="a", broker_group="1"}', value: 1 }
+
+  - name: DuologFrequentElections
+    interval: 1m
+    input_series:
+      - { series: 'duolog_broker_group_elections_won_total{job="duolog", instance="a", broker_group="1"}', values: 0 1 2x18 3+1x20 }
+      - { series: 'duolog_broker_group_elections_won_total{job="duolog", instance="b", broker_group="1"}', values: 0 1 2x18 3+1x20 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 15m
+      - expr: *firing
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{alertname="DuologFrequentElections", job="duolog", broker_group="1"}', value: 1 }
+
+  - name: DuologNodeGuarded
+    interval: 1m
+    input_series:
+      - { series: 'duolog_broker_group_guarded{job="duolog", instance="a", broker_group="1"}', values: 1x60 }
+      - { series: 'duolog_broker_group_guarded{job="duolog", instance="b", broker_group="1"}', values: 0x60 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 4m
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="DuologNodeGuarded", job="duolog", instance="a", broker_group="1"}', value: 1 }
+
+  - name: DuologCorruptionFound
+    interval: 1m
+    input_series:
+      - { series: 'duolog_broker_group_damaged_entries_total{job="duolog", instance="a", broker_group="1"}', values: 0x9 1x50 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 9m
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="DuologCorruptionFound", job="duolog", instance="a", broker_group="1"}', value: 1 }
+
+  - name: DuologDiskFillingUp
+    interval: 1m
+    input_series:
+      - { series: 'duolog_node_disk_free_bytes{job="duolog", instance="a"}', values: 40000000000-100000000x60 }
+      - { series: 'duolog_node_disk_total_bytes{job="duolog", instance="a"}', values: 100000000000x60 }
+      - { series: 'duolog_node_disk_free_bytes{job="duolog", instance="b"}', values: 40000000000-1000000x60 }
+      - { series: 'duolog_node_disk_total_bytes{job="duolog", instance="b"}', values: 100000000000x60 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 30m
+      - expr: *firing
+        eval_time: 31m
+        exp_samples:
+          - { labels: '{alertname="DuologDiskFillingUp", job="duolog", instance="a"}', value: 1 }
+
+  - name: DuologCleanerBlocked
+    interval: 1m
+    input_series:
+      - { series: 'duolog_broker_group_cleaner_blocked{job="duolog", instance="a", broker_group="1"}', values: 1x60 }
+      - { series: 'duolog_broker_group_cleaner_blocked{job="duolog", instance="b", broker_group="1"}', values: 0x60 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 14m
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="DuologCleanerBlocked", job="duolog", instance="a", broker_group="1"}', value: 1 }
+
+  - name: DuologNodeStillDrained
+    interval: 1m
+    input_series:
+      - { series: 'duolog_node_drained{job="duolog", instance="a"}', values: 1x1500 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 23h
+      - expr: *firing
+        eval_time: 24h
+        exp_samples:
+          - { labels: '{alertname="DuologNodeStillDrained", job="duolog", instance="a"}', value: 1 }
+
+  - name: DuologExposureOverdue
+    interval: 1m
+    input_series:
+      - { series: 'duolog_topic_exposure_age_seconds{job="duolog", instance="a", topic="t", loss="power"}', values: 0.05 3x60 }
+      - { series: 'duolog_topic_exposure_age_seconds{job="duolog", instance="a", topic="u", loss="power"}', values: 0.05x60 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 1m
+      - expr: *firing
+        eval_time: 2m
+        exp_samples:
+          - { labels: '{alertname="DuologExposureOverdue", job="duolog", topic="t"}', value: 1 }
+
+  - name: DuologProduceSlow
+    interval: 1m
+    input_series:
+      - { series: 'duolog_produce_seconds_bucket{job="duolog", instance="a", durability="sync/sync", le="0.1"}', values: 0x60 }
+      - { series: 'duolog_produce_seconds_bucket{job="duolog", instance="a", durability="sync/sync", le="2"}', values: 0+100x60 }
+      - { series: 'duolog_produce_seconds_bucket{job="duolog", instance="a", durability="sync/sync", le="+Inf"}', values: 0+100x60 }
+      - { series: 'duolog_produce_seconds_bucket{job="duolog", instance="a", durability="async/async", le="0.1"}', values: 0+100x60 }
+      - { series: 'duolog_produce_seconds_bucket{job="duolog", instance="a", durability="async/async", le="2"}', values: 0+100x60 }
+      - { series: 'duolog_produce_seconds_bucket{job="duolog", instance="a", durability="async/async", le="+Inf"}', values: 0+100x60 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+      - expr: *firing
+        eval_time: 11m
+        exp_samples:
+          - { labels: '{alertname="DuologProduceSlow", job="duolog", durability="sync/sync"}', value: 1 }
+
+  - name: DuologFsyncSlow
+    interval: 1m
+    input_series:
+      - { series: 'duolog_broker_group_fsync_seconds_bucket{job="duolog", instance="a", broker_group="1", le="0.1"}', values: 0x60 }
+      - { series: 'duolog_broker_group_fsync_seconds_bucket{job="duolog", instance="a", broker_group="1", le="2"}', values: 0+100x60 }
+      - { series: 'duolog_broker_group_fsync_seconds_bucket{job="duolog", instance="a", broker_group="1", le="+Inf"}', values: 0+100x60 }
+      - { series: 'duolog_broker_group_fsync_seconds_bucket{job="duolog", instance="b", broker_group="1", le="0.1"}', values: 0+100x60 }
+      - { series: 'duolog_broker_group_fsync_seconds_bucket{job="duolog", instance="b", broker_group="1", le="2"}', values: 0+100x60 }
+      - { series: 'duolog_broker_group_fsync_seconds_bucket{job="duolog", instance="b", broker_group="1", le="+Inf"}', values: 0+100x60 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+      - expr: *firing
+        eval_time: 11m
+        exp_samples:
+          - { labels: '{alertname="DuologFsyncSlow", job="duolog", instance="a"}', value: 1 }
+
+  - name: DuologConnectionsRefused
+    interval: 1m
+    input_series:
+      - { series: 'duolog_kafka_connections_refused_total{job="duolog", instance="a"}', values: 0x9 5x50 }
+      - { series: 'duolog_rocketmq_connections_refused_total{job="duolog", instance="b"}', values: 0x9 5x50 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 9m
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="DuologConnectionsRefused", job="duolog", instance="a"}', value: 1 }
+          - { labels: '{alertname="DuologConnectionsRefused", job="duolog", instance="b"}', value: 1 }
+
+  - name: DuologTransactionStuck
+    interval: 1m
+    input_series:
+      - { series: 'duolog_kafka_transaction_oldest_age_seconds{job="duolog", instance="a", broker_group="1"}', values: 0+60x60 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+      - expr: *firing
+        eval_time: 21m
+        exp_samples:
+          - { labels: '{alertname="DuologTransactionStuck", job="duolog", instance="a", broker_group="1"}', value: 1 }
+
+  - name: DuologConsumerGroupLagging
+    interval: 1m
+    input_series:
+      - { series: 'duolog_consumer_group_lag{job="duolog", instance="a", group="g", topic="t", partition="0"}', values: 6000x60 }
+      - { series: 'duolog_consumer_group_lag{job="duolog", instance="b", group="g", topic="t", partition="1"}', values: 6000x60 }
+      - { series: 'duolog_consumer_group_lag{job="duolog", instance="a", group="h", topic="t", partition="0"}', values: 6000x60 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 9m
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="DuologConsumerGroupLagging", job="duolog", group="g", topic="t"}', value: 1 }

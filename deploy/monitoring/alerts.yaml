@@ -1,0 +1,166 @@
+# Prometheus alert rules for Duolog. The nodes must be scraped as job="duolog". Clusters that share a Prometheus need
+# different `namespace` labels. Each `runbook_url` is relative to the repository: prefix it with the address of your copy.
+groups:
+  - name: duolog
+    rules:
+      - alert: DuologNoLeader
+        expr: sum by (job, namespace, broker_group) (duolog_broker_group_leader) == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Broker group {{ $labels.broker_group }} has no leader that a quorum confirms."
+          runbook_url: docs/operations/runbook.md#when-a-quorum-is-lost
+
+      - alert: DuologPartitionsOffline
+        expr: min by (job, namespace) (duolog_partitions_offline) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value }} partitions can be neither written nor read."
+          runbook_url: docs/operations/runbook.md#when-a-quorum-is-lost
+
+      - alert: DuologNodeReadOnly
+        expr: duolog_node_read_only == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} rejects records because its disk is nearly full."
+          runbook_url: docs/operations/runbook.md#when-the-disk-fills-up
+
+      - alert: DuologLogDamaged
+        expr: duolog_broker_group_log_damaged == 1
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has not repaired a missing or corrupt log file of broker group {{ $labels.broker_group }}."
+          runbook_url: docs/operations/runbook.md#when-a-log-is-damaged
+
+      - alert: DuologNodeDown
+        expr: up{job="duolog"} == 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} does not respond to Prometheus."
+          runbook_url: docs/operations/runbook.md#when-a-node-is-down
+
+      - alert: DuologNodeRestarting
+        expr: resets(duolog_node_uptime_seconds[1h]) > 2
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has restarted {{ $value }} times within an hour."
+          runbook_url: docs/operations/runbook.md#when-a-node-is-down
+
+      - alert: DuologPartitionsUnderReplicated
+        expr: sum by (job, namespace) (duolog_partitions_under_replicated) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} partitions have a replica that is unreachable or lags."
+          runbook_url: docs/operations/runbook.md#when-a-replica-lags
+
+      - alert: DuologApplyLagging
+        expr: |-
+          max by (job, namespace, broker_group) (duolog_broker_group_applied_index)
+            - on (job, namespace, broker_group) group_right () duolog_broker_group_applied_index > 100000
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has applied {{ $value }} fewer entries of broker group {{ $labels.broker_group }} than another node."
+          runbook_url: docs/operations/runbook.md#when-a-replica-lags
+
+      - alert: DuologFrequentElections
+        expr: sum by (job, namespace, broker_group) (increase(duolog_broker_group_elections_won_total[15m])) > 10
+        labels: { severity: warning }
+        annotations:
+          summary: "The leader of broker group {{ $labels.broker_group }} keeps changing."
+          runbook_url: docs/operations/runbook.md#when-latency-is-high
+
+      - alert: DuologNodeGuarded
+        expr: duolog_broker_group_guarded == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} lost power and does not vote in broker group {{ $labels.broker_group }}."
+          runbook_url: docs/operations/runbook.md#troubleshooting
+
+      - alert: DuologCorruptionFound
+        expr: increase(duolog_broker_group_damaged_entries_total[1d]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} found corrupt log entries of broker group {{ $labels.broker_group }} within the last day."
+          runbook_url: docs/operations/runbook.md#when-a-log-is-damaged
+
+      - alert: DuologDiskFillingUp
+        expr: |-
+          predict_linear(duolog_node_disk_free_bytes[6h], 86400) < 2 ^ 30
+            and duolog_node_disk_free_bytes < duolog_node_disk_total_bytes / 2
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} will be full within a day."
+          runbook_url: docs/operations/runbook.md#when-the-disk-fills-up
+
+      - alert: DuologCleanerBlocked
+        expr: duolog_broker_group_cleaner_blocked == 1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot free a log file of broker group {{ $labels.broker_group }}."
+          runbook_url: docs/operations/runbook.md#when-the-cleaner-is-blocked
+
+      - alert: DuologNodeStillDrained
+        expr: duolog_node_drained == 1
+        for: 1d
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has been drained for a day."
+          runbook_url: docs/operations/runbook.md#maintenance-and-upgrades
+
+      - alert: DuologExposureOverdue
+        expr: max by (job, namespace, topic) (duolog_topic_exposure_age_seconds{loss="power"}) > 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Acknowledged records of topic {{ $labels.topic }} have waited over a second for a quorum to flush them."
+          runbook_url: docs/operations/runbook.md#when-latency-is-high
+
+      - alert: DuologProduceSlow
+        expr: histogram_quantile(0.99, sum by (job, namespace, durability, le) (rate(duolog_produce_seconds_bucket[5m]))) > 0.5
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The p99 of produce latency in mode {{ $labels.durability }} is {{ $value | humanizeDuration }}."
+          runbook_url: docs/operations/runbook.md#when-latency-is-high
+
+      - alert: DuologFsyncSlow
+        expr: histogram_quantile(0.99, sum by (job, namespace, instance, le) (rate(duolog_broker_group_fsync_seconds_bucket[5m]))) > 0.1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The p99 of fsync latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}."
+          runbook_url: docs/operations/runbook.md#when-latency-is-high
+
+      - alert: DuologConnectionsRefused
+        expr: |-
+          increase(duolog_kafka_connections_refused_total[5m]) > 0
+            or increase(duolog_rocketmq_connections_refused_total[5m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has reached a connection limit."
+          runbook_url: docs/operations/runbook.md#troubleshooting
+
+      - alert: DuologTransactionStuck
+        expr: duolog_kafka_transaction_oldest_age_seconds > 900
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A Kafka transaction has been open for {{ $value | humanizeDuration }}."
+          runbook_url: docs/operations/runbook.md#troubleshooting
+
+      - alert: DuologConsumerGroupLagging
+        expr: sum by (job, namespace, group, topic) (duolog_consumer_group_lag) > 10000
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Group {{ $labels.group }} is {{ $value }} records behind in topic {{ $labels.topic }}."
+          runbook_url: docs/operations/runbook.md#troubleshooting
