@@ -123,15 +123,22 @@ fn high_watermarks(page: &str) -> impl Iterator<Item = (&str, i32, i64)> {
     })
 }
 
-/// `GET /debug/state-hash`.
+/// `GET /api/v1/cluster/state-hashes`.
+#[derive(Deserialize)]
+struct Reply {
+    nodes: Vec<StateHashes>,
+    warnings: Vec<String>,
+}
+
 #[derive(Deserialize)]
 struct StateHashes {
-    groups: BTreeMap<u32, StateHash>,
+    broker_groups: Vec<StateHash>,
 }
 
 #[derive(Deserialize)]
 struct StateHash {
-    applied: u64,
+    broker_group: u32,
+    applied_index: Option<u64>,
     hash: String,
 }
 
@@ -150,7 +157,8 @@ pub fn compare_replicas(shared: &Shared, nodes: &[Node], limit: Duration) -> Res
         };
         if is_level(&responses) || Instant::now() >= end {
             for (node, hashes) in responses {
-                for (broker_group, StateHash { applied: applied_index, hash }) in hashes.groups {
+                for StateHash { broker_group, applied_index, hash } in hashes.broker_groups {
+                    let applied_index = applied_index.unwrap_or(0);
                     shared.recorder.record(Event::StateHash { node, broker_group, applied_index, hash });
                 }
             }
@@ -161,21 +169,22 @@ pub fn compare_replicas(shared: &Shared, nodes: &[Node], limit: Duration) -> Res
 }
 
 fn state_of(node: &Node) -> Result<(u32, StateHashes), String> {
-    let page = http::get(node.ports.http, "/debug/state-hash", STATE_HASH_LIMIT)
+    let path = format!("/api/v1/cluster/state-hashes?node_id={}", node.id);
+    let page = http::get(node.ports.http, &path, STATE_HASH_LIMIT)
         .map_err(|error| format!("node {} did not report its state hash: {error}", node.id))?;
     if page.status != 200 {
-        return Err(format!("node {} returned {} for GET /debug/state-hash", node.id, page.status));
+        return Err(format!("node {} returned {} for GET {path}", node.id, page.status));
     }
-    let hashes = serde_json::from_str(&page.body)
-        .map_err(|error| format!("node {}: cannot parse /debug/state-hash: {error}", node.id))?;
-    Ok((node.id, hashes))
+    let Reply { mut nodes, warnings } =
+        serde_json::from_str(&page.body).map_err(|error| format!("node {}: cannot parse {path}: {error}", node.id))?;
+    Ok((node.id, nodes.pop().ok_or_else(|| warnings.join("; "))?))
 }
 
 fn is_level(responses: &[(u32, StateHashes)]) -> bool {
-    let mut applied: BTreeMap<u32, BTreeSet<u64>> = BTreeMap::new();
+    let mut applied: BTreeMap<u32, BTreeSet<Option<u64>>> = BTreeMap::new();
     for (_, hashes) in responses {
-        for (broker_group, state) in &hashes.groups {
-            applied.entry(*broker_group).or_default().insert(state.applied);
+        for state in &hashes.broker_groups {
+            applied.entry(state.broker_group).or_default().insert(state.applied_index);
         }
     }
     applied.values().all(|indexes| indexes.len() == 1)

@@ -5,6 +5,8 @@
 
 # Node i listens on port_base + 100 i for Kafka, one port higher for HTTP, two for gRPC, three for RocketMQ.
 port_base=${DUOLOG_CLIENTS_PORT_BASE:-19600}
+# The user's saved profiles do not apply to `duolog` commands.
+export DUOLOG_CLIENT_PROFILE=none
 start_limit_s=60
 stop_limit_s=30
 

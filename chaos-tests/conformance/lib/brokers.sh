@@ -57,7 +57,7 @@ use_kafka_for_suites() {
     extra_toml=sasl_toml start_duolog "$node_count"
     kafka=$bootstrap kafka_sasl=127.0.0.1:$((port_base + 4))
     for user in admin scram; do
-      "$binary" user create $user --new-password $user-secret --http "127.0.0.1:$(http_port 0)" > /dev/null || exit 2
+      "$binary" user create $user --new-password $user-secret -b "127.0.0.1:$(http_port 0)" > /dev/null || exit 2
     done
     return
   fi

@@ -104,7 +104,7 @@ class Cluster:
         for user in keys.USERS[1:]:
             if self.binary:
                 done = self.duolog("user", "create", user, "--new-password", keys.password(user), "--secret", keys.signing_secret(user),
-                                   "--http", self.addresses(HTTP)[0], user="admin")
+                                   "-b", self.addresses(HTTP)[0], user="admin")
                 assert done.returncode == 0, done.stderr
                 continue
             for mechanism in raw.SCRAM:

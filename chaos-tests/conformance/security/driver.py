@@ -194,11 +194,11 @@ def http_status(method, path, user=None, password=None):
 
 
 def refused_on_http():
-    create = ("POST", "/users/intruder/create")
+    create = ("POST", "/api/v1/users/intruder")
     seen = [http_status(*create), http_status(*create, "admin", "a wrong password"), http_status(*create, "app"),
-            http_status("GET", "/users"), http_status("GET", "/metrics"), http_status("GET", "/health")]
+            http_status("GET", "/api/v1/users"), http_status("GET", "/metrics"), http_status("GET", "/health")]
     assert seen == [401, 401, 403, 401, 401, 200], seen
-    address = ["--http", cluster.addresses(HTTP)[0]]
+    address = ["-b", cluster.addresses(HTTP)[0]]
     for options in ([], ["--tls-ca", keys.CA]):
         done = cluster.duolog("user", "create", "intruder", "--type", "super", "--new-password", keys.password("app"), *address, *options)
         assert done.returncode == 1, f"with {options}: exit code {done.returncode}: {done.stderr}"
@@ -234,21 +234,21 @@ def refused_on_kafka():
     assert eventually(first_write) == 0, "a refused record was written"
 
 
-def refused_on_grpc():
+def refused_backups():
     inside, outside = Path("backups/one").resolve(), Path("elsewhere").resolve()
 
-    def backup(directory, *options):
-        return cluster.duolog("cluster", "backup", "--node", cluster.addresses(GRPC)[0], "--to", directory, *options)
+    def backup(directory, *options, user=None):
+        return cluster.duolog("cluster", "backup", "-b", cluster.addresses(HTTP)[0], "--to", directory, *options, user=user)
 
     def holding(certificate):
         return ["--tls-ca", keys.CA, "--tls-cert", f"{certificate}.crt", "--tls-key", f"{certificate}.key"]
 
-    refused = [(inside, []), (inside, ["--tls-ca", keys.CA]), (inside, holding(keys.WRONG / "app")), (inside, holding(keys.KEYS / "app")),
-               (outside, holding(keys.KEYS / "admin"))]
-    for directory, options in refused:
-        done = backup(directory, *options)
+    refused = [(inside, [], None), (inside, ["--tls-ca", keys.CA], None), (inside, holding(keys.WRONG / "app"), None),
+               (inside, [], "app"), (outside, [], "admin")]
+    for directory, options, user in refused:
+        done = backup(directory, *options, user=user)
         assert done.returncode == 1 and not directory.exists(), done
-    done = backup(inside, *holding(keys.KEYS / "admin"))
+    done = backup(inside, user="admin")
     assert done.returncode == 0 and (inside / "backup.json").exists(), done
 
 
@@ -326,7 +326,7 @@ def tests():
         "rocketmq_python": lambda: rocketmq_client(functools.partial(clients.rocketmq_python, options.rocketmq_python)),
     }
     return (overlapping | named(behind_relay, proxy_protocol, refused_on_http),
-            in_turn | named(refused_on_grpc, certificate_reload, audit_log, no_secret_is_stored))
+            in_turn | named(refused_backups, certificate_reload, audit_log, no_secret_is_stored))
 
 
 parser = argparse.ArgumentParser(description=__doc__)

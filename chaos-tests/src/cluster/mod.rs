@@ -102,9 +102,9 @@ impl Cluster {
     }
 
     fn operator(&self) -> Operator {
-        let hosts: Vec<String> = self.nodes.iter().map(|node| format!("127.0.0.1:{}", node.ports.grpc)).collect();
-        let certificates = self.plan.tls.then(|| certificates_dir(&self.dir));
-        Operator { binary: self.binary.clone(), addresses: hosts.join(","), certificates }
+        let hosts: Vec<String> =
+            self.nodes.iter().map(|node| format!("http://127.0.0.1:{}", node.ports.http)).collect();
+        Operator { binary: self.binary.clone(), addresses: hosts.join(",") }
     }
 
     pub fn rocketmq_ports(&self) -> Vec<u16> {
@@ -214,8 +214,7 @@ impl Cluster {
 
     /// Configures the group so that each consumer receives every message, starting with the first.
     pub fn make_broadcasting(&self, group: &str) -> Result<()> {
-        let mut command = Command::new(&self.binary);
-        command.args(["group", "alter", group, "--bootstrap", &self.bootstrap()]);
+        let mut command = self.operator().duolog(&["group", "alter", group]);
         command.args(["--config", "consumption.mode=broadcasting", "--config", "consumption.start=first"]);
         let output = command.stdin(Stdio::null()).output().context("cannot run duolog group alter")?;
         let reason = String::from_utf8_lossy(&output.stderr);
@@ -378,32 +377,34 @@ impl Cluster {
     }
 }
 
-/// What `duolog cluster` commands need.
+/// What the operator's commands need.
 struct Operator {
     binary: PathBuf,
+    /// The plaintext HTTP ports of the nodes.
     addresses: String,
-    certificates: Option<PathBuf>,
 }
 
 impl Operator {
+    /// Builds a `duolog` command. The user's profile and client variables do not apply.
+    fn duolog(&self, args: &[&str]) -> Command {
+        let mut command = Command::new(&self.binary);
+        for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("DUOLOG_CLIENT_")) {
+            command.env_remove(name);
+        }
+        command.args(args).args(["--profile", "none", "-b", &self.addresses]);
+        command
+    }
+
     /// Builds a `duolog cluster` command that discards its output.
     fn command(&self, args: &[&str]) -> Command {
-        let mut command = Command::new(&self.binary);
-        command.arg("cluster").args(args).args(["--node", &self.addresses]);
-        if let Some(dir) = &self.certificates {
-            for (option, file) in
-                [("--tls-ca", "ca.crt"), ("--tls-cert", "operator.crt"), ("--tls-key", "operator.key")]
-            {
-                command.arg(option).arg(dir.join(file));
-            }
-        }
+        let mut command = self.duolog(&[&["cluster"], args].concat());
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         command
     }
 }
 
 fn create_certificates(binary: &Path, dir: &Path) -> Result<()> {
-    for args in [&["ca"][..], &["node", "node", "--host", "127.0.0.1"], &["user", "operator"]] {
+    for args in [&["ca"][..], &["node", "node", "--host", "127.0.0.1"]] {
         let output = Command::new(binary).arg("cert").args(args).arg("--dir").arg(certificates_dir(dir)).output()?;
         ensure!(output.status.success(), "duolog cert failed: {}", String::from_utf8_lossy(&output.stderr));
     }

@@ -125,9 +125,10 @@ fn read(bootstrap: &str, topic: &Topic) -> BTreeMap<i32, Vec<(u64, i64)>> {
 }
 
 /// Runs `duolog cluster recover --accept-loss` and returns its output.
-fn recover(binary: &Path, grpc_port: u16) -> String {
+fn recover(binary: &Path, node: u32, http_port: u16) -> String {
     let mut command = Command::new(binary);
-    command.args(["cluster", "recover", "--accept-loss", "--yes", "--node", &format!("127.0.0.1:{grpc_port}")]);
+    command.args(["cluster", "recover", "--accept-loss", "--yes", "--id", &node.to_string()]);
+    command.args(["--profile", "none", "-b", &format!("127.0.0.1:{http_port}")]);
     let output = command.stdin(Stdio::null()).output().expect("duolog runs");
     let text = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "{text}");
@@ -164,7 +165,7 @@ fn all_but_one_return(cluster: &mut Cluster, binary: &Path) {
     thread::sleep(NO_LEADER_WAIT);
     assert_eq!(cluster.unhealthy(), [0, 1, 2], "the possible loss has not been accepted yet");
     for node in &returned {
-        let text = recover(binary, cluster.nodes()[*node as usize].ports.grpc);
+        let text = recover(binary, *node, cluster.nodes()[*node as usize].ports.http);
         assert!(text.contains("the node votes again"), "{text}");
     }
     assert!(wait_until(START_LIMIT, || cluster.unhealthy() == [GONE]), "unhealthy: {:?}", cluster.unhealthy());

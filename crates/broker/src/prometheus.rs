@@ -2,16 +2,20 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use duolog_types::{LatencyCounts, LatencyHistogram};
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet, prometheus_text};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::{MetricType, TypedMetric, gauge};
 use prometheus_client::registry::Registry;
 
-/// Upper bounds of the buckets, in milliseconds; longer durations count only in `+Inf`.
-const LIMITS_MS: [u64; 13] = [1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000, 2_000, 5_000, 10_000];
+/// Upper bounds of the buckets, in microseconds; longer durations count only in `+Inf`.
+const LIMITS_US: [u64; 16] = [
+    100, 200, 500, 1_000, 2_000, 5_000, 10_000, 20_000, 50_000, 100_000, 200_000, 500_000, 1_000_000, 2_000_000,
+    5_000_000, 10_000_000,
+];
 
 /// The content type of the text that [`encode`] returns.
 pub const CONTENT_TYPE: &str = prometheus_text::CONTENT_TYPE;
@@ -61,7 +65,7 @@ impl<const N: usize> Indexed<Histogram, N> {
             series: self.0.clone(),
             key,
             value,
-            is_used: |histogram: &Histogram| histogram.counts() != [0; LIMITS_MS.len() + 1],
+            is_used: |histogram: &Histogram| histogram.0.counts().count() > 0,
         }
     }
 }
@@ -91,24 +95,26 @@ impl<M: EncodeMetric + TypedMetric> EncodeMetric for Labelled<M> {
 
 /// A latency histogram.
 #[derive(Debug, Default)]
-pub struct Histogram {
-    /// Not cumulative; the last is the overflow bucket.
-    buckets: [AtomicU64; LIMITS_MS.len() + 1],
-    sum_us: AtomicU64,
-}
+pub struct Histogram(LatencyHistogram);
 
 impl Histogram {
     /// Counts a duration.
     pub fn observe(&self, took: Duration) {
-        let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-        let bucket = LIMITS_MS.partition_point(|limit_ms| limit_ms * 1_000 < us);
-        self.buckets[bucket].fetch_add(1, Ordering::Relaxed);
-        self.sum_us.fetch_add(us, Ordering::Relaxed);
+        self.0.observe(took);
     }
+}
 
-    fn counts(&self) -> [u64; LIMITS_MS.len() + 1] {
-        self.buckets.each_ref().map(|bucket| bucket.load(Ordering::Relaxed))
-    }
+/// Encodes one series of a histogram.
+pub(crate) fn encode_latency(encoder: &mut MetricEncoder, counts: &LatencyCounts) -> fmt::Result {
+    let limits = LIMITS_US.into_iter().map(Duration::from_micros);
+    let cumulative = limits.map(|limit| (limit.as_secs_f64(), counts.count_within(limit)));
+    // The encoder takes the count of each bucket alone.
+    let mut below = 0;
+    let buckets: Vec<(f64, u64)> = cumulative
+        .chain([(f64::INFINITY, counts.count())])
+        .map(|(limit, within)| (limit, within - std::mem::replace(&mut below, within)))
+        .collect();
+    encoder.encode_histogram::<NoLabelSet>(counts.sum().as_secs_f64(), counts.count(), &buckets, None)
 }
 
 impl TypedMetric for Histogram {
@@ -117,11 +123,7 @@ impl TypedMetric for Histogram {
 
 impl EncodeMetric for Histogram {
     fn encode(&self, mut encoder: MetricEncoder) -> fmt::Result {
-        let counts = self.counts();
-        let limits = LIMITS_MS.into_iter().map(|limit_ms| Duration::from_millis(limit_ms).as_secs_f64());
-        let buckets: Vec<(f64, u64)> = limits.chain([f64::INFINITY]).zip(counts).collect();
-        let sum = Duration::from_micros(self.sum_us.load(Ordering::Relaxed)).as_secs_f64();
-        encoder.encode_histogram::<NoLabelSet>(sum, counts.iter().sum(), &buckets, None)
+        encode_latency(&mut encoder, &self.0.counts())
     }
 
     fn metric_type(&self) -> MetricType {

@@ -1,54 +1,11 @@
 //! Arguments that several commands share.
 
-use std::time::Duration;
-
 use anyhow::Context;
 use clap::Args;
+use duolog_admin_api::AlterConfigs;
+use serde::Serialize;
 
-use crate::client::{Address, Client};
-use crate::http::HttpClient;
-use crate::output::OutputFormat;
-use crate::security::SecurityArgs;
-
-/// Connection options of the Kafka client.
-#[derive(Debug, Args)]
-pub struct ConnectionArgs {
-    /// Kafka addresses of one or more nodes: HOST:PORT[,HOST:PORT…]. The other nodes are discovered from them.
-    #[arg(long, value_name = "ADDRESSES", default_value = "127.0.0.1:9092")]
-    pub bootstrap: String,
-    /// Timeout of each operation in seconds, including retries.
-    #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..=3600))]
-    pub timeout: u64,
-    #[command(flatten)]
-    security: SecurityArgs,
-}
-
-impl ConnectionArgs {
-    /// Creates a client, which connects on first use.
-    ///
-    /// # Errors
-    /// An address is not HOST:PORT, or a TLS file is unusable.
-    pub fn client(&self) -> anyhow::Result<Client> {
-        let bootstrap = addresses(&self.bootstrap).with_context(|| format!("--bootstrap {:?}", self.bootstrap))?;
-        Ok(Client::new(bootstrap, self.security.load()?, Duration::from_secs(self.timeout)))
-    }
-}
-
-/// Connection options of the HTTP client.
-#[derive(Debug, Args)]
-pub(crate) struct HttpArgs {
-    /// HTTP addresses of one or more nodes: HOST:PORT[,HOST:PORT…].
-    #[arg(long, value_name = "ADDRESSES", default_value = "127.0.0.1:8090")]
-    http: String,
-    #[command(flatten)]
-    security: SecurityArgs,
-}
-
-impl HttpArgs {
-    pub(crate) fn client(&self) -> anyhow::Result<HttpClient> {
-        HttpClient::new(&self.http, &self.security)
-    }
-}
+use crate::output::{Out, OutputFormat};
 
 /// Output options.
 #[derive(Debug, Clone, Copy, Args)]
@@ -58,12 +15,61 @@ pub struct OutputArgs {
     pub output: OutputFormat,
 }
 
-/// HOST:PORT[,HOST:PORT…]
-pub(crate) fn addresses(text: &str) -> anyhow::Result<Vec<Address>> {
-    let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
-    let addresses = parts.map(str::parse).collect::<Result<Vec<Address>, _>>()?;
-    anyhow::ensure!(!addresses.is_empty(), "expected HOST:PORT[,HOST:PORT…]");
-    Ok(addresses)
+impl OutputArgs {
+    /// Whether JSON is wanted.
+    #[must_use]
+    pub fn is_json(self) -> bool {
+        self.output == OutputFormat::Json
+    }
+
+    /// Prints a result as JSON, or as a line of text.
+    ///
+    /// # Errors
+    /// Standard output is closed.
+    pub fn print(self, json: &impl Serialize, line: &str) -> anyhow::Result<()> {
+        let mut out = Out::default();
+        if self.is_json() { out.json(json) } else { out.line(line) }
+    }
+}
+
+/// The topic of a command: an argument as in rpk, or an option as in Kafka's tools and kcat.
+#[derive(Debug, Args)]
+#[group(required = true, multiple = false)]
+pub(crate) struct TopicArgs {
+    /// Name of the topic.
+    #[arg(value_name = "TOPIC")]
+    name: Option<String>,
+    /// The same, as an option.
+    #[arg(short, long)]
+    topic: Option<String>,
+}
+
+impl TopicArgs {
+    pub(crate) fn name(&self) -> &str {
+        self.name.as_deref().or(self.topic.as_deref()).expect("clap requires one of them")
+    }
+}
+
+/// Changes of configs.
+#[derive(Debug, Args)]
+pub(crate) struct ConfigChangeArgs {
+    /// A config to set, as KEY=VALUE; may be repeated.
+    #[arg(short, long = "config", aliases = ["add-config", "set"], value_name = "KEY=VALUE", num_args = 1)]
+    configs: Vec<String>,
+    /// A config to reset to its default; may be repeated.
+    #[arg(long = "delete-config", value_name = "KEY", num_args = 1)]
+    delete_configs: Vec<String>,
+}
+
+impl ConfigChangeArgs {
+    /// The request, and a description of each change in it.
+    pub(crate) fn request(&self, durability: Option<String>) -> anyhow::Result<(AlterConfigs, Vec<String>)> {
+        let (set, delete) = (pairs("--config", &self.configs)?, self.delete_configs.clone());
+        let mut changes: Vec<String> = durability.iter().map(|mode| format!("durability {mode}")).collect();
+        changes.extend(set.iter().map(|(key, value)| format!("{key}={value}")));
+        changes.extend(delete.iter().map(|key| format!("{key} reset to default")));
+        Ok((AlterConfigs { set: set.into_iter().collect(), delete, durability }, changes))
+    }
 }
 
 /// KEY=VALUE pairs of a repeated option.
@@ -79,17 +85,6 @@ pub(crate) fn pairs(option: &str, given: &[String]) -> anyhow::Result<Vec<(Strin
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn addresses_are_host_and_port() {
-        let shown = |text: &str| addresses(text).map(|list| list.iter().map(ToString::to_string).collect::<Vec<_>>());
-        assert_eq!(shown("a:1, b:2,").unwrap(), ["a:1", "b:2"]);
-        assert_eq!(shown("[::1]:9092").unwrap(), ["[::1]:9092"]);
-        for wrong in ["", ",", "a", "a:", ":1", "a:65536", "a:x", "a:0", "http://a:1", "a b:1"] {
-            let error = shown(wrong).expect_err(wrong).to_string();
-            assert!(error.contains("expected HOST:PORT"), "{wrong:?}: {error}");
-        }
-    }
 
     #[test]
     fn pairs_split_at_first_equals_sign() {

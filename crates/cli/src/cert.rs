@@ -6,9 +6,10 @@ use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use duolog_security::tls::{Authority, NODE_NAME, PemPair};
 use duolog_types::check_user_name;
+use serde_json::json;
 
+use crate::arguments::OutputArgs;
 use crate::exit::Exit;
-use crate::output::Out;
 
 /// The name of the CA's files.
 const CA: &str = "ca";
@@ -26,6 +27,8 @@ pub enum CertCommand {
         /// Days of validity.
         #[arg(long, default_value_t = 3_650, value_parser = clap::value_parser!(u16).range(1..))]
         days: u16,
+        #[command(flatten)]
+        output: OutputArgs,
     },
     /// Creates or renews a node certificate: NAME.crt and NAME.key. Its holder has every permission.
     #[command(after_help = "Examples:
@@ -59,6 +62,8 @@ pub struct IssueArgs {
     /// Days of validity.
     #[arg(long, default_value_t = 825, value_parser = clap::value_parser!(u16).range(1..))]
     days: u16,
+    #[command(flatten)]
+    output: OutputArgs,
 }
 
 impl CertCommand {
@@ -68,7 +73,7 @@ impl CertCommand {
     /// The CA is missing or exists already, a name is invalid, or a file cannot be written.
     pub fn run(self) -> anyhow::Result<Exit> {
         match self {
-            Self::Ca { dir, days } => {
+            Self::Ca { dir, days, output } => {
                 let existing =
                     ["crt", "key"].map(|kind| dir.join(CA).with_extension(kind)).into_iter().find(|path| path.exists());
                 if let Some(path) = existing {
@@ -78,7 +83,7 @@ impl CertCommand {
                     );
                 }
                 std::fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
-                write(&Authority::generate("Duolog CA", days)?, &dir, CA)
+                write(&Authority::generate("Duolog CA", days)?, &dir, CA, output)
             }
             Self::Node { issue, hosts, node_name } => {
                 let is_host = |host: &&String| {
@@ -87,10 +92,15 @@ impl CertCommand {
                 if let Some(host) = hosts.iter().find(|host| !is_host(host)) {
                     anyhow::bail!("--host {host:?}: expected a host name or an IP address, without a port");
                 }
-                write(&issue.authority()?.issue_node(&node_name, &hosts, issue.days)?, &issue.dir, &issue.name)
+                write(
+                    &issue.authority()?.issue_node(&node_name, &hosts, issue.days)?,
+                    &issue.dir,
+                    &issue.name,
+                    issue.output,
+                )
             }
             Self::User(issue) => {
-                write(&issue.authority()?.issue_user(&issue.name, issue.days)?, &issue.dir, &issue.name)
+                write(&issue.authority()?.issue_user(&issue.name, issue.days)?, &issue.dir, &issue.name, issue.output)
             }
         }
     }
@@ -112,10 +122,13 @@ impl IssueArgs {
     }
 }
 
-fn write(pair: &PemPair, dir: &Path, name: &str) -> anyhow::Result<Exit> {
+fn write(pair: &PemPair, dir: &Path, name: &str, output: OutputArgs) -> anyhow::Result<Exit> {
     let files = pair
         .write(dir, name)
         .with_context(|| format!("cannot write {name}.crt and {name}.key in {}", dir.display()))?;
-    Out::default().line(&format!("wrote {} and {}", files.chain.display(), files.key.display()))?;
+    output.print(
+        &json!({"certificate": files.chain, "key": files.key}),
+        &format!("wrote {} and {}", files.chain.display(), files.key.display()),
+    )?;
     Ok(Exit::Success)
 }

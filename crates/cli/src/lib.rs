@@ -1,11 +1,11 @@
 //! The commands of `duolog` that talk to a running cluster.
 //!
-//! - `topic`, `produce`, `consume`, `group`, `message`, `acl`, `quota`: over the Kafka protocol, as any other client, with the client in `client`;
-//! - `cluster`: over the inter-node gRPC API;
-//! - `cert`: on local files;
-//! - `verify`: on the files of a stopped node, or over HTTP;
-//! - `durability`, `transaction`, `user`: over HTTP; [`report`], [`transaction_report`] and [`user_report`] hold the
-//!   payload types.
+//! - `produce`, `consume`, `bench`: over the Kafka protocol, as any other client, with the client in `client`;
+//! - `topic`, `group`, `message`, `transaction`, `user`, `acl`, `quota`, `durability`, `cluster`, `debug`: over the admin API;
+//! - `verify`: on the files of a stopped node, or over the admin API;
+//! - `cert`, `profile`: on local files.
+//!
+//! `connection` finds the cluster for all of them.
 //!
 //! Each command is a clap type with a blocking `run`. `docs/reference/cli.md` describes the tables, JSON output and
 //! exit codes.
@@ -15,20 +15,22 @@
 
 mod acl;
 mod arguments;
+mod bench;
 mod cert;
 mod client;
 mod cluster;
+mod connection;
 mod consume;
+mod debug;
 mod durability;
 mod exit;
 mod group;
-mod http;
 mod message;
 mod output;
 mod produce;
+mod profile;
 mod quota;
 mod run;
-mod security;
 mod time;
 mod topic;
 mod transaction;
@@ -36,17 +38,22 @@ mod user;
 mod verify;
 
 pub use acl::AclCommand;
+pub use arguments::OutputArgs;
+pub use bench::BenchCommand;
 pub use cert::CertCommand;
 pub use cluster::ClusterCommand;
+pub use connection::check_ready;
 pub use consume::ConsumeCommand;
-pub use durability::{DurabilityCommand, report};
+pub use debug::DebugCommand;
+pub use durability::DurabilityCommand;
 pub use exit::Exit;
 pub use group::GroupCommand;
 pub use message::MessageCommand;
 pub use output::{Out, OutputClosed, OutputFormat, Table};
 pub use produce::ProduceCommand;
+pub use profile::ProfileCommand;
 pub use quota::QuotaCommand;
 pub use topic::TopicCommand;
-pub use transaction::{TransactionCommand, report as transaction_report};
-pub use user::{UserCommand, report as user_report};
+pub use transaction::TransactionCommand;
+pub use user::UserCommand;
 pub use verify::VerifyCommand;

@@ -8,14 +8,20 @@ use std::os::fd::AsRawFd;
 
 use anyhow::Context;
 use clap::ValueEnum;
-use comfy_table::{CellAlignment, presets};
+use comfy_table::{CellAlignment, ColumnConstraint, ContentArrangement, presets};
 use serde::Serialize;
+
+/// The width of a table, in terminal columns. Longer cells wrap.
+const TABLE_COLUMNS_MAX: u16 = 100;
+/// The space after each column.
+const GAP: u16 = 2;
 
 /// The output format of a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub enum OutputFormat {
     /// Columns for people.
     #[default]
+    #[value(alias = "text")]
     Table,
     /// JSON for scripts.
     Json,
@@ -96,7 +102,7 @@ fn checked(result: io::Result<()>) -> anyhow::Result<()> {
     }
 }
 
-/// Aligned columns with headings. Cells must not contain newlines.
+/// Aligned columns with headings, at most 100 characters wide.
 #[derive(Debug)]
 pub struct Table(comfy_table::Table);
 
@@ -106,20 +112,30 @@ impl Table {
     pub fn new(heads: &[&'static str]) -> Self {
         let mut table = comfy_table::Table::new();
         table.load_style(presets::NOTHING);
+        table.set_content_arrangement(ContentArrangement::Dynamic).set_width(TABLE_COLUMNS_MAX + GAP);
         table.set_header(heads.iter().map(|head| head.trim_start_matches('>')).collect::<Vec<_>>());
         for (column, head) in table.column_iter_mut().zip(heads) {
-            column.set_padding((0, 2));
+            column.set_padding((0, GAP));
             if head.starts_with('>') {
+                // A number never wraps.
                 column.set_cell_alignment(CellAlignment::Right);
+                column.set_constraint(ColumnConstraint::ContentWidth);
             }
         }
         Self(table)
     }
 
+    /// Keeps a column from wrapping, because users copy its cells. The table may then be wider.
+    #[must_use]
+    pub fn unwrapped(mut self, column: usize) -> Self {
+        self.0.column_mut(column).expect("the table has the column").set_constraint(ColumnConstraint::ContentWidth);
+        self
+    }
+
     /// Adds a row of as many cells as there are columns.
     pub fn row(&mut self, cells: Vec<String>) {
         assert_eq!(cells.len(), self.0.column_iter().count(), "a cell per column");
-        self.0.add_row(cells);
+        self.0.add_row(cells.iter().map(|cell| printable(cell)));
     }
 }
 
@@ -127,6 +143,32 @@ impl std::fmt::Display for Table {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         writeln!(f, "{}", self.0.trim_fmt())
     }
+}
+
+/// Escapes control characters. Clients choose keys, ids and bodies, which must not control the terminal.
+pub(crate) fn printable(text: &str) -> String {
+    let mut shown = String::with_capacity(text.len());
+    for c in text.chars() {
+        if c.is_control() { shown.extend(c.escape_default()) } else { shown.push(c) }
+    }
+    shown
+}
+
+/// Prints on standard error why a result is incomplete.
+pub(crate) fn warn(warnings: &[String]) {
+    for warning in warnings {
+        eprintln!("duolog: warning: {}", printable(warning));
+    }
+}
+
+/// The name that a unit variant has in JSON.
+pub(crate) fn word(variant: impl Serialize) -> String {
+    serde_json::to_value(variant).ok().and_then(|value| Some(value.as_str()?.replace('_', " "))).unwrap_or_default()
+}
+
+/// A value, or `unknown` where the cluster could not tell.
+pub(crate) fn or_unknown(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "unknown".to_owned(), |value| value.to_string())
 }
 
 /// A number, or `-` where there is none.
@@ -172,6 +214,15 @@ mod tests {
              a           7  ok\n\
              größer  12345  -\n"
         );
+    }
+
+    #[test]
+    fn long_cells_wrap_and_control_characters_are_escaped() {
+        let mut table = Table::new(&["NAME", ">LAG", "NOTE"]);
+        table.row(vec!["a\tb".into(), "1234567".into(), "word ".repeat(50)]);
+        let text = table.to_string();
+        assert!(text.lines().all(|line| line.len() <= 100) && text.matches("word").count() == 50, "{text}");
+        assert!(text.contains(r"a\tb  1234567"), "{text}");
     }
 
     #[test]

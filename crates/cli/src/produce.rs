@@ -17,10 +17,11 @@ use futures_util::future::join_all;
 use serde_json::json;
 use tokio::sync::mpsc;
 
-use crate::arguments::{ConnectionArgs, OutputArgs, pairs};
-use crate::client::{Client, Resource};
+use crate::arguments::{OutputArgs, TopicArgs, pairs};
+use crate::client::Client;
+use crate::connection::ConnectionArgs;
 use crate::exit::Exit;
-use crate::output::{Out, OutputFormat, count};
+use crate::output::count;
 use crate::run;
 use crate::time::now;
 
@@ -38,7 +39,7 @@ const RECORD_OVERHEAD_BYTES: usize = 96;
 #[command(after_help = "Examples:
   seq 1 1000 | duolog produce payments
   printf 'k1:v1\\nk2:v2\\n' | duolog produce payments --key-separator :
-  duolog produce payments --partition 0 --header source=import --compression zstd < lines.txt
+  duolog produce payments -p 0 -H source=import -z zstd < lines.txt
 
 A record is acknowledged at the ack point of the topic's durability; see `duolog durability`.
 The command fails if a record is not acknowledged, and reports how many were.")]
@@ -47,19 +48,22 @@ pub struct ProduceCommand {
     connection: ConnectionArgs,
     #[command(flatten)]
     output: OutputArgs,
-    /// Name of the topic; it must exist.
-    topic: String,
+    #[command(flatten)]
+    topic: TopicArgs,
     /// The separator between key and value in a line. Without it, records have no key.
-    #[arg(long, value_name = "TEXT")]
+    #[arg(short = 'K', long, value_name = "TEXT")]
     key_separator: Option<String>,
+    /// The key of every record.
+    #[arg(short, long, conflicts_with = "key_separator")]
+    key: Option<String>,
     /// A header of every record, as KEY=VALUE; may be repeated.
-    #[arg(long = "header", value_name = "KEY=VALUE", num_args = 1)]
+    #[arg(short = 'H', long = "header", value_name = "KEY=VALUE", num_args = 1)]
     headers: Vec<String>,
     /// The partition. Default: by key, like the Java client, or round-robin without a key.
-    #[arg(long)]
+    #[arg(short, long)]
     partition: Option<i32>,
     /// The compression codec.
-    #[arg(long, value_enum, default_value_t)]
+    #[arg(short = 'z', long, alias = "compression-codec", value_enum, default_value_t)]
     compression: Codec,
 }
 
@@ -97,21 +101,26 @@ impl ProduceCommand {
 }
 
 async fn produce(command: ProduceCommand) -> anyhow::Result<Exit> {
-    let mut producer = Producer::start(&command).await?;
+    let headers = pairs("--header", &command.headers)?;
+    let topic = command.topic.name();
+    let cluster = command.connection.connect_for_kafka().await?;
+    let mut producer = match Producer::start(&command, headers, cluster.kafka()?).await {
+        Ok(producer) => producer,
+        Err(error) => return Err(cluster.explain(error, topic).await),
+    };
     let separator = command.key_separator.clone().map(String::into_bytes);
-    let lines = read_lines(separator);
+    let lines = read_lines(separator, command.key.clone().map(String::into_bytes));
     let ended = tokio::select! {
         result = producer.run(lines) => result,
         () = run::interrupted() => Ok(()),
     };
     let (sent, acknowledged) = (producer.sent, producer.acknowledged);
-    let topic = &command.topic;
-    ended.with_context(|| format!("records acknowledged by topic {topic:?}: {acknowledged} of {sent} sent"))?;
-    let mut out = Out::default();
-    match command.output.output {
-        OutputFormat::Json => out.json(&json!({"topic": topic, "sent": sent, "acknowledged": acknowledged}))?,
-        OutputFormat::Table => out.line(&format!("{} acknowledged by topic {topic}", count(acknowledged, "record")))?,
+    if let Err(error) = ended {
+        let error = cluster.explain(error, topic).await;
+        return Err(error.context(format!("records acknowledged by topic {topic:?}: {acknowledged} of {sent} sent")));
     }
+    let json = json!({"topic": topic, "sent": sent, "acknowledged": acknowledged});
+    command.output.print(&json, &format!("{} acknowledged by topic {topic}", count(acknowledged, "record")))?;
     if acknowledged < sent {
         bail!(
             "interrupted: {} of {} are unacknowledged and may or may not be stored",
@@ -136,7 +145,7 @@ impl Line {
 }
 
 /// Streams the lines of standard input until its end or an error.
-fn read_lines(separator: Option<Vec<u8>>) -> mpsc::Receiver<anyhow::Result<Line>> {
+fn read_lines(separator: Option<Vec<u8>>, key: Option<Vec<u8>>) -> mpsc::Receiver<anyhow::Result<Line>> {
     let (sender, receiver) = mpsc::channel(LINES_AHEAD_MAX);
     // A thread, not a task: a terminal read cannot be cancelled and must not delay the exit.
     std::thread::spawn(move || {
@@ -148,6 +157,7 @@ fn read_lines(separator: Option<Vec<u8>>) -> mpsc::Receiver<anyhow::Result<Line>
                 Ok(_) => parse_line(&text, separator.as_deref()).with_context(|| format!("line {number}")),
                 Err(error) => Err(error).context("cannot read standard input"),
             };
+            let line = line.map(|line| Line { key: line.key.or_else(|| key.clone()), ..line });
             let is_last = line.is_err();
             // A closed channel means that the command has ended.
             if sender.blocking_send(line).is_err() || is_last {
@@ -190,25 +200,23 @@ struct Producer {
 }
 
 impl Producer {
-    async fn start(command: &ProduceCommand) -> anyhow::Result<Self> {
-        let headers = pairs("--header", &command.headers)?;
-        let client = command.connection.client()?;
-        let topic = client.topic(&command.topic).await?;
+    async fn start(command: &ProduceCommand, headers: Vec<(String, String)>, client: Client) -> anyhow::Result<Self> {
+        let topic = client.topic(command.topic.name()).await?;
         let partition_count = i32::try_from(topic.partitions.len())?;
         if let Some(partition) = command.partition
             && !(0..partition_count).contains(&partition)
         {
             bail!(
                 "--partition {partition}: topic {:?} has partitions 0 to {}",
-                command.topic,
+                topic.name,
                 partition_count.saturating_sub(1)
             );
         }
         let id = client.init_producer_id().await?;
-        let limit = batch_bytes_max(&client, &command.topic).await?;
+        let limit = batch_bytes_max(&client, &topic.name).await?;
         Ok(Self {
             client,
-            topic: command.topic.clone(),
+            topic: topic.name,
             partition: command.partition,
             partition_count,
             headers: headers
@@ -317,8 +325,7 @@ impl Producer {
 
 /// The topic's size limit minus the batch header.
 async fn batch_bytes_max(client: &Client, topic: &str) -> anyhow::Result<usize> {
-    let configs = client.configs(Resource::Topic, &[topic], Some(&[MAX_MESSAGE_BYTES_KEY])).await?;
-    let value = configs.get(topic).and_then(|configs| configs.first()).and_then(|config| config.value.parse().ok());
+    let value = client.topic_config(topic, MAX_MESSAGE_BYTES_KEY).await?.and_then(|value| value.parse().ok());
     Ok(value.unwrap_or(ROUND_BYTES_MAX).saturating_sub(duolog_record::BATCH_HEADER_BYTES))
 }
 

@@ -2,13 +2,12 @@
 
 use anyhow::ensure;
 use clap::{Args, Subcommand};
-use duolog_types::{QuotaChange, QuotaEntity, QuotaKind, QuotaName};
-use serde_json::json;
+use duolog_admin_api::{QuotaEntity, QuotaList, QuotaName, QuotaUpdate};
 
-use crate::arguments::{ConnectionArgs, OutputArgs};
-use crate::client::Client;
+use crate::arguments::OutputArgs;
+use crate::connection::ConnectionArgs;
 use crate::exit::Exit;
-use crate::output::{Out, OutputFormat, Table, or_dash};
+use crate::output::{Out, Table, or_dash};
 use crate::run;
 
 /// Manages client quotas.
@@ -55,7 +54,7 @@ struct EntityArgs {
 
 impl EntityArgs {
     fn entity(self) -> anyhow::Result<QuotaEntity> {
-        let part = |name: Option<String>, each: bool| name.map(QuotaName::Named).or(each.then_some(QuotaName::Default));
+        let part = |name: Option<String>, each: bool| name.map(QuotaName::Name).or(each.then_some(QuotaName::Default));
         let entity = QuotaEntity {
             user: part(self.for_user, self.for_each_user),
             client_id: part(self.for_client_id, self.for_each_client_id),
@@ -98,7 +97,7 @@ impl QuotaCommand {
     pub fn run(self) -> anyhow::Result<Exit> {
         match self {
             Self::Set(command) => run::block_on(set(command))?,
-            Self::List(common) => run::block_on(async { list(&common.connection.client()?, common.output).await })?,
+            Self::List(common) => run::block_on(list(common))?,
             Self::Delete(command) => run::block_on(delete(command))?,
         }
         Ok(Exit::Success)
@@ -106,38 +105,38 @@ impl QuotaCommand {
 }
 
 async fn set(command: SetCommand) -> anyhow::Result<()> {
-    let entity = command.entity.entity()?;
-    let mut changes: Vec<QuotaChange> =
-        vec![(QuotaKind::Produce, command.produce), (QuotaKind::Consume, command.consume)];
-    changes.retain(|(_, rate)| rate.is_some());
-    ensure!(!changes.is_empty(), "nothing to set: expected --produce or --consume");
-    let client = command.common.connection.client()?;
-    client.alter_quotas(&entity, &changes).await?;
-    list(&client, command.common.output).await
+    let update = QuotaUpdate {
+        entity: command.entity.entity()?,
+        produce_bytes_per_second: command.produce,
+        consume_bytes_per_second: command.consume,
+    };
+    ensure!(command.produce.or(command.consume).is_some(), "nothing to set: expected --produce or --consume");
+    show(command.common.connection.api().await?.patch("/quotas", &update).await?, command.common.output)
 }
 
 async fn delete(command: DeleteCommand) -> anyhow::Result<()> {
     let entity = command.entity.entity()?;
-    let client = command.common.connection.client()?;
-    client.alter_quotas(&entity, &QuotaKind::ALL.map(|kind| (kind, None))).await?;
-    list(&client, command.common.output).await
+    show(command.common.connection.api().await?.post("/quotas/delete", &entity).await?, command.common.output)
 }
 
-async fn list(client: &Client, output: OutputArgs) -> anyhow::Result<()> {
-    let quotas = client.quotas().await?;
-    let mut table = Table::new(&["USER", "CLIENT ID", "PRODUCE BYTES/S", "CONSUME BYTES/S"]);
-    let mut json = Vec::new();
-    for (entity, rates) in quotas.iter() {
-        let [user, client_id] = [&entity.user, &entity.client_id].map(|part| part.as_ref().map(QuotaName::to_string));
-        let [produce, consume] = QuotaKind::ALL.map(|kind| rates.get(&kind).copied());
-        json.push(json!({
-            "user": user, "client_id": client_id, "producer_byte_rate": produce, "consumer_byte_rate": consume,
-        }));
-        table.row(vec![or_dash(user), or_dash(client_id), or_dash(produce), or_dash(consume)]);
-    }
+async fn list(common: CommonArgs) -> anyhow::Result<()> {
+    show(common.connection.api().await?.get("/quotas").await?, common.output)
+}
+
+fn show(QuotaList { quotas }: QuotaList, output: OutputArgs) -> anyhow::Result<()> {
     let mut out = Out::default();
-    match output.output {
-        OutputFormat::Json => out.json(&json),
-        OutputFormat::Table => out.table(&table),
+    if output.is_json() {
+        return out.json(&quotas);
     }
+    let name = |part: Option<QuotaName>| match part {
+        Some(QuotaName::Name(name)) => name,
+        Some(QuotaName::Default) => "<default>".to_owned(),
+        None => "-".to_owned(),
+    };
+    let mut table = Table::new(&["USER", "CLIENT ID", ">PRODUCE BYTES/S", ">CONSUME BYTES/S"]);
+    for quota in quotas {
+        let (produce, consume) = (or_dash(quota.produce_bytes_per_second), or_dash(quota.consume_bytes_per_second));
+        table.row(vec![name(quota.entity.user), name(quota.entity.client_id), produce, consume]);
+    }
+    out.table(&table)
 }

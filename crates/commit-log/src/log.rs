@@ -9,7 +9,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use duolog_types::{FlushPolicy, LogIndex, Term};
+use duolog_types::{FlushPolicy, LatencyCounts, LatencyHistogram, LogIndex, Term};
 use parking_lot::{Condvar, Mutex, RwLock};
 
 use crate::disk::Disk;
@@ -122,6 +122,7 @@ impl CommitLog {
             flush: Mutex::new(flush),
             due: Condvar::new(),
             flush_done: Condvar::new(),
+            flush_latency: LatencyHistogram::default(),
             on_change: OnceLock::new(),
         });
         let writer = writer::Writer::new(
@@ -354,6 +355,12 @@ impl CommitLog {
     #[must_use]
     pub fn flushed(&self) -> Option<LogId> {
         self.shared().flush.lock().flushed_last
+    }
+
+    /// The durations of the flushes since the log was opened. A log without threads measures none.
+    #[must_use]
+    pub fn flush_latency(&self) -> LatencyCounts {
+        self.shared().flush_latency.counts()
     }
 
     /// Whether the current entry at `index` is on disk. A truncation takes effect as soon as it is submitted, so a

@@ -15,7 +15,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use bytes::Bytes;
-use duolog_types::LogIndex;
+use duolog_types::{LatencyHistogram, LogIndex};
 use parking_lot::{Condvar, Mutex, RwLock};
 
 use crate::cold::ColdFiles;
@@ -51,6 +51,8 @@ pub(crate) struct Shared {
     pub(crate) due: Condvar,
     /// The writer waits here while too much is unflushed.
     pub(crate) flush_done: Condvar,
+    /// The durations of the successful flushes.
+    pub(crate) flush_latency: LatencyHistogram,
     /// In a log without threads, called on every change that would wake a thread.
     pub(crate) on_change: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }

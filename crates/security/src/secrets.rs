@@ -18,7 +18,7 @@ pub const KEY_CHARACTERS_MIN: usize = 32;
 
 /// The keys that are derived from `auth.secrets_key`. Cloning is cheap.
 #[derive(Clone)]
-pub struct SecretsKey(Arc<(LessSafeKey, hmac::Key)>);
+pub struct SecretsKey(Arc<(LessSafeKey, hmac::Key, hmac::Key)>);
 
 /// A signing secret was encrypted with another key, or for another user.
 #[derive(Debug, thiserror::Error)]
@@ -35,7 +35,8 @@ impl SecretsKey {
         let root = hkdf::Salt::new(hkdf::HKDF_SHA256, b"duolog auth.secrets_key").extract(text.as_bytes());
         let cipher = UnboundKey::from(root.expand(&[b"signing secrets"], &AES_256_GCM).expect(FITS));
         let decoys = hmac::Key::from(root.expand(&[b"decoy salts"], hmac::HMAC_SHA256).expect(FITS));
-        Self(Arc::new((LessSafeKey::new(cipher), decoys)))
+        let tickets = hmac::Key::from(root.expand(&[b"login tickets"], hmac::HMAC_SHA256).expect(FITS));
+        Self(Arc::new((LessSafeKey::new(cipher), decoys, tickets)))
     }
 
     /// Encrypts the secret of a user.
@@ -61,6 +62,11 @@ impl SecretsKey {
     /// The key of the salts that unknown users are shown.
     pub(crate) fn decoys(&self) -> hmac::Key {
         self.0.1.clone()
+    }
+
+    /// The key that signs login tickets.
+    pub(crate) fn tickets(&self) -> hmac::Key {
+        self.0.2.clone()
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod commands;
 mod config;
+mod diagnostics;
 mod http;
 mod node;
 
@@ -12,8 +13,9 @@ use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 use duolog_cli::{
-    AclCommand, CertCommand, ClusterCommand, ConsumeCommand, DurabilityCommand, Exit, GroupCommand, MessageCommand,
-    Out, OutputClosed, ProduceCommand, QuotaCommand, TopicCommand, TransactionCommand, UserCommand, VerifyCommand,
+    AclCommand, BenchCommand, CertCommand, ClusterCommand, ConsumeCommand, DebugCommand, DurabilityCommand, Exit,
+    GroupCommand, MessageCommand, Out, OutputClosed, ProduceCommand, ProfileCommand, QuotaCommand, TopicCommand,
+    TransactionCommand, UserCommand, VerifyCommand,
 };
 
 /// A message broker for Kafka and RocketMQ clients, with per-topic durability.
@@ -28,7 +30,8 @@ use duolog_cli::{
   seq 1 1000 | duolog produce payments
   duolog consume payments --from-beginning --until-end
   duolog durability --watch
-  duolog cluster health
+  duolog cluster health -b 10.0.0.1:8090
+  duolog profile create prod -b 10.0.0.1:8090
 
 Exit codes: 0 success, 1 failure, 64 usage error; `cluster health` has its own. docs/reference/cli.md describes every command."
 )]
@@ -83,6 +86,9 @@ Environment variables override the keys in the file: see docs/reference/config.m
     /// Client quotas: set, list, delete.
     #[command(subcommand)]
     Quota(QuotaCommand),
+    /// Saved addresses and credentials of clusters: create, use, list, show, set, delete.
+    #[command(subcommand)]
+    Profile(ProfileCommand),
     /// Certificates for TLS: ca, node, user.
     #[command(subcommand)]
     Cert(CertCommand),
@@ -90,11 +96,20 @@ Environment variables override the keys in the file: see docs/reference/config.m
     Restore(commands::restore::RestoreCommand),
     /// Verifies a stopped node's data directory, or compares the replicas of a running cluster.
     Verify(VerifyCommand),
+    /// Measures produce throughput and latency, with the four durability modes side by side.
+    Bench(BenchCommand),
+    /// Troubleshooting: bundle.
+    #[command(subcommand)]
+    Debug(DebugCommand),
     /// Injects faults into a temporary cluster under load and checks the client history, or checks your own cluster.
     Chaos(commands::chaos::ChaosCommand),
     /// Configuration: doc, check.
     #[command(subcommand)]
     Config(commands::config::ConfigCommand),
+    /// Prints the OpenAPI document of the HTTP API.
+    #[command(after_help = "Examples:
+  duolog openapi | jq '.paths | keys'")]
+    Openapi,
     /// Prints a shell completion script.
     #[command(after_help = "Examples:
   source <(duolog completion bash)
@@ -123,7 +138,7 @@ fn main() -> ExitCode {
 }
 
 fn run(command: Command) -> anyhow::Result<Exit> {
-    if matches!(command, Command::Start { .. } | Command::Restore(_) | Command::Cluster(_)) {
+    if matches!(command, Command::Start { .. } | Command::Restore(_)) {
         node::private_files::make_private();
     }
     match command {
@@ -145,9 +160,13 @@ fn run(command: Command) -> anyhow::Result<Exit> {
         Command::User(command) => command.run(),
         Command::Acl(command) => command.run(),
         Command::Quota(command) => command.run(),
+        Command::Profile(command) => command.run(),
         Command::Cert(command) => command.run(),
+        Command::Bench(command) => command.run(),
+        Command::Debug(command) => command.run(),
         Command::Chaos(command) => command.run(),
         Command::Config(command) => command.run(),
+        Command::Openapi => print(http::openapi().as_bytes()),
         Command::Completion { shell } => completion(shell),
     }
 }
@@ -165,8 +184,12 @@ fn print_usage(error: &clap::Error) -> ExitCode {
 fn completion(shell: Shell) -> anyhow::Result<Exit> {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Cli::command(), "duolog", &mut script);
+    print(&script)
+}
+
+fn print(text: &[u8]) -> anyhow::Result<Exit> {
     let mut out = Out::default();
-    out.write(&script)?;
+    out.write(text)?;
     out.flush()?;
     Ok(Exit::Success)
 }

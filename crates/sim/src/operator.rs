@@ -129,7 +129,7 @@ impl Operator {
             match leader {
                 Ok(Some(leader)) => match self.send_request(leader as usize, request.clone()).await {
                     Ok(AdminReply::Done { .. }) => return Ok(()),
-                    Ok(AdminReply::Failed { reason }) => return Err(reason),
+                    Ok(AdminReply::Failed { reason } | AdminReply::Unavailable { reason }) => return Err(reason),
                     Ok(other) => last = format!("{other:?}"),
                     Err(reason) => last = reason,
                 },

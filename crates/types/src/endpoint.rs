@@ -5,6 +5,10 @@ use serde::{Deserialize, Serialize};
 /// The name of the listeners in `[listen]`.
 pub const DEFAULT_LISTENER: &str = "default";
 
+/// The tag of a field of Kafka's Metadata. If a request has the field, the response has it too, with the HTTP addresses
+/// of the nodes: `HOST:PORT` with commas between them, the responding node first.
+pub const HTTP_ADDRESSES_TAG: i32 = 10_118;
+
 /// The protocol of a listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

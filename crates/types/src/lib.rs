@@ -10,6 +10,7 @@ mod endpoint;
 mod group_config;
 mod hash;
 mod ids;
+mod latency;
 pub mod limits;
 mod machine_rooms;
 mod nearest;
@@ -25,7 +26,7 @@ pub use access::{
 pub use access::{EncryptedSecret, Password, ScramMechanism, ScramVerifier, check_access_key};
 pub use config::{ConfigError, ConfigKey, ConfigSource, ConfigValue};
 pub use durability::{AckPoint, Durability, FlushMode, FlushPolicy, ReplicationMode, VisibilityPoint};
-pub use endpoint::{DEFAULT_LISTENER, Endpoint, Protocol};
+pub use endpoint::{DEFAULT_LISTENER, Endpoint, HTTP_ADDRESSES_TAG, Protocol};
 pub use group_config::{
     AssignmentStrategy, ConsumptionMode, ConsumptionOrder, ConsumptionStart, GROUP_CONFIG_KEYS, GroupConfig,
     RetryPolicy,
@@ -35,6 +36,7 @@ pub use ids::{
     BatchLocation, BrokerGroupId, DeliveryId, Incarnation, LeaderEpoch, LogIndex, NodeId, Offset, ProducerEpoch,
     ProducerId, Term, TimestampMs, TopicId, TopicPartition,
 };
+pub use latency::{LatencyCounts, LatencyHistogram};
 pub use machine_rooms::MachineRooms;
 pub use nearest::nearest;
 pub use partitioner::{partition_of_key, partition_of_message_group};

@@ -86,6 +86,17 @@ impl QuotaEntity {
         parts.into_iter().filter_map(|(entity_type, name)| Some((entity_type, name?)))
     }
 
+    /// Describes changes of the entity's quotas, for the audit log.
+    #[must_use]
+    pub fn describe_changes(&self, changes: &[QuotaChange]) -> String {
+        let parts: Vec<String> = self.parts().map(|(entity_type, name)| format!("{entity_type} {name}")).collect();
+        let changes = changes.iter().map(|(kind, rate)| match rate {
+            Some(rate) => format!("{} {rate}", kind.key()),
+            None => format!("{} removed", kind.key()),
+        });
+        format!("altered the quotas of {}: {}", parts.join(" with "), changes.collect::<Vec<_>>().join(", "))
+    }
+
     /// Builds an entity from Kafka's entity types and names. A name of `None` means the default.
     ///
     /// # Errors

@@ -9,6 +9,8 @@ use std::{env, fs};
 
 use anyhow::{Context, Result, ensure};
 
+use crate::console;
+
 pub const SERVER: &str = "duolog";
 /// The program behind `duolog chaos`.
 pub const CHAOS_RUNNER: &str = "duolog-chaos";
@@ -111,6 +113,9 @@ pub enum Profile {
 
 /// Builds a binary of the workspace and returns its path.
 pub fn binary(name: &str, profile: Profile) -> Result<PathBuf> {
+    if name == SERVER {
+        console::bundle()?;
+    }
     let (option, dir) = match profile {
         // With `--tests`, cargo unifies the same features as for `test` and reuses that binary.
         Profile::Dev => ("--tests", "debug"),

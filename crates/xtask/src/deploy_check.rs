@@ -12,7 +12,7 @@ use crate::{build, native};
 
 #[derive(Args)]
 pub struct Options {
-    /// What to run: files, systemd, compose or helm. Default: everything. All parts but files need root.
+    /// What to run: files, monitoring, systemd, compose or helm. Default: everything. The last three need root.
     parts: Vec<String>,
     /// The Duolog binary to run. Default: build the one that the tests use.
     #[arg(long)]
@@ -23,7 +23,7 @@ pub struct Options {
 pub fn run(options: &Options) -> Result<()> {
     let script = build::root().join("deploy/check/run.sh");
     let mut command = Command::new(&script);
-    if options.parts.is_empty() || options.parts.iter().any(|part| part != "files") {
+    if options.parts.is_empty() || options.parts.iter().any(|part| part != "files" && part != "monitoring") {
         let built = || native::ensure().and_then(|()| build::binary(build::SERVER, Profile::Dev));
         command.arg("--binary").arg(options.binary.clone().map_or_else(built, Ok)?);
     }

@@ -19,8 +19,12 @@ const DOC_DIR: &str = "share/doc/duolog";
 /// The libraries of glibc, which must match the system's loader.
 const GLIBC: [&str; 7] = ["libc", "libdl", "libm", "libpthread", "libresolv", "librt", "libutil"];
 /// A file of the repository, and its directory in the archive.
-const FILES: [(&str, &str); 3] =
-    [("LICENSE", DOC_DIR), ("deploy/node.toml", DOC_DIR), ("deploy/duolog.service", "lib/systemd/system")];
+const FILES: [(&str, &str); 4] = [
+    ("LICENSE", DOC_DIR),
+    ("crates/console/dist/assets/licences.txt", "share/doc/duolog/licences/console"),
+    ("deploy/node.toml", DOC_DIR),
+    ("deploy/duolog.service", "lib/systemd/system"),
+];
 const COMPLETIONS: [(&str, &str); 3] = [
     ("bash", "share/bash-completion/completions/duolog"),
     ("zsh", "share/zsh/site-functions/_duolog"),

@@ -1,7 +1,6 @@
-//! `docs`: generates `docs/reference/config.md` from `duolog config doc`.
+//! `docs`: generates the reference pages that the server prints.
 
 use std::fs;
-use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
@@ -9,33 +8,35 @@ use anyhow::{Context, Result, ensure};
 use crate::build::Profile;
 use crate::{build, native};
 
+/// Each page, and the arguments of `duolog` that print it.
+const PAGES: [(&str, &[&str]); 2] =
+    [("docs/reference/config.md", &["config", "doc"]), ("docs/reference/openapi.json", &["openapi"])];
+
 pub fn regenerate() -> Result<()> {
     native::ensure()?;
-    let text = generate()?;
-    fs::write(config_page(), text).with_context(|| format!("cannot write {}", config_page().display()))?;
-    println!("wrote {}", config_page().display());
+    for (page, arguments) in PAGES {
+        fs::write(build::root().join(page), generate(arguments)?).with_context(|| format!("cannot write {page}"))?;
+        println!("wrote {page}");
+    }
     Ok(())
 }
 
-/// Fails if the page exists and is stale.
-pub fn check_config_page() -> Result<()> {
-    let Ok(page) = fs::read_to_string(config_page()) else {
-        return Ok(());
-    };
-    ensure!(page == generate()?, "docs/reference/config.md is stale: run `cargo xtask docs`");
+/// Fails if a page is missing or stale.
+pub fn check() -> Result<()> {
+    for (page, arguments) in PAGES {
+        let text = fs::read_to_string(build::root().join(page)).unwrap_or_default();
+        ensure!(text == generate(arguments)?, "{page} is stale: run `cargo xtask docs`");
+    }
     Ok(())
 }
 
-fn config_page() -> PathBuf {
-    build::root().join("docs/reference/config.md")
-}
-
-fn generate() -> Result<String> {
+fn generate(arguments: &[&str]) -> Result<String> {
     let binary = build::binary(build::SERVER, Profile::Dev)?;
-    let output = Command::new(&binary).args(["config", "doc"]).output()?;
+    let output = Command::new(&binary).args(arguments).output()?;
     ensure!(
         output.status.success(),
-        "`duolog config doc` failed ({}): {}",
+        "`duolog {}` failed ({}): {}",
+        arguments.join(" "),
         output.status,
         String::from_utf8_lossy(&output.stderr)
     );

@@ -235,13 +235,14 @@ fn print_endpoints(options: &UpOptions, nodes: &[NodeFiles], secure: Option<&Sec
             "node {id}  pid {pid:<8} Kafka 127.0.0.1:{kafka}  RocketMQ 127.0.0.1:{rocketmq}  HTTP {scheme}://127.0.0.1:{http} (/health, /metrics)"
         );
     }
+    println!("\nconsole: {scheme}://127.0.0.1:{}", node_config::http_port(0));
     if let Some(SecureFiles { dir }) = secure {
         println!(
             "\nevery port requires TLS and a login; the files of the super user {} are in {}:\n  \
              client.env          source it, and `duolog` commands log in\n  \
              client.properties   --command-config of Kafka's tools\n  \
              kcat.conf           -F of kcat\n  \
-             ca.crt, password    for other Kafka clients and curl\n  \
+             ca.crt, password    for the console, other Kafka clients and curl\n  \
              secret              the secret key of RocketMQ clients",
             secure::USER,
             dir.display()
@@ -253,7 +254,8 @@ fn print_endpoints(options: &UpOptions, nodes: &[NodeFiles], secure: Option<&Sec
         "\ntopics (replication-flush): {}\n\ntry:\n  \
          seq 1 1000 | {kcat} -P -b {bootstrap} -t sync-sync\n  \
          {kcat} -b {bootstrap} -G my-group sync-sync\n  \
-         kill -9 {victim}    # then continue; `cargo xtask {up} --detach` restarts the node\n",
+         kill -9 {victim}    # then continue; `cargo xtask {up} --detach` restarts the node\n  \
+         duolog cluster status\n",
         names.join(" ")
     );
     Ok(())

@@ -4,6 +4,7 @@ mod bench;
 mod build;
 mod chaos;
 mod conformance;
+mod console;
 mod deploy_check;
 mod dist;
 mod docs;
@@ -46,6 +47,8 @@ enum Command {
     DeployCheck(deploy_check::Options),
     /// Run all fast tests.
     Test(test::Options),
+    /// Test the web console in headless Chromium against real clusters.
+    ConsoleTest(console::TestOptions),
     /// Check formatting, clippy, dependencies, layering and the project's rules.
     Lint,
     /// Inject faults into real nodes under load, then check the client history.
@@ -60,7 +63,7 @@ enum Command {
     Bench(bench::Options),
     /// Test with real clients, and compare with Apache Kafka and Apache RocketMQ.
     Conformance(conformance::Options),
-    /// Regenerate docs/reference/config.md from the server.
+    /// Regenerate docs/reference/config.md and openapi.json from the server.
     Docs,
 }
 
@@ -90,6 +93,7 @@ fn run(command: Command) -> Result<()> {
         Command::DeployCheck(options) => deploy_check::run(&options),
         Command::Soak => soak::run(),
         Command::Test(options) => test::run(&options),
+        Command::ConsoleTest(options) => console::test(&options),
         Command::Lint => lint::run(),
         Command::Chaos(options) => chaos::run(&options),
         Command::Sim(options) => sim::run(&options),

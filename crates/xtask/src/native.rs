@@ -1,11 +1,12 @@
-//! Native build dependencies: a C++ compiler and libclang (RocksDB), and make (librdkafka, for chaos tests only).
+//! Native build dependencies: a C++ compiler and libclang (RocksDB), make (librdkafka, for chaos tests only), and
+//! Node.js (the console).
 
 use std::env;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 
 use crate::rocksdb;
 
@@ -41,6 +42,29 @@ pub fn ensure_for_dist() -> Result<()> {
     ensure()
 }
 
+/// Prepares the machine for a build of the console.
+pub fn ensure_node() -> Result<()> {
+    install_tools(&[
+        Dependency { what: "Node.js 18 or newer", apt_package: "nodejs", is_installed: || is_on_path("node") },
+        Dependency { what: "npm", apt_package: "npm", is_installed: || is_on_path("npm") },
+    ])
+}
+
+/// Prepares the machine for the browser tests, and returns the browser's path.
+pub fn ensure_browser() -> Result<PathBuf> {
+    install_tools(&[Dependency {
+        what: "Chromium (or set CHROMIUM to its path)",
+        apt_package: "chromium-headless-shell",
+        is_installed: || find_browser().is_some(),
+    }])?;
+    find_browser().context("Chromium is not on the PATH: set CHROMIUM to its path")
+}
+
+fn find_browser() -> Option<PathBuf> {
+    let names = ["chromium-headless-shell", "chromium", "chromium-browser", "google-chrome"];
+    env::var_os("CHROMIUM").map(PathBuf::from).or_else(|| names.into_iter().find_map(find_on_path))
+}
+
 /// Installs missing tools if permitted. Otherwise the error contains the install command.
 fn install_tools(tools: &[Dependency]) -> Result<()> {
     let missing: Vec<&Dependency> = tools.iter().filter(|tool| !(tool.is_installed)()).collect();
@@ -67,8 +91,12 @@ fn install_tools(tools: &[Dependency]) -> Result<()> {
 }
 
 pub fn is_on_path(program: &str) -> bool {
+    find_on_path(program).is_some()
+}
+
+fn find_on_path(program: &str) -> Option<PathBuf> {
     let path = env::var_os("PATH").unwrap_or_default();
-    env::split_paths(&path).any(|dir| dir.join(program).is_file())
+    env::split_paths(&path).map(|dir| dir.join(program)).find(|file| file.is_file())
 }
 
 /// Approximates bindgen's search for libclang.

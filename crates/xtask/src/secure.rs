@@ -70,12 +70,11 @@ impl SecureFiles {
     }
 
     /// The variables with which `duolog` commands act as the super user.
-    pub fn client_environment(&self) -> Result<[(&'static str, String); 5]> {
+    pub fn client_environment(&self) -> Result<[(&'static str, String); 4]> {
         let path = |name| self.path(name).display().to_string();
         Ok([
+            ("DUOLOG_CLIENT_PROFILE", "none".to_owned()),
             ("DUOLOG_CLIENT_TLS_CA", path("ca.crt")),
-            ("DUOLOG_CLIENT_TLS_CERT", path("admin.crt")),
-            ("DUOLOG_CLIENT_TLS_KEY", path("admin.key")),
             ("DUOLOG_CLIENT_USERNAME", USER.to_owned()),
             ("DUOLOG_CLIENT_PASSWORD", self.read("password")?),
         ])
@@ -90,12 +89,13 @@ impl SecureFiles {
     }
 }
 
-/// A `duolog` command for a local cluster. The user's own client variables do not apply.
+/// A `duolog` command for a local cluster. The user's own profile and client variables do not apply.
 pub fn client_command(binary: &Path, secure: Option<&SecureFiles>) -> Result<Command> {
     let mut command = Command::new(binary);
     for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("DUOLOG_CLIENT_")) {
         command.env_remove(name);
     }
+    command.env("DUOLOG_CLIENT_PROFILE", "none");
     command.envs(secure.map(SecureFiles::client_environment).transpose()?.into_iter().flatten());
     Ok(command)
 }

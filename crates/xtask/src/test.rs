@@ -13,7 +13,7 @@ use anyhow::{Context, Result, ensure};
 use clap::Args;
 use serde_json::Value;
 
-use crate::{build, native};
+use crate::{build, console, native};
 
 /// How many test binaries run at once. Each runs as many tests as there are processors.
 const BINARIES_AT_ONCE: usize = 2;
@@ -41,6 +41,7 @@ pub fn run(options: &Options) -> Result<()> {
     let is_selected = |package: &str| options.package.is_empty() || options.package.iter().any(|name| name == package);
     let mut binaries = Vec::new();
     if options.package != ["sim"] {
+        console::bundle()?;
         binaries.extend(compile(&["--workspace"])?);
     }
     if is_selected("sim") {

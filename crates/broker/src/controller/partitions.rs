@@ -125,7 +125,7 @@ mod tests {
         };
         let assignments = assignments.iter().map(|list| list.to_vec()).collect();
         let wanted = NewPartitions { topic: "t".to_owned(), count, assignments };
-        let all = grown(&Topic { id: TopicId([1; 16]), row }, &wanted, &groups)?;
+        let all = grown(&Topic { id: TopicId([1; 16]), row, counters: std::sync::Arc::default() }, &wanted, &groups)?;
         Ok(all.into_iter().map(|group| group.0).collect())
     }
 

@@ -55,7 +55,7 @@ async fn propose_first_entry(controller: &Controller) {
     match controller.replicas.system().group().propose_command(command.encode(), FlushPolicy::Now).await {
         Ok((_, CommandResponse(Response::ClusterInitialized { .. }))) => tracing::info!("initialized the catalog"),
         Ok((_, other)) => tracing::error!(response = %other, "the catalog rejected its first entry"),
-        Err(error) => tracing::warn!(%error, "failed to initialize the catalog; retrying"),
+        Err(error) => tracing::info!(%error, "the catalog is not initialized yet; retrying"),
     }
 }
 

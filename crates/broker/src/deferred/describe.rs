@@ -1,11 +1,12 @@
-//! Inspection of half messages: open transactions, and rolled-back ones until they expire.
+//! Inspection of half messages: open transactions, and rolled-back ones until they expire. Inspection of delayed messages.
 
+use std::collections::BinaryHeap;
 use std::sync::Arc;
 
 use duolog_record::Record;
 use duolog_record::entry::Address;
 use duolog_state::keys::TimerKind;
-use duolog_state::reader;
+use duolog_state::reader::{self, Timer};
 use duolog_state::rows::{DeferredRow, DeferredState};
 use duolog_types::{TimestampMs, TopicId, TopicPartition};
 
@@ -24,6 +25,19 @@ pub struct Transaction {
     pub topic: String,
     /// Its state.
     pub state: TransactionState,
+    /// The message.
+    pub record: Record,
+}
+
+/// A delayed message that is not visible.
+#[derive(Debug, Clone)]
+pub struct Delayed {
+    /// The topic's name.
+    pub topic: String,
+    /// Its partition.
+    pub partition: TopicPartition,
+    /// When it becomes visible.
+    pub deliver_at: TimestampMs,
     /// The message.
     pub record: Record,
 }
@@ -73,10 +87,7 @@ impl DeferredService {
         limit: usize,
         show: impl Fn(&Transaction) -> T,
     ) -> ItemResult<Vec<T>> {
-        let wanted = match topic {
-            Some(name) => Some(self.metadata.catalog().find(&TopicRef::Name(name.to_owned()))?.id),
-            None => None,
-        };
+        let wanted = self.topic_id(topic)?;
         let mut shown = Vec::new();
         for replica in self.replicas.all().filter(|replica| replica.subscribe_serving().borrow().is_some()) {
             let remaining = limit - shown.len();
@@ -94,6 +105,34 @@ impl DeferredService {
             }
         }
         Ok(shown)
+    }
+
+    /// Like [`Self::transactions`], for the `limit` delayed messages that are due next.
+    ///
+    /// # Errors
+    /// `UnknownTopic`; `Storage`.
+    pub fn delayed<T>(&self, topic: Option<&str>, limit: usize, show: impl Fn(Delayed) -> T) -> ItemResult<Vec<T>> {
+        let wanted = self.topic_id(topic)?;
+        let mut due = Vec::new();
+        for replica in self.replicas.all().filter(|replica| replica.subscribe_serving().borrow().is_some()) {
+            due.extend(next_due(replica, wanted, limit)?.into_iter().map(|timer| (replica, timer)));
+        }
+        due.sort_by_key(|(_, timer)| timer.time);
+        let (catalog, mut shown) = (self.metadata.catalog(), Vec::new());
+        for (replica, Timer { time, partition, address }) in due.into_iter().take(limit) {
+            let row = reader::deferred(&*replica.tables(), partition, address).map_err(storage)?;
+            let row = row.filter(|row| matches!(row.state, DeferredState::Delayed { .. }));
+            let (Some(row), Some(topic)) = (row, catalog.by_id(partition.topic)) else { continue };
+            let handle = DeferredHandle { partition, index: address.index, term: row.term, slot: address.slot };
+            if let Ok(record) = record(replica, handle, &row) {
+                shown.push(show(Delayed { topic: topic.row.name.clone(), partition, deliver_at: time, record }));
+            }
+        }
+        Ok(shown)
+    }
+
+    fn topic_id(&self, name: Option<&str>) -> ItemResult<Option<TopicId>> {
+        name.map(|name| Ok(self.metadata.catalog().find(&TopicRef::Name(name.to_owned()))?.id)).transpose()
     }
 
     /// A half message that is not visible; `None` when there is none.
@@ -146,4 +185,29 @@ fn waiting_of(replica: &Replica, topic: TopicId, limit: usize) -> ItemResult<Vec
     };
     let rows = reader::deferred_of_topic(&*replica.tables(), topic, is_wanted).map_err(storage)?;
     Ok(rows.into_iter().map(|(partition, address, _)| (partition, address)).collect())
+}
+
+/// The timers of at least the `limit` delayed messages that are due next, in any order.
+fn next_due(replica: &Replica, topic: Option<TopicId>, limit: usize) -> ItemResult<Vec<Timer>> {
+    let Some(topic) = topic else {
+        return reader::timers(&*replica.tables(), TimerKind::Delivery, TimestampMs(i64::MIN), limit).map_err(storage);
+    };
+    let due_at = |row: &DeferredRow| match row.state {
+        DeferredState::Delayed { deliver_at } => Some(deliver_at),
+        _ => None,
+    };
+    let mut earliest = BinaryHeap::new();
+    let is_wanted = |row: &DeferredRow| {
+        due_at(row).is_some_and(|time| {
+            earliest.push(time);
+            earliest.len() <= limit || earliest.pop() != Some(time)
+        })
+    };
+    let rows = reader::deferred_of_topic(&*replica.tables(), topic, is_wanted).map_err(storage)?;
+    Ok(rows
+        .iter()
+        .filter_map(|(partition, address, row)| {
+            Some(Timer { time: due_at(row)?, partition: *partition, address: *address })
+        })
+        .collect())
 }

@@ -35,7 +35,7 @@ use crate::replica::{Replica, storage};
 
 pub(crate) use cleanup::clean_up;
 pub(crate) use delivery::deliver;
-pub use describe::{Transaction, TransactionState};
+pub use describe::{Delayed, Transaction, TransactionState};
 pub(crate) use end_transaction::{end_transaction, recall};
 pub(crate) use send::send;
 pub(crate) use timers::Timers;

@@ -9,12 +9,13 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::transaction_check::AGE_MS_MAX;
+use crate::activity::Volume;
 use crate::api::messages::{DeferredHandle, Delivery, SendMessage, Sent};
 use crate::api::{Acks, ItemResult};
 use crate::clock::now;
 use crate::deferred::DeferredService;
 use crate::error::BrokerError;
-use crate::partition::produce::{ExtraReplicas, submit_batch, validate_batch, wait};
+use crate::partition::produce::{ExtraReplicas, effective_durability, submit_batch, validate_batch, wait};
 use crate::partition::split_delayed::{Part, delayed};
 use crate::partition::validator::rocketmq_rules;
 use crate::replica::Sequenced;
@@ -29,7 +30,8 @@ pub(crate) async fn send(
 }
 
 async fn send_one(service: &DeferredService, message: SendMessage, timeout_ms: i32) -> ItemResult<Sent> {
-    let deadline = Instant::now() + Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0).max(1));
+    let began = Instant::now();
+    let deadline = began + Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0).max(1));
     let location = service.metadata.locate(&message.topic, message.partition)?;
     let replica = service.replicas.get(location.group)?;
     let deferred = deferred(message.delivery, now())?;
@@ -41,15 +43,12 @@ async fn send_one(service: &DeferredService, message: SendMessage, timeout_ms: i
     )?;
     check_single(&batch)?;
     let extra_replicas = ExtraReplicas::required(&service.partitions, &location, &replica)?;
-    let response = submit_batch(
-        &location,
-        &replica,
-        Part { batch, deferred, split_position: None },
-        Acks::All { timeout_ms },
-        None,
-    )?;
+    let (acks, volume) = (Acks::All { timeout_ms }, Volume::of_batch(batch.bytes()));
+    let response = submit_batch(&location, &replica, Part { batch, deferred, split_position: None }, acks, None)?;
     let Sequenced { base_offset, lease, entry, deferred_slot, .. } = wait(&replica, response, deadline).await?;
     extra_replicas.wait(&replica, entry, deadline).await?;
+    let (durability, _) = effective_durability(&location, acks, false);
+    service.partitions.counters.count_produced(&location.topic.counters, volume, durability, began.elapsed());
     let partition = location.partition;
     let handle = entry.zip(deferred_slot).map(|((term, index), slot)| DeferredHandle { partition, index, term, slot });
     let offset = handle.is_none().then_some(base_offset);

@@ -11,14 +11,17 @@ use duolog_state::rows::{CatalogGroup, CatalogTopic, CatalogUser, TopicDefaultsR
 use duolog_state::{StateError, TableReader};
 use duolog_types::{Acl, BrokerGroupId, ClientQuotas, Durability, FlushPolicy, TopicId, TopicPartition};
 
+use crate::activity::TopicCounters;
 use crate::api::TopicRef;
 use crate::error::BrokerError;
 
 /// A topic of the catalog.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub(crate) struct Topic {
     pub(crate) id: TopicId,
     pub(crate) row: CatalogTopic,
+    /// Shared by all images that have the topic.
+    pub(crate) counters: Arc<TopicCounters>,
 }
 
 /// All topics, configs of consumer groups, users and ACLs, at one version of the catalog.
@@ -39,8 +42,8 @@ pub(crate) struct MetadataImage {
 }
 
 impl MetadataImage {
-    /// Reads the applied catalog.
-    pub(crate) fn read(tables: &dyn TableReader) -> Result<Self, StateError> {
+    /// Reads the applied catalog. The topics of `previous` keep their counters.
+    pub(crate) fn read(tables: &dyn TableReader, previous: &Self) -> Result<Self, StateError> {
         let mut catalog = Self { version: reader::catalog_version(tables)?, ..Self::default() };
         if let Some(cluster) = reader::cluster(tables)? {
             catalog.data_groups = cluster.data_groups;
@@ -50,7 +53,8 @@ impl MetadataImage {
         catalog.topic_defaults = reader::topic_defaults(tables)?;
         catalog.quotas = reader::client_quotas(tables)?;
         for (id, row) in reader::topics(tables)? {
-            let topic = Arc::new(Topic { id, row });
+            let counters = previous.by_id(id).map(|topic| topic.counters.clone()).unwrap_or_default();
+            let topic = Arc::new(Topic { id, row, counters });
             catalog.by_name.insert(topic.row.name.clone(), topic.clone());
             catalog.by_id.insert(id, topic);
         }
@@ -185,7 +189,10 @@ impl PartitionLocation {
             Some(TopicRow::Deleted { .. }) => None,
             Some(TopicRow::Live { catalog_version, config, .. }) if catalog_version > self.topic.row.version => {
                 let row = CatalogTopic { config, version: catalog_version, ..self.topic.row.clone() };
-                Some(Self { topic: Arc::new(Topic { id: self.topic.id, row }), ..self })
+                Some(Self {
+                    topic: Arc::new(Topic { id: self.topic.id, row, counters: self.topic.counters.clone() }),
+                    ..self
+                })
             }
             _ => Some(self),
         })
@@ -223,7 +230,7 @@ mod tests {
             };
             let partition = TopicPartition { topic: id, partition: 0 };
             let location = PartitionLocation {
-                topic: Arc::new(Topic { id, row }),
+                topic: Arc::new(Topic { id, row, counters: Arc::default() }),
                 partition,
                 group: BrokerGroupId(1),
                 is_settled: true,

@@ -10,6 +10,7 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use crate::metadata::cache::MetadataCache;
+use crate::metadata::health_log::HealthLog;
 use crate::replica::PeerHealth;
 
 /// Interval between liveness probes.
@@ -23,13 +24,14 @@ pub(crate) const UNREACHABLE_AFTER_PROBES: u32 = 6;
 /// How long the disk state of an unreachable node is kept; it may only be restarting.
 const DISK_STATE_TTL: Duration = Duration::from_secs(30);
 
-/// Probes the other nodes. The results keep metadata from pointing to dead nodes, feed the readiness check, and stop a
-/// leader from filling the disks of its quorum.
+/// Probes the other nodes. The results keep metadata from pointing to dead nodes, feed the readiness check and the
+/// health log, and stop a leader from filling the disks of its quorum.
 pub(crate) async fn watch(metadata: Arc<MetadataCache>) {
     let mut tick = tokio::time::interval(LIVENESS_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut disks: BTreeMap<NodeId, (DiskState, Instant)> = BTreeMap::new();
     let own = metadata.replicas.node_id;
+    let mut health_log = HealthLog::default();
     for turn in 0_u64.. {
         tick.tick().await;
         let cluster = &metadata.replicas.cluster;
@@ -51,10 +53,11 @@ pub(crate) async fn watch(metadata: Arc<MetadataCache>) {
                     leader_missed = if has_leader { 0 } else { leader_missed.saturating_add(1) };
                 }
                 let are_short_of_disk = are_short_of_disk(own, &voters, disks);
-                replica.set_peer_health(PeerHealth { leader_missed, are_short_of_disk });
+                replica.set_peer_health(PeerHealth { leader_missed, are_short_of_disk, ..replica.peer_health() });
             }
         });
         join_all(probes).await;
+        health_log.update(&metadata);
     }
 }
 

@@ -11,7 +11,7 @@ pub(crate) async fn load_metadata(metadata: Arc<MetadataCache>) {
     let mut changed = system.subscribe_catalog();
     loop {
         changed.mark_unchanged();
-        match MetadataImage::read(&*system.tables()) {
+        match MetadataImage::read(&*system.tables(), &metadata.catalog()) {
             Ok(catalog) => metadata.publish_catalog(catalog),
             Err(error) => tracing::error!(%error, "failed to read the catalog"),
         }

@@ -4,6 +4,7 @@ pub(crate) mod authorizer;
 pub(crate) mod cache;
 pub(crate) mod consumers;
 pub(crate) mod describe;
+mod health_log;
 pub(crate) mod image;
 pub(crate) mod liveness;
 pub(crate) mod loader;

@@ -11,6 +11,7 @@ use duolog_record::group::{GroupId, MemberId};
 use duolog_replication::admin::{AdminReply, AdminRequest};
 use duolog_types::GroupConfig as ConsumerGroupConfig;
 use duolog_types::{BrokerGroupId, ConfigValue, LeaderEpoch, NodeId, Offset, TopicId};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::api::{
@@ -28,6 +29,7 @@ use crate::group::{self, GroupCoordinator};
 use crate::memory_pool::MemoryPermit;
 use crate::metadata::cache::MetadataCache;
 use crate::metadata::{consumers, describe};
+use crate::node::sampler::History;
 use crate::partition::{PartitionService, delete_records, fetch, list_offsets, produce};
 use crate::pop::PopService;
 use crate::replica::manager::ReplicaManager;
@@ -45,9 +47,11 @@ pub(super) struct Services {
     pub(super) controller: Controller,
     pub(super) partitions: PartitionService,
     pub(super) groups: GroupCoordinator,
+    pub(super) stored_figures: Arc<super::overview::StoredFigures>,
     pub(super) transactions: Arc<TransactionService>,
     pub(super) deferred: DeferredService,
     pub(super) pop: PopService,
+    pub(super) history: Arc<Mutex<History>>,
 }
 
 impl Broker {
@@ -55,6 +59,12 @@ impl Broker {
     #[must_use]
     pub fn controller(&self) -> &Controller {
         &self.0.controller
+    }
+
+    /// The replication layer, for the admin API.
+    #[must_use]
+    pub fn replication(&self) -> &duolog_replication::Cluster {
+        &self.0.replicas.cluster
     }
 
     /// The service for half and delayed messages.

@@ -1,12 +1,14 @@
 //! Durability reports: each topic's guarantee, and the acknowledged records that this leader could still lose.
 
-use duolog_types::{Durability, FlushPolicy, TopicPartition};
+use std::collections::{BTreeMap, BTreeSet};
+
+use duolog_types::{BrokerGroupId, Durability, FlushPolicy, TopicId, TopicPartition};
 
 use crate::metadata::image::Topic;
 use crate::node::broker::Broker;
 use crate::replica::leader_log::Exposure;
 
-/// A topic's durability as one node sees it. Add up the nodes for the whole topic; for ages take the greatest.
+/// A topic's durability settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicDurability {
     /// The topic's name.
@@ -21,8 +23,6 @@ pub struct TopicDurability {
     pub replicas: usize,
     /// Its partitions.
     pub partitions: usize,
-    /// This node's contribution.
-    pub led: LedExposure,
 }
 
 /// The exposure of those partitions of a topic that this node leads.
@@ -37,19 +37,45 @@ pub struct LedExposure {
 }
 
 impl Broker {
-    /// Every topic, by name.
+    /// One topic, or every topic by name.
     #[must_use]
-    pub fn topic_durability(&self) -> Vec<TopicDurability> {
+    pub fn topic_durability(&self, name: Option<&str>) -> Vec<TopicDurability> {
+        let voters = self.0.replicas.all().map(|replica| (replica.id(), replica.group().voter_count())).collect();
         let catalog = self.0.metadata.catalog();
-        catalog.topics().map(|topic| self.durability_of(topic)).collect()
+        let topics = catalog.topics().filter(|topic| name.is_none_or(|name| name == topic.row.name));
+        topics.map(|topic| self.durability_of(topic, &voters)).collect()
     }
 
-    fn durability_of(&self, topic: &Topic) -> TopicDurability {
+    /// The id, name and exposure of the topics, or of one, with partitions that this node leads. It counts only broker groups with a
+    /// valid lease, because the others may have another leader. May read the disk.
+    #[must_use]
+    pub fn led_exposures(&self, name: Option<&str>) -> Vec<(TopicId, String, LedExposure)> {
+        let leased = self.0.replicas.all().filter(|replica| {
+            let leadership = replica.leadership();
+            leadership.is_self && replica.group().lease_is_valid(leadership.term)
+        });
+        let leased: BTreeSet<BrokerGroupId> = leased.map(|replica| replica.id()).collect();
+        let catalog = self.0.metadata.catalog();
+        let topics = catalog.topics().filter(|topic| name.is_none_or(|name| name == topic.row.name));
+        let exposures = topics.filter_map(|topic| {
+            let led = self.exposure_in(topic, |group| leased.contains(&group));
+            (led.partitions > 0).then(|| (topic.id, topic.row.name.clone(), led))
+        });
+        exposures.collect()
+    }
+
+    /// The number of partitions in each broker group that has any.
+    #[must_use]
+    pub fn partition_counts(&self) -> BTreeMap<BrokerGroupId, u32> {
+        let mut counts = BTreeMap::new();
+        for group in self.0.metadata.catalog().topics().flat_map(|topic| &topic.row.partitions) {
+            *counts.entry(*group).or_default() += 1;
+        }
+        counts
+    }
+
+    fn durability_of(&self, topic: &Topic, voters: &BTreeMap<BrokerGroupId, usize>) -> TopicDurability {
         let config = &topic.row.config;
-        let voters = |group: &duolog_types::BrokerGroupId| {
-            let replica = self.0.replicas.get(*group).ok()?;
-            Some(replica.group().members().iter().filter(|view| view.voter).count())
-        };
         TopicDurability {
             topic: topic.row.name.clone(),
             durability: config.durability(),
@@ -58,16 +84,19 @@ impl Broker {
                 FlushPolicy::Now => None,
                 FlushPolicy::WithinMs(ms) => Some(ms.min(self.0.replicas.topic_environment().flush_ms_max)),
             },
-            replicas: topic.row.partitions.iter().filter_map(voters).min().unwrap_or(0),
+            replicas: topic.row.partitions.iter().filter_map(|group| voters.get(group).copied()).min().unwrap_or(0),
             partitions: topic.row.partitions.len(),
-            led: self.led_exposure(topic),
         }
     }
 
     /// The exposure of the topic's partitions that this node leads.
     pub(crate) fn led_exposure(&self, topic: &Topic) -> LedExposure {
+        self.exposure_in(topic, |_| true)
+    }
+
+    fn exposure_in(&self, topic: &Topic, is_wanted: impl Fn(BrokerGroupId) -> bool) -> LedExposure {
         let mut led = LedExposure::default();
-        for (group, number) in topic.row.partitions.iter().zip(0_u32..) {
+        for (group, number) in topic.row.partitions.iter().zip(0_u32..).filter(|(group, _)| is_wanted(**group)) {
             let Ok(replica) = self.0.replicas.get(*group) else { continue };
             let partition = TopicPartition { topic: topic.id, partition: number };
             if !matches!(replica.ends(partition), Ok(Some(_))) {

@@ -7,15 +7,17 @@ use std::time::Duration;
 
 use duolog_replication::{CleanerStatus, DiskState};
 use duolog_state::reader;
-use duolog_types::{BrokerGroupId, Offset, TopicPartition};
+use duolog_types::{BrokerGroupId, Durability, LatencyCounts, Offset, TopicPartition};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
-use prometheus_client::metrics::MetricType::{self, Counter, Gauge};
+use prometheus_client::metrics::MetricType::{self, Counter, Gauge, Histogram};
 use prometheus_client::registry::Registry;
 
+use crate::activity::Traffic;
 use crate::clock::now;
 use crate::metadata::consumers;
 use crate::metadata::image::{MetadataImage, Topic};
+use crate::metadata::liveness::LEADER_MISSED_MAX;
 use crate::node::broker::Broker;
 use crate::prometheus;
 use crate::replica::Replica;
@@ -33,13 +35,16 @@ struct OfGroup(&'static str, MetricType, &'static str, fn(&Replica) -> u64);
 
 const OF_GROUPS: &[OfGroup] = &[
     OfGroup("broker_group_leader", Gauge, "1 if this node is the leader and holds a valid lease.", |replica| {
-        let leadership = replica.leadership();
-        u64::from(leadership.is_self && replica.group().lease_is_valid(leadership.term))
+        u64::from(has_lease(replica))
     }),
     OfGroup("broker_group_term", Gauge, "The newest known Raft term.", |replica| replica.leadership().term.0),
-    OfGroup("broker_group_applied_index", Gauge, "Log index of the last applied entry.", |replica| {
-        replica.group().applied().borrow().map_or(0, |mark| mark.index)
-    }),
+    OfGroup("broker_group_elections_won", Counter, "Times this node became the leader.", Replica::elections_won),
+    OfGroup(
+        "broker_group_log_damaged",
+        Gauge,
+        "1 while a missing or corrupt part of the log is not repaired.",
+        |replica| u64::from(replica.group().log_damage().is_some()),
+    ),
     OfGroup("broker_group_installed_snapshots", Counter, "Snapshots that were installed.", |replica| {
         replica.group().installed_snapshots()
     }),
@@ -51,11 +56,6 @@ const OF_GROUPS: &[OfGroup] = &[
     }),
     OfGroup("broker_group_repaired_entries", Counter, "Corrupt log entries repaired.", |replica| {
         replica.group().scrub_counts().repaired()
-    }),
-    OfGroup("broker_group_log_file_bytes", Gauge, "Size of the log files.", |replica| cleaner(replica).file_bytes),
-    OfGroup("broker_group_log_live_bytes", Gauge, "Size of the live batches.", |replica| cleaner(replica).live_bytes),
-    OfGroup("broker_group_log_reclaimable_bytes", Gauge, "Bytes that a full cleaning would free.", |replica| {
-        cleaner(replica).reclaimable_bytes
     }),
     OfGroup("broker_group_cleaner_freed_bytes", Counter, "Bytes that the cleaner has freed.", |replica| {
         cleaner(replica).freed_bytes
@@ -90,6 +90,36 @@ const OF_GROUPS: &[OfGroup] = &[
     OfGroup("group_offsets_expired", Counter, "Committed offsets that expired.", Replica::expired_offsets),
 ];
 
+/// The name, help text and value of a gauge with one series per broker group whose value is known.
+struct IfKnown(&'static str, &'static str, fn(&Replica) -> Option<u64>);
+
+const IF_KNOWN: &[IfKnown] = &[
+    IfKnown("broker_group_applied_index", "Log index of the last applied entry.", |replica| {
+        replica.group().applied().borrow().map(|mark| mark.index)
+    }),
+    IfKnown("broker_group_voters", "Replicas that vote.", |replica| {
+        Some(replica.group().voter_count() as u64).filter(|count| *count > 0)
+    }),
+    IfKnown("broker_group_in_sync_replicas", "Leader only: voters that are reachable and do not lag.", |replica| {
+        in_sync_replicas(replica).map(|count| count as u64)
+    }),
+    IfKnown("broker_group_log_file_bytes", "Size of the log files.", |replica| Some(measured(replica)?.file_bytes)),
+    IfKnown("broker_group_log_live_bytes", "Size of the live batches.", |replica| Some(measured(replica)?.live_bytes)),
+    IfKnown("broker_group_log_reclaimable_bytes", "Bytes that a full cleaning would free.", |replica| {
+        Some(measured(replica)?.reclaimable_bytes)
+    }),
+];
+
+/// The name, help text and value of a counter with one series per topic.
+struct OfTopic(&'static str, &'static str, fn(Traffic) -> u64);
+
+const OF_TOPICS: &[OfTopic] = &[
+    OfTopic("topic_records_in", "Records acknowledged.", |traffic| traffic.produced.records),
+    OfTopic("topic_bytes_in", "Bytes acknowledged.", |traffic| traffic.produced.bytes),
+    OfTopic("topic_records_out", "Records read by consumers.", |traffic| traffic.consumed.records),
+    OfTopic("topic_bytes_out", "Bytes read by consumers.", |traffic| traffic.consumed.bytes),
+];
+
 impl fmt::Debug for Broker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Broker").finish_non_exhaustive()
@@ -100,6 +130,8 @@ impl Collector for Broker {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         self.encode_node(&mut encoder)?;
         self.encode_groups(&mut encoder)?;
+        self.encode_latencies(&mut encoder)?;
+        self.encode_partition_counts(&mut encoder)?;
         self.encode_transactions(&mut encoder)?;
         self.encode_topics(&mut encoder)
     }
@@ -140,6 +172,7 @@ impl Broker {
         let cluster = &self.0.replicas.cluster;
         let space = cluster.disk_space();
         for (name, help, value) in [
+            ("node_uptime_seconds", "Time since the node started.", self.0.replicas.system().now_ms() / 1_000),
             ("node_disk_free_bytes", "Free bytes of the data directory's disk.", space.usage.free_bytes),
             ("node_disk_total_bytes", "Size of the data directory's disk.", space.usage.total_bytes),
             ("node_read_only", "1 while the disk is nearly full.", u64::from(space.state != DiskState::Writable)),
@@ -147,13 +180,49 @@ impl Broker {
         ] {
             family(encoder, name, Gauge, help, [(Labels::new(), value)])?;
         }
-        Ok(())
+        let members = self.0.replicas.system().group().members();
+        let peers = members.iter().map(|view| view.node_id).filter(|node| *node != self.0.replicas.node_id);
+        let peers = peers.map(|node| (vec![("peer", node.to_string())], u64::from(self.0.metadata.is_alive(node))));
+        family(encoder, "node_peer_reachable", Gauge, "1 if the other node responded to the last probe.", peers)
+    }
+
+    fn encode_latencies(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
+        let counters = &self.0.partitions.counters;
+        let modes =
+            Durability::ALL.map(|mode| (vec![("durability", mode.to_string())], counters.produce_latency(mode)));
+        histograms(encoder, "produce_seconds", "Time from the arrival of a batch to its ack point.", modes)?;
+        let flushes =
+            self.0.replicas.all().map(|replica| (of_group(replica.id()), replica.group().log().flush_latency()));
+        histograms(encoder, "broker_group_fsync_seconds", "Duration of the commit log's flushes.", flushes)
+    }
+
+    /// The counts are absent until this node knows the topics.
+    fn encode_partition_counts(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
+        let catalog = self.0.metadata.catalog();
+        let mut hosted = BTreeMap::<BrokerGroupId, u64>::new();
+        for group in catalog.topics().flat_map(|topic| &topic.row.partitions) {
+            *hosted.entry(*group).or_default() += 1;
+        }
+        let count = |is_counted: fn(&Replica) -> bool| {
+            let replicas = self.0.replicas.all().filter(|replica| is_counted(replica));
+            let partitions: u64 = replicas.filter_map(|replica| hosted.get(&replica.id())).sum();
+            catalog.initialized.then_some((Labels::new(), partitions))
+        };
+        family(encoder, "partitions_led", Gauge, "Partitions that this node leads.", count(has_lease))?;
+        let help = "Partitions that this node leads and that have a voter which is unreachable or lags.";
+        family(encoder, "partitions_under_replicated", Gauge, help, count(is_under_replicated))?;
+        let help = "Partitions for which this node reaches no leader that a quorum confirms.";
+        family(encoder, "partitions_offline", Gauge, help, count(is_offline))
     }
 
     fn encode_groups(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
         let replicas = &self.0.replicas;
         for &OfGroup(name, kind, help, value) in OF_GROUPS {
             family(encoder, name, kind, help, replicas.all().map(|replica| (of_group(replica.id()), value(replica))))?;
+        }
+        for &IfKnown(name, help, value) in IF_KNOWN {
+            let known = replicas.all().filter_map(|replica| Some((of_group(replica.id()), value(replica)?)));
+            family(encoder, name, Gauge, help, known)?;
         }
         let is_guarded = |group: BrokerGroupId| u64::from(replicas.cluster.guard().is_guarded(group));
         let guarded = replicas.all().map(|replica| (of_group(replica.id()), is_guarded(replica.id())));
@@ -178,30 +247,34 @@ impl Broker {
 
     fn encode_transactions(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
         let shards = self.0.transactions.shards.iter().filter(|(group, _)| !group.is_system());
-        let stats: Vec<_> = shards.map(|(group, shard)| (of_group(*group), *shard.stats.lock())).collect();
+        let stats: Vec<_> = shards.map(|(group, shard)| (*group, *shard.stats.lock())).collect();
+        // Only the coordinator knows the open transactions.
+        let coordinated =
+            stats.iter().filter(|(group, _)| self.0.replicas.get(*group).is_ok_and(|replica| replica.serves()));
         let of =
-            |value: fn(&TransactionStats) -> u64| stats.iter().map(move |(labels, of)| (labels.clone(), value(of)));
+            |value: fn(&TransactionStats) -> u64| stats.iter().map(move |(group, of)| (of_group(*group), value(of)));
         family(
             encoder,
             "kafka_transactions_open",
             Gauge,
             "Kafka transactions that are not complete.",
-            of(|of| of.open),
+            coordinated.clone().map(|(group, of)| (of_group(*group), of.open)),
         )?;
         family(encoder, "kafka_transaction_commits", Counter, "Committed Kafka transactions.", of(|of| of.commits))?;
         family(encoder, "kafka_transaction_aborts", Counter, "Aborted Kafka transactions.", of(|of| of.aborts))?;
         let help = "Age of the oldest Kafka transaction that is not complete.";
         let mut metric = encoder.encode_descriptor("kafka_transaction_oldest_age_seconds", help, None, Gauge)?;
-        for (labels, of) in &stats {
+        for (group, of) in coordinated {
             let age_ms = of.oldest.map_or(0, |started| non_negative(now().0.saturating_sub(started.0)));
-            metric.encode_family(labels)?.encode_gauge(&Duration::from_millis(age_ms).as_secs_f64())?;
+            let labels = of_group(*group);
+            metric.encode_family(&labels)?.encode_gauge(&Duration::from_millis(age_ms).as_secs_f64())?;
         }
         Ok(())
     }
 
     fn encode_topics(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
         let catalog = self.0.metadata.catalog();
-        let led: Vec<_> = self.led_partitions(&catalog).collect();
+        let led: Vec<_> = self.partition_ends(&catalog).collect();
         let visible = led.iter().map(|(topic, at, ends)| (of_partition(topic, at), non_negative(ends.0.0)));
         family(encoder, "partition_high_watermark", Gauge, "First offset that consumers may not see yet.", visible)?;
         let log_ends = led.iter().map(|(topic, at, ends)| (of_partition(topic, at), non_negative(ends.1.0)));
@@ -214,14 +287,24 @@ impl Broker {
         let help = "Offsets from the last stable offset to the high watermark.";
         family(encoder, "partition_last_stable_offset_lag", Gauge, help, unstable)?;
 
-        let mut retained = BTreeMap::<&str, u64>::new();
+        let mut retained = BTreeMap::<&str, Option<u64>>::new();
         for (topic, at, _) in &led {
             let Ok(replica) = self.0.replicas.get(topic.row.partitions[at.partition as usize]) else { continue };
-            // An unreadable state stops its replica elsewhere.
-            let bytes = reader::partition_size_bytes(&*replica.tables(), *at).unwrap_or_default();
-            *retained.entry(&topic.row.name).or_default() += bytes.unwrap_or(0);
+            // One unreadable partition makes the topic's size unknown.
+            let bytes = reader::partition_size_bytes(&*replica.tables(), *at).ok().flatten();
+            let sum = retained.entry(&topic.row.name).or_insert(Some(0));
+            *sum = sum.zip(bytes).map(|(sum, bytes)| sum + bytes);
         }
-        let retained = retained.into_iter().map(|(topic, bytes)| (vec![("topic", topic.to_owned())], bytes));
+        // A leader's counters start at zero, so that a rate includes the first records. A former leader keeps its own.
+        let traffic = catalog.topics().map(|topic| (topic.row.name.as_str(), topic.counters.traffic()));
+        let traffic: Vec<_> =
+            traffic.filter(|(name, traffic)| *traffic != Traffic::default() || retained.contains_key(name)).collect();
+        for &OfTopic(name, help, value) in OF_TOPICS {
+            let series = traffic.iter().map(|&(topic, traffic)| (vec![("topic", topic.to_owned())], value(traffic)));
+            family(encoder, name, Counter, help, series)?;
+        }
+        let retained =
+            retained.into_iter().filter_map(|(topic, bytes)| Some((vec![("topic", topic.to_owned())], bytes?)));
         family(
             encoder,
             "topic_retained_bytes",
@@ -292,7 +375,7 @@ impl Broker {
     }
 
     /// The partitions that this node leads, with their topics, high watermarks and log ends.
-    fn led_partitions<'a>(
+    fn partition_ends<'a>(
         &'a self,
         catalog: &'a MetadataImage,
     ) -> impl Iterator<Item = (&'a Topic, TopicPartition, (Offset, Offset))> {
@@ -323,6 +406,42 @@ fn family(
         }
     }
     Ok(())
+}
+
+/// Encodes a latency histogram with all its series.
+fn histograms(
+    encoder: &mut DescriptorEncoder,
+    name: &str,
+    help: &str,
+    series: impl IntoIterator<Item = (Labels, LatencyCounts)>,
+) -> fmt::Result {
+    let mut metric = encoder.encode_descriptor(name, help, None, Histogram)?;
+    for (labels, counts) in series {
+        prometheus::encode_latency(&mut metric.encode_family(&labels)?, &counts)?;
+    }
+    Ok(())
+}
+
+fn has_lease(replica: &Replica) -> bool {
+    replica.group().lease_is_valid(replica.leadership().term)
+}
+
+/// `None` unless this node is the confirmed leader and has probed its followers.
+fn in_sync_replicas(replica: &Replica) -> Option<usize> {
+    replica.peer_health().in_sync_replicas.filter(|_| has_lease(replica))
+}
+
+fn is_under_replicated(replica: &Replica) -> bool {
+    in_sync_replicas(replica).is_some_and(|count| count < replica.group().voter_count())
+}
+
+fn is_offline(replica: &Replica) -> bool {
+    replica.leadership().leader.is_none() || replica.peer_health().leader_missed >= LEADER_MISSED_MAX
+}
+
+/// The cleaner's status, once its sizes are known.
+fn measured(replica: &Replica) -> Option<CleanerStatus> {
+    Some(cleaner(replica)).filter(|status| status.is_measured)
 }
 
 fn cleaner(replica: &Replica) -> CleanerStatus {

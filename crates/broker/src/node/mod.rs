@@ -5,6 +5,8 @@ pub(crate) mod broker;
 pub(crate) mod exposure;
 pub(crate) mod message_api;
 pub(crate) mod metrics;
+pub(crate) mod overview;
 mod quota_api;
+mod sampler;
 pub(crate) mod start;
 mod transaction_api;

@@ -88,7 +88,10 @@ impl Broker {
         let parts = Parts::new(&options);
         let store = RocksStore(StoreBudget::new(settings.write_buffer_bytes, settings.block_cache_bytes));
         let cluster = Cluster::start(options, parts.factory(store), parts.taps())?;
-        Ok(Self::assemble(settings, parts, cluster, handle))
+        let broker = Self::assemble(settings, parts, cluster, handle);
+        let _runtime = handle.enter();
+        broker.start_sampler();
+        Ok(broker)
     }
 
     /// Like [`Broker::start`], but on the caller's runtime and with a custom store. For the simulation, which allows no
@@ -123,7 +126,8 @@ impl Broker {
             default_partitions: settings.num_partitions,
             producer_ids: Arc::default(),
         };
-        let partitions = PartitionService { replicas: replicas.clone(), metadata: metadata.clone() };
+        let partitions =
+            PartitionService { replicas: replicas.clone(), metadata: metadata.clone(), counters: Arc::default() };
         let config = GroupConfig {
             initial_rebalance_delay_ms: settings.group_initial_rebalance_delay_ms,
             ..GroupConfig::default()
@@ -148,8 +152,19 @@ impl Broker {
             traces: Arc::new(traces),
             settings: settings.clone(),
         };
-        let services =
-            Services { settings, replicas, metadata, controller, partitions, groups, transactions, deferred, pop };
+        let services = Services {
+            settings,
+            replicas,
+            metadata,
+            controller,
+            partitions,
+            groups,
+            stored_figures: Arc::default(),
+            transactions,
+            deferred,
+            pop,
+            history: Arc::default(),
+        };
         for input in inputs {
             spawn_replica_tasks(&services, input);
         }
@@ -192,7 +207,7 @@ fn start_transactions(
     partitions: &PartitionService,
     groups: &GroupCoordinator,
 ) -> Arc<TransactionService> {
-    let PartitionService { replicas, metadata } = partitions.clone();
+    let PartitionService { replicas, metadata, .. } = partitions.clone();
     let (mut shards, mut queues) = (BTreeMap::new(), Vec::new());
     for replica in replicas.all() {
         let (shard, queue) = Shard::new(replica.clone());

@@ -14,6 +14,7 @@ use duolog_types::{
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::activity::Volume;
 use crate::api::{AbortedTransaction, EpochCheck, EpochEnd, Fetch, FetchPartition, Fetched, ItemResult};
 use crate::error::BrokerError;
 use crate::metadata::image::PartitionLocation;
@@ -54,6 +55,12 @@ pub(crate) async fn fetch(service: &PartitionService, fetch: Fetch) -> Vec<ItemR
             || ready_bytes >= usize::try_from(fetch.bytes_min).unwrap_or(0)
             || Instant::now() >= deadline
         {
+            for (located, response) in located.iter().zip(&responses) {
+                if let (Ok((location, _)), Ok(fetched)) = (located, response) {
+                    let volumes = fetched.records.iter().map(|batch| Volume::of_batch(batch));
+                    service.counters.count_consumed(&location.topic.counters, volumes);
+                }
+            }
             return responses;
         }
         if registrations.is_empty() {

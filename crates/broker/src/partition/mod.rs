@@ -14,6 +14,7 @@ pub(crate) mod validator;
 
 use std::sync::Arc;
 
+use crate::activity::NodeCounters;
 use crate::metadata::cache::MetadataCache;
 use crate::replica::manager::ReplicaManager;
 
@@ -22,4 +23,5 @@ use crate::replica::manager::ReplicaManager;
 pub(crate) struct PartitionService {
     pub(crate) replicas: Arc<ReplicaManager>,
     pub(crate) metadata: Arc<MetadataCache>,
+    pub(crate) counters: Arc<NodeCounters>,
 }

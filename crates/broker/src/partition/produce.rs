@@ -16,10 +16,11 @@ use futures_util::future::join_all;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use crate::activity::Volume;
 use crate::api::{Acks, ItemResult, ProducePartition, Produced};
 use crate::clock::now;
 use crate::error::BrokerError;
-use crate::metadata::image::PartitionLocation;
+use crate::metadata::image::{PartitionLocation, Topic};
 use crate::partition::PartitionService;
 use crate::partition::split_delayed::{Part, split};
 use crate::partition::validator::{batch_error, kafka_rules};
@@ -45,7 +46,7 @@ pub(crate) async fn produce(
     // `join_all` may yield before it has polled every future once.
     let begun: Vec<_> =
         partitions.into_iter().map(|partition| begin(service, partition, acks, Origin::Producer)).collect();
-    join_all(begun.into_iter().map(|begun| async move { begun?.finish(began).await })).await
+    join_all(begun.into_iter().map(|begun| async move { begun?.finish(service, began).await })).await
 }
 
 /// Produces an internal batch, visible at once. The topic's limits do not apply: a record that one topic accepted must
@@ -58,7 +59,7 @@ pub(crate) async fn produce_own(
     wanted: ProducePartition,
     timeout_ms: i32,
 ) -> ItemResult<Produced> {
-    begin(service, wanted, Acks::All { timeout_ms }, Origin::Broker)?.finish(Instant::now()).await
+    begin(service, wanted, Acks::All { timeout_ms }, Origin::Broker)?.finish(service, Instant::now()).await
 }
 
 /// The source of a batch.
@@ -79,6 +80,9 @@ pub(crate) struct PendingBatch {
     log_start: Offset,
     extra_replicas: ExtraReplicas,
     timeout: Duration,
+    topic: Arc<Topic>,
+    volume: Volume,
+    durability: Durability,
 }
 
 /// A partition's batch that this node can accept.
@@ -140,17 +144,28 @@ impl ValidBatch {
             }
             Acks::All { .. } | Acks::Leader => (ExtraReplicas::NONE, WAIT_MAX),
         };
-        let is_split = split.is_some();
+        let (is_split, volume) = (split.is_some(), Volume::of_batch(batch.bytes()));
+        let (durability, _) = effective_durability(&location, acks, transaction.is_some());
         let parts = split.unwrap_or_else(|| vec![Part { batch, deferred: None, split_position: None }]);
         let submit = |part| submit_batch(&location, &replica, part, acks, transaction);
         let responses = parts.into_iter().map(submit).collect::<ItemResult<_>>()?;
-        Ok(PendingBatch { replica, responses, is_split, log_start, extra_replicas, timeout })
+        Ok(PendingBatch {
+            replica,
+            responses,
+            is_split,
+            log_start,
+            extra_replicas,
+            timeout,
+            topic: location.topic,
+            volume,
+            durability,
+        })
     }
 }
 
 impl PendingBatch {
     /// Waits for the ack point. `began` is the start of the request's timeout.
-    pub(crate) async fn finish(self, began: Instant) -> ItemResult<Produced> {
+    pub(crate) async fn finish(self, service: &PartitionService, began: Instant) -> ItemResult<Produced> {
         let deadline = began + self.timeout;
         // Records with different delivery times have no common offset. Clients count up from the base offset (only
         // Java's understands −1), so it is low enough that all results stay negative.
@@ -164,6 +179,7 @@ impl PendingBatch {
             let lease = lease.or(kept.and_then(|produced| produced.lease));
             kept = Some(Produced { base_offset, log_append_time, log_start_offset: self.log_start, lease });
         }
+        service.counters.count_produced(&self.topic.counters, self.volume, self.durability, began.elapsed());
         Ok(kept.expect("a valid batch has a record"))
     }
 }
@@ -255,13 +271,7 @@ pub(crate) fn submit_batch(
     transaction: Option<TransactionalWrite>,
 ) -> ItemResult<PendingResponse> {
     let (Part { batch, deferred, split_position }, config, arrival) = (part, &location.topic.row.config, now());
-    let (mut durability, mut flush) = location.durability();
-    if transaction.is_some() {
-        // Otherwise an acknowledged batch could be lost while the rest of its transaction commits.
-        (durability, flush) = (Durability::SYNC_SYNC, FlushPolicy::Now);
-    } else if acks == Acks::Leader && location.is_settled && config.acks_select_replication() {
-        durability.replication = ReplicationMode::Async;
-    }
+    let (durability, flush) = effective_durability(location, acks, transaction.is_some());
     let size_bytes = batch.size_bytes();
     let item = ProduceItem {
         waiter: replica.sequencer().waiter(),
@@ -278,6 +288,23 @@ pub(crate) fn submit_batch(
         log_append_time: (config.timestamp_type() == TimestampType::LogAppendTime).then_some(arrival),
     };
     submit(replica, item.into(), size_bytes)
+}
+
+/// The mode and flush policy that a batch is written with.
+pub(crate) fn effective_durability(
+    location: &PartitionLocation,
+    acks: Acks,
+    in_transaction: bool,
+) -> (Durability, FlushPolicy) {
+    if in_transaction {
+        // Otherwise an acknowledged batch could be lost while the rest of its transaction commits.
+        return (Durability::SYNC_SYNC, FlushPolicy::Now);
+    }
+    let (mut durability, flush) = location.durability();
+    if acks == Acks::Leader && location.is_settled && location.topic.row.config.acks_select_replication() {
+        durability.replication = ReplicationMode::Async;
+    }
+    (durability, flush)
 }
 
 /// Shortens the flush delay of a half message: its producer is about to end the transaction, which needs the message

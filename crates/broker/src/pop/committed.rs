@@ -10,7 +10,7 @@ use crate::pop::PopService;
 use crate::replica::storage;
 
 /// The metadata of offsets that the broker commits for pop consumers.
-const MARK: &str = "duolog.pop";
+pub(crate) const MARK: &str = "duolog.pop";
 /// A commit up to this much older than the group's last activity may still be new. The coordinator has a different
 /// clock, and a deposed leader may have continued without seeing the commit.
 const GRACE_MS: i64 = 10_000;

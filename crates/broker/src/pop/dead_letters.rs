@@ -122,7 +122,7 @@ mod tests {
             rows.put(TableId::Catalog, keys::catalog_topic(TopicId(number.to_be_bytes())), codec::encode(&row));
         }
         tables.write(&rows).unwrap();
-        MetadataImage::read(&tables).unwrap()
+        MetadataImage::read(&tables, &MetadataImage::default()).unwrap()
     }
 
     #[test]

@@ -17,7 +17,7 @@
 
 mod ack;
 mod acked;
-mod committed;
+pub(crate) mod committed;
 mod dead_letters;
 mod filter;
 mod offset_sync;

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use super::filter::Compiled;
 use super::read::{self, DECOMPRESSED_BYTES_MAX, READ_BYTES, SCAN_BYTES_MAX};
+use crate::activity::Volume;
 use crate::api::messages::{Pull, Pulled};
 use crate::api::{EpochCheck, ItemResult};
 use crate::error::BrokerError;
@@ -34,6 +35,8 @@ pub(crate) async fn pull(service: &PopService, pull: Pull) -> ItemResult<Pulled>
         let read = || read(&replica, &location, &at, served.last_stable_offset, &filter);
         let pulled = disk_read::from_offset(&replica, location.partition, next_offset, read).await?;
         if !pulled.records.is_empty() || Instant::now() >= deadline {
+            let volumes = pulled.records.iter().map(Volume::of_record);
+            service.partitions.counters.count_consumed(&location.topic.counters, volumes);
             return Ok(pulled);
         }
         let is_at_end = pulled.next_offset >= served.last_stable_offset || pulled.next_offset == next_offset;

@@ -19,6 +19,7 @@ use super::queues::{Queue, QueueHandle};
 use super::read::{self, DECOMPRESSED_BYTES_MAX, READ_BYTES, SCAN_BYTES_MAX};
 use super::undelivered::Undelivered;
 use super::{after, dead_letters, locate, start_position};
+use crate::activity::Volume;
 use crate::api::messages::{DeliveredMessage, ReceiptHandle, Receive};
 use crate::api::{EpochCheck, ItemResult};
 use crate::clock::now;
@@ -82,6 +83,11 @@ pub(crate) async fn receive(service: &PopService, request: Receive) -> ItemResul
         }
         if !popped.delivered.is_empty() || Instant::now() >= deadline {
             undelivered.disarm();
+            // All partitions belong to one topic.
+            if let Some((located, _)) = locations.first() {
+                let volumes = popped.delivered.iter().map(|message| Volume::of_record(&message.record));
+                service.partitions.counters.count_consumed(&located.topic.counters, volumes);
+            }
             return Ok(popped.delivered);
         }
         if registrations.is_empty() {

@@ -87,6 +87,10 @@ pub(crate) struct Replica {
     sequencer: SequencerHandle,
     validator: Mutex<EntryValidator>,
     listeners: Vec<Arc<dyn ReplicaListener>>,
+    /// Terms in which this node became the leader since startup.
+    elections_won: AtomicU64,
+    /// The last entry that was logged as having a corrupt batch.
+    logged_corrupt: Mutex<Option<LogIndex>>,
     /// Batches accepted ahead of the replicated sequence since startup.
     ahead: AtomicU64,
     /// Oversized records skipped since startup.
@@ -119,6 +123,8 @@ pub(crate) struct PeerHealth {
     pub(crate) leader_missed: u32,
     /// Whether too few voters have free disk space for a quorum.
     pub(crate) are_short_of_disk: bool,
+    /// On the leader, the voters that are reachable and do not lag, the leader included.
+    pub(crate) in_sync_replicas: Option<usize>,
 }
 
 impl Replica {
@@ -143,6 +149,8 @@ impl Replica {
             sequencer,
             validator: Mutex::new(EntryValidator::default()),
             listeners,
+            elections_won: AtomicU64::new(0),
+            logged_corrupt: Mutex::new(None),
             ahead: AtomicU64::new(0),
             unreadable: AtomicU64::new(0),
             expired_offsets: AtomicU64::new(0),
@@ -151,7 +159,7 @@ impl Replica {
             topics_version: AtomicU64::new(0),
             committing: Mutex::default(),
             // Assume healthy peers until the first probe.
-            peer_health: Mutex::new(PeerHealth { leader_missed: 0, are_short_of_disk: false }),
+            peer_health: Mutex::new(PeerHealth { leader_missed: 0, are_short_of_disk: false, in_sync_replicas: None }),
         });
         (replica, queues)
     }
@@ -327,6 +335,10 @@ impl Replica {
 
     pub(crate) fn sequencer(&self) -> &SequencerHandle {
         &self.sequencer
+    }
+
+    pub(crate) fn elections_won(&self) -> u64 {
+        self.elections_won.load(Ordering::Relaxed)
     }
 
     /// Counts a batch that was accepted ahead of the replicated sequence.

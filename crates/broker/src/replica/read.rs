@@ -56,8 +56,11 @@ fn verify(replica: &Replica, batch: &StoredBatch, read: BatchRead) -> ItemResult
             Err(error) => error.to_string(),
             Ok(_) => format!("log entry {index}, byte {}: {found}", batch.location.start),
         };
-        tracing::error!(broker_group = %replica.id(), %partition, offset = %batch.base_offset, log_index = %index,
-            "a stored batch is corrupt and is not served: {cause}");
+        // Consumers retry until the batch is repaired.
+        if replica.logged_corrupt.lock().replace(index) != Some(index) {
+            tracing::error!(broker_group = %replica.id(), %partition, offset = %batch.base_offset, log_index = %index,
+                "a stored batch is corrupt and is not served: {cause}");
+        }
         BrokerError::Storage(cause)
     })
 }

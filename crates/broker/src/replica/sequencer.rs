@@ -201,6 +201,7 @@ impl Task {
         self.leading = leading;
         if let Some(term) = leading {
             tracing::info!(broker_group = %self.replica.id(), %term, "became leader");
+            self.replica.elections_won.fetch_add(1, Ordering::Relaxed);
             let output = self.sequencer.start(term, 0);
             self.execute(output).await;
         }

@@ -88,7 +88,7 @@ pub(crate) async fn produce(
     };
     let pending: Vec<_> = batches.into_iter().map(submit).collect();
     drop(turn);
-    join_all(pending.into_iter().map(|pending| async move { pending?.finish(began).await })).await
+    join_all(pending.into_iter().map(|pending| async move { pending?.finish(&service.partitions, began).await })).await
 }
 
 /// The producer of a transactional batch.

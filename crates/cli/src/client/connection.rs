@@ -13,7 +13,7 @@ use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, Str
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::{Address, Api, ClientError, text};
-use crate::security::{Login, Security, Stream};
+use crate::connection::{Login, Security, Stream};
 
 /// A response that declares a larger size is invalid.
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
@@ -30,45 +30,78 @@ pub(super) struct Connection {
     offered: BTreeMap<i16, (i16, i16)>,
 }
 
+/// Tells a Kafka port from an HTTP port, without sending credentials. An HTTP port answers a Kafka request with an
+/// error status, whereas a Kafka port would close the connection of an HTTP request and log a warning.
+///
+/// # Errors
+/// The port is unreachable, or speaks neither protocol.
+pub(crate) async fn is_kafka_port(
+    address: &Address,
+    security: &Security,
+    limit: Duration,
+) -> Result<bool, ClientError> {
+    match Connection::connect(address, security, limit).await {
+        Ok(_) => Ok(true),
+        Err(ClientError::HttpPort { .. }) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+/// Explains a closed connection. A listener that requires a login closes it at the first request, without a reason. Only
+/// such a listener accepts a SASL handshake or lists mechanisms.
+pub(super) async fn check_no_login_is_required(
+    address: &Address,
+    security: &Security,
+    limit: Duration,
+) -> Result<(), ClientError> {
+    let Ok(mut connection) = Connection::connect(address, security, limit).await else { return Ok(()) };
+    let request = SaslHandshakeRequest::default().with_mechanism(text("SCRAM-SHA-256"));
+    match connection.exchange("SaslHandshake", SASL_VERSION, &request, limit).await {
+        Ok(response) if response.error_code != ResponseError::IllegalSaslState.code() => {
+            let reason = "the node requires a login; set --username and --password".to_owned();
+            Err(ClientError::Login { address: address.clone(), reason })
+        }
+        _ => Ok(()),
+    }
+}
+
 impl Connection {
     pub(super) async fn open(address: &Address, security: &Security, limit: Duration) -> Result<Self, ClientError> {
-        let reason = |reason: String| ClientError::Connect { address: address.clone(), reason };
+        let mut connection = Self::connect(address, security, limit).await?;
+        if let Some(login) = &security.login {
+            connection.log_in(login, limit).await?;
+        }
+        Ok(connection)
+    }
+
+    /// Connects and exchanges ApiVersions.
+    async fn connect(address: &Address, security: &Security, limit: Duration) -> Result<Self, ClientError> {
+        let failed = |reason: String| ClientError::Connect { address: address.clone(), reason };
         let connecting = tokio::time::timeout(limit, security.connect(address));
         let stream = match connecting.await {
             Ok(Ok(stream)) => stream,
             Ok(Err(error)) if error.kind() == std::io::ErrorKind::InvalidData => {
                 return Err(ClientError::Login { address: address.clone(), reason: error.to_string() });
             }
-            Ok(Err(error)) => return Err(reason(error.to_string())),
-            Err(_) => return Err(reason(format!("timed out after {} ms", limit.as_millis()))),
+            Ok(Err(error)) => return Err(failed(error.to_string())),
+            Err(_) => return Err(failed(format!("timed out after {} ms", limit.as_millis()))),
         };
         let mut connection =
             Self { address: address.clone(), stream, next_correlation_id: 0, offered: BTreeMap::new() };
         let request = ApiVersionsRequest::default();
         let response = connection.exchange("ApiVersions", API_VERSIONS_VERSION, &request, limit).await;
-        let response = response.map_err(|error| reason(format!("{error}; {}", security.closed_hint())))?;
+        let response = response.map_err(|error| match error {
+            // With TLS 1.3, a node rejects a client's certificate after the handshake.
+            ClientError::Disconnected { reason, .. } if reason.contains("fatal alert") => ClientError::Login {
+                address: address.clone(),
+                reason: format!("{reason}; check --tls-cert and --tls-key"),
+            },
+            ClientError::Disconnected { reason, .. } => failed(format!("{reason}; is this an HTTP or a Kafka port?")),
+            other => other,
+        })?;
         connection.offered =
             response.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version))).collect();
-        match &security.login {
-            Some(login) => connection.log_in(login, limit).await?,
-            None => connection.check_no_login_is_required(limit).await?,
-        }
         Ok(connection)
-    }
-
-    /// A listener that requires a login would close the connection at the first request, without a reason. Only such a
-    /// listener accepts a SASL handshake or lists mechanisms.
-    async fn check_no_login_is_required(&mut self, limit: Duration) -> Result<(), ClientError> {
-        if !self.offered.contains_key(&SaslHandshakeRequest::KEY) {
-            return Ok(());
-        }
-        let request = SaslHandshakeRequest::default().with_mechanism(text("SCRAM-SHA-256"));
-        let response = self.exchange("SaslHandshake", SASL_VERSION, &request, limit).await?;
-        if response.error_code == ResponseError::IllegalSaslState.code() {
-            return Ok(());
-        }
-        let reason = "the node requires a login; set --username and --password".to_owned();
-        Err(ClientError::Login { address: self.address.clone(), reason })
     }
 
     async fn log_in(
@@ -134,10 +167,13 @@ impl Connection {
         })?;
         let id = self.next_correlation_id;
         self.next_correlation_id = id.wrapping_add(1);
-        match tokio::time::timeout(limit, self.round_trip::<R>(id, version, &frame)).await {
+        let result = tokio::time::timeout(limit, self.round_trip::<R>(id, version, &frame)).await;
+        let address = || self.address.clone();
+        match result {
             Ok(Ok(response)) => Ok(response),
-            Ok(Err(reason)) => Err(ClientError::Disconnected { address: self.address.clone(), api, reason }),
-            Err(_) => Err(ClientError::TimedOut { address: self.address.clone(), api, limit_ms: limit.as_millis() }),
+            Ok(Err(Failure::Http)) => Err(ClientError::HttpPort { address: address() }),
+            Ok(Err(Failure::Other(reason))) => Err(ClientError::Disconnected { address: address(), api, reason }),
+            Err(_) => Err(ClientError::TimedOut { address: address(), api, limit_ms: limit.as_millis() }),
         }
     }
 
@@ -156,25 +192,33 @@ impl Connection {
         Ok(frame)
     }
 
-    async fn round_trip<R: Request>(&mut self, id: i32, version: i16, frame: &[u8]) -> Result<R::Response, String> {
-        let io = |error: std::io::Error| format!("connection closed ({error})");
+    async fn round_trip<R: Request>(&mut self, id: i32, version: i16, frame: &[u8]) -> Result<R::Response, Failure> {
+        let io = |error: std::io::Error| Failure::Other(format!("connection closed ({error})"));
         self.stream.write_all(frame).await.map_err(io)?;
         self.stream.flush().await.map_err(io)?;
-        let length = self.stream.read_u32().await.map_err(io)? as usize;
-        if length == u32::from_be_bytes(*b"HTTP") as usize {
-            return Err("this is an HTTP port".to_owned());
+        let length = self.stream.read_u32().await.map_err(io)?;
+        if length.to_be_bytes() == *b"HTTP" {
+            return Err(Failure::Http);
         }
+        let length = length as usize;
         if length > RESPONSE_BYTES_MAX {
-            return Err(format!("response size of {length} bytes exceeds the limit of {RESPONSE_BYTES_MAX}"));
+            let reason = format!("response size of {length} bytes exceeds the limit of {RESPONSE_BYTES_MAX}");
+            return Err(Failure::Other(reason));
         }
         // Allocate as bytes arrive, not from the declared length.
         let mut response = Vec::new();
         let read = (&mut self.stream).take(length as u64).read_to_end(&mut response).await.map_err(io)?;
         if read < length {
-            return Err(format!("connection closed after {read} of {length} bytes"));
+            return Err(Failure::Other(format!("connection closed after {read} of {length} bytes")));
         }
-        decode::<R>(id, version, response.into())
+        decode::<R>(id, version, response.into()).map_err(Failure::Other)
     }
+}
+
+/// What arrived instead of a Kafka response.
+enum Failure {
+    Http,
+    Other(String),
 }
 
 fn decode<R: Request>(id: i32, version: i16, mut reply: Bytes) -> Result<R::Response, String> {

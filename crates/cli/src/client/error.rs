@@ -8,12 +8,18 @@ use super::Address;
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// The connection attempt failed.
-    #[error("cannot connect to {address}: {reason}; is a node running there, and is this its Kafka port?")]
+    #[error("cannot connect to {address}: {reason}")]
     Connect {
         /// The node.
         address: Address,
         /// The cause.
         reason: String,
+    },
+    /// The port responded with HTTP.
+    #[error("{address} is an HTTP port, not a Kafka port")]
+    HttpPort {
+        /// The node.
+        address: Address,
     },
     /// The TLS handshake or the login failed. A retry would fail too.
     #[error("cannot log in to {address}: {reason}")]
@@ -76,7 +82,7 @@ pub enum ClientError {
         message: String,
     },
     /// A partition currently has no leader, or a group no coordinator.
-    #[error("{what} currently has no leader; run `duolog cluster health` for the cause")]
+    #[error("{what} currently has no leader")]
     NoLeader {
         /// The partition or the group.
         what: String,
@@ -94,24 +100,14 @@ impl ClientError {
     pub(crate) fn is_retriable(&self) -> bool {
         match self {
             Self::Connect { .. } | Self::Disconnected { .. } | Self::TimedOut { .. } | Self::NoLeader { .. } => true,
-            Self::Login { .. } | Self::NotOffered { .. } | Self::Request { .. } => false,
+            Self::HttpPort { .. } | Self::Login { .. } | Self::NotOffered { .. } | Self::Request { .. } => false,
             Self::Rejected { code, .. } => code.is_retriable(),
         }
     }
 
-    /// Whether the request may have taken effect despite the error.
-    pub(crate) fn may_be_done(&self) -> bool {
-        match self {
-            Self::Disconnected { .. } | Self::TimedOut { .. } => true,
-            Self::Rejected { code, .. } => {
-                matches!(code, ResponseError::RequestTimedOut | ResponseError::CoordinatorNotAvailable)
-            }
-            Self::Connect { .. }
-            | Self::Login { .. }
-            | Self::NotOffered { .. }
-            | Self::Request { .. }
-            | Self::NoLeader { .. } => false,
-        }
+    /// Whether a node, a leader or a quorum may be missing.
+    pub(crate) fn is_outage(&self) -> bool {
+        self.is_retriable() && self.code() != Some(ResponseError::UnknownTopicOrPartition)
     }
 
     /// Kafka's code, if there is one.
@@ -127,7 +123,6 @@ impl ClientError {
 fn meaning(code: ResponseError) -> &'static str {
     match code {
         ResponseError::UnknownTopicOrPartition => "unknown topic or partition; `duolog topic list` shows all topics",
-        ResponseError::TopicAlreadyExists => "the topic already exists",
         ResponseError::InvalidTopicException => {
             "invalid topic name: expected 1 to 249 letters, digits, '.', '_' and '-'"
         }
@@ -140,10 +135,8 @@ fn meaning(code: ResponseError) -> &'static str {
         | ResponseError::CoordinatorLoadInProgress => "the consumer group currently has no coordinator",
         ResponseError::RequestTimedOut => "the request timed out and may still complete",
         ResponseError::MessageTooLarge => "the batch is larger than the topic's max.message.bytes",
-        ResponseError::NonEmptyGroup => "the consumer group has members; stop them first",
-        ResponseError::GroupIdNotFound => "unknown consumer group; `duolog group list` shows all groups",
         ResponseError::InvalidGroupId => "invalid group id: expected at least one character",
-        ResponseError::UnknownMemberId => "the consumer group has members, or this member was removed from it",
+        ResponseError::UnknownMemberId => "this member was removed from the consumer group",
         ResponseError::InconsistentGroupProtocol => {
             "the members of the consumer group do not use the assignment strategy \"range\""
         }

@@ -1,19 +1,17 @@
-//! Consumer group requests. Each goes to the group's coordinator, except ListGroups, which goes to every node.
+//! Consumer group requests. Each goes to the group's coordinator.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::consumer_group_describe_response::Member;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::{
-    ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest, FindCoordinatorRequest, GroupId,
-    HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest, ListGroupsRequest, OffsetCommitRequest, OffsetFetchRequest,
-    SyncGroupRequest, TopicName,
+    FindCoordinatorRequest, GroupId, HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest, OffsetCommitRequest,
+    OffsetFetchRequest, SyncGroupRequest, TopicName,
 };
 use kafka_protocol::protocol::Request;
 
@@ -26,62 +24,10 @@ const HEARTBEAT: Api = api("Heartbeat", 3, 3);
 const LEAVE_GROUP: Api = api("LeaveGroup", 3, 3);
 const OFFSET_COMMIT: Api = api("OffsetCommit", 7, 8);
 const OFFSET_FETCH: Api = api("OffsetFetch", 5, 7);
-const LIST_GROUPS: Api = api("ListGroups", 0, 5);
-const DESCRIBE_GROUPS: Api = api("DescribeGroups", 0, 5);
-const CONSUMER_GROUP_DESCRIBE: Api = api("ConsumerGroupDescribe", 0, 1);
-const DELETE_GROUPS: Api = api("DeleteGroups", 0, 2);
 
 const PROTOCOL_TYPE: &str = "consumer";
 /// FindCoordinator's key type of a consumer group.
 const KEY_TYPE_GROUP: i8 = 0;
-
-/// A consumer group in a list.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct GroupListing {
-    /// Its id.
-    pub group: String,
-    /// Its Kafka state name; `None` if the node does not report it.
-    pub state: Option<String>,
-    /// The protocol type of its members, usually `consumer`.
-    pub protocol_type: String,
-    /// `classic`, or `consumer` for KIP-848; `None` if the node does not report it.
-    pub group_type: Option<String>,
-}
-
-/// A consumer group with its members.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct GroupDescription {
-    /// Its id.
-    pub group: String,
-    /// Its Kafka state name.
-    pub state: String,
-    /// The assignment strategy that its members agreed on.
-    pub strategy: String,
-    /// Its members.
-    pub members: Vec<GroupMember>,
-}
-
-/// A member of a consumer group.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct GroupMember {
-    /// Assigned by the coordinator.
-    pub member_id: String,
-    /// Chosen by the client.
-    pub client_id: String,
-    /// The host it connected from.
-    pub client_host: String,
-    /// Its assignment.
-    pub assignment: MemberAssignment,
-}
-
-/// The assignment of a [`GroupMember`].
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum MemberAssignment {
-    /// In a classic group: encoded as its protocol type defines.
-    Encoded(Bytes),
-    /// In a KIP-848 group: partitions by topic.
-    Partitions(BTreeMap<String, Vec<i32>>),
-}
 
 /// A member's id and generation.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -115,128 +61,10 @@ pub struct OffsetToCommit {
 }
 
 impl Client {
-    /// Returns the consumer groups of all reachable nodes, sorted by id, and the errors of the other nodes, whose
-    /// groups are missing.
-    ///
-    /// # Errors
-    /// No node is reachable, or one does not support the request.
-    pub async fn list_groups(&self) -> Result<(Vec<GroupListing>, Vec<ClientError>), ClientError> {
-        let mut groups = BTreeMap::new();
-        let (mut failures, mut responses) = (Vec::new(), 0);
-        for (node, _) in self.nodes().await? {
-            let request = |_version| ListGroupsRequest::default();
-            let response = match self.call_node(node, LIST_GROUPS, self.attempt(), request).await {
-                Ok(response) => response,
-                Err(error) if error.is_retriable() => {
-                    failures.push(error);
-                    continue;
-                }
-                Err(error) => return Err(error),
-            };
-            check(|| format!("groups of node {node}"), response.error_code, None)?;
-            responses += 1;
-            for listed in response.groups {
-                let group = listed.group_id.to_string();
-                let state = Some(listed.group_state.to_string()).filter(|state| !state.is_empty());
-                let group_type = Some(listed.group_type.to_string()).filter(|kind| !kind.is_empty());
-                let protocol_type = listed.protocol_type.to_string();
-                let listing = GroupListing { group: group.clone(), state, protocol_type, group_type };
-                groups.insert(group, listing);
-            }
-        }
-        match failures.pop() {
-            Some(error) if responses == 0 => Err(error),
-            last => Ok((groups.into_values().collect(), failures.into_iter().chain(last).collect())),
-        }
-    }
-
-    /// One consumer group. An unknown one is described as dead and empty, as Kafka does.
-    ///
-    /// # Errors
-    /// For every request below: no coordinator is found within the timeout, or it rejects the request.
-    pub async fn describe_group(&self, group: &str) -> Result<GroupDescription, ClientError> {
-        match self.describe_consumer_group(group).await {
-            Err(ClientError::NotOffered { .. }) => self.describe_classic_group(group).await,
-            Err(error) if error.code() == Some(ResponseError::GroupIdNotFound) => {
-                self.describe_classic_group(group).await
-            }
-            described => described,
-        }
-    }
-
-    async fn describe_consumer_group(&self, group: &str) -> Result<GroupDescription, ClientError> {
-        let request =
-            |_version: i16| ConsumerGroupDescribeRequest::default().with_group_ids(vec![GroupId(text(group))]);
-        self.with_retries(async || {
-            let response = self.at_coordinator(group, CONSUMER_GROUP_DESCRIBE, self.attempt(), request).await?;
-            let Some(described) = response.groups.into_iter().next() else {
-                return Err(ClientError::rejected(group_label(group), ResponseError::GroupIdNotFound, None));
-            };
-            self.check_coordinator_error(group, described.error_code)?;
-            let member = |member: Member| {
-                let topics = member.assignment.topic_partitions.into_iter();
-                let partitions = topics.map(|topic| (topic.topic_name.to_string(), topic.partitions));
-                GroupMember {
-                    member_id: member.member_id.to_string(),
-                    client_id: member.client_id.to_string(),
-                    client_host: member.client_host.to_string(),
-                    assignment: MemberAssignment::Partitions(partitions.collect()),
-                }
-            };
-            Ok(GroupDescription {
-                group: group.to_owned(),
-                state: described.group_state.to_string(),
-                strategy: described.assignor_name.to_string(),
-                members: described.members.into_iter().map(member).collect(),
-            })
-        })
-        .await
-    }
-
-    async fn describe_classic_group(&self, group: &str) -> Result<GroupDescription, ClientError> {
-        let request = |_version: i16| DescribeGroupsRequest::default().with_groups(vec![GroupId(text(group))]);
-        self.with_retries(async || {
-            let response = self.at_coordinator(group, DESCRIBE_GROUPS, self.attempt(), request).await?;
-            let Some(described) = response.groups.into_iter().next() else {
-                return Err(ClientError::rejected(group_label(group), ResponseError::GroupIdNotFound, None));
-            };
-            self.check_coordinator_error(group, described.error_code)?;
-            let member =
-                |member: kafka_protocol::messages::describe_groups_response::DescribedGroupMember| GroupMember {
-                    member_id: member.member_id.to_string(),
-                    client_id: member.client_id.to_string(),
-                    client_host: member.client_host.to_string(),
-                    assignment: MemberAssignment::Encoded(member.member_assignment),
-                };
-            Ok(GroupDescription {
-                group: group.to_owned(),
-                state: described.group_state.to_string(),
-                strategy: described.protocol_data.to_string(),
-                members: described.members.into_iter().map(member).collect(),
-            })
-        })
-        .await
-    }
-
-    /// Deletes a group with its committed offsets.
-    pub async fn delete_group(&self, group: &str) -> Result<(), ClientError> {
-        let request = |_version: i16| DeleteGroupsRequest::default().with_groups_names(vec![GroupId(text(group))]);
-        let mut may_be_done = false;
-        self.with_retries(async || {
-            let reply = self.at_coordinator(group, DELETE_GROUPS, self.timeout(), request).await;
-            let reply = reply.and_then(|response| {
-                self.check_coordinator_error(group, response.results.first().map_or(0, |result| result.error_code))
-            });
-            match reply {
-                // An earlier attempt, whose response was lost, deleted the group.
-                Err(error) if may_be_done && error.code() == Some(ResponseError::GroupIdNotFound) => Ok(()),
-                reply => reply.inspect_err(|error| may_be_done |= error.may_be_done()),
-            }
-        })
-        .await
-    }
-
     /// All committed offsets of a group, by topic and partition.
+    ///
+    /// # Errors
+    /// For every request here: no coordinator is found within the timeout, or it rejects the request.
     pub async fn committed(&self, group: &str) -> Result<BTreeMap<(String, i32), i64>, ClientError> {
         let request =
             |_version: i16| OffsetFetchRequest::default().with_group_id(GroupId(text(group))).with_topics(None);
@@ -255,11 +83,11 @@ impl Client {
         .await
     }
 
-    /// Commits offsets. Only an empty group accepts a commit without a `member`.
+    /// Commits a member's offsets.
     pub async fn commit(
         &self,
         group: &str,
-        member: Option<&MemberState>,
+        member: &MemberState,
         offsets: &[OffsetToCommit],
     ) -> Result<(), ClientError> {
         let request = |_version: i16| {
@@ -277,8 +105,8 @@ impl Client {
             });
             OffsetCommitRequest::default()
                 .with_group_id(GroupId(text(group)))
-                .with_generation_id_or_member_epoch(member.map_or(-1, |member| member.generation))
-                .with_member_id(text(member.map_or("", |member| &member.member_id)))
+                .with_generation_id_or_member_epoch(member.generation)
+                .with_member_id(text(&member.member_id))
                 .with_group_instance_id(None)
                 .with_topics(topics.collect())
         };
@@ -406,7 +234,7 @@ impl Client {
             check(|| group_label(group), response.error_code, response.error_message.as_ref())?;
             let node = response.node_id.0;
             if !self.nodes.lock().contains_key(&node) {
-                self.nodes().await?;
+                self.addresses().await?;
             }
             self.coordinators.lock().insert(group.to_owned(), node);
             Ok(node)

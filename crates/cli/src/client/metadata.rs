@@ -1,5 +1,7 @@
 //! Metadata: nodes, topics, partitions, leaders.
 
+use bytes::Bytes;
+use duolog_types::HTTP_ADDRESSES_TAG;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::{MetadataResponse, MetadataResponseTopic};
@@ -7,15 +9,13 @@ use kafka_protocol::messages::{BrokerId, MetadataRequest, TopicName};
 
 use super::{Address, Api, Client, ClientError, api, check, once_known, text};
 
-const METADATA: Api = api("Metadata", 4, 12);
+const METADATA: Api = api("Metadata", 9, 12);
 
 /// The metadata of a topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicInfo {
     /// Its name.
     pub name: String,
-    /// Its id, as a UUID.
-    pub id: String,
     /// Its partitions, by number.
     pub partitions: Vec<PartitionInfo>,
 }
@@ -27,8 +27,6 @@ pub struct PartitionInfo {
     pub partition: i32,
     /// Its leader's node id, if there is one.
     pub leader: Option<i32>,
-    /// The leader's term.
-    pub leader_epoch: i32,
     /// Nodes that hold it.
     pub replicas: Vec<i32>,
     /// The reachable replicas.
@@ -62,10 +60,13 @@ impl Client {
         .await
     }
 
-    /// Node ids and addresses.
-    pub async fn nodes(&self) -> Result<Vec<(i32, Address)>, ClientError> {
-        self.metadata(Some(&[])).await?;
-        Ok(self.nodes.lock().iter().map(|(id, address)| (*id, address.clone())).collect())
+    /// The Kafka addresses of the nodes, and their HTTP addresses with the responding node first. Kafka itself reports
+    /// no HTTP addresses.
+    pub async fn addresses(&self) -> Result<(Vec<Address>, Vec<Address>), ClientError> {
+        let response = self.metadata(Some(&[])).await?;
+        let field = response.unknown_tagged_fields.get(&HTTP_ADDRESSES_TAG).cloned().unwrap_or_default();
+        let http = String::from_utf8_lossy(&field).split(',').filter_map(|address| address.parse().ok()).collect();
+        Ok((self.nodes.lock().values().cloned().collect(), http))
     }
 
     async fn metadata(&self, names: Option<&[String]>) -> Result<MetadataResponse, ClientError> {
@@ -74,6 +75,7 @@ impl Client {
             MetadataRequest::default()
                 .with_topics(names.map(|names| names.iter().map(topic).collect()))
                 .with_allow_auto_topic_creation(false)
+                .with_unknown_tagged_field(HTTP_ADDRESSES_TAG, Bytes::new())
         };
         let response = self.call_any(METADATA, self.attempt(), request).await?;
         check(|| "metadata".to_owned(), response.error_code, None)?;
@@ -102,11 +104,10 @@ fn topic_info(topic: &MetadataResponseTopic) -> Result<TopicInfo, ClientError> {
         .map(|partition| PartitionInfo {
             partition: partition.partition_index,
             leader: Some(partition.leader_id.0).filter(|id| *id >= 0),
-            leader_epoch: partition.leader_epoch,
             replicas: ids(&partition.replica_nodes),
             in_sync_replicas: ids(&partition.isr_nodes),
         })
         .collect();
     partitions.sort_by_key(|partition| partition.partition);
-    Ok(TopicInfo { name, id: topic.topic_id.to_string(), partitions })
+    Ok(TopicInfo { name, partitions })
 }

@@ -1,8 +1,8 @@
-//! A minimal asynchronous Kafka client for the commands.
+//! A minimal asynchronous Kafka client for the commands that produce and consume.
 //!
 //! - `connection.rs`: one connection, correlation, versions;
 //! - this file: nodes, routing, retries;
-//! - `metadata.rs`, `topics.rs`, `offsets.rs`, `records.rs`, `groups.rs`: the requests, by resource.
+//! - `metadata.rs`, `configs.rs`, `offsets.rs`, `records.rs`, `groups.rs`: the requests, by resource.
 //!
 //! A [`Client`] starts from a bootstrap list and discovers the other nodes through Metadata. Partition requests go to
 //! the leader, and consumer group requests to the coordinator. If that node has lost the role or is unreachable, the
@@ -10,7 +10,6 @@
 //!
 //! Deliberately absent: pipelining (one request per connection at a time), fetch sessions, older record formats.
 
-mod acls;
 mod configs;
 mod connection;
 mod error;
@@ -18,11 +17,8 @@ mod groups;
 mod metadata;
 mod offsets;
 mod records;
-mod topics;
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::str::FromStr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -30,12 +26,13 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::protocol::{Request, StrBytes};
 use parking_lot::Mutex;
 
-use crate::security::Security;
+pub use crate::connection::Address;
+use crate::connection::Security;
 use connection::Connection;
 
-pub use configs::{ConfigChange, ConfigEntry, ConfigOrigin, Resource};
+pub(crate) use connection::is_kafka_port;
 pub use error::ClientError;
-pub use groups::{GroupMember, Joined, MemberAssignment, MemberState, OffsetToCommit};
+pub use groups::{Joined, MemberState, OffsetToCommit};
 pub use metadata::TopicInfo;
 pub use offsets::OffsetSpec;
 pub(crate) use records::FETCH_PARTITION_BYTES_MAX;
@@ -45,40 +42,6 @@ const BACKOFF: Duration = Duration::from_millis(100);
 const ATTEMPT_MIN: Duration = Duration::from_secs(1);
 /// After this connect timeout the client tries the other nodes first.
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
-
-/// Host and port.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Address {
-    /// Name or IP address.
-    pub host: String,
-    /// TCP port.
-    pub port: u16,
-}
-
-impl FromStr for Address {
-    type Err = anyhow::Error;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let parsed = text.rsplit_once(':').and_then(|(host, port)| {
-            let host = host.trim_start_matches('[').trim_end_matches(']');
-            let port = port.parse().ok().filter(|port| *port > 0)?;
-            // Reject address lists and URLs.
-            let is_host = !host.is_empty() && !host.contains([',', '/', ' ']);
-            is_host.then(|| Self { host: host.to_owned(), port })
-        });
-        parsed.ok_or_else(|| anyhow::anyhow!("{text:?}: expected HOST:PORT"))
-    }
-}
-
-impl fmt::Display for Address {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.host.contains(':') {
-            write!(f, "[{}]:{}", self.host, self.port)
-        } else {
-            write!(f, "{}:{}", self.host, self.port)
-        }
-    }
-}
 
 /// Kafka's `isolation.level`. The values are those of the protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
@@ -155,11 +118,6 @@ impl Client {
         (self.timeout / 3).max(ATTEMPT_MIN).min(self.timeout)
     }
 
-    /// The timeout sent in requests. It is shorter than the operation's, so that the node's response still arrives.
-    fn timeout_ms(&self) -> i32 {
-        i32::try_from(self.timeout.as_millis() * 3 / 4).unwrap_or(i32::MAX)
-    }
-
     /// Sends a request to an address. `request` builds it for the negotiated version.
     async fn call_at<R: Request>(
         &self,
@@ -170,6 +128,7 @@ impl Client {
     ) -> Result<R::Response, ClientError> {
         let slot = self.connections.lock().entry(address.clone()).or_default().clone();
         let mut slot = slot.lock().await;
+        let is_new = slot.is_none();
         let mut connection = match slot.take() {
             Some(connection) => connection,
             None => Connection::open(address, &self.security, limit.min(CONNECT_LIMIT)).await?,
@@ -181,7 +140,11 @@ impl Client {
                 return Err(error);
             }
         };
-        let response = connection.exchange(api.name, version, &request(version), limit).await?;
+        let response = connection.exchange(api.name, version, &request(version), limit).await;
+        if is_new && self.security.login.is_none() && matches!(response, Err(ClientError::Disconnected { .. })) {
+            connection::check_no_login_is_required(address, &self.security, limit.min(CONNECT_LIMIT)).await?;
+        }
+        let response = response?;
         *slot = Some(connection);
         Ok(response)
     }
@@ -208,31 +171,13 @@ impl Client {
         limit: Duration,
         request: impl Fn(i16) -> R,
     ) -> Result<R::Response, ClientError> {
-        self.change_any(api, limit, request).await.map(|(response, _)| response)
-    }
-
-    /// Like `call_any`. Also returns whether an earlier node, whose response was lost, may have applied the change.
-    async fn change_any<R: Request>(
-        &self,
-        api: Api,
-        limit: Duration,
-        request: impl Fn(i16) -> R,
-    ) -> Result<(R::Response, bool), ClientError> {
         let mut candidates = self.bootstrap.clone();
         candidates.extend(self.nodes.lock().values().filter(|address| !self.bootstrap.contains(address)).cloned());
-        let (mut reported, mut may_be_made) = (None, false);
+        let mut reported = None;
         for address in candidates {
             match self.call_at(&address, api, limit, &request).await {
-                Ok(response) => return Ok((response, may_be_made)),
-                Err(error) if error.is_retriable() => {
-                    // Prefer to report the first error that leaves the outcome unknown.
-                    let is_open = !matches!(error, ClientError::Connect { .. });
-                    if reported.is_none() || is_open && !may_be_made {
-                        reported = Some(error);
-                    }
-                    may_be_made |= is_open;
-                }
-                Err(error) => return Err(error),
+                Err(error) if error.is_retriable() => reported = reported.or(Some(error)),
+                other => return other,
             }
         }
         Err(reported.expect("the bootstrap list is not empty"))

@@ -3,8 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use duolog_record::{NameFilter, NameSearch};
-use duolog_types::Offset;
 use futures_util::future::join_all;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{BrokerId, ListOffsetsRequest, TopicName};
@@ -34,69 +32,28 @@ impl OffsetSpec {
     }
 }
 
-/// The query sent to the leaders.
-#[derive(Clone, Copy)]
-enum Query<'a> {
-    /// The same query for each partition.
-    Of(OffsetSpec),
-    /// The first offset that may match a name, from a start offset per partition. Other partitions are not queried.
-    MayHold(&'a BTreeMap<i32, i64>, NameFilter),
-}
-
-impl Query<'_> {
-    fn is_about(self, partition: i32) -> bool {
-        match self {
-            Self::Of(_) => true,
-            Self::MayHold(from, _) => from.contains_key(&partition),
-        }
-    }
-
-    fn of(self, partition: i32) -> ListOffsetsPartition {
-        let query = ListOffsetsPartition::default().with_partition_index(partition).with_current_leader_epoch(-1);
-        match self {
-            Self::Of(requested) => query.with_timestamp(requested.timestamp()),
-            Self::MayHold(from, name) => {
-                let from = Offset(from.get(&partition).copied().unwrap_or(0));
-                let fields = BTreeMap::from([(NameSearch::FIELD, NameSearch { from, name }.encode())]);
-                // A broker that ignores the field returns the earliest offset, so nothing is skipped.
-                query.with_timestamp(OffsetSpec::Earliest.timestamp()).with_unknown_tagged_fields(fields)
-            }
-        }
-    }
-}
-
 /// An offset that was found; `None` when no record is that late.
 pub type FoundOffset = Option<i64>;
 
 type Partition = (String, i32);
 
 impl Client {
-    /// Returns the offsets of all partitions of `topics`, without retries. A partition without a reachable leader gets
+    /// Returns the offsets of all partitions of a topic, without retries. A partition without a reachable leader gets
     /// its own error.
-    pub async fn try_offsets(
-        &self,
-        topics: &[TopicInfo],
-        requested: OffsetSpec,
-    ) -> BTreeMap<Partition, Result<FoundOffset, ClientError>> {
-        self.query_leaders(topics, Query::Of(requested)).await
-    }
-
     async fn query_leaders(
         &self,
-        topics: &[TopicInfo],
-        query: Query<'_>,
+        topic: &TopicInfo,
+        query: OffsetSpec,
     ) -> BTreeMap<Partition, Result<FoundOffset, ClientError>> {
         let mut by_leader: BTreeMap<i32, Vec<Partition>> = BTreeMap::new();
         let mut found = BTreeMap::new();
-        for topic in topics {
-            for partition in topic.partitions.iter().filter(|known| query.is_about(known.partition)) {
-                let key = (topic.name.clone(), partition.partition);
-                match partition.leader {
-                    Some(leader) => by_leader.entry(leader).or_default().push(key),
-                    None => {
-                        let what = partition_label(&key);
-                        found.insert(key, Err(ClientError::NoLeader { what }));
-                    }
+        for partition in &topic.partitions {
+            let key = (topic.name.clone(), partition.partition);
+            match partition.leader {
+                Some(leader) => by_leader.entry(leader).or_default().push(key),
+                None => {
+                    let what = partition_label(&key);
+                    found.insert(key, Err(ClientError::NoLeader { what }));
                 }
             }
         }
@@ -110,32 +67,10 @@ impl Client {
     /// # Errors
     /// The topic is unknown, or a partition has no leader within the time-out.
     pub async fn offsets(&self, topic: &str, requested: OffsetSpec) -> Result<BTreeMap<i32, FoundOffset>, ClientError> {
-        self.query_topic(topic, Query::Of(requested)).await
-    }
-
-    /// Advances each partition's offset past the batches that cannot contain `name`. A leader scans a few thousand
-    /// batches per request, so a result may only be the end of that scan.
-    ///
-    /// # Errors
-    /// As [`Self::offsets`].
-    pub async fn may_hold(
-        &self,
-        topic: &str,
-        from: &BTreeMap<i32, i64>,
-        name: NameFilter,
-    ) -> Result<BTreeMap<i32, i64>, ClientError> {
-        let reached = self.query_topic(topic, Query::MayHold(from, name)).await?;
-        let later = |(partition, from): (&i32, &i64)| {
-            (*partition, reached.get(partition).copied().flatten().unwrap_or(0).max(*from))
-        };
-        Ok(from.iter().map(later).collect())
-    }
-
-    async fn query_topic(&self, topic: &str, query: Query<'_>) -> Result<BTreeMap<i32, FoundOffset>, ClientError> {
         let end = Instant::now() + self.timeout();
         loop {
             let info = self.topic(topic).await?;
-            let results = self.query_leaders(std::slice::from_ref(&info), query).await;
+            let results = self.query_leaders(&info, requested).await;
             let all: Result<BTreeMap<i32, FoundOffset>, ClientError> =
                 results.into_iter().map(|((_, partition), found)| Ok((partition, found?))).collect();
             match all {
@@ -151,12 +86,14 @@ impl Client {
         &self,
         leader: i32,
         partitions: Vec<Partition>,
-        query: Query<'_>,
+        query: OffsetSpec,
     ) -> Vec<(Partition, Result<FoundOffset, ClientError>)> {
         let request = |_version| {
             let mut topics: BTreeMap<&str, Vec<ListOffsetsPartition>> = BTreeMap::new();
             for (topic, partition) in &partitions {
-                topics.entry(topic).or_default().push(query.of(*partition));
+                let wanted =
+                    ListOffsetsPartition::default().with_partition_index(*partition).with_current_leader_epoch(-1);
+                topics.entry(topic).or_default().push(wanted.with_timestamp(query.timestamp()));
             }
             let topics = topics.into_iter().map(|(name, partitions)| {
                 ListOffsetsTopic::default().with_name(TopicName(text(name))).with_partitions(partitions)

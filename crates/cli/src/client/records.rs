@@ -89,14 +89,19 @@ impl Client {
     /// # Errors
     /// The batch is rejected, or not acknowledged within the timeout. After a timeout it may or may not be stored.
     pub async fn append(&self, topic: &str, partition: i32, batch: &RecordBatch) -> Result<Appended, ClientError> {
-        self.with_retries(async || {
-            let result = self.append_once(topic, partition, batch).await;
-            if result.is_err() {
-                self.leaders.lock().remove(&(topic.to_owned(), partition));
-            }
-            result
-        })
-        .await
+        self.with_retries(async || self.try_append(topic, partition, batch).await).await
+    }
+
+    /// Like [`Self::append`], without retries.
+    ///
+    /// # Errors
+    /// The batch is not acknowledged. The next call looks the leader up again.
+    pub async fn try_append(&self, topic: &str, partition: i32, batch: &RecordBatch) -> Result<Appended, ClientError> {
+        let result = self.append_once(topic, partition, batch).await;
+        if result.is_err() {
+            self.leaders.lock().remove(&(topic.to_owned(), partition));
+        }
+        result
     }
 
     async fn append_once(&self, topic: &str, partition: i32, batch: &RecordBatch) -> Result<Appended, ClientError> {

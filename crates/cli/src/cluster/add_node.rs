@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use super::NodeArgs;
+use super::CommonArgs;
 use super::steps::{Steps, fewest_voters, worth};
 
 #[derive(Debug, Args)]
@@ -14,23 +14,24 @@ The node replicates every broker group while the cluster serves clients, and bec
 command is interrupted, run it again to resume.")]
 pub struct AddNodeCommand {
     #[command(flatten)]
-    node: NodeArgs,
+    common: CommonArgs,
     /// Id of the new node. The node must be running, and the id must never have been used.
     #[arg(long)]
     id: u64,
 }
 
 pub async fn run(command: AddNodeCommand) -> anyhow::Result<()> {
-    let AddNodeCommand { node, id } = command;
-    let mut steps = Steps::new(node.client()?);
-    let status = steps.status().await?;
-    let votes_everywhere =
-        status.groups.iter().all(|group| group.replicas.iter().any(|replica| replica.node_id == id && replica.voter));
+    let AddNodeCommand { common, id } = command;
+    let (mut steps, cluster) = Steps::begin(&common, None).await?;
+    let votes_everywhere = cluster
+        .broker_groups
+        .iter()
+        .all(|group| group.replicas.iter().any(|replica| replica.node_id == id && replica.voter));
     if !votes_everywhere {
         steps.join(id).await?;
     }
     // Always requested, because this completes an interrupted change.
     steps.change(Some(id), None).await?;
-    let status = steps.status().await?;
-    steps.say(&format!("done: node {id} is a voter in every broker group. {}", worth(fewest_voters(&status, None))))
+    let voters = fewest_voters(&cluster, id) + 1;
+    steps.end(&format!("done: node {id} is a voter in every broker group. {}", worth(voters)))
 }

@@ -1,27 +1,33 @@
 //! `duolog cluster backup`.
 
-use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Args;
-use duolog_replication::admin::{AdminReply, AdminRequest};
+use duolog_admin_api::{Backup, Outcome};
 
-use super::{NodeArgs, unexpected};
-use crate::output::Out;
+use super::{CommonArgs, member};
+use crate::connection::Retry;
+
+/// A backup copies all data.
+const BACKUP_LIMIT: Duration = Duration::from_secs(86_400);
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   duolog cluster backup --to 2026-11-27
-  duolog cluster backup --node 10.0.0.1:7070,10.0.0.2:7070 --to 2026-11-27
-  duolog cluster backup --node 10.0.0.2:7070 --to last --with-uncommitted    # the other nodes are permanently lost
+  duolog cluster backup --id 1 --to 2026-11-27
+  duolog cluster backup -b 10.0.0.2:8090 --to last --with-uncommitted    # the other nodes are permanently lost
 
-The first reachable node in the list writes its applied data to a directory below its backup_dir: records, topics, committed
+One node writes its applied data to a directory below its backup_dir: records, topics, committed
 offsets, half and delayed messages, users. The cluster keeps serving. `duolog restore` creates a new cluster from the backup.")]
 pub struct BackupCommand {
     #[command(flatten)]
-    node: NodeArgs,
+    common: CommonArgs,
+    /// Id of the node that writes the backup. Default: the first node that responds.
+    #[arg(long)]
+    id: Option<u64>,
     /// A new or empty directory below the node's backup_dir. A relative path starts there.
     #[arg(long, value_name = "DIR")]
-    to: PathBuf,
+    to: String,
     /// Include log entries that are not known to be committed, acknowledged or not. Use it after permanent loss of the
     /// majority. Kafka transactions are not paused, so the backup may hold only a part of the latest ones.
     #[arg(long)]
@@ -29,15 +35,15 @@ pub struct BackupCommand {
 }
 
 pub async fn run(command: BackupCommand) -> anyhow::Result<()> {
-    let BackupCommand { node, to, with_uncommitted } = command;
-    // Skip only unreachable nodes. A failed backup leaves a non-empty directory, which the next node may share.
-    let client = node.client()?;
-    let (address, _) = client.first_reachable(&client.nodes).await?;
-    let request = AdminRequest::Backup { path: to.clone(), with_uncommitted };
-    let AdminReply::Done { lines } = client.send(address, &request).await? else {
-        return Err(unexpected(address));
-    };
-    let mut out = Out::default();
-    lines.iter().try_for_each(|line| out.line(line))?;
-    out.line(&format!("done: {} on the machine of {address}", to.display()))
+    let BackupCommand { common, id, to, with_uncommitted } = command;
+    let (api, cluster) = common.connect().await?;
+    let node = member(&cluster, id.unwrap_or(cluster.node_id))?;
+    // A failed backup leaves a directory that is not empty, so it is not repeated.
+    let (api, request) = (api.with(BACKUP_LIMIT, Retry::Never), Backup { path: to, with_uncommitted });
+    let mut outcome: Outcome = api.post(&format!("/nodes/{}/backup", node.id), &request).await?;
+    outcome.lines.push(format!("done: {} on the machine of node {} ({})", request.path, node.id, node.address));
+    common.output.print(
+        &serde_json::json!({"node_id": node.id, "path": request.path, "lines": outcome.lines}),
+        &outcome.lines.join("\n"),
+    )
 }

@@ -3,16 +3,15 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::bail;
 use clap::Args;
-use duolog_replication::CleanerStatus;
-use duolog_replication::admin::{AdminReply, AdminRequest};
+use duolog_admin_api::Cleaner;
 use futures_util::future::join_all;
 use serde::Serialize;
 
-use super::{AdminClient, NodeArgs, unexpected};
-use crate::arguments::OutputArgs;
-use crate::output::{Out, OutputFormat, Table, or_dash, size};
+use super::{CommonArgs, member};
+use crate::connection::{Api, Retry};
+use crate::output::{Out, Table, or_unknown, size};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
@@ -23,34 +22,28 @@ const UNREACHABLE_LIMIT: Duration = Duration::from_secs(60);
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   duolog cluster clean --wait
-  duolog cluster clean --id 2 --node 10.0.0.1:7070
+  duolog cluster clean --id 2 -b 10.0.0.1:8090
 
 Each node seals its active segments and replaces its log files with packs of the retained records, sorted by partition. This
 frees all reclaimable space and speeds up catch-up reads. It may copy all retained data, at log.cleaner_bytes_per_second.
 Nodes also clean by themselves. Interrupting the command does not stop the cleaning.")]
 pub struct CleanCommand {
     #[command(flatten)]
-    node: NodeArgs,
+    common: CommonArgs,
     /// Clean only the node with this id.
     #[arg(long)]
     id: Option<u64>,
     /// Wait until the nodes are done, and show their progress.
     #[arg(long)]
     wait: bool,
-    #[command(flatten)]
-    output: OutputArgs,
-    /// The same as --output json.
-    #[arg(long, conflicts_with = "output")]
-    json: bool,
 }
 
 /// The cleaners of a node, by broker group.
-type Cleaners = BTreeMap<u32, CleanerStatus>;
+type Cleaners = BTreeMap<u32, Cleaner>;
 
 /// The cleaning of one node.
 struct Cleaning {
     node_id: u64,
-    address: String,
     /// The reply to the request; empty until the node has accepted it.
     begun: Cleaners,
     latest: Cleaners,
@@ -73,20 +66,15 @@ struct Row {
 }
 
 pub async fn run(command: CleanCommand) -> anyhow::Result<()> {
-    let client = command.node.client()?;
-    let status = client.status().await?;
-    let replicas = status.groups.into_iter().flat_map(|group| group.replicas);
-    let mut members: BTreeMap<u64, String> = replicas.map(|replica| (replica.node_id, replica.address)).collect();
-    ensure!(!members.is_empty(), "node {} has not joined a cluster yet; see: duolog cluster status", status.node_id);
-    if let Some(id) = command.id {
-        members.retain(|member, _| *member == id);
-        ensure!(!members.is_empty(), "node {id} is not a member of the cluster; see: duolog cluster status");
-    }
-    let mut nodes: Vec<Cleaning> = members.into_iter().map(|(id, address)| Cleaning::new(id, address)).collect();
-    let is_json = command.json || command.output.output == OutputFormat::Json;
+    let (api, cluster) = command.common.connect().await?;
+    member(&cluster, command.id.unwrap_or(cluster.node_id))?;
+    let api = api.with(REQUEST_TIMEOUT, Retry::Never);
+    let ids = cluster.nodes.iter().map(|node| node.id).filter(|id| command.id.is_none_or(|wanted| wanted == *id));
+    let mut nodes: Vec<Cleaning> = ids.map(Cleaning::new).collect();
+    let is_json = command.common.output.is_json();
     let (mut out, mut printed_at) = (Out::default(), Instant::now());
     loop {
-        join_all(nodes.iter_mut().filter(|node| node.is_running()).map(|node| node.poll(&client))).await;
+        join_all(nodes.iter_mut().filter(|node| node.is_running()).map(|node| node.poll(&api))).await;
         if !command.wait || !nodes.iter().any(Cleaning::is_running) {
             break;
         }
@@ -119,20 +107,20 @@ fn table(rows: &[Row]) -> Table {
             (_, true, true) => "done",
             (_, true, false) => "incomplete",
         };
-        let sizes = [row.freed_bytes, row.live_bytes, row.reclaimable_bytes].map(|bytes| or_dash(bytes.map(size)));
+        let sizes = [row.freed_bytes, row.live_bytes, row.reclaimable_bytes].map(|bytes| or_unknown(bytes.map(size)));
         table.row([row.node_id.to_string(), state.to_owned()].into_iter().chain(sizes).collect());
     }
     table
 }
 
 impl Cleaning {
-    fn new(node_id: u64, address: String) -> Self {
+    fn new(node_id: u64) -> Self {
         let (begun, latest) = Default::default();
-        Self { node_id, address, begun, latest, freed_earlier: 0, reached_at: Instant::now(), error: None }
+        Self { node_id, begun, latest, freed_earlier: 0, reached_at: Instant::now(), error: None }
     }
 
-    async fn poll(&mut self, client: &AdminClient) {
-        match self.update(client).await {
+    async fn poll(&mut self, api: &Api) {
+        match self.update(api).await {
             Ok(()) => self.reached_at = Instant::now(),
             Err(_) if !self.begun.is_empty() && self.reached_at.elapsed() < UNREACHABLE_LIMIT => {}
             Err(error) => self.error = Some(format!("{error:#}")),
@@ -140,31 +128,26 @@ impl Cleaning {
     }
 
     /// Requests the cleaning, unless the node remembers the request. A restart resets its request numbers and counters.
-    async fn update(&mut self, client: &AdminClient) -> anyhow::Result<()> {
+    async fn update(&mut self, api: &Api) -> anyhow::Result<()> {
+        let path = format!("/nodes/{}/cleaning", self.node_id);
+        let by_group = |cleaning: duolog_admin_api::Cleaning| -> Cleaners {
+            cleaning.broker_groups.into_iter().map(|cleaner| (cleaner.broker_group, cleaner)).collect()
+        };
         if !self.begun.is_empty() {
-            let latest = self.call(client, &AdminRequest::CleanerStatus).await?;
+            let latest = by_group(api.get(&path).await?);
             if self.has_reached(&latest, |status| status.requested) {
                 self.latest = latest;
                 return Ok(());
             }
         }
-        let begun = self.call(client, &AdminRequest::Clean).await?;
+        let begun = by_group(api.post(&path, &()).await?);
         self.freed_earlier = self.freed_bytes();
         (self.begun, self.latest) = (begun.clone(), begun);
         Ok(())
     }
 
-    async fn call(&self, client: &AdminClient, request: &AdminRequest) -> anyhow::Result<Cleaners> {
-        let address = &self.address;
-        let reply = tokio::time::timeout(REQUEST_TIMEOUT, client.send(address, request)).await;
-        match reply.with_context(|| format!("{address} did not respond within {} s", REQUEST_TIMEOUT.as_secs()))?? {
-            AdminReply::Cleaners { groups } => Ok(groups.into_iter().collect()),
-            _ => Err(unexpected(address)),
-        }
-    }
-
     /// Whether `number` has reached that of the request in every broker group.
-    fn has_reached(&self, cleaners: &Cleaners, number: fn(&CleanerStatus) -> u64) -> bool {
+    fn has_reached(&self, cleaners: &Cleaners, number: fn(&Cleaner) -> u64) -> bool {
         self.begun.iter().all(|(id, begun)| cleaners.get(id).is_some_and(|status| number(status) >= begun.requested))
     }
 
@@ -188,19 +171,23 @@ impl Cleaning {
 
     fn row(&self) -> Row {
         let known = |bytes: u64| self.error.is_none().then_some(bytes);
-        let problem =
-            |(id, status): (&u32, &CleanerStatus)| Some(format!("broker group {id}: {}", status.problem.as_ref()?));
+        let problem = |(id, status): (&u32, &Cleaner)| Some(format!("broker group {id}: {}", status.problem.as_ref()?));
         Row {
             node_id: self.node_id,
             done: self.is_done(),
             freed_bytes: known(self.freed_bytes()),
-            live_bytes: known(total(&self.latest, |status| status.live_bytes)),
-            reclaimable_bytes: known(total(&self.latest, |status| status.reclaimable_bytes)),
+            live_bytes: self.latest.values().map(|status| status.live_bytes).sum::<Option<u64>>().and_then(known),
+            reclaimable_bytes: self
+                .latest
+                .values()
+                .map(|status| status.reclaimable_bytes)
+                .sum::<Option<u64>>()
+                .and_then(known),
             problems: self.error.iter().cloned().chain(self.latest.iter().filter_map(problem)).collect(),
         }
     }
 }
 
-fn total(cleaners: &Cleaners, bytes: fn(&CleanerStatus) -> u64) -> u64 {
+fn total(cleaners: &Cleaners, bytes: fn(&Cleaner) -> u64) -> u64 {
     cleaners.values().map(bytes).sum()
 }

@@ -1,12 +1,11 @@
 //! `duolog cluster drain`.
 
-use anyhow::Context;
 use clap::Args;
-use duolog_replication::admin::{AdminReply, AdminRequest};
+use duolog_admin_api::Drain;
 
-use super::steps::address_of;
-use super::{NodeArgs, unexpected};
-use crate::output::Out;
+use super::steps::STEP_LIMIT;
+use super::{CommonArgs, member};
+use crate::connection::Retry;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -17,7 +16,7 @@ A drained node still replicates, votes and accepts requests. It becomes leader o
 drained across restarts.")]
 pub struct DrainCommand {
     #[command(flatten)]
-    node: NodeArgs,
+    common: CommonArgs,
     /// Id of the node to drain.
     #[arg(long)]
     id: u64,
@@ -27,14 +26,9 @@ pub struct DrainCommand {
 }
 
 pub async fn run(command: DrainCommand) -> anyhow::Result<()> {
-    let DrainCommand { node, id, undo } = command;
-    let client = node.client()?;
-    let status = client.status().await?;
-    let address = address_of(&status, id)
-        .with_context(|| format!("node {id} is not a member of the cluster; see: duolog cluster status"))?;
-    let AdminReply::Done { lines } = client.send(&address, &AdminRequest::Drain { on: !undo }).await? else {
-        return Err(unexpected(&address));
-    };
-    let mut out = Out::default();
-    lines.iter().try_for_each(|line| out.line(line))
+    let DrainCommand { common, id, undo } = command;
+    let (api, cluster) = common.connect().await?;
+    member(&cluster, id)?;
+    let api = api.with(api.limit().max(STEP_LIMIT), Retry::Never);
+    common.print(&api.post(&format!("/nodes/{id}/drain"), &Drain { drained: !undo }).await?)
 }

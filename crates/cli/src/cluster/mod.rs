@@ -1,4 +1,4 @@
-//! `duolog cluster`: status, health, membership, cleaning and recovery, over the inter-node gRPC API.
+//! `duolog cluster`: status, health, membership, cleaning and recovery.
 
 mod add_node;
 mod backup;
@@ -11,20 +11,20 @@ mod replace;
 mod status;
 mod steps;
 
-use anyhow::bail;
+use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
-use duolog_replication::admin::{self, AdminReply, AdminRequest, StatusReply};
-use duolog_security::tls::Connector;
+use duolog_admin_api::{Cluster, Node, Outcome};
 
-use crate::client::Address;
+use crate::arguments::OutputArgs;
+use crate::connection::{Api, ConnectionArgs};
 use crate::exit::Exit;
 use crate::run;
-use crate::security::TlsArgs;
 
 /// Manages the cluster.
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
-    /// Shows the leader, the replicas, the replication progress and the disk use of every broker group.
+    /// Shows the nodes and the broker groups: who leads, who lags, and the disk use.
+    #[command(visible_alias = "info")]
     Status(status::StatusCommand),
     /// Checks cluster health. Exit code 0: healthy, 1: degraded, 2: unavailable.
     Health(health::HealthCommand),
@@ -65,89 +65,29 @@ impl ClusterCommand {
     }
 }
 
-/// The nodes to contact.
+/// The options of every subcommand.
 #[derive(Debug, Args)]
-struct NodeArgs {
-    /// Inter-node (gRPC) addresses of one or more nodes: HOST:PORT[,HOST:PORT…]. The first reachable node is used.
-    #[arg(
-        long = "node",
-        value_name = "ADDRESSES",
-        default_value = "127.0.0.1:7070",
-        value_delimiter = ',',
-        value_parser = node_address
-    )]
-    nodes: Vec<String>,
+struct CommonArgs {
     #[command(flatten)]
-    tls: TlsArgs,
+    connection: ConnectionArgs,
+    #[command(flatten)]
+    output: OutputArgs,
 }
 
-impl NodeArgs {
-    fn client(&self) -> anyhow::Result<AdminClient> {
-        AdminClient::new(self.nodes.clone(), &self.tls)
+impl CommonArgs {
+    async fn connect(&self) -> anyhow::Result<(Api, Cluster)> {
+        let api = self.connection.api().await?;
+        let cluster = api.get("/cluster").await?;
+        Ok((api, cluster))
+    }
+
+    fn print(&self, outcome: &Outcome) -> anyhow::Result<()> {
+        self.output.print(outcome, &outcome.lines.join("\n"))
     }
 }
 
-/// A client of the gRPC ports of one cluster.
-#[derive(Clone)]
-struct AdminClient {
-    /// The addresses to start with.
-    nodes: Vec<String>,
-    tls: Option<Connector>,
-}
-
-/// Parses HOST:PORT. An invalid address is a usage error, so that `cluster health` does not report it as an outage.
-fn node_address(text: &str) -> anyhow::Result<String> {
-    Ok(text.trim().parse::<Address>()?.to_string())
-}
-
-/// The error for a response that does not match the request.
-fn unexpected(node: &str) -> anyhow::Error {
-    anyhow::anyhow!("unexpected response from {node}: its Duolog version differs from this command's")
-}
-
-impl AdminClient {
-    fn new(nodes: Vec<String>, tls: &TlsArgs) -> anyhow::Result<Self> {
-        Ok(Self { nodes, tls: tls.connector(true)? })
-    }
-
-    /// Returns any response. An error means that none arrived.
-    async fn call(&self, node: &str, request: &AdminRequest) -> Result<AdminReply, String> {
-        admin::call(node, self.tls.as_ref(), request).await
-    }
-
-    /// Like [`Self::call`], but a failure that the node reports is an error too.
-    async fn send(&self, node: &str, request: &AdminRequest) -> anyhow::Result<AdminReply> {
-        match self.call(node, request).await.map_err(anyhow::Error::msg)? {
-            AdminReply::Failed { reason } => bail!("{node}: {reason}"),
-            reply => Ok(reply),
-        }
-    }
-
-    /// Returns the first reachable of `nodes`, and its view of the cluster.
-    async fn first_reachable<'a>(&self, nodes: &'a [String]) -> anyhow::Result<(&'a str, StatusReply)> {
-        let mut errors = Vec::new();
-        for node in nodes {
-            match self.call(node, &AdminRequest::Status).await {
-                Ok(AdminReply::Status(status)) => return Ok((node.as_str(), status)),
-                Ok(AdminReply::Failed { reason }) => bail!("{node}: {reason}"),
-                Ok(_) => return Err(unexpected(node)),
-                Err(error) => errors.push(error),
-            }
-        }
-        let hint = match self.tls {
-            None => "If the cluster uses TLS, set --tls-ca, --tls-cert and --tls-key",
-            Some(_) => {
-                "--tls-cert must be a node certificate, or belong to a user with the permission (`duolog acl create --cluster`)"
-            }
-        };
-        bail!(
-            "the request failed on every node: {}. --node must name gRPC ports (listen.grpc). {hint}",
-            errors.join("; ")
-        )
-    }
-
-    /// Returns the cluster status from the first reachable node.
-    async fn status(&self) -> anyhow::Result<StatusReply> {
-        Ok(self.first_reachable(&self.nodes).await?.1)
-    }
+fn member(cluster: &Cluster, id: u64) -> anyhow::Result<&Node> {
+    ensure!(!cluster.nodes.is_empty(), "node {} has not joined a cluster yet", cluster.node_id);
+    let node = cluster.nodes.iter().find(|node| node.id == id);
+    node.with_context(|| format!("node {id} is not a member of the cluster; see: duolog cluster status"))
 }

@@ -1,52 +1,54 @@
 //! `duolog cluster recover`.
 
 use clap::Args;
-use duolog_replication::admin::{AdminReply, AdminRequest};
+use duolog_admin_api::Outcome;
+use serde_json::json;
 
-use super::{AdminClient, node_address, unexpected};
+use super::{CommonArgs, member};
+use crate::connection::Retry;
 use crate::output::Out;
 use crate::run::confirm;
-use crate::security::TlsArgs;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  duolog cluster recover --node 10.0.0.1:7070                  # dry run: reports the possible data loss
-  duolog cluster recover --node 10.0.0.1:7070 --accept-loss    # confirms, then lets the node vote again")]
+  duolog cluster recover --id 1                  # dry run: reports the possible data loss
+  duolog cluster recover --id 1 --accept-loss    # confirms, then lets the node vote again")]
 pub struct RecoverCommand {
-    /// Inter-node (gRPC) address of the guarded node.
-    #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:7070", value_parser = node_address)]
-    node: String,
+    #[command(flatten)]
+    common: CommonArgs,
+    /// Id of the guarded node.
+    #[arg(long)]
+    id: u64,
     /// Accept the reported data loss.
     #[arg(long)]
     accept_loss: bool,
     /// Do not ask for confirmation.
-    #[arg(long)]
+    #[arg(short, long)]
     yes: bool,
-    #[command(flatten)]
-    tls: TlsArgs,
 }
 
 pub async fn run(command: RecoverCommand) -> anyhow::Result<()> {
-    let RecoverCommand { node, accept_loss, yes, tls } = command;
-    let client = AdminClient::new(vec![node.clone()], &tls)?;
-    let mut out = Out::default();
-    // Reports an unreachable node with a hint.
-    client.status().await?;
-    let AdminReply::Done { lines } = client.send(&node, &AdminRequest::RecoverPreview).await? else {
-        return Err(unexpected(&node));
-    };
+    let RecoverCommand { common, id, accept_loss, yes } = command;
+    let ((api, cluster), output) = (common.connect().await?, common.output);
+    member(&cluster, id)?;
+    let (api, path) = (api.with(api.limit(), Retry::Never), format!("/nodes/{id}/recovery"));
+    let Outcome { lines } = api.get(&path).await?;
+    let result = |accepted: bool| json!({"guarded": !lines.is_empty(), "at_risk": lines, "accepted": accepted});
     if lines.is_empty() {
-        return out.line("this node is not guarded: nothing to recover");
+        return output.print(&result(false), &format!("node {id} is not guarded: nothing to recover"));
     }
-    for line in &lines {
-        out.line(line)?;
+    if !output.is_json() {
+        Out::default().line(&lines.join("\n"))?;
+    } else if accept_loss && !yes {
+        eprintln!("{}", lines.join("\n"));
     }
     if !accept_loss {
-        return out.line("nothing was changed; with --accept-loss the node votes again and this loss is accepted");
+        let line = "nothing was changed; with --accept-loss the node votes again and this loss is accepted";
+        return output.print(&result(false), line);
     }
     if !yes {
         confirm("this permanently accepts the data loss above", "accept")?;
     }
-    client.send(&node, &AdminRequest::RecoverAcceptLoss).await?;
-    out.line("the node votes again; repeat this for other guarded nodes (duolog cluster status)")
+    api.post::<Outcome>(&path, &()).await?;
+    output.print(&result(true), "the node votes again; repeat this for other guarded nodes (duolog cluster status)")
 }

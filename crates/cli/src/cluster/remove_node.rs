@@ -3,8 +3,8 @@
 use anyhow::bail;
 use clap::Args;
 
-use super::NodeArgs;
-use super::steps::{Steps, fewest_voters, is_member, worth};
+use super::steps::{Steps, fewest_voters, worth};
+use super::{CommonArgs, member};
 
 /// Fewer voters tolerate no node failure.
 const VOTERS_MIN: usize = 3;
@@ -17,7 +17,7 @@ The node may be running or down. Its leaderships are transferred first, and its 
 that rejoins needs a new id and an empty data_dir (duolog cluster add-node).")]
 pub struct RemoveNodeCommand {
     #[command(flatten)]
-    node: NodeArgs,
+    common: CommonArgs,
     /// Id of the node to remove.
     #[arg(long)]
     id: u64,
@@ -27,13 +27,10 @@ pub struct RemoveNodeCommand {
 }
 
 pub async fn run(command: RemoveNodeCommand) -> anyhow::Result<()> {
-    let RemoveNodeCommand { node, id, force } = command;
-    let mut steps = Steps::new(node.client()?);
-    let status = steps.status().await?;
-    if !is_member(&status, id) {
-        bail!("node {id} is not a member of the cluster; see: duolog cluster status");
-    }
-    let remain = fewest_voters(&status, Some(id));
+    let RemoveNodeCommand { common, id, force } = command;
+    let (mut steps, cluster) = Steps::begin(&common, Some(id)).await?;
+    member(&cluster, id)?;
+    let remain = fewest_voters(&cluster, id);
     if remain == 0 {
         bail!("cannot remove node {id}: it is the only voter");
     }
@@ -45,6 +42,5 @@ pub async fn run(command: RemoveNodeCommand) -> anyhow::Result<()> {
     }
     steps.retire(id).await?;
     steps.change(None, Some(id)).await?;
-    let status = steps.status().await?;
-    steps.say(&format!("done: node {id} was removed. {}", worth(fewest_voters(&status, None))))
+    steps.end(&format!("done: node {id} was removed. {}", worth(remain)))
 }

@@ -3,8 +3,8 @@
 use anyhow::bail;
 use clap::Args;
 
-use super::NodeArgs;
-use super::steps::{Steps, is_member};
+use super::steps::Steps;
+use super::{CommonArgs, member};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -15,7 +15,7 @@ The new node replicates every broker group while the cluster serves clients, the
 command is interrupted, run it again to resume.")]
 pub struct ReplaceCommand {
     #[command(flatten)]
-    node: NodeArgs,
+    common: CommonArgs,
     /// Id of the node to remove.
     #[arg(long)]
     old: u64,
@@ -25,20 +25,19 @@ pub struct ReplaceCommand {
 }
 
 pub async fn run(command: ReplaceCommand) -> anyhow::Result<()> {
-    let ReplaceCommand { node, old, new } = command;
+    let ReplaceCommand { common, old, new } = command;
     if old == new {
         bail!(
             "--old {old} and --new {new}: expected different ids; a node whose disk was wiped must rejoin with a new id"
         );
     }
-    let mut steps = Steps::new(node.client()?);
-    let status = steps.status().await?;
-    if !is_member(&status, old) {
-        let hint = if is_member(&status, new) { format!(", but node {new} is") } else { String::new() };
+    let (mut steps, cluster) = Steps::begin(&common, Some(old)).await?;
+    if member(&cluster, old).is_err() {
+        let hint = if member(&cluster, new).is_ok() { format!(", but node {new} is") } else { String::new() };
         bail!("node {old} is not a member of the cluster{hint}; see: duolog cluster status");
     }
     steps.join(new).await?;
     steps.retire(old).await?;
     steps.change(Some(new), Some(old)).await?;
-    steps.say(&format!("done: node {new} replaced node {old}"))
+    steps.end(&format!("done: node {new} replaced node {old}"))
 }

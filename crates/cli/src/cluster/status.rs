@@ -1,103 +1,115 @@
 //! `duolog cluster status`.
 
 use clap::Args;
-use duolog_replication::DiskState;
-use duolog_replication::admin::{GroupStatus, ReplicaStatus};
+use duolog_admin_api::{BrokerGroup, Cluster, DiskState, Node, Replica};
 
-use super::NodeArgs;
-use crate::arguments::OutputArgs;
-use crate::output::{Out, OutputFormat, Table, or_dash, size};
+use super::CommonArgs;
+use crate::output::{Out, Table, list, or_dash, or_unknown, size, word};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   duolog cluster status
-  duolog cluster status --node 10.0.0.1:7070,10.0.0.2:7070 --output json")]
+  duolog cluster status --replicas
+  duolog cluster status -b 10.0.0.1:8090 --output json")]
 pub struct StatusCommand {
     #[command(flatten)]
-    node: NodeArgs,
-    #[command(flatten)]
-    output: OutputArgs,
-    /// The same as --output json.
-    #[arg(long, conflicts_with = "output")]
-    json: bool,
+    common: CommonArgs,
+    /// Show the log indexes and sizes of every replica. JSON always includes them.
+    #[arg(long)]
+    replicas: bool,
 }
 
 pub async fn run(command: StatusCommand) -> anyhow::Result<()> {
-    let status = command.node.client()?.status().await?;
+    let (_, cluster) = command.common.connect().await?;
     let mut out = Out::default();
-    if command.json || command.output.output == OutputFormat::Json {
-        return out.json(&status);
+    if command.common.output.is_json() {
+        return out.json(&cluster);
     }
-    let id = status.cluster_id.as_deref().unwrap_or("not initialized yet");
-    out.line(&format!("cluster {} ({id}), as seen by node {}", status.cluster_name, status.node_id))?;
-    let mut table = Table::new(&[
-        "GROUP",
-        "TERM",
-        "NODE",
-        "ADDRESS",
-        "ROLE",
-        ">LAST",
-        ">FLUSHED",
-        ">APPLIED",
-        ">LIVE",
-        ">RECLAIMABLE",
-    ]);
-    for group in &status.groups {
+    let (id, health) = (cluster.id.as_deref().unwrap_or("not initialized yet"), word(cluster.health.status));
+    out.line(&format!("cluster {} ({id}) is {health}, as seen by node {}", cluster.name, cluster.node_id))?;
+    cluster.health.problems.iter().try_for_each(|problem| out.line(&format!("  {}", problem.message)))?;
+    let groups = if command.replicas { replica_table(&cluster) } else { group_table(&cluster) };
+    out.text(&format!("\n{}\n{groups}", node_table(&cluster)))
+}
+
+fn node_table(cluster: &Cluster) -> Table {
+    let mut table = Table::new(&[">NODE", "HTTP ADDRESS", "STATE", "LEADS", ">LAG", ">LIVE", ">DISK FREE", "VERSION"]);
+    for node in &cluster.nodes {
+        let all = cluster.broker_groups.iter().flat_map(|group| &group.replicas);
+        let replicas: Vec<&Replica> = all.filter(|replica| replica.node_id == node.id).collect();
+        let total = |of: fn(&Replica) -> Option<u64>| replicas.iter().copied().map(of).sum::<Option<u64>>();
+        table.row(vec![
+            node.id.to_string(),
+            or_dash(node.http_address.as_ref()),
+            state(node, &replicas),
+            list(&node.leads),
+            or_unknown(total(|replica| replica.lag_entries)),
+            or_unknown(total(|replica| replica.live_bytes).map(size)),
+            or_unknown(node.disk.map(|disk| size(disk.free_bytes))),
+            or_unknown(node.version.as_ref()),
+        ]);
+    }
+    table
+}
+
+fn state(node: &Node, replicas: &[&Replica]) -> String {
+    let disk = node.disk.map(|disk| disk.state);
+    let marks = [
+        (node.reachable, "up"),
+        (!node.reachable, "unreachable"),
+        (replicas.iter().any(|replica| !replica.voter), "learner"),
+        (node.guarded == Some(true), "guarded"),
+        (node.drained == Some(true), "drained"),
+        (disk == Some(DiskState::NearlyFull), "disk nearly full"),
+        (disk == Some(DiskState::Full), "disk full"),
+    ];
+    marks.iter().filter(|(applies, _)| *applies).map(|(_, mark)| *mark).collect::<Vec<_>>().join(", ")
+}
+
+fn group_table(cluster: &Cluster) -> Table {
+    let mut table = Table::new(&[">BROKER GROUP", "STATE", ">LEADER", ">TERM", ">PARTITIONS", "VOTERS", "REACHABLE"]);
+    for group in &cluster.broker_groups {
+        let voters = || group.replicas.iter().filter(|replica| replica.voter);
+        table.row(vec![
+            group.id.to_string(),
+            word(group.status),
+            or_dash(group.leader),
+            group.term.to_string(),
+            group.partitions.to_string(),
+            list(voters().map(|replica| replica.node_id)),
+            list(voters().filter(|replica| replica.reachable).map(|replica| replica.node_id)),
+        ]);
+    }
+    table
+}
+
+fn replica_table(cluster: &Cluster) -> Table {
+    let mut table =
+        Table::new(&[">BROKER GROUP", ">NODE", "ROLE", ">LAST", ">FLUSHED", ">APPLIED", ">LIVE", ">RECLAIMABLE"]);
+    for group in &cluster.broker_groups {
         for replica in &group.replicas {
+            let index = |index: Option<u64>| or_unknown(replica.reachable.then(|| or_dash(index)));
             table.row(vec![
                 group.id.to_string(),
-                group.term.to_string(),
                 replica.node_id.to_string(),
-                replica.address.clone(),
                 role(group, replica),
-                or_dash(replica.last_index),
-                or_dash(replica.flushed_index),
-                or_dash(replica.applied_next.checked_sub(1)),
-                or_dash(replica.live_bytes.map(size)),
-                or_dash(replica.reclaimable_bytes.map(size)),
+                index(replica.last_index),
+                index(replica.flushed_index),
+                index(replica.applied_index),
+                or_unknown(replica.live_bytes.map(size)),
+                or_unknown(replica.reclaimable_bytes.map(size)),
             ]);
         }
     }
-    out.table(&table)
+    table
 }
 
-/// Formats a replica's role, with its power-loss guard, drain and disk state.
-fn role(group: &GroupStatus, replica: &ReplicaStatus) -> String {
+fn role(group: &BrokerGroup, replica: &Replica) -> String {
     let role = match (replica.reachable, group.leader == Some(replica.node_id), replica.voter) {
-        (false, ..) => return "unreachable".to_owned(),
+        (false, ..) => "unreachable",
         (_, true, _) => "leader",
         (_, _, true) => "follower",
         (_, _, false) => "learner",
     };
-    let guarded = if replica.guarded { ", guarded" } else { "" };
-    let drained = if replica.drained { ", drained" } else { "" };
-    let disk = match replica.disk {
-        DiskState::Writable => "",
-        DiskState::ReadOnly => ", disk nearly full",
-        DiskState::Exhausted => ", disk full",
-    };
-    format!("{role}{guarded}{drained}{disk}")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::super::health::tests::{group, replica};
-    use super::*;
-
-    #[test]
-    fn guarded_leader_shows_both_roles() {
-        let group = group(0, Some(1), vec![]);
-        for (replica, expected) in [
-            (replica(1), "leader"),
-            (ReplicaStatus { guarded: true, ..replica(1) }, "leader, guarded"),
-            (ReplicaStatus { guarded: true, ..replica(2) }, "follower, guarded"),
-            (replica(2), "follower"),
-            (ReplicaStatus { drained: true, ..replica(2) }, "follower, drained"),
-            (ReplicaStatus { disk: DiskState::ReadOnly, ..replica(2) }, "follower, disk nearly full"),
-            (ReplicaStatus { voter: false, ..replica(3) }, "learner"),
-            (ReplicaStatus { reachable: false, ..replica(1) }, "unreachable"),
-        ] {
-            assert_eq!(role(&group, &replica), expected);
-        }
-    }
+    format!("{role}{}", if replica.guarded == Some(true) { ", guarded" } else { "" })
 }

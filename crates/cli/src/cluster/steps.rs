@@ -1,18 +1,19 @@
-//! The steps of a membership change. Each step is an idempotent request to the current leader of a broker group, so an
-//! interrupted command resumes when it is run again.
+//! The steps of a membership change. Each step is an idempotent request, so it is repeated while a node
+//! or a leader is missing, and an interrupted command resumes when it is run again.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail};
-use duolog_replication::Member;
-use duolog_replication::admin::{AdminReply, AdminRequest, GroupStatus, ReplicaStatus, StatusReply};
+use anyhow::{Context, anyhow, bail, ensure};
+use duolog_admin_api::{AddLearner, Announcement, BrokerGroup, ChangeVoters, Cluster, Error, Outcome, Replica};
+use serde::Serialize;
 
-use super::{AdminClient, unexpected};
+use super::CommonArgs;
+use crate::arguments::OutputArgs;
+use crate::connection::{Api, Retry, is_outage};
 use crate::output::Out;
 
-/// How long a broker group may lack a leader, or a node be unreachable, before the command fails.
-const TIMEOUT: Duration = Duration::from_secs(60);
+/// The time limit of a step, with all its requests.
+pub(super) const STEP_LIMIT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// A node within this many entries of the leader has caught up. The leader checks this again.
@@ -20,129 +21,85 @@ const LAG_ENTRIES_MAX: u64 = 1_000;
 
 /// A membership change in progress.
 pub(super) struct Steps {
-    /// Its list of nodes grows as members are discovered.
-    client: AdminClient,
-    out: Out,
+    api: Api,
+    /// The system group comes last, because it defines cluster membership.
+    groups: Vec<u32>,
+    output: OutputArgs,
+    /// What was done so far.
+    lines: Vec<String>,
 }
 
 impl Steps {
-    pub(super) fn new(client: AdminClient) -> Self {
-        Self { client, out: Out::default() }
-    }
-
-    pub(super) fn say(&mut self, line: &str) -> anyhow::Result<()> {
-        self.out.line(line)
-    }
-
-    /// Returns the status of each broker group from its leader, or else from the node with the highest term. A node
-    /// that has left a group has a stale view of it.
-    pub(super) async fn status(&mut self) -> anyhow::Result<StatusReply> {
-        let (mut known, mut failed): (Option<StatusReply>, _) = (None, None);
-        let (mut weights, mut number) = (BTreeMap::new(), 0);
-        // The loop discovers more nodes.
-        while let Some(address) = self.client.nodes.get(number).cloned() {
-            number += 1;
-            let status = match self.client.first_reachable(&[address]).await {
-                Ok((_, status)) => status,
-                Err(error) => {
-                    failed.get_or_insert(error);
-                    continue;
-                }
-            };
-            let first = known.as_ref().and_then(|known| known.cluster_id.as_ref());
-            if first.is_some() && status.cluster_id.is_some() && first != status.cluster_id.as_ref() {
-                // Another cluster may have taken over the address of a removed node.
-                continue;
-            }
-            for replica in status.groups.iter().flat_map(|group| &group.replicas) {
-                if !self.client.nodes.contains(&replica.address) {
-                    self.client.nodes.push(replica.address.clone());
-                }
-            }
-            let newest = known.get_or_insert_with(|| StatusReply { groups: Vec::new(), ..status.clone() });
-            for group in status.groups {
-                let weight = (group.term, group.leader == Some(status.node_id), group.leader.is_some());
-                if weights.get(&group.id).is_none_or(|known| weight > *known) {
-                    weights.insert(group.id, weight);
-                    newest.groups.retain(|other| other.id != group.id);
-                    newest.groups.push(group);
-                }
-            }
-            if weights.values().all(|(_, is_from_leader, _)| *is_from_leader) {
+    /// Also returns the cluster as it is now. `leaving` is the node that the change removes.
+    pub(super) async fn begin(common: &CommonArgs, leaving: Option<u64>) -> anyhow::Result<(Self, Cluster)> {
+        let (api, mut cluster) = common.connect().await?;
+        ensure!(
+            !cluster.nodes.is_empty(),
+            "node {} has not joined a cluster yet: name a member with -b",
+            cluster.node_id
+        );
+        let api = api.with(STEP_LIMIT, Retry::Always);
+        // A node has a stale view of the broker groups that it has left. It may have two addresses: given and advertised.
+        for _ in 0..2 {
+            if Some(cluster.node_id) != leaving {
                 break;
             }
+            api.prefer_next_node();
+            cluster = api.get("/cluster").await?;
         }
-        match (known, failed) {
-            (Some(known), _) => Ok(known),
-            (None, Some(error)) => Err(error),
-            (None, None) => bail!("--node: expected HOST:PORT[,HOST:PORT…]"),
-        }
+        let mut groups: Vec<u32> = cluster.broker_groups.iter().map(|group| group.id).collect();
+        groups.sort_unstable_by_key(|group| (*group == 0, *group));
+        Ok((Self { api, groups, output: common.output, lines: Vec::new() }, cluster))
     }
 
-    /// Finds a started node that is waiting to join.
-    pub(super) async fn announced(&mut self, node: u64) -> anyhow::Result<Member> {
-        for address in self.client.nodes.clone() {
-            let reply = self.client.call(&address, &AdminRequest::Announced { node }).await;
-            if let Ok(AdminReply::Announced { member: Some(member) }) = reply {
-                return Ok(member);
-            }
+    /// Reports progress. With JSON output, it goes to standard error.
+    fn say(&mut self, line: String) -> anyhow::Result<()> {
+        match self.output.is_json() {
+            true => eprintln!("{line}"),
+            false => Out::default().line(&line)?,
         }
-        bail!(
-            "node {node} is unknown to the cluster: start it first, with node_id = {node}, an empty data_dir, and itself and the other nodes in \
-             [[nodes]]"
-        )
+        self.lines.push(line);
+        Ok(())
     }
 
-    /// Sends a request to the leader of a broker group and prints the result.
-    pub(super) async fn at_leader(&mut self, group: u32, request: &AdminRequest) -> anyhow::Result<()> {
-        let end = Instant::now() + TIMEOUT;
-        let mut last = "it has no leader".to_owned();
-        while Instant::now() < end {
-            let status = self.status().await?;
-            if let Some(address) = group_of(&status, group)?.leader.and_then(|leader| address_of(&status, leader)) {
-                match self.client.call(&address, request).await {
-                    Ok(AdminReply::Done { lines }) => {
-                        return lines.iter().try_for_each(|line| self.say(line));
-                    }
-                    Ok(AdminReply::Failed { reason }) => bail!("{address}: {reason}"),
-                    Ok(AdminReply::NotLeader { .. }) => last = format!("{address} is not its leader"),
-                    Ok(_) => return Err(unexpected(&address)),
-                    Err(reason) => last = reason,
-                }
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-        bail!("broker group {group} was not changed within {} s: {last}. Run the command again", TIMEOUT.as_secs())
+    /// Prints the result.
+    pub(super) fn end(mut self, line: &str) -> anyhow::Result<()> {
+        self.lines.push(line.to_owned());
+        self.output.print(&Outcome { lines: self.lines }, line)
+    }
+
+    async fn step(&mut self, path: &str, request: &impl Serialize) -> anyhow::Result<()> {
+        let Outcome { lines } = self.api.post(path, request).await.map_err(resumable)?;
+        lines.into_iter().try_for_each(|line| self.say(line))
     }
 
     /// Waits until a learner has caught up with the leader, and prints its progress.
-    pub(super) async fn catch_up(&mut self, group: u32, node: u64) -> anyhow::Result<()> {
+    async fn catch_up(&mut self, id: u32, node: u64) -> anyhow::Result<()> {
         let (mut printed_at, mut reached_at) = (Instant::now(), Instant::now());
         loop {
-            let status = self.status().await?;
-            let group_status = group_of(&status, group)?;
+            let left = STEP_LIMIT.saturating_sub(reached_at.elapsed());
+            if left < POLL_INTERVAL {
+                bail!(
+                    "node {node}, or the leader of broker group {id}, has been unreachable for {} s. When both are \
+                     reachable, run the command again to resume",
+                    STEP_LIMIT.as_secs()
+                );
+            }
+            let cluster: Cluster = self.api.with(left, Retry::Always).get("/cluster").await.map_err(resumable)?;
+            let group = cluster.broker_groups.iter().find(|group| group.id == id);
+            let group = group.with_context(|| format!("node {} has no broker group {id}", cluster.node_id))?;
             let entries = |index: Option<u64>| index.map_or(0, |index| index + 1);
-            let of = |id: Option<u64>| group_status.replicas.iter().find(|replica| Some(replica.node_id) == id);
-            let goal =
-                of(group_status.leader).filter(|leader| leader.reachable).map(|leader| entries(leader.last_index));
-            let replica = of(Some(node)).filter(|replica| replica.reachable);
-            if let (Some(goal), Some(replica)) = (goal, replica) {
+            let of = |id| group.replicas.iter().find(|replica| Some(replica.node_id) == id && replica.reachable);
+            if let (Some(leader), Some(replica)) = (of(group.leader), of(Some(node))) {
                 reached_at = Instant::now();
-                let has = entries(replica.flushed_index);
+                let (has, goal) = (entries(replica.flushed_index), entries(leader.last_index));
                 if has + LAG_ENTRIES_MAX >= goal {
                     return Ok(());
                 }
                 if printed_at.elapsed() >= PROGRESS_INTERVAL {
                     printed_at = Instant::now();
-                    self.say(&format!("broker group {group}: node {node} has {has} of {goal} entries"))?;
+                    self.say(format!("broker group {id}: node {node} has {has} of {goal} entries"))?;
                 }
-            }
-            if reached_at.elapsed() >= TIMEOUT {
-                bail!(
-                    "node {node}, or the leader of broker group {group}, has been unreachable for {} s. When both are \
-                     reachable, run the command again to resume",
-                    TIMEOUT.as_secs()
-                );
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -150,59 +107,39 @@ impl Steps {
 
     /// Retires a node id, so that it is never reused.
     pub(super) async fn retire(&mut self, node: u64) -> anyhow::Result<()> {
-        let mut first_error = None;
-        for address in self.client.nodes.clone() {
-            match self.client.send(&address, &AdminRequest::Retire { node }).await {
-                Ok(AdminReply::Done { lines }) => return lines.iter().try_for_each(|line| self.say(line)),
-                Ok(_) => return Err(unexpected(&address)),
-                Err(error) => {
-                    first_error.get_or_insert(error);
-                }
-            }
-        }
-        Err(first_error.context("no node to contact")?)
+        self.step(&format!("/nodes/{node}/retirement"), &()).await
     }
 
     /// Adds a node as a learner to every broker group, and waits until it has caught up.
     pub(super) async fn join(&mut self, node: u64) -> anyhow::Result<()> {
-        let member = self.announced(node).await?;
-        self.say(&format!("node {node} is waiting to join at {member}"))?;
-        let groups = group_ids(&self.status().await?);
-        // Add it to all groups first, so that they replicate concurrently.
-        for group in &groups {
-            let request = AdminRequest::AddLearner { broker_group: *group, node, member: member.clone() };
-            self.at_leader(*group, &request).await?;
+        let Announcement { address, .. } = self.api.get(&format!("/nodes/{node}/announcement")).await?;
+        self.say(format!("node {node} is waiting to join at {address}"))?;
+        // Add it to all groups first, so that they replicate concurrently. The system group is first.
+        for group in self.groups.clone().into_iter().rev() {
+            self.step(&format!("/broker-groups/{group}/learners"), &AddLearner { node_id: node }).await?;
         }
-        for group in &groups {
-            self.catch_up(*group, node).await?;
+        for group in self.groups.clone() {
+            self.catch_up(group, node).await?;
         }
         Ok(())
     }
 
-    /// Changes the voters of every broker group. The system group comes last, because it defines cluster membership.
+    /// Changes the voters of every broker group.
     pub(super) async fn change(&mut self, add: Option<u64>, remove: Option<u64>) -> anyhow::Result<()> {
-        let mut groups = group_ids(&self.status().await?);
-        groups.sort_unstable_by_key(|group| (*group == 0, *group));
-        for group in groups {
-            self.at_leader(group, &AdminRequest::ChangeVoters { broker_group: group, add, remove }).await?;
+        for group in self.groups.clone() {
+            self.step(&format!("/broker-groups/{group}/voters"), &ChangeVoters { add, remove }).await?;
         }
         Ok(())
     }
 }
 
-fn group_ids(status: &StatusReply) -> Vec<u32> {
-    status.groups.iter().map(|group| group.id).collect()
-}
-
-fn group_of(status: &StatusReply, id: u32) -> anyhow::Result<&GroupStatus> {
-    let group = status.groups.iter().find(|group| group.id == id);
-    group.with_context(|| format!("node {} has no broker group {id}; check broker_groups in node.toml", status.node_id))
-}
-
-/// The inter-node address of a member.
-pub(super) fn address_of(status: &StatusReply, node: u64) -> Option<String> {
-    let mut replicas = status.groups.iter().flat_map(|group| &group.replicas);
-    replicas.find(|replica| replica.node_id == node).map(|replica| replica.address.clone())
+fn resumable(error: Error) -> anyhow::Error {
+    match is_outage(&error) {
+        true => {
+            anyhow!("a step did not end within {} s: {error}. Run the command again to resume", STEP_LIMIT.as_secs())
+        }
+        false => error.into(),
+    }
 }
 
 /// Describes the fault tolerance of a number of voters.
@@ -215,16 +152,11 @@ pub(super) fn worth(voters: usize) -> String {
     format!("{voters} voters: a quorum is {quorum}, so {spare} may fail at a time")
 }
 
-/// The lowest voter count of any broker group, excluding `leaving`.
-pub(super) fn fewest_voters(status: &StatusReply, leaving: Option<u64>) -> usize {
-    let counts = |replica: &&ReplicaStatus| replica.voter && Some(replica.node_id) != leaving;
-    let voters = |group: &GroupStatus| group.replicas.iter().filter(counts).count();
-    status.groups.iter().map(voters).min().unwrap_or(0)
-}
-
-/// Whether a node is a member of any broker group.
-pub(super) fn is_member(status: &StatusReply, node: u64) -> bool {
-    status.groups.iter().flat_map(|group| &group.replicas).any(|replica| replica.node_id == node)
+/// The lowest voter count of any broker group, without one node.
+pub(super) fn fewest_voters(cluster: &Cluster, without: u64) -> usize {
+    let counts = |replica: &&Replica| replica.voter && replica.node_id != without;
+    let voters = |group: &BrokerGroup| group.replicas.iter().filter(counts).count();
+    cluster.broker_groups.iter().map(voters).min().unwrap_or(0)
 }
 
 #[cfg(test)]

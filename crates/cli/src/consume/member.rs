@@ -15,7 +15,7 @@ use bytes::Bytes;
 use kafka_protocol::ResponseError;
 
 use super::printer::Printer;
-use super::reader::{Reader, Sink};
+use super::reader::Reader;
 use super::{assignor, known, protocol};
 use crate::client::{Client, ClientError, Joined, MemberState, OffsetSpec, OffsetToCommit};
 use crate::run;
@@ -194,7 +194,7 @@ impl Member<'_> {
             })
             .collect();
         if !offsets.is_empty() {
-            self.client.commit(self.group, Some(&self.state), &offsets).await?;
+            self.client.commit(self.group, &self.state, &offsets).await?;
             self.committed.clone_from(&self.printed);
         }
         Ok(())

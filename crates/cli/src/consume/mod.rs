@@ -16,23 +16,24 @@ use std::collections::BTreeMap;
 use anyhow::{Context, bail, ensure};
 use clap::{Args, ValueEnum};
 
-use crate::arguments::ConnectionArgs;
+use crate::arguments::TopicArgs;
 use crate::client::{Client, IsolationLevel, OffsetSpec};
+use crate::connection::ConnectionArgs;
 use crate::exit::Exit;
-use crate::run;
+use crate::{run, time};
 use format::Format;
 use printer::Printer;
+use reader::Reader;
 
-pub(crate) use printer::RECORDS_BYTES_MAX;
-pub(crate) use protocol::{STRATEGY, assigned_partitions};
-pub(crate) use reader::{Reader, Sink};
+pub(crate) use protocol::STRATEGY;
 
 /// Consumes a topic's records.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   duolog consume payments --from-beginning
   duolog consume payments --from-beginning --until-end --format '%p %o %k=%v\\n'
-  duolog consume payments --partition 0,2 --offset 1000 --max-records 10 --output json
+  duolog consume payments -o -5 -e               # the last five records of each partition
+  duolog consume payments -p 0,2 -o 1000 -n 10 --output json
   duolog consume payments --group billing --isolation-level read_committed
 
 In --format: %t topic, %p partition, %o offset, %T timestamp in ms, %k key, %K its length (-1: none), %v or %s value,
@@ -43,35 +44,68 @@ resumes at the committed offsets, and commits the offsets of printed records. Ct
 pub struct ConsumeCommand {
     #[command(flatten)]
     connection: ConnectionArgs,
-    /// Name of the topic.
-    topic: String,
+    #[command(flatten)]
+    topic: TopicArgs,
     /// Start at the first record; with --group, only in partitions without a committed offset.
     #[arg(long, conflicts_with = "offset")]
     from_beginning: bool,
-    /// Start at this offset of each partition.
-    #[arg(long, conflicts_with = "group")]
-    offset: Option<i64>,
+    /// Where to start in each partition: an offset, -N for the last N offsets, `start`, `end`, or @TIME (RFC 3339, or
+    /// milliseconds since 1970).
+    #[arg(short, long, conflicts_with = "group", allow_negative_numbers = true)]
+    offset: Option<Start>,
     /// Only these partitions: N[,N…].
-    #[arg(long = "partition", value_name = "PARTITIONS", value_delimiter = ',', conflicts_with = "group")]
+    #[arg(
+        short,
+        long = "partition",
+        alias = "partitions",
+        value_name = "PARTITIONS",
+        value_delimiter = ',',
+        conflicts_with = "group"
+    )]
     partitions: Vec<i32>,
     /// Exit after this many records.
-    #[arg(long, value_name = "N")]
+    #[arg(short = 'n', long, short_alias = 'c', aliases = ["num", "max-messages"], value_name = "N")]
     max_records: Option<u64>,
     /// Exit at the end offsets that the topic had when the command started.
-    #[arg(long, conflicts_with = "group")]
+    #[arg(short = 'e', long, conflicts_with = "group")]
     until_end: bool,
     /// Join this consumer group.
-    #[arg(long)]
+    #[arg(short, long, short_alias = 'G')]
     group: Option<String>,
     /// Whether to print the records of open and aborted Kafka transactions.
     #[arg(long, value_enum, value_name = "LEVEL", default_value_t)]
     isolation_level: IsolationLevel,
     /// Format string for each record; see below.
-    #[arg(long, default_value = "%v\\n", conflicts_with = "output")]
+    #[arg(short, long, default_value = "%v\\n", conflicts_with = "output")]
     format: String,
     /// Text by --format, or one line of JSON per record.
     #[arg(long, value_enum, value_name = "FORMAT", default_value_t)]
     output: RecordOutput,
+}
+
+/// The value of `--offset`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Start {
+    Found(OffsetSpec),
+    At(i64),
+    BeforeEnd(i64),
+}
+
+impl std::str::FromStr for Start {
+    type Err = anyhow::Error;
+
+    fn from_str(text: &str) -> anyhow::Result<Self> {
+        if let Some(time) = text.strip_prefix('@').or_else(|| text.strip_prefix("s@")) {
+            return Ok(Self::Found(OffsetSpec::AtOrAfter(time::parse_ms(time)?)));
+        }
+        Ok(match (text, text.parse::<i64>()) {
+            ("start" | "beginning" | "earliest", _) => Self::Found(OffsetSpec::Earliest),
+            ("end" | "latest", _) => Self::Found(OffsetSpec::Latest),
+            (_, Ok(number)) if text.starts_with('-') => Self::BeforeEnd(number.saturating_neg()),
+            (_, Ok(number)) => Self::At(number),
+            _ => bail!("expected an offset, -N, start, end or @TIME"),
+        })
+    }
 }
 
 /// The output format of records.
@@ -101,16 +135,21 @@ async fn consume(command: ConsumeCommand) -> anyhow::Result<Exit> {
         }
         RecordOutput::Json => Format::Json,
     };
-    let client = command.connection.client()?.with_isolation_level(command.isolation_level);
-    let mut printer = Printer::new(&command.topic, format, command.max_records);
-    match &command.group {
-        Some(group) => member::consume(&client, &command.topic, group, command.from_beginning, &mut printer).await?,
+    let topic = command.topic.name();
+    let cluster = command.connection.connect_for_kafka().await?;
+    let client = cluster.kafka()?.with_isolation_level(command.isolation_level);
+    let mut printer = Printer::new(topic, format, command.max_records);
+    let result = match &command.group {
+        Some(group) => member::consume(&client, topic, group, command.from_beginning, &mut printer).await,
         None => {
             tokio::select! {
-                result = alone(&client, &command, &mut printer) => result?,
-                () = run::interrupted() => {}
+                result = alone(&client, &command, &mut printer) => result,
+                () = run::interrupted() => Ok(()),
             }
         }
+    };
+    if let Err(error) = result {
+        return Err(cluster.explain(error, topic).await);
     }
     printer.flush()?;
     Ok(Exit::Success)
@@ -118,19 +157,29 @@ async fn consume(command: ConsumeCommand) -> anyhow::Result<Exit> {
 
 /// Consumes without a group.
 async fn alone(client: &Client, command: &ConsumeCommand, printer: &mut Printer) -> anyhow::Result<()> {
-    let latest = known(client.offsets(&command.topic, OffsetSpec::Latest).await?);
-    let wanted = wanted_partitions(&command.topic, &latest, &command.partitions)?;
-    let mut positions = match (command.from_beginning, command.offset) {
-        (true, _) => known(client.offsets(&command.topic, OffsetSpec::Earliest).await?),
-        (false, None) => latest.clone(),
-        (false, Some(offset)) => {
-            let earliest = known(client.offsets(&command.topic, OffsetSpec::Earliest).await?);
+    let topic = command.topic.name();
+    let latest = known(client.offsets(topic, OffsetSpec::Latest).await?);
+    let wanted = wanted_partitions(topic, &latest, &command.partitions)?;
+    let end_of = |partition: i32| latest.get(&partition).copied().unwrap_or(0);
+    let default = if command.from_beginning { OffsetSpec::Earliest } else { OffsetSpec::Latest };
+    let mut positions = match command.offset.unwrap_or(Start::Found(default)) {
+        Start::Found(OffsetSpec::Latest) => latest.clone(),
+        Start::Found(requested) => {
+            let found = client.offsets(topic, requested).await?.into_iter();
+            found.map(|(partition, offset)| (partition, offset.unwrap_or_else(|| end_of(partition)))).collect()
+        }
+        Start::BeforeEnd(count) => {
+            let earliest = known(client.offsets(topic, OffsetSpec::Earliest).await?).into_iter();
+            earliest.map(|(partition, start)| (partition, start.max(end_of(partition) - count))).collect()
+        }
+        Start::At(offset) => {
+            let earliest = known(client.offsets(topic, OffsetSpec::Earliest).await?);
             check_offset(offset, &wanted, &earliest, &latest)?
         }
     };
     positions.retain(|partition, _| wanted.contains(partition));
     let ends = if command.until_end { Some(latest) } else { None };
-    let mut reader = Reader::new(client, &command.topic, positions);
+    let mut reader = Reader::new(client, topic, positions);
     loop {
         let at_end = ends.as_ref().is_some_and(|ends| {
             reader.positions().iter().all(|(partition, next)| ends.get(partition).is_none_or(|end| next >= end))

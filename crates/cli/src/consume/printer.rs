@@ -3,11 +3,10 @@
 use duolog_record::RecordBatch;
 
 use super::format::Format;
-use super::reader::Sink;
 use crate::output::Out;
 
 /// The maximum decompressed size of a fetched batch.
-pub(crate) const RECORDS_BYTES_MAX: usize = 128 << 20;
+const RECORDS_BYTES_MAX: usize = 128 << 20;
 
 /// Prints records of one topic.
 pub(super) struct Printer {
@@ -22,16 +21,14 @@ impl Printer {
     pub(super) fn new(topic: &str, format: Format, max_records: Option<u64>) -> Self {
         Self { out: Out::default(), topic: topic.to_owned(), format, left: max_records }
     }
-}
 
-impl Sink for Printer {
     /// Whether the limit is reached.
-    fn is_done(&self) -> bool {
+    pub(super) fn is_done(&self) -> bool {
         self.left == Some(0)
     }
 
     /// Prints the records of a batch from `position` on, and returns the next position.
-    fn take(&mut self, partition: i32, batch: &RecordBatch, position: i64) -> anyhow::Result<i64> {
+    pub(super) fn take(&mut self, partition: i32, batch: &RecordBatch, position: i64) -> anyhow::Result<i64> {
         for record in batch.records(RECORDS_BYTES_MAX)? {
             let record = record?;
             if record.offset.0 < position {
@@ -50,7 +47,7 @@ impl Sink for Printer {
     }
 
     /// Flushes the output. Fails if the reader has closed it, even if nothing was printed.
-    fn flush(&mut self) -> anyhow::Result<()> {
+    pub(super) fn flush(&mut self) -> anyhow::Result<()> {
         self.out.flush()?;
         self.out.check_open()
     }

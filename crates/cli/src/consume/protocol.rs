@@ -59,7 +59,7 @@ pub(super) fn assignment(partitions: &BTreeMap<String, Vec<i32>>) -> Bytes {
 ///
 /// # Errors
 /// The assignment is malformed.
-pub(crate) fn assigned_partitions(mut bytes: Bytes) -> anyhow::Result<BTreeMap<String, Vec<i32>>> {
+pub(super) fn assigned_partitions(mut bytes: Bytes) -> anyhow::Result<BTreeMap<String, Vec<i32>>> {
     let mut assigned = BTreeMap::new();
     if bytes.is_empty() {
         return Ok(assigned);

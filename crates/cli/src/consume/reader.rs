@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use duolog_record::RecordBatch;
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
 
+use super::printer::Printer;
 use crate::client::{
     Client, ClientError, FETCH_PARTITION_BYTES_MAX, FetchFrom, FetchedBatch, FetchedPartition, OffsetSpec,
 };
@@ -16,26 +16,12 @@ use crate::client::{
 const WAIT: Duration = Duration::from_millis(250);
 const BACKOFF: Duration = Duration::from_millis(100);
 
-/// The receiver of fetched records. It never gets a transaction marker.
-pub(crate) trait Sink {
-    /// Whether the sink needs no more records.
-    fn is_done(&self) -> bool;
-
-    /// Consumes the records of a batch from an offset on, and returns the next offset.
-    fn take(&mut self, partition: i32, batch: &RecordBatch, from: i64) -> anyhow::Result<i64>;
-
-    /// Called at the end of each round.
-    fn flush(&mut self) -> anyhow::Result<()>;
-}
-
 /// Reads from positions onwards.
-pub(crate) struct Reader<'a> {
+pub(super) struct Reader<'a> {
     client: &'a Client,
     topic: &'a str,
     /// The next offset to deliver, by partition.
     positions: BTreeMap<i32, i64>,
-    /// The per-partition limit of one fetch.
-    bytes_max: i32,
     /// By partition; empty when they must be looked up.
     leaders: BTreeMap<i32, i32>,
     /// The start of the current series of failed rounds.
@@ -43,23 +29,17 @@ pub(crate) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    pub(crate) fn new(client: &'a Client, topic: &'a str, positions: BTreeMap<i32, i64>) -> Self {
-        let bytes_max = FETCH_PARTITION_BYTES_MAX;
-        Self { client, topic, positions, bytes_max, leaders: BTreeMap::new(), failing_since: None }
-    }
-
-    /// Sets the positions and the per-partition fetch limit.
-    pub(crate) fn seek(&mut self, positions: BTreeMap<i32, i64>, bytes_max: i32) {
-        (self.positions, self.bytes_max) = (positions, bytes_max);
+    pub(super) fn new(client: &'a Client, topic: &'a str, positions: BTreeMap<i32, i64>) -> Self {
+        Self { client, topic, positions, leaders: BTreeMap::new(), failing_since: None }
     }
 
     /// Whether the last round had a retriable error.
-    pub(crate) fn is_failing(&self) -> bool {
+    pub(super) fn is_failing(&self) -> bool {
         self.failing_since.is_some()
     }
 
     /// The next offset of each partition. All earlier records were delivered and flushed.
-    pub(crate) fn positions(&self) -> &BTreeMap<i32, i64> {
+    pub(super) fn positions(&self) -> &BTreeMap<i32, i64> {
         &self.positions
     }
 
@@ -67,12 +47,12 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// The topic was deleted, the output fails, or retriable errors outlast the client's timeout.
-    pub(crate) async fn poll(&mut self, sink: &mut impl Sink) -> anyhow::Result<()> {
+    pub(super) async fn poll(&mut self, printer: &mut Printer) -> anyhow::Result<()> {
         if self.positions.is_empty() {
             tokio::time::sleep(WAIT).await;
-            return sink.flush();
+            return printer.flush();
         }
-        if let Err(error) = self.round(sink).await {
+        if let Err(error) = self.round(printer).await {
             let is_retriable = error.downcast_ref::<ClientError>().is_some_and(ClientError::is_retriable);
             let since = *self.failing_since.get_or_insert_with(Instant::now);
             if !is_retriable || since.elapsed() > self.client.timeout() {
@@ -86,7 +66,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    async fn round(&mut self, sink: &mut impl Sink) -> anyhow::Result<()> {
+    async fn round(&mut self, printer: &mut Printer) -> anyhow::Result<()> {
         if self.leaders.is_empty() {
             self.leaders = self.client.leaders(self.topic).await?;
         }
@@ -95,7 +75,8 @@ impl<'a> Reader<'a> {
         for (partition, offset) in &self.positions {
             match self.leaders.get(partition) {
                 Some(leader) => {
-                    let from = FetchFrom { partition: *partition, offset: *offset, bytes_max: self.bytes_max };
+                    let from =
+                        FetchFrom { partition: *partition, offset: *offset, bytes_max: FETCH_PARTITION_BYTES_MAX };
                     by_leader.entry(*leader).or_default().push(from);
                 }
                 None => {
@@ -110,7 +91,7 @@ impl<'a> Reader<'a> {
             match fetched {
                 Ok(partitions) => {
                     for partition in partitions {
-                        if let Err(error) = self.take(partition, &mut taken, sink).await? {
+                        if let Err(error) = self.take(partition, &mut taken, printer).await? {
                             result = Err(error);
                         }
                     }
@@ -118,7 +99,7 @@ impl<'a> Reader<'a> {
                 Err(error) => result = Err(error),
             }
         }
-        sink.flush()?;
+        printer.flush()?;
         self.positions = taken;
         Ok(result?)
     }
@@ -128,17 +109,17 @@ impl<'a> Reader<'a> {
         &self,
         fetched: FetchedPartition,
         positions: &mut BTreeMap<i32, i64>,
-        sink: &mut impl Sink,
+        printer: &mut Printer,
     ) -> anyhow::Result<Result<(), ClientError>> {
         let Some(position) = positions.get_mut(&fetched.partition) else { return Ok(Ok(())) };
         match fetched.batches {
             Ok(batches) => {
                 for batch in batches {
-                    if sink.is_done() {
+                    if printer.is_done() {
                         break;
                     }
                     *position = match batch {
-                        FetchedBatch::Records(batch) => sink.take(fetched.partition, &batch, *position)?,
+                        FetchedBatch::Records(batch) => printer.take(fetched.partition, &batch, *position)?,
                         FetchedBatch::Skipped { end_offset } => end_offset.max(*position),
                     };
                 }

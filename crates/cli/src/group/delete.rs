@@ -3,7 +3,9 @@
 use clap::Args;
 use serde_json::json;
 
-use crate::arguments::{ConnectionArgs, OutputArgs};
+use super::path;
+use crate::arguments::OutputArgs;
+use crate::connection::ConnectionArgs;
 use crate::output::{Out, OutputFormat};
 use crate::run::confirm;
 
@@ -20,19 +22,19 @@ pub struct DeleteCommand {
     #[arg(required = true)]
     groups: Vec<String>,
     /// Do not ask for confirmation.
-    #[arg(long)]
+    #[arg(short, long)]
     yes: bool,
 }
 
 pub async fn run(command: DeleteCommand) -> anyhow::Result<()> {
-    let client = command.connection.client()?;
+    let api = command.connection.api().await?;
     if !command.yes {
         let prompt = format!("this permanently deletes {} and all committed offsets", command.groups.join(", "));
         confirm(&prompt, "delete")?;
     }
     let mut out = Out::default();
     for group in &command.groups {
-        client.delete_group(group).await?;
+        api.delete(&path(group)).await?;
         if command.output.output == OutputFormat::Table {
             out.line(&format!("deleted consumer group {group}"))?;
         }

@@ -1,15 +1,16 @@
 //! `duolog group list`.
 
 use clap::Args;
-use serde_json::json;
+use duolog_admin_api::GroupList;
 
-use crate::arguments::{ConnectionArgs, OutputArgs};
-use crate::output::{Out, OutputFormat, Table, or_dash};
+use crate::arguments::OutputArgs;
+use crate::connection::ConnectionArgs;
+use crate::output::{Out, Table, or_dash, or_unknown, warn, word};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   duolog group list
-  duolog group list --output json | jq -r '.[].group'")]
+  duolog group list --output json | jq -r '.[] | select(.lag > 1000) | .id'")]
 pub struct ListCommand {
     #[command(flatten)]
     connection: ConnectionArgs,
@@ -18,23 +19,19 @@ pub struct ListCommand {
 }
 
 pub async fn run(command: ListCommand) -> anyhow::Result<()> {
-    let (groups, errors) = command.connection.client()?.list_groups().await?;
-    for error in errors {
-        eprintln!("duolog: the list omits the consumer groups of an unreachable coordinator: {error}");
-    }
+    let GroupList { groups, warnings } = command.connection.api().await?.get("/groups").await?;
+    warn(&warnings);
     let mut out = Out::default();
-    if command.output.output == OutputFormat::Json {
-        let json = groups
-            .iter()
-            .map(|group| {
-json!({"group": group.group, "state": group.state, "protocol_type": group.protocol_type, "type": group.group_type})
-});
-        return out.json(&json.collect::<Vec<_>>());
+    if command.output.is_json() {
+        return out.json(&groups);
     }
-    let mut table = Table::new(&["GROUP", "STATE", "PROTOCOL", "TYPE"]);
+    let mut table = Table::new(&["GROUP", "PROTOCOL", "STATE", ">MEMBERS", ">LAG", "TOPICS"]);
     for group in groups {
-        let protocol = Some(group.protocol_type).filter(|protocol| !protocol.is_empty());
-        table.row(vec![group.group, or_dash(group.state), or_dash(protocol), or_dash(group.group_type)]);
+        let (lag, topics) = match group.topics.is_empty() {
+            true => (or_dash(group.lag), "-".to_owned()),
+            false => (or_unknown(group.lag), group.topics.join(" ")),
+        };
+        table.row(vec![group.id, word(group.protocol), group.state, or_unknown(group.members), lag, topics]);
     }
     out.table(&table)
 }

@@ -7,6 +7,7 @@ mod list;
 mod seek;
 
 use clap::Subcommand;
+use duolog_admin_api::segment;
 
 use crate::exit::Exit;
 use crate::run;
@@ -14,13 +15,15 @@ use crate::run;
 /// Manages consumer groups.
 #[derive(Debug, Subcommand)]
 pub enum GroupCommand {
-    /// Lists all consumer groups.
+    /// Lists all consumer groups with their lag.
+    #[command(visible_alias = "ls")]
     List(list::ListCommand),
     /// Shows a consumer group's members, and its committed offset and lag per partition.
     Describe(describe::DescribeCommand),
     /// Changes consumer group configs: KIP-848 timeouts, and RocketMQ's consumption mode, start position and retries.
     Alter(alter::AlterCommand),
     /// Resets the committed offsets of a group without members. This is a dry run without `--execute`.
+    #[command(visible_alias = "reset-offsets")]
     Seek(seek::SeekCommand),
     /// Deletes consumer groups without members, with their committed offsets.
     Delete(delete::DeleteCommand),
@@ -43,5 +46,6 @@ impl GroupCommand {
     }
 }
 
-/// Kafka's name of the state of a group that does not exist.
-const DEAD: &str = "Dead";
+fn path(group: &str) -> String {
+    format!("/groups/{}", segment(group))
+}

@@ -1,16 +1,14 @@
 //! `duolog group seek`.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use anyhow::{Context, bail, ensure};
 use clap::{ArgGroup, Args};
-use serde::Serialize;
+use duolog_admin_api::{OffsetReset, ResetOffsets, ResetTarget};
 use serde_json::json;
 
-use super::DEAD;
-use crate::arguments::{ConnectionArgs, OutputArgs};
-use crate::client::{Client, OffsetSpec, OffsetToCommit};
-use crate::output::{Out, OutputFormat, Table, count, or_dash};
+use super::path;
+use crate::arguments::OutputArgs;
+use crate::connection::ConnectionArgs;
+use crate::output::{Out, Table, count, or_dash};
 use crate::time;
 
 #[derive(Debug, Args)]
@@ -32,11 +30,11 @@ pub struct SeekCommand {
     /// Id of the group.
     group: String,
     /// Only this topic; may be repeated. Default: all topics for which the group has committed offsets.
-    #[arg(long = "topic", value_name = "TOPIC")]
+    #[arg(short, long = "topic", value_name = "TOPIC")]
     topics: Vec<String>,
     /// Only these partitions: N[,N…]; needs one --topic.
-    #[arg(long = "partition", value_name = "PARTITIONS", value_delimiter = ',')]
-    partitions: Vec<i32>,
+    #[arg(short, long = "partition", value_name = "PARTITIONS", value_delimiter = ',')]
+    partitions: Vec<u32>,
     /// To the earliest offset.
     #[arg(long)]
     to_earliest: bool,
@@ -47,57 +45,30 @@ pub struct SeekCommand {
     #[arg(long, value_name = "OFFSET")]
     to_offset: Option<i64>,
     /// To the first record at or after this time, or to the end if there is none: RFC 3339, or milliseconds since 1970.
-    #[arg(long, value_name = "TIME")]
+    #[arg(long, alias = "to-datetime", value_name = "TIME")]
     to_time: Option<String>,
     /// Shift the committed offset by this many records; a negative number moves it back.
-    #[arg(long, value_name = "N", allow_negative_numbers = true)]
+    #[arg(long, alias = "shift-by", value_name = "N", allow_negative_numbers = true)]
     by: Option<i64>,
     /// Commit the new offsets.
     #[arg(long)]
     execute: bool,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Target {
-    Earliest,
-    Latest,
-    Offset(i64),
-    Time(i64),
-    By(i64),
-}
-
 impl SeekCommand {
-    fn target(&self) -> anyhow::Result<Target> {
+    fn target(&self) -> anyhow::Result<ResetTarget> {
         Ok(match (self.to_earliest, self.to_latest, self.to_offset, &self.to_time, self.by) {
-            (true, ..) => Target::Earliest,
-            (_, true, ..) => Target::Latest,
+            (true, ..) => ResetTarget::Earliest,
+            (_, true, ..) => ResetTarget::Latest,
             (_, _, Some(offset), ..) => {
                 ensure!(offset >= 0, "--to-offset {offset}: expected 0 or more");
-                Target::Offset(offset)
+                ResetTarget::Offset(offset)
             }
-            (_, _, _, Some(time), _) => Target::Time(time::parse_ms(time).context("--to-time")?),
-            (_, _, _, _, Some(by)) => Target::By(by),
+            (_, _, _, Some(time), _) => ResetTarget::TimeMs(time::parse_ms(time).context("--to-time")?),
+            (_, _, _, _, Some(by)) => ResetTarget::By(by),
             _ => bail!("expected one of --to-earliest, --to-latest, --to-offset, --to-time and --by"),
         })
     }
-}
-
-/// The offsets of a partition.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct PartitionOffsets {
-    committed: Option<i64>,
-    earliest: i64,
-    latest: i64,
-    /// The first offset at or after the target time, if any.
-    at_time: Option<i64>,
-}
-
-#[derive(Debug, PartialEq, Eq, Serialize)]
-struct Row {
-    topic: String,
-    partition: i32,
-    old: Option<i64>,
-    new: i64,
 }
 
 pub async fn run(command: SeekCommand) -> anyhow::Result<()> {
@@ -107,19 +78,13 @@ pub async fn run(command: SeekCommand) -> anyhow::Result<()> {
         "--partition needs exactly one --topic, found {}",
         command.topics.len()
     );
-    let client = command.connection.client()?;
-    ensure_no_members(&client, &command.group).await?;
-    let rows = rows(&client, &command, target).await?;
-    if command.execute {
-        let offset = |row: &Row| OffsetToCommit { topic: row.topic.clone(), partition: row.partition, offset: row.new };
-        let offsets: Vec<OffsetToCommit> = rows.iter().map(offset).collect();
-        client.commit(&command.group, None, &offsets).await.map_err(|error| {
-            let outcome = if error.is_retriable() { "offsets may have been changed" } else { "no offset was changed" };
-            anyhow::Error::from(error).context(outcome)
-        })?;
-    }
+    let request =
+        ResetOffsets { to: target, topics: command.topics, partitions: command.partitions, execute: command.execute };
+    let api = command.connection.api().await?;
+    let OffsetReset { offsets: rows, .. } =
+        api.post(&format!("{}/offsets/reset", path(&command.group)), &request).await?;
     let mut out = Out::default();
-    if command.output.output == OutputFormat::Json {
+    if command.output.is_json() {
         return out.json(&json!({"group": command.group, "executed": command.execute, "offsets": rows}));
     }
     let mut table = Table::new(&["TOPIC", ">PARTITION", ">OLD", ">NEW"]);
@@ -132,125 +97,5 @@ pub async fn run(command: SeekCommand) -> anyhow::Result<()> {
     match command.execute {
         true => out.line(&format!("committed {number} for consumer group {}", command.group)),
         false => out.line(&format!("nothing was changed; with --execute {number} would be committed")),
-    }
-}
-
-async fn ensure_no_members(client: &Client, group: &str) -> anyhow::Result<()> {
-    let described = client.describe_group(group).await?;
-    ensure!(
-        described.members.is_empty(),
-        "consumer group {group:?} has {} (state {}): stop them first, or their commits would overwrite the new offsets",
-        count(described.members.len() as u64, "member"),
-        described.state
-    );
-    // A group with only offsets is "Empty". A nonexistent group may get offsets before its first member joins.
-    if described.state == DEAD {
-        eprintln!("duolog: consumer group {group:?} does not exist yet");
-    }
-    Ok(())
-}
-
-async fn rows(client: &Client, command: &SeekCommand, target: Target) -> anyhow::Result<Vec<Row>> {
-    let committed = client.committed(&command.group).await?;
-    let topics: BTreeSet<String> = match command.topics.is_empty() {
-        true => committed.keys().map(|(topic, _)| topic.clone()).collect(),
-        false => command.topics.iter().cloned().collect(),
-    };
-    ensure!(
-        !topics.is_empty(),
-        "consumer group {:?} has no committed offsets: specify a topic with --topic",
-        command.group
-    );
-    let mut rows = Vec::new();
-    for topic in topics {
-        let known = known(client, &topic, target, &committed).await?;
-        for wanted in &command.partitions {
-            ensure!(known.contains_key(wanted), "--partition {wanted}: topic {topic:?} has {} partitions", known.len());
-        }
-        let is_wanted = |partition: &i32| match command.partitions.is_empty() {
-            // Without --topic, only partitions with a committed offset are reset.
-            true => !command.topics.is_empty() || committed.contains_key(&(topic.clone(), *partition)),
-            false => command.partitions.contains(partition),
-        };
-        for (partition, known) in known.into_iter().filter(|(partition, _)| is_wanted(partition)) {
-            let new = new_offset(target, known).with_context(|| format!("partition {partition} of topic {topic:?}"))?;
-            rows.push(Row { topic: topic.clone(), partition, old: known.committed, new });
-        }
-    }
-    Ok(rows)
-}
-
-async fn known(
-    client: &Client,
-    topic: &str,
-    target: Target,
-    committed: &BTreeMap<(String, i32), i64>,
-) -> anyhow::Result<BTreeMap<i32, PartitionOffsets>> {
-    let earliest = client.offsets(topic, OffsetSpec::Earliest).await?;
-    let latest = client.offsets(topic, OffsetSpec::Latest).await?;
-    let at_time = match target {
-        Target::Time(ms) => client.offsets(topic, OffsetSpec::AtOrAfter(ms)).await?,
-        _ => BTreeMap::new(),
-    };
-    let of = |offsets: &BTreeMap<i32, Option<i64>>, partition| offsets.get(&partition).copied().flatten();
-    let partition = |partition: i32| {
-        let known = PartitionOffsets {
-            committed: committed.get(&(topic.to_owned(), partition)).copied(),
-            earliest: of(&earliest, partition).unwrap_or(0),
-            latest: of(&latest, partition).unwrap_or(0),
-            at_time: of(&at_time, partition),
-        };
-        (partition, known)
-    };
-    Ok(latest.keys().copied().map(partition).collect())
-}
-
-/// The offset to commit, clamped to the partition's range.
-fn new_offset(target: Target, known: PartitionOffsets) -> anyhow::Result<i64> {
-    let wanted = match target {
-        Target::Earliest => known.earliest,
-        Target::Latest => known.latest,
-        Target::Offset(offset) => offset,
-        Target::Time(_) => known.at_time.unwrap_or(known.latest),
-        Target::By(by) => known
-            .committed
-            .context("--by moves committed offsets, and nothing is committed here; use --to-earliest or --to-latest")?
-            .saturating_add(by),
-    };
-    Ok(wanted.max(known.earliest).min(known.latest.max(known.earliest)))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const KNOWN: PartitionOffsets =
-        PartitionOffsets { committed: Some(50), earliest: 10, latest: 100, at_time: Some(70) };
-
-    #[test]
-    fn resolves_every_target_within_log_bounds() {
-        for (target, known, expected) in [
-            (Target::Earliest, KNOWN, 10),
-            (Target::Latest, KNOWN, 100),
-            (Target::Offset(42), KNOWN, 42),
-            (Target::Offset(0), KNOWN, 10),
-            (Target::Offset(i64::MAX), KNOWN, 100),
-            (Target::Time(1), KNOWN, 70),
-            (Target::Time(1), PartitionOffsets { at_time: None, ..KNOWN }, 100),
-            (Target::By(7), KNOWN, 57),
-            (Target::By(-7), KNOWN, 43),
-            (Target::By(-1000), KNOWN, 10),
-            (Target::By(i64::MAX), KNOWN, 100),
-            (Target::By(i64::MIN), KNOWN, 10),
-            (Target::Latest, PartitionOffsets { committed: None, earliest: 0, latest: 0, at_time: None }, 0),
-        ] {
-            assert_eq!(new_offset(target, known).unwrap(), expected, "{target:?} {known:?}");
-        }
-    }
-
-    #[test]
-    fn shift_requires_committed_offset() {
-        let error = new_offset(Target::By(1), PartitionOffsets { committed: None, ..KNOWN }).unwrap_err().to_string();
-        assert!(error.contains("nothing is committed") && error.contains("--to-earliest"), "{error}");
     }
 }

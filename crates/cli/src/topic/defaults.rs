@@ -1,52 +1,49 @@
 //! `duolog topic defaults`.
 
 use clap::Args;
-use duolog_types::{broker_config_name, topic_config_name};
+use duolog_admin_api::{ConfigSource, Configs};
+use duolog_types::broker_config_name;
 use serde_json::json;
 
-use super::{Mode, with_durability};
-use crate::arguments::{ConnectionArgs, OutputArgs, pairs};
-use crate::client::{ConfigChange, Resource};
-use crate::output::{Out, OutputFormat, Table, or_dash};
+use super::MODES;
+use crate::arguments::{ConfigChangeArgs, OutputArgs};
+use crate::connection::ConnectionArgs;
+use crate::output::{Out, Table, or_dash};
 
 #[derive(Debug, Args)]
-#[command(after_help = "A default applies at once to every topic that does not set the config itself.
+#[command(
+    after_help = "A default applies at once to every topic that does not set the config itself. A KEY is a topic config
+or Kafka's broker config for it.
 
 Examples:
   duolog topic defaults
   duolog topic defaults --durability sync/async --config retention.ms=86400000
-  duolog topic defaults --delete-config retention.ms")]
+  duolog topic defaults --delete-config retention.ms"
+)]
 pub struct DefaultsCommand {
     #[command(flatten)]
     connection: ConnectionArgs,
     #[command(flatten)]
     output: OutputArgs,
     /// Default replication and flush mode.
-    #[arg(long, value_enum, value_name = "REPLICATION/FLUSH")]
-    durability: Option<Mode>,
-    /// A default to set, as KEY=VALUE; may be repeated. KEY is a topic config or Kafka's broker config for it.
-    #[arg(long = "config", value_name = "KEY=VALUE", num_args = 1)]
-    configs: Vec<String>,
-    /// A default to reset to the built-in value; may be repeated.
-    #[arg(long = "delete-config", value_name = "KEY", num_args = 1)]
-    delete_configs: Vec<String>,
+    #[arg(long, value_parser = MODES, value_name = "REPLICATION/FLUSH")]
+    durability: Option<String>,
+    #[command(flatten)]
+    configs: ConfigChangeArgs,
 }
 
 pub async fn run(command: DefaultsCommand) -> anyhow::Result<()> {
-    let name = |key: &str| broker_config_name(key).unwrap_or(key).to_owned();
-    let configs = with_durability(pairs("--config", &command.configs)?, command.durability)?;
-    let set = configs.into_iter().map(|(key, value)| ConfigChange::Set(name(&key), value));
-    let delete = command.delete_configs.iter().map(|key| ConfigChange::Delete(name(key)));
-    let changes: Vec<ConfigChange> = set.chain(delete).collect();
-    let client = command.connection.client()?;
-    if !changes.is_empty() {
-        client.alter_configs(Resource::Cluster, "", &changes).await?;
-    }
-    let defaults = client.topic_defaults().await?;
+    let (request, changes) = command.configs.request(command.durability)?;
+    let api = command.connection.api().await?;
+    let Configs { configs: mut defaults } = match changes.is_empty() {
+        true => api.get("/topic-defaults").await?,
+        false => api.patch("/topic-defaults", &request).await?,
+    };
+    defaults.retain(|config| config.source == ConfigSource::Cluster);
     let mut out = Out::default();
-    if command.output.output == OutputFormat::Json {
+    if command.output.is_json() {
         let json = defaults.iter().map(|config| {
-            json!({"name": topic_config_name(&config.name), "value": config.value, "broker_config": config.name})
+            json!({"name": config.name, "value": config.value, "broker_config": broker_config_name(&config.name)})
         });
         return out.json(&json.collect::<Vec<_>>());
     }
@@ -55,7 +52,8 @@ pub async fn run(command: DefaultsCommand) -> anyhow::Result<()> {
     }
     let mut table = Table::new(&["CONFIG", "VALUE", "BROKER CONFIG"]);
     for config in defaults {
-        table.row(vec![or_dash(topic_config_name(&config.name)), config.value, config.name]);
+        let broker_config = or_dash(broker_config_name(&config.name));
+        table.row(vec![config.name, config.value, broker_config]);
     }
     out.table(&table)
 }

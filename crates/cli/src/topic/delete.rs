@@ -1,9 +1,12 @@
 //! `duolog topic delete`.
 
 use clap::Args;
+use duolog_admin_api::TopicDetails;
 use serde_json::json;
 
-use crate::arguments::{ConnectionArgs, OutputArgs};
+use super::path;
+use crate::arguments::OutputArgs;
+use crate::connection::ConnectionArgs;
 use crate::output::{Out, OutputFormat};
 use crate::run::confirm;
 
@@ -20,15 +23,15 @@ pub struct DeleteCommand {
     #[arg(required = true)]
     names: Vec<String>,
     /// Do not ask for confirmation.
-    #[arg(long)]
+    #[arg(short, long)]
     yes: bool,
 }
 
 pub async fn run(command: DeleteCommand) -> anyhow::Result<()> {
-    let client = command.connection.client()?;
+    let api = command.connection.api().await?;
     // All must exist before the first is deleted.
     for name in &command.names {
-        client.topic(name).await?;
+        api.get::<TopicDetails>(&format!("{}?limit=1", path(name))).await?;
     }
     if !command.yes {
         let prompt = format!("this permanently deletes {} and all records", command.names.join(", "));
@@ -36,7 +39,7 @@ pub async fn run(command: DeleteCommand) -> anyhow::Result<()> {
     }
     let mut out = Out::default();
     for name in &command.names {
-        client.delete_topic(name).await?;
+        api.delete(&path(name)).await?;
         if command.output.output == OutputFormat::Table {
             out.line(&format!("deleted topic {name}"))?;
         }

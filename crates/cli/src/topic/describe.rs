@@ -1,12 +1,13 @@
 //! `duolog topic describe`.
 
 use clap::Args;
-use serde::Serialize;
+use duolog_admin_api::{ConfigSource, Configs, ErrorCode, Partition, TopicDetails};
+use serde_json::json;
 
-use super::durability_of;
-use crate::arguments::{ConnectionArgs, OutputArgs};
-use crate::client::{Client, ConfigOrigin, OffsetSpec, Resource};
-use crate::output::{Out, OutputFormat, Table, list, or_dash, size};
+use super::path;
+use crate::arguments::{OutputArgs, TopicArgs};
+use crate::connection::ConnectionArgs;
+use crate::output::{Out, Table, list, or_dash, or_unknown, size, warn, word};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -18,72 +19,47 @@ pub struct DescribeCommand {
     connection: ConnectionArgs,
     #[command(flatten)]
     output: OutputArgs,
-    /// Name of the topic.
-    name: String,
+    #[command(flatten)]
+    topic: TopicArgs,
     /// Also show configs with default values. JSON always includes them.
     #[arg(long)]
     all_configs: bool,
 }
 
-#[derive(Debug, Serialize)]
-struct Description {
-    topic: String,
-    id: String,
-    durability: Option<String>,
-    retained_bytes: Option<u64>,
-    partitions: Vec<PartitionRow>,
-    configs: Vec<ConfigRow>,
-}
-
-#[derive(Debug, Serialize)]
-struct PartitionRow {
-    partition: i32,
-    leader: Option<i32>,
-    leader_epoch: i32,
-    replicas: Vec<i32>,
-    in_sync_replicas: Vec<i32>,
-    log_start_offset: Option<i64>,
-    high_watermark: Option<i64>,
-    retained_bytes: Option<u64>,
-}
-
-#[derive(Debug, Serialize)]
-struct ConfigRow {
-    name: String,
-    value: String,
-    source: &'static str,
-}
-
 pub async fn run(command: DescribeCommand) -> anyhow::Result<()> {
-    let description = describe(&command.connection.client()?, &command.name).await?;
+    let (api, path) = (command.connection.api().await?, path(command.topic.name()));
+    let TopicDetails { topic, partitions, mut warnings } = api.get(&path).await?;
+    let configs = match api.get(&format!("{path}/configs")).await {
+        Ok(Configs { configs }) => Some(configs),
+        // The configs need a permission of their own.
+        Err(error) if error.code == ErrorCode::Forbidden => {
+            warnings.push(error.message);
+            None
+        }
+        Err(error) => return Err(error.into()),
+    };
+    warn(&warnings);
     let mut out = Out::default();
-    if command.output.output == OutputFormat::Json {
-        return out.json(&description);
+    if command.output.is_json() {
+        return out.json(&json!({"topic": topic, "partitions": partitions, "configs": configs}));
     }
-    let durability = or_dash(description.durability.as_ref());
-    let retained = or_dash(description.retained_bytes.map(size));
-    out.line(&format!(
-        "topic {}, id {}, durability {durability}, retained {retained}",
-        description.topic, description.id
-    ))?;
+    let retained = or_unknown(topic.retained_bytes.map(size));
+    out.line(&format!("topic {}, durability {}, size {retained}\nid {}\n", topic.name, topic.durability, topic.id))?;
+    out.table(&partition_table(&partitions))?;
+    let Some(mut configs) = configs else { return Ok(()) };
+    configs.retain(|config| command.all_configs || config.source != ConfigSource::Default);
     out.line("")?;
-    out.table(&partitions(&description.partitions))?;
-    let is_shown = |row: &&ConfigRow| command.all_configs || row.source != DEFAULT;
-    let mut configs = Table::new(&["CONFIG", "VALUE", "SOURCE"]);
-    let shown: Vec<&ConfigRow> = description.configs.iter().filter(is_shown).collect();
-    for row in &shown {
-        configs.row(vec![row.name.clone(), row.value.clone(), row.source.to_owned()]);
-    }
-    out.line("")?;
-    if shown.is_empty() {
+    if configs.is_empty() {
         return out.line("all configs have default values; --all-configs shows them");
     }
-    out.table(&configs)
+    let mut table = Table::new(&["CONFIG", "VALUE", "SOURCE"]);
+    for config in configs {
+        table.row(vec![config.name, config.value, word(config.source)]);
+    }
+    out.table(&table)
 }
 
-const DEFAULT: &str = "default";
-
-fn partitions(rows: &[PartitionRow]) -> Table {
+fn partition_table(rows: &[Partition]) -> Table {
     let mut table = Table::new(&[
         ">PARTITION",
         ">LEADER",
@@ -92,7 +68,7 @@ fn partitions(rows: &[PartitionRow]) -> Table {
         "IN SYNC",
         ">START OFFSET",
         ">HIGH WATERMARK",
-        ">RETAINED",
+        ">SIZE",
     ]);
     for row in rows {
         table.row(vec![
@@ -101,49 +77,10 @@ fn partitions(rows: &[PartitionRow]) -> Table {
             row.leader_epoch.to_string(),
             list(&row.replicas),
             list(&row.in_sync_replicas),
-            or_dash(row.log_start_offset),
-            or_dash(row.high_watermark),
-            or_dash(row.retained_bytes.map(size)),
+            or_unknown(row.log_start_offset),
+            or_unknown(row.high_watermark),
+            or_unknown(row.retained_bytes.map(size)),
         ]);
     }
     table
-}
-
-async fn describe(client: &Client, name: &str) -> anyhow::Result<Description> {
-    let topic = client.topic(name).await?;
-    let configs = client.configs(Resource::Topic, &[name], None).await?.remove(name).unwrap_or_default();
-    let topics = std::slice::from_ref(&topic);
-    let earliest = client.try_offsets(topics, OffsetSpec::Earliest).await;
-    let latest = client.try_offsets(topics, OffsetSpec::Latest).await;
-    let sizes = client.retained_bytes().await?;
-    let partitions = topic.partitions.iter().map(|partition| {
-        let key = (name.to_owned(), partition.partition);
-        PartitionRow {
-            partition: partition.partition,
-            leader: partition.leader,
-            leader_epoch: partition.leader_epoch,
-            replicas: partition.replicas.clone(),
-            in_sync_replicas: partition.in_sync_replicas.clone(),
-            log_start_offset: earliest.get(&key).and_then(|found| *found.as_ref().ok()?),
-            high_watermark: latest.get(&key).and_then(|found| *found.as_ref().ok()?),
-            retained_bytes: sizes.get(&key).copied(),
-        }
-    });
-    let partitions: Vec<PartitionRow> = partitions.collect();
-    let source = |origin| match origin {
-        ConfigOrigin::Explicit => "topic",
-        ConfigOrigin::Cluster => "cluster",
-        ConfigOrigin::Default => DEFAULT,
-    };
-    Ok(Description {
-        topic: name.to_owned(),
-        id: topic.id.clone(),
-        durability: durability_of(&configs),
-        retained_bytes: partitions.iter().map(|row| row.retained_bytes).sum(),
-        partitions,
-        configs: configs
-            .into_iter()
-            .map(|config| ConfigRow { name: config.name, value: config.value, source: source(config.origin) })
-            .collect(),
-    })
 }

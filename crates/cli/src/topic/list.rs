@@ -1,17 +1,16 @@
 //! `duolog topic list`.
 
 use clap::Args;
-use serde::Serialize;
+use duolog_admin_api::{Topic, TopicList};
 
-use super::{FLUSH_KEY, REPLICATION_KEY, durability_of};
-use crate::arguments::{ConnectionArgs, OutputArgs};
-use crate::client::{Client, OffsetSpec, Resource, TopicInfo};
-use crate::output::{Out, OutputFormat, Table, or_dash, size};
+use crate::arguments::OutputArgs;
+use crate::connection::ConnectionArgs;
+use crate::output::{Out, Table, or_unknown, size, warn};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   duolog topic list
-  duolog topic list --bootstrap 10.0.0.1:9092,10.0.0.2:9092 --output json")]
+  duolog topic list -b 10.0.0.1:8090 --output json")]
 pub struct ListCommand {
     #[command(flatten)]
     connection: ConnectionArgs,
@@ -19,62 +18,33 @@ pub struct ListCommand {
     output: OutputArgs,
 }
 
-#[derive(Debug, Serialize)]
-struct Row {
-    topic: String,
-    partitions: usize,
-    replicas: usize,
-    durability: Option<String>,
-    /// The retained records; `None` if a partition has no leader.
-    records: Option<i64>,
-    /// The size of the retained record batches on one node; `None` if that node lacks a partition.
-    retained_bytes: Option<u64>,
-}
-
 pub async fn run(command: ListCommand) -> anyhow::Result<()> {
-    let client = command.connection.client()?;
-    let rows = rows(&client).await?;
+    let TopicList { topics, warnings } = command.connection.api().await?.get("/topics").await?;
+    warn(&warnings);
     let mut out = Out::default();
-    if command.output.output == OutputFormat::Json {
-        return out.json(&rows);
+    if command.output.is_json() {
+        return out.json(&topics);
     }
-    let mut table = Table::new(&["TOPIC", ">PARTITIONS", ">REPLICAS", "DURABILITY", ">RECORDS", ">RETAINED"]);
-    for row in &rows {
+    let mut table = Table::new(&["TOPIC", ">PARTITIONS", ">REPLICAS", "DURABILITY", ">OFFSETS", ">SIZE", "STATE"]);
+    for topic in &topics {
         table.row(vec![
-            row.topic.clone(),
-            row.partitions.to_string(),
-            row.replicas.to_string(),
-            or_dash(row.durability.as_ref()),
-            or_dash(row.records),
-            or_dash(row.retained_bytes.map(size)),
+            topic.name.clone(),
+            topic.partitions.to_string(),
+            topic.replicas.to_string(),
+            topic.durability.clone(),
+            or_unknown(topic.retained_offsets),
+            or_unknown(topic.retained_bytes.map(size)),
+            state(topic),
         ]);
     }
     out.table(&table)
 }
 
-async fn rows(client: &Client) -> anyhow::Result<Vec<Row>> {
-    let topics = client.all_topics().await?;
-    let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
-    let configs = client.configs(Resource::Topic, &names, Some(&[REPLICATION_KEY, FLUSH_KEY])).await?;
-    let earliest = client.try_offsets(&topics, OffsetSpec::Earliest).await;
-    let latest = client.try_offsets(&topics, OffsetSpec::Latest).await;
-    let sizes = client.retained_bytes().await?;
-    let records = |topic: &TopicInfo| -> Option<i64> {
-        let of_partition = |partition: i32| {
-            let key = (topic.name.clone(), partition);
-            let end = (*latest.get(&key)?.as_ref().ok()?)?;
-            let start = (*earliest.get(&key)?.as_ref().ok()?)?;
-            Some((end - start).max(0))
-        };
-        topic.partitions.iter().map(|p| of_partition(p.partition)).sum()
-    };
-    let row = |topic: &TopicInfo| Row {
-        topic: topic.name.clone(),
-        partitions: topic.partitions.len(),
-        replicas: topic.partitions.iter().map(|partition| partition.replicas.len()).max().unwrap_or(0),
-        durability: configs.get(&topic.name).and_then(|configs| durability_of(configs)),
-        records: records(topic),
-        retained_bytes: topic.partitions.iter().map(|p| sizes.get(&(topic.name.clone(), p.partition))).sum(),
-    };
-    Ok(topics.iter().map(row).collect())
+/// The number of partitions in the worst state.
+fn state(topic: &Topic) -> String {
+    match (topic.offline_partitions, topic.under_replicated_partitions) {
+        (0, 0) => "ok".to_owned(),
+        (0, partitions) => format!("{partitions} under-replicated"),
+        (partitions, _) => format!("{partitions} offline"),
+    }
 }

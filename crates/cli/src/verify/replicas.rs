@@ -3,14 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
-use futures_util::future::join_all;
-use serde::{Deserialize, Serialize};
+use anyhow::ensure;
+use duolog_admin_api::{Cluster, StateHash, StateHashes};
+use serde::Serialize;
 
-use crate::client::Address;
-use crate::durability::report::NodeReport;
-use crate::http::{HttpClient, query_all};
-use crate::output::{Out, Table, list};
+use crate::connection::{Api, Retry};
+use crate::output::{Out, Table};
 
 /// Under load, replicas are rarely at the same index in any one poll.
 const POLLS: usize = 20;
@@ -38,47 +36,25 @@ struct GroupReport {
     are_equal: bool,
 }
 
-#[derive(Debug, Deserialize)]
-struct StateHashes {
-    groups: BTreeMap<u32, StateHash>,
-}
-
-#[derive(Debug, Deserialize)]
-struct StateHash {
-    /// A log index.
-    applied: Option<u64>,
-    hash: String,
-}
-
 /// Hashes by broker group, applied index and node.
 type HashesByGroup = BTreeMap<u32, BTreeMap<u64, BTreeMap<u64, String>>>;
 
 /// # Errors
 /// No node is reachable, or the reachable nodes know no members.
-pub(super) async fn compare(http: &HttpClient) -> anyhow::Result<ReplicasReport> {
-    let (responses, mut silent) = query_all::<NodeReport>(http, "/durability").await?;
-    let known: BTreeMap<u64, String> = responses
-        .values()
-        .flat_map(|node| node.nodes.iter().map(|known| (known.node_id, known.http.clone())))
-        .collect();
-    let mut nodes = Vec::new();
-    for (node, address) in known.into_iter().filter(|(node, _)| responses.contains_key(node)) {
-        nodes.push((node, address.parse::<Address>().with_context(|| format!("node {node}: {address:?}"))?));
-    }
+pub(super) async fn compare(api: &Api) -> anyhow::Result<ReplicasReport> {
+    let cluster: Cluster = api.get("/cluster").await?;
     ensure!(
-        !nodes.is_empty(),
-        "node {} is reachable, but knows no member; check that it has joined with `duolog cluster \
-         status`",
-        list(responses.keys())
+        !cluster.nodes.is_empty(),
+        "node {} is reachable, but knows no member; check that it has joined with `duolog cluster status`",
+        cluster.node_id
     );
-    let mut seen = HashesByGroup::new();
+    let (mut seen, mut nodes, mut silent) = (HashesByGroup::new(), BTreeSet::new(), Vec::new());
     for _ in 0..POLLS {
-        let polls = nodes.iter().map(async |(node, address)| (*node, fetch_hashes(http, address).await));
-        for (node, hashes) in join_all(polls).await {
-            match hashes {
-                Ok(hashes) => note(&mut seen, node, hashes),
-                Err(error) => silent.push(format!("node {node}: {error:#}")),
-            }
+        let hashes: StateHashes = api.with(HASH_LIMIT, Retry::Never).get("/cluster/state-hashes").await?;
+        silent = hashes.warnings;
+        for node in hashes.nodes {
+            nodes.insert(node.node_id);
+            note(&mut seen, node.node_id, node.broker_groups);
         }
         let groups = group_reports(&seen);
         if !silent.is_empty() || groups.iter().all(|group| !group.are_equal || group.hashes.len() == nodes.len()) {
@@ -89,17 +65,12 @@ pub(super) async fn compare(http: &HttpClient) -> anyhow::Result<ReplicasReport>
     let groups = group_reports(&seen);
     let are_equal =
         silent.is_empty() && groups.iter().all(|group| group.are_equal && group.hashes.len() == nodes.len());
-    Ok(ReplicasReport { are_equal, nodes: nodes.into_iter().map(|(node, _)| node).collect(), silent, groups })
+    Ok(ReplicasReport { are_equal, nodes, silent, groups })
 }
 
-async fn fetch_hashes(http: &HttpClient, address: &Address) -> anyhow::Result<StateHashes> {
-    let text = http.get_within(address, "/debug/state-hash", HASH_LIMIT).await?;
-    serde_json::from_str(&text).with_context(|| format!("invalid response from {address}"))
-}
-
-fn note(seen: &mut HashesByGroup, node: u64, hashes: StateHashes) {
-    for (group, StateHash { applied, hash }) in hashes.groups {
-        seen.entry(group).or_default().entry(applied.unwrap_or(0)).or_default().insert(node, hash);
+fn note(seen: &mut HashesByGroup, node: u64, hashes: Vec<StateHash>) {
+    for StateHash { broker_group, applied_index, hash } in hashes {
+        seen.entry(broker_group).or_default().entry(applied_index.unwrap_or(0)).or_default().insert(node, hash);
     }
 }
 
@@ -151,8 +122,8 @@ mod tests {
     fn seen(of: &[(u64, u64, &str)]) -> Vec<GroupReport> {
         let mut seen = HashesByGroup::new();
         for (node, index, hash) in of {
-            let hash = StateHash { applied: Some(*index), hash: (*hash).to_owned() };
-            note(&mut seen, *node, StateHashes { groups: [(0, hash)].into() });
+            let hash = StateHash { broker_group: 0, applied_index: Some(*index), hash: (*hash).to_owned() };
+            note(&mut seen, *node, vec![hash]);
         }
         group_reports(&seen)
     }

@@ -103,9 +103,6 @@ pub(crate) fn open(disk: &Arc<dyn Disk>, dir: &Path, resume: Option<Resume>) -> 
     if survey.lacks_unpurged_entries() || resume.is_none() && !survey.detached.is_empty() {
         return Err(survey.into_gap(&**disk, dir, &names)?);
     }
-    if let Some(torn) = &survey.torn {
-        tracing::warn!(segment = %torn.segment.display(), torn.position_bytes, torn.bytes_cut, torn.reason, "truncated a torn log tail");
-    }
     let opened = rewrite(disk, dir, survey, cold)?;
     // All checks have passed by now. A failed check must leave the files unchanged.
     for name in names.iter().filter(|name| name.ends_with(TEMPORARY_SUFFIX)) {

@@ -25,10 +25,12 @@ struct Flush {
 
 pub(crate) fn run(shared: &Shared) {
     while let Some(flush) = next(shared) {
+        let began = Instant::now();
         if let Err(error) = sync(shared, &flush) {
             fail(shared, flush, error);
             return;
         }
+        shared.flush_latency.observe(began.elapsed());
         finish(shared, flush);
     }
 }

@@ -59,7 +59,7 @@ impl Effective {
         let committed = wait.committed_index_at_least(self.0.map(|id| id.index), "the membership is committed").await;
         match committed {
             Ok(_) if Self::of(group).0 == self.0 => done(line),
-            _ => AdminReply::Failed {
+            _ => AdminReply::Unavailable {
                 reason: format!("broker group {}: another membership change is not committed yet; retry", group.id()),
             },
         }
@@ -69,7 +69,9 @@ impl Effective {
 fn error_reply(id: BrokerGroupId, what: &str, error: &ProposeError) -> AdminReply {
     match error {
         ProposeError::NotLeader { leader } => AdminReply::NotLeader { leader: leader.map(|node| node.0) },
-        ProposeError::Unknown(reason) => AdminReply::Failed { reason: format!("broker group {id}: {what}: {reason}") },
+        ProposeError::Unknown(reason) => {
+            AdminReply::Unavailable { reason: format!("broker group {id}: {what}: {reason}") }
+        }
     }
 }
 
@@ -91,35 +93,43 @@ pub(crate) async fn add_learner(shared: &Shared, id: BrokerGroupId, node: NodeId
             AdminReply::Failed { reason }
         }
         Some(_) => effective.confirm(&group, format!("broker group {id}: node {node} is already a member")).await,
-        None => match check_identity(shared, node, &member).await {
+        None => match check_identity(shared, id, node, &member).await {
             Ok(()) => match group.raft.add_learner(node.0, member, false).await {
                 Ok(_) => done(format!("broker group {id}: node {node} added as a learner")),
                 Err(error) => error_reply(id, &format!("failed to add node {node}"), &raft_error(&error)),
             },
-            Err(reason) => AdminReply::Failed { reason: format!("broker group {id}: {reason}: nothing was changed") },
+            Err(reply) => reply,
         },
     }
 }
 
 /// Checks that a node still has the identity that it announced. A member's data directory can never change.
-async fn check_identity(shared: &Shared, node: NodeId, announced: &Member) -> Result<(), String> {
-    let unreachable =
-        |reason: &str| format!("node {node} is unreachable at {announced} ({reason}); it must be running to join");
+async fn check_identity(
+    shared: &Shared,
+    id: BrokerGroupId,
+    node: NodeId,
+    announced: &Member,
+) -> Result<(), AdminReply> {
+    let unchanged = |reason: String| format!("broker group {id}: {reason}: nothing was changed");
+    let failed = |reason| Err(AdminReply::Failed { reason: unchanged(reason) });
+    let unreachable = |reason: &str| AdminReply::Unavailable {
+        reason: unchanged(format!("node {node} is unreachable at {announced} ({reason}); it must be running to join")),
+    };
     let client = shared.dialer.connect(node, announced);
     let reply = client::probe(client, Default::default()).await.map_err(|status| unreachable(status.message()))?;
     if reply.node_id != node.0 {
-        return Err(format!("{announced} is node {}, not node {node}: check [[nodes]]", reply.node_id));
+        return failed(format!("{announced} is node {}, not node {node}: check [[nodes]]", reply.node_id));
     }
     let own = shared.identity.get();
     let is_of_other = !reply.cluster_id.is_empty() && Some(&reply.cluster_id) != own.cluster_id.as_ref();
     if reply.cluster_name != own.cluster_name || is_of_other {
-        return Err(format!(
+        return failed(format!(
             "node {node} belongs to another cluster ({:?}): check cluster_name and data_dir",
             reply.cluster_name
         ));
     }
     if reply.incarnation != announced.incarnation {
-        return Err(format!(
+        return failed(format!(
             "node {node} now has a different data directory (incarnation {}, announced {}); run the command again",
             reply.incarnation, announced.incarnation
         ));
@@ -171,11 +181,12 @@ async fn try_change(
     let ready = ready(shared, &group, &members, &wanted).await;
     let quorum = wanted.len() / 2 + 1;
     if ready.len() < quorum || add.is_some_and(|node| !ready.contains(&node)) {
-        return Err(failed(format!(
-            "voters {} need a quorum of {quorum}, but the reachable, caught-up voters are {}: nothing was changed",
+        let reason = format!(
+            "broker group {id}: voters {} need a quorum of {quorum}, but the reachable, caught-up voters are {}: nothing was changed",
             list(&wanted),
             list(&ready)
-        )));
+        );
+        return Err(AdminReply::Unavailable { reason });
     }
     // This also covers a removal by an earlier, interrupted change.
     if !wanted.contains(&group.node_id()) {
@@ -228,7 +239,7 @@ async fn transfer_away(
     let mut others: Vec<NodeId> = ready.filter(|node| *node != own).collect();
     if others.is_empty() {
         let reason = format!("no other node can take over broker group {} from node {own}", group.id());
-        return AdminReply::Failed { reason };
+        return AdminReply::Unavailable { reason };
     }
     let electable = leader_balancer::electable(shared, group, members).await;
     others.retain(|node| electable.contains(node));

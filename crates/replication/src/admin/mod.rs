@@ -143,6 +143,11 @@ pub enum AdminReply {
         /// The leader, if known.
         leader: Option<u64>,
     },
+    /// A node or a quorum is missing. The request is idempotent, and may succeed later.
+    Unavailable {
+        /// The cause.
+        reason: String,
+    },
     /// The request failed.
     Failed {
         /// The cause and the remedy.
@@ -199,10 +204,12 @@ pub struct ReplicaStatus {
     pub flushed_index: Option<u64>,
     /// Next log index that it will apply.
     pub applied_next: u64,
-    /// Its [`CleanerStatus::live_bytes`], if it responded.
+    /// Its [`CleanerStatus::live_bytes`], if it responded and has measured them.
     pub live_bytes: Option<u64>,
-    /// Its [`CleanerStatus::reclaimable_bytes`], if it responded.
+    /// Its [`CleanerStatus::reclaimable_bytes`], if it responded and has measured them.
     pub reclaimable_bytes: Option<u64>,
+    /// Its [`RaftGroup::log_damage`]. Also `None` if it did not respond.
+    pub log_damage: Option<String>,
 }
 
 /// Sends an admin request to a node. A node with `[tls]` requires a connector for HTTP/2 that has a certificate.
@@ -300,7 +307,7 @@ fn authorize(shared: &Shared, session: &Session, request: &AdminRequest) -> Resu
     }
 }
 
-async fn dispatch(shared: &Arc<Shared>, request: AdminRequest) -> Result<AdminReply, String> {
+pub(crate) async fn dispatch(shared: &Arc<Shared>, request: AdminRequest) -> Result<AdminReply, String> {
     match request {
         AdminRequest::Status => Ok(AdminReply::Status(status(shared).await)),
         AdminRequest::AddLearner { broker_group, node, member } => {
@@ -343,7 +350,6 @@ async fn dispatch(shared: &Arc<Shared>, request: AdminRequest) -> Result<AdminRe
 
 async fn status(shared: &Arc<Shared>) -> StatusReply {
     let file = shared.identity.get();
-    // An unreachable node costs one timeout, not one per group.
     let groups = futures_util::future::join_all(shared.groups().map(|group| group_status(shared, group))).await;
     StatusReply { cluster_name: file.cluster_name, cluster_id: file.cluster_id, node_id: file.node_id.0, groups }
 }
@@ -374,8 +380,9 @@ async fn replica_status(shared: &Shared, group: &RaftGroup, view: &MemberView) -
         last_index: status.as_ref().and_then(|status| status.last).map(|id| id.index),
         flushed_index: status.as_ref().and_then(|status| status.flushed).map(|id| id.index),
         applied_next: status.as_ref().map_or(0, |status| status.applied_next),
-        live_bytes: status.as_ref().map(|status| status.live_bytes),
-        reclaimable_bytes: status.as_ref().map(|status| status.reclaimable_bytes),
+        live_bytes: status.as_ref().and_then(|status| status.live_bytes),
+        reclaimable_bytes: status.as_ref().and_then(|status| status.reclaimable_bytes),
+        log_damage: status.and_then(|status| status.log_damage),
     }
 }
 

@@ -1,7 +1,8 @@
-//! Requests from one node's broker to the broker that leads a broker group. Only the brokers interpret the payloads.
+//! Requests with opaque payloads: from one node's broker to the broker that leads a broker group, and from one node's admin API to
+//! another node.
 
 use bytes::Bytes;
-use duolog_types::BrokerGroupId;
+use duolog_types::{BrokerGroupId, NodeId};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Request;
@@ -12,10 +13,10 @@ use crate::transport::codec::proto;
 /// Capacity of the queue to the broker.
 const QUEUE_CAPACITY: usize = 1_024;
 
-/// A request for this node as the leader of a broker group. The node may no longer be that leader.
+/// A request for this node. If it is for the leader of a broker group, the node may no longer be that leader.
 #[derive(Debug)]
 pub struct Call {
-    /// The broker group.
+    /// The broker group; the system group for a request to a node.
     pub group: BrokerGroupId,
     /// The request.
     pub payload: Bytes,
@@ -65,4 +66,13 @@ pub(crate) async fn call(shared: &Shared, id: BrokerGroupId, payload: Bytes) -> 
         response = response => response,
         () = replaced => None,
     }
+}
+
+/// See [`crate::Cluster::call_node`].
+pub(crate) async fn call_node(shared: &Shared, node: NodeId, payload: Bytes) -> Option<Bytes> {
+    let member = shared.known_member(node)?;
+    let mut client = shared.dialer.connect(node, &member);
+    let mut request = Request::new(proto::CallRequest { group: BrokerGroupId::SYSTEM.0, payload });
+    shared.identity.sign(&mut request, node, &member.incarnation);
+    Some(client.call_node(request).await.ok()?.into_inner().payload)
 }

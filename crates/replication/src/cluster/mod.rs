@@ -10,8 +10,9 @@ pub(crate) mod leader_balancer;
 pub(crate) mod member_cache;
 pub(crate) mod peer_client;
 pub(crate) mod relay;
+pub(crate) mod stop_notice;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -148,6 +149,7 @@ pub(crate) type Authorizer = Box<dyn Fn(&Session, Action<'_>, &str) -> Option<bo
 pub(crate) struct Shared {
     pub(crate) identity: Arc<Identity>,
     pub(crate) calls: Calls,
+    pub(crate) node_calls: Calls,
     pub(crate) guard: Arc<PowerLossGuard>,
     pub(crate) options: ClusterOptions,
     pub(crate) drop_received_marks: bool,
@@ -161,6 +163,8 @@ pub(crate) struct Shared {
     pub(crate) dialer: Arc<Dialer>,
     /// Why TLS fails with a peer, by its address.
     pub(crate) tls_mismatches: Mutex<BTreeMap<Address, String>>,
+    /// The peers that have announced their shutdown and not returned since.
+    pub(crate) stopping_peers: Mutex<BTreeSet<NodeId>>,
     pub(crate) authorizer: OnceLock<Authorizer>,
     pub(crate) disk_space: watch::Receiver<DiskSpace>,
     pub(crate) tasks: Tasks,
@@ -255,8 +259,10 @@ impl Shared {
             flushes_slowly: false,
             recovering: !group.has_caught_up(),
             purge_limit: leadership.is_self.then(|| group.purge_limit().0),
-            live_bytes: cleaner.live_bytes,
-            reclaimable_bytes: cleaner.reclaimable_bytes,
+            live_bytes: cleaner.is_measured.then_some(cleaner.live_bytes),
+            reclaimable_bytes: cleaner.is_measured.then_some(cleaner.reclaimable_bytes),
+            log_damage: group.log_damage(),
+            stopping: self.drain.is_stopping(),
         }
     }
 

@@ -16,10 +16,10 @@ use tokio::sync::{mpsc, watch};
 use crate::admin::{self, AdminReply, AdminRequest, GroupStatus};
 use crate::cluster::calls::{self, Call};
 use crate::cluster::relay::{self, RelayRequest};
-use crate::cluster::{ClusterOptions, Shared, StartError, context, leader_balancer};
+use crate::cluster::{ClusterOptions, Shared, StartError, context, leader_balancer, stop_notice};
 use crate::model::identity::Identity;
 use crate::model::power_loss_guard::PowerLossGuard;
-use crate::model::type_config::CommandResponse;
+use crate::model::type_config::{CommandResponse, Member};
 use crate::node::start;
 use crate::raft::group::{ProposeError, RaftGroup};
 use crate::storage::log_store::AppendListener;
@@ -179,6 +179,35 @@ impl Cluster {
         self.shared.calls.subscribe()
     }
 
+    /// Sends one request to another member. Returns `None` if it fails to respond; the request may still take effect. There is
+    /// no timeout.
+    pub async fn call_node(&self, node: NodeId, payload: Bytes) -> Option<Bytes> {
+        calls::call_node(&self.shared, node, payload).await
+    }
+
+    /// Subscribes to the requests of [`Cluster::call_node`], replacing any earlier subscriber.
+    #[must_use]
+    pub fn node_calls(&self) -> mpsc::Receiver<Call> {
+        self.shared.node_calls.subscribe()
+    }
+
+    /// The members of any broker group. A node that waits to join knows none.
+    #[must_use]
+    pub fn members(&self) -> BTreeMap<NodeId, Member> {
+        self.groups().flat_map(|group| group.members()).map(|view| (view.node_id, view.member)).collect()
+    }
+
+    /// This node as a member.
+    #[must_use]
+    pub fn own_member(&self) -> Member {
+        self.shared.own_member()
+    }
+
+    /// Handles an admin request. The caller has authorized it.
+    pub async fn admin(&self, request: AdminRequest) -> AdminReply {
+        admin::dispatch(&self.shared, request).await.unwrap_or_else(|reason| AdminReply::Failed { reason })
+    }
+
     /// Queries the leader of a broker group for its term and last log index. `None` unless a leader with a valid lease
     /// responds.
     pub async fn leader_last(&self, group: BrokerGroupId) -> Option<(Term, LogIndex)> {
@@ -190,10 +219,21 @@ impl Cluster {
         let Some(group) = self.shared.group(BrokerGroupId::SYSTEM) else { return BTreeMap::new() };
         let shared = &self.shared;
         let requested = group.members().into_iter().map(|view| async move {
+            // A response from before the notice must not cancel it.
+            let had_announced_stop = shared.stopping_peers.lock().contains(&view.node_id);
             let response = shared.query_status(BrokerGroupId::SYSTEM, view.node_id, &view.member).await;
+            if had_announced_stop && response.as_ref().is_some_and(|status| !status.stopping) {
+                shared.stopping_peers.lock().remove(&view.node_id);
+            }
             response.map(|status| (view.node_id, codec::disk_from_wire(status.disk())))
         });
         join_all(requested).await.into_iter().flatten().collect()
+    }
+
+    /// Whether a peer has announced a clean shutdown, and [`Cluster::reachable`] has not seen it running since.
+    #[must_use]
+    pub fn has_announced_stop(&self, node: NodeId) -> bool {
+        self.shared.stopping_peers.lock().contains(&node)
     }
 
     /// Transfers leadership of all groups to other ready nodes. Called before a planned shutdown, while clients can
@@ -226,7 +266,7 @@ impl Cluster {
         let request = AdminRequest::HandToPreferred { broker_group: group.0 };
         let client = self.shared.dialer.connect(leader, member);
         match admin::call_within(client, &member.to_string(), &request, deadline).await? {
-            AdminReply::Failed { reason } => Err(reason),
+            AdminReply::Failed { reason } | AdminReply::Unavailable { reason } => Err(reason),
             AdminReply::NotLeader { .. } => Err(format!("node {leader} no longer leads broker group {group}")),
             AdminReply::Done { .. }
             | AdminReply::Status(_)
@@ -271,6 +311,8 @@ impl Cluster {
     /// A flush failed. The next start is treated as a start after a crash.
     pub fn stop(&self) -> io::Result<()> {
         let Some(runtime) = self.take_runtime() else { return Ok(()) };
+        self.shared.drain.stop();
+        runtime.block_on(stop_notice::send(&self.shared));
         let result = runtime.block_on(self.stop_here());
         runtime.shutdown_timeout(Duration::from_secs(2));
         result

@@ -23,9 +23,8 @@ enum Permission {
 fn permission(method: &str) -> Option<Permission> {
     match method {
         "Append" | "Heartbeat" | "Vote" | "PreVote" | "TransferLeader" | "InstallSnapshot" | "FetchState"
-        | "ReplicaStatus" | "ReadEntry" | "ReadBatches" | "Call" | "Propose" | "Relay" | "Probe" | "Adopt" => {
-            Some(Permission::Nodes)
-        }
+        | "ReplicaStatus" | "ReadEntry" | "ReadBatches" | "Call" | "CallNode" | "Propose" | "Relay" | "Probe"
+        | "Adopt" => Some(Permission::Nodes),
         "Admin" => Some(Permission::PerAdminRequest),
         _ => None,
     }

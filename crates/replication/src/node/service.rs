@@ -377,6 +377,15 @@ impl proto::cluster_server::Cluster for ClusterService {
         Ok(Response::new(proto::ReplicaStatusReply { flushes_slowly, ..self.0.replica_status(&group) }))
     }
 
+    async fn announce_stop(
+        &self,
+        request: Request<proto::StopNotice>,
+    ) -> Result<Response<proto::StopNoticeReply>, Status> {
+        let caller = self.verify(&request)?;
+        self.0.stopping_peers.lock().insert(caller.node_id);
+        Ok(Response::new(proto::StopNoticeReply {}))
+    }
+
     async fn read_entry(
         &self,
         request: Request<proto::ReadEntryRequest>,
@@ -413,6 +422,12 @@ impl proto::cluster_server::Cluster for ClusterService {
         self.verify(&request)?;
         let proto::CallRequest { group, payload } = request.into_inner();
         let payload = self.0.calls.serve(BrokerGroupId(group), payload).await;
+        Ok(Response::new(proto::CallReply { payload: payload.ok_or_else(|| Status::unavailable("no response"))? }))
+    }
+
+    async fn call_node(&self, request: Request<proto::CallRequest>) -> Result<Response<proto::CallReply>, Status> {
+        self.verify(&request)?;
+        let payload = self.0.node_calls.serve(BrokerGroupId::SYSTEM, request.into_inner().payload).await;
         Ok(Response::new(proto::CallReply { payload: payload.ok_or_else(|| Status::unavailable("no response"))? }))
     }
 

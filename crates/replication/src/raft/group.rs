@@ -1,6 +1,6 @@
 //! One replica of a broker group: its log, Raft core, state and replication progress.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -317,6 +317,12 @@ impl RaftGroup {
         &self.scrub.counts
     }
 
+    /// Describes a missing log file or a corrupt entry that is not repaired yet. Its records are not served.
+    #[must_use]
+    pub fn log_damage(&self) -> Option<String> {
+        self.scrub.damage()
+    }
+
     /// The scrubber's options, with this group's share of the read rate.
     #[must_use]
     pub fn scrub_options(&self) -> ScrubOptions {
@@ -539,6 +545,15 @@ impl RaftGroup {
             tokio::time::sleep(PURGE_POLL_INTERVAL).await;
         }
         Ok(())
+    }
+
+    /// The first log index that each member has not confirmed as flushed. `None` if this node is not the leader.
+    #[must_use]
+    pub fn replicated_next(&self) -> Option<BTreeMap<NodeId, LogIndex>> {
+        let metrics = self.raft.data_metrics();
+        let metrics = metrics.borrow_watched();
+        let matched = metrics.replication.as_ref()?.iter();
+        Some(matched.map(|(node, id)| (NodeId(*node), LogIndex(id.as_ref().map_or(0, |id| id.index + 1)))).collect())
     }
 
     /// On the leader, the index below which every replica has all entries, except those that lag too far (see `lagging_replicas`).

@@ -85,7 +85,7 @@ impl RaftGroup {
         for to in nodes {
             match self.transfer_leadership(to).await {
                 Ok(()) => return Some(to),
-                Err(error) => tracing::warn!(broker_group = %self.id(), %to, %error, "failed to transfer leadership"),
+                Err(error) => tracing::info!(broker_group = %self.id(), %to, %error, "leadership was not transferred"),
             }
         }
         None

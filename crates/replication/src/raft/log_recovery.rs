@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use duolog_commit_log::{ChainGap, CommitLog, Hole, LogError, LogObserver, Recovered, Resume, has_segments};
 use duolog_types::{LogIndex, NodeId, Term};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use crate::model::type_config::Member;
 use crate::raft::cleaner;
@@ -24,8 +24,6 @@ use crate::util::blocking::blocking;
 
 /// Pause between two attempts to fill the holes.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
-/// Time between two reports of a hole that no replica could fill.
-const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Opens the log of the replica in `dir`. With a chain gap it waits until another replica confirms where the log can resume.
 ///
@@ -102,13 +100,14 @@ pub(crate) async fn fill_holes(group: Arc<RaftGroup>) {
         return;
     }
     let broker_group = group.id();
-    let (mut is_first_attempt, mut next_report) = (true, Instant::now());
+    let (mut is_first_attempt, mut is_failure_logged) = (true, false);
     loop {
         let holes = match needed_holes(&group).await {
             Ok(holes) if holes.is_empty() => break,
             Ok(holes) => holes,
             Err(error) => return tracing::warn!(%broker_group, %error, "failed to check the log for missing files"),
         };
+        *group.scrub.hole.lock() = holes.first().map(ToString::to_string);
         let mut failures = Vec::new();
         for hole in holes {
             if is_first_attempt {
@@ -124,8 +123,7 @@ pub(crate) async fn fill_holes(group: Arc<RaftGroup>) {
         if failures.is_empty() {
             continue;
         }
-        if Instant::now() >= next_report {
-            next_report = Instant::now() + REPORT_INTERVAL;
+        if !std::mem::replace(&mut is_failure_logged, true) {
             for (hole, reason) in failures {
                 tracing::error!(
                     %broker_group, %hole, reason,
@@ -136,6 +134,7 @@ pub(crate) async fn fill_holes(group: Arc<RaftGroup>) {
         }
         sleep(RETRY_INTERVAL).await;
     }
+    *group.scrub.hole.lock() = None;
     *group.cleaner.missing.lock() = None;
     let log = group.log().clone();
     if let Err(error) = blocking(move || log.remove_leftovers().map_err(io::Error::other)).await {

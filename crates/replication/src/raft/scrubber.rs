@@ -39,6 +39,9 @@ use crate::util::blocking::blocking;
 const CHUNK_BYTES: u64 = 256 << 10;
 const CHUNK_ENTRIES: usize = 256;
 
+/// Time between two attempts to repair an entry that no reader asks for.
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
+
 /// Maximum concurrent searches on other nodes.
 const SEARCHES_MAX: usize = 4;
 
@@ -66,7 +69,23 @@ impl Scrubber {
     /// Runs for the lifetime of the group. Must start before the Raft core is built, which reads the log.
     pub(crate) async fn run(self) {
         let Some(suspects) = self.scrub.queue.lock().take() else { return };
-        tokio::join!(self.verify_all(), self.repair_all(suspects));
+        tokio::join!(self.verify_all(), self.repair_all(suspects), self.retry_corrupt());
+    }
+
+    /// Forgets the corrupt entries that have been deleted since, and retries the first remaining one. A retry may copy a
+    /// whole file.
+    async fn retry_corrupt(&self) {
+        loop {
+            sleep(RETRY_INTERVAL).await;
+            let corrupt: Vec<LogIndex> = self.scrub.corrupt.lock().keys().copied().collect();
+            for index in corrupt {
+                if self.check(index).await.is_some() {
+                    self.scrub.suspect(index);
+                    break;
+                }
+                self.scrub.corrupt.lock().remove(&index);
+            }
+        }
     }
 
     /// Periodically verifies all sealed files.
@@ -197,7 +216,11 @@ impl Scrubber {
     /// Checks a suspect and repairs it. Returns whether it is now intact or deleted. Logs only the first failure.
     async fn repair(&self, index: LogIndex, has_failed: bool) -> bool {
         let permit = self.searches.acquire().await;
-        let Some(damage) = self.check(index).await else { return true };
+        let Some(damage) = self.check(index).await else {
+            self.scrub.corrupt.lock().remove(&index);
+            return true;
+        };
+        self.scrub.corrupt.lock().insert(index, damage.clone());
         let (broker_group, log_index) = (self.group, index);
         if !has_failed {
             self.scrub.counts.damaged.fetch_add(1, Ordering::Relaxed);
@@ -212,6 +235,7 @@ impl Scrubber {
         };
         match &repaired {
             Ok(()) => {
+                self.scrub.corrupt.lock().remove(&index);
                 self.scrub.counts.repaired.fetch_add(1, Ordering::Relaxed);
                 tracing::info!(%broker_group, %log_index, "repaired a corrupt log entry");
             }

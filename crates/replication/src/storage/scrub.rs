@@ -1,5 +1,6 @@
 //! The handle through which readers report corrupt entries to the scrubber (`raft/scrubber.rs`).
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -53,6 +54,10 @@ pub(crate) struct Scrub {
     suspects: mpsc::UnboundedSender<Suspect>,
     pub(crate) queue: Mutex<Option<mpsc::UnboundedReceiver<Suspect>>>,
     pub(crate) counts: ScrubCounts,
+    /// The corrupt entries that are not repaired yet, with their damage.
+    pub(crate) corrupt: Mutex<BTreeMap<LogIndex, String>>,
+    /// The first hole in the log whose live batches are not restored yet.
+    pub(crate) hole: Mutex<Option<String>>,
 }
 
 /// Scrubber counters since startup.
@@ -83,7 +88,15 @@ impl ScrubCounts {
 impl Scrub {
     pub(crate) fn new(options: ScrubOptions) -> Self {
         let (suspects, queue) = mpsc::unbounded_channel();
-        Self { options, suspects, queue: Mutex::new(Some(queue)), counts: ScrubCounts::default() }
+        let (counts, corrupt, hole) = Default::default();
+        Self { options, suspects, queue: Mutex::new(Some(queue)), counts, corrupt, hole }
+    }
+
+    /// Describes the first damage that is not repaired yet.
+    pub(crate) fn damage(&self) -> Option<String> {
+        let hole = self.hole.lock().clone();
+        let describe = |(index, damage): (&LogIndex, &String)| format!("log entry {index} is corrupt: {damage}");
+        hole.or_else(|| self.corrupt.lock().first_key_value().map(describe))
     }
 
     /// Reports a suspected corrupt entry.

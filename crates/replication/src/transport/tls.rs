@@ -45,7 +45,8 @@ impl NodeTls {
     /// # Errors
     /// A file is unusable, or the certificate is not a node certificate.
     pub fn new(files: &NodeFiles) -> Result<Self, TlsError> {
-        let options = AcceptorOptions { http2: true, user_certificates: true, nodes: true, certificate: None };
+        let options =
+            AcceptorOptions { http2: true, user_certificates: true, nodes: true, ..AcceptorOptions::default() };
         Ok(Self { acceptor: Acceptor::new(files, options)?, connector: Connector::for_node(files)? })
     }
 }

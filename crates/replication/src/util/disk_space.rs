@@ -70,25 +70,32 @@ impl Watcher {
     pub(crate) async fn run(self, space: watch::Sender<DiskSpace>) {
         let mut tick = tokio::time::interval(POLL_INTERVAL);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let (mut logged, mut has_failed) = (DiskState::Writable, false);
         while !space.is_closed() {
             tick.tick().await;
             let before = space.borrow().state;
             match self.look(before) {
                 Ok(now) => {
-                    self.report(before, now);
+                    // Free space that hovers around a mark is logged once, until the node accepts records again.
+                    if now.state > logged || (now.state == DiskState::Writable && logged != now.state) {
+                        logged = now.state;
+                        self.report(now);
+                    }
+                    has_failed = false;
                     space.send_replace(now);
                 }
+                Err(_) if has_failed => {}
                 Err(error) => {
-                    tracing::error!(%error, dir = %self.data_dir.display(), "failed to check free disk space")
+                    has_failed = true;
+                    tracing::error!(%error, dir = %self.data_dir.display(), "failed to check free disk space");
                 }
             }
         }
     }
 
-    fn report(&self, before: DiskState, now: DiskSpace) {
+    fn report(&self, now: DiskSpace) {
         let (free_bytes, free_bytes_min, dir) = (now.usage.free_bytes, self.free_bytes_min, self.data_dir.display());
         match now.state {
-            state if state == before => {}
             DiskState::Writable => tracing::info!(%dir, free_bytes, "disk space recovered: accepting records again"),
             DiskState::ReadOnly => tracing::error!(%dir, free_bytes, free_bytes_min,
                 "the disk is nearly full: rejecting produce requests until space is freed (log.disk_free_bytes_min); reads continue"),

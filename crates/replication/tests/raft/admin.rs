@@ -70,7 +70,7 @@ fn told_to_stop(nodes: &Nodes, id: u64) -> String {
 fn said(reply: &AdminReply) -> &str {
     match reply {
         AdminReply::Done { lines } => &lines[0],
-        AdminReply::Failed { reason } => reason,
+        AdminReply::Failed { reason } | AdminReply::Unavailable { reason } => reason,
         other => panic!("{other:?}"),
     }
 }
@@ -117,7 +117,10 @@ fn node_joins_only_with_current_data_directory() {
     nodes.empty(4);
     let add = AdminRequest::AddLearner { broker_group: 0, node: 4, member: before.clone() };
     let reply = admin_request(&nodes, 1, &add);
-    assert!(matches!(&reply, AdminReply::Failed { reason } if reason.contains("node 4 is unreachable")), "{reply:?}");
+    assert!(
+        matches!(&reply, AdminReply::Unavailable { reason } if reason.contains("node 4 is unreachable")),
+        "{reply:?}"
+    );
     nodes.start_node(4);
     let reply = nodes.until("it answers", || {
         let reply = admin_request(&nodes, 1, &add);

@@ -2,6 +2,7 @@
 
 mod jwks;
 mod signatures;
+mod ticket;
 mod token;
 
 use std::collections::HashMap;
@@ -70,6 +71,7 @@ pub struct Authenticator {
     mechanisms: Vec<Mechanism>,
     tokens: Option<TokenValidator>,
     decoy_key: hmac::Key,
+    ticket_key: hmac::Key,
     /// Limits the cores that strangers can keep busy with PBKDF2.
     hashing: Arc<Semaphore>,
     /// By user, a keyed digest of the last correct password and its verifier.
@@ -90,7 +92,7 @@ impl fmt::Debug for Authenticator {
 }
 
 impl Authenticator {
-    /// Creates an authenticator. With `key`, all nodes show an unknown user the same salt.
+    /// Creates an authenticator. With `key`, all nodes show an unknown user the same salt, and accept each other's tickets.
     #[must_use]
     pub fn new(mechanisms: Vec<Mechanism>, tokens: Option<TokenOptions>, key: Option<&SecretsKey>) -> Self {
         let random_key = || hmac::Key::new(hmac::HMAC_SHA256, &random::<32>());
@@ -99,6 +101,7 @@ impl Authenticator {
             mechanisms,
             tokens: tokens.map(TokenValidator::new),
             decoy_key: key.map_or_else(random_key, SecretsKey::decoys),
+            ticket_key: key.map_or_else(random_key, SecretsKey::tickets),
             hashing: Arc::new(Semaphore::new(cores.div_ceil(4))),
             verified: Mutex::default(),
             verified_key: random_key(),
@@ -134,12 +137,10 @@ impl Authenticator {
     }
 
     /// Accepts a password that matches any of the user's verifiers. Every failure computes PBKDF2 for all mechanisms.
-    pub(crate) async fn check_password(
-        &self,
-        name: &str,
-        password: &str,
-        users: Users<'_>,
-    ) -> Result<Login, LoginError> {
+    ///
+    /// # Errors
+    /// See [`LoginError`].
+    pub async fn check_password(&self, name: &str, password: &str, users: Users<'_>) -> Result<Login, LoginError> {
         let user = users(name).map_err(LoginError::Unavailable)?;
         let known = ScramMechanism::EVERY.map(|mechanism| (mechanism, self.verifier(name, user.as_ref(), mechanism)));
         let mut digest = hmac::Context::with_key(&self.verified_key);

@@ -25,6 +25,8 @@ pub struct AcceptorOptions {
     pub user_certificates: bool,
     /// Whether nodes connect here. They request the node name and must present a node certificate.
     pub nodes: bool,
+    /// Whether a client that requests the node name may omit the node certificate. It is then an ordinary client.
+    pub optional_node_certificate: bool,
     /// The certificate for clients, if it is not the node certificate.
     pub certificate: Option<CertificateFiles>,
 }
@@ -34,6 +36,7 @@ pub struct AcceptorOptions {
 pub struct Acceptor {
     configs: Arc<Reloading<Configs>>,
     user_certificates: bool,
+    optional_node_certificate: bool,
 }
 
 struct Configs {
@@ -51,7 +54,9 @@ impl Acceptor {
         let mut paths: Vec<_> = pairs.flat_map(|pair| [pair.chain.clone(), pair.key.clone()]).collect();
         paths.extend([files.ca.clone(), files.client_ca.clone()]);
         let (files, user_certificates) = (files.clone(), options.user_certificates);
-        Ok(Self { configs: Reloading::new(paths, move || configs(&files, &options))?, user_certificates })
+        let optional_node_certificate = options.optional_node_certificate && !user_certificates;
+        let configs = Reloading::new(paths, move || configs(&files, &options))?;
+        Ok(Self { configs, user_certificates, optional_node_certificate })
     }
 
     /// Creates an HTTP/2 acceptor with a new self-signed certificate, for clients that skip verification.
@@ -64,7 +69,7 @@ impl Acceptor {
         let key = CertifiedKey::from_der(vec![own.cert.der().clone()], key, &provider()).map_err(setup)?;
         let clients = config(key, WebPkiClientVerifier::no_client_auth(), true)?;
         let configs = Reloading::new(Vec::new(), move || Ok(Configs { clients: clients.clone(), nodes: None }))?;
-        Ok(Self { configs, user_certificates: false })
+        Ok(Self { configs, user_certificates: false, optional_node_certificate: false })
     }
 
     /// Whether clients must present a user certificate.
@@ -93,6 +98,7 @@ impl Acceptor {
         let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
         let principal = match (node, certificate) {
             (Some((name, _)), Some(certificate)) if has_name(certificate, name) => Some(Principal::Node),
+            (Some(_), None) if self.optional_node_certificate => None,
             (Some((name, _)), _) => return Err(denied(format!("the certificate is not valid for {}", name.to_str()))),
             (None, Some(certificate)) => Some(user(certificate)?),
             (None, None) => None,
@@ -117,7 +123,11 @@ fn configs(files: &NodeFiles, options: &AcceptorOptions) -> Result<Configs, TlsE
     if !options.nodes {
         return Ok(Configs { clients, nodes: None });
     }
-    let nodes = config(node_key(files)?, verifier(pem::roots(&[&files.ca])?)?, options.http2)?;
+    let mut nodes = WebPkiClientVerifier::builder_with_provider(pem::roots(&[&files.ca])?, provider());
+    if options.optional_node_certificate {
+        nodes = nodes.allow_unauthenticated();
+    }
+    let nodes = config(node_key(files)?, nodes.build().map_err(setup)?, options.http2)?;
     Ok(Configs { clients, nodes: Some((files.server_name()?, nodes)) })
 }
 

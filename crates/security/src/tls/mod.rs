@@ -45,6 +45,17 @@ pub struct CertificateFiles {
     pub key: PathBuf,
 }
 
+impl CertificateFiles {
+    /// Whether a client that connects to `host`, a DNS name or an IP address, finds it in the certificate.
+    ///
+    /// # Errors
+    /// A file is unusable.
+    pub fn is_valid_for(&self, host: &str) -> Result<bool, TlsError> {
+        let key = pem::certified_key(self)?;
+        Ok(ServerName::try_from(host).is_ok_and(|name| acceptor::has_name(&key.cert[0], &name)))
+    }
+}
+
 /// A node's TLS files. They are reloaded when they change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeFiles {

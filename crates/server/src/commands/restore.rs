@@ -3,7 +3,8 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use duolog_cli::{Exit, Out};
+use duolog_cli::{Exit, OutputArgs};
+use serde_json::json;
 
 use crate::config::Loaded;
 use crate::node;
@@ -25,6 +26,8 @@ pub struct RestoreCommand {
     /// Config file of any node of the new cluster.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
+    #[command(flatten)]
+    output: OutputArgs,
 }
 
 impl RestoreCommand {
@@ -38,9 +41,9 @@ impl RestoreCommand {
             &node::node_addresses(&config),
             &node::log_options(&config),
         );
-        let mut out = Out::default();
-        made?.iter().try_for_each(|line| out.line(line))?;
-        out.line("done: copy each directory to its node's data_dir, then start all nodes")?;
+        let mut lines = made?;
+        lines.push("done: copy each directory to its node's data_dir, then start all nodes".to_owned());
+        self.output.print(&json!({"directory": self.to, "lines": lines}), &lines.join("\n"))?;
         Ok(Exit::Success)
     }
 }

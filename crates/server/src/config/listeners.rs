@@ -14,7 +14,7 @@ use super::{Node, NodeConfig};
 const NAME_BYTES_MAX: usize = 32;
 
 /// Addresses that the node listens on. `[tls]` and `[auth]` secure them, and `[[nodes]]` advertises them.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Listen {
     /// IP address and port for Kafka clients, such as `0.0.0.0:9092`.
@@ -27,7 +27,7 @@ pub struct Listen {
     /// IP address and port for health checks, metrics and the HTTP API.
     #[serde(deserialize_with = "address")]
     pub http: SocketAddr,
-    /// IP address and port for inter-node RPCs and for `duolog cluster …`.
+    /// IP address and port for inter-node RPCs.
     #[serde(deserialize_with = "address")]
     pub grpc: SocketAddr,
     /// Whether the addresses in `[listen]` may reach beyond loopback without `[tls]` and `auth.authentication_enabled`.
@@ -37,7 +37,7 @@ pub struct Listen {
 }
 
 /// A further listener.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Listener {
     /// In each `[[listeners]]`: its name, such as `external`. Its clients are given the addresses of the other nodes'

@@ -18,7 +18,7 @@ use super::{NodeConfig, own_id};
 const EDITS_MAX: usize = 3;
 
 /// Shown instead of a secret.
-const HIDDEN: &str = "(hidden)";
+pub(super) const HIDDEN: &str = "(hidden)";
 
 /// A config and the sources of its values.
 #[derive(Debug)]

@@ -5,6 +5,7 @@ mod keys;
 mod listeners;
 mod load;
 mod own_id;
+mod redact;
 mod security;
 mod validate;
 
@@ -24,7 +25,7 @@ pub use security::{Auth, Tls};
 pub struct Invalid(pub anyhow::Error);
 
 /// A node's configuration.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NodeConfig {
     /// Name of the cluster. Nodes with different cluster names never form a cluster.
@@ -67,7 +68,7 @@ pub struct NodeConfig {
 }
 
 /// A node of the cluster.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Node {
     /// In each `[[nodes]]`: a node's id. Each initial node lists all initial nodes, including itself. A node that joins
@@ -81,8 +82,8 @@ pub struct Node {
     /// In each `[[nodes]]`: its port for RocketMQ clients and for requests forwarded by other nodes; 0 if it has none.
     #[serde(default)]
     pub rocketmq_port: u16,
-    /// In each `[[nodes]]`: its HTTP port; if 0, the port of its `listen.http`. Only `duolog durability`,
-    /// `duolog transaction` and `duolog verify --http` use it, to find the nodes.
+    /// In each `[[nodes]]`: its HTTP port; if 0, the port of its `listen.http`. The command line uses it to
+    /// find the nodes.
     #[serde(default)]
     pub http_port: u16,
     /// In each `[[nodes]]`: its port for inter-node RPCs.
@@ -90,7 +91,7 @@ pub struct Node {
 }
 
 /// The commit log.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Log {
     /// Size of a commit log segment, and the largest size of a pack, in bytes.
@@ -117,7 +118,7 @@ pub struct Log {
 }
 
 /// Raft timeouts.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Raft {
     /// Milliseconds between leader heartbeats.
@@ -132,7 +133,7 @@ pub struct Raft {
 }
 
 /// Broker settings and topic defaults.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Broker {
     /// Default number of partitions per topic (Kafka's `num.partitions`).
@@ -175,7 +176,7 @@ pub struct Broker {
 }
 
 /// Memory budgets.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Memory {
     /// Total write buffer size of all state stores, in bytes.
@@ -192,7 +193,7 @@ pub struct Memory {
 }
 
 /// Logging settings.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Logging {
     /// Log format on standard output: `text`, or `json` for one JSON object per line. `RUST_LOG` sets the log level.
@@ -213,7 +214,7 @@ pub enum LogFormat {
 }
 
 /// For tests only.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Testing {
     /// Test only: every fdatasync of the commit log takes this much longer, in milliseconds.

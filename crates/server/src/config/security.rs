@@ -8,10 +8,10 @@ use duolog_security::secrets::{KEY_CHARACTERS_MIN, SecretsKey};
 use duolog_security::tls::{CertificateFiles, NODE_NAME, NodeFiles};
 use duolog_types::{Password, Secret, check_access_key, check_user_name};
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 /// TLS on every port.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Tls {
     /// PEM file with the node certificate, followed by any intermediate certificates. Setting it makes every port in
@@ -59,7 +59,7 @@ impl Tls {
 }
 
 /// Authentication and authorization on every port.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Auth {
     /// Whether clients must authenticate: with SASL on the Kafka port, a signature on the RocketMQ port, and an

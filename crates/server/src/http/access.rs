@@ -2,26 +2,33 @@
 
 use std::sync::Arc;
 
-use axum::extract::{Request, State};
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::RequestExt;
+use axum::extract::{FromRequestParts, RawPathParams, Request, State};
+use axum::http::{HeaderMap, HeaderValue, header, request};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use duolog_admin_api::{CONSOLE_HEADER, ErrorCode, LoginMethod, name_in};
 use duolog_broker::{AccessApi, Broker};
 use duolog_security::audit;
 use duolog_security::login::{FAILURE_DELAY, LoginError, check_enabled};
-use duolog_types::{AclOperation, Action, Principal, Session};
+use duolog_types::{AclOperation, Action, Principal, Session, User};
 
-use super::listener::Connection;
+use super::error::{ApiError, ApiResult};
+use super::listener::{Connection, LongRequestGuard};
 use super::routes::Permission;
-use super::{HttpError, HttpState, NodeHandles};
+use super::{HttpState, NodeHandles, api, cross_site, now_ms};
 
+/// The name of the session cookie.
+pub(super) const COOKIE: &str = "duolog_session";
 const LOADING: &str = "this node is loading its users and ACLs";
 
-/// The authenticated client of a request.
+/// The authenticated client of a request. It is an extractor on every route that needs credentials.
 #[derive(Clone)]
 pub(super) struct Caller {
     broker: Broker,
-    session: Session,
+    pub(super) session: Session,
+    pub(super) method: LoginMethod,
+    connection: Connection,
     /// Method and path, for the audit log.
     request: Arc<str>,
 }
@@ -33,57 +40,103 @@ impl Caller {
     }
 
     /// Requires a permission, and writes the audit log.
-    pub(super) fn authorize(&self, action: Action<'_>) -> Result<(), HttpError> {
+    pub(super) fn authorize(&self, action: Action<'_>) -> ApiResult<()> {
         match self.broker.authorize(&self.session, action, &self.request) {
             Ok(true) => Ok(()),
-            Ok(false) => Err((
-                StatusCode::FORBIDDEN,
-                format!("user {:?} lacks {action}: `duolog acl create` grants it\n", self.session.principal.name()),
+            Ok(false) => Err(ApiError::new(
+                ErrorCode::Forbidden,
+                format!("user {:?} lacks {action}: `duolog acl create` grants it", self.session.principal.name()),
             )),
-            Err(_) => Err((StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {LOADING}\n"))),
+            Err(_) => Err(ApiError::new(ErrorCode::NotReady, format!("not ready: {LOADING}"))),
         }
+    }
+
+    /// Whether an action is allowed. It writes no audit event, so it suits filtering a listing.
+    pub(super) fn may(&self, action: Action<'_>) -> bool {
+        self.broker.is_allowed(&self.session, action).unwrap_or(false)
     }
 
     /// Whether a listing may name the topic.
     pub(super) fn sees(&self, topic: &str) -> bool {
-        self.broker.is_allowed(&self.session, Action::on_topic(AclOperation::Describe, topic)).unwrap_or(false)
+        self.may(Action::on_topic(AclOperation::Describe, topic))
+    }
+
+    /// Keeps the connection open for a request that may take more than a minute.
+    pub(super) fn keep_open(&self) -> LongRequestGuard {
+        self.connection.long_requests.begin()
     }
 }
 
-/// Runs before every handler, and before the body is read. An unknown path has no permission: it needs only credentials.
+impl<S: Sync> FromRequestParts<S> for Caller {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut request::Parts, _: &S) -> ApiResult<Self> {
+        parts.extensions.get().cloned().ok_or_else(|| ApiError::internal("an open route has no caller"))
+    }
+}
+
+/// Runs before every handler, and before the body is read.
 pub(super) async fn guard(
-    State((stage, permission)): State<(HttpState, Option<Permission>)>,
+    State((stage, permission)): State<(HttpState, Permission)>,
     mut request: Request,
     next: Next,
-) -> Response {
-    let parts = match (permission, stage.handles()) {
-        (Some(Permission::Open), _) => return next.run(request).await,
-        (_, Err(recovering)) => return recovering.into_response(),
-        (_, Ok(parts)) => parts,
-    };
-    let operation = match permission {
-        Some(Permission::Metrics) if parts.has_public_metrics => return next.run(request).await,
-        Some(Permission::Metrics) => Some(AclOperation::Describe),
-        Some(Permission::Cluster(operation)) => Some(operation),
-        Some(Permission::Open) | None => None,
-    };
+) -> ApiResult<Response> {
+    cross_site::check_origin(request.method(), request.headers())?;
+    if permission == Permission::Open {
+        return Ok(next.run(request).await);
+    }
+    let node = stage.handles()?;
+    if permission == Permission::Metrics && node.has_public_metrics {
+        return Ok(next.run(request).await);
+    }
     let connection = request.extensions().get::<Connection>().expect("the listener adds it to every request").clone();
-    let header = request.headers().get(header::AUTHORIZATION).cloned();
-    let principal = match authenticate(parts, &connection, header.as_ref()).await {
-        Ok(principal) => principal,
-        Err(error) => return refuse(parts, &connection, header.as_ref(), &error).await,
+    if connection.principal == Some(Principal::Anonymous) && connection.is_loopback && !connection.has_tls {
+        cross_site::check_host(request.headers(), |host| is_own_host(node, host))?;
+    }
+    let (principal, method) = match authenticate(node, &connection, request.headers()).await {
+        Ok(found) => found,
+        Err(error) => return Ok(challenge(node, &connection, request.headers(), &error).await),
     };
-    let session = Session::new(principal, connection.peer.ip(), connection.listener);
-    let name = format!("{} {}", request.method(), request.uri().path());
-    let caller = Caller { broker: parts.broker.clone(), session, request: name.into() };
-    if let Some(Err(denial)) = operation.map(|operation| caller.authorize(Action::on_cluster(operation))) {
-        return denial.into_response();
+    let caller = Caller {
+        broker: node.broker.clone(),
+        session: Session::new(principal, connection.peer.ip(), connection.listener.clone()),
+        method,
+        connection: connection.clone(),
+        request: format!("{} {}", request.method(), request.uri().path()).into(),
+    };
+    match permission {
+        Permission::Open | Permission::Authenticated | Permission::InHandler(_) => {}
+        Permission::Metrics => caller.authorize(Action::on_cluster(AclOperation::Describe))?,
+        Permission::Cluster(operation) => caller.authorize(Action::on_cluster(operation))?,
+        Permission::Topic(operation) => {
+            caller.authorize(Action::on_topic(operation, &parameter(&mut request, "topic").await?))?;
+        }
+        Permission::Group(operation) => {
+            caller.authorize(Action::on_group(operation, &parameter(&mut request, "group").await?))?;
+        }
     }
     request.extensions_mut().insert(caller);
     connection.standing.protect(true);
-    let response = next.run(request).await;
+    let mut response = next.run(request).await;
     connection.standing.protect(false);
-    response
+    match response.extensions_mut().remove::<ApiError>() {
+        Some(error) if matches!(error.code, ErrorCode::Unavailable | ErrorCode::TimedOut) => {
+            Err(api::explain(node, error).await)
+        }
+        _ => Ok(response),
+    }
+}
+
+fn is_own_host(node: &NodeHandles, host: &str) -> bool {
+    let own = node.broker.replication().own_member();
+    own.host.eq_ignore_ascii_case(host) || own.endpoints.iter().any(|endpoint| endpoint.host.eq_ignore_ascii_case(host))
+}
+
+/// A name in the request's path.
+async fn parameter(request: &mut Request, key: &str) -> ApiResult<String> {
+    let all = request.extract_parts::<RawPathParams>().await.map_err(|error| ApiError::invalid(error.body_text()))?;
+    let found = all.iter().find(|(found, _)| *found == key).map(|(_, segment)| name_in(segment).to_owned());
+    found.ok_or_else(|| ApiError::internal(format!("the route has no parameter {key}")))
 }
 
 /// Audits a login whose connection closes during the check, which cancels the request.
@@ -97,59 +150,85 @@ impl Drop for Attempt<'_> {
     }
 }
 
-/// A connection that has a principal ignores the header.
+/// Runs the check of a password or a token, and audits it if it is cancelled.
+pub(super) async fn attempt<T>(connection: &Connection, check: impl Future<Output = T>) -> T {
+    let mut attempt = Attempt(Some(connection));
+    let outcome = check.await;
+    attempt.0.take();
+    outcome
+}
+
+/// Looks up a user for a login.
+pub(super) fn find_user(node: &NodeHandles, name: &str) -> Result<Option<User>, String> {
+    node.broker.user(name).map_err(|_| LOADING.to_owned())
+}
+
+/// The principal of the connection comes first, then the `Authorization` header, and then the cookie.
 async fn authenticate(
-    parts: &NodeHandles,
+    node: &NodeHandles,
     connection: &Connection,
-    header: Option<&HeaderValue>,
-) -> Result<Principal, LoginError> {
-    let users = |name: &str| parts.broker.user(name).map_err(|_| LOADING.to_owned());
-    match (&connection.principal, header) {
-        (Some(Principal::User(name)), _) => check_enabled(name, &users).map(|()| Principal::User(name.clone())),
-        (Some(principal), _) => Ok(principal.clone()),
-        (None, Some(header)) => {
-            let mut attempt = Attempt(Some(connection));
-            let login = parts.authenticator.check_header(header.as_bytes(), &users).await;
-            attempt.0.take();
-            Ok(Principal::User(login?.user))
+    headers: &HeaderMap,
+) -> Result<(Principal, LoginMethod), LoginError> {
+    let users = |name: &str| find_user(node, name);
+    match (&connection.principal, headers.get(header::AUTHORIZATION), ticket(headers)) {
+        (Some(Principal::Anonymous), ..) => Ok((Principal::Anonymous, LoginMethod::None)),
+        (Some(Principal::Node), ..) => Ok((Principal::Node, LoginMethod::Certificate)),
+        (Some(Principal::User(name)), ..) => {
+            check_enabled(name, &users).map(|()| (Principal::User(name.clone()), LoginMethod::Certificate))
         }
-        (None, None) => Err(LoginError::rejected(None, "the request has no Authorization header")),
+        (None, Some(header), _) => {
+            let login = attempt(connection, node.authenticator.check_header(header.as_bytes(), &users)).await?;
+            Ok((Principal::User(login.user), LoginMethod::Header))
+        }
+        (None, None, Some(ticket)) => {
+            Ok((Principal::User(node.authenticator.check_ticket(ticket, now_ms(), &users)?.user), LoginMethod::Cookie))
+        }
+        (None, None, None) => Err(LoginError::rejected(None, "the request has no Authorization header")),
     }
 }
 
-async fn refuse(
-    parts: &NodeHandles,
-    connection: &Connection,
-    header: Option<&HeaderValue>,
-    error: &LoginError,
-) -> Response {
+/// The value of the session cookie.
+fn ticket(headers: &HeaderMap) -> Option<&str> {
+    let lines = headers.get_all(header::COOKIE).into_iter().filter_map(|line| line.to_str().ok());
+    lines.flat_map(|line| line.split(';')).find_map(|pair| pair.trim().strip_prefix(COOKIE)?.strip_prefix('='))
+}
+
+/// Audits and delays a failed login. `mechanism` is `None` without credentials.
+pub(super) async fn refuse(connection: &Connection, mechanism: Option<&str>, error: &LoginError) -> ApiError {
     let LoginError::Rejected { user, reason } = error else {
-        return (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {error}\n")).into_response();
+        return ApiError::new(ErrorCode::NotReady, format!("not ready: {error}"));
     };
+    let Connection { listener, peer, .. } = connection;
+    audit::login_failed(listener, peer.ip(), mechanism.unwrap_or("none"), user.as_deref(), reason);
+    if mechanism.is_some() {
+        tokio::time::sleep(FAILURE_DELAY).await;
+    }
+    let message = match mechanism {
+        Some("cookie") => "the session has ended: log in again",
+        Some(_) => "authentication failed: invalid credentials",
+        None => "authentication required: send a user name and a password, or a token",
+    };
+    ApiError::new(ErrorCode::Unauthenticated, message)
+}
+
+async fn challenge(node: &NodeHandles, connection: &Connection, headers: &HeaderMap, error: &LoginError) -> Response {
+    let header = headers.get(header::AUTHORIZATION);
     let has_scheme = |scheme: &str| {
         header
             .and_then(|header| header.as_bytes().get(..scheme.len()))
             .is_some_and(|start| start.eq_ignore_ascii_case(scheme.as_bytes()))
     };
     let scheme = ["Basic", "Bearer"].into_iter().find(|scheme| has_scheme(scheme));
-    let mechanism = if connection.principal.is_some() { Some("certificate") } else { scheme };
-    audit::login_failed(
-        &connection.listener,
-        connection.peer.ip(),
-        mechanism.unwrap_or("none"),
-        user.as_deref(),
-        reason,
-    );
-    let text = if mechanism.is_some() {
-        tokio::time::sleep(FAILURE_DELAY).await;
-        "authentication failed: invalid credentials\n"
-    } else {
-        "authentication required: send a user name and a password, or a token\n"
-    };
-    let mut response = (StatusCode::UNAUTHORIZED, text).into_response();
-    let bearer = parts.authenticator.accepts_tokens().then_some(r#"Bearer realm="duolog""#);
-    for challenge in [r#"Basic realm="duolog", charset="UTF-8""#].into_iter().chain(bearer) {
-        response.headers_mut().append(header::WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
+    let cookie = ticket(headers).map(|_| "cookie");
+    let mechanism = if connection.principal.is_some() { Some("certificate") } else { scheme.or(cookie) };
+    let error = refuse(connection, mechanism, error).await;
+    let is_challenged = error.code == ErrorCode::Unauthenticated && !headers.contains_key(CONSOLE_HEADER);
+    let mut response = error.into_response();
+    if is_challenged {
+        let bearer = node.authenticator.accepts_tokens().then_some(r#"Bearer realm="duolog""#);
+        for challenge in [r#"Basic realm="duolog", charset="UTF-8""#].into_iter().chain(bearer) {
+            response.headers_mut().append(header::WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
+        }
     }
     response
 }

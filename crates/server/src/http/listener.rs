@@ -22,8 +22,10 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// Connection lifetime. It is extended while a long-running request is in flight.
-const LIFETIME: Duration = Duration::from_secs(60);
+/// After this time a connection takes no further request.
+const KEEP_ALIVE: Duration = Duration::from_secs(60);
+/// After this time a connection is closed, unless a long-running request is in flight.
+const LIFETIME: Duration = Duration::from_secs(120);
 /// Time for the handshake, and for the head of each request.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// Largest head of a request.
@@ -34,6 +36,9 @@ const HEAD_BYTES_MAX: usize = CREDENTIALS_BYTES_MAX + (8 << 10);
 pub struct Connection {
     pub peer: SocketAddr,
     pub listener: Arc<str>,
+    pub has_tls: bool,
+    /// Whether the client connected to a loopback address.
+    pub is_loopback: bool,
     /// `None` if every request needs credentials.
     pub principal: Option<Principal>,
     pub long_requests: LongRequests,
@@ -49,6 +54,7 @@ pub async fn serve(ports: Vec<Port>, connections_max: usize, router: Router) {
 }
 
 async fn serve_connection(Accepted { stream, peer, config, permit }: Accepted, router: Router) {
+    let is_loopback = stream.local_addr().is_ok_and(|address| address.ip().to_canonical().is_loopback());
     let opening = async {
         let established = establish(stream, peer, &config).await?;
         let mut first = [0];
@@ -67,6 +73,8 @@ async fn serve_connection(Accepted { stream, peer, config, permit }: Accepted, r
     let connection = Connection {
         peer,
         listener: config.name.clone(),
+        has_tls: !matches!(stream, Stream::Left(_)),
+        is_loopback,
         principal,
         long_requests: long_requests.clone(),
         standing: permit.standing.clone(),
@@ -79,7 +87,15 @@ async fn serve_connection(Accepted { stream, peer, config, permit }: Accepted, r
     let stream = TokioIo::new(LimitedStream { stream, end: Box::pin(sleep(LIFETIME)), long_requests });
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(HEAD_BYTES_MAX);
-    if let Err(error) = http.serve_connection(stream, service).await {
+    let mut serving = std::pin::pin!(http.serve_connection(stream, service));
+    let served = match timeout(KEEP_ALIVE, serving.as_mut()).await {
+        Ok(served) => served,
+        Err(_) => {
+            serving.as_mut().graceful_shutdown();
+            serving.await
+        }
+    };
+    if let Err(error) = served {
         tracing::debug!(%peer, %error, "HTTP connection closed");
     }
 }

@@ -1,41 +1,63 @@
-//! The HTTP API. [`routes`] lists its routes.
+//! The HTTP port: the admin API, the console, probes and metrics. See `docs/reference/http.md`.
+//!
+//! A request passes [`cross_site`] and [`access`] before its handler in [`api`] runs. A handler uses [`calls`] for what only another
+//! node knows.
 
 mod access;
+mod api;
+mod calls;
+mod console;
+mod cross_site;
+mod error;
+mod extract;
 mod listener;
+mod probes;
 mod routes;
-mod transactions;
-mod users;
 
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use axum::Router;
-use axum::extract::{Extension, FromRequestParts, Request};
-use axum::http::{Method, StatusCode, header, request};
-use axum::middleware::{self, Next};
-use axum::response::{IntoResponse, Response};
-use axum::routing::{MethodFilter, MethodRouter, any, on};
-use duolog_broker::api::BrokerApi;
-use duolog_broker::{AccessApi, Broker, Exposure, TopicDurability, prometheus};
-use duolog_cli::report::{self, NodeHttp, NodeReport, TopicReport};
+use axum::extract::FromRequestParts;
+use axum::http::request;
+use duolog_admin_api::ErrorCode;
+use duolog_broker::Broker;
 use duolog_frontend::listener::Port;
 use duolog_security::login::Authenticator;
 use duolog_security::secrets::SecretsKey;
-use duolog_types::{DEFAULT_LISTENER, Protocol};
+use duolog_types::NodeId;
 use prometheus_client::registry::Registry;
 
 use crate::config::NodeConfig;
-use crate::http::access::Caller;
-use crate::http::listener::Connection;
-use crate::http::routes::{Handler, ROUTES};
+use crate::http::error::ApiError;
+use crate::http::routes::Routes;
 
-type HttpError = (StatusCode, String);
+/// The version of this binary.
+const VERSION: &str = env!("CARGO_PKG_VERSION");
 
+/// Every route, and every call that nodes serve for each other.
+fn routes() -> Routes {
+    let mut routes = Routes::default();
+    probes::add(&mut routes);
+    api::add(&mut routes);
+    console::add(&mut routes);
+    routes
+}
+
+/// The OpenAPI document, as JSON.
+pub fn openapi() -> &'static str {
+    static DOCUMENT: OnceLock<String> = OnceLock::new();
+    DOCUMENT.get_or_init(|| routes().into_openapi().to_pretty_json().expect("the document is plain data") + "\n")
+}
+
+/// This node. As an extractor, it rejects a request until recovery completes.
 #[derive(Clone)]
 struct NodeHandles {
     broker: Broker,
+    config: Arc<NodeConfig>,
     registry: Arc<Registry>,
-    node_id: u64,
+    node_id: NodeId,
+    started: Instant,
     is_accepting: Arc<AtomicBool>,
     authenticator: Arc<Authenticator>,
     secrets_key: Option<SecretsKey>,
@@ -44,22 +66,13 @@ struct NodeHandles {
     awaited_user: Arc<Mutex<Option<String>>>,
 }
 
-impl NodeHandles {
-    /// HTTP addresses of the cluster members.
-    fn nodes(&self) -> Vec<NodeHttp> {
-        let nodes = self.broker.cluster().nodes.into_iter().filter_map(|node| {
-            Some(NodeHttp { node_id: node.id.0, http: node.endpoint(Protocol::Http, DEFAULT_LISTENER)?.address() })
-        });
-        nodes.collect()
-    }
-}
-
 /// State of the HTTP handlers. Empty until recovery completes.
 #[derive(Clone, Default)]
 pub struct HttpState(Arc<OnceLock<NodeHandles>>);
 
 impl HttpState {
-    /// Marks recovery as complete. `is_accepting` is set once the client ports are open. Must be called only once.
+    /// Marks recovery as complete, and starts to serve other nodes' calls. `is_accepting` is set once the client ports are open.
+    /// Must be called only once.
     pub fn open(
         &self,
         config: &NodeConfig,
@@ -68,147 +81,42 @@ impl HttpState {
         authenticator: Arc<Authenticator>,
         is_accepting: Arc<AtomicBool>,
     ) {
-        let opened = self.0.set(NodeHandles {
+        let node = NodeHandles {
             broker,
+            config: Arc::new(config.clone()),
             registry,
-            node_id: config.node_id,
+            node_id: NodeId(config.node_id),
+            started: Instant::now(),
             is_accepting,
             authenticator,
             secrets_key: config.auth.secrets_key(),
             has_public_metrics: config.auth.public_metrics,
             awaited_user: Arc::new(Mutex::new(config.auth.init_user.clone())),
-        });
-        assert!(opened.is_ok(), "a node recovers once");
+        };
+        routes().into_calls().start(&node);
+        assert!(self.0.set(node).is_ok(), "a node recovers once");
     }
 
-    fn handles(&self) -> Result<&NodeHandles, (StatusCode, &'static str)> {
-        self.0.get().ok_or((StatusCode::SERVICE_UNAVAILABLE, "not ready: log recovery in progress\n"))
+    fn handles(&self) -> Result<&NodeHandles, ApiError> {
+        self.0.get().ok_or_else(|| ApiError::new(ErrorCode::NotReady, "not ready: log recovery in progress"))
     }
 }
 
 impl FromRequestParts<HttpState> for NodeHandles {
-    type Rejection = (StatusCode, &'static str);
+    type Rejection = ApiError;
 
-    async fn from_request_parts(_: &mut request::Parts, stage: &HttpState) -> Result<Self, Self::Rejection> {
+    async fn from_request_parts(_: &mut request::Parts, stage: &HttpState) -> Result<Self, ApiError> {
         stage.handles().cloned()
     }
 }
 
 /// Serves HTTP until aborted. Starts before recovery so that a liveness probe does not kill a recovering node.
 pub async fn serve(ports: Vec<Port>, connections_max: usize, stage: HttpState) {
-    let guarded = |route: MethodRouter<HttpState>, permission| {
-        route.layer(middleware::from_fn_with_state((stage.clone(), permission), access::guard))
-    };
-    let mut router = Router::new().fallback(guarded(any(async || StatusCode::NOT_FOUND), None));
-    for &(method, path, permission, handler) in ROUTES {
-        let method = if method == "GET" { MethodFilter::GET } else { MethodFilter::POST };
-        router = router.route(path, guarded(route(method, handler), Some(permission)));
-    }
-    let router = router.layer(middleware::from_fn(reject_browser_writes)).with_state(stage);
-    listener::serve(ports, connections_max, router).await;
+    listener::serve(ports, connections_max, routes().into_router(&stage)).await;
 }
 
-fn route(method: MethodFilter, handler: Handler) -> MethodRouter<HttpState> {
-    match handler {
-        Handler::Health => on(method, health),
-        Handler::Live => on(method, live),
-        Handler::Metrics => on(method, metrics),
-        Handler::Durability => on(method, durability),
-        Handler::ListTransactions => on(method, transactions::list),
-        Handler::DescribeKafkaTransaction => on(method, transactions::describe_kafka),
-        Handler::AbortKafkaTransaction => on(method, transactions::abort_kafka),
-        Handler::DescribeTransaction => on(method, transactions::describe),
-        Handler::CommitTransaction => on(method, transactions::commit),
-        Handler::RollBackTransaction => on(method, transactions::rollback),
-        Handler::ListUsers => on(method, users::list),
-        Handler::CreateUser => on(method, users::create),
-        Handler::AlterUser => on(method, users::alter),
-        Handler::DeleteUser => on(method, users::delete),
-        Handler::StateHash => on(method, state_hash),
-    }
-}
-
-/// Prevents cross-site request forgery. Browsers send `Origin` with every mutating request, and the CLI does not.
-async fn reject_browser_writes(request: Request, next: Next) -> Result<Response, (StatusCode, &'static str)> {
-    let only_reads = matches!(*request.method(), Method::GET | Method::HEAD);
-    if !only_reads && request.headers().contains_key(header::ORIGIN) {
-        return Err((StatusCode::FORBIDDEN, "browser requests are read-only: found an Origin header\n"));
-    }
-    Ok(next.run(request).await)
-}
-
-/// Readiness check for load balancers and orchestrators.
-async fn health(parts: NodeHandles) -> (StatusCode, String) {
-    let mut awaited = parts.awaited_user.lock().unwrap_or_else(PoisonError::into_inner);
-    awaited.take_if(|name| parts.broker.user(name).is_ok());
-    match parts.broker.unready() {
-        reasons if reasons.is_empty() && awaited.is_some() => {
-            (StatusCode::SERVICE_UNAVAILABLE, "not ready: creating the first user\n".to_owned())
-        }
-        reasons if reasons.is_empty() && parts.is_accepting.load(Ordering::Relaxed) => {
-            (StatusCode::OK, "ready\n".to_owned())
-        }
-        reasons if reasons.is_empty() => {
-            (StatusCode::SERVICE_UNAVAILABLE, "not ready: loading topic metadata\n".to_owned())
-        }
-        reasons => (StatusCode::SERVICE_UNAVAILABLE, reasons.join("\n") + "\n"),
-    }
-}
-
-/// Liveness check. It ignores other nodes, so that their failure does not get this node restarted.
-async fn live() -> &'static str {
-    "alive\n"
-}
-
-async fn metrics(parts: NodeHandles) -> Response {
-    // Disk I/O must not block client tasks.
-    match tokio::task::spawn_blocking(move || prometheus::encode(&parts.registry)).await {
-        Ok(text) => ([(header::CONTENT_TYPE, prometheus::CONTENT_TYPE)], text).into_response(),
-        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
-    }
-}
-
-/// JSON for `duolog durability`.
-async fn durability(parts: NodeHandles, Extension(caller): Extension<Caller>) -> String {
-    let topics = parts
-        .broker
-        .topic_durability()
-        .into_iter()
-        .filter(|topic| caller.sees(&topic.topic))
-        .map(topic_report)
-        .collect();
-    let report = NodeReport { node_id: parts.node_id, nodes: parts.nodes(), topics };
-    serde_json::to_string(&report).expect("a report is plain data")
-}
-
-fn topic_report(topic: TopicDurability) -> TopicReport {
-    let exposure = |Exposure { records, bytes, age_ms }| report::Exposure { records, bytes, age_ms };
-    TopicReport {
-        topic: topic.topic,
-        durability: topic.durability.to_string(),
-        acks_select_replication: topic.acks_select_replication,
-        flush_ms: topic.flush_ms,
-        replicas: topic.replicas,
-        partitions: topic.partitions,
-        partitions_led: topic.led.partitions,
-        leader_loss: exposure(topic.led.leader_loss),
-        power_loss: exposure(topic.led.power_loss),
-    }
-}
-
-async fn state_hash(parts: NodeHandles, Extension(connection): Extension<Connection>) -> (StatusCode, String) {
-    let _lasts = connection.long_requests.begin();
-    match tokio::task::spawn_blocking(move || parts.broker.state_hashes()).await {
-        Ok(Ok(hashes)) => {
-            let groups: serde_json::Map<String, serde_json::Value> = hashes
-                .into_iter()
-                .map(|(group, applied, hash)| {
-                    (group.to_string(), serde_json::json!({"applied": applied, "hash": format!("{hash:016x}")}))
-                })
-                .collect();
-            (StatusCode::OK, serde_json::json!({ "groups": groups }).to_string())
-        }
-        Ok(Err(error)) => (StatusCode::INTERNAL_SERVER_ERROR, error),
-        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
-    }
+/// Milliseconds since 1970.
+fn now_ms() -> i64 {
+    let elapsed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX)
 }

@@ -1,4 +1,4 @@
-//! The log on standard output, and the audit log.
+//! The log on standard output and in memory, and the audit log.
 
 use std::fs::File;
 use std::sync::Arc;
@@ -11,10 +11,11 @@ use tracing_subscriber::prelude::*;
 use tracing_subscriber::{EnvFilter, fmt};
 
 use crate::config::{LogFormat, Logging};
+use crate::diagnostics::recent_log::RECENT_LOG;
 
-/// Log filter if `RUST_LOG` is not set.
-const LOG_FILTER: &str =
-    "info,openraft=error,openraft::raft::raft_inner=off,openraft::core::heartbeat=off,h2=warn,hyper=warn,tonic=warn";
+/// Log filter if `RUST_LOG` is not set. The silenced parts of openraft log redirects and the effects of a shutdown as
+/// errors. Their real failures reach this node's own code, which logs them.
+const LOG_FILTER: &str = "info,openraft=error,openraft::raft=off,openraft::storage::callback=off,openraft::core::heartbeat=off,h2=warn,hyper=warn,tonic=warn";
 
 pub fn init(config: &Logging) -> anyhow::Result<()> {
     let audit = config.audit_path.as_ref().map(|path| {
@@ -31,6 +32,9 @@ pub fn init(config: &Logging) -> anyhow::Result<()> {
         LogFormat::Text => lines.boxed(),
         LogFormat::Json => lines.json().boxed(),
     };
-    tracing_subscriber::registry().with(lines.with_filter(filter)).with(audit.transpose()?).init();
+    // `RUST_LOG` does not apply: these lines go into bug reports, and debug events may quote requests.
+    let recent_filter = EnvFilter::new(format!("{LOG_FILTER},{}=off", audit::TARGET));
+    let recent = fmt::layer().with_ansi(false).with_writer(|| &RECENT_LOG).with_filter(recent_filter);
+    tracing_subscriber::registry().with(lines.with_filter(filter)).with(recent).with(audit.transpose()?).init();
     Ok(())
 }

@@ -1,5 +1,6 @@
 //! Node lifecycle: startup, serving until a signal or a fatal error, and clean shutdown.
 
+mod certificate_hosts;
 pub(crate) mod disk_faults;
 mod logging;
 pub(crate) mod open_files;
@@ -44,7 +45,9 @@ pub fn run(loaded: Loaded) -> anyhow::Result<()> {
     for FromEnvironment { key, variable, .. } in environment {
         tracing::info!(key, variable, "config key set by environment variable");
     }
-    for warning in warnings.into_iter().chain(private_files::warning(&config.data_dir)) {
+    for warning in
+        warnings.into_iter().chain(private_files::warning(&config.data_dir)).chain(certificate_hosts::warnings(&config))
+    {
         tracing::warn!("{warning}");
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().thread_name("client").build()?;

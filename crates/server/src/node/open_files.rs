@@ -7,6 +7,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 const KAFKA_CONNECTIONS_MAX: usize = 10_000;
 const ROCKETMQ_CONNECTIONS_MAX: usize = 10_000;
 const HTTP_CONNECTIONS_MAX: usize = 256;
+/// A lower open file limit leaves the logs and RocksDB fewer than 512 files while all connections are in use.
+const FILES_MIN: usize = 4_096;
 
 /// Raises the soft open file limit to the hard limit. The soft limit is low only for programs that use `select`.
 pub fn raise_limit() {
@@ -29,13 +31,20 @@ impl ConnectionLimits {
         let limits = std::fs::read_to_string("/proc/self/limits").unwrap_or_default();
         let files = files_max(&limits);
         let connections = files.map_or(Self::of(usize::MAX), Self::of);
-        if let (Some(files), true) = (files, connections.rocketmq < ROCKETMQ_CONNECTIONS_MAX) {
-            tracing::warn!(
-                open_files_max = files,
-                kafka_connections_max = connections.kafka,
-                rocketmq_connections_max = connections.rocketmq,
-                "connection limits reduced because the open file limit is low; raise the hard limit with `ulimit -n` or LimitNOFILE"
-            );
+        let Self { kafka: kafka_connections_max, rocketmq: rocketmq_connections_max, .. } = connections;
+        match files {
+            Some(open_files_max @ ..FILES_MIN) => tracing::warn!(
+                open_files_max,
+                kafka_connections_max,
+                rocketmq_connections_max,
+                "the open file limit is low; raise the hard limit to at least {FILES_MIN} with `ulimit -n` or LimitNOFILE"
+            ),
+            open_files_max => tracing::info!(
+                open_files_max,
+                kafka_connections_max,
+                rocketmq_connections_max,
+                "set the connection limits"
+            ),
         }
         connections
     }

@@ -59,10 +59,13 @@ fn bind(ResolvedListener { key, address, .. }: &ResolvedListener) -> anyhow::Res
 /// Loads a listener's TLS files.
 pub fn listener_config(config: &NodeConfig, listener: &ResolvedListener) -> Result<ListenerConfig, TlsError> {
     let is_rocketmq = listener.endpoint.protocol == Protocol::Rocketmq;
+    // An operator's node certificate works on the HTTP port when the users cannot be loaded.
+    let is_http = listener.endpoint.protocol == Protocol::Http;
     let options = AcceptorOptions {
         http2: is_rocketmq,
         user_certificates: listener.authentication == Authentication::Certificate,
-        nodes: is_rocketmq && listener.is_default(),
+        nodes: (is_rocketmq || is_http) && listener.is_default(),
+        optional_node_certificate: is_http,
         certificate: listener.certificate.clone(),
     };
     let tls = match config.tls.files().filter(|_| listener.tls) {

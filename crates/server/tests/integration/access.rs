@@ -152,7 +152,7 @@ fn create_user(cluster: &Cluster, name: &str, header: &str) -> String {
     let body = r#"{"type":"super"}"#;
     let length = body.len();
     let mut stream = TcpStream::connect(("127.0.0.1", cluster.node(0).ports.http)).unwrap();
-    let head = format!("POST /users/{name}/create HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n{header}");
+    let head = format!("POST /api/v1/users/{name} HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n{header}");
     stream.write_all(format!("{head}Content-Length: {length}\r\n\r\n{body}").as_bytes()).unwrap();
     let mut response = String::new();
     stream.read_to_string(&mut response).unwrap();
@@ -168,7 +168,7 @@ fn cross_origin_request_cannot_create_users() {
         assert!(response.starts_with("HTTP/1.1 403"), "{response}");
     }
     let response = create_user(&cluster, "operator", "");
-    assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+    assert!(response.starts_with("HTTP/1.1 204"), "{response}");
     let expected = json!([{"name": "operator", "type": "super", "status": "enabled", "credentials": [], "acls": 0}]);
     assert_eq!(Commands::of(&cluster).json(&["user", "list"]), expected);
 }

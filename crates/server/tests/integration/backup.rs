@@ -37,7 +37,7 @@ fn a_restored_cluster_has_everything_up_to_the_backup() {
     let old = Cluster::start(LAYOUT);
     old.node(0).client().create_topic(TOPIC, &[]);
     let kafka = |cluster: &Cluster| format!("127.0.0.1:{}", cluster.node(0).ports.kafka);
-    let grpc = old.node(1).grpc_address();
+    let address = old.node(1).http_address();
     // Several packs and segments before the backup, and load during it.
     let value = "v".repeat(100_000);
     for i in 0..40 {
@@ -59,19 +59,22 @@ fn a_restored_cluster_has_everything_up_to_the_backup() {
     ]);
     let before = old.fetch_all(TOPIC);
     assert_eq!(before.len(), 40);
-    is_rejected(&["cluster", "backup", "--node", &grpc, "--to", "../backup"], "expected a directory below");
+    is_rejected(&["cluster", "backup", "-b", &address, "--to", "../backup"], "expected a directory below");
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let load = scope.spawn(|| produce_until(&old, TOPIC, &stop));
         let ending = Ending(&stop);
         // The first address is unreachable, so the command tries the next.
-        let nodes = format!("127.0.0.1:1,{grpc}");
-        let text = succeeds(&["cluster", "backup", "--node", &nodes, "--to", &backup_dir]);
-        assert!(text.contains("broker group 0: up to log index") && text.contains(&grpc), "{text}");
+        let nodes = format!("127.0.0.1:1,{address}");
+        let text = succeeds(&["cluster", "backup", "-b", &nodes, "--to", &backup_dir]);
+        assert!(
+            text.contains("broker group 0: up to log index") && text.contains("on the machine of node 1"),
+            "{text}"
+        );
         drop(ending);
         assert!(!load.join().expect("the load ends").is_empty());
     });
-    is_rejected(&["cluster", "backup", "--node", &grpc, "--to", &backup_dir], "is not empty");
+    is_rejected(&["cluster", "backup", "-b", &address, "--to", &backup_dir], "is not empty");
 
     // The old cluster keeps running, and the new one must stay isolated from it.
     let mut new = Cluster::down(LAYOUT);
@@ -109,7 +112,7 @@ fn a_restored_cluster_has_everything_up_to_the_backup() {
     new.node_mut(leader).start();
     new.wait_ready();
     let http: Vec<String> = (0..3).map(|id| format!("127.0.0.1:{}", new.node(id).ports.http)).collect();
-    let compared = succeeds(&["verify", "--http", &http.join(",")]);
+    let compared = succeeds(&["verify", "-b", &http.join(",")]);
     assert!(compared.contains("equal"), "{compared}");
 }
 
@@ -129,9 +132,9 @@ fn new_cluster_is_restored_from_one_of_three_nodes() {
     }
     // A lone node commits nothing, so its applied position is that of its last state flush.
     old.node_mut(leader).start();
-    let grpc = old.node(leader).grpc_address();
+    let address = old.node(leader).http_address();
     let backup_dir = backup.display().to_string();
-    let request = ["cluster", "backup", "--node", &grpc, "--to", &backup_dir, "--with-uncommitted"];
+    let request = ["cluster", "backup", "-b", &address, "--to", &backup_dir, "--with-uncommitted"];
     let mut text = (false, String::new());
     wait_for("a backup", LIMIT, || {
         text = run(&request);

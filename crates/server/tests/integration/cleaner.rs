@@ -2,14 +2,14 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader};
-use std::process::{Command, Output, Stdio};
+use std::process::{Output, Stdio};
 use std::time::{Duration, UNIX_EPOCH};
 
 use duolog_record::{BatchBuilder, RecordHeader};
 use duolog_types::TimestampMs;
 use serde_json::Value;
 
-use crate::common::{BINARY, Client, Cluster, Layout, duolog, wait_for};
+use crate::common::{Client, Cluster, Layout, command, duolog, wait_for};
 
 const KEPT: &str = "kept";
 const LIMIT: Duration = Duration::from_secs(60);
@@ -33,7 +33,7 @@ fn assert_intact(cluster: &Cluster) {
 }
 
 fn clean(cluster: &Cluster, arguments: &[&str]) -> Output {
-    duolog(&[&["cluster", "clean", "--node", &cluster.node(0).grpc_address()], arguments].concat())
+    duolog(&[&["cluster", "clean", "-b", &cluster.node(0).http_address()], arguments].concat())
 }
 
 fn topic(cluster: &Cluster, arguments: &[&str]) -> Value {
@@ -100,7 +100,7 @@ fn sizes_are_reported_and_a_deleted_topic_leaves_its_packs_on_request() {
     let described = topic(&cluster, &["describe", KEPT]);
     let replica = &node.cluster_status().expect("a status")["groups"][0]["replicas"][0];
     let reported =
-        [&described["retained_bytes"], &described["partitions"][0]["retained_bytes"], &replica["live_bytes"]];
+        [&described["topic"]["retained_bytes"], &described["partitions"][0]["retained_bytes"], &replica["live_bytes"]];
     assert_eq!(reported.map(Value::as_u64), [Some(retained); 3]);
     let metrics = ["duolog_topic_retained_bytes{topic=\"kept\"}", "duolog_broker_group_log_live_bytes{"];
     assert_eq!(metrics.map(|name| node.metric(name)), [retained; 2]);
@@ -110,7 +110,7 @@ fn sizes_are_reported_and_a_deleted_topic_leaves_its_packs_on_request() {
     let mut freed = 0;
     // The partition may outlive its topic briefly.
     wait_for("nothing is live", LIMIT, || {
-        let row = &json(&clean(&cluster, &["--wait", "--json"]))[0];
+        let row = &json(&clean(&cluster, &["--wait", "--output", "json"]))[0];
         assert_eq!(row["done"], true, "{row}");
         freed += row["freed_bytes"].as_u64().expect("a size");
         row["live_bytes"] == 0
@@ -133,7 +133,7 @@ fn clean_names_an_unreachable_node_and_the_segment_that_waits_for_it() {
     };
     assert!(failure(&["--id", "7"]).contains("node 7 is not a member"));
     let text = failure(&["--wait"]);
-    assert!(text.contains(&format!("node {down}: {} is unreachable", cluster.node(down).grpc_address())), "{text}");
+    assert!(text.contains(&format!("node {down}: ")) && text.contains("unreachable"), "{text}");
     assert!(text.contains(&format!("node {leader}: broker group 0: a lagging replica")), "{text}");
     assert_eq!(cluster.node(leader).metric("duolog_broker_group_cleaner_blocked{"), 1);
 
@@ -147,8 +147,8 @@ fn clean_names_an_unreachable_node_and_the_segment_that_waits_for_it() {
 fn waiting_for_a_cleaning_shows_progress_and_survives_a_restart() {
     // At this rate, the cleaning takes weeks.
     let mut cluster = with_records(1, "[log]\ncleaner_interval_ms = 0\ncleaner_bytes_per_second = 1\n");
-    let arguments = ["cluster", "clean", "--wait", "--node", &cluster.node(0).grpc_address()];
-    let mut command = Command::new(BINARY).args(arguments).stdout(Stdio::piped()).spawn().expect("the binary runs");
+    let arguments = ["cluster", "clean", "--wait", "-b", &cluster.node(0).http_address()];
+    let mut command = command().args(arguments).stdout(Stdio::piped()).spawn().expect("the binary runs");
     let mut lines = BufReader::new(command.stdout.take().expect("a pipe")).lines().map(|line| line.expect("text"));
     let progress = lines.next().expect("a line");
     assert!(progress.starts_with("node 0: 0 B freed"), "{progress}");

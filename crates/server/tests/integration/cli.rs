@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use crate::common::{Cluster, Layout, duolog, wait_for};
+use crate::common::{Cluster, Layout, command, duolog, wait_for};
 use serde_json::{Value, json};
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -35,14 +35,11 @@ impl<'a> Commands<'a> {
     }
 
     fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(crate::common::BINARY);
+        let mut command = command();
         if let Some((name, password)) = self.login {
             command.env("DUOLOG_CLIENT_USERNAME", name).env("DUOLOG_CLIENT_PASSWORD", password);
         }
-        match arguments[0] {
-            "user" => command.args(arguments).args(["--http", &self.http()]),
-            _ => command.args(arguments).args(["--bootstrap", &self.bootstrap]),
-        };
+        command.args(arguments).args(["-b", &self.bootstrap]);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         command
     }
@@ -80,7 +77,7 @@ impl<'a> Commands<'a> {
     }
 
     fn http(&self) -> String {
-        format!("127.0.0.1:{}", self.cluster.node(0).ports.http)
+        self.cluster.node(0).http_address()
     }
 }
 
@@ -92,8 +89,10 @@ fn topics_are_created_listed_described_altered_and_deleted() {
         "topic",
         "create",
         "orders",
-        "--partitions",
+        "-p",
         "3",
+        "--replication-factor",
+        "1",
         "--durability",
         "sync/async",
         "--config",
@@ -117,18 +116,20 @@ fn topics_are_created_listed_described_altered_and_deleted() {
     assert!(output.status.success(), "{output:?}");
 
     let listed = commands.json(&["topic", "list"]);
+    let row = |row: &Value| {
+        json!(
+            ["name", "partitions", "replicas", "durability", "retained_offsets", "retained_bytes"].map(|key| &row[key])
+        )
+    };
     assert_eq!(
-        listed,
-        json!([
-            {"topic": "old", "partitions": 1, "replicas": 1, "durability": "sync/async", "records": 0, "retained_bytes": 0},
-            {"topic": "orders", "partitions": 3, "replicas": 1, "durability": "sync/async", "records": 0, "retained_bytes": 0},
-        ])
+        listed.as_array().expect("topics").iter().map(row).collect::<Vec<_>>(),
+        [json!(["old", 1, 1, "sync/async", 0, 0]), json!(["orders", 3, 1, "sync/async", 0, 0])]
     );
     assert!(commands.run(&["topic", "list"]).starts_with("TOPIC"));
 
     commands.json(&["topic", "alter", "orders", "--durability", "async/sync", "--delete-config", "retention.ms"]);
     let described = commands.json(&["topic", "describe", "orders"]);
-    assert_eq!(described["durability"], "async/sync");
+    assert_eq!(described["topic"]["durability"], "async/sync");
     assert_eq!(described["partitions"][2]["leader"], 0);
     assert_eq!(described["partitions"][2]["high_watermark"], 0);
     let config = |name: &str| {
@@ -202,7 +203,7 @@ fn produce_and_consume_keep_keys_headers_and_offsets() {
             serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"));
         assert_eq!(response, json!({"topic": "t", "sent": 200, "acknowledged": 200}));
     }
-    assert_eq!(commands.json(&["topic", "list"])[0]["records"], 1000);
+    assert_eq!(commands.json(&["topic", "list"])[0]["retained_offsets"], 1000);
 
     let text = commands.run(&["consume", "t", "--from-beginning", "--until-end", "--format", "%t %k=%v %h\\n"]);
     assert_eq!(text.lines().count(), 1000);
@@ -221,6 +222,11 @@ fn produce_and_consume_keep_keys_headers_and_offsets() {
     let record: Value = serde_json::from_str(&record).expect("one line of JSON");
     assert_eq!((&record["partition"], &record["offset"]), (&json!(1), &json!(0)));
     assert_eq!(record["headers"], json!([{"key": "h", "value": "1"}]));
+
+    assert!(commands.produce(&["-t", "t", "-p", "2", "-k", "k"], "x\ny\nz\n").status.success());
+    assert_eq!(commands.run(&["consume", "t", "-p", "2", "-o", "-2", "-e", "-f", "%k=%v "]), "k=y k=z ");
+    let count = |offset: &str| commands.run(&["consume", "t", "-o", offset, "-e"]).lines().count();
+    assert_eq!(["-5000", "start", "@0", "@2100-01-01T00:00:00Z", "end"].map(count), [1003, 1003, 1003, 0, 0]);
 
     // An invalid line aborts the command. Earlier lines are stored and counted.
     let output = commands.produce(&["t", "--key-separator", ":", "--partition", "0"], "a:1\nwrong\nb:2\n");
@@ -298,7 +304,7 @@ fn groups_are_listed_described_reset_and_deleted() {
     let listed = commands.output(&["group", "list", "--output", "json"]);
     assert!(listed.status.success(), "{listed:?}");
     let listed: Value = serde_json::from_slice(&listed.stdout).expect("JSON");
-    assert_eq!(listed, json!([{"group": "g", "state": "Empty", "protocol_type": "consumer", "type": "classic"}]));
+    assert_eq!(json!(["id", "state", "lag", "topics"].map(|key| &listed[0][key])), json!(["g", "Empty", 0, ["t"]]));
     let offsets = |group: &str| -> Vec<(i64, i64)> {
         let described = commands.json(&["group", "describe", group]);
         let rows = described["offsets"].as_array().expect("offsets").clone();
@@ -314,6 +320,7 @@ fn groups_are_listed_described_reset_and_deleted() {
     assert_eq!(offsets("g"), [(100, 0), (100, 0)], "a dry run changes nothing");
     commands.run(&["group", "seek", "g", "--topic", "t", "--partition", "1", "--to-offset", "5", "--execute"]);
     assert_eq!(offsets("g"), [(100, 0), (5, 95)]);
+    assert!(commands.run(&["group", "list"]).split_whitespace().any(|word| word == "95"));
     commands.run(&["group", "seek", "g", "--to-time", "2020-01-01T00:00:00Z", "--execute"]);
     assert_eq!(offsets("g"), [(0, 100), (0, 100)]);
     commands.run(&["group", "seek", "g", "--to-latest", "--execute"]);
@@ -323,7 +330,7 @@ fn groups_are_listed_described_reset_and_deleted() {
     let mut member = commands.command(&["consume", "t", "--group", "g"]).spawn().expect("it runs");
     wait_for("the member has its partitions", LIMIT, || {
         let described = commands.json(&["group", "describe", "g"]);
-        described["members"][0]["partitions"] == json!({"t": [0, 1]})
+        described["members"][0]["assignment"] == json!({"t": [0, 1]})
     });
     assert!(commands.fails(&["group", "seek", "g", "--to-earliest", "--execute"]).contains("has 1 member"));
     assert!(commands.fails(&["group", "delete", "g", "--yes"]).contains("has members"));
@@ -346,11 +353,9 @@ fn a_closed_pipe_ends_every_command_silently() {
     commands.run(&["topic", "create", "t", "--partitions", "1"]);
     let lines: String = (0..20_000).map(|i| format!("value {i}\n")).collect();
     assert!(commands.produce(&["t"], &lines).status.success());
-    let node = cluster.node(0).grpc_address();
-    let http = commands.http();
     let with_bootstrap = |arguments: &[&str]| commands.command(arguments);
     let without = |arguments: &[&str]| {
-        let mut command = Command::new(crate::common::BINARY);
+        let mut command = command();
         command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         command
     };
@@ -358,9 +363,9 @@ fn a_closed_pipe_ends_every_command_silently() {
         with_bootstrap(&["consume", "t", "--from-beginning"]),
         with_bootstrap(&["topic", "describe", "t", "--all-configs"]),
         with_bootstrap(&["topic", "list"]),
-        without(&["cluster", "status", "--node", &node]),
-        without(&["cluster", "health", "--node", &node]),
-        without(&["durability", "--http", &http, "--watch"]),
+        with_bootstrap(&["cluster", "status"]),
+        with_bootstrap(&["cluster", "health"]),
+        with_bootstrap(&["durability", "--watch"]),
         without(&["config", "doc"]),
         without(&["completion", "bash"]),
     ] {
@@ -384,31 +389,43 @@ fn a_closed_pipe_ends_every_command_silently() {
 #[test]
 fn health_has_three_exit_codes_with_reasons() {
     let mut cluster = start(3);
-    let node = |cluster: &Cluster| cluster.node(0).grpc_address();
-    let health = |cluster: &Cluster| {
-        let output = duolog(&["cluster", "health", "--node", &node(cluster), "--output", "json"]);
+    let address = cluster.node(0).http_address();
+    Commands::of(&cluster).run(&["topic", "create", "t"]);
+    let health = || {
+        let output = duolog(&["cluster", "health", "-b", &address, "--output", "json"]);
         let response: Value =
             serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"));
         (output.status.code(), response)
     };
     let healthy = (Some(0), json!({"health": "healthy", "reasons": []}));
-    wait_for("the cluster is healthy", LIMIT, || health(&cluster) == healthy);
+    wait_for("the cluster is healthy", LIMIT, || health() == healthy);
 
     cluster.node_mut(2).kill();
     wait_for("one unreachable node degrades the cluster", LIMIT, || {
-        let (code, response) = health(&cluster);
+        let (code, response) = health();
         let names_it = response["reasons"][0].as_str().is_some_and(|reason| reason.contains("node 2"));
         code == Some(1) && response["health"] == "degraded" && names_it
     });
 
     cluster.node_mut(1).kill();
     wait_for("two unreachable nodes make the cluster unavailable", LIMIT, || {
-        let (code, response) = health(&cluster);
-        code == Some(2) && response["reasons"].to_string().contains("1 of 3 voters are reachable")
+        let (code, response) = health();
+        code == Some(2) && response["reasons"].to_string().contains("no quorum")
     });
+    let commands = Commands::of(&cluster);
+    for arguments in [&["topic", "create", "u"][..], &["consume", "t", "-e"]] {
+        let error = commands.fails(&[arguments, &["--timeout", "2"]].concat());
+        assert!(error.contains("no quorum: nodes 1 and 2 are unreachable"), "{error}");
+    }
+    let durability = commands.output(&["durability"]);
+    let table = String::from_utf8_lossy(&durability.stdout);
+    assert!(durability.status.code() == Some(1) && table.contains("unknown"), "{durability:?}");
+    let status = commands.run(&["cluster", "status"]);
+    let rows = status.lines().filter(|line| line.contains("127.0.0.1:") && line.contains("unknown"));
+    assert!(rows.map(str::len).filter(|width| *width <= 100).count() >= 2, "{status}");
 
     cluster.node_mut(0).kill();
-    assert_eq!(health(&cluster).0, Some(2), "nobody answers");
+    assert_eq!(health().0, Some(2), "nobody answers");
 }
 
 #[test]
@@ -428,14 +445,14 @@ fn durability_shows_modes_guarantees_and_exposure() {
     commands.run(&["topic", "create", "safe", "--partitions", "1"]);
     commands.run(&["topic", "create", "fast", "--partitions", "1", "--durability", "async/async"]);
     let durability = |topics: &[&str]| -> Value {
-        let output = duolog(&[&["durability", "--http", &commands.http(), "--output", "json"], topics].concat());
+        let output = duolog(&[&["durability", "-b", &commands.http(), "--output", "json"], topics].concat());
         serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"))
     };
     wait_for("node 0 leads", LIMIT, || cluster.node(0).client().leader("fast") == Some(0));
     let seen = durability(&["safe"]);
     let safe = &seen["topics"][0];
-    assert_eq!((&safe["durability"], &safe["partitions_seen"]), (&json!("sync/sync"), &json!(1)));
-    assert_eq!(safe["guarantee"]["ack_point"], "committed");
+    assert_eq!((&safe["durability"], &safe["partitions_unknown"]), (&json!("sync/sync"), &json!(0)));
+    assert_eq!(safe["ack_point"], "committed");
     assert_eq!(safe["exposure"]["power_loss"], json!({"records": 0, "bytes": 0, "age_ms": 0}));
 
     wait_for("an acknowledged record that only the leader has is shown", LIMIT, || {
@@ -449,10 +466,10 @@ fn durability_shows_modes_guarantees_and_exposure() {
     });
     wait_for("the exposure passes", LIMIT, || durability(&["fast"])["topics"][0]["lost_with"] == json!([]));
 
-    let output = duolog(&["durability", "--http", &commands.http(), "nothing"]);
+    let output = duolog(&["durability", "-b", &commands.http(), "nothing"]);
     assert_eq!(output.status.code(), Some(1));
     assert!(String::from_utf8_lossy(&output.stderr).contains("topic list"), "{output:?}");
-    let table = duolog(&["durability", "--http", &commands.http()]);
+    let table = duolog(&["durability", "-b", &commands.http()]);
     let table = String::from_utf8_lossy(&table.stdout).into_owned();
     assert!(table.contains("in the leader's page cache") && table.contains("sync/sync"), "{table}");
 }
@@ -462,7 +479,7 @@ fn a_config_may_come_from_the_environment() {
     let mut cluster = Cluster::down(Layout { nodes: 1, broker_groups: 1, tables: "" });
     let file = cluster.node(0).config();
     let check = |variables: &[(&str, &str)]| {
-        let mut command = Command::new(crate::common::BINARY);
+        let mut command = command();
         command.args(["config", "check", "--output", "json"]).arg(&file).stdin(Stdio::null());
         command.envs(variables.iter().copied()).output().expect("the binary runs")
     };

@@ -35,6 +35,7 @@ fn corrupt_batch_is_reported_and_neither_served_nor_truncated() {
         let text = cluster.node(0).output();
         assert!(text.contains(&format!("{file} is corrupt at byte")), "{text}");
         assert_eq!(fs::read(&corrupt).expect("a segment"), before, "nothing is truncated");
+        wait_for("the damage is reported", LIMIT, || cluster.node(0).metric("duolog_broker_group_log_damaged{") == 1);
 
         assert!(cluster.node_mut(0).terminate().success());
         cluster.node_mut(0).start();
@@ -67,6 +68,7 @@ fn corrupt_batch_is_repaired_from_peer() {
         metrics.contains("duolog_broker_group_repaired_entries_total{broker_group=\"0\"} 1")
             && cluster.node(leader).output().contains("repaired a corrupt log entry")
     });
+    assert_eq!(cluster.node(leader).metric("duolog_broker_group_log_damaged{"), 0);
 }
 
 #[test]
@@ -75,7 +77,7 @@ fn backup_reads_a_corrupt_batch_from_a_peer() {
     let (file, whole) = damage(&cluster, leader, &value(2));
     let place = tempfile::tempdir().expect("a directory");
     let to = place.path().join("backup").display().to_string();
-    let backup = duolog(&["cluster", "backup", "--node", &cluster.node(leader).grpc_address(), "--to", &to]);
+    let backup = duolog(&["cluster", "backup", "-b", &cluster.node(leader).http_address(), "--to", &to]);
     assert!(backup.status.success(), "{}", String::from_utf8_lossy(&backup.stderr));
     let packs = fs::read_dir(place.path().join("backup/groups/0/packs")).expect("the packs");
     let mut packs = packs.map(|pack| fs::read(pack.expect("a pack").path()).expect("a pack"));
@@ -90,8 +92,8 @@ fn last_node_backup_omits_corrupt_batches() {
     damage(&old, 0, &value(2));
     let place = tempfile::tempdir().expect("a directory");
     let path = |name: &str| place.path().join(name).display().to_string();
-    let grpc = old.node(0).grpc_address();
-    let backup = duolog(&["cluster", "backup", "--node", &grpc, "--to", &path("backup"), "--with-uncommitted"]);
+    let address = old.node(0).http_address();
+    let backup = duolog(&["cluster", "backup", "-b", &address, "--to", &path("backup"), "--with-uncommitted"]);
     let text = String::from_utf8_lossy(&[backup.stdout, backup.stderr].concat()).into_owned();
     assert!(backup.status.success() && text.contains("without 1 corrupt or missing batches"), "{text}");
 

@@ -50,7 +50,7 @@ fn produce(cluster: &Cluster, value: &str) -> i16 {
 
 /// Exit code and output of `duolog cluster health`.
 fn health(cluster: &Cluster) -> (Option<i32>, String) {
-    let output = duolog(&["cluster", "health", "--node", &cluster.node(0).grpc_address()]);
+    let output = duolog(&["cluster", "health", "-b", &cluster.node(0).http_address()]);
     (output.status.code(), String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
@@ -131,7 +131,7 @@ fn follower_with_full_disk_lags_and_catches_up() {
 
     set_free_bytes(&cluster, follower, 10 * MARK_BYTES);
     wait_for("the follower has caught up", LIMIT, || {
-        let hashes = [leader, follower].map(|id| cluster.node(id).get("/debug/state-hash"));
+        let hashes = [leader, follower].map(|id| cluster.node(id).state_hashes());
         hashes[0].is_some() && hashes[0] == hashes[1]
     });
     let expected: Vec<String> = (0..20).map(|value| value.to_string()).collect();
@@ -174,7 +174,5 @@ fn a_leader_whose_only_follower_is_full_serves_reads_and_acknowledges_nothing() 
 }
 
 fn applied(cluster: &Cluster, id: u64) -> u64 {
-    let (_, hashes) = cluster.node(id).get("/debug/state-hash").expect("a response");
-    let hashes: serde_json::Value = serde_json::from_str(&hashes).expect("JSON");
-    hashes["groups"]["0"]["applied"].as_u64().expect("an index")
+    cluster.node(id).state_hashes().expect("a response")[0].applied_index.expect("an index")
 }

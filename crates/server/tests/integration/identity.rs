@@ -169,10 +169,10 @@ fn a_node_that_lost_its_disk_is_replaced_by_a_new_one() {
         let load = scope.spawn(|| produce_until(cluster_ref, TOPIC, &stop));
         let ending = Ending(&stop);
         let end = Instant::now() + LIMIT;
-        let address = cluster_ref.node(0).grpc_address();
+        let address = cluster_ref.node(0).http_address();
         // The command asks for a retry until the new node has announced itself and the leaders are stable.
         let output = loop {
-            let output = duolog(&["cluster", "replace", "--node", &address, "--old", "2", "--new", "3"]);
+            let output = duolog(&["cluster", "replace", "-b", &address, "--old", "2", "--new", "3"]);
             if output.status.success() || Instant::now() > end {
                 break output;
             }
@@ -186,9 +186,8 @@ fn a_node_that_lost_its_disk_is_replaced_by_a_new_one() {
 
     cluster.wait_ready();
     wait_for("the replicas of all broker groups are equal", LIMIT, || {
-        let hashes = [0, 1, 3].map(|id| cluster.node(id).get("/debug/state-hash"));
-        let same = |hash: &Option<(u16, String)>| matches!(hash, Some((200, _))) && *hash == hashes[0];
-        hashes.iter().all(same)
+        let hashes = [0, 1, 3].map(|id| cluster.node(id).state_hashes());
+        hashes.iter().all(|hash| hash.is_some() && *hash == hashes[0])
     });
     let snapshots = cluster.node(3).metric("duolog_broker_group_installed_snapshots_total{");
     assert!(snapshots > 0, "the new node caught up without a snapshot");

@@ -112,8 +112,6 @@ fn name(topic: &'static str) -> TopicName {
 fn run(cluster: &Cluster, arguments: &[&str]) -> Result<String, String> {
     let node = cluster.node(0);
     let (option, value) = match arguments[0] {
-        "transaction" => ("--http", format!("127.0.0.1:{}", node.ports.http)),
-        "cluster" => ("--node", node.grpc_address()),
         "restore" => ("--config", node.config().display().to_string()),
         _ => ("--bootstrap", format!("127.0.0.1:{}", node.ports.kafka)),
     };
@@ -151,7 +149,7 @@ fn commands_show_and_abort_a_transaction() {
 
     let described = json(&cluster, &["transaction", "describe", id]).unwrap();
     let fields = ["kind", "id", "state", "partitions"].map(|field| &described[field]);
-    assert_eq!(json!(fields), json!(["kafka", id, "Ongoing", ["a-0"]]));
+    assert_eq!(json!(fields), json!(["kafka", id, "Ongoing", {"a": [0]}]));
     assert_eq!(json(&cluster, &["transaction", "list"]), Ok(json!([described])));
     for arguments in [&["transaction", "list"][..], &["transaction", "describe", id]] {
         let text = run(&cluster, arguments).unwrap();
@@ -169,7 +167,7 @@ fn commands_show_and_abort_a_transaction() {
     assert!(run(&cluster, &["message", "query", "a", "--key", "aborted"]).unwrap_err().contains("has no message"));
     for offset in ["1", "2"] {
         let error = run(&cluster, &["message", "resend", "a", "--partition", "0", "--offset", offset]).unwrap_err();
-        assert!(error.contains("a transaction marker or an aborted record"), "{error}");
+        assert!(error.contains("a transaction marker or an uncommitted record"), "{error}");
     }
 }
 

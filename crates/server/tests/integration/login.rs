@@ -13,10 +13,6 @@ use tokio::net::TcpStream;
 use tokio_util::either::Either;
 
 use crate::common::{Client, Cluster, Layout, text, wait_for};
-use routes::{Permission, ROUTES};
-
-#[path = "../../src/http/routes.rs"]
-mod routes;
 
 const LIMIT: std::time::Duration = std::time::Duration::from_secs(60);
 const TABLES: &str = "[auth]\nauthentication_enabled = true\nauthorization_enabled = true\ninit_user = \"admin\"\n\
@@ -49,8 +45,9 @@ fn http_on(port: u16, tls: Option<&ClientFiles>, login: &str, request: &str, bod
         format!("Authorization: Basic {}\r\n", BASE64_STANDARD.encode(login))
     };
     let length = body.len();
-    let request =
-        format!("{request} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n{header}Content-Length: {length}\r\n\r\n{body}");
+    let request = format!(
+        "{request} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n{header}Content-Length: {length}\r\n\r\n{body}"
+    );
     let response = String::from_utf8_lossy(&exchange(port, tls, request.as_bytes())).into_owned();
     (response.split(' ').nth(1).and_then(|status| status.parse().ok()).unwrap_or(0), response)
 }
@@ -63,7 +60,7 @@ fn http(cluster: &Cluster, login: &str, request: &str) -> (u16, String) {
 fn start() -> Cluster {
     let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 1, tables: TABLES });
     let body = r#"{"password":"a-good-password","secret":"a-good-secret"}"#;
-    assert_eq!(http_on(cluster.node(0).ports.http, None, ADMIN, "POST /users/ann/create", body).0, 200);
+    assert_eq!(http_on(cluster.node(0).ports.http, None, ADMIN, "POST /api/v1/users/ann", body).0, 204);
     cluster
 }
 
@@ -90,33 +87,82 @@ fn allow_describe(admin: &mut Client, resource_type: i8, name: &str) {
 #[test]
 fn every_route_needs_credentials_and_its_permission() {
     let cluster = start();
-    let open: Vec<_> = ROUTES.iter().filter(|route| route.2 == Permission::Open).map(|route| route.1).collect();
-    assert_eq!(open, ["/health", "/live"]);
-    let requests = ROUTES.iter().filter(|route| route.2 != Permission::Open);
-    let requests = requests
-        .map(|(method, path, permission, _)| (format!("{method} {}", path.replace(['{', '}'], "")), *permission));
-    for (request, _) in requests.clone() {
-        let (status, response) = http(&cluster, "", &request);
-        assert!(status == 401 && response.contains("www-authenticate: Basic"), "{request}: {response}");
-        assert_eq!(http(&cluster, "admin:wrong", &request).0, 401, "{request}");
-        let (status, response) = http(&cluster, ANN, &request);
-        assert!(status == 403 && response.contains("on cluster"), "{request}: {response}");
-        assert!(![0, 401, 403].contains(&http(&cluster, ADMIN, &request).0), "{request}");
+    let document = cluster.node(0).get("/api/v1/openapi.json").unwrap().1;
+    let document: serde_json::Value = serde_json::from_str(&document).unwrap();
+    let (mut open, mut guarded) = (Vec::new(), Vec::new());
+    for (path, methods) in document["paths"].as_object().unwrap() {
+        // Every parameter names something that does not exist.
+        let path: Vec<&str> = path.split('/').map(|part| if part.starts_with('{') { "99" } else { part }).collect();
+        for (method, operation) in methods.as_object().unwrap() {
+            let request = format!("{} {}", method.to_uppercase(), path.join("/"));
+            match operation["x-permission"].as_str().unwrap() {
+                "none" => open.push(request),
+                permission => guarded.push((request, permission)),
+            }
+        }
     }
+    open.sort();
+    let session = ["DELETE /api/v1/session", "POST /api/v1/session"];
+    assert_eq!(open, [session[0], "GET /api/v1/openapi.json", "GET /health", "GET /live", session[1]]);
+    // A handler that checks the permission itself needs a valid body.
+    let status = |login: &str, request: &str| {
+        let body = match request.rsplit('/').next() {
+            Some("topics") => r#"{"name":"new"}"#,
+            Some("partitions") => r#"{"partitions":2}"#,
+            Some("reset") => r#"{"to":"earliest"}"#,
+            _ => "",
+        };
+        let body = if request.starts_with("POST") { body } else { "" };
+        http_on(cluster.node(0).ports.http, None, login, request, body).0
+    };
+    for (request, _) in &guarded {
+        let (code, response) = http(&cluster, "", request);
+        assert!(code == 401 && response.contains("www-authenticate: Basic"), "{request}: {response}");
+        assert!(![0, 401, 403, 500].contains(&status(ADMIN, request)), "{request}");
+    }
+    let unrefused: Vec<_> =
+        guarded.iter().filter(|(request, _)| status(ANN, request) != 403).map(|route| &route.0).collect();
+    // Listings omit rows instead.
+    let expected = ["GET /api/v1/addresses", "GET /api/v1/groups", "GET /api/v1/session", "GET /api/v1/topics"];
+    assert_eq!(unrefused, expected);
     allow_describe(&mut kafka(&cluster, ADMIN), 4, "kafka-cluster");
-    for (request, permission) in requests {
-        let alters = permission == Permission::Cluster(duolog_types::AclOperation::Alter);
-        assert_eq!(http(&cluster, ANN, &request).0 == 403, alters, "{request}");
+    for (request, permission) in guarded.iter().filter(|(request, _)| !expected.contains(&request.as_str())) {
+        let is_allowed = permission.starts_with("DESCRIBE on the cluster");
+        assert_eq!(status(ANN, request) != 403, is_allowed, "{request}");
     }
+    assert_eq!(http(&cluster, "admin:wrong", "GET /api/v1/users").0, 401);
     assert_eq!((http(&cluster, "", "GET /nothing").0, http(&cluster, ANN, "GET /nothing").0), (401, 404));
-    assert_eq!(http(&cluster, "", "DELETE /users").0, 401);
     let output = cluster.node(0).output();
-    assert!(
-        ["login failed", "action denied", "POST /users/ann/create", "created user ann", "created Acl"]
-            .iter()
-            .all(|event| output.contains(event)),
-        "{output}"
-    );
+    let acl = "created the ACL allow User:ann from * to describe cluster";
+    for event in ["login failed", "action denied", "POST /api/v1/users/ann", "created user ann", acl] {
+        assert!(output.contains(event), "{event}: {output}");
+    }
+}
+
+#[test]
+fn session_cookie_works_on_every_node_until_the_password_changes() {
+    let cluster = Cluster::start(Layout { nodes: 2, broker_groups: 1, tables: TABLES });
+    let send = |id, request: &str, cookie: &str, body: &str| {
+        let head =
+            format!("{request} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nx-duolog-console: 1\r\nCookie: {cookie}");
+        let request = format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+        String::from_utf8(exchange(cluster.node(id).ports.http, None, request.as_bytes())).unwrap()
+    };
+    let log_in = |password: &str| {
+        send(0, "POST /api/v1/session", "a=b", &format!(r#"{{"username":"admin","password":"{password}"}}"#))
+    };
+    let refused = log_in("wrong");
+    assert!(refused.starts_with("HTTP/1.1 401") && !refused.contains("set-cookie"), "{refused}");
+    let accepted = log_in("the-first-password");
+    let line = accepted.lines().find_map(|line| line.strip_prefix("set-cookie: ")).expect(&accepted);
+    assert!(line.contains("HttpOnly; SameSite=Strict"), "{line}");
+    let cookie = format!("a=b; {}", line.split(';').next().unwrap());
+    let who = send(1, "GET /api/v1/session", &cookie, "");
+    assert!(who.contains(r#""user":"admin","method":"cookie""#), "{who}");
+    let changed = send(1, "PATCH /api/v1/users/admin", &cookie, r#"{"password":"the-second-password"}"#);
+    assert!(changed.starts_with("HTTP/1.1 204"), "{changed}");
+    let ended = send(1, "GET /api/v1/session", &cookie, "");
+    assert!(ended.starts_with("HTTP/1.1 401") && !ended.contains("www-authenticate"), "{ended}");
 }
 
 #[test]
@@ -126,9 +172,9 @@ fn listing_omits_topics_that_the_user_may_not_describe() {
     ["orders", "salaries"].into_iter().for_each(|topic| admin.create_topic(topic, &[]));
     allow_describe(&mut admin, 4, "kafka-cluster");
     allow_describe(&mut admin, 2, "orders");
-    let (_, listing) = http(&cluster, ANN, "GET /durability");
+    let (_, listing) = http(&cluster, ANN, "GET /api/v1/durability");
     assert!(listing.contains("orders") && !listing.contains("salaries"), "{listing}");
-    assert_eq!(http(&cluster, ANN, "GET /transactions?topic=salaries").0, 403);
+    assert_eq!(http(&cluster, ANN, "GET /api/v1/transactions?topic=salaries").0, 403);
 }
 
 #[test]
@@ -136,13 +182,13 @@ fn deleting_the_last_verifier_keeps_the_acls() {
     let cluster = start();
     let mut admin = kafka(&cluster, ADMIN);
     allow_describe(&mut admin, 4, "kafka-cluster");
-    assert_eq!(http(&cluster, ANN, "GET /users").0, 200);
+    assert_eq!(http(&cluster, ANN, "GET /api/v1/users").0, 200);
     let deletions =
         [1, 2].map(|mechanism| ScramCredentialDeletion::default().with_name(text("ann")).with_mechanism(mechanism));
     let request = AlterUserScramCredentialsRequest::default().with_deletions(deletions.into());
     assert_eq!(admin.call(0, &request).unwrap().results[0].error_code, 0);
-    assert_eq!(http(&cluster, ANN, "GET /users").0, 401);
-    let (_, users) = http(&cluster, ADMIN, "GET /users");
+    assert_eq!(http(&cluster, ANN, "GET /api/v1/users").0, 401);
+    let (_, users) = http(&cluster, ADMIN, "GET /api/v1/users");
     assert!(users.contains(r#""credentials":["signing-secret"],"acls":1"#), "{users}");
 }
 
@@ -193,10 +239,10 @@ fn tls_listeners_accept_passwords_and_certificates() {
     let _stalled = std::net::TcpStream::connect(("127.0.0.1", ports.http)).unwrap();
     assert_eq!(status(ports.http, &nobody, "", "GET /metrics"), 200);
     assert_eq!(
-        [status(ports.http, &nobody, "", "GET /users"), status(ports.http, &nobody, ADMIN, "GET /users")],
+        [status(ports.http, &nobody, "", "GET /api/v1/users"), status(ports.http, &nobody, ADMIN, "GET /api/v1/users")],
         [401, 200]
     );
-    assert_eq!([&admin, &stranger, &nobody].map(|files| status(named, files, "", "GET /users")), [200, 403, 0]);
+    assert_eq!([&admin, &stranger, &nobody].map(|files| status(named, files, "", "GET /api/v1/users")), [200, 403, 0]);
 
     // SaslHandshake 0, a raw PLAIN message, Metadata 0 with correlation id "meta", and an invalid length that ends it.
     let frames: [&[u8]; 3] =
@@ -232,6 +278,6 @@ fn disabled_user_may_not_administer_while_authorization_is_off() {
     let http = |request, body| http_on(node.ports.http, Some(&ann), "", request, body).0;
     wait_for("the node serves the user", LIMIT, || http("GET /health", "") == 200 && status().is_ok());
     let body = serde_json::json!({ "status": duolog_types::UserStatus::Disabled }).to_string();
-    assert_eq!(http("POST /users/ann/create", &body), 200);
+    assert_eq!(http("POST /api/v1/users/ann", &body), 204);
     wait_for("the user is refused", LIMIT, || status().is_err_and(|error| error.contains("lacks")));
 }

@@ -17,8 +17,8 @@ fn command(cluster: &Cluster, arguments: &[&str]) -> (bool, String) {
 }
 
 fn command_at(cluster: &Cluster, node: u64, arguments: &[&str]) -> (bool, String) {
-    let address = cluster.node(node).grpc_address();
-    let output = duolog(&[&["cluster"], arguments, &["--node", &address]].concat());
+    let address = cluster.node(node).http_address();
+    let output = duolog(&[&["cluster"], arguments, &["-b", &address]].concat());
     let text = [output.stdout, output.stderr].concat();
     (output.status.success(), String::from_utf8_lossy(&text).into_owned())
 }
@@ -101,7 +101,7 @@ fn nodes_join_and_leave_under_load() {
     let lost: Vec<&String> = acknowledged.iter().filter(|value| !stored.contains(value)).collect();
     assert!(lost.is_empty(), "acknowledged and not there: {lost:?}");
     // The HTTP address of a node that is not in the old nodes' configs.
-    let (_, report) = cluster.node(0).get("/durability").expect("a report");
+    let (_, report) = cluster.node(0).get("/api/v1/addresses").expect("a report");
     assert!(report.contains(&format!("127.0.0.1:{}", cluster.node(3).ports.http)), "{report}");
 
     // The removed node has exited and cannot rejoin, with or without its data.
@@ -136,7 +136,7 @@ fn a_drained_node_leads_nothing_and_clients_do_not_notice() {
     let drained = |cluster: &Cluster| led_by(cluster, 1).is_some_and(|groups| groups > 0);
     never_within("leadership comes back to a drained node", Duration::from_secs(7), || drained(&cluster));
     let (_, status) = command(&cluster, &["status"]);
-    assert!(status.contains("follower, drained"), "{status}");
+    assert!(status.contains("up, drained"), "{status}");
     assert!(cluster.node_mut(1).terminate().success());
     cluster.node_mut(1).start();
     cluster.wait_ready();

@@ -33,7 +33,7 @@ fn names(output: &str, file: &Path) -> bool {
 #[test]
 fn a_deleted_segment_is_reported_and_restored_from_another_node() {
     let mut cluster = cluster_with_segments(3);
-    let applied = |cluster: &Cluster, id| cluster.node(id).get("/debug/state-hash");
+    let applied = |cluster: &Cluster, id| cluster.node(id).state_hashes();
     wait_for("node 0 has caught up", LIMIT, || (1..3).all(|id| applied(&cluster, id) == applied(&cluster, 0)));
     assert!(cluster.node_mut(0).terminate().success());
     let file = oldest_segment(&cluster);

@@ -31,16 +31,16 @@ fn ends_with(arguments: &[&str], code: i32, messages: &[&str]) {
 #[test]
 fn invalid_address_is_usage_error() {
     for arguments in [
-        &["cluster", "status", "--node", "nowhere"][..],
-        &["cluster", "health", "--node", "127.0.0.1:7070,nowhere"],
-        &["cluster", "add-node", "--id", "3", "--node", "127.0.0.1:0"],
-        &["cluster", "remove-node", "--id", "3", "--node", "127.0.0.1:x"],
-        &["cluster", "replace", "--old", "2", "--new", "3", "--node", "127.0.0.1"],
-        &["cluster", "drain", "--id", "3", "--node", ":7070"],
-        &["cluster", "backup", "--to", "/nowhere", "--node", "http://127.0.0.1:7070"],
-        &["cluster", "recover", "--node", "127.0.0.1:7070,127.0.0.1:7071"],
+        &["cluster", "status", "-b", "nowhere"][..],
+        &["cluster", "health", "-b", "127.0.0.1:7070,nowhere"],
+        &["cluster", "add-node", "--id", "3", "-b", "127.0.0.1:0"],
+        &["cluster", "remove-node", "--id", "3", "-b", "127.0.0.1:x"],
+        &["cluster", "replace", "--old", "2", "--new", "3", "-b", "127.0.0.1"],
+        &["cluster", "drain", "--id", "3", "-b", ":7070"],
+        &["cluster", "backup", "--to", "/nowhere", "-b", "http://127.0.0.1:8090/api"],
+        &["consume", "t", "--brokers", "ftp://127.0.0.1:9092"],
     ] {
-        ends_with(arguments, USAGE, &["--node", "expected HOST:PORT"]);
+        ends_with(arguments, USAGE, &["--bootstrap-server", "expected HOST:PORT"]);
     }
     ends_with(&["message", "query", "t", "--id", ""], USAGE, &["--id"]);
     ends_with(&["message", "query", "t", "--key", "k", "--max", "0"], USAGE, &["--max", "0"]);
@@ -48,7 +48,7 @@ fn invalid_address_is_usage_error() {
 
 #[test]
 fn unreachable_node_is_reported_with_reason() {
-    let silent = ["127.0.0.1:1 is unreachable", "Connection refused", "listen.grpc"];
+    let silent = ["cannot connect to 127.0.0.1:1", "Connection refused"];
     for arguments in [
         &["cluster", "status"][..],
         &["cluster", "add-node", "--id", "3"],
@@ -56,13 +56,14 @@ fn unreachable_node_is_reported_with_reason() {
         &["cluster", "replace", "--old", "2", "--new", "3"],
         &["cluster", "drain", "--id", "3"],
         &["cluster", "backup", "--to", "/nowhere"],
-        &["cluster", "recover"],
+        &["cluster", "recover", "--id", "0"],
+        &["produce", "t"],
     ] {
-        ends_with(&[arguments, &["--node", NOBODY]].concat(), FAILURE, &silent);
+        ends_with(&[arguments, &["-b", NOBODY]].concat(), FAILURE, &silent);
     }
-    ends_with(&["cluster", "health", "--node", NOBODY], 2, &silent);
-    let both = ["127.0.0.1:1 is unreachable", "127.0.0.1:2 is unreachable"];
-    ends_with(&["cluster", "status", "--node", "127.0.0.1:1, 127.0.0.1:2"], FAILURE, &both);
+    ends_with(&["cluster", "health", "-b", NOBODY], 2, &silent);
+    let both = ["cannot connect to 127.0.0.1:1", "cannot connect to 127.0.0.1:2"];
+    ends_with(&["cluster", "status", "-b", "127.0.0.1:1, 127.0.0.1:2"], FAILURE, &both);
 }
 
 /// A long poll at a stopping leader gets a not-leader response immediately, before the connection closes.
@@ -96,21 +97,24 @@ fn invalid_or_locked_data_directory_is_rejected() {
     wait_for("the node runs", LIMIT, || cluster.node(0).get("/health").is_some_and(has_recovered));
     verify(&cluster.node(0).data(), "in use by another process");
     // The node is waiting for its peers, so there are no replicas to compare.
-    let http = format!("127.0.0.1:{}", cluster.node(0).ports.http);
-    ends_with(&["verify", "--http", &http], FAILURE, &["node 0 is reachable, but knows no member"]);
-    // Neither of the ports speaks the other one's protocol.
-    ends_with(&["cluster", "status", "--node", &http], FAILURE, &["failed on every node", "listen.grpc"]);
-    ends_with(&["topic", "list", "--timeout", "1", "--bootstrap", &http], FAILURE, &["is this its Kafka port?"]);
+    let http = cluster.node(0).http_address();
+    ends_with(&["verify", "-b", &http], FAILURE, &["node 0 is reachable, but knows no member"]);
+    ends_with(&["produce", "t", "-b", &http], FAILURE, &["it has not joined a cluster yet"]);
+    ends_with(
+        &["topic", "list", "--timeout", "2", "-b", &cluster.node(0).grpc_address()],
+        FAILURE,
+        &["no node responds"],
+    );
 }
 
 #[test]
 fn a_node_that_is_not_guarded_has_nothing_to_recover() {
     let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 1, tables: "" });
-    let request = ["cluster", "recover", "--node", &cluster.node(0).grpc_address(), "--accept-loss"];
-    for arguments in [&request[..4], &request] {
+    let request = ["cluster", "recover", "--id", "0", "-b", &cluster.node(0).http_address(), "--accept-loss"];
+    for arguments in [&request[..6], &request] {
         let output = duolog(arguments);
         assert!(output.status.success(), "{}", said(&output));
-        assert_eq!(said(&output), "this node is not guarded: nothing to recover\n");
+        assert_eq!(said(&output), "node 0 is not guarded: nothing to recover\n");
     }
 }
 
@@ -141,21 +145,17 @@ fn missing_message_error_shows_valid_range() {
         (&["message", "query", "t", "--key", "b", "--since", "now"], FAILURE, &["--since", "expected a time"]),
         (&["message", "trace", "t", "--id", id], FAILURE, &["has no message with the id", "--since TIME"]),
         (&["message", "trace", "nothing", "--key", "b"], FAILURE, &["\"nothing\"", "topic list"]),
-        (
-            &["message", "resend", "t", "--partition", "2", "--offset", "0"],
-            FAILURE,
-            &["--partition 2", "partitions 0 to 1"],
-        ),
+        (&["message", "resend", "t", "--partition", "2", "--offset", "0"], FAILURE, &["partitions 0 to 1"]),
         (
             &["message", "resend", "t", "--partition", "0", "--offset", "3"],
             FAILURE,
-            &["--offset 3", "holds offsets 0 to 2"],
+            &["offset 3", "holds offsets 0 to 2"],
         ),
         (&["message", "resend", "t", "--partition", "1", "--offset", "0"], FAILURE, &["holds no records"]),
         (
             &["message", "resend", "t", "--partition", "0", "--offset", "0", "--to", "nothing"],
             FAILURE,
-            &["use --to to choose another", "topic list"],
+            &["cannot resend to topic \"nothing\"", "topic list"],
         ),
         (
             &["message", "resend", "nothing", "--partition", "0", "--offset", "0"],

@@ -111,16 +111,12 @@ async fn send_half(node: &Node, id: &str) {
     }
 }
 
-/// The number of checks of each open half message, as the leaders report it.
-fn checks<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> Vec<u64> {
-    let of = |node: &Node| {
-        let (status, report) = node.get("/transactions").expect("a response");
-        assert_eq!(status, 200, "{report}");
-        let report: serde_json::Value = serde_json::from_str(&report).expect("JSON");
-        let rows = report["transactions"].as_array().expect("a list");
-        rows.iter().filter_map(|row| row["checks"].as_u64()).collect::<Vec<_>>()
-    };
-    nodes.into_iter().flat_map(of).collect()
+/// The number of checks of each open half message, as any node reports it.
+fn checks(node: &Node) -> Vec<u32> {
+    let (status, report) = node.get("/api/v1/transactions").expect("a response");
+    assert_eq!(status, 200, "{report}");
+    let report: duolog_admin_api::Transactions = serde_json::from_str(&report).expect("JSON");
+    report.half_messages.iter().filter_map(|row| row.checks).collect()
 }
 
 #[test]
@@ -134,13 +130,13 @@ fn transaction_check_is_relayed_through_producers_node() {
         send_half(cluster.node(0), "01A").await;
         // No producer is connected when the first two checks are due.
         tokio::time::sleep(Duration::from_secs(12)).await;
-        assert_eq!(checks((0..3).map(|id| cluster.node(id))), [0]);
+        assert_eq!([0, 1, 2].map(|id| checks(cluster.node(id))), [[0]; 3]);
         let leader = kafka.leader(TOPIC).expect("a leader");
         let other = (0..3).find(|id| *id != leader).expect("three nodes");
         let mut producer = Producer::connect(cluster.node(other)).await;
         let check_request = producer.check_request().await;
         assert_eq!(check_request.message.expect("the message").body, "body of 01A");
-        crate::common::wait_for("the check is counted", LIMIT, || checks([cluster.node(leader)]) == [1]);
+        crate::common::wait_for("the check is counted", LIMIT, || checks(cluster.node(leader)) == [1]);
         assert_eq!(producer.commit(check_request.transaction_id).await, Code::Ok);
 
         // The same when another node leads.

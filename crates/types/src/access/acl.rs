@@ -208,6 +208,13 @@ impl Acl {
     }
 }
 
+impl fmt::Display for Acl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { resource_type, pattern, name, principal, host, operation, permission } = self;
+        write!(f, "{permission} {principal} from {host} to {operation} {resource_type} {name} ({pattern})")
+    }
+}
+
 /// The patterns that a filter matches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum AclPatternFilter {

@@ -123,8 +123,7 @@ impl Duolog {
 
     /// Seals and packs the logs of all nodes, and waits until that is done.
     pub fn clean(&self) -> Result<()> {
-        let node = format!("127.0.0.1:{}", node_config::grpc_port(0));
-        self.command(&["cluster", "clean", "--wait", "--node", &node]).map(drop)
+        self.command(&["cluster", "clean", "--wait", "-b", &self.bootstrap()]).map(drop)
     }
 
     fn nodes(&self) -> Vec<NodeFiles> {

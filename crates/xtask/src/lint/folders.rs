@@ -8,7 +8,7 @@ use super::sources::Source;
 const ORDER: [(&str, &str); 5] = [
     (
         "broker",
-        "error memory_pool prometheus quota api config clock replica metadata controller partition group transaction deferred pop node",
+        "error memory_pool prometheus activity quota api config clock replica metadata controller partition group transaction deferred pop node",
     ),
     ("replication", "util model transport storage raft cluster admin node testing"),
     (
@@ -16,7 +16,7 @@ const ORDER: [(&str, &str); 5] = [
         "config protocol metrics fetch_sessions throttle request_context response_budget server_state response_limits authorization handler api server",
     ),
     ("rocketmq", "proto config metrics common grpc"),
-    ("server", "config http node commands"),
+    ("server", "config diagnostics http node commands"),
 ];
 
 pub fn check(sources: &[Source]) -> Vec<String> {

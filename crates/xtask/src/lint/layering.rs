@@ -3,7 +3,8 @@
 //! ```text
 //! types ← record ← {state, commit-log}     state ← {coordinator, state-store}
 //! {commit-log, state-store} ← replication  {coordinator, replication} ← broker ← {kafka, rocketmq} ← server
-//! {record, replication} ← cli ← server     kafka ← fuzz
+//! types ← admin-api                        kafka ← fuzz
+//! {record, replication, admin-api} ← cli ← server      console ← server
 //! frontend ← {kafka, rocketmq}             rocketmq ← chaos
 //! types ← security ← {replication, frontend}
 //! ```
@@ -15,7 +16,7 @@ use std::collections::BTreeSet;
 use super::metadata::{Metadata, Package};
 
 /// Crate, and the crates directly below it (without the `duolog-` prefix).
-const BELOW: [(&str, &[&str]); 19] = [
+const BELOW: [(&str, &[&str]); 21] = [
     ("types", &[]),
     ("record", &["types"]),
     ("state", &["record"]),
@@ -28,8 +29,10 @@ const BELOW: [(&str, &[&str]); 19] = [
     ("frontend", &["security"]),
     ("kafka", &["broker", "frontend"]),
     ("rocketmq", &["broker", "frontend"]),
-    ("cli", &["record", "replication"]),
-    ("server", &["kafka", "rocketmq", "cli"]),
+    ("admin-api", &["types"]),
+    ("cli", &["record", "replication", "admin-api"]),
+    ("console", &[]),
+    ("server", &["kafka", "rocketmq", "cli", "console"]),
     ("sim", &["server", "chaos"]),
     ("chaos", &["rocketmq"]),
     ("chaos-preload", &[]),

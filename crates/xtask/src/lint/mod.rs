@@ -14,7 +14,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Result, bail};
 
-use crate::{build, docs, native};
+use crate::{build, console, docs, native};
 
 pub fn run() -> Result<()> {
     native::ensure()?;
@@ -26,6 +26,7 @@ pub fn run() -> Result<()> {
         let lessons = std::fs::read_to_string(build::root().join("docs/internals/lessons.md"))?;
         report(named_tests::check(&sources::load()?, &lessons))
     })?;
+    step("types and format of the console", console::lint)?;
     step("format", || build::cargo(&["fmt", "--all", "--check"]))?;
     step("clippy", || build::cargo(&["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]))?;
     step("format of the simulation", || build::cargo(&["fmt", "--manifest-path", build::SIM_MANIFEST, "--check"]))?;
@@ -39,7 +40,7 @@ pub fn run() -> Result<()> {
     } else {
         eprintln!("lint: cargo-deny is not installed (cargo install cargo-deny --locked): its part is left out");
     }
-    step("docs/reference/config.md", docs::check_config_page)
+    step("generated docs", docs::check)
 }
 
 fn step(name: &str, check: impl FnOnce() -> Result<()>) -> Result<()> {

@@ -52,7 +52,7 @@ impl Handler for AlterClientQuotasRequest {
             };
             let result = match authorized.clone().and(parsed) {
                 Ok((entity, changes)) => {
-                    let change = format!("altered the quotas of {entity:?}: {changes:?}");
+                    let change = entity.describe_changes(&changes);
                     let result = server.broker.alter_client_quotas(entity, changes, request.validate_only).await;
                     if result.is_ok() && !request.validate_only {
                         audit::changed(&context.session, change);

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use duolog_broker::BrokerError;
 use duolog_broker::api::{BrokerApi, ItemResult, NewTopic, TopicRef, TopicView};
-use duolog_types::{AclOperation, AclResourceType, Action, NodeId, limits};
+use duolog_types::{
+    AclOperation, AclResourceType, Action, DEFAULT_LISTENER, HTTP_ADDRESSES_TAG, NodeId, Protocol, limits,
+};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::metadata_response::{
     MetadataResponse, MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
@@ -62,8 +64,23 @@ impl Handler for MetadataRequest {
         } else {
             OPERATIONS_NOT_REQUESTED
         };
-        cluster(nodes, version, topics).with_cluster_authorized_operations(cluster_operations)
+        let response = cluster(nodes, version, topics).with_cluster_authorized_operations(cluster_operations);
+        match request.unknown_tagged_fields.contains_key(&HTTP_ADDRESSES_TAG) {
+            true => response.with_unknown_tagged_field(HTTP_ADDRESSES_TAG, http_addresses(&server, context).into()),
+            false => response,
+        }
     }
+}
+
+/// The addresses at which the command line finds the admin API: the HTTP listeners with the name of the request's
+/// listener, or else the default ones.
+fn http_addresses<B: BrokerApi>(server: &ServerState<B>, context: &RequestContext) -> String {
+    let mut nodes = server.broker.cluster().nodes;
+    nodes.sort_by_key(|node| node.id != server.broker.node_id());
+    let endpoints = nodes.iter().filter_map(|node| {
+        node.endpoint(Protocol::Http, context.listener()).or_else(|| node.endpoint(Protocol::Http, DEFAULT_LISTENER))
+    });
+    endpoints.map(|endpoint| endpoint.address()).collect::<Vec<_>>().join(",")
 }
 
 /// `None` means all topics: null, and in version 0, which has no null, the empty list.

@@ -39,7 +39,7 @@ impl Handler for CreateAclsRequest {
                 Err(message) => Some(server.rejection(ResponseError::InvalidRequest, message)),
                 Ok(acl) => match created.next() {
                     Some(Ok(())) => {
-                        audit::changed(&context.session, format_args!("created {acl:?}"));
+                        audit::changed(&context.session, format_args!("created the ACL {acl}"));
                         None
                     }
                     Some(Err(error)) => Some(server.failure(&error)),

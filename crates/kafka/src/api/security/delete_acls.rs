@@ -40,7 +40,7 @@ impl Handler for DeleteAclsRequest {
                 Ok(_) => match deleted.next() {
                     Some(Ok(acls)) => {
                         for acl in &acls {
-                            audit::changed(&context.session, format_args!("deleted {acl:?}"));
+                            audit::changed(&context.session, format_args!("deleted the ACL {acl}"));
                         }
                         let matching = acls.iter().map(matching).collect();
                         return DeleteAclsFilterResult::default().with_matching_acls(matching);

@@ -36,6 +36,9 @@ const APPLY_LIMIT: Duration = Duration::from_secs(5);
 /// Longest wait until the other replicas have them.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(1);
 
+/// The kind of the errors that are no failure: the cleaner waits for a leader, another replica or the state.
+const POSTPONED: io::ErrorKind = io::ErrorKind::WouldBlock;
+
 /// Options of the log cleaner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CleanerOptions {
@@ -56,6 +59,8 @@ impl Default for CleanerOptions {
 /// The disk use of a replica's log as of the cleaner's last survey, and the cleaner's work since startup. All sizes are in bytes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CleanerStatus {
+    /// Whether a survey has ended. Until then, the next three sizes are unknown.
+    pub is_measured: bool,
     /// The size of the log's files, without sidecars and preallocated space.
     pub file_bytes: u64,
     /// The size of the live batches.
@@ -137,11 +142,17 @@ pub(crate) async fn run(group: Arc<RaftGroup>) {
         }
         let CleanerStatus { requested, completed, problem: known, .. } = cleaner.status.borrow().clone();
         let effort = if requested > completed { Effort::Full } else { cleaner.effort() };
-        let problem = task.pass(effort).await.unwrap_or_else(|error| Some(error.to_string()));
-        let problem = cleaner.missing.lock().clone().or(problem);
-        if let Some(problem) = problem.as_ref().filter(|problem| known.as_ref() != Some(problem)) {
-            tracing::warn!(broker_group = %group.id(), problem, "failed to clean a log file");
+        let error = task.pass(effort).await.unwrap_or_else(Some);
+        // The log recovery reports a missing file.
+        let missing = cleaner.missing.lock().clone();
+        match error.as_ref().filter(|error| missing.is_none() && known != Some(error.to_string())) {
+            Some(reason) if reason.kind() == POSTPONED => {
+                tracing::info!(broker_group = %group.id(), %reason, "postponed cleaning a log file");
+            }
+            Some(error) => tracing::warn!(broker_group = %group.id(), %error, "failed to clean a log file"),
+            None => {}
         }
+        let problem = missing.or(error.map(|error| error.to_string()));
         cleaner
             .status
             .send_modify(|status| (status.completed, status.pending_bytes, status.problem) = (requested, 0, problem));
@@ -157,7 +168,7 @@ struct Task<'a> {
 
 impl Task<'_> {
     /// Replaces the files that are worth the effort. Returns the first reason for which it left one.
-    async fn pass(&mut self, effort: Effort) -> io::Result<Option<String>> {
+    async fn pass(&mut self, effort: Effort) -> io::Result<Option<io::Error>> {
         let (group, segment_size_bytes) = (self.group, self.group.log().segment_size_bytes());
         self.failed.retain(|_, (retry_at, _)| effort != Effort::Full && *retry_at > Instant::now());
         let mut survey = self.measure(effort).await?;
@@ -169,7 +180,7 @@ impl Task<'_> {
             && (effort == Effort::Full || purge_limit(group).await.is_ok_and(|limit| limit > active.info.range.start))
         {
             if !seal(group).await? {
-                unapplied = Some("the entries of the newest segment are not applied yet".to_owned());
+                unapplied = Some(io::Error::new(POSTPONED, "the entries of the newest segment are not applied yet"));
             }
             survey = self.measure(effort).await?;
         }
@@ -192,6 +203,7 @@ impl Task<'_> {
         let (files, has_unmeasured) = self.survey.run(self.group, effort == Effort::Full).await?;
         let file_bytes = self.group.log().segments().iter().map(|file| file.size_bytes).sum();
         self.group.cleaner.status.send_modify(|status| {
+            status.is_measured = true;
             status.file_bytes = file_bytes;
             status.live_bytes = files.iter().map(|file| file.live.batch_bytes).sum();
             status.reclaimable_bytes = files.iter().map(MeasuredFile::reclaimable_bytes).sum();
@@ -199,12 +211,12 @@ impl Task<'_> {
         Ok((files, has_unmeasured))
     }
 
-    async fn execute(&mut self, steps: Vec<Step>) -> Option<String> {
+    async fn execute(&mut self, steps: Vec<Step>) -> Option<io::Error> {
         let (group, cleaner) = (self.group, &self.group.cleaner);
         cleaner.status.send_modify(|status| status.pending_bytes = steps.iter().map(|step| step.file_bytes).sum());
         let mut problem = None;
         if let Some(end) = steps.iter().filter(|step| step.has_segment).map(|step| step.range.end).max() {
-            problem = archive_below(group, end).await.err().map(|error| error.to_string());
+            problem = archive_below(group, end).await.err();
         }
         for step in steps {
             let first = step.range.start;
@@ -214,7 +226,7 @@ impl Task<'_> {
                 let backoff = Duration::from_millis(cleaner.options.interval_ms).saturating_mul(RETRY_INTERVALS);
                 self.failed.insert(first, (Instant::now() + backoff, error.to_string()));
             }
-            problem = problem.or_else(|| self.failed.get(&first).map(|(_, cause)| cause.clone()));
+            problem = problem.or_else(|| self.failed.get(&first).map(|(_, cause)| io::Error::other(cause.clone())));
             cleaner.status.send_modify(|status| status.pending_bytes -= step.file_bytes);
         }
         problem
@@ -300,8 +312,8 @@ async fn purge_limit(group: &RaftGroup) -> io::Result<LogIndex> {
     match leadership.leader {
         _ if group.cleaner.is_read_only() => Ok(LogIndex(u64::MAX)),
         _ if leadership.is_self => Ok(group.purge_limit()),
-        Some(leader) => group.peers.purge_limit(leader).await.map_err(io::Error::other),
-        None => Err(io::Error::other("the broker group has no leader")),
+        Some(leader) => group.peers.purge_limit(leader).await.map_err(|reason| io::Error::new(POSTPONED, reason)),
+        None => Err(io::Error::new(POSTPONED, "the broker group has no leader")),
     }
 }
 
@@ -323,7 +335,8 @@ async fn archive_below(group: &RaftGroup, end: LogIndex) -> io::Result<()> {
     if is_purged() {
         return Ok(());
     }
-    Err(io::Error::other(
+    Err(io::Error::new(
+        POSTPONED,
         "a lagging replica still needs the segment; it is kept until the replica is an hour or 16 GiB behind, or this node is read-only",
     ))
 }

@@ -45,9 +45,9 @@ impl Node {
 impl Cluster {
     /// Cleans until every node has packed the record of this value. A replica that has not applied it yet needs another request.
     pub fn pack_through(&self, value: &str) {
-        let address = self.node(0).grpc_address();
+        let address = self.node(0).http_address();
         wait_for("every node has packed the record", LIMIT, || {
-            duolog(&["cluster", "clean", "--wait", "--node", &address]).status.success()
+            duolog(&["cluster", "clean", "--wait", "-b", &address]).status.success()
                 && self.started().iter().all(|id| self.node(*id).pack_with(value).is_some())
         });
     }

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 pub use client::{Client, Produced, batch, text, topic_name};
 pub use cluster::{Cluster, Layout, free_ports};
 pub use load::{Ending, produce_until};
-pub use node::{BINARY, Node, duolog};
+pub use node::{Node, command, duolog};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 

@@ -10,10 +10,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
+use duolog_replication::admin::{self, AdminReply, AdminRequest};
+
 use super::client::Client;
 use super::wait_for_some;
 
-pub const BINARY: &str = env!("CARGO_BIN_EXE_duolog");
+const BINARY: &str = env!("CARGO_BIN_EXE_duolog");
 const HTTP_LIMIT: Duration = Duration::from_secs(5);
 const END_LIMIT: Duration = Duration::from_secs(30);
 
@@ -159,6 +161,12 @@ impl Node {
         Some((head.split(' ').nth(1)?.parse().ok()?, body.to_owned()))
     }
 
+    /// The applied index and the state hash of each of its replicas; `None` unless the node reports them.
+    pub fn state_hashes(&self) -> Option<Vec<duolog_admin_api::StateHash>> {
+        let (_, body) = self.get(&format!("/api/v1/cluster/state-hashes?node_id={}", self.id))?;
+        Some(serde_json::from_str::<duolog_admin_api::StateHashes>(&body).ok()?.nodes.pop()?.broker_groups)
+    }
+
     /// The sum of the samples whose line starts with `prefix`.
     pub fn metric(&self, prefix: &str) -> u64 {
         let (_, metrics) = self.get("/metrics").expect("metrics");
@@ -170,10 +178,17 @@ impl Node {
         format!("127.0.0.1:{}", self.ports.grpc)
     }
 
-    /// Output of `duolog cluster status --json` for this node; `None` if it is unreachable.
+    pub fn http_address(&self) -> String {
+        format!("127.0.0.1:{}", self.ports.http)
+    }
+
+    /// This node's own view of its broker groups, from the inter-node port; `None` if it is unreachable.
     pub fn cluster_status(&self) -> Option<serde_json::Value> {
-        let output = duolog(&["cluster", "status", "--json", "--node", &self.grpc_address()]);
-        output.status.success().then(|| serde_json::from_slice(&output.stdout).expect("the status is JSON"))
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+        match runtime.block_on(admin::call(&self.grpc_address(), None, &AdminRequest::Status)) {
+            Ok(AdminReply::Status(status)) => Some(serde_json::to_value(status).expect("plain data")),
+            _ => None,
+        }
     }
 }
 
@@ -183,9 +198,19 @@ impl Drop for Node {
     }
 }
 
+/// A `duolog` command that neither reads the user's profiles nor inherits the user's client variables.
+pub fn command() -> Command {
+    let mut command = Command::new(BINARY);
+    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("DUOLOG_CLIENT_")) {
+        command.env_remove(name);
+    }
+    command.env("DUOLOG_CLIENT_PROFILE", "none").stdin(Stdio::null());
+    command
+}
+
 /// Runs a `duolog` command to completion.
 pub fn duolog(arguments: &[&str]) -> std::process::Output {
-    Command::new(BINARY).args(arguments).stdin(Stdio::null()).output().expect("the binary runs")
+    command().args(arguments).output().expect("the binary runs")
 }
 
 fn spawn(config: &Path, output: File, files_max: Option<u64>) -> Child {

@@ -1,0 +1,143 @@
+//! Consumer groups of Kafka and RocketMQ clients.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// The consumer groups that the user may describe.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct GroupList {
+    /// By id.
+    pub groups: Vec<Group>,
+    /// Why groups may be missing, or lags unknown.
+    pub warnings: Vec<String>,
+}
+
+/// A consumer group, summed over its partitions.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Group {
+    pub id: String,
+    pub protocol: GroupProtocol,
+    /// Kafka's name of the state, such as `Stable` or `Empty`.
+    pub state: String,
+    /// Null if the coordinator does not track the members.
+    pub members: Option<u32>,
+    /// The topics with a committed offset or an assignment.
+    pub topics: Vec<String>,
+    /// The offsets between the committed offsets and the high watermarks. Null if a leader is missing or nothing is committed.
+    pub lag: Option<u64>,
+    /// The node that coordinates the group.
+    pub coordinator: Option<u64>,
+}
+
+/// How the members of a group consume.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum GroupProtocol {
+    /// Kafka's classic protocol.
+    Classic,
+    /// Kafka's consumer protocol (KIP-848).
+    Consumer,
+    Rocketmq,
+    /// The group has only committed offsets or configs.
+    None,
+}
+
+/// A consumer group with a page of its offsets.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct GroupDetails {
+    pub group: Group,
+    /// The assignment strategy.
+    pub strategy: Option<String>,
+    /// The configs that are set on the group.
+    pub configs: BTreeMap<String, String>,
+    pub members: Vec<Member>,
+    /// By topic and partition.
+    pub offsets: Vec<GroupOffset>,
+    /// The number of offsets on all pages.
+    pub offsets_total: u32,
+    /// Null if the group has no dead-letter topic.
+    pub dead_letters: Option<DeadLetters>,
+    /// Why values are unknown.
+    pub warnings: Vec<String>,
+}
+
+/// A member of a consumer group.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Member {
+    pub member_id: String,
+    /// Set for a static member.
+    pub instance_id: Option<String>,
+    pub client_id: String,
+    pub host: String,
+    /// Its partitions, by topic.
+    pub assignment: BTreeMap<String, Vec<u32>>,
+}
+
+/// The position of a consumer group in a partition.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct GroupOffset {
+    pub topic: String,
+    pub partition: u32,
+    pub committed: Option<i64>,
+    pub high_watermark: Option<i64>,
+    /// Null if nothing is committed or the leader is missing.
+    pub lag: Option<u64>,
+    /// The member that is assigned the partition.
+    pub member_id: Option<String>,
+}
+
+/// The dead-letter topic of a consumer group.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DeadLetters {
+    pub topic: String,
+    /// Null if a leader is missing.
+    pub records: Option<u64>,
+}
+
+/// Moves the committed offsets of a group without members. New offsets are clamped to the partition's range.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ResetOffsets {
+    pub to: ResetTarget,
+    /// Default: all topics with a committed offset.
+    #[serde(default)]
+    pub topics: Vec<String>,
+    /// Needs exactly one topic. Default: all partitions.
+    #[serde(default)]
+    pub partitions: Vec<u32>,
+    /// Whether to commit the new offsets. Default: false, which is a preview.
+    #[serde(default)]
+    pub execute: bool,
+}
+
+/// `"earliest"`, `"latest"`, `{"offset": N}`, `{"time_ms": N}` or `{"by": N}`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ResetTarget {
+    Earliest,
+    Latest,
+    Offset(i64),
+    /// The first record at or after this time, or the end if there is none.
+    TimeMs(i64),
+    /// Relative to the committed offset.
+    By(i64),
+}
+
+/// The old and new offsets.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct OffsetReset {
+    pub executed: bool,
+    /// By topic and partition.
+    pub offsets: Vec<OffsetChange>,
+}
+
+/// The old and new offset of a partition.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct OffsetChange {
+    pub topic: String,
+    pub partition: u32,
+    pub old: Option<i64>,
+    pub new: i64,
+}

@@ -1,0 +1,90 @@
+//! The requests and responses of the HTTP admin API, which the console and the command line use.
+//!
+//! # Conventions
+//!
+//! - Every path starts with [`PREFIX`]. Bodies are JSON, and a request with a body needs no `Content-Type`.
+//! - Any node answers for the whole cluster. What a node that did not respond would know is `null`, and a response that may lack
+//!   rows names the reasons in `warnings`.
+//! - A time (`…_ms`) counts milliseconds since 1970 unless it is a duration. Hashes and producer ids are strings, because a
+//!   JavaScript number has 53 bits.
+//! - A failure has a status of 400 or more and an [`Error`] as its body. A success has the status 200, or 204 if it has no body.
+//! - A name in a path is written by [`segment`].
+//!
+//! # Endpoints
+//!
+//! | request | query (`?`) or body | response |
+//! |---|---|---|
+//! | `GET /openapi.json` | | the OpenAPI document |
+//! | `GET /session` | | [`Identity`]; 401 if a login is needed |
+//! | `POST /session` | [`Login`] | [`Identity`], and a cookie |
+//! | `DELETE /session` | | |
+//! | `GET /addresses` | | [`Addresses`]; any user may ask, and no other node is asked |
+//! | `GET /cluster` | | [`Cluster`] |
+//! | `GET /cluster/activity` | ?[`ActivityQuery`] | [`Activity`] |
+//! | `GET /cluster/state-hashes` | ?[`StateHashQuery`] | [`StateHashes`] |
+//! | `GET /durability` | ?[`TopicFilter`] | [`DurabilityReport`] |
+//! | `GET /nodes/{node}/diagnostics` | | [`Diagnostics`] |
+//! | `POST /nodes/{node}/drain` | [`Drain`] | [`Outcome`] |
+//! | `GET`, `POST /nodes/{node}/cleaning` | | [`Cleaning`]; `POST` starts one |
+//! | `POST /nodes/{node}/backup` | [`Backup`] | [`Outcome`] |
+//! | `GET`, `POST /nodes/{node}/recovery` | | [`Outcome`]: what is at risk, empty unless guarded; `POST` accepts the loss |
+//! | `GET /nodes/{node}/announcement` | | [`Announcement`]; 404 unless the node is a member or waits to join |
+//! | `POST /nodes/{node}/retirement` | | [`Outcome`] |
+//! | `POST /broker-groups/{broker_group}/learners` | [`AddLearner`] | [`Outcome`]; 503 while the group has no leader |
+//! | `POST /broker-groups/{broker_group}/voters` | [`ChangeVoters`] | [`Outcome`]; 503 while the group has no leader |
+//! | `GET /topics` | | [`TopicList`] |
+//! | `POST /topics` | [`CreateTopic`] | [`CreatedTopic`] |
+//! | `GET /topics/{topic}` | ?[`Page`] | [`TopicDetails`] |
+//! | `DELETE /topics/{topic}` | | |
+//! | `POST /topics/{topic}/partitions` | [`GrowTopic`] | |
+//! | `GET`, `PATCH /topics/{topic}/configs` | [`AlterConfigs`] | [`Configs`] |
+//! | `GET`, `PATCH /topic-defaults` | [`AlterConfigs`] | [`Configs`], by their names as topic configs |
+//! | `POST /topics/{topic}/records` | [`Produce`] | [`Produced`] |
+//! | `POST /topics/{topic}/records/raw` | ?[`RawRecord`]; the body is the value | [`Produced`] |
+//! | `GET /topics/{topic}/records` | ?[`ReadQuery`] | [`Records`] |
+//! | `GET /topics/{topic}/messages` | ?[`SearchQuery`] | [`SearchResult`] |
+//! | `GET /topics/{topic}/partitions/{partition}/records/{offset}/trace` | | [`Trace`] |
+//! | `POST /topics/{topic}/partitions/{partition}/records/{offset}/resend` | [`Resend`] | [`Resent`] |
+//! | `GET /groups` | | [`GroupList`] |
+//! | `GET /groups/{group}` | ?[`Page`] | [`GroupDetails`] |
+//! | `DELETE /groups/{group}` | | |
+//! | `GET`, `PATCH /groups/{group}/configs` | [`AlterConfigs`] | [`Configs`] |
+//! | `POST /groups/{group}/offsets/reset` | [`ResetOffsets`] | [`OffsetReset`] |
+//! | `GET /groups/{group}/dead-letters` | ?[`ReadQuery`] | [`Records`]; empty if the group has none |
+//! | `GET /transactions` | ?[`ListQuery`] | [`Transactions`] |
+//! | `GET /transactions/kafka/{id}` | | [`KafkaTransaction`] |
+//! | `POST /transactions/kafka/{id}/abort` | | |
+//! | `GET /transactions/half/{id}` | | [`HalfMessageDetails`]; 400 if `id` is not the id of a half message |
+//! | `POST /transactions/half/{id}/commit`, `…/rollback` | | |
+//! | `GET /delayed-messages` | ?[`ListQuery`] | [`DelayedMessages`] |
+//! | `GET /users` | | [`UserList`] |
+//! | `POST`, `PATCH /users/{name}` | [`UserChange`] | `POST` creates, `PATCH` alters |
+//! | `DELETE /users/{name}` | | |
+//! | `GET /acls` | ?[`AclQuery`] | [`AclList`] |
+//! | `POST /acls` | [`AclList`] | |
+//! | `POST /acls/delete` | [`AclList`]: exactly these | [`AclList`]: those that existed |
+//! | `GET /quotas` | | [`QuotaList`] |
+//! | `PATCH /quotas` | [`QuotaUpdate`] | [`QuotaList`] |
+//! | `POST /quotas/delete` | [`QuotaEntity`] | [`QuotaList`] |
+
+mod cluster;
+mod common;
+mod diagnostics;
+mod durability;
+mod groups;
+mod nodes;
+mod records;
+mod security;
+mod topics;
+mod transactions;
+
+pub use cluster::*;
+pub use common::*;
+pub use diagnostics::*;
+pub use durability::*;
+pub use groups::*;
+pub use nodes::*;
+pub use records::*;
+pub use security::*;
+pub use topics::*;
+pub use transactions::*;

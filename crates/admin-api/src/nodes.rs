@@ -1,0 +1,85 @@
+//! Node administration: draining, cleaning, backups, recovery, and the idempotent steps of a membership change.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// What an operation did.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Outcome {
+    /// One sentence per step.
+    pub lines: Vec<String>,
+}
+
+/// Starts or stops draining.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Drain {
+    /// Whether the node leads a broker group only if no other node can.
+    pub drained: bool,
+}
+
+/// Writes a backup on a node. The response is sent when the backup is complete.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Backup {
+    /// A new or empty directory below the node's `backup_dir`, or relative to it.
+    pub path: String,
+    /// Whether to include unapplied entries as if they were committed.
+    #[serde(default)]
+    pub with_uncommitted: bool,
+}
+
+/// The log cleaners of a node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Cleaning {
+    pub broker_groups: Vec<Cleaner>,
+}
+
+/// The log cleaner of a replica. A full cleaning has ended when `completed` reaches the `requested` of the response that started it.
+/// A restart resets both.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Cleaner {
+    pub broker_group: u32,
+    /// The size of the log's files.
+    pub file_bytes: u64,
+    /// Null until the cleaner has measured the log.
+    pub live_bytes: Option<u64>,
+    /// What cleaning every file would free. Null as `live_bytes`.
+    pub reclaimable_bytes: Option<u64>,
+    /// The size of the files that the current pass has yet to replace.
+    pub pending_bytes: u64,
+    /// Since the node started.
+    pub freed_bytes: u64,
+    /// The number of the last request for a full cleaning.
+    pub requested: u64,
+    /// The number of the last request that has ended.
+    pub completed: u64,
+    /// Why the last pass left a file, or which file is missing.
+    pub problem: Option<String>,
+}
+
+/// A node that is a member or waits to join.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Announcement {
+    pub node_id: u64,
+    /// `HOST:PORT` for other nodes.
+    pub address: String,
+}
+
+/// Adds a learner to a broker group.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AddLearner {
+    /// A running node that has announced itself.
+    pub node_id: u64,
+}
+
+/// Changes the voters of a broker group. It is rejected unless a quorum of the new voters is ready.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ChangeVoters {
+    /// A learner that has caught up.
+    pub add: Option<u64>,
+    /// A member to remove.
+    pub remove: Option<u64>,
+}

@@ -1,0 +1,98 @@
+//! Topics and partitions.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::Rates;
+
+/// The topics that the user may describe.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct TopicList {
+    /// By name.
+    pub topics: Vec<Topic>,
+    /// Why values are unknown.
+    pub warnings: Vec<String>,
+}
+
+/// A topic, summed over its partitions.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct Topic {
+    pub name: String,
+    pub id: String,
+    /// Whether the broker created it for dead letters or traces.
+    pub internal: bool,
+    pub partitions: u32,
+    pub replicas: u32,
+    /// `REPLICATION/FLUSH`, such as `sync/async`.
+    pub durability: String,
+    /// The high watermarks minus the log start offsets. It exceeds the number of records by those that compaction removed, and
+    /// by transaction markers. Null if a leader is missing.
+    pub retained_offsets: Option<u64>,
+    /// The size of the retained record batches on one node.
+    pub retained_bytes: Option<u64>,
+    /// Over the last seconds. Null if a node that may lead a partition did not respond.
+    pub rates: Option<Rates>,
+    /// The partitions that have a leader, and a voter that is not in sync.
+    pub under_replicated_partitions: u32,
+    /// The partitions without a leader.
+    pub offline_partitions: u32,
+}
+
+/// A topic with a page of its partitions.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct TopicDetails {
+    pub topic: Topic,
+    /// By number.
+    pub partitions: Vec<Partition>,
+    /// Why values are unknown.
+    pub warnings: Vec<String>,
+}
+
+/// A partition. Its offsets are null if its leader is missing.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Partition {
+    pub partition: u32,
+    pub broker_group: u32,
+    pub leader: Option<u64>,
+    pub leader_epoch: i32,
+    pub replicas: Vec<u64>,
+    pub in_sync_replicas: Vec<u64>,
+    pub log_start_offset: Option<i64>,
+    pub high_watermark: Option<i64>,
+    pub retained_bytes: Option<u64>,
+}
+
+/// Creates a topic.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CreateTopic {
+    pub name: String,
+    /// Default: the nodes' `num.partitions`.
+    pub partitions: Option<i32>,
+    /// Any from 1 to the number of nodes is accepted. Every node stores every partition.
+    pub replication_factor: Option<i16>,
+    /// `REPLICATION/FLUSH`. It stands for the configs `duolog.replication` and `duolog.flush`.
+    pub durability: Option<String>,
+    #[serde(default)]
+    pub configs: BTreeMap<String, String>,
+}
+
+/// A new topic.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct CreatedTopic {
+    pub name: String,
+    pub id: String,
+    pub partitions: u32,
+    pub replicas: u32,
+    pub durability: String,
+}
+
+/// Adds partitions.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct GrowTopic {
+    /// The new total.
+    pub partitions: i32,
+}

@@ -1,0 +1,167 @@
+//! The sampler: once per second, it turns the counters of [`crate::activity`] into the node's recent history.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use duolog_types::{Durability, LatencyCounts, TimestampMs, TopicId};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::activity::{
+    HISTORY_SAMPLES, Latency, SAMPLE_INTERVAL, Sample, TOPIC_WINDOW_SAMPLES, TopicActivity, Traffic,
+};
+use crate::clock::now;
+use crate::metadata::image::MetadataImage;
+use crate::node::broker::Broker;
+use crate::partition::PartitionService;
+
+/// The results of the sampler.
+#[derive(Default)]
+pub(super) struct History {
+    samples: VecDeque<Sample>,
+    topics: Option<Arc<BTreeMap<TopicId, TopicActivity>>>,
+}
+
+impl Broker {
+    /// This node's samples of the last five minutes, oldest first. With `after`, only those with a later time. A node
+    /// has no samples from before its start.
+    #[must_use]
+    pub fn activity_history(&self, after: Option<TimestampMs>) -> Vec<Sample> {
+        let history = self.0.history.lock();
+        history.samples.iter().filter(|sample| after.is_none_or(|after| sample.time > after)).copied().collect()
+    }
+
+    /// The recent activity of the topics on this node. A topic without an entry had no traffic here. `None` until the
+    /// first sample.
+    #[must_use]
+    pub fn topic_activity(&self) -> Option<Arc<BTreeMap<TopicId, TopicActivity>>> {
+        self.0.history.lock().topics.clone()
+    }
+
+    /// Starts the sampler. The simulation runs without it, because it depends on the wall clock.
+    pub(super) fn start_sampler(&self) {
+        let sampler = run(self.0.partitions.clone(), self.0.history.clone());
+        self.0.replicas.cluster.tasks().spawn("activity-sampler", None, sampler);
+    }
+}
+
+async fn run(service: PartitionService, history: Arc<Mutex<History>>) {
+    let (mut before, mut window) = (Totals::read(&service), TopicWindow::default());
+    loop {
+        tokio::time::sleep(until_next_sample(now())).await;
+        let totals = Totals::read(&service);
+        let (elapsed, traffic) = (totals.at - before.at, totals.traffic.since(before.traffic));
+        let by_mode: [LatencyCounts; 4] = std::array::from_fn(|at| totals.produce[at].since(&before.produce[at]));
+        let disk = service.replicas.cluster.disk_space().usage;
+        let sample = Sample {
+            time: now(),
+            rates: traffic.rates(elapsed),
+            produce_latency: Latency::of(&merged(&by_mode)),
+            produce_latency_by_mode: std::array::from_fn(|at| (Durability::ALL[at], Latency::of(&by_mode[at]))),
+            fsync_latency: Latency::of(&totals.fsync.since(&before.fsync)),
+            disk_free_bytes: disk.free_bytes,
+            disk_total_bytes: disk.total_bytes,
+        };
+        // An idle node does not look at its topics.
+        let catalog = (traffic != Traffic::default()).then(|| service.metadata.catalog());
+        window.advance(elapsed, catalog.as_deref());
+        let topics = Arc::new(window.activity());
+        before = totals;
+
+        let mut history = history.lock();
+        if history.samples.len() == HISTORY_SAMPLES {
+            history.samples.pop_front();
+        }
+        history.samples.push_back(sample);
+        history.topics = Some(topics);
+    }
+}
+
+/// The time to the next full second that is at least half a second away. The samples of all nodes then line up.
+fn until_next_sample(now: TimestampMs) -> Duration {
+    let rest = SAMPLE_INTERVAL - Duration::from_millis(now.0.rem_euclid(1_000).unsigned_abs());
+    if rest < SAMPLE_INTERVAL / 2 { rest + SAMPLE_INTERVAL } else { rest }
+}
+
+fn merged<'a>(parts: impl IntoIterator<Item = &'a LatencyCounts>) -> LatencyCounts {
+    let mut all = LatencyCounts::default();
+    for part in parts {
+        all.merge(part);
+    }
+    all
+}
+
+/// The node's counters at one time.
+struct Totals {
+    at: Instant,
+    traffic: Traffic,
+    /// In the order of [`Durability::ALL`].
+    produce: [LatencyCounts; 4],
+    fsync: LatencyCounts,
+}
+
+impl Totals {
+    fn read(service: &PartitionService) -> Self {
+        let flushes: Vec<_> = service.replicas.all().map(|replica| replica.group().log().flush_latency()).collect();
+        Self {
+            at: Instant::now(),
+            traffic: service.counters.traffic(),
+            produce: Durability::ALL.map(|mode| service.counters.produce_latency(mode)),
+            fsync: merged(&flushes),
+        }
+    }
+}
+
+/// The traffic and produce latency of the topics that have any.
+type TopicCounts = BTreeMap<TopicId, (Traffic, LatencyCounts)>;
+
+/// The topics' traffic in the last intervals.
+#[derive(Default)]
+struct TopicWindow {
+    /// The counters at the end of the last interval.
+    totals: TopicCounts,
+    /// The length and the traffic of each interval.
+    intervals: VecDeque<(Duration, TopicCounts)>,
+}
+
+impl TopicWindow {
+    /// Ends an interval. `catalog` is `None` if the node had no traffic in it.
+    fn advance(&mut self, elapsed: Duration, catalog: Option<&MetadataImage>) {
+        let mut interval = TopicCounts::new();
+        if let Some(catalog) = catalog {
+            self.totals.retain(|id, _| catalog.by_id(*id).is_some());
+            for topic in catalog.topics() {
+                let traffic = topic.counters.traffic();
+                if traffic == Traffic::default() {
+                    continue;
+                }
+                let before = self.totals.entry(topic.id).or_default();
+                if traffic != before.0 {
+                    let latency = topic.counters.produce_latency();
+                    interval.insert(topic.id, (traffic.since(before.0), latency.since(&before.1)));
+                    *before = (traffic, latency);
+                }
+            }
+        }
+        if self.intervals.len() == TOPIC_WINDOW_SAMPLES {
+            self.intervals.pop_front();
+        }
+        self.intervals.push_back((elapsed, interval));
+    }
+
+    fn activity(&self) -> BTreeMap<TopicId, TopicActivity> {
+        let elapsed: Duration = self.intervals.iter().map(|(elapsed, _)| *elapsed).sum();
+        let mut sums = TopicCounts::new();
+        for (id, (traffic, latency)) in self.intervals.iter().flat_map(|(_, topics)| topics) {
+            let sum = sums.entry(*id).or_default();
+            sum.0 = sum.0.plus(*traffic);
+            sum.1.merge(latency);
+        }
+        let activity = |(traffic, latency): &(Traffic, LatencyCounts)| TopicActivity {
+            rates: traffic.rates(elapsed),
+            produce_latency: Latency::of(latency),
+        };
+        sums.iter().map(|(id, sum)| (*id, activity(sum))).collect()
+    }
+}

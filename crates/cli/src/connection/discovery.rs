@@ -1,0 +1,98 @@
+//! Finding the HTTP and Kafka addresses of all nodes from any address of one.
+
+use std::time::Duration;
+
+use duolog_admin_api::{Addresses, Error, ErrorCode, PREFIX};
+use duolog_security::tls::{ClientFiles, Connector};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+
+use super::address::Seed;
+use super::api::{self, Api, is_outage};
+use super::{Address, Security};
+use crate::client::{Client, ClientError, is_kafka_port};
+
+/// If a node has not responded within this time, the next address is tried as well.
+const STAGGER: Duration = Duration::from_secs(1);
+/// The time limit of each request.
+const LIMIT: Duration = Duration::from_secs(10);
+
+/// The addresses of a cluster. The node that responded comes first.
+#[derive(Debug)]
+pub(super) struct Nodes {
+    pub(super) http: Vec<Address>,
+    pub(super) kafka: Vec<Address>,
+}
+
+/// Returns the addresses that the first responding seed reports.
+///
+/// # Errors
+/// A node rejects the login or the TLS settings. `Unavailable` if no node responds.
+pub(super) async fn discover(seeds: &[Seed], security: &Security, limit: Duration) -> Result<Nodes, Error> {
+    let (mut waiting, mut running, mut reasons) = (seeds.iter(), FuturesUnordered::new(), Vec::new());
+    loop {
+        running.extend(waiting.next().map(|seed| ask(seed, security, limit.min(LIMIT))));
+        match tokio::time::timeout(STAGGER, running.next()).await {
+            Ok(Some(Err(error))) if is_outage(&error) => reasons.push(error.message),
+            Ok(Some(result)) => return result,
+            Ok(None) => return Err(api::no_node(&reasons)),
+            Err(_) => {}
+        }
+    }
+}
+
+async fn ask(Seed { address, scheme }: &Seed, security: &Security, limit: Duration) -> Result<Nodes, Error> {
+    // The given address may be a tunnel or a load balancer, where the advertised ones are unreachable.
+    let with_seed = |others: Vec<Address>| {
+        [address.clone()].into_iter().chain(others.into_iter().filter(|other| other != address)).collect()
+    };
+    let is_kafka = match scheme {
+        Some(_) => false,
+        None => match is_kafka_port(address, security, limit).await {
+            Ok(is_kafka) => is_kafka,
+            Err(error) => return Err(unless_tls(address, security, error.into()).await),
+        },
+    };
+    if is_kafka {
+        let (kafka, http) = Client::new(vec![address.clone()], security.clone(), limit).addresses().await?;
+        return Ok(Nodes { http, kafka: with_seed(kafka) });
+    }
+    let path = format!("{PREFIX}/addresses");
+    let body = match Api::new(vec![address.clone()], security.clone(), limit).get_text_at(address, &path).await {
+        Ok(body) => body,
+        Err(error) if error.code == ErrorCode::TimedOut => return Err(unless_tls(address, security, error).await),
+        Err(error) if error.message.contains(&address.to_string()) => return Err(error),
+        Err(error) => return Err(Error { message: format!("{address}: {error}"), ..error }),
+    };
+    let Addresses { http, kafka } = api::parse(&path, &body)?;
+    let parsed = |texts: Vec<String>| texts.iter().filter_map(|text| text.parse().ok()).collect();
+    Ok(Nodes { http: with_seed(parsed(http)), kafka: parsed(kafka) })
+}
+
+/// Replaces the error of a plaintext connection if the port has TLS. Such a port closes it without a reason.
+async fn unless_tls(address: &Address, security: &Security, error: Error) -> Error {
+    match security.tls.is_none() && has_tls(address).await {
+        true => Error { code: ErrorCode::Unauthenticated, message: format!("{address} requires TLS; set --tls-ca") },
+        false => error,
+    }
+}
+
+async fn has_tls(address: &Address) -> bool {
+    let handshake = async {
+        let tcp = duolog_security::net::connect_tcp(&address.host, address.port).await.ok()?;
+        let result = Connector::for_client(&ClientFiles::default(), false).ok()?.connect(&address.host, tcp).await;
+        Some(result.err().is_none_or(|error| error.to_string().contains("certificate")))
+    };
+    tokio::time::timeout(STAGGER, handshake).await == Ok(Some(true))
+}
+
+impl From<ClientError> for Error {
+    fn from(error: ClientError) -> Self {
+        let code = match error {
+            _ if error.is_retriable() => ErrorCode::Unavailable,
+            ClientError::Login { .. } => ErrorCode::Unauthenticated,
+            _ => ErrorCode::InvalidRequest,
+        };
+        Self { code, message: error.to_string() }
+    }
+}

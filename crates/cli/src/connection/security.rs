@@ -1,0 +1,55 @@
+//! The TLS settings and the credentials with which a command connects.
+
+use std::io;
+
+use duolog_security::net::connect_tcp;
+use duolog_security::sasl::Mechanism;
+use duolog_security::tls::{ClientStream, Connector};
+use tokio::net::TcpStream;
+use tokio_util::either::Either;
+
+use super::Address;
+
+/// How a command connects to the Kafka and HTTP ports. The default is plaintext without a login.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Security {
+    pub(crate) tls: Option<Connector>,
+    /// The name that the node's certificate must have. Default: the host of the address.
+    pub(crate) server_name: Option<String>,
+    pub(crate) login: Option<Login>,
+}
+
+/// A user and its password.
+#[derive(Clone)]
+pub(crate) struct Login {
+    pub(crate) user: String,
+    pub(crate) password: String,
+    pub(crate) mechanism: Mechanism,
+}
+
+impl std::fmt::Debug for Login {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Login({:?})", self.user)
+    }
+}
+
+/// A plaintext or TLS stream. TLS buffers writes until they are flushed.
+pub(crate) type Stream = Either<TcpStream, Box<ClientStream<TcpStream>>>;
+
+impl Security {
+    /// Connects. The TLS handshake has no timeout. An error of the kind `InvalidData` is a failed handshake, which a
+    /// retry cannot fix.
+    pub(crate) async fn connect(&self, address: &Address) -> io::Result<Stream> {
+        let tcp = connect_tcp(&address.host, address.port).await?;
+        let Some(tls) = &self.tls else { return Ok(Either::Left(tcp)) };
+        let stream = tls.connect(self.server_name.as_ref().unwrap_or(&address.host), tcp).await.map_err(|error| {
+            let hint = if error.to_string().contains("certificate") {
+                "check --tls-ca and the host name"
+            } else {
+                "does the port use TLS?"
+            };
+            io::Error::new(error.kind(), format!("the TLS handshake failed ({error}); {hint}"))
+        })?;
+        Ok(Either::Right(Box::new(stream)))
+    }
+}

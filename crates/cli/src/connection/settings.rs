@@ -1,0 +1,128 @@
+//! The settings that flags, the environment and profiles have in common.
+
+use std::path::PathBuf;
+
+use anyhow::{Context, ensure};
+use clap::Args;
+use duolog_security::sasl::Mechanism;
+use duolog_security::tls::{CertificateFiles, ClientFiles, Connector, NODE_NAME};
+use serde::{Deserialize, Serialize};
+
+use super::address::{Scheme, Seed, seeds};
+use super::security::{Login, Security};
+
+pub(super) const HEADING: &str = "Connection";
+
+// The address of a cluster, and the TLS files and the credentials for it. A doc comment would replace the help text of
+// each command that contains these options.
+#[derive(Clone, Default, Args, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Settings {
+    /// The HTTP or Kafka address of any node: HOST:PORT or a URL, or several with commas. The other nodes are
+    /// discovered. Default: the profile's, or else the local cluster of `cargo xtask up`.
+    #[arg(
+        short = 'b', long, help_heading = HEADING,
+        visible_aliases = ["bootstrap", "brokers"],
+        env = "DUOLOG_CLIENT_BOOTSTRAP_SERVER",
+        value_name = "ADDRESSES",
+        value_parser = checked_addresses
+    )]
+    pub(crate) bootstrap_server: Option<String>,
+    /// Connect with TLS. The other --tls options and an https URL imply it.
+    #[arg(long, help_heading = HEADING, env = "DUOLOG_CLIENT_TLS", value_parser = clap::builder::BoolishValueParser::new())]
+    pub(crate) tls: bool,
+    /// PEM file with the CAs to trust. Default: those of the operating system.
+    #[arg(long, help_heading = HEADING, env = "DUOLOG_CLIENT_TLS_CA", value_name = "FILE")]
+    pub(crate) tls_ca: Option<PathBuf>,
+    /// PEM file with a user certificate, for a listener that requires one, or with a node certificate.
+    #[arg(long, help_heading = HEADING, env = "DUOLOG_CLIENT_TLS_CERT", value_name = "FILE", requires = "tls_key")]
+    pub(crate) tls_cert: Option<PathBuf>,
+    /// PEM file with the key of that certificate.
+    #[arg(long, help_heading = HEADING, env = "DUOLOG_CLIENT_TLS_KEY", value_name = "FILE", requires = "tls_cert")]
+    pub(crate) tls_key: Option<PathBuf>,
+    /// The cluster's tls.node_name, if it is not the default. A --tls-cert with this name is a node certificate.
+    #[arg(long, help_heading = HEADING, env = "DUOLOG_CLIENT_TLS_NODE_NAME", value_name = "NAME")]
+    pub(crate) tls_node_name: Option<String>,
+    /// The user to log in as.
+    #[arg(long, help_heading = HEADING, env = "DUOLOG_CLIENT_USERNAME", value_name = "NAME")]
+    pub(crate) username: Option<String>,
+    /// Its password. Other users of this machine can see the arguments of a command.
+    #[arg(
+        long, help_heading = HEADING,
+        env = "DUOLOG_CLIENT_PASSWORD",
+        value_name = "TEXT",
+        hide_env_values = true,
+        allow_hyphen_values = true
+    )]
+    pub(crate) password: Option<String>,
+    /// On the Kafka port: SCRAM-SHA-256 (default), SCRAM-SHA-512 or PLAIN.
+    #[arg(
+        long, help_heading = HEADING,
+        env = "DUOLOG_CLIENT_SASL_MECHANISM",
+        value_name = "NAME",
+        value_parser = checked_mechanism
+    )]
+    pub(crate) sasl_mechanism: Option<String>,
+}
+
+/// An invalid address is a usage error, so that `cluster health` does not report it as an outage.
+fn checked_addresses(text: &str) -> anyhow::Result<String> {
+    seeds(text).map(|_| text.to_owned())
+}
+
+fn checked_mechanism(text: &str) -> Result<String, String> {
+    text.parse::<Mechanism>().map(|mechanism| mechanism.to_string())
+}
+
+impl std::fmt::Debug for Settings {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Settings({:?}, {:?})", self.bootstrap_server, self.username)
+    }
+}
+
+impl Settings {
+    /// Takes what is not set from `stored`. The stored password applies only to the stored user.
+    pub(crate) fn or(self, stored: Self) -> Self {
+        let is_same_user = self.username.is_none() || stored.username.is_none() || self.username == stored.username;
+        Self {
+            bootstrap_server: self.bootstrap_server.or(stored.bootstrap_server),
+            tls: self.tls || stored.tls,
+            tls_ca: self.tls_ca.or(stored.tls_ca),
+            tls_cert: self.tls_cert.or(stored.tls_cert),
+            tls_key: self.tls_key.or(stored.tls_key),
+            tls_node_name: self.tls_node_name.or(stored.tls_node_name),
+            username: self.username.or(stored.username),
+            password: self.password.or(stored.password.filter(|_| is_same_user)),
+            sasl_mechanism: self.sasl_mechanism.or(stored.sasl_mechanism),
+        }
+    }
+
+    /// The addresses that are set.
+    pub(crate) fn seeds(&self) -> anyhow::Result<Vec<Seed>> {
+        self.bootstrap_server.as_deref().map_or(Ok(Vec::new()), seeds)
+    }
+
+    /// Reads the TLS files.
+    pub(crate) fn security(&self) -> anyhow::Result<Security> {
+        let seeds = self.seeds()?;
+        let has = |scheme| seeds.iter().any(|seed| seed.scheme == Some(scheme));
+        let certificate =
+            self.tls_cert.clone().zip(self.tls_key.clone()).map(|(chain, key)| CertificateFiles { chain, key });
+        let has_tls = self.tls || self.tls_ca.is_some() || certificate.is_some() || has(Scheme::Https);
+        ensure!(
+            !(has_tls && has(Scheme::Http)),
+            "an http:// address is given together with TLS settings: use https://"
+        );
+        let node_name = Some(self.tls_node_name.as_deref().unwrap_or(NODE_NAME).to_owned());
+        let files = ClientFiles { ca: self.tls_ca.clone(), certificate, node_name };
+        let tls = has_tls.then(|| Connector::for_client(&files, false)).transpose()?;
+        let login = self.username.clone().map(|user| {
+            let password = self.password.clone().with_context(|| {
+                format!("user {user:?} has no password: set --password, DUOLOG_CLIENT_PASSWORD or that of the profile")
+            })?;
+            let mechanism = self.sasl_mechanism.as_deref().map_or(Ok(Mechanism::ScramSha256), str::parse);
+            anyhow::Ok(Login { user, password, mechanism: mechanism.map_err(anyhow::Error::msg)? })
+        });
+        Ok(Security { tls, server_name: None, login: login.transpose()? })
+    }
+}

@@ -1,0 +1,256 @@
+//! `duolog message`: query by id or key, trace, resend. It finds the messages of both kinds of client.
+
+use anyhow::{Context, anyhow, ensure};
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Args, Subcommand};
+use duolog_admin_api::{Payload, Resend, Resent, SearchQuery, SearchResult, Trace, TraceEvent, segment};
+
+use crate::arguments::OutputArgs;
+use crate::connection::{Api, ConnectionArgs};
+use crate::exit::Exit;
+use crate::output::{Out, Table, count, or_dash, or_unknown, printable, warn};
+use crate::run::block_on;
+use crate::time::{format_ms, parse_ms};
+
+/// Finds, traces and resends messages.
+#[derive(Debug, Subcommand)]
+pub enum MessageCommand {
+    /// Finds messages of a topic by id or key.
+    Query(QueryCommand),
+    /// Shows a message's producer, location and deliveries, and which consumer groups have consumed it.
+    Trace(TraceCommand),
+    /// Resends a message to its own or another topic. A dead letter returns to its original topic.
+    Resend(ResendCommand),
+}
+
+#[derive(Debug, Args)]
+struct SearchArgs {
+    /// The topic.
+    topic: String,
+    /// The message id assigned by a RocketMQ client.
+    #[arg(long, required_unless_present = "key", value_parser = NonEmptyStringValueParser::new())]
+    id: Option<String>,
+    /// A key of the message, its message group, or the key of a Kafka record.
+    #[arg(short, long, conflicts_with = "id", value_parser = NonEmptyStringValueParser::new())]
+    key: Option<String>,
+    /// Search from this time: RFC 3339, or milliseconds since 1970. Default: ten minutes before the id was created, or
+    /// the earliest offset for a key.
+    #[arg(long, value_name = "TIME")]
+    since: Option<String>,
+    /// Only messages with a timestamp up to this time.
+    #[arg(long, value_name = "TIME")]
+    until: Option<String>,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  duolog message query orders --id 01A1B2C3D4E5F60007055A3B0000000001
+  duolog message query orders --key customer-7 --since 2026-11-23T10:00:00Z --max 100 --output json
+
+Exit code 0: found. 1: there is no such message, or the search failed.")]
+pub struct QueryCommand {
+    #[command(flatten)]
+    connection: ConnectionArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+    #[command(flatten)]
+    search: SearchArgs,
+    /// The maximum number of messages.
+    #[arg(long, default_value_t = 32, value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    max: u32,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  duolog message trace orders --id 01A1B2C3D4E5F60007055A3B0000000001")]
+pub struct TraceCommand {
+    #[command(flatten)]
+    connection: ConnectionArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+    #[command(flatten)]
+    search: SearchArgs,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  duolog message resend %DLQ%billing --partition 1 --offset 42
+  duolog message resend orders --partition 0 --offset 7 --to orders-again")]
+pub struct ResendCommand {
+    #[command(flatten)]
+    connection: ConnectionArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+    /// The topic that contains the message.
+    topic: String,
+    /// Its partition.
+    #[arg(short, long)]
+    partition: u32,
+    /// Its offset.
+    #[arg(short, long)]
+    offset: i64,
+    /// The target topic. Default: the original topic for a dead letter, otherwise the message's own topic.
+    #[arg(long)]
+    to: Option<String>,
+}
+
+impl MessageCommand {
+    /// Runs the command.
+    ///
+    /// # Errors
+    /// The topic is unknown or cannot be read, or there is no such message.
+    pub fn run(self) -> anyhow::Result<Exit> {
+        match self {
+            Self::Query(command) => block_on(query(command))?,
+            Self::Trace(command) => block_on(trace(command))?,
+            Self::Resend(command) => block_on(resend(command))?,
+        }
+        Ok(Exit::Success)
+    }
+}
+
+impl SearchArgs {
+    fn query(&self, limit: u32) -> anyhow::Result<SearchQuery> {
+        let parse = |option: &str, time: &Option<String>| {
+            time.as_deref().map(parse_ms).transpose().with_context(|| option.to_owned())
+        };
+        let (since, until_ms) = (parse("--since", &self.since)?, parse("--until", &self.until)?);
+        if let (Some(since), Some(until)) = (since, until_ms) {
+            ensure!(
+                since <= until,
+                "--since {} is later than --until {}: expected the earlier time first",
+                format_ms(since),
+                format_ms(until)
+            );
+        }
+        Ok(SearchQuery { id: self.id.clone(), key: self.key.clone(), since_ms: since, until_ms, limit: Some(limit) })
+    }
+
+    async fn search(&self, connection: &ConnectionArgs, limit: u32) -> anyhow::Result<(Api, SearchResult)> {
+        let query = self.query(limit)?;
+        let api = connection.api().await?;
+        let found: SearchResult = api.query(&format!("/topics/{}/messages", segment(&self.topic)), &query).await?;
+        warn(&found.warnings);
+        Ok((api, found))
+    }
+
+    /// The error for an empty result, with the query and a likely reason.
+    fn not_found(&self, found: &SearchResult) -> anyhow::Error {
+        let (what, wanted) = match (&self.id, &self.key) {
+            (Some(id), _) => ("id", id.as_str()),
+            (None, key) => ("key", key.as_deref().unwrap_or_default()),
+        };
+        if !found.warnings.is_empty() {
+            return anyhow!("the search is incomplete, and found no message with the {what} {wanted:?}");
+        }
+        let reason = match (found.since_ms, &self.id) {
+            _ if self.since.is_some() || self.until.is_some() => {
+                "nothing before --since or after --until was searched".to_owned()
+            }
+            (Some(since), _) => {
+                let from = format_ms(since);
+                format!(
+                    "nothing before {from} was searched, based on the id's creation time; use --since TIME to start earlier"
+                )
+            }
+            (None, Some(_)) => {
+                "check that the id is complete: RocketMQ 5 ids have 34 hexadecimal digits and start with 01".to_owned()
+            }
+            (None, None) => "keys must match exactly and are case-sensitive".to_owned(),
+        };
+        let searched = count(found.searched_records, "record");
+        anyhow!("topic {:?} has no message with the {what} {wanted:?} ({searched} searched); {reason}", self.topic)
+    }
+}
+
+fn record_path(topic: &str, partition: u32, offset: i64) -> String {
+    format!("/topics/{}/partitions/{partition}/records/{offset}", segment(topic))
+}
+
+/// A key or a value as text for a terminal.
+pub(crate) fn shown(payload: &Payload) -> String {
+    match payload {
+        Payload::Text(text) => text.lines().map(printable).collect::<Vec<_>>().join("\n"),
+        Payload::Hex { hex } => format!("0x{}", printable(hex)),
+        other => serde_json::to_string(other).expect("a payload is plain data"),
+    }
+}
+
+async fn query(command: QueryCommand) -> anyhow::Result<()> {
+    let (_, found) = command.search.search(&command.connection, command.max).await?;
+    let mut out = Out::default();
+    if command.output.is_json() {
+        out.json(&found.records)?;
+    }
+    if found.records.is_empty() {
+        return Err(command.search.not_found(&found));
+    }
+    if command.output.is_json() {
+        return Ok(());
+    }
+    let mut table = Table::new(&[">PARTITION", ">OFFSET", "TIME", "KEY", ">BYTES", "ID"]).unwrapped(2).unwrapped(5);
+    for record in &found.records {
+        table.row(vec![
+            record.partition.to_string(),
+            record.offset.to_string(),
+            format_ms(record.timestamp_ms),
+            or_dash(record.key.as_ref().map(shown)),
+            record.value_bytes.to_string(),
+            or_dash(record.message.message_id.as_ref()),
+        ]);
+    }
+    out.table(&table)?;
+    let (messages, searched) = (count(found.records.len() as u64, "message"), count(found.searched_records, "record"));
+    out.line(&format!("{messages} in {searched} of topic {}", command.search.topic))
+}
+
+async fn trace(command: TraceCommand) -> anyhow::Result<()> {
+    let (api, found) = command.search.search(&command.connection, 1).await?;
+    let first = found.records.first().ok_or_else(|| command.search.not_found(&found))?;
+    let trace: Trace = api.get(&format!("{}/trace", record_path(&found.topic, first.partition, first.offset))).await?;
+    warn(&trace.warnings);
+    let mut out = Out::default();
+    if command.output.is_json() {
+        return out.json(&trace);
+    }
+    let (record, message) = (&trace.record, &trace.record.message);
+    let mut table = Table::new(&["FIELD", "VALUE"]);
+    let mut line = |what: &str, value: String| table.row(vec![what.to_owned(), value]);
+    line("message id", or_dash(message.message_id.as_ref()));
+    line("stored in", format!("topic {}, partition {}, offset {}", trace.topic, record.partition, record.offset));
+    line("leader node", or_unknown(trace.leader));
+    line("timestamp", format_ms(record.timestamp_ms));
+    line("sent by", or_dash(message.born_host.as_ref()));
+    let stored = or_dash(message.store_ms.map(format_ms));
+    line("received by", format!("{} at {stored}", or_dash(message.store_host.as_ref())));
+    let (key, tag) = (or_dash(record.key.as_ref().map(shown)), or_dash(message.tag.as_ref()));
+    line("key, keys, tag", format!("{key}; {}; {tag}", message.keys.join(" ")));
+    for (name, value) in &message.properties {
+        line(&format!("property {name}"), format!("{value:?}"));
+    }
+    for event in &trace.events {
+        line(&event.event, described(event));
+    }
+    for row in &trace.groups {
+        let how = if row.is_past { "has consumed it" } else { "has not committed past it" };
+        line(&format!("group {}", row.group), format!("{how}, is at offset {}", row.committed));
+    }
+    line("body", format!("{} bytes", record.value_bytes));
+    out.table(&table)?;
+    record.value.as_ref().map_or(Ok(()), |body| out.line(&shown(body)))
+}
+
+fn described(event: &TraceEvent) -> String {
+    let client = event.client.as_ref().map(|client| format!(", client {client}")).unwrap_or_default();
+    let attempt = event.attempt.map(|attempt| format!(", attempt {attempt}")).unwrap_or_default();
+    format!("{}, group {}{client}{attempt}", format_ms(event.time_ms), or_dash(event.group.as_ref()))
+}
+
+async fn resend(command: ResendCommand) -> anyhow::Result<()> {
+    let ResendCommand { connection, output, topic, partition, offset, to } = command;
+    let path = format!("{}/resend", record_path(&topic, partition, offset));
+    let sent: Resent = connection.api().await?.post(&path, &Resend { to }).await?;
+    let place = sent.offset.map_or("delayed".to_owned(), |offset| format!("offset {offset}"));
+    let line = format!("sent to topic {}, partition {}, {place}", sent.topic, sent.partition);
+    output.print(&sent, &format!("{line}; the message at offset {offset} of {topic} is unchanged"))
+}

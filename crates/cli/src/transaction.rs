@@ -1,0 +1,246 @@
+//! `duolog transaction`: list, describe and end Kafka's transactions and RocketMQ's half messages.
+
+use anyhow::{bail, ensure};
+use clap::{Args, Subcommand};
+use duolog_admin_api::{
+    ErrorCode, HalfMessage, HalfMessageDetails, KafkaTransaction, ListQuery, Transactions, segment,
+};
+use serde::Serialize;
+use serde_json::json;
+
+use crate::arguments::OutputArgs;
+use crate::connection::{Api, ConnectionArgs, Retry, is_outage};
+use crate::exit::Exit;
+use crate::message::shown;
+use crate::output::{Out, OutputFormat, Table, count, or_dash, word};
+use crate::run::{block_on, confirm};
+use crate::time::format_ms;
+
+/// The most rows of each kind that the admin API returns.
+const ROWS_MAX: u32 = 10_000;
+
+/// Manages unfinished transactions of Kafka and RocketMQ producers.
+#[derive(Debug, Subcommand)]
+pub enum TransactionCommand {
+    /// Lists Kafka transactions that are not complete, and half messages: open, given up, and recently rolled back.
+    #[command(visible_alias = "ls")]
+    List(ListCommand),
+    /// Shows a Kafka transactional id, or a half message with its properties and body.
+    Describe(DescribeCommand),
+    /// Commits an open half message, so that it is delivered.
+    Commit(EndCommand),
+    /// Aborts a Kafka transaction and fences its producer, or rolls back an open half message.
+    #[command(visible_alias = "rollback")]
+    Abort(EndCommand),
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  duolog transaction list
+  duolog transaction list --topic orders --output json | jq '.[] | select(.state == \"open\" and .checks > 3) | .id'")]
+pub struct ListCommand {
+    #[command(flatten)]
+    connection: ConnectionArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+    /// Only those of this topic.
+    #[arg(short, long)]
+    topic: Option<String>,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  duolog transaction describe billing-1
+  duolog transaction describe SAcHBwcHBwcHBwcHBwcHBwcAAAAD...")]
+pub struct DescribeCommand {
+    #[command(flatten)]
+    connection: ConnectionArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+    /// A Kafka transactional id, or the transaction id of a half message.
+    id: String,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  duolog transaction commit SAcHBwcHBwcHBwcHBwcHBwcAAAAD...
+  duolog transaction abort billing-1 --yes
+
+The outcome is final: a later, conflicting request from the producer is rejected.")]
+pub struct EndCommand {
+    #[command(flatten)]
+    connection: ConnectionArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+    /// Kafka transactional ids, or transaction ids of half messages.
+    #[arg(required = true)]
+    ids: Vec<String>,
+    /// Do not ask for confirmation.
+    #[arg(short, long)]
+    yes: bool,
+}
+
+impl TransactionCommand {
+    /// Runs the command.
+    ///
+    /// # Errors
+    /// No node is reachable, or a transaction is unknown or has ended with the opposite outcome.
+    pub fn run(self) -> anyhow::Result<Exit> {
+        match self {
+            Self::List(command) => block_on(list(command))?,
+            Self::Describe(command) => block_on(describe(command))?,
+            Self::Commit(command) => block_on(end(command, "commit", "committed"))?,
+            Self::Abort(command) => block_on(end(command, "abort", "aborted"))?,
+        }
+        Ok(Exit::Success)
+    }
+}
+
+/// A transaction in JSON output.
+#[derive(Serialize)]
+#[serde(tag = "kind", rename_all = "lowercase")]
+enum Kind<'a, R> {
+    Kafka(&'a KafkaTransaction),
+    Rocketmq(&'a R),
+}
+
+/// The transaction that an id names.
+enum Found {
+    Kafka(KafkaTransaction),
+    Half(Box<HalfMessageDetails>),
+}
+
+async fn list(command: ListCommand) -> anyhow::Result<()> {
+    let query = ListQuery { topic: command.topic, limit: Some(ROWS_MAX) };
+    let Transactions { kafka, half_messages, truncated, warnings, .. } =
+        command.connection.api().await?.query("/transactions", &query).await?;
+    let mut out = Out::default();
+    if command.output.is_json() {
+        out.json(&kafka.iter().map(Kind::Kafka).chain(half_messages.iter().map(Kind::Rocketmq)).collect::<Vec<_>>())?;
+    } else {
+        if !kafka.is_empty() {
+            out.table(&kafka_table(&kafka))?;
+        }
+        out.line(&count(kafka.len() as u64, "Kafka transaction"))?;
+        if !half_messages.is_empty() {
+            out.table(&half_table(&half_messages))?;
+        }
+        out.line(&count(half_messages.len() as u64, "half message"))?;
+    }
+    // A script must not mistake the list for complete.
+    ensure!(warnings.is_empty(), "the list is incomplete: {}", warnings.join("; "));
+    ensure!(!truncated, "the list is incomplete: it ends after {ROWS_MAX} rows of a kind; select fewer with --topic");
+    Ok(())
+}
+
+fn kafka_table(transactions: &[KafkaTransaction]) -> Table {
+    let mut table = Table::new(&["TRANSACTIONAL ID", "STATE", "STARTED", ">PARTITIONS", ">GROUPS"]).unwrapped(0);
+    for KafkaTransaction { id, state, started_ms, partitions, groups, .. } in transactions {
+        let (started, partitions) = (or_dash(started_ms.map(format_ms)), partitions.values().flatten().count());
+        table.row(vec![id.clone(), state.clone(), started, partitions.to_string(), groups.len().to_string()]);
+    }
+    table
+}
+
+fn half_table(messages: &[HalfMessage]) -> Table {
+    let mut table = Table::new(&["TOPIC", "STATE", ">CHECKS", "ID"]).unwrapped(3);
+    for message in messages {
+        table.row(vec![message.topic.clone(), word(message.state), or_dash(message.checks), message.id.clone()]);
+    }
+    table
+}
+
+/// Looks up a transactional id, and then a half message. Each kind works while the other is unavailable.
+async fn find(api: &Api, id: &str) -> anyhow::Result<Found> {
+    let of_kafka = format!("/transactions/kafka/{}", segment(id));
+    let first = match api.with(api.limit(), Retry::Never).get(&of_kafka).await {
+        Ok(transaction) => return Ok(Found::Kafka(transaction)),
+        Err(error) => error,
+    };
+    match api.get(&format!("/transactions/half/{}", segment(id))).await {
+        Ok(details) => Ok(Found::Half(details)),
+        Err(error) if error.code != ErrorCode::InvalidRequest => Err(error.into()),
+        Err(_) if is_outage(&first) => Ok(Found::Kafka(api.get(&of_kafka).await?)),
+        Err(_) if first.code == ErrorCode::NotFound => bail!(
+            "{id:?} is not a known transactional id, nor the id of a half message; `duolog transaction list` shows them"
+        ),
+        Err(_) => Err(first.into()),
+    }
+}
+
+async fn describe(command: DescribeCommand) -> anyhow::Result<()> {
+    let mut out = Out::default();
+    match (find(&command.connection.api().await?, &command.id).await?, command.output.output) {
+        (Found::Kafka(transaction), OutputFormat::Json) => out.json(&Kind::<()>::Kafka(&transaction)),
+        (Found::Kafka(transaction), OutputFormat::Table) => out.table(&kafka_details(&transaction)),
+        (Found::Half(details), OutputFormat::Json) => out.json(&Kind::Rocketmq(&*details)),
+        (Found::Half(details), OutputFormat::Table) => {
+            out.table(&half_details(&details))?;
+            details.value.as_ref().map_or(Ok(()), |body| out.line(&shown(body)))
+        }
+    }
+}
+
+fn kafka_details(transaction: &KafkaTransaction) -> Table {
+    let mut table = Table::new(&["FIELD", "VALUE"]);
+    let mut line = |what: &str, value: String| table.row(vec![what.to_owned(), value]);
+    line("transactional id", transaction.id.clone());
+    line("state", transaction.state.clone());
+    line("producer", format!("id {}, epoch {}", transaction.producer_id, transaction.producer_epoch));
+    line("timeout", format!("{} ms", transaction.timeout_ms));
+    line("started", or_dash(transaction.started_ms.map(format_ms)));
+    let partitions = transaction.partitions.iter();
+    let partitions = partitions.flat_map(|(topic, all)| all.iter().map(move |number| format!("{topic}-{number}")));
+    line("partitions", partitions.collect::<Vec<_>>().join(" "));
+    line("groups", transaction.groups.join(" "));
+    table
+}
+
+fn half_details(details: &HalfMessageDetails) -> Table {
+    let message = &details.half_message;
+    let mut table = Table::new(&["FIELD", "VALUE"]);
+    let mut line = |what: &str, value: String| table.row(vec![what.to_owned(), value]);
+    line("id", message.id.clone());
+    line("topic", format!("{}, partition {}", message.topic, message.partition));
+    line("state", word(message.state));
+    line("checks", or_dash(message.checks));
+    line("next check", or_dash(message.next_check_ms.map(format_ms)));
+    line("kept until", or_dash(message.kept_until_ms.map(format_ms)));
+    line("message id", message.message_id.clone());
+    line("born", format!("{} at {:?}", or_dash(message.born_ms.map(format_ms)), details.born_host));
+    line("tag", or_dash(details.tag.as_ref()));
+    line("keys", details.keys.join(" "));
+    for (name, value) in &details.properties {
+        line(&format!("property {name}"), format!("{value:?}"));
+    }
+    line("body", format!("{} bytes", details.value_bytes));
+    table
+}
+
+async fn end(command: EndCommand, verb: &str, done: &str) -> anyhow::Result<()> {
+    let api = command.connection.api().await?;
+    let (ids, is_commit) = (&command.ids, verb == "commit");
+    let mut requests = Vec::new();
+    for id in ids {
+        let (kind, action) = match find(&api, id).await? {
+            Found::Kafka(_) if is_commit => bail!("{id:?} is a Kafka transactional id: only its producer can commit"),
+            Found::Kafka(_) => ("kafka", "abort"),
+            Found::Half(_) => ("half", if is_commit { "commit" } else { "rollback" }),
+        };
+        requests.push((id, format!("/transactions/{kind}/{}/{action}", segment(id))));
+    }
+    if !command.yes {
+        confirm(&format!("this irreversibly ends {}", count(ids.len() as u64, "transaction")), verb)?;
+    }
+    let mut out = Out::default();
+    for (id, path) in requests {
+        api.post::<()>(&path, &()).await?;
+        if command.output.output == OutputFormat::Table {
+            out.line(&format!("{done}: {id}"))?;
+        }
+    }
+    match command.output.output {
+        OutputFormat::Json => out.json(&json!({ "ended": ids, "as": verb })),
+        OutputFormat::Table => Ok(()),
+    }
+}

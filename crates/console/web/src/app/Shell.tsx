@@ -1,0 +1,161 @@
+// The navigation, the cluster's health, and the page that the route names.
+
+import { useEffect, useRef } from "preact/hooks";
+import { api, call, isConnected, needsLogin } from "../api/client";
+import { type Live, useLive } from "../api/live";
+import type { Cluster, Identity } from "../api/schema";
+import { DurabilityPage } from "../durability/DurabilityPage";
+import { GroupPage } from "../groups/GroupPage";
+import { GroupsPage } from "../groups/GroupsPage";
+import { HEALTH, OverviewPage } from "../overview/OverviewPage";
+import { SecurityPage } from "../security/SecurityPage";
+import { TopicPage } from "../topics/TopicPage";
+import { TopicDefaultsPage, TopicsPage } from "../topics/TopicsPage";
+import { TransactionsPage } from "../transactions/TransactionsPage";
+import { Overlays } from "../ui/dialog";
+import { Icon } from "../ui/Icon";
+import { Page } from "../ui/layout";
+import { href, route } from "../ui/route";
+import { isDark, toggleScheme } from "../ui/scheme";
+import { Badge, Notice } from "../ui/status";
+
+const SECTIONS = [
+  ["overview", "Overview"],
+  ["durability", "Durability"],
+  ["topics", "Topics"],
+  ["groups", "Consumer groups"],
+  ["transactions", "Transactions"],
+  ["security", "Security"],
+] as const;
+
+function page([section, name, tab]: string[], identity: Identity, cluster: Live<Cluster>) {
+  switch (section || "overview") {
+    case "overview":
+      return <OverviewPage cluster={cluster} />;
+    case "durability":
+      return <DurabilityPage topic={name} />;
+    case "topics":
+      return name ? <TopicPage key={name} name={name} tab={tab} /> : <TopicsPage />;
+    case "topic-defaults":
+      return <TopicDefaultsPage />;
+    case "groups":
+      return name === undefined ? <GroupsPage /> : <GroupPage key={name} id={name} tab={tab} />;
+    case "transactions":
+      return <TransactionsPage />;
+    case "security":
+      return <SecurityPage identity={identity} tab={name} />;
+    default:
+      return (
+        <Page title="Page not found">
+          <a href={href(["overview"])}>Go to the overview</a>
+        </Page>
+      );
+  }
+}
+
+function focusFilter(event: KeyboardEvent) {
+  if (event.key !== "/" || (event.target as Element).closest("input, textarea, select, dialog")) return;
+  const filter = document.querySelector<HTMLElement>("main input[type=search]");
+  if (filter) event.preventDefault();
+  filter?.focus();
+}
+
+async function logOut() {
+  await call(api.DELETE("/api/v1/session"));
+  needsLogin.value = true;
+}
+
+export function Shell({ identity }: { identity: Identity }) {
+  const { path } = route.value;
+  const section = path[0] === "topic-defaults" ? "topics" : path[0] || "overview";
+  const cluster = useLive(() => call(api.GET("/api/v1/cluster")), [], section === "overview" ? 2000 : 4000);
+  const health = cluster.data && (cluster.error ? undefined : HEALTH[cluster.data.health.status]);
+  const main = useRef<HTMLElement>(null);
+
+  useEffect(() => {
+    addEventListener("keydown", focusFilter);
+    return () => removeEventListener("keydown", focusFilter);
+  }, []);
+  // Another page starts at its top. Another tab of the same page keeps the position.
+  useEffect(() => {
+    scrollTo(0, 0);
+    if (document.activeElement === document.body) main.current?.focus({ preventScroll: true });
+  }, [path[0], path[1]]);
+
+  return (
+    <div class="shell">
+      <button type="button" class="button skip" onClick={() => main.current?.focus()}>
+        Skip to the page
+      </button>
+      <aside class="sidebar">
+        <a class="brand" href={href(["overview"])}>
+          <img src="assets/icon.svg" alt="" width="26" height="26" /> Duolog
+        </a>
+        <a class="cluster" href={href(["overview"])}>
+          <span class="cut">
+            <small>Cluster</small> {identity.cluster_name}
+          </span>
+          {cluster.data && <Badge tone={health?.tone}>{health?.label ?? "Unknown"}</Badge>}
+        </a>
+        <nav aria-label="Pages">
+          {SECTIONS.map(([name, label]) => (
+            <a href={href([name])} aria-current={name === section ? "page" : undefined}>
+              <Icon name={name} /> {label}
+            </a>
+          ))}
+        </nav>
+        <footer>
+          <span class="cut">
+            {identity.method === "none" ? "No login" : identity.user}
+            <small>
+              Node {identity.node_id} ·{" "}
+              <a href="assets/licences.txt" title="Third-party licences">{`v${identity.version}`}</a>
+            </small>
+          </span>
+          <button
+            type="button"
+            class="button quiet"
+            aria-label="Dark theme"
+            title="Dark theme"
+            aria-pressed={isDark.value}
+            onClick={toggleScheme}
+          >
+            <Icon name="theme" />
+          </button>
+          {identity.method === "cookie" && (
+            <button type="button" class="button quiet" aria-label="Log out" title="Log out" onClick={logOut}>
+              <Icon name="logout" />
+            </button>
+          )}
+        </footer>
+      </aside>
+      <main ref={main} tabIndex={-1}>
+        {!isConnected.value && <Disconnected nodeId={identity.node_id} cluster={cluster.data} />}
+        {page(path, identity, cluster)}
+      </main>
+      <Overlays />
+    </div>
+  );
+}
+
+/** Offers the same page on the other nodes. */
+function Disconnected({ nodeId, cluster }: { nodeId: number; cluster?: Cluster }) {
+  const others = cluster?.nodes.filter((node) => node.id !== nodeId && node.http_address) ?? [];
+  return (
+    <div class="disconnected">
+      <Notice tone="bad">
+        <p>
+          <strong>Node {nodeId}, which serves this console, does not respond.</strong> The values below are out of date.
+          The console keeps trying.
+        </p>
+        <p class="row">
+          {others.map((node) => (
+            <a class="button small" href={`${location.protocol}//${node.http_address}/${location.hash}`}>
+              Continue on node {node.id}
+            </a>
+          ))}
+        </p>
+      </Notice>
+    </div>
+  );
+}

@@ -1,0 +1,196 @@
+import { useMemo } from "preact/hooks";
+import { api, call, groupPath, type Maybe } from "../api/client";
+import { type History, intervalFor, record, useLive, useReloadingState } from "../api/live";
+import type { GroupDetails, GroupOffset, Member } from "../api/schema";
+import { Chart } from "../ui/Chart";
+import { ConfigTable } from "../ui/Configs";
+import { DialogButton, FormDialog } from "../ui/dialog";
+import { compact, count, ranges } from "../ui/format";
+import { Card, Figures, Page, Tabs } from "../ui/layout";
+import { href, navigate } from "../ui/route";
+import { Empty, known, Loaded, NONE, Warnings } from "../ui/status";
+import { type Column, PAGE_ROWS, Pager, Table } from "../ui/Table";
+import { DeadLetters } from "./DeadLetters";
+import { GroupState, PROTOCOLS } from "./GroupsPage";
+import { ResetOffsets } from "./ResetOffsets";
+
+const TABS = { offsets: "Offsets", members: "Members", "dead-letters": "Dead letters", configs: "Configuration" };
+const SPAN_MS = 600_000;
+const SPAN_MIN_MS = 60_000;
+
+type Details = GroupDetails & { lags: History<Maybe<number>> };
+
+export function GroupPage({ id, tab = "offsets" }: { id: string; tab?: string }) {
+  const params = groupPath(id);
+  const [skip, setSkip] = useReloadingState(0);
+  async function load(previous?: Details): Promise<Details> {
+    const query = { skip, limit: PAGE_ROWS };
+    const details = await call(api.GET("/api/v1/groups/{group}", { params: { ...params, query } }));
+    return { ...details, lags: record(previous?.lags, details.group.lag, SPAN_MS, 25_000) };
+  }
+  const live = useLive(load, [id], (details) => intervalFor(details.offsets_total / 10));
+  return (
+    <Page
+      title={id}
+      parent={{ label: "Consumer groups", href: href(["groups"]) }}
+      actions={
+        live.data && (
+          <>
+            <DialogButton class="danger" dialog={<DeleteGroup id={id} />}>
+              Delete
+            </DialogButton>
+            <DialogButton class="primary" dialog={<ResetOffsets group={live.data.group} />}>
+              Reset offsets
+            </DialogButton>
+          </>
+        )
+      }
+    >
+      <Loaded live={live}>
+        {({ group, strategy, members, offsets, offsets_total, dead_letters, warnings, lags }) => (
+          <>
+            <Warnings of={warnings} />
+            <Figures
+              of={[
+                ["State", <GroupState state={group.state} />],
+                ["Protocol", PROTOCOLS[group.protocol]],
+                ["Members", known(group.members, count)],
+                ["Assignment", strategy || NONE],
+                ["Coordinator", known(group.coordinator, (node) => `Node ${node}`)],
+                dead_letters && ["Dead letters", known(dead_letters.records, count)],
+              ]}
+            />
+            <LagChart lags={lags} />
+            <Tabs tabs={TABS} current={tab} href={(tab) => href(["groups", id, tab])} />
+            {tab === "offsets" && (
+              <Card>
+                <Table
+                  label="Offsets"
+                  columns={offsetColumns(members)}
+                  rows={offsets}
+                  rowKey={(row) => `${row.topic}/${row.partition}`}
+                  empty={<Empty title="No committed offsets" />}
+                />
+                <Pager skip={skip} total={offsets_total} onChange={setSkip} />
+              </Card>
+            )}
+            {tab === "members" && (
+              <Card>
+                <Table
+                  label="Members"
+                  columns={MEMBER_COLUMNS}
+                  rows={members}
+                  rowKey={(member) => member.member_id}
+                  empty={
+                    <Empty
+                      icon="groups"
+                      title={group.members == null ? "The members are unknown" : "No consumer is connected"}
+                    />
+                  }
+                />
+              </Card>
+            )}
+            {tab === "dead-letters" && <DeadLetters group={id} />}
+            {tab === "configs" && (
+              <ConfigTable
+                own="group"
+                load={() => call(api.GET("/api/v1/groups/{group}/configs", { params }))}
+                alter={(body) => call(api.PATCH("/api/v1/groups/{group}/configs", { params, body }))}
+              />
+            )}
+          </>
+        )}
+      </Loaded>
+    </Page>
+  );
+}
+
+function LagChart({ lags }: { lags: Details["lags"] }) {
+  const timesMs = useMemo(() => lags.map((point) => point.timeMs), [lags]);
+  return (
+    <Chart
+      title="Lag"
+      hint="since this page was opened"
+      timesMs={timesMs}
+      spanMs={Math.max(SPAN_MIN_MS, timesMs.at(-1)! - timesMs[0]!)}
+      format={count}
+      formatAxis={compact}
+      minTop={10}
+      height={120}
+      emptyText="Unknown, because nothing is committed or a leader is missing"
+      series={[{ label: "Records", colour: "--series-1", isFilled: true, values: lags.map((point) => point.value) }]}
+    />
+  );
+}
+
+const offsetColumns = (members: Member[]): Column<GroupOffset>[] => [
+  { title: "Topic", cell: (row) => <a href={href(["topics", row.topic])}>{row.topic}</a> },
+  { title: "Partition", kind: "number", cell: (row) => row.partition },
+  {
+    title: "Consumer",
+    kind: "fill",
+    cell(row) {
+      const member = members.find((member) => member.member_id === row.member_id);
+      return member ? <span title={member.member_id}>{`${member.client_id} on ${member.host}`}</span> : NONE;
+    },
+  },
+  {
+    title: "Committed",
+    kind: "number",
+    cell: ({ topic, partition, committed }) =>
+      committed == null ? (
+        NONE
+      ) : (
+        <a
+          href={href(["topics", topic, "messages"], { show: "offset", at: committed, partition })}
+          title="Show the group's next messages"
+        >
+          {count(committed)}
+        </a>
+      ),
+  },
+  { title: "High watermark", kind: "number", cell: (row) => known(row.high_watermark, count) },
+  { title: "Lag", kind: "number", cell: (row) => (row.committed == null ? NONE : known(row.lag, count)) },
+];
+
+const MEMBER_COLUMNS: Column<Member>[] = [
+  {
+    title: "Client",
+    sort: (member) => member.client_id,
+    cell: (member) => (
+      <>
+        {member.client_id}
+        <small class="mono">{member.instance_id ?? member.member_id}</small>
+      </>
+    ),
+  },
+  { title: "Host", sort: (member) => member.host, cell: (member) => member.host },
+  {
+    title: "Assigned partitions",
+    kind: "wrap",
+    cell({ assignment }) {
+      const topics = Object.entries(assignment).map(([topic, partitions]) => (
+        <div>
+          <a href={href(["topics", topic])}>{topic}</a> {ranges(partitions)}
+        </div>
+      ));
+      return topics.length > 0 ? topics : NONE;
+    },
+  },
+];
+
+function DeleteGroup({ id }: { id: string }) {
+  async function submit() {
+    await call(api.DELETE("/api/v1/groups/{group}", { params: groupPath(id) }));
+    navigate(href(["groups"]));
+    return `Deleted the group ${id}`;
+  }
+  return (
+    <FormDialog title={`Delete ${id}?`} action="Delete group" isDestructive onSubmit={submit}>
+      <p>
+        This deletes the group's committed offsets. Its Kafka consumers then start where <code>auto.offset.reset</code>{" "}
+        says. RocketMQ consumers keep their position.
+      </p>
+    </FormDialog>
+  );
+}

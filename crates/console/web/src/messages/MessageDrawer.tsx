@@ -1,0 +1,159 @@
+// One message: its content, its trace, and sending it again.
+
+import { api, call, segment, topicPath } from "../api/client";
+import { useLive } from "../api/live";
+import type { Record, Trace } from "../api/schema";
+import { Dialog, DialogButton, type Fields, FormDialog } from "../ui/dialog";
+import { Input } from "../ui/fields";
+import { capitalize, count, timestamp } from "../ui/format";
+import { Properties } from "../ui/layout";
+import { href } from "../ui/route";
+import { Badge, Loaded, Warnings } from "../ui/status";
+import { preview } from "./payload";
+import { PayloadView, VALUE_BYTES_SHOWN } from "./PayloadView";
+
+interface MessageProps {
+  topic: string;
+  record: Record;
+}
+
+const HEADER_CHARACTERS_SHOWN = 4096;
+
+const recordPath = ({ topic, record }: MessageProps) => ({
+  path: { topic: segment(topic), partition: record.partition, offset: record.offset },
+});
+
+/** Where a dead letter came from. */
+export function originOf(record: Record, part: "TOPIC" | "PARTITION" | "OFFSET" = "TOPIC"): string | undefined {
+  const value = record.headers.findLast((header) => header.name === `DLQ_ORIGIN_${part}`)?.value;
+  return typeof value === "string" ? value : undefined;
+}
+
+async function withWholeValue({ topic, record }: MessageProps): Promise<Record> {
+  if (!record.truncated) return record;
+  const query = {
+    partition: record.partition,
+    offset: String(record.offset),
+    limit: 1,
+    value_bytes_max: VALUE_BYTES_SHOWN,
+  };
+  const { records } = await call(api.GET("/api/v1/topics/{topic}/records", { params: { ...topicPath(topic), query } }));
+  return records.find(({ offset }) => offset === record.offset) ?? record;
+}
+
+export function MessageDrawer(props: MessageProps) {
+  const { topic, record } = props;
+  const { message, headers } = record;
+  const { value } = useLive(() => withWholeValue(props), [], null).data ?? record;
+  const trace = useLive(
+    () =>
+      call(
+        api.GET("/api/v1/topics/{topic}/partitions/{partition}/records/{offset}/trace", { params: recordPath(props) }),
+      ),
+    [],
+    null,
+  );
+  const origin = originOf(record);
+  const position = {
+    show: "offset",
+    at: originOf(record, "OFFSET") ?? "0",
+    partition: originOf(record, "PARTITION") ?? "",
+  };
+  return (
+    <Dialog title={`Message at offset ${record.offset}`} shape="drawer">
+      <div class="dialog-body">
+        <Properties
+          of={[
+            ["Stored in", `${topic}, partition ${record.partition}`],
+            ["Timestamp", timestamp(record.timestamp_ms)],
+            [
+              "Key",
+              <span class={record.key == null ? "mono muted" : "mono"}>
+                {preview(record.key, HEADER_CHARACTERS_SHOWN)}
+              </span>,
+            ],
+            message.message_id && ["Message id", <span class="mono">{preview(message.message_id)}</span>],
+            message.keys.length > 0 && ["Message keys", preview(message.keys.join(", "))],
+            message.tag && ["Tag", preview(message.tag)],
+            origin && [
+              "Dead letter of",
+              <a href={href(["topics", origin, "messages"], position)}>the message in {origin}</a>,
+            ],
+          ]}
+        />
+        <PayloadView value={value} size={record.value_bytes} />
+        <section class="section" aria-label="Headers">
+          <h3>Headers</h3>
+          {headers.length === 0 && <p class="muted">The message has no headers.</p>}
+          <div class="mono">
+            <Properties
+              of={headers.map((header) => [preview(header.name), preview(header.value, HEADER_CHARACTERS_SHOWN)])}
+            />
+          </div>
+        </section>
+        <section class="section" aria-label="Trace">
+          <h3>Trace</h3>
+          <Loaded live={trace}>{(trace) => <TraceView trace={trace} />}</Loaded>
+        </section>
+      </div>
+      <footer>
+        <DialogButton dialog={<Resend {...props} />}>Resend</DialogButton>
+      </footer>
+    </Dialog>
+  );
+}
+
+function TraceView({ trace }: { trace: Trace }) {
+  const { message, timestamp_ms, partition } = trace.record;
+  const step = (timeMs: number, title: string, detail: string) => (
+    <li>
+      <time>{timestamp(timeMs)}</time> <strong>{title}</strong> <span class="muted">{preview(detail)}</span>
+    </li>
+  );
+  return (
+    <>
+      <Warnings of={trace.warnings} />
+      <ol class="timeline">
+        {step(message.born_ms ?? timestamp_ms, "Produced", message.born_host ? `by ${message.born_host}` : "")}
+        {message.store_ms != null && step(message.store_ms, "Stored", `in partition ${partition}`)}
+        {trace.events.map(({ time_ms, event, group, client, attempt }) => {
+          const details = [group && `group ${group}`, client && `client ${client}`, attempt && `attempt ${attempt}`];
+          return step(time_ms, capitalize(event.replace("-", " ")), details.filter(Boolean).join(", "));
+        })}
+      </ol>
+      <ul class="progress">
+        {trace.groups.map(({ group, committed, is_past }) => (
+          <li>
+            <Badge tone={is_past ? "ok" : "neutral"}>{is_past ? "Consumed" : "Not committed yet"}</Badge>{" "}
+            <a href={href(["groups", group])}>{group}</a> <span class="muted">is at offset {count(committed)}</span>
+          </li>
+        ))}
+        {trace.groups.length === 0 && trace.warnings.length === 0 && (
+          <li class="muted">No consumer group has committed an offset in this partition.</li>
+        )}
+      </ul>
+      {trace.events.length === 0 && message.message_id && (
+        <p class="muted">
+          Deliveries to RocketMQ consumers are recorded if the topic has <code>duolog.trace=true</code>.
+        </p>
+      )}
+    </>
+  );
+}
+
+export function Resend(props: MessageProps) {
+  async function submit(fields: Fields) {
+    const request = { params: recordPath(props), body: { to: fields("to").trim() } };
+    const copy = await call(api.POST("/api/v1/topics/{topic}/partitions/{partition}/records/{offset}/resend", request));
+    return `Sent a copy to ${copy.topic}, partition ${copy.partition}`;
+  }
+  return (
+    <FormDialog title="Resend this message?" action="Resend" onSubmit={submit}>
+      <p>
+        Every consumer group of the target topic receives a copy, even if it has consumed the original. The original
+        stays where it is.
+      </p>
+      <Input label="Target topic" name="to" defaultValue={originOf(props.record) ?? props.topic} required />
+    </FormDialog>
+  );
+}

@@ -1,0 +1,56 @@
+import "./messages.css";
+import { useMemo, useState } from "preact/hooks";
+import type { Maybe } from "../api/client";
+import type { Payload } from "../api/schema";
+import { bytes } from "../ui/format";
+import { Segmented } from "../ui/layout";
+import { bytesOf, hexDump, jsonTokens, printable } from "./payload";
+
+/** More would make the page slow. */
+export const VALUE_BYTES_SHOWN = 256 * 1024;
+
+/** A value as JSON, text or hex. `size` is that of the whole value. */
+export function PayloadView({ value, size }: { value: Maybe<Payload>; size: number }) {
+  const { data, text, json } = useMemo(() => {
+    const data = bytesOf(value ?? "").subarray(0, VALUE_BYTES_SHOWN);
+    const text = new TextDecoder().decode(data);
+    return { data, text, json: typeof value === "string" ? jsonTokens(text) : undefined };
+  }, [value]);
+  const [choice, setChoice] = useState<string>();
+  const view = choice ?? (json ? "JSON" : typeof value === "string" ? "Text" : "Hex");
+
+  function content() {
+    if (view === "JSON" && json) return json.map(({ text, kind }) => (kind ? <span class={kind}>{text}</span> : text));
+    return view === "Hex" ? hexDump(data) : printable(text);
+  }
+
+  return (
+    <section class="section" aria-label="Value">
+      <header>
+        <h3>
+          Value{" "}
+          {value != null && (
+            <span class="muted">
+              {data.length < size ? `the first ${bytes(data.length)} of ${bytes(size)}` : bytes(size)}
+            </span>
+          )}
+        </h3>
+        {data.length > 0 && (
+          <Segmented
+            label="Format"
+            options={json ? ["JSON", "Text", "Hex"] : ["Text", "Hex"]}
+            value={view}
+            onChange={setChoice}
+          />
+        )}
+      </header>
+      {data.length > 0 ? (
+        <pre class={view === "Hex" ? "payload hex" : "payload"} tabIndex={0}>
+          {content()}
+        </pre>
+      ) : (
+        <p class="muted">{value == null ? "The value is null: the record is a tombstone." : "The value is empty."}</p>
+      )}
+    </section>
+  );
+}

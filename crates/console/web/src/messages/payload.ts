@@ -1,0 +1,63 @@
+// Keys, values and headers as text. They are untrusted, and are only ever rendered as text nodes.
+
+import type { Maybe } from "../api/client";
+import type { Payload } from "../api/schema";
+
+/** Responses contain only text and hex. */
+export function bytesOf(payload: Payload): Uint8Array {
+  if (typeof payload === "string") return new TextEncoder().encode(payload);
+  const digits = "hex" in payload ? payload.hex : "";
+  return Uint8Array.from(digits.match(/../g) ?? [], (pair) => parseInt(pair, 16));
+}
+
+/** Replaces the characters that are invisible or that reorder the text around them. */
+export function printable(text: string): string {
+  return text.replace(/[\0-\b\v\f\x0e-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]/g, "\ufffd");
+}
+
+/** The start of a payload for one line. */
+export function preview(payload: Maybe<Payload>, length = 300): string {
+  if (payload == null) return "null";
+  if (typeof payload === "string") return printable(payload.slice(0, length));
+  return `0x${"hex" in payload ? payload.hex.slice(0, length) : ""}`;
+}
+
+/** Sixteen bytes per line, with their offset and their ASCII characters. */
+export function hexDump(bytes: Uint8Array): string {
+  const lines = [];
+  for (let at = 0; at < bytes.length; at += 16) {
+    const line = [...bytes.subarray(at, at + 16)];
+    const digits = line.map((byte) => byte.toString(16).padStart(2, "0")).join(" ");
+    const text = line.map((byte) => (byte >= 32 && byte < 127 ? String.fromCharCode(byte) : ".")).join("");
+    lines.push(`${at.toString(16).padStart(8, "0")}  ${digits.padEnd(47)}  ${text}`);
+  }
+  return lines.join("\n");
+}
+
+export interface Token {
+  text: string;
+  kind?: "key" | "string" | "literal";
+}
+
+const INDENT_MAX = 32;
+
+/** Indents a JSON object or array. Its tokens are kept as written, because parsing would round large numbers. */
+export function jsonTokens(text: string): Token[] | undefined {
+  try {
+    if (!(JSON.parse(text) instanceof Object)) return undefined;
+  } catch {
+    return undefined;
+  }
+  const words = text.match(/"(?:[^"\\]|\\.)*"|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s{}[\],:]+/g) ?? [];
+  let depth = 0;
+  const line = () => `\n${"  ".repeat(Math.min(depth, INDENT_MAX))}`;
+  return words.map((word, index): Token => {
+    if (word === "{" || word === "[") depth++;
+    if (word === "}" || word === "]") depth--;
+    if (["{", "[", ","].includes(word)) return { text: word + line() };
+    if (["}", "]"].includes(word)) return { text: line() + word };
+    if (word === ":") return { text: ": " };
+    if (!word.startsWith('"')) return { text: word, kind: "literal" };
+    return { text: printable(word), kind: words[index + 1] === ":" ? "key" : "string" };
+  });
+}

@@ -1,0 +1,133 @@
+import { api, call, topicPath } from "../api/client";
+import { intervalFor, useLive, useReloadingState } from "../api/live";
+import type { Partition, Topic } from "../api/schema";
+import { ModeName } from "../durability/modes";
+import { GroupTable } from "../groups/GroupsPage";
+import { MessageBrowser } from "../messages/MessageBrowser";
+import { SendMessage } from "../messages/SendMessage";
+import { ConfigTable } from "../ui/Configs";
+import { DialogButton } from "../ui/dialog";
+import { byteRate, bytes, count, rate } from "../ui/format";
+import { Card, Figures, Page, Tabs } from "../ui/layout";
+import { href } from "../ui/route";
+import { Badge, known, Loaded, Warnings } from "../ui/status";
+import { type Column, PAGE_ROWS, Pager, Table } from "../ui/Table";
+import { DeleteTopic, GrowTopic } from "./dialogs";
+import { TopicHealth } from "./TopicsPage";
+
+const TABS = { messages: "Messages", partitions: "Partitions", groups: "Consumer groups", configs: "Configuration" };
+
+export function TopicPage({ name, tab = "messages" }: { name: string; tab?: string }) {
+  const params = topicPath(name);
+  const [skip, setSkip] = useReloadingState(0);
+  const live = useLive(
+    () => call(api.GET("/api/v1/topics/{topic}", { params: { ...params, query: { skip, limit: PAGE_ROWS } } })),
+    [name],
+    ({ topic }) => intervalFor(topic.partitions / 10),
+  );
+  const topic = live.data?.topic;
+  return (
+    <Page
+      title={name}
+      parent={{ label: "Topics", href: href(["topics"]) }}
+      actions={
+        topic && (
+          <>
+            <DialogButton class="danger" dialog={<DeleteTopic topic={topic} />}>
+              Delete
+            </DialogButton>
+            <DialogButton dialog={<GrowTopic topic={topic} />}>Add partitions</DialogButton>
+            <DialogButton class="primary" dialog={<SendMessage topic={topic} />}>
+              Send message
+            </DialogButton>
+          </>
+        )
+      }
+    >
+      <Loaded live={live}>
+        {({ topic, partitions, warnings }) => (
+          <>
+            <Warnings of={warnings} />
+            <TopicFigures topic={topic} />
+            <Tabs tabs={TABS} current={tab} href={(tab) => href(["topics", name, tab])} />
+            {tab === "messages" && <MessageBrowser topic={topic} />}
+            {tab === "partitions" && (
+              <Card>
+                <Table
+                  label="Partitions"
+                  columns={partitionColumns(name)}
+                  rows={partitions}
+                  rowKey={(row) => row.partition}
+                  empty={null}
+                />
+                <Pager skip={skip} total={topic.partitions} onChange={setSkip} />
+              </Card>
+            )}
+            {tab === "groups" && <GroupTable topic={name} />}
+            {tab === "configs" && (
+              <ConfigTable
+                own="topic"
+                load={() => call(api.GET("/api/v1/topics/{topic}/configs", { params }))}
+                alter={(body) => call(api.PATCH("/api/v1/topics/{topic}/configs", { params, body }))}
+              />
+            )}
+          </>
+        )}
+      </Loaded>
+    </Page>
+  );
+}
+
+function TopicFigures({ topic }: { topic: Topic }) {
+  const traffic = (records: number, size: number) => (
+    <>
+      {rate(records)} <small>{byteRate(size)}</small>
+    </>
+  );
+  return (
+    <Figures
+      of={[
+        [
+          "Durability",
+          <a href={href(["durability", topic.name])}>
+            <ModeName durability={topic.durability} />
+          </a>,
+        ],
+        [
+          "Partitions",
+          <>
+            {count(topic.partitions)} <TopicHealth topic={topic} />
+          </>,
+        ],
+        ["Offsets", known(topic.retained_offsets, count)],
+        ["Size", known(topic.retained_bytes, bytes)],
+        ["Produced", known(topic.rates, (rates) => traffic(rates.records_in_per_second, rates.bytes_in_per_second))],
+        ["Consumed", known(topic.rates, (rates) => traffic(rates.records_out_per_second, rates.bytes_out_per_second))],
+      ]}
+    />
+  );
+}
+
+const partitionColumns = (topic: string): Column<Partition>[] => [
+  {
+    title: "Partition",
+    cell: ({ partition }) => <a href={href(["topics", topic, "messages"], { partition })}>Partition {partition}</a>,
+  },
+  { title: "Broker group", cell: (row) => row.broker_group },
+  { title: "Leader", cell: (row) => (row.leader == null ? <Badge tone="bad">Offline</Badge> : `Node ${row.leader}`) },
+  {
+    title: "Replicas",
+    kind: "fill",
+    cell: (row) => (
+      <span class="row">
+        {row.replicas.map((node) =>
+          row.in_sync_replicas.includes(node) ? <Badge>{node}</Badge> : <Badge tone="warn">{node} not in sync</Badge>,
+        )}
+      </span>
+    ),
+  },
+  { title: "Leader epoch", kind: "number", cell: (row) => row.leader_epoch },
+  { title: "First offset", kind: "number", cell: (row) => known(row.log_start_offset, count) },
+  { title: "High watermark", kind: "number", cell: (row) => known(row.high_watermark, count) },
+  { title: "Size", kind: "number", cell: (row) => known(row.retained_bytes, bytes) },
+];

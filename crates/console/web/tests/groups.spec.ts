@@ -1,0 +1,55 @@
+import { deadLetter, kafka, sendMessage } from "./support/clients";
+import { button, dialog, expect, row, submit, tab, test } from "./support/test";
+
+test("a Kafka group shows its member, and its offsets are reset after a preview @short", async ({ page, cluster }) => {
+  await cluster.api("POST", "/topics", { name: "payments", partitions: 1 });
+  await cluster.api("POST", "/topics/payments/records", { records: Array(30).fill({ value: "payment" }) });
+  const consumer = kafka(cluster, "ledger-1").consumer({ groupId: "ledger", maxWaitTimeInMs: 100 });
+  await consumer.subscribe({ topic: "payments", fromBeginning: true });
+  await consumer.run({ eachMessage: async () => {} });
+  try {
+    await page.goto(cluster.url("groups"));
+    await page.getByRole("link", { name: "ledger" }).click();
+    await expect(row(page, "ledger-1").getByRole("link", { name: "30" })).toBeVisible();
+    await tab(page, "Members");
+    await expect(row(page, "ledger-1")).toContainText("payments 0");
+  } finally {
+    await consumer.disconnect();
+  }
+
+  const lag = page.getByRole("region", { name: "Lag" }).getByRole("definition");
+  await button(page, "Reset offsets").click();
+  await button(dialog(page), "Preview").click();
+  await expect(row(dialog(page), "payments")).toContainText("Repeats 30 records");
+  await dialog(page).getByLabel("Move to").selectOption("A relative offset");
+  await dialog(page).getByLabel("Records").fill("-12");
+  await button(dialog(page), "Preview").click();
+  await expect(row(dialog(page), "payments")).toContainText("Repeats 12 records");
+  expect((await cluster.api("GET", "/groups/ledger")).group.lag).toBe(0);
+  await submit(page, "Reset offsets");
+  await expect(lag).toHaveText("12");
+
+  await button(page, "Delete").click();
+  await submit(page, "Delete group");
+  await expect(cluster.api("GET", "/groups/ledger")).rejects.toThrow("404");
+});
+
+test("a dead letter is traced and resent", async ({ page, cluster }) => {
+  await cluster.api("POST", "/topics", { name: "mails", partitions: 1, configs: { "duolog.trace": "true" } });
+  const id = await sendMessage(cluster, "mails", "undeliverable");
+  await deadLetter(cluster, "mailer", "mails");
+
+  await page.goto(cluster.url("groups/mailer/dead-letters"));
+  await button(row(page, "undeliverable"), "Resend").click();
+  await expect(dialog(page).getByLabel("Target topic")).toHaveValue("mails");
+  await submit(page, "Resend");
+
+  await row(page, "undeliverable").getByText("undeliverable").click();
+  await dialog(page).getByRole("link", { name: "the message in mails" }).click();
+  await expect(page.getByRole("heading", { level: 1 })).toHaveText("mails");
+  await expect(row(page, "undeliverable")).toHaveCount(2);
+
+  await page.goto(cluster.url(`topics/mails/messages?show=id&at=${id}`));
+  await row(page, "undeliverable").first().getByRole("button").click();
+  await expect(dialog(page).getByRole("region", { name: "Trace" })).toContainText(/Delivered.*Dead letter/);
+});

@@ -1,0 +1,34 @@
+import { expect, row, test } from "./support/test";
+
+test.afterEach(({ cluster }) => cluster.startAll());
+
+test("the console outlives the node that serves it @short", async ({ page, cluster }) => {
+  const node = (await cluster.api("GET", "/cluster")).broker_groups[1].leader;
+  const other = (node + 1) % 3;
+  await page.goto(cluster.url("overview", node));
+  await expect(page.getByText("Healthy.")).toBeVisible();
+
+  await cluster.kill(node);
+  await page.getByRole("link", { name: `Continue on node ${other}` }).click();
+  await expect(page.getByText("Degraded.")).toBeVisible();
+  await expect(page.getByRole("columnheader", { name: `Node ${node}` })).toContainText("Unreachable");
+  await expect(row(page, "Group 1").getByText("Leader", { exact: true })).toBeVisible();
+
+  await cluster.startAll();
+  await expect(page.getByText("Healthy.")).toBeVisible();
+  await expect(page.getByText("Unreachable")).toHaveCount(0);
+});
+
+test("without a quorum, values are unknown instead of zero", async ({ page, cluster }) => {
+  await cluster.api("POST", "/topics", { name: "stranded", partitions: 3 });
+  await page.goto(cluster.url());
+  await Promise.all([cluster.kill(1), cluster.kill(2)]);
+  await expect(page.getByRole("alert")).toContainText("no quorum");
+  await expect(row(page, "Group 1")).toContainText("No leader");
+
+  await page.goto(cluster.url("durability/stranded"));
+  await expect(page.getByText("The exposure is unknown")).toBeVisible();
+  await page.goto(cluster.url("topics"));
+  await expect(row(page, "stranded")).toContainText("3 offline");
+  await expect(row(page, "stranded")).toContainText("unknown");
+});

@@ -1,0 +1,82 @@
+// Kafka and RocketMQ clients, for the states that the admin API cannot create.
+
+import { randomBytes } from "node:crypto";
+import { connect } from "node:http2";
+import { buffer } from "node:stream/consumers";
+import { fileURLToPath } from "node:url";
+import kafkajs from "kafkajs";
+import protobuf from "protobufjs";
+import { type Cluster, NODES } from "./cluster";
+
+export function kafka(cluster: Cluster, clientId = "tests") {
+  const brokers = NODES.map((node) => cluster.address(node, "kafka"));
+  return new kafkajs.Kafka({ clientId, brokers, logLevel: kafkajs.logLevel.NOTHING, retry: { retries: 10 } });
+}
+
+/** Writes a record in a transaction, and leaves it open. */
+export async function openTransaction(cluster: Cluster, transactionalId: string, topic: string) {
+  const producer = kafka(cluster).producer({ transactionalId, transactionTimeout: 600_000 });
+  await producer.connect();
+  await (await producer.transaction()).send({ topic, messages: [{ value: "uncommitted" }] });
+  await producer.disconnect();
+}
+
+const protocol = new protobuf.Root();
+protocol.resolvePath = (_origin, file) => fileURLToPath(new URL(`../../../../rocketmq/proto/${file}`, import.meta.url));
+protocol.loadSync("apache/rocketmq/v2/service.proto");
+
+/** Calls an RPC of RocketMQ, and returns its responses. */
+async function rocketmq(cluster: Cluster, method: string, request: object): Promise<any[]> {
+  const [requestType, responseType] = ["Request", "Response"].map((suffix) => protocol.lookupType(method + suffix));
+  const message = requestType!.encode(requestType!.fromObject(request)).finish();
+  const head = Buffer.alloc(5);
+  head.writeUInt32BE(message.length, 1);
+  const session = connect(`http://${cluster.address(0, "rocketmq")}`);
+  const stream = session.request({
+    ":method": "POST",
+    ":path": `/apache.rocketmq.v2.MessagingService/${method}`,
+    "content-type": "application/grpc",
+    "x-mq-client-id": "worker-1",
+  });
+  let frames = await buffer(stream.end(Buffer.concat([head, message]))).finally(() => session.close());
+  const responses = [];
+  while (frames.length > 0) {
+    const end = 5 + frames.readUInt32BE(1);
+    const response = responseType!.toObject(responseType!.decode(frames.subarray(5, end)), { enums: String });
+    if (response.status && response.status.code !== "OK") throw new Error(`${method}: ${JSON.stringify(response)}`);
+    responses.push(response);
+    frames = frames.subarray(end);
+  }
+  return responses;
+}
+
+/** Sends a RocketMQ message, and returns its id. `fields` are its system properties. */
+export async function sendMessage(cluster: Cluster, topic: string, body: string, fields = {}): Promise<string> {
+  const messageId = randomBytes(17).toString("hex").toUpperCase();
+  const systemProperties = {
+    messageId,
+    messageType: "NORMAL",
+    bodyEncoding: "IDENTITY",
+    bornHost: "shop-1",
+    bornTimestamp: { seconds: Math.floor(Date.now() / 1000) },
+    ...fields,
+  };
+  const message = { topic: { name: topic }, systemProperties, body: Buffer.from(body) };
+  await rocketmq(cluster, "SendMessage", { messages: [message] });
+  return messageId;
+}
+
+/** Receives a message of partition 0, and gives it up as a consumer does after its last retry. */
+export async function deadLetter(cluster: Cluster, group: string, topic: string) {
+  const responses = await rocketmq(cluster, "ReceiveMessage", {
+    group: { name: group },
+    messageQueue: { topic: { name: topic }, id: 0 },
+    filterExpression: { type: "TAG", expression: "*" },
+    batchSize: 1,
+    invisibleDuration: { seconds: 60 },
+    longPollingTimeout: { seconds: 5 },
+  });
+  const { messageId, receiptHandle } = responses.find((response) => response.message).message.systemProperties;
+  const names = { group: { name: group }, topic: { name: topic } };
+  await rocketmq(cluster, "ForwardMessageToDeadLetterQueue", { ...names, messageId, receiptHandle });
+}

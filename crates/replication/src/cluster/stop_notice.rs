@@ -1,0 +1,28 @@
+//! Stop notices. A node tells its peers before it shuts down, so that they do not log its absence as a failure.
+
+use std::time::Duration;
+
+use duolog_types::BrokerGroupId;
+use futures_util::future::join_all;
+use tonic::Request;
+
+use crate::cluster::Shared;
+use crate::transport::client;
+use crate::transport::codec::proto;
+
+/// Longest time by which an unreachable peer delays the shutdown.
+const NOTICE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Sends the notice to all other members. A peer that misses it logs a warning.
+pub(crate) async fn send(shared: &Shared) {
+    let members = shared.group(BrokerGroupId::SYSTEM).map(|group| group.members()).unwrap_or_default();
+    let notices = members.iter().filter(|view| view.node_id != shared.node_id()).map(|view| async move {
+        let mut client = shared.dialer.connect(view.node_id, &view.member);
+        let mut request = Request::new(proto::StopNotice {});
+        shared.identity.sign(&mut request, view.node_id, &view.member.incarnation);
+        if let Err(status) = client::within(NOTICE_TIMEOUT, request, |request| client.announce_stop(request)).await {
+            tracing::debug!(peer = %view.node_id, %status, "failed to announce the shutdown");
+        }
+    });
+    join_all(notices).await;
+}

@@ -1,0 +1,248 @@
+//! The cluster: addresses, nodes, broker groups and recent activity.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use duolog_admin_api::{
+    Activity, ActivityQuery, Addresses, BrokerGroup, Cluster, Disk, DiskState, HealthStatus, Latency, Node,
+    NodeActivity, Rates, Replica, Sample,
+};
+use duolog_broker::activity::{self, SAMPLE_INTERVAL};
+use duolog_replication::admin::{GroupStatus, ReplicaStatus};
+use duolog_replication::{Member, RaftGroup};
+use duolog_types::AclOperation::Describe;
+use duolog_types::{BrokerGroupId, DEFAULT_LISTENER, Endpoint, NodeId, Protocol, TimestampMs};
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use utoipa_axum::routes;
+
+use super::health;
+use crate::http::access::Caller;
+use crate::http::calls::Call;
+use crate::http::error::{ApiError, ApiResult};
+use crate::http::extract::{Json, Query};
+use crate::http::routes::{Permission, Routes};
+use crate::http::{NodeHandles, VERSION, now_ms};
+
+const INTERVAL_MS: i64 = SAMPLE_INTERVAL.as_millis() as i64;
+
+pub(super) fn add(routes: &mut Routes) {
+    routes.api(Permission::Authenticated, routes!(addresses));
+    routes.api(Permission::Cluster(Describe), routes!(describe));
+    routes.api(Permission::Cluster(Describe), routes!(recent_activity));
+    routes.call::<Report>();
+    routes.call::<History>();
+}
+
+/// Where clients reach the nodes.
+#[utoipa::path(get, path = "/addresses", responses((status = 200, body = Addresses)))]
+async fn addresses(node: NodeHandles, caller: Caller) -> Json<Addresses> {
+    let mut others = node.broker.replication().members();
+    others.remove(&node.node_id);
+    let members: Vec<Member> =
+        std::iter::once(node.broker.replication().own_member()).chain(others.into_values()).collect();
+    let all = |protocol| members.iter().filter_map(|member| address(member, protocol, &caller)).collect();
+    Json(Addresses { http: all(Protocol::Http), kafka: all(Protocol::Kafka) })
+}
+
+/// The address of the listener that has the name of the caller's, or else of the default one.
+fn address(member: &Member, protocol: Protocol, caller: &Caller) -> Option<String> {
+    let find = |listener| Endpoint::find(&member.endpoints, protocol, listener);
+    find(&caller.session.listener).or_else(|| find(DEFAULT_LISTENER)).map(Endpoint::address)
+}
+
+/// Asks a node about itself and about the broker groups that it leads.
+#[derive(Clone, Serialize, Deserialize)]
+struct Report;
+
+#[derive(Serialize, Deserialize)]
+struct NodeReport {
+    version: String,
+    uptime_ms: u64,
+    disk: Disk,
+    member: Member,
+    led: Vec<GroupStatus>,
+}
+
+impl Call for Report {
+    const NAME: &'static str = "cluster.report";
+    type Reply = NodeReport;
+
+    async fn serve(self, node: NodeHandles) -> ApiResult<NodeReport> {
+        let replication = node.broker.replication();
+        let space = replication.disk_space();
+        let state = match space.state {
+            duolog_replication::DiskState::Writable => DiskState::Writable,
+            duolog_replication::DiskState::ReadOnly => DiskState::NearlyFull,
+            duolog_replication::DiskState::Exhausted => DiskState::Full,
+        };
+        Ok(NodeReport {
+            version: VERSION.to_owned(),
+            uptime_ms: u64::try_from(node.started.elapsed().as_millis()).unwrap_or(u64::MAX),
+            disk: Disk { state, total_bytes: space.usage.total_bytes, free_bytes: space.usage.free_bytes },
+            member: replication.own_member(),
+            led: local_view(&node, |group| group.leadership().borrow().is_self).await,
+        })
+    }
+}
+
+/// Queries the replicas of some broker groups, as this node knows them.
+async fn local_view(node: &NodeHandles, is_wanted: impl Fn(&RaftGroup) -> bool) -> Vec<GroupStatus> {
+    let replication = node.broker.replication();
+    let ids: Vec<BrokerGroupId> =
+        replication.groups().filter(|group| is_wanted(group)).map(|group| group.id()).collect();
+    join_all(ids.into_iter().map(|id| replication.group_status(id))).await.into_iter().flatten().collect()
+}
+
+/// The nodes that respond, and each broker group as its newest leader sees it. This node's view may be stale, so it stands in only
+/// for a group without a leader.
+async fn survey(node: &NodeHandles) -> (BTreeMap<NodeId, NodeReport>, Vec<GroupStatus>) {
+    let mut reports = node.call_all(Report).await.replies;
+    let mut led: Vec<GroupStatus> = reports.values_mut().flat_map(|report| std::mem::take(&mut report.led)).collect();
+    led.sort_by_key(|group| group.term);
+    let mut groups: BTreeMap<u32, GroupStatus> = led.into_iter().map(|group| (group.id, group)).collect();
+    let others = local_view(node, |group| !groups.contains_key(&group.id().0)).await;
+    // A node that responded did not claim to lead these.
+    let leaderless = |group: GroupStatus| {
+        (group.id, GroupStatus { leader: group.leader.filter(|id| !reports.contains_key(&NodeId(*id))), ..group })
+    };
+    groups.extend(others.into_iter().map(leaderless));
+    (reports, groups.into_values().collect())
+}
+
+/// Adds what the cluster lacks to an error.
+pub(in crate::http) async fn explain(node: &NodeHandles, mut error: ApiError) -> ApiError {
+    let health = health::evaluate(&survey(node).await.1);
+    let worst = health.problems.into_iter().filter(|problem| problem.status == health.status);
+    for problem in worst.take(if health.status == HealthStatus::Unavailable { 3 } else { 1 }) {
+        error.message = format!("{}; {}", error.message, problem.message);
+    }
+    error
+}
+
+/// The nodes, the broker groups and the health of the cluster. It needs no quorum.
+#[utoipa::path(get, path = "/cluster", responses((status = 200, body = Cluster)))]
+async fn describe(node: NodeHandles, caller: Caller) -> Json<Cluster> {
+    let (reports, groups) = survey(&node).await;
+    let (known, partitions) = (node.broker.replication().members(), node.broker.partition_counts());
+    let mut replicas: BTreeMap<u64, Vec<&ReplicaStatus>> = BTreeMap::new();
+    for replica in groups.iter().flat_map(|group| &group.replicas) {
+        replicas.entry(replica.node_id).or_default().push(replica);
+    }
+    let broker_groups: Vec<BrokerGroup> = groups
+        .iter()
+        .map(|group| broker_group(group, partitions.get(&BrokerGroupId(group.id)).copied().unwrap_or(0)))
+        .collect();
+    let row = |(id, replicas): (u64, Vec<&ReplicaStatus>)| {
+        let report = reports.get(&NodeId(id));
+        let member = report.map(|report| &report.member).or(known.get(&NodeId(id)));
+        let listener = |protocol| address(member?, protocol, &caller);
+        let has_responded = replicas.iter().any(|replica| replica.reachable);
+        Node {
+            id,
+            reachable: has_responded || report.is_some(),
+            address: replicas[0].address.clone(),
+            kafka_address: listener(Protocol::Kafka),
+            rocketmq_address: listener(Protocol::Rocketmq),
+            http_address: listener(Protocol::Http),
+            version: report.map(|report| report.version.clone()),
+            uptime_ms: report.map(|report| report.uptime_ms),
+            disk: report.map(|report| report.disk),
+            drained: has_responded.then(|| replicas.iter().any(|replica| replica.drained)),
+            guarded: has_responded.then(|| replicas.iter().any(|replica| replica.guarded)),
+            leads: broker_groups.iter().filter(|group| group.leader == Some(id)).map(|group| group.id).collect(),
+        }
+    };
+    let nodes = replicas.into_iter().map(row).collect();
+    let identity = node.broker.replication().identity().get();
+    Json(Cluster {
+        name: identity.cluster_name,
+        id: identity.cluster_id,
+        node_id: node.node_id.0,
+        now_ms: now_ms(),
+        health: health::evaluate(&groups),
+        nodes,
+        broker_groups,
+    })
+}
+
+fn broker_group(group: &GroupStatus, partitions: u32) -> BrokerGroup {
+    let replica = |replica: &ReplicaStatus| Replica {
+        node_id: replica.node_id,
+        voter: replica.voter,
+        reachable: replica.reachable,
+        guarded: replica.reachable.then_some(replica.guarded),
+        last_index: replica.last_index,
+        flushed_index: replica.flushed_index,
+        applied_index: replica.applied_next.checked_sub(1),
+        lag_entries: health::lag(group, replica),
+        live_bytes: replica.live_bytes,
+        reclaimable_bytes: replica.reclaimable_bytes,
+    };
+    BrokerGroup {
+        id: group.id,
+        term: group.term,
+        leader: health::leader(group).map(|leader| leader.node_id),
+        status: health::status(group),
+        partitions,
+        replicas: group.replicas.iter().map(replica).collect(),
+    }
+}
+
+/// Asks a node for its samples.
+#[derive(Clone, Serialize, Deserialize)]
+struct History {
+    since_ms: Option<i64>,
+}
+
+impl Call for History {
+    const NAME: &'static str = "cluster.history";
+    type Reply = Vec<Sample>;
+
+    async fn serve(self, node: NodeHandles) -> ApiResult<Vec<Sample>> {
+        let mut samples: Vec<Sample> =
+            node.broker.activity_history(self.since_ms.map(TimestampMs)).iter().map(sample).collect();
+        // The client knows only the rounded times.
+        samples.retain(|sample| self.since_ms.is_none_or(|since| sample.time_ms > since));
+        samples.dedup_by_key(|sample| sample.time_ms);
+        Ok(samples)
+    }
+}
+
+/// Each node's throughput, latency and disk use in the last five minutes.
+#[utoipa::path(get, path = "/cluster/activity", params(ActivityQuery), responses((status = 200, body = Activity)))]
+async fn recent_activity(node: NodeHandles, Query(query): Query<ActivityQuery>) -> Json<Activity> {
+    let mut replies = node.call_all(History { since_ms: query.since_ms }).await.replies;
+    let members = node.broker.replication().members().into_keys();
+    let nodes = members.map(|id| NodeActivity { node_id: id.0, samples: replies.remove(&id) }).collect();
+    Json(Activity { interval_ms: INTERVAL_MS.unsigned_abs(), nodes })
+}
+
+fn sample(sample: &activity::Sample) -> Sample {
+    let by_mode = sample.produce_latency_by_mode.iter();
+    Sample {
+        time_ms: (sample.time.0 + INTERVAL_MS / 2) / INTERVAL_MS * INTERVAL_MS,
+        rates: rates(sample.rates),
+        produce_latency: sample.produce_latency.map(latency),
+        produce_latency_by_mode: by_mode
+            .filter_map(|(mode, found)| Some((mode.to_string(), latency((*found)?))))
+            .collect(),
+        fsync_latency: sample.fsync_latency.map(latency),
+        disk_used_bytes: Some(sample.disk_total_bytes.saturating_sub(sample.disk_free_bytes)),
+        disk_free_bytes: Some(sample.disk_free_bytes),
+    }
+}
+
+pub(super) fn rates(rates: activity::Rates) -> Rates {
+    Rates {
+        records_in_per_second: rates.records_in,
+        bytes_in_per_second: rates.bytes_in,
+        records_out_per_second: rates.records_out,
+        bytes_out_per_second: rates.bytes_out,
+    }
+}
+
+pub(super) fn latency(latency: activity::Latency) -> Latency {
+    let ms = |duration: Duration| duration.as_micros() as f64 / 1_000.0;
+    Latency { count: latency.count, p50_ms: ms(latency.p50), p99_ms: ms(latency.p99) }
+}

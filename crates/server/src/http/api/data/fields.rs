@@ -1,0 +1,175 @@
+//! Records as the API shows them, with the RocketMQ message fields in their headers. `docs/reference/rocketmq.md` has the
+//! mapping.
+
+use duolog_admin_api::{self as api, Header, MessageFields, Payload};
+use duolog_broker::api::messages::{BORN_TIME_HEADER, STORE_TIME_HEADER};
+use duolog_broker::api::properties::{BORN_HOST_HEADER, STORE_HOST_HEADER, property_of};
+use duolog_record::{KEYS_HEADER, MESSAGE_ID_HEADER, NameFilter, Record, TAG_HEADER};
+use serde::{Deserialize, Serialize};
+
+/// The prefix of the headers that name the origin of a dead letter.
+pub(super) const ORIGIN_PREFIX: &str = "DLQ_ORIGIN_";
+
+/// Converts a record, and cuts its value to at most `value_bytes_max`.
+pub(super) fn shown(partition: u32, record: &Record, value_bytes_max: usize) -> api::Record {
+    let value_bytes = record.value.as_ref().map_or(0, bytes::Bytes::len);
+    let headers = record.headers.iter().map(|header| Header {
+        name: String::from_utf8_lossy(&header.key).into_owned(),
+        value: header.value.as_deref().map(Payload::of),
+    });
+    api::Record {
+        partition,
+        offset: record.offset.0,
+        timestamp_ms: record.timestamp.0,
+        key: record.key.as_deref().map(Payload::of),
+        value: record.value.as_deref().map(|value| Payload::of(cut(value, value_bytes_max))),
+        value_bytes: value_bytes as u64,
+        truncated: value_bytes > value_bytes_max,
+        headers: headers.collect(),
+        message: message_fields(record),
+    }
+}
+
+/// The start of a value. Text is cut between characters, so that it remains text.
+fn cut(value: &[u8], bytes_max: usize) -> &[u8] {
+    let Some(start) = value.get(..bytes_max).filter(|start| start.len() < value.len()) else { return value };
+    match std::str::from_utf8(start) {
+        Err(error) if error.error_len().is_none() => &start[..error.valid_up_to()],
+        _ => start,
+    }
+}
+
+/// An estimate of the memory that [`shown`] needs, in bytes.
+pub(super) fn weight(record: &Record, value_bytes_max: usize) -> usize {
+    const FIXED: usize = 64;
+    let length = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
+    let headers = record.headers.iter().map(|header| FIXED + header.key.len() + length(header.value.as_deref()));
+    // A header is shown again as a message field.
+    FIXED
+        + length(record.key.as_deref())
+        + length(record.value.as_deref()).min(value_bytes_max)
+        + 2 * headers.sum::<usize>()
+}
+
+fn message_fields(record: &Record) -> MessageFields {
+    let text = |name: &str| header(record, name).map(str::to_owned);
+    let time = |name: &str| header(record, name).and_then(|time| time.parse().ok());
+    let properties = record.headers.iter().filter_map(|header| {
+        let name = std::str::from_utf8(&header.key).ok()?;
+        let name = if name.starts_with(ORIGIN_PREFIX) { name } else { property_of(name)? };
+        let value = header.value.as_deref().and_then(|value| std::str::from_utf8(value).ok());
+        Some((name.to_owned(), value.unwrap_or_default().to_owned()))
+    });
+    MessageFields {
+        message_id: text(MESSAGE_ID_HEADER),
+        keys: keys(record).take(KEYS_MAX).map(str::to_owned).collect(),
+        tag: text(TAG_HEADER),
+        born_host: text(BORN_HOST_HEADER),
+        born_ms: time(BORN_TIME_HEADER),
+        store_host: text(STORE_HOST_HEADER),
+        store_ms: time(STORE_TIME_HEADER),
+        properties: properties.collect(),
+    }
+}
+
+/// Bounds the list of a record's keys. The header shows all of them.
+const KEYS_MAX: usize = 1_000;
+
+fn keys(record: &Record) -> impl Iterator<Item = &str> {
+    header(record, KEYS_HEADER).unwrap_or_default().split(' ').filter(|key| !key.is_empty())
+}
+
+/// The last header of a name, as text.
+pub(super) fn header<'a>(record: &'a Record, name: &str) -> Option<&'a str> {
+    let header = record.headers.iter().rev().find(|header| header.key == name.as_bytes())?;
+    std::str::from_utf8(header.value.as_deref()?).ok()
+}
+
+/// The search criterion.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Wanted {
+    /// A message id.
+    Id(String),
+    /// One of the message's keys, its message group, or a Kafka record's key.
+    Key(String),
+}
+
+impl Wanted {
+    /// The filter for batches that may contain a match.
+    pub(super) fn filter(&self) -> NameFilter {
+        let (Self::Id(name) | Self::Key(name)) = self;
+        NameFilter::of_name(name.as_bytes())
+    }
+
+    pub(super) fn is(&self, record: &Record) -> bool {
+        match self {
+            Self::Id(id) => header(record, MESSAGE_ID_HEADER) == Some(id.as_str()),
+            Self::Key(key) => record.key.as_deref() == Some(key.as_bytes()) || keys(record).any(|one| one == key),
+        }
+    }
+}
+
+/// The creation time of a message id, in milliseconds. RocketMQ clients encode it as seconds since 2021.
+pub(super) fn made_ms(id: &str) -> Option<i64> {
+    /// The first of January 2021, UTC.
+    const ORIGIN_MS: i64 = 1_609_459_200_000;
+    // "01", the address of the machine, the process, then the time: 2 + 12 + 4 digits before it.
+    let digits = id.strip_prefix("01").filter(|_| id.len() == 34)?.get(16..24)?;
+    let seconds = i64::from(u32::from_str_radix(digits, 16).ok()?);
+    Some(ORIGIN_MS + seconds * 1_000)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use bytes::Bytes;
+    use duolog_record::RecordHeader;
+    use duolog_types::{Offset, TimestampMs};
+
+    use super::*;
+
+    fn record(key: &'static str, headers: &[(&'static str, &'static str)]) -> Record {
+        Record {
+            offset: Offset(7),
+            timestamp: TimestampMs(1),
+            key: Some(Bytes::from_static(key.as_bytes())),
+            value: Some(Bytes::from_static("b\u{f6}dy".as_bytes())),
+            headers: headers.iter().map(|&(key, value)| RecordHeader::text(key, value)).collect(),
+        }
+    }
+
+    #[test]
+    fn messages_are_found_by_id_and_by_any_key() {
+        let sent = record("k1", &[("UNIQ_KEY", "01A"), ("KEYS", "k1 k2"), ("colour", "red"), ("__TYPE", "FIFO")]);
+        for (wanted, expected) in [
+            (Wanted::Id("01A".to_owned()), true),
+            (Wanted::Id("01".to_owned()), false),
+            (Wanted::Key("k2".to_owned()), true),
+            (Wanted::Key("k".to_owned()), false),
+        ] {
+            assert_eq!(wanted.is(&sent), expected, "{wanted:?}");
+        }
+        assert!(Wanted::Key("plain".to_owned()).is(&record("plain", &[])));
+        let message = shown(3, &sent, usize::MAX).message;
+        assert_eq!(message.properties, BTreeMap::from([("colour".to_owned(), "red".to_owned())]));
+        assert_eq!(message.keys, ["k1", "k2"]);
+    }
+
+    #[test]
+    fn text_is_cut_between_characters() {
+        for (bytes_max, text, is_cut) in [(2, "b", true), (3, "b\u{f6}", true), (5, "b\u{f6}dy", false)] {
+            let cut = shown(0, &record("k", &[]), bytes_max);
+            assert_eq!((cut.value, cut.truncated, cut.value_bytes), (Some(Payload::Text(text.to_owned())), is_cut, 5));
+        }
+    }
+
+    #[test]
+    fn message_id_encodes_creation_time() {
+        let id = format!("01{}{}{:08X}{}", "A1B2C3D4E5F6", "0007", 186_000_000, "00000001");
+        assert_eq!(made_ms(&id), Some(1_609_459_200_000 + 186_000_000_000));
+        for other in ["", "01", "ffffffffffffffffffffffffffffffffff", "01zz"] {
+            assert_eq!(made_ms(other), None, "{other}");
+        }
+    }
+}

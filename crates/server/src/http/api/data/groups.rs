@@ -1,0 +1,194 @@
+//! Consumer groups: listing, describing, deleting, and their dead letters.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use duolog_admin_api::{
+    DeadLetters, Group, GroupDetails, GroupList, GroupOffset, GroupProtocol, Page, ReadQuery, Records,
+};
+use duolog_broker::BrokerError;
+use duolog_broker::api::messages::dead_letter_topic;
+use duolog_broker::api::{BrokerApi, GroupId, TopicRef};
+use duolog_types::{AclOperation, Action, ConfigSource, NodeId};
+use tokio::time::sleep;
+
+use super::coordinator::{DeleteGroup, DescribeGroup, GroupState, ListGroups, unknown_group};
+use super::ranges::{Ranges, missing_leaders};
+use super::{Context, PAUSE, page_of, read};
+use crate::http::error::ApiResult;
+
+/// The groups that the caller may describe, by id and with their coordinators, and why some may be missing.
+pub(super) async fn visible(context: &Context) -> (Vec<(NodeId, GroupState)>, Vec<String>) {
+    let (mut states, warnings) = gather(context).await;
+    states.retain(|(_, state)| may_describe(context, &state.id));
+    (states, warnings)
+}
+
+async fn gather(context: &Context) -> (Vec<(NodeId, GroupState)>, Vec<String>) {
+    let (mut states, mut served) = (BTreeMap::new(), BTreeSet::new());
+    let gathered = context.node.call_all(ListGroups).await;
+    for (node, reply) in gathered.replies {
+        served.extend(reply.broker_groups);
+        states.extend(reply.groups.into_iter().map(|state| (state.id.clone(), (node, state))));
+    }
+    let mut warnings =
+        missing_leaders(context, |group| served.contains(group), "the consumer groups that it coordinates are missing");
+    if !warnings.is_empty() {
+        warnings.extend(gathered.warnings);
+    }
+    (states.into_values().collect(), warnings)
+}
+
+fn may_describe(context: &Context, group: &str) -> bool {
+    context.caller.may(Action::on_group(AclOperation::Describe, group))
+}
+
+/// Removes the topics that the caller may not describe.
+pub(super) fn hide_topics(context: &Context, state: &mut GroupState) {
+    let is_visible = |topic: &str| context.caller.may(Action::on_topic(AclOperation::Describe, topic));
+    state.progress.committed.retain(|topic, _| is_visible(topic));
+    for member in &mut state.members {
+        member.assignment.retain(|topic, _| is_visible(topic));
+    }
+}
+
+fn topics_of(state: &GroupState) -> BTreeSet<String> {
+    let assigned = state.members.iter().flat_map(|member| member.assignment.keys());
+    state.progress.committed.keys().chain(assigned).cloned().collect()
+}
+
+pub(super) async fn list(context: &Context) -> GroupList {
+    let (mut states, mut warnings) = gather(context).await;
+    // As in Kafka, DESCRIBE on the cluster lists every group, but shows neither members nor offsets.
+    let sees_all = context.caller.may(Action::on_cluster(AclOperation::Describe));
+    states.retain(|(_, state)| sees_all || may_describe(context, &state.id));
+    let mut topics = BTreeSet::new();
+    for (_, state) in &mut states {
+        hide_topics(context, state);
+        topics.extend(state.progress.committed.keys().cloned());
+    }
+    let ranges = match topics.is_empty() {
+        true => Ranges::default(),
+        false => Ranges::gather(context, Some(topics.into_iter().collect()), false).await,
+    };
+    let groups = states.iter().map(|(node, state)| {
+        let group = summary(*node, state, &ranges);
+        if may_describe(context, &state.id) {
+            group
+        } else {
+            Group { members: None, topics: Vec::new(), lag: None, ..group }
+        }
+    });
+    let groups = groups.collect();
+    if warnings.is_empty() {
+        warnings = ranges.warnings;
+    }
+    GroupList { groups, warnings }
+}
+
+fn summary(coordinator: NodeId, state: &GroupState, ranges: &Ranges) -> Group {
+    let committed = &state.progress.committed;
+    let lags = committed.iter().flat_map(|(topic, offsets)| {
+        offsets
+            .iter()
+            .map(move |&(partition, offset)| lag(Some(offset), ranges.get(topic, partition).map(|range| range.end)))
+    });
+    Group {
+        id: state.id.clone(),
+        protocol: state.protocol,
+        state: state.state.clone(),
+        members: (state.protocol != GroupProtocol::Rocketmq).then_some(state.members.len() as u32),
+        topics: topics_of(state).into_iter().collect(),
+        lag: lags.sum::<Option<u64>>().filter(|_| !committed.is_empty()),
+        coordinator: Some(coordinator.0),
+    }
+}
+
+fn lag(committed: Option<i64>, high_watermark: Option<i64>) -> Option<u64> {
+    Some(high_watermark?.saturating_sub(committed?.max(0)).max(0).unsigned_abs())
+}
+
+/// The node that coordinates a group.
+pub(super) fn coordinator(context: &Context, group: &str) -> ApiResult<NodeId> {
+    Ok(context.node.broker.find_group_coordinator(group)?.id)
+}
+
+pub(super) async fn describe(context: &Context, id: &str, page: &Page) -> ApiResult<GroupDetails> {
+    let node = coordinator(context, id)?;
+    let state = context.node.call(node, DescribeGroup(id.to_owned())).await?;
+    let group = GroupId(id.to_owned());
+    let config = context.node.broker.group_config(&group);
+    if state.is_none() && config.is_empty() {
+        return Err(unknown_group(id));
+    }
+    let mut state = state.unwrap_or_else(|| GroupState::empty(id.to_owned()));
+    hide_topics(context, &mut state);
+    let letters = context.node.broker.topic(&TopicRef::Name(dead_letter_topic(&group))).ok();
+    let letters = letters.filter(|view| context.caller.may(Action::on_topic(AclOperation::Describe, &view.name)));
+    let mut topics = topics_of(&state);
+    topics.extend(letters.iter().map(|view| view.name.clone()));
+    let ranges = Ranges::gather(context, Some(topics.into_iter().collect()), false).await;
+    let (offsets, offsets_total) = offsets(&state, &ranges, page);
+    let may_see_configs = context.caller.may(Action::on_group(AclOperation::DescribeConfigs, id));
+    let configs =
+        config.describe().into_iter().filter(|value| may_see_configs && value.source == ConfigSource::Explicit);
+    Ok(GroupDetails {
+        group: summary(node, &state, &ranges),
+        strategy: state.strategy,
+        configs: configs.map(|value| (value.key.name.to_owned(), value.value)).collect(),
+        members: state.members,
+        offsets,
+        offsets_total,
+        dead_letters: letters.map(|view| DeadLetters { records: ranges.offsets(&view), topic: view.name }),
+        warnings: ranges.warnings,
+    })
+}
+
+/// A page of the partitions with a committed offset or an owner, and their number.
+fn offsets(state: &GroupState, ranges: &Ranges, page: &Page) -> (Vec<GroupOffset>, u32) {
+    // The committed offset and the owner, by topic and partition.
+    let mut rows: BTreeMap<_, (Option<i64>, Option<&str>)> = BTreeMap::new();
+    for (topic, offsets) in &state.progress.committed {
+        rows.extend(offsets.iter().map(|&(partition, offset)| ((topic.as_str(), partition), (Some(offset), None))));
+    }
+    for member in &state.members {
+        for (topic, partitions) in &member.assignment {
+            for partition in partitions {
+                rows.entry((topic.as_str(), *partition)).or_default().1 = Some(member.member_id.as_str());
+            }
+        }
+    }
+    let total = rows.len() as u32;
+    let shown = page_of(rows.into_iter(), page).map(|((topic, partition), (committed, owner))| {
+        let high_watermark = ranges.get(topic, partition).map(|range| range.end);
+        let (lag, member_id) = (lag(committed, high_watermark), owner.map(str::to_owned));
+        GroupOffset { topic: topic.to_owned(), partition, committed, high_watermark, lag, member_id }
+    });
+    (shown.collect(), total)
+}
+
+pub(super) async fn delete(context: &Context, id: &str) -> ApiResult<()> {
+    context.node.call_at(|| coordinator(context, id), DeleteGroup(id.to_owned())).await
+}
+
+pub(super) async fn dead_letters(context: &Context, id: &str, query: &ReadQuery) -> ApiResult<Records> {
+    let topic = dead_letter_topic(&GroupId(id.to_owned()));
+    if matches!(context.node.broker.topic(&TopicRef::Name(topic.clone())), Err(BrokerError::UnknownTopic(_))) {
+        context.caller.authorize(Action::on_topic(AclOperation::Read, &topic))?;
+        // A client that tails must not spin.
+        sleep(PAUSE.min(Duration::from_millis(query.wait_ms.unwrap_or(0).into()))).await;
+        return Ok(Records { topic, records: Vec::new(), cursor: String::new(), warnings: Vec::new() });
+    }
+    read::read(context, &topic, query).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lag_is_offset_difference_and_never_negative() {
+        assert_eq!((lag(Some(3), Some(10)), lag(Some(12), Some(10))), (Some(7), Some(0)));
+        assert_eq!((lag(None, Some(10)), lag(Some(1), None)), (None, None));
+    }
+}

@@ -1,0 +1,206 @@
+//! Single messages: search by id or key, trace, and resend. A record of an open or aborted Kafka transaction is not a message.
+//!
+//! Leaders know which batches may contain an id or key, so a search reads few batches. A RocketMQ message id contains its
+//! creation time, which narrows the search.
+
+use std::time::Duration;
+
+use duolog_admin_api::{
+    self as api, ErrorCode, GroupProgress, Resend, Resent, SearchQuery, SearchResult, Trace, TraceEvent,
+};
+use duolog_broker::api::messages::{BORN_TIME_HEADER, FIFO_HEADER};
+use duolog_broker::api::properties::ORIGIN_TOPIC_HEADER;
+use duolog_broker::api::{BrokerApi, TopicRef, TopicView};
+use duolog_broker::{BrokerError, PartitionRange};
+use duolog_record::{Record, RecordHeader};
+use duolog_types::limits::{DEAD_LETTER_TOPIC_PREFIX, TRACE_TOPIC};
+use duolog_types::{AclOperation, Action, QuotaKind, TimestampMs, partition_of_key, partition_of_message_group};
+
+use super::cursor::Position;
+use super::fields::{ORIGIN_PREFIX, Wanted, header, made_ms};
+use super::ranges::Ranges;
+use super::read::{LIMIT_MAX, Reader};
+use super::scan::{Goal, Scanned};
+use super::{Context, at_most, check_partition, groups, now, produce, throttle, topic};
+use crate::http::error::{ApiError, ApiResult};
+
+/// A message's timestamp may precede its id's creation time because of clock skew. Delayed and half messages get the later
+/// timestamp at which they become visible.
+const BEFORE_ID_MS: i64 = 600_000;
+const LIMIT_DEFAULT: u32 = 32;
+/// How long a leader may work on a search.
+const TIME_MAX: Duration = Duration::from_secs(10);
+
+pub(super) async fn search(context: &Context, name: &str, query: SearchQuery) -> ApiResult<SearchResult> {
+    let view = topic(context, AclOperation::Read, name)?;
+    let limit = at_most("limit", query.limit.unwrap_or(LIMIT_DEFAULT), LIMIT_MAX)? as usize;
+    if let (Some(since), Some(until)) = (query.since_ms, query.until_ms)
+        && since > until
+    {
+        return Err(ApiError::invalid(format!(
+            "since_ms {since} is later than until_ms {until}: expected the earlier time first"
+        )));
+    }
+    let (default, wanted) = match (query.id, query.key) {
+        (Some(id), None) if !id.is_empty() => (made_ms(&id).map(|made| made - BEFORE_ID_MS), Wanted::Id(id)),
+        (None, Some(key)) if !key.is_empty() => (None, Wanted::Key(key)),
+        _ => return Err(ApiError::invalid("expected exactly one of `id` and `key`, and not an empty one")),
+    };
+    let since_ms = query.since_ms.or(default);
+    throttle(context, QuotaKind::Consume, 0).await?;
+    let mut found = find(context, &view, since_ms, &Goal::Search { wanted, until_ms: query.until_ms, limit }).await;
+    found.keep_oldest(limit);
+    Ok(SearchResult {
+        topic: name.to_owned(),
+        records: found.records.into_iter().map(|(_, record)| record).collect(),
+        searched_records: found.examined,
+        since_ms,
+        warnings: found.warnings,
+    })
+}
+
+async fn find(context: &Context, view: &TopicView, since_ms: Option<i64>, goal: &Goal) -> Scanned {
+    let positions =
+        vec![since_ms.map_or(Position::Earliest, |since| Position::Time(since.max(0))); view.partitions.len()];
+    Reader { context, view, positions, read_committed: true, time_max: TIME_MAX }.scan(goal).await
+}
+
+/// The record at an offset. If there is none, the error names the valid range.
+async fn record_at(context: &Context, view: &TopicView, partition: u32, offset: i64) -> ApiResult<api::Record> {
+    check_partition(view, partition)?;
+    throttle(context, QuotaKind::Consume, 0).await?;
+    let mut positions = vec![Position::Skipped; view.partitions.len()];
+    positions[partition as usize] = Position::Offset(offset.max(0));
+    let reader = Reader { context, view, positions, read_committed: true, time_max: TIME_MAX };
+    let mut found = reader.scan(&Goal::Read { limit: 1, value_bytes_max: u32::MAX as usize, wait_ms: 0 }).await;
+    if let Some((_, record)) = found.records.pop().filter(|(_, record)| record.offset == offset) {
+        return Ok(record);
+    }
+    if found.has_failed {
+        return Err(ApiError::unavailable(found.warnings.join("; ")));
+    }
+    let ranges = Ranges::of_topics(context, std::slice::from_ref(view), true).await;
+    let reason = why_missing(&view.name, ranges.require(&view.name, partition)?, offset);
+    Err(ApiError::new(ErrorCode::NotFound, found.warnings.pop().unwrap_or(reason)))
+}
+
+fn why_missing(topic: &str, PartitionRange { partition, start, end, .. }: PartitionRange, offset: i64) -> String {
+    let place = format!("offset {offset}: partition {partition} of topic {topic:?}");
+    if start == end {
+        format!("{place} holds no records")
+    } else if (start..end).contains(&offset) {
+        format!("{place} has a transaction marker or an uncommitted record there, or compaction removed the record")
+    } else {
+        format!("{place} holds offsets {start} to {}", end - 1)
+    }
+}
+
+pub(super) async fn trace(context: &Context, name: &str, partition: u32, offset: i64) -> ApiResult<Trace> {
+    let view = topic(context, AclOperation::Read, name)?;
+    let record = record_at(context, &view, partition, offset).await?;
+    let (states, mut warnings) = groups::visible(context).await;
+    let groups = states.into_iter().filter_map(|(_, state)| {
+        let (_, committed) = *state.progress.committed.get(name)?.iter().find(|(number, _)| *number == partition)?;
+        Some(GroupProgress { group: state.id, committed, is_past: committed > offset })
+    });
+    let groups: Vec<GroupProgress> = groups.collect();
+    let mut events: Vec<TraceEvent> = Vec::new();
+    match context.node.broker.topic(&TopicRef::Name(TRACE_TOPIC.to_owned())) {
+        Err(BrokerError::UnknownTopic(_)) => {}
+        Err(cause) => return Err(cause.into()),
+        Ok(_) if !context.caller.may(Action::on_topic(AclOperation::Read, TRACE_TOPIC)) => {
+            warnings.push(format!("events are not shown: they need READ on topic {TRACE_TOPIC}"));
+        }
+        Ok(traces) => {
+            let wanted = Wanted::Key(format!("{name}/{partition}/{offset}"));
+            let goal = Goal::Search { wanted, until_ms: None, limit: LIMIT_MAX as usize };
+            let found = find(context, &traces, Some(record.timestamp_ms.saturating_sub(BEFORE_ID_MS)), &goal).await;
+            events.extend(found.records.into_iter().filter_map(|(_, record)| event(record)));
+            events.sort_by_key(|event| event.time_ms);
+            warnings.extend(found.warnings.into_iter().map(|warning| format!("topic {TRACE_TOPIC}: {warning}")));
+        }
+    }
+    let leader = view.partitions[partition as usize].leader.map(|node| node.0);
+    Ok(Trace { topic: name.to_owned(), record, leader, groups, events, warnings })
+}
+
+fn event(record: api::Record) -> Option<TraceEvent> {
+    let mut properties = record.message.properties;
+    Some(TraceEvent {
+        time_ms: record.timestamp_ms,
+        event: properties.remove("event")?,
+        group: properties.remove("group"),
+        client: properties.remove("client"),
+        attempt: properties.get("attempt").and_then(|attempt| attempt.parse().ok()),
+    })
+}
+
+pub(super) async fn resend(
+    context: &Context,
+    name: &str,
+    (partition, offset): (u32, i64),
+    request: Resend,
+) -> ApiResult<Resent> {
+    let view = topic(context, AclOperation::Read, name)?;
+    let api::Record { key, value, headers, timestamp_ms, .. } = record_at(context, &view, partition, offset).await?;
+    let stored = api::NewRecord { key, value, headers, partition: None, timestamp_ms: None };
+    let record = Record { timestamp: TimestampMs(timestamp_ms), ..produce::decode(0, stored)?.1 };
+    let origin = header(&record, ORIGIN_TOPIC_HEADER).filter(|_| name.starts_with(DEAD_LETTER_TOPIC_PREFIX));
+    let to = request.to.unwrap_or_else(|| origin.unwrap_or(name).to_owned());
+    let target = topic(context, AclOperation::Write, &to).map_err(|failure| {
+        ApiError::new(failure.code, format!("cannot resend to topic {to:?}: {}", failure.message))
+    })?;
+    let partition = partition_for(&record, partition, target.partitions.len() as u32);
+    let stored = produce::store(context, &target, vec![(partition, copy(record, now()))]).await?;
+    Ok(Resent { topic: to, partition, offset: stored.first().and_then(|position| position.offset) })
+}
+
+/// The partition that the original kind of producer would choose. A keyless record keeps its partition number modulo the count.
+fn partition_for(record: &Record, partition: u32, partitions: u32) -> u32 {
+    let group = record.key.as_deref().filter(|_| header(record, FIFO_HEADER).is_some());
+    match (group.and_then(|group| std::str::from_utf8(group).ok()), &record.key) {
+        (Some(group), _) => partition_of_message_group(group, partitions),
+        (None, Some(key)) => partition_of_key(key, partitions),
+        (None, None) => partition % partitions,
+    }
+}
+
+/// Copies a message without the dead-letter origin headers. Retention starts again, and a header keeps the creation time.
+fn copy(mut record: Record, now: TimestampMs) -> Record {
+    record.headers.retain(|header| !header.key.starts_with(ORIGIN_PREFIX.as_bytes()));
+    if header(&record, BORN_TIME_HEADER).is_none() {
+        record.headers.push(RecordHeader::text(BORN_TIME_HEADER, record.timestamp.to_string()));
+    }
+    Record { timestamp: now, ..record }
+}
+
+#[cfg(test)]
+mod tests {
+    use duolog_types::Offset;
+
+    use super::*;
+
+    #[test]
+    fn resent_message_has_new_timestamp_and_keeps_born_time() {
+        let (origin, born) = (RecordHeader::text(ORIGIN_TOPIC_HEADER, "t"), RecordHeader::text(BORN_TIME_HEADER, "5"));
+        for (headers, born) in [(vec![origin], "1"), (vec![born], "5")] {
+            let dead = Record { offset: Offset(3), timestamp: TimestampMs(1), key: None, value: None, headers };
+            let sent = copy(dead, TimestampMs(7));
+            assert_eq!(
+                (sent.timestamp, sent.headers),
+                (TimestampMs(7), vec![RecordHeader::text(BORN_TIME_HEADER, born)])
+            );
+        }
+    }
+
+    #[test]
+    fn out_of_range_offset_error_shows_valid_range() {
+        for ((start, end), offset, expected) in [
+            ((5, 9), 4, "offset 4: partition 0 of topic \"t\" holds offsets 5 to 8"),
+            ((5, 9), 9, "offset 9: partition 0 of topic \"t\" holds offsets 5 to 8"),
+            ((0, 0), 0, "offset 0: partition 0 of topic \"t\" holds no records"),
+        ] {
+            assert_eq!(why_missing("t", PartitionRange { partition: 0, start, end, bytes: 0 }, offset), expected);
+        }
+    }
+}

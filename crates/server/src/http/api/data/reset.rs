@@ -1,0 +1,166 @@
+//! Resetting the committed offsets of a consumer group. RocketMQ consumers follow a new committed offset within seconds.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use duolog_admin_api::{ErrorCode, OffsetChange, OffsetReset, ResetOffsets, ResetTarget};
+use duolog_broker::api::TopicView;
+use duolog_types::{AclOperation, Action};
+
+use super::coordinator::{CommitOffsets, DescribeGroup, GroupState};
+use super::cursor::Position;
+use super::groups::{coordinator, hide_topics};
+use super::ranges::{Ranges, no_leader};
+use super::read::Reader;
+use super::scan::Goal;
+use super::{Context, check_partition, topic};
+use crate::http::error::{ApiError, ApiResult};
+
+/// How long a leader may look up times.
+const TIME_MAX: Duration = Duration::from_secs(10);
+
+/// The offsets of a partition.
+#[derive(Debug, Clone, Copy)]
+struct PartitionOffsets {
+    committed: Option<i64>,
+    earliest: i64,
+    latest: i64,
+    /// The first offset at or after the target time, if any.
+    at_time: Option<i64>,
+}
+
+pub(super) async fn reset(context: &Context, id: &str, request: ResetOffsets) -> ApiResult<OffsetReset> {
+    // A preview needs the permissions of OffsetFetch and ListOffsets, and a change those of OffsetCommit.
+    let operation = if request.execute { AclOperation::Read } else { AclOperation::Describe };
+    context.caller.authorize(Action::on_group(operation, id))?;
+    if !request.partitions.is_empty() && request.topics.len() != 1 {
+        return Err(ApiError::invalid(format!(
+            "a list of partitions needs exactly one topic, found {}",
+            request.topics.len()
+        )));
+    }
+    if let ResetTarget::Offset(offset @ ..0) = request.to {
+        return Err(ApiError::invalid(format!("offset {offset}: expected 0 or more")));
+    }
+    let state = memberless(context, id).await?;
+    let names: BTreeSet<&String> = match request.topics.is_empty() {
+        true => state.progress.committed.keys().collect(),
+        false => request.topics.iter().collect(),
+    };
+    if names.is_empty() {
+        return Err(ApiError::invalid(format!("consumer group {id:?} has no committed offsets: specify a topic")));
+    }
+    let views = names.into_iter().map(|name| topic(context, operation, name)).collect::<Result<Vec<_>, _>>()?;
+    let ranges = Ranges::of_topics(context, &views, true).await;
+    let mut offsets: Vec<OffsetChange> = Vec::new();
+    for view in &views {
+        let committed: BTreeMap<u32, i64> =
+            state.progress.committed.get(&view.name).into_iter().flatten().copied().collect();
+        offsets.extend(changes(context, view, &request, &committed, &ranges).await?);
+    }
+    if request.execute {
+        let offsets = offsets.iter().map(|change| (change.topic.clone(), change.partition, change.new)).collect();
+        context.node.call_at(|| coordinator(context, id), CommitOffsets { group: id.to_owned(), offsets }).await?;
+    }
+    Ok(OffsetReset { executed: request.execute, offsets })
+}
+
+/// The state of a group without members. A group that does not exist may get offsets before its first member joins.
+async fn memberless(context: &Context, id: &str) -> ApiResult<GroupState> {
+    let state = context.node.call_at(|| coordinator(context, id), DescribeGroup(id.to_owned())).await?;
+    let mut state = state.unwrap_or_else(|| GroupState::empty(id.to_owned()));
+    if !state.members.is_empty() {
+        let members =
+            if state.members.len() == 1 { "1 member".to_owned() } else { format!("{} members", state.members.len()) };
+        let message = format!(
+            "consumer group {id:?} has {members} (state {}): stop them first, or their commits would overwrite the new offsets",
+            state.state
+        );
+        return Err(ApiError::new(ErrorCode::Conflict, message));
+    }
+    hide_topics(context, &mut state);
+    Ok(state)
+}
+
+async fn changes(
+    context: &Context,
+    view: &TopicView,
+    request: &ResetOffsets,
+    committed: &BTreeMap<u32, i64>,
+    ranges: &Ranges,
+) -> ApiResult<Vec<OffsetChange>> {
+    let partitions: BTreeSet<u32> = match (request.topics.is_empty(), request.partitions.is_empty()) {
+        // Without a topic, only partitions with a committed offset are reset.
+        (true, _) => committed.keys().copied().collect(),
+        (false, true) => view.partitions.iter().map(|partition| partition.partition).collect(),
+        (false, false) => request.partitions.iter().copied().collect(),
+    };
+    partitions.iter().try_for_each(|partition| check_partition(view, *partition))?;
+    let mut at_time = BTreeMap::new();
+    if let ResetTarget::TimeMs(time_ms) = request.to {
+        let mut positions = vec![Position::Skipped; view.partitions.len()];
+        for partition in &partitions {
+            positions[*partition as usize] = Position::Time(time_ms.max(0));
+        }
+        let found =
+            Reader { context, view, positions, read_committed: false, time_max: TIME_MAX }.scan(&Goal::Resolve).await;
+        if let Some(missing) = partitions.iter().find(|partition| !found.next.contains_key(partition)) {
+            return Err(no_leader(&view.name, *missing));
+        }
+        at_time = found.next;
+    }
+    let change = |partition: u32| -> ApiResult<OffsetChange> {
+        let (range, old) = (ranges.require(&view.name, partition)?, committed.get(&partition).copied());
+        let at_time = at_time.get(&partition).copied();
+        let known = PartitionOffsets { committed: old, earliest: range.start, latest: range.end, at_time };
+        let new = new_offset(request.to, known).ok_or_else(|| {
+            ApiError::invalid(format!(
+                "partition {partition} of topic {:?}: a shift moves committed offsets, and nothing is committed here; reset to \
+                 the earliest or the latest offset",
+                view.name
+            ))
+        })?;
+        Ok(OffsetChange { topic: view.name.clone(), partition, old, new })
+    };
+    partitions.into_iter().map(change).collect()
+}
+
+/// The offset to commit, clamped to the partition's range; `None` for a shift without a committed offset.
+fn new_offset(target: ResetTarget, known: PartitionOffsets) -> Option<i64> {
+    let wanted = match target {
+        ResetTarget::Earliest => known.earliest,
+        ResetTarget::Latest => known.latest,
+        ResetTarget::Offset(offset) => offset,
+        ResetTarget::TimeMs(_) => known.at_time.unwrap_or(known.latest),
+        ResetTarget::By(by) => known.committed?.saturating_add(by),
+    };
+    Some(wanted.min(known.latest).max(known.earliest))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const KNOWN: PartitionOffsets =
+        PartitionOffsets { committed: Some(50), earliest: 10, latest: 100, at_time: Some(70) };
+
+    #[test]
+    fn resolves_every_target_within_log_bounds() {
+        for (target, known, expected) in [
+            (ResetTarget::Earliest, KNOWN, Some(10)),
+            (ResetTarget::Latest, KNOWN, Some(100)),
+            (ResetTarget::Offset(42), KNOWN, Some(42)),
+            (ResetTarget::Offset(0), KNOWN, Some(10)),
+            (ResetTarget::Offset(i64::MAX), KNOWN, Some(100)),
+            (ResetTarget::TimeMs(1), KNOWN, Some(70)),
+            (ResetTarget::TimeMs(1), PartitionOffsets { at_time: None, ..KNOWN }, Some(100)),
+            (ResetTarget::By(7), KNOWN, Some(57)),
+            (ResetTarget::By(-7), KNOWN, Some(43)),
+            (ResetTarget::By(i64::MAX), KNOWN, Some(100)),
+            (ResetTarget::By(i64::MIN), KNOWN, Some(10)),
+            (ResetTarget::By(1), PartitionOffsets { committed: None, ..KNOWN }, None),
+        ] {
+            assert_eq!(new_offset(target, known), expected, "{target:?} {known:?}");
+        }
+    }
+}

@@ -1,0 +1,457 @@
+//! The leader's side of reads and searches. It fetches like a Kafka consumer and decodes one record at a time, so memory does
+//! not depend on how well a batch is compressed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use duolog_admin_api as api;
+use duolog_broker::api::{
+    AbortedTransaction, BrokerApi, EpochCheck, Fetch, FetchPartition, Fetched, ItemResult, NameSearch, OffsetQuery,
+    TopicRef,
+};
+use duolog_broker::{Broker, BrokerError};
+use duolog_record::{BatchError, BatchView, Record, RecordBatch};
+use duolog_types::{IsolationLevel, Offset, TimestampMs, TopicId};
+use serde::{Deserialize, Serialize};
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+use super::cursor::Position;
+use super::fields::{Wanted, shown, weight};
+use super::ranges::wait_for_partition;
+use crate::http::NodeHandles;
+use crate::http::calls::Call;
+use crate::http::error::ApiResult;
+
+/// The stored bytes of one fetch, and the weight of the records in a reply. The first batch or record may exceed it.
+const BYTES_MAX: usize = 2 << 20;
+/// The least that is fetched from a partition. A search fetches this much at a candidate batch after others were skipped.
+const PARTITION_BYTES_MIN: usize = 16 << 10;
+/// A larger record is skipped with a warning.
+const RECORD_BYTES_MAX: usize = 8 << 20;
+/// A read stops after this many records of all its partitions.
+const RECORDS_MAX: usize = 5_000;
+/// The records that are examined to find the newest ones. Partitions with records share it evenly.
+const NEWEST_CANDIDATES: i64 = 20_000;
+const WARNINGS_MAX: usize = 8;
+
+/// Bounds the threads that decompress records.
+static DECODERS: Semaphore = Semaphore::const_new(4);
+
+/// A read of partitions that one node leads.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct ScanRequest {
+    pub(super) topic: TopicId,
+    pub(super) from: Vec<(u32, Position)>,
+    pub(super) read_committed: bool,
+    /// How long the leader may work, without the wait for a first record.
+    pub(super) time_max: Duration,
+    pub(super) goal: Goal,
+}
+
+impl Call for ScanRequest {
+    const NAME: &'static str = "scan-records";
+    type Reply = Scanned;
+
+    fn timeout(&self) -> Duration {
+        let wait_ms = if let Goal::Read { wait_ms, .. } = self.goal { wait_ms } else { 0 };
+        Duration::from_millis(wait_ms.into()) + self.time_max + Duration::from_secs(1)
+    }
+
+    async fn serve(self, node: NodeHandles) -> ApiResult<Scanned> {
+        if let Some(&(last, _)) = self.from.last() {
+            // The scan reports an error for each partition.
+            let _ = wait_for_partition(&node.broker, TopicRef::Id(self.topic), last).await;
+        }
+        Ok(serve(&node.broker, self).await)
+    }
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) enum Goal {
+    /// Only the offsets of the positions.
+    Resolve,
+    /// The oldest `limit` records.
+    Read { limit: usize, value_bytes_max: usize, wait_ms: u32 },
+    /// The stamps of the newest `count` records before the positions.
+    Newest { count: usize },
+    /// The first `limit` matches before the present end.
+    Search { wanted: Wanted, until_ms: Option<i64>, limit: usize },
+}
+
+/// The order of records across partitions: the greatest timestamp so far in the partition, the partition, and the offset. It
+/// keeps the order of a partition whose timestamps decrease.
+pub(super) type Stamp = (i64, u32, i64);
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Scanned {
+    pub(super) records: Vec<(Stamp, api::Record)>,
+    /// The result of [`Goal::Newest`].
+    pub(super) newest: Vec<Stamp>,
+    /// The offsets to continue at. A partition whose position was not resolved is left out.
+    pub(super) next: BTreeMap<u32, i64>,
+    pub(super) examined: u64,
+    /// The stored bytes that were read.
+    pub(super) bytes: usize,
+    /// Whether a partition could not be read.
+    pub(super) has_failed: bool,
+    pub(super) warnings: Vec<String>,
+}
+
+impl Scanned {
+    /// Keeps the first `limit` records in the order of their stamps, and moves the positions back to the others.
+    pub(super) fn keep_oldest(&mut self, limit: usize) {
+        self.records.sort_by_key(|(stamp, _)| *stamp);
+        let rest = self.records.split_off(limit.min(self.records.len()));
+        for ((_, partition, offset), _) in rest.into_iter().rev() {
+            self.next.insert(partition, offset);
+        }
+    }
+
+    fn warn(&mut self, warning: String) {
+        if self.warnings.len() < WARNINGS_MAX {
+            self.warnings.push(warning);
+        }
+    }
+
+    fn fail(&mut self, partition: u32, error: &BrokerError) {
+        self.has_failed = true;
+        self.warn(match error {
+            BrokerError::NotLeader { .. } | BrokerError::LeaderNotAvailable => {
+                format!("partition {partition} was not read: it has no leader at the moment")
+            }
+            error => format!("partition {partition} was not read: {error}"),
+        });
+    }
+}
+
+/// What a scan does with a record.
+enum Step {
+    Next,
+    /// The record remains unread, and its partition is finished.
+    LeavePartition,
+    /// The record remains unread, and the scan is finished.
+    Stop,
+}
+
+struct Scan<'a> {
+    broker: &'a Broker,
+    topic: TopicId,
+    isolation: IsolationLevel,
+    time_max: Duration,
+    deadline: Instant,
+    /// The partitions that may have more records.
+    active: BTreeSet<u32>,
+    /// The offset at which each partition is finished.
+    ends: BTreeMap<u32, i64>,
+    /// The greatest timestamp so far, by partition.
+    times: BTreeMap<u32, i64>,
+    is_late: bool,
+    result: Scanned,
+}
+
+/// Serves a request. What cannot be read becomes a warning.
+async fn serve(broker: &Broker, request: ScanRequest) -> Scanned {
+    let mut scan = Scan {
+        broker,
+        topic: request.topic,
+        isolation: if request.read_committed { IsolationLevel::ReadCommitted } else { IsolationLevel::ReadUncommitted },
+        time_max: request.time_max,
+        deadline: Instant::now() + request.time_max,
+        active: BTreeSet::new(),
+        ends: BTreeMap::new(),
+        times: BTreeMap::new(),
+        is_late: false,
+        result: Scanned::default(),
+    };
+    for (partition, position) in request.from {
+        match scan.resolve(partition, position).await {
+            Ok(offset) => {
+                scan.result.next.insert(partition, offset);
+                scan.active.insert(partition);
+            }
+            Err(error) => scan.result.fail(partition, &error),
+        }
+    }
+    match request.goal {
+        Goal::Resolve => {}
+        Goal::Read { limit, value_bytes_max, wait_ms } => scan.read(limit, value_bytes_max, wait_ms).await,
+        Goal::Newest { count } => scan.newest(count).await,
+        Goal::Search { wanted, until_ms, limit } => scan.search(&wanted, until_ms, limit).await,
+    }
+    scan.result
+}
+
+impl Scan<'_> {
+    async fn offset(&self, partition: u32, query: OffsetQuery) -> ItemResult<i64> {
+        let topic = TopicRef::Id(self.topic);
+        Ok(self.broker.list_offset(topic, partition.cast_signed(), query, EpochCheck::default()).await?.offset.0)
+    }
+
+    async fn resolve(&self, partition: u32, position: Position) -> ItemResult<i64> {
+        let latest = match self.isolation {
+            IsolationLevel::ReadCommitted => OffsetQuery::LastStable,
+            IsolationLevel::ReadUncommitted => OffsetQuery::Latest,
+        };
+        match position {
+            Position::Offset(offset) => Ok(offset),
+            Position::Earliest => self.offset(partition, OffsetQuery::Earliest).await,
+            Position::Latest | Position::Skipped => self.offset(partition, latest).await,
+            Position::Time(time_ms) => {
+                // The end is read first, so that a record that arrives in between is not skipped.
+                let end = self.offset(partition, latest).await?;
+                let found = self.offset(partition, OffsetQuery::AtOrAfter(TimestampMs(time_ms))).await?;
+                Ok(if found < 0 { end } else { found })
+            }
+        }
+    }
+
+    async fn read(&mut self, limit: usize, value_bytes_max: usize, mut wait_ms: u32) {
+        let (mut records, mut counts, mut total) = (Vec::new(), BTreeMap::<u32, usize>::new(), 0);
+        while !self.active.is_empty() {
+            let visit = |stamp: Stamp, record: &Record| {
+                let count = counts.entry(stamp.1).or_default();
+                if *count >= limit {
+                    return Step::LeavePartition;
+                }
+                if total >= BYTES_MAX || records.len() >= RECORDS_MAX {
+                    return Step::Stop;
+                }
+                *count += 1;
+                total += weight(record, value_bytes_max);
+                records.push((stamp, shown(stamp.1, record, value_bytes_max)));
+                Step::Next
+            };
+            self.step(std::mem::take(&mut wait_ms), BYTES_MAX / 8, visit).await;
+        }
+        self.result.records = records;
+        self.result.keep_oldest(limit);
+    }
+
+    async fn newest(&mut self, count: usize) {
+        self.ends = self.result.next.clone();
+        self.active.retain(|partition| self.ends[partition] > 0);
+        let share = NEWEST_CANDIDATES / i64::try_from(self.active.len().max(1)).unwrap_or(i64::MAX);
+        let back = i64::try_from(count).unwrap_or(i64::MAX).min(share.max(1));
+        for next in self.result.next.values_mut() {
+            *next = (*next - back).max(0);
+        }
+        let mut newest = BTreeSet::new();
+        while !self.active.is_empty() {
+            let visit = |stamp: Stamp, _: &Record| {
+                newest.insert(stamp);
+                if newest.len() > count {
+                    newest.pop_first();
+                }
+                Step::Next
+            };
+            self.step(0, BYTES_MAX, visit).await;
+        }
+        if self.is_late {
+            self.result.warn("the time ran out before the newest records were found: select one partition".to_owned());
+        }
+        self.result.newest = newest.into_iter().collect();
+        self.result.next = std::mem::take(&mut self.ends);
+    }
+
+    async fn search(&mut self, wanted: &Wanted, until_ms: Option<i64>, limit: usize) {
+        let (mut records, mut total) = (Vec::new(), 0);
+        while !self.active.is_empty() && records.len() < limit {
+            // If nothing was skipped, the filters do not help here, so more is fetched.
+            let bytes_max = if self.skip_others(wanted).await { PARTITION_BYTES_MIN } else { BYTES_MAX };
+            let visit = |stamp: Stamp, record: &Record| {
+                if records.len() >= limit || total >= BYTES_MAX {
+                    return Step::Stop;
+                }
+                if until_ms.is_none_or(|until| record.timestamp.0 <= until) && wanted.is(record) {
+                    total += weight(record, usize::MAX);
+                    records.push((stamp, shown(stamp.1, record, usize::MAX)));
+                }
+                Step::Next
+            };
+            self.step(0, bytes_max, visit).await;
+        }
+        if records.len() < limit && (self.is_late || total >= BYTES_MAX) {
+            let what = if self.is_late { "time" } else { "size" };
+            self.result.warn(format!("the search stopped at its {what} limit: start it at a later time"));
+        }
+        self.result.records = records;
+    }
+
+    /// Moves the positions past the batches whose filter excludes the name. Returns whether any position moved.
+    async fn skip_others(&mut self, wanted: &Wanted) -> bool {
+        let mut has_skipped = false;
+        for partition in self.active.clone() {
+            let from = self.result.next[&partition];
+            let search = NameSearch { from: Offset(from), name: wanted.filter() };
+            // The fetch that follows reports an error.
+            if let Ok(reached) = self.offset(partition, OffsetQuery::MayHold(search)).await {
+                has_skipped |= reached > from;
+                self.result.next.insert(partition, reached.max(from));
+            }
+        }
+        has_skipped
+    }
+
+    /// Fetches once from the active partitions, and visits the records.
+    async fn step(&mut self, wait_ms: u32, partition_bytes_max: usize, mut visit: impl FnMut(Stamp, &Record) -> Step) {
+        let partitions: Vec<u32> = self.active.iter().copied().collect();
+        let bytes_max = (BYTES_MAX / partitions.len().max(1)).min(partition_bytes_max).max(PARTITION_BYTES_MIN);
+        let wanted = partitions.iter().map(|partition| FetchPartition {
+            topic: TopicRef::Id(self.topic),
+            partition: partition.cast_signed(),
+            fetch_offset: Offset(self.result.next[partition]),
+            bytes_max: i32::try_from(bytes_max).unwrap_or(i32::MAX),
+            epoch: EpochCheck::default(),
+            last_fetched_epoch: None,
+        });
+        let fetch = Fetch {
+            partitions: wanted.collect(),
+            bytes_min: 1,
+            bytes_max: i32::try_from(BYTES_MAX).unwrap_or(i32::MAX),
+            wait_ms_max: wait_ms.cast_signed(),
+            isolation: self.isolation,
+        };
+        let results = self.broker.fetch(fetch).await;
+        if wait_ms > 0 {
+            self.deadline = Instant::now() + self.time_max;
+        }
+        let _permit = DECODERS.acquire().await.expect("the semaphore is never closed");
+        tokio::task::block_in_place(|| {
+            for (partition, result) in partitions.into_iter().zip(results) {
+                let step = match result {
+                    Ok(fetched) => self.decode(partition, fetched, &mut visit),
+                    Err(BrokerError::OffsetOutOfRange { found, start, end_inclusive }) => {
+                        self.result.next.insert(partition, found.min(end_inclusive).max(start));
+                        Step::Next
+                    }
+                    Err(error) => {
+                        self.result.fail(partition, &error);
+                        Step::LeavePartition
+                    }
+                };
+                match step {
+                    Step::Next => {}
+                    Step::LeavePartition => {
+                        self.active.remove(&partition);
+                    }
+                    Step::Stop => {
+                        self.active.clear();
+                        break;
+                    }
+                }
+            }
+        });
+        if !self.active.is_empty() && Instant::now() >= self.deadline {
+            self.is_late = true;
+            self.active.clear();
+        }
+    }
+
+    fn decode(&mut self, partition: u32, fetched: Fetched, visit: &mut impl FnMut(Stamp, &Record) -> Step) -> Step {
+        let end = *self.ends.entry(partition).or_insert(match self.isolation {
+            IsolationLevel::ReadCommitted => fetched.last_stable_offset.0,
+            IsolationLevel::ReadUncommitted => fetched.high_watermark.0,
+        });
+        let mut next = self.result.next[&partition];
+        let mut outcome = Ok(Step::Next);
+        for bytes in fetched.records {
+            self.result.bytes += bytes.len();
+            outcome = self.decode_batch(partition, bytes, &fetched.aborted, &mut next, visit);
+            if !matches!(outcome, Ok(Step::Next)) {
+                break;
+            }
+        }
+        self.result.next.insert(partition, next);
+        match outcome {
+            Ok(Step::Next) if next >= end => Step::LeavePartition,
+            Ok(step) => step,
+            Err(error) => {
+                self.result.fail(partition, &BrokerError::CorruptMessage(error.to_string()));
+                Step::LeavePartition
+            }
+        }
+    }
+
+    /// Visits the records of a batch from `next` on, and advances `next` past those that were read.
+    fn decode_batch(
+        &mut self,
+        partition: u32,
+        bytes: Bytes,
+        aborted: &[AbortedTransaction],
+        next: &mut i64,
+        visit: &mut impl FnMut(Stamp, &Record) -> Step,
+    ) -> Result<Step, BatchError> {
+        let batch = RecordBatch::parse(bytes)?;
+        if !is_hidden(batch.view(), aborted) {
+            for record in batch.stream_records(Offset(*next), RECORD_BYTES_MAX)? {
+                let offset = match record {
+                    Ok(record) if record.offset.0 >= self.ends[&partition] => return Ok(Step::LeavePartition),
+                    Ok(record) if weight(&record, usize::MAX) <= 2 * RECORD_BYTES_MAX => {
+                        let time = self.times.entry(partition).or_insert(record.timestamp.0);
+                        *time = record.timestamp.0.max(*time);
+                        match visit((*time, partition, record.offset.0), &record) {
+                            Step::Next => record.offset.0,
+                            step => return Ok(step),
+                        }
+                    }
+                    Ok(record) => self.skip_large(partition, record.offset.0),
+                    Err(BatchError::RecordTooLarge { index, .. }) => {
+                        self.skip_large(partition, batch.view().base_offset().0 + i64::from(index))
+                    }
+                    Err(error) => return Err(error),
+                };
+                *next = offset + 1;
+                self.result.examined += 1;
+                if Instant::now() >= self.deadline {
+                    self.is_late = true;
+                    return Ok(Step::Stop);
+                }
+            }
+        }
+        *next = batch.end_offset().0.max(*next);
+        Ok(Step::Next)
+    }
+
+    fn skip_large(&mut self, partition: u32, offset: i64) -> i64 {
+        self.result.warn(format!(
+            "the record at offset {offset} of partition {partition} is too large for this API and was skipped: read it with \
+             `duolog consume`"
+        ));
+        offset
+    }
+}
+
+/// Whether a batch is a transaction marker, or belongs to an aborted transaction.
+fn is_hidden(batch: BatchView<'_>, aborted: &[AbortedTransaction]) -> bool {
+    let covers = |transaction: &AbortedTransaction| {
+        transaction.producer_id == batch.producer_id()
+            && (transaction.first_offset..transaction.marker_offset).contains(&batch.base_offset())
+    };
+    batch.is_control() || batch.is_transactional() && aborted.iter().any(covers)
+}
+
+#[cfg(test)]
+mod tests {
+    use duolog_record::BatchBuilder;
+    use duolog_types::{ProducerEpoch, ProducerId};
+
+    use super::*;
+
+    #[test]
+    fn only_batches_of_the_aborted_transaction_are_hidden() {
+        let aborted = [AbortedTransaction {
+            producer_id: ProducerId(1),
+            first_offset: Offset(5),
+            marker_offset: Offset(9),
+            last_stable_offset: Offset(10),
+        }];
+        for (producer, offset, expected) in [(1, 4, false), (1, 5, true), (1, 8, true), (1, 10, false), (2, 6, false)] {
+            let builder = BatchBuilder::new().producer(ProducerId(producer), ProducerEpoch(0), 0);
+            let mut builder = builder.transactional().base_offset(Offset(offset));
+            builder.push(TimestampMs(1), None, None).unwrap();
+            assert_eq!(is_hidden(builder.build().unwrap().view(), &aborted), expected, "{producer} at {offset}");
+        }
+    }
+}

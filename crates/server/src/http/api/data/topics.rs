@@ -1,0 +1,99 @@
+//! Topics: listing, describing, creating, growing and deleting.
+
+use duolog_admin_api::{CreateTopic, CreatedTopic, Page, Partition, Topic, TopicDetails, TopicList};
+use duolog_broker::api::{BrokerApi, NewPartitions, NewTopic, PartitionView, TopicRef, TopicView};
+use duolog_types::limits::{DEAD_LETTER_TOPIC_PREFIX, ROCKETMQ_NAME_CHARACTERS, TRACE_TOPIC};
+use duolog_types::{AclOperation, Action};
+
+use super::configs::{durability_of, with_durability};
+use super::ranges::Ranges;
+use super::{CHANGE_TIMEOUT_MS, Context, authorize_or, only, page_of, topic};
+use crate::http::error::{ApiError, ApiResult};
+
+pub(super) async fn list(context: &Context) -> TopicList {
+    let mut views = context.node.broker.topics().await;
+    views.retain(|view| context.caller.may(Action::on_topic(AclOperation::Describe, &view.name)));
+    let ranges = Ranges::gather(context, None, false).await;
+    TopicList { topics: views.iter().map(|view| summary(view, &ranges)).collect(), warnings: ranges.warnings }
+}
+
+pub(super) async fn describe(context: &Context, name: &str, page: &Page) -> ApiResult<TopicDetails> {
+    let view = topic(context, AclOperation::Describe, name)?;
+    let ranges = Ranges::of_topics(context, std::slice::from_ref(&view), false).await;
+    let partition = |partition: &PartitionView| {
+        let range = ranges.get(name, partition.partition);
+        Partition {
+            partition: partition.partition,
+            broker_group: partition.broker_group.0,
+            leader: ranges.leaders.get(&partition.broker_group).map(|node| node.0),
+            leader_epoch: partition.leader_epoch.0,
+            replicas: partition.replicas.iter().map(|node| node.0).collect(),
+            in_sync_replicas: partition.in_sync_replicas.iter().map(|node| node.0).collect(),
+            log_start_offset: range.map(|range| range.start),
+            high_watermark: range.map(|range| range.end),
+            retained_bytes: range.map(|range| range.bytes),
+        }
+    };
+    let partitions = page_of(view.partitions.iter(), page).map(partition).collect();
+    Ok(TopicDetails { topic: summary(&view, &ranges), partitions, warnings: ranges.warnings })
+}
+
+fn summary(view: &TopicView, ranges: &Ranges) -> Topic {
+    let (mut under_replicated_partitions, mut offline_partitions) = (0, 0);
+    for partition in &view.partitions {
+        if !ranges.leaders.contains_key(&partition.broker_group) {
+            offline_partitions += 1;
+        } else if partition.in_sync_replicas.len() < partition.replicas.len() {
+            under_replicated_partitions += 1;
+        }
+    }
+    Topic {
+        name: view.name.clone(),
+        id: view.id.to_string(),
+        internal: view.name == TRACE_TOPIC || view.name.starts_with(DEAD_LETTER_TOPIC_PREFIX),
+        partitions: view.partitions.len() as u32,
+        replicas: view.partitions.iter().map(|partition| partition.replicas.len() as u32).max().unwrap_or(0),
+        durability: view.config.durability().to_string(),
+        retained_offsets: ranges.offsets(view),
+        retained_bytes: ranges.sum(view, |range| range.bytes),
+        rates: ranges.rates(view),
+        under_replicated_partitions,
+        offline_partitions,
+    }
+}
+
+pub(super) async fn create(context: &Context, request: CreateTopic) -> ApiResult<CreatedTopic> {
+    let CreateTopic { name, partitions, replication_factor, durability, configs } = request;
+    authorize_or(context, Action::on_topic(AclOperation::Create, &name), Action::on_cluster(AclOperation::Create))?;
+    let mut configs = with_durability(configs, durability.as_deref())?;
+    // Kafka rejects such a name, so the broker accepts it only for a topic with a RocketMQ message type.
+    if name.contains(ROCKETMQ_NAME_CHARACTERS) {
+        configs.entry("message.type".to_owned()).or_insert_with(|| "NORMAL".to_owned());
+    }
+    let configs = configs.into_iter().map(|(key, value)| (key, Some(value))).collect();
+    let new = NewTopic { name: name.clone(), partitions, replication_factor, assignments: Vec::new(), configs };
+    let created = only(context.node.broker.create_topics(vec![new], CHANGE_TIMEOUT_MS, false).await)?;
+    Ok(CreatedTopic {
+        name,
+        id: created.id.to_string(),
+        partitions: created.partitions.unsigned_abs(),
+        replicas: created.replication_factor.unsigned_abs().into(),
+        durability: durability_of(&created.configs),
+    })
+}
+
+pub(super) async fn grow(context: &Context, name: &str, count: i32) -> ApiResult<()> {
+    let now = topic(context, AclOperation::Alter, name)?.partitions.len();
+    if !usize::try_from(count).is_ok_and(|wanted| wanted > now) {
+        return Err(ApiError::invalid(format!(
+            "topic {name:?} has {now} partitions, expected more, found {count}; partitions cannot be removed"
+        )));
+    }
+    let new = NewPartitions { topic: name.to_owned(), count, assignments: Vec::new() };
+    only(context.node.broker.create_partitions(vec![new], CHANGE_TIMEOUT_MS, false).await)
+}
+
+pub(super) async fn delete(context: &Context, name: &str) -> ApiResult<()> {
+    authorize_or(context, Action::on_topic(AclOperation::Delete, name), Action::on_cluster(AclOperation::Delete))?;
+    only(context.node.broker.delete_topics(vec![TopicRef::Name(name.to_owned())], CHANGE_TIMEOUT_MS).await).map(drop)
+}

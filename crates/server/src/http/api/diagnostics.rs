@@ -1,0 +1,64 @@
+//! A node's part of `duolog debug bundle`.
+
+use std::time::Duration;
+
+use duolog_admin_api::Diagnostics;
+use duolog_broker::prometheus;
+use duolog_types::{AclOperation, NodeId};
+use serde::{Deserialize, Serialize};
+use utoipa_axum::routes;
+
+use crate::diagnostics::host;
+use crate::diagnostics::recent_log::RECENT_LOG;
+use crate::http::calls::Call;
+use crate::http::error::{ApiError, ApiResult};
+use crate::http::extract::{Json, Path};
+use crate::http::routes::{Permission, Routes};
+use crate::http::{NodeHandles, VERSION, now_ms};
+
+pub(super) fn add(routes: &mut Routes) {
+    // The log names topics, users and clients regardless of ACLs, so DESCRIBE is not enough.
+    routes.api(Permission::Cluster(AclOperation::Alter), routes!(describe));
+    routes.call::<Diagnose>();
+}
+
+/// Returns a node's version, host, config without secrets, metrics and recent log.
+#[utoipa::path(get, path = "/nodes/{node}/diagnostics", responses((status = 200, body = Diagnostics)))]
+async fn describe(node: NodeHandles, Path(id): Path<u64>) -> ApiResult<Json<Diagnostics>> {
+    let id = NodeId(id);
+    if id != node.node_id && !node.broker.replication().members().contains_key(&id) {
+        return Err(ApiError::not_found(format!("node {id} is not a member: `duolog cluster status` lists all")));
+    }
+    node.call(id, Diagnose).await.map(Json)
+}
+
+#[derive(Serialize, Deserialize)]
+struct Diagnose;
+
+impl Call for Diagnose {
+    const NAME: &'static str = "diagnostics";
+    type Reply = Diagnostics;
+
+    /// The reply is large, and that of a slow node matters most.
+    fn timeout(&self) -> Duration {
+        Duration::from_secs(5)
+    }
+
+    async fn serve(self, node: NodeHandles) -> ApiResult<Diagnostics> {
+        // Disk I/O must not block client tasks.
+        tokio::task::spawn_blocking(move || collect(&node)).await?
+    }
+}
+
+fn collect(node: &NodeHandles) -> ApiResult<Diagnostics> {
+    let config = &node.config;
+    Ok(Diagnostics {
+        node_id: node.node_id.0,
+        version: VERSION.to_owned(),
+        now_ms: now_ms(),
+        host: host::describe(&config.data_dir),
+        config: config.redacted().map_err(|error| ApiError::internal(format!("cannot show the config: {error}")))?,
+        metrics: prometheus::encode(&node.registry),
+        log: RECENT_LOG.lines().into_iter().map(|line| config.redact_line(line)).collect(),
+    })
+}

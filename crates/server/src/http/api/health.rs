@@ -1,0 +1,259 @@
+//! The health of the cluster, in words.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+
+use duolog_admin_api::HealthStatus::{Degraded, Healthy, Unavailable};
+use duolog_admin_api::{Health, HealthStatus, Problem};
+use duolog_replication::DiskState;
+use duolog_replication::admin::{GroupStatus, ReplicaStatus};
+
+/// The lag at which a voter counts as behind. Under load every voter lags slightly.
+const BEHIND_ENTRIES_MIN: u64 = 10_000;
+
+/// A problem of one broker group. Equal problems of several groups are reported once.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Finding {
+    NoQuorum {
+        unreachable: Vec<u64>,
+    },
+    NoLeader,
+    ReadOnly {
+        writable: usize,
+        voters: usize,
+    },
+    /// The disk of the leader, or else of a follower.
+    Disk {
+        is_follower: bool,
+        node: String,
+        is_full: bool,
+    },
+    Unreachable {
+        node: String,
+    },
+    Guarded {
+        node: String,
+    },
+    Behind {
+        node: String,
+        entries: u64,
+    },
+    Damaged {
+        node: String,
+        damage: String,
+    },
+}
+
+impl Finding {
+    fn status(&self) -> HealthStatus {
+        match self {
+            Self::NoQuorum { .. } | Self::NoLeader | Self::ReadOnly { .. } | Self::Disk { is_follower: false, .. } => {
+                Unavailable
+            }
+            _ => Degraded,
+        }
+    }
+
+    fn message(&self, ids: &[u32]) -> String {
+        let groups = named("broker group", ids);
+        let (has, is) = if ids.len() == 1 { ("has", "is") } else { ("have", "are") };
+        match self {
+            Self::NoQuorum { unreachable } => {
+                let is = if unreachable.len() == 1 { "is" } else { "are" };
+                format!("{groups} {has} no quorum: {} {is} unreachable", named("node", unreachable))
+            }
+            Self::NoLeader => format!("{groups} {has} no leader"),
+            Self::ReadOnly { writable, voters } => format!(
+                "{groups} {is} read-only: {writable} of {voters} voters have free disk space, {} are needed",
+                quorum(*voters)
+            ),
+            Self::Disk { is_follower, node, is_full } => {
+                let how = if *is_full { "full" } else { "nearly full" };
+                let what = match (is_follower, is_full) {
+                    (false, _) => format!("is the leader and rejects writes to {groups}"),
+                    (true, false) => format!("is a follower, and would reject writes as the leader of {groups}"),
+                    (true, true) => format!("has stopped replicating {groups}"),
+                };
+                format!("the disk of {node} is {how}: it {what}")
+            }
+            Self::Unreachable { node } => format!("{node} is unreachable"),
+            Self::Guarded { node } => {
+                format!("{node} is guarded: it lost power, and does not vote in {groups} until it has caught up")
+            }
+            Self::Behind { node, entries } => {
+                format!("{node} has not caught up: it is {entries} entries behind in {groups}")
+            }
+            Self::Damaged { node, damage } => format!("the log of {groups} on {node} is damaged: {damage}"),
+        }
+    }
+}
+
+/// "node 1", "nodes 0 and 2", "nodes 0, 1 and 2".
+pub(super) fn named(noun: &str, items: &[impl Display]) -> String {
+    let items: Vec<String> = items.iter().map(ToString::to_string).collect();
+    match items.split_last() {
+        Some((last, [])) => format!("{noun} {last}"),
+        Some((last, others)) => format!("{noun}s {} and {last}", others.join(", ")),
+        None => format!("no {noun}"),
+    }
+}
+
+/// The verdict on all broker groups.
+pub(super) fn evaluate(groups: &[GroupStatus]) -> Health {
+    if groups.iter().all(|group| group.replicas.is_empty()) {
+        let message =
+            "this node knows no member: it waits for the other nodes to start, or for `duolog cluster add-node`";
+        return Health {
+            status: Unavailable,
+            problems: vec![Problem { status: Unavailable, message: message.into() }],
+        };
+    }
+    let mut found: BTreeMap<Finding, Vec<u32>> = BTreeMap::new();
+    for group in groups {
+        for finding in findings(group) {
+            found.entry(finding).or_default().push(group.id);
+        }
+    }
+    let problem =
+        |(finding, ids): (&Finding, &Vec<u32>)| Problem { status: finding.status(), message: finding.message(ids) };
+    let problems: Vec<Problem> = found.iter().map(problem).collect();
+    Health { status: problems.iter().map(|problem| problem.status).max().unwrap_or(Healthy), problems }
+}
+
+/// The verdict on one broker group.
+pub(super) fn status(group: &GroupStatus) -> HealthStatus {
+    findings(group).iter().map(Finding::status).max().unwrap_or(Healthy)
+}
+
+/// The leader, if it and a quorum are reachable.
+pub(super) fn leader(group: &GroupStatus) -> Option<&ReplicaStatus> {
+    let leader = group.replicas.iter().find(|replica| Some(replica.node_id) == group.leader && replica.reachable);
+    leader.filter(|_| has_quorum(group))
+}
+
+/// The log entries that the leader has and a replica lacks.
+pub(super) fn lag(group: &GroupStatus, replica: &ReplicaStatus) -> Option<u64> {
+    let entries = |replica: &ReplicaStatus| replica.last_index.map_or(0, |index| index + 1);
+    leader(group).filter(|_| replica.reachable).map(|leader| entries(leader).saturating_sub(entries(replica)))
+}
+
+fn quorum(voters: usize) -> usize {
+    voters / 2 + 1
+}
+
+fn voters(group: &GroupStatus) -> impl Iterator<Item = &ReplicaStatus> {
+    group.replicas.iter().filter(|replica| replica.voter)
+}
+
+fn has_quorum(group: &GroupStatus) -> bool {
+    voters(group).filter(|replica| replica.reachable).count() >= quorum(voters(group).count())
+}
+
+fn findings(group: &GroupStatus) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    let count = voters(group).count();
+    let writable = voters(group).filter(|replica| replica.reachable && replica.disk == DiskState::Writable).count();
+    if count > 0 && !has_quorum(group) {
+        let unreachable = voters(group).filter(|replica| !replica.reachable).map(|replica| replica.node_id);
+        findings.push(Finding::NoQuorum { unreachable: unreachable.collect() });
+    } else if leader(group).is_none() {
+        findings.push(Finding::NoLeader);
+    } else if writable < quorum(count) {
+        findings.push(Finding::ReadOnly { writable, voters: count });
+    }
+    for replica in voters(group) {
+        let node = || format!("node {} ({})", replica.node_id, replica.address);
+        if !replica.reachable {
+            findings.push(Finding::Unreachable { node: node() });
+        }
+        if replica.guarded {
+            findings.push(Finding::Guarded { node: node() });
+        }
+        if let Some(entries) = lag(group, replica).filter(|entries| *entries >= BEHIND_ENTRIES_MIN) {
+            findings.push(Finding::Behind { node: node(), entries });
+        }
+        if replica.disk != DiskState::Writable {
+            let (is_follower, is_full) = (group.leader != Some(replica.node_id), replica.disk == DiskState::Exhausted);
+            findings.push(Finding::Disk { is_follower, node: node(), is_full });
+        }
+        if let Some(damage) = replica.log_damage.clone() {
+            findings.push(Finding::Damaged { node: node(), damage });
+        }
+    }
+    findings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A group of nodes 0 to 2 that node 0 leads, after a change.
+    fn group(id: u32, change: impl Fn(&mut GroupStatus)) -> GroupStatus {
+        let replica = |node_id| ReplicaStatus {
+            node_id,
+            address: format!("h{node_id}"),
+            voter: true,
+            reachable: true,
+            guarded: false,
+            drained: false,
+            disk: DiskState::Writable,
+            last_index: Some(50_000),
+            flushed_index: Some(50_000),
+            applied_next: 50_001,
+            live_bytes: None,
+            reclaimable_bytes: None,
+            log_damage: None,
+        };
+        let mut group = GroupStatus { id, term: 3, leader: Some(0), replicas: (0..3).map(replica).collect() };
+        change(&mut group);
+        group
+    }
+
+    #[track_caller]
+    fn check(groups: &[GroupStatus], expected: HealthStatus, starts: &[&str]) {
+        let Health { status, problems } = evaluate(groups);
+        assert_eq!((status, problems.len()), (expected, starts.len()), "{problems:?}");
+        for (problem, start) in problems.iter().zip(starts) {
+            assert!(problem.message.starts_with(start), "{problem:?}");
+        }
+    }
+
+    fn down(nodes: &'static [usize]) -> impl Fn(&mut GroupStatus) {
+        move |group| nodes.iter().for_each(|node| group.replicas[*node].reachable = false)
+    }
+
+    #[test]
+    fn missing_nodes_are_named_once() {
+        check(&[group(0, down(&[]))], Healthy, &[]);
+        check(&[group(0, down(&[2])), group(1, down(&[2]))], Degraded, &["node 2 (h2) is unreachable"]);
+        check(&[group(1, down(&[0]))], Unavailable, &["broker group 1 has no leader", "node 0"]);
+        let lost = "broker group 2 has no quorum: nodes 0 and 2 are unreachable";
+        check(&[group(2, down(&[0, 2]))], Unavailable, &[lost, "node 0", "node 2"]);
+        let all = [0, 1, 2].map(|id| group(id, down(&[1, 2])));
+        check(&all, Unavailable, &["broker groups 0, 1 and 2 have no quorum: nodes 1 and 2", "node 1", "node 2"]);
+        assert!(leader(&all[0]).is_none());
+        check(&[group(0, |group| group.replicas.clear())], Unavailable, &["this node knows no member"]);
+    }
+
+    #[test]
+    fn full_disk_blocks_producers_only_on_leader_or_quorum() {
+        let full = |nodes: &[usize]| {
+            [group(0, |group| nodes.iter().for_each(|node| group.replicas[*node].disk = DiskState::Exhausted))]
+        };
+        check(&full(&[1]), Degraded, &["the disk of node 1 (h1) is full: it has stopped replicating"]);
+        check(&full(&[0]), Unavailable, &["the disk of node 0 (h0) is full: it is the leader"]);
+        check(&full(&[1, 2]), Unavailable, &["broker group 0 is read-only: 1 of 3", "the disk", "the disk"]);
+    }
+
+    #[test]
+    fn weak_voters_degrade_and_learners_do_not() {
+        let at = |index| [group(0, |group| group.replicas[2].last_index = Some(index))];
+        check(&at(49_000), Healthy, &[]);
+        check(&at(20_000), Degraded, &["node 2 (h2) has not caught up: it is 30000 entries behind"]);
+        check(&[group(0, |group| group.replicas[1].guarded = true)], Degraded, &["node 1 (h1) is guarded"]);
+        let damaged = group(0, |group| group.replicas[1].log_damage = Some("a file is missing".into()));
+        check(&[damaged], Degraded, &["the log of broker group 0 on node 1 (h1) is damaged: a file is missing"]);
+        let learner = group(0, |group| (group.replicas[2].voter, group.replicas[2].reachable) = (false, false));
+        check(&[learner], Healthy, &[]);
+    }
+}

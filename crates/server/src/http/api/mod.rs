@@ -1,0 +1,40 @@
+//! The handlers of `/api/v1`, one file per resource. `duolog_admin_api` has their types.
+
+mod acls;
+mod cluster;
+mod data;
+mod diagnostics;
+mod durability;
+mod health;
+mod nodes;
+mod quotas;
+mod session;
+mod transactions;
+mod users;
+
+use axum::http::header;
+use axum::response::IntoResponse;
+pub(super) use cluster::explain;
+use utoipa_axum::routes;
+
+use super::routes::{Permission, Routes};
+
+pub(super) fn add(routes: &mut Routes) {
+    routes.api(Permission::Open, routes!(openapi));
+    session::add(routes);
+    cluster::add(routes);
+    nodes::add(routes);
+    diagnostics::add(routes);
+    durability::add(routes);
+    data::add(routes);
+    transactions::add(routes);
+    users::add(routes);
+    acls::add(routes);
+    quotas::add(routes);
+}
+
+/// This document.
+#[utoipa::path(get, path = "/openapi.json", responses((status = 200, body = Object)))]
+async fn openapi() -> impl IntoResponse {
+    ([(header::CONTENT_TYPE, "application/json")], super::openapi())
+}

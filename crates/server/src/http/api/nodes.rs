@@ -1,0 +1,316 @@
+//! Node administration. The replication layer of the named node, or of a broker group's leader, does the work.
+
+use std::time::Duration;
+
+use duolog_admin_api::{
+    AddLearner, Announcement, Backup, ChangeVoters, Cleaner, Cleaning, Drain, ErrorCode, NodeStateHashes, Outcome,
+    StateHash, StateHashQuery, StateHashes,
+};
+use duolog_replication::admin::{AdminReply, AdminRequest};
+use duolog_replication::{CleanerStatus, Member};
+use duolog_types::AclOperation::{Alter, Describe};
+use duolog_types::{BrokerGroupId, NodeId};
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use utoipa_axum::routes;
+
+use crate::http::NodeHandles;
+use crate::http::access::Caller;
+use crate::http::calls::Call;
+use crate::http::error::{ApiError, ApiResult};
+use crate::http::extract::{Json, Path, Query};
+use crate::http::routes::{Permission, Routes};
+
+pub(super) fn add(routes: &mut Routes) {
+    routes.api(Permission::Cluster(Alter), routes!(drain));
+    routes.api(Permission::Cluster(Describe), routes!(cleaning));
+    routes.api(Permission::Cluster(Alter), routes!(clean));
+    routes.api(Permission::Cluster(Alter), routes!(backup));
+    routes.api(Permission::Cluster(Describe), routes!(preview_recovery));
+    routes.api(Permission::Cluster(Alter), routes!(recover));
+    routes.api(Permission::Cluster(Describe), routes!(announcement));
+    routes.api(Permission::Cluster(Alter), routes!(retire));
+    routes.api(Permission::Cluster(Alter), routes!(add_learner));
+    routes.api(Permission::Cluster(Alter), routes!(change_voters));
+    routes.api(Permission::Cluster(Describe), routes!(state_hashes));
+    routes.call::<Leaderships>();
+    routes.call::<FindMember>();
+    routes.call::<Administer>();
+    routes.call::<HashStates>();
+}
+
+/// Asks a node for the broker groups that it leads, with their terms. It precedes a long call, so that a node that hangs is noticed
+/// within a second.
+#[derive(Clone, Serialize, Deserialize)]
+struct Leaderships;
+
+impl Call for Leaderships {
+    const NAME: &'static str = "nodes.leaderships";
+    type Reply = Vec<(u32, u64)>;
+
+    async fn serve(self, node: NodeHandles) -> ApiResult<Self::Reply> {
+        let groups = node.broker.replication().groups().map(|group| (group.id(), *group.leadership().borrow()));
+        Ok(groups
+            .filter(|(_, leadership)| leadership.is_self)
+            .map(|(id, leadership)| (id.0, leadership.term.0))
+            .collect())
+    }
+}
+
+/// Asks a node for a member, or for a node that has announced itself.
+#[derive(Clone, Serialize, Deserialize)]
+struct FindMember(u64);
+
+impl Call for FindMember {
+    const NAME: &'static str = "nodes.find_member";
+    type Reply = Option<Member>;
+
+    async fn serve(self, node: NodeHandles) -> ApiResult<Self::Reply> {
+        Ok(match node.broker.replication().admin(AdminRequest::Announced { node: self.0 }).await {
+            AdminReply::Announced { member } => member,
+            _ => None,
+        })
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct Administer(AdminRequest);
+
+impl Call for Administer {
+    const NAME: &'static str = "nodes.administer";
+    const CHANGES: bool = true;
+    type Reply = AdminReply;
+
+    fn timeout(&self) -> Duration {
+        // A backup copies all data.
+        Duration::from_secs(if matches!(self.0, AdminRequest::Backup { .. }) { 86_400 } else { 50 })
+    }
+
+    async fn serve(self, node: NodeHandles) -> ApiResult<AdminReply> {
+        let code = match self.0 {
+            AdminRequest::Clean => ErrorCode::Unavailable,
+            AdminRequest::Retire { .. } => ErrorCode::TimedOut,
+            _ => ErrorCode::Conflict,
+        };
+        match node.broker.replication().admin(self.0).await {
+            AdminReply::Failed { reason } => Err(ApiError::new(code, reason)),
+            AdminReply::Unavailable { reason } => Err(ApiError::unavailable(reason)),
+            AdminReply::NotLeader { .. } => Err(ApiError::unavailable("the leader has changed")),
+            reply => Ok(reply),
+        }
+    }
+}
+
+/// Fails unless a node is a member and responds.
+async fn reach(node: &NodeHandles, id: u64) -> ApiResult<NodeId> {
+    let id = NodeId(id);
+    if id != node.node_id && !node.broker.replication().members().contains_key(&id) {
+        return Err(ApiError::not_found(format!("node {id} is not a member: `duolog cluster status` lists the nodes")));
+    }
+    node.call(id, Leaderships).await.map(|_| id)
+}
+
+async fn administer(node: &NodeHandles, id: u64, request: AdminRequest) -> ApiResult<AdminReply> {
+    node.call(reach(node, id).await?, Administer(request)).await
+}
+
+/// Makes a change on a node, and writes its outcome to the audit log.
+async fn change(node: &NodeHandles, caller: &Caller, id: u64, request: AdminRequest) -> ApiResult<Json<Outcome>> {
+    let outcome = outcome(administer(node, id, request).await?)?;
+    if !outcome.0.lines.is_empty() {
+        caller.changed(format_args!("on node {id}: {}", outcome.0.lines.join("; ")));
+    }
+    Ok(outcome)
+}
+
+fn outcome(reply: AdminReply) -> ApiResult<Json<Outcome>> {
+    let AdminReply::Done { lines } = reply else { return Err(unexpected()) };
+    Ok(Json(Outcome { lines }))
+}
+
+fn cleaners(reply: AdminReply) -> ApiResult<Json<Cleaning>> {
+    let AdminReply::Cleaners { groups } = reply else { return Err(unexpected()) };
+    let cleaner = |(broker_group, status): (u32, CleanerStatus)| Cleaner {
+        broker_group,
+        file_bytes: status.file_bytes,
+        live_bytes: status.is_measured.then_some(status.live_bytes),
+        reclaimable_bytes: status.is_measured.then_some(status.reclaimable_bytes),
+        pending_bytes: status.pending_bytes,
+        freed_bytes: status.freed_bytes,
+        requested: status.requested,
+        completed: status.completed,
+        problem: status.problem,
+    };
+    Ok(Json(Cleaning { broker_groups: groups.into_iter().map(cleaner).collect() }))
+}
+
+fn unexpected() -> ApiError {
+    ApiError::internal("the node sent a reply of another kind")
+}
+
+/// Starts or stops draining a node. A drained node leads a broker group only if no other node can.
+#[utoipa::path(post, path = "/nodes/{node}/drain", request_body = Drain, responses((status = 200, body = Outcome)))]
+async fn drain(
+    node: NodeHandles,
+    caller: Caller,
+    Path(id): Path<u64>,
+    Json(body): Json<Drain>,
+) -> ApiResult<Json<Outcome>> {
+    change(&node, &caller, id, AdminRequest::Drain { on: body.drained }).await
+}
+
+/// The log cleaners of a node.
+#[utoipa::path(get, path = "/nodes/{node}/cleaning", responses((status = 200, body = Cleaning)))]
+async fn cleaning(node: NodeHandles, Path(id): Path<u64>) -> ApiResult<Json<Cleaning>> {
+    cleaners(administer(&node, id, AdminRequest::CleanerStatus).await?)
+}
+
+/// Starts a full cleaning of a node's logs.
+#[utoipa::path(post, path = "/nodes/{node}/cleaning", responses((status = 200, body = Cleaning)))]
+async fn clean(node: NodeHandles, Path(id): Path<u64>) -> ApiResult<Json<Cleaning>> {
+    cleaners(administer(&node, id, AdminRequest::Clean).await?)
+}
+
+/// Writes a backup on a node. It needs no quorum.
+#[utoipa::path(post, path = "/nodes/{node}/backup", request_body = Backup, responses((status = 200, body = Outcome)))]
+async fn backup(
+    node: NodeHandles,
+    caller: Caller,
+    Path(id): Path<u64>,
+    Json(body): Json<Backup>,
+) -> ApiResult<Json<Outcome>> {
+    let _open = caller.keep_open();
+    let request = AdminRequest::Backup { path: body.path.into(), with_uncommitted: body.with_uncommitted };
+    change(&node, &caller, id, request).await
+}
+
+/// What may be lost if a guarded node votes again. Empty if the node is not guarded.
+#[utoipa::path(get, path = "/nodes/{node}/recovery", responses((status = 200, body = Outcome)))]
+async fn preview_recovery(node: NodeHandles, Path(id): Path<u64>) -> ApiResult<Json<Outcome>> {
+    outcome(administer(&node, id, AdminRequest::RecoverPreview).await?)
+}
+
+/// Releases the power-loss guard of a node, and accepts the loss.
+#[utoipa::path(post, path = "/nodes/{node}/recovery", responses((status = 200, body = Outcome)))]
+async fn recover(node: NodeHandles, caller: Caller, Path(id): Path<u64>) -> ApiResult<Json<Outcome>> {
+    change(&node, &caller, id, AdminRequest::RecoverAcceptLoss).await
+}
+
+async fn find_member(node: &NodeHandles, id: u64) -> ApiResult<Member> {
+    node.call_all(FindMember(id)).await.replies.into_values().flatten().next().ok_or_else(|| {
+        ApiError::not_found(format!(
+            "node {id} is unknown to the cluster: start it first, with node_id = {id}, an empty data_dir, and itself and the other \
+             nodes in [[nodes]]"
+        ))
+    })
+}
+
+/// A node that is a member or waits to join.
+#[utoipa::path(get, path = "/nodes/{node}/announcement", responses((status = 200, body = Announcement)))]
+async fn announcement(node: NodeHandles, Path(id): Path<u64>) -> ApiResult<Json<Announcement>> {
+    Ok(Json(Announcement { node_id: id, address: find_member(&node, id).await?.to_string() }))
+}
+
+/// Retires a node id, so that it is never reused. The node may be down.
+#[utoipa::path(post, path = "/nodes/{node}/retirement", responses((status = 200, body = Outcome)))]
+async fn retire(node: NodeHandles, caller: Caller, Path(id): Path<u64>) -> ApiResult<Json<Outcome>> {
+    change(&node, &caller, node.node_id.0, AdminRequest::Retire { node: id }).await
+}
+
+/// The newest leader of a broker group. All nodes are asked, because this node may have left the group.
+async fn leader(node: &NodeHandles, group: u32) -> ApiResult<u64> {
+    if node.broker.replication().group(BrokerGroupId(group)).is_none() {
+        return Err(ApiError::not_found(format!(
+            "there is no broker group {group}: `duolog cluster status` lists them"
+        )));
+    }
+    let replies = node.call_all(Leaderships).await.replies;
+    let claims = replies.iter().filter_map(|(id, led)| Some((led.iter().find(|(led, _)| *led == group)?.1, id.0)));
+    claims.max().map(|(_, id)| id).ok_or_else(|| ApiError::unavailable(format!("no node leads broker group {group}")))
+}
+
+/// Adds a node to a broker group as a learner. It can be repeated.
+#[utoipa::path(
+    post,
+    path = "/broker-groups/{broker_group}/learners",
+    request_body = AddLearner,
+    responses((status = 200, body = Outcome))
+)]
+async fn add_learner(
+    node: NodeHandles,
+    caller: Caller,
+    Path(broker_group): Path<u32>,
+    Json(AddLearner { node_id }): Json<AddLearner>,
+) -> ApiResult<Json<Outcome>> {
+    let request = AdminRequest::AddLearner { broker_group, node: node_id, member: find_member(&node, node_id).await? };
+    change(&node, &caller, leader(&node, broker_group).await?, request).await
+}
+
+/// Changes the voters of a broker group. It can be repeated.
+#[utoipa::path(
+    post,
+    path = "/broker-groups/{broker_group}/voters",
+    request_body = ChangeVoters,
+    responses((status = 200, body = Outcome))
+)]
+async fn change_voters(
+    node: NodeHandles,
+    caller: Caller,
+    Path(broker_group): Path<u32>,
+    Json(ChangeVoters { add, remove }): Json<ChangeVoters>,
+) -> ApiResult<Json<Outcome>> {
+    if add.is_none() && remove.is_none() {
+        return Err(ApiError::invalid("the request changes nothing: set add, remove or both"));
+    }
+    let request = AdminRequest::ChangeVoters { broker_group, add, remove };
+    change(&node, &caller, leader(&node, broker_group).await?, request).await
+}
+
+#[derive(Serialize, Deserialize)]
+struct HashStates;
+
+impl Call for HashStates {
+    const NAME: &'static str = "nodes.hash_states";
+    type Reply = Vec<StateHash>;
+
+    fn timeout(&self) -> Duration {
+        Duration::from_secs(600)
+    }
+
+    async fn serve(self, node: NodeHandles) -> ApiResult<Self::Reply> {
+        let hashes =
+            tokio::task::spawn_blocking(move || node.broker.state_hashes()).await?.map_err(ApiError::internal)?;
+        let row = |(group, applied, hash): (BrokerGroupId, u64, u64)| StateHash {
+            broker_group: group.0,
+            applied_index: Some(applied).filter(|index| *index > 0),
+            hash: format!("{hash:016x}"),
+        };
+        Ok(hashes.into_iter().map(row).collect())
+    }
+}
+
+/// The hashes of the replicas' states. Each node reads its whole state.
+#[utoipa::path(get, path = "/cluster/state-hashes", params(StateHashQuery), responses((status = 200, body = StateHashes)))]
+async fn state_hashes(
+    node: NodeHandles,
+    caller: Caller,
+    Query(query): Query<StateHashQuery>,
+) -> ApiResult<Json<StateHashes>> {
+    let _open = caller.keep_open();
+    let (ids, mut warnings): (Vec<NodeId>, _) = match query.node_id {
+        Some(id) => (vec![reach(&node, id).await?], Vec::new()),
+        None => {
+            let gathered = node.call_all(Leaderships).await;
+            (gathered.replies.into_keys().collect(), gathered.warnings)
+        }
+    };
+    let mut nodes = Vec::new();
+    let replies = join_all(ids.iter().map(|id| node.call(*id, HashStates))).await;
+    for (id, reply) in ids.iter().zip(replies) {
+        match reply {
+            Ok(broker_groups) => nodes.push(NodeStateHashes { node_id: id.0, broker_groups }),
+            Err(error) => warnings.push(format!("failed to hash the state of node {id}: {error}")),
+        }
+    }
+    Ok(Json(StateHashes { nodes, warnings }))
+}

@@ -1,0 +1,70 @@
+//! Client quotas.
+
+use duolog_admin_api::{Quota, QuotaEntity, QuotaList, QuotaName, QuotaUpdate};
+use duolog_broker::api::QuotaApi;
+use duolog_types::AclOperation::{AlterConfigs, DescribeConfigs};
+use duolog_types::{self as types, QuotaChange, QuotaKind};
+use utoipa_axum::routes;
+
+use crate::http::NodeHandles;
+use crate::http::access::Caller;
+use crate::http::error::{ApiError, ApiResult};
+use crate::http::extract::Json;
+use crate::http::routes::{Permission, Routes};
+
+pub(super) fn add(routes: &mut Routes) {
+    routes.api(Permission::Cluster(DescribeConfigs), routes!(list));
+    routes.api(Permission::Cluster(AlterConfigs), routes!(set));
+    routes.api(Permission::Cluster(AlterConfigs), routes!(delete));
+}
+
+/// Lists the quotas.
+#[utoipa::path(get, path = "/quotas", responses((status = 200, body = QuotaList)))]
+async fn list(node: NodeHandles) -> Json<QuotaList> {
+    let name =
+        |name: &types::QuotaName| name.name().map_or(QuotaName::Default, |name| QuotaName::Name(name.to_owned()));
+    let all = node.broker.client_quotas().await;
+    let quotas = all.iter().map(|(entity, rates)| Quota {
+        entity: QuotaEntity { user: entity.user.as_ref().map(name), client_id: entity.client_id.as_ref().map(name) },
+        produce_bytes_per_second: rates.get(&QuotaKind::Produce).copied(),
+        consume_bytes_per_second: rates.get(&QuotaKind::Consume).copied(),
+    });
+    Json(QuotaList { quotas: quotas.collect() })
+}
+
+/// Sets the rates of an entity, and returns all quotas.
+#[utoipa::path(patch, path = "/quotas", request_body = QuotaUpdate, responses((status = 200, body = QuotaList)))]
+async fn set(node: NodeHandles, caller: Caller, Json(update): Json<QuotaUpdate>) -> ApiResult<Json<QuotaList>> {
+    let rates =
+        [(QuotaKind::Produce, update.produce_bytes_per_second), (QuotaKind::Consume, update.consume_bytes_per_second)];
+    let changes: Vec<QuotaChange> = rates.into_iter().filter(|(_, rate)| rate.is_some()).collect();
+    if changes.is_empty() {
+        return Err(ApiError::invalid(
+            "the request has no rate: set produce_bytes_per_second or consume_bytes_per_second",
+        ));
+    }
+    alter(node, &caller, update.entity, changes).await
+}
+
+/// Removes both rates of an entity, and returns all quotas.
+#[utoipa::path(post, path = "/quotas/delete", request_body = QuotaEntity, responses((status = 200, body = QuotaList)))]
+async fn delete(node: NodeHandles, caller: Caller, Json(entity): Json<QuotaEntity>) -> ApiResult<Json<QuotaList>> {
+    alter(node, &caller, entity, QuotaKind::ALL.map(|kind| (kind, None)).into()).await
+}
+
+async fn alter(
+    node: NodeHandles,
+    caller: &Caller,
+    entity: QuotaEntity,
+    changes: Vec<QuotaChange>,
+) -> ApiResult<Json<QuotaList>> {
+    let name = |name| match name {
+        QuotaName::Default => types::QuotaName::Default,
+        QuotaName::Name(name) => types::QuotaName::Named(name),
+    };
+    let entity = types::QuotaEntity { user: entity.user.map(name), client_id: entity.client_id.map(name) };
+    let change = entity.describe_changes(&changes);
+    node.broker.alter_client_quotas(entity, changes, false).await?;
+    caller.changed(change);
+    Ok(list(node).await)
+}

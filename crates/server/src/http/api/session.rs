@@ -1,0 +1,81 @@
+//! The console's login. A session is a signed cookie, so no node stores it and no poll hashes a password.
+
+use axum::extract::Extension;
+use axum::http::{HeaderMap, HeaderName, StatusCode, header};
+use axum::response::IntoResponse;
+use duolog_admin_api::{Identity, Login, LoginMethod, PREFIX};
+use duolog_broker::AccessApi;
+use duolog_types::{Principal, Session};
+use utoipa_axum::routes;
+
+use crate::http::access::{self, COOKIE, Caller};
+use crate::http::error::{ApiError, ApiResult};
+use crate::http::extract::{Json, SecretJson};
+use crate::http::listener::Connection;
+use crate::http::routes::{Permission, Routes};
+use crate::http::{NodeHandles, VERSION, now_ms};
+
+const SESSION_SECONDS: i64 = 12 * 3_600;
+
+pub(super) fn add(routes: &mut Routes) {
+    routes.api(Permission::Authenticated, routes!(who));
+    routes.api(Permission::Open, routes!(log_in));
+    routes.api(Permission::Open, routes!(log_out));
+}
+
+/// Who the client is.
+#[utoipa::path(get, path = "/session", responses((status = 200, body = Identity)))]
+async fn who(node: NodeHandles, caller: Caller) -> Json<Identity> {
+    Json(identity(&node, &caller.session, caller.method))
+}
+
+/// Checks a password, and sets a session cookie that lasts 12 hours.
+#[utoipa::path(post, path = "/session", request_body = Login, responses((status = 200, body = Identity)))]
+async fn log_in(
+    node: NodeHandles,
+    Extension(connection): Extension<Connection>,
+    headers: HeaderMap,
+    SecretJson(Login { username, password }): SecretJson<Login>,
+) -> ApiResult<impl IntoResponse> {
+    if connection.principal.is_some() {
+        return Err(ApiError::conflict("this connection needs no login: it has a certificate, or no authentication"));
+    }
+    let users = |name: &str| access::find_user(&node, name);
+    let check = node.authenticator.check_password(&username, password.reveal(), &users);
+    let login = match access::attempt(&connection, check).await {
+        Ok(login) => login,
+        Err(error) => return Err(access::refuse(&connection, Some("console"), &error).await),
+    };
+    let ticket = node.authenticator.issue_ticket(&login, now_ms() + SESSION_SECONDS * 1_000);
+    // A proxy may have terminated TLS.
+    let is_secure = connection.has_tls
+        || headers.get(header::ORIGIN).is_some_and(|origin| origin.as_bytes().starts_with(b"https:"));
+    let session = Session::new(Principal::User(login.user), connection.peer.ip(), connection.listener);
+    Ok((set_cookie(&ticket, SESSION_SECONDS, is_secure), Json(identity(&node, &session, LoginMethod::Cookie))))
+}
+
+/// Removes the session cookie from the browser.
+#[utoipa::path(delete, path = "/session", responses((status = 204)))]
+async fn log_out() -> impl IntoResponse {
+    (StatusCode::NO_CONTENT, set_cookie("", 0, false))
+}
+
+fn set_cookie(value: &str, seconds: i64, is_secure: bool) -> [(HeaderName, String); 1] {
+    let secure = if is_secure { "; Secure" } else { "" };
+    [(
+        header::SET_COOKIE,
+        format!("{COOKIE}={value}; Path={PREFIX}; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}"),
+    )]
+}
+
+fn identity(node: &NodeHandles, session: &Session, method: LoginMethod) -> Identity {
+    Identity {
+        user: session.principal.name().to_owned(),
+        method,
+        restricted: node.broker.is_restricted(session),
+        authorization_enabled: node.broker.enforces_acls(),
+        cluster_name: node.broker.replication().identity().get().cluster_name,
+        node_id: node.node_id.0,
+        version: VERSION.to_owned(),
+    }
+}

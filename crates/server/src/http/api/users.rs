@@ -1,0 +1,129 @@
+//! Users. Responses and log lines never contain a secret.
+
+use std::collections::BTreeMap;
+
+use axum::response::NoContent;
+use duolog_admin_api::{self as api, UserChange, UserList};
+use duolog_broker::UserEdit;
+use duolog_broker::api::AccessApi;
+use duolog_security::scram;
+use duolog_types::AclOperation::{Alter, Describe};
+use duolog_types::{Acl, AclFilter, User, UserStatus, UserType};
+use utoipa_axum::routes;
+
+use crate::http::NodeHandles;
+use crate::http::access::Caller;
+use crate::http::error::{ApiError, ApiResult};
+use crate::http::extract::{Json, Name, Path, SecretJson};
+use crate::http::routes::{Permission, Routes};
+
+pub(super) fn add(routes: &mut Routes) {
+    routes.api(Permission::Cluster(Describe), routes!(list));
+    routes.api(Permission::Cluster(Alter), routes!(create));
+    routes.api(Permission::Cluster(Alter), routes!(alter));
+    routes.api(Permission::Cluster(Alter), routes!(delete));
+}
+
+/// Lists the users.
+#[utoipa::path(get, path = "/users", responses((status = 200, body = UserList)))]
+async fn list(node: NodeHandles) -> Json<UserList> {
+    let mut rules = BTreeMap::<String, usize>::new();
+    for acl in node.broker.acls(&AclFilter::default()).await {
+        *rules.entry(acl.principal).or_default() += 1;
+    }
+    let row = |(name, user): (String, User)| {
+        let acls = rules.get(&Acl::principal_of(&name)).copied().unwrap_or(0);
+        let mechanisms = user.scram.keys().map(|mechanism| mechanism.name());
+        let credentials =
+            mechanisms.chain(user.signing_secret.as_ref().map(|_| "signing-secret")).map(str::to_owned).collect();
+        api::User { name, user_type: user.user_type, status: user.status, credentials, acls }
+    };
+    Json(UserList { users: node.broker.controller().users().await.into_iter().map(row).collect() })
+}
+
+/// Creates a user.
+#[utoipa::path(post, path = "/users/{name}", request_body = UserChange, responses((status = 204)))]
+async fn create(
+    node: NodeHandles,
+    caller: Caller,
+    Path(Name(name)): Path<Name>,
+    SecretJson(change): SecretJson<UserChange>,
+) -> ApiResult<NoContent> {
+    let edit = protect(&node, &name, change).await?;
+    let (changes, user) = (describe(&edit), edit.applied_to(User::default()));
+    node.broker.controller().create_user(&name, user).await?;
+    caller.changed(format_args!("created user {name}: {changes}"));
+    Ok(NoContent)
+}
+
+/// Changes a user.
+#[utoipa::path(patch, path = "/users/{name}", request_body = UserChange, responses((status = 204)))]
+async fn alter(
+    node: NodeHandles,
+    caller: Caller,
+    Path(Name(name)): Path<Name>,
+    SecretJson(change): SecretJson<UserChange>,
+) -> ApiResult<NoContent> {
+    let edit = protect(&node, &name, change).await?;
+    if edit.user_type == Some(UserType::Normal) || edit.status == Some(UserStatus::Disabled) {
+        keep_a_super_user(&node, &name).await?;
+    }
+    let changes = describe(&edit);
+    node.broker.controller().alter_user(&name, edit).await?;
+    caller.changed(format_args!("altered user {name}: {changes}"));
+    Ok(NoContent)
+}
+
+/// Deletes a user and its ACLs.
+#[utoipa::path(delete, path = "/users/{name}", responses((status = 204)))]
+async fn delete(node: NodeHandles, caller: Caller, Path(Name(name)): Path<Name>) -> ApiResult<NoContent> {
+    keep_a_super_user(&node, &name).await?;
+    node.broker.controller().delete_user(&name).await?;
+    caller.changed(format_args!("deleted user {name}"));
+    Ok(NoContent)
+}
+
+/// Rejects the loss of the only enabled super user while ACLs are enforced. It guards against a mistake, not against a race.
+async fn keep_a_super_user(node: &NodeHandles, name: &str) -> ApiResult<()> {
+    let mut users = node.broker.controller().users().await;
+    users.retain(|(_, user)| user.user_type == UserType::Super && user.status == UserStatus::Enabled);
+    match &users[..] {
+        [(only, _)] if only == name && node.broker.enforces_acls() => Err(ApiError::conflict(format!(
+            "user {name:?} is the only enabled super user; create another first: duolog user create NAME --type super"
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// The fields that an edit sets, for the audit log.
+fn describe(edit: &UserEdit) -> String {
+    let credential = |is_set: bool| if is_set { "set" } else { "removed" };
+    let fields = [
+        edit.user_type.map(|user_type| format!("type {user_type:?}").to_lowercase()),
+        edit.status.map(|status| format!("status {status:?}").to_lowercase()),
+        edit.scram.as_ref().map(|verifiers| format!("password {}", credential(!verifiers.is_empty()))),
+        edit.signing_secret.as_ref().map(|secret| format!("signing secret {}", credential(secret.is_some()))),
+    ];
+    fields.into_iter().flatten().collect::<Vec<_>>().join(", ")
+}
+
+/// Replaces the password by verifiers and encrypts the secret, so that neither is ever proposed.
+async fn protect(node: &NodeHandles, name: &str, change: UserChange) -> ApiResult<UserEdit> {
+    let signing_secret = match change.secret {
+        Some(secret) => {
+            secret.check().map_err(ApiError::invalid)?;
+            let missing =
+                "this node cannot store a signing secret: set auth.secrets_key to the same value on every node";
+            Some(Some(node.secrets_key.as_ref().ok_or_else(|| ApiError::invalid(missing))?.encrypt(name, &secret)))
+        }
+        None => change.remove_secret.then_some(None),
+    };
+    let scram = match change.password {
+        Some(password) => {
+            password.check().map_err(ApiError::invalid)?;
+            Some(tokio::task::spawn_blocking(move || scram::verifiers(&password)).await?)
+        }
+        None => change.remove_password.then(BTreeMap::new),
+    };
+    Ok(UserEdit { scram, signing_secret, user_type: change.user_type, status: change.status })
+}

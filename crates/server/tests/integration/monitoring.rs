@@ -1,0 +1,106 @@
+//! The dashboard and the alert rules in `deploy/monitoring` name only series that real nodes serve.
+
+use std::time::Duration;
+
+use duolog_rocketmq::proto::messaging_service_client::MessagingServiceClient;
+use duolog_rocketmq::proto::{Code, Message, MessageType, Resource, SendMessageRequest, SystemProperties};
+use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
+use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use kafka_protocol::messages::{DeleteTopicsRequest, GroupId, OffsetCommitRequest};
+use tokio::runtime::Runtime;
+use tonic::transport::Channel;
+
+use crate::common::{Cluster, Layout, Node, text, topic_name, wait_for};
+
+const TOPIC: &str = "t";
+const LIMIT: Duration = Duration::from_secs(60);
+const FILES: [&str; 2] = [
+    include_str!("../../../../deploy/monitoring/alerts.yaml"),
+    include_str!("../../../../deploy/monitoring/dashboard.json"),
+];
+/// The labels that Prometheus adds.
+const TARGET_LABELS: [&str; 3] = ["job", "namespace", "instance"];
+
+/// Each metric name in a file, with the text that a sample needs for each of its matchers: `label="value"` or `label=`.
+fn selectors(file: &str) -> Vec<(String, Vec<String>)> {
+    let file = file.replace("\\\"", "\"");
+    let selector = |rest: &str| {
+        let end = rest.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(rest.len());
+        let matchers = rest[end..].strip_prefix('{').and_then(|rest| rest.split('}').next()).unwrap_or_default();
+        let needed = matchers.split(',').filter_map(|matcher| {
+            let (label, _) = matcher.trim().split_once(['=', '!'])?;
+            let is_literal = !matcher.contains(['~', '!', '$']);
+            let text = if is_literal { matcher.trim().to_owned() } else { format!("{label}=") };
+            (!TARGET_LABELS.contains(&label)).then_some(text)
+        });
+        (format!("duolog_{}", &rest[..end]), needed.collect::<Vec<_>>())
+    };
+    file.split("duolog_").skip(1).map(selector).collect()
+}
+
+fn send_message(node: &Node) -> Code {
+    let mut system = SystemProperties { message_id: "id".to_owned(), ..SystemProperties::default() };
+    system.set_message_type(MessageType::Normal);
+    let topic = Some(Resource { resource_namespace: String::new(), name: TOPIC.to_owned() });
+    let message = Message { topic, system_properties: Some(system), body: "body".into(), ..Message::default() };
+    let mut request = tonic::Request::new(SendMessageRequest { messages: vec![message] });
+    request.metadata_mut().insert("x-mq-client-id", "producer@1".parse().expect("a header value"));
+    let endpoint = Channel::from_shared(format!("http://127.0.0.1:{}", node.ports.rocketmq)).expect("an address");
+    Runtime::new().expect("a runtime").block_on(async {
+        let mut client = MessagingServiceClient::new(endpoint.connect().await.expect("a connection"));
+        client.send_message(request).await.expect("a response").into_inner().status.expect("a status").code()
+    })
+}
+
+fn commit_offset(node: &Node) -> i16 {
+    let partition = OffsetCommitRequestPartition::default().with_committed_offset(1).with_committed_metadata(None);
+    let topic = OffsetCommitRequestTopic::default().with_name(topic_name(TOPIC)).with_partitions(vec![partition]);
+    let request = OffsetCommitRequest::default()
+        .with_group_id(GroupId(text("g")))
+        .with_generation_id_or_member_epoch(-1)
+        .with_topics(vec![topic]);
+    node.client().call(8, &request).expect("a response").topics[0].partitions[0].error_code
+}
+
+#[test]
+fn named_series_exist_and_end_with_their_topic() {
+    let layout = Layout { nodes: 1, broker_groups: 2, tables: "" };
+    let cluster = Cluster::with_records(layout, TOPIC, ["a", "b"].map(str::to_owned).into_iter());
+    let node = cluster.node(0);
+    assert_eq!(send_message(node), Code::Ok);
+    assert_eq!(node.client().fetch(TOPIC, 0, Duration::ZERO).expect("a response").error_code, 0);
+    wait_for("an offset is committed", LIMIT, || commit_offset(node) == 0);
+    assert_ne!(node.client().produce("no topic has this name!", "value").expect("a response").error_code, 0);
+
+    // Both protocols count.
+    for series in [
+        "duolog_topic_records_in_total{topic=\"t\"}",
+        "duolog_topic_records_out_total{topic=\"t\"}",
+        "duolog_produce_seconds_count{durability=\"sync/sync\"}",
+    ] {
+        assert_eq!(node.metric(series), 3, "{series}");
+    }
+    assert!(node.metric("duolog_broker_group_fsync_seconds_count{") >= 3);
+
+    // The first probe and the first survey of the log may be pending.
+    for series in ["duolog_broker_group_in_sync_replicas{", "duolog_broker_group_log_file_bytes{"] {
+        wait_for(series, LIMIT, || node.get("/metrics").is_some_and(|(_, metrics)| metrics.contains(series)));
+    }
+    let (_, metrics) = node.get("/metrics").expect("metrics");
+    for file in FILES {
+        let mut named = selectors(file);
+        assert!(named.len() > 10, "{named:?}");
+        named.retain(|(name, labels)| {
+            let mut samples = metrics.lines().filter(|line| line.split(['{', ' ']).next() == Some(name.as_str()));
+            !samples.any(|line| labels.iter().all(|label| line.contains(label.as_str())))
+        });
+        assert!(named.is_empty(), "not served: {named:?}");
+    }
+
+    let topic = DeleteTopicState::default().with_name(Some(topic_name(TOPIC)));
+    let request = DeleteTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(20_000);
+    assert_eq!(node.client().call(6, &request).expect("a response").responses[0].error_code, 0);
+    wait_for("the topic's series are gone", LIMIT, || {
+        node.get("/metrics").is_some_and(|(_, metrics)| !metrics.contains("topic=\"t\""))
+    });
+}

@@ -1,0 +1,81 @@
+//! The web console in `crates/console/web`: its build, its checks and its browser tests.
+
+use std::fs;
+use std::path::{self, PathBuf};
+use std::process::{Command, Stdio};
+
+use anyhow::{Context, Result, ensure};
+use clap::Args;
+
+use crate::{build, native};
+
+#[derive(Args)]
+pub struct TestOptions {
+    /// Run only the tests that `.ci/run` runs.
+    #[arg(long)]
+    short: bool,
+    /// The server to test. Default: build the optimized one.
+    #[arg(long)]
+    binary: Option<PathBuf>,
+    /// Instead of testing, save screenshots of every page in this directory: empty, busy and with a node down.
+    #[arg(long, conflicts_with = "short")]
+    screenshots: Option<PathBuf>,
+}
+
+/// Builds the console into `crates/console/dist`. Unchanged files are not rewritten, so they cause no compilation.
+pub fn bundle() -> Result<()> {
+    run(npm()?.args(["run", "--silent", "build"]))
+}
+
+/// Checks the formatting, and the types against `docs/reference/openapi.json`.
+pub fn lint() -> Result<()> {
+    run(npm()?.args(["run", "--silent", "lint"]))
+}
+
+/// Runs the browser tests. They start their own clusters.
+pub fn test(options: &TestOptions) -> Result<()> {
+    let binary = if let Some(binary) = &options.binary {
+        // A debug binary reads the built files from its checkout.
+        bundle()?;
+        path::absolute(binary)?
+    } else {
+        native::ensure()?;
+        build::server()?
+    };
+    let browser = native::ensure_browser()?;
+    let mut command = npm()?;
+    command.env("DUOLOG_BINARY", binary).env("CHROMIUM", browser).args(["run", "--silent", "test", "--"]);
+    if let Some(dir) = &options.screenshots {
+        command.env("SCREENSHOTS", path::absolute(dir)?);
+    } else if options.short {
+        command.args(["--grep", "@short"]);
+    }
+    run(&mut command)
+}
+
+/// An npm command in the console's directory. Installs Node.js and the locked packages first, if necessary.
+fn npm() -> Result<Command> {
+    native::ensure_node()?;
+    let dir = build::root().join("crates/console/web");
+    let command = || {
+        let mut command = Command::new("npm");
+        // The standard output of some xtask commands is a path that scripts read.
+        command.current_dir(&dir).stdin(Stdio::null()).stdout(std::io::stderr());
+        command
+    };
+    let (lock, installed) = (dir.join("package-lock.json"), dir.join("node_modules/.installed-lock.json"));
+    let locked = fs::read(&lock).with_context(|| format!("cannot read {}", lock.display()))?;
+    if !fs::read(&installed).is_ok_and(|installed| installed == locked) {
+        eprintln!("installing the console's packages: npm ci");
+        run(command().arg("ci"))?;
+        fs::write(&installed, locked).with_context(|| format!("cannot write {}", installed.display()))?;
+    }
+    Ok(command())
+}
+
+fn run(command: &mut Command) -> Result<()> {
+    let status = command.status().context("cannot run npm")?;
+    let arguments: Vec<_> = command.get_args().map(|argument| argument.to_string_lossy()).collect();
+    ensure!(status.success(), "`npm {}` failed in crates/console/web ({status})", arguments.join(" "));
+    Ok(())
+}
