@@ -1,173 +1,168 @@
-//! A self-contained HTML report: plots on one timeline, a table per mode, and the findings.
+//! A self-contained HTML report: the verdict, one timeline, the findings and a table per mode.
 
 mod plot;
 mod series;
 
-use std::collections::BTreeSet;
 use std::fmt::Write;
 
-use super::{ReportNotes, besides, describe, guarantee, shown, transactions, violations_of};
-use crate::check::{Findings, Verdict};
-use crate::history::{Event, History};
-use plot::Scale;
-use series::{GAP_MS_MIN, Timeline};
+use super::{ReportNotes, besides, describe, guarantee, longest_no_ack_ms, shown, transactions, violations_of};
+use crate::check::{Findings, TopicCounts, Verdict};
+use crate::history::History;
+use series::Timeline;
 
-const STYLE: &str = "
-:root { color-scheme: light dark; --text: #222; --back: #fff; --soft: #8884; }
-@media (prefers-color-scheme: dark) { :root { --text: #ddd; --back: #181818; } }
-body { font: 15px/1.5 system-ui, sans-serif; color: var(--text); background: var(--back); max-width: 1040px; margin: 2em auto; padding: 0 1em; }
-h2 { font-size: 1.05em; margin: 1.6em 0 .3em; }
-table { border-collapse: collapse; font-variant-numeric: tabular-nums; }
-th, td { text-align: right; padding: .25em .7em; border-bottom: 1px solid var(--soft); }
-th:first-child, td:first-child, td.words { text-align: left; }
-svg { width: 100%; height: auto; } svg text { font-size: 11px; fill: var(--text); }
-svg path { fill: none; stroke-width: 1.6; } svg .grid { stroke: var(--soft); }
-.key { display: inline-block; width: .8em; height: .8em; margin: 0 .3em 0 1em; border-radius: 2px; }
-.good { color: #1a8f4c; font-weight: 600; } .bad { color: #d63031; font-weight: 600; }
-pre { white-space: pre-wrap; overflow-wrap: anywhere; font-size: 13px; }
-";
+const THEME: &str = include_str!("../../../../crates/console/web/src/theme.css");
+const LAYOUT: &str = include_str!("report.css");
 
 pub fn page(history: &History, findings: &Findings, remarks: &ReportNotes) -> String {
     let timeline = Timeline::new(history);
-    let scale = Scale::of(&timeline);
-    let mut html = String::from("<!doctype html>\n<html lang='en'>\n<meta charset='utf-8'>\n");
-    let _ = writeln!(html, "<title>Duolog chaos, seed {}</title>\n<style>{STYLE}</style>", history.run.seed);
-    html += &head(history, findings);
+    let (_, verdict, _) = verdict(findings);
+    let mut html = format!(
+        "<!doctype html>\n<html lang='en'>\n<meta charset='utf-8'>\n\
+         <meta name='viewport' content='width=device-width, initial-scale=1'>\n\
+         <title>{verdict}: Duolog chaos, seed {}</title>\n<style>\n{THEME}{LAYOUT}</style>\n",
+        history.run.seed
+    );
+    html += &header(history, findings, timeline.bands.len());
+    let hint = "<p class='muted'>Shaded periods have a fault. Point at a bar to see its details.</p>";
+    html += &section("Timeline", &(plot::timeline(&timeline, history.run.node_count) + hint));
+    html += &list("Violations", findings.violations.len(), shown(findings).map(|found| describe(history, found)));
+    html += &list("Why the run is inconclusive", findings.inconclusive.len(), findings.inconclusive.iter().cloned());
     html += &modes(history, findings);
     html += &messages(history, findings);
     if let Some(counts) = transactions(findings) {
-        let _ = writeln!(html, "<h2>Kafka transactions</h2>\n<p>{counts}.</p>");
+        html += &section("Kafka transactions", &format!("<p>{}.</p>", escape(&counts)));
     }
-    html += &legend(&timeline);
-    section(&mut html, "Acknowledged per second", &plot::throughput(&timeline, &scale));
-    section(
-        &mut html,
-        "Acknowledgement latency: median (solid) and 99th percentile (dashed)",
-        &plot::latency(&timeline, &scale),
-    );
-    let title = format!("No acknowledgement for {GAP_MS_MIN} ms or longer");
-    section(&mut html, &title, &plot::gaps(&timeline, &scale));
-    if !history.run.without_faults {
-        section(&mut html, "Faults", &plot::faults(&timeline, history.run.node_count, &scale));
-    }
-    html += &lists(history, findings, remarks);
+    html += &list("Notes", remarks.notes.len(), remarks.notes.iter().cloned());
+    let lines = remarks.error_lines.iter().take(super::SHOWN_PER_PROPERTY);
+    let lines = lines.map(|(node, line)| format!("node {node}: {line}"));
+    html += &list("ERROR lines in the nodes' logs", remarks.error_lines.len(), lines);
     html + "</html>\n"
 }
 
-fn head(history: &History, findings: &Findings) -> String {
-    let run = &history.run;
-    let verdict = match findings.verdict() {
-        Verdict::Passed => "<span class='good'>passed</span>",
-        Verdict::Inconclusive => "<span class='bad'>inconclusive (counts as failed)</span>",
-        Verdict::Violated => "<span class='bad'>violated</span>",
-    };
-    let faults = history.events.iter().filter(|event| matches!(event, Event::FaultBegan { .. })).count();
-    let what = match run.without_faults {
-        true => "no faults".to_string(),
-        false => format!("{} nodes, {faults} node faults", run.node_count),
-    };
-    let (seconds, seed) = ((run.load_end_ms - run.load_begin_ms) / 1_000, run.seed);
-    format!(
-        "<h1>Duolog chaos: {verdict}</h1>\n<p>{seconds} s of load, {what}, seed {seed}. \
-         Hover over a line or a bar to see its numbers.</p>\n"
-    )
+/// The CSS class, the name and the meaning of the verdict.
+fn verdict(findings: &Findings) -> (&'static str, &'static str, &'static str) {
+    match findings.verdict() {
+        Verdict::Passed => ("ok", "Passed", "Every guarantee that was checked held."),
+        Verdict::Inconclusive => ("warn", "Inconclusive", "The run proves too little, so it counts as failed."),
+        Verdict::Violated => ("bad", "Violated", "A guarantee did not hold. The violations follow the timeline."),
+    }
+}
+
+fn header(history: &History, findings: &Findings, faults: usize) -> String {
+    let (run, (class, verdict, meaning)) = (&history.run, verdict(findings));
+    let total = |count: fn(&TopicCounts) -> u64| grouped(findings.topics.iter().map(count).sum());
+    let mut html = format!(
+        "<header class='{class}'>\n<p class='muted'>Duolog chaos, seed {}</p>\n<h1>{verdict}</h1>\n<p>{meaning}</p>\n<dl>\n",
+        run.seed
+    );
+    let injected =
+        if run.without_faults { "none".to_string() } else { format!("{faults} in a cluster of {}", run.node_count) };
+    for (name, value) in [
+        ("Load", format!("{} s", (run.load_end_ms - run.load_begin_ms) / 1_000)),
+        ("Node faults", injected),
+        ("Kafka records acknowledged", total(|counts| counts.acked)),
+        ("Lost, allowed by the mode", total(|counts| counts.lost_allowed)),
+        ("Lost, not allowed", total(|counts| counts.lost_violation)),
+        ("Longest without an ack", format!("{} ms", grouped(longest_no_ack_ms(findings)))),
+        ("Violations", findings.violations.len().to_string()),
+    ] {
+        let _ = writeln!(html, "<div><dt>{name}</dt><dd>{value}</dd></div>");
+    }
+    html + "</dl>\n</header>\n"
 }
 
 fn modes(history: &History, findings: &Findings) -> String {
-    let mut html = String::from("<h2>Kafka clients: guarantees and results</h2>\n<table>\n");
-    html += "<tr><th>replication/flush<th>guarantee under these faults<th>acknowledged<th>seen<th>lost, allowed<th>lost, not allowed\
-        <th>duplicates<th>longest without ack<th>verdict\n";
+    let mut html = String::from(
+        "<table>\n<tr><th>Replication/flush<th class='words'>Guarantee under these faults<th>Acknowledged<th>Seen\
+         <th>Lost, allowed<th>Lost, not allowed<th>Duplicates<th>Longest without an ack<th>Verdict\n",
+    );
     for (index, (topic, counts)) in history.topics.iter().zip(&findings.topics).enumerate() {
         let _ = writeln!(
             html,
-            "<tr><td>{}<td class='words'>{}<td>{}<td>{}<td>{}<td>{}<td>{}<td>{} ms<td>{}",
-            topic.mode(),
-            guarantee(topic.replication),
-            counts.acked,
-            counts.consumed,
-            counts.lost_allowed,
-            counts.lost_violation,
-            counts.duplicates,
-            counts.longest_no_ack_ms,
-            verdict_cell(violations_of(findings, index))
+            "<tr><td>{}<td class='words'>{}{} ms<td>{}",
+            escape(&topic.mode()),
+            escape(guarantee(topic.replication)),
+            cells(&[
+                counts.acked,
+                counts.consumed,
+                counts.lost_allowed,
+                counts.lost_violation,
+                counts.duplicates,
+                counts.longest_no_ack_ms
+            ]),
+            badge(violations_of(findings, index))
         );
     }
-    html + "</table>\n"
+    section("Kafka clients", &(html + "</table>"))
 }
 
 fn messages(history: &History, findings: &Findings) -> String {
     if findings.messages.is_empty() {
         return String::new();
     }
-    let mut html = String::from("<h2>RocketMQ clients</h2>\n<table>\n");
-    html += "<tr><th>topic<th>acknowledged<th>unknown<th>rejected<th>delivered<th>redelivered<th>consumer acks<th>longest without ack<th>details<th>verdict\n";
+    let mut html = String::from(
+        "<table>\n<tr><th>Topic<th>Acknowledged<th>Unknown<th>Rejected<th>Delivered<th>Redelivered<th>Consumer acks\
+         <th>Longest without an ack<th class='words'>Details<th>Verdict\n",
+    );
     for (topic, counts) in history.message_topics.iter().zip(&findings.messages) {
         let prefix = format!("topic {}:", topic.name);
         let broken = findings.violations.iter().filter(|violation| violation.text.starts_with(&prefix)).count();
         let _ = writeln!(
             html,
-            "<tr><td>{}<td>{}<td>{}<td>{}<td>{}<td>{}<td>{}<td>{} ms<td class='words'>{}<td>{}",
+            "<tr><td>{}{} ms<td class='words'>{}<td>{}",
             escape(&topic.name),
-            counts.acked,
-            counts.open,
-            counts.rejected,
-            counts.delivered,
-            counts.redelivered,
-            counts.consumer_acked,
-            counts.longest_no_ack_ms,
-            besides(topic.kind, counts),
-            verdict_cell(broken)
+            cells(&[
+                counts.acked,
+                counts.open,
+                counts.rejected,
+                counts.delivered,
+                counts.redelivered,
+                counts.consumer_acked,
+                counts.longest_no_ack_ms
+            ]),
+            escape(&besides(topic.kind, counts)),
+            badge(broken)
         );
     }
-    html + "</table>\n"
+    section("RocketMQ clients", &(html + "</table>"))
 }
 
-fn verdict_cell(violations: usize) -> String {
+fn cells(numbers: &[u64]) -> String {
+    numbers.iter().fold(String::new(), |html, number| html + "<td>" + &grouped(*number))
+}
+
+fn badge(violations: usize) -> String {
     match violations {
-        0 => "<span class='good'>ok</span>".to_string(),
-        count => format!("<span class='bad'>violated ({count})</span>"),
+        0 => "<span class='badge ok'>ok</span>".to_string(),
+        count => format!("<span class='badge bad'>violated ({count})</span>"),
     }
 }
 
-fn legend(timeline: &Timeline) -> String {
-    let mut html = String::from("<p>");
-    for (index, line) in timeline.lines.iter().enumerate() {
-        let _ =
-            write!(html, "<span class='key' style='background:{}'></span>{}", plot::color_of_line(index), line.name);
+/// A section with some of `count` lines of text. Empty if there are none.
+fn list(title: &str, count: usize, lines: impl Iterator<Item = String>) -> String {
+    if count == 0 {
+        return String::new();
     }
-    html += "<br>";
-    let mut seen = BTreeSet::new();
-    for band in timeline.bands.iter().filter(|band| seen.insert(band.fault.as_str())) {
-        let (color, name) = (plot::color_of_fault(band.fault), band.fault.as_str());
-        let _ = write!(html, "<span class='key' style='background:{color}'></span>{name}");
-    }
-    html + "</p>\n"
+    let items: Vec<String> = lines.map(|line| format!("<li>{}", escape(&line))).collect();
+    let part = if items.len() < count { format!(" ({} shown)", items.len()) } else { String::new() };
+    section(&format!("{title}: {count}{part}"), &format!("<ul>\n{}\n</ul>", items.join("\n")))
 }
 
-fn lists(history: &History, findings: &Findings, remarks: &ReportNotes) -> String {
-    let mut html = String::new();
-    list(&mut html, "Violations", findings.violations.len(), shown(findings).map(|found| describe(history, found)));
-    list(&mut html, "Why the run is inconclusive", findings.inconclusive.len(), findings.inconclusive.iter().cloned());
-    list(&mut html, "Notes", remarks.notes.len(), remarks.notes.iter().cloned());
-    let lines = remarks.error_lines.iter().take(super::SHOWN_PER_PROPERTY);
-    let lines = lines.map(|(node, line)| format!("node {node}: {line}"));
-    list(&mut html, "ERROR lines in the nodes' logs", remarks.error_lines.len(), lines);
-    html
+fn section(title: &str, html: &str) -> String {
+    format!("<section>\n<h2>{}</h2>\n{html}\n</section>\n", escape(title))
 }
 
-fn list(html: &mut String, title: &str, count: usize, lines: impl Iterator<Item = String>) {
-    if count > 0 {
-        let lines: Vec<String> = lines.collect();
-        section(html, &format!("{title}: {count}"), &format!("<pre>{}</pre>\n", escape(&lines.join("\n"))));
-    }
-}
-
-fn section(html: &mut String, title: &str, body: &str) {
-    let _ = writeln!(html, "<h2>{title}</h2>\n{body}");
-}
-
+/// Escapes the content of an element. No attribute holds text from a history.
 fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
+}
+
+/// `1,234,567`.
+fn grouped(number: u64) -> String {
+    match number {
+        0..1_000 => number.to_string(),
+        _ => format!("{},{:03}", grouped(number / 1_000), number % 1_000),
+    }
 }
 
 #[cfg(test)]
@@ -175,29 +170,46 @@ mod tests {
     use super::*;
     use crate::check::check;
     use crate::check::fixture::{Fixture, SYNC};
+    use crate::history::Event;
 
-    fn of(fixture: &Fixture) -> String {
-        page(&fixture.history, &check(&fixture.history), &ReportNotes::default())
+    fn of(fixture: &Fixture, remarks: &ReportNotes) -> String {
+        page(&fixture.history, &check(&fixture.history), remarks)
     }
 
     #[test]
-    fn page_is_self_contained_and_has_every_plot() {
-        let html = of(&Fixture::clean());
-        for banned in ["http:", "https:", "<script", "src=", "@import", "<link"] {
+    fn page_is_self_contained_and_opens_with_verdict_and_timeline() {
+        let html = of(&Fixture::clean(), &ReportNotes::default());
+        for banned in ["http:", "https:", "<script", "src=", "@import", "url(", "<link"] {
             assert!(!html.contains(banned), "{banned}");
         }
-        assert_eq!(html.matches("<svg").count(), 4);
-        assert!(html.contains("kill of node 1 at 2.0 s, 500 ms"), "{html}");
-        assert!(html.contains("Duolog chaos: <span class='good'>passed"), "{html}");
+        assert_eq!(html.matches("<svg").count(), 1);
+        let parts = ["<h1>Passed", "kill of node 1 at 2.0 s, 500 ms", "class='rate'", "class='tail'", "<table"];
+        assert!(parts.map(|part| html.find(part).expect(part)).is_sorted(), "{html}");
     }
 
     #[test]
-    fn violation_is_shown_and_escaped() {
+    fn theme_defines_every_token() {
+        let html = of(&Fixture::clean(), &ReportNotes::default());
+        for rest in html.split("var(").skip(1).chain(include_str!("plot.rs").split("var(").skip(1)) {
+            let (token, _) = rest.split_once(')').expect("a closing parenthesis");
+            assert!(html.contains(&format!("{token}:")), "{token} is not defined");
+        }
+    }
+
+    #[test]
+    fn violation_is_shown_and_text_is_escaped() {
         let mut fixture = Fixture::clean();
         fixture.append_duplicate(SYNC, 0, 1);
         fixture.history.topics[0].name = "<b>".to_string();
-        let html = of(&fixture);
-        assert!(html.contains("violated</span>") && html.contains("violated (2)"), "{html}");
+        for event in &mut fixture.history.events {
+            if let Event::FaultBegan { detail, .. } = event {
+                *detail = "<b>".to_string();
+            }
+        }
+        let remarks =
+            ReportNotes { notes: vec!["<b>".to_string()], error_lines: vec![(0, "<b>".to_string())], kept: None };
+        let html = of(&fixture, &remarks);
+        assert!(html.contains("<h1>Violated") && html.contains("violated (2)"), "{html}");
         assert!(html.contains("topic &lt;b&gt;") && !html.contains("<b>"), "{html}");
     }
 }

@@ -1,182 +1,254 @@
-//! Inline SVG panels, stacked on one timeline.
+//! The timeline: one inline SVG whose panels share the time axis. Faults also shade the panels below them.
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 
-use super::series::{Band, Line, Timeline};
+use super::series::{Band, GAP_MS_MIN, Line, Timeline};
+use super::{escape, grouped};
 use crate::history::Fault;
 
-const WIDTH: f64 = 1_000.0;
-const LEFT: f64 = 110.0;
-const RIGHT: f64 = 20.0;
-const PANEL: f64 = 150.0;
+const WIDTH: f64 = 1_080.0;
+const LEFT: f64 = 80.0;
+const RIGHT: f64 = WIDTH - 20.0;
+const TITLE: f64 = 34.0;
+const PANEL: f64 = 130.0;
 const ROW: f64 = 18.0;
+const AXIS: f64 = 22.0;
+/// The estimated width of a character in a bar.
+const CHARACTER: f64 = 5.8;
 
-/// The scale of the timeline.
-pub struct Scale {
-    end_ms: u64,
+/// The legend and the plot.
+pub fn timeline(timeline: &Timeline, node_count: u32) -> String {
+    let mut plot = Plot { timeline, end_ms: timeline.end_ms.max(1_000), svg: String::new(), top: 0.0, bottom: 0.0 };
+    if !timeline.bands.is_empty() {
+        plot.faults(node_count);
+    }
+    plot.throughput();
+    plot.latency();
+    plot.gaps();
+    plot.axis();
+    format!(
+        "{}<svg viewBox='0 0 {WIDTH} {}' role='img' aria-label='Faults, throughput and latency over time'>\n{}</svg>\n",
+        legend(timeline),
+        plot.bottom + AXIS,
+        plot.svg
+    )
 }
 
-impl Scale {
-    pub fn of(timeline: &Timeline) -> Scale {
-        Scale { end_ms: timeline.end_ms.max(1_000) }
+/// The theme's colour of a durability mode. The only other line is that of the RocketMQ clients.
+fn color_of_line(name: &str) -> &'static str {
+    match name {
+        "sync/sync" => "var(--mode-sync-sync)",
+        "sync/async" => "var(--mode-sync-async)",
+        "async/sync" => "var(--mode-async-sync)",
+        "async/async" => "var(--mode-async-async)",
+        _ => "var(--series-5)",
+    }
+}
+
+/// Related faults share a colour.
+fn color_of_fault(fault: Fault) -> &'static str {
+    match fault {
+        Fault::Kill | Fault::PowerLoss => "var(--bad)",
+        Fault::Pause | Fault::Clock => "var(--warn)",
+        Fault::CutOff | Fault::Links => "var(--accent)",
+        Fault::FullDisk | Fault::SlowDisk | Fault::FailingDisk | Fault::FlippedBit => "var(--text)",
+        Fault::Stop | Fault::Transfer | Fault::Members => "var(--text-muted)",
+    }
+}
+
+fn name_of_fault(fault: Fault) -> String {
+    fault.as_str().replace('_', " ")
+}
+
+fn legend(timeline: &Timeline) -> String {
+    let mut html = String::from("<p class='legend'>");
+    for Line { name, .. } in &timeline.lines {
+        let _ = write!(html, "<span><i style='background:{}'></i>{}</span>", color_of_line(name), escape(name));
+    }
+    html += "</p>\n<p class='legend'>";
+    let faults: BTreeSet<_> =
+        timeline.bands.iter().map(|band| (color_of_fault(band.fault), name_of_fault(band.fault))).collect();
+    for (color, name) in faults {
+        let _ = write!(html, "<span><i class='fault' style='background:{color}'></i>{name}</span>");
+    }
+    html + "</p>\n"
+}
+
+struct Plot<'a> {
+    timeline: &'a Timeline,
+    end_ms: u64,
+    svg: String,
+    /// The edges of the current panel.
+    top: f64,
+    bottom: f64,
+}
+
+impl Plot<'_> {
+    /// One row per node, including those that joined during the run.
+    fn faults(&mut self, node_count: u32) {
+        let timeline = self.timeline;
+        let rows = timeline.bands.iter().map(|band| band.node + 1).fold(node_count, u32::max);
+        self.panel("Faults", ROW * f64::from(rows));
+        for node in 0..rows {
+            self.label(self.row(node as usize), &format!("node {node}"));
+        }
+        for Band { node, fault, begin_ms, end_ms, leads, detail } in &timeline.bands {
+            let (name, y) = (name_of_fault(*fault), self.row(*node as usize));
+            let (time, length_ms) = (clock(*begin_ms), end_ms.saturating_sub(*begin_ms));
+            let title = format!("{name} of node {node} at {time}, {length_ms} ms; it led {leads} partitions. {detail}");
+            let (x, width) = self.span(*begin_ms, *end_ms);
+            self.bar(y, (x, width), color_of_fault(*fault), &title);
+            if width >= CHARACTER * name.len() as f64 + 6.0 {
+                let _ = writeln!(self.svg, "<text class='name' x='{:.1}' y='{:.1}'>{name}</text>", x + 3.0, y + 3.5);
+            }
+        }
+    }
+
+    fn throughput(&mut self) {
+        let timeline = self.timeline;
+        self.panel("Acknowledged records per second", PANEL);
+        self.shade();
+        let most = timeline.lines.iter().flat_map(|line| &line.acked).max().copied().unwrap_or(0);
+        let (limit, bottom) = (round_up(u64::from(most)), self.bottom);
+        let y = |value: u64| bottom - PANEL * value as f64 / limit as f64;
+        for value in [0, limit / 2, limit] {
+            self.mark(y(value), &grouped(value));
+        }
+        for Line { name, acked, .. } in &timeline.lines {
+            self.path(acked.iter().map(|value| Some(y(u64::from(*value)))), "rate", color_of_line(name), name);
+        }
+    }
+
+    /// From send to acknowledgement, on a logarithmic scale.
+    fn latency(&mut self) {
+        let timeline = self.timeline;
+        self.panel("Acknowledgement latency: 99th percentile (solid) and median (dotted)", PANEL);
+        self.shade();
+        let values = timeline.lines.iter().flat_map(|line| line.latency.iter().flatten());
+        let most_ms = values.map(|(_, p99)| *p99).fold(10, u64::max);
+        let (decades, bottom) = ((most_ms - 1).ilog10() + 1, self.bottom);
+        let y = |value_ms: u64| bottom - PANEL * (value_ms.max(1) as f64).log10() / f64::from(decades);
+        for value_ms in (0..=decades).map(|decade| 10_u64.saturating_pow(decade)) {
+            let text = if value_ms < 1_000 { format!("{value_ms} ms") } else { format!("{} s", value_ms / 1_000) };
+            self.mark(y(value_ms), &text);
+        }
+        for Line { name, latency, .. } in &timeline.lines {
+            let medians = latency.iter().map(|second| second.map(|(p50, _)| y(p50)));
+            self.path(medians, "median", color_of_line(name), &format!("{name}, median"));
+            let tails = latency.iter().map(|second| second.map(|(_, p99)| y(p99)));
+            self.path(tails, "tail", color_of_line(name), &format!("{name}, 99th percentile"));
+        }
+    }
+
+    /// One row per line: the times without an acknowledgement.
+    fn gaps(&mut self) {
+        let timeline = self.timeline;
+        self.panel(&format!("No acknowledgement for {GAP_MS_MIN} ms or longer"), ROW * timeline.lines.len() as f64);
+        self.shade();
+        for (row, Line { name, gaps, .. }) in timeline.lines.iter().enumerate() {
+            self.label(self.row(row), name);
+            for &(begin_ms, end_ms) in gaps {
+                let (time, length_ms) = (clock(begin_ms), end_ms - begin_ms);
+                let title = format!("{name}: {length_ms} ms without an acknowledgement from {time}");
+                self.bar(self.row(row), self.span(begin_ms, end_ms), color_of_line(name), &title);
+            }
+        }
+    }
+
+    fn axis(&mut self) {
+        for second in self.ticks_s() {
+            let (x, y) = (self.x(second * 1_000), self.bottom + 16.0);
+            let _ = writeln!(self.svg, "<text x='{x:.1}' y='{y}' text-anchor='middle'>{second} s</text>");
+        }
+    }
+
+    /// Starts a panel below the previous one.
+    fn panel(&mut self, title: &str, height: f64) {
+        let top = self.bottom + TITLE;
+        let bottom = top + height;
+        (self.top, self.bottom) = (top, bottom);
+        let _ = writeln!(self.svg, "<text class='title' x='{LEFT}' y='{}'>{}</text>", top - 9.0, escape(title));
+        for second in self.ticks_s() {
+            let x = self.x(second * 1_000);
+            let _ = writeln!(self.svg, "<line class='grid' x1='{x:.1}' y1='{top}' x2='{x:.1}' y2='{bottom}'/>");
+        }
+    }
+
+    /// Shades the times of faults. The opacity applies to the group, so that overlaps are not darker.
+    fn shade(&mut self) {
+        let (timeline, y, height) = (self.timeline, self.top, self.bottom - self.top);
+        self.svg += "<g class='shade'>";
+        for band in &timeline.bands {
+            let (x, width) = self.span(band.begin_ms, band.end_ms);
+            let _ = write!(self.svg, "<rect x='{x:.1}' y='{y}' width='{width:.1}' height='{height}'/>");
+        }
+        self.svg += "</g>\n";
+    }
+
+    fn mark(&mut self, y: f64, text: &str) {
+        let _ = writeln!(self.svg, "<line class='grid' x1='{LEFT}' y1='{y:.1}' x2='{RIGHT}' y2='{y:.1}'/>");
+        self.label(y, text);
+    }
+
+    fn label(&mut self, y: f64, text: &str) {
+        let (x, y) = (LEFT - 8.0, y + 4.0);
+        let _ = writeln!(self.svg, "<text x='{x}' y='{y:.1}' text-anchor='end'>{}</text>", escape(text));
+    }
+
+    fn bar(&mut self, middle: f64, (x, width): (f64, f64), color: &str, title: &str) {
+        let (y, height, title) = (middle - ROW / 2.0 + 2.0, ROW - 4.0, escape(title));
+        let _ = writeln!(
+            self.svg,
+            "<rect x='{x:.1}' y='{y}' width='{width:.1}' height='{height}' rx='2' style='fill:{color}'><title>{title}</title></rect>"
+        );
+    }
+
+    /// A line through one value per second. It is interrupted where there is no value.
+    fn path(&mut self, values: impl Iterator<Item = Option<f64>>, class: &str, color: &str, title: &str) {
+        let (mut path, mut is_drawing) = (String::new(), false);
+        for (second, value) in values.enumerate() {
+            let x = self.x((second as u64 * 1_000 + 500).min(self.end_ms));
+            let _ = match value {
+                Some(y) if is_drawing => write!(path, "L{x:.1} {y:.1}"),
+                // The empty segment makes a single value visible.
+                Some(y) => write!(path, "M{x:.1} {y:.1}h0"),
+                None => Ok(()),
+            };
+            is_drawing = value.is_some();
+        }
+        let title = escape(title);
+        let _ =
+            writeln!(self.svg, "<path class='{class}' d='{path}' style='stroke:{color}'><title>{title}</title></path>");
+    }
+
+    /// The middle of a row of the current panel.
+    fn row(&self, row: usize) -> f64 {
+        self.top + ROW * (row as f64 + 0.5)
     }
 
     fn x(&self, time_ms: u64) -> f64 {
-        LEFT + (WIDTH - LEFT - RIGHT) * time_ms as f64 / self.end_ms as f64
+        LEFT + (RIGHT - LEFT) * time_ms as f64 / self.end_ms as f64
     }
 
-    /// At most ten ticks, at round numbers of seconds.
-    fn ticks_s(&self) -> impl Iterator<Item = u64> + use<> {
+    /// The left edge and the width of a period. An instant stays visible.
+    fn span(&self, begin_ms: u64, end_ms: u64) -> (f64, f64) {
+        (self.x(begin_ms), (self.x(end_ms) - self.x(begin_ms)).max(2.0))
+    }
+
+    /// About ten ticks, at round numbers of seconds.
+    fn ticks_s(&self) -> Vec<u64> {
         let seconds = self.end_ms / 1_000;
         let steps = [1, 2, 5, 10, 20, 30, 60, 120, 300, 600, 1_800, 3_600, 7_200];
         let step = steps.into_iter().find(|step| seconds / step <= 10).unwrap_or(seconds / 10);
-        (0..=seconds).step_by(step as usize)
+        (0..=seconds).step_by(step as usize).collect()
     }
 }
 
-pub fn color_of_line(index: usize) -> &'static str {
-    ["#0072b2", "#e69f00", "#009e73", "#cc79a7", "#777777"][index % 5]
-}
-
-pub fn color_of_fault(fault: Fault) -> &'static str {
-    match fault {
-        Fault::Kill => "#c0392b",
-        Fault::Pause => "#e6a817",
-        Fault::CutOff => "#6c5ce7",
-        Fault::Links => "#a29bfe",
-        Fault::Stop => "#7f8c8d",
-        Fault::Transfer => "#16a085",
-        Fault::FullDisk => "#8d5524",
-        Fault::SlowDisk => "#c68642",
-        Fault::FailingDisk => "#5d4037",
-        Fault::PowerLoss => "#2d3436",
-        Fault::Clock => "#0984e3",
-        Fault::Members => "#27ae60",
-        Fault::FlippedBit => "#d63031",
-    }
-}
-
-/// Acknowledged per second.
-pub fn throughput(timeline: &Timeline, scale: &Scale) -> String {
-    let most = timeline.lines.iter().flat_map(|line| &line.acked).max().copied().unwrap_or(0).max(1);
-    let y = |value: u32| PANEL * (1.0 - f64::from(value) / f64::from(most));
-    let mut svg = open(PANEL, scale);
-    for part in [0, most / 2, most] {
-        mark(&mut svg, y(part), &part.to_string());
-    }
-    for (index, Line { name, acked, .. }) in timeline.lines.iter().enumerate() {
-        let points = acked.iter().enumerate().map(|(second, value)| Some((middle(scale, second), y(*value))));
-        polyline(&mut svg, points, color_of_line(index), "", name);
-    }
-    close(svg)
-}
-
-/// Milliseconds from send to acknowledgement, on a logarithmic scale.
-pub fn latency(timeline: &Timeline, scale: &Scale) -> String {
-    const DECADES: f64 = 5.0;
-    let y = |value_ms: u64| PANEL * (1.0 - (value_ms.max(1) as f64).log10() / DECADES);
-    let mut svg = open(PANEL, scale);
-    for (value_ms, text) in [(1, "1 ms"), (10, "10 ms"), (100, "100 ms"), (1_000, "1 s"), (10_000, "10 s")] {
-        mark(&mut svg, y(value_ms), text);
-    }
-    for (index, Line { name, latency, .. }) in timeline.lines.iter().enumerate() {
-        let at = |pick: fn((u64, u64)) -> u64| {
-            let each = latency.iter().enumerate();
-            each.map(move |(second, value)| value.map(|value| (middle(scale, second), y(pick(value)))))
-        };
-        polyline(&mut svg, at(|(p50, _)| p50), color_of_line(index), "", &format!("{name}, median"));
-        let dashes = "stroke-dasharray='4 3'";
-        polyline(&mut svg, at(|(_, p99)| p99), color_of_line(index), dashes, &format!("{name}, 99th percentile"));
-    }
-    close(svg)
-}
-
-/// One row per line: the times without an acknowledgement.
-pub fn gaps(timeline: &Timeline, scale: &Scale) -> String {
-    let mut svg = open(ROW * timeline.lines.len() as f64, scale);
-    for (row, Line { name, gaps, .. }) in timeline.lines.iter().enumerate() {
-        label(&mut svg, row, name);
-        for &(begin_ms, end_ms) in gaps {
-            let title = format!("{name}: {} ms without an acknowledgement from {}", end_ms - begin_ms, clock(begin_ms));
-            bar(&mut svg, scale, row, (begin_ms, end_ms), color_of_line(row), &title);
-        }
-    }
-    close(svg)
-}
-
-/// One row per node: its faults.
-pub fn faults(timeline: &Timeline, node_count: u32, scale: &Scale) -> String {
-    let mut svg = open(ROW * f64::from(node_count), scale);
-    for node in 0..node_count {
-        label(&mut svg, node as usize, &format!("node {node}"));
-    }
-    for Band { node, fault, begin_ms, end_ms, leads, detail } in &timeline.bands {
-        let length_ms = end_ms.saturating_sub(*begin_ms);
-        let name = fault.as_str();
-        let detail = super::escape(detail);
-        let title = format!(
-            "{name} of node {node} at {}, {length_ms} ms; it led {leads} partitions. {detail}",
-            clock(*begin_ms)
-        );
-        bar(&mut svg, scale, *node as usize, (*begin_ms, *end_ms), color_of_fault(*fault), &title);
-    }
-    close(svg)
-}
-
-fn open(height: f64, scale: &Scale) -> String {
-    let mut svg = format!("<svg viewBox='0 -8 {WIDTH} {}' role='img'>\n", height + 30.0);
-    for second in scale.ticks_s() {
-        let x = scale.x(second * 1_000);
-        let _ = writeln!(svg, "<line class='grid' x1='{x:.1}' y1='0' x2='{x:.1}' y2='{height}'/>");
-        let _ = writeln!(svg, "<text x='{x:.1}' y='{}' text-anchor='middle'>{second} s</text>", height + 14.0);
-    }
-    svg
-}
-
-fn close(svg: String) -> String {
-    svg + "</svg>\n"
-}
-
-fn mark(svg: &mut String, y: f64, text: &str) {
-    let (left, right) = (LEFT, WIDTH - RIGHT);
-    let _ = writeln!(svg, "<line class='grid' x1='{left}' y1='{y:.1}' x2='{right}' y2='{y:.1}'/>");
-    let _ = writeln!(svg, "<text x='{}' y='{:.1}' text-anchor='end'>{text}</text>", LEFT - 6.0, y + 4.0);
-}
-
-fn label(svg: &mut String, row: usize, text: &str) {
-    let y = ROW * row as f64 + 13.0;
-    let _ = writeln!(svg, "<text x='{}' y='{y:.1}' text-anchor='end'>{text}</text>", LEFT - 6.0);
-}
-
-fn bar(svg: &mut String, scale: &Scale, row: usize, (begin_ms, end_ms): (u64, u64), color: &str, title: &str) {
-    let (x, y) = (scale.x(begin_ms), ROW * row as f64 + 3.0);
-    // Keep a zero-length fault visible.
-    let width = (scale.x(end_ms) - x).max(2.0);
-    let _ = writeln!(
-        svg,
-        "<rect x='{x:.1}' y='{y:.1}' width='{width:.1}' height='{:.1}' fill='{color}' fill-opacity='.75'><title>{title}</title></rect>",
-        ROW - 6.0
-    );
-}
-
-/// A line that is interrupted where there is no point.
-fn polyline(svg: &mut String, points: impl Iterator<Item = Option<(f64, f64)>>, color: &str, style: &str, title: &str) {
-    let mut path = String::new();
-    let mut pen = 'M';
-    for point in points {
-        match point {
-            Some((x, y)) => {
-                let _ = write!(path, "{pen}{x:.1} {y:.1}");
-                pen = 'L';
-            }
-            None => pen = 'M',
-        }
-    }
-    let _ = writeln!(svg, "<path d='{path}' stroke='{color}' {style}><title>{title}</title></path>");
-}
-
-fn middle(scale: &Scale, second: usize) -> f64 {
-    scale.x((second as u64 * 1_000 + 500).min(scale.end_ms))
+/// The end of an axis: a round, even number that is at least `value`.
+fn round_up(value: u64) -> u64 {
+    let value = value.max(1);
+    value.next_multiple_of(10_u64.pow(value.ilog10()).max(2))
 }
 
 fn clock(time_ms: u64) -> String {
