@@ -83,7 +83,7 @@ impl Guest {
             self.standing = if self.standing == Standing::Joining { Standing::Member } else { Standing::Gone };
             return self.step(operator);
         }
-        let mut command = operator.command(&[verb, "--id", &self.node.id.to_string()]);
+        let mut command = operator.command(&[verb, "--id", &self.node.id.to_string()])?;
         let command = command.spawn().with_context(|| format!("cannot run duolog cluster {verb}"))?;
         self.command = Some(Running(command));
         Ok(if ended.is_some() { Step::Again } else { Step::Waits })

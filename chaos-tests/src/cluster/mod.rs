@@ -104,7 +104,7 @@ impl Cluster {
     fn operator(&self) -> Operator {
         let hosts: Vec<String> =
             self.nodes.iter().map(|node| format!("http://127.0.0.1:{}", node.ports.http)).collect();
-        Operator { binary: self.binary.clone(), addresses: hosts.join(",") }
+        Operator { binary: self.binary.clone(), addresses: hosts.join(","), log: self.dir.join("operator.log") }
     }
 
     pub fn rocketmq_ports(&self) -> Vec<u16> {
@@ -208,8 +208,9 @@ impl Cluster {
 
     /// Whether `duolog cluster health` reports all replicas reachable and none held by the power-loss guard.
     pub fn is_whole(&self) -> bool {
-        let mut command = self.operator().command(&["health"]);
-        command.status().is_ok_and(|status| status.success())
+        self.operator()
+            .command(&["health"])
+            .is_ok_and(|mut command| command.status().is_ok_and(|status| status.success()))
     }
 
     /// Configures the group so that each consumer receives every message, starting with the first.
@@ -224,7 +225,7 @@ impl Cluster {
 
     /// Runs `duolog cluster drain` and returns whether it succeeded.
     pub fn drain(&self, node: u32, options: &[&str]) -> Result<bool> {
-        let mut command = self.operator().command(&["drain", "--id", &node.to_string()]);
+        let mut command = self.operator().command(&["drain", "--id", &node.to_string()])?;
         Ok(command.args(options).status().context("cannot run duolog cluster drain")?.success())
     }
 
@@ -382,6 +383,7 @@ struct Operator {
     binary: PathBuf,
     /// The plaintext HTTP ports of the nodes.
     addresses: String,
+    log: PathBuf,
 }
 
 impl Operator {
@@ -395,11 +397,13 @@ impl Operator {
         command
     }
 
-    /// Builds a `duolog cluster` command that discards its output.
-    fn command(&self, args: &[&str]) -> Command {
+    /// Builds a `duolog cluster` command that appends its output to the log.
+    fn command(&self, args: &[&str]) -> Result<Command> {
+        let log = File::options().create(true).append(true).open(&self.log);
+        let log = log.with_context(|| format!("cannot write {}", self.log.display()))?;
         let mut command = self.duolog(&[&["cluster"], args].concat());
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        command
+        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+        Ok(command)
     }
 }
 
