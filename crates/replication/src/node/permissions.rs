@@ -24,7 +24,7 @@ fn permission(method: &str) -> Option<Permission> {
     match method {
         "Append" | "Heartbeat" | "Vote" | "PreVote" | "TransferLeader" | "InstallSnapshot" | "FetchState"
         | "ReplicaStatus" | "ReadEntry" | "ReadBatches" | "Call" | "CallNode" | "Propose" | "Relay" | "Probe"
-        | "Adopt" => Some(Permission::Nodes),
+        | "Adopt" | "AnnounceStop" => Some(Permission::Nodes),
         "Admin" => Some(Permission::PerAdminRequest),
         _ => None,
     }
