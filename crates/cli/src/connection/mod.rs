@@ -85,7 +85,7 @@ impl ConnectionArgs {
     async fn discover(&self, local: &str, known: fn(&Discovered) -> &Vec<String>) -> anyhow::Result<Cluster> {
         let profile = self.profile()?;
         let stored = profile.as_ref().map(|(_, profile)| profile.settings.clone()).unwrap_or_default();
-        let settings = self.settings.clone().or(stored);
+        let settings = self.settings.clone().or(stored.with_implied_tls());
         let (security, mut seeds) = (settings.security()?, settings.seeds()?);
         let is_given = self.settings.bootstrap_server.is_some();
         let profile = profile.filter(|_| !is_given);

@@ -97,6 +97,12 @@ impl Settings {
         }
     }
 
+    /// Sets `tls` if an https URL implies it. It then also applies to an address that replaces the URL.
+    pub(super) fn with_implied_tls(mut self) -> Self {
+        self.tls |= self.seeds().is_ok_and(|seeds| seeds.iter().any(|seed| seed.scheme == Some(Scheme::Https)));
+        self
+    }
+
     /// The addresses that are set.
     pub(crate) fn seeds(&self) -> anyhow::Result<Vec<Seed>> {
         self.bootstrap_server.as_deref().map_or(Ok(Vec::new()), seeds)
@@ -124,5 +130,17 @@ impl Settings {
             anyhow::Ok(Login { user, password, mechanism: mechanism.map_err(anyhow::Error::msg)? })
         });
         Ok(Security { tls, server_name: None, login: login.transpose()? })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_address_does_not_turn_off_the_tls_of_a_stored_url() {
+        let at = |address: &str| Settings { bootstrap_server: Some(address.to_owned()), ..Settings::default() };
+        assert!(at("a:1").or(at("https://a:1").with_implied_tls()).tls);
+        assert!(!at("a:1").or(at("http://a:1").with_implied_tls()).tls);
     }
 }
