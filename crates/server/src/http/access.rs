@@ -115,12 +115,16 @@ pub(super) async fn guard(
             caller.authorize(Action::on_group(operation, &parameter(&mut request, "group").await?))?;
         }
     }
-    request.extensions_mut().insert(caller);
+    request.extensions_mut().insert(caller.clone());
     connection.standing.protect(true);
     let mut response = next.run(request).await;
     connection.standing.protect(false);
     match response.extensions_mut().remove::<ApiError>() {
-        Some(error) if matches!(error.code, ErrorCode::Unavailable | ErrorCode::TimedOut) => {
+        // The explanation is a part of `GET /cluster`, so it needs the same permission.
+        Some(error)
+            if matches!(error.code, ErrorCode::Unavailable | ErrorCode::TimedOut)
+                && caller.may(Action::on_cluster(AclOperation::Describe)) =>
+        {
             Err(api::explain(node, error).await)
         }
         _ => Ok(response),

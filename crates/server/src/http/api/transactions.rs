@@ -105,7 +105,7 @@ async fn list(node: NodeHandles, caller: Caller, Query(query): Query<ListQuery>)
     let (mut kafka, has_more_kafka) =
         selection.first(kafka.replies, |row| caller.may(describing(&row.id)), |row| row.started_ms);
     for row in &mut kafka {
-        row.partitions.retain(|topic, _| caller.sees(topic));
+        hide_names(&caller, row);
     }
     let order = |row: &HalfMessage| (row.state != HalfMessageState::Open, row.born_ms);
     let (half_messages, has_more_half) = selection.first(half.replies, |row| caller.sees(&row.topic), order);
@@ -116,6 +116,12 @@ async fn list(node: NodeHandles, caller: Caller, Query(query): Query<ListQuery>)
         truncated: has_more_kafka || has_more_half,
         warnings,
     }))
+}
+
+/// Removes the topics and consumer groups that the caller may not describe.
+fn hide_names(caller: &Caller, row: &mut KafkaTransaction) {
+    row.partitions.retain(|topic, _| caller.sees(topic));
+    row.groups.retain(|group| caller.may(Action::on_group(Describe, group)));
 }
 
 fn describing(id: &str) -> Action<'_> {
@@ -195,7 +201,7 @@ async fn describe_kafka(
     caller.authorize(describing(&id))?;
     let id = TransactionalId(id);
     let mut row = node.call_at(|| coordinator(&node, &id), DescribeKafka(id.clone())).await?;
-    row.partitions.retain(|topic, _| caller.sees(topic));
+    hide_names(&caller, &mut row);
     Ok(Json(row))
 }
 
