@@ -15,6 +15,8 @@ use super::error::{ApiError, ApiResult};
 
 /// Largest body. It fits a record of the default `max.message.bytes` in any encoding.
 const BODY_BYTES_MAX: usize = 8 << 20;
+/// Most values in a JSON body. A value of a few bytes takes a hundred times as much memory once it is parsed.
+const BODY_VALUES_MAX: usize = 100_000;
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A JSON body of a request or a response. A request needs no `Content-Type`, and an empty body counts as `{}`.
@@ -25,9 +27,28 @@ impl<T: DeserializeOwned, S: Sync> FromRequest<S> for Json<T> {
 
     async fn from_request(request: Request, _: &S) -> ApiResult<Self> {
         let body = read(request.into_body(), BODY_BYTES_MAX).await?;
+        if count_values(&body) > BODY_VALUES_MAX {
+            let message = format!("the request body has more than {BODY_VALUES_MAX} JSON values: send less at a time");
+            return Err(ApiError::new(ErrorCode::TooLarge, message));
+        }
         let parsed = serde_json::from_slice(if body.is_empty() { b"{}" } else { &body });
         parsed.map(Self).map_err(|error| ApiError::invalid(format!("invalid request body: {error}")))
     }
+}
+
+/// The number of array elements and object members in JSON text. An empty array or object counts as having one.
+fn count_values(json: &[u8]) -> usize {
+    let (mut count, mut in_string, mut is_escaped) = (0, false, false);
+    for byte in json {
+        match *byte {
+            _ if is_escaped => is_escaped = false,
+            b'\\' => is_escaped = true,
+            b'"' => in_string = !in_string,
+            b',' | b'[' | b'{' if !in_string => count += 1,
+            _ => {}
+        }
+    }
+    count
 }
 
 impl<T: Serialize> IntoResponse for Json<T> {
@@ -113,5 +134,16 @@ pub(super) struct Name(pub(super) String);
 impl<'de> Deserialize<'de> for Name {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         String::deserialize(deserializer).map(|segment| Self(name_in(&segment).to_owned()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_are_counted_outside_strings() {
+        assert_eq!(count_values(br#"{"a": [1, 2, 3]}"#), 4);
+        assert_eq!(count_values(br#"["[{,\",,", "\\", 1]"#), 3);
     }
 }
