@@ -1,10 +1,8 @@
 //! ListOffsets (2), versions 1–10. Under `read_committed` a partition ends at its last stable offset.
-//!
-//! A Duolog-specific tagged field queries for offsets that may contain a name: [`NameSearch`].
 
 use std::collections::BTreeSet;
 
-use duolog_broker::api::{BrokerApi, EpochCheck, FoundOffset, ItemResult, NameSearch, OffsetQuery, TopicRef};
+use duolog_broker::api::{BrokerApi, EpochCheck, FoundOffset, ItemResult, OffsetQuery, TopicRef};
 use duolog_types::{AclOperation, AclResourceType, Action, IsolationLevel, Offset, TimestampMs};
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
@@ -56,10 +54,7 @@ impl Handler for ListOffsetsRequest {
         let version = context.header.version;
         let isolation = isolation_level(request.isolation_level);
         let denied = take_denied(&mut request.topics, |topic| {
-            // A search for a name reveals the keys of records.
-            let searches = topic.partitions.iter().any(|p| p.unknown_tagged_fields.contains_key(&NameSearch::FIELD));
-            let operation = if searches { AclOperation::Read } else { AclOperation::Describe };
-            server.authorize(context, Action::on_topic(operation, &topic.name))
+            server.authorize(context, Action::on_topic(AclOperation::Describe, &topic.name))
         });
         let repeated = repeated(&request.topics);
         let topics = request.topics.into_iter().map(|topic| {
@@ -103,10 +98,7 @@ async fn partition<B: BrokerApi>(
         let (code, _) = server.rejection(ResponseError::InvalidRequest, "");
         return none(response).with_error_code(code);
     }
-    let search = requested.unknown_tagged_fields.get(&NameSearch::FIELD).and_then(|field| NameSearch::decode(field));
-    let found = match search
-        .map_or_else(|| query(version, requested.timestamp), |search| Target::Query(OffsetQuery::MayHold(search)))
-    {
+    let found = match query(version, requested.timestamp) {
         Target::Query(query) => {
             let epoch = epoch_check(requested.current_leader_epoch);
             let index = requested.partition_index;

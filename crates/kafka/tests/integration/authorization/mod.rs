@@ -4,13 +4,13 @@ mod samples;
 
 use std::collections::BTreeMap;
 
-use duolog_broker::api::{BrokerApi, NameFilter, NameSearch, TopicRef};
+use duolog_broker::api::{BrokerApi, TopicRef};
 use duolog_kafka::{Permissions, SupportedApi, supported_apis};
 use duolog_types::AclOperation::{
     Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs, IdempotentWrite, Read, Write,
 };
 use duolog_types::AclResourceType::{Cluster, Group, Topic, TransactionalId};
-use duolog_types::{Acl, AclOperation, AclResourceType, Offset};
+use duolog_types::{Acl, AclOperation, AclResourceType};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{
     AlterConfigsRequest, ApiKey, BrokerId, CreateAclsRequest, DeleteTopicsRequest, DescribeAclsRequest,
@@ -204,18 +204,6 @@ async fn fetch_with_a_replica_id_needs_cluster_action() {
         let mut new = samples::fetch(&broker, 15, &["t"]);
         new.replica_state.replica_id = BrokerId(1);
         assert_eq!(fetched(&client.call(15, new).await), [(expected, false)]);
-        server.stop().await;
-    }
-}
-
-#[tokio::test]
-async fn search_for_a_name_needs_read() {
-    let search = NameSearch { from: Offset(0), name: NameFilter::of_name(b"key") };
-    for (operation, expected) in [(Describe, TOPIC_DENIED), (Read, 0)] {
-        let (_, server, mut client) = start(Authorization::On, &[(Topic, "t", operation)]).await;
-        let mut request = samples::list_offsets();
-        request.topics[0].partitions[0].unknown_tagged_fields.insert(NameSearch::FIELD, search.encode());
-        assert_eq!(client.call(10, request).await.topics[0].partitions[0].error_code, expected);
         server.stop().await;
     }
 }
