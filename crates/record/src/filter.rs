@@ -2,7 +2,6 @@
 //!
 //! The filters are stored, so neither the hash nor the indexed fields may change after the first release.
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
 use duolog_types::{Offset, fnv1a};
 use serde::{Deserialize, Serialize};
 
@@ -129,40 +128,13 @@ fn fnv(bytes: &[u8]) -> u64 {
     hash ^ hash >> 29
 }
 
-/// A query for the next offset that may hold a name. It is sent to the partition leader as a tagged field of
-/// ListOffsets, which other brokers ignore.
-///
-/// ```text
-/// from: i64, the offset to begin at │ names: u64, the filter of the name      big endian
-/// ```
+/// A query for the next offset that may hold a name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NameSearch {
     /// The offset to begin at.
     pub from: Offset,
     /// The filter of the name.
     pub name: NameFilter,
-}
-
-impl NameSearch {
-    /// The tag of the field in a partition of the request.
-    pub const FIELD: i32 = 10_117;
-    const BYTES: usize = 16;
-
-    /// Encodes the field.
-    #[must_use]
-    pub fn encode(self) -> Bytes {
-        let mut bytes = BytesMut::with_capacity(Self::BYTES);
-        bytes.put_i64(self.from.0);
-        bytes.put_u64(self.name.0);
-        bytes.freeze()
-    }
-
-    /// Decodes the field; `None` if it is malformed.
-    #[must_use]
-    pub fn decode(mut bytes: &[u8]) -> Option<Self> {
-        let is_complete = bytes.len() == Self::BYTES;
-        is_complete.then(|| Self { from: Offset(bytes.get_i64()), name: NameFilter(bytes.get_u64()) })
-    }
 }
 
 #[cfg(test)]
@@ -239,13 +211,5 @@ mod tests {
         assert_eq!(TagFilter::of_tag(b""), TagFilter(0x4_0000_0002));
         assert_eq!(TagFilter::of_tag(b"order"), TagFilter(0x2_0008_0000_0000));
         assert_eq!(NameFilter::of_name(b"order"), NameFilter(0x2_0048_0100_0000));
-    }
-
-    #[test]
-    fn search_round_trips_and_rejects_other_input() {
-        let search = NameSearch { from: Offset(42), name: NameFilter::of_name(b"order") };
-        assert_eq!(NameSearch::decode(&search.encode()), Some(search));
-        assert_eq!(NameSearch::decode(&search.encode()[1..]), None);
-        assert_eq!(NameSearch::decode(&[0; 17]), None);
     }
 }
