@@ -36,10 +36,12 @@ pub(crate) async fn initialize_catalog(controller: Controller) {
 }
 
 async fn propose_first_entry(controller: &Controller) {
-    let data_groups: Vec<BrokerGroupId> =
-        controller.replicas.all().map(|replica| replica.id()).filter(|id| !id.is_system()).collect();
-    // A single broker group holds everything.
-    let data_groups = if data_groups.is_empty() { vec![BrokerGroupId::SYSTEM] } else { data_groups };
+    let data_groups: Vec<BrokerGroupId> = controller
+        .replicas
+        .all()
+        .map(|replica| replica.id())
+        .filter(|id| controller.replicas.is_data_group(*id))
+        .collect();
     let slots = (0..limits::COORDINATOR_SLOTS as usize).map(|slot| data_groups[slot % data_groups.len()]).collect();
     let node = |view: MemberView| {
         let kafka = Endpoint::find(&view.member.endpoints, Protocol::Kafka, DEFAULT_LISTENER);

@@ -246,7 +246,7 @@ impl Broker {
     }
 
     fn encode_transactions(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
-        let shards = self.0.transactions.shards.iter().filter(|(group, _)| !group.is_system());
+        let shards = self.0.transactions.shards.iter().filter(|(group, _)| self.0.replicas.is_data_group(**group));
         let stats: Vec<_> = shards.map(|(group, shard)| (*group, *shard.stats.lock())).collect();
         // Only the coordinator knows the open transactions.
         let coordinated =

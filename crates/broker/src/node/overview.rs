@@ -64,7 +64,7 @@ impl Broker {
             let term = *replica.subscribe_serving().borrow();
             term.is_some_and(|term| replica.group().lease_is_valid(term))
         };
-        let data = self.0.replicas.all().filter(|replica| !replica.id().is_system());
+        let data = self.0.replicas.all().filter(|replica| self.0.replicas.is_data_group(replica.id()));
         data.map(|replica| (replica.id(), is_served(replica))).collect()
     }
 

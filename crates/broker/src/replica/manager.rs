@@ -27,6 +27,11 @@ impl ReplicaManager {
         self.by_group.values()
     }
 
+    /// Whether a broker group holds partitions and coordinators. The system group does so only if it is the only group.
+    pub(crate) fn is_data_group(&self, id: BrokerGroupId) -> bool {
+        !id.is_system() || self.all().count() == 1
+    }
+
     pub(crate) fn get(&self, id: BrokerGroupId) -> ItemResult<Arc<Replica>> {
         self.by_group.get(&id).cloned().ok_or(BrokerError::LeaderNotAvailable)
     }

@@ -64,7 +64,7 @@ pub(crate) async fn abort(
         row.marker().map_or(row.producer, |marker| marker.producer).id == producer.id
             && row.participants.contains(&participant)
     };
-    for shard in service.shards.values().filter(|shard| !shard.replica.id().is_system()) {
+    for shard in service.shards.values().filter(|shard| service.replicas.is_data_group(shard.replica.id())) {
         service.replicas.catch_up(&shard.replica, deadline).await.ok_or(BrokerError::CoordinatorNotAvailable)?;
         if let Some((id, row)) = rows(shard).await?.into_iter().find(|(_, row)| is_wanted(row)) {
             tracing::info!(transactional_id = %id, "aborting a transaction at an operator's request");

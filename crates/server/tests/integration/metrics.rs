@@ -42,3 +42,10 @@ fn documented_metrics_match_served() {
     let gone: Vec<&String> = documented.difference(&all).collect();
     assert_eq!((missing, gone), (vec![], vec![]), "served and not documented, documented and not served");
 }
+
+#[test]
+fn the_only_broker_group_reports_its_transactions() {
+    let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 1, tables: "" });
+    let (_, metrics) = cluster.node(0).get("/metrics").expect("metrics");
+    assert!(metrics.lines().any(|line| line.starts_with("duolog_kafka_transactions_")), "{metrics}");
+}
