@@ -109,21 +109,20 @@ async fn serve(listener: TcpListener, target: SocketAddr, link: Arc<Link>) {
             continue;
         }
         let mut is_cut = link.is_cut.subscribe();
-        let (is_silent, delay) = (*link.is_silent.borrow(), *link.delay.borrow());
+        let (mut is_silent, delay) = (link.is_silent.subscribe(), *link.delay.borrow());
         tokio::spawn(async move {
             let _held = held;
-            if is_silent {
-                // The connection stays open until the link is cut, or the test ends.
-                let _ = is_cut.wait_for(|is_cut| *is_cut).await;
-                return drop(near);
-            }
             let Ok(mut far) = TcpStream::connect(target).await else { return };
             near.set_nodelay(true).unwrap();
             far.set_nodelay(true).unwrap();
             tokio::select! {
-                () = copy(&mut near, &mut far, delay) => {}
-                _ = is_cut.wait_for(|is_cut| *is_cut) => {}
+                biased;
+                () = async { drop(is_silent.wait_for(|is_silent| *is_silent).await) } => {}
+                () = copy(&mut near, &mut far, delay) => return,
+                _ = is_cut.wait_for(|is_cut| *is_cut) => return,
             }
+            // A silent connection stays open until the link is cut, or the test ends.
+            let _ = is_cut.wait_for(|is_cut| *is_cut).await;
         });
     }
 }
