@@ -76,8 +76,10 @@ impl From<BrokerError> for ApiError {
             E::NotLeader { .. } | E::NotCoordinator | E::FencedLeaderEpoch { .. } | E::UnknownLeaderEpoch { .. } => {
                 return Self::unavailable("the leader has changed");
             }
-            E::UnknownTopic(_)
-            | E::UnknownTopicId(_)
+            E::UnknownTopic(name) => {
+                return Self::not_found(format!("topic {name:?} does not exist; `duolog topic list` shows all topics"));
+            }
+            E::UnknownTopicId(_)
             | E::UnknownPartition { .. }
             | E::Group(GroupError::GroupIdNotFound)
             | E::Transaction(TransactionError::NotFound) => ErrorCode::NotFound,

@@ -99,7 +99,7 @@ fn invalid_or_locked_data_directory_is_rejected() {
     // The node is waiting for its peers, so there are no replicas to compare.
     let http = cluster.node(0).http_address();
     ends_with(&["verify", "-b", &http], FAILURE, &["node 0 is reachable, but knows no member"]);
-    ends_with(&["produce", "t", "-b", &http], FAILURE, &["it has not joined a cluster yet"]);
+    ends_with(&["produce", "t", "-b", &http], FAILURE, &["this node knows no member"]);
     ends_with(
         &["topic", "list", "--timeout", "2", "-b", &cluster.node(0).grpc_address()],
         FAILURE,
