@@ -235,7 +235,7 @@ async fn delete(command: DeleteCommand) -> anyhow::Result<()> {
         return show(command.output, &found, "deleted");
     }
     if !command.yes {
-        eprint!("{}", table(&found));
+        crate::note!("{}", table(&found));
         confirm(&format!("this deletes {}", count(found.len() as u64, "rule")), "delete")?;
     }
     let deleted = rules(api.post("/acls/delete", &request(&found)).await?);

@@ -185,9 +185,14 @@ async fn query(command: QueryCommand) -> anyhow::Result<()> {
     if found.records.is_empty() {
         return Err(command.search.not_found(&found));
     }
-    if command.output.is_json() {
-        return Ok(());
+    if !command.output.is_json() {
+        show_found(&mut out, &found)?;
     }
+    ensure!(found.warnings.is_empty(), "the search is incomplete");
+    Ok(())
+}
+
+fn show_found(out: &mut Out, found: &SearchResult) -> anyhow::Result<()> {
     let mut table = Table::new(&[">PARTITION", ">OFFSET", "TIME", "KEY", ">BYTES", "ID"]).unwrapped(2).unwrapped(5);
     for record in &found.records {
         table.row(vec![
@@ -201,7 +206,7 @@ async fn query(command: QueryCommand) -> anyhow::Result<()> {
     }
     out.table(&table)?;
     let (messages, searched) = (count(found.records.len() as u64, "message"), count(found.searched_records, "record"));
-    out.line(&format!("{messages} in {searched} of topic {}", command.search.topic))
+    out.line(&format!("{messages} in {searched} of topic {}", found.topic))
 }
 
 async fn trace(command: TraceCommand) -> anyhow::Result<()> {

@@ -11,6 +11,14 @@ use clap::ValueEnum;
 use comfy_table::{CellAlignment, ColumnConstraint, ContentArrangement, presets};
 use serde::Serialize;
 
+/// Formats text to standard error. Unlike `eprint!`, it does not panic if the stream is closed or full.
+#[macro_export]
+macro_rules! note {
+    ($($argument:tt)*) => {{
+        let _ = ::std::io::Write::write_fmt(&mut ::std::io::stderr(), format_args!($($argument)*));
+    }};
+}
+
 /// The width of a table, in terminal columns. Longer cells wrap.
 const TABLE_COLUMNS_MAX: u16 = 100;
 /// The space after each column.
@@ -157,7 +165,7 @@ pub(crate) fn printable(text: &str) -> String {
 /// Prints on standard error why a result is incomplete.
 pub(crate) fn warn(warnings: &[String]) {
     for warning in warnings {
-        eprintln!("duolog: warning: {}", printable(warning));
+        crate::note!("duolog: warning: {}\n", printable(warning));
     }
 }
 

@@ -17,7 +17,7 @@ use futures_util::future::join_all;
 use serde_json::json;
 use tokio::sync::mpsc;
 
-use crate::arguments::{OutputArgs, TopicArgs, pairs};
+use crate::arguments::{OutputArgs, TopicArgs};
 use crate::client::Client;
 use crate::connection::ConnectionArgs;
 use crate::exit::Exit;
@@ -56,9 +56,9 @@ pub struct ProduceCommand {
     /// The key of every record.
     #[arg(short, long, conflicts_with = "key_separator")]
     key: Option<String>,
-    /// A header of every record, as KEY=VALUE; may be repeated.
-    #[arg(short = 'H', long = "header", value_name = "KEY=VALUE", num_args = 1)]
-    headers: Vec<String>,
+    /// A header of every record, as KEY=VALUE or KEY:VALUE; may be repeated.
+    #[arg(short = 'H', long = "header", value_name = "KEY=VALUE", num_args = 1, value_parser = parse_header)]
+    headers: Vec<(String, String)>,
     /// The partition. Default: by key, like the Java client, or round-robin without a key.
     #[arg(short, long)]
     partition: Option<i32>,
@@ -100,13 +100,19 @@ impl ProduceCommand {
     }
 }
 
+/// Splits at the first `=`, or without one at the first `:`.
+fn parse_header(text: &str) -> Result<(String, String), &'static str> {
+    let pair = text.split_once('=').or_else(|| text.split_once(':')).filter(|(key, _)| !key.trim().is_empty());
+    pair.map(|(key, value)| (key.trim().to_owned(), value.to_owned())).ok_or("expected KEY=VALUE or KEY:VALUE")
+}
+
 async fn produce(command: ProduceCommand) -> anyhow::Result<Exit> {
-    let headers = pairs("--header", &command.headers)?;
+    let headers = command.headers.clone();
     let topic = command.topic.name();
     let cluster = command.connection.connect_for_kafka().await?;
     let mut producer = match Producer::start(&command, headers, cluster.kafka()?).await {
         Ok(producer) => producer,
-        Err(error) => return Err(cluster.explain(error, topic).await),
+        Err(error) => return Err(cluster.explain(cluster.name_denial(error, "WRITE", topic, None), topic).await),
     };
     let separator = command.key_separator.clone().map(String::into_bytes);
     let lines = read_lines(separator, command.key.clone().map(String::into_bytes));
@@ -116,7 +122,7 @@ async fn produce(command: ProduceCommand) -> anyhow::Result<Exit> {
     };
     let (sent, acknowledged) = (producer.sent, producer.acknowledged);
     if let Err(error) = ended {
-        let error = cluster.explain(error, topic).await;
+        let error = cluster.explain(cluster.name_denial(error, "WRITE", topic, None), topic).await;
         return Err(error.context(format!("records acknowledged by topic {topic:?}: {acknowledged} of {sent} sent")));
     }
     let json = json!({"topic": topic, "sent": sent, "acknowledged": acknowledged});
@@ -350,14 +356,14 @@ impl Progress {
 
     fn show(&mut self, acknowledged: u64) {
         if self.is_shown && self.last.elapsed() >= PROGRESS_INTERVAL {
-            eprint!("\r{} acknowledged", count(acknowledged, "record"));
+            crate::note!("\r{} acknowledged", count(acknowledged, "record"));
             (self.last, self.has_shown) = (Instant::now(), true);
         }
     }
 
     fn end(&self) {
         if self.has_shown {
-            eprintln!();
+            crate::note!("\n");
         }
     }
 }

@@ -34,12 +34,16 @@ pub(crate) async fn interrupted() {
 /// Prompts the user to type `word`. Scripts use `--yes` instead.
 pub(crate) fn confirm(prompt: &str, word: &str) -> anyhow::Result<()> {
     let stdin = io::stdin();
-    eprint!("{prompt}\ntype {word:?} to continue: ");
+    crate::note!("{prompt}\ntype {word:?} to continue: ");
     io::stderr().flush().ok();
     let mut response = String::new();
     stdin.lock().read_line(&mut response).context("cannot read the confirmation")?;
     if response.trim() == word {
         return Ok(());
+    }
+    if !(stdin.is_terminal() && response.ends_with('\n')) {
+        // No echo has ended the line of the prompt.
+        crate::note!("\n");
     }
     let hint = if stdin.is_terminal() { "" } else { "; use --yes in scripts" };
     anyhow::bail!("nothing was changed: expected {word:?}, found {:?}{hint}", response.trim())

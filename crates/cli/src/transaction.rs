@@ -118,14 +118,19 @@ async fn list(command: ListCommand) -> anyhow::Result<()> {
     if command.output.is_json() {
         out.json(&kafka.iter().map(Kind::Kafka).chain(half_messages.iter().map(Kind::Rocketmq)).collect::<Vec<_>>())?;
     } else {
+        let is_complete = warnings.is_empty() && !truncated;
         if !kafka.is_empty() {
             out.table(&kafka_table(&kafka))?;
         }
-        out.line(&count(kafka.len() as u64, "Kafka transaction"))?;
+        if is_complete {
+            out.line(&count(kafka.len() as u64, "Kafka transaction"))?;
+        }
         if !half_messages.is_empty() {
             out.table(&half_table(&half_messages))?;
         }
-        out.line(&count(half_messages.len() as u64, "half message"))?;
+        if is_complete {
+            out.line(&count(half_messages.len() as u64, "half message"))?;
+        }
     }
     // A script must not mistake the list for complete.
     ensure!(warnings.is_empty(), "the list is incomplete: {}", warnings.join("; "));

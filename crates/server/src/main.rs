@@ -131,7 +131,7 @@ fn main() -> ExitCode {
         // The reader closed the pipe.
         Err(error) if error.is::<OutputClosed>() => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("duolog: {error:#}");
+            duolog_cli::note!("duolog: {error:#}\n");
             ExitCode::from(if error.is::<config::Invalid>() { Exit::CONFIG } else { Exit::FAILURE })
         }
     }

@@ -118,7 +118,7 @@ impl BenchCommand {
         let deleted = delete(&api, &temporary).await;
         let printed = if measurements.is_empty() { Ok(()) } else { self.print(bytes_max, &measurements) };
         if let (Err(error), Err(_)) = (&measured, &deleted) {
-            eprintln!("duolog: {error:#}");
+            crate::note!("duolog: {error:#}\n");
         }
         deleted.and(measured).and(printed)?;
         Ok(if measurements.iter().any(Measurement::has_errors) { Exit::Degraded } else { Exit::Success })
@@ -154,7 +154,7 @@ impl BenchCommand {
                 }
             };
             if !self.output.is_json() {
-                eprintln!("measuring {} for {:?} on topic {}", target.durability, self.duration, target.topic);
+                crate::note!("measuring {} for {:?} on topic {}\n", target.durability, self.duration, target.topic);
             }
             tokio::select! {
                 biased;

@@ -1,13 +1,18 @@
 //! `duolog cluster health`: a status, its reasons, and an exit code for scripts and probes.
 
+use std::time::{Duration, Instant};
+
 use clap::Args;
-use duolog_admin_api::{Error, HealthStatus};
-use serde_json::json;
+use duolog_admin_api::{BrokerGroup, Error, Health, HealthStatus, Problem};
 
 use super::CommonArgs;
 use crate::connection::is_outage;
 use crate::exit::Exit;
 use crate::output::word;
+
+/// How long the command waits for an election.
+const ELECTION_LIMIT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -18,6 +23,7 @@ Exit codes:
   0  healthy: every broker group has a leader, every voter is reachable, caught up and has free disk space, no node is guarded
   1  degraded: all groups are available, but a node is unreachable, lagging, guarded or low on disk; another failure may cause an outage
   2  unavailable: a broker group has no leader, no quorum, or is read-only because disks are full; or no node is reachable
+While a broker group has a reachable majority but no leader, the command waits up to 5 s for the election.
 A failed login or a missing permission is an error: the command prints no verdict, and its exit code is 1.")]
 pub struct HealthCommand {
     #[command(flatten)]
@@ -25,20 +31,37 @@ pub struct HealthCommand {
 }
 
 pub async fn run(HealthCommand { common }: HealthCommand) -> anyhow::Result<Exit> {
-    let (status, reasons): (_, Vec<String>) = match common.connect().await {
-        Ok((_, cluster)) => {
-            (cluster.health.status, cluster.health.problems.into_iter().map(|problem| problem.message).collect())
-        }
+    let health = match after_elections(&common).await {
+        Ok(health) => health,
         Err(error) if error.downcast_ref::<Error>().is_some_and(is_outage) => {
-            (HealthStatus::Unavailable, vec![error.to_string()])
+            let status = HealthStatus::Unavailable;
+            Health { status, problems: vec![Problem { status, message: error.to_string() }] }
         }
         Err(error) => return Err(error),
     };
-    let text = reasons.iter().fold(word(status), |text, reason| format!("{text}\n  {reason}"));
-    common.output.print(&json!({"health": status, "reasons": reasons}), &text)?;
-    Ok(match status {
+    let text =
+        health.problems.iter().fold(word(health.status), |text, problem| format!("{text}\n  {}", problem.message));
+    common.output.print(&health, &text)?;
+    Ok(match health.status {
         HealthStatus::Healthy => Exit::Success,
         HealthStatus::Degraded => Exit::Degraded,
         HealthStatus::Unavailable => Exit::Unavailable,
     })
+}
+
+/// The health once no election is in progress, or after [`ELECTION_LIMIT`].
+async fn after_elections(common: &CommonArgs) -> anyhow::Result<Health> {
+    let (api, mut cluster) = common.connect().await?;
+    let end = Instant::now() + ELECTION_LIMIT;
+    while cluster.broker_groups.iter().any(is_electing) && Instant::now() < end {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        cluster = api.get("/cluster").await?;
+    }
+    Ok(cluster.health)
+}
+
+/// Whether the group has no leader, although a majority of its voters is reachable.
+fn is_electing(group: &BrokerGroup) -> bool {
+    let voters = || group.replicas.iter().filter(|replica| replica.voter);
+    group.leader.is_none() && voters().filter(|replica| replica.reachable).count() > voters().count() / 2
 }

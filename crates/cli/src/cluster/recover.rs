@@ -40,7 +40,7 @@ pub async fn run(command: RecoverCommand) -> anyhow::Result<()> {
     if !output.is_json() {
         Out::default().line(&lines.join("\n"))?;
     } else if accept_loss && !yes {
-        eprintln!("{}", lines.join("\n"));
+        crate::note!("{}\n", lines.join("\n"));
     }
     if !accept_loss {
         let line = "nothing was changed; with --accept-loss the node votes again and this loss is accepted";

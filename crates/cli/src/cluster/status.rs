@@ -6,6 +6,8 @@ use duolog_admin_api::{BrokerGroup, Cluster, DiskState, Node, Replica};
 use super::CommonArgs;
 use crate::output::{Out, Table, list, or_dash, or_unknown, size, word};
 
+const LIVE_NOTE: &str = "LIVE is from the cleaner's last pass, and omits newer records.";
+
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   duolog cluster status
@@ -29,7 +31,7 @@ pub async fn run(command: StatusCommand) -> anyhow::Result<()> {
     out.line(&format!("cluster {} ({id}) is {health}, as seen by node {}", cluster.name, cluster.node_id))?;
     cluster.health.problems.iter().try_for_each(|problem| out.line(&format!("  {}", problem.message)))?;
     let groups = if command.replicas { replica_table(&cluster) } else { group_table(&cluster) };
-    out.text(&format!("\n{}\n{groups}", node_table(&cluster)))
+    out.text(&format!("\n{}{LIVE_NOTE}\n\n{groups}", node_table(&cluster)))
 }
 
 fn node_table(cluster: &Cluster) -> Table {

@@ -55,7 +55,7 @@ impl Steps {
     /// Reports progress. With JSON output, it goes to standard error.
     fn say(&mut self, line: String) -> anyhow::Result<()> {
         match self.output.is_json() {
-            true => eprintln!("{line}"),
+            true => crate::note!("{line}\n"),
             false => Out::default().line(&line)?,
         }
         self.lines.push(line);

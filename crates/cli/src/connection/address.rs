@@ -5,6 +5,9 @@ use std::str::FromStr;
 
 use anyhow::{Context, ensure};
 
+/// The port of a seed that has none.
+const KAFKA_PORT: u16 = 9092;
+
 /// Host and port.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Address {
@@ -64,6 +67,10 @@ impl FromStr for Seed {
         let address = match url {
             Some((rest, _, port)) if !rest.contains(':') || rest.ends_with(']') => format!("{rest}:{port}").parse(),
             Some((rest, ..)) => rest.parse(),
+            // A number alone is a port without a host.
+            None if (!text.contains(':') || text.ends_with(']')) && text.parse::<u16>().is_err() => {
+                format!("{text}:{KAFKA_PORT}").parse()
+            }
             None => text.parse(),
         };
         let address =
@@ -86,15 +93,15 @@ mod tests {
 
     #[test]
     fn seeds_are_addresses_or_urls() {
-        let parsed = seeds("a:1, [::1]:2,http://b:3/,https://c,http://[::1],").unwrap();
+        let parsed = seeds("a:1, [::1]:2,http://b:3/,https://c,http://[::1],d,").unwrap();
         let addresses: Vec<String> = parsed.iter().map(|seed| seed.address.to_string()).collect();
-        assert_eq!(addresses, ["a:1", "[::1]:2", "b:3", "c:443", "[::1]:80"]);
+        assert_eq!(addresses, ["a:1", "[::1]:2", "b:3", "c:443", "[::1]:80", "d:9092"]);
         assert_eq!(
             [parsed[0].scheme, parsed[2].scheme, parsed[3].scheme],
             [None, Some(Scheme::Http), Some(Scheme::Https)]
         );
         for wrong in
-            ["", ",", "a", "a:", ":1", "a:65536", "a:0", "ftp://a:1", "a b:1", "http://a:1/x", "http://u:p@a:1"]
+            ["", ",", "9092", "a:", ":1", "a:65536", "a:0", "ftp://a:1", "a b:1", "http://a:1/x", "http://u:p@a:1"]
         {
             let error = seeds(wrong).expect_err(wrong).to_string();
             assert!(error.contains("expected HOST:PORT"), "{wrong:?}: {error}");

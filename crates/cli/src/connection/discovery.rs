@@ -71,8 +71,14 @@ async fn ask(Seed { address, scheme }: &Seed, security: &Security, limit: Durati
 
 /// Replaces the error of a plaintext connection if the port has TLS. Such a port closes it without a reason.
 async fn unless_tls(address: &Address, security: &Security, error: Error) -> Error {
+    // A RocketMQ port accepts TLS even in a cluster without it.
     match security.tls.is_none() && has_tls(address).await {
-        true => Error { code: ErrorCode::Unauthenticated, message: format!("{address} requires TLS; set --tls-ca") },
+        true => Error {
+            code: ErrorCode::Unauthenticated,
+            message: format!(
+                "{address} requires TLS; set --tls-ca. If the cluster has no TLS, this is not its HTTP or Kafka port"
+            ),
+        },
         false => error,
     }
 }

@@ -17,6 +17,8 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
 use clap::Args;
+use duolog_admin_api::ErrorCode;
+use kafka_protocol::ResponseError;
 
 use crate::client::{Client, ClientError};
 use crate::output::list;
@@ -101,6 +103,9 @@ impl ConnectionArgs {
         let timeout = Duration::from_secs(self.timeout);
         let nodes = discovery::discover(&seeds, &security, timeout).await.map_err(|mut error| {
             match &profile {
+                Some((name, _)) if error.code == ErrorCode::Unauthenticated => {
+                    error.message = format!("profile {name}: {error}; `duolog profile set` changes the saved settings");
+                }
                 Some((name, _)) => error.message = format!("profile {name}: {error}"),
                 None if !is_given && is_outage(&error) => error.message = format!("{error}. Set the address with -b"),
                 None => {}
@@ -123,7 +128,7 @@ impl ConnectionArgs {
         let profile = all.named(&name)?.clone();
         let foreign = self.settings.seeds()?.into_iter().find(|seed| !profile.has_address(&seed.address));
         if let (Some(Seed { address, .. }), Some(_)) = (&foreign, &self.profile) {
-            eprintln!("duolog: profile {name} is not used, because {address} is not one of its addresses");
+            crate::note!("duolog: profile {name} is not used, because {address} is not one of its addresses\n");
         }
         Ok(foreign.is_none().then_some((name, profile)))
     }
@@ -161,6 +166,28 @@ impl Cluster {
     pub(crate) fn kafka(&self) -> anyhow::Result<Client> {
         ensure!(!self.nodes.kafka.is_empty(), "the node knows no Kafka address: it has not joined a cluster yet");
         Ok(Client::new(self.nodes.kafka.clone(), self.security.clone(), self.timeout))
+    }
+
+    /// Replaces an authorization error of the Kafka client with one that names the user and the missing permission.
+    /// `operation` is what the command needs on the topic.
+    pub(crate) fn name_denial(
+        &self,
+        error: anyhow::Error,
+        operation: &str,
+        topic: &str,
+        group: Option<&str>,
+    ) -> anyhow::Error {
+        let permission = match (error.downcast_ref::<ClientError>().and_then(ClientError::code), group) {
+            (Some(ResponseError::TopicAuthorizationFailed), _) => format!("{operation} on topic {topic:?}"),
+            (Some(ResponseError::GroupAuthorizationFailed), Some(group)) => format!("READ on group {group:?}"),
+            _ => return error,
+        };
+        let user = self
+            .security
+            .login
+            .as_ref()
+            .map_or_else(|| "the user".to_owned(), |login| format!("user {:?}", login.user));
+        anyhow!("{user} lacks {permission}; `duolog acl create` grants it")
     }
 
     /// Adds what the cluster lacks to an error of the Kafka client that retries did not resolve.

@@ -18,7 +18,7 @@ pub(super) const HEADING: &str = "Connection";
 #[derive(Clone, Default, Args, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Settings {
-    /// The HTTP or Kafka address of any node: HOST:PORT or a URL, or several with commas. The other nodes are
+    /// The HTTP or Kafka address of any node: HOST:PORT, HOST (port 9092) or a URL, or several with commas. The other nodes are
     /// discovered. Default: the profile's, or else the local cluster of `cargo xtask up`.
     #[arg(
         short = 'b', long, help_heading = HEADING,
@@ -124,7 +124,7 @@ impl Settings {
         let tls = has_tls.then(|| Connector::for_client(&files, false)).transpose()?;
         let login = self.username.clone().map(|user| {
             let password = self.password.clone().with_context(|| {
-                format!("user {user:?} has no password: set --password, DUOLOG_CLIENT_PASSWORD or that of the profile")
+                format!("no password was given for user {user:?}: set --password, DUOLOG_CLIENT_PASSWORD or that of the profile")
             })?;
             let mechanism = self.sasl_mechanism.as_deref().map_or(Ok(Mechanism::ScramSha256), str::parse);
             anyhow::Ok(Login { user, password, mechanism: mechanism.map_err(anyhow::Error::msg)? })

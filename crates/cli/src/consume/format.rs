@@ -124,7 +124,7 @@ fn render(piece: &Piece, topic: &str, partition: i32, record: &Record) -> Vec<u8
 }
 
 fn json_of(topic: &str, partition: i32, record: &Record) -> Value {
-    let header = |header: &duolog_record::RecordHeader| json!({"key": bytes_of(Some(&header.key)), "value": bytes_of(header.value.as_deref())});
+    let header = |header: &duolog_record::RecordHeader| json!({"name": bytes_of(Some(&header.key)), "value": bytes_of(header.value.as_deref())});
     json!({
         "topic": topic,
         "partition": partition,
@@ -204,7 +204,7 @@ mod tests {
         let value: Value = serde_json::from_str(&line).unwrap();
         assert_eq!(value["key"], Value::Null);
         assert_eq!(value["value"]["hex"], "ff01");
-        assert_eq!(value["headers"][1], json!({"key": "b", "value": null}));
+        assert_eq!(value["headers"][1], json!({"name": "b", "value": null}));
         assert_eq!((&value["offset"], &value["timestamp_ms"]), (&json!(7), &json!(1234)));
     }
 }

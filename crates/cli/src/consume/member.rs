@@ -210,7 +210,7 @@ impl Member<'_> {
         match committed {
             // The group rebalanced without this member. The new owner of the partitions consumes the records again.
             Err(error) if error.code().is_some() => {
-                eprintln!("duolog: failed to commit the last offsets: {error}");
+                crate::note!("duolog: failed to commit the last offsets: {error}\n");
                 Ok(())
             }
             other => Ok(other?),

@@ -50,8 +50,8 @@ pub struct ConsumeCommand {
     #[arg(long, conflicts_with = "offset")]
     from_beginning: bool,
     /// Where to start in each partition: an offset, -N for the last N offsets, `start`, `end`, or @TIME (RFC 3339, or
-    /// milliseconds since 1970).
-    #[arg(short, long, conflicts_with = "group", allow_negative_numbers = true)]
+    /// milliseconds since 1970). With --group: `start` or `end`, for partitions without a committed offset.
+    #[arg(short, long, allow_negative_numbers = true)]
     offset: Option<Start>,
     /// Only these partitions: N[,N…].
     #[arg(
@@ -135,12 +135,18 @@ async fn consume(command: ConsumeCommand) -> anyhow::Result<Exit> {
         }
         RecordOutput::Json => Format::Json,
     };
+    let from_beginning = command.from_beginning || command.offset == Some(Start::Found(OffsetSpec::Earliest));
+    ensure!(
+        command.group.is_none()
+            || matches!(command.offset, None | Some(Start::Found(OffsetSpec::Earliest | OffsetSpec::Latest))),
+        "with --group, --offset must be start or end; `duolog group seek` moves the committed offsets"
+    );
     let topic = command.topic.name();
     let cluster = command.connection.connect_for_kafka().await?;
     let client = cluster.kafka()?.with_isolation_level(command.isolation_level);
     let mut printer = Printer::new(topic, format, command.max_records);
     let result = match &command.group {
-        Some(group) => member::consume(&client, topic, group, command.from_beginning, &mut printer).await,
+        Some(group) => member::consume(&client, topic, group, from_beginning, &mut printer).await,
         None => {
             tokio::select! {
                 result = alone(&client, &command, &mut printer) => result,
@@ -149,6 +155,7 @@ async fn consume(command: ConsumeCommand) -> anyhow::Result<Exit> {
         }
     };
     if let Err(error) = result {
+        let error = cluster.name_denial(error, "READ", topic, command.group.as_deref());
         return Err(cluster.explain(error, topic).await);
     }
     printer.flush()?;

@@ -140,8 +140,8 @@ impl<'a> Reader<'a> {
         let latest = of(self.client.offsets(self.topic, OffsetSpec::Latest).await?);
         let back = position.clamp(earliest, latest.max(earliest));
         if back != position {
-            eprintln!(
-                "duolog: partition {partition} of topic {:?} no longer has offset {position}; resuming at {back}",
+            crate::note!(
+                "duolog: partition {partition} of topic {:?} no longer has offset {position}; resuming at {back}\n",
                 self.topic
             );
         }

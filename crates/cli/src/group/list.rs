@@ -1,11 +1,12 @@
 //! `duolog group list`.
 
+use anyhow::ensure;
 use clap::Args;
-use duolog_admin_api::GroupList;
+use duolog_admin_api::{Group, GroupList};
 
 use crate::arguments::OutputArgs;
 use crate::connection::ConnectionArgs;
-use crate::output::{Out, Table, or_dash, or_unknown, warn, word};
+use crate::output::{Out, Table, or_dash, or_unknown, printable, word};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -20,11 +21,18 @@ pub struct ListCommand {
 
 pub async fn run(command: ListCommand) -> anyhow::Result<()> {
     let GroupList { groups, warnings } = command.connection.api().await?.get("/groups").await?;
-    warn(&warnings);
     let mut out = Out::default();
     if command.output.is_json() {
-        return out.json(&groups);
+        out.json(&groups)?;
+    } else {
+        out.table(&table(groups))?;
     }
+    // A script must not mistake the list for complete.
+    ensure!(warnings.is_empty(), "the list is incomplete: {}", printable(&warnings.join("; ")));
+    Ok(())
+}
+
+fn table(groups: Vec<Group>) -> Table {
     let mut table = Table::new(&["GROUP", "PROTOCOL", "STATE", ">MEMBERS", ">LAG", "TOPICS"]);
     for group in groups {
         let (lag, topics) = match group.topics.is_empty() {
@@ -33,5 +41,5 @@ pub async fn run(command: ListCommand) -> anyhow::Result<()> {
         };
         table.row(vec![group.id, word(group.protocol), group.state, or_unknown(group.members), lag, topics]);
     }
-    out.table(&table)
+    table
 }

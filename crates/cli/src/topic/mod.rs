@@ -10,7 +10,9 @@ mod list;
 use clap::Subcommand;
 use duolog_admin_api::segment;
 
+use crate::consume::ConsumeCommand;
 use crate::exit::Exit;
+use crate::produce::ProduceCommand;
 use crate::run;
 
 /// Manages topics.
@@ -29,6 +31,10 @@ pub enum TopicCommand {
     Delete(delete::DeleteCommand),
     /// Shows or changes the cluster defaults of topic configs.
     Defaults(defaults::DefaultsCommand),
+    /// The same as `duolog produce`.
+    Produce(ProduceCommand),
+    /// The same as `duolog consume`.
+    Consume(ConsumeCommand),
 }
 
 impl TopicCommand {
@@ -44,6 +50,8 @@ impl TopicCommand {
             Self::Alter(command) => run::block_on(alter::run(command))?,
             Self::Delete(command) => run::block_on(delete::run(command))?,
             Self::Defaults(command) => run::block_on(defaults::run(command))?,
+            Self::Produce(command) => return command.run(),
+            Self::Consume(command) => return command.run(),
         }
         Ok(Exit::Success)
     }

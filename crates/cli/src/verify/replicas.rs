@@ -33,7 +33,8 @@ struct GroupReport {
     applied_index: Option<u64>,
     /// Each node's hash at that index.
     hashes: BTreeMap<u64, String>,
-    are_equal: bool,
+    /// `None` if no difference was found, but not all members were compared.
+    are_equal: Option<bool>,
 }
 
 /// Hashes by broker group, applied index and node.
@@ -56,15 +57,14 @@ pub(super) async fn compare(api: &Api) -> anyhow::Result<ReplicasReport> {
             nodes.insert(node.node_id);
             note(&mut seen, node.node_id, node.broker_groups);
         }
-        let groups = group_reports(&seen);
-        if !silent.is_empty() || groups.iter().all(|group| !group.are_equal || group.hashes.len() == nodes.len()) {
+        let groups = group_reports(&seen, cluster.nodes.len());
+        if !silent.is_empty() || groups.iter().all(|group| group.are_equal.is_some()) {
             break;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    let groups = group_reports(&seen);
-    let are_equal =
-        silent.is_empty() && groups.iter().all(|group| group.are_equal && group.hashes.len() == nodes.len());
+    let groups = group_reports(&seen, cluster.nodes.len());
+    let are_equal = silent.is_empty() && groups.iter().all(|group| group.are_equal == Some(true));
     Ok(ReplicasReport { are_equal, nodes, silent, groups })
 }
 
@@ -75,17 +75,18 @@ fn note(seen: &mut HashesByGroup, node: u64, hashes: Vec<StateHash>) {
 }
 
 /// Selects per group the index at which replicas differ, or else the one at which most were seen.
-fn group_reports(seen: &HashesByGroup) -> Vec<GroupReport> {
+fn group_reports(seen: &HashesByGroup, members: usize) -> Vec<GroupReport> {
     let report = |(group, by_index): (&u32, &BTreeMap<u64, BTreeMap<u64, String>>)| {
         let differ = |hashes: &BTreeMap<u64, String>| hashes.values().collect::<BTreeSet<_>>().len() > 1;
         let different = by_index.iter().find(|(_, hashes)| differ(hashes));
         let most = by_index.iter().max_by_key(|(index, hashes)| (hashes.len(), **index));
         let chosen = different.or(most).filter(|(_, hashes)| hashes.len() > 1 || by_index.len() == 1);
+        let is_complete = chosen.is_some_and(|(_, hashes)| hashes.len() >= members);
         GroupReport {
             broker_group: *group,
             applied_index: chosen.map(|(index, _)| *index),
             hashes: chosen.map(|(_, hashes)| hashes.clone()).unwrap_or_default(),
-            are_equal: different.is_none(),
+            are_equal: if different.is_some() { Some(false) } else { is_complete.then_some(true) },
         }
     };
     seen.iter().map(report).collect()
@@ -98,10 +99,11 @@ pub(super) fn show(out: &mut Out, report: &ReplicasReport) -> anyhow::Result<()>
     for group in &report.groups {
         let nodes: Vec<String> = group.hashes.keys().map(ToString::to_string).collect();
         let hashes: BTreeSet<&String> = group.hashes.values().collect();
-        let verdict = match (group.are_equal, group.hashes.len() == report.nodes.len()) {
-            (false, _) => "DIFFERENT",
-            (true, true) => "equal",
-            (true, false) => "not all at the same index: try again with less load",
+        let verdict = match group.are_equal {
+            Some(false) => "DIFFERENT",
+            Some(true) => "equal",
+            None if report.silent.is_empty() => "not all at the same index: try again with less load",
+            None => "unknown: not all nodes were compared",
         };
         table.row(vec![
             group.broker_group.to_string(),
@@ -125,18 +127,21 @@ mod tests {
             let hash = StateHash { broker_group: 0, applied_index: Some(*index), hash: (*hash).to_owned() };
             note(&mut seen, *node, vec![hash]);
         }
-        group_reports(&seen)
+        group_reports(&seen, 3)
     }
 
     #[test]
     fn replicas_are_compared_at_the_same_index_only() {
         let equal = &seen(&[(0, 5, "a"), (1, 5, "a"), (2, 6, "b"), (2, 5, "a")])[0];
-        assert!(equal.are_equal && equal.applied_index == Some(5) && equal.hashes.len() == 3, "{equal:?}");
+        assert!(
+            equal.are_equal == Some(true) && equal.applied_index == Some(5) && equal.hashes.len() == 3,
+            "{equal:?}"
+        );
         let different = &seen(&[(0, 5, "a"), (1, 5, "x"), (0, 6, "b"), (1, 6, "b"), (2, 6, "b")])[0];
-        assert!(!different.are_equal && different.applied_index == Some(5), "{different:?}");
+        assert!(different.are_equal == Some(false) && different.applied_index == Some(5), "{different:?}");
         let apart = &seen(&[(0, 5, "a"), (1, 6, "b"), (2, 7, "c")])[0];
-        assert!(apart.are_equal && apart.applied_index.is_none() && apart.hashes.is_empty(), "{apart:?}");
+        assert!(apart.are_equal.is_none() && apart.applied_index.is_none() && apart.hashes.is_empty(), "{apart:?}");
         let alone = &seen(&[(0, 5, "a")])[0];
-        assert!(alone.are_equal && alone.hashes.len() == 1, "{alone:?}");
+        assert!(alone.are_equal.is_none() && alone.hashes.len() == 1, "{alone:?}");
     }
 }

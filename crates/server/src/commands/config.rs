@@ -36,7 +36,7 @@ impl ConfigCommand {
             Self::Check { file, output } => {
                 let loaded = Loaded::read(file.as_deref())?;
                 for warning in &loaded.warnings {
-                    eprintln!("duolog: {warning}");
+                    duolog_cli::note!("duolog: {warning}\n");
                 }
                 let file = file.map_or("environment".to_owned(), |file| file.display().to_string());
                 match output {

@@ -221,7 +221,7 @@ fn produce_and_consume_keep_keys_headers_and_offsets() {
     ]);
     let record: Value = serde_json::from_str(&record).expect("one line of JSON");
     assert_eq!((&record["partition"], &record["offset"]), (&json!(1), &json!(0)));
-    assert_eq!(record["headers"], json!([{"key": "h", "value": "1"}]));
+    assert_eq!(record["headers"], json!([{"name": "h", "value": "1"}]));
 
     assert!(commands.produce(&["-t", "t", "-p", "2", "-k", "k"], "x\ny\nz\n").status.success());
     assert_eq!(commands.run(&["consume", "t", "-p", "2", "-o", "-2", "-e", "-f", "%k=%v "]), "k=y k=z ");
@@ -300,7 +300,7 @@ fn groups_are_listed_described_reset_and_deleted() {
         let lines: String = (0..100).map(|i| format!("{i}\n")).collect();
         assert!(commands.produce(&["t", "--partition", partition], &lines).status.success());
     }
-    commands.run(&["consume", "t", "--group", "g", "--from-beginning", "--max-records", "200"]);
+    commands.run(&["consume", "t", "--group", "g", "-o", "start", "--max-records", "200"]);
     let listed = commands.output(&["group", "list", "--output", "json"]);
     assert!(listed.status.success(), "{listed:?}");
     let listed: Value = serde_json::from_slice(&listed.stdout).expect("JSON");
@@ -397,20 +397,20 @@ fn health_has_three_exit_codes_with_reasons() {
             serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"));
         (output.status.code(), response)
     };
-    let healthy = (Some(0), json!({"health": "healthy", "reasons": []}));
+    let healthy = (Some(0), json!({"status": "healthy", "problems": []}));
     wait_for("the cluster is healthy", LIMIT, || health() == healthy);
 
     cluster.node_mut(2).kill();
     wait_for("one unreachable node degrades the cluster", LIMIT, || {
         let (code, response) = health();
-        let names_it = response["reasons"][0].as_str().is_some_and(|reason| reason.contains("node 2"));
-        code == Some(1) && response["health"] == "degraded" && names_it
+        let names_it = response["problems"][0]["message"].as_str().is_some_and(|reason| reason.contains("node 2"));
+        code == Some(1) && response["status"] == "degraded" && names_it
     });
 
     cluster.node_mut(1).kill();
     wait_for("two unreachable nodes make the cluster unavailable", LIMIT, || {
         let (code, response) = health();
-        code == Some(2) && response["reasons"].to_string().contains("no quorum")
+        code == Some(2) && response["problems"].to_string().contains("no quorum")
     });
     let commands = Commands::of(&cluster);
     for arguments in [&["topic", "create", "u"][..], &["consume", "t", "-e"]] {

@@ -1,6 +1,6 @@
 //! Error messages of the operator commands: each names what was expected, what was found and the remedy.
 
-use std::process::Output;
+use std::process::{Command, Output};
 use std::time::Duration;
 
 use crate::cli::Commands;
@@ -31,19 +31,32 @@ fn ends_with(arguments: &[&str], code: i32, messages: &[&str]) {
 #[test]
 fn invalid_address_is_usage_error() {
     for arguments in [
-        &["cluster", "status", "-b", "nowhere"][..],
-        &["cluster", "health", "-b", "127.0.0.1:7070,nowhere"],
+        &["cluster", "status", "-b", "nowhere:"][..],
+        &["cluster", "health", "-b", "127.0.0.1:7070,nowhere:"],
         &["cluster", "add-node", "--id", "3", "-b", "127.0.0.1:0"],
         &["cluster", "remove-node", "--id", "3", "-b", "127.0.0.1:x"],
-        &["cluster", "replace", "--old", "2", "--new", "3", "-b", "127.0.0.1"],
+        &["cluster", "replace", "--old", "2", "--new", "3", "-b", "9092"],
         &["cluster", "drain", "--id", "3", "-b", ":7070"],
         &["cluster", "backup", "--to", "/nowhere", "-b", "http://127.0.0.1:8090/api"],
         &["consume", "t", "--brokers", "ftp://127.0.0.1:9092"],
     ] {
         ends_with(arguments, USAGE, &["--bootstrap-server", "expected HOST:PORT"]);
     }
+    ends_with(&["produce", "t", "-H", "a"], USAGE, &["KEY:VALUE"]);
+    ends_with(&["topic", "produce", "t", "-H", "a:b", "-b", NOBODY], FAILURE, &["cannot connect"]);
     ends_with(&["message", "query", "t", "--id", ""], USAGE, &["--id"]);
     ends_with(&["message", "query", "t", "--key", "k", "--max", "0"], USAGE, &["--max", "0"]);
+}
+
+#[test]
+fn closed_standard_error_does_not_change_the_exit_code() {
+    let (reader, writer) = std::io::pipe().expect("a pipe");
+    drop(reader);
+    let status = Command::new(env!("CARGO_BIN_EXE_duolog"))
+        .args(["topic", "list", "--profile", "none", "-b", NOBODY])
+        .stderr(writer)
+        .status();
+    assert_eq!(status.expect("the binary runs").code(), Some(FAILURE));
 }
 
 #[test]

@@ -59,11 +59,15 @@ fn profile_keeps_its_credentials_and_survives_the_loss_of_its_node() {
     let wrong = [("DUOLOG_CLIENT_PASSWORD", "wrong")];
     assert!(user.run(&wrong, "topic list").1.contains("cannot log in"));
     assert_eq!(user.run(&wrong, &format!("topic list --password {PASSWORD}")).0, 0);
-    user.expect("topic list --username ann", 1, "user \"ann\" has no password");
+    user.expect("topic list --username ann", 1, "no password was given for user \"ann\"");
     user.expect("user create ann --new-password her-password", 0, "created");
     wait_for("a denial is an error", LIMIT, || {
         let (code, text) = user.run(&[], "cluster health --username ann --password her-password");
         code == 1 && text.contains("lacks DESCRIBE")
+    });
+    wait_for("a denial names the permission", LIMIT, || {
+        let (_, text) = user.run(&[], "consume t -e --username ann --password her-password");
+        text.contains("user \"ann\" lacks READ on topic \"t\"")
     });
     // Only flags change a profile.
     assert_eq!(user.run(&wrong, "profile set --sasl-mechanism scram-sha-512").0, 0);
