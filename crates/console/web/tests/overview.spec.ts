@@ -28,6 +28,7 @@ test("without a quorum, values are unknown instead of zero", async ({ page, clus
 
   await page.goto(cluster.url("durability/stranded"));
   await expect(page.getByText("The exposure is unknown")).toBeVisible();
+  await expect(row(page, "stranded")).not.toContainText("Kept");
   await page.goto(cluster.url("topics"));
   await expect(row(page, "stranded")).toContainText("3 offline");
   await expect(row(page, "stranded")).toContainText("unknown");

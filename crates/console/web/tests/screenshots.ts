@@ -72,8 +72,8 @@ async function populate(cluster: Cluster): Promise<() => Promise<void>> {
 
   const consumers: Consumer[] = [];
   for (const [groupId, topic, pause] of [
-    ["billing", "orders", 700],
-    ["analytics", "page-views", 1500],
+    ["billing", "orders", 250],
+    ["analytics", "page-views", 500],
   ] as const) {
     const consumer = kafka(cluster, `${groupId}-1`).consumer({ groupId, minBytes: 100_000, maxWaitTimeInMs: pause });
     await consumer.subscribe({ topic, fromBeginning: true });
@@ -93,7 +93,7 @@ async function populate(cluster: Cluster): Promise<() => Promise<void>> {
       // A failure is expected while nodes are down.
       await Promise.all([
         producer.send({ topic, messages }).catch(() => sleep(500)),
-        sleep(topic === "orders" ? 20 : 100),
+        sleep(topic === "orders" ? 25 : 250),
       ]);
     }
     await producer.disconnect();

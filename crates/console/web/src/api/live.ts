@@ -33,7 +33,7 @@ export function intervalFor(rows: number, baseMs = 2000): number {
 export function useLive<T>(
   load: (previous?: T) => Promise<T>,
   keys: unknown[],
-  interval: number | null | ((data: T) => number) = 2000,
+  interval: number | null | ((data: T) => number | null) = 2000,
 ): Live<T> {
   const key = JSON.stringify(keys);
   const [state, setState] = useState<Live<T> & { key?: string }>({});

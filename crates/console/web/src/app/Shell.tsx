@@ -152,6 +152,7 @@ function Disconnected({ nodeId, cluster }: { nodeId: number; cluster?: Cluster }
           {others.map((node) => (
             <a class="button small" href={`${location.protocol}//${node.http_address}/${location.hash}`}>
               Continue on node {node.id}
+              {!node.reachable && " (was unreachable)"}
             </a>
           ))}
         </p>

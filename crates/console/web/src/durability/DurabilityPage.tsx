@@ -7,7 +7,7 @@ import { Card, Page } from "../ui/layout";
 import { href } from "../ui/route";
 import { Empty, known, Loaded, NONE, UNKNOWN } from "../ui/status";
 import { type Column, Filter, numberColumn, Table } from "../ui/Table";
-import { FAILURES, ModeName, Outcome } from "./modes";
+import { FAILURES, ModeName, TopicOutcome } from "./modes";
 import { TopicPanel } from "./TopicPanel";
 
 const exposed = ({ records }: Exposure) => <span class={records ? "at-risk" : "muted"}>{count(records)}</span>;
@@ -22,7 +22,7 @@ const COLUMNS: Column<TopicDurability>[] = [
   { title: "Mode", sort: (row) => row.durability, cell: (row) => <ModeName durability={row.durability} /> },
   ...FAILURES.map(({ key, short }) => ({
     title: short,
-    cell: (row: TopicDurability) => <Outcome of={row.survives[key]} isShort />,
+    cell: (row: TopicDurability) => <TopicOutcome topic={row} failure={key} isShort />,
   })),
   numberColumn("Records in", (row) => row.rates?.records_in_per_second, rate),
   {
@@ -45,17 +45,20 @@ const COLUMNS: Column<TopicDurability>[] = [
   },
 ];
 
+/** Lists the dead-letter and trace topics last. */
+async function load() {
+  const { topics } = await call(api.GET("/api/v1/durability"));
+  const isInternal = ({ topic }: TopicDurability) => Number(/^(%DLQ%|RMQ_SYS_)/.test(topic));
+  return { topics: topics.sort((a, b) => isInternal(a) - isInternal(b)) };
+}
+
 function busiest(topics: TopicDurability[]): string | undefined {
   const traffic = (topic: TopicDurability) => topic.rates?.records_in_per_second ?? 0;
   return topics.toSorted((a, b) => traffic(b) - traffic(a))[0]?.topic;
 }
 
 export function DurabilityPage({ topic }: { topic?: string }) {
-  const live = useLive(
-    () => call(api.GET("/api/v1/durability")),
-    [],
-    (report) => intervalFor(report.topics.length, 3000),
-  );
+  const live = useLive(load, [], (report) => intervalFor(report.topics.length, 3000));
   const [query, setQuery] = useState("");
   // The default is chosen once, so that the page does not jump between topics.
   const fallback = useRef<string>(undefined);

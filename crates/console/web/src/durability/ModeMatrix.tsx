@@ -6,7 +6,7 @@ import type { DurabilityMode, TopicDurability } from "../api/schema";
 import { FormDialog, openDialog } from "../ui/dialog";
 import { capitalize } from "../ui/format";
 import { Notice } from "../ui/status";
-import { AckDiagram, FAILURES, modeColour, ModeName, Outcome } from "./modes";
+import { AckDiagram, FAILURES, modeColour, ModeName, Outcome, TopicOutcome } from "./modes";
 
 /** The guarantees in the list of modes hold from this number of replicas on. */
 const REPLICAS_ASSUMED = 3;
@@ -60,7 +60,7 @@ export function ModeMatrix({ topic, modes }: { topic: TopicDurability; modes: Du
           {FAILURES.map(({ key, label }) =>
             row(label, (mode) => (
               <>
-                <Outcome of={mode.survives[key]} />
+                {isCurrent(mode) ? <TopicOutcome topic={topic} failure={key} /> : <Outcome of={mode.survives[key]} />}
                 {!isCurrent(mode) && topic.replicas < REPLICAS_ASSUMED && <small>with three replicas</small>}
               </>
             )),

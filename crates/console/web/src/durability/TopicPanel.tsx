@@ -30,7 +30,6 @@ export function TopicPanel({ name, topics }: { name: string; topics: TopicDurabi
     <Loaded live={live}>
       {({ topic, modes, history, warnings }) => (
         <>
-          <Warnings of={warnings} />
           <section class="card" aria-label="Durability modes">
             <header class="card-header">
               <label class="row topic-choice">
@@ -48,10 +47,11 @@ export function TopicPanel({ name, topics }: { name: string; topics: TopicDurabi
               </span>
             </header>
             <ModeMatrix topic={topic} modes={modes} />
-            {!live.error && <Verdict topic={topic} />}
+            {!live.error && <Verdict topic={topic} history={history} />}
           </section>
           {topic.note && <Notice tone="warn">{sentence(topic.note)}</Notice>}
           <Plots history={history} />
+          <Warnings of={warnings} />
         </>
       )}
     </Loaded>
@@ -119,7 +119,8 @@ const amount = (exposure: Exposure) =>
   `${plural(exposure.records, "record")} (${bytes(exposure.bytes)}, the last ${latency(exposure.age_ms)})`;
 
 /** The exposure in words. It changes every second, so it is not announced. */
-function Verdict({ topic }: { topic: TopicDurability }) {
+function Verdict({ topic, history }: { topic: TopicDurability; history: History<TopicDurability> }) {
+  const peak = Math.max(...history.map(({ value }) => value?.exposure?.power_loss.records ?? 0));
   const { exposure } = topic;
   let text = `Every acknowledged record is on ${topic.replicas > 1 ? "the disks of a quorum" : "the disk"}.`;
   let tone: Tone = "ok";
@@ -131,6 +132,9 @@ function Verdict({ topic }: { topic: TopicDurability }) {
     text = `A power loss of all machines could lose up to ${amount(exposure.power_loss)}.`;
     if (exposure.leader_loss.records > 0)
       text += ` The failure of the leaders would lose ${amount(exposure.leader_loss)}.`;
+  } else if (peak > 0 && !topic.survives.power_loss_of_all_machines.kept) {
+    tone = "neutral";
+    text += ` Within the plotted time, up to ${plural(peak, "record")} could have been lost.`;
   }
   return (
     <p class="verdict">

@@ -1,9 +1,10 @@
 // How a durability mode and its guarantees are shown.
 
 import "./durability.css";
-import type { DurabilityMode, Guarantee, Survival } from "../api/schema";
+import type { DurabilityMode, Guarantee, Survival, TopicDurability } from "../api/schema";
 import { capitalize } from "../ui/format";
 import { Icon } from "../ui/Icon";
+import { UNKNOWN } from "../ui/status";
 
 export const FAILURES: { key: keyof Survival; label: string; short: string }[] = [
   { key: "kill_of_minority", label: "A minority of nodes crashes", short: "Crash" },
@@ -19,6 +20,16 @@ export function ModeName({ durability }: { durability: string }) {
     <span class="mode-name" style={{ "--colour": `var(${modeColour(durability)})` }} title="replication/flush">
       {durability}
     </span>
+  );
+}
+
+/** The guarantee of a topic's mode. Without its leaders, nobody can say that it holds. */
+export function TopicOutcome(props: { topic: TopicDurability; failure: keyof Survival; isShort?: boolean }) {
+  const guarantee = props.topic.survives[props.failure];
+  return guarantee.kept && props.topic.partitions_unknown > 0 ? (
+    UNKNOWN
+  ) : (
+    <Outcome of={guarantee} isShort={props.isShort} />
   );
 }
 

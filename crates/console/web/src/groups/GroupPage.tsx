@@ -11,12 +11,15 @@ import { href, navigate } from "../ui/route";
 import { Empty, known, Loaded, NONE, Warnings } from "../ui/status";
 import { type Column, PAGE_ROWS, Pager, Table } from "../ui/Table";
 import { DeadLetters } from "./DeadLetters";
-import { GroupState, PROTOCOLS } from "./GroupsPage";
+import { GroupState, memberCount, PROTOCOLS } from "./GroupsPage";
 import { ResetOffsets } from "./ResetOffsets";
 
 const TABS = { offsets: "Offsets", members: "Members", "dead-letters": "Dead letters", configs: "Configuration" };
 const SPAN_MS = 600_000;
-const SPAN_MIN_MS = 60_000;
+const SPAN_MIN_MS = 30_000;
+
+/** Kafka writes an address with a leading slash. */
+const host = (member: Member) => member.host.replace(/^\//, "");
 
 type Details = GroupDetails & { lags: History<Maybe<number>> };
 
@@ -52,9 +55,9 @@ export function GroupPage({ id, tab = "offsets" }: { id: string; tab?: string })
             <Warnings of={warnings} />
             <Figures
               of={[
-                ["State", <GroupState state={group.state} />],
+                ["State", <GroupState group={group} />],
                 ["Protocol", PROTOCOLS[group.protocol]],
-                ["Members", known(group.members, count)],
+                ["Members", memberCount(group)],
                 ["Assignment", strategy || NONE],
                 ["Coordinator", known(group.coordinator, (node) => `Node ${node}`)],
                 dead_letters && ["Dead letters", known(dead_letters.records, count)],
@@ -84,7 +87,7 @@ export function GroupPage({ id, tab = "offsets" }: { id: string; tab?: string })
                   empty={
                     <Empty
                       icon="groups"
-                      title={group.members == null ? "The members are unknown" : "No consumer is connected"}
+                      title={group.members == null ? "RocketMQ consumers are not tracked" : "No consumer is connected"}
                     />
                   }
                 />
@@ -131,7 +134,7 @@ const offsetColumns = (members: Member[]): Column<GroupOffset>[] => [
     kind: "fill",
     cell(row) {
       const member = members.find((member) => member.member_id === row.member_id);
-      return member ? <span title={member.member_id}>{`${member.client_id} on ${member.host}`}</span> : NONE;
+      return member ? <span title={member.member_id}>{`${member.client_id} on ${host(member)}`}</span> : NONE;
     },
   },
   {
@@ -164,7 +167,7 @@ const MEMBER_COLUMNS: Column<Member>[] = [
       </>
     ),
   },
-  { title: "Host", sort: (member) => member.host, cell: (member) => member.host },
+  { title: "Host", sort: (member) => member.host, cell: host },
   {
     title: "Assigned partitions",
     kind: "wrap",

@@ -15,7 +15,14 @@ export const PROTOCOLS: Record<GroupProtocol, string> = {
   none: "Offsets only",
 };
 
-export function GroupState({ state }: { state: string }) {
+/** No coordinator tracks RocketMQ consumers, so their group has neither a state nor a number of members. */
+const NOT_TRACKED = <span class="muted">not tracked</span>;
+
+export const memberCount = (group: Group) =>
+  group.protocol === "rocketmq" ? NOT_TRACKED : known(group.members, count);
+
+export function GroupState({ group: { state, protocol } }: { group: Group }) {
+  if (protocol === "rocketmq") return NOT_TRACKED;
   const tone = state === "Stable" ? "ok" : /Rebalanc|Assigning|Reconciling/.test(state) ? "warn" : "neutral";
   return <Badge tone={tone}>{state.replace(/(?<=[a-z])[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`)}</Badge>;
 }
@@ -30,11 +37,11 @@ const COLUMNS: Column<Group>[] = [
       </a>
     ),
   },
-  { title: "State", sort: (group) => group.state, cell: (group) => <GroupState state={group.state} /> },
+  { title: "State", sort: (group) => group.state, cell: (group) => <GroupState group={group} /> },
   { title: "Protocol", sort: (group) => group.protocol, cell: (group) => PROTOCOLS[group.protocol] },
   { title: "Topics", kind: "fill", cell: (group) => group.topics.join(", ") || NONE },
   { title: "Coordinator", cell: (group) => known(group.coordinator, (node) => `Node ${node}`) },
-  numberColumn("Members", (group) => group.members, count),
+  { title: "Members", kind: "number", sort: (group) => group.members, cell: memberCount },
   numberColumn("Lag", (group) => group.lag, count),
 ];
 

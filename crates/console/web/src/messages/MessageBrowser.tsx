@@ -80,7 +80,7 @@ async function forward(topic: string, selection: Selection, previous?: Listing):
   return {
     ...batch,
     records,
-    hasMore: batch.records.length > 0,
+    hasMore: batch.records.length > 0 || batch.warnings.length > 0,
     summary: `${plural(records.length, "message")}, oldest first`,
   };
 }
@@ -99,12 +99,15 @@ export function MessageBrowser({ topic }: { topic: Topic }) {
 
   async function load(previous?: Listing): Promise<Listing> {
     if (isSearch(show)) return search(topic.name, selection);
-    if (show === "newest") return newest(topic.name, selection, previous);
-    if (previous && !wantsMore.current) return previous;
+    // A listing that lacks partitions is not continued, but read again.
+    if (show === "newest") return newest(topic.name, selection, previous?.warnings.length ? undefined : previous);
+    if (previous?.records.length && !wantsMore.current) return previous;
     wantsMore.current = false;
     return forward(topic.name, selection, previous);
   }
-  const live = useLive(load, [selection], isFollowing && show === "newest" ? 1000 : null);
+  const live = useLive(load, [selection], ({ warnings }) =>
+    show !== "newest" ? null : warnings.length > 0 ? 3000 : isFollowing ? 1000 : null,
+  );
 
   function loadMore() {
     wantsMore.current = true;
@@ -130,7 +133,9 @@ export function MessageBrowser({ topic }: { topic: Topic }) {
                 topic={topic.name}
                 records={records}
                 empty={
-                  show === "newest" ? (
+                  warnings.length > 0 ? (
+                    <Empty icon="warning" title="No messages could be read" />
+                  ) : show === "newest" ? (
                     <Empty icon="topics" title={isFollowing ? "Waiting for messages" : "No messages"}>
                       Send one here, or run <code>echo hello | duolog produce {topic.name}</code>.
                     </Empty>

@@ -18,7 +18,7 @@ export function ReplicaMap({ cluster }: { cluster: Cluster }) {
           <tr>
             <td>
               <h2>Replicas</h2>
-              <small>Each broker group is one Raft log. Its leader serves its partitions.</small>
+              <small>A broker group is one Raft log with many partitions.</small>
             </td>
             {cluster.nodes.map((node) => (
               <NodeHeading key={node.id} node={node} />

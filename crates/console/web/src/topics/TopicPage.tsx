@@ -120,9 +120,15 @@ const partitionColumns = (topic: string): Column<Partition>[] => [
     kind: "fill",
     cell: (row) => (
       <span class="row">
-        {row.replicas.map((node) =>
-          row.in_sync_replicas.includes(node) ? <Badge>{node}</Badge> : <Badge tone="warn">{node} not in sync</Badge>,
-        )}
+        {row.replicas
+          .toSorted((a, b) => a - b)
+          .map((node) =>
+            row.in_sync_replicas.includes(node) ? (
+              <Badge>Node {node}</Badge>
+            ) : (
+              <Badge tone="warn">Node {node} not in sync</Badge>
+            ),
+          )}
       </span>
     ),
   },

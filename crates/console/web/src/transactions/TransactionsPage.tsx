@@ -26,7 +26,7 @@ const kafkaColumns = (nowMs: number): Column<KafkaTransaction>[] => [
       <>
         {Object.entries(row.partitions).map(([topic, partitions]) => (
           <div>
-            {topicLink(topic)} {ranges(partitions)}
+            {topicLink(topic)} <span class="muted">partition{partitions.length > 1 && "s"}</span> {ranges(partitions)}
           </div>
         ))}
         {row.groups.map((group) => (
@@ -122,7 +122,7 @@ export function TransactionsPage() {
   return (
     <Page
       title="Transactions"
-      summary="Messages that are stored, and that consumers cannot see yet."
+      summary="Messages that wait for a commit, or for their time."
       actions={
         <form onSubmit={submit}>
           <Filter label="Topic name, then Enter" value={query} onChange={edit} />

@@ -38,10 +38,7 @@ export function Warnings({ of }: { of: Maybe<string[]> }) {
   if (!of?.length) return null;
   return (
     <Notice tone="warn">
-      {of.slice(0, 5).map((warning) => (
-        <p>{sentence(warning)}</p>
-      ))}
-      {of.length > 5 && <p>There are {of.length - 5} more warnings.</p>}
+      {of.slice(0, 5).map(sentence).join(" ")} {of.length > 5 && `(${of.length - 5} more)`}
     </Notice>
   );
 }

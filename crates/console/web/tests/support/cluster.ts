@@ -7,6 +7,7 @@ import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
+import type { BrokerGroup } from "../../src/api/schema";
 
 export const NODES = [0, 1, 2];
 export const ADMIN = { user: "admin", password: "correct horse battery" };
@@ -75,7 +76,7 @@ export class Cluster {
     return text && JSON.parse(text);
   }
 
-  /** Starts the nodes that are not running, and waits until all are ready. */
+  /** Starts the nodes that are not running, and waits until all are ready and the leaders are balanced. */
   async startAll() {
     for (const node of NODES.filter((node) => !this.processes.has(node))) {
       const config = join(this.dir, `${node}.toml`);
@@ -94,6 +95,12 @@ export class Cluster {
         }
         await sleep(100);
       }
+    }
+    // A transfer of leadership would fail a test's request.
+    const isPreferred = (group: BrokerGroup) => group.leader === group.id % NODES.length;
+    while (!(await this.api("GET", "/cluster")).broker_groups.every(isPreferred)) {
+      if (Date.now() > deadline) throw new Error("the preferred nodes did not become leaders");
+      await sleep(200);
     }
   }
 
@@ -119,6 +126,10 @@ export class Cluster {
       "[broker]",
       "group_initial_rebalance_delay_ms = 0",
       "consumer_offset_interval_ms = 500",
+      // A loaded machine must not cause elections.
+      "[raft]",
+      "election_timeout_min_ms = 1000",
+      "election_timeout_max_ms = 1500",
       "[log]",
       "segment_size_bytes = 16777216",
       "[listen]",

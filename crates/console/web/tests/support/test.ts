@@ -6,8 +6,8 @@ import { Cluster } from "./cluster";
 export { expect };
 
 export const test = base.extend<object, { cluster: Cluster; secured: Cluster }>({
-  cluster: [({}, use) => Cluster.run(false, use), { scope: "worker" }],
-  secured: [({}, use) => Cluster.run(true, use), { scope: "worker" }],
+  cluster: [({}, use) => Cluster.run(false, use), { scope: "worker", timeout: 90_000 }],
+  secured: [({}, use) => Cluster.run(true, use), { scope: "worker", timeout: 90_000 }],
   async page({ page }, use) {
     const problems: string[] = [];
     page.on("pageerror", (error) => problems.push(String(error.stack)));
