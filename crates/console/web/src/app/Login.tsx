@@ -31,7 +31,7 @@ export function Login() {
         <img src="assets/icon.svg" alt="" width="36" height="36" />
         <div>
           <h1>Log in to Duolog</h1>
-          <p class="muted">Use the same user and password as with a Kafka client.</p>
+          <p class="muted">Use the same login as for a Kafka client.</p>
         </div>
         <Input label="User" name="user" autocomplete="username" autocapitalize="none" required />
         <Input label="Password" name="password" type="password" autocomplete="current-password" required />

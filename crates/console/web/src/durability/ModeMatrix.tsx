@@ -31,7 +31,11 @@ export function ModeMatrix({ topic, modes }: { topic: TopicDurability; modes: Du
       <table class="mode-matrix">
         <thead>
           <tr>
-            <th scope="row">Replication/flush</th>
+            <th scope="row">
+              Replication/
+              <wbr />
+              flush
+            </th>
             {columns.map((mode) => (
               <th scope="col" {...column(mode)}>
                 <div>

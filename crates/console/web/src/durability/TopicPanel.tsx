@@ -11,6 +11,7 @@ import { Badge, Loaded, Notice, type Tone, Warnings } from "../ui/status";
 import { ModeMatrix } from "./ModeMatrix";
 import { modeColour } from "./modes";
 
+const NO_LEADER = "Unknown, because a leader is missing";
 const SPAN_MS = 120_000;
 const SPAN_MIN_MS = 30_000;
 /** With more topics, the table's filter is the better way to choose one. */
@@ -79,17 +80,19 @@ function Plots({ history }: { history: History<TopicDurability> }) {
         format={count}
         formatAxis={compact}
         minTop={10}
-        emptyText="Unknown, because a leader is missing"
+        emptyText={NO_LEADER}
         series={[
           {
             label: "If all machines lose power",
             colour: "--series-4",
+            isGapUnknown: true,
             isFilled: true,
             values: values((topic) => topic.exposure?.power_loss.records),
           },
           {
             label: "If the leaders fail",
             colour: "--bad",
+            isGapUnknown: true,
             isFilled: true,
             values: values((topic) => topic.exposure?.leader_loss.records),
           },
@@ -101,7 +104,7 @@ function Plots({ history }: { history: History<TopicDurability> }) {
         hint="in the broker, over 5 s"
         format={latency}
         minTop={0.1}
-        emptyText="Produce to this topic to see its latency"
+        emptyText={history.at(-1)?.value?.exposure ? "Produce to this topic to see its latency" : NO_LEADER}
         series={[
           {
             label: "Median",

@@ -121,7 +121,15 @@ function LagChart({ lags }: { lags: Details["lags"] }) {
       minTop={10}
       height={120}
       emptyText="Unknown, because nothing is committed or a leader is missing"
-      series={[{ label: "Records", colour: "--series-1", isFilled: true, values: lags.map((point) => point.value) }]}
+      series={[
+        {
+          label: "Records",
+          colour: "--series-1",
+          isFilled: true,
+          isGapUnknown: true,
+          values: lags.map((point) => point.value),
+        },
+      ]}
     />
   );
 }

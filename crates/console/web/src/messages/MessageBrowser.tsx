@@ -2,7 +2,7 @@
 
 import { useEffect, useRef, useState } from "preact/hooks";
 import { api, call, topicPath } from "../api/client";
-import { reloadAll, useLive, useReloadingState } from "../api/live";
+import { intervalFor, reloadAll, useLive, useReloadingState } from "../api/live";
 import type { Record, Topic } from "../api/schema";
 import { fieldsOf } from "../ui/dialog";
 import { Checkbox, Input, optionalNumber, Select } from "../ui/fields";
@@ -105,8 +105,9 @@ export function MessageBrowser({ topic }: { topic: Topic }) {
     wantsMore.current = false;
     return forward(topic.name, selection, previous);
   }
+  const partitionsRead = selection.partition === "" ? topic.partitions : 1;
   const live = useLive(load, [selection], ({ warnings }) =>
-    show !== "newest" ? null : warnings.length > 0 ? 3000 : isFollowing ? 1000 : null,
+    show !== "newest" ? null : warnings.length > 0 ? 3000 : isFollowing ? intervalFor(partitionsRead / 5, 1000) : null,
   );
 
   function loadMore() {

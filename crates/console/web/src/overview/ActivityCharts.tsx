@@ -111,6 +111,7 @@ function Charts({ samples }: { samples: Samples }) {
         isBytes
         series={[...nodes].map(([id, byTime], index) => ({
           label: `Node ${id}`,
+          isGapUnknown: true,
           colour: `--series-${(index % 6) + 1}`,
           values: timesMs.map((time) => byTime.get(time)?.disk_used_bytes),
         }))}

@@ -8,7 +8,7 @@ import uPlot from "uplot";
 import type { Maybe } from "../api/client";
 import { clock } from "./format";
 import { isDark } from "./scheme";
-import { NONE } from "./status";
+import { NONE, UNKNOWN } from "./status";
 
 export interface Series {
   label: string;
@@ -17,6 +17,8 @@ export interface Series {
   /** One per time. A missing value is a gap. */
   values: Maybe<number>[];
   isFilled?: boolean;
+  /** Whether a missing value is unknown. Otherwise there was nothing to measure. */
+  isGapUnknown?: boolean;
 }
 
 /** A labelled period. It lasts until the next one starts. */
@@ -81,10 +83,10 @@ export function Chart(props: ChartProps) {
         <span class="muted">{pointed === null ? hint : `at ${clock(timesMs[index] ?? 0)}`}</span>
       </div>
       <dl class="legend">
-        {series.map(({ label, colour, values }) => (
+        {series.map(({ label, colour, values, isGapUnknown }) => (
           <div style={{ "--colour": `var(${colour})` }}>
             <dt>{label}</dt>
-            <dd>{values[index] == null ? NONE : format(values[index])}</dd>
+            <dd>{values[index] == null ? (isGapUnknown ? UNKNOWN : NONE) : format(values[index])}</dd>
           </div>
         ))}
       </dl>
