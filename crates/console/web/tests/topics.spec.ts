@@ -1,6 +1,6 @@
 import { button, dialog, expect, row, submit, tab, test } from "./support/test";
 
-test("a topic is created, configured, grown and deleted @short", async ({ page, cluster }) => {
+test("a topic is created, configured, grown and deleted", async ({ page, cluster }) => {
   await page.goto(cluster.url("topics"));
   await button(page, "Create topic").click();
   await dialog(page).getByLabel("Name").fill("no spaces");

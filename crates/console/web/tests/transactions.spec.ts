@@ -1,7 +1,7 @@
 import { openTransaction, sendMessage } from "./support/clients";
 import { button, dialog, expect, row, submit, test } from "./support/test";
 
-test("stuck transactions are resolved, and a delayed message waits @short", async ({ page, cluster }) => {
+test("stuck transactions are resolved, and a delayed message waits", async ({ page, cluster }) => {
   await cluster.api("POST", "/topics", { name: "transfers", partitions: 1, configs: { "message.type": "MIXED" } });
   await openTransaction(cluster, "bank/1", "transfers");
   const kept = await sendMessage(cluster, "transfers", "kept", { messageType: "TRANSACTION" });
