@@ -54,7 +54,8 @@ export function TopicsPage() {
   const live = useLive(
     () => call(api.GET("/api/v1/topics")),
     [],
-    (list) => intervalFor(list.topics.length),
+    // A row costs the cluster about as much as 25 partitions.
+    (list) => intervalFor(list.topics.reduce((rows, topic) => rows + Math.max(1, topic.partitions / 25), 0)),
   );
   const [query, setQuery] = useState("");
   const [showsInternal, setShowsInternal] = useState(false);
