@@ -74,7 +74,7 @@ impl From<BrokerError> for ApiError {
         use BrokerError as E;
         let code = match &error {
             E::NotLeader { .. } | E::NotCoordinator | E::FencedLeaderEpoch { .. } | E::UnknownLeaderEpoch { .. } => {
-                return Self::unavailable("the leader has changed");
+                return Self::unavailable("the leader has changed; try again");
             }
             E::UnknownTopic(name) => {
                 return Self::not_found(format!("topic {name:?} does not exist; `duolog topic list` shows all topics"));
