@@ -1,6 +1,6 @@
 //! RocksDB options.
 
-use duolog_state::TableId;
+use duolog_state::{TableId, keys};
 use rocksdb::{BlockBasedOptions, ColumnFamilyDescriptor, DBCompressionType, Options};
 
 use crate::StoreBudget;
@@ -30,13 +30,27 @@ pub(crate) fn database(budget: &StoreBudget) -> Options {
 }
 
 pub(crate) fn tables(budget: &StoreBudget) -> Vec<ColumnFamilyDescriptor> {
-    let descriptor = |table: TableId| ColumnFamilyDescriptor::new(table.name(), table_options(budget));
+    let descriptor =
+        |table: TableId| ColumnFamilyDescriptor::new(table.name(), table_options(budget, hint_bytes(table)));
     // RocksDB always has "default"; it stays empty, but its memtable belongs to the budget too.
-    let default = ColumnFamilyDescriptor::new("default", table_options(budget));
+    let default = ColumnFamilyDescriptor::new("default", table_options(budget, None));
     std::iter::once(default).chain(TableId::ALL.into_iter().map(descriptor)).collect()
 }
 
-fn table_options(budget: &StoreBudget) -> Options {
+/// The length of the key prefix for which a memtable remembers its last insert position, in the tables that every
+/// batch or run writes. The next insert with that prefix starts there and does not search the whole skip list. A hint
+/// takes about 250 bytes of the memtable.
+fn hint_bytes(table: TableId) -> Option<usize> {
+    match table {
+        // The keys of a partition ascend.
+        TableId::ConsumeQueue => Some(keys::PARTITION_BYTES),
+        // The same keys are overwritten, so each whole key has a hint.
+        TableId::Meta | TableId::Producers => Some(keys::PARTITION_BYTES + size_of::<u64>()),
+        _ => None,
+    }
+}
+
+fn table_options(budget: &StoreBudget, hint_bytes: Option<usize>) -> Options {
     let mut blocks = BlockBasedOptions::default();
     blocks.set_block_cache(&budget.cache);
     // Index and filter blocks count against the budget as well.
@@ -46,6 +60,11 @@ fn table_options(budget: &StoreBudget) -> Options {
     // is read by seeks in partitions that exist, which a prefix filter does not speed up.
     blocks.set_bloom_filter(10.0, false);
     let mut options = Options::default();
+    if let Some(bytes) = hint_bytes {
+        // This option has no setter. It comes first, because the returned options do not keep the cache handle.
+        let hint = format!("memtable_insert_with_hint_prefix_extractor=capped:{bytes}");
+        options = options.get_options_from_string(hint).expect("RocksDB knows the option");
+    }
     options.set_block_based_table_factory(&blocks);
     options.set_compression_type(DBCompressionType::Lz4);
     options.set_write_buffer_size(WRITE_BUFFER_BYTES);

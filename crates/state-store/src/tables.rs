@@ -40,6 +40,10 @@ pub(crate) struct Store {
 const CORRUPT: &str = "DAMAGED";
 /// File with one line per read error after which the tables were verified as intact.
 const DOUBTED: &str = "DOUBTED";
+/// Bytes of a `WriteBatch` before its first row.
+const BATCH_HEADER_BYTES: usize = 12;
+/// Bytes that a `WriteBatch` usually adds to a row: its type, its table and two lengths.
+const ROW_OVERHEAD_BYTES: usize = 6;
 
 impl RocksTables {
     /// Opens the tables in a directory of their own, or creates them.
@@ -248,14 +252,21 @@ impl Store {
     }
 
     fn write(&self, changes: &WriteSet) -> Result<(), StoreError> {
-        let mut batch = WriteBatch::default();
+        let row_bytes = |(_, key, value): (TableId, &[u8], Option<&[u8]>)| {
+            ROW_OVERHEAD_BYTES + key.len() + value.map_or(0, <[u8]>::len)
+        };
+        let mut batch =
+            WriteBatch::with_capacity_bytes(BATCH_HEADER_BYTES + changes.rows().map(row_bytes).sum::<usize>());
         for (table, from, to_exclusive) in changes.ranges() {
             batch.delete_range_cf(self.handle(*table), from, to_exclusive);
         }
+        // A handle is looked up by name, so each is looked up once.
+        let mut handles = [None; TableId::ALL.len()];
         for (table, key, value) in changes.rows() {
+            let handle = *handles[table as usize].get_or_insert_with(|| self.handle(table));
             match value {
-                Some(value) => batch.put_cf(self.handle(table), key, value),
-                None => batch.delete_cf(self.handle(table), key),
+                Some(value) => batch.put_cf(handle, key, value),
+                None => batch.delete_cf(handle, key),
             }
         }
         let mut without_wal = WriteOptions::default();

@@ -14,6 +14,8 @@ use crate::StateError;
 
 /// Memory limit per value, so that a corrupt length cannot cause an unbounded allocation.
 const VALUE_BYTES_MAX: usize = 256 << 20;
+/// The initial capacity of an encoded value. It holds the two rows that a batch writes: its own and its producer's.
+const VALUE_BYTES_USUAL: usize = 144;
 
 /// A type that is stored or replicated.
 pub trait Versioned: Serialize + DeserializeOwned {
@@ -29,7 +31,7 @@ pub trait Versioned: Serialize + DeserializeOwned {
 /// If serde rejects the value, which none of our types causes.
 #[must_use]
 pub fn encode<T: Versioned>(value: &T) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(48);
+    let mut bytes = Vec::with_capacity(VALUE_BYTES_USUAL);
     bytes.push(T::VERSION);
     bincode::serde::encode_into_std_write(value, &mut bytes, bincode::config::standard())
         .expect("plain structs and enums always encode into memory");
