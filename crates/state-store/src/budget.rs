@@ -31,6 +31,11 @@ impl StoreBudget {
     pub fn write_buffer_usage_bytes(&self) -> usize {
         self.write_buffers.get_usage()
     }
+
+    /// Whether the next write of any group may start a flush. RocksDB starts one above seven eighths of the budget.
+    pub(crate) fn is_nearly_full(&self) -> bool {
+        self.write_buffers.get_usage() >= self.write_buffers.get_buffer_size() / 4 * 3
+    }
 }
 
 impl Default for StoreBudget {

@@ -10,6 +10,9 @@ const WRITE_BUFFER_BYTES: usize = 16 << 20;
 /// The memtable allocation unit. The budget counts whole blocks: with RocksDB's default of 1 MiB, twelve tables of four
 /// groups would use 48 MiB with one row each.
 const ARENA_BLOCK_BYTES: usize = 64 << 10;
+/// Writes stop while a table has this many unflushed memtables. With three, a memtable can fill up during a flush
+/// without a stop.
+pub(crate) const WRITE_BUFFERS_MAX: u8 = 3;
 const OPEN_FILES_MAX: i32 = 256;
 const BACKGROUND_JOBS: i32 = 2;
 
@@ -68,6 +71,7 @@ fn table_options(budget: &StoreBudget, hint_bytes: Option<usize>) -> Options {
     options.set_block_based_table_factory(&blocks);
     options.set_compression_type(DBCompressionType::Lz4);
     options.set_write_buffer_size(WRITE_BUFFER_BYTES);
+    options.set_max_write_buffer_number(WRITE_BUFFERS_MAX.into());
     options.set_arena_block_size(ARENA_BLOCK_BYTES);
     options
 }

@@ -3,13 +3,14 @@
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use duolog_state::rows::Applied;
 use duolog_state::tables::Row;
 use duolog_state::{StateError, TableId, TableReader, TableWriter, WriteSet, codec, keys};
 use rocksdb::checkpoint::Checkpoint;
-use rocksdb::{ColumnFamily, DB, FlushOptions, Options, ReadOptions, ReadTier, WriteBatch, WriteOptions};
+use rocksdb::{ColumnFamily, DB, FlushOptions, Options, ReadOptions, ReadTier, WriteBatch, WriteOptions, properties};
 
 use crate::error::is_unreadable;
 use crate::snapshot::RocksSnapshot;
@@ -34,6 +35,9 @@ pub(crate) struct Store {
     path: PathBuf,
     damage: OnceLock<String>,
     is_read_only: bool,
+    budget: StoreBudget,
+    /// Bytes written since RocksDB last reported no stall. At least [`STALL_CHECK_BYTES`] if a check is due.
+    unchecked_bytes: AtomicUsize,
 }
 
 /// Marker file with the cause of a detected corruption. Marked tables are not opened again.
@@ -44,6 +48,8 @@ const DOUBTED: &str = "DOUBTED";
 const BATCH_HEADER_BYTES: usize = 12;
 /// Bytes that a `WriteBatch` usually adds to a row: its type, its table and two lengths.
 const ROW_OVERHEAD_BYTES: usize = 6;
+/// Bytes written between two checks for a write stall. Far less than a memtable, so that at most one fills up between.
+const STALL_CHECK_BYTES: usize = 64 << 10;
 
 impl RocksTables {
     /// Opens the tables in a directory of their own, or creates them.
@@ -61,7 +67,7 @@ impl RocksTables {
         }
         let db = DB::open_cf_descriptors(&options::database(budget), path, options::tables(budget))
             .map_err(|error| StoreError::rocks(path, "open", error))?;
-        let store = Store { db, path: path.to_owned(), damage: OnceLock::new(), is_read_only: false };
+        let store = Store::new(db, path, budget);
         let tables = Self { reader: RocksReader { store: Arc::new(store) } };
         if let Some(reason) = found {
             tables.verify_after_read_error(&reason)?;
@@ -93,6 +99,21 @@ impl RocksTables {
     #[must_use]
     pub fn files(&self) -> RocksFiles {
         RocksFiles(Self { reader: self.reader.clone() })
+    }
+
+    /// Whether the next write may be delayed or blocked until a flush or compaction ends. It does no I/O.
+    ///
+    /// RocksDB is asked only after 64 KiB of writes, while the budget is nearly full, or while the last answer was
+    /// `true`. A slowdown that starts between two checks can therefore delay that many bytes by a few milliseconds.
+    #[must_use]
+    pub fn is_write_stalled(&self) -> bool {
+        let store = &self.reader.store;
+        if store.unchecked_bytes.load(Ordering::Relaxed) < STALL_CHECK_BYTES && !store.budget.is_nearly_full() {
+            return false;
+        }
+        let is_stalled = store.is_write_stalled();
+        store.unchecked_bytes.store(if is_stalled { STALL_CHECK_BYTES } else { 0 }, Ordering::Relaxed);
+        is_stalled
     }
 
     /// The applied position on disk, which would survive a kill now; `None` if there is none. The log must not be
@@ -188,7 +209,7 @@ impl RocksReader {
         let tables = options::tables(budget);
         let db = DB::open_cf_descriptors_read_only(&options::database(budget), path, tables, false)
             .map_err(|error| StoreError::rocks(path, "open", error))?;
-        let store = Store { db, path: path.to_owned(), damage: OnceLock::new(), is_read_only: true };
+        let store = Store { is_read_only: true, ..Store::new(db, path, budget) };
         Ok(Self { store: Arc::new(store) })
     }
 
@@ -234,6 +255,32 @@ impl RocksReader {
 }
 
 impl Store {
+    fn new(db: DB, path: &Path, budget: &StoreBudget) -> Self {
+        Self {
+            db,
+            path: path.to_owned(),
+            damage: OnceLock::new(),
+            is_read_only: false,
+            budget: budget.clone(),
+            unchecked_bytes: AtomicUsize::new(STALL_CHECK_BYTES),
+        }
+    }
+
+    /// Asks RocksDB, which takes the database mutex. A property that cannot be read counts as a stall.
+    fn is_write_stalled(&self) -> bool {
+        // Every run writes the meta table and flushes are atomic, so no table has more unflushed memtables.
+        let meta = self.handle(TableId::Meta);
+        let limits = [
+            // The write that fills a memtable is itself stopped if that memtable is the last one.
+            (properties::NUM_IMMUTABLE_MEM_TABLE, u64::from(options::WRITE_BUFFERS_MAX - 1)),
+            (properties::ACTUAL_DELAYED_WRITE_RATE, 1),
+            (properties::IS_WRITE_STOPPED, 1),
+        ];
+        limits.into_iter().any(|(name, limit)| {
+            self.db.property_int_value_cf(meta, name).ok().flatten().is_none_or(|value| value >= limit)
+        })
+    }
+
     pub(crate) fn handle(&self, table: TableId) -> &ColumnFamily {
         self.db.cf_handle(table.name()).expect("every table is opened as a column family")
     }
@@ -269,6 +316,7 @@ impl Store {
                 None => batch.delete_cf(handle, key),
             }
         }
+        self.unchecked_bytes.fetch_add(batch.size_in_bytes(), Ordering::Relaxed);
         let mut without_wal = WriteOptions::default();
         without_wal.disable_wal(true);
         self.db.write_opt(batch, &without_wal).map_err(|error| self.error("write", error))
@@ -386,4 +434,47 @@ fn sync(path: &Path) -> Result<(), StoreError> {
     // A relative path of one component has the empty path as its parent.
     let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
     File::open(path).and_then(|file| file.sync_all()).map_err(|error| StoreError::io(path, "fsync", error))
+}
+
+#[cfg(test)]
+mod tests {
+    use tempfile::TempDir;
+
+    use super::*;
+
+    /// Lowers a limit on level 0 files to one and flushes one file, which RocksDB does not compact by itself.
+    fn stall(tables: &mut RocksTables, trigger: &str, value_bytes: usize) {
+        let store = &tables.reader.store;
+        store.db.set_options_cf(store.handle(TableId::Meta), &[(trigger, "1")]).unwrap();
+        let mut changes = WriteSet::default();
+        changes.put(TableId::Meta, b"key".to_vec(), vec![0; value_bytes]);
+        tables.write(&changes).unwrap();
+        tables.flush().unwrap();
+    }
+
+    #[test]
+    fn slowdown_and_stop_are_reported_until_compaction_ends_them() {
+        for trigger in ["level0_slowdown_writes_trigger", "level0_stop_writes_trigger"] {
+            let directory = TempDir::new().unwrap();
+            let mut tables = RocksTables::open(directory.path(), &StoreBudget::default()).unwrap();
+            assert!(!tables.is_write_stalled(), "{trigger}");
+            stall(&mut tables, trigger, STALL_CHECK_BYTES);
+            assert!(tables.is_write_stalled(), "{trigger}");
+            assert!(tables.is_write_stalled(), "{trigger}: a stall is checked again without a write");
+            let store = &tables.reader.store;
+            store.db.compact_range_cf(store.handle(TableId::Meta), None::<&[u8]>, None::<&[u8]>);
+            assert!(!tables.is_write_stalled(), "{trigger}");
+        }
+    }
+
+    #[test]
+    fn full_budget_forces_a_check_after_a_small_write() {
+        let (directory, budget) = (TempDir::new().unwrap(), StoreBudget::default());
+        let mut tables = RocksTables::open(directory.path(), &budget).unwrap();
+        assert!(!tables.is_write_stalled());
+        stall(&mut tables, "level0_slowdown_writes_trigger", 1);
+        assert!(!tables.is_write_stalled(), "no check is due");
+        budget.write_buffers.set_buffer_size(1);
+        assert!(tables.is_write_stalled());
+    }
 }

@@ -35,6 +35,11 @@ pub trait StoredTables: TableWriter + 'static {
 
     /// A handle that flushes the tables concurrently with writes.
     fn files(&self) -> Arc<dyn StateFiles>;
+
+    /// Whether the next write may block or be delayed. It does no I/O and is cheap enough to call before every run.
+    fn is_write_stalled(&self) -> bool {
+        false
+    }
 }
 
 /// Reads the newest state of a replica.
@@ -174,6 +179,10 @@ impl StoredTables for RocksTables {
 
     fn files(&self) -> Arc<dyn StateFiles> {
         Arc::new(Files(Self::files(self), Self::reader(self)))
+    }
+
+    fn is_write_stalled(&self) -> bool {
+        Self::is_write_stalled(self)
     }
 }
 
