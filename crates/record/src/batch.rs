@@ -20,11 +20,17 @@ impl RecordBatch {
     /// [`BatchError::Truncated`], [`BatchError::TrailingBytes`], [`BatchError::Length`] or
     /// [`BatchError::UnsupportedMagic`].
     pub fn parse(bytes: Bytes) -> Result<Self, BatchError> {
-        let size = framed_size(&bytes)?;
+        Self::parse_in_place(&bytes)?;
+        Ok(Self(bytes))
+    }
+
+    /// The checks of [`RecordBatch::parse`] for borrowed bytes. Returns the header.
+    pub(crate) fn parse_in_place(bytes: &[u8]) -> Result<BatchView<'_>, BatchError> {
+        let size = framed_size(bytes)?;
         if bytes.len() > size {
             return Err(BatchError::TrailingBytes { excess: bytes.len() - size });
         }
-        Ok(Self(bytes))
+        BatchView::parse(bytes)
     }
 
     /// The header.

@@ -5,8 +5,8 @@
 use duolog_types::{Offset, fnv1a};
 use serde::{Deserialize, Serialize};
 
-use crate::record::RecordIter;
-use crate::{Compression, Record, RecordBatch, RecordHeader};
+use crate::framing::{Frame, Input};
+use crate::{BATCH_HEADER_BYTES, Compression, RecordBatch};
 
 /// Name of the record header that holds the tag of a message.
 pub const TAG_HEADER: &str = "TAGS";
@@ -91,34 +91,36 @@ impl BatchFilter {
         if !is_plain || view.record_count() > RECORDS_MAX || batch.size_bytes() > BATCH_BYTES_MAX {
             return Self::ANY;
         }
-        let has_names = view.record_count() <= NAMED_RECORDS_MAX;
-        batch.records(BATCH_BYTES_MAX).ok().and_then(|records| of_records(records, has_names)).unwrap_or(Self::ANY)
+        let names = if view.record_count() <= NAMED_RECORDS_MAX { NameFilter::NONE } else { NameFilter::ANY };
+        let mut found = Self { tags: TagFilter::NONE, names };
+        let records = &batch.bytes()[BATCH_HEADER_BYTES..];
+        let parsed = batch.for_each_frame(|frame| found.add_record(records, &frame));
+        if parsed.is_ok() { found } else { Self::ANY }
     }
-}
 
-fn of_records(records: RecordIter, has_names: bool) -> Option<BatchFilter> {
-    let names = if has_names { NameFilter::NONE } else { NameFilter::ANY };
-    let mut found = BatchFilter { tags: TagFilter::NONE, names };
-    for record in records {
-        let record = record.ok()?;
-        let tags = record.headers.iter().filter(|header| header.key == TAG_HEADER.as_bytes());
-        for tag in tags.filter_map(|tag| tag.value.as_deref()) {
-            found.tags.0 |= TagFilter::of_tag(tag).0;
+    /// Adds a record, read in place from the uncompressed `records` of its batch.
+    fn add_record(&mut self, records: &[u8], frame: &Frame) {
+        if let Some(key) = frame.key.clone() {
+            self.add_name(&records[key]);
         }
-        if has_names {
-            add_names(&record, &mut found.names);
+        let mut input = Input::at(&records[frame.headers_start..], frame.headers_start);
+        let mut blob = || input.blob().expect("the parser checked the headers").map(|range| &records[range]);
+        for _ in 0..frame.header_count {
+            let (Some(name), Some(value)) = (blob(), blob()) else { continue };
+            if name == TAG_HEADER.as_bytes() {
+                self.tags.0 |= TagFilter::of_tag(value).0;
+            } else if name == KEYS_HEADER.as_bytes() || name == MESSAGE_ID_HEADER.as_bytes() {
+                for word in value.split(|byte| *byte == b' ').filter(|word| !word.is_empty()) {
+                    self.add_name(word);
+                }
+            }
         }
     }
-    Some(found)
-}
 
-fn add_names(record: &Record, names: &mut NameFilter) {
-    let is_named =
-        |header: &&RecordHeader| [KEYS_HEADER, MESSAGE_ID_HEADER].iter().any(|name| header.key == name.as_bytes());
-    let values = record.headers.iter().filter(is_named).filter_map(|header| header.value.as_ref());
-    let words = values.flat_map(|value| value.split(|byte| *byte == b' ')).filter(|word| !word.is_empty());
-    for name in words.chain(record.key.as_deref()) {
-        names.0 |= NameFilter::of_name(name).0;
+    fn add_name(&mut self, name: &[u8]) {
+        if self.names != NameFilter::ANY {
+            self.names.0 |= NameFilter::of_name(name).0;
+        }
     }
 }
 
@@ -142,7 +144,7 @@ mod tests {
     use duolog_types::TimestampMs;
 
     use super::*;
-    use crate::{BATCH_HEADER_BYTES, BatchBuilder};
+    use crate::{BatchBuilder, RecordHeader};
 
     type Headers<'a> = &'a [(&'static str, &'a str)];
 

@@ -68,9 +68,8 @@ impl EntryView {
         if (slot.size_bytes() as usize) < BATCH_HEADER_BYTES {
             return Err(invalid("byte range smaller than a batch header"));
         }
-        let batch =
-            RecordBatch::parse(self.batch_bytes(slot)).map_err(|source| EntryError::Batch { slot: number, source })?;
-        let batch = batch.view();
+        let bytes = &self.body[slot.start as usize..slot.end as usize];
+        let batch = RecordBatch::parse_in_place(bytes).map_err(|source| EntryError::Batch { slot: number, source })?;
         if batch.base_offset() != slot.base_offset || u32::try_from(batch.record_count()) != Ok(slot.record_count) {
             return Err(invalid("base offset or record count differs from the batch"));
         }
