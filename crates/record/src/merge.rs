@@ -97,17 +97,18 @@ impl MergedBatch {
 
     fn add(&mut self, single: Single) -> bool {
         let Some(delta) = single.timestamp.checked_sub(self.base_timestamp.0) else { return false };
-        let body = &mut self.scratch;
-        body.clear();
-        body.push(single.attributes);
-        write_i64(body, delta);
-        write_i32(body, self.pieces.len() as i32);
-        let Ok(length) = i32::try_from(body.len() + single.rest.len()) else { return false };
-        let mut head = Vec::with_capacity(HEAD_BYTES_MAX);
-        write_i32(&mut head, length);
-        head.extend_from_slice(body);
+        let head = &mut self.scratch;
+        head.clear();
+        head.push(single.attributes);
+        write_i64(head, delta);
+        write_i32(head, self.pieces.len() as i32);
+        let Ok(length) = i32::try_from(head.len() + single.rest.len()) else { return false };
+        // The length precedes the fields that it counts.
+        let fields_bytes = head.len();
+        write_i32(head, length);
+        head.rotate_left(fields_bytes);
         let mut piece = Piece { head: [0; HEAD_BYTES_MAX], head_bytes: head.len(), rest: single.rest };
-        piece.head[..head.len()].copy_from_slice(&head);
+        piece.head[..head.len()].copy_from_slice(head);
         if !self.pieces.is_empty() && self.size_bytes + piece.size_bytes() > MERGED_BYTES_MAX {
             return false;
         }

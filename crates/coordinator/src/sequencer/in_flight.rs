@@ -29,6 +29,10 @@ pub(super) struct InFlightEntry {
 }
 
 impl InFlightEntry {
+    pub(super) fn with_capacity(items: usize) -> Self {
+        Self { waiting: Vec::with_capacity(items), claims: Vec::with_capacity(items), ..Self::default() }
+    }
+
     pub(super) fn is_appended(&self) -> bool {
         self.index.is_some()
     }

@@ -175,7 +175,7 @@ impl Sequencer {
             return output;
         };
         let id = EntryHeader { run_term: run.term, run: run.run, number: next_number };
-        let mut open_entry = OpenEntry::new(id);
+        let mut open_entry = OpenEntry::new(id, self.queue.len());
         while let Some(item) = self.next_item(&open_entry) {
             if let Err(error) = self.sequence(&item, state, &mut open_entry, &mut output) {
                 // Keep all waiters, so that `stop` replies to them.

@@ -4,9 +4,12 @@ use std::collections::BTreeMap;
 
 use duolog_record::RecordBatch;
 use duolog_record::entry::{BatchMeta, EntryBuilder, EntryHeader, Marker, Payload};
-use duolog_types::{FlushPolicy, Offset, ProducerIdentity, TimestampMs, TopicPartition};
+use duolog_types::{FlushPolicy, Offset, ProducerId, ProducerIdentity, TimestampMs, TopicPartition};
 
 use super::in_flight::InFlightEntry;
+
+/// Maximum items for which an entry reserves memory, because the queue may hold more than fits into one entry.
+const RESERVED_ITEMS_MAX: usize = 256;
 
 /// A partition's state within a run.
 #[derive(Debug)]
@@ -22,7 +25,7 @@ pub(super) struct OpenEntry {
     pub(super) builder: EntryBuilder,
     pub(super) entry: InFlightEntry,
     pub(super) flush: Option<FlushPolicy>,
-    /// Each partition's last slot with offsets. A following single record is merged into it.
+    /// Each partition's last slot with offsets, unless it is idempotent. A following single record is merged into it.
     last_slots: BTreeMap<TopicPartition, usize>,
 }
 
@@ -50,13 +53,21 @@ impl Partition {
 }
 
 impl OpenEntry {
-    pub(super) fn new(id: EntryHeader) -> Self {
-        let builder = EntryBuilder::new(id);
-        Self { id, builder, entry: InFlightEntry::default(), flush: None, last_slots: BTreeMap::new() }
+    /// An empty entry, with memory reserved for the items that are queued.
+    pub(super) fn new(id: EntryHeader, queued_items: usize) -> Self {
+        let items = queued_items.min(RESERVED_ITEMS_MAX);
+        let builder = EntryBuilder::with_capacity(id, items);
+        Self { id, builder, entry: InFlightEntry::with_capacity(items), flush: None, last_slots: BTreeMap::new() }
     }
 
     /// Adds a batch, in its own slot or merged into the partition's previous slot. Returns the slot's metadata.
     pub(super) fn push(&mut self, meta: BatchMeta, batch: &RecordBatch) -> BatchMeta {
+        if batch.view().producer_id() != ProducerId::NONE {
+            // An idempotent batch is never merged, and no later record may be merged into a slot before it.
+            self.last_slots.remove(&meta.partition);
+            self.builder.push(meta, batch);
+            return meta;
+        }
         let neighbour = self.last_slots.get(&meta.partition);
         if let Some(joined) = neighbour.and_then(|slot| self.builder.extend(*slot, &meta, batch)) {
             return joined;

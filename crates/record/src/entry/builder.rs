@@ -62,7 +62,13 @@ impl EntryBuilder {
     /// An entry without slots.
     #[must_use]
     pub fn new(header: EntryHeader) -> Self {
-        Self { header, parts: Vec::new(), size_bytes: ENTRY_HEADER_BYTES, arrival: TimestampMs(-1) }
+        Self::with_capacity(header, 0)
+    }
+
+    /// An entry without slots that takes `slots` slots before it reallocates.
+    #[must_use]
+    pub fn with_capacity(header: EntryHeader, slots: usize) -> Self {
+        Self { header, parts: Vec::with_capacity(slots), size_bytes: ENTRY_HEADER_BYTES, arrival: TimestampMs(-1) }
     }
 
     /// Records a batch's arrival time, by the leader's clock. Slots of batches without a timestamp get the latest one.
