@@ -226,7 +226,9 @@ impl Listener {
                 () = &mut shutdown => break,
                 accepted = self.accept() => accepted,
             };
-            tokio::spawn(accepted.permit.abort.clone().run_until_cancelled_owned(serve_connection(accepted)));
+            let abort = accepted.permit.abort.clone();
+            // Boxed, because the wrapper reserves the size of its future three times.
+            tokio::spawn(abort.run_until_cancelled_owned(Box::pin(serve_connection(accepted))));
         }
         let Self { protocol, ports, open, abort, .. } = self;
         drop(ports);

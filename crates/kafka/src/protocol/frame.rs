@@ -13,20 +13,27 @@
 //! Each frame has its own allocation. Everything decoded from it is a slice of that allocation.
 
 use std::io;
+use std::mem::{self, MaybeUninit};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use duolog_broker::{MemoryPermit, MemoryPool};
 use duolog_frontend::handshake::{TLS_HANDSHAKE, UNEXPECTED_TLS};
-use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncReadExt};
+use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 use tokio::time::timeout;
 
 /// Size of the shortest header: API key, version, correlation id.
 pub(crate) const HEAD_BYTES_MIN: usize = 8;
 
+/// Size of the length field.
+const LENGTH_BYTES: usize = 4;
+/// Read size for small frames.
+const READ_AHEAD_BYTES: usize = 8 << 10;
 /// Bytes read before a frame acquires its permit. This bounds a connection's memory outside the budget.
 const UNADMITTED_BYTES_MAX: usize = 32 << 10;
-/// Bytes reserved for a frame before it acquires its permit.
+/// Largest frame that is allocated in full before it acquires its permit.
 const RESERVED_BYTES_MAX: usize = 1 << 20;
 /// A frame that holds a permit fails after this long without data.
 const STALL_MAX: Duration = Duration::from_secs(5);
@@ -71,16 +78,83 @@ pub(crate) enum FrameError {
     Socket(#[from] io::Error),
 }
 
-/// Waits for the first byte of a frame; `false` when the client closed the connection between frames.
-///
-/// # Cancel safety
-/// Nothing is consumed.
-pub(crate) async fn next_begins<R: AsyncBufRead + Unpin>(reader: &mut R) -> io::Result<bool> {
-    Ok(!reader.fill_buf().await?.is_empty())
+/// A buffered reader of frames. It holds a buffer only while bytes are unread, so an idle connection has none.
+pub(crate) struct FrameReader<R> {
+    socket: R,
+    /// Bytes that were read ahead; empty once all are consumed.
+    ahead: Vec<u8>,
+    consumed: usize,
 }
 
-/// Reads a frame whose first byte has arrived.
-pub(crate) async fn read_frame<R: AsyncRead + Unpin>(
+impl<R: AsyncRead + Unpin> FrameReader<R> {
+    pub(crate) fn new(socket: R) -> Self {
+        Self { socket, ahead: Vec::new(), consumed: 0 }
+    }
+
+    /// Waits for an unread byte; `false` when the client has closed the connection. Nothing is consumed.
+    pub(crate) fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<bool>> {
+        if self.ahead.is_empty() {
+            let mut space = [const { MaybeUninit::<u8>::uninit() }; READ_AHEAD_BYTES];
+            let mut buffer = ReadBuf::uninit(&mut space);
+            ready!(Pin::new(&mut self.socket).poll_read(cx, &mut buffer))?;
+            self.ahead = buffer.filled().to_vec();
+        }
+        Poll::Ready(Ok(!self.ahead.is_empty()))
+    }
+
+    /// Reads a frame whose first byte has arrived.
+    pub(crate) async fn read_frame(
+        &mut self,
+        budget: &MemoryPool,
+        frame_bytes_max: usize,
+        timeout_ms: u64,
+    ) -> Result<Frame, FrameError> {
+        let Some(bytes) = self.take_complete(frame_bytes_max) else {
+            // Boxed, so that its timers are not part of every connection.
+            return Box::pin(read_incomplete(self, budget, frame_bytes_max, timeout_ms)).await;
+        };
+        let admission = budget.admit(bytes.len()).await;
+        Ok(Frame { bytes, admission })
+    }
+
+    /// Takes the next frame if its length is valid and all of it was read ahead.
+    fn take_complete(&mut self, frame_bytes_max: usize) -> Option<Bytes> {
+        let (length, rest) = self.ahead[self.consumed..].split_first_chunk::<LENGTH_BYTES>()?;
+        let frame_bytes = checked_length(i32::from_be_bytes(*length), HEAD_BYTES_MIN, frame_bytes_max).ok()?;
+        if self.consumed == 0 && rest.len() == frame_bytes {
+            let mut bytes = Bytes::from(mem::take(&mut self.ahead));
+            bytes.advance(LENGTH_BYTES);
+            return Some(bytes);
+        }
+        let bytes = Bytes::copy_from_slice(rest.get(..frame_bytes)?);
+        self.consume(LENGTH_BYTES + frame_bytes);
+        Some(bytes)
+    }
+
+    fn consume(&mut self, count: usize) {
+        self.consumed += count;
+        if self.consumed == self.ahead.len() {
+            (self.ahead, self.consumed) = (Vec::new(), 0);
+        }
+    }
+}
+
+impl<R: AsyncRead + Unpin> AsyncRead for FrameReader<R> {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, out: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        if this.ahead.is_empty() && out.remaining() >= READ_AHEAD_BYTES {
+            return Pin::new(&mut this.socket).poll_read(cx, out);
+        }
+        ready!(this.poll_fill(cx))?;
+        let count = out.remaining().min(this.ahead.len() - this.consumed);
+        out.put_slice(&this.ahead[this.consumed..this.consumed + count]);
+        this.consume(count);
+        Poll::Ready(Ok(()))
+    }
+}
+
+/// Reads a frame that may have to wait for the client.
+async fn read_incomplete<R: AsyncRead + Unpin>(
     reader: &mut R,
     budget: &MemoryPool,
     frame_bytes_max: usize,
@@ -91,7 +165,7 @@ pub(crate) async fn read_frame<R: AsyncRead + Unpin>(
         timeout(limit, reader.read_i32()).await.map_err(|_| FrameError::TimedOut(timeout_ms))?.map_err(half_frame)?;
     let frame_bytes = checked_length(length, HEAD_BYTES_MIN, frame_bytes_max)?;
     // Reserved but unfilled capacity costs no memory, and a typical frame is never copied.
-    let mut body = BytesMut::with_capacity(frame_bytes.min(RESERVED_BYTES_MAX));
+    let mut body = BytesMut::with_capacity(if frame_bytes <= RESERVED_BYTES_MAX { frame_bytes } else { 0 });
     timeout(limit, fill(reader, &mut body, frame_bytes.min(UNADMITTED_BYTES_MAX), 2 * limit))
         .await
         .map_err(|_| FrameError::TimedOut(timeout_ms))??;
@@ -137,11 +211,36 @@ fn half_frame(error: io::Error) -> FrameError {
 
 #[cfg(test)]
 mod tests {
+    use std::future::poll_fn;
+
     use super::*;
 
     async fn read(bytes: &[u8]) -> Result<Bytes, String> {
-        let mut reader = bytes;
-        read_frame(&mut reader, &MemoryPool::new(1_000), 20, 1_000).await.map(|f| f.bytes).map_err(|e| e.to_string())
+        let mut reader = FrameReader::new(bytes);
+        assert!(poll_fn(|cx| reader.poll_fill(cx)).await.unwrap());
+        reader.read_frame(&MemoryPool::new(1_000), 20, 1_000).await.map(|f| f.bytes).map_err(|e| e.to_string())
+    }
+
+    #[tokio::test]
+    async fn frames_are_intact_wherever_reads_end() {
+        let sizes = [8, 100, READ_AHEAD_BYTES - 122, 9, 3 * READ_AHEAD_BYTES, 8, RESERVED_BYTES_MAX + 1, 30];
+        let frames: Vec<Vec<u8>> = sizes.iter().map(|size| (0..*size).map(|at| (at % 251) as u8).collect()).collect();
+        let mut stream = Vec::new();
+        for frame in &frames {
+            stream.extend_from_slice(&(frame.len() as i32).to_be_bytes());
+            stream.extend_from_slice(frame);
+        }
+        for cut in 0..130 {
+            let (first, second) = stream.split_at(cut);
+            let mut reader = FrameReader::new(AsyncReadExt::chain(first, second));
+            for expected in &frames {
+                assert!(poll_fn(|cx| reader.poll_fill(cx)).await.unwrap());
+                let frame = reader.read_frame(&MemoryPool::new(1_000), usize::MAX, 60_000).await.unwrap();
+                assert!(frame.bytes[..] == expected[..], "frame of {} bytes, cut at {cut}", expected.len());
+            }
+            assert_eq!(reader.ahead.capacity(), 0, "an idle reader holds a buffer");
+            assert!(!poll_fn(|cx| reader.poll_fill(cx)).await.unwrap());
+        }
     }
 
     #[tokio::test]

@@ -1,15 +1,17 @@
 //! Responses as buffer lists for vectored writes, so that record payloads are never copied.
 
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use futures_util::FutureExt;
 use kafka_protocol::messages::{ApiKey, ResponseHeader};
 use kafka_protocol::protocol::{Encodable, HeaderVersion};
-use tokio::io::{AsyncWrite, AsyncWriteExt};
-use tokio::time::timeout;
+use tokio::io::AsyncWrite;
+use tokio::time::{Sleep, sleep};
 
 use crate::protocol::header::RequestHeader;
 
@@ -42,7 +44,7 @@ impl Response {
 #[error("{0}")]
 pub(crate) struct CloseReason(pub(crate) String);
 
-/// A frame as a list of buffers, starting with its length.
+/// Frames as a list of buffers. Each frame starts with its length.
 #[derive(Debug, Default)]
 pub(crate) struct Pieces(VecDeque<Bytes>);
 
@@ -65,33 +67,51 @@ impl Pieces {
         self.0.iter().map(Bytes::len).sum()
     }
 
+    /// Appends the frames of `next`.
+    pub(crate) fn append(&mut self, next: Self) {
+        self.0.extend(next.0);
+    }
+
     /// Writes everything, and flushes. TLS packs the buffers of one write into as few records as possible.
     ///
     /// # Errors
     /// Socket errors; `TimedOut` if the client reads nothing for `stall_ms_max`.
     pub(crate) async fn write_to<W: AsyncWrite + Unpin>(mut self, writer: &mut W, stall_ms_max: u64) -> io::Result<()> {
+        let mut stall = StallTimer::new(stall_ms_max);
+        poll_fn(|cx| self.poll_write_to(cx, &mut *writer, &mut stall)).await
+    }
+
+    /// A step of [`Self::write_to`].
+    pub(crate) fn poll_write_to<W: AsyncWrite + Unpin>(
+        &mut self,
+        cx: &mut Context<'_>,
+        writer: &mut W,
+        stall: &mut StallTimer,
+    ) -> Poll<io::Result<()>> {
         while !self.0.is_empty() {
-            let written = {
-                let mut slices = [IoSlice::new(&[]); PIECES_PER_WRITE_MAX];
-                let count = self.0.len().min(PIECES_PER_WRITE_MAX);
-                for (slice, piece) in slices.iter_mut().zip(&self.0) {
-                    *slice = IoSlice::new(piece);
-                }
-                let write = writer.write_vectored(&slices[..count]);
-                timeout(Duration::from_millis(stall_ms_max), write).await.map_err(|_| io::ErrorKind::TimedOut)??
-            };
-            if written == 0 {
-                return Err(io::ErrorKind::WriteZero.into());
+            match self.poll_write_once(cx, Pin::new(&mut *writer)) {
+                Poll::Ready(Ok(0)) => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                Poll::Ready(Ok(written)) => self.advance(written),
+                Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
+                Poll::Pending => return stall.poll_expired(cx).map(Err),
             }
-            self.advance(written);
+            stall.timer = None;
         }
-        // Only TLS on a full socket has anything to flush, so the timer is rarely needed.
-        match writer.flush().now_or_never() {
-            Some(flushed) => flushed,
-            None => timeout(Duration::from_millis(stall_ms_max), writer.flush())
-                .await
-                .map_err(|_| io::ErrorKind::TimedOut)?,
+        match Pin::new(writer).poll_flush(cx) {
+            Poll::Ready(flushed) => Poll::Ready(flushed),
+            Poll::Pending => stall.poll_expired(cx).map(Err),
         }
+    }
+
+    fn poll_write_once<W: AsyncWrite>(&self, cx: &mut Context<'_>, writer: Pin<&mut W>) -> Poll<io::Result<usize>> {
+        if self.0.len() == 1 {
+            return writer.poll_write(cx, &self.0[0]);
+        }
+        let mut slices = [IoSlice::new(&[]); PIECES_PER_WRITE_MAX];
+        for (slice, piece) in slices.iter_mut().zip(&self.0) {
+            *slice = IoSlice::new(piece);
+        }
+        writer.poll_write_vectored(cx, &slices[..self.0.len().min(PIECES_PER_WRITE_MAX)])
     }
 
     fn advance(&mut self, mut bytes: usize) {
@@ -104,6 +124,24 @@ impl Pieces {
             bytes -= piece.len();
             self.0.pop_front();
         }
+    }
+}
+
+/// Limits the time that a write makes no progress. The timer exists only while the socket is full.
+pub(crate) struct StallTimer {
+    limit: Duration,
+    timer: Option<Pin<Box<Sleep>>>,
+}
+
+impl StallTimer {
+    pub(crate) fn new(stall_ms_max: u64) -> Self {
+        Self { limit: Duration::from_millis(stall_ms_max), timer: None }
+    }
+
+    fn poll_expired(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
+        let limit = self.limit;
+        let timer = self.timer.get_or_insert_with(|| Box::pin(sleep(limit)));
+        timer.as_mut().poll(cx).map(|()| io::Error::from(io::ErrorKind::TimedOut))
     }
 }
 

@@ -1,15 +1,16 @@
 //! A client connection. Responses are written in request order.
 //!
 //! ```text
-//!            reader                                bounded queue            writer
-//! read n ─▶ dispatch ─▶ poll once ─┬─ ready ──────▶ │ n │ ─▶ ───────────────▶ write n
-//! read n+1 ◀───────────────────────┴─ pending: a task of its own ─▶ │ n+1 │ ─▶ await ─▶ write n+1
+//! read n ─▶ dispatch ─▶ poll once ─┬─ ready ──────────────────────────┬─▶ bounded queue ─▶ write n
+//!                                  ├─ pending produce: in the queue ──┤
+//!                                  └─ other pending: a task of its own┘
 //! ```
 //!
+//! - One task reads and writes. Whenever reading waits, the [`ResponseQueue`] advances.
 //! - A request's future is polled once before the next request is read. Produce enqueues in that poll, so a
 //!   connection's produce requests stay ordered without waiting for each other's acknowledgement.
-//! - A pending future moves to its own task. A long poll or slow reader delays only the writing of later responses, not
-//!   their processing.
+//! - The queue polls pending produce requests, and any other pending future moves to its own task. A long poll or slow
+//!   reader delays only the writing of later responses, not their processing.
 //! - An API's [`OrderingClass`] can make a request wait for an earlier response or for earlier offset commits.
 //! - Reading pauses while the bounded queue is full.
 //! - Closing the connection aborts its in-flight requests, except commits and LeaveGroup. An enqueued produce stays
@@ -17,10 +18,12 @@
 //! - Commits that the broker has not accepted by then are dropped, because the member may continue on another
 //!   connection. They are kept if the member left its group.
 
+use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
@@ -29,57 +32,33 @@ use duolog_frontend::config::ListenerConfig;
 use duolog_frontend::handshake::{Established, HandshakeError, Stream, establish, log_refusal};
 use duolog_frontend::listener::Standing;
 use futures_util::poll;
-use tokio::io::{AsyncRead, AsyncWrite, BufReader};
+use kafka_protocol::messages::ApiKey;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio::sync::mpsc;
-use tokio::task::{JoinHandle, unconstrained};
-use tokio::time::timeout;
+use tokio::task::unconstrained;
+use tokio::time::{Sleep, sleep, timeout};
 use tokio_util::either::Either;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::handler::KafkaBroker;
 use crate::metrics::KafkaMetrics;
-use crate::protocol::api::OrderingClass;
-use crate::protocol::frame::{self, FrameError};
+use crate::protocol::api::{OrderingClass, SupportedApi};
+use crate::protocol::frame::{Frame, FrameError, FrameReader};
+use crate::protocol::header::RequestHeader;
 use crate::protocol::response::{CloseReason, Response};
 use crate::request_context::Peer;
 use crate::response_budget::{ResponseSlot, ResponseSlotGuard};
 use crate::server::login::{Gate, Reply};
 use crate::server::registry::{self, Pending};
+use crate::server::response_queue::{Computed, ResponseQueue, Slot, WriteError};
 use crate::server_state::ServerState;
 
-/// Read size for small frames.
-const READ_BUFFER_BYTES: usize = 8 << 10;
 /// Time allowed for writing earlier responses after a request that closes the connection.
 const DRAIN_AFTER_ERROR: Duration = Duration::from_secs(1);
 
 /// A larger request that must wait also pauses reading, because waiting requests hold memory.
 const WAITING_BYTES_MAX: usize = 64 << 10;
-
-/// An entry in the response queue.
-enum Slot {
-    Ready(Result<Computed, CloseReason>),
-    Pending(AbortOnDropHandle<Result<Computed, CloseReason>>),
-    NonCancellable(JoinHandle<Result<Computed, CloseReason>>),
-}
-
-impl Slot {
-    async fn computed(self) -> Result<Computed, CloseReason> {
-        let ended = match self {
-            Self::Ready(response) => return response,
-            Self::Pending(task) => task.await,
-            Self::NonCancellable(task) => task.await,
-        };
-        ended.map_err(|error| CloseReason(format!("request handler failed: {error}")))?
-    }
-}
-
-/// A response. For long-poll and large APIs it also holds the connection's response slot.
-struct Computed {
-    response: Response,
-    place: Option<ResponseSlotGuard>,
-}
 
 /// A connection's in-flight offset commits.
 struct Commits {
@@ -115,14 +94,6 @@ impl Commits {
     }
 }
 
-/// Reason why reading stopped.
-enum End {
-    /// The server is shutting down. Pending responses are still written.
-    Stopped,
-    /// The client disconnected or was idle too long. Pending responses are dropped.
-    NoMoreRequests,
-}
-
 /// Reason why a connection failed.
 #[derive(Debug, thiserror::Error)]
 enum ConnectionError {
@@ -130,8 +101,8 @@ enum ConnectionError {
     Frame(#[from] FrameError),
     #[error(transparent)]
     Closed(#[from] CloseReason),
-    #[error("failed to write response: {0}")]
-    Write(io::Error),
+    #[error(transparent)]
+    Write(#[from] WriteError),
 }
 
 /// Serves a connection until the client closes it, violates the protocol, or `stop` is cancelled. After `stop`, pending
@@ -145,6 +116,8 @@ pub(crate) async fn run<B: KafkaBroker>(
     standing: &Standing,
     stop: CancellationToken,
 ) {
+    // Every wake-up polls the token, which takes a lock. A child's lock is not shared with other connections.
+    let stop = stop.child_token();
     let Some(Some((stream, peer, gate))) =
         stop.run_until_cancelled(Box::pin(open(&server, stream, peer, listener))).await
     else {
@@ -196,97 +169,105 @@ async fn serve<B: KafkaBroker>(
     (input, output): (impl AsyncRead + Unpin, impl AsyncWrite + Unpin),
     stop: &CancellationToken,
 ) -> Result<(), ConnectionError> {
-    let (slots, queue) = mpsc::channel(server.config.pending_responses_max.max(1));
-    let pending_responses = AtomicUsize::new(0);
+    let mut responses = ResponseQueue::new(&server.config, &server.metrics, output);
     let ending = Arc::new(CloseState::default());
     let _has_ended = ending.has_ended.clone().drop_guard();
     let commits = Commits { in_flight: Vec::new(), connection: ending };
-    let reader = read_requests(server, budget, gate, input, (slots, &pending_responses, commits), stop);
-    let writer = write_responses(server, output, queue, &pending_responses);
-    tokio::pin!(reader, writer);
-    tokio::select! {
-        read = &mut reader => match read {
-            Ok(End::Stopped) => writer.await,
-            Ok(End::NoMoreRequests) => Ok(()),
-            Err(error) => {
-                // Still write the responses to earlier requests that finish soon.
-                let _ = timeout(DRAIN_AFTER_ERROR, writer).await;
-                Err(error)
-            }
-        },
-        written = &mut writer => written,
+    let read = tokio::select! {
+        biased;
+        () = stop.cancelled() => None,
+        read = read_requests(server, budget, gate, FrameReader::new(input), &mut responses, commits) => Some(read),
+    };
+    match read {
+        None => responses.finish().await.map_err(ConnectionError::Write),
+        // The client disconnected or was idle too long. Pending responses are dropped.
+        Some(Ok(())) => Ok(()),
+        Some(Err(error)) => {
+            // Still write the responses to earlier requests that finish soon.
+            let _ = timeout(DRAIN_AFTER_ERROR, responses.finish()).await;
+            Err(error)
+        }
     }
 }
 
-async fn read_requests<B: KafkaBroker, R: AsyncRead + Unpin>(
+/// Reads and starts requests until the end of the stream or the idle timeout.
+async fn read_requests<B: KafkaBroker, R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
     server: &ServerState<B>,
     budget: &MemoryPool,
     mut gate: Gate,
-    input: R,
-    (slots, pending_responses, mut commits): (mpsc::Sender<Slot>, &AtomicUsize, Commits),
-    stop: &CancellationToken,
-) -> Result<End, ConnectionError> {
-    let mut reader = BufReader::with_capacity(READ_BUFFER_BYTES, input);
+    mut reader: FrameReader<R>,
+    responses: &mut ResponseQueue<'_, W>,
+    mut commits: Commits,
+) -> Result<(), ConnectionError> {
     let response_slot = ResponseSlot::new();
+    let idle_max = Duration::from_millis(server.config.idle_timeout_ms);
+    let mut idle = pin!(sleep(idle_max));
     loop {
         // Backpressure: a client that does not read its responses blocks here.
-        let place = tokio::select! {
-            place = slots.reserve() => place,
-            () = stop.cancelled() => return Ok(End::Stopped),
-        };
-        let Ok(place) = place else { return Ok(End::NoMoreRequests) };
-        let begins = tokio::select! {
-            begins = next_request(server, &mut reader, pending_responses) => begins?,
-            () = stop.cancelled() => return Ok(End::Stopped),
-        };
-        if !begins {
-            return Ok(End::NoMoreRequests);
+        responses.make_room().await?;
+        if !next_request(&mut reader, responses, idle.as_mut(), idle_max).await? {
+            return Ok(());
         }
-        tokio::select! {
-            biased;
-            () = gate.peer.throttle.wait() => {}
-            () = stop.cancelled() => return Ok(End::Stopped),
-        }
-        let frame = tokio::select! {
-            frame = frame::read_frame(&mut reader, budget, server.config.frame_bytes_max, server.config.frame_timeout_ms) => frame?,
-            () = stop.cancelled() => return Ok(End::Stopped),
+        let frame = {
+            let read = pin!(async {
+                gate.peer.throttle.wait().await;
+                reader.read_frame(budget, server.config.frame_bytes_max, server.config.frame_timeout_ms).await
+            });
+            responses.write_during(read).await??
         };
         server.metrics.received_bytes.inc_by(4 + frame.bytes.len() as u64);
-        pending_responses.fetch_add(1, Ordering::Relaxed);
         if gate.intercepts(server, &frame.bytes)? {
-            let Reply(response, close) = Box::pin(gate.sasl_request(server, &frame.bytes)).await?;
-            place.send(Slot::Ready(Ok(Computed { response, place: None })));
+            let reply = Box::pin(gate.sasl_request(server, &frame.bytes));
+            let Reply(response, close) = responses.write_during(reply).await??;
+            responses.push(Slot::Ready(Ok(Computed { response, place: None })));
             close.map_or(Ok(()), Err)?;
             continue;
         }
-        place.send(begin(server, &gate.peer, (&response_slot, &mut commits), frame).await?);
+        let (header, api) = registry::find(&frame.bytes)?;
+        if api.key == ApiKey::Produce {
+            let response = registry::dispatch(server, &gate.peer, header, api, frame)?;
+            responses.push_produce(response).await;
+        } else {
+            let begun = pin!(begin(server, &gate.peer, (&response_slot, &mut commits), header, api, frame));
+            let slot = responses.write_during(begun).await??;
+            responses.push(slot);
+        }
     }
 }
 
 /// Waits for the first byte of a request. Returns `false` on end of stream or idle timeout.
-async fn next_request<B: KafkaBroker, R: AsyncRead + Unpin>(
-    server: &ServerState<B>,
-    reader: &mut BufReader<R>,
-    pending_responses: &AtomicUsize,
-) -> Result<bool, FrameError> {
+async fn next_request<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
+    reader: &mut FrameReader<R>,
+    responses: &mut ResponseQueue<'_, W>,
+    mut idle: Pin<&mut Sleep>,
+    idle_max: Duration,
+) -> Result<bool, ConnectionError> {
     loop {
-        match timeout(Duration::from_millis(server.config.idle_timeout_ms), frame::next_begins(reader)).await {
-            Ok(begins) => return Ok(begins?),
+        // Postponing a timer takes no lock, unlike starting one.
+        idle.as_mut().reset(tokio::time::Instant::now() + idle_max);
+        let arrival = poll_fn(|cx| match reader.poll_fill(cx) {
+            Poll::Ready(begins) => Poll::Ready(Some(begins)),
+            Poll::Pending => idle.as_mut().poll(cx).map(|()| None),
+        });
+        let arrival = responses.write_during(arrival).await?;
+        match arrival {
+            Some(begins) => return begins.map_err(|error| FrameError::Socket(error).into()),
+            None if responses.is_empty() => return Ok(false),
             // Not idle: the client is waiting for a response.
-            Err(_) if pending_responses.load(Ordering::Relaxed) > 0 => {}
-            Err(_) => return Ok(false),
+            None => {}
         }
     }
 }
 
-/// Starts a request and polls its future once.
+/// Starts a request other than Produce, and polls its future once.
 async fn begin<B: KafkaBroker>(
     server: &ServerState<B>,
     peer: &Peer,
     (response_slot, commits): (&ResponseSlot, &mut Commits),
-    frame: frame::Frame,
+    header: RequestHeader,
+    api: &SupportedApi,
+    frame: Frame,
 ) -> Result<Slot, CloseReason> {
-    let (header, api) = registry::find(&frame.bytes)?;
     let class = api.ordering;
     let pauses_reading = class.is_large() && frame.bytes.len() > WAITING_BYTES_MAX;
     let taken = if pauses_reading { Some(response_slot.take().await) } else { None };
@@ -316,12 +297,11 @@ async fn begin<B: KafkaBroker>(
         }
     };
     let mut response = Box::pin(compute(server.clone(), response, place));
-    // Bypass tokio's cooperative budget. Once it is used up, a broker channel returns Pending without taking the batch,
-    // which would reorder produce requests.
+    // Bypass tokio's cooperative budget, so that the first poll takes the request's place in every queue.
     Ok(match poll!(unconstrained(&mut response)) {
         Poll::Ready(response) => Slot::Ready(response),
         Poll::Pending if class.survives_disconnect() => Slot::NonCancellable(tokio::spawn(response)),
-        Poll::Pending => Slot::Pending(AbortOnDropHandle::new(tokio::spawn(response))),
+        Poll::Pending => Slot::Task(AbortOnDropHandle::new(tokio::spawn(response))),
     })
 }
 
@@ -346,28 +326,10 @@ async fn compute<B: KafkaBroker>(
     Ok(Computed { response, place })
 }
 
-async fn write_responses<B: KafkaBroker, W: AsyncWrite + Unpin>(
-    server: &ServerState<B>,
-    mut output: W,
-    mut queue: mpsc::Receiver<Slot>,
-    pending_responses: &AtomicUsize,
-) -> Result<(), ConnectionError> {
-    while let Some(slot) = queue.recv().await {
-        let Computed { response, place } = slot.computed().await?;
-        if let Some(pieces) = response.now()? {
-            server.metrics.sent_bytes.inc_by(pieces.bytes() as u64);
-            pieces.write_to(&mut output, server.config.write_timeout_ms).await.map_err(ConnectionError::Write)?;
-        }
-        drop(place);
-        pending_responses.fetch_sub(1, Ordering::Relaxed);
-    }
-    Ok(())
-}
-
 fn log_end<B: KafkaBroker>(server: &ServerState<B>, listener: &str, peer: SocketAddr, error: &ConnectionError) {
     match error {
         // Client disconnects are routine.
-        ConnectionError::Frame(FrameError::Socket(error)) | ConnectionError::Write(error)
+        ConnectionError::Frame(FrameError::Socket(error)) | ConnectionError::Write(WriteError::Socket(error))
             if error.kind() != io::ErrorKind::TimedOut =>
         {
             tracing::debug!(%peer, %error, "client disconnected");

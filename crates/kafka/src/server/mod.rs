@@ -3,6 +3,7 @@
 mod connection;
 mod login;
 pub(crate) mod registry;
+mod response_queue;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -257,6 +257,25 @@ async fn waiting_requests_hold_no_memory_permit() {
     server.stop().await;
 }
 
+/// Each produce needs the permit of the one before, whose response cannot be written yet.
+#[tokio::test]
+async fn produces_complete_behind_a_long_poll() {
+    let broker = FakeBroker::new().with_topic("t", 2);
+    broker.acks.forget_permits(1 << 20);
+    let config = KafkaConfig { request_budget_bytes: SMALL_BUDGET, shutdown_grace_ms: 1, ..KafkaConfig::default() };
+    let server = TestServer::start_with(broker.clone(), config).await;
+    let mut client = server.client().await;
+    client.send(12, &long_poll(0, 600_000)).await;
+    for _ in 0..3 {
+        client.send(9, &produce(-1, 1, vec![7; 2_500])).await;
+    }
+    for count in 1..=3 {
+        until(|| broker.enqueued().len() == count).await;
+        broker.acks.add_permits(1);
+    }
+    server.stop().await;
+}
+
 /// A queued fetch keeps its whole frame in memory.
 #[tokio::test]
 async fn queued_fetch_holds_memory_permit() {
