@@ -13,7 +13,7 @@ use std::ops::Range;
 
 use duolog_types::{Offset, TimestampMs};
 
-use crate::varint::{decode_i32, decode_i64};
+use crate::varint::{decode_i32, decode_i64, decode_short};
 use crate::{BATCH_HEADER_BYTES, BatchError, BatchView, Compression, RecordBatch, TimestampKind};
 
 /// Maximum decompressed size of a batch in bytes. It bounds the processing time per batch.
@@ -96,6 +96,7 @@ impl<R: BufRead> Parser<R> {
         Self { index, count: index + 1, next_delta: index, ..Self::new(header, record) }
     }
 
+    #[inline(always)]
     fn frame(&mut self) -> Result<Frame, BatchError> {
         let index = self.index;
         let invalid = |what| BatchError::Record { index, what };
@@ -115,10 +116,11 @@ impl<R: BufRead> Parser<R> {
         Ok(frame)
     }
 
+    #[inline(always)]
     fn fields(&mut self, size_bytes: usize) -> Result<Frame, &'static str> {
         let (input, index) = (&mut self.input, self.index);
         input.byte().ok_or("truncated attributes")?;
-        let timestamp_delta = decode_i64(|| input.byte()).ok_or("truncated timestamp delta")?;
+        let timestamp_delta = input.varlong().ok_or("truncated timestamp delta")?;
         let create_time = self.base_timestamp.0.checked_add(timestamp_delta).ok_or("timestamp out of range")?;
         let allowed = self.next_delta..=index.saturating_add(self.gaps);
         let delta = match u32::try_from(input.varint().ok_or("truncated offset delta")?) {
@@ -148,6 +150,7 @@ impl<R: BufRead> Parser<R> {
 impl<R: BufRead> Iterator for Parser<R> {
     type Item = Result<Frame, BatchError>;
 
+    #[inline(always)]
     fn next(&mut self) -> Option<Self::Item> {
         if self.has_ended {
             return None;
@@ -182,6 +185,7 @@ impl<R: BufRead> Input<R> {
 
     /// A length and that many bytes. The inner `None` is null.
     #[allow(clippy::option_option)]
+    #[inline(always)]
     pub(crate) fn blob(&mut self) -> Option<Option<Range<usize>>> {
         let length = match self.varint()? {
             -1 => return Some(None),
@@ -195,10 +199,27 @@ impl<R: BufRead> Input<R> {
         Some(Some(range))
     }
 
+    #[inline(always)]
     fn varint(&mut self) -> Option<i32> {
+        let Some((value, size_bytes)) = decode_short(self.buffered()?) else { return self.varint_by_bytes() };
+        self.consume(size_bytes);
+        Some(value)
+    }
+
+    #[inline(always)]
+    fn varlong(&mut self) -> Option<i64> {
+        let Some((value, size_bytes)) = decode_short(self.buffered()?) else { return decode_i64(|| self.byte()) };
+        self.consume(size_bytes);
+        Some(i64::from(value))
+    }
+
+    /// Reads a varint that is long, invalid, or split between two buffers.
+    #[cold]
+    fn varint_by_bytes(&mut self) -> Option<i32> {
         decode_i32(|| self.byte())
     }
 
+    #[inline(always)]
     fn byte(&mut self) -> Option<u8> {
         let byte = self.buffered()?[0];
         self.consume(1);
@@ -206,11 +227,13 @@ impl<R: BufRead> Input<R> {
     }
 
     /// At least one byte, and none beyond the record.
+    #[inline(always)]
     fn buffered(&mut self) -> Option<&[u8]> {
         let buffer = self.reader.fill_buf().map_err(|error| self.failure = Some(error)).ok()?;
         Some(&buffer[..buffer.len().min(self.end - self.position)]).filter(|bytes| !bytes.is_empty())
     }
 
+    #[inline(always)]
     fn consume(&mut self, count: usize) {
         self.reader.consume(count);
         self.position += count;

@@ -63,6 +63,25 @@ impl RecordBatch {
         Ok(RecordIter { parser: Parser::new(self.view(), Cursor::new(records.clone())), records })
     }
 
+    /// Whether a record has a header named `name`. The records are decompressed into at most `limit` bytes.
+    ///
+    /// # Errors
+    /// As [`RecordBatch::records`] and its iterator, up to the first such record.
+    pub fn has_header(&self, name: &[u8], limit: usize) -> Result<bool, BatchError> {
+        let records = self.view().compression()?.decompress(&self.record_bytes(), limit)?;
+        for frame in Parser::new(self.view(), &records[..]) {
+            let frame = frame?;
+            let mut input = Input::at(&records[frame.headers_start..], frame.headers_start);
+            for _ in 0..frame.header_count {
+                let (key, _value) = (input.blob().flatten(), input.blob());
+                if key.is_some_and(|key| records[key] == *name) {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
     /// The records at or after offset `from`, each decompressed into its own buffer. Use it for a validated batch that
     /// may be too large for [`RecordBatch::records`].
     ///

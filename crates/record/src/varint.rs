@@ -12,6 +12,19 @@ pub(crate) fn decode_i64(next_byte: impl FnMut() -> Option<u8>) -> Option<i64> {
     Some((raw >> 1) as i64 ^ -((raw & 1) as i64))
 }
 
+/// Decodes a varint of at most three bytes at the start of a slice, and returns its size too. `None` for any other input.
+#[inline(always)]
+pub(crate) fn decode_short(bytes: &[u8]) -> Option<(i32, usize)> {
+    let group = |byte: u8, at: u32| i32::from(byte & 0x7f) << (7 * at);
+    let (raw, size_bytes) = match *bytes {
+        [first, ..] if first < 0x80 => (group(first, 0), 1),
+        [first, second, ..] if second < 0x80 => (group(first, 0) | group(second, 1), 2),
+        [first, second, third, ..] if third < 0x80 => (group(first, 0) | group(second, 1) | group(third, 2), 3),
+        _ => return None,
+    };
+    Some(((raw >> 1) ^ -(raw & 1), size_bytes))
+}
+
 /// [`decode_i32`] from the start of a slice, which is advanced.
 pub(crate) fn read_i32(bytes: &mut &[u8]) -> Option<i32> {
     decode_i32(|| bytes.split_off_first().copied())
@@ -77,6 +90,13 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn short_varints_decode_like_any_other(bytes in prop::collection::vec(any::<u8>(), 0..6)) {
+            let mut rest = &bytes[..];
+            let expected = read_i32(&mut rest).map(|value| (value, bytes.len() - rest.len()));
+            prop_assert_eq!(decode_short(&bytes), expected.filter(|(_, size_bytes)| *size_bytes <= 3));
+        }
+
         #[test]
         fn round_trip(wide: i64, narrow: i32) {
             let mut out = Vec::new();

@@ -38,12 +38,7 @@ pub(crate) fn split(batch: &RecordBatch, config: &TopicConfig, now: TimestampMs)
     if !matches!(config.message_type(), MessageType::Delay | MessageType::Mixed) {
         return Ok(None);
     }
-    let records = || batch.records(BYTES_MAX).map_err(batch_error);
-    let mut has_time = false;
-    for record in records()? {
-        has_time |= deliver_at(&record.map_err(batch_error)?.headers).is_some();
-    }
-    if !has_time {
+    if !batch.has_header(DELIVER_AT_HEADER.as_bytes(), BYTES_MAX).map_err(batch_error)? {
         return Ok(None);
     }
     let found = batch.view().record_count();
@@ -53,7 +48,7 @@ pub(crate) fn split(batch: &RecordBatch, config: &TopicConfig, now: TimestampMs)
         )));
     }
     let mut parts = Vec::new();
-    for (record, position) in records()?.zip(0..) {
+    for (record, position) in batch.records(BYTES_MAX).map_err(batch_error)?.zip(0..) {
         parts.push(part(batch, &record.map_err(batch_error)?, position, now)?);
     }
     Ok(Some(parts))
