@@ -8,7 +8,6 @@ use duolog_coordinator::sequencer::{Item, ProduceItem, TransactionalWrite};
 use duolog_record::entry::{Deferred, DeferredReason};
 use duolog_record::{RecordBatch, ValidationRules, validate_produced};
 use duolog_replication::DiskState;
-use duolog_state::reader;
 use duolog_types::{
     Durability, FlushPolicy, LogIndex, Offset, ProducerId, ReplicationMode, Term, TimestampType, TransactionError,
 };
@@ -25,7 +24,7 @@ use crate::partition::PartitionService;
 use crate::partition::split_delayed::{Part, split};
 use crate::partition::validator::{batch_error, kafka_rules};
 use crate::replica::sequencer::SequenceRequest;
-use crate::replica::{Replica, Sequenced, outcome_unknown, storage};
+use crate::replica::{Replica, Sequenced, outcome_unknown};
 
 /// Maximum flush delay for half messages in topics with asynchronous flush.
 const HALF_FLUSH_MS: u32 = 2;
@@ -42,6 +41,17 @@ pub(crate) async fn produce(
     acks: Acks,
 ) -> Vec<ItemResult<Produced>> {
     let began = Instant::now();
+    let partitions = match <[ProducePartition; 1]>::try_from(partitions) {
+        // The usual request needs none of the allocations below.
+        Ok([wanted]) => {
+            let result = match begin(service, wanted, acks, Origin::Producer) {
+                Ok(pending) => pending.finish(service, began).await,
+                Err(error) => Err(error),
+            };
+            return vec![result];
+        }
+        Err(partitions) => partitions,
+    };
     // Submit in the first poll, so that pipelined batches keep their order even while a leader opens its run.
     // `join_all` may yield before it has polled every future once.
     let begun: Vec<_> =
@@ -101,14 +111,14 @@ fn begin(service: &PartitionService, wanted: ProducePartition, acks: Acks, origi
 impl ValidBatch {
     pub(crate) fn new(service: &PartitionService, wanted: ProducePartition, origin: Origin) -> ItemResult<Self> {
         let location = service.metadata.locate(&wanted.topic, wanted.partition)?;
-        let (replica, config) = (service.replicas.get(location.group)?, &location.topic.row.config);
+        let (replica, config, arrival) = (service.replicas.get(location.group)?, &location.topic.row.config, now());
         let rules = match origin {
-            Origin::Producer => kafka_rules(config, now()),
+            Origin::Producer => kafka_rules(config, arrival),
             Origin::Broker => ValidationRules::default(),
         };
         let batch = validate_batch(service, &replica, wanted.records, &rules)?;
         let split = match origin {
-            Origin::Producer => split(&batch, config, now())?,
+            Origin::Producer => split(&batch, config, arrival)?,
             Origin::Broker => None,
         };
         if batch.view().is_transactional() {
@@ -135,7 +145,7 @@ impl ValidBatch {
         if batch.view().is_transactional() && transaction.is_none() {
             return Err(TransactionError::MissingTransactionalId.into());
         }
-        let log_start = reader::log_start(&*replica.tables(), location.partition).map_err(storage)?;
+        let log_start = replica.log_start(location.partition)?;
         // As in Kafka, the timeout bounds only the wait for other replicas.
         let (extra_replicas, timeout) = match acks {
             Acks::All { timeout_ms } if replica.group().voter_count() > 1 => {
@@ -146,9 +156,11 @@ impl ValidBatch {
         };
         let (is_split, volume) = (split.is_some(), Volume::of_batch(batch.bytes()));
         let (durability, _) = effective_durability(&location, acks, transaction.is_some());
-        let parts = split.unwrap_or_else(|| vec![Part { batch, deferred: None, split_position: None }]);
         let submit = |part| submit_batch(&location, &replica, part, acks, transaction);
-        let responses = parts.into_iter().map(submit).collect::<ItemResult<_>>()?;
+        let responses = match split {
+            Some(parts) => parts.into_iter().map(submit).collect::<ItemResult<Vec<_>>>()?,
+            None => vec![submit(Part { batch, deferred: None, split_position: None })?],
+        };
         Ok(PendingBatch {
             replica,
             responses,
@@ -225,7 +237,8 @@ impl ExtraReplicas {
             let marks = *replica.group().watermarks().borrow();
             (Term(marks.term), LogIndex(marks.committed_next.saturating_sub(1)))
         });
-        match tokio::time::timeout_at(deadline, replica.group().received_by(count, term, index)).await {
+        // Boxed, so that this large future is not part of every produce.
+        match Box::pin(tokio::time::timeout_at(deadline, replica.group().received_by(count, term, index))).await {
             Ok(true) => Ok(()),
             Ok(false) => Err(outcome_unknown()),
             Err(_) => Err(BrokerError::RequestTimedOut(format!(

@@ -3,6 +3,7 @@
 pub(crate) mod append_hook;
 pub(crate) mod disk_read;
 pub(crate) mod leader_log;
+mod log_starts;
 pub(crate) mod manager;
 pub(crate) mod open_transactions;
 pub(crate) mod purgatory;
@@ -30,6 +31,7 @@ use tokio::sync::{oneshot, watch};
 use crate::api::{AckLease, ItemResult};
 use crate::error::BrokerError;
 use crate::replica::leader_log::LeaderLog;
+use crate::replica::log_starts::LogStarts;
 use crate::replica::open_transactions::OpenTransactions;
 use crate::replica::purgatory::FetchPurgatory;
 use crate::replica::sequencer::{SequencerEvent, SequencerHandle, SequencerQueues};
@@ -79,6 +81,7 @@ pub(crate) struct Replica {
     group: OnceLock<Arc<RaftGroup>>,
     leader: Mutex<Option<LeaderLog<Waiter>>>,
     purgatory: FetchPurgatory,
+    log_starts: LogStarts,
     /// The term that this node serves: it is the leader and has applied all earlier terms.
     serving: watch::Sender<Option<Term>>,
     /// Change notifications of the applied state, by kind.
@@ -143,6 +146,7 @@ impl Replica {
             group: OnceLock::new(),
             leader: Mutex::new(None),
             purgatory: FetchPurgatory::default(),
+            log_starts: LogStarts::default(),
             serving: watch::channel(None).0,
             catalog_changed: watch::channel(0).0,
             topics_changed: watch::channel(0).0,
@@ -299,6 +303,12 @@ impl Replica {
         Ok(end.map(|end| (end, end)))
     }
 
+    /// The applied log start offset of a partition; 0 when it is not hosted here. It may lag the tables during an apply.
+    pub(crate) fn log_start(&self, partition: TopicPartition) -> ItemResult<Offset> {
+        let read = || reader::partition_row(&*self.tables(), partition).map(|row| row.map(|row| row.log_start));
+        Ok(self.log_starts.get_or_read(partition, read).map_err(storage)?.unwrap_or(Offset(0)))
+    }
+
     /// The last stable offset of a partition that this node serves, for a high watermark that was read earlier. It is
     /// below the log start offset if records of an open transaction were deleted.
     pub(crate) fn last_stable_offset(&self, partition: TopicPartition, high_watermark: Offset) -> ItemResult<Offset> {
@@ -439,6 +449,7 @@ impl StateSink for Replica {
             Err(error) => tracing::error!(broker_group = %self.id, %error, "failed to read the hosted topics"),
         }
         *self.tables.write() = Some(tables);
+        self.log_starts.invalidate_all();
         Self::bump(&self.catalog_changed);
         Self::bump(&self.topics_changed);
     }
@@ -453,6 +464,7 @@ impl StateSink for Replica {
                 // The tail keeps batches that were applied before they were visible. Their bytes may be dead now.
                 StateEvent::BatchesRewritten { partition } => touched.push(*partition),
                 StateEvent::PartitionDeleted { partition } => {
+                    self.log_starts.invalidate(*partition);
                     deleted.insert(*partition);
                     topics = true;
                 }
@@ -474,9 +486,8 @@ impl StateSink for Replica {
                 StateEvent::OffsetsExpired { count, .. } => self.count_expired(&self.expired_offsets, *count),
                 StateEvent::ProducersExpired { count, .. } => self.count_expired(&self.expired_producers, *count),
                 StateEvent::OffsetsChanged { group, .. } => self.note_committing(group),
-                StateEvent::LogStartAdvanced { .. }
-                | StateEvent::GroupChanged { .. }
-                | StateEvent::GroupDeleted { .. } => {}
+                StateEvent::LogStartAdvanced { partition, .. } => self.log_starts.invalidate(*partition),
+                StateEvent::GroupChanged { .. } | StateEvent::GroupDeleted { .. } => {}
             }
         }
         let mut stabilized = Vec::new();

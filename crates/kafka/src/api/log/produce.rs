@@ -104,6 +104,7 @@ async fn produce<B: KafkaBroker>(
     let rejection = validate_request(&request);
     let mut topics = Vec::with_capacity(request.topic_data.len());
     let mut partitions = Vec::new();
+    let names_several = request.topic_data.iter().map(|topic| topic.partition_data.len()).sum::<usize>() > 1;
     let mut named = BTreeSet::new();
     for topic in request.topic_data {
         let mut indexes = Vec::with_capacity(topic.partition_data.len());
@@ -120,7 +121,9 @@ async fn produce<B: KafkaBroker>(
             let outcome = match (rejection, partition.records) {
                 (Some((code, message)), _) => Some(Outcome::Rejected(code, message)),
                 (None, None) => Some(Outcome::Rejected(ResponseError::InvalidRecord, "records are null")),
-                (None, Some(_)) if !named.insert((topic.name.clone(), topic.topic_id, partition.index)) => {
+                (None, Some(_))
+                    if names_several && !named.insert((topic.name.clone(), topic.topic_id, partition.index)) =>
+                {
                     Some(Outcome::Rejected(ResponseError::InvalidRequest, "the partition is named more than once"))
                 }
                 (None, Some(records)) => {
@@ -139,7 +142,8 @@ async fn produce<B: KafkaBroker>(
         _ if partitions.is_empty() => Vec::new(),
         Some(id) => {
             let version = transaction_version(header.version, TRANSACTION_V2_FROM);
-            server.broker.produce_in_txn(id, version, partitions, wanted).await
+            // Boxed, so that this large future is not part of every produce.
+            Box::pin(server.broker.produce_in_txn(id, version, partitions, wanted)).await
         }
         None => server.broker.produce(partitions, wanted).await,
     };
