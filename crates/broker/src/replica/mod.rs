@@ -193,7 +193,7 @@ impl Replica {
     }
 
     pub(crate) fn leadership(&self) -> Leadership {
-        *self.group().leadership().borrow()
+        self.group().current_leadership()
     }
 
     pub(crate) fn leader(&self) -> &Mutex<Option<LeaderLog<Waiter>>> {

@@ -341,6 +341,12 @@ impl RaftGroup {
         self.watermarks.clone()
     }
 
+    /// The current leadership.
+    #[must_use]
+    pub fn current_leadership(&self) -> Leadership {
+        *self.leadership.borrow()
+    }
+
     /// Watches leadership changes.
     #[must_use]
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
@@ -429,7 +435,14 @@ impl RaftGroup {
     /// Number of voters, old and new ones in a joint configuration.
     #[must_use]
     pub fn voter_count(&self) -> usize {
-        self.raft.server_metrics().borrow_watched().membership_config.membership().voter_ids().count()
+        let receiver = self.raft.server_metrics();
+        let metrics = receiver.borrow_watched();
+        let membership = metrics.membership_config.membership();
+        match membership.get_joint_config().as_slice() {
+            // `voter_ids` allocates a set.
+            [voters] => voters.len(),
+            _ => membership.voter_ids().count(),
+        }
     }
 
     /// Waits until `count` voters, this leader among them, have written the entry at `index` of its `term` to their logs.
