@@ -11,7 +11,7 @@ use duolog_record::Record;
 use duolog_record::group::GroupId;
 use duolog_state::reader;
 use duolog_types::{ConsumptionOrder, DeliveryId, MessageType, Offset, TimestampMs, TopicPartition};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 use super::filter::Compiled;
@@ -23,6 +23,7 @@ use crate::activity::Volume;
 use crate::api::messages::{DeliveredMessage, ReceiptHandle, Receive};
 use crate::api::{EpochCheck, ItemResult};
 use crate::clock::now;
+use crate::error::BrokerError;
 use crate::metadata::consumers;
 use crate::metadata::image::PartitionLocation;
 use crate::partition::fetch::serve;
@@ -62,6 +63,7 @@ pub(crate) async fn receive(service: &PopService, request: Receive) -> ItemResul
         }
         let mut popped = PopResult {
             delivered: Vec::new(),
+            proposed: Vec::new(),
             next_due: None,
             has_more: false,
             held_bytes: 0,
@@ -71,10 +73,15 @@ pub(crate) async fn receive(service: &PopService, request: Receive) -> ItemResul
         for location in &locations {
             // An unreadable partition does not block the others.
             failed.extend(pop_partition(service, location, &consumer, &mut popped, &mut undelivered).await.err());
-            if popped.delivered.len() >= count_max(&request) || popped.held_bytes >= DECOMPRESSED_BYTES_MAX {
-                break;
+            if popped.is_full(&request) {
+                // A delivery that fails leaves room for the remaining partitions.
+                popped.wait_for_commits(service, &group, &mut failed).await;
+                if popped.is_full(&request) {
+                    break;
+                }
             }
         }
+        popped.wait_for_commits(service, &group, &mut failed).await;
         if popped.delivered.is_empty()
             && (failed.len() == locations.len() || Instant::now() >= deadline)
             && let Some(error) = failed.pop()
@@ -170,7 +177,10 @@ struct PopRequest<'a> {
 
 /// The result of polling all partitions.
 struct PopResult {
+    /// Messages whose delivery is committed.
     delivered: Vec<DeliveredMessage>,
+    /// Deliveries that may not be committed yet. All partitions propose before any waits, so their commits overlap.
+    proposed: Vec<ProposedDelivery>,
     /// The time of the next redelivery.
     next_due: Option<TimestampMs>,
     /// Whether a partition was not scanned to its end.
@@ -181,6 +191,41 @@ struct PopResult {
     parked_until: Instant,
 }
 
+/// A delivery that was submitted to the proposer.
+struct ProposedDelivery {
+    replica: Arc<Replica>,
+    applied: oneshot::Receiver<ItemResult<()>>,
+    messages: Vec<DeliveredMessage>,
+    /// Messages that move to the dead-letter topic.
+    exhausted: Vec<(ReceiptHandle, Record)>,
+}
+
+impl PopResult {
+    /// The number of messages, committed or not.
+    fn count(&self) -> usize {
+        self.delivered.len() + self.proposed.iter().map(|proposed| proposed.messages.len()).sum::<usize>()
+    }
+
+    fn is_full(&self, request: &Receive) -> bool {
+        self.count() >= count_max(request) || self.held_bytes >= DECOMPRESSED_BYTES_MAX
+    }
+
+    /// Moves the messages of each proposed delivery to `delivered`, or adds its error to `failed`.
+    async fn wait_for_commits(&mut self, service: &PopService, group: &GroupId, failed: &mut Vec<BrokerError>) {
+        for ProposedDelivery { replica, applied, messages, exhausted } in std::mem::take(&mut self.proposed) {
+            if let Err(error) = applied.await.unwrap_or_else(|_| Err(replica.not_leader())) {
+                failed.push(error);
+                continue;
+            }
+            for (receipt, record) in exhausted {
+                dead_letters::spawn_dead_letter(service, group.clone(), receipt, record);
+            }
+            self.delivered.extend(messages);
+        }
+    }
+}
+
+/// Acquires messages of one partition and proposes their delivery.
 async fn pop_partition(
     service: &PopService,
     (located, replica): &Location,
@@ -210,15 +255,20 @@ async fn pop_partition(
             let applied = service.queues(replica).submit(&queue, update);
             drop(queue);
             undelivered.extend_again(messages.iter().map(|message| message.receipt), request.invisible_ms);
-            applied.await.map_err(|_| replica.not_leader())??;
             popped.held_bytes += messages.iter().map(|message| read::size_bytes(&message.record)).sum::<usize>();
-            popped.delivered.extend(messages);
+            let (replica, exhausted) = (replica.clone(), Vec::new());
+            popped.proposed.push(ProposedDelivery { replica, applied, messages, exhausted });
             return Ok(());
         }
     }
-    let log_start = reader::log_start(&*replica.tables(), partition).map_err(storage)?;
-    let (capacity, now) = (count_max(request) - popped.delivered.len(), now());
+    let (capacity, now) = (count_max(request) - popped.count(), now());
     let first = queue.pop.first_to_take(now, capacity);
+    if first == queue.pop.cursor() && first >= high_watermark {
+        // No message is due again, and none is new.
+        popped.next_due = popped.next_due.into_iter().chain(queue.pop.next_due(now)).min();
+        return Ok(());
+    }
+    let log_start = reader::log_start(&*replica.tables(), partition).map_err(storage)?;
     let mut found = Found::new();
     // Nothing may await between `take` and `submit`: a cancelled request would lose the acquired messages.
     let acquire = || {
@@ -261,18 +311,17 @@ async fn pop_partition(
         replica.purgatory().wake_one(partition, group);
     }
     undelivered.extend(taken.iter().map(|taken| ReceiptHandle { partition, offset: taken.offset, delivery }));
-    applied.await.map_err(|_| replica.not_leader())??;
-    for offset in exhausted {
-        if let Some(record) = found.remove(&offset) {
-            let receipt = ReceiptHandle { partition, offset, delivery: aside };
-            dead_letters::spawn_dead_letter(service, group.clone(), receipt, record);
-        }
-    }
-    popped.delivered.extend(taken.into_iter().filter_map(|taken| {
+    let exhausted = exhausted
+        .into_iter()
+        .filter_map(|offset| Some((ReceiptHandle { partition, offset, delivery: aside }, found.remove(&offset)?)))
+        .collect();
+    let messages = taken.into_iter().filter_map(|taken| {
         let record = found.remove(&taken.offset)?;
         let receipt = ReceiptHandle { partition, offset: taken.offset, delivery };
         Some(DeliveredMessage { partition, record, attempt: taken.attempt, receipt })
-    }));
+    });
+    let messages = messages.collect();
+    popped.proposed.push(ProposedDelivery { replica: replica.clone(), applied, messages, exhausted });
     Ok(())
 }
 
