@@ -72,7 +72,7 @@ fn read(
     while pulled.next_offset < stable_end && scanned < SCAN_BYTES_MAX && held_bytes < DECOMPRESSED_BYTES_MAX {
         let wanted = (filter, count_max - pulled.records.len());
         let from = pulled.next_offset;
-        let (reached, found) = match read::wanted(replica, partition, (from, stable_end), wanted) {
+        let (reached, found) = match read::wanted(replica, partition, (from, stable_end), wanted, &mut 1) {
             Ok(found) => found,
             Err(error) if pulled.records.is_empty() => return Err(error),
             // Return the records before the corruption.

@@ -46,6 +46,8 @@ pub(crate) struct Queue {
     pub(super) seeking: Option<oneshot::Receiver<ItemResult<()>>>,
     /// Whether a consumer has polled since the last refresh.
     pub(super) is_used: bool,
+    /// Mean number of records per batch in the last read, at least 1.
+    pub(super) batch_records: usize,
 }
 
 impl Queue {
@@ -63,6 +65,7 @@ impl Queue {
             published,
             seeking,
             is_used: false,
+            batch_records: 1,
         }
     }
 

@@ -24,8 +24,8 @@ pub(super) const READ_BYTES: usize = 256 << 10;
 pub(super) const SCAN_BYTES_MAX: usize = 8 << 20;
 /// Consume queue rows per tag scan.
 const ROWS: usize = 1_024;
-/// Minimum batches per read; a batch may hold a single record.
-const BATCHES_MIN: usize = 16;
+/// Minimum records per read.
+const RECORDS_MIN: usize = 16;
 /// Minimum batches per read with a filter.
 const BATCHES_MIN_FILTERED: usize = 64;
 /// Limit on decompressed record bytes in memory; highly compressed data would exhaust it otherwise.
@@ -37,18 +37,27 @@ const RECORD_BYTES_MAX: usize = 64 << 20;
 
 /// Skips batches that the filter excludes, then reads below the last stable offset for a caller that needs `room` records.
 /// Returns the offset reached and the records there.
+///
+/// `batch_records` is the expected number of records per batch, at least 1. It limits an unfiltered read, and is set to
+/// the mean of the batches that were read.
 pub(super) fn wanted(
     replica: &Replica,
     partition: TopicPartition,
     (offset, stable_end): (Offset, Offset),
     (filter, capacity): (&Compiled, usize),
+    batch_records: &mut usize,
 ) -> ItemResult<(Offset, Vec<Record>)> {
     let reached = wanted_from(replica, partition, (offset, stable_end), filter)?;
     if reached >= stable_end {
         return Ok((reached, Vec::new()));
     }
-    let batches_min = if matches!(filter, Compiled::All) { BATCHES_MIN } else { BATCHES_MIN_FILTERED };
-    let found = from(replica, partition, (reached, stable_end), (stable_end, capacity.max(batches_min)))?;
+    let batches_max = match filter {
+        // One more, because the first batch may be partly consumed.
+        Compiled::All => capacity.max(RECORDS_MIN).div_ceil(*batch_records) + 1,
+        _ => capacity.max(BATCHES_MIN_FILTERED),
+    };
+    let found = from(replica, partition, (reached, stable_end), (stable_end, batches_max))?;
+    *batch_records = found.batch_records;
     // If no batch has records, continue after them.
     let reached = if found.records.is_empty() { found.end } else { reached };
     Ok((reached, found.records))
@@ -80,6 +89,8 @@ struct Found {
     records: Vec<Record>,
     /// End of the last batch read, or the start of the range if there is none.
     end: Offset,
+    /// Mean number of records per batch, at least 1.
+    batch_records: usize,
 }
 
 /// The records from `offset` on and before `end`, of `batches_max` batches at most, below the last stable offset.
@@ -91,16 +102,19 @@ fn from(
 ) -> ItemResult<Found> {
     let (offset, _) = range;
     let amount = Amount { bytes_max: READ_BYTES, batches_max, at_least_one: true };
-    let mut found = Found { records: Vec::new(), end: offset };
+    let mut found = Found { records: Vec::new(), end: offset, batch_records: 1 };
     let (mut decoded_bytes, mut has_transactions) = (0, false);
     let batches = read_batches(replica, partition, range, amount)?.records;
     let aborted = aborted_in(replica, partition, offset, &batches)?;
-    for bytes in batches {
+    let mut record_count = 0_usize;
+    for (bytes, batch_count) in batches.into_iter().zip(1_usize..) {
         if decoded_bytes > DECOMPRESSED_BYTES_MAX {
             break;
         }
         let batch = RecordBatch::parse(bytes).map_err(storage)?;
         found.end = found.end.max(batch.end_offset());
+        record_count += usize::try_from(batch.view().record_count()).unwrap_or(0);
+        found.batch_records = (record_count / batch_count).max(1);
         has_transactions |= batch.view().is_transactional();
         let (producer_id, base_offset) = (batch.view().producer_id(), batch.view().base_offset());
         let mut of_producer = aborted.iter().filter(|transaction| transaction.producer_id == producer_id);

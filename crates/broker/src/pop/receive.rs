@@ -397,7 +397,12 @@ fn fill(
         }
         let from = queue.pop.cursor();
         let wanted = (pop_request.filter, acquisition.room());
-        let (reached, records) = read::wanted(replica, located.partition, (from, stable_end), wanted)?;
+        if scanned > 0 {
+            // The expected number of batches was not enough.
+            queue.batch_records = 1;
+        }
+        let (reached, records) =
+            read::wanted(replica, located.partition, (from, stable_end), wanted, &mut queue.batch_records)?;
         scanned += READ_BYTES + records.len() * pop_request.filter.cost_bytes();
         queue.pop.skip_to(reached);
         for record in records {

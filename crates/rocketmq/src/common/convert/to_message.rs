@@ -91,20 +91,20 @@ fn added_properties(system: &SystemProperties) -> impl Iterator<Item = (String, 
 
 /// A record's headers, split into reserved headers and user properties.
 struct Headers<'a> {
-    /// Reserved headers.
-    own: HashMap<&'a str, &'a Bytes>,
+    /// Reserved headers, in the record's order.
+    own: Vec<(&'a str, &'a Bytes)>,
     properties: HashMap<String, String>,
 }
 
 impl<'a> Headers<'a> {
     fn of(record: &'a Record) -> Self {
         static EMPTY: Bytes = Bytes::new();
-        let mut parsed = Self { own: HashMap::new(), properties: HashMap::new() };
+        let mut parsed = Self { own: Vec::with_capacity(record.headers.len()), properties: HashMap::new() };
         for header in &record.headers {
             let Ok(name) = std::str::from_utf8(&header.key) else { continue };
             let value = header.value.as_ref().unwrap_or(&EMPTY);
             let Some(name) = property_of(name) else {
-                parsed.own.insert(name, value);
+                parsed.own.push((name, value));
                 continue;
             };
             match text_of(value) {
@@ -116,7 +116,8 @@ impl<'a> Headers<'a> {
     }
 
     fn text(&self, name: &str) -> Option<String> {
-        self.own.get(name).and_then(|value| text_of(value)).filter(|text| !text.is_empty())
+        let (_, value) = self.own.iter().rfind(|(known, _)| *known == name)?;
+        text_of(value).filter(|text| !text.is_empty())
     }
 
     fn time(&self, name: &str) -> Option<TimestampMs> {
