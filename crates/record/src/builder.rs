@@ -1,10 +1,9 @@
 //! A batch builder, for tests, single sends, transaction markers and batches rebuilt on read.
 
-use bytes::{BufMut, Bytes, BytesMut};
 use duolog_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
 use crate::header::{CONTROL_BIT, HeaderFields, LENGTH_OVERHEAD_BYTES, TRANSACTIONAL_BIT};
-use crate::varint::{write_i32, write_i64};
+use crate::varint::{self, write_i32, write_i64};
 use crate::{BATCH_HEADER_BYTES, Compression, RecordBatch, RecordHeader};
 
 /// A batch that cannot be built.
@@ -42,8 +41,8 @@ pub struct BatchBuilder {
     producer_epoch: ProducerEpoch,
     base_sequence: i32,
     flags: i16,
-    records: Vec<u8>,
-    record: Vec<u8>,
+    /// Space for the header, then the records. Empty before the first record.
+    bytes: Vec<u8>,
     record_count: i32,
     base_timestamp: TimestampMs,
     max_timestamp: TimestampMs,
@@ -67,8 +66,7 @@ impl BatchBuilder {
             producer_epoch: ProducerEpoch(-1),
             base_sequence: -1,
             flags: 0,
-            records: Vec::new(),
-            record: Vec::new(),
+            bytes: Vec::new(),
             record_count: 0,
             base_timestamp: TimestampMs(0),
             max_timestamp: TimestampMs(0),
@@ -126,7 +124,7 @@ impl BatchBuilder {
     /// Size of the batch so far, in bytes, before compression.
     #[must_use]
     pub fn size_bytes(&self) -> usize {
-        BATCH_HEADER_BYTES + self.records.len()
+        self.bytes.len().max(BATCH_HEADER_BYTES)
     }
 
     /// Adds a record without headers.
@@ -153,26 +151,47 @@ impl BatchBuilder {
         value: Option<&[u8]>,
         headers: &[RecordHeader],
     ) -> Result<&mut Self, BuildError> {
+        let headers = headers.iter().map(|header| (&header.key[..], header.value.as_deref()));
+        self.push_with_header_slices(timestamp, key, value, headers)
+    }
+
+    /// Adds a record whose headers are pairs of name and value.
+    ///
+    /// # Errors
+    /// As [`BatchBuilder::push_with_headers`].
+    pub fn push_with_header_slices<'a>(
+        &mut self,
+        timestamp: TimestampMs,
+        key: Option<&[u8]>,
+        value: Option<&[u8]>,
+        headers: impl ExactSizeIterator<Item = (&'a [u8], Option<&'a [u8]>)> + Clone,
+    ) -> Result<&mut Self, BuildError> {
         let base = if self.record_count == 0 { timestamp } else { self.base_timestamp };
         let delta = timestamp.0.checked_sub(base.0).ok_or(BuildError::Timestamp { timestamp: timestamp.0 })?;
-        let headers_bytes: usize =
-            headers.iter().map(|h| h.key.len() + h.value.as_ref().map_or(0, Bytes::len) + 10).sum();
-        let parts = key.map_or(0, <[u8]>::len) + value.map_or(0, <[u8]>::len) + headers_bytes + 64;
-        check_size(self.size_bytes() + parts)?;
+        let headers_bytes: usize = headers.clone().map(|(name, value)| blob_size(Some(name)) + blob_size(value)).sum();
+        let numbers = [delta, i64::from(self.record_count), headers.len() as i64];
+        let numbers_bytes: usize = numbers.into_iter().map(varint::size_bytes).sum();
+        // The first byte holds the attributes.
+        let record_bytes = 1 + numbers_bytes + blob_size(key) + blob_size(value) + headers_bytes;
+        let start = self.size_bytes();
+        let end = start + varint::size_bytes(record_bytes as i64) + record_bytes;
+        check_size(end)?;
 
-        self.record.clear();
-        self.record.push(0);
-        write_i64(&mut self.record, delta);
-        write_i32(&mut self.record, self.record_count);
-        put_blob(&mut self.record, key);
-        put_blob(&mut self.record, value);
-        write_i32(&mut self.record, headers.len() as i32);
-        for header in headers {
-            put_blob(&mut self.record, Some(&header.key));
-            put_blob(&mut self.record, header.value.as_deref());
+        let out = &mut self.bytes;
+        out.reserve(end - out.len());
+        out.resize(start, 0);
+        write_i32(out, record_bytes as i32);
+        out.push(0);
+        write_i64(out, delta);
+        write_i32(out, self.record_count);
+        put_blob(out, key);
+        put_blob(out, value);
+        write_i32(out, headers.len() as i32);
+        for (name, value) in headers {
+            put_blob(out, Some(name));
+            put_blob(out, value);
         }
-        write_i32(&mut self.records, self.record.len() as i32);
-        self.records.extend_from_slice(&self.record);
+        debug_assert_eq!(out.len(), end, "the record has the computed size");
 
         self.max_timestamp = if self.record_count == 0 { timestamp } else { self.max_timestamp.max(timestamp) };
         self.base_timestamp = base;
@@ -188,17 +207,17 @@ impl BatchBuilder {
         if self.record_count == 0 {
             return Err(BuildError::Empty);
         }
-        let records = match self.compression {
-            Compression::None => self.records,
+        let mut bytes = match self.compression {
+            Compression::None => self.bytes,
             codec => {
-                let mut out = Vec::new();
+                let mut out = vec![0; BATCH_HEADER_BYTES];
                 codec
-                    .compress(None, &self.records[..], &mut out)
+                    .compress(None, &self.bytes[BATCH_HEADER_BYTES..], &mut out)
                     .map_err(|error| BuildError::Compress(error.to_string()))?;
                 out
             }
         };
-        let size = BATCH_HEADER_BYTES + records.len();
+        let size = bytes.len();
         check_size(size)?;
         let fields = HeaderFields {
             base_offset: self.base_offset,
@@ -211,16 +230,20 @@ impl BatchBuilder {
             base_sequence: self.base_sequence,
             record_count: self.record_count,
         };
-        let mut out = BytesMut::with_capacity(size);
-        out.put_slice(&fields.encode((size - LENGTH_OVERHEAD_BYTES) as i32, &records));
-        out.put_slice(&records);
-        Ok(RecordBatch::parse(out.freeze()).expect("built with magic 2 and the right length"))
+        let (header, records) = bytes.split_at_mut(BATCH_HEADER_BYTES);
+        header.copy_from_slice(&fields.encode((size - LENGTH_OVERHEAD_BYTES) as i32, records));
+        Ok(RecordBatch::parse(bytes.into()).expect("built with magic 2 and the right length"))
     }
 }
 
 fn check_size(size: usize) -> Result<(), BuildError> {
     let limit = i32::MAX as usize;
     if size > limit { Err(BuildError::TooLarge { size, limit }) } else { Ok(()) }
+}
+
+/// The number of bytes that [`put_blob`] writes.
+fn blob_size(blob: Option<&[u8]>) -> usize {
+    blob.map_or(1, |blob| varint::size_bytes(blob.len() as i64) + blob.len())
 }
 
 fn put_blob(out: &mut Vec<u8>, blob: Option<&[u8]>) {

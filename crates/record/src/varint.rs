@@ -56,8 +56,17 @@ pub(crate) fn write_i32(out: &mut Vec<u8>, value: i32) {
     write_i64(out, i64::from(value));
 }
 
+/// The number of bytes that [`write_i64`] writes.
+pub(crate) fn size_bytes(value: i64) -> usize {
+    (zigzag(value) | 1).ilog2() as usize / 7 + 1
+}
+
+fn zigzag(value: i64) -> u64 {
+    ((value << 1) ^ (value >> 63)) as u64
+}
+
 pub(crate) fn write_i64(out: &mut Vec<u8>, value: i64) {
-    let mut raw = ((value << 1) ^ (value >> 63)) as u64;
+    let mut raw = zigzag(value);
     while raw >= 0x80 {
         out.push(raw as u8 | 0x80);
         raw >>= 7;
@@ -78,6 +87,16 @@ mod tests {
             let mut out = Vec::new();
             write_i32(&mut out, value);
             assert_eq!(out, expected, "{value}");
+        }
+    }
+
+    #[test]
+    fn size_matches_encoding() {
+        let powers = (0..63).map(|shift| 1_i64 << shift);
+        for value in powers.flat_map(|power| [power - 1, power, -power, -power - 1]).chain([i64::MIN, i64::MAX]) {
+            let mut out = Vec::new();
+            write_i64(&mut out, value);
+            assert_eq!(size_bytes(value), out.len(), "{value}");
         }
     }
 

@@ -1,5 +1,7 @@
 //! Conversion of a message to a single-record batch.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 use duolog_broker::api::messages::{
     BORN_TIME_HEADER, DELIVER_AT_HEADER, FIFO_HEADER, KEYS_HEADER, MESSAGE_ID_HEADER, STORE_TIME_HEADER, TAG_HEADER,
@@ -7,7 +9,7 @@ use duolog_broker::api::messages::{
 use duolog_broker::api::properties::{
     BORN_HOST_HEADER, ENCODING_HEADER, KIND_HEADER, PRIORITY_HEADER, STORE_HOST_HEADER, TRACE_HEADER, header_of,
 };
-use duolog_record::{BatchBuilder, RecordHeader};
+use duolog_record::BatchBuilder;
 use duolog_types::TimestampMs;
 
 use crate::common::error_codes::RequestError;
@@ -18,6 +20,12 @@ use crate::proto::{Code, Encoding, Message, SystemProperties};
 /// Maximum client clock skew. Beyond it the record gets the node's time, because retention would immediately delete
 /// records with old timestamps.
 const BORN_SKEW_MS_MAX: u64 = 60_000;
+
+/// Enough for the reserved headers of most messages and a few properties.
+const HEADERS_EXPECTED: usize = 12;
+
+/// A header's name and value.
+type Header<'a> = (Cow<'a, str>, Cow<'a, str>);
 
 /// The host and time at which a message was accepted.
 #[derive(Debug, Clone, Copy)]
@@ -38,34 +46,33 @@ pub(crate) fn to_batch(message: &Message, kind: Kind, stamp: Stamp<'_>) -> Resul
     let key = system.message_group.as_ref().or(system.keys.first());
     let mut headers = headers_of(system, kind, stamp);
     if stamp.is_log_append_time || !is_trusted {
-        headers.push(RecordHeader::text(BORN_TIME_HEADER, born.0.to_string()));
+        headers.push((BORN_TIME_HEADER.into(), born.0.to_string().into()));
     }
-    headers.extend(message.user_properties.iter().map(|(name, value)| RecordHeader {
-        key: Bytes::copy_from_slice(header_of(name).as_bytes()),
-        value: Some(Bytes::copy_from_slice(value.as_bytes())),
-    }));
+    headers.extend(message.user_properties.iter().map(|(name, value)| (header_of(name), Cow::from(value))));
+    let headers = headers.iter().map(|(name, value)| (name.as_bytes(), Some(value.as_bytes())));
     let mut builder = BatchBuilder::new();
-    let built = builder.push_with_headers(timestamp, key.map(String::as_bytes), Some(&message.body), &headers);
+    let built = builder.push_with_header_slices(timestamp, key.map(String::as_bytes), Some(&message.body), headers);
     let batch = built.map(|_| ()).and_then(|()| builder.build());
     batch.map(|batch| batch.into_bytes()).map_err(|error| RequestError::new(Code::BadRequest, error.to_string()))
 }
 
-fn headers_of(system: &SystemProperties, kind: Kind, stamp: Stamp<'_>) -> Vec<RecordHeader> {
-    let mut headers = vec![RecordHeader::text(MESSAGE_ID_HEADER, system.message_id.clone())];
-    let mut put = |name: &'static str, value: Option<String>| {
-        headers.extend(value.filter(|value| !value.is_empty()).map(|value| RecordHeader::text(name, value)));
+fn headers_of<'a>(system: &'a SystemProperties, kind: Kind, stamp: Stamp<'a>) -> Vec<Header<'a>> {
+    let mut headers: Vec<Header<'a>> = Vec::with_capacity(HEADERS_EXPECTED);
+    headers.push((MESSAGE_ID_HEADER.into(), Cow::from(&system.message_id)));
+    let mut put = |name: &'static str, value: Option<Cow<'a, str>>| {
+        headers.extend(value.filter(|value| !value.is_empty()).map(|value| (Cow::from(name), value)));
     };
-    put(TAG_HEADER, system.tag.clone());
-    put(KEYS_HEADER, Some(system.keys.join(" ")));
-    put(FIFO_HEADER, system.message_group.as_ref().map(|_| "1".to_owned()));
-    put(KIND_HEADER, (kind != Kind::Normal).then(|| kind.as_str_name().to_owned()));
-    put(DELIVER_AT_HEADER, system.delivery_timestamp.as_ref().map(|time| from_timestamp(time).0.to_string()));
-    put(PRIORITY_HEADER, system.priority.map(|priority| priority.to_string()));
-    put(BORN_HOST_HEADER, Some(system.born_host.clone()));
-    put(STORE_HOST_HEADER, Some(stamp.host.to_owned()));
-    put(STORE_TIME_HEADER, Some(stamp.now.0.to_string()));
-    put(TRACE_HEADER, system.trace_context.clone());
+    put(TAG_HEADER, system.tag.as_ref().map(Cow::from));
+    put(KEYS_HEADER, Some(system.keys.join(" ").into()));
+    put(FIFO_HEADER, system.message_group.as_ref().map(|_| "1".into()));
+    put(KIND_HEADER, (kind != Kind::Normal).then(|| kind.as_str_name().into()));
+    put(DELIVER_AT_HEADER, system.delivery_timestamp.as_ref().map(|time| from_timestamp(time).0.to_string().into()));
+    put(PRIORITY_HEADER, system.priority.map(|priority| priority.to_string().into()));
+    put(BORN_HOST_HEADER, Some(Cow::from(&system.born_host)));
+    put(STORE_HOST_HEADER, Some(stamp.host.into()));
+    put(STORE_TIME_HEADER, Some(stamp.now.0.to_string().into()));
+    put(TRACE_HEADER, system.trace_context.as_ref().map(Cow::from));
     let encoding = system.body_encoding();
-    put(ENCODING_HEADER, (encoding == Encoding::Gzip).then(|| encoding.as_str_name().to_owned()));
+    put(ENCODING_HEADER, (encoding == Encoding::Gzip).then(|| encoding.as_str_name().into()));
     headers
 }
