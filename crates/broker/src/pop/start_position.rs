@@ -36,10 +36,22 @@ pub(super) async fn queue(
     (group, located): (&GroupId, &PartitionLocation),
     deadline: Instant,
 ) -> ItemResult<QueueHandle> {
-    let partition = located.partition;
-    if let Some(queue) = service.queues(replica).find(served.term, group, partition) {
+    if let Some(queue) = service.queues(replica).find(served.term, group, located.partition) {
         return Ok(queue);
     }
+    // Boxed, because this large future would otherwise be part of every request.
+    Box::pin(open(service, replica, served, (group, located), deadline)).await
+}
+
+/// Decides the start position if the group has none, and loads the queue.
+async fn open(
+    service: &PopService,
+    replica: &Replica,
+    served: &Served,
+    (group, located): (&GroupId, &PartitionLocation),
+    deadline: Instant,
+) -> ItemResult<QueueHandle> {
+    let partition = located.partition;
     if reader::pop_cursor(&*replica.tables(), partition, group).map_err(storage)?.is_none() {
         // The group starts at its committed offset. A lagging replica would pick another offset and publish it.
         let coordinator = service.metadata.coordinating_group(&group.0)?;

@@ -128,8 +128,12 @@ async fn serve_http2<B: MessageApi>(server: ServerState<B>, incoming: mpsc::Rece
         .http2_max_header_list_size(METADATA_BYTES_MAX)
         .http2_keepalive_interval(Some(PING_INTERVAL))
         .http2_keepalive_timeout(Some(PING_TIMEOUT))
-        .add_service(Budgeted { service, budgets })
-        .serve_with_incoming_shutdown(ReceiverStream::new(incoming), stop.cancelled_owned())
+        // There is only one service, so requests need no router.
+        .serve_with_incoming_shutdown(
+            Budgeted { service, budgets },
+            ReceiverStream::new(incoming),
+            stop.cancelled_owned(),
+        )
         .await;
     if let Err(error) = served {
         tracing::error!(%error, "RocketMQ front end failed");

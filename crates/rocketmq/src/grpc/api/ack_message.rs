@@ -27,20 +27,21 @@ pub(crate) async fn handle<B: MessageApi>(
     for (place, entry) in request.entries.iter().enumerate() {
         match receipt_handle::read_receipt(&entry.receipt_handle) {
             Ok(receipt) => {
-                items.push((receipt.partition, (receipt, entry.clone())));
+                items.push((receipt.partition, (receipt, place)));
                 places.push(place);
             }
             Err(rejection) => statuses[place] = Some(rejection.status()),
         }
     }
     let deadline = context.deadline(server.retry());
-    let here = |items: Vec<(ReceiptHandle, AckMessageEntry)>| {
+    let here = |items: Vec<(ReceiptHandle, usize)>| {
         let receipts = items.into_iter().map(|(receipt, _)| receipt).collect();
         let acknowledged = server.broker.acknowledge(consumer.clone(), receipts);
         async { acknowledged.await.into_iter().map(|result| result.map_err(RequestError::from)).collect() }
     };
-    let there = |node, items: Vec<(ReceiptHandle, AckMessageEntry)>| {
-        let entries: Vec<AckMessageEntry> = items.into_iter().map(|(_, entry)| entry).collect();
+    let there = |node, items: Vec<(ReceiptHandle, usize)>| {
+        let entries: Vec<AckMessageEntry> =
+            items.into_iter().map(|(_, place)| request.entries[place].clone()).collect();
         forward(&server, &context, node, deadline, request.group.clone(), request.topic.clone(), entries)
     };
     let results = scatter(&server, &context, deadline, &items, here, there).await;

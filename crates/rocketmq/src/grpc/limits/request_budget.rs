@@ -26,13 +26,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use duolog_broker::{MemoryPermit, MemoryPool};
+use futures_util::FutureExt;
 use http_body::{Body, Frame};
 use parking_lot::Mutex;
 use tokio::time::{Instant, Sleep, sleep_until, timeout};
 use tonic::Status;
 use tonic::body::Body as TonicBody;
 use tonic::codegen::{BoxFuture, Service, http};
-use tonic::server::NamedService;
 
 use crate::config::RocketmqConfig;
 use crate::grpc::handshake::Peer;
@@ -85,10 +85,6 @@ impl Budgets {
 pub(crate) struct Budgeted<S> {
     pub(crate) service: S,
     pub(crate) budgets: Budgets,
-}
-
-impl<S: NamedService> NamedService for Budgeted<S> {
-    const NAME: &'static str = S::NAME;
 }
 
 impl<S, A> Service<http::Request<TonicBody>> for Budgeted<S>
@@ -224,6 +220,10 @@ where
             return Poll::Ready(Some(Ok(frame)));
         }
         if bytes == 0 {
+            return Poll::Ready(Some(Ok(frame)));
+        }
+        if let Some(permit) = this.budget.admit(bytes).now_or_never() {
+            this.permits.hold(permit, bytes);
             return Poll::Ready(Some(Ok(frame)));
         }
         let (budget, wait_max) = (this.budget.clone(), this.stall_max / 2);

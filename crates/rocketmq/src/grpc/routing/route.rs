@@ -104,9 +104,19 @@ where
     T: Fn(NodeId, Vec<I>) -> TF + Send + Sync,
     TF: Future<Output = Vec<Result<O, RequestError>>> + Send,
 {
+    let mut backoff = Backoff::new(context, deadline);
+    // Most requests have one item and arrive at its leader.
+    while let [(partition, item)] = items
+        && matches!(leader_of(server, context, *partition), Ok(Leader::Here))
+    {
+        let results = here(vec![item.clone()]).await;
+        let is_transient = matches!(results.first(), Some(Err(rejection)) if rejection.is_transient());
+        if !is_transient || !backoff.wait().await {
+            return results;
+        }
+    }
     let mut results: Vec<Option<Result<O, RequestError>>> = items.iter().map(|_| None).collect();
     let mut pending: Vec<usize> = (0..items.len()).collect();
-    let mut backoff = Backoff::new(context, deadline);
     loop {
         let mut led: BTreeMap<Leader, Vec<usize>> = BTreeMap::new();
         for at in pending {
@@ -123,7 +133,8 @@ where
             Leader::Here => None,
         });
         let elsewhere = elsewhere.map(|(call, places)| async move { (places, call.await) });
-        let (own_results, others) = join(own_results, join_all(elsewhere)).await;
+        // Boxed, so that the future of a request with one item stays small.
+        let (own_results, others) = Box::pin(join(own_results, join_all(elsewhere))).await;
         for (places, of_places) in std::iter::once((own, own_results)).chain(others) {
             for (at, result) in places.into_iter().zip(of_places) {
                 results[at] = Some(result);
