@@ -349,6 +349,10 @@ pub trait MessageApi: BrokerApi {
         resolution: Resolution,
     ) -> impl Future<Output = ItemResult<()>> + Send;
 
+    /// Waits until a partition that this node leads may have an unresolved half message. Until then,
+    /// [`MessageApi::due_checks`] finds nothing. Only one task may wait at a time.
+    fn wait_for_half_messages(&self) -> impl Future<Output = ()> + Send;
+
     /// Half messages that are due for a transaction check, in partitions that this node leads. An unresolved message is
     /// returned again after 10 s, or 30 s after a [recorded check](MessageApi::record_checks).
     fn due_checks(&self) -> impl Future<Output = Vec<TransactionCheck>> + Send;

@@ -28,13 +28,15 @@ use crate::replica::{Replica, Sequenced, storage};
 /// Maximum submitted references that are not yet applied.
 const SUBMITTED_MAX: usize = 1_024;
 /// Initial number of timers to read; grows if all are due.
-const PAGE: usize = 64;
+const PAGE: usize = 16;
 /// Minimum pause after a scan that submitted messages, so that those due meanwhile share one entry.
 const LINGER: Duration = Duration::from_millis(10);
 /// Backoff after a failed delivery.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
-/// Longest sleep, so that clock adjustments are noticed.
+/// Longest sleep while a message is waiting, so that clock adjustments are noticed.
 const SLEEP_MAX_MS: i64 = 1_000;
+/// Sleep while no message is waiting. A new timer ends it.
+const IDLE_SLEEP: Duration = Duration::from_secs(30);
 
 /// Runs until the broker group stops.
 pub(crate) async fn deliver(service: DeferredService, replica: Arc<Replica>) {
@@ -104,8 +106,12 @@ impl Task {
                     self.quiet_until = begun + LINGER;
                 }
                 self.service.timers(&self.replica).fall_asleep(next);
+                if next == TimestampMs(i64::MAX) {
+                    return IDLE_SLEEP;
+                }
                 let sleep_ms = next.0.saturating_sub(now().0).clamp(1, SLEEP_MAX_MS);
-                Duration::from_millis(sleep_ms.unsigned_abs())
+                let quiet = self.quiet_until.saturating_duration_since(Instant::now());
+                Duration::from_millis(sleep_ms.unsigned_abs()).max(quiet)
             }
             Err(error) => {
                 tracing::error!(broker_group = %self.replica.id(), %error, "failed to scan for delayed messages");

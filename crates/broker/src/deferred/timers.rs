@@ -78,18 +78,38 @@ pub(super) struct LowTime {
     lowest: AtomicI64,
     /// The first timer that the last scan found.
     known: Mutex<(TimestampMs, Address)>,
+    /// Notified by the first timer that is stored after a scan began.
+    first_stored: Notify,
 }
 
 impl Default for LowTime {
     fn default() -> Self {
-        Self { lowest: AtomicI64::new(i64::MIN), known: Mutex::new((TimestampMs(i64::MIN), Address::FIRST)) }
+        Self {
+            lowest: AtomicI64::new(i64::MIN),
+            known: Mutex::new((TimestampMs(i64::MIN), Address::FIRST)),
+            first_stored: Notify::new(),
+        }
     }
 }
 
 impl LowTime {
     /// Notes a new timer.
     pub(super) fn lower_to(&self, time: TimestampMs) {
-        self.lowest.fetch_min(time.0, Ordering::SeqCst);
+        if self.lowest.fetch_min(time.0, Ordering::SeqCst) == i64::MAX {
+            self.first_stored.notify_one();
+        }
+    }
+
+    /// Waits until a timer may exist: the last scan found one, or one was stored since. Only one task may wait.
+    pub(super) async fn wait_for_timer(&self) {
+        while self.is_empty() {
+            self.first_stored.notified().await;
+        }
+    }
+
+    fn is_empty(&self) -> bool {
+        let known = self.known.lock();
+        known.0 == TimestampMs(i64::MAX) && self.lowest.load(Ordering::SeqCst) == i64::MAX
     }
 
     /// Reads the first timers, passing the lower bound to `read`. The next scan covers timers stored during this one.
@@ -152,6 +172,21 @@ mod tests {
         })
         .unwrap();
         assert_eq!(scan(&low, &[5]), 5);
+    }
+
+    #[test]
+    fn waits_only_while_there_is_no_timer() {
+        let low = LowTime::default();
+        assert!(low.wait_for_timer().now_or_never().is_some(), "nothing is known before the first scan");
+        scan(&low, &[]);
+        let mut waiting = std::pin::pin!(low.wait_for_timer());
+        assert!(waiting.as_mut().now_or_never().is_none());
+        low.lower_to(TimestampMs(70));
+        assert!(waiting.now_or_never().is_some());
+        scan(&low, &[70]);
+        assert!(low.wait_for_timer().now_or_never().is_some());
+        scan(&low, &[]);
+        assert!(low.wait_for_timer().now_or_never().is_none());
     }
 
     #[test]

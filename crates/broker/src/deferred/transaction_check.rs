@@ -22,6 +22,7 @@ use duolog_state::rows::{DeferredRow, DeferredState};
 use duolog_state::{Response, reader};
 use duolog_types::{BrokerGroupId, FlushPolicy, TimestampMs};
 use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::time::timeout;
 
 use super::end_transaction::{end_deferred, locate};
@@ -56,6 +57,26 @@ struct Due {
     handle: DeferredHandle,
     row: DeferredRow,
     checks: u32,
+}
+
+/// See [`crate::api::messages::MessageApi::wait_for_half_messages`].
+pub(crate) async fn wait_for_half_messages(service: &DeferredService) {
+    let mut groups = FuturesUnordered::new();
+    for replica in service.replicas.all() {
+        groups.push(wait_in_group(service, replica));
+    }
+    groups.next().await;
+}
+
+async fn wait_in_group(service: &DeferredService, replica: &Replica) {
+    let mut serving = replica.subscribe_serving();
+    loop {
+        let is_serving = serving.borrow_and_update().is_some();
+        tokio::select! {
+            changed = serving.changed() => if changed.is_err() { return },
+            () = service.timers(replica).check_backs.wait_for_timer(), if is_serving => return,
+        }
+    }
 }
 
 /// See [`crate::api::messages::MessageApi::due_checks`].

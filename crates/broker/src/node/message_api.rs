@@ -117,6 +117,10 @@ impl MessageApi for Broker {
         deferred::end_transaction(&self.0.deferred, handle, resolution).await
     }
 
+    async fn wait_for_half_messages(&self) {
+        deferred::wait_for_half_messages(&self.0.deferred).await;
+    }
+
     async fn due_checks(&self) -> Vec<TransactionCheck> {
         deferred::due_checks(&self.0.deferred).await
     }

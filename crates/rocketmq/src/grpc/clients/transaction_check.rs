@@ -13,7 +13,7 @@ use duolog_broker::api::messages::{MessageApi, RelayRequest, TransactionCheck};
 use duolog_broker::api::properties::CHECK_TIMES;
 use duolog_types::{MessageType, NodeId};
 use prost::Message as _;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::sleep;
 
 use crate::common::convert::{RecordLocation, to_message};
 use crate::common::receipt_handle;
@@ -24,23 +24,31 @@ use crate::grpc::server_state::ServerState;
 use crate::proto::telemetry_command::Command;
 use crate::proto::{RecoverOrphanedTransactionCommand, Resource, TelemetryCommand};
 
-const INTERVAL: Duration = Duration::from_millis(500);
+/// Pause between two scans for due checks, while there are half messages.
+const CHECK_PAUSE: Duration = Duration::from_millis(500);
+/// Pause between two scans for expired clients.
+const EXPIRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// Runs until the front end stops.
 pub(crate) async fn run<B: MessageApi>(server: ServerState<B>) {
-    let mut ticks = interval(INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        tokio::select! {
-            _ = ticks.tick() => {}
-            () = server.stop.cancelled() => return,
+    let check = async {
+        loop {
+            server.broker.wait_for_half_messages().await;
+            send_due_checks(&server).await;
+            sleep(CHECK_PAUSE).await;
         }
-        server.clients.expire();
-        server.metrics.clients.set(server.clients.count() as u64);
-        tokio::select! {
-            () = send_due_checks(&server) => {}
-            () = server.stop.cancelled() => return,
+    };
+    let expire = async {
+        loop {
+            server.clients.expire();
+            server.metrics.clients.set(server.clients.count() as u64);
+            sleep(EXPIRY_PAUSE).await;
         }
+    };
+    tokio::select! {
+        () = check => {}
+        () = expire => {}
+        () = server.stop.cancelled() => {}
     }
 }
 

@@ -177,6 +177,8 @@ impl MessageApi for FakeBroker {
         Ok(())
     }
 
+    async fn wait_for_half_messages(&self) {}
+
     async fn due_checks(&self) -> Vec<TransactionCheck> {
         assert!(!self.state.lock().checks_panic, "injected panic");
         let all = std::mem::take(&mut self.state.lock().orphans);
