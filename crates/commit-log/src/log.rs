@@ -24,7 +24,8 @@ use crate::shared::{
 };
 use crate::tail::Tail;
 use crate::write::steps::LogSteps;
-use crate::write::{flusher, writer};
+use crate::write::threads::{self, Changes};
+use crate::write::writer;
 
 /// The commit log of one broker group. Cheap to clone. Dropping the last handle stops the threads without a flush, as
 /// in a crash; [`CommitLog::close`] flushes first.
@@ -106,6 +107,7 @@ impl CommitLog {
             urgency: None,
             waiting: Vec::new(),
             in_flight: InFlight::Idle,
+            is_reporting: false,
             stopped: false,
         };
         let shared = Arc::new(Shared {
@@ -114,14 +116,12 @@ impl CommitLog {
             options,
             observer,
             front: Mutex::new(front),
-            work: Condvar::new(),
+            changes: Changes::default(),
             room: Condvar::new(),
             table: RwLock::new(opened.table),
             cold: RwLock::new(opened.cold),
             naming: Mutex::new(()),
             flush: Mutex::new(flush),
-            due: Condvar::new(),
-            flush_done: Condvar::new(),
             flush_latency: LatencyHistogram::default(),
             on_change: OnceLock::new(),
         });
@@ -134,23 +134,21 @@ impl CommitLog {
             opened.flushed.position,
         );
         let mut handle = Handle { shared: shared.clone(), threads: Mutex::new(Vec::new()), steps: None };
-        if let LogDriver::Steps(start) = &shared.options.driver {
-            let steps = LogSteps::new(shared.clone(), writer);
-            start(steps.clone());
-            handle.steps = Some(steps);
-            return Ok((Self { handle: Arc::new(handle) }, recovered));
+        let steps = LogSteps::new(shared.clone(), writer);
+        match &shared.options.driver {
+            LogDriver::Steps(start) => {
+                start(steps.clone());
+                handle.steps = Some(steps);
+            }
+            LogDriver::Threads => {
+                for _ in 0..threads::THREADS {
+                    let (shared, steps) = (shared.clone(), steps.clone());
+                    let thread =
+                        thread::Builder::new().name("log".to_owned()).spawn(move || run_or_fail(&shared, &steps));
+                    handle.threads.lock().push(thread.map_err(|e| LogError::io("start a thread for", dir, e))?);
+                }
+            }
         }
-        let spawn = |name: &str, run: Box<dyn FnOnce() + Send>| {
-            let shared = handle.shared.clone();
-            thread::Builder::new()
-                .name(name.to_owned())
-                .spawn(move || run_or_fail(&shared, run))
-                .map_err(|e| LogError::io("start a thread for", dir, e))
-        };
-        let flusher = spawn("log-flusher", Box::new(move || flusher::run(&shared)))?;
-        handle.threads.lock().push(flusher);
-        let writer = spawn("log-writer", Box::new(move || writer.run()))?;
-        handle.threads.lock().push(writer);
         Ok((Self { handle: Arc::new(handle) }, recovered))
     }
 
@@ -169,7 +167,7 @@ impl CommitLog {
             return Err(LogError::TooLarge { what: "body", bytes: entry.body.len(), bytes_max: BODY_BYTES_MAX });
         }
         let shared = self.shared();
-        let bytes: u64 = entries.iter().map(|entry| record_bytes(entry.body.len())).sum();
+        let bytes = queued_bytes(&entries);
         let urgency = match entries.iter().map(|entry| entry.flush).reduce(FlushPolicy::strictest) {
             Some(FlushPolicy::Now) => FlushDeadline::Now,
             Some(FlushPolicy::WithinMs(ms)) => self.within(ms),
@@ -178,17 +176,14 @@ impl CommitLog {
         let mut front = shared.front.lock();
         loop {
             front.check_open()?;
-            if front.queue.is_empty() || front.queue_bytes + bytes <= shared.options.queue_bytes_max {
-                break;
-            }
-            if shared.options.driver.is_stepped() {
+            if front.has_room(bytes, &shared.options) {
                 break;
             }
             shared.room.wait(&mut front);
         }
         if front.space != Space::Enough && !entries.is_empty() {
             front.space = Space::Wanted;
-            shared.work.notify_all();
+            shared.wake();
             return Err(LogError::NoSpace { path: shared.dir.clone() });
         }
         let mut expected = front.next_index();
@@ -207,10 +202,16 @@ impl CommitLog {
         let ticket = front.tail.last_ticket();
         front.queue_bytes += bytes;
         front.queue.push_back(Queued { command: Command::Append { entries, ticket }, bytes, urgency, on_flushed });
-        shared.work.notify_all();
         drop(front);
         shared.wake();
         Ok(())
+    }
+
+    /// Whether an append of these entries would find room in the queue, and so would not block.
+    #[must_use]
+    pub fn has_room_for(&self, entries: &[LogEntry]) -> bool {
+        let shared = self.shared();
+        shared.front.lock().has_room(queued_bytes(entries), &shared.options)
     }
 
     /// The upper limit of any entry's flush delay, in milliseconds.
@@ -273,7 +274,6 @@ impl CommitLog {
         let bytes = record_bytes(0);
         front.queue_bytes += bytes;
         front.queue.push_back(Queued { command: Command::Truncate { from, kept }, bytes, urgency, on_flushed: None });
-        shared.work.notify_all();
         drop(front);
         shared.wake();
         Ok(())
@@ -340,7 +340,6 @@ impl CommitLog {
         let command = build(&mut front);
         front.queue_bytes += bytes;
         front.queue.push_back(Queued { command, bytes, urgency, on_flushed });
-        shared.work.notify_all();
         drop(front);
         shared.wake();
     }
@@ -401,7 +400,6 @@ impl CommitLog {
                     front.phase = Phase::Closing;
                     let on_flushed = Some(on_flushed);
                     front.queue.push_back(Queued { command, bytes: 0, urgency: FlushDeadline::Now, on_flushed });
-                    shared.work.notify_all();
                     drop(front);
                     shared.wake();
                 })
@@ -430,9 +428,13 @@ impl CommitLog {
     }
 }
 
+fn queued_bytes(entries: &[LogEntry]) -> u64 {
+    entries.iter().map(|entry| record_bytes(entry.body.len())).sum()
+}
+
 /// Fails the log if its thread panics. Otherwise writes or flushes would stall without an error.
-fn run_or_fail(shared: &Shared, run: Box<dyn FnOnce() + Send>) {
-    if panic::catch_unwind(AssertUnwindSafe(run)).is_err() {
+fn run_or_fail(shared: &Shared, steps: &LogSteps) {
+    if panic::catch_unwind(AssertUnwindSafe(|| threads::run(steps))).is_err() {
         shared.fail(&LogError::io("keep writing to", &shared.dir, io::Error::other("a commit log thread panicked")));
     }
 }

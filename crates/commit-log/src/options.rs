@@ -45,7 +45,7 @@ pub struct LogOptions {
 /// How the writer and the flusher of a log run.
 #[derive(Clone, Default)]
 pub enum LogDriver {
-    /// A thread each.
+    /// Two threads, of which either writes or flushes.
     #[default]
     Threads,
     /// The callback receives the steps when the log opens, and drives them. For simulations, which allow no

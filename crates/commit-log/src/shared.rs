@@ -28,6 +28,7 @@ use crate::files::segment::{Rows, Segment};
 use crate::options::{LogObserver, LogOptions};
 use crate::table::SegmentTable;
 use crate::tail::Tail;
+use crate::write::threads::Changes;
 
 /// Called once, when the data is flushed or the flush has failed.
 pub type FlushCallback = Box<dyn FnOnce(Result<(), LogError>) + Send>;
@@ -38,8 +39,8 @@ pub(crate) struct Shared {
     pub(crate) options: LogOptions,
     pub(crate) observer: Arc<dyn LogObserver>,
     pub(crate) front: Mutex<Front>,
-    /// The writer waits here for commands or shutdown.
-    pub(crate) work: Condvar,
+    /// Idle threads wait here.
+    pub(crate) changes: Changes,
     /// Appends wait here for the queue to shrink.
     pub(crate) room: Condvar,
     pub(crate) table: RwLock<SegmentTable>,
@@ -47,10 +48,6 @@ pub(crate) struct Shared {
     /// Held while cold files are renamed or deleted.
     pub(crate) naming: Mutex<()>,
     pub(crate) flush: Mutex<FlushState>,
-    /// The flusher waits here until a flush is due.
-    pub(crate) due: Condvar,
-    /// The writer waits here while too much is unflushed.
-    pub(crate) flush_done: Condvar,
     /// The durations of the successful flushes.
     pub(crate) flush_latency: LatencyHistogram,
     /// In a log without threads, called on every change that would wake a thread.
@@ -141,6 +138,8 @@ pub(crate) struct FlushState {
     pub(crate) urgency: Option<FlushDeadline>,
     pub(crate) waiting: Vec<FlushCallback>,
     pub(crate) in_flight: InFlight,
+    /// The result of a flush is being reported. The next flush waits, so that results are reported in order.
+    pub(crate) is_reporting: bool,
     pub(crate) stopped: bool,
 }
 
@@ -186,6 +185,11 @@ impl Front {
         }
     }
 
+    /// Whether the queue takes this many more bytes. It always does in a log without threads, which cannot wait.
+    pub(crate) fn has_room(&self, bytes: u64, options: &LogOptions) -> bool {
+        self.queue.is_empty() || self.queue_bytes + bytes <= options.queue_bytes_max || options.driver.is_stepped()
+    }
+
     /// The index that the next entry must have.
     pub(crate) fn next_index(&self) -> LogIndex {
         LogIndex(self.last.map_or(0, |(_, index)| index.0 + 1))
@@ -203,9 +207,11 @@ impl FlushState {
 }
 
 impl Shared {
+    /// Tells the driver of the steps that there is work. It looks for more work after each step by itself.
     pub(crate) fn wake(&self) {
-        if let Some(wake) = self.on_change.get() {
-            wake();
+        match self.on_change.get() {
+            Some(wake) => wake(),
+            None => self.changes.notify_one(),
         }
     }
 
@@ -224,10 +230,8 @@ impl Shared {
             flush.stopped = true;
             std::mem::take(&mut flush.waiting)
         };
-        self.work.notify_all();
         self.room.notify_all();
-        self.due.notify_all();
-        self.flush_done.notify_all();
+        self.changes.notify_all();
         self.wake();
         answer(waiting, &Err(error.clone()));
         answer(queued.into_iter().filter_map(|queued| queued.on_flushed), &Err(error.clone()));

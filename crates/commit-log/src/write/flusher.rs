@@ -1,4 +1,4 @@
-//! The flusher thread. It schedules flushes and makes all written data durable with one fdatasync.
+//! The flusher. It schedules flushes and makes all written data durable with one fdatasync.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -23,18 +23,6 @@ struct Flush {
     callbacks: Vec<FlushCallback>,
 }
 
-pub(crate) fn run(shared: &Shared) {
-    while let Some(flush) = next(shared) {
-        let began = Instant::now();
-        if let Err(error) = sync(shared, &flush) {
-            fail(shared, flush, error);
-            return;
-        }
-        shared.flush_latency.observe(began.elapsed());
-        finish(shared, flush);
-    }
-}
-
 /// A flush in flight.
 pub(crate) struct Begun(Flush);
 
@@ -43,7 +31,9 @@ pub(crate) fn step(shared: &Shared) -> Result<Begun, Step> {
     let mut state = shared.flush.lock();
     match due(shared, &state) {
         _ if state.stopped => Err(Step::Ended),
-        Some(FlushDeadline::Now) if state.in_flight == InFlight::Idle => Ok(Begun(begin(&mut state))),
+        Some(FlushDeadline::Now) if state.in_flight == InFlight::Idle && !state.is_reporting => {
+            Ok(Begun(begin(&mut state)))
+        }
         Some(FlushDeadline::Until(deadline)) => Err(Step::Wait(Some(deadline))),
         Some(FlushDeadline::Now) | None => Err(Step::Wait(None)),
     }
@@ -51,8 +41,14 @@ pub(crate) fn step(shared: &Shared) -> Result<Begun, Step> {
 
 /// Syncs the files and notifies the waiters.
 pub(crate) fn finish_step(shared: &Shared, Begun(flush): Begun) {
+    let began = Instant::now();
     match sync(shared, &flush) {
-        Ok(()) => finish(shared, flush),
+        Ok(()) => {
+            if !shared.options.driver.is_stepped() {
+                shared.flush_latency.observe(began.elapsed());
+            }
+            finish(shared, flush);
+        }
         Err(error) => fail(shared, flush, error),
     }
 }
@@ -61,23 +57,6 @@ pub(crate) fn finish_step(shared: &Shared, Begun(flush): Begun) {
 fn fail(shared: &Shared, flush: Flush, error: LogError) {
     shared.fail(&error);
     answer(flush.callbacks, &Err(error));
-}
-
-/// Waits until a flush is due and starts it. `None` when the log stops.
-fn next(shared: &Shared) -> Option<Flush> {
-    let mut state = shared.flush.lock();
-    loop {
-        if state.stopped {
-            return None;
-        }
-        match due(shared, &state) {
-            Some(FlushDeadline::Now) => return Some(begin(&mut state)),
-            Some(FlushDeadline::Until(deadline)) => {
-                shared.due.wait_until(&mut state, deadline);
-            }
-            None => shared.due.wait(&mut state),
-        }
-    }
 }
 
 /// The flush rule: flush now if a limit is reached or a deadline has passed.
@@ -92,7 +71,7 @@ fn due(shared: &Shared, state: &FlushState) -> Option<FlushDeadline> {
 }
 
 /// Whether the unflushed bytes or the waiting appends have reached their limit.
-pub(crate) fn is_full(shared: &Shared, state: &FlushState) -> bool {
+fn is_full(shared: &Shared, state: &FlushState) -> bool {
     let options = &shared.options;
     state.unflushed_bytes >= options.flush_bytes || state.waiting.len() >= options.pending_appends_max
 }
@@ -150,6 +129,7 @@ fn finish(shared: &Shared, flush: Flush) {
             InFlight::Flushing { cut, .. } => cut,
             InFlight::Idle => None,
         };
+        state.is_reporting = true;
         state.flushed = flush.target;
         state.flushed_last = cut.map_or(flush.target_last, |kept| lesser(kept, flush.target_last));
         state.flushed_last.filter(|_| cut.is_none() && state.flushed_last != before)
@@ -158,9 +138,12 @@ fn finish(shared: &Shared, flush: Flush) {
         shared.observer.flushed(term, index);
     }
     answer(flush.callbacks, &Ok(()));
-    shared.flush_done.notify_all();
-    shared.wake();
-    write_sidecars(shared, &flush.sealed);
+    shared.flush.lock().is_reporting = false;
+    if !flush.sealed.is_empty() {
+        // The next flush must not wait for the sidecars.
+        shared.wake();
+        write_sidecars(shared, &flush.sealed);
+    }
 }
 
 /// A sidecar only speeds up the next start. Without it the segment is scanned.

@@ -1,6 +1,7 @@
-//! The write path: the writer and the flusher, as threads or step by step.
+//! The write path: the writer and the flusher, on threads or step by step.
 
 pub(crate) mod flusher;
 pub(crate) mod staged;
 pub(crate) mod steps;
+pub(crate) mod threads;
 pub(crate) mod writer;

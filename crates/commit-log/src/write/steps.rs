@@ -1,4 +1,4 @@
-//! Step-by-step execution of a log without threads.
+//! The steps of the write path. The log's threads or a simulation drive them.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -42,10 +42,10 @@ impl LogSteps {
         assert!(self.0.shared.on_change.set(Box::new(wake)).is_ok(), "a log has only one driver");
     }
 
-    /// Writes the queued commands with one write.
+    /// Writes the queued commands with one write, unless another thread is writing.
     #[must_use]
     pub fn write(&self) -> Step {
-        self.0.writer.lock().step()
+        self.0.writer.try_lock().map_or(Step::Wait(None), |mut writer| writer.step())
     }
 
     /// Starts a flush of the data written so far, if one is due and none is in flight. [`LogSteps::end_flush`] makes
@@ -67,6 +67,10 @@ impl LogSteps {
         if let Some(begun) = begun {
             flusher::finish_step(&self.0.shared, begun);
         }
+    }
+
+    pub(super) fn shared(&self) -> &Shared {
+        &self.0.shared
     }
 
     /// Runs steps until no work is left.

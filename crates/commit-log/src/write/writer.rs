@@ -1,4 +1,4 @@
-//! The writer thread: takes commands in order, and writes many with one pwritev.
+//! The writer: takes commands in order, and writes many with one pwritev.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,10 +13,8 @@ use crate::files::format::{Extent, Position, RecordHeader, RecordKind, SegmentHe
 use crate::files::index_file::Row;
 use crate::files::segment::{Segment, segment_path};
 use crate::shared::{
-    Command, FlushCallback, FlushDeadline, FlushState, Front, InFlight, Phase, Queued, SealedSegment, Shared, Space,
-    answer, lesser,
+    Command, FlushCallback, FlushDeadline, Front, InFlight, Phase, Queued, SealedSegment, Shared, Space, answer, lesser,
 };
-use crate::write::flusher;
 use crate::write::staged::{RecordChain, TableChange, slices};
 use crate::write::steps::Step;
 
@@ -111,15 +109,6 @@ impl Writer {
         }
     }
 
-    pub(crate) fn run(mut self) {
-        loop {
-            let next = self.next();
-            if matches!(self.execute(next), Then::Stop) {
-                return;
-            }
-        }
-    }
-
     /// Performs one pending action, if any, without waiting.
     pub(crate) fn step(&mut self) -> Step {
         if self.is_throttled() {
@@ -145,18 +134,6 @@ impl Writer {
             answer(std::mem::take(&mut self.staged.callbacks), &Err(self.shared.failure()));
             Then::Stop
         })
-    }
-
-    fn next(&self) -> Next {
-        let shared = &*self.shared;
-        let mut front = shared.front.lock();
-        loop {
-            match self.poll(&mut front) {
-                Ok(next) => return next,
-                Err(Some(due)) => drop(shared.work.wait_until(&mut front, due)),
-                Err(None) => shared.work.wait(&mut front),
-            }
-        }
     }
 
     /// Returns the next action, or else when to poll again (`None`: only after a change).
@@ -188,10 +165,7 @@ impl Writer {
             (flush.is_clean(), flush.flushed.position)
         };
         let due = self.busy_at + idle;
-        if !is_clean {
-            // Poll instead of being notified, which would cost a wakeup per flush.
-            Err(Some(Instant::now() + idle))
-        } else if flushed <= self.recorded_flushed {
+        if !is_clean || flushed <= self.recorded_flushed {
             Err(None)
         } else if due <= Instant::now() {
             Ok(Next::Mark)
@@ -212,7 +186,7 @@ impl Writer {
 
     fn write(&mut self, commands: Vec<Queued>) -> Result<Then, LogError> {
         self.busy_at = Instant::now();
-        let flushed = self.wait_for_flusher();
+        let flushed = self.flushed();
         let mut commands = commands.into_iter();
         while let Some(queued) = commands.next() {
             if matches!(queued.command, Command::Close) {
@@ -234,26 +208,14 @@ impl Writer {
         Ok(Then::Continue)
     }
 
-    /// Waits while too many bytes are unflushed. Returns the flushed position.
-    fn wait_for_flusher(&self) -> Extent {
-        let mut flush = self.shared.flush.lock();
-        while self.exceeds_unflushed_limit(&flush) {
-            self.shared.flush_done.wait(&mut flush);
-        }
-        flush.flushed
-    }
-
     /// Whether too much is written and not flushed.
-    fn exceeds_unflushed_limit(&self, flush: &FlushState) -> bool {
+    fn is_throttled(&self) -> bool {
+        let flush = self.shared.flush.lock();
         let in_flight = match flush.in_flight {
             InFlight::Flushing { bytes, .. } => bytes,
             InFlight::Idle => 0,
         };
         !flush.stopped && flush.unflushed_bytes + in_flight > self.shared.options.unflushed_bytes_max
-    }
-
-    fn is_throttled(&self) -> bool {
-        self.exceeds_unflushed_limit(&self.shared.flush.lock())
     }
 
     fn stage_command(&mut self, command: Command, flushed: Extent) -> Result<(), LogError> {
@@ -412,13 +374,7 @@ impl Writer {
                 Vec::new()
             };
             if let Some(urgency) = staged.urgency {
-                let known = flush.urgency;
-                flush.urgency = Some(urgency.earliest(known));
-                // The flusher wakes by itself at a deadline that it already knows.
-                if flush.urgency != known || flusher::is_full(&self.shared, &flush) {
-                    self.shared.due.notify_one();
-                    self.shared.wake();
-                }
+                flush.urgency = Some(urgency.earliest(flush.urgency));
             }
             rejected
         };
