@@ -2,11 +2,11 @@
 //!
 //! ```text
 //!  propose ─▶ Raft core ─▶ LogStore ─▶ CommitLog ──▶ written ──▶ received marks ─┐
-//!                 │                        └───────▶ flushed ──▶ Raft responses ─┤──▶ Watermarks (Follow)
+//!                 │                        └───────▶ flushed ──▶ Raft responses ─┤──▶ Watermarks
 //!                 └─▶ StateMachine ─▶ ReplicatedState (applied only when flushed here)
 //! ```
 //!
-//! A node runs one [`RaftGroup`] replica per broker group, on a dedicated runtime. `docs/adr/0002-openraft.md` lists
+//! A node runs one [`RaftGroup`] replica per broker group, each on a shard thread. `docs/adr/0002-openraft.md` lists
 //! the invariants and their tests.
 //!
 //! Each folder imports only earlier ones: `util`, `model`, `transport`, `storage`, `raft`, `cluster`, `admin`, `node`,
@@ -36,7 +36,7 @@ pub use model::watermarks::{Mark, Watermarks, quorum_received_next};
 pub use node::cluster::Cluster;
 pub use node::start::lock_data_dir;
 pub use raft::cleaner::{CleanerOptions, CleanerStatus};
-pub use raft::group::{Leadership, MemberView, ProposeError, RaftGroup, outcome};
+pub use raft::group::{Leadership, MemberView, ProposalResult, ProposeError, RaftGroup, outcome};
 pub use storage::log_store::AppendListener;
 pub use storage::scrub::{ScrubCounts, ScrubOptions};
 pub use storage::state_dir::{ReplicatedState, StateFactory, StateFiles};

@@ -15,13 +15,12 @@ use crate::storage::snapshot::{self, Transfer};
 use crate::transport::client;
 use crate::transport::codec::proto;
 pub use crate::transport::hooks::{AddressOf, Hooks};
+use crate::transport::lane::Lane;
 
 /// Simulates `kill -9`: no leadership transfer, flush or clean marker. All tasks have stopped on return. The remaining
 /// threads exit when the node is dropped.
 pub fn kill(node: &Cluster) {
-    if let Some(runtime) = node.take_runtime() {
-        runtime.shutdown_timeout(Duration::from_secs(5));
-    }
+    node.take_runtimes().into_iter().for_each(|runtime| runtime.shutdown_timeout(Duration::from_secs(5)));
 }
 
 /// Sends an admin request to `node` in process.
@@ -43,6 +42,13 @@ pub async fn call_method(port: u16, tls: Option<Connector>, method: &str) -> Cod
     }
     let reply = grpc.unary(Request::new(()), path, ProstCodec::<(), ()>::default()).await;
     reply.map_or_else(|status| status.code(), |_| Code::Ok)
+}
+
+/// Opens a lane on loopback without identity metadata. Returns why it was not accepted.
+pub async fn open_lane(port: u16, tls: Option<Connector>) -> Option<String> {
+    let opened =
+        async { Lane::open(client::dial("127.0.0.1".to_owned(), port, tls).await?, &Request::new(()), 0, false).await };
+    opened.await.err().map(|error| error.to_string())
 }
 
 /// An election RPC.
@@ -74,8 +80,6 @@ pub async fn pretend(
     // A term that would depose any leader.
     let vote = proto::Vote { term: 1_000_000, node_id: shared.node_id().0, committed: true };
     let last = Some(proto::LogId { term: 1_000_000, index: 1_000_000 });
-    let append =
-        proto::AppendRequest { group: group.0, vote: Some(vote), prev: None, leader_commit: None, entries: Vec::new() };
     let ballot = proto::VoteRequest {
         group: group.0,
         vote: Some(proto::Vote { committed: false, ..vote }),
@@ -85,20 +89,25 @@ pub async fn pretend(
     let transfer = proto::TransferRequest { group: group.0, from: Some(vote), to: to.0, last };
     let propose = proto::ProposeRequest { group: group.0, command: bytes::Bytes::from_static(b"x"), flush: 0 };
     let chunk = proto::SnapshotChunk::default();
+    let mut signed = Request::new(());
+    shared.identity.sign(&mut signed, to, &view.member.incarnation);
+    for (key, value) in replaced {
+        signed.metadata_mut().insert(*key, value.parse().map_err(|_| "no metadata value")?);
+    }
+    let open_lane = async |for_heartbeats| {
+        let opened = shared.dialer.open_lane(shared.dialer.address(to, &view.member), &signed, group.0, for_heartbeats);
+        opened.await.err().map(|error| error.to_string())
+    };
     macro_rules! call {
         ($call:ident, $message:expr) => {{
-            let mut request = Request::new($message);
-            shared.identity.sign(&mut request, to, &view.member.incarnation);
-            for (key, value) in replaced {
-                request.metadata_mut().insert(*key, value.parse().map_err(|_| "no metadata value")?);
-            }
+            let request = Request::from_parts(signed.metadata().clone(), Default::default(), $message);
             let response = client.$call(request).await;
             (stringify!($call), response.err().map(|status| status.message().to_owned()))
         }};
     }
     Ok(vec![
-        call!(append, tokio_stream::iter([append.clone()])),
-        call!(heartbeat, append),
+        ("append", open_lane(false).await),
+        ("heartbeat", open_lane(true).await),
         call!(vote, ballot),
         call!(pre_vote, ballot),
         call!(transfer_leader, transfer),

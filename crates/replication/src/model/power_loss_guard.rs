@@ -13,6 +13,7 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use duolog_types::BrokerGroupId;
 use parking_lot::Mutex;
@@ -43,6 +44,8 @@ struct GuardFile {
 pub struct PowerLossGuard {
     path: PathBuf,
     boot_id: Option<String>,
+    /// Whether the file on disk says `exposed`. Shards read it, and must not wait for a write of the file.
+    is_exposed: AtomicBool,
     file: Mutex<GuardFile>,
 }
 
@@ -80,7 +83,7 @@ impl PowerLossGuard {
         if is_marked {
             std::fs::remove_file(&marker)?;
         }
-        Ok(Self { path, boot_id, file: Mutex::new(file) })
+        Ok(Self { path, boot_id, is_exposed: AtomicBool::new(file.exposed), file: Mutex::new(file) })
     }
 
     /// The current boot id, or a placeholder if it is unreadable.
@@ -104,7 +107,7 @@ impl PowerLossGuard {
     /// Whether the node has acknowledged, or is about to acknowledge, an unflushed entry.
     #[must_use]
     pub fn is_exposed(&self) -> bool {
-        self.file.lock().exposed
+        self.is_exposed.load(Ordering::Acquire)
     }
 
     /// Must be called before the node acknowledges an unflushed entry.
@@ -113,12 +116,13 @@ impl PowerLossGuard {
     /// The file cannot be written. The entry must not be acknowledged.
     pub fn expose(&self) -> std::io::Result<()> {
         let mut file = self.file.lock();
-        if file.exposed {
+        if self.is_exposed() {
             return Ok(());
         }
         let next = GuardFile { exposed: true, ..file.clone() };
         files::write_json(&self.path, &next)?;
         *file = next;
+        self.is_exposed.store(true, Ordering::Release);
         Ok(())
     }
 

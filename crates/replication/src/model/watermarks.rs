@@ -42,10 +42,9 @@ pub struct Mark {
 /// There is more than one configuration during a membership change. Learners do not count.
 pub(crate) fn quorum_of<T: Ord + Copy + Default>(configurations: &[BTreeSet<u64>], reached: impl Fn(u64) -> T) -> T {
     let of_voters = |voters: &BTreeSet<u64>| {
-        let mut values: Vec<T> = voters.iter().map(|id| reached(*id)).collect();
-        values.sort_unstable_by(|a, b| b.cmp(a));
-        // The smallest value of the majority: with three voters, the second largest.
-        values.get(voters.len() / 2).copied().unwrap_or_default()
+        let values = || voters.iter().map(|id| reached(*id));
+        let has_majority = |value: &T| values().filter(|other| other >= value).count() > voters.len() / 2;
+        values().filter(has_majority).max().unwrap_or_default()
     };
     configurations.iter().map(of_voters).min().unwrap_or_default()
 }

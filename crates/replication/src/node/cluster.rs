@@ -10,7 +10,7 @@ use bytes::Bytes;
 use duolog_types::{Action, BrokerGroupId, FlushPolicy, LogIndex, NodeId, Session, Term};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use tokio::runtime::Runtime;
+use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::{mpsc, watch};
 
 use crate::admin::{self, AdminReply, AdminRequest, GroupStatus};
@@ -22,6 +22,7 @@ use crate::model::power_loss_guard::PowerLossGuard;
 use crate::model::type_config::{CommandResponse, Member};
 use crate::node::start;
 use crate::raft::group::{ProposeError, RaftGroup};
+use crate::raft::shards::Shards;
 use crate::storage::log_store::AppendListener;
 use crate::storage::state_dir::StateFactory;
 use crate::transport::codec;
@@ -32,7 +33,8 @@ use crate::util::tasks::Tasks;
 /// The replication layer of one node.
 pub struct Cluster {
     pub(crate) shared: Arc<Shared>,
-    runtime: Mutex<Option<Runtime>>,
+    /// The control runtime, and then those of the shards. Empty in a simulation, and after a stop.
+    runtimes: Mutex<Vec<Runtime>>,
     _lock: File,
 }
 
@@ -60,15 +62,14 @@ impl Cluster {
         tap: impl Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
         hooks: Hooks,
     ) -> Result<Self, StartError> {
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(2)
-            .thread_name("raft")
-            .enable_all()
-            .build()
-            .map_err(context("failed to start the Raft runtime"))?;
-        let cluster = runtime.block_on(Self::join_here(options, factory, tap, hooks))?;
-        *cluster.runtime.lock() = Some(runtime);
-        Ok(cluster)
+        let failed = || context("failed to start the Raft threads");
+        let control = Builder::new_multi_thread().worker_threads(2).thread_name("control").enable_all().build();
+        let control = control.map_err(failed())?;
+        let mut runtimes = Shards::start_runtimes(options.broker_groups).map_err(failed())?;
+        let shards = Shards::on(runtimes.iter().map(|runtime| runtime.handle().clone()));
+        let (shared, lock) = control.block_on(start::start(options, factory, tap, hooks, shards))?;
+        runtimes.insert(0, control);
+        Ok(Self { shared, runtimes: Mutex::new(runtimes), _lock: lock })
     }
 
     /// Like [`Cluster::start`], but on the caller's runtime, for single-threaded simulations.
@@ -82,12 +83,12 @@ impl Cluster {
         tap: impl Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
         hooks: Hooks,
     ) -> Result<Self, StartError> {
-        let (shared, lock) = start::start(options, factory, tap, hooks).await?;
-        Ok(Self { shared, runtime: Mutex::new(None), _lock: lock })
+        let (shared, lock) = start::start(options, factory, tap, hooks, Shards::on([Handle::current()])).await?;
+        Ok(Self { shared, runtimes: Mutex::default(), _lock: lock })
     }
 
-    pub(crate) fn take_runtime(&self) -> Option<Runtime> {
-        self.runtime.lock().take()
+    pub(crate) fn take_runtimes(&self) -> Vec<Runtime> {
+        std::mem::take(&mut self.runtimes.lock())
     }
 
     /// The node's identity.
@@ -310,11 +311,12 @@ impl Cluster {
     /// # Errors
     /// A flush failed. The next start is treated as a start after a crash.
     pub fn stop(&self) -> io::Result<()> {
-        let Some(runtime) = self.take_runtime() else { return Ok(()) };
+        let runtimes = self.take_runtimes();
+        let Some(runtime) = runtimes.first() else { return Ok(()) };
         self.shared.drain.stop();
         runtime.block_on(stop_notice::send(&self.shared));
         let result = runtime.block_on(self.stop_here());
-        runtime.shutdown_timeout(Duration::from_secs(2));
+        runtimes.into_iter().for_each(|runtime| runtime.shutdown_timeout(Duration::from_secs(2)));
         result
     }
 
@@ -335,8 +337,6 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        if let Some(runtime) = self.take_runtime() {
-            runtime.shutdown_background();
-        }
+        self.take_runtimes().into_iter().for_each(Runtime::shutdown_background);
     }
 }

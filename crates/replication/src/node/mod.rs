@@ -1,6 +1,8 @@
 //! A node's replication layer: its public handle, its start and its gRPC server.
 
+mod checks;
 pub(crate) mod cluster;
+mod lanes;
 pub(crate) mod permissions;
 pub(crate) mod service;
 pub(crate) mod start;

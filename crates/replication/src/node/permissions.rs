@@ -22,9 +22,10 @@ enum Permission {
 
 fn permission(method: &str) -> Option<Permission> {
     match method {
-        "Append" | "Heartbeat" | "Vote" | "PreVote" | "TransferLeader" | "InstallSnapshot" | "FetchState"
-        | "ReplicaStatus" | "ReadEntry" | "ReadBatches" | "Call" | "CallNode" | "Propose" | "Relay" | "Probe"
-        | "Adopt" | "AnnounceStop" => Some(Permission::Nodes),
+        "Vote" | "PreVote" | "TransferLeader" | "InstallSnapshot" | "FetchState" | "ReplicaStatus" | "ReadEntry"
+        | "ReadBatches" | "Call" | "CallNode" | "Propose" | "Relay" | "Probe" | "Adopt" | "AnnounceStop" => {
+            Some(Permission::Nodes)
+        }
         "Admin" => Some(Permission::PerAdminRequest),
         _ => None,
     }
@@ -35,12 +36,18 @@ fn check(session: Option<&Session>, path: &str) -> Result<(), Status> {
     let method = path.rsplit('/').next().unwrap_or_default();
     match permission(method) {
         None => Err(Status::unimplemented("no such method")),
-        Some(Permission::Nodes) if session.principal != Principal::Node => {
-            audit::decision(session, Action::on_cluster(AclOperation::ClusterAction), method, false);
-            Err(Status::permission_denied(format!("{method} requires a node certificate")))
-        }
-        Some(Permission::Nodes | Permission::PerAdminRequest) => Ok(()),
+        Some(Permission::Nodes) => require_node(session, method),
+        Some(Permission::PerAdminRequest) => Ok(()),
     }
+}
+
+/// Rejects the holder of a user certificate, and writes the audit log.
+pub(crate) fn require_node(session: &Session, method: &str) -> Result<(), Status> {
+    if session.principal == Principal::Node {
+        return Ok(());
+    }
+    audit::decision(session, Action::on_cluster(AclOperation::ClusterAction), method, false);
+    Err(Status::permission_denied(format!("{method} requires a node certificate")))
 }
 
 /// A service that rejects callers without the method's permission.

@@ -4,30 +4,25 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::stream::FuturesOrdered;
-use futures_util::{FutureExt, Stream, StreamExt};
+use futures_util::{Stream, StreamExt};
 use openraft::Snapshot;
-use openraft::raft::{AppendEntriesResponse, VoteRequest};
-use tokio::sync::{mpsc, oneshot};
+use openraft::raft::VoteRequest;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use duolog_types::{BrokerGroupId, LogIndex, NodeId};
 
 use crate::cluster::{Shared, StartError};
-use crate::model::identity::{Caller, verify_member};
-use crate::model::type_config::{RaftVote, TypeConfig};
+use crate::model::identity::Caller;
+use crate::model::type_config::TypeConfig;
 use crate::model::watermarks::Mark;
 use crate::node::permissions::{self, Guarded};
+use crate::node::{checks, lanes};
 use crate::raft::group::{ProposeError, RaftGroup};
 use crate::storage::snapshot::{self, Scratch, SnapshotHandle};
 use crate::transport::codec::{self, proto};
 use crate::transport::{connector, tls};
 use crate::util::blocking::blocking;
-use crate::util::disk_space::DiskState;
-
-/// Maximum bytes of in-flight appends per stream. Further requests wait in the connection.
-const IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
 
 /// Largest request from a user certificate.
 const USER_REQUEST_BYTES_MAX: usize = 64 << 10;
@@ -43,25 +38,13 @@ const PING_TIMEOUT: Duration = Duration::from_secs(20);
 /// The gRPC service of a node.
 pub(crate) struct ClusterService(pub(crate) Arc<Shared>);
 
-type AppendResult = Result<(AppendEntriesResponse<TypeConfig>, usize), Status>;
-
 impl ClusterService {
     fn group(&self, id: u32) -> Result<Arc<RaftGroup>, Status> {
-        self.0.group(BrokerGroupId(id)).ok_or_else(|| {
-            Status::not_found(format!("this node has no broker group {id}; check broker_groups in node.toml"))
-        })
+        checks::find_group(&self.0, id)
     }
 
-    /// Checks the caller's identity against the local membership.
     fn verify<T>(&self, request: &Request<T>) -> Result<Caller, Status> {
-        let caller = self.0.identity.verify(request.metadata())?;
-        let known = self.0.known_incarnation(caller.node_id);
-        verify_member(&caller, known.as_deref())?;
-        if known.is_none() && self.0.retired_nodes().contains(&caller.node_id) {
-            let left = format!("node {} was removed from the cluster, and node ids cannot be reused", caller.node_id);
-            return Err(Status::failed_precondition(left));
-        }
-        Ok(caller)
+        checks::verify_caller(&self.0, request.metadata())
     }
 
     /// Rejects votes while the node may have lost acknowledged entries, or a lease from before its restart may be
@@ -79,7 +62,7 @@ impl ClusterService {
     }
 }
 
-/// Starts the gRPC server.
+/// Starts the gRPC server, and accepts lanes on its port.
 ///
 /// # Errors
 /// The address cannot be bound.
@@ -91,6 +74,7 @@ pub(crate) async fn listen(shared: Arc<Shared>) -> Result<(), StartError> {
         (None, None) => connector::listen_tcp(address).await,
     };
     let incoming = incoming.map_err(|source| StartError::Listen { address, source })?;
+    let incoming = lanes::divert(shared.clone(), incoming);
     let (tasks, has_tls) = (shared.tasks.clone(), shared.options.tls.is_some());
     let service = proto::cluster_server::ClusterServer::new(ClusterService(shared))
         .max_decoding_message_size(codec::MESSAGE_BYTES_MAX)
@@ -120,179 +104,8 @@ pub(crate) async fn listen(shared: Arc<Shared>) -> Result<(), StartError> {
     Ok(())
 }
 
-/// Handles the requests of one append stream in order, and sends *received* marks as the log is written.
-async fn follow(
-    shared: Arc<Shared>,
-    group: Arc<RaftGroup>,
-    mut first: Option<proto::AppendRequest>,
-    mut inbound: Streaming<proto::AppendRequest>,
-    replies: mpsc::Sender<Result<proto::AppendReply, Status>>,
-) {
-    let send_marks = !shared.drop_received_marks;
-    let mut pending: FuturesOrdered<Pin<Box<dyn Future<Output = AppendResult> + Send>>> = FuturesOrdered::new();
-    let mut pending_bytes = 0_usize;
-    let mut written = group.progress.written.clone();
-    // A new stream begins with the current mark.
-    written.mark_changed();
-    loop {
-        let reply = tokio::select! {
-            biased;
-            changed = written.changed(), if send_marks => {
-                if changed.is_err() {
-                    return;
-                }
-                let mark = *written.borrow_and_update();
-                let Some(mark) = mark else { continue };
-                Ok(proto::append_reply::Kind::Received(proto::LogId { term: mark.term, index: mark.index }))
-            }
-            Some(answer) = pending.next(), if !pending.is_empty() => answer.map(|(response, bytes)| {
-                pending_bytes -= bytes;
-                proto::append_reply::Kind::Answer(encode_response(&shared, &response))
-            }),
-            request = next_request(&mut first, &mut inbound), if pending_bytes < IN_FLIGHT_BYTES_MAX => match request {
-                Ok(Some(request)) => {
-                    let bytes: usize = request.entries.iter().map(|entry| entry.body.len()).sum();
-                    pending_bytes += bytes;
-                    match check_space_for(&shared, &request).and_then(|()| accept(&group, request, bytes)) {
-                        Ok(answer) => {
-                            pending.push_back(answer);
-                            continue;
-                        }
-                        Err(status) => Err(status),
-                    }
-                }
-                // The leader has closed the stream. Its entries may still be flushing.
-                Ok(None) if pending.is_empty() => return,
-                Ok(None) => {
-                    while let Some(answer) = pending.next().await {
-                        let reply = answer.map(|(response, _)| proto::AppendReply {
-                            kind: Some(proto::append_reply::Kind::Answer(encode_response(&shared, &response))),
-                        });
-                        if replies.send(reply).await.is_err() {
-                            return;
-                        }
-                    }
-                    return;
-                }
-                Err(_) => return,
-            },
-        };
-        let failed = reply.is_err();
-        let reply = reply.map(|kind| proto::AppendReply { kind: Some(kind) });
-        if replies.send(reply).await.is_err() || failed {
-            return;
-        }
-    }
-}
-
-async fn next_request(
-    first: &mut Option<proto::AppendRequest>,
-    inbound: &mut Streaming<proto::AppendRequest>,
-) -> Result<Option<proto::AppendRequest>, Status> {
-    match first.take() {
-        Some(request) => Ok(Some(request)),
-        None => inbound.message().await,
-    }
-}
-
-/// Rejects entries and snapshots before the disk is full. The leader retries, and the other replicas continue.
-fn check_disk_space(shared: &Shared) -> Result<(), Status> {
-    match shared.disk_space().state {
-        DiskState::Exhausted => Err(Status::resource_exhausted("the disk of this node is full")),
-        DiskState::ReadOnly | DiskState::Writable => Ok(()),
-    }
-}
-
-fn encode_response(shared: &Shared, response: &AppendEntriesResponse<TypeConfig>) -> proto::AppendAnswer {
-    proto::AppendAnswer { refuses_entries: check_disk_space(shared).is_err(), ..codec::response_to_wire(response) }
-}
-
-fn check_space_for(shared: &Shared, request: &proto::AppendRequest) -> Result<(), Status> {
-    if request.entries.is_empty() { Ok(()) } else { check_disk_space(shared) }
-}
-
-/// Submits a request to Raft immediately, to preserve the order. The response follows the flush.
-fn accept(
-    group: &Arc<RaftGroup>,
-    request: proto::AppendRequest,
-    bytes: usize,
-) -> Result<Pin<Box<dyn Future<Output = AppendResult> + Send>>, Status> {
-    let request = codec::append_from_wire(request)?;
-    let raft = group.raft.clone();
-    let mut reply = Box::pin(async move {
-        match raft.append_entries(request).await {
-            Ok(response) => Ok((response, bytes)),
-            Err(error) => Err(Status::unavailable(error.to_string())),
-        }
-    });
-    // The first poll puts the request into the core's queue.
-    match reply.as_mut().now_or_never() {
-        Some(done) => Ok(Box::pin(std::future::ready(done))),
-        None => Ok(reply),
-    }
-}
-
-/// Waits until the Raft core has processed all earlier messages. Returns whether it follows the leader of `vote`.
-async fn processed_under(group: &RaftGroup, vote: RaftVote) -> bool {
-    let (sender, receiver) = oneshot::channel();
-    // The core flushes a vote before it handles the next message.
-    let look = move |state: &openraft::RaftState<TypeConfig>| {
-        // The receiver is dropped if Raft's own response came first.
-        let _ = sender.send(*state.vote_ref() == vote);
-    };
-    group.raft.external_request(look).await.is_ok() && receiver.await.unwrap_or(false)
-}
-
 #[tonic::async_trait]
 impl proto::cluster_server::Cluster for ClusterService {
-    type AppendStream = Pin<Box<dyn Stream<Item = Result<proto::AppendReply, Status>> + Send>>;
-
-    async fn append(
-        &self,
-        request: Request<Streaming<proto::AppendRequest>>,
-    ) -> Result<Response<Self::AppendStream>, Status> {
-        self.verify(&request)?;
-        // Reject the whole stream, because a leader retries individually rejected requests without backoff.
-        check_disk_space(&self.0)?;
-        let shared = self.0.clone();
-        let mut inbound = request.into_inner();
-        let (replies, stream) = mpsc::channel(64);
-        self.0.tasks.spawn("append-stream", None, async move {
-            let Ok(Some(first)) = inbound.message().await else { return };
-            match shared.group(BrokerGroupId(first.group)) {
-                Some(group) => follow(shared.clone(), group, Some(first), inbound, replies).await,
-                None => {
-                    // The caller may have disconnected.
-                    let _ = replies.send(Err(Status::not_found(format!("no broker group {}", first.group)))).await;
-                }
-            }
-        });
-        Ok(Response::new(Box::pin(ReceiverStream::new(stream))))
-    }
-
-    /// Responds as soon as the core has processed the heartbeat, so that a slow disk does not look like a dead node.
-    /// Rejections come from Raft.
-    async fn heartbeat(&self, request: Request<proto::AppendRequest>) -> Result<Response<proto::AppendAnswer>, Status> {
-        self.verify(&request)?;
-        let request = request.into_inner();
-        let group = self.group(request.group)?;
-        let request = codec::append_from_wire(request)?;
-        let vote = request.vote;
-        let real = group.raft.append_entries(request);
-        tokio::pin!(real);
-        let early = async {
-            if !processed_under(&group, vote).await {
-                std::future::pending::<()>().await;
-            }
-        };
-        let response = tokio::select! {
-            biased;
-            response = &mut real => response.map_err(|error| Status::unavailable(error.to_string()))?,
-            () = early => AppendEntriesResponse::Success,
-        };
-        Ok(Response::new(encode_response(&self.0, &response)))
-    }
-
     async fn vote(&self, request: Request<proto::VoteRequest>) -> Result<Response<proto::VoteReply>, Status> {
         self.verify(&request)?;
         let group = self.group(request.get_ref().group)?;
@@ -340,7 +153,7 @@ impl proto::cluster_server::Cluster for ClusterService {
         let scratch = self.0.group_dir(group.id()).join("snapshot");
         let shared = self.0.clone();
         // Checked for every chunk, because the disk may fill up during a large transfer.
-        let stream = stream.map(move |chunk| check_disk_space(&shared).and(chunk));
+        let stream = stream.map(move |chunk| checks::check_disk_space(&shared).and(chunk));
         let arrived = snapshot::receive(header, stream, &scratch, group.log()).await?;
         let snapshot = Snapshot { meta: arrived.meta, snapshot: SnapshotHandle::Received(Scratch(arrived.dir)) };
         let installed = group.raft.install_full_snapshot(arrived.vote, snapshot).await;

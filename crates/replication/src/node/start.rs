@@ -22,7 +22,8 @@ use crate::model::power_loss_guard::PowerLossGuard;
 use crate::node::service;
 use crate::raft::cleaner::{self, Cleaner};
 use crate::raft::group::{GroupOptions, RaftGroup};
-use crate::raft::log_recovery;
+use crate::raft::shards::Shards;
+use crate::raft::{heartbeat, log_recovery};
 use crate::storage::log_store::AppendListener;
 use crate::storage::scrub::ScrubOptions;
 use crate::storage::state_dir::StateFactory;
@@ -53,12 +54,13 @@ pub fn lock_data_dir(data_dir: &Path) -> Result<File, StartError> {
     }
 }
 
-/// Starts the node on the current runtime. Returns its shared state and the lock on its data directory.
+/// Starts the node with the current runtime as its control runtime. Returns its shared state and the lock on its data directory.
 pub(crate) async fn start(
     options: ClusterOptions,
     factory: Arc<dyn StateFactory>,
     tap: impl Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
     hooks: Hooks,
+    shards: Shards,
 ) -> Result<(Arc<Shared>, File), StartError> {
     if !options.nodes.iter().any(|node| node.id == options.node_id) {
         return Err(StartError::NotListed(options.node_id));
@@ -84,7 +86,7 @@ pub(crate) async fn start(
     let configured = others.map(|node| (node.host.clone(), node.grpc_port)).collect();
     let connector = options.tls.as_ref().map(|tls| tls.connector.clone());
     let dialer = Arc::new(Dialer::new(hooks.clone(), connector, configured));
-    let groups = recover(&options, &ids, node, factory, tap, (&hooks, &dialer), &tasks).await?;
+    let groups = recover(&options, &ids, node, factory, tap, (&hooks, &dialer, &shards), &tasks).await?;
     tasks.spawn("disk-space-watcher", None, watcher.run(space_tx));
     let had_data = groups.values().any(|group| group.log().vote().is_some() || group.log().last().is_some());
     let shared = Arc::new(Shared {
@@ -108,9 +110,13 @@ pub(crate) async fn start(
         tasks: tasks.clone(),
         options,
     });
+    let epoch = tokio::time::Instant::now();
     // Start the Raft cores before accepting RPCs.
     for group in shared.groups.values() {
+        let on_shard = group.shard.enter();
         group.raft.run();
+        drop(on_shard);
+        group.spawn("heartbeat", heartbeat::run(group.clone(), epoch, shared.options.times));
         let id = Some(group.id());
         tasks.spawn("log-failure-watcher", id, watch_failure(tasks.clone(), group.clone()));
         tasks.spawn("raft-core-watcher", id, watch_core(tasks.clone(), group.clone()));
@@ -134,7 +140,7 @@ async fn recover(
     (identity, guard, disk_space): (Arc<Identity>, Arc<PowerLossGuard>, watch::Receiver<DiskSpace>),
     factory: Arc<dyn StateFactory>,
     tap: impl Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
-    (hooks, dialer): (&Hooks, &Arc<Dialer>),
+    (hooks, dialer, shards): (&Hooks, &Arc<Dialer>, &Shards),
     tasks: &Tasks,
 ) -> Result<BTreeMap<BrokerGroupId, Arc<RaftGroup>>, StartError> {
     let nodes = member_cache::nodes_to_probe(options);
@@ -163,6 +169,7 @@ async fn recover(
                 ..options.scrub
             },
             cleaner: Cleaner::new(options.cleaner, disk_space.clone(), Arc::clone(&cleaning_turn)),
+            shard: shards.of(id),
         };
         let opened = tokio::spawn(async move {
             let group = RaftGroup::open(&dir, group_options).await;

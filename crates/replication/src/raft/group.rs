@@ -32,6 +32,7 @@ use crate::raft::network::{GroupNetwork, PeerFactory};
 use crate::raft::progress::ProgressTracker;
 use crate::raft::repair_source::Peers;
 use crate::raft::scrubber::Scrubber;
+use crate::raft::shards::Shard;
 use crate::raft::{heartbeat, log_recovery, state_recovery};
 use crate::storage::copy::{BatchSources, LiveBatches};
 use crate::storage::log_store::{AppendListener, LogProgress, LogStore, ProgressObserver};
@@ -49,6 +50,9 @@ const PURGE_TIMEOUT: Duration = Duration::from_secs(30);
 const PURGE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(crate) type GroupRaft = Raft<TypeConfig, StateMachine>;
+
+/// How a proposal ended; see [`outcome`].
+pub type ProposalResult = ClientWriteResult<TypeConfig>;
 
 /// This node's view of a broker group's leadership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -105,6 +109,7 @@ pub(crate) struct GroupOptions {
     pub(crate) nodes: Vec<(NodeId, Member)>,
     pub(crate) scrub: ScrubOptions,
     pub(crate) cleaner: Cleaner,
+    pub(crate) shard: Shard,
 }
 
 /// A replica of a broker group on this node.
@@ -112,6 +117,7 @@ pub struct RaftGroup {
     id: BrokerGroupId,
     node_id: NodeId,
     tasks: Tasks,
+    pub(crate) shard: tokio::runtime::Handle,
     pub(crate) raft: GroupRaft,
     log: CommitLog,
     pub(crate) progress: LogProgress,
@@ -119,6 +125,8 @@ pub struct RaftGroup {
     pub(crate) guard: Arc<PowerLossGuard>,
     pub(crate) lease: Arc<Lease>,
     pub(crate) lease_length: Duration,
+    /// When the Raft core last accepted a heartbeat.
+    pub(crate) leader_heard_at: Mutex<Option<tokio::time::Instant>>,
     pub(crate) watermarks: watch::Receiver<Watermarks>,
     marks: Arc<ReceivedMarks>,
     pub(crate) leadership: watch::Receiver<Leadership>,
@@ -216,6 +224,7 @@ impl RaftGroup {
             snapshots: cell.clone(),
             sources: sources.clone(),
             dialer: options.dialer.clone(),
+            heartbeat_lanes: options.shard.heartbeat_lanes.clone(),
             purging: purging.clone(),
         });
         let scrubber = Scrubber::new(options.id, cell.clone(), peers.clone(), scrub.clone());
@@ -223,15 +232,11 @@ impl RaftGroup {
         let config = raft_config(&options.cluster_name, options.times, &options.hooks).map_err(io::Error::other)?;
         let state_machine = StateMachine::new(cell.clone(), progress.clone(), options.hooks.injected_bugs);
         options.tasks.spawn("state-flusher", Some(options.id), state_machine.flusher());
-        let raft = Raft::build(
-            options.node_id.0,
-            Arc::new(config),
-            PeerFactory(network),
-            LogStore::new(log.clone(), options.tap, options.guard.clone(), scrub.clone()),
-            state_machine,
-        )
-        .await
-        .map_err(io::Error::other)?;
+        let log_store = LogStore::new(log.clone(), observer, options.tap, options.guard.clone(), scrub.clone());
+        let shard = options.shard.runtime;
+        // openraft spawns the task that applies entries on the runtime that builds it.
+        let building = Raft::build(options.node_id.0, Arc::new(config), PeerFactory(network), log_store, state_machine);
+        let raft = shard.spawn(building).await?.map_err(io::Error::other)?;
         let (watermarks_tx, watermarks) = watch::channel(Watermarks::default());
         let (leadership_tx, leadership) = watch::channel(Leadership::default());
         let tracker = ProgressTracker {
@@ -244,15 +249,13 @@ impl RaftGroup {
             leadership: leadership_tx,
             injected_bugs: options.hooks.injected_bugs,
         };
-        options.tasks.spawn("progress-tracker", Some(options.id), tracker.run());
-        let interval = Duration::from_millis(options.times.heartbeat_interval_ms);
-        options.tasks.spawn("heartbeat", Some(options.id), heartbeat::beat(raft.clone(), leadership.clone(), interval));
         let (caught_up_tx, caught_up) = watch::channel(false);
         options.tasks.spawn("recovery-watcher", Some(options.id), watch_recovery(raft.clone(), caught_up_tx));
         let group = Arc::new(Self {
             id: options.id,
             node_id: options.node_id,
             tasks: options.tasks,
+            shard,
             raft,
             log,
             progress,
@@ -260,6 +263,7 @@ impl RaftGroup {
             guard: options.guard,
             lease,
             lease_length: Duration::from_millis(options.times.election_timeout_min_ms),
+            leader_heard_at: Mutex::default(),
             watermarks,
             marks,
             leadership,
@@ -279,7 +283,15 @@ impl RaftGroup {
         });
         // This is the only writer.
         let _ = group.peers.group.set(Arc::downgrade(&group));
+        group.spawn("progress-tracker", tracker.run());
         Ok(group)
+    }
+
+    /// Spawns a supervised task on this group's shard; see [`Tasks::spawn`]. The task must never block, because the
+    /// shard's thread also serves heartbeats.
+    pub fn spawn(&self, name: &'static str, future: impl Future<Output = ()> + Send + 'static) {
+        let _shard = self.shard.enter();
+        self.tasks.spawn(name, Some(self.id), future);
     }
 
     /// Reports a fatal error, which stops the node. Only the first reason is kept.
@@ -335,7 +347,8 @@ impl RaftGroup {
         &self.recovered
     }
 
-    /// Watches the four watermarks; zero while this node does not lead.
+    /// Watches the four watermarks; zero while this node does not lead. For entries that are flushed at once and
+    /// acknowledged only when committed, `appended` and `received` may move as late as the flush.
     #[must_use]
     pub fn watermarks(&self) -> watch::Receiver<Watermarks> {
         self.watermarks.clone()
@@ -507,7 +520,7 @@ impl RaftGroup {
         &self,
         term: Term,
         proposal: Proposal,
-    ) -> Result<oneshot::Receiver<ClientWriteResult<TypeConfig>>, ProposeError> {
+    ) -> Result<oneshot::Receiver<ProposalResult>, ProposeError> {
         let (responder, receiver) = ProgressResponder::complete_only();
         self.raft
             .write(proposal)
@@ -636,7 +649,7 @@ fn members_of(raft: &GroupRaft) -> Vec<MemberView> {
 ///
 /// # Errors
 /// See [`ProposeError`].
-pub fn outcome(result: ClientWriteResult<TypeConfig>) -> Result<(LogIndex, CommandResponse), ProposeError> {
+pub fn outcome(result: ProposalResult) -> Result<(LogIndex, CommandResponse), ProposeError> {
     match result {
         Ok(response) => Ok((LogIndex(response.log_id.index), response.data)),
         Err(ClientWriteError::ForwardToLeader(forward)) => Err(ProposeError::NotLeader {

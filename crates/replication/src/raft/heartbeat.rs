@@ -1,26 +1,45 @@
-//! Leader heartbeat timer.
+//! The timer of a replica: it triggers the leader's heartbeats, and pauses openraft's ticks.
 //!
 //! openraft uses its heartbeat interval as the response timeout, and a leader without responses soon rejects proposals.
 //! On a high-latency link an idle broker group would then stall permanently: followers still receive the heartbeats, so
 //! none starts an election. openraft's interval is therefore set to the timeout, and this module triggers the
 //! heartbeats.
+//!
+//! openraft's ticks only check the election timeout, and each one wakes the shard. They are paused on the leader, and on
+//! a follower that has heard from its leader within the minimum election timeout. No election is due before that time.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep_until};
 
 use crate::model::raft_times::RaftTimes;
-use crate::raft::group::{GroupRaft, Leadership};
+use crate::raft::group::RaftGroup;
 
 /// Heartbeat response timeout, in milliseconds: half a lease.
 pub(crate) fn timeout_ms(times: RaftTimes) -> u64 {
     times.election_timeout_min_ms / 2
 }
 
-/// Sends heartbeats while this node is the leader. Returns when the Raft core stops.
-pub(crate) async fn beat(raft: GroupRaft, mut leadership: watch::Receiver<Leadership>, interval: Duration) {
-    while leadership.wait_for(|now| now.is_self).await.is_ok() && raft.trigger().heartbeat().await.is_ok() {
-        sleep(interval).await;
+/// Runs until the Raft core stops. The groups of a node share `epoch`, so that their timers expire together.
+pub(crate) async fn run(group: Arc<RaftGroup>, epoch: Instant, times: RaftTimes) {
+    let interval = Duration::from_millis(times.heartbeat_interval_ms.max(1));
+    let (mut leadership, mut is_ticking) = (group.leadership(), true);
+    loop {
+        let is_leader = leadership.borrow_and_update().is_self;
+        if is_leader && group.raft.trigger().heartbeat().await.is_err() {
+            return;
+        }
+        let has_leader = is_leader || group.leader_heard_at.lock().is_some_and(|at| at.elapsed() < group.lease_length);
+        if is_ticking == has_leader {
+            is_ticking = !has_leader;
+            group.raft.runtime_config().tick(is_ticking);
+        }
+        let now = Instant::now();
+        let phase = Duration::from_nanos_u128((now - epoch).as_nanos() % interval.as_nanos());
+        tokio::select! {
+            () = sleep_until(now + (interval - phase)) => {}
+            changed = leadership.changed() => if changed.is_err() { return },
+        }
     }
 }

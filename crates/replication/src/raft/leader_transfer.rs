@@ -43,7 +43,9 @@ impl RaftGroup {
         // Let in-flight proposals reach the log.
         tokio::time::sleep(DRAIN_MIN).await;
         let mut watermarks = self.watermarks.clone();
-        let is_drained = |marks: &Watermarks| marks.term == 0 || marks.committed_next >= marks.appended_next;
+        let is_drained = |marks: &Watermarks| {
+            marks.term == 0 || self.log().last().is_none_or(|(_, last)| last.0 < marks.committed_next)
+        };
         // Proposals that do not commit in time get an unknown outcome.
         let _ = tokio::time::timeout(DRAIN_MAX, watermarks.wait_for(is_drained)).await;
         let has_copy = self.wait_replicated(to).await;

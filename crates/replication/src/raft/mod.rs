@@ -9,4 +9,5 @@ pub(crate) mod network;
 pub(crate) mod progress;
 pub(crate) mod repair_source;
 pub(crate) mod scrubber;
+pub(crate) mod shards;
 pub(crate) mod state_recovery;

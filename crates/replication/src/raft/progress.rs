@@ -51,14 +51,20 @@ impl ProgressTracker {
                 }
                 self.leadership.send_replace(leadership);
             }
-            self.publish(leadership, &configurations, commit.get().map_or(0, |id| id.index + 1));
-            // Only the leader has watermarks, so followers do not wake up for each entry.
-            let open = tokio::select! {
-                changed = server.changed() => changed.is_ok(),
-                changed = commit.changed(), if leadership.is_self => changed.is_ok(),
-                changed = self.progress.written.changed(), if leadership.is_self => changed.is_ok(),
-                changed = self.progress.flushed.changed(), if leadership.is_self => changed.is_ok(),
-                changed = marks.changed(), if leadership.is_self => changed.is_ok(),
+            let open = loop {
+                self.publish(leadership, &configurations, commit.get().map_or(0, |id| id.index + 1));
+                // Only the leader has watermarks, so followers do not wake up for each entry.
+                let open = tokio::select! {
+                    biased;
+                    changed = server.changed() => break changed.is_ok(),
+                    changed = commit.changed(), if leadership.is_self => changed.is_ok(),
+                    changed = self.progress.written.changed(), if leadership.is_self => changed.is_ok(),
+                    changed = self.progress.flushed.changed(), if leadership.is_self => changed.is_ok(),
+                    changed = marks.changed(), if leadership.is_self => changed.is_ok(),
+                };
+                if !open {
+                    break false;
+                }
             };
             if !open {
                 self.leadership.send_replace(Leadership { is_self: false, leader: None, ..leadership });

@@ -11,10 +11,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use duolog_commit_log::{CommitLog, LogError, LogObserver};
 use duolog_state::EntryKind;
-use duolog_types::{LogIndex, Term};
+use duolog_types::{FlushPolicy, LogIndex, Term};
 use futures_util::Stream;
 use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
+use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
 use crate::model::power_loss_guard::PowerLossGuard;
@@ -22,6 +23,7 @@ use crate::model::type_config::{RaftEntry, RaftLogId, RaftVote, TypeConfig, raft
 use crate::model::watermarks::Mark;
 use crate::storage::scrub::Scrub;
 use crate::transport::codec::{from_log_entry, to_log_entry};
+use crate::util::blocking::blocking;
 
 /// Maximum bytes per replication read. A larger entry is returned alone.
 const READ_BYTES_MAX: usize = 1 << 20;
@@ -43,7 +45,7 @@ pub trait AppendListener: Send + Sync + 'static {
 /// Watches on a log's own progress.
 #[derive(Clone)]
 pub(crate) struct LogProgress {
-    /// Last entry written to the page cache.
+    /// Last entry written to the page cache. A change is announced only if somebody may act on it before the flush.
     pub written: watch::Receiver<Option<Mark>>,
     /// Last entry flushed.
     pub flushed: watch::Receiver<Option<Mark>>,
@@ -56,6 +58,8 @@ pub(crate) struct ProgressObserver {
     written: watch::Sender<Option<Mark>>,
     flushed: watch::Sender<Option<Mark>>,
     failed: watch::Sender<Option<String>>,
+    /// The last appended entry that is acknowledged before its flush, or whose flush is delayed.
+    awaited: Mutex<Option<Mark>>,
 }
 
 impl ProgressObserver {
@@ -64,7 +68,7 @@ impl ProgressObserver {
         let (flushed, flushed_rx) = watch::channel(None);
         let (failed, failed_rx) = watch::channel(None);
         let progress = LogProgress { written: written_rx, flushed: flushed_rx, failed: failed_rx };
-        (Arc::new(Self { written, flushed, failed }), progress)
+        (Arc::new(Self { written, flushed, failed, awaited: Mutex::default() }), progress)
     }
 
     /// Marks the recovered entries as written and flushed. Recovery has rewritten and flushed them.
@@ -76,7 +80,8 @@ impl ProgressObserver {
 
 impl LogObserver for ProgressObserver {
     fn written(&self, term: Term, index: LogIndex) {
-        self.written.send_replace(Some(Mark { term: term.0, index: index.0 }));
+        let awaited = *self.awaited.lock();
+        self.written.send_if_modified(|mark| mark.replace(Mark { term: term.0, index: index.0 }) < awaited);
     }
 
     fn flushed(&self, term: Term, index: LogIndex) {
@@ -92,6 +97,7 @@ impl LogObserver for ProgressObserver {
 #[derive(Clone)]
 pub(crate) struct LogStore {
     log: CommitLog,
+    observer: Arc<ProgressObserver>,
     tap: Arc<dyn AppendListener>,
     guard: Arc<PowerLossGuard>,
     scrub: Arc<Scrub>,
@@ -100,16 +106,18 @@ pub(crate) struct LogStore {
 impl LogStore {
     pub(crate) fn new(
         log: CommitLog,
+        observer: Arc<ProgressObserver>,
         tap: Arc<dyn AppendListener>,
         guard: Arc<PowerLossGuard>,
         scrub: Arc<Scrub>,
     ) -> Self {
-        Self { log, tap, guard, scrub }
+        Self { log, observer, tap, guard, scrub }
     }
 
     /// The first corrupt entry in the range of one read.
-    fn first_corrupt(&self, start: u64, end: u64) -> Option<LogIndex> {
-        (start..end.min(start + READ_ENTRIES_MAX)).map(LogIndex).find(|index| self.log.verify_stored(*index).is_err())
+    async fn first_corrupt(&self, start: u64, end: u64) -> io::Result<Option<LogIndex>> {
+        let (log, indexes) = (self.log.clone(), start..end.min(start + READ_ENTRIES_MAX));
+        blocking(move || Ok(indexes.map(LogIndex).find(|index| log.verify_stored(*index).is_err()))).await
     }
 }
 
@@ -164,14 +172,21 @@ impl LogStore {
         }
         let mut retries = 0;
         loop {
-            let error = match self.log.read(LogIndex(start)..LogIndex(end), bytes_max) {
+            let range = LogIndex(start)..LogIndex(end);
+            let read = if self.log.is_cached(range.start) {
+                self.log.read(range, bytes_max)
+            } else {
+                let log = self.log.clone();
+                blocking(move || Ok(log.read(range, bytes_max))).await?
+            };
+            let error = match read {
                 Ok(entries) => return entries.into_iter().map(from_log_entry).collect(),
                 Err(error) => error,
             };
             if !matches!(error, LogError::Corrupt { .. }) {
                 return Err(io_error(error));
             }
-            match self.first_corrupt(start, end) {
+            match self.first_corrupt(start, end).await? {
                 Some(index) if self.scrub.repaired(index).await => {}
                 // A repair has just completed, or the read error was transient.
                 None if retries < READ_RETRIES_MAX => retries += 1,
@@ -289,19 +304,24 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             let log_entry = to_log_entry(&entry);
             let kind = EntryKind::from_byte(log_entry.kind).expect("made by to_log_entry");
             self.tap.entry_appended(log_entry.term, log_entry.index, kind, &log_entry.body);
-            unflushed |= !self.guard.is_exposed() && self.tap.is_acked_unflushed(kind, &log_entry.body);
+            let is_acked_unflushed = self.tap.is_acked_unflushed(kind, &log_entry.body);
+            if is_acked_unflushed || log_entry.flush != FlushPolicy::Now {
+                *self.observer.awaited.lock() = Some(Mark { term: log_entry.term.0, index: log_entry.index.0 });
+            }
+            unflushed |= is_acked_unflushed;
             log_entries.push(log_entry);
         }
-        if unflushed {
+        if unflushed && !self.guard.is_exposed() {
             // Must precede any acknowledgement of an unflushed entry: the leader's own count or the follower's mark.
-            self.guard.expose()?;
+            let guard = self.guard.clone();
+            blocking(move || guard.expose()).await?;
         }
-        self.log
-            .append(
-                log_entries,
-                Some(Box::new(move |result: Result<(), LogError>| callback.io_completed(result.map_err(io_error)))),
-            )
-            .map_err(io_error)
+        let on_flushed = Box::new(move |result: Result<(), LogError>| callback.io_completed(result.map_err(io_error)));
+        if self.log.has_room_for(&log_entries) {
+            return self.log.append(log_entries, Some(on_flushed)).map_err(io_error);
+        }
+        let log = self.log.clone();
+        blocking(move || log.append(log_entries, Some(on_flushed)).map_err(io_error)).await
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<RaftLogId>) -> Result<(), io::Error> {
@@ -322,7 +342,7 @@ mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
 
     use duolog_commit_log::{Disk, DiskHook, HookedDisk, LogEntry, LogOptions, SimDisk};
-    use duolog_types::{BrokerGroupId, FlushPolicy};
+    use duolog_types::BrokerGroupId;
     use openraft::EntryPayload;
 
     use super::*;
@@ -347,7 +367,7 @@ mod tests {
     fn store_on(disk: Arc<dyn Disk>, options: LogOptions, bodies_bytes: &[usize]) -> LogStore {
         let dir = tempfile::tempdir().unwrap();
         let (observer, _) = ProgressObserver::new();
-        let (log, _) = CommitLog::open(disk, dir.path(), options, observer).unwrap();
+        let (log, _) = CommitLog::open(disk, dir.path(), options, observer.clone()).unwrap();
         let entries = (0..).zip(bodies_bytes).map(|(index, bytes)| LogEntry {
             index: LogIndex(index),
             term: Term(1),
@@ -358,7 +378,13 @@ mod tests {
         log.append(entries.collect(), None).unwrap();
         log.flush_and_wait().unwrap();
         let guard = PowerLossGuard::open(dir.path(), &dir.path().join("boot_id"), &[BrokerGroupId(0)]).unwrap();
-        LogStore::new(log, Arc::new(NoopListener), Arc::new(guard), Arc::new(Scrub::new(ScrubOptions::default())))
+        LogStore::new(
+            log,
+            observer,
+            Arc::new(NoopListener),
+            Arc::new(guard),
+            Arc::new(Scrub::new(ScrubOptions::default())),
+        )
     }
 
     async fn sizes(store: &mut LogStore, start: u64, end: u64) -> Vec<usize> {

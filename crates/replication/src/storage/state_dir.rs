@@ -44,6 +44,10 @@ pub trait ReplicatedState: Send + 'static {
     /// # Errors
     /// The state is corrupt or cannot be written. The replica stops.
     fn apply(&mut self, run: &[AppliedEntry]) -> io::Result<Vec<CommandResponse>>;
+    /// Whether applying this run may wait for the disk or take long. It is then applied on a blocking thread.
+    fn may_block(&self, _: &[AppliedEntry]) -> bool {
+        false
+    }
     /// The entries that may have lost a live batch since the last call, or since the state was opened.
     fn take_released(&mut self) -> Vec<RangeInclusive<LogIndex>>;
     /// A handle for writing the state to disk.
@@ -124,7 +128,7 @@ pub(crate) struct StateDir {
     dir: PathBuf,
     log: CommitLog,
     factory: Arc<dyn StateFactory>,
-    /// Must be held only briefly: applying entries waits for it on a worker of the Raft runtime.
+    /// Must be held only briefly: applying entries waits for it on the shard.
     inner: Mutex<Inner>,
     /// Held by blocking threads while the state's files are written or replaced. Lock it before `inner`. Replacing a
     /// state deletes its directory, so that must not happen during a flush.
@@ -271,6 +275,11 @@ impl StateDir {
     /// The last snapshot that was taken or installed.
     pub(crate) fn last_snapshot(&self) -> Option<SnapshotMeta<CommittedLeaderId, u64, Member>> {
         self.inner.lock().snapshot.clone()
+    }
+
+    /// See [`ReplicatedState::may_block`].
+    pub(crate) fn may_block(&self, entries: &[AppliedEntry]) -> bool {
+        self.inner.lock().state.may_block(entries)
     }
 
     /// Applies entries, which end with `last`; one response per entry.

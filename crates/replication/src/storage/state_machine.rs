@@ -80,12 +80,16 @@ impl StateMachine {
             self.wait_flushed(LogIndex(last.index)).await?;
         }
         let entries: Vec<AppliedEntry> = run.iter().map(|(entry, _)| applied_entry(entry)).collect();
-        // Apply inline: writing to RocksDB's memtable is faster than a round trip to a blocking thread.
-        let applied = catch_unwind(AssertUnwindSafe(|| self.cell.apply(&entries, last)));
-        // Otherwise openraft would notice the dead worker only at the next apply.
-        let panicked = |_| io::Error::other(format!("applying the entries up to log index {} panicked", last.index));
-        let responses = applied.map_err(panicked)??;
         self.unflushed_bytes += entries.iter().map(|entry| entry.body.len() as u64).sum::<u64>();
+        let (cell, may_block) = (self.cell.clone(), self.cell.may_block(&entries));
+        let apply = move || {
+            // Otherwise openraft would notice the dead worker only at the next apply.
+            let panicked =
+                |_| io::Error::other(format!("applying the entries up to log index {} panicked", last.index));
+            catch_unwind(AssertUnwindSafe(|| cell.apply(&entries, last))).map_err(panicked)?
+        };
+        // Writing to RocksDB's memtable is faster than a round trip to a blocking thread.
+        let responses = if may_block { blocking(apply).await? } else { apply()? };
         if self.unflushed_bytes >= self.log.segment_size_bytes() {
             self.unflushed_bytes = 0;
             self.flush_request.notify_one();
@@ -136,6 +140,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             if run.len() >= RUN_ENTRIES_MAX || bytes >= RUN_BYTES_MAX {
                 self.apply_run(&mut run).await?;
                 bytes = 0;
+                // A long backlog must not delay the shard's heartbeats.
+                tokio::task::yield_now().await;
             }
         }
         self.apply_run(&mut run).await

@@ -95,26 +95,46 @@ pub(crate) fn log_entry_from_wire(entry: proto::Entry) -> Result<LogEntry, Statu
     })
 }
 
-fn entry_from_wire(entry: proto::Entry) -> Result<RaftEntry, Status> {
-    from_log_entry(log_entry_from_wire(entry)?).map_err(|error| Status::invalid_argument(error.to_string()))
-}
-
-pub(crate) fn append_to_wire(group: u32, request: &AppendEntriesRequest<TypeConfig>) -> proto::AppendRequest {
-    proto::AppendRequest {
+/// Returns the message and the body of a lane's frame.
+pub(crate) fn append_to_wire(
+    group: u32,
+    id: u64,
+    request: &AppendEntriesRequest<TypeConfig>,
+) -> (proto::LaneRequest, Vec<Bytes>) {
+    let split = |entry: &RaftEntry| {
+        let proto::Entry { term, index, kind, flush, body } = log_entry_to_wire(to_log_entry(entry));
+        let body_bytes = u32::try_from(body.len()).expect("the log limits the size of a body");
+        (proto::EntryHeader { term, index, kind, flush, body_bytes }, body)
+    };
+    let (entries, bodies) = request.entries.iter().map(split).unzip();
+    let append = proto::AppendRequest {
         group,
         vote: Some(vote_to_wire(&request.vote)),
         prev: request.prev_log_id.as_ref().map(log_id_to_wire),
         leader_commit: request.leader_commit.as_ref().map(log_id_to_wire),
-        entries: request.entries.iter().map(|entry| log_entry_to_wire(to_log_entry(entry))).collect(),
-    }
+        entries,
+        id,
+    };
+    (proto::LaneRequest { append: Some(append) }, bodies)
 }
 
-pub(crate) fn append_from_wire(request: proto::AppendRequest) -> Result<AppendEntriesRequest<TypeConfig>, Status> {
+/// The inverse of [`append_to_wire`]. The entries share the frame's body.
+pub(crate) fn append_from_wire(
+    request: proto::AppendRequest,
+    mut bodies: Bytes,
+) -> Result<AppendEntriesRequest<TypeConfig>, Status> {
+    let join = |proto::EntryHeader { term, index, kind, flush, body_bytes }| {
+        if bodies.len() < body_bytes as usize {
+            return Err(Status::invalid_argument("an entry exceeds its frame"));
+        }
+        let entry = proto::Entry { term, index, kind, flush, body: bodies.split_to(body_bytes as usize) };
+        from_log_entry(log_entry_from_wire(entry)?).map_err(|error| Status::invalid_argument(error.to_string()))
+    };
     Ok(AppendEntriesRequest {
         vote: vote_from_wire(request.vote.as_ref())?,
         prev_log_id: request.prev.as_ref().map(log_id_from_wire),
         leader_commit: request.leader_commit.as_ref().map(log_id_from_wire),
-        entries: request.entries.into_iter().map(entry_from_wire).collect::<Result<_, _>>()?,
+        entries: request.entries.into_iter().map(join).collect::<Result<_, _>>()?,
     })
 }
 

@@ -1,34 +1,54 @@
 //! Inter-node transport: TCP or a simulated network.
 
+use std::any::Any;
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use duolog_security::tls::ServerStream;
 use duolog_types::Session;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
 use tonic::transport::server::{Connected, TcpIncoming};
 
 /// A byte stream.
-pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+pub trait Stream: Any + AsyncRead + AsyncWrite + Send + Sync + Unpin {}
 
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
+impl<S: Any + AsyncRead + AsyncWrite + Send + Sync + Unpin> Stream for S {}
 
 /// A connection between two nodes.
 pub struct Connection {
     stream: Box<dyn Stream>,
     /// The holder of the certificate, if the connection was accepted with TLS.
     pub(crate) session: Option<Session>,
+    /// Bytes that were read to identify the protocol, and that the next read returns again.
+    pub(crate) unread: Vec<u8>,
 }
 
 impl Connection {
     /// Wraps a stream.
     #[must_use]
     pub fn new(stream: Box<dyn Stream>) -> Self {
-        Self { stream, session: None }
+        Self { stream, session: None, unread: Vec::new() }
+    }
+
+    /// Registers an accepted socket with the current runtime. Otherwise each of its events would first wake a thread of
+    /// the runtime that accepted it.
+    pub(crate) fn move_to_current_runtime(&mut self) -> io::Result<()> {
+        let stream: &mut dyn Any = &mut *self.stream;
+        let socket = match stream.downcast_mut::<ServerStream<TcpStream>>() {
+            Some(tls) => Some(tls.get_mut().0.get_mut()),
+            None => stream.downcast_mut::<TcpStream>(),
+        };
+        if let Some(socket) = socket {
+            *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
+        }
+        Ok(())
     }
 }
 
@@ -66,7 +86,12 @@ impl AsyncRead for Connection {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut *self.stream).poll_read(context, buffer)
+        if self.unread.is_empty() {
+            return Pin::new(&mut *self.stream).poll_read(context, buffer);
+        }
+        let count = self.unread.len().min(buffer.remaining());
+        buffer.put_slice(self.unread.drain(..count).as_slice());
+        Poll::Ready(Ok(()))
     }
 }
 

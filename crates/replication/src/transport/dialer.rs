@@ -15,6 +15,7 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout};
+use tonic::Request;
 
 use crate::model::identity::NodeFile;
 use crate::model::type_config::Member;
@@ -22,12 +23,15 @@ use crate::transport::client::{self, Client};
 use crate::transport::codec::{member_from_wire, proto};
 use crate::transport::connector::Connection;
 use crate::transport::hooks::Hooks;
+use crate::transport::lane::Lane;
 use crate::transport::tls;
 
 /// How long short requests share a connection. A connection to an outdated address is not used for longer.
 const REUSE_TIME: Duration = Duration::from_secs(5);
 /// After a failed attempt, the requests that share the connection fail for this long without another attempt.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// How long a connected node may take to accept a lane.
+const LANE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A host and a gRPC port.
 pub(crate) type Address = (String, u16);
@@ -38,8 +42,8 @@ type Attempt = BoxFuture<'static, io::Result<Connection>>;
 pub(crate) struct Dialer {
     hooks: Hooks,
     tls: Option<Connector>,
-    /// Drives the shared connections. They carry votes, which a busy caller's runtime must not delay.
-    runtime: Handle,
+    /// The control runtime. It drives the shared connections, whose votes a busy caller's runtime must not delay.
+    pub(crate) runtime: Handle,
     /// The addresses of the other nodes in the config.
     pub(crate) configured: Vec<Address>,
     announced: Mutex<BTreeMap<NodeId, Member>>,
@@ -52,7 +56,7 @@ struct Reusable {
 }
 
 impl Dialer {
-    /// Must be called on the Raft runtime.
+    /// Must be called on the control runtime.
     pub(crate) fn new(hooks: Hooks, tls: Option<Connector>, configured: Vec<Address>) -> Self {
         Self {
             hooks,
@@ -145,6 +149,21 @@ impl Dialer {
     /// A client with a connection of its own.
     pub(crate) fn open(&self, address: Address) -> Client {
         client::over(client::channel(self.dial(address)))
+    }
+
+    /// Opens a lane on the current runtime. `signed` has the identity metadata.
+    ///
+    /// # Errors
+    /// The node is unreachable, or its reason for rejecting the lane.
+    pub(crate) async fn open_lane(
+        &self,
+        address: Address,
+        signed: &Request<()>,
+        group: u32,
+        for_heartbeats: bool,
+    ) -> io::Result<Lane> {
+        let attempt = self.dial(address)();
+        timeout(LANE_TIMEOUT, Lane::open(attempt.await?, signed, group, for_heartbeats)).await?
     }
 
     fn dial(&self, (host, port): Address) -> impl Fn() -> Attempt + Send + 'static {

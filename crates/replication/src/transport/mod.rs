@@ -5,4 +5,5 @@ pub(crate) mod codec;
 pub(crate) mod connector;
 pub(crate) mod dialer;
 pub(crate) mod hooks;
+pub(crate) mod lane;
 pub(crate) mod tls;

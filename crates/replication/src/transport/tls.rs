@@ -129,8 +129,12 @@ pub(crate) async fn mismatch(host: &str, port: u16, tls: Option<&Connector>) -> 
             return (tcp.read_u8().await.ok()? == TLS_ALERT).then(|| "requires TLS".to_owned());
         };
         let (error, what) = match tls.connect(host, tcp).await {
-            // An HTTP/2 server sends its settings first.
-            Ok(mut stream) => (stream.read_u8().await.err()?, "requires a TLS certificate that its CA has signed"),
+            // A node that accepts the certificate responds to the preface with its HTTP/2 settings.
+            Ok(mut stream) => {
+                // The read reports why a write failed.
+                let _ = stream.write_all(HTTP2_PREFACE).await;
+                (stream.read_u8().await.err()?, "requires a TLS certificate that its CA has signed")
+            }
             Err(error) => (error, "does not use TLS, or its certificate is not trusted"),
         };
         (error.kind() == io::ErrorKind::InvalidData).then(|| format!("{what} ({error})"))

@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 use duolog_types::{FlushPolicy, LogIndex};
 
 use crate::common::disk::Door;
-use crate::common::nodes::body;
+use crate::common::nodes::{TIMEOUT, body};
+use crate::common::state::ACKED_WHEN_COMMITTED;
 use crate::common::{GROUP, Nodes, Settings};
 
 const LATER: FlushPolicy = FlushPolicy::WithinMs(1_000);
@@ -37,6 +38,20 @@ fn raft_must_11_received_marks_come_before_the_flush_and_are_not_limited_in_numb
     for response in responses {
         nodes.answer(response).unwrap();
     }
+}
+
+#[test]
+fn a_follower_with_a_stalled_disk_still_reports_what_it_has_received() {
+    let nodes = Nodes::led_by(1, Settings::patient());
+    nodes.write_everywhere("before");
+    nodes.gate(2).hold(Door::Flush);
+    let (index, response) = nodes.append(1, body(ACKED_WHEN_COMMITTED, 100), FlushPolicy::Now);
+    nodes.answer(response).unwrap();
+    let group = nodes.group(1);
+    let by_all = group.received_by(3, duolog_types::Term(nodes.term(1)), index);
+    let is_received = nodes.runtime.block_on(async { tokio::time::timeout(TIMEOUT, by_all).await });
+    nodes.gate(2).release(Door::Flush);
+    assert_eq!(is_received, Ok(true));
 }
 
 /// Returns the load duration and the latency limit for a percentile of *received*, in milliseconds.

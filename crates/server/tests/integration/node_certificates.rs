@@ -4,7 +4,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use duolog_replication::admin::{self, AdminReply, AdminRequest};
-use duolog_replication::testing::call_method;
+use duolog_replication::testing::{call_method, open_lane};
 use duolog_security::tls::{Authority, CertificateFiles, ClientFiles, Connector, NODE_NAME, NodeFiles};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
@@ -88,6 +88,11 @@ fn only_node_certificates_take_part_and_users_need_permissions() {
         );
         assert!(strangers.iter().all(|stranger| !handled.contains(&code(stranger, method))), "{method}");
     }
+    let rejection = |tls: &Option<Connector>| runtime.block_on(open_lane(node.ports.grpc, tls.clone())).unwrap();
+    let identity_check = "request from cluster";
+    assert!(rejection(&Some(as_node.clone())).contains(identity_check));
+    assert!(rejection(&as_user).contains("requires a node certificate"));
+    assert!(strangers.iter().all(|stranger| !rejection(stranger).contains(identity_check)));
 
     let undrain = AdminRequest::Drain { on: false };
     for stranger in &strangers {

@@ -250,7 +250,10 @@ pub const PANIC_APPLIED: &str = "panic when applied";
 /// Appending an entry with this prefix panics.
 pub const PANIC: &str = "panic";
 
-/// Checks only for [`PANIC`].
+/// An entry with this prefix is acknowledged only when it is committed. Others may be acknowledged earlier.
+pub const ACKED_WHEN_COMMITTED: &str = "acked when committed";
+
+/// Checks only for [`PANIC`] and [`ACKED_WHEN_COMMITTED`].
 pub struct NoopListener;
 
 impl AppendListener for NoopListener {
@@ -258,7 +261,7 @@ impl AppendListener for NoopListener {
         assert!(text_of(body) != PANIC, "as the test wants it");
     }
     fn truncated_after(&self, _: Option<LogIndex>) {}
-    fn is_acked_unflushed(&self, _: EntryKind, _: &Bytes) -> bool {
-        true
+    fn is_acked_unflushed(&self, _: EntryKind, body: &Bytes) -> bool {
+        text_of(body) != ACKED_WHEN_COMMITTED
     }
 }

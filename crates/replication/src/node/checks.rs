@@ -1,0 +1,37 @@
+//! The checks that gRPC requests and lanes have in common.
+
+use std::sync::Arc;
+
+use duolog_types::BrokerGroupId;
+use tonic::Status;
+use tonic::metadata::MetadataMap;
+
+use crate::cluster::Shared;
+use crate::model::identity::{Caller, verify_member};
+use crate::raft::group::RaftGroup;
+use crate::util::disk_space::DiskState;
+
+pub(super) fn find_group(shared: &Shared, id: u32) -> Result<Arc<RaftGroup>, Status> {
+    let missing = || Status::not_found(format!("this node has no broker group {id}; check broker_groups in node.toml"));
+    shared.group(BrokerGroupId(id)).ok_or_else(missing)
+}
+
+/// Checks the caller's identity against the local membership.
+pub(super) fn verify_caller(shared: &Shared, metadata: &MetadataMap) -> Result<Caller, Status> {
+    let caller = shared.identity.verify(metadata)?;
+    let known = shared.known_incarnation(caller.node_id);
+    verify_member(&caller, known.as_deref())?;
+    if known.is_none() && shared.retired_nodes().contains(&caller.node_id) {
+        let left = format!("node {} was removed from the cluster, and node ids cannot be reused", caller.node_id);
+        return Err(Status::failed_precondition(left));
+    }
+    Ok(caller)
+}
+
+/// Rejects entries and snapshots before the disk is full. The leader retries, and the other replicas continue.
+pub(super) fn check_disk_space(shared: &Shared) -> Result<(), Status> {
+    match shared.disk_space().state {
+        DiskState::Exhausted => Err(Status::resource_exhausted("the disk of this node is full")),
+        DiskState::ReadOnly | DiskState::Writable => Ok(()),
+    }
+}

@@ -1,0 +1,253 @@
+//! The follower's side of the lanes. A lane is accepted on the control runtime, and served on its group's shard.
+
+use std::convert::Infallible;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use futures_util::stream::{FuturesOrdered, FuturesUnordered};
+use futures_util::{FutureExt, StreamExt};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use tokio::io::AsyncReadExt;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::unconstrained;
+use tokio::time::{Instant, timeout};
+use tokio_stream::wrappers::UnboundedReceiverStream;
+use tonic::Status;
+use tonic::metadata::{AsciiMetadataKey, MetadataMap};
+
+use super::checks::{check_disk_space, find_group, verify_caller};
+use super::permissions;
+use crate::cluster::Shared;
+use crate::model::type_config::{RaftVote, TypeConfig};
+use crate::raft::group::RaftGroup;
+use crate::transport::codec::proto::lane_response::Kind;
+use crate::transport::codec::{self, proto};
+use crate::transport::connector::{Connection, Incoming};
+use crate::transport::lane::{Event, Lane, MAGIC};
+
+/// Maximum bytes of appends in flight per lane. Further requests wait in the connection.
+const IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
+/// A connection is closed if it has not identified its protocol and its lane in this time.
+const OPENING_TIMEOUT: Duration = Duration::from_secs(20);
+/// Backoff after a failed accept, so that running out of file descriptors does not cause a busy loop.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
+/// How often the sender of heartbeats is checked against the membership again.
+const VERIFY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Why a lane ended.
+enum End {
+    Failed(io::Error),
+    Rejected(Status),
+}
+
+impl From<io::Error> for End {
+    fn from(error: io::Error) -> Self {
+        Self::Failed(error)
+    }
+}
+
+impl From<Status> for End {
+    fn from(status: Status) -> Self {
+        Self::Rejected(status)
+    }
+}
+
+/// Serves the lanes among the incoming connections, and returns the others.
+pub(super) fn divert(shared: Arc<Shared>, mut incoming: Incoming) -> Incoming {
+    let (sender, others) = mpsc::unbounded_channel();
+    shared.tasks.clone().spawn("inter-node-listener", None, async move {
+        while let Some(accepted) = incoming.next().await {
+            match accepted {
+                Ok(connection) => {
+                    let opening = timeout(OPENING_TIMEOUT, open(shared.clone(), connection, sender.clone()));
+                    shared.tasks.spawn("inter-node-connection", None, opening.map(drop));
+                }
+                Err(error) => {
+                    tracing::warn!(%error, "failed to accept an inter-node connection");
+                    tokio::time::sleep(ACCEPT_BACKOFF).await;
+                }
+            }
+        }
+    });
+    UnboundedReceiverStream::new(others).map(Ok).boxed()
+}
+
+async fn open(
+    shared: Arc<Shared>,
+    mut connection: Connection,
+    others: mpsc::UnboundedSender<Connection>,
+) -> io::Result<()> {
+    let mut start = [0; MAGIC.len()];
+    connection.read_exact(&mut start).await?;
+    if start != MAGIC {
+        connection.unread = start.to_vec();
+        // The server stops only with the node.
+        let _ = others.send(connection);
+        return Ok(());
+    }
+    let session = connection.session.clone();
+    let (mut lane, hello) = Lane::accept(connection).await?;
+    let mut identity = MetadataMap::new();
+    for header in &hello.identity {
+        if let (Ok(name), Ok(value)) = (header.name.parse::<AsciiMetadataKey>(), header.value.parse()) {
+            identity.insert(name, value);
+        }
+    }
+    let admit = || {
+        // With TLS, every connection has a session.
+        session.map_or(Ok(()), |session| permissions::require_node(&session, "Lane"))?;
+        verify_caller(&shared, &identity)?;
+        // Reject the whole lane, because a leader backs off only after requests that all fail.
+        if !hello.for_heartbeats {
+            check_disk_space(&shared)?;
+        }
+        find_group(&shared, hello.group)
+    };
+    match admit() {
+        Err(status) => end(lane, status.into()).await,
+        Ok(group) => group.clone().spawn("lane", async move {
+            let reason = match lane.admit() {
+                Err(error) => error.into(),
+                Ok(()) if hello.for_heartbeats => serve_heartbeats(&shared, &identity, &mut lane).await.unwrap_err(),
+                Ok(()) => serve_appends(&shared, &group, &mut lane).await.unwrap_err(),
+            };
+            end(lane, reason).await;
+        }),
+    }
+    Ok(())
+}
+
+async fn end(mut lane: Lane, reason: End) {
+    match reason {
+        End::Failed(error) if error.kind() == io::ErrorKind::InvalidData => {
+            tracing::warn!(%error, "closed a connection from the leader after corrupt data; the leader sends it again");
+        }
+        End::Failed(error) => tracing::debug!(%error, "a lane has ended"),
+        End::Rejected(status) => {
+            send(&mut lane, Kind::Rejection(status.message().to_owned()));
+            lane.close().await;
+        }
+    }
+}
+
+fn send(lane: &mut Lane, kind: Kind) {
+    lane.send(&proto::LaneResponse { kind: Some(kind) }, &[]);
+}
+
+fn answer(shared: &Shared, response: &AppendEntriesResponse<TypeConfig>) -> proto::AppendAnswer {
+    proto::AppendAnswer { refuses_entries: check_disk_space(shared).is_err(), ..codec::response_to_wire(response) }
+}
+
+/// Handles appends in order, and sends *received* marks as the log is written.
+async fn serve_appends(shared: &Shared, group: &RaftGroup, lane: &mut Lane) -> Result<Infallible, End> {
+    let mut in_flight = FuturesOrdered::new();
+    let mut in_flight_bytes = 0;
+    let mut written = group.progress.written.clone();
+    // A new lane begins with the current mark.
+    written.mark_changed();
+    loop {
+        tokio::select! {
+            biased;
+            changed = written.changed(), if !shared.drop_received_marks => {
+                changed.map_err(|_| Status::unavailable("the log was closed"))?;
+                let mark = *written.borrow_and_update();
+                if let Some(mark) = mark {
+                    send(lane, Kind::Received(proto::LogId { term: mark.term, index: mark.index }));
+                }
+            }
+            Some((response, bytes)) = in_flight.next() => {
+                in_flight_bytes -= bytes;
+                let response: Result<_, Status> = response;
+                send(lane, Kind::Answer(answer(shared, &response?)));
+            }
+            event = lane.next(in_flight_bytes < IN_FLIGHT_BYTES_MAX) => {
+                let Event::Frame(proto::LaneRequest { append: Some(request) }, bodies) = event? else { continue };
+                if !request.entries.is_empty() {
+                    check_disk_space(shared)?;
+                }
+                let bytes = bodies.len();
+                in_flight_bytes += bytes;
+                let response = submit(group, codec::append_from_wire(request, bodies)?);
+                in_flight.push_back(response.map(move |response| (response, bytes)));
+            }
+        }
+    }
+}
+
+/// Submits a request to Raft immediately, to preserve the order. The response follows the flush.
+fn submit(
+    group: &RaftGroup,
+    request: AppendEntriesRequest<TypeConfig>,
+) -> BoxFuture<'_, Result<AppendEntriesResponse<TypeConfig>, Status>> {
+    let appended = group.raft.append_entries(request);
+    let mut response = appended.map(|result| result.map_err(|error| Status::unavailable(error.to_string()))).boxed();
+    // The first poll puts the request into the core's queue.
+    match unconstrained(&mut response).now_or_never() {
+        Some(done) => std::future::ready(done).boxed(),
+        None => response,
+    }
+}
+
+/// Handles the heartbeats of any broker group. A group whose core is busy delays no other.
+async fn serve_heartbeats(shared: &Shared, identity: &MetadataMap, lane: &mut Lane) -> Result<Infallible, End> {
+    let mut in_flight = FuturesUnordered::new();
+    let mut verified_at = Instant::now();
+    loop {
+        tokio::select! {
+            biased;
+            Some(answer) = in_flight.next() => {
+                let answer: Result<_, Status> = answer;
+                send(lane, Kind::Answer(answer?));
+                // Let the other groups respond, so that one write carries all responses.
+                if !in_flight.is_empty() {
+                    tokio::task::yield_now().await;
+                }
+            }
+            event = lane.next(true) => {
+                let Event::Frame(proto::LaneRequest { append: Some(request) }, bodies) = event? else { continue };
+                if verified_at.elapsed() >= VERIFY_INTERVAL {
+                    verify_caller(shared, identity)?;
+                    verified_at = Instant::now();
+                }
+                let (id, group) = (request.id, find_group(shared, request.group)?);
+                let request = codec::append_from_wire(request, bodies)?;
+                in_flight.push(heartbeat(shared, group, id, request));
+            }
+        }
+    }
+}
+
+/// Responds as soon as the core has processed the heartbeat, so that a slow disk does not look like a dead node.
+/// Rejections come from Raft.
+async fn heartbeat(
+    shared: &Shared,
+    group: Arc<RaftGroup>,
+    id: u64,
+    request: AppendEntriesRequest<TypeConfig>,
+) -> Result<proto::AppendAnswer, Status> {
+    let vote = request.vote;
+    let response = tokio::select! {
+        biased;
+        response = submit(&group, request) => response?,
+        true = processed_under(&group, vote) => AppendEntriesResponse::Success,
+    };
+    if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+        *group.leader_heard_at.lock() = Some(Instant::now());
+    }
+    let written = group.progress.written.borrow().filter(|_| !shared.drop_received_marks);
+    let received = written.map(|mark| proto::LogId { term: mark.term, index: mark.index });
+    Ok(proto::AppendAnswer { id, received, ..answer(shared, &response) })
+}
+
+/// Waits until the Raft core has processed all earlier messages. Returns whether it follows the leader of `vote`.
+async fn processed_under(group: &RaftGroup, vote: RaftVote) -> bool {
+    let (sender, receiver) = oneshot::channel();
+    // The core flushes a vote before it handles the next message.
+    let look = move |state: &openraft::RaftState<TypeConfig>| {
+        // The receiver is dropped if Raft's own response came first.
+        let _ = sender.send(*state.vote_ref() == vote);
+    };
+    group.raft.external_request(look).await.is_ok() && receiver.await.unwrap_or(false)
+}

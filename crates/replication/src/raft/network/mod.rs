@@ -1,0 +1,279 @@
+//! openraft's network to one member of a broker group.
+//!
+//! Appends and heartbeats use separate lanes, so that a full append lane delays no heartbeat. Elections and snapshots
+//! use gRPC.
+
+mod appends;
+pub(crate) mod heartbeats;
+
+use std::future::Future;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::stream::BoxStream;
+use futures_util::{Stream, StreamExt};
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
+};
+use openraft::{OptionalSend, Snapshot};
+use tokio::sync::watch;
+use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
+use tonic::{Request, Status};
+
+use duolog_types::NodeId;
+
+use self::appends::Session;
+use self::heartbeats::{HeartbeatLane, HeartbeatLanes};
+use crate::model::identity::Identity;
+use crate::model::lease::{Lease, Support};
+use crate::model::received_marks::ReceivedMarks;
+use crate::model::type_config::{Member, RaftVote, TypeConfig};
+use crate::model::watermarks::Mark;
+use crate::storage::copy::BatchSources;
+use crate::storage::snapshot::{self, SnapshotHandle, SnapshotSource};
+use crate::transport::client::Client;
+use crate::transport::codec::{self, proto};
+use crate::transport::dialer::{Address, Dialer};
+use crate::transport::lane::Lane;
+
+/// Timeout of election RPCs.
+const CONTROL_TIMEOUT: Duration = Duration::from_millis(1_000);
+
+type BoxFuture<'a, T> = futures_util::future::BoxFuture<'a, T>;
+
+/// State shared by all connections of a broker group.
+pub(crate) struct GroupNetwork {
+    pub(crate) group: u32,
+    pub(crate) identity: Arc<Identity>,
+    pub(crate) marks: Arc<ReceivedMarks>,
+    pub(crate) lease: Arc<Lease>,
+    pub(crate) snapshots: Arc<dyn SnapshotSource>,
+    pub(crate) sources: BatchSources,
+    pub(crate) dialer: Arc<Dialer>,
+    pub(crate) heartbeat_lanes: Arc<HeartbeatLanes>,
+    /// The requested purge index. openraft defers a purge while it replicates from that range, so a stalled or slow
+    /// follower is switched to a snapshot.
+    pub(crate) purging: watch::Sender<u64>,
+}
+
+impl GroupNetwork {
+    /// Decodes a response from `node`. Any response without a higher vote confirms the leader of `term`.
+    fn decode_response(
+        &self,
+        node: u64,
+        reply: &proto::AppendAnswer,
+        term: u64,
+        sent_at: Instant,
+    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+        let response = codec::response_from_wire(reply).map_err(|status| rpc_error(&status))?;
+        let support = if reply.refuses_entries { Support::Follows } else { Support::TakesEntries };
+        match response {
+            AppendEntriesResponse::Success
+            | AppendEntriesResponse::PartialSuccess(_)
+            | AppendEntriesResponse::Conflict => self.lease.confirmed(term, node, sent_at, support),
+            AppendEntriesResponse::HigherVote(_) => {}
+        }
+        Ok(response)
+    }
+}
+
+/// Creates connections to members.
+#[derive(Clone)]
+pub(crate) struct PeerFactory(pub(crate) Arc<GroupNetwork>);
+
+/// The connection to one member, either for heartbeats or for everything else.
+pub(crate) struct Peer {
+    shared: Arc<GroupNetwork>,
+    target: u64,
+    member: Member,
+    is_for_heartbeats: bool,
+    heartbeat_lane: Option<HeartbeatLane>,
+    /// An append lane without requests in flight, kept for the next session.
+    idle_lane: Option<(Address, Lane)>,
+}
+
+impl PeerFactory {
+    fn peer(&self, target: u64, member: &Member, is_for_heartbeats: bool) -> Peer {
+        let (shared, member) = (self.0.clone(), member.clone());
+        Peer { shared, target, member, is_for_heartbeats, heartbeat_lane: None, idle_lane: None }
+    }
+}
+
+impl RaftNetworkFactory<TypeConfig> for PeerFactory {
+    type Network = Peer;
+
+    async fn new_client(&mut self, target: u64, node: &Member) -> Peer {
+        self.peer(target, node, false)
+    }
+
+    async fn new_heartbeat_client(&mut self, target: u64, node: &Member) -> Peer {
+        self.peer(target, node, true)
+    }
+}
+
+fn rpc_error(status: &Status) -> RPCError<TypeConfig> {
+    unreachable(status.message())
+}
+
+/// openraft backs off after this kind of error.
+fn unreachable(reason: impl ToString) -> RPCError<TypeConfig> {
+    RPCError::Unreachable(Unreachable::from_string(reason))
+}
+
+impl Peer {
+    /// The address that the member has announced last.
+    fn address(&self) -> Address {
+        self.shared.dialer.address(NodeId(self.target), &self.member)
+    }
+
+    /// openraft creates a peer for each vote request. A new connection for each would not fit the election timeout on a slow
+    /// link or machine, so they use the node's shared connection.
+    fn election_client(&self) -> Client {
+        self.shared.dialer.connect(NodeId(self.target), &self.member)
+    }
+
+    fn sign<T>(&self, message: T) -> Request<T> {
+        let mut request = Request::new(message);
+        self.shared.identity.sign(&mut request, NodeId(self.target), &self.member.incarnation);
+        request
+    }
+
+    fn timed<T>(&self, message: T, timeout: Duration) -> Request<T> {
+        let mut request = self.sign(message);
+        request.set_timeout(timeout);
+        request
+    }
+
+    fn open_lane(&self, address: Address) -> impl Future<Output = io::Result<Lane>> + use<> {
+        let (dialer, signed) = (self.shared.dialer.clone(), self.sign(()));
+        let (group, for_heartbeats) = (self.shared.group, self.is_for_heartbeats);
+        async move { dialer.open_lane(address, &signed, group, for_heartbeats).await }
+    }
+}
+
+impl RaftNetworkV2<TypeConfig> for Peer {
+    type SnapshotData = SnapshotHandle;
+
+    /// Sends a heartbeat. openraft applies the timeout.
+    async fn append_entries(
+        &mut self,
+        rpc: AppendEntriesRequest<TypeConfig>,
+        _: RPCOption,
+    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+        let target = (self.target, self.member.incarnation.clone(), self.address());
+        let lane = self.shared.heartbeat_lanes.get(target, |address| self.open_lane(address));
+        let (term, sent_at) = (rpc.vote.leader_id.term, Instant::now());
+        // The lane stays open while a peer holds it.
+        let response = self.heartbeat_lane.insert(lane).send(self.shared.group, rpc).await.map_err(unreachable)?;
+        if let Some(id) = response.received.filter(|id| id.term == term) {
+            self.shared.marks.update(self.target, Mark { term, index: id.index });
+        }
+        self.shared.decode_response(self.target, &response, term, sent_at)
+    }
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        mut input: S,
+        option: RPCOption,
+    ) -> BoxFuture<
+        's,
+        Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>, RPCError<TypeConfig>>,
+    >
+    where
+        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
+    {
+        if self.is_for_heartbeats {
+            return stream_append_sequential(self, input, option);
+        }
+        Box::pin(async move {
+            let purging = self.shared.purging.subscribe();
+            // openraft backs off inside the request stream, so do not connect before the first request.
+            let Some(first) = input.next().await else { return Ok(futures_util::stream::empty().boxed()) };
+            let address = self.address();
+            let lane = match self.idle_lane.take().filter(|(known, _)| *known == address) {
+                Some((_, lane)) => lane,
+                None => self.open_lane(address.clone()).await.map_err(unreachable)?,
+            };
+            let session = Box::new(Session::new(self.shared.clone(), self.target, lane, purging, first, input));
+            let responses = futures_util::stream::unfold(Some((session, self, address)), |state| async move {
+                let (mut session, peer, address) = state?;
+                let response = session.next().await;
+                if session.has_ended() {
+                    peer.idle_lane = session.into_idle_lane().map(|lane| (address, lane));
+                    return Some((response?, None));
+                }
+                Some((response?, Some((session, peer, address))))
+            });
+            Ok(responses.boxed())
+        })
+    }
+
+    async fn vote(
+        &mut self,
+        rpc: VoteRequest<TypeConfig>,
+        _: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        let request = self.timed(codec::vote_request_to_wire(self.shared.group, &rpc), CONTROL_TIMEOUT);
+        let reply = self.election_client().vote(request).await.map_err(|status| rpc_error(&status))?;
+        codec::vote_reply_from_wire(reply.get_ref()).map_err(|status| rpc_error(&status))
+    }
+
+    /// Fails if the peer is unreachable. openraft's default would grant the vote.
+    async fn pre_vote(
+        &mut self,
+        rpc: VoteRequest<TypeConfig>,
+        _: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        let request = self.timed(codec::vote_request_to_wire(self.shared.group, &rpc), CONTROL_TIMEOUT);
+        let reply = self.election_client().pre_vote(request).await.map_err(|status| rpc_error(&status))?;
+        codec::vote_reply_from_wire(reply.get_ref()).map_err(|status| rpc_error(&status))
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        vote: RaftVote,
+        _: Snapshot<crate::model::type_config::CommittedLeaderId, u64, Member, SnapshotHandle>,
+        cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
+        _: RPCOption,
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        let dialer = self.shared.dialer.clone();
+        let transfer = snapshot::Transfer {
+            client: {
+                let _runtime = dialer.runtime.enter();
+                dialer.open(self.address())
+            },
+            group: self.shared.group,
+            vote,
+            identity: self.shared.identity.clone(),
+            target: NodeId(self.target),
+            target_incarnation: self.member.incarnation.clone(),
+            source: self.shared.snapshots.clone(),
+            sources: self.shared.sources.clone(),
+        };
+        // A transfer takes much CPU, which the shard cannot spare.
+        let sending = AbortOnDropHandle::new(dialer.runtime.spawn(snapshot::send(transfer)));
+        let sent = tokio::select! {
+            closed = cancel => return Err(StreamingError::Closed(closed)),
+            sent = sending => sent.unwrap_or_else(|error| Err(error.to_string())),
+        };
+        sent.map(SnapshotResponse::new).map_err(|error| StreamingError::Unreachable(Unreachable::from_string(error)))
+    }
+
+    async fn transfer_leader(
+        &mut self,
+        req: TransferLeaderRequest<TypeConfig>,
+        _: RPCOption,
+    ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
+        let request = self.timed(codec::transfer_to_wire(self.shared.group, &req), CONTROL_TIMEOUT);
+        let reply = self.election_client().transfer_leader(request).await.map_err(|status| rpc_error(&status))?;
+        match reply.into_inner().rejection {
+            rejected if rejected.is_empty() => Ok(Ok(())),
+            rejected => Err(unreachable(rejected)),
+        }
+    }
+}
