@@ -97,13 +97,19 @@ impl<'a> Driver<'a> {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         scans.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut updates = Vec::new();
+        // An idle coordinator does not wake up.
+        let mut is_idle = false;
         loop {
+            is_idle &= self.active.is_empty();
             tokio::select! {
                 biased;
                 Some(outcome) = self.entries.next() => self.on_outcome(outcome)?,
                 Some(()) = self.markers.next() => {}
                 Some(()) = self.maintenance.next() => {}
-                _ = ticks.tick() => self.tick(),
+                _ = ticks.tick(), if !is_idle => {
+                    self.tick();
+                    is_idle = self.active.is_empty();
+                }
                 _ = scans.tick() => self.expire().await?,
                 count = queue.recv_many(&mut updates, UPDATES_PER_ENTRY), if self.entries.len() < ENTRIES_MAX => {
                     if count == 0 {
