@@ -94,7 +94,7 @@ pub(super) fn submit_end(
     let ((durability, flush), now) = (location.durability(), now());
     let kept_ms = if end == DeferredEnd::GiveUp { GIVEN_UP_KEPT_MS } else { OUTCOME_KEPT_MS };
     let item = EndItem {
-        waiter: replica.sequencer().waiter(),
+        waiter: replica.inbox().waiter(),
         partition: handle.partition,
         address: handle.address(),
         term: handle.term,

@@ -26,7 +26,7 @@ use crate::pop::trace::{self, Traces};
 use crate::pop::{self, PopQueues, PopService, Submitted};
 use crate::replica::append_hook::AppendHook;
 use crate::replica::manager::ReplicaManager;
-use crate::replica::sequencer::{self, SequencerQueues};
+use crate::replica::sequencer::{self, SequencerEvent};
 use crate::replica::store::{Factory, RocksStore, StateSink, StateStore};
 use crate::replica::{Replica, scrubber};
 use crate::transaction::shard::Shard;
@@ -44,7 +44,7 @@ struct Parts {
 }
 
 /// A replica and the channels that its tasks read.
-type TaskInputs = (Arc<Replica>, SequencerQueues, mpsc::UnboundedReceiver<Submitted>);
+type TaskInputs = (Arc<Replica>, mpsc::UnboundedReceiver<SequencerEvent>, mpsc::UnboundedReceiver<Submitted>);
 
 impl Parts {
     fn new(options: &ClusterOptions) -> Self {
@@ -54,9 +54,9 @@ impl Parts {
             let (pop_queues, pop_updates) = PopQueues::new();
             timers.insert(id, Arc::new(Timers::default()));
             queues.insert(id, Arc::new(pop_queues));
-            let (replica, sequencer_queues) =
+            let (replica, sequencer_events) =
                 Replica::new(id, options.node_id, vec![timers[&id].clone(), queues[&id].clone()]);
-            inputs.push((replica.clone(), sequencer_queues, pop_updates));
+            inputs.push((replica.clone(), sequencer_events, pop_updates));
             by_group.insert(id, replica);
         }
         Self { node_id: options.node_id, data_dir: options.data_dir.clone(), by_group, timers, queues, inputs }
@@ -237,15 +237,14 @@ fn start_transactions(
 }
 
 /// Starts the tasks of one broker group.
-fn spawn_replica_tasks(services: &Services, (replica, sequencer_queues, pop_updates): TaskInputs) {
+fn spawn_replica_tasks(services: &Services, (replica, sequencer_events, pop_updates): TaskInputs) {
     let Services { settings, replicas, controller, groups, deferred, pop, .. } = services;
     let (tasks, id) = (replicas.cluster.tasks(), replica.id());
     let every = |interval_ms: u64| Duration::from_millis(interval_ms.max(1));
     let age = |age_ms: u64| i64::try_from(age_ms).unwrap_or(i64::MAX);
-    tasks.spawn("sequencer", Some(id), sequencer::run(replica.clone(), sequencer_queues));
-    tasks.spawn("pop-proposer", Some(id), pop::propose(replica.clone(), pop.queues[&id].clone(), pop_updates));
+    replica.group().spawn("sequencer", sequencer::run(replica.clone(), sequencer_events));
+    replica.group().spawn("pop-proposer", pop::propose(replica.clone(), pop.queues[&id].clone(), pop_updates));
     tasks.spawn("pop-offset-sync", Some(id), pop::publish(pop.clone(), replica.clone()));
-    tasks.spawn("ack-release", Some(id), sequencer::release(replica.clone()));
     tasks.spawn("state-corruption", Some(id), scrubber::watch(replica.clone()));
     tasks.spawn("state-scrubber", Some(id), scrubber::verify(replica.clone()));
     tasks.spawn("retention", Some(id), retention::run(replica.clone(), every(settings.retention_check_interval_ms)));

@@ -23,7 +23,6 @@ use crate::metadata::image::{PartitionLocation, Topic};
 use crate::partition::PartitionService;
 use crate::partition::split_delayed::{Part, split};
 use crate::partition::validator::{batch_error, kafka_rules};
-use crate::replica::sequencer::SequenceRequest;
 use crate::replica::{Replica, Sequenced, outcome_unknown};
 
 /// Maximum flush delay for half messages in topics with asynchronous flush.
@@ -287,7 +286,7 @@ pub(crate) fn submit_batch(
     let (durability, flush) = effective_durability(location, acks, transaction.is_some());
     let size_bytes = batch.size_bytes();
     let item = ProduceItem {
-        waiter: replica.sequencer().waiter(),
+        waiter: replica.inbox().waiter(),
         partition: location.partition,
         batch,
         deferred,
@@ -330,12 +329,7 @@ fn flush_policy(policy: FlushPolicy, deferred: Option<Deferred>) -> FlushPolicy 
 
 /// Submits an item to the sequencer.
 pub(crate) fn submit(replica: &Replica, item: Item, size_bytes: usize) -> ItemResult<PendingResponse> {
-    // Bounds the abandoned batches that a stalled group retains.
-    let room = replica.sequencer().try_acquire(size_bytes).ok_or_else(|| replica.not_leader())?;
-    let (reply, response) = oneshot::channel();
-    let request = SequenceRequest { item, reply, room };
-    replica.sequencer().requests.send(request).map_err(|_| replica.not_leader())?;
-    Ok(response)
+    replica.inbox().submit(item, size_bytes).ok_or_else(|| replica.not_leader())
 }
 
 /// Waits for the result of [`submit`].

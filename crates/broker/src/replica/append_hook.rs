@@ -108,7 +108,7 @@ impl AppendHook {
         };
         drop(leader);
         // The send fails only when the node stops.
-        let _ = self.0.sequencer().events.send(event);
+        let _ = self.0.sequencer_events.send(event);
     }
 
     /// Batches that follow a topic's deletion in the log are skipped.

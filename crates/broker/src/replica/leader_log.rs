@@ -17,6 +17,7 @@ use duolog_types::{
     AckPoint, Durability, LogIndex, Offset, Term, TimestampMs, TopicId, TopicPartition, VisibilityPoint,
 };
 
+use crate::replica::inbox::{AckPoints, position};
 use crate::replica::open_transactions::OpenTransactions;
 
 /// Batches per partition whose entry is remembered. A consumer that lags further is treated as a cold reader.
@@ -163,15 +164,6 @@ pub(crate) struct LeaderLog<W> {
     waiting: [VecDeque<(LogIndex, Vec<W>)>; 4],
 }
 
-fn queue(point: AckPoint) -> usize {
-    match point {
-        AckPoint::Appended => 0,
-        AckPoint::Flushed => 1,
-        AckPoint::Received => 2,
-        AckPoint::Committed => 3,
-    }
-}
-
 fn next_of(point: usize, marks: &Watermarks) -> u64 {
     match point {
         0 => marks.appended_next,
@@ -185,6 +177,8 @@ fn next_of(point: usize, marks: &Watermarks) -> u64 {
 #[derive(Debug)]
 pub(crate) struct Released<W> {
     pub(crate) waiters: Vec<W>,
+    /// How many of them waited for the commit.
+    pub(crate) committed_waiters: usize,
     /// Partitions whose high watermark moved; may contain duplicates.
     pub(crate) visible: Vec<TopicPartition>,
 }
@@ -257,14 +251,19 @@ impl<W> LeaderLog<W> {
 
     /// Registers waiters for an entry's ack point: a produce request or its duplicate.
     pub(crate) fn wait(&mut self, index: LogIndex, point: AckPoint, waiters: Vec<W>) {
-        let queue = &mut self.waiting[queue(point)];
+        let queue = &mut self.waiting[position(point)];
         let at = queue.partition_point(|(queued, _)| *queued <= index);
         queue.insert(at, (index, waiters));
     }
 
+    /// The ack points that have waiters.
+    pub(super) fn awaited(&self) -> AckPoints {
+        self.waiting.each_ref().map(|queue| !queue.is_empty())
+    }
+
     /// The watermarks moved.
     pub(crate) fn advance(&mut self, marks: Watermarks) -> Released<W> {
-        let mut released = Released { waiters: Vec::new(), visible: Vec::new() };
+        let mut released = Released { waiters: Vec::new(), committed_waiters: 0, visible: Vec::new() };
         if marks.term != self.term.0 {
             return released;
         }
@@ -290,6 +289,8 @@ impl<W> LeaderLog<W> {
                 }
             }
         }
+        let committed = self.waiting[position(AckPoint::Committed)].iter();
+        released.committed_waiters = committed.take_while(|(index, _)| index.0 < marks.committed_next).count();
         released.waiters = self.release();
         released
     }
@@ -366,7 +367,7 @@ impl<W> LeaderLog<W> {
         let tail = self.partitions.get(&partition).into_iter().flat_map(|tail| &tail.batches).map(TailBatch::exposed);
         let deferred = self.deferred.get(&partition).into_iter().flatten().copied();
         for batch in tail.chain(deferred) {
-            let acknowledged = batch.index.0 < next_of(queue(batch.durability.ack_point()), &self.marks);
+            let acknowledged = batch.index.0 < next_of(position(batch.durability.ack_point()), &self.marks);
             if acknowledged && batch.index.0 >= self.marks.received_next {
                 exposure.leader_loss.add(batch, now_ms);
             }

@@ -2,6 +2,7 @@
 
 pub(crate) mod append_hook;
 pub(crate) mod disk_read;
+pub(crate) mod inbox;
 pub(crate) mod leader_log;
 mod log_starts;
 pub(crate) mod manager;
@@ -26,15 +27,16 @@ use duolog_state::run::EntryValidator;
 use duolog_state::{StateEvent, reader};
 use duolog_types::{BrokerGroupId, LogIndex, NodeId, Offset, Term, TimestampMs, TopicPartition};
 use parking_lot::{Mutex, RwLock};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::api::{AckLease, ItemResult};
 use crate::error::BrokerError;
+use crate::replica::inbox::Inbox;
 use crate::replica::leader_log::LeaderLog;
 use crate::replica::log_starts::LogStarts;
 use crate::replica::open_transactions::OpenTransactions;
 use crate::replica::purgatory::FetchPurgatory;
-use crate::replica::sequencer::{SequencerEvent, SequencerHandle, SequencerQueues};
+use crate::replica::sequencer::SequencerEvent;
 use crate::replica::store::{StateReader, StateSink};
 
 /// Longest time that a request waits for a leader that is about to serve.
@@ -87,7 +89,8 @@ pub(crate) struct Replica {
     /// Change notifications of the applied state, by kind.
     catalog_changed: watch::Sender<u64>,
     topics_changed: watch::Sender<u64>,
-    sequencer: SequencerHandle,
+    inbox: Inbox,
+    sequencer_events: mpsc::UnboundedSender<SequencerEvent>,
     validator: Mutex<EntryValidator>,
     listeners: Vec<Arc<dyn ReplicaListener>>,
     /// Terms in which this node became the leader since startup.
@@ -131,13 +134,13 @@ pub(crate) struct PeerHealth {
 }
 
 impl Replica {
-    /// Returns the replica and the queues of its sequencer task.
+    /// Returns the replica and the events for its sequencer task.
     pub(crate) fn new(
         id: BrokerGroupId,
         node_id: NodeId,
         listeners: Vec<Arc<dyn ReplicaListener>>,
-    ) -> (Arc<Self>, SequencerQueues) {
-        let (sequencer, queues) = sequencer::queues();
+    ) -> (Arc<Self>, mpsc::UnboundedReceiver<SequencerEvent>) {
+        let (sequencer_events, events) = mpsc::unbounded_channel();
         let replica = Arc::new(Self {
             id,
             node_id,
@@ -150,7 +153,8 @@ impl Replica {
             serving: watch::channel(None).0,
             catalog_changed: watch::channel(0).0,
             topics_changed: watch::channel(0).0,
-            sequencer,
+            inbox: Inbox::default(),
+            sequencer_events,
             validator: Mutex::new(EntryValidator::default()),
             listeners,
             elections_won: AtomicU64::new(0),
@@ -165,7 +169,7 @@ impl Replica {
             // Assume healthy peers until the first probe.
             peer_health: Mutex::new(PeerHealth { leader_missed: 0, are_short_of_disk: false, in_sync_replicas: None }),
         });
-        (replica, queues)
+        (replica, events)
     }
 
     /// Connects the replica, once it is open.
@@ -343,8 +347,8 @@ impl Replica {
             .collect()
     }
 
-    pub(crate) fn sequencer(&self) -> &SequencerHandle {
-        &self.sequencer
+    pub(crate) fn inbox(&self) -> &Inbox {
+        &self.inbox
     }
 
     pub(crate) fn elections_won(&self) -> u64 {
@@ -504,7 +508,7 @@ impl StateSink for Replica {
         if !deleted.is_empty() {
             self.listeners.iter().for_each(|listener| listener.partitions_deleted(&deleted));
             // The send fails only when the node stops.
-            let _ = self.sequencer.events.send(SequencerEvent::PartitionsDeleted(deleted));
+            let _ = self.sequencer_events.send(SequencerEvent::PartitionsDeleted(deleted));
         }
         if catalog {
             Self::bump(&self.catalog_changed);

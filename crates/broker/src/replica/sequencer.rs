@@ -1,17 +1,17 @@
-//! The task that drives a broker group's sequencer, and the one that releases producers by the watermarks.
+//! The task that drives a broker group's sequencer and releases producers by the watermarks. It runs on the group's shard.
 //!
 //! ```text
-//!  produce ─▶ requests ─▶ [Sequencer] ─▶ proposals ─▶ Raft ─▶ log.append ─▶ Hook: check, LeaderLog ─▶ Appended event
-//!                              ▲  │                                                                        │
-//!                              │  └─ replies: "wait for (term, index, point)" ─▶ LeaderLog ─▶ released by watermarks
-//!                              └──────────────────────────────────────────────────────────────────────────┘
+//!  produce ─▶ Inbox ─▶ [Sequencer] ─▶ proposals ─▶ Raft ─▶ log.append ─▶ Hook: check, LeaderLog ─▶ Appended event
+//!                           ▲  │                                                                        │
+//!                           │  └─ replies: "wait for (term, index, point)" ─▶ LeaderLog ─▶ released by watermarks
+//!                           └──────────────────────────────────────────────────────────────────────────┘
 //! ```
 //!
 //! Invariant: only this task proposes batches, so their order in the log is the order in which they were sequenced.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use duolog_coordinator::sequencer::{
@@ -19,36 +19,33 @@ use duolog_coordinator::sequencer::{
     TableState, WaiterId,
 };
 use duolog_record::entry::EntryHeader;
-use duolog_replication::{Leadership, Proposal, Watermarks, outcome};
+use duolog_replication::{Leadership, Proposal, ProposalResult, Watermarks, outcome};
 use duolog_state::run::RunBarrier;
 use duolog_state::{EntryKind, Response};
 use duolog_types::{AckPoint, FlushPolicy, LogIndex, Term, TopicPartition, TransactionError};
-use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use futures_util::{FutureExt, StreamExt};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, sleep_until};
 
 use crate::api::{AckLease, ItemResult};
 use crate::error::BrokerError;
+use crate::replica::inbox::{AckPoints, QueuedCommand, QueuedItem, position};
+use crate::replica::leader_log::LeaderLog;
 use crate::replica::{Replica, Sequenced, Waiter, outcome_unknown};
 
-/// Byte limit of the task's queue. Front ends have a smaller limit for in-flight requests, so this bounds the abandoned
-/// batches of a group without a quorum. Each holds at most about twice its size: see
-/// [`crate::api::ProducePartition::records`].
-const WAITING_BYTES_MAX: usize = 64 << 20;
-/// Minimum size charged per batch, for its queue slot.
-const WAITING_BYTES_MIN: usize = 256;
 /// Backoff after a rejected barrier: a new leader must first hear from a quorum.
 const REOPEN_AFTER: Duration = Duration::from_millis(5);
-
-/// An item to sequence.
-pub(crate) struct SequenceRequest {
-    /// Its waiter id comes from [`SequencerHandle::waiter`].
-    pub(crate) item: Item,
-    pub(crate) reply: oneshot::Sender<ItemResult<Sequenced>>,
-    /// Its queue permit, held until the sequencer takes the item.
-    pub(crate) room: OwnedSemaphorePermit,
-}
+/// Poll interval of a leader without a lease.
+const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Longest time after a round in which further requests are held. On a slow disk or link, rounds overlap. Without a
+/// quorum, Raft rejects them.
+const HOLD_MAX: Duration = Duration::from_millis(20);
+/// After a round of several requests that took at least this long, the next round waits for their producers to send
+/// again, for at most half of that time. Otherwise producers with one request in flight split into two halves, and each
+/// waits for the other's round. The timer is too coarse for faster rounds.
+const SLOW_ROUND: Duration = Duration::from_millis(2);
 
 /// Events from the log and the state.
 #[derive(Debug)]
@@ -61,59 +58,10 @@ pub(crate) enum SequencerEvent {
     PartitionsDeleted(BTreeSet<TopicPartition>),
 }
 
-/// The senders of the task's queues.
-pub(crate) struct SequencerHandle {
-    /// Never blocks, so that pipelined batches keep their order; bounded by [`SequencerHandle::try_acquire`].
-    pub(crate) requests: mpsc::UnboundedSender<SequenceRequest>,
-    pub(crate) events: mpsc::UnboundedSender<SequencerEvent>,
-    room: Arc<Semaphore>,
-    /// Set when a batch is rejected, until half of the queue is free. Otherwise a later, smaller batch could succeed,
-    /// and its producer would assume that all earlier ones did.
-    is_full: AtomicBool,
-    next_waiter: AtomicU64,
-}
-
-impl SequencerHandle {
-    /// Allocates a unique waiter id.
-    pub(crate) fn waiter(&self) -> WaiterId {
-        WaiterId(self.next_waiter.fetch_add(1, Ordering::Relaxed))
-    }
-
-    /// Acquires a queue permit for a batch; `None` if the queue is full.
-    pub(crate) fn try_acquire(&self, batch_bytes: usize) -> Option<OwnedSemaphorePermit> {
-        if self.is_full.load(Ordering::Relaxed) {
-            if self.room.available_permits() < WAITING_BYTES_MAX / 2 {
-                return None;
-            }
-            self.is_full.store(false, Ordering::Relaxed);
-        }
-        let bytes = batch_bytes.clamp(WAITING_BYTES_MIN, WAITING_BYTES_MAX);
-        let capacity = self.room.clone().try_acquire_many_owned(u32::try_from(bytes).unwrap_or(u32::MAX)).ok();
-        if capacity.is_none() {
-            self.is_full.store(true, Ordering::Relaxed);
-        }
-        capacity
-    }
-}
-
-pub(crate) struct SequencerQueues {
-    requests: mpsc::UnboundedReceiver<SequenceRequest>,
-    events: mpsc::UnboundedReceiver<SequencerEvent>,
-}
-
-/// The queues of one group's task. Events are bounded by what is in flight.
-pub(crate) fn queues() -> (SequencerHandle, SequencerQueues) {
-    let (requests, requests_rx) = mpsc::unbounded_channel();
-    let (events, events_rx) = mpsc::unbounded_channel();
-    let room = Arc::new(Semaphore::new(WAITING_BYTES_MAX));
-    let handle =
-        SequencerHandle { requests, events, room, is_full: AtomicBool::new(false), next_waiter: AtomicU64::new(0) };
-    (handle, SequencerQueues { requests: requests_rx, events: events_rx })
-}
-
 /// A produce request that is not yet sequenced.
 struct Unsequenced {
     reply: oneshot::Sender<ItemResult<Sequenced>>,
+    ack_point: AckPoint,
     stamps_time: bool,
 }
 
@@ -121,6 +69,8 @@ struct Unsequenced {
 enum Outcome {
     Barrier(RunBarrier, bool),
     Batches(EntryHeader, bool),
+    /// `None` if the Raft core has stopped.
+    Command(oneshot::Sender<ProposalResult>, Option<ProposalResult>),
 }
 
 struct Task {
@@ -128,65 +78,157 @@ struct Task {
     sequencer: Sequencer,
     leading: Option<Term>,
     waiting: HashMap<WaiterId, Unsequenced>,
+    /// By ack point: the items in `waiting`, and the commands in flight.
+    in_flight: [usize; 4],
     outcomes: FuturesUnordered<BoxFuture<'static, Outcome>>,
-    reopen_at: Option<tokio::time::Instant>,
+    reopen_at: Option<Instant>,
+    /// When to check the lease again, while it is not valid.
+    lease_check_at: Option<Instant>,
+    /// The last round, while it holds further requests.
+    round: Option<Round>,
 }
 
-/// Runs until the broker group stops.
-pub(crate) async fn run(replica: Arc<Replica>, mut queues: SequencerQueues) {
-    let mut leadership = replica.group().leadership();
-    let mut applied = replica.group().applied();
-    let mut transferring_leadership = replica.group().transferring_leadership();
+struct Round {
+    began: Instant,
+    hold_until: Instant,
+    /// Whether it is acknowledged, and the next round waits for its producers. See [`SLOW_ROUND`].
+    awaits_producers: bool,
+}
+
+/// Runs until the broker group stops. `events` is bounded by what is in flight.
+pub(crate) async fn run(replica: Arc<Replica>, mut events: mpsc::UnboundedReceiver<SequencerEvent>) {
+    let group = replica.group();
+    let (mut leadership, mut watermarks, mut applied) = (group.leadership(), group.watermarks(), group.applied());
+    let mut transferring_leadership = group.transferring_leadership();
     let mut task = Task {
-        replica,
+        replica: replica.clone(),
         sequencer: Sequencer::new(),
         leading: None,
         waiting: HashMap::new(),
+        in_flight: [0; 4],
         outcomes: FuturesUnordered::new(),
         reopen_at: None,
+        lease_check_at: None,
+        round: None,
     };
+    let mut timer = std::pin::pin!(sleep_until(Instant::now()));
     loop {
         let now = *leadership.borrow_and_update();
         task.follow_leadership(now).await;
-        let reopen_at = task.reopen_at.unwrap_or_else(|| tokio::time::Instant::now() + Duration::from_secs(3_600));
+        if let Some(mark) = *applied.borrow_and_update() {
+            task.sequencer.applied(LogIndex(mark.index));
+        }
+        // During a leadership transfer, items wait. They are then rejected with a definite failure.
+        let is_paused = *transferring_leadership.borrow_and_update();
+        let is_holding = task.run_rounds(is_paused).await;
+        let hold_until = task.round.as_ref().filter(|_| is_holding).map(|round| round.hold_until);
+        let deadlines = [task.reopen_at, task.lease_check_at, hold_until];
+        let deadline = deadlines.into_iter().flatten().min();
+        if let Some(deadline) = deadline.filter(|deadline| *deadline != timer.deadline()) {
+            timer.as_mut().reset(deadline);
+        }
         tokio::select! {
             biased;
             changed = leadership.changed() => if changed.is_err() { break },
             changed = transferring_leadership.changed() => if changed.is_err() { break },
-            Some(event) = queues.events.recv() => task.on_event(event).await,
-            Some(outcome) = task.outcomes.next(), if !task.outcomes.is_empty() => task.on_outcome(outcome).await,
-            changed = applied.changed() => {
+            Some(event) = events.recv() => task.on_event(event).await,
+            changed = watermarks.changed() => {
                 if changed.is_err() { break }
-                let mark = *applied.borrow_and_update();
-                if let Some(mark) = mark { task.sequencer.applied(LogIndex(mark.index)); }
+                task.release(*watermarks.borrow_and_update());
             }
-            () = tokio::time::sleep_until(reopen_at), if task.reopen_at.is_some() => {
-                task.reopen_at = None;
-                let output = task.sequencer.reopen();
-                task.execute(output).await;
+            Some(outcome) = task.outcomes.next() => task.on_outcome(outcome).await,
+            changed = applied.changed(), if task.leading.is_some() => if changed.is_err() { break },
+            () = &mut timer, if deadline.is_some() => {
+                task.release(*watermarks.borrow_and_update());
+                task.on_timer().await;
             }
-            request = queues.requests.recv(), if task.sequencer.has_capacity() => match request {
-                Some(request) => {
-                    task.submit(request).await;
-                    // Tokio runs a woken task first. Without this yield, each message would get its own entry.
-                    tokio::task::yield_now().await;
-                    // Batch all queued requests into the same entries.
-                    while task.sequencer.has_capacity() && let Ok(more) = queues.requests.try_recv() {
-                        task.submit(more).await;
-                    }
-                }
-                None => break,
-            },
-        }
-        // During a leadership transfer, requests wait. They are then rejected with a definite failure.
-        if !*transferring_leadership.borrow_and_update() {
-            task.propose().await;
+            () = replica.inbox().changed() => {}
         }
     }
     task.follow_leadership(Leadership::default()).await;
 }
 
+/// The task also ends with its runtime. No request may then wait for it.
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.replica.inbox().close();
+        self.waiting.drain().for_each(|(_, waiting)| drop(waiting.reply.send(Err(outcome_unknown()))));
+        self.replica.end_term();
+    }
+}
+
 impl Task {
+    /// Proposes the requests that are due. Returns whether further ones are held.
+    async fn run_rounds(&mut self, is_paused: bool) -> bool {
+        loop {
+            if !is_paused {
+                self.propose().await;
+            }
+            let held = self.held();
+            if !self.replica.inbox().hold(held) {
+                return held.contains(&true);
+            }
+            let commands = self.replica.inbox().take_commands();
+            let mut is_empty = commands.is_empty();
+            for command in commands {
+                self.propose_command(command).await;
+            }
+            while self.sequencer.has_capacity()
+                && let Some(item) = self.replica.inbox().take_item()
+            {
+                is_empty = false;
+                self.submit(item).await;
+            }
+            if is_empty {
+                return false;
+            }
+            let began = Instant::now();
+            self.round = Some(Round { began, hold_until: began + HOLD_MAX, awaits_producers: false });
+        }
+    }
+
+    /// The ack points for which earlier requests still wait.
+    fn held(&self) -> AckPoints {
+        let Some(round) = &self.round else { return AckPoints::default() };
+        let awaited = self.replica.leader().lock().as_ref().map(LeaderLog::awaited).unwrap_or_default();
+        let mut held: AckPoints = std::array::from_fn(|point| awaited[point] || self.in_flight[point] > 0);
+        held[position(AckPoint::Committed)] |= round.awaits_producers;
+        held
+    }
+
+    /// Notes that `count` producers are about to learn that their batches are committed. See [`SLOW_ROUND`].
+    fn await_producers(&mut self, count: usize) {
+        let Some(round) = self.round.as_mut().filter(|round| count > 1 && !round.awaits_producers) else { return };
+        let took = round.began.elapsed();
+        if took >= SLOW_ROUND {
+            round.awaits_producers = true;
+            round.hold_until = round.hold_until.min(Instant::now() + took / 2);
+            self.replica.inbox().expect(count);
+        }
+    }
+
+    async fn on_timer(&mut self) {
+        let now = Instant::now();
+        self.round.take_if(|round| round.hold_until <= now);
+        if self.reopen_at.take_if(|at| *at <= now).is_some() {
+            let output = self.sequencer.reopen();
+            self.execute(output).await;
+        }
+    }
+
+    /// Follows the watermarks: releases acks, moves high watermarks, wakes long polls.
+    fn release(&mut self, marks: Watermarks) {
+        let leased = self.replica.group().can_replicate(Term(marks.term));
+        self.lease_check_at = (!leased && marks.term != 0).then(|| Instant::now() + LEASE_POLL_INTERVAL);
+        let marks = if leased { marks } else { without_lease(marks) };
+        let released = self.replica.leader().lock().as_mut().map(|log| log.advance(marks));
+        if let Some(released) = released {
+            self.await_producers(released.committed_waiters);
+            acknowledge_all(released.waiters);
+            self.replica.purgatory().wake(&released.visible);
+        }
+    }
+
     async fn follow_leadership(&mut self, now: Leadership) {
         let leading = now.is_self.then_some(now.term);
         if leading == self.leading {
@@ -207,11 +249,10 @@ impl Task {
         }
     }
 
-    async fn submit(&mut self, request: SequenceRequest) {
-        drop(request.room);
-        let SequenceRequest { item, reply, .. } = request;
+    async fn submit(&mut self, QueuedItem { item, ack_point, reply, .. }: QueuedItem) {
+        self.in_flight[position(ack_point)] += 1;
         let stamps_time = matches!(&item, Item::Produce(item) if item.log_append_time.is_some());
-        self.waiting.insert(item.waiter(), Unsequenced { reply, stamps_time });
+        self.waiting.insert(item.waiter(), Unsequenced { reply, ack_point, stamps_time });
         let output = self.sequencer.submit(item);
         self.execute(output).await;
     }
@@ -252,6 +293,17 @@ impl Task {
             Outcome::Barrier(barrier, false) => {
                 self.sequencer.barrier_rejected(barrier);
                 self.reopen_at = Some(tokio::time::Instant::now() + REOPEN_AFTER);
+            }
+            Outcome::Command(reply, result) => {
+                self.in_flight[position(AckPoint::Committed)] -= 1;
+                if let Some(result) = result {
+                    // The proposer may have stopped waiting.
+                    let _ = reply.send(result);
+                }
+                if self.in_flight[position(AckPoint::Committed)] == 0 {
+                    // A proposer on this shard may have further commands for the round that is due now.
+                    tokio::task::yield_now().await;
+                }
             }
             Outcome::Batches(_, true) => {}
             Outcome::Batches(header, false) => {
@@ -311,8 +363,17 @@ impl Task {
         }
     }
 
+    async fn propose_command(&mut self, QueuedCommand { term, body, reply }: QueuedCommand) {
+        let proposal = Proposal { kind: EntryKind::Command, flush: FlushPolicy::Now, body };
+        if let Ok(receiver) = self.replica.group().propose_as(term, proposal).await {
+            self.in_flight[position(AckPoint::Committed)] += 1;
+            self.outcomes.push(receiver.map(|result| Outcome::Command(reply, result.ok())).boxed());
+        }
+    }
+
     fn reply(&mut self, reply: Reply) {
         let Some(waiting) = self.waiting.remove(&reply.waiter) else { return };
+        self.in_flight[position(waiting.ack_point)] -= 1;
         let to_sequenced = |produced: Produced, entry, lease| Sequenced {
             base_offset: produced.base_offset,
             log_append_time: waiting.stamps_time.then_some(produced.max_timestamp),
@@ -400,33 +461,6 @@ fn acknowledge_all(waiters: Vec<Waiter>) {
     }
 }
 
-/// Poll interval of a leader without a lease.
-const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(20);
-
-/// Follows the watermarks: releases acks, moves high watermarks, wakes long polls.
-pub(crate) async fn release(replica: Arc<Replica>) {
-    let mut watermarks = replica.group().watermarks();
-    loop {
-        let marks = *watermarks.borrow_and_update();
-        let leased = replica.group().can_replicate(Term(marks.term));
-        let marks = if leased { marks } else { without_lease(marks) };
-        let released = replica.leader().lock().as_mut().map(|log| log.advance(marks));
-        if let Some(released) = released {
-            acknowledge_all(released.waiters);
-            replica.purgatory().wake(&released.visible);
-        }
-        let open = if leased || marks.term == 0 {
-            watermarks.changed().await.is_ok()
-        } else {
-            // A timeout rechecks the lease.
-            tokio::time::timeout(LEASE_POLL_INTERVAL, watermarks.changed()).await.unwrap_or(Ok(())).is_ok()
-        };
-        if !open {
-            return;
-        }
-    }
-}
-
 /// Caps the watermarks at what a quorum has received. Applies to a leader that may be deposed (paused or partitioned)
 /// or whose followers accept no entries. Otherwise `async` topics could lose records acknowledged long after the lease
 /// expired.
@@ -435,25 +469,5 @@ fn without_lease(marks: Watermarks) -> Watermarks {
         appended_next: marks.appended_next.min(marks.received_next),
         flushed_next: marks.flushed_next.min(marks.received_next),
         ..marks
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn queue_is_bounded_by_bytes_and_count() {
-        let (handle, _queues) = queues();
-        let mut large: Vec<_> = std::iter::from_fn(|| handle.try_acquire(1 << 20)).collect();
-        assert_eq!(large.len(), 64);
-        assert!(handle.try_acquire(1).is_none(), "not even a small one");
-        large.truncate(33);
-        assert!(handle.try_acquire(1).is_none(), "an earlier batch was rejected");
-        large.truncate(32);
-        assert!(handle.try_acquire(1).is_some());
-        drop(large);
-        assert_eq!(std::iter::from_fn(|| handle.try_acquire(1)).collect::<Vec<_>>().len(), WAITING_BYTES_MAX / 256);
-        assert!(handle.try_acquire(usize::MAX).is_some(), "one alone always fits");
     }
 }

@@ -7,9 +7,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use duolog_replication::{CommandResponse, Mark, ReplicatedState, StateFactory, StateFiles};
+use duolog_state::command::Command;
 use duolog_state::reader::StoredBatch;
 use duolog_state::rows::Applied;
-use duolog_state::{AppliedEntry, Machine, StateError, StateEvent, TableId, TableReader, TableWriter, reader};
+use duolog_state::{
+    AppliedEntry, EntryKind, Machine, StateError, StateEvent, TableId, TableReader, TableWriter, reader,
+};
 use duolog_state_store::{RocksFiles, RocksReader, RocksTables, StoreBudget};
 use duolog_types::{BatchLocation, BrokerGroupId, LogIndex, NodeId};
 
@@ -150,6 +153,11 @@ impl<T: StoredTables> ReplicatedState for StoredState<T> {
             self.released.extend(hull);
         }
         Ok(applied.responses.into_iter().map(CommandResponse).collect())
+    }
+
+    fn may_block(&self, run: &[AppliedEntry]) -> bool {
+        let is_slow = |entry: &AppliedEntry| entry.kind == EntryKind::Command && Command::may_be_slow(&entry.body);
+        run.iter().any(is_slow) || self.machine.tables().is_write_stalled()
     }
 
     fn take_released(&mut self) -> Vec<RangeInclusive<LogIndex>> {

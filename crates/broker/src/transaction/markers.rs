@@ -63,7 +63,7 @@ pub(super) async fn append(
         let deletion = || reader::deleted_topic(&*service.replicas.system().tables(), partition.topic).map_err(storage);
         if catalog.by_id(partition.topic).is_some() || deletion()?.is_none() {
             let item =
-                MarkerItem { waiter: replica.sequencer().waiter(), partition, marker, coordinator_epoch, now: now() };
+                MarkerItem { waiter: replica.inbox().waiter(), partition, marker, coordinator_epoch, now: now() };
             responses.push(submit(&replica, Item::Marker(item), MARKER_BATCH_BYTES)?);
         }
     }

@@ -60,6 +60,13 @@ impl Command {
     pub fn decode(body: &[u8]) -> Result<Self, StateError> {
         codec::decode(body)
     }
+
+    /// Whether applying an encoded command may touch thousands of rows. It is cheaper than decoding the command.
+    #[must_use]
+    pub fn may_be_slow(body: &[u8]) -> bool {
+        // The byte after the version is the variant: `Catalog`, `Partitions` or `Rewrite`.
+        matches!(body.get(1), Some(0 | 1 | 6)) || body.len() > 64 << 10
+    }
 }
 
 /// The result of one applied entry. It is sent to the node that requested the command and never stored.
@@ -161,7 +168,27 @@ pub enum BatchesOutcome {
 
 #[cfg(test)]
 mod tests {
+    use duolog_types::{LogIndex, Term, TopicPartition};
+
     use super::*;
+
+    #[test]
+    fn only_commands_on_whole_topics_are_slow() {
+        let topic = TopicId([7; 16]);
+        for command in [
+            Command::Catalog(CatalogCommand::InitCluster {
+                cluster_id: String::new(),
+                nodes: Vec::new(),
+                data_groups: Vec::new(),
+                coordinator_slots: Vec::new(),
+            }),
+            Command::Partitions(PartitionCommand::DeleteTopic { topic_id: topic, catalog_version: 9 }),
+            Command::Rewrite(Rewrite::new(TopicPartition { topic, partition: 0 }, Term(1), LogIndex(1))),
+        ] {
+            assert!(Command::may_be_slow(&command.encode()), "{command:?}");
+        }
+        assert!(!Command::may_be_slow(&Command::Pop(Vec::new()).encode()));
+    }
 
     #[test]
     fn commands_round_trip_and_an_unknown_version_is_an_error() {

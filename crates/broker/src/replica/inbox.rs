@@ -1,0 +1,274 @@
+//! The queue between the clients' threads and a broker group's sequencer. It implements group commit.
+//!
+//! The sequencer takes requests in *rounds*. The entries of a round share one append, one write and one flush. While
+//! requests wait for an ack point, the sequencer *holds* that point: further requests for it queue up for the next round,
+//! and do not wake the sequencer. A request for any other point starts a round at once, so a lone request never waits.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+use duolog_coordinator::sequencer::{Item, WaiterId};
+use duolog_replication::ProposalResult;
+use duolog_types::{AckPoint, Term};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, oneshot};
+
+use crate::api::ItemResult;
+use crate::replica::Sequenced;
+
+/// Byte limit of the queued items. Front ends have a smaller limit for in-flight requests, so this bounds the abandoned
+/// batches of a group without a quorum. Each holds at most about twice its size: see
+/// [`crate::api::ProducePartition::records`].
+const QUEUED_BYTES_MAX: usize = 64 << 20;
+/// Minimum size charged per item, for its queue slot.
+const ITEM_BYTES_MIN: usize = 256;
+/// This many queued bytes start a round even if they are held. A larger entry would save little.
+const ROUND_BYTES: usize = 256 << 10;
+
+/// A flag per ack point.
+pub(super) type AckPoints = [bool; 4];
+
+/// The position of an ack point in [`AckPoints`].
+pub(super) fn position(point: AckPoint) -> usize {
+    match point {
+        AckPoint::Appended => 0,
+        AckPoint::Flushed => 1,
+        AckPoint::Received => 2,
+        AckPoint::Committed => 3,
+    }
+}
+
+/// An item to sequence.
+pub(super) struct QueuedItem {
+    pub(super) item: Item,
+    pub(super) ack_point: AckPoint,
+    pub(super) reply: oneshot::Sender<ItemResult<Sequenced>>,
+    bytes: usize,
+}
+
+/// An encoded command to propose as the leader of `term`.
+pub(super) struct QueuedCommand {
+    pub(super) term: Term,
+    pub(super) body: Bytes,
+    pub(super) reply: oneshot::Sender<ProposalResult>,
+}
+
+#[derive(Default)]
+struct Queue {
+    items: VecDeque<QueuedItem>,
+    bytes: usize,
+    /// Their proposers limit how many there are.
+    commands: Vec<QueuedCommand>,
+    /// The points that queued requests may wait for.
+    wanted: AckPoints,
+    held: AckPoints,
+    /// This many queued items start a round even if they are held.
+    items_expected: Option<usize>,
+    /// Set when an item is rejected, until half of the queue is free. Otherwise a later, smaller batch could succeed,
+    /// and its producer would assume that all earlier ones did.
+    is_full: bool,
+    is_closed: bool,
+}
+
+impl Queue {
+    fn is_due(&self) -> bool {
+        self.bytes >= ROUND_BYTES
+            || self.items_expected.is_some_and(|count| self.items.len() >= count)
+            || self.wanted.iter().zip(self.held).any(|(is_wanted, is_held)| *is_wanted && !is_held)
+    }
+}
+
+/// The sequencer's queue.
+#[derive(Default)]
+pub(crate) struct Inbox {
+    queue: Mutex<Queue>,
+    changed: Notify,
+    next_waiter: AtomicU64,
+}
+
+impl Inbox {
+    /// Allocates a unique waiter id for an item.
+    pub(crate) fn waiter(&self) -> WaiterId {
+        WaiterId(self.next_waiter.fetch_add(1, Ordering::Relaxed))
+    }
+
+    /// Queues an item. Never waits, so that pipelined batches keep their order. `None` if the queue is full or closed.
+    pub(crate) fn submit(&self, item: Item, size_bytes: usize) -> Option<oneshot::Receiver<ItemResult<Sequenced>>> {
+        let ack_point = match &item {
+            Item::Produce(item) => item.durability.ack_point(),
+            Item::End(item) => item.durability.ack_point(),
+            Item::Marker(_) => AckPoint::Committed,
+        };
+        let bytes = size_bytes.clamp(ITEM_BYTES_MIN, QUEUED_BYTES_MAX);
+        let (reply, response) = oneshot::channel();
+        let mut queue = self.queue.lock();
+        queue.is_full = queue.is_full && queue.bytes > QUEUED_BYTES_MAX / 2 || queue.bytes + bytes > QUEUED_BYTES_MAX;
+        if queue.is_full || queue.is_closed {
+            return None;
+        }
+        let was_due = queue.is_due();
+        queue.bytes += bytes;
+        queue.wanted[position(ack_point)] = true;
+        queue.items.push_back(QueuedItem { item, ack_point, reply, bytes });
+        let is_news = !was_due && queue.is_due();
+        drop(queue);
+        if is_news {
+            self.changed.notify_one();
+        }
+        Some(response)
+    }
+
+    /// Proposes an encoded command in the next round, after the commands that were queued earlier. The receiver yields
+    /// the result once the command is applied or rejected. It fails if the node stops.
+    pub(crate) fn propose(&self, term: Term, body: Bytes) -> oneshot::Receiver<ProposalResult> {
+        let (reply, response) = oneshot::channel();
+        let mut queue = self.queue.lock();
+        if !queue.is_closed {
+            queue.wanted[position(AckPoint::Committed)] = true;
+            queue.commands.push(QueuedCommand { term, body, reply });
+            if queue.is_due() {
+                self.changed.notify_one();
+            }
+        }
+        response
+    }
+
+    /// Resolves when a round may have become due.
+    pub(super) async fn changed(&self) {
+        self.changed.notified().await;
+    }
+
+    /// Holds these points from now on. Returns whether a round is due.
+    pub(super) fn hold(&self, points: AckPoints) -> bool {
+        let mut queue = self.queue.lock();
+        queue.held = points;
+        queue.is_due()
+    }
+
+    /// Makes the next round due once `count` further items are queued, even if they are held. `count` must be positive.
+    pub(super) fn expect(&self, count: usize) {
+        let mut queue = self.queue.lock();
+        queue.items_expected = Some(queue.items.len() + count);
+    }
+
+    /// Starts a round, and takes the queued commands.
+    pub(super) fn take_commands(&self) -> Vec<QueuedCommand> {
+        let mut queue = self.queue.lock();
+        queue.items_expected = None;
+        if queue.items.is_empty() {
+            queue.wanted = AckPoints::default();
+        }
+        std::mem::take(&mut queue.commands)
+    }
+
+    /// Takes the oldest item.
+    pub(super) fn take_item(&self) -> Option<QueuedItem> {
+        let mut queue = self.queue.lock();
+        let item = queue.items.pop_front()?;
+        queue.bytes -= item.bytes;
+        if queue.items.is_empty() {
+            queue.wanted = AckPoints::default();
+            queue.wanted[position(AckPoint::Committed)] = !queue.commands.is_empty();
+        }
+        Some(item)
+    }
+
+    /// Drops the queued requests and rejects later ones.
+    pub(super) fn close(&self) {
+        *self.queue.lock() = Queue { is_closed: true, ..Queue::default() };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use duolog_coordinator::sequencer::{DeferredEnd, EndItem};
+    use duolog_record::entry::Address;
+    use duolog_types::{Durability, FlushPolicy, LogIndex, TimestampMs, TopicId, TopicPartition};
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    fn submit(inbox: &Inbox, durability: Durability, bytes: usize) -> bool {
+        let item = EndItem {
+            waiter: inbox.waiter(),
+            partition: TopicPartition { topic: TopicId([1; 16]), partition: 0 },
+            address: Address { index: LogIndex(1), slot: 0 },
+            term: Term(1),
+            end: DeferredEnd::Deliver,
+            now: TimestampMs(0),
+            keep_until: TimestampMs(0),
+            durability,
+            flush: FlushPolicy::Now,
+            flush_records: None,
+        };
+        inbox.submit(item.into(), bytes).is_some()
+    }
+
+    fn only(point: AckPoint) -> AckPoints {
+        std::array::from_fn(|at| at == position(point))
+    }
+
+    #[test]
+    fn only_requests_for_a_held_point_wait() {
+        for held in Durability::ALL {
+            for wanted in Durability::ALL {
+                let inbox = Inbox::default();
+                assert!(!inbox.hold(only(held.ack_point())));
+                submit(&inbox, wanted, 1);
+                let is_woken = inbox.changed().now_or_never().is_some();
+                assert_eq!((is_woken, inbox.hold(only(held.ack_point()))), (held != wanted, held != wanted));
+                assert!(inbox.hold(AckPoints::default()));
+                inbox.take_item().unwrap();
+                assert!(!inbox.hold(AckPoints::default()));
+            }
+        }
+    }
+
+    #[test]
+    fn a_full_round_does_not_wait() {
+        let (inbox, held) = (Inbox::default(), only(AckPoint::Committed));
+        inbox.hold(held);
+        drop(inbox.propose(Term(1), Bytes::new()));
+        submit(&inbox, Durability::SYNC_SYNC, ROUND_BYTES - ITEM_BYTES_MIN);
+        assert!(inbox.changed().now_or_never().is_none() && !inbox.hold(held));
+        submit(&inbox, Durability::SYNC_SYNC, 1);
+        assert!(inbox.changed().now_or_never().is_some() && inbox.hold(held));
+        while inbox.take_item().is_some() {}
+        assert!(inbox.hold(AckPoints::default()), "the command is still queued");
+        assert_eq!(inbox.take_commands().len(), 1);
+        assert!(!inbox.hold(AckPoints::default()));
+    }
+
+    #[test]
+    fn a_round_starts_when_the_expected_items_are_back() {
+        let (inbox, held) = (Inbox::default(), only(AckPoint::Committed));
+        inbox.hold(held);
+        submit(&inbox, Durability::SYNC_SYNC, 1);
+        inbox.expect(2);
+        for is_due in [false, true] {
+            submit(&inbox, Durability::SYNC_SYNC, 1);
+            assert_eq!((inbox.changed().now_or_never().is_some(), inbox.hold(held)), (is_due, is_due));
+        }
+        inbox.take_commands();
+        assert!(!inbox.hold(held), "the expectation ends with the round");
+    }
+
+    #[test]
+    fn queue_is_bounded_by_bytes_and_count() {
+        let inbox = Inbox::default();
+        let submit = |bytes| submit(&inbox, Durability::SYNC_SYNC, bytes);
+        let fill = |bytes| (0..).take_while(|_| submit(bytes)).count();
+        let take = |count| (0..count).map_while(|_| inbox.take_item()).count();
+        assert_eq!(fill(1 << 20), 64);
+        assert!(!submit(1), "not even a small one");
+        take(31);
+        assert!(!submit(1), "an earlier batch was rejected");
+        take(1);
+        assert!(submit(1));
+        take(usize::MAX);
+        assert_eq!(fill(1), QUEUED_BYTES_MAX / ITEM_BYTES_MIN);
+        take(usize::MAX);
+        assert!(submit(usize::MAX), "one alone always fits");
+    }
+}
