@@ -1,5 +1,6 @@
 //! Node lifecycle: startup, serving until a signal or a fatal error, and clean shutdown.
 
+mod allocator;
 mod certificate_hosts;
 pub(crate) mod disk_faults;
 mod logging;
@@ -108,6 +109,7 @@ async fn serve(
         (!rocketmq_ports.is_empty()).then(|| RocketmqServer::new(broker.clone(), rocketmq_config(config, limits, tls)));
     let is_accepting = Arc::new(AtomicBool::new(false));
     let mut registry = Registry::default();
+    allocator::register_metric(&mut registry);
     broker.register_metrics(&mut registry);
     kafka.metrics().register(&mut registry);
     if let Some(rocketmq) = &rocketmq {
