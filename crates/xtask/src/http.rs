@@ -1,14 +1,22 @@
-//! Readiness probe for a node.
+//! Requests to a local node's HTTP port.
 
 use std::time::Duration;
 
-const LIMIT: Duration = Duration::from_millis(500);
+use anyhow::{Result, ensure};
+
+const HEALTH_LIMIT: Duration = Duration::from_millis(500);
 
 /// Returns whether `GET /health` returns 200.
 pub fn is_healthy(port: u16) -> bool {
-    let config = ureq::Agent::config_builder().proxy(None).max_redirects(0).timeout_global(Some(LIMIT)).build();
-    let response = config.new_agent().get(format!("http://127.0.0.1:{port}/health")).call();
-    response.is_ok_and(|response| response.status().as_u16() == 200)
+    get(port, "/health", HEALTH_LIMIT).is_ok()
+}
+
+/// Returns the body of the response. Fails unless its status is 200.
+pub fn get(port: u16, path: &str, limit: Duration) -> Result<String> {
+    let config = ureq::Agent::config_builder().proxy(None).max_redirects(0).timeout_global(Some(limit)).build();
+    let mut response = config.new_agent().get(format!("http://127.0.0.1:{port}{path}")).call()?;
+    ensure!(response.status().as_u16() == 200, "GET {path} returned {}", response.status());
+    Ok(response.body_mut().read_to_string()?)
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 #
 #   kafka.sh install              fetches the broker and the tools with Maven
 #   kafka.sh start 1|3            starts an empty cluster of so many nodes and waits until all of them serve
+#   kafka.sh settle               waits until all running nodes are registered
 #   kafka.sh stop                 stops it and deletes its data
 #   kafka.sh bootstrap            prints its bootstrap servers
 #   kafka.sh pids                 prints "node-ID PID" for each running node
@@ -133,6 +134,7 @@ tool() { java $quick_jvm "${tool_jvm[@]}" "$@" "${login[@]}"; }
 
 case ${1:-} in
   install | start | stop | bootstrap | pids) "$@" ;;
+  settle) wait_until "the registration of all nodes" all_are_listed ;;
   start-node) start_node "${2:?start-node takes a node id}" ;;
   launch-node) launch_node "${2:?launch-node takes a node id}" ;;
   directory) echo "$run" ;;

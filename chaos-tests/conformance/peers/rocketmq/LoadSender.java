@@ -12,9 +12,13 @@ import java.util.function.IntFunction;
 
 /** Sends with a limit on the messages in flight, as fast as possible or at a fixed rate, and measures the acknowledgements. */
 final class LoadSender {
+    /** More than the client can send. */
+    private static final int PER_SECOND_MAX = 200_000;
+
     private final int inFlight;
     private final int perSecond;
     private final IntFunction<CompletableFuture<?>> send;
+    private int acknowledged;
 
     /** {@code perSecond} 0 means as fast as possible. {@code send} is given the message's sequence number. */
     LoadSender(int inFlight, int perSecond, IntFunction<CompletableFuture<?>> send) {
@@ -23,14 +27,15 @@ final class LoadSender {
         this.send = send;
     }
 
-    /** Sends {@code count} messages, for at most {@code seconds} unless that is 0, and prints the figures behind the label. */
-    void run(String label, int count, int seconds) throws InterruptedException {
+    /** Sends for {@code seconds}, waits for the acknowledgements, and returns the figures. */
+    String run(int seconds) throws InterruptedException {
+        int count = seconds * (perSecond == 0 ? PER_SECOND_MAX : perSecond);
         Samples latencies = new Samples(count);
         Semaphore permits = new Semaphore(inFlight);
         Map<String, Integer> errors = new ConcurrentHashMap<>();
         long startNs = System.nanoTime();
         AtomicLong lastAckNs = new AtomicLong(startNs), longestGapNs = new AtomicLong();
-        for (int sequence = 0; sequence < count && (seconds == 0 || System.nanoTime() - startNs < seconds * 1e9); sequence++) {
+        for (int sequence = 0; sequence < count && (perSecond > 0 || System.nanoTime() - startNs < seconds * 1e9); sequence++) {
             long dueNs = perSecond == 0 ? startNs : startNs + (long) (sequence * 1e9 / perSecond);
             while (System.nanoTime() < dueNs) {
                 LockSupport.parkNanos(dueNs - System.nanoTime());
@@ -50,10 +55,16 @@ final class LoadSender {
             });
         }
         permits.tryAcquire(inFlight, 30, TimeUnit.SECONDS);
-        System.out.printf(Locale.ROOT, "%s ok=%d errors=%d msg_s=%.0f %s longest_no_ack_ms=%.0f%n", label, latencies.count(),
+        errors.entrySet().stream().limit(4).forEach(error -> System.err.println(error.getValue() + " sends failed: " + error.getKey()));
+        acknowledged += latencies.count();
+        return String.format(Locale.ROOT, "records=%d failed=%d records_per_s=%.0f %s no_ack_ms=%.0f", latencies.count(),
             errors.values().stream().mapToInt(Integer::intValue).sum(), latencies.count() * 1e9 / (System.nanoTime() - startNs),
-            latencies.figures(), longestGapNs.get() / 1e6);
-        errors.entrySet().stream().limit(4).forEach(error -> System.out.println("  error x" + error.getValue() + ": " + error.getKey()));
+            latencies.figures(""), longestGapNs.get() / 1e6);
+    }
+
+    /** The messages that were acknowledged in all runs. */
+    int acknowledged() {
+        return acknowledged;
     }
 
     /** The start of the innermost message, without ids. */
@@ -85,14 +96,13 @@ final class LoadSender {
             return Math.min(added.get(), valuesNs.length);
         }
 
-        String figures() {
+        String figures(String prefix) {
             long[] sorted = Arrays.stream(valuesNs, 0, count()).sorted().toArray();
             if (sorted.length == 0) {
-                return "no_samples=1";
+                throw new IllegalStateException("no message has arrived");
             }
-            return String.format(Locale.ROOT, "mean_ms=%.2f p50_ms=%.2f p99_ms=%.2f p99.9_ms=%.2f max_ms=%.2f",
-                Arrays.stream(sorted).average().orElseThrow() / 1e6, quantileMs(sorted, 0.5), quantileMs(sorted, 0.99),
-                quantileMs(sorted, 0.999), quantileMs(sorted, 1));
+            return String.format(Locale.ROOT, "%1$sp50_ms=%2$.2f %1$sp99_ms=%3$.2f %1$smax_ms=%4$.2f", prefix,
+                quantileMs(sorted, 0.5), quantileMs(sorted, 0.99), quantileMs(sorted, 1));
         }
 
         private static double quantileMs(long[] sorted, double quantile) {

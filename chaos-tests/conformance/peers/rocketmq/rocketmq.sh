@@ -3,6 +3,7 @@
 #
 #   rocketmq.sh install            fetches the servers and the clients with Maven, and compiles the programs in this directory
 #   rocketmq.sh start 1|3          starts an empty cluster of so many brokers; three replicate under a controller
+#   rocketmq.sh settle             waits until all replicas are in sync
 #   rocketmq.sh stop               stops it and deletes its data
 #   rocketmq.sh pids               prints "NAME PID" for each running process
 #   rocketmq.sh master             prints the process id of the master
@@ -130,6 +131,8 @@ all_are_in_sync() {
   (($(mqadmin getSyncStateSet -a "127.0.0.1:$controller_port" -b broker-a | grep -v NotIn | grep -c InSyncReplica) >= 3))
 }
 
+settle() { [ ! -d "$run/broker-2" ] || wait_until "three replicas in sync" all_are_in_sync; }
+
 start() {
   local index proxy=${ROCKETMQ_PROXY:-local}
   [[ ${1:-} == [13] ]] || die "start takes the number of brokers: 1 or 3"
@@ -153,7 +156,7 @@ start() {
   done
   for index in $(seq 0 $(($1 - 1))); do wait_until "broker $index" listens "broker-$index" "$(broker_port "$index")"; done
   wait_until "a master" has_master
-  (($1 == 1)) || wait_until "three replicas in sync" all_are_in_sync
+  settle
   if [ "$proxy" = local ]; then
     wait_until "the proxy" listens broker-0 "$grpc_port"
   else
@@ -170,7 +173,7 @@ master() {
 }
 
 case ${1:-} in
-  install | start | stop | pids | master | classic) "$@" ;;
+  install | start | settle | stop | pids | master | classic) "$@" ;;
   setup) classic Setup "$name_server" ;;
   grpc) exec java -Xms1g -Xmx1g -XX:+UseG1GC "${client_jvm[@]}" -cp "$classes:$grpc_libs/*" "${@:2}" ;;
   *) usage >&2 && exit 2 ;;

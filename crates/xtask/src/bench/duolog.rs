@@ -2,15 +2,20 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use rustix::process::Signal;
 
 use crate::process::{self, NodeFiles};
 use crate::secure::{self, SecureFiles};
 use crate::{http, local, node_config};
 
 const STOP_LIMIT: Duration = Duration::from_secs(60);
+/// A new cluster spreads its leaders within this time.
+const BALANCE_LIMIT: Duration = Duration::from_secs(20);
+const METRICS_LIMIT: Duration = Duration::from_secs(10);
 
 /// The durability of a topic.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -44,7 +49,7 @@ impl Duolog {
         Duolog { secure: secure.cloned(), ..self }
     }
 
-    /// Starts an empty cluster.
+    /// Starts an empty cluster and waits until every node is a leader.
     pub fn start(&self) -> Result<()> {
         let nodes = self.nodes();
         process::stop(&nodes, STOP_LIMIT)?;
@@ -57,10 +62,23 @@ impl Duolog {
             node_config::write(node, id, self.node_count, self.secure.as_ref())?;
             node.start(&self.binary)?;
         }
-        local::wait_ready(&self.binary, &nodes)
+        local::wait_ready(&self.binary, &nodes)?;
+        if self.secure.is_some() {
+            // The metrics of a secured node need TLS and a login.
+            sleep(BALANCE_LIMIT);
+            return Ok(());
+        }
+        let begin = Instant::now();
+        while !self.metrics()?.is_positive_on_every_node("duolog_broker_group_leader") {
+            ensure!(begin.elapsed() < BALANCE_LIMIT, "a node leads nothing after {} s", BALANCE_LIMIT.as_secs());
+            sleep(Duration::from_millis(100));
+        }
+        Ok(())
     }
 
+    /// Deletes the data, so the nodes need no clean shutdown.
     pub fn stop(&self) -> Result<()> {
+        self.pids().into_iter().try_for_each(|pid| process::signal(pid, Signal::KILL))?;
         process::stop(&self.nodes(), STOP_LIMIT)?;
         Ok(fs::remove_dir_all(&self.dir)?)
     }
@@ -105,6 +123,17 @@ impl Duolog {
         pid.with_context(|| format!("node {node} is not running"))
     }
 
+    /// The ports on which the nodes talk to each other.
+    pub fn node_ports(&self) -> impl Iterator<Item = u16> {
+        (0..self.node_count).map(node_config::grpc_port)
+    }
+
+    /// Reads the metrics of all nodes.
+    pub fn metrics(&self) -> Result<Metrics> {
+        let texts = (0..self.node_count).map(|id| http::get(node_config::http_port(id), "/metrics", METRICS_LIMIT));
+        Ok(Metrics(texts.collect::<Result<_>>()?))
+    }
+
     /// The directory with the files of all nodes.
     pub fn dir(&self) -> &Path {
         &self.dir
@@ -143,5 +172,42 @@ impl Duolog {
         let errors = String::from_utf8_lossy(&output.stderr);
         ensure!(output.status.success(), "duolog {} failed: {errors}", arguments.join(" "));
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    }
+}
+
+/// The Prometheus text of each node.
+pub struct Metrics(Vec<String>);
+
+impl Metrics {
+    /// The sum over all nodes and series; None if there is no series.
+    pub fn sum(&self, name: &str) -> Option<f64> {
+        self.0.iter().flat_map(|text| values(text, name)).reduce(|sum, value| sum + value)
+    }
+
+    fn is_positive_on_every_node(&self, name: &str) -> bool {
+        self.0.iter().all(|text| values(text, name).any(|value| value > 0.0))
+    }
+
+    /// The sum over the series of a value that every node replicates.
+    pub fn mean_of_nodes(&self, name: &str) -> Option<f64> {
+        Some(self.sum(name)? / self.0.len() as f64)
+    }
+}
+
+/// The values of a metric's series in the text of one node.
+fn values(text: &str, name: &str) -> impl Iterator<Item = f64> {
+    let series = text.lines().filter_map(move |line| line.strip_prefix(name));
+    series.filter(|rest| rest.starts_with([' ', '{'])).filter_map(|rest| rest.rsplit(' ').next()?.parse().ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Metrics;
+
+    #[test]
+    fn a_metric_is_summed_by_its_whole_name() {
+        let metrics = Metrics(vec!["# HELP a 7\na{x=\"1 2\"} 3\na_total 50\n".to_owned(), "a 5\n".to_owned()]);
+        assert_eq!((metrics.sum("a"), metrics.mean_of_nodes("a"), metrics.sum("b")), (Some(8.0), Some(4.0), None));
+        assert!(metrics.is_positive_on_every_node("a") && !metrics.is_positive_on_every_node("a_total"));
     }
 }

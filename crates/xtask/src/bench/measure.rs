@@ -2,98 +2,135 @@
 
 use std::fs::{self, File};
 use std::io::Write;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use anyhow::Result;
 
+use super::figures::Figures;
+
 /// Cumulative resource usage at one instant.
 pub struct Sample {
     at: Instant,
-    brokers_cpu_s: f64,
-    tools_cpu_s: f64,
+    brokers: CpuTime,
+    /// The running load program, if it is known.
+    tool: CpuTime,
+    exited_tools_cpu_s: f64,
     machine_cpu_s: f64,
-    rss_mib: f64,
+    /// Without mapped files: some brokers map their logs.
     rss_anon_mib: f64,
+    peak_rss_mib_per_node: f64,
     disk_read_mib: f64,
 }
 
-/// Resource usage between two samples.
-pub struct Used {
-    pub broker_cpu_s: f64,
-    /// Resident memory of all brokers at the second sample.
-    pub rss_mib: f64,
-    /// Resident memory without mapped files: some brokers map their logs.
-    pub rss_anon_mib: f64,
-    /// What the brokers read from the disk, not from the page cache.
-    pub disk_read_mib: f64,
-    /// Cores used by other processes than the brokers and the load tool. Near zero on a quiet machine.
-    pub other_cores: f64,
-}
-
 impl Sample {
-    pub fn take(pids: &[u32]) -> Sample {
+    pub fn take(brokers: &[u32], tool: Option<u32>) -> Sample {
         Sample {
             at: Instant::now(),
-            brokers_cpu_s: pids.iter().map(|pid| cpu_s(*pid)).sum(),
-            tools_cpu_s: children_cpu_s(),
             machine_cpu_s: machine_cpu_s(),
-            rss_mib: pids.iter().map(|pid| memory_mib(*pid, "VmRSS:")).sum(),
-            rss_anon_mib: pids.iter().map(|pid| memory_mib(*pid, "RssAnon:")).sum(),
-            disk_read_mib: pids.iter().map(|pid| proc_field(*pid, "io", "read_bytes:") / f64::from(1 << 20)).sum(),
+            exited_tools_cpu_s: children_cpu_s(),
+            brokers: CpuTime::of(brokers),
+            tool: CpuTime::of(tool.as_slice()),
+            rss_anon_mib: brokers.iter().map(|pid| memory_mib(*pid, "RssAnon:")).sum(),
+            peak_rss_mib_per_node: brokers.iter().map(|pid| memory_mib(*pid, "VmHWM:")).fold(0.0, f64::max),
+            disk_read_mib: brokers.iter().map(|pid| proc_field(*pid, "io", "read_bytes:") / f64::from(1 << 20)).sum(),
         }
     }
 
-    pub fn since(&self, before: &Sample) -> Used {
-        let seconds = (self.at - before.at).as_secs_f64();
-        let broker_cpu_s = self.brokers_cpu_s - before.brokers_cpu_s;
-        let tools_cpu_s = self.tools_cpu_s - before.tools_cpu_s;
-        let other_cpu_s = self.machine_cpu_s - before.machine_cpu_s - broker_cpu_s - tools_cpu_s;
-        let other_cores = (other_cpu_s / seconds).max(0.0);
-        let disk_read_mib = self.disk_read_mib - before.disk_read_mib;
-        Used { broker_cpu_s, rss_mib: self.rss_mib, rss_anon_mib: self.rss_anon_mib, disk_read_mib, other_cores }
+    /// The brokers' CPU time without their JIT compilers, in percent of a core.
+    pub fn broker_cpu_percent_since(&self, before: &Sample) -> f64 {
+        self.percent_since(before, self.brokers.work_s() - before.brokers.work_s())
+    }
+
+    /// The CPU time of all JIT compilers, in percent of a core. It is near 0 in a warm JVM.
+    pub fn jit_cpu_percent_since(&self, before: &Sample) -> f64 {
+        self.percent_since(before, self.brokers.jit_s + self.tool.jit_s - before.brokers.jit_s - before.tool.jit_s)
+    }
+
+    /// Adds the resource usage to the figures of a load. The CPU time per record needs the figure `records`.
+    pub fn add_use_since(&self, before: &Sample, figures: &mut Figures) {
+        let tools_s = |sample: &Sample| sample.tool.work_s() + sample.exited_tools_cpu_s;
+        // Near 0 on a quiet machine, except for the kernel's own threads.
+        let other_s = |sample: &Sample| {
+            sample.machine_cpu_s - sample.brokers.all_s - sample.tool.all_s - sample.exited_tools_cpu_s
+        };
+        if let Some(records) = figures.get("records") {
+            let brokers_s = self.brokers.work_s() - before.brokers.work_s();
+            figures.insert("broker_cpu_us_per_record", brokers_s * 1e6 / records);
+            figures.insert("tool_cpu_us_per_record", (tools_s(self) - tools_s(before)) * 1e6 / records);
+        }
+        figures.insert("broker_cpu_percent", self.broker_cpu_percent_since(before));
+        figures.insert("jit_cpu_percent", self.jit_cpu_percent_since(before));
+        figures.insert("other_cpu_percent", self.percent_since(before, other_s(self) - other_s(before)).max(0.0));
+        figures.insert("rss_anon_mib", self.rss_anon_mib);
+        figures.insert("peak_rss_mib_per_node", self.peak_rss_mib_per_node);
+        figures.insert("disk_read_mib", self.disk_read_mib - before.disk_read_mib);
+    }
+
+    fn percent_since(&self, before: &Sample, cpu_s: f64) -> f64 {
+        100.0 * cpu_s / (self.at - before.at).as_secs_f64()
     }
 }
 
-/// Latency of append and fdatasync, in milliseconds.
-pub struct FsyncProbe {
-    pub p50_4k_ms: f64,
-    pub p99_4k_ms: f64,
-    pub p50_1m_ms: f64,
-    pub p99_1m_ms: f64,
+/// The user and system time of some processes.
+struct CpuTime {
+    all_s: f64,
+    /// The part that the JVM's compiler threads have used.
+    jit_s: f64,
 }
 
-/// Measures in `dir`, which should be on the brokers' disk.
-pub fn fsync_probe(dir: &Path) -> Result<FsyncProbe> {
-    fs::create_dir_all(dir)?;
-    let (p50_4k_ms, p99_4k_ms) = probe(dir, 4 << 10, 300)?;
-    let (p50_1m_ms, p99_1m_ms) = probe(dir, 1 << 20, 100)?;
-    Ok(FsyncProbe { p50_4k_ms, p99_4k_ms, p50_1m_ms, p99_1m_ms })
+impl CpuTime {
+    fn of(pids: &[u32]) -> CpuTime {
+        let all_s = pids.iter().map(|pid| cpu_s(*pid)).sum();
+        let is_compiler =
+            |thread: &PathBuf| fs::read_to_string(thread.join("comm")).is_ok_and(|name| name.contains(" CompilerThre"));
+        let jit_ns = threads(pids).filter(is_compiler).filter_map(|thread| schedstat(&thread, 0));
+        CpuTime { all_s, jit_s: jit_ns.fold(0.0, |sum, ns| sum + ns) / 1e9 }
+    }
+
+    fn work_s(&self) -> f64 {
+        self.all_s - self.jit_s
+    }
 }
 
-fn probe(dir: &Path, append_bytes: usize, count: usize) -> Result<(f64, f64)> {
-    let path = dir.join("fsync-probe");
+/// The directories in `/proc` of the processes' threads.
+pub fn threads(pids: &[u32]) -> impl Iterator<Item = PathBuf> {
+    let tasks = pids.iter().filter_map(|pid| fs::read_dir(format!("/proc/{pid}/task")).ok());
+    tasks.flatten().flatten().map(|entry| entry.path())
+}
+
+/// Reads a thread's nanoseconds on a CPU (field 0), or the times that it was put on a CPU (field 2).
+pub fn schedstat(thread: &Path, field: usize) -> Option<f64> {
+    fs::read_to_string(thread.join("schedstat")).ok()?.split_whitespace().nth(field)?.parse().ok()
+}
+
+/// The median time to append 4 KiB and fdatasync it in `dir`, which should be on the brokers' disk.
+pub fn fdatasync_ms(dir: &Path) -> Result<f64> {
+    const COUNT: usize = 51;
+    let path = dir.join("fdatasync-probe");
     let mut file = File::create(&path)?;
-    let buffer = vec![0x5a; append_bytes];
-    let mut times_ms = Vec::with_capacity(count);
-    for _ in 0..count {
+    let mut times = Vec::with_capacity(COUNT);
+    for _ in 0..COUNT {
         let begin = Instant::now();
-        file.write_all(&buffer)?;
+        file.write_all(&[0x5a; 4 << 10])?;
         file.sync_data()?;
-        times_ms.push(begin.elapsed().as_secs_f64() * 1e3);
+        times.push(begin.elapsed());
     }
     fs::remove_file(&path)?;
-    times_ms.sort_by(f64::total_cmp);
-    Ok((times_ms[count / 2], times_ms[count * 99 / 100]))
+    times.sort();
+    Ok(times[COUNT / 2].as_secs_f64() * 1e3)
 }
 
-/// User and system time of a process; 0 if it has exited.
+/// The CPU time of a process; 0 if it has exited. The ticks in `/proc` are too coarse for an idle broker.
 fn cpu_s(pid: u32) -> f64 {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    // The command name, in parentheses, may contain any character.
-    let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
-    let ticks: f64 = fields.skip(11).take(2).filter_map(|field| field.parse::<f64>().ok()).sum();
-    ticks / ticks_per_second()
+    let (mut clock, mut time) = (0, libc::timespec { tv_sec: 0, tv_nsec: 0 });
+    // SAFETY: both calls only write through their pointer, which refers to a local variable.
+    unsafe {
+        if libc::clock_getcpuclockid(pid.cast_signed(), &mut clock) == 0 {
+            libc::clock_gettime(clock, &mut time);
+        }
+    }
+    time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
 }
 
 fn machine_cpu_s() -> f64 {

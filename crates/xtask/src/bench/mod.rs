@@ -1,25 +1,27 @@
-//! `bench`: measures Duolog and a reference broker alternately (A B A B), with the reference broker's clients. Only the
-//! ratios are meaningful.
-//!
-//! ```text
-//!   per suite and round:  [ start → warm-up runs → { fdatasync probe → case → probe } × cases → stop ] × sides
-//! ```
-//! Only one broker runs at a time: two cores cannot sustain two clusters and a load tool.
+//! `bench`: measures Duolog, an earlier Duolog binary and a peer (Kafka or RocketMQ) in turns, with the peer's clients.
+//! Only the ratios are meaningful. `docs/internals/benchmarks.md` describes the method.
 
+mod counts;
 mod duolog;
+mod figures;
 mod kafka;
+mod load;
 mod measure;
 mod page_cache;
+mod plot;
 mod report;
 mod rocketmq;
 mod round;
 mod script;
 mod side;
+mod table;
 
+use std::fs;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use clap::{Args, ValueEnum};
+use clap::{Args, ValueEnum, value_parser};
 
 use crate::{build, native};
 use report::Report;
@@ -27,33 +29,46 @@ use script::Script;
 
 #[derive(Args)]
 pub struct Options {
-    /// The broker to compare with. Default: both, in sequence.
+    /// Run only the cases that use this broker's protocol. Default: both, in sequence.
     #[arg(long)]
     peer: Option<Peer>,
-    /// Run only the case of this name, or else the cases whose name contains this text. Takes a comma-separated list.
+    /// Run the case of this name, or else the cases whose name contains this text. Takes a comma-separated list.
+    /// Default: the table of docs/internals/benchmarks.md.
     #[arg(long = "case", value_name = "NAME", value_delimiter = ',')]
     cases: Vec<String>,
-    /// Print one JSON object per line; the last is a summary.
-    #[arg(long)]
-    json: bool,
+    /// The Duolog binary to measure. Default: build one.
+    #[arg(long, value_name = "FILE")]
+    binary: Option<PathBuf>,
+    /// A second Duolog binary to compare with, such as that of an earlier commit.
+    #[arg(long, value_name = "FILE")]
+    baseline: Option<PathBuf>,
+    /// The JSON file of the results. Its cases are kept unless they are measured again. Default: a new file in the cache.
+    #[arg(long, value_name = "FILE")]
+    results: Option<PathBuf>,
+    /// Write the plot of the table to this SVG file.
+    #[arg(long, value_name = "FILE")]
+    plot: Option<PathBuf>,
+    /// Measure nothing: print and plot the file of --results.
+    #[arg(long, requires = "results")]
+    no_run: bool,
     /// Measured runs per side and case.
-    #[arg(long, default_value_t = 2)]
+    #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..))]
     rounds: u32,
-    /// Kafka: payload of a warm-up run and of a throughput run, in MiB.
+    /// The duration of a measurement, in seconds.
+    #[arg(long, default_value_t = 4, value_parser = value_parser!(u32).range(1..))]
+    seconds: u32,
+    /// The warm-up of a peer starts no further pass over the cases after this many seconds.
+    #[arg(long, default_value_t = 150)]
+    warm_up_seconds: u64,
+    /// The duration of the case `elections`, in minutes.
+    #[arg(long, default_value_t = 10, value_parser = value_parser!(u32).range(1..))]
+    minutes: u32,
+    /// The payload of a run of Kafka's Java tools, and of a topic of `latency-beside-cleaner`, in MiB.
     #[arg(long, default_value_t = 400)]
     load_mib: u64,
-    /// Kafka: what the node of the case `restart` retains, in GiB.
+    /// What the node of the case `restart` retains, in GiB.
     #[arg(long, default_value_t = 20)]
     retained_gib: u64,
-    /// RocketMQ: duration of a send run and of the warm-up run before it, in seconds.
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
-    seconds: u32,
-    /// The Duolog binary to measure. Default: build one.
-    #[arg(long)]
-    binary: Option<PathBuf>,
-    /// Kafka: a second Duolog binary to compare with, such as that of an earlier commit.
-    #[arg(long)]
-    baseline: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -62,29 +77,33 @@ enum Peer {
     Rocketmq,
 }
 
-/// Settings shared by all comparisons.
+/// What all comparisons share.
 struct Lab {
     server: PathBuf,
     baseline: Option<PathBuf>,
     dir: PathBuf,
     rounds: u32,
+    seconds: u32,
+    warm_up_limit: Duration,
+    minutes: u32,
     load_bytes: u64,
     retained_bytes: u64,
-    seconds: u32,
     /// The names of the selected cases.
     cases: Vec<String>,
 }
 
 impl Lab {
-    fn is_wanted(&self, case: &str) -> bool {
-        self.cases.iter().any(|name| name == case)
+    /// Keeps the selected ones among named cases.
+    fn wanted<C>(&self, mut cases: Vec<(String, C)>) -> Vec<(String, C)> {
+        cases.retain(|(name, _)| self.cases.contains(name));
+        cases
     }
 }
 
-/// Returns the cases among `names` that the values of `--case` select; all without a value.
+/// Returns the cases among `names` that the values of `--case` select; those of the table without a value.
 fn select(names: Vec<String>, selectors: &[String]) -> Result<Vec<String>> {
     if selectors.is_empty() {
-        return Ok(names);
+        return Ok(names.into_iter().filter(|name| table::ROWS.iter().any(|row| row.case == name)).collect());
     }
     let mut selected = Vec::new();
     for selector in selectors {
@@ -98,35 +117,55 @@ fn select(names: Vec<String>, selectors: &[String]) -> Result<Vec<String>> {
 }
 
 pub fn run(options: &Options) -> Result<()> {
-    let peers = options.peer.map_or(vec![Peer::Kafka, Peer::Rocketmq], |peer| vec![peer]);
-    let mut lab = Lab {
-        server: PathBuf::new(),
-        baseline: options.baseline.as_ref().map(std::path::absolute).transpose()?,
-        dir: build::user_dir("XDG_CACHE_HOME", ".cache")?.join("duolog/bench"),
-        rounds: options.rounds,
-        load_bytes: options.load_mib << 20,
-        retained_bytes: options.retained_gib << 30,
-        seconds: options.seconds,
-        cases: select(peers.iter().flat_map(|peer| peer.case_names()).collect(), &options.cases)?,
+    let dir = build::cache_dir()?.join("bench");
+    let mut report = match &options.results {
+        Some(path) if options.no_run || path.exists() => Report::open(path.clone())?,
+        Some(path) => Report::new(path.clone()),
+        None => Report::new(dir.join("results.json")),
     };
-    let peers = peers.into_iter().filter(|peer| peer.case_names().iter().any(|name| lab.is_wanted(name)));
+    if !options.no_run {
+        measure(options, dir, &mut report)?;
+    }
+    report.print();
+    table::print(&report);
+    if let Some(path) = &options.plot {
+        fs::write(path, plot::draw(&report)?).with_context(|| format!("cannot write {}", path.display()))?;
+    }
+    Ok(())
+}
+
+fn measure(options: &Options, dir: PathBuf, report: &mut Report) -> Result<()> {
+    let peers = options.peer.map_or(vec![Peer::Kafka, Peer::Rocketmq], |peer| vec![peer]);
+    let cases = select(peers.iter().flat_map(|peer| peer.case_names()).collect(), &options.cases)?;
+    let peers = peers.into_iter().filter(|peer| peer.case_names().iter().any(|name| cases.contains(name)));
     // Install first, so that a missing dependency fails early.
     let peers: Vec<(Peer, Script)> = peers.map(|peer| Ok((peer, peer.install()?))).collect::<Result<_>>()?;
-    lab.server = match &options.binary {
+    let server = match &options.binary {
         Some(server) => std::path::absolute(server)?,
         None => {
             native::ensure()?;
             build::server()?
         }
     };
+    fs::create_dir_all(&dir)?;
+    let lab = Lab {
+        server,
+        baseline: options.baseline.as_ref().map(std::path::absolute).transpose()?,
+        dir,
+        rounds: options.rounds,
+        seconds: options.seconds,
+        warm_up_limit: Duration::from_secs(options.warm_up_seconds),
+        minutes: options.minutes,
+        load_bytes: options.load_mib << 20,
+        retained_bytes: options.retained_gib << 30,
+        cases,
+    };
     for binary in lab.baseline.iter().chain([&lab.server]) {
         ensure!(binary.is_file(), "there is no Duolog binary at {}", binary.display());
     }
-    let mut report = Report::new(options.json);
     for (peer, script) in &peers {
-        peer.run(script, &lab, &mut report).with_context(|| format!("against {}", peer.name()))?;
+        peer.run(script, &lab, report).with_context(|| format!("in the cases of {}", peer.name()))?;
     }
-    report.summary();
     Ok(())
 }
 
@@ -157,5 +196,22 @@ impl Peer {
             Peer::Kafka => kafka::run(script, lab, report),
             Peer::Rocketmq => rocketmq::run(script, lab, report),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn names_are_unique_and_the_default_is_the_table() -> Result<()> {
+        let names = [kafka::case_names(), rocketmq::case_names()].concat();
+        assert_eq!(names.iter().collect::<BTreeSet<_>>().len(), names.len());
+        let default: BTreeSet<String> = select(names.clone(), &[])?.into_iter().collect();
+        assert_eq!(default, table::ROWS.iter().map(|row| row.case.to_owned()).collect());
+        assert_eq!(select(names, &["idle".into(), "counts".into()])?, ["idle", "counts-calls-1", "counts-calls-64"]);
+        Ok(())
     }
 }

@@ -1,51 +1,24 @@
-//! The page cache: eviction of a broker's files, and a filler that keeps first-touch page faults out of the measurement.
-//!
-//! On a virtual machine, the first use of a page causes a page fault on the host. It costs 2 to 4 µs per KiB written,
-//! more than the broker's own work, and is charged to the writing process. A long-running machine has no untouched
-//! pages, because it reuses old file pages. Before each case, free memory is therefore filled with pages of a scratch
-//! file, which the kernel reclaims first.
+//! The page cache: eviction of a broker's files, and free pages without a first-touch fault.
 
 use std::fs::{self, File};
-use std::io::{ErrorKind, Read, Seek, SeekFrom};
-use std::path::{Path, PathBuf};
+use std::io::{ErrorKind, Read};
+use std::path::Path;
 
 use anyhow::{Context, Result};
 use rustix::fs::{Advice, fadvise};
 
-/// Memory left free. Exceeds the kernel's own reserve.
-const LEFT_FREE_BYTES: u64 = 384 << 20;
-
-/// A sparse file whose pages fill the memory. Deleted on drop.
-pub struct PageCache {
-    path: PathBuf,
-    file: File,
-}
-
-impl PageCache {
-    pub fn new(dir: &Path) -> Result<PageCache> {
-        fs::create_dir_all(dir)?;
-        let path = dir.join("page-cache-filler");
-        let file = File::options().read(true).write(true).create(true).truncate(true).open(&path)?;
-        Ok(PageCache { path, file })
-    }
-
-    /// Fills the free memory, if there is any.
-    pub fn fill(&mut self) -> Result<()> {
-        let bytes = free_bytes()?.saturating_sub(LEFT_FREE_BYTES);
-        let end = self.file.metadata()?.len();
-        self.file.set_len(end + bytes).with_context(|| format!("cannot extend {}", self.path.display()))?;
-        self.file.seek(SeekFrom::Start(end))?;
-        let mut buffer = vec![0; 1 << 20];
-        while self.file.read(&mut buffer)? > 0 {}
-        Ok(())
-    }
-}
-
-impl Drop for PageCache {
-    fn drop(&mut self) {
-        // A leftover file uses no blocks.
-        let _ = fs::remove_file(&self.path);
-    }
+/// Touches `bytes` of the free memory, at most half of it, and frees them again. The kernel hands these pages out first.
+///
+/// The host of a virtual machine may take free pages back. Their next use then causes a page fault on the host, which is
+/// charged to the writing process and can exceed a broker's own work on large batches.
+pub fn touch_free_memory(dir: &Path, bytes: u64) -> Result<()> {
+    let path = dir.join("sparse-file");
+    let mut file = File::options().read(true).write(true).create(true).truncate(true).open(&path)?;
+    fs::remove_file(&path)?;
+    file.set_len(bytes.min(free_bytes()? / 2))?;
+    let mut buffer = vec![0; 1 << 20];
+    while file.read(&mut buffer)? > 0 {}
+    Ok(())
 }
 
 /// Flushes the files below `path` and drops them from the page cache. Mapped pages stay.

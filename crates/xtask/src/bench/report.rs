@@ -1,111 +1,97 @@
-//! The benchmark report: each run's results, then the medians and ratios per case.
+//! The results of all runs, and their file.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::PathBuf;
 
-use serde_json::json;
+use anyhow::{Context, Result};
 
-use super::measure::FsyncProbe;
+use super::figures::{Figures, rounded};
 
-/// Name with its unit → value.
-pub type Figures = BTreeMap<&'static str, f64>;
+/// The names of the sides.
+pub const DUOLOG: &str = "duolog";
+pub const BASELINE: &str = "baseline";
+pub const PEER: &str = "peer";
 
 pub struct Report {
-    json: bool,
-    /// (case, side) → runs.
-    runs: BTreeMap<(String, &'static str), Vec<Figures>>,
-    summary: Vec<serde_json::Value>,
+    path: PathBuf,
+    /// Case → side → one run per round. The file holds this as JSON.
+    runs: BTreeMap<String, BTreeMap<String, Vec<Figures>>>,
+    /// The cases that this process has measured.
+    measured: BTreeSet<String>,
 }
 
 impl Report {
-    pub fn new(json: bool) -> Report {
-        Report { json, runs: BTreeMap::new(), summary: Vec::new() }
+    /// An empty report, which overwrites the file with its first run.
+    pub fn new(path: PathBuf) -> Report {
+        Report { path, runs: BTreeMap::new(), measured: BTreeSet::new() }
     }
 
-    pub fn fsync(&self, case: &str, when: &str, probe: &FsyncProbe) {
-        let FsyncProbe { p50_4k_ms, p99_4k_ms, p50_1m_ms, p99_1m_ms } = probe;
-        if self.json {
-            println!(
-                "{}",
-                json!({ "kind": "fsync", "case": case, "when": when, "p50_4k_ms": p50_4k_ms, "p99_4k_ms": p99_4k_ms,
-                        "p50_1m_ms": p50_1m_ms, "p99_1m_ms": p99_1m_ms })
-            );
-        } else {
-            println!(
-                "{case}: fdatasync {when}: 4 KiB p50 {p50_4k_ms:.2} p99 {p99_4k_ms:.2} ms, \
-                 1 MiB p50 {p50_1m_ms:.2} p99 {p99_1m_ms:.2} ms"
-            );
-        }
+    /// Continues the report in the file.
+    pub fn open(path: PathBuf) -> Result<Report> {
+        let text = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
+        let runs = serde_json::from_slice(&text).with_context(|| format!("cannot parse {}", path.display()))?;
+        Ok(Report { runs, ..Report::new(path) })
     }
 
-    pub fn run(&mut self, case: &str, side: &'static str, round: u32, figures: Figures) {
-        if self.json {
-            println!("{}", json!({ "kind": "run", "case": case, "side": side, "round": round, "figures": figures }));
-        } else {
-            let text: Vec<String> = figures.iter().map(|(name, value)| format!("{name} {value:.2}")).collect();
-            println!("{case}: {side} {round}: {}", text.join(", "));
+    /// Adds a run and saves the report. The first run of a case replaces the case's results from the file.
+    pub fn add(&mut self, case: &str, side: &str, figures: Figures) -> Result<()> {
+        println!("{case}, {side}: {figures}");
+        if self.measured.insert(case.to_owned()) {
+            self.runs.remove(case);
         }
-        self.runs.entry((case.to_string(), side)).or_default().push(figures);
+        self.runs.entry(case.to_owned()).or_default().entry(side.to_owned()).or_default().push(figures);
+        let text = serde_json::to_string_pretty(&self.runs)? + "\n";
+        fs::write(&self.path, text).with_context(|| format!("cannot write {}", self.path.display()))
     }
 
-    /// Reports the medians and ratios of a completed case, unless a side has no runs.
-    pub fn compare(&mut self, case: &str, ours: &'static str, theirs: &'static str) {
-        let (of_ours, of_theirs) = (self.medians(case, ours), self.medians(case, theirs));
-        if of_ours.is_empty() || of_theirs.is_empty() {
-            return;
-        }
-        let ratios: Figures = of_ours
-            .iter()
-            .filter_map(|(name, value)| {
-                of_theirs.get(name).filter(|their| **their > 0.0).map(|their| (*name, value / their))
-            })
-            .collect();
-        if !self.json {
-            println!("\n{case:<34} {ours:>20} {theirs:>20} {:>8}", "ratio");
-            for (name, value) in &of_ours {
-                let their = of_theirs.get(name).copied().unwrap_or(f64::NAN);
-                let ratio = ratios.get(name).copied().unwrap_or(f64::NAN);
-                println!("  {name:<32} {value:>20.2} {their:>20.2} {ratio:>8.2}");
-            }
+    /// The median over the rounds.
+    pub fn median(&self, case: &str, side: &str, figure: &str) -> Option<f64> {
+        Figures::medians(self.runs.get(case)?.get(side)?).get(figure)
+    }
+
+    /// Duolog's median divided by that of `side`.
+    pub fn ratio(&self, case: &str, side: &str, figure: &str) -> Option<f64> {
+        Some(self.median(case, DUOLOG, figure)? / self.median(case, side, figure)?).filter(|ratio| ratio.is_finite())
+    }
+
+    /// Prints the medians of every figure, and Duolog's ratios to the other sides.
+    pub fn print(&self) {
+        let line = |name: &str, cells: [String; 5]| {
+            println!("{name:<40}{}", cells.map(|cell| format!("{cell:>12}")).concat().trim_end());
+        };
+        for (case, sides) in &self.runs {
             println!();
+            line(case, [DUOLOG, PEER, "ratio", BASELINE, "ratio"].map(str::to_owned));
+            for name in sides.values().flatten().flat_map(Figures::names).collect::<BTreeSet<_>>() {
+                let (median, ratio) = (|side| self.median(case, side, name), |side| self.ratio(case, side, name));
+                let values = [median(DUOLOG), median(PEER), ratio(PEER), median(BASELINE), ratio(BASELINE)];
+                line(&format!("  {name}"), values.map(|value| value.map(rounded).unwrap_or_default()));
+            }
         }
-        self.summary.push(json!({ "case": case, ours: of_ours, theirs: of_theirs, "ratio": ratios }));
-    }
-
-    pub fn summary(&self) {
-        if self.json {
-            println!("{}", json!({ "kind": "summary", "cases": self.summary }));
-        }
-    }
-
-    fn medians(&self, case: &str, side: &'static str) -> Figures {
-        medians(self.runs.get(&(case.to_string(), side)).map_or(&[][..], Vec::as_slice))
-    }
-}
-
-/// Returns the median of each figure.
-pub fn medians(runs: &[Figures]) -> Figures {
-    let names = runs.iter().flat_map(|figures| figures.keys().copied());
-    names.map(|name| (name, median(runs.iter().filter_map(|figures| figures.get(name).copied()).collect()))).collect()
-}
-
-/// Returns the mean of the middle two for an even count, and NaN for no values.
-fn median(mut values: Vec<f64>) -> f64 {
-    values.sort_by(f64::total_cmp);
-    match (values.len(), values.len() / 2) {
-        (0, _) => f64::NAN,
-        (count, middle) if count % 2 == 1 => values[middle],
-        (_, middle) => (values[middle - 1] + values[middle]) / 2.0,
+        println!("\nthe figures of every round are in {}", self.path.display());
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::median;
+    use super::*;
 
     #[test]
-    fn medians() {
-        assert_eq!(median(vec![3.0, 1.0, 2.0]), 2.0);
-        assert_eq!(median(vec![4.0, 1.0]), 2.5);
-        assert!(median(vec![]).is_nan());
+    fn a_continued_report_replaces_only_the_cases_that_are_measured_again() -> Result<()> {
+        let path = std::env::temp_dir().join(format!("duolog-bench-report-{}.json", std::process::id()));
+        let rate = |value| Figures::from([("rate", value)]);
+        let mut first = Report::new(path.clone());
+        for (case, side, value) in [("a", DUOLOG, 6.0), ("a", PEER, 3.0), ("b", DUOLOG, 100.0), ("b", PEER, 1.0)] {
+            first.add(case, side, rate(value))?;
+        }
+        let mut second = Report::open(path.clone())?;
+        second.add("b", DUOLOG, rate(1.0))?;
+        second.add("b", DUOLOG, rate(2.0))?;
+        fs::remove_file(path)?;
+        assert_eq!(second.ratio("a", PEER, "rate"), Some(2.0));
+        assert_eq!(second.median("b", DUOLOG, "rate"), Some(1.5));
+        assert_eq!(second.ratio("b", PEER, "rate"), None);
+        Ok(())
     }
 }

@@ -1,91 +1,155 @@
-//! One round on one side: start → warm-up runs → { fdatasync probe → case → probe } × cases → stop.
+//! The rounds of a comparison. The sides take turns, because two cores cannot sustain two clusters and a load tool.
+//!
+//! ```text
+//!   warm peer   start, warm-up, cases   paused                resume, cases   paused                …  stop
+//!   Duolog                              start, cases, stop                    start, cases, stop    …
+//! ```
+//! Duolog needs no warm-up, so it gets an empty cluster in each round. A JVM needs minutes, so the peer is kept.
 
-use std::path::Path;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
-use super::measure::{Sample, fsync_probe};
-use super::page_cache::PageCache;
-use super::report::{Figures, Report};
+use super::Lab;
+use super::duolog::Duolog;
+use super::figures::Figures;
+use super::measure::{Sample, fdatasync_ms};
+use super::report::{BASELINE, DUOLOG, PEER, Report};
+use super::script::Script;
 use super::side::Side;
+use crate::secure::SecureFiles;
 
-/// The cluster of one side and its load tool.
+/// A peer is warm when its JIT compilers use less than this during a pass over the cases, in percent of a core.
+const WARM_JIT_CPU_PERCENT: f64 = 5.0;
+/// A run waits until the brokers use less than this, in percent of a core, but no longer than [`QUIET_LIMIT`].
+const QUIET_CPU_PERCENT: f64 = 50.0;
+const QUIET_LIMIT: Duration = Duration::from_secs(5);
+
+/// What Duolog is compared with. All but `Nothing` include the baseline, if there is one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Against {
+    /// A peer that is warmed up once and paused between its turns. Its failure detection must be off.
+    WarmPeer,
+    /// A peer that starts anew in each round, for cases that kill nodes or depend on the stored data.
+    FreshPeer,
+    Baseline,
+    /// Duolog alone, in one round.
+    Nothing,
+}
+
+/// A running cluster and its load tools, for one pass over the cases.
 pub trait Bench {
     type Case;
 
     fn side(&self) -> &Side;
 
-    /// Loads the cluster until its throughput is steady.
-    fn warm(&mut self) -> Result<()>;
+    fn measure(&self, case: &Self::Case) -> Result<Figures>;
 
-    fn measure(&mut self, case: &Self::Case) -> Result<Figures>;
+    /// Runs the case for a peer's warm-up.
+    fn warm(&self, case: &Self::Case) -> Result<()> {
+        self.measure(case).map(drop)
+    }
 
-    /// Runs `load`, which returns its message count and results, and adds the brokers' resource usage.
+    /// Runs `load`, which returns its record count and results, and adds the resource usage.
     fn sampled(&self, load: impl FnOnce() -> Result<(u64, Figures)>) -> Result<Figures> {
-        let before = Sample::take(&self.side().pids()?);
-        let (messages, mut figures) = load()?;
-        let used = Sample::take(&self.side().pids()?).since(&before);
-        figures.insert("broker_cpu_s_per_million", used.broker_cpu_s / messages as f64 * 1e6);
-        figures.insert("rss_mib", used.rss_mib);
-        figures.insert("rss_anon_mib", used.rss_anon_mib);
-        figures.insert("disk_read_mib", used.disk_read_mib);
-        figures.insert("other_cores", used.other_cores);
+        let brokers = self.side().pids()?;
+        let before = Sample::take(&brokers, None);
+        let (records, mut figures) = load()?;
+        figures.insert("records", records as f64);
+        Sample::take(&brokers, None).add_use_since(&before, &mut figures);
         Ok(figures)
     }
 }
 
-/// A case on one side, with their names in the report.
-pub struct Run<C> {
-    pub name: String,
-    pub side: &'static str,
-    pub case: C,
-}
-
-/// Runs one round. Stops the cluster even after a failure.
-pub fn measure<B: Bench>(
-    bench: &mut B,
-    runs: &[Run<B::Case>],
-    round: u32,
-    dir: &Path,
-    report: &mut Report,
-) -> Result<()> {
-    bench.side().start()?;
-    let result = measure_started(bench, runs, round, dir, report);
-    bench.side().stop()?;
-    result
-}
-
-fn measure_started<B: Bench>(
-    bench: &mut B,
-    runs: &[Run<B::Case>],
-    round: u32,
-    dir: &Path,
-    report: &mut Report,
-) -> Result<()> {
-    bench.warm()?;
-    let mut page_cache = PageCache::new(dir)?;
-    for Run { name, side, case } in runs {
-        page_cache.fill()?;
-        report.fsync(name, "before", &fsync_probe(dir)?);
-        let figures = bench.measure(case).with_context(|| format!("case {name}, {side}, round {round}"))?;
-        report.run(name, side, round, figures);
-        report.fsync(name, "after", &fsync_probe(dir)?);
+/// Returns the clusters to compare and their names. The peer is first, so its warm-up also warms a shared load tool.
+pub fn sides(
+    lab: &Lab,
+    against: Against,
+    script: &Script,
+    nodes: u16,
+    secure: Option<&SecureFiles>,
+) -> Vec<(&'static str, Side)> {
+    let duolog = |name, binary| (name, Side::Duolog(Duolog::new(binary, &lab.dir, nodes).secured_by(secure)));
+    let mut sides = Vec::new();
+    if matches!(against, Against::WarmPeer | Against::FreshPeer) {
+        sides.push((PEER, Side::Peer { script: script.clone(), nodes }));
     }
-    Ok(())
+    sides.push(duolog(DUOLOG, &lab.server));
+    sides.extend(lab.baseline.as_ref().filter(|_| against != Against::Nothing).map(|binary| duolog(BASELINE, binary)));
+    sides
 }
 
-/// Repeats a warm-up run until its rate stops improving. Java's JIT compiler works for minutes; without warm-up, the
-/// first case would show half of a reference broker's speed.
-pub fn until_steady(mut run: impl FnMut() -> Result<f64>) -> Result<()> {
-    const RUNS_MAX: u32 = 8;
-    const CLEARLY_FASTER: f64 = 1.1;
-    let mut best = 0.0;
-    for _ in 0..RUNS_MAX {
-        let rate = run()?;
-        if rate < best * CLEARLY_FASTER {
+/// Measures the named cases on all sides. `prepare` is called before each pass. Stops the clusters even after a failure.
+pub fn compare<'a, B: Bench>(
+    lab: &Lab,
+    against: Against,
+    sides: &'a [(&'static str, Side)],
+    cases: &[(String, B::Case)],
+    report: &mut Report,
+    prepare: impl Fn(&'a Side) -> Result<B>,
+) -> Result<()> {
+    let mut turn = |name: &str, side| {
+        let bench = prepare(side)?;
+        cases.iter().try_for_each(|(case_name, case)| {
+            let figures = run(lab, &bench, case).with_context(|| format!("case {case_name}, {name}"))?;
+            report.add(case_name, name, figures)
+        })
+    };
+    let rounds = if against == Against::Nothing { 1 } else { lab.rounds };
+    let ([(name, peer), others @ ..], Against::WarmPeer) = (sides, against) else {
+        return (0..rounds).flat_map(|_| sides).try_for_each(|(name, side)| while_running(side, || turn(name, side)));
+    };
+    while_running(peer, || {
+        warm_up(lab, peer, || {
+            let bench = prepare(peer)?;
+            cases.iter().try_for_each(|(_, case)| bench.warm(case))
+        })?;
+        for round in 0..rounds {
+            if round > 0 {
+                peer.resume()?;
+            }
+            turn(name, peer)?;
+            peer.pause()?;
+            others.iter().try_for_each(|(name, side)| while_running(side, || turn(name, side)))?;
+        }
+        Ok(())
+    })
+}
+
+fn while_running(side: &Side, work: impl FnOnce() -> Result<()>) -> Result<()> {
+    let result = side.start().and_then(|()| work());
+    result.and(side.stop())
+}
+
+/// Repeats `pass` until the peer is warm or the time is up.
+fn warm_up(lab: &Lab, peer: &Side, pass: impl Fn() -> Result<()>) -> Result<()> {
+    let (begin, brokers) = (Instant::now(), peer.pids()?);
+    while begin.elapsed() < lab.warm_up_limit {
+        let before = Sample::take(&brokers, None);
+        pass().context("in the peer's warm-up")?;
+        let percent = Sample::take(&brokers, None).jit_cpu_percent_since(&before);
+        eprintln!("warm-up after {} s: the JIT compilers used {percent:.0} % of a core", begin.elapsed().as_secs());
+        if percent < WARM_JIT_CPU_PERCENT {
             break;
         }
-        best = rate;
     }
     Ok(())
+}
+
+/// Measures a case once the writes and the background work of earlier runs are done.
+fn run<B: Bench>(lab: &Lab, bench: &B, case: &B::Case) -> Result<Figures> {
+    let (begin, brokers) = (Instant::now(), bench.side().pids()?);
+    while begin.elapsed() < QUIET_LIMIT {
+        let before = Sample::take(&brokers, None);
+        sleep(Duration::from_millis(250));
+        if Sample::take(&brokers, None).broker_cpu_percent_since(&before) < QUIET_CPU_PERCENT {
+            break;
+        }
+    }
+    rustix::fs::sync();
+    let fdatasync_ms = fdatasync_ms(&lab.dir)?;
+    let mut figures = bench.measure(case)?;
+    figures.insert("fdatasync_ms", fdatasync_ms);
+    Ok(figures)
 }

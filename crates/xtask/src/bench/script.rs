@@ -3,7 +3,6 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
@@ -30,23 +29,21 @@ impl Script {
     }
 
     pub fn command(&self) -> Command {
-        self.prepared(Command::new(&self.path))
+        let mut command = Command::new(&self.path);
+        command.envs(self.environment.iter().map(|(variable, value)| (variable, value))).stdin(Stdio::null());
+        command
     }
 
     /// Runs a subcommand and returns its output.
     pub fn call(&self, arguments: &[&str]) -> Result<String> {
-        self.output(self.command(), arguments)
-    }
-
-    /// Like `call`, but kills the subcommand and its children after `limit`.
-    pub fn call_within(&self, limit: Duration, arguments: &[&str]) -> Result<String> {
-        self.output(self.command_within(limit), arguments)
-    }
-
-    pub fn command_within(&self, limit: Duration) -> Command {
-        let mut command = Command::new("timeout");
-        command.args(["--kill-after=5", &limit.as_secs().to_string()]).arg(&self.path);
-        self.prepared(command)
+        let output = self.command().args(arguments).output();
+        let output = output.with_context(|| format!("cannot run {}", self.path.display()))?;
+        let text = String::from_utf8_lossy(&output.stdout).into_owned();
+        let errors = String::from_utf8_lossy(&output.stderr);
+        let failed =
+            || format!("{} {} failed ({}): {text}{errors}", self.path.display(), arguments.join(" "), output.status);
+        ensure!(output.status.success(), failed());
+        Ok(text)
     }
 
     /// Returns the name and the process id of each running process of the cluster.
@@ -65,21 +62,5 @@ impl Script {
         let status = status.with_context(|| format!("cannot run {}", self.path.display()))?;
         ensure!(status.success(), "{} {} failed ({status})", self.path.display(), arguments.join(" "));
         Ok(())
-    }
-
-    fn prepared(&self, mut command: Command) -> Command {
-        command.envs(self.environment.iter().map(|(variable, value)| (variable, value))).stdin(Stdio::null());
-        command
-    }
-
-    fn output(&self, mut command: Command, arguments: &[&str]) -> Result<String> {
-        let output = command.args(arguments).output();
-        let output = output.with_context(|| format!("cannot run {}", self.path.display()))?;
-        let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        let errors = String::from_utf8_lossy(&output.stderr);
-        let failed =
-            || format!("{} {} failed ({}): {text}{errors}", self.path.display(), arguments.join(" "), output.status);
-        ensure!(output.status.success(), failed());
-        Ok(text)
     }
 }

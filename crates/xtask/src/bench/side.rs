@@ -1,9 +1,11 @@
 //! The cluster on one side of a comparison.
 
 use anyhow::Result;
+use rustix::process::Signal;
 
 use super::duolog::Duolog;
 use super::script::Script;
+use crate::process;
 
 /// Duolog or a reference broker.
 pub enum Side {
@@ -25,6 +27,20 @@ impl Side {
         match self {
             Side::Peer { script, .. } => script.call(&["stop"]).map(drop),
             Side::Duolog(cluster) => cluster.stop(),
+        }
+    }
+
+    /// Suspends all server processes.
+    pub fn pause(&self) -> Result<()> {
+        self.pids()?.into_iter().try_for_each(|pid| process::signal(pid, Signal::STOP))
+    }
+
+    /// Continues after `pause`, and waits until a peer reports a complete cluster.
+    pub fn resume(&self) -> Result<()> {
+        self.pids()?.into_iter().try_for_each(|pid| process::signal(pid, Signal::CONT))?;
+        match self {
+            Side::Peer { script, .. } => script.call_unread(&["settle"]),
+            Side::Duolog(_) => Ok(()),
         }
     }
 

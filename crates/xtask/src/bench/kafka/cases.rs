@@ -1,6 +1,8 @@
 //! The Kafka benchmark cases.
 
 use super::super::duolog::Durability;
+use super::super::round::Against;
+use super::hot_path::{CALLS_1, CALLS_64, Case as HotPath, IDLE, STREAM_1K, STREAM_100B};
 use super::payload::Payload;
 use super::side::{KafkaFlush, Topic};
 use super::transactions::{self, TransactionLoad};
@@ -12,146 +14,126 @@ pub const LATENCY_SECONDS: u32 = 20;
 pub const END_TO_END_RECORDS: u32 = 4_000;
 
 /// The load that a case puts on a running cluster.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Load {
-    /// Produces at the maximum rate. The records are kept for `Consume`.
+#[derive(Clone, Copy)]
+pub enum Case {
+    /// From `load.go`, which creates its own topic.
+    HotPath(HotPath),
+    /// From one of Kafka's Java tools.
+    Tool(ToolLoad, Payload, Topic),
+    /// From `transaction_load.go`.
+    Transactions(TransactionLoad),
+}
+
+#[derive(Clone, Copy)]
+pub enum ToolLoad {
+    /// Produces at the maximum rate.
     Produce,
-    /// Consumes a topic that `Produce` has filled.
+    /// Fills a topic, then measures its consumer.
     Consume,
     /// Produces at a fixed rate.
     Latency,
     /// One record at a time, from produce to consume.
     EndToEnd,
-    /// kill -9 of the leader of a topic with one partition.
-    LeaderKill,
-    /// Transactions, from a load program of their own.
-    Transactions(TransactionLoad),
 }
 
-#[derive(Clone)]
-pub struct Case {
-    pub name: String,
-    pub load: Load,
-    pub payload: Payload,
-    pub topic: Topic,
-}
-
-/// Cases that run in sequence on one cluster. Each round starts a new cluster.
+/// Cases that run in sequence on one cluster.
 pub struct Suite {
+    pub against: Against,
     pub nodes: u16,
     /// Whether clients use TLS and SCRAM, and nodes mutual TLS.
     pub is_secure: bool,
-    pub cases: Vec<Case>,
+    pub cases: Vec<(String, Case)>,
 }
 
+pub const TRANSACTION_TOPIC: Topic = Topic { partitions: transactions::PARTITIONS, ..TOPIC };
+const TOPIC: Topic = Topic { partitions: 8, durability: Durability::SyncSync, kafka_flush: KafkaFlush::Os };
+const KIB: Payload = Payload::Random { bytes: 1_024 };
+const SIZES: [(&str, Payload); 2] = [("1k", KIB), ("100b", Payload::Random { bytes: 100 })];
+
 pub fn suites() -> Vec<Suite> {
+    use Against::{Baseline, FreshPeer, Nothing, WarmPeer};
+    let hot_path = |against, cases: &[(&str, HotPath)]| {
+        suite(against, cases.iter().map(|&(name, case)| (name, Case::HotPath(case))))
+    };
+    // The streams are last, because the brokers delete their data in the background.
+    let table = [
+        ("idle", HotPath::Load(IDLE)),
+        ("calls-1", HotPath::Load(CALLS_1)),
+        ("calls-64", HotPath::Load(CALLS_64)),
+        ("stream-100b", HotPath::Stream(STREAM_100B)),
+        ("stream-1k", HotPath::Stream(STREAM_1K)),
+    ];
+    let transactions = [
+        ("txn-throughput", Case::Transactions(TransactionLoad::Throughput)),
+        ("txn-commit-to-consumer", Case::Transactions(TransactionLoad::Latency)),
+    ];
+    let secure = [("tls-scram-1k-sync-sync", Case::Tool(ToolLoad::Produce, KIB, TOPIC))];
     vec![
-        three_nodes(),
-        secure(),
-        Suite { nodes: 3, is_secure: false, cases: leader_kills() },
-        transactions(),
-        one_node(),
-        codecs(),
+        hot_path(WarmPeer, &table),
+        hot_path(
+            Baseline,
+            &[
+                ("counts-calls-1", HotPath::Counts(CALLS_1)),
+                ("counts-calls-64", HotPath::Counts(CALLS_64)),
+                ("mixed", HotPath::Load("-producers 64 mixed")),
+            ],
+        ),
+        hot_path(Baseline, &[("partitions-calls-64", HotPath::Partitions("-producers 64 spread"))]),
+        hot_path(Baseline, &[("partitions-stream", HotPath::Partitions("-producers 16 -batch 256 spread"))]),
+        hot_path(Baseline, &[("connections", HotPath::Connections)]),
+        hot_path(Baseline, &[("memory", HotPath::Memory)]),
+        hot_path(Baseline, &[("leader-kill", HotPath::LeaderKill)]),
+        hot_path(FreshPeer, &[("leader-kill-versus-kafka", HotPath::LeaderKill)]),
+        hot_path(Nothing, &[("elections", HotPath::Elections)]),
+        suite(WarmPeer, java_tools()),
+        Suite { is_secure: true, ..suite(WarmPeer, secure) },
+        suite(WarmPeer, transactions),
+        suite(FreshPeer, [("txn-coordinator-kill", Case::Transactions(TransactionLoad::CoordinatorKill))]),
+        Suite { nodes: 1, ..suite(WarmPeer, one_node()) },
     ]
 }
 
-fn three_nodes() -> Suite {
-    use Durability::{SyncAsync, SyncSync};
-    use KafkaFlush::{EveryMessage, Os};
-    use Load::{Consume, EndToEnd, Latency, Produce};
+/// Three nodes without TLS.
+fn suite(against: Against, cases: impl IntoIterator<Item = (impl Into<String>, Case)>) -> Suite {
+    let cases = cases.into_iter().map(|(name, case)| (name.into(), case)).collect();
+    Suite { against, nodes: 3, is_secure: false, cases }
+}
+
+fn java_tools() -> Vec<(String, Case)> {
+    use ToolLoad::{Consume, EndToEnd, Latency, Produce};
     let mut cases = Vec::new();
-    let mut add = |name: &str, load, bytes, partitions, durability: Durability, kafka_flush| {
-        let topic = Topic { partitions, durability, kafka_flush };
-        cases.push(Case {
-            name: format!("{name}-{}", durability.name()),
-            load,
-            payload: Payload::Random { bytes },
-            topic,
-        });
+    let mut add = |name: &str, load, payload, topic: Topic| {
+        cases.push((format!("{name}-{}", topic.durability.name()), Case::Tool(load, payload, topic)));
     };
-    for durability in [SyncSync, SyncAsync] {
-        add("produce-1k", Produce, 1_024, 8, durability, Os);
-        if durability == SyncSync {
-            add("consume-1k", Consume, 1_024, 8, durability, Os);
-        }
-        add("produce-100b", Produce, 100, 8, durability, Os);
-        if durability == SyncSync {
-            add("consume-100b", Consume, 100, 8, durability, Os);
-        }
-        add("produce-1k-1-partition", Produce, 1_024, 1, durability, Os);
-        add("latency-1k", Latency, 1_024, 8, durability, Os);
-        add("end-to-end-1k", EndToEnd, 1_024, 1, durability, Os);
+    let sync_async = Topic { durability: Durability::SyncAsync, ..TOPIC };
+    for (size, payload) in SIZES {
+        add(&format!("consume-{size}"), Consume, payload, TOPIC);
+        add(&format!("produce-{size}"), Produce, payload, sync_async);
+    }
+    for topic in [TOPIC, sync_async] {
+        add("produce-1k-1-partition", Produce, KIB, Topic { partitions: 1, ..topic });
+        add("latency-1k", Latency, KIB, topic);
+        add("end-to-end-1k", EndToEnd, KIB, Topic { partitions: 1, ..topic });
     }
     // A flush for every batch is Kafka's closest match for sync/sync.
-    add("produce-1k-kafka-flushes", Produce, 1_024, 8, SyncSync, EveryMessage);
-    add("latency-1k-kafka-flushes", Latency, 1_024, 8, SyncSync, EveryMessage);
-    add("end-to-end-1k-kafka-flushes", EndToEnd, 1_024, 1, SyncSync, EveryMessage);
-    // These run last: deleting so many partitions continues in the background.
-    for durability in [SyncSync, SyncAsync] {
-        add("produce-1k-1000-partitions", Produce, 1_024, 1_000, durability, Os);
-    }
-    Suite { nodes: 3, is_secure: false, cases }
+    let flushed = Topic { kafka_flush: KafkaFlush::EveryMessage, ..TOPIC };
+    add("produce-1k-kafka-flushes", Produce, KIB, flushed);
+    add("latency-1k-kafka-flushes", Latency, KIB, flushed);
+    add("end-to-end-1k-kafka-flushes", EndToEnd, KIB, Topic { partitions: 1, ..flushed });
+    cases
 }
 
-fn secure() -> Suite {
-    let topic = Topic { partitions: 8, durability: Durability::SyncSync, kafka_flush: KafkaFlush::Os };
-    let case = Case {
-        name: "tls-scram-1k-sync-sync".to_owned(),
-        load: Load::Produce,
-        payload: Payload::Random { bytes: 1_024 },
-        topic,
-    };
-    Suite { nodes: 3, is_secure: true, cases: vec![case] }
-}
-
-fn leader_kills() -> Vec<Case> {
-    let topic = Topic { partitions: 1, durability: Durability::SyncSync, kafka_flush: KafkaFlush::Os };
-    vec![Case {
-        name: "leader-kill-sync-sync".to_owned(),
-        load: Load::LeaderKill,
-        payload: Payload::Random { bytes: 1_024 },
-        topic,
-    }]
-}
-
-fn transactions() -> Suite {
-    let topic =
-        Topic { partitions: transactions::PARTITIONS, durability: Durability::SyncSync, kafka_flush: KafkaFlush::Os };
-    let case = |(name, load): (&str, _)| Case {
-        name: format!("txn-{name}"),
-        load: Load::Transactions(load),
-        payload: Payload::Random { bytes: 1_024 },
-        topic,
-    };
-    // The kill is last, because the restarted node is cold and leads nothing.
-    let loads = [
-        ("throughput", TransactionLoad::Throughput),
-        ("commit-to-consumer", TransactionLoad::Latency),
-        ("coordinator-kill", TransactionLoad::CoordinatorKill),
-    ];
-    Suite { nodes: 3, is_secure: false, cases: loads.map(case).into() }
-}
-
-fn one_node() -> Suite {
+fn one_node() -> Vec<(String, Case)> {
+    let produce = |payload, durability| Case::Tool(ToolLoad::Produce, payload, Topic { durability, ..TOPIC });
     let mut cases = Vec::new();
     for durability in [Durability::SyncSync, Durability::SyncAsync] {
-        for (size, bytes) in [("1k", 1_024), ("100b", 100)] {
-            let name = format!("one-node-produce-{size}-{}", durability.name());
-            let topic = Topic { partitions: 8, durability, kafka_flush: KafkaFlush::Os };
-            cases.push(Case { name, load: Load::Produce, payload: Payload::Random { bytes }, topic });
+        for (size, payload) in SIZES {
+            cases.push((format!("one-node-produce-{size}-{}", durability.name()), produce(payload, durability)));
         }
     }
-    Suite { nodes: 1, is_secure: false, cases }
-}
-
-/// Measures the cost of batch validation. One node with async flush minimizes other costs.
-fn codecs() -> Suite {
-    let topic = Topic { partitions: 8, durability: Durability::SyncAsync, kafka_flush: KafkaFlush::Os };
-    let case = |codec| Case {
-        name: format!("codec-{codec}"),
-        load: Load::Produce,
-        payload: Payload::Compressible { codec },
-        topic,
-    };
-    Suite { nodes: 1, is_secure: false, cases: ["none", "lz4", "zstd"].map(case).into() }
+    // These measure the cost of batch validation. One node with async flush minimizes other costs.
+    for codec in ["none", "lz4", "zstd"] {
+        cases.push((format!("codec-{codec}"), produce(Payload::Compressible { codec }, Durability::SyncAsync)));
+    }
+    cases
 }

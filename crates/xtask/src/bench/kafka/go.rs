@@ -13,7 +13,7 @@ pub fn build(name: &str, dir: &Path) -> Result<PathBuf> {
     let mut go = Command::new("go");
     go.current_dir(tests.join("clients/franz")).args(["build", "-o"]).arg(&path);
     go.arg(tests.join(format!("conformance/peers/kafka/{name}.go")));
-    let status = go.status().context("the transaction and storage cases need Go: cannot run `go`")?;
+    let status = go.status().context("the Kafka cases need Go: cannot run `go`")?;
     ensure!(status.success(), "cannot build {name}.go ({status})");
     Ok(path)
 }

@@ -13,15 +13,16 @@ use anyhow::{Context, Result, bail, ensure};
 use rustix::process::Signal;
 
 use super::super::duolog::Durability;
-use super::super::report::{self, Figures, Report};
-use super::super::round::{self, Bench, Run};
+use super::super::figures::Figures;
+use super::super::report::Report;
+use super::super::round::{self, Against, Bench};
 use super::super::script::Script;
 use super::super::side::Side;
 use super::super::{Lab, page_cache};
 use super::cases::LATENCY_RECORDS_PER_SECOND;
+use super::go;
 use super::side::{KafkaFlush, Topic};
 use super::tools::Tools;
-use super::{go, sides};
 
 const RECORD_BYTES: u64 = 1_024;
 /// The topic that is written in small batches, and read by the catch-up cases.
@@ -47,51 +48,43 @@ enum Case {
     Restart,
 }
 
-/// Node counts, and the cases that share a cluster. The cases that need unpacked segments are first.
-const SUITES: [(u16, &[(&str, Case)]); 2] = [
+/// The cases that share a cluster, and its nodes.
+type Suite = (u16, Against, &'static [(&'static str, Case)]);
+
+/// The cases that need unpacked segments are first. Kafka's retention deletes whole files, so it has no cleaner to measure.
+const SUITES: [Suite; 3] = [
     (
         3,
+        Against::FreshPeer,
         &[
             ("catch-up", Case::CatchUp),
             ("latency-beside-catch-up", Case::LatencyBesideCatchUp),
             ("catch-up-packed", Case::CatchUpPacked),
-            ("latency-beside-cleaner", Case::LatencyBesideCleaner),
         ],
     ),
-    (1, &[("restart", Case::Restart)]),
+    (3, Against::Baseline, &[("latency-beside-cleaner", Case::LatencyBesideCleaner)]),
+    (1, Against::FreshPeer, &[("restart", Case::Restart)]),
 ];
 
 pub fn case_names() -> impl Iterator<Item = String> {
-    SUITES.into_iter().flat_map(|(_, cases)| cases).map(|(name, _)| (*name).to_owned())
+    SUITES.into_iter().flat_map(|(.., cases)| cases).map(|(name, _)| (*name).to_owned())
 }
 
-pub fn run(script: &Script, tools: &Tools, lab: &Lab, report: &mut Report) -> Result<()> {
-    for (nodes, cases) in SUITES {
-        let cases: Vec<(&str, Case)> = cases.iter().copied().filter(|(name, _)| lab.is_wanted(name)).collect();
+pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
+    for (nodes, against, cases) in SUITES {
+        let cases = lab.wanted(cases.iter().map(|&(name, case)| (name.to_owned(), case)).collect());
         if cases.is_empty() {
             continue;
         }
-        let program = go::build("storage_load", &lab.dir)?;
-        let sides = sides(script, lab, nodes, None);
-        for round in 0..lab.rounds {
-            for &(side_name, ref side) in &sides {
-                // Kafka's retention deletes whole files, so it has no such cleaner.
-                let runs: Vec<Run<Case>> = cases
-                    .iter()
-                    .filter(|(_, case)| *case != Case::LatencyBesideCleaner || matches!(side, Side::Duolog(_)))
-                    .map(|&(name, case)| Run { name: name.to_owned(), side: side_name, case })
-                    .collect();
-                if !runs.is_empty() {
-                    let mut bench = StorageBench { side, tools, lab, program: &program, runs: &runs };
-                    round::measure(&mut bench, &runs, round, &lab.dir, report)?;
-                }
+        let (tools, program) = (Tools::new(script.clone(), &lab.dir)?, go::build("storage_load", &lab.dir)?);
+        let sides = round::sides(lab, against, script, nodes, None);
+        round::compare(lab, against, &sides, &cases, report, |side| {
+            let bench = StorageBench { side, tools: &tools, lab, program: &program };
+            if cases.iter().any(|(_, case)| !matches!(case, Case::LatencyBesideCleaner | Case::Restart)) {
+                bench.fill_slow_topic()?;
             }
-        }
-        for (name, _) in cases {
-            for (other, _) in &sides[1..] {
-                report.compare(name, sides[0].0, other);
-            }
-        }
+            Ok(bench)
+        })?;
     }
     Ok(())
 }
@@ -102,7 +95,6 @@ struct StorageBench<'a> {
     tools: &'a Tools,
     lab: &'a Lab,
     program: &'a Path,
-    runs: &'a [Run<Case>],
 }
 
 impl Bench for StorageBench<'_> {
@@ -112,16 +104,7 @@ impl Bench for StorageBench<'_> {
         self.side
     }
 
-    /// Fills the slow topic if a case reads it. That also warms the brokers up.
-    fn warm(&mut self) -> Result<()> {
-        if self.runs.iter().all(|run| matches!(run.case, Case::LatencyBesideCleaner | Case::Restart)) {
-            return Ok(());
-        }
-        self.create(SLOW_TOPIC, SLOW_PARTITIONS)?;
-        self.load("trickle", SLOW_TOPIC, 0..SLOW_PARTITIONS, SLOW_RECORDS_PER_PARTITION).map(drop)
-    }
-
-    fn measure(&mut self, case: &Case) -> Result<Figures> {
+    fn measure(&self, case: &Case) -> Result<Figures> {
         match case {
             Case::CatchUp => self.catch_up(),
             Case::CatchUpPacked => self.side.clean().and_then(|()| self.catch_up()),
@@ -133,6 +116,12 @@ impl Bench for StorageBench<'_> {
 }
 
 impl StorageBench<'_> {
+    /// This also warms the brokers up.
+    fn fill_slow_topic(&self) -> Result<()> {
+        self.create(SLOW_TOPIC, SLOW_PARTITIONS)?;
+        self.load("trickle", SLOW_TOPIC, 0..SLOW_PARTITIONS, SLOW_RECORDS_PER_PARTITION).map(drop)
+    }
+
     fn catch_up(&self) -> Result<Figures> {
         let records = u64::from(READ_PARTITIONS) * SLOW_RECORDS_PER_PARTITION;
         let read = |_| {
@@ -140,7 +129,7 @@ impl StorageBench<'_> {
             self.sampled(|| Ok((records, Figures::from([("records_per_s", self.read_slow_partitions(0)?)]))))
         };
         let reads: Vec<Figures> = (0..=READS).map(read).collect::<Result<_>>()?;
-        Ok(report::medians(&reads[1..]))
+        Ok(Figures::medians(&reads[1..]))
     }
 
     /// Returns the records per second.
@@ -203,7 +192,7 @@ impl StorageBench<'_> {
         self.create(TOPIC, PARTITIONS)?;
         self.stream(TOPIC, self.lab.retained_bytes)?;
         let bootstrap = self.side.bootstrap()?;
-        let mut figures = Figures::new();
+        let mut figures = Figures::default();
         for (name, signal) in [("ready_after_kill_s", Signal::KILL), ("ready_after_stop_s", Signal::TERM)] {
             self.side.signal(0, signal)?;
             wait_until("the node's exit", || Ok(self.side.pids()?.is_empty()))?;

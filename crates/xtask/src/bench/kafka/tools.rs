@@ -1,19 +1,15 @@
 //! Runs Kafka's load tools against any broker, through `kafka.sh`.
 
 use std::fs;
-use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
-use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
-use super::super::report::Figures;
+use super::super::figures::Figures;
 use super::super::script::Script;
 use super::payload::{self, Payload};
 
 const PACKAGE: &str = "org.apache.kafka.tools";
-const FAILOVER_RECORDS_PER_SECOND: u64 = 500;
 
 pub struct Tools {
     script: Script,
@@ -89,72 +85,11 @@ impl Tools {
         let text = self.call("load", "EndToEndLatency", bootstrap, &arguments)?;
         parse_end_to_end(&text).with_context(|| format!("no result in {text}"))
     }
-
-    /// Node id of the leader of partition 0.
-    pub fn leader(&self, bootstrap: &str, topic: &str) -> Result<u32> {
-        let text = self.topics(bootstrap, &["--describe", "--topic", topic])?;
-        let words: Vec<&str> = text.split_whitespace().collect();
-        let leader = words.windows(2).find(|pair| pair[0] == "Leader:").and_then(|pair| pair[1].parse().ok());
-        leader.with_context(|| format!("no leader in {text}"))
-    }
-
-    /// Runs a retrying idempotent producer at a low rate and calls `kill` halfway. Reports `no_ack_ms` and `errors`.
-    pub fn produce_through_kill(
-        &self,
-        bootstrap: &str,
-        topic: &str,
-        run: Duration,
-        kill_after: Duration,
-        kill: impl FnOnce() -> Result<()>,
-    ) -> Result<Figures> {
-        let config = std::env::temp_dir().join(format!("duolog-bench-{}.properties", std::process::id()));
-        // The tool does not retry by default.
-        fs::write(&config, "retries=2147483647\nenable.idempotence=true\nlinger.ms=0\n")?;
-        let rate = FAILOVER_RECORDS_PER_SECOND.to_string();
-        let records = (FAILOVER_RECORDS_PER_SECOND * run.as_secs()).to_string();
-        let mut child = self
-            .script
-            .command()
-            .args(["load", &format!("{PACKAGE}.VerifiableProducer"), "--bootstrap-server", bootstrap])
-            .args(["--topic", topic, "--throughput", &rate])
-            .args(["--max-messages", &records, "--acks", "-1", "--command-config"])
-            .arg(&config)
-            .stdout(Stdio::piped())
-            .stderr(Stdio::null())
-            .spawn()?;
-        let output = child.stdout.take().context("the tool's output is piped")?;
-        let (mut kill, mut killed_at) = (Some(kill), None);
-        let (mut first, mut last, mut longest, mut errors) = (None, Instant::now(), Duration::ZERO, 0u32);
-        for line in BufReader::new(output).lines() {
-            let (line, now) = (line?, Instant::now());
-            if line.contains("producer_send_error") {
-                errors += 1;
-            }
-            if !line.contains("producer_send_success") {
-                continue;
-            }
-            if killed_at.is_some() {
-                longest = longest.max(now - last);
-            }
-            last = now;
-            let first = *first.get_or_insert(now);
-            if now - first >= kill_after
-                && let Some(kill) = kill.take()
-            {
-                kill()?;
-                killed_at = Some(now);
-            }
-        }
-        child.wait()?;
-        fs::remove_file(&config)?;
-        ensure!(killed_at.is_some(), "the producer exited before the kill");
-        Ok(Figures::from([("no_ack_ms", longest.as_secs_f64() * 1e3), ("errors", f64::from(errors))]))
-    }
 }
 
 /// `1000 steady state records sent, 999.1 records/sec (0.95 MB/sec), 1.2 ms avg latency, 9.0 ms max latency, 1 ms 50th, 2 ms 95th, …`
 fn parse_result(line: &str) -> Option<Figures> {
-    let mut figures = Figures::new();
+    let mut figures = Figures::default();
     for part in line.split(", ") {
         let number: f64 = part.split_whitespace().next()?.parse().ok()?;
         let name = match part {
@@ -169,7 +104,7 @@ fn parse_result(line: &str) -> Option<Figures> {
         };
         figures.insert(name, number);
     }
-    figures.contains_key("records_per_s").then_some(figures)
+    figures.get("records_per_s").is_some().then_some(figures)
 }
 
 /// `Avg latency: 1.2345 ms`, then `Percentiles: 50th = 1, 99th = 9, 99.9th = 40`.
@@ -194,8 +129,7 @@ mod tests {
     fn parses_end_to_end_latency_result() {
         let text = "0\t12.5\nAvg latency: 1.5312 ms\n\nPercentiles: 50th = 1, 99th = 9, 99.9th = 40\n";
         let figures = parse_end_to_end(text).expect("understood");
-        assert_eq!(figures["avg_ms"], 1.5312);
-        assert_eq!((figures["p50_ms"], figures["p99_ms"], figures["p999_ms"]), (1.0, 9.0, 40.0));
+        assert_eq!(figures.to_string(), "avg_ms=1.53 p50_ms=1.00 p999_ms=40.0 p99_ms=9.00");
         assert!(parse_end_to_end("nothing").is_none());
     }
 
@@ -204,8 +138,8 @@ mod tests {
         let line = "60000 steady state records sent, 2999.5 records/sec (2.93 MB/sec), 1.34 ms avg latency, 88.00 ms max latency, \
                     1 ms 50th, 3 ms 95th, 9 ms 99th, 40 ms 99.9th.";
         let figures = parse_result(line).expect("understood");
-        assert_eq!(figures["records_per_s"], 2999.5);
-        assert_eq!((figures["p50_ms"], figures["p99_ms"], figures["p999_ms"]), (1.0, 9.0, 40.0));
+        let values = ["records_per_s", "p50_ms", "p99_ms", "p999_ms"].map(|name| figures.get(name));
+        assert_eq!(values, [2999.5, 1.0, 9.0, 40.0].map(Some));
         assert!(parse_result("nothing").is_none());
     }
 }

@@ -6,13 +6,11 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 
-use super::super::report::Figures;
+use super::super::figures::Figures;
 use super::go;
 
 /// The partitions that the program writes to.
 pub const PARTITIONS: u32 = 4;
-/// The names of the program's results.
-const FIGURES: [&str; 6] = ["transactions", "transactions_per_s", "p50_ms", "p99_ms", "no_commit_ms", "aborts"];
 
 /// A load of the program. Each transaction has 10 records of 1 KiB and an offset commit.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -51,15 +49,14 @@ impl LoadProgram {
         let mut command = Command::new(&self.path);
         let mut child = command.args([name, bootstrap, topic, seconds]).stdout(Stdio::piped()).spawn()?;
         let output = child.stdout.take().context("the program's output is piped")?;
-        let mut figures = Figures::new();
+        let mut figures = Figures::default();
         let read = BufReader::new(output).lines().try_for_each(|line| {
             let line = line?;
             let (name, value) = line.split_once(' ').with_context(|| format!("no value in {line}"))?;
             if name == "coordinator" {
                 return kill(value.parse()?);
             }
-            let name = FIGURES.into_iter().find(|known| *known == name);
-            figures.insert(name.with_context(|| format!("unknown result: {line}"))?, value.parse()?);
+            figures.insert(name, value.parse()?);
             Ok(())
         });
         let status = child.wait()?;

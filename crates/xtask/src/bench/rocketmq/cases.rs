@@ -1,134 +1,78 @@
-//! The RocketMQ benchmark cases and the modes that they run in.
+//! The RocketMQ benchmark cases. Unless the name says otherwise, Duolog uses `sync/sync` and RocketMQ asynchronous flush.
 
 use super::super::duolog::Durability;
-use super::side::{Flush, MessageType};
-
-pub const MESSAGE_BYTES: u32 = 1_024;
-/// Messages that a consumer case sends and then receives; fewer if the fill time runs out.
-pub const CONSUMED_MESSAGES_MAX: u32 = 20_000;
-pub const FILL_SECONDS_MAX: u32 = 8;
-/// The duration of a case with delayed messages.
-pub const DELAY_SECONDS: u32 = 10;
-
-/// A durability mode. Duolog sets it per topic, RocketMQ per broker.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Mode {
-    Duolog(Durability),
-    RocketMq(Flush),
-}
-
-impl Mode {
-    pub fn name(self) -> &'static str {
-        match self {
-            Mode::Duolog(Durability::SyncSync) => "duolog-sync-sync",
-            Mode::Duolog(Durability::SyncAsync) => "duolog-sync-async",
-            Mode::RocketMq(Flush::Async) => "rocketmq-async-flush",
-            Mode::RocketMq(Flush::Sync) => "rocketmq-sync-flush",
-        }
-    }
-}
-
-const DUOLOG_FLUSHES: Mode = Mode::Duolog(Durability::SyncSync);
-const DUOLOG: Mode = Mode::Duolog(Durability::SyncAsync);
-const ROCKETMQ_FLUSHES: Mode = Mode::RocketMq(Flush::Sync);
-const ROCKETMQ: Mode = Mode::RocketMq(Flush::Async);
-
-/// The modes of each cluster that a round measures.
-pub const CLUSTERS: [&[Mode]; 3] = [&[DUOLOG_FLUSHES, DUOLOG], &[ROCKETMQ], &[ROCKETMQ_FLUSHES]];
-
-/// The pairs to compare. Most RocketMQ deployments use async flush.
-pub const COMPARED: [(Mode, Mode); 3] =
-    [(DUOLOG_FLUSHES, ROCKETMQ), (DUOLOG_FLUSHES, ROCKETMQ_FLUSHES), (DUOLOG, ROCKETMQ)];
-
-const ALL_MODES: &[Mode] = &[DUOLOG_FLUSHES, DUOLOG, ROCKETMQ, ROCKETMQ_FLUSHES];
-const DEFAULT_MODES: &[Mode] = &[DUOLOG_FLUSHES, ROCKETMQ];
+use super::super::round::Against;
+use super::side::{Flush, MessageType, Topic};
 
 /// The load that a case puts on a running cluster.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy)]
 pub enum Load {
     /// Sends at the maximum rate with this many requests in flight.
     Send { in_flight: u32 },
-    /// Receives and acknowledges previously sent messages.
-    Consume(Consumer),
-    /// Sends delayed messages at a fixed rate.
-    Delay { per_second: u32 },
+    /// Fills the topic, then receives and acknowledges with a simple consumer.
+    Receive,
+    /// The same with a push consumer.
+    Push,
+    /// Sends and receives 1,000 delayed messages per second.
+    Delay,
     /// kill -9 of the leader under a steady rate of sends.
     LeaderKill,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Consumer {
-    Push,
-    Simple,
-}
-
-#[derive(Clone)]
 pub struct Case {
-    pub name: String,
     pub load: Load,
-    pub message_type: MessageType,
-    pub partitions: u32,
-    pub modes: &'static [Mode],
+    pub topic: Topic,
+    /// Distinguishes the topics of a suite.
+    pub name: String,
 }
 
-/// Cases that run in sequence on one cluster. Each round starts a new cluster.
+/// Cases that run in sequence on one cluster. RocketMQ sets its flush policy per broker.
 pub struct Suite {
+    pub against: Against,
     pub nodes: u16,
-    pub cases: Vec<Case>,
+    pub flush: Flush,
+    pub cases: Vec<(String, Case)>,
 }
+
+const TOPIC: Topic = Topic { message_type: MessageType::Normal, partitions: 8, durability: Durability::SyncSync };
 
 pub fn suites() -> Vec<Suite> {
-    vec![Suite { nodes: 3, cases: three_nodes() }, Suite { nodes: 1, cases: sends("rocketmq-one-node") }]
+    let warm = |nodes, flush, cases| Suite { against: Against::WarmPeer, nodes, flush, cases };
+    let send = Load::Send { in_flight: 256 };
+    let three_nodes = [
+        case("send", send, TOPIC),
+        case("receive", Load::Receive, TOPIC),
+        case("delay", Load::Delay, Topic { message_type: MessageType::Delay, ..TOPIC }),
+        case("push", Load::Push, TOPIC),
+        case("send-1000-partitions", send, Topic { partitions: 1_000, ..TOPIC }),
+    ];
+    // The case `rocketmq-send` replaces one of the variants.
+    let other_sends = variants("send").filter(|(name, _)| name != "rocketmq-send-normal-256");
+    let leader_kill = case("leader-kill", Load::LeaderKill, Topic { partitions: 1, ..TOPIC });
+    vec![
+        warm(3, Flush::Async, three_nodes.into_iter().chain(other_sends).collect()),
+        warm(3, Flush::Sync, sends("flushes-send", Durability::SyncSync).collect()),
+        warm(1, Flush::Async, variants("one-node-send").collect()),
+        warm(1, Flush::Sync, sends("one-node-flushes-send", Durability::SyncSync).collect()),
+        Suite { against: Against::FreshPeer, nodes: 3, flush: Flush::Async, cases: vec![leader_kill] },
+    ]
 }
 
-fn three_nodes() -> Vec<Case> {
-    let mut cases = sends("rocketmq");
-    let mut add = |name: String, load, message_type, partitions| {
-        cases.push(Case { name, load, message_type, partitions, modes: DEFAULT_MODES });
-    };
-    for (name, consumer) in [("push", Consumer::Push), ("simple", Consumer::Simple)] {
-        add(format!("rocketmq-consume-{name}"), Load::Consume(consumer), MessageType::Normal, 8);
-    }
-    for per_second in [200, 1_000] {
-        add(format!("rocketmq-delay-{per_second}-per-s"), Load::Delay { per_second }, MessageType::Delay, 8);
-    }
-    let many = "rocketmq-send-normal-256-1000-partitions".to_owned();
-    add(many, Load::Send { in_flight: 256 }, MessageType::Normal, 1_000);
-    // This runs last: the killed node is not restarted.
-    add("rocketmq-leader-kill".to_owned(), Load::LeaderKill, MessageType::Normal, 1);
-    cases
+fn case(name: &str, load: Load, topic: Topic) -> (String, Case) {
+    (format!("rocketmq-{name}"), Case { load, topic, name: name.to_owned() })
 }
 
-fn sends(prefix: &str) -> Vec<Case> {
-    let mut cases = Vec::new();
-    for message_type in [MessageType::Normal, MessageType::Fifo, MessageType::Transaction] {
-        for in_flight in [64, 256] {
-            let name = format!("{prefix}-send-{}-{in_flight}", message_type.name());
-            cases.push(Case { name, load: Load::Send { in_flight }, message_type, partitions: 8, modes: ALL_MODES });
-        }
-    }
-    cases
+/// The sends in both of Duolog's modes.
+fn variants(prefix: &str) -> impl Iterator<Item = (String, Case)> {
+    sends(prefix, Durability::SyncSync).chain(sends(prefix, Durability::SyncAsync))
 }
 
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use super::{CLUSTERS, COMPARED, suites};
-
-    #[test]
-    fn each_case_has_unique_name_and_comparison() {
-        let cases: Vec<_> = suites().into_iter().flat_map(|suite| suite.cases).collect();
-        let names: BTreeSet<&str> = cases.iter().map(|case| case.name.as_str()).collect();
-        assert_eq!(names.len(), cases.len());
-        for case in &cases {
-            let compared = |mode| {
-                COMPARED.iter().any(|(ours, theirs)| {
-                    (*ours == mode || *theirs == mode) && case.modes.contains(ours) && case.modes.contains(theirs)
-                })
-            };
-            assert!(case.modes.iter().all(|mode| compared(*mode)), "{}", case.name);
-            assert!(case.modes.iter().all(|mode| CLUSTERS.iter().any(|modes| modes.contains(mode))), "{}", case.name);
-        }
-    }
+fn sends(prefix: &str, durability: Durability) -> impl Iterator<Item = (String, Case)> {
+    let suffix = if durability == Durability::SyncSync { "" } else { "-sync-async" };
+    [MessageType::Normal, MessageType::Fifo, MessageType::Transaction].into_iter().flat_map(move |message_type| {
+        [64, 256].map(|in_flight| {
+            let name = format!("{prefix}-{}-{in_flight}{suffix}", message_type.name());
+            case(&name, Load::Send { in_flight }, Topic { message_type, durability, ..TOPIC })
+        })
+    })
 }

@@ -1,31 +1,39 @@
-//! Benchmark of Duolog against Apache RocketMQ, with RocketMQ's gRPC client.
-//!
-//! RocketMQ sets the flush policy per broker and Duolog per topic. A round therefore has three clusters: Duolog with
-//! topics of both modes, and one RocketMQ for each policy.
+//! The cases that use RocketMQ's protocol. Their load is `chaos-tests/conformance/peers/rocketmq/Load.java`, on the
+//! official gRPC client. One JVM serves all sides of a comparison, so the client is equally warm for each.
 
 mod cases;
 mod side;
-mod tool;
 
-use std::iter;
+use std::cell::{Cell, RefCell};
+use std::thread::sleep;
+use std::time::Duration;
 
 use anyhow::Result;
+use rustix::process::Signal;
 
 use super::Lab;
-use super::duolog::{Duolog, Durability};
-use super::report::{Figures, Report};
-use super::round::{self, Bench, Run};
+use super::figures::Figures;
+use super::load::LoadProcess;
+use super::report::Report;
+use super::round::{self, Against, Bench};
 use super::script::Script;
 use super::side::Side;
 use crate::process;
-use cases::{CLUSTERS, COMPARED, Case, DELAY_SECONDS, FILL_SECONDS_MAX, Load, Mode, Suite};
-use side::{MessageType, PROXY_PORT, Topic};
-use tool::Tool;
+use cases::{Case, Load, Suite};
+use side::PROXY_PORT;
 
-const WARM_IN_FLIGHT: u32 = 256;
+/// The properties of a RocketMQ that is paused between its turns. It must not take a pause for a failure.
+const PAUSABLE: &str = "controllerHeartBeatTimeoutMills=3600000
+brokerNotActiveTimeoutMillis=3600000
+haMaxTimeSlaveNotCatchup=3600000
+haHousekeepingInterval=3600000";
+
+/// All messages may be in flight: a client that blocks would hide failures.
+const LEADER_KILL_SETTINGS: &str = "seconds=40 rate=500 inflight=20000";
+const KILL_AFTER: Duration = Duration::from_secs(6);
 
 pub fn case_names() -> Vec<String> {
-    cases::suites().into_iter().flat_map(|suite| suite.cases).map(|case| case.name).collect()
+    cases::suites().into_iter().flat_map(|suite| suite.cases).map(|(name, _)| name).collect()
 }
 
 /// Returns the script for a cluster with a name and ports of its own.
@@ -36,109 +44,75 @@ pub fn install() -> Result<Script> {
 }
 
 pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
-    for mut suite in cases::suites() {
-        suite.cases.retain(|case| lab.is_wanted(&case.name));
-        if suite.cases.is_empty() {
+    for Suite { against, nodes, flush, cases } in cases::suites() {
+        let cases = lab.wanted(cases);
+        if cases.is_empty() {
             continue;
         }
-        for round in 0..lab.rounds {
-            for modes in CLUSTERS {
-                measure(script, &suite, modes, round, lab, report)?;
-            }
+        let mut script = script.clone().with("ROCKETMQ_FLUSH", flush.config());
+        if against == Against::WarmPeer {
+            script = script.with("ROCKETMQ_EXTRA", PAUSABLE);
         }
-        for case in &suite.cases {
-            for (ours, theirs) in COMPARED {
-                report.compare(&case.name, ours.name(), theirs.name());
-            }
-        }
+        let tool = RefCell::new(LoadProcess::spawn(script.command().args(["grpc", "Load"]))?);
+        let (sides, passes) = (round::sides(lab, against, &script, nodes, None), Cell::new(0));
+        round::compare(lab, against, &sides, &cases, report, |side| {
+            let bench =
+                RocketMqBench { side, tool: &tool, seconds: lab.seconds, pass: passes.replace(passes.get() + 1) };
+            side.create_topics(&cases.iter().map(|(_, case)| (bench.topic(case), case.topic)).collect::<Vec<_>>())?;
+            Ok(bench)
+        })?;
     }
     Ok(())
 }
 
-/// Runs one round on the cluster for `modes`.
-fn measure(script: &Script, suite: &Suite, modes: &[Mode], round: u32, lab: &Lab, report: &mut Report) -> Result<()> {
-    let runs: Vec<Run<Planned>> = suite.cases.iter().flat_map(|case| planned(case, modes)).collect();
-    if runs.is_empty() {
-        return Ok(());
-    }
-    let side = match modes[0] {
-        Mode::Duolog(_) => Side::Duolog(Duolog::new(&lab.server, &lab.dir, suite.nodes)),
-        Mode::RocketMq(flush) => Side::rocketmq(script, flush, suite.nodes),
-    };
-    let topics = iter::once(warm_topic(&runs)).chain(runs.iter().map(|run| run.case.topic.clone())).collect();
-    let tool = Tool::new(script, &side.endpoints());
-    let mut bench = RocketMqBench { side, tool, topics, seconds: lab.seconds };
-    round::measure(&mut bench, &runs, round, &lab.dir, report)
-}
-
-/// A case and its dedicated topic.
-struct Planned {
-    load: Load,
-    topic: Topic,
-}
-
-fn planned(case: &Case, modes: &[Mode]) -> Vec<Run<Planned>> {
-    let plan = |mode: &Mode| {
-        let durability = match mode {
-            Mode::Duolog(durability) => *durability,
-            Mode::RocketMq(_) => Durability::SyncSync,
-        };
-        let name = format!("{}-{}", case.name, mode.name());
-        let topic = Topic { name, message_type: case.message_type, partitions: case.partitions, durability };
-        Run { name: case.name.clone(), side: mode.name(), case: Planned { load: case.load, topic } }
-    };
-    modes.iter().filter(|mode| case.modes.contains(mode)).map(plan).collect()
-}
-
-fn warm_topic(runs: &[Run<Planned>]) -> Topic {
-    let durability = runs[0].case.topic.durability;
-    Topic { name: "bench-warm".to_owned(), message_type: MessageType::Normal, partitions: 8, durability }
-}
-
-/// One cluster in one round.
-struct RocketMqBench {
-    side: Side,
-    tool: Tool,
-    /// The warm-up topic, then the topics of the cases.
-    topics: Vec<Topic>,
+/// One side in one round.
+struct RocketMqBench<'a> {
+    side: &'a Side,
+    tool: &'a RefCell<LoadProcess>,
     seconds: u32,
+    /// Each pass has its own topics, because consumers of the previous pass may still be polling.
+    pass: u32,
 }
 
-impl Bench for RocketMqBench {
-    type Case = Planned;
+impl RocketMqBench<'_> {
+    fn topic(&self, case: &Case) -> String {
+        format!("{}-{}", case.name, self.pass)
+    }
+}
+
+impl Bench for RocketMqBench<'_> {
+    type Case = Case;
 
     fn side(&self) -> &Side {
-        &self.side
+        self.side
     }
 
-    fn warm(&mut self) -> Result<()> {
-        self.side.create_topics(&self.topics)?;
-        let warm = &self.topics[0];
-        round::until_steady(|| {
-            let (_, figures) = self.tool.send(&warm.name, warm.message_type, WARM_IN_FLIGHT, self.seconds)?;
-            Ok(figures["messages_per_s"])
-        })
+    /// A JVM compiles what is called often, so the warm-up spends its time at the full rate.
+    fn warm(&self, case: &Case) -> Result<()> {
+        let seconds = match case.load {
+            Load::Send { .. } => 25,
+            Load::Receive | Load::Push => 8,
+            Load::Delay | Load::LeaderKill => 4,
+        };
+        RocketMqBench { seconds, ..*self }.measure(case).map(drop)
     }
 
-    fn measure(&mut self, Planned { load, topic }: &Planned) -> Result<Figures> {
-        match *load {
-            Load::Send { in_flight } => {
-                self.sampled(|| self.tool.send(&topic.name, topic.message_type, in_flight, self.seconds))
-            }
-            Load::Consume(consumer) => {
-                let discarded = self.tool.fill(&topic.name, self.seconds)?;
-                self.tool.consume(consumer, &topic.name, discarded)?;
-                let messages = self.tool.fill(&topic.name, FILL_SECONDS_MAX)?;
-                self.sampled(|| self.tool.consume(consumer, &topic.name, messages))
-            }
-            Load::Delay { per_second } => {
-                self.tool.delay(&topic.name, per_second, self.seconds)?;
-                self.sampled(|| self.tool.delay(&topic.name, per_second, DELAY_SECONDS))
-            }
-            Load::LeaderKill => {
-                let leader = self.side.leader_pid(&topic.name)?;
-                self.tool.send_through_kill(&topic.name, || process::signal(leader, rustix::process::Signal::KILL))
-            }
-        }
+    fn measure(&self, case: &Case) -> Result<Figures> {
+        let (topic, seconds, message_type) = (self.topic(case), self.seconds, case.topic.message_type.name());
+        let load = match case.load {
+            Load::Send { in_flight } => format!("send seconds={seconds} inflight={in_flight} type={message_type}"),
+            Load::Receive => format!("simple seconds={seconds} inflight=256"),
+            Load::Push => format!("push seconds={seconds} inflight=256"),
+            Load::Delay => format!("delay seconds={seconds} inflight=256 rate=1000"),
+            Load::LeaderKill => format!("send {LEADER_KILL_SETTINGS}"),
+        };
+        let (brokers, mut tool) = (self.side.pids()?, self.tool.borrow_mut());
+        let leader = matches!(case.load, Load::LeaderKill).then(|| self.side.leader_pid(&topic)).transpose()?;
+        tool.write_line(&format!("{load} topic={topic} endpoints={}", self.side.endpoints()))?;
+        let Some(leader) = leader else { return tool.measure(&brokers) };
+        tool.await_start()?;
+        sleep(KILL_AFTER);
+        process::signal(leader, Signal::KILL)?;
+        tool.await_result()
     }
 }

@@ -47,26 +47,24 @@ impl MessageType {
 }
 
 /// The settings of a topic on both sides. Its consumer group has the same name.
-#[derive(Clone)]
+#[derive(Clone, Copy)]
 pub struct Topic {
-    pub name: String,
     pub message_type: MessageType,
     pub partitions: u32,
     /// Applies to Duolog only: RocketMQ sets it per broker.
     pub durability: Durability,
 }
 
-impl Side {
-    /// Three RocketMQ brokers replicate under a controller and acknowledge once all in-sync replicas have a message.
-    pub fn rocketmq(script: &Script, flush: Flush, nodes: u16) -> Side {
-        let flush = match flush {
+impl Flush {
+    pub fn config(self) -> &'static str {
+        match self {
             Flush::Async => "ASYNC_FLUSH",
             Flush::Sync => "SYNC_FLUSH",
-        };
-        let script = script.clone().with("ROCKETMQ_FLUSH", flush);
-        Side::Peer { script, nodes }
+        }
     }
+}
 
+impl Side {
     pub fn endpoints(&self) -> String {
         match self {
             Side::Peer { .. } => format!("127.0.0.1:{PROXY_PORT}"),
@@ -74,13 +72,13 @@ impl Side {
         }
     }
 
-    pub fn create_topics(&self, topics: &[Topic]) -> Result<()> {
+    pub fn create_topics(&self, topics: &[(String, Topic)]) -> Result<()> {
         match self {
             Side::Peer { script, .. } => create_at_rocketmq(script, topics),
             // Duolog creates groups on first use.
-            Side::Duolog(cluster) => topics.iter().try_for_each(|topic| {
+            Side::Duolog(cluster) => topics.iter().try_for_each(|(name, topic)| {
                 let config = format!("message.type={}", topic.message_type.config());
-                cluster.create_topic(&topic.name, topic.partitions, topic.durability, &[&config])
+                cluster.create_topic(name, topic.partitions, topic.durability, &[&config])
             }),
         }
     }
@@ -98,7 +96,7 @@ impl Side {
 }
 
 /// Creates all topics in one call, because each call of RocketMQ's admin tool starts a JVM.
-fn create_at_rocketmq(script: &Script, topics: &[Topic]) -> Result<()> {
+fn create_at_rocketmq(script: &Script, topics: &[(String, Topic)]) -> Result<()> {
     let mut child = script
         .command()
         .arg("setup")
@@ -108,8 +106,7 @@ fn create_at_rocketmq(script: &Script, topics: &[Topic]) -> Result<()> {
         .spawn()
         .context("cannot run rocketmq.sh")?;
     let mut input = child.stdin.take().context("the input is piped")?;
-    for topic in topics {
-        let Topic { name, message_type, partitions, .. } = topic;
+    for (name, Topic { message_type, partitions, .. }) in topics {
         writeln!(input, "topic {name} {} {partitions}\ngroup {name}", message_type.config())?;
     }
     drop(input);

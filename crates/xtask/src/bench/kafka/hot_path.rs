@@ -1,0 +1,187 @@
+//! The cases whose load is `chaos-tests/conformance/peers/kafka/load.go`.
+
+use std::path::Path;
+use std::process::Command;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail, ensure};
+
+use super::super::duolog::{Duolog, Metrics};
+use super::super::figures::Figures;
+use super::super::load::LoadProcess;
+use super::super::side::Side;
+use super::super::table::RATE;
+use super::super::{Lab, counts, page_cache};
+
+/// The arguments of the program for a load.
+pub type Load = &'static str;
+
+pub const IDLE: Load = "idle";
+pub const CALLS_1: Load = "calls";
+pub const CALLS_64: Load = "-producers 64 calls";
+pub const STREAM_1K: Load = "stream";
+pub const STREAM_100B: Load = "-bytes 100 stream";
+
+/// About what all replicas of a stream write.
+const STREAM_BYTES_PER_SECOND: u64 = 1 << 30;
+const KILLS: usize = 3;
+
+#[derive(Clone, Copy)]
+pub enum Case {
+    /// The rate and the resource usage of a load.
+    Load(Load),
+    /// The same for a load that writes gigabytes.
+    Stream(Load),
+    /// The counts per entry and per record under a load. Counting slows the nodes down.
+    Counts(Load),
+    /// A load on 8 partitions, then on 10,000.
+    Partitions(Load),
+    /// An idle cluster and [`CALLS_64`], without and with 5,000 idle connections.
+    Connections,
+    /// The peak resident memory of a node after the loads of the table.
+    Memory,
+    /// The longest wait of [`CALLS_1`] when its leader is killed.
+    LeaderKill,
+    /// The elections during a long run of single records, streams and cleaning.
+    Elections,
+}
+
+pub struct HotPath<'a> {
+    pub side: &'a Side,
+    pub lab: &'a Lab,
+    pub program: &'a Path,
+}
+
+impl HotPath<'_> {
+    pub fn measure(&self, case: Case) -> Result<Figures> {
+        match case {
+            Case::Load(load) => self.run(load),
+            Case::Stream(load) => self.stream(load),
+            Case::Counts(load) => self.counts(load),
+            Case::Partitions(load) => self.partitions(load),
+            Case::Connections => self.connections(),
+            Case::Memory => self.memory(),
+            Case::LeaderKill => self.leader_kills(),
+            Case::Elections => self.elections(),
+        }
+    }
+
+    /// A JVM compiles what is called often, so the warm-up spends its time on small requests.
+    pub fn warm(&self, case: Case) -> Result<()> {
+        let (load, seconds) = match case {
+            Case::Load(CALLS_1) => (CALLS_1, 6),
+            Case::Stream(load) => (load, 1),
+            _ => (CALLS_64, 8),
+        };
+        self.spawn(load, seconds)?.finish()
+    }
+
+    fn run(&self, load: &str) -> Result<Figures> {
+        let brokers = self.side.pids()?;
+        let mut process = self.spawn(load, self.lab.seconds)?;
+        let figures = process.measure(&brokers)?;
+        process.finish()?;
+        Ok(figures)
+    }
+
+    fn stream(&self, load: &str) -> Result<Figures> {
+        page_cache::touch_free_memory(&self.lab.dir, STREAM_BYTES_PER_SECOND * u64::from(self.lab.seconds + 1))?;
+        self.run(load)
+    }
+
+    fn counts(&self, load: Load) -> Result<Figures> {
+        // The load must outlast the counting.
+        let mut process = self.spawn(load, self.lab.seconds + 1)?;
+        process.await_start()?;
+        let figures = counts::measure(self.duolog()?, self.lab.seconds)?;
+        process.finish()?;
+        Ok(figures)
+    }
+
+    fn partitions(&self, load: Load) -> Result<Figures> {
+        let few = self.stream(load)?;
+        let mut many = self.stream(&format!("-partitions 10000 {load}"))?;
+        many.insert("records_per_s_with_8", few.require(RATE)?);
+        many.insert("rate_to_8_partitions", many.require(RATE)? / few.require(RATE)?);
+        Ok(many)
+    }
+
+    fn connections(&self) -> Result<Figures> {
+        const COUNT: u32 = 5_000;
+        let (alone, idle) = (self.run(CALLS_64)?, self.run(IDLE)?);
+        let mut holder = self.spawn(&format!("-connections {COUNT} idle"), self.lab.seconds)?;
+        let (holding, beside) = (holder.measure(&self.side.pids()?)?, self.run(CALLS_64)?);
+        let open = self.duolog()?.metrics()?.sum("duolog_kafka_connections").unwrap_or_default();
+        ensure!(open >= COUNT.into(), "expected {COUNT} open connections, found {open}");
+        holder.finish()?;
+        let added_mib = holding.require("rss_anon_mib")? - idle.require("rss_anon_mib")?;
+        Ok(Figures::from([
+            ("kib_per_connection", added_mib * 1024.0 / f64::from(COUNT)),
+            ("peak_rss_mib_per_node", beside.require("peak_rss_mib_per_node")?),
+            ("idle_cpu_percent", holding.require("broker_cpu_percent")?),
+            ("idle_cpu_percent_without", idle.require("broker_cpu_percent")?),
+            (RATE, beside.require(RATE)?),
+            ("rate_to_without", beside.require(RATE)? / alone.require(RATE)?),
+        ]))
+    }
+
+    fn memory(&self) -> Result<Figures> {
+        const PEAK: &str = "peak_rss_mib_per_node";
+        self.run(CALLS_64)?;
+        self.run(STREAM_100B)?;
+        Ok(Figures::from([(PEAK, self.run(STREAM_1K)?.require(PEAK)?)]))
+    }
+
+    /// Returns the median and the maximum over the kills.
+    fn leader_kills(&self) -> Result<Figures> {
+        let mut waits_ms = (0..KILLS).map(|_| self.leader_kill()).collect::<Result<Vec<_>>>()?;
+        waits_ms.sort_by(f64::total_cmp);
+        Ok(Figures::from([("no_ack_ms", waits_ms[KILLS / 2]), ("no_ack_ms_max", waits_ms[KILLS - 1])]))
+    }
+
+    /// The program waits for its last acknowledgement, however long the fail-over takes.
+    fn leader_kill(&self) -> Result<f64> {
+        let mut process = self.spawn(CALLS_1, 2)?;
+        let leader = process.await_start()?.require("leader")? as u32;
+        sleep(Duration::from_millis(200));
+        self.side.kill(leader)?;
+        let wait_ms = process.await_result()?.require("max_ms")?;
+        process.finish()?;
+        self.side.restart(leader)?;
+        Ok(wait_ms)
+    }
+
+    /// Small single records run throughout. Each stream beside them is deleted and cleaned, so that the disk suffices.
+    fn elections(&self) -> Result<Figures> {
+        let (cluster, seconds) = (self.duolog()?, self.lab.minutes * 60);
+        let mut calls = self.spawn(&format!("-bytes 100 {CALLS_64}"), seconds)?;
+        calls.await_start()?;
+        let (begin, before) = (Instant::now(), cluster.metrics()?);
+        let mut peak_rss_mib = 0.0;
+        while begin.elapsed().as_secs() < seconds.into() {
+            peak_rss_mib = self.run(STREAM_1K)?.require("peak_rss_mib_per_node")?;
+            cluster.clean()?;
+        }
+        let (mut figures, after) = (calls.await_result()?, cluster.metrics()?);
+        calls.finish()?;
+        let increase = |read: fn(&Metrics, &str) -> Option<f64>, name| Some(read(&after, name)? - read(&before, name)?);
+        let elections = increase(Metrics::sum, "duolog_broker_group_elections_won_total");
+        let terms = increase(Metrics::mean_of_nodes, "duolog_broker_group_term");
+        figures.insert("elections", elections.context("the metrics have no elections")?);
+        figures.insert("new_terms", terms.context("the metrics have no terms")?);
+        figures.insert("peak_rss_mib_per_node", peak_rss_mib);
+        Ok(figures)
+    }
+
+    fn spawn(&self, load: &str, seconds: u32) -> Result<LoadProcess> {
+        let mut command = Command::new(self.program);
+        command.args(["-bootstrap", &self.side.bootstrap()?, "-seconds", &seconds.to_string()]);
+        LoadProcess::spawn(command.args(load.split(' ')))
+    }
+
+    fn duolog(&self) -> Result<&Duolog> {
+        let Side::Duolog(cluster) = self.side else { bail!("this case reads Duolog's metrics") };
+        Ok(cluster)
+    }
+}
