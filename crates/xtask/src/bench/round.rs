@@ -31,7 +31,7 @@ const QUIET_LIMIT: Duration = Duration::from_secs(5);
 pub enum Against {
     /// A peer that is warmed up once and paused between its turns. Its failure detection must be off.
     WarmPeer,
-    /// A peer that starts anew in each round, for cases that kill nodes or depend on the stored data.
+    /// A peer that is restarted in each round, for cases that kill nodes or depend on the stored data.
     FreshPeer,
     Baseline,
     /// Duolog alone, in one round.
