@@ -212,8 +212,8 @@ impl TableReader for SimTables {
         self.tables.get(table, key)
     }
 
-    fn before(&self, table: TableId, key_exclusive: &[u8]) -> Result<Option<Row>, StateError> {
-        self.tables.before(table, key_exclusive)
+    fn last(&self, table: TableId, from: &[u8], to_exclusive: &[u8]) -> Result<Option<Row>, StateError> {
+        self.tables.last(table, from, to_exclusive)
     }
 
     fn scan(&self, table: TableId, from: &[u8], to: Option<&[u8]>, limit: usize) -> Result<Vec<Row>, StateError> {
@@ -257,8 +257,8 @@ impl TableReader for SimReader {
         if self.is_deferred(table) { Ok(None) } else { self.tables.get(table, key) }
     }
 
-    fn before(&self, table: TableId, key_exclusive: &[u8]) -> Result<Option<Row>, StateError> {
-        if self.is_deferred(table) { Ok(None) } else { self.tables.before(table, key_exclusive) }
+    fn last(&self, table: TableId, from: &[u8], to_exclusive: &[u8]) -> Result<Option<Row>, StateError> {
+        if self.is_deferred(table) { Ok(None) } else { self.tables.last(table, from, to_exclusive) }
     }
 
     fn scan(&self, table: TableId, from: &[u8], to: Option<&[u8]>, limit: usize) -> Result<Vec<Row>, StateError> {

@@ -5,7 +5,7 @@ use duolog_state::tables::Row;
 use duolog_state::{StateError, TableId, TableReader, reader, state_hash};
 use rocksdb::DB;
 
-use crate::tables::{Store, before, bounded, scan};
+use crate::tables::{Store, bounded_above, bounded_below, last, scan};
 
 /// The state at one applied index.
 pub struct RocksSnapshot<'a> {
@@ -33,8 +33,9 @@ impl TableReader for RocksSnapshot<'_> {
         Ok(value.map_err(|error| self.store.error("read", error))?)
     }
 
-    fn before(&self, table: TableId, key_exclusive: &[u8]) -> Result<Option<Row>, StateError> {
-        before(self.store, &mut self.snapshot.raw_iterator_cf(self.store.handle(table)), key_exclusive)
+    fn last(&self, table: TableId, from: &[u8], to_exclusive: &[u8]) -> Result<Option<Row>, StateError> {
+        let mut rows = self.snapshot.raw_iterator_cf_opt(self.store.handle(table), bounded_below(from));
+        last(self.store, &mut rows, to_exclusive)
     }
 
     fn scan(
@@ -44,7 +45,7 @@ impl TableReader for RocksSnapshot<'_> {
         to_exclusive: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Row>, StateError> {
-        let mut rows = self.snapshot.raw_iterator_cf_opt(self.store.handle(table), bounded(to_exclusive));
+        let mut rows = self.snapshot.raw_iterator_cf_opt(self.store.handle(table), bounded_above(to_exclusive));
         scan(self.store, &mut rows, from, limit)
     }
 }

@@ -329,9 +329,9 @@ impl TableReader for RocksReader {
         Ok(store.db.get_cf(store.handle(table), key).map_err(|error| store.error("read", error))?)
     }
 
-    fn before(&self, table: TableId, key_exclusive: &[u8]) -> Result<Option<Row>, StateError> {
-        let mut rows = self.store.db.raw_iterator_cf(self.store.handle(table));
-        before(&self.store, &mut rows, key_exclusive)
+    fn last(&self, table: TableId, from: &[u8], to_exclusive: &[u8]) -> Result<Option<Row>, StateError> {
+        let mut rows = self.store.db.raw_iterator_cf_opt(self.store.handle(table), bounded_below(from));
+        last(&self.store, &mut rows, to_exclusive)
     }
 
     fn scan(
@@ -341,7 +341,7 @@ impl TableReader for RocksReader {
         to_exclusive: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Row>, StateError> {
-        let mut rows = self.store.db.raw_iterator_cf_opt(self.store.handle(table), bounded(to_exclusive));
+        let mut rows = self.store.db.raw_iterator_cf_opt(self.store.handle(table), bounded_above(to_exclusive));
         scan(&self.store, &mut rows, from, limit)
     }
 }
@@ -351,8 +351,8 @@ impl TableReader for RocksTables {
         self.reader.get(table, key)
     }
 
-    fn before(&self, table: TableId, key_exclusive: &[u8]) -> Result<Option<Row>, StateError> {
-        self.reader.before(table, key_exclusive)
+    fn last(&self, table: TableId, from: &[u8], to_exclusive: &[u8]) -> Result<Option<Row>, StateError> {
+        self.reader.last(table, from, to_exclusive)
     }
 
     fn scan(
@@ -373,7 +373,7 @@ impl TableWriter for RocksTables {
 }
 
 /// Read options that end before a key.
-pub(crate) fn bounded(to_exclusive: Option<&[u8]>) -> ReadOptions {
+pub(crate) fn bounded_above(to_exclusive: Option<&[u8]>) -> ReadOptions {
     let mut options = ReadOptions::default();
     if let Some(end) = to_exclusive {
         options.set_iterate_upper_bound(end);
@@ -381,11 +381,18 @@ pub(crate) fn bounded(to_exclusive: Option<&[u8]>) -> ReadOptions {
     options
 }
 
+/// Read options that begin at a key.
+pub(crate) fn bounded_below(from: &[u8]) -> ReadOptions {
+    let mut options = ReadOptions::default();
+    options.set_iterate_lower_bound(from);
+    options
+}
+
 pub(crate) type Rows<'a> = rocksdb::DBRawIteratorWithThreadMode<'a, DB>;
 
-pub(crate) fn before(store: &Store, rows: &mut Rows<'_>, key_exclusive: &[u8]) -> Result<Option<Row>, StateError> {
-    rows.seek_for_prev(key_exclusive);
-    if rows.key() == Some(key_exclusive) {
+pub(crate) fn last(store: &Store, rows: &mut Rows<'_>, to_exclusive: &[u8]) -> Result<Option<Row>, StateError> {
+    rows.seek_for_prev(to_exclusive);
+    if rows.key() == Some(to_exclusive) {
         rows.prev();
     }
     let found = rows.item().map(|(key, value)| (key.to_vec(), value.to_vec()));

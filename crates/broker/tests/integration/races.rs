@@ -79,8 +79,8 @@ impl TableReader for Tables {
     fn get(&self, table: TableId, key: &[u8]) -> Result<Option<Vec<u8>>, StateError> {
         self.0.get(table, key)
     }
-    fn before(&self, table: TableId, key_exclusive: &[u8]) -> Result<Option<Row>, StateError> {
-        self.0.before(table, key_exclusive)
+    fn last(&self, table: TableId, from: &[u8], to_exclusive: &[u8]) -> Result<Option<Row>, StateError> {
+        self.0.last(table, from, to_exclusive)
     }
     fn scan(&self, table: TableId, from: &[u8], to: Option<&[u8]>, limit: usize) -> Result<Vec<Row>, StateError> {
         if table == TableId::ConsumeQueue

@@ -5,9 +5,12 @@ use std::path::Path;
 
 use duolog_state::conformance::{self, SampleLog};
 use duolog_state::rows::Applied;
-use duolog_state::{AppliedEntry, Machine, MemoryTables, TableId, TableReader, TableWriter, codec, keys, state_hash};
+use duolog_state::{
+    AppliedEntry, Machine, MemoryTables, TableId, TableReader, TableWriter, WriteSet, codec, keys, reader, state_hash,
+};
 use duolog_state_store::{RocksTables, StoreBudget, StoreError};
-use duolog_types::{LogIndex, Term};
+use duolog_types::{LogIndex, Offset, Term, TopicId, TopicPartition};
+use rocksdb::perf::{self, PerfContext, PerfMetric, PerfStatsLevel};
 use tempfile::TempDir;
 
 fn open(path: &Path) -> Machine<RocksTables> {
@@ -133,6 +136,27 @@ fn two_groups_share_one_budget() {
     assert!(budget.write_buffer_usage_bytes() > 0);
     // Twelve tables of two groups with a few rows each must not use up the budget by their mere existence.
     assert!(budget.write_buffer_usage_bytes() < 3 << 20, "{}", budget.write_buffer_usage_bytes());
+}
+
+/// Such a read runs on a shard. If it steps over the deleted rows, the leader loses its lease.
+#[test]
+fn cost_of_reading_an_empty_partition_is_independent_of_deleted_topics() {
+    let directory = TempDir::new().unwrap();
+    let mut tables = RocksTables::open(directory.path(), &StoreBudget::default()).unwrap();
+    let [deleted, empty] = [1, 2].map(|id| TopicPartition { topic: TopicId([id; 16]), partition: 0 });
+    let (mut puts, mut deletion) = (WriteSet::default(), WriteSet::default());
+    (0..5_000).for_each(|offset| puts.put(TableId::ConsumeQueue, keys::batch(deleted, Offset(offset)), vec![0]));
+    deletion.delete_range(TableId::ConsumeQueue, keys::partition(deleted), keys::topic_end(deleted.topic));
+    tables.write(&puts).and_then(|()| tables.write(&deletion)).unwrap();
+
+    perf::set_perf_stats(PerfStatsLevel::EnableCount);
+    let mut counters = PerfContext::default();
+    for tables in [&tables as &dyn TableReader, &tables.snapshot()] {
+        counters.reset();
+        assert_eq!(reader::last_batch(tables, empty).unwrap(), None);
+        let comparisons = counters.metric(PerfMetric::UserKeyComparisonCount);
+        assert!((1..200).contains(&comparisons), "{comparisons} comparisons");
+    }
 }
 
 #[test]

@@ -46,8 +46,7 @@ fn all(tables: &impl TableReader) -> Result<Vec<Vec<u8>>, StateError> {
 
 fn reads_of_an_empty_table(tables: &impl TableReader) -> Result<(), StateError> {
     assert_eq!(tables.get(TABLE, b"a")?, None);
-    assert_eq!(tables.before(TABLE, b"a")?, None);
-    assert_eq!(tables.prev_or_equal(TABLE, b"a")?, None);
+    assert_eq!(tables.last(TABLE, b"", b"a")?, None);
     assert_eq!(tables.scan(TABLE, b"", None, 10)?, []);
     Ok(())
 }
@@ -56,15 +55,17 @@ fn rows_are_ordered_as_bytes(tables: &mut impl TableWriter) -> Result<(), StateE
     put(tables, &[&[0xff], &[1, 0], &[1], &[0x80], &[]])?;
     let sorted: [&[u8]; 5] = [&[], &[1], &[1, 0], &[0x80], &[0xff]];
     assert_eq!(all(tables)?, sorted);
-    for (key, before, prev_or_equal) in [
-        (&[1_u8][..], Some(row(&[])), Some(row(&[1]))),
-        (&[], None, Some(row(&[]))),
-        (&[1, 0, 0], Some(row(&[1, 0])), Some(row(&[1, 0]))),
-        (&[0xff, 0xff], Some(row(&[0xff])), Some(row(&[0xff]))),
-        (&[0x7f], Some(row(&[1, 0])), Some(row(&[1, 0]))),
+    for (from, to_exclusive, last) in [
+        (&[][..], &[1_u8][..], Some(row(&[]))),
+        (&[], &[], None),
+        (&[], &[1, 0, 0], Some(row(&[1, 0]))),
+        (&[], &[0xff, 0xff], Some(row(&[0xff]))),
+        (&[1, 0], &[0x7f], Some(row(&[1, 0]))),
+        (&[1, 1], &[0x80], None),
+        (&[0x80], &[0x80], None),
+        (&[0xff], &[1], None),
     ] {
-        assert_eq!(tables.before(TABLE, key)?, before, "before {key:?}");
-        assert_eq!(tables.prev_or_equal(TABLE, key)?, prev_or_equal, "at or before {key:?}");
+        assert_eq!(tables.last(TABLE, from, to_exclusive)?, last, "last of {from:?} .. {to_exclusive:?}");
     }
     Ok(())
 }
@@ -79,7 +80,7 @@ fn tables_are_apart(tables: &mut impl TableWriter) -> Result<(), StateError> {
         let expected = (b"key".to_vec(), table.name().as_bytes().to_vec());
         assert_eq!(tables.get(table, b"key")?.as_ref(), Some(&expected.1), "{}", table.name());
         assert_eq!(tables.scan(table, b"", None, 10)?, [expected], "{}", table.name());
-        assert_eq!(tables.before(table, b"key")?, None, "{}", table.name());
+        assert_eq!(tables.last(table, b"", b"key")?, None, "{}", table.name());
     }
     Ok(())
 }
@@ -96,7 +97,7 @@ fn deletions_come_before_puts(tables: &mut impl TableWriter) -> Result<(), State
     assert_eq!(all(tables)?, [b"b".to_vec()]);
     assert_eq!(tables.get(TABLE, b"b")?, Some(b"again".to_vec()));
     assert_eq!(tables.get(TABLE, b"a")?, None);
-    assert_eq!(tables.before(TABLE, b"b")?, None);
+    assert_eq!(tables.last(TABLE, b"", b"b")?, None);
     Ok(())
 }
 
@@ -107,7 +108,7 @@ fn a_range_ends_before_its_end(tables: &mut impl TableWriter) -> Result<(), Stat
     changes.delete_range(TABLE, b"d".to_vec(), b"d".to_vec());
     tables.write(&changes)?;
     assert_eq!(all(tables)?, [b"a".to_vec(), b"d".to_vec()]);
-    assert_eq!(tables.before(TABLE, b"d")?, Some(row(b"a")));
+    assert_eq!(tables.last(TABLE, b"", b"d")?, Some(row(b"a")));
     Ok(())
 }
 

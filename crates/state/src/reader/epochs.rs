@@ -99,10 +99,8 @@ fn epoch_before(
     key_exclusive: &[u8],
     tp: TopicPartition,
 ) -> Result<Option<(Term, Offset)>, StateError> {
-    let prefix = keys::partition(tp);
     tables
-        .before(TableId::LeaderEpochs, key_exclusive)?
-        .filter(|(key, _)| key.starts_with(&prefix))
+        .last(TableId::LeaderEpochs, &keys::partition(tp), key_exclusive)?
         .map(|(key, value)| decode(&key, &value))
         .transpose()
 }

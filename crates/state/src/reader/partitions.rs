@@ -247,12 +247,7 @@ pub(super) fn batch_before(
     tp: TopicPartition,
     key: &[u8],
 ) -> Result<Option<Batch>, StateError> {
-    let prefix = keys::partition(tp);
-    tables
-        .before(TableId::ConsumeQueue, key)?
-        .filter(|(found, _)| found.starts_with(&prefix))
-        .map(decode_batch)
-        .transpose()
+    tables.last(TableId::ConsumeQueue, &keys::partition(tp), key)?.map(decode_batch).transpose()
 }
 
 pub(super) fn decode_batch((key, value): Row) -> Result<Batch, StateError> {

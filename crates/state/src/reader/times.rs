@@ -102,12 +102,7 @@ fn time_row_before(
 }
 
 fn row_before(tables: &dyn TableReader, tp: TopicPartition, key: &[u8]) -> Result<Option<TimeRow>, StateError> {
-    let prefix = keys::partition(tp);
-    tables
-        .before(TableId::TimeIndex, key)?
-        .filter(|(key, _)| key.starts_with(&prefix))
-        .map(|(_, value)| codec::decode(&value))
-        .transpose()
+    tables.last(TableId::TimeIndex, &keys::partition(tp), key)?.map(|(_, value)| codec::decode(&value)).transpose()
 }
 
 /// The first batch from the one that holds `from` that is `wanted`.

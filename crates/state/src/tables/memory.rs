@@ -52,8 +52,8 @@ impl TableReader for MemoryTables {
         Ok(get(&self.read(), table, key))
     }
 
-    fn before(&self, table: TableId, key_exclusive: &[u8]) -> Result<Option<Row>, StateError> {
-        Ok(before(&self.read(), table, key_exclusive))
+    fn last(&self, table: TableId, from: &[u8], to_exclusive: &[u8]) -> Result<Option<Row>, StateError> {
+        Ok(last(&self.read(), table, from, to_exclusive))
     }
 
     fn scan(
@@ -95,8 +95,8 @@ impl TableReader for MemorySnapshot {
         Ok(get(&self.rows, table, key))
     }
 
-    fn before(&self, table: TableId, key_exclusive: &[u8]) -> Result<Option<Row>, StateError> {
-        Ok(before(&self.rows, table, key_exclusive))
+    fn last(&self, table: TableId, from: &[u8], to_exclusive: &[u8]) -> Result<Option<Row>, StateError> {
+        Ok(last(&self.rows, table, from, to_exclusive))
     }
 
     fn scan(
@@ -114,8 +114,9 @@ fn get(rows: &Rows, table: TableId, key: &[u8]) -> Option<Vec<u8>> {
     rows.get(&table)?.get(key).map(|value| value.to_vec())
 }
 
-fn before(rows: &Rows, table: TableId, key_exclusive: &[u8]) -> Option<Row> {
-    rows.get(&table)?.range::<[u8], _>((Unbounded, Excluded(key_exclusive))).next_back().map(row)
+fn last(rows: &Rows, table: TableId, from: &[u8], to_exclusive: &[u8]) -> Option<Row> {
+    let last = rows.get(&table)?.range::<[u8], _>((Unbounded, Excluded(to_exclusive))).next_back();
+    last.filter(|(key, _)| &***key >= from).map(row)
 }
 
 fn scan(rows: &Rows, table: TableId, from: &[u8], to_exclusive: Option<&[u8]>, limit: usize) -> Vec<Row> {

@@ -104,11 +104,13 @@ pub trait TableReader: Send + Sync {
     /// `Storage`.
     fn get(&self, table: TableId, key: &[u8]) -> Result<Option<Vec<u8>>, StateError>;
 
-    /// The row with the greatest key below `key_exclusive`.
+    /// The last row of `from .. to_exclusive`.
+    ///
+    /// Keep the range narrow: RocksDB steps over each deleted row in it that it has not compacted yet.
     ///
     /// # Errors
     /// `Storage`.
-    fn before(&self, table: TableId, key_exclusive: &[u8]) -> Result<Option<Row>, StateError>;
+    fn last(&self, table: TableId, from: &[u8], to_exclusive: &[u8]) -> Result<Option<Row>, StateError>;
 
     /// Rows of `from .. to_exclusive` in order, at most `limit`. `None` means to the end of the table.
     ///
@@ -121,18 +123,6 @@ pub trait TableReader: Send + Sync {
         to_exclusive: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Row>, StateError>;
-
-    /// The row with the greatest key that is at or below `key`.
-    ///
-    /// # Errors
-    /// `Storage`.
-    fn prev_or_equal(&self, table: TableId, key: &[u8]) -> Result<Option<Row>, StateError> {
-        // Appending a zero byte gives a key's immediate successor.
-        let mut successor = Vec::with_capacity(key.len() + 1);
-        successor.extend_from_slice(key);
-        successor.push(0);
-        self.before(table, &successor)
-    }
 }
 
 /// Tables that can be written: one [`WriteSet`] per applied run.
@@ -150,8 +140,8 @@ impl<R: TableReader + ?Sized> TableReader for &R {
         (**self).get(table, key)
     }
 
-    fn before(&self, table: TableId, key_exclusive: &[u8]) -> Result<Option<Row>, StateError> {
-        (**self).before(table, key_exclusive)
+    fn last(&self, table: TableId, from: &[u8], to_exclusive: &[u8]) -> Result<Option<Row>, StateError> {
+        (**self).last(table, from, to_exclusive)
     }
 
     fn scan(

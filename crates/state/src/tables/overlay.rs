@@ -4,7 +4,6 @@
 //! all range deletions first, then all puts and deletions.
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
 
 use super::{Row, TableId, TableReader};
 use crate::StateError;
@@ -100,12 +99,12 @@ impl<'a> Overlay<'a> {
         self.changes
     }
 
-    /// The greatest row of the base below `key_exclusive` that the run has neither deleted nor overwritten.
-    fn base_before(&self, table: TableId, key_exclusive: &[u8]) -> Result<Option<Row>, StateError> {
-        let mut below = key_exclusive.to_vec();
-        while let Some((key, value)) = self.base.before(table, &below)? {
-            if let Some(from) = self.changes.deleted_from(table, &key) {
-                below = from.to_vec();
+    /// The last row of the base in `from .. to_exclusive` that the run has neither deleted nor overwritten.
+    fn last_of_base(&self, table: TableId, from: &[u8], to_exclusive: &[u8]) -> Result<Option<Row>, StateError> {
+        let mut below = to_exclusive.to_vec();
+        while let Some((key, value)) = self.base.last(table, from, &below)? {
+            if let Some(deleted_from) = self.changes.deleted_from(table, &key) {
+                below = deleted_from.to_vec();
             } else if self.changes.rows.contains_key(&(table, key.clone())) {
                 below = key;
             } else {
@@ -115,13 +114,10 @@ impl<'a> Overlay<'a> {
         Ok(None)
     }
 
-    /// The greatest row below `key_exclusive` that the run has put.
-    fn put_before(&self, table: TableId, key_exclusive: &[u8]) -> Option<Row> {
-        let (from, to) = ((table, Vec::new()), (table, key_exclusive.to_vec()));
-        self.changes
-            .rows
-            .range((Bound::Included(from), Bound::Excluded(to)))
-            .rev()
+    /// The last row in `from .. to_exclusive` that the run has put.
+    fn last_put(&self, table: TableId, from: &[u8], to_exclusive: &[u8]) -> Option<Row> {
+        let rows = self.changes.rows.range(..(table, to_exclusive.to_vec())).rev();
+        rows.take_while(|((id, key), _)| *id == table && key.as_slice() >= from)
             .find_map(|((_, key), value)| value.as_ref().map(|value| (key.clone(), value.clone())))
     }
 }
@@ -137,8 +133,8 @@ impl TableReader for Overlay<'_> {
         self.base.get(table, key)
     }
 
-    fn before(&self, table: TableId, key_exclusive: &[u8]) -> Result<Option<Row>, StateError> {
-        let (put, base) = (self.put_before(table, key_exclusive), self.base_before(table, key_exclusive)?);
+    fn last(&self, table: TableId, from: &[u8], to_exclusive: &[u8]) -> Result<Option<Row>, StateError> {
+        let (put, base) = (self.last_put(table, from, to_exclusive), self.last_of_base(table, from, to_exclusive)?);
         Ok(match (put, base) {
             (Some(put), Some(base)) => Some(if put.0 > base.0 { put } else { base }),
             (put, base) => put.or(base),

@@ -48,7 +48,7 @@ proptest! {
         }
         let mut reads = Vec::new();
         for key in 0..25 {
-            reads.push((overlay.get(TABLE, &[key]).unwrap(), overlay.before(TABLE, &[key]).unwrap()));
+            reads.push((overlay.get(TABLE, &[key]).unwrap(), overlay.last(TABLE, &[key / 2], &[key]).unwrap()));
         }
         let mut scans = Vec::new();
         for (from, to, limit) in [(0, None, 100), (0, None, 1), (3, Some(20), 3), (0, Some(24), 2), (7, Some(5), 9)] {
@@ -58,9 +58,9 @@ proptest! {
 
         let changes = overlay.into_changes();
         tables.write(&changes).unwrap();
-        for (key, (get, before)) in (0..25).zip(reads) {
+        for (key, (get, last)) in (0..25).zip(reads) {
             prop_assert_eq!(get, tables.get(TABLE, &[key]).unwrap());
-            prop_assert_eq!(before, tables.before(TABLE, &[key]).unwrap());
+            prop_assert_eq!(last, tables.last(TABLE, &[key / 2], &[key]).unwrap());
         }
         for ((from, to, limit), found) in scans {
             prop_assert_eq!(found, tables.scan(TABLE, &[from], to.as_deref(), limit).unwrap());

@@ -143,8 +143,8 @@ impl TableReader for Changing {
         self.now().get(table, key)
     }
 
-    fn before(&self, table: TableId, key_exclusive: &[u8]) -> Result<Option<Row>, StateError> {
-        self.now().before(table, key_exclusive)
+    fn last(&self, table: TableId, from: &[u8], to_exclusive: &[u8]) -> Result<Option<Row>, StateError> {
+        self.now().last(table, from, to_exclusive)
     }
 
     fn scan(
