@@ -74,9 +74,8 @@ impl AppendHook {
         let Some(log) = leader.as_mut().filter(|log| log.term() == term) else { return };
         let Ok(view) = EntryView::parse(body.clone()) else { return };
         let header = view.header();
-        let tables = self.0.tables();
         let mut validator = self.0.validator().lock();
-        let verdict = validator.batches(term, header, view.slots(), &mut Ends { log, tables: tables.clone() });
+        let verdict = validator.batches(term, header, view.slots(), &mut Ends { log, tables: self.0.tables() });
         drop(validator);
         let event = match verdict {
             Ok(Verdict::Accepted { skipped_slots }) => {
@@ -90,11 +89,10 @@ impl AppendHook {
                     index,
                     accepted().filter_map(|slot| Some((slot.partition, deferred_exposure(index, &slot, now_ms)?))),
                 );
-                let batches =
-                    accepted().filter_map(|slot| Some((slot.partition, tail_batch(index, &slot, now_ms)?, Vec::new())));
-                // Validation has already read each of these log ends.
-                let applied_end = |partition| reader::log_end(&*tables, partition).ok().flatten().unwrap_or_default();
-                log.appended(index, batches, applied_end);
+                log.appended(
+                    index,
+                    accepted().filter_map(|slot| Some((slot.partition, tail_batch(index, &slot, now_ms)?))),
+                );
                 SequencerEvent::Appended(header, index)
             }
             Ok(Verdict::Rejected(refusal)) => {

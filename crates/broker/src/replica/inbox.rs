@@ -2,7 +2,7 @@
 //!
 //! The sequencer takes requests in *rounds*. The entries of a round share one append, one write and one flush. While
 //! requests wait for an ack point, the sequencer *holds* that point: further requests for it queue up for the next round,
-//! and do not wake the sequencer. A request for any other point starts a round at once, so a lone request never waits.
+//! and do not wake the sequencer. A request for any other point starts a round at once.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};

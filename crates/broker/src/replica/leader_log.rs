@@ -161,15 +161,17 @@ pub(crate) struct LeaderLog<W> {
     uncommitted: VecDeque<(LogIndex, Vec<TopicPartition>)>,
     /// Partitions of each entry, in log order, until the entry is received by a quorum.
     unreceived: VecDeque<(LogIndex, Vec<TopicPartition>)>,
-    waiting: [VecDeque<(LogIndex, Vec<W>)>; 4],
+    /// By ack point, in log order.
+    waiting: [VecDeque<(LogIndex, W)>; 4],
 }
 
-fn next_of(point: usize, marks: &Watermarks) -> u64 {
+/// The first index that has not reached an ack point.
+fn next_of(point: AckPoint, marks: &Watermarks) -> u64 {
     match point {
-        0 => marks.appended_next,
-        1 => marks.flushed_next,
-        2 => marks.received_next,
-        _ => marks.committed_next,
+        AckPoint::Appended => marks.appended_next,
+        AckPoint::Flushed => marks.flushed_next,
+        AckPoint::Received => marks.received_next,
+        AckPoint::Committed => marks.committed_next,
     }
 }
 
@@ -203,19 +205,12 @@ impl<W> LeaderLog<W> {
         self.term
     }
 
-    /// An entry of this term was appended: its batches in order, each with the waiter of its producer.
-    ///
-    /// `applied_end` returns the applied log end of a partition that this term has not seen yet.
-    pub(crate) fn appended(
-        &mut self,
-        index: LogIndex,
-        batches: impl IntoIterator<Item = (TopicPartition, TailBatch, Vec<W>)>,
-        applied_end: impl Fn(TopicPartition) -> Offset,
-    ) {
+    /// Records the validated batches of an appended entry, in order.
+    pub(crate) fn appended(&mut self, index: LogIndex, batches: impl IntoIterator<Item = (TopicPartition, TailBatch)>) {
         let mut partitions = Vec::new();
-        for (partition, batch, waiters) in batches {
-            let tail =
-                self.partitions.entry(partition).or_insert_with(|| PartitionTail::applied(applied_end(partition)));
+        for (partition, batch) in batches {
+            // A partition's first batch of this term begins at the applied log end.
+            let tail = self.partitions.entry(partition).or_insert_with(|| PartitionTail::applied(batch.base_offset));
             assert_eq!(tail.log_end, batch.base_offset, "validation accepted an offset gap in {partition}");
             tail.log_end = batch.end_offset;
             tail.batches.push_back(batch);
@@ -224,9 +219,6 @@ impl<W> LeaderLog<W> {
             }
             tail.recent.push_back((batch.base_offset, batch.stored_in()));
             partitions.push(partition);
-            if !waiters.is_empty() {
-                self.wait(index, batch.durability.ack_point(), waiters);
-            }
         }
         partitions.dedup();
         self.unreceived.push_back((index, partitions.clone()));
@@ -249,11 +241,15 @@ impl<W> LeaderLog<W> {
         }
     }
 
-    /// Registers waiters for an entry's ack point: a produce request or its duplicate.
-    pub(crate) fn wait(&mut self, index: LogIndex, point: AckPoint, waiters: Vec<W>) {
+    /// Registers a waiter for an entry's ack point. Returns it if the entry has reached that point.
+    pub(crate) fn wait(&mut self, index: LogIndex, point: AckPoint, waiter: W) -> Option<W> {
+        if index.0 < next_of(point, &self.marks) {
+            return Some(waiter);
+        }
         let queue = &mut self.waiting[position(point)];
         let at = queue.partition_point(|(queued, _)| *queued <= index);
-        queue.insert(at, (index, waiters));
+        queue.insert(at, (index, waiter));
+        None
     }
 
     /// The ack points that have waiters.
@@ -289,22 +285,15 @@ impl<W> LeaderLog<W> {
                 }
             }
         }
-        let committed = self.waiting[position(AckPoint::Committed)].iter();
-        released.committed_waiters = committed.take_while(|(index, _)| index.0 < marks.committed_next).count();
-        released.waiters = self.release();
-        released
-    }
-
-    /// Waiters whose point has been reached.
-    pub(crate) fn release(&mut self) -> Vec<W> {
-        let mut waiters = Vec::new();
-        for (point, queue) in self.waiting.iter_mut().enumerate() {
-            let next = next_of(point, &self.marks);
-            while queue.front().is_some_and(|(index, _)| index.0 < next) {
-                waiters.extend(queue.pop_front().expect("checked above").1);
+        for point in [AckPoint::Appended, AckPoint::Flushed, AckPoint::Received, AckPoint::Committed] {
+            let queue = &mut self.waiting[position(point)];
+            let count = queue.partition_point(|(index, _)| index.0 < next_of(point, &marks));
+            released.waiters.extend(queue.drain(..count).map(|(_, waiter)| waiter));
+            if point == AckPoint::Committed {
+                released.committed_waiters = count;
             }
         }
-        waiters
+        released
     }
 
     /// Evicts batches that are applied (up to `index`) and visible.
@@ -367,7 +356,7 @@ impl<W> LeaderLog<W> {
         let tail = self.partitions.get(&partition).into_iter().flat_map(|tail| &tail.batches).map(TailBatch::exposed);
         let deferred = self.deferred.get(&partition).into_iter().flatten().copied();
         for batch in tail.chain(deferred) {
-            let acknowledged = batch.index.0 < next_of(position(batch.durability.ack_point()), &self.marks);
+            let acknowledged = batch.index.0 < next_of(batch.durability.ack_point(), &self.marks);
             if acknowledged && batch.index.0 >= self.marks.received_next {
                 exposure.leader_loss.add(batch, now_ms);
             }
@@ -380,7 +369,7 @@ impl<W> LeaderLog<W> {
 
     /// Ends the term and returns all remaining waiters.
     pub(crate) fn end(self) -> Vec<W> {
-        self.waiting.into_iter().flatten().flat_map(|(_, waiters)| waiters).collect()
+        self.waiting.into_iter().flatten().map(|(_, waiter)| waiter).collect()
     }
 }
 
@@ -390,7 +379,7 @@ mod tests {
 
     const P: TopicPartition = TopicPartition { topic: TopicId([1; 16]), partition: 0 };
 
-    fn batch(index: u64, base: i64, mode: Durability) -> (TopicPartition, TailBatch, Vec<u64>) {
+    fn batch(index: u64, base: i64, mode: Durability) -> (TopicPartition, TailBatch) {
         let batch = TailBatch {
             base_offset: Offset(base),
             end_offset: Offset(base + 1),
@@ -401,7 +390,7 @@ mod tests {
             durability: mode,
             appended_ms: 0,
         };
-        (P, batch, vec![index])
+        (P, batch)
     }
 
     fn marks(appended: u64, flushed: u64, received: u64, committed: u64) -> Watermarks {
@@ -417,7 +406,8 @@ mod tests {
     fn log(modes: &[Durability]) -> LeaderLog<u64> {
         let mut log = LeaderLog::new(Term(1));
         for (i, mode) in modes.iter().enumerate() {
-            log.appended(LogIndex(i as u64), [batch(i as u64, i as i64, *mode)], |_| Offset(0));
+            log.appended(LogIndex(i as u64), [batch(i as u64, i as i64, *mode)]);
+            log.wait(LogIndex(i as u64), mode.ack_point(), i as u64);
         }
         log
     }
@@ -434,6 +424,14 @@ mod tests {
             assert!(log(&[mode]).advance(not_enough).waiters.is_empty(), "{mode}");
             assert_eq!(log(&[mode]).advance(enough).waiters, [0], "{mode}");
         }
+    }
+
+    #[test]
+    fn waiter_for_a_reached_point_does_not_wait() {
+        let mut log = log(&[Durability::SYNC_SYNC]);
+        log.advance(marks(1, 0, 0, 0));
+        let waits = [AckPoint::Appended, AckPoint::Flushed].map(|point| log.wait(LogIndex(0), point, 7));
+        assert_eq!(waits, [Some(7), None]);
     }
 
     #[test]
@@ -511,9 +509,9 @@ mod tests {
         let oldest = [0, 1, 7].map(|offset| log.oldest_entry_from(P, Offset(offset)));
         assert_eq!(oldest, [None, Some(LogIndex(1)), Some(LogIndex(7))]);
 
-        let (_, mut delayed, _) = batch(999, log.ends(P).unwrap().1.0, Durability::ALL[0]);
+        let (_, mut delayed) = batch(999, log.ends(P).unwrap().1.0, Durability::ALL[0]);
         delayed.reference = Some(TailReference { index: LogIndex(3), at: TimestampMs(0) });
-        log.appended(LogIndex(999), [(P, delayed, Vec::new())], |_| Offset(0));
+        log.appended(LogIndex(999), [(P, delayed)]);
         assert_eq!(log.oldest_entry_from(P, Offset(7)), Some(LogIndex(3)));
     }
 }

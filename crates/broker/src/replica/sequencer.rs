@@ -392,8 +392,7 @@ impl Task {
                 let mut leader = self.replica.leader().lock();
                 match leader.as_mut().filter(|log| log.term() == term) {
                     Some(log) => {
-                        log.wait(index, ack_point, vec![waiter]);
-                        let released = log.release();
+                        let released = log.wait(index, ack_point, waiter);
                         drop(leader);
                         acknowledge_all(released);
                     }
@@ -455,7 +454,7 @@ fn rejection_error_without_lease(replica: &Replica, rejection: ProduceError) -> 
 }
 
 /// Acknowledges producers that have reached their ack point. Ignores closed connections.
-fn acknowledge_all(waiters: Vec<Waiter>) {
+fn acknowledge_all(waiters: impl IntoIterator<Item = Waiter>) {
     for waiter in waiters {
         let _ = waiter.reply.send(Ok(waiter.sequenced));
     }

@@ -1,4 +1,4 @@
-//! The followers' *received* marks, reported to the leader on the append streams.
+//! The followers' *received* marks, reported to the leader on the lanes.
 
 use std::collections::BTreeMap;
 
