@@ -25,7 +25,7 @@ use crate::model::lease::{Lease, Support};
 use crate::model::power_loss_guard::PowerLossGuard;
 use crate::model::raft_times::RaftTimes;
 use crate::model::received_marks::ReceivedMarks;
-use crate::model::type_config::{CommandResponse, CommittedLeaderId, Member, Proposal, RaftVote, TypeConfig};
+use crate::model::type_config::{CommandResponse, CommittedLeaderId, Member, Proposal, RaftVote, TypeConfig, term_of};
 use crate::model::watermarks::{Mark, Watermarks};
 use crate::raft::cleaner::{Cleaner, CleanerStatus};
 use crate::raft::network::{GroupNetwork, PeerFactory};
@@ -562,10 +562,14 @@ impl RaftGroup {
         let deadline = tokio::time::Instant::now() + PURGE_TIMEOUT;
         while self.log.purged().is_none_or(|(_, purged)| purged.0 < last) && tokio::time::Instant::now() < deadline {
             // openraft purges only what its snapshot covers.
-            if self.cell.last_snapshot().and_then(|meta| meta.last_log_id).is_some_and(|id| id.index >= last) {
+            let snapshot = self.cell.last_snapshot().and_then(|meta| meta.last_log_id).filter(|id| id.index >= last);
+            if snapshot.is_some() {
                 self.raft.trigger().purge_log(last).await.map_err(io::Error::other)?;
                 self.purging.send_replace(last);
-            } else {
+            }
+            // A leader postpones a purge of entries in flight. If its term ends first, only a newer snapshot resumes it.
+            let applied_term = self.applied().borrow().map(|mark| mark.term);
+            if snapshot.is_none_or(|id| Some(term_of(&id)) < applied_term) {
                 self.raft.trigger().snapshot().await.map_err(io::Error::other)?;
             }
             tokio::time::sleep(PURGE_POLL_INTERVAL).await;
