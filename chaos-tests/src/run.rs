@@ -78,6 +78,7 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
     let (binary, older) = (&settings.binary, settings.upgrade_from.as_deref());
     let mut cluster = Cluster::start(binary, older, &settings.dir, settings.node_count, plan)?;
     cluster.wait_healthy(START_LIMIT)?;
+    progress(&format!("bootstrap servers {}, namesrvAddr {}", cluster.bootstrap(), cluster.name_servers()));
     let shared = Arc::new(Shared {
         bootstrap: cluster.bootstrap(),
         topics: topics::of_modes(&settings.modes, settings.with_groups),

@@ -16,7 +16,7 @@ for argument; do
 done
 case $name in
   duolog_types | duolog_record | duolog_state | duolog_commit_log | duolog_security | duolog_frontend | \
-    duolog_kafka | duolog_fuzz | fuzz_*)
+    duolog_kafka | duolog_rocketmq | duolog_fuzz | fuzz_*)
     exec "$@" \
       -Copt-level=1 \
       -Cpasses=sancov-module \

@@ -17,6 +17,7 @@ from sandbox import in_background, ip
 from tools import attempt, expect, failure, run, succeeded, wait_while
 
 TOPIC = "orders"
+BROKER_GROUPS = 4
 PARTITIONS = 6
 BACKUP = "/var/backups/duolog/check"
 RESTORED = "/var/backups/duolog/restored"
@@ -91,7 +92,8 @@ class Cluster:
 
     def connect(self):
         context = ssl.create_default_context(cafile=self.way.ca)
-        for host, port in self.way.addresses("rocketmq"):
+        remoting = [(host, port + group) for host, port in self.way.addresses("remoting") for group in range(BROKER_GROUPS)]
+        for host, port in self.way.addresses("rocketmq") + remoting:
             context.wrap_socket(socket.create_connection((host, port), 10), server_hostname=host).close()
         host, port = self.way.addresses("kafka")[0]
         kafka = f"{host}:{port}"

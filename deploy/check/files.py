@@ -18,7 +18,7 @@ VALID_VALUES = [
     SECRET | {"maintenance": True, "replicas": 1},
     {
         "tls": {"certManager": {"enabled": True}},
-        "external": {"enabled": True, "host": "192.0.2.1"},
+        "external": {"enabled": True, "host": "192.0.2.1", "remoting": True},
         "serviceMonitor": {"enabled": True},
         "prometheusRule": {"enabled": True, "runbookUrl": "https://example.com/runbook", "labels": {"a": "b"}},
         "grafanaDashboard": {"enabled": True},
@@ -27,6 +27,7 @@ VALID_VALUES = [
     {
         "image": {"repository": "registry.example/duolog", "tag": "1", "pullSecrets": ["pull"]},
         "replicas": 5,
+        "config": {"broker_groups": 11},
         "nodeIds": {"1": 1_000_000_000},
         "extraEnv": [{"name": "RUST_LOG", "value": "debug"}],
         "tls": {"certManager": {"enabled": True, "issuerRef": {"kind": "ClusterIssuer", "name": "ca"}}},
@@ -34,6 +35,7 @@ VALID_VALUES = [
             "enabled": True,
             "type": "LoadBalancer",
             "host": "example.com",
+            "remoting": True,
             "annotations": {"a": "b"},
             "loadBalancerSourceRanges": ["192.0.2.0/24"],
         },
@@ -56,6 +58,7 @@ INVALID_VALUES = [
     (SECRET | {"nodeIds": {"0": 10, "1": 10}}, "two pods"),
     (SECRET | {"external": {"enabled": True}}, "external.host"),
     (SECRET | {"external": {"nodePorts": {"kafka": 30092}}}, "multipleOf"),
+    (SECRET | {"external": {"enabled": True, "host": "h", "remoting": True}, "config": {"broker_groups": 11}}, "10 broker groups"),
     (SECRET | {"serviceMonitor": {"enabled": True}}, "credentialsSecret"),
 ]
 

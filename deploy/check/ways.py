@@ -131,7 +131,7 @@ class Compose(Way):
         return Spec(hostname, command, environment, image.user, mounts, name, ports, grace_seconds=grace)
 
     def addresses(self, protocol):
-        first = {"kafka": 9092, "rocketmq": 8081, "http": 8090}[protocol]
+        first = {"kafka": 9092, "rocketmq": 8081, "remoting": 9876, "http": 8090}[protocol]
         return [("127.0.0.1", first + 100 * ordinal) for ordinal in range(3)]
 
     def unready(self, container):
@@ -150,7 +150,7 @@ class Helm(Way):
         super().__init__(engine)
         self.values = {
             "tls": {"certManager": {"enabled": True}},
-            "external": {"enabled": True, "type": service_type, "host": "brokers.example"},
+            "external": {"enabled": True, "type": service_type, "host": "brokers.example", "remoting": True},
             "config": {"log.segment_size_bytes": 64 << 20},
             "nodeIds": {},
         }

@@ -1,9 +1,11 @@
 # A cluster on loopback, sourced by run.sh, run-rocketmq.sh and ../conformance/run.sh. Only processes that were started here are ended,
 # by their id.
 #
-# Wants: $binary, $work. start_cluster sets $bootstrap and $endpoints. With TLS, set $http_scheme to https.
+# Wants: $binary, $work. start_cluster sets $bootstrap and $endpoints, and exports $REMOTING, the namesrvAddr of classic
+# RocketMQ clients. With TLS, set $http_scheme to https.
 
 # Node i listens on port_base + 100 i for Kafka, one port higher for HTTP, two for gRPC, three for RocketMQ.
+# Its remoting ports, one per broker group, start 60 higher.
 port_base=${DUOLOG_CLIENTS_PORT_BASE:-19600}
 # The user's saved profiles do not apply to `duolog` commands.
 export DUOLOG_CLIENT_PROFILE=none
@@ -17,6 +19,7 @@ kafka_port() { echo $((port_base + 100 * $1)); }
 http_port() { echo $((port_base + 100 * $1 + 1)); }
 grpc_port() { echo $((port_base + 100 * $1 + 2)); }
 rocketmq_port() { echo $((port_base + 100 * $1 + 3)); }
+remoting_port() { echo $((port_base + 100 * $1 + 60)); }
 
 # addresses_of PORT_FUNCTION SEPARATOR
 addresses_of() {
@@ -34,6 +37,7 @@ kafka = "127.0.0.1:$(kafka_port "$1")"
 http = "127.0.0.1:$(http_port "$1")"
 grpc = "127.0.0.1:$(grpc_port "$1")"
 rocketmq = "127.0.0.1:$(rocketmq_port "$1")"
+remoting = "127.0.0.1:$(remoting_port "$1")"
 EOF
   local peer
   for peer in "${node_ids[@]}"; do
@@ -45,6 +49,7 @@ kafka_port = $(kafka_port "$peer")
 http_port = $(http_port "$peer")
 grpc_port = $(grpc_port "$peer")
 rocketmq_port = $(rocketmq_port "$peer")
+remoting_port = $(remoting_port "$peer")
 EOF
   done
   # extra_toml names a function that prints further tables for a node.
@@ -94,6 +99,8 @@ start_cluster() {
   local node
   bootstrap=$(addresses_of kafka_port ,)
   endpoints=$(addresses_of rocketmq_port ';')
+  REMOTING=$(addresses_of remoting_port ';')
+  export REMOTING
   for node in "${node_ids[@]}"; do
     node_toml $node > "$work/node-$node.toml"
     start_node $node

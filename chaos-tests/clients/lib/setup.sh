@@ -1,8 +1,9 @@
-# The options and the work directory of a run, sourced by run.sh and run-rocketmq.sh. They set `usage` and `known_clients`.
+# The options and the work directory of a run, sourced by the run*.sh scripts. They set `usage` and `known_clients`, and may set
+# `default_duration_s`.
 
 binary=${CARGO_TARGET_DIR:-$HOME/.cache/duolog/target}/release/duolog
 cache=${DUOLOG_CLIENTS_DIR:-$HOME/.cache/duolog/clients}
-duration_s=30
+duration_s=${default_duration_s:-30}
 clients=("${known_clients[@]}")
 with_peer=no
 

@@ -93,20 +93,19 @@ relay_listeners() {
   listener_toml proxy rocketmq $(($(kafka_port "$1") + 21)) "advertise_client_address = true" "proxy_protocol = true"
 }
 
-# Sets $rocketmq (gRPC) and $name_server, and exports what lib/provision.sh needs.
+# Sets $rocketmq (gRPC) and $name_server, and exports $REMOTING (the namesrvAddr of classic clients) and what lib/provision.sh needs.
 use_rocketmq() {
   export PROVISION=$conformance/lib/provision.sh
   if [ $target = duolog ]; then
     start_duolog "$node_count" extra_toml=relay_listeners
     export RELAY_ENDPOINT=127.0.0.1:$((port_base + 20)) PROXY_PROTOCOL_ENDPOINT=127.0.0.1:$((port_base + 21))
     rocketmq=127.0.0.1:$(rocketmq_port 0)
-    name_server=$rocketmq
     export PROVISION_BINARY=$binary PROVISION_BOOTSTRAP=$bootstrap
     return
   fi
   rocketmq=${running_rocketmq:-127.0.0.1:$((port_base + 400))}
   name_server=${running_name_server:-127.0.0.1:$((port_base + 401))}
-  export ROCKETMQ_NAME_SERVER=$name_server
+  export ROCKETMQ_NAME_SERVER=$name_server REMOTING=$name_server
   [[ -z $running_rocketmq && -z $started_rocketmq ]] || return 0
   stop_peers
   started_rocketmq=yes

@@ -4,7 +4,7 @@
 # "FAIL TEST" and "SKIP TEST" in $work/out, each FAIL followed by a line "# reason".
 
 all_parts=(differential kafka-cases kafka-python kafkajs kafka-tools exactly-once stateful security
-  rocketmq-cases rocketmq-java rocketmq-python rocketmq-classic disk)
+  rocketmq-cases rocketmq-java rocketmq-python rocketmq-classic rocketmq-classic-4 rocketmq-classic-binary disk)
 duolog_only_parts=(differential disk)
 part_limit_s=2400
 suites=$conformance/suites
@@ -205,8 +205,18 @@ run_rocketmq_java() {
   run_program "$rocketmq_sh" grpc -XX:TieredStopAtLevel=1 "$suites/RocketMqGrpc.java" "$rocketmq" "$@"
 }
 
-install_rocketmq_classic() { "$rocketmq_sh" install; }
-run_rocketmq_classic() {
-  use_rocketmq
-  run_program "$rocketmq_sh" classic "$suites/RocketMqClassic.java" "$name_server" "$@"
+# run_classic_suite CLIENT HEADER_FORM [TEST]: on three nodes, because requests cross nodes only there.
+run_classic_suite() {
+  node_count=3 use_rocketmq
+  run_program "$rocketmq_sh" "$1" "-Drocketmq.serialize.type=$2" "$suites/RocketMqClassic.java" "$REMOTING" "${@:3}"
 }
+
+install_rocketmq_classic() { "$rocketmq_sh" install; }
+run_rocketmq_classic() { run_classic_suite classic JSON "$@"; }
+
+install_rocketmq_classic_4() { "$rocketmq_sh" install; }
+run_rocketmq_classic_4() { run_classic_suite classic-4 JSON "$@"; }
+
+# With version 4.9, because the request code of version 5's pop does not fit into a binary header.
+install_rocketmq_classic_binary() { "$rocketmq_sh" install; }
+run_rocketmq_classic_binary() { run_classic_suite classic-4 ROCKETMQ "$@"; }

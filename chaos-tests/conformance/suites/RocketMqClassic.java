@@ -1,3 +1,4 @@
+import java.lang.reflect.Method;
 import java.nio.charset.StandardCharsets;
 import java.util.*;
 import java.util.concurrent.*;
@@ -14,13 +15,14 @@ import org.apache.rocketmq.common.TopicConfig;
 import org.apache.rocketmq.common.compression.CompressionType;
 import org.apache.rocketmq.common.consumer.ConsumeFromWhere;
 import org.apache.rocketmq.common.message.*;
-import org.apache.rocketmq.remoting.protocol.subscription.SubscriptionGroupConfig;
 import org.apache.rocketmq.tools.admin.DefaultMQAdminExt;
 
 /**
  * Scenarios with RocketMQ's classic Java client (the remoting protocol) and its administration API:
  * RocketMqClassic.java NAME_SERVER [TEST]. It creates its own topics and groups, and deletes them
  * at the end.
+ *
+ * <p>It compiles against versions 4.9 and 5. Classes and methods that differ between them are reached by reflection.
  */
 public class RocketMqClassic {
     static final String RUN = "rr" + System.currentTimeMillis() % 100000000L;
@@ -36,6 +38,16 @@ public class RocketMqClassic {
 
     interface Step<T> {
         void on(T t) throws Exception;
+    }
+
+    /** The client's version lacks the feature. */
+    static class Skip extends RuntimeException {}
+
+    static Method method(Object target, String name, int parameterCount) {
+        return Arrays.stream(target.getClass().getMethods())
+                .filter(m -> m.getName().equals(name) && m.getParameterCount() == parameterCount)
+                .findFirst()
+                .orElseThrow(Skip::new);
     }
 
     static void check(boolean good, String what) {
@@ -246,9 +258,10 @@ public class RocketMqClassic {
 
     static String makeGroup(String name) throws Exception {
         GROUPS.add(name);
-        var config = new SubscriptionGroupConfig();
-        config.setGroupName(name);
-        for (String master : MASTERS) admin.createAndUpdateSubscriptionGroupConfig(master, config);
+        Method create = method(admin, "createAndUpdateSubscriptionGroupConfig", 2);
+        Object config = create.getParameterTypes()[1].getConstructor().newInstance();
+        method(config, "setGroupName", 1).invoke(config, name);
+        for (String master : MASTERS) create.invoke(admin, master, config);
         return name;
     }
 
@@ -350,12 +363,13 @@ public class RocketMqClassic {
                     "got " + in.texts());
         });
         all.put("pop_mode_push_consumer", c -> {
-            for (String master : MASTERS)
-                admin.setMessageRequestMode(master, c.topic, c.group, MessageRequestMode.POP, 0, 10000L);
+            Method setMode = method(admin, "setMessageRequestMode", 6);
+            Object pop = setMode.getParameterTypes()[3].getField("POP").get(null);
+            for (String master : MASTERS) setMode.invoke(admin, master, c.topic, c.group, pop, 0, 10000L);
             Inbox in = new Inbox();
             c.push(c.group, x -> {
                 x.subscribe(c.topic, "*");
-                x.setClientRebalance(false);
+                method(x, "setClientRebalance", 1).invoke(x, false);
                 x.registerMessageListener((MessageListenerConcurrently) (ms, context) -> {
                     in.add(ms.get(0));
                     return text(ms.get(0)).equals("m0") && ms.get(0).getReconsumeTimes() == 0
@@ -442,9 +456,14 @@ public class RocketMqClassic {
             for (int i = 0; i < body.length; i++) body[i] = (byte) ('a' + random.nextInt(4));
             c.producer.send(new Message(c.topic, "ZLIB", body));
             int sent = 1;
-            for (var type : List.of(CompressionType.LZ4, CompressionType.ZSTD)) {
-                c.producer(p -> p.setCompressType(type)).send(new Message(c.topic, type.name(), body));
-                sent++;
+            try {
+                for (var type : List.of(CompressionType.LZ4, CompressionType.ZSTD)) {
+                    c.producer(p -> method(p, "setCompressType", 1).invoke(p, type))
+                            .send(new Message(c.topic, type.name(), body));
+                    sent++;
+                }
+            } catch (Skip version4) {
+                // Its producers have one codec for the whole JVM.
             }
             Inbox in = c.inbox();
             in.reach(sent, 40);
@@ -633,6 +652,7 @@ public class RocketMqClassic {
             for (long at : in.times) check(at - sent >= 6900 && at - sent < 17000, "took " + (at - sent) + " ms");
         });
         all.put("recall", c -> {
+            Method recall = method(c.producer, "recallMessage", 2);
             Inbox in = c.inbox();
             SendResult last = null;
             for (String s : List.of("kept", "recalled")) {
@@ -640,8 +660,9 @@ public class RocketMqClassic {
                 MessageAccessor.putProperty(m, "TIMER_DELAY_SEC", "8");
                 last = c.producer.send(m);
             }
+            Object handle = method(last, "getRecallHandle", 0).invoke(last);
             check(
-                    last.getMsgId().equals(c.producer.recallMessage(c.topic, last.getRecallHandle())),
+                    last.getMsgId().equals(recall.invoke(c.producer, c.topic, handle)),
                     "the response is not the message's id");
             in.reach(1, 40);
             Thread.sleep(2000);
@@ -824,6 +845,8 @@ public class RocketMqClassic {
                     try {
                         c.open();
                         e.getValue().run(c);
+                    } catch (Skip skip) {
+                        verdict = "SKIP ";
                     } catch (Throwable t) {
                         verdict = "FAIL ";
                         why = "\n# " + (t + (t.getCause() == null ? "" : " / " + t.getCause())).replace('\n', ' ');
@@ -840,7 +863,12 @@ public class RocketMqClassic {
         }
         for (String topic : TOPICS) {
             admin.deleteTopicInBroker(MASTERS, topic);
-            admin.deleteTopicInNameServer(Set.of(nameServer), topic);
+            Set<String> nameServers = Set.of(nameServer.split(";"));
+            try {
+                method(admin, "deleteTopicInNameServer", 2).invoke(admin, nameServers, topic);
+            } catch (Skip version4) {
+                method(admin, "deleteTopicInNameServer", 3).invoke(admin, nameServers, topic, null);
+            }
         }
     }
 }

@@ -7,9 +7,9 @@ use anyhow::{Context, Result, bail};
 use serde_json::json;
 
 /// The first port to try. It is below the ephemeral range (from 32768), so a client cannot take the port of a node that
-/// is down. It also avoids `cargo xtask up` (7070 to 9292) and the Kafka reference broker (19092).
+/// is down. It also avoids `cargo xtask up` (7070 to 10079) and the Kafka reference broker (19092).
 const PORT_BASE: u16 = 21_000;
-const PORTS_PER_NODE: u16 = 9;
+const PORTS_PER_NODE: u16 = 9 + BROKER_GROUPS as u16;
 
 /// Small, so that a short run fills several.
 const SEGMENT_SIZE_BYTES: u64 = 4 << 20;
@@ -31,6 +31,8 @@ pub const DISK_FREE_BYTES_MIN: u64 = 1 << 30;
 pub struct Ports {
     pub kafka: u16,
     pub rocketmq: u16,
+    /// The first plaintext port for classic RocketMQ clients. There is one per broker group.
+    pub remoting: u16,
     pub http: u16,
     pub grpc: u16,
     /// The ports advertised to other nodes instead of `grpc` and `rocketmq`, if relays are used.
@@ -105,6 +107,7 @@ pub fn node_toml(node_id: u32, nodes: &[(u32, Ports)], files: &Files, plan: Plan
             "host": "127.0.0.1",
             "kafka_port": kafka,
             "rocketmq_port": if plan.relays { ports.rocketmq_relay } else { rocketmq },
+            "remoting_port": if plan.tls { 0 } else { ports.remoting },
             "http_port": http,
             "grpc_port": if plan.relays { ports.grpc_relay } else { ports.grpc },
         })
@@ -132,8 +135,12 @@ pub fn node_toml(node_id: u32, nodes: &[(u32, Ports)], files: &Files, plan: Plan
             json!({ "certificate_path": file("node.crt"), "key_path": file("node.key"), "ca_path": file("ca.crt") });
         let listener =
             |(protocol, port)| json!({ "name": "plain", "protocol": protocol, "address": at(port), "tls": false });
-        config["listeners"] =
-            json!([("kafka", own.kafka), ("rocketmq", own.rocketmq), ("http", own.http)].map(listener));
+        config["listeners"] = json!(
+            [("kafka", own.kafka), ("rocketmq", own.rocketmq), ("remoting", own.remoting), ("http", own.http)]
+                .map(listener)
+        );
+    } else {
+        config["listen"]["remoting"] = json!(at(own.remoting));
     }
     if plan.disk_space {
         config["log"]["disk_free_bytes_min"] = json!(DISK_FREE_BYTES_MIN);
@@ -154,6 +161,7 @@ pub fn free_ports(node_count: u32) -> Result<Vec<Ports>> {
             grpc_relay: first + 4,
             rocketmq_relay: first + 5,
             tls: [first + 6, first + 7, first + 8],
+            remoting: first + 9,
         };
         let ports: Vec<Ports> = (0..node_count as u16).map(|i| of_node(base + PORTS_PER_NODE * i)).collect();
         let last = base + PORTS_PER_NODE * node_count as u16;

@@ -111,6 +111,12 @@ impl Cluster {
         self.nodes.iter().map(|node| node.ports.rocketmq).collect()
     }
 
+    /// The `namesrvAddr` of RocketMQ's classic clients.
+    pub fn name_servers(&self) -> String {
+        let hosts: Vec<String> = self.nodes.iter().map(|node| format!("127.0.0.1:{}", node.ports.remoting)).collect();
+        hosts.join(";")
+    }
+
     pub fn kill(&mut self, node: u32) -> Result<()> {
         self.node(node).kill()
     }

@@ -69,6 +69,8 @@ pub struct Node {
     pub kafka_address: Option<String>,
     /// As `kafka_address`.
     pub rocketmq_address: Option<String>,
+    /// As `kafka_address`. RocketMQ's classic clients use it as a name server address.
+    pub remoting_address: Option<String>,
     /// As `kafka_address`.
     pub http_address: Option<String>,
     pub version: Option<String>,

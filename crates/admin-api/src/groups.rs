@@ -23,7 +23,7 @@ pub struct Group {
     pub state: String,
     /// Null if the coordinator does not track the members.
     pub members: Option<u32>,
-    /// The topics with a committed offset or an assignment.
+    /// The topics with a committed offset, an assignment or a subscription.
     pub topics: Vec<String>,
     /// The offsets between the committed offsets and the high watermarks. Null if a leader is missing or nothing is committed.
     pub lag: Option<u64>,
@@ -39,7 +39,10 @@ pub enum GroupProtocol {
     Classic,
     /// Kafka's consumer protocol (KIP-848).
     Consumer,
+    /// RocketMQ's gRPC protocol, or pop consumers that have stopped.
     Rocketmq,
+    /// RocketMQ's remoting protocol, while the group has such members.
+    Remoting,
     /// The group has only committed offsets or configs.
     None,
 }
@@ -71,8 +74,23 @@ pub struct Member {
     pub instance_id: Option<String>,
     pub client_id: String,
     pub host: String,
-    /// Its partitions, by topic.
+    /// Its partitions, by topic. Empty for the remoting protocol, whose consumers divide the partitions themselves.
     pub assignment: BTreeMap<String, Vec<u32>>,
+    /// Set for a member that uses RocketMQ's remoting protocol.
+    pub remoting: Option<RemotingMember>,
+}
+
+/// What a consumer of RocketMQ's remoting protocol reports about itself.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RemotingMember {
+    /// Such as `JAVA` or `GO`.
+    pub language: String,
+    /// A RocketMQ version, such as `4.9.8`.
+    pub version: String,
+    /// Whether it gets every message and keeps its own offsets.
+    pub broadcasting: bool,
+    /// Filter expressions, by topic.
+    pub subscriptions: BTreeMap<String, String>,
 }
 
 /// The position of a consumer group in a partition.
@@ -96,7 +114,7 @@ pub struct DeadLetters {
     pub records: Option<u64>,
 }
 
-/// Moves the committed offsets of a group without members. New offsets are clamped to the partition's range.
+/// Moves the committed offsets of a group without Kafka members. New offsets are clamped to the partition's range.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ResetOffsets {

@@ -11,6 +11,7 @@ mod controller;
 mod deferred;
 mod error;
 mod group;
+mod locks;
 mod memory_pool;
 mod metadata;
 mod node;

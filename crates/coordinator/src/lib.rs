@@ -3,5 +3,6 @@
 
 pub mod compaction;
 pub mod groups;
+pub mod locks;
 pub mod pop;
 pub mod sequencer;

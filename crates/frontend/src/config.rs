@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use duolog_security::tls::Acceptor;
+use duolog_types::BrokerGroupId;
 
 /// A listener's settings. The default is a plaintext listener without authentication.
 #[derive(Debug, Clone)]
@@ -18,6 +19,8 @@ pub struct ListenerConfig {
     pub proxy_protocol: bool,
     /// Whether RocketMQ routes repeat the address that the client used, instead of the advertised addresses.
     pub advertise_client_address: bool,
+    /// The broker group that this port of a remoting listener serves. Other protocols ignore it.
+    pub broker_group: BrokerGroupId,
 }
 
 /// Whether a listener uses TLS.
@@ -39,6 +42,7 @@ impl Default for ListenerConfig {
             requires_credentials: false,
             proxy_protocol: false,
             advertise_client_address: false,
+            broker_group: BrokerGroupId::SYSTEM,
         }
     }
 }

@@ -6,6 +6,7 @@
 //!
 //! - [`frame`]: Kafka protocol frames, against a server on a socket;
 //! - [`login`]: SASL, the PROXY protocol header, the HTTP `Authorization` header and tokens;
+//! - [`remoting`]: frames of RocketMQ's remoting protocol;
 //! - [`batch`]: record batches, log entries and commands;
 //! - [`recovery`]: recovery of a commit log with corrupt files.
 
@@ -16,6 +17,7 @@ mod frame_seeds;
 pub mod login;
 pub mod recovery;
 mod recovery_scenarios;
+pub mod remoting;
 pub mod seeds;
 
 /// The Kafka front end's test support: in-memory broker, server and encoders.

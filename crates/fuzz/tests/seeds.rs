@@ -1,6 +1,6 @@
 //! Runs the fuzz targets on their seeds and regression inputs, without libFuzzer.
 
-use duolog_fuzz::{batch, frame, login, recovery};
+use duolog_fuzz::{batch, frame, login, recovery, remoting};
 use duolog_kafka::supported_apis;
 
 #[test]
@@ -24,6 +24,14 @@ fn logins() {
     for (name, input) in login::seeds() {
         println!("{name}");
         login::run(&input);
+    }
+}
+
+#[test]
+fn remoting_frames() {
+    for (name, input) in remoting::seeds() {
+        assert!(duolog_rocketmq::reencode_remoting_frame(&input).is_some(), "{name} is not a valid frame");
+        remoting::run(&input);
     }
 }
 

@@ -5,6 +5,7 @@
 //! - [`RecordIter`], [`first_record_at_or_after`], [`max_timestamp_record`]: reading records;
 //! - [`BatchBuilder`]: building a batch;
 //! - [`RecordBatch::retain`]: removing records, for compaction;
+//! - [`BodyCodec`]: decompressing the body of a RocketMQ message;
 //! - [`entry`]: the body of a log entry of kind "batches";
 //! - [`group`], [`consumer_group`]: the records of consumer groups and committed offsets.
 //!
@@ -12,6 +13,7 @@
 //! Not handled here: message formats 0 and 1 (Kafka 4 dropped them), offset assignment.
 
 mod batch;
+mod body;
 mod builder;
 mod compaction;
 mod compression;
@@ -30,6 +32,7 @@ mod validate;
 mod varint;
 
 pub use batch::RecordBatch;
+pub use body::BodyCodec;
 pub use builder::{BatchBuilder, BuildError};
 pub use compaction::{KeyedRecord, Retained};
 pub use compression::Compression;

@@ -25,8 +25,7 @@ mod transport;
 mod util;
 
 pub use admin::backup::restore;
-pub use cluster::calls::Call;
-pub use cluster::relay::RelayRequest;
+pub use cluster::calls::{Call, CallError, CallService};
 pub use cluster::{ClusterOptions, NodeAddress, StartError};
 pub use model::identity::{Identity, IdentityError, NodeFile};
 pub use model::power_loss_guard::PowerLossGuard;

@@ -82,3 +82,20 @@ impl Default for RocketmqConfig {
         }
     }
 }
+
+/// Settings of the remoting front end. Other limits are constants next to their use.
+#[derive(Debug, Clone)]
+pub struct RemotingConfig {
+    /// The cluster's name in routes and in `mqadmin clusterList`.
+    pub cluster_name: String,
+    /// Maximum open connections of all ports; further ones are closed immediately. Default 10,000.
+    pub connections_max: usize,
+    /// Bytes of in-flight requests across all connections. Default 64 MiB.
+    pub request_budget_bytes: usize,
+}
+
+impl Default for RemotingConfig {
+    fn default() -> Self {
+        Self { cluster_name: String::new(), connections_max: 10_000, request_budget_bytes: 64 << 20 }
+    }
+}

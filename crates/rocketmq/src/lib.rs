@@ -1,5 +1,6 @@
-//! The RocketMQ 5 front end. It translates gRPC requests of `apache.rocketmq.v2.MessagingService` to calls of
-//! [`duolog_broker::api::messages::MessageApi`] and contains no broker logic.
+//! The RocketMQ front ends, for the gRPC protocol and the remoting protocol. They contain no broker logic. The first
+//! translates requests of `apache.rocketmq.v2.MessagingService` to calls of
+//! [`duolog_broker::api::messages::MessageApi`].
 //!
 //! ```text
 //! socket ─▶ PROXY protocol and TLS ─▶ HTTP/2 preface ─▶ tonic ─▶ service ─▶ api/*.rs ─┬─▶ MessageApi (this node leads)
@@ -13,18 +14,25 @@
 //! - `grpc`: [`RocketmqServer`], the handshake and the service. Its folders are `api` (one file per RPC), `auth`
 //!   (signatures and ACLs), `clients` (registry, settings, transaction checks), `limits` (request and response memory)
 //!   and `routing` (forwarding to the leader).
+//! - `remoting`: [`RemotingServer`], the name server and the brokers of the classic clients. Its folders are `protocol`
+//!   (wire formats), `connection` (reading, writing and their limits) and `api` (one file per family of requests).
 //!
 //! Not supported: lite topics.
 #![warn(missing_docs)]
 
 mod common;
 mod grpc;
+mod remoting;
 
 pub mod config;
 pub mod metrics;
 pub mod proto;
 
 pub use common::describe::{MessageParts, parts_of, read_transaction_id, transaction_id};
-pub use config::{AccessConfig, RocketmqConfig};
+pub use common::transaction_checks::{Producers, check_transactions};
+pub use config::{AccessConfig, RemotingConfig, RocketmqConfig};
 pub use grpc::server::RocketmqServer;
-pub use metrics::RocketmqMetrics;
+pub use metrics::{RemotingMetrics, RocketmqMetrics};
+pub use remoting::consumers::{RemotingConsumer, RemotingConsumers};
+pub use remoting::protocol::codec::reencode_remoting_frame;
+pub use remoting::server::RemotingServer;

@@ -1,4 +1,4 @@
-//! Metrics of the RocketMQ front end. See `docs/reference/metrics.md`.
+//! Metrics of the RocketMQ front ends. See `docs/reference/metrics.md`.
 
 use std::time::Duration;
 
@@ -146,6 +146,109 @@ impl RocketmqMetrics {
         let mut registry = Registry::default();
         self.register(&mut registry);
         encode(&registry)
+    }
+}
+
+/// The most request codes that [`RemotingMetrics`] tells apart.
+pub(crate) const REQUEST_SERIES_MAX: usize = 80;
+/// Response codes from this one on share a series.
+const OTHER_RESPONSE_CODE: usize = 255;
+
+/// The counters of the remoting front end; shared by all connections.
+#[derive(Debug)]
+pub struct RemotingMetrics {
+    /// The label of an index of `requests` and `took`.
+    request_label: fn(usize) -> String,
+    requests: Indexed<Counter, REQUEST_SERIES_MAX>,
+    took: Indexed<Histogram, REQUEST_SERIES_MAX>,
+    responses: Indexed<Counter, { OTHER_RESPONSE_CODE + 1 }>,
+    pub(crate) sent_messages: Counter,
+    pub(crate) delivered_messages: Counter,
+    pub(crate) forwarded: Counter,
+    pub(crate) checks: Counter,
+    pub(crate) received_bytes: Counter,
+    pub(crate) sent_bytes: Counter,
+    pub(crate) connections: Gauge,
+    pub(crate) connections_accepted: Counter,
+    pub(crate) connections_refused: Counter,
+    pub(crate) connections_broken: Counter,
+    pub(crate) requests_bytes: Gauge,
+    /// The node's limit on long polls applies to this value.
+    pub(crate) polls_bytes: Gauge,
+    /// The node's limit on unread responses applies to this value.
+    pub(crate) unread_bytes: Gauge,
+}
+
+impl RemotingMetrics {
+    pub(crate) fn new(request_label: fn(usize) -> String) -> Self {
+        Self {
+            request_label,
+            requests: Indexed::default(),
+            took: Indexed::default(),
+            responses: Indexed::default(),
+            sent_messages: Counter::default(),
+            delivered_messages: Counter::default(),
+            forwarded: Counter::default(),
+            checks: Counter::default(),
+            received_bytes: Counter::default(),
+            sent_bytes: Counter::default(),
+            connections: Gauge::default(),
+            connections_accepted: Counter::default(),
+            connections_refused: Counter::default(),
+            connections_broken: Counter::default(),
+            requests_bytes: Gauge::default(),
+            polls_bytes: Gauge::default(),
+            unread_bytes: Gauge::default(),
+        }
+    }
+
+    pub(crate) fn count_request(&self, index: usize) {
+        self.requests.at(index).inc();
+    }
+
+    /// Records the time from the request's arrival until the response is ready.
+    pub(crate) fn count_took(&self, index: usize, took: Duration) {
+        self.took.at(index).observe(took);
+    }
+
+    pub(crate) fn count_response(&self, code: i32) {
+        self.responses.at(usize::try_from(code).unwrap_or(OTHER_RESPONSE_CODE).min(OTHER_RESPONSE_CODE)).inc();
+    }
+
+    /// Registers all metrics. Requests and codes that never occurred have no series.
+    pub fn register(&self, registry: &mut Registry) {
+        let request = self.request_label;
+        let code: fn(usize) -> String =
+            |code| if code == OTHER_RESPONSE_CODE { "other".to_owned() } else { code.to_string() };
+        let registry = registry.sub_registry_with_prefix("duolog_remoting");
+        registry.register("requests", "Requests of clients, by type", self.requests.labelled("request", request));
+        registry.register(
+            "request_seconds",
+            "Request latency, including waits",
+            self.took.labelled("request", request),
+        );
+        registry.register("responses", "Results of requests, by code", self.responses.labelled("code", code));
+        for (name, help, counter) in [
+            ("sent_messages", "Messages stored by this node", &self.sent_messages),
+            ("delivered_messages", "Messages delivered by this node", &self.delivered_messages),
+            ("forwarded_requests", "Requests forwarded to the leader", &self.forwarded),
+            ("transaction_checks", "Transaction checks sent to producers", &self.checks),
+            ("received_bytes", "Bytes of frames read from clients", &self.received_bytes),
+            ("sent_bytes", "Bytes of frames written to clients", &self.sent_bytes),
+            ("connections_accepted", "Accepted connections", &self.connections_accepted),
+            ("connections_refused", "Connections rejected or evicted at the limit", &self.connections_refused),
+            ("connections_broken", "Connections closed for an error", &self.connections_broken),
+        ] {
+            registry.register(name, help, counter.clone());
+        }
+        for (name, help, gauge) in [
+            ("connections", "Open connections", &self.connections),
+            ("requests_bytes", "Memory of in-flight requests, without long polls", &self.requests_bytes),
+            ("polls_bytes", "Memory of in-flight pulls and pops", &self.polls_bytes),
+            ("unread_bytes", "Bytes of frames that wait for a client to read", &self.unread_bytes),
+        ] {
+            registry.register(name, help, gauge.clone());
+        }
     }
 }
 

@@ -5,6 +5,7 @@
 //! catalog         'c'                       cluster
 //!                 'v'                       catalog version
 //!                 'p'                       next producer id
+//!                 'r'                       partition numbers passed, over all wrap-arounds
 //!                 'f'                       topic defaults
 //!                 'q'                       client quotas
 //!                 't' topic id[16]          topic
@@ -37,6 +38,7 @@
 //!                 'z'                       the last pause for a backup
 //! compaction      tp[20]                    progress of compaction
 //!                 tp[20] index u64 slot u32 rewritten batch
+//! queue_locks     tp[20] group id           owner of the lock
 //!
 //! tp = topic id[16] partition u32;   * = sign bit flipped, so that negative timestamps sort first
 //! ```
@@ -69,6 +71,8 @@ pub const CLUSTER: &[u8] = b"c";
 pub const CATALOG_VERSION: &[u8] = b"v";
 /// Catalog: the next producer id.
 pub const NEXT_PRODUCER_ID: &[u8] = b"p";
+/// Catalog: the counter of partition numbers.
+pub const NEXT_PARTITION_NUMBER: &[u8] = b"r";
 /// Catalog: the cluster defaults of topic configs.
 pub const TOPIC_DEFAULTS: &[u8] = b"f";
 /// Catalog: all client quotas.
@@ -260,6 +264,21 @@ pub fn split_pop(key: &[u8]) -> Option<(TopicPartition, GroupId, Option<Delivery
         _ => return None,
     };
     Some((parse_partition(tp)?, GroupId(String::from_utf8(id.to_vec()).ok()?), delivery))
+}
+
+/// Queue locks: a group's lock of a partition.
+#[must_use]
+pub fn queue_lock(tp: TopicPartition, id: &GroupId) -> Vec<u8> {
+    let mut key = partition(tp);
+    key.extend_from_slice(id.0.as_bytes());
+    key
+}
+
+/// Splits a [`queue_lock`] key into partition and group.
+#[must_use]
+pub fn split_queue_lock(key: &[u8]) -> Option<(TopicPartition, GroupId)> {
+    let (tp, id) = key.split_at_checked(PARTITION_BYTES)?;
+    Some((parse_partition(tp)?, GroupId(String::from_utf8(id.to_vec()).ok()?)))
 }
 
 /// The group in a [`committed_offset`] key.

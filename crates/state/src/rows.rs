@@ -67,6 +67,8 @@ pub struct CatalogTopic {
     pub name: String,
     /// The data group of each partition.
     pub partitions: Vec<BrokerGroupId>,
+    /// The cluster-wide number of each partition. No two partitions that exist have the same number.
+    pub numbers: Vec<u32>,
     /// Its explicit and inherited configs.
     pub config: TopicConfig,
     /// When it was created, by the leader's clock.
@@ -342,6 +344,13 @@ pub struct PendingMessage {
     pub order: Option<u64>,
 }
 
+/// The consumer that holds a consumer group's lock of a partition.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LockRow {
+    /// The consumer; opaque.
+    pub owner: String,
+}
+
 /// Committed offsets of a group by partition.
 pub type CommittedOffsets = BTreeMap<duolog_types::TopicPartition, CommittedOffset>;
 
@@ -350,7 +359,7 @@ versioned!(
     MembershipRow = 1,
     ClusterRow = 1,
     Counter = 1,
-    CatalogTopic = 1,
+    CatalogTopic = 2,
     DeletedTopic = 1,
     TopicDefaultsRow = 1,
     QuotasRow = 1,
@@ -369,6 +378,7 @@ versioned!(
     RetiredNodeRow = 1,
     PopCursorRow = 2,
     DeliveryRow = 1,
+    LockRow = 1,
     ConsumerGroupHeader = 1,
     ConsumerMember = 1,
 );

@@ -19,6 +19,9 @@ pub enum Protocol {
     Rocketmq,
     /// The HTTP API.
     Http,
+    /// The remoting protocol of RocketMQ's classic clients. A listener also uses the port after its own for each further
+    /// broker group: see [`Endpoint::of_broker_group`].
+    Remoting,
 }
 
 /// The advertised address of a listener.
@@ -45,6 +48,12 @@ impl Endpoint {
     #[must_use]
     pub fn find<'a>(endpoints: &'a [Self], protocol: Protocol, listener: &str) -> Option<&'a Self> {
         endpoints.iter().find(|endpoint| endpoint.protocol == protocol && endpoint.listener == listener)
+    }
+
+    /// The address at which a remoting listener serves a broker group: its port plus the group's id.
+    #[must_use]
+    pub fn of_broker_group(&self, group: crate::BrokerGroupId) -> Self {
+        Self { port: self.port.saturating_add(u16::try_from(group.0).unwrap_or(u16::MAX)), ..self.clone() }
     }
 
     /// `HOST:PORT`, with an IPv6 address in brackets.

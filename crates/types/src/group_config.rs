@@ -68,6 +68,13 @@ pub const GROUP_CONFIG_KEYS: &[ConfigKey] = &[
         kind: Kind::OneOf(&["topic", "fifo", "concurrent"]),
     },
     ConfigKey {
+        name: "consumption.request.mode",
+        default: "pull",
+        doc: "How the broker tells classic RocketMQ push consumers with client rebalance turned off to consume. With pull, each queue has one consumer. With pop, the consumers share the messages of all queues.",
+        expected: "pull or pop",
+        kind: Kind::OneOf(&["pull", "pop"]),
+    },
+    ConfigKey {
         name: "consumption.start",
         default: "first",
         doc: "Where a group starts in a topic that it has never consumed: at the earliest retained record, at the end, or at a time in milliseconds since the epoch. Partitions added later are read from their first record.",
@@ -140,6 +147,15 @@ pub enum ConsumptionOrder {
     Fifo,
     /// In any order.
     Concurrent,
+}
+
+/// How classic RocketMQ push consumers request messages (`consumption.request.mode`).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RequestMode {
+    /// Each consumer reads its own queues and commits offsets.
+    Pull,
+    /// Each consumer takes messages from all queues and acknowledges them one by one.
+    Pop,
 }
 
 /// Where a group starts consuming (`consumption.start`).
@@ -287,6 +303,15 @@ impl GroupConfig {
         }
     }
 
+    /// How classic push consumers request messages.
+    #[must_use]
+    pub fn request_mode(&self) -> RequestMode {
+        match self.value("consumption.request.mode") {
+            "pop" => RequestMode::Pop,
+            _ => RequestMode::Pull,
+        }
+    }
+
     /// Where the group starts consuming.
     #[must_use]
     pub fn start(&self) -> ConsumptionStart {
@@ -393,6 +418,7 @@ mod tests {
     fn each_value_is_checked() {
         for (key, value) in [
             ("consumption.mode", "both"),
+            ("consumption.request.mode", "push"),
             ("consumption.start", "-1"),
             ("consumption.start", "yesterday"),
             ("retry.customized.next.ms", "1000,,5"),

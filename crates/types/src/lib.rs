@@ -29,7 +29,7 @@ pub use durability::{AckPoint, Durability, FlushMode, FlushPolicy, ReplicationMo
 pub use endpoint::{DEFAULT_LISTENER, Endpoint, HTTP_ADDRESSES_TAG, Protocol};
 pub use group_config::{
     AssignmentStrategy, ConsumptionMode, ConsumptionOrder, ConsumptionStart, GROUP_CONFIG_KEYS, GroupConfig,
-    RetryPolicy,
+    RequestMode, RetryPolicy,
 };
 pub use hash::{SplitMix64, fnv1a, fnv1a_extend};
 pub use ids::{

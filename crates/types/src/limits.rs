@@ -16,8 +16,20 @@ pub const PRODUCER_ID_BLOCK: i64 = 1_000;
 pub const COORDINATOR_SLOTS: u32 = 64;
 /// RocketMQ's prefix of a dead-letter topic; the consumer group's name follows.
 pub const DEAD_LETTER_TOPIC_PREFIX: &str = "%DLQ%";
+/// RocketMQ's prefix of a retry topic; the consumer group's name follows.
+pub const RETRY_TOPIC_PREFIX: &str = "%RETRY%";
+/// The count of cluster-wide partition numbers, and so the maximum partitions of a cluster. A number has 20 bits.
+pub const PARTITION_NUMBERS: u32 = 1 << 20;
 /// The message trace topic, with RocketMQ's name.
 pub const TRACE_TOPIC: &str = "RMQ_SYS_TRACE_TOPIC";
+/// The configs of the trace topic. Three days of retention, as in RocketMQ. Losing traces in a power loss is acceptable.
+pub const TRACE_TOPIC_CONFIGS: &[(&str, &str)] = &[
+    ("retention.ms", "259200000"),
+    ("duolog.flush", "async"),
+    // These override cluster defaults that would reject the topic or compact its events.
+    ("flush.messages", "9223372036854775807"),
+    ("cleanup.policy", "delete"),
+];
 /// Maximum length of a topic name (Kafka's limit).
 pub const TOPIC_NAME_BYTES_MAX: usize = 249;
 /// Characters that RocketMQ allows in a topic name and Kafka does not.

@@ -138,7 +138,8 @@ pub fn fuzz_targets() -> Result<PathBuf> {
     let mut command = build_command()?;
     command.env("RUSTC_WORKSPACE_WRAPPER", root().join("crates/fuzz/instrument.sh"));
     command.args(["build", "--workspace", "--features", "duolog-fuzz/libfuzzer"]);
-    command.args(["--bin", "fuzz_frame", "--bin", "fuzz_login", "--bin", "fuzz_batch", "--bin", "fuzz_recovery"]);
+    command.args(["--bin", "fuzz_frame", "--bin", "fuzz_login", "--bin", "fuzz_remoting"]);
+    command.args(["--bin", "fuzz_batch", "--bin", "fuzz_recovery"]);
     let status = command.status().context("cannot run cargo")?;
     ensure!(status.success(), "failed to build the fuzz targets ({status})");
     Ok(target_dir()?.join("debug"))

@@ -46,6 +46,8 @@ pub enum Target {
     Frame,
     /// What precedes authentication: SASL, the PROXY protocol header, the HTTP Authorization header and tokens.
     Login,
+    /// Frames of RocketMQ's remoting protocol.
+    Remoting,
     /// Record batches, log entries and commands.
     Batch,
     /// Recovery of a commit log with corrupt files.
@@ -57,6 +59,7 @@ impl Target {
         match self {
             Self::Frame => "frame",
             Self::Login => "login",
+            Self::Remoting => "remoting",
             Self::Batch => "batch",
             Self::Recovery => "recovery",
         }

@@ -235,7 +235,8 @@ fn print_endpoints(options: &UpOptions, nodes: &[NodeFiles], secure: Option<&Sec
             "node {id}  pid {pid:<8} Kafka 127.0.0.1:{kafka}  RocketMQ 127.0.0.1:{rocketmq}  HTTP {scheme}://127.0.0.1:{http} (/health, /metrics)"
         );
     }
-    println!("\nconsole: {scheme}://127.0.0.1:{}", node_config::http_port(0));
+    println!("\nnamesrvAddr of classic RocketMQ clients: {}", node_config::name_servers(nodes.len() as u16));
+    println!("console: {scheme}://127.0.0.1:{}", node_config::http_port(0));
     if let Some(SecureFiles { dir }) = secure {
         println!(
             "\nevery port requires TLS and a login; the files of the super user {} are in {}:\n  \

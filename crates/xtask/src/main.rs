@@ -55,7 +55,7 @@ enum Command {
     Chaos(chaos::Options),
     /// Simulate clusters with faults in virtual time. Each seed is one deterministic run.
     Sim(sim::Options),
-    /// Run the long checks: all known seeds and 300 new ones, five minutes of chaos, three minutes of fuzzing.
+    /// Run the long checks: all known seeds and 300 new ones, five minutes of chaos, five minutes of fuzzing.
     Soak,
     /// Fuzz the parsers and log recovery.
     Fuzz(fuzz::Options),

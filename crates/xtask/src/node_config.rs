@@ -23,6 +23,11 @@ pub fn rocketmq_port(node: u16) -> u16 {
     8_081 + PORT_STEP * node
 }
 
+/// The name server's port. The ports of the data broker groups follow it.
+pub fn remoting_port(node: u16) -> u16 {
+    9_876 + PORT_STEP * node
+}
+
 pub fn http_port(node: u16) -> u16 {
     8_090 + PORT_STEP * node
 }
@@ -36,6 +41,12 @@ pub fn bootstrap(nodes: u16) -> String {
     hosts.join(",")
 }
 
+/// The `namesrvAddr` of RocketMQ's classic clients.
+pub fn name_servers(nodes: u16) -> String {
+    let hosts: Vec<String> = (0..nodes).map(|node| format!("127.0.0.1:{}", remoting_port(node))).collect();
+    hosts.join(";")
+}
+
 /// Writes the configuration of node `id` of `node_count`.
 pub fn write(files: &NodeFiles, id: u16, node_count: u16, secure: Option<&SecureFiles>) -> Result<()> {
     let at = |port: u16| format!("127.0.0.1:{port}");
@@ -45,6 +56,7 @@ pub fn write(files: &NodeFiles, id: u16, node_count: u16, secure: Option<&Secure
             "host": "127.0.0.1",
             "kafka_port": kafka_port(id),
             "rocketmq_port": rocketmq_port(id),
+            "remoting_port": remoting_port(id),
             "http_port": http_port(id),
             "grpc_port": grpc_port(id),
         })
@@ -58,6 +70,7 @@ pub fn write(files: &NodeFiles, id: u16, node_count: u16, secure: Option<&Secure
         "listen": {
             "kafka": at(kafka_port(id)),
             "rocketmq": at(rocketmq_port(id)),
+            "remoting": at(remoting_port(id)),
             "http": at(http_port(id)),
             "grpc": at(grpc_port(id)),
         },

@@ -1,20 +1,9 @@
-import java.io.BufferedReader;
-import java.io.Closeable;
-import java.io.IOException;
-import java.io.InputStreamReader;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
-import java.util.ArrayList;
-import java.util.HashMap;
-import java.util.List;
 import java.util.Locale;
 import java.util.Map;
-import java.util.Random;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.ExecutorService;
-import java.util.concurrent.Executors;
 import java.util.concurrent.atomic.AtomicLong;
-import java.util.function.BooleanSupplier;
 import org.apache.rocketmq.client.apis.ClientConfiguration;
 import org.apache.rocketmq.client.apis.ClientException;
 import org.apache.rocketmq.client.apis.ClientServiceProvider;
@@ -30,8 +19,7 @@ import org.apache.rocketmq.client.apis.producer.Transaction;
 import org.apache.rocketmq.client.apis.producer.TransactionResolution;
 
 /**
- * The load tool of `cargo xtask bench`, on RocketMQ's gRPC client in plaintext. It runs the load of each line of its standard input, so
- * that one warm JVM serves all runs. A load prints "measuring" after a lead-in, and "RESULT NAME=VALUE …" at its end.
+ * The load tool on RocketMQ's gRPC client, in plaintext. LoadRun.java describes its input and output.
  *
  * <pre>
  * send endpoints= topic= seconds= inflight= [type=normal|fifo|transaction] [rate=]
@@ -41,89 +29,48 @@ import org.apache.rocketmq.client.apis.producer.TransactionResolution;
  *
  * The topic must be empty. Its consumer group has the same name.
  */
-public final class Load {
+public final class Load extends LoadRun {
     private static final ClientServiceProvider CLIENTS = ClientServiceProvider.loadService();
-    private static final int MESSAGE_BYTES = 1_024;
-    private static final int LEAD_IN_SECONDS = 1;
     private static final long DELAY_MS = 2_000;
-    /** How long a consumer waits for messages that are overdue. */
-    private static final long PATIENCE_MS = 20_000;
     private static final int MESSAGE_GROUPS = 64;
     private static final int SIMPLE_CONSUMER_THREADS = 8;
 
-    private final Map<String, String> settings = new HashMap<>();
-    private final ClientConfiguration configuration;
-    private final String topic;
-    private final int seconds;
-    private final ExecutorService threads = Executors.newCachedThreadPool();
-    private final List<Closeable> clients = new ArrayList<>();
-
-    private Load(String[] words) {
-        for (int index = 1; index < words.length; index++) {
-            String[] pair = words[index].split("=", 2);
-            settings.put(pair[0], pair[1]);
-        }
-        topic = settings.get("topic");
-        seconds = number("seconds");
-        configuration = ClientConfiguration.newBuilder().setEndpoints(settings.get("endpoints")).enableSsl(false).build();
-    }
-
     public static void main(String[] arguments) {
-        int status = 0;
-        try (BufferedReader input = new BufferedReader(new InputStreamReader(System.in))) {
-            for (String line; (line = input.readLine()) != null; ) {
-                String[] words = line.split(" ");
-                new Load(words).run(words[0]);
-            }
-        } catch (Exception error) {
-            error.printStackTrace();
-            status = 1;
-        }
-        Runtime.getRuntime().halt(status); // The clients' threads would keep the JVM alive.
+        serve(Load::new);
     }
 
-    private void run(String load) throws Exception {
-        System.out.println("RESULT " + switch (load) {
+    @Override
+    String measure(String load) throws Exception {
+        return switch (load) {
             case "send" -> send();
             case "push" -> push();
             case "simple" -> simple();
             case "delay" -> delay();
             default -> throw new IllegalArgumentException("expected send, push, simple or delay, found " + load);
-        });
-        // In the background, because a consumer waits for its long polls.
-        clients.forEach(client -> threads.execute(() -> close(client)));
-        threads.shutdown();
+        };
     }
 
-    private static void close(Closeable client) {
-        try {
-            client.close();
-        } catch (IOException | IllegalStateException error) {
-            // The cluster has been stopped in the meantime.
-        }
-    }
-
-    private int number(String name) {
-        return Integer.parseInt(settings.getOrDefault(name, "0"));
+    private ClientConfiguration configuration() {
+        return ClientConfiguration.newBuilder().setEndpoints(settings.get("endpoints")).enableSsl(false).build();
     }
 
     private Producer producer() throws ClientException {
-        Producer producer = CLIENTS.newProducerBuilder().setClientConfiguration(configuration).setTopics(topic)
+        Producer producer = CLIENTS.newProducerBuilder().setClientConfiguration(configuration()).setTopics(topic)
             .setTransactionChecker(half -> TransactionResolution.COMMIT).build();
         clients.add(producer);
         return producer;
     }
 
     private void startPushConsumer(MessageListener listener) throws ClientException {
-        clients.add(CLIENTS.newPushConsumerBuilder().setClientConfiguration(configuration).setConsumerGroup(topic)
+        clients.add(CLIENTS.newPushConsumerBuilder().setClientConfiguration(configuration()).setConsumerGroup(topic)
             .setSubscriptionExpressions(Map.of(topic, FilterExpression.SUB_ALL)).setConsumptionThreadCount(20)
             .setMaxCacheMessageCount(4096).setMessageListener(listener).build());
     }
 
-    private LoadSender sender() throws ClientException {
+    @Override
+    LoadSender sender() throws ClientException {
         String type = settings.getOrDefault("type", "normal");
-        byte[] body = new byte[MESSAGE_BYTES];
-        new Random(1).nextBytes(body);
+        byte[] body = randomBody();
         Producer producer = producer();
         return new LoadSender(number("inflight"), number("rate"), sequence -> {
             MessageBuilder message = CLIENTS.newMessageBuilder().setTopic(topic).setBody(body);
@@ -146,22 +93,8 @@ public final class Load {
         }
     }
 
-    private String send() throws Exception {
-        LoadSender sender = sender();
-        sender.run(LEAD_IN_SECONDS);
-        System.out.println("measuring");
-        return sender.run(seconds);
-    }
-
-    /** Sends the messages for a consumer and returns their count. */
-    private int fill() throws Exception {
-        LoadSender sender = sender();
-        sender.run(seconds);
-        return sender.acknowledged();
-    }
-
     private String push() throws Exception {
-        int backlog = fill();
+        int backlog = fill(seconds);
         AtomicLong consumed = new AtomicLong();
         startPushConsumer(message -> {
             consumed.incrementAndGet();
@@ -172,8 +105,8 @@ public final class Load {
 
     /** A message counts when its acknowledgement has succeeded. */
     private String simple() throws Exception {
-        int backlog = fill();
-        SimpleConsumer consumer = CLIENTS.newSimpleConsumerBuilder().setClientConfiguration(configuration).setConsumerGroup(topic)
+        int backlog = fill(seconds);
+        SimpleConsumer consumer = CLIENTS.newSimpleConsumerBuilder().setClientConfiguration(configuration()).setConsumerGroup(topic)
             .setAwaitDuration(Duration.ofSeconds(5)).setSubscriptionExpressions(Map.of(topic, FilterExpression.SUB_ALL)).build();
         clients.add(consumer);
         AtomicLong acknowledged = new AtomicLong(), failed = new AtomicLong();
@@ -192,17 +125,6 @@ public final class Load {
             threads.execute(receive);
         }
         return measureConsumer(acknowledged, backlog) + " failed=" + failed.get();
-    }
-
-    /** The measurement omits the last tenth of the backlog, where a consumer waits at empty partitions. */
-    private String measureConsumer(AtomicLong consumed, int backlog) throws InterruptedException {
-        await(PATIENCE_MS, () -> consumed.get() > 0);
-        await(LEAD_IN_SECONDS * 1000L, () -> consumed.get() > backlog / 10);
-        System.out.println("measuring");
-        long before = consumed.get(), startNs = System.nanoTime();
-        await(seconds * 1000L, () -> consumed.get() > backlog - backlog / 10);
-        long count = consumed.get() - before;
-        return String.format(Locale.ROOT, "records=%d records_per_s=%.0f", count, count * 1e9 / (System.nanoTime() - startNs));
     }
 
     /** Sends delayed messages at a fixed rate, and measures how long after their delivery time they arrive. */
@@ -236,12 +158,5 @@ public final class Load {
         await(DELAY_MS + PATIENCE_MS, () -> lateness.count() >= sent);
         return String.format(Locale.ROOT, "records=%d missing=%d early=%d %s", sent, sent - lateness.count(), early.get(),
             lateness.figures("late_"));
-    }
-
-    /** Returns when the condition holds or the time is up. */
-    private static void await(long limitMs, BooleanSupplier condition) throws InterruptedException {
-        for (long endNs = System.nanoTime() + limitMs * 1_000_000; !condition.getAsBoolean() && System.nanoTime() < endNs; ) {
-            Thread.sleep(10);
-        }
     }
 }

@@ -55,6 +55,8 @@ final class LoadSender {
             });
         }
         permits.tryAcquire(inFlight, 30, TimeUnit.SECONDS);
+        // An outage may last until the end.
+        longestGapNs.accumulateAndGet(System.nanoTime() - lastAckNs.get(), Math::max);
         errors.entrySet().stream().limit(4).forEach(error -> System.err.println(error.getValue() + " sends failed: " + error.getKey()));
         acknowledged += latencies.count();
         return String.format(Locale.ROOT, "records=%d failed=%d records_per_s=%.0f %s no_ack_ms=%.0f", latencies.count(),

@@ -1,6 +1,7 @@
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <!-- Apache RocketMQ. The profile "server" has the servers, the administration tools and the classic client; "grpc" has the gRPC
        client. They need separate class paths: the client and the proxy have different classes of the same names.
+       "tools" has only the administration tools and the classic client.
        rocketmq.sh sets rocketmq.version. -->
   <modelVersion>4.0.0</modelVersion>
   <groupId>duolog</groupId>
@@ -31,6 +32,16 @@
           <artifactId>rocketmq-controller</artifactId>
           <version>${rocketmq.version}</version>
         </dependency>
+        <dependency>
+          <groupId>org.apache.rocketmq</groupId>
+          <artifactId>rocketmq-tools</artifactId>
+          <version>${rocketmq.version}</version>
+        </dependency>
+      </dependencies>
+    </profile>
+    <profile>
+      <id>tools</id>
+      <dependencies>
         <dependency>
           <groupId>org.apache.rocketmq</groupId>
           <artifactId>rocketmq-tools</artifactId>

@@ -10,6 +10,8 @@
 #   rocketmq.sh setup              creates or changes topics and groups; reads "topic NAME TYPE QUEUES" and "group NAME [fifo]" lines
 #   rocketmq.sh grpc ARGS…         runs java with the gRPC client; `grpc Load` is the load tool, see Load.java
 #   rocketmq.sh classic ARGS…      runs java with the classic client and the administration API
+#   rocketmq.sh classic-4 ARGS…    the same with version 4.9
+#   rocketmq.sh classic-load       the load tool on the classic client, see ClassicLoad.java
 #
 #   PEERS_DIR              where jars and data are kept; default ~/.cache/broker-peers
 #   ROCKETMQ_CLUSTER       the cluster's name; clusters of different names and ports can run side by side
@@ -17,7 +19,7 @@
 #   ROCKETMQ_NAME_SERVER   HOST:PORT for `setup` on a cluster that this script has not started
 # For `start`:
 #   ROCKETMQ_FLUSH         ASYNC_FLUSH (default) or SYNC_FLUSH
-#   ROCKETMQ_PROXY         local (in the broker's process; default with one broker) or cluster (a process of its own)
+#   ROCKETMQ_PROXY         local (in the broker's process; default with one broker), cluster (a process of its own) or none
 #   ROCKETMQ_HEAP          of each broker and of the proxy; default 1g
 #   ROCKETMQ_EXTRA         more broker properties, one per line
 set -euo pipefail
@@ -26,9 +28,11 @@ here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 
 server_version=5.5.0
 grpc_client_version=5.2.0
+classic_4_version=4.9.8
 root=$peers_dir/rocketmq
 server_libs=$root/libs/server-$server_version
 grpc_libs=$root/libs/grpc-$grpc_client_version
+classic_4_libs=$root/libs/tools-$classic_4_version
 classes=$root/classes/$(cat "$here"/*.java | cksum | tr ' ' -)
 run=$root/clusters/${ROCKETMQ_CLUSTER:-default}
 
@@ -44,13 +48,15 @@ jvm=(-XX:MaxDirectMemorySize=2g -XX:-UsePerfData
   --add-opens=java.base/{java.lang,java.nio,java.util,sun.nio.ch,jdk.internal.ref,jdk.internal.misc}=ALL-UNNAMED)
 # The clients write logs and offsets below the home directory.
 client_jvm=("${jvm[@]}" "-Duser.home=$root/client-home")
+load_jvm=(-Xms1g -Xmx1g -XX:+UseG1GC "${client_jvm[@]}")
 
 install() {
   fetch "$here/pom.xml" "$server_libs" -P server "-Drocketmq.version=$server_version"
   fetch "$here/pom.xml" "$grpc_libs" -P grpc "-Drocketmq.version=$grpc_client_version"
+  fetch "$here/pom.xml" "$classic_4_libs" -P tools "-Drocketmq.version=$classic_4_version"
   [ ! -e "$classes/.complete" ] || return 0
-  javac -proc:none -cp "$server_libs/*" -d "$classes" "$here/Setup.java"
-  javac -proc:none -cp "$grpc_libs/*" -d "$classes" "$here"/Load*.java
+  javac -proc:none -cp "$server_libs/*" -d "$classes" "$here"/{Setup,ClassicLoad,LoadRun,LoadSender}.java
+  javac -proc:none -cp "$grpc_libs/*" -d "$classes" "$here"/{Load,LoadRun,LoadSender}.java
   touch "$classes/.complete"
 }
 
@@ -136,7 +142,7 @@ settle() { [ ! -d "$run/broker-2" ] || wait_until "three replicas in sync" all_a
 start() {
   local index proxy=${ROCKETMQ_PROXY:-local}
   [[ ${1:-} == [13] ]] || die "start takes the number of brokers: 1 or 3"
-  (($1 == 1)) || proxy=cluster
+  [[ $1 = 1 || $proxy = none ]] || proxy=cluster
   install
   stop
   ! is_listening "$grpc_port" || die "port $grpc_port is in use; ROCKETMQ_BASE_PORT moves the cluster"
@@ -159,7 +165,7 @@ start() {
   settle
   if [ "$proxy" = local ]; then
     wait_until "the proxy" listens broker-0 "$grpc_port"
-  else
+  elif [ "$proxy" = cluster ]; then
     launch_proxy proxy cluster
     wait_until "the proxy" listens proxy "$grpc_port"
   fi
@@ -174,7 +180,9 @@ master() {
 
 case ${1:-} in
   install | start | settle | stop | pids | master | classic) "$@" ;;
+  classic-4) exec java -Xmx400m $quick_jvm "${client_jvm[@]}" -cp "$classic_4_libs/*" "${@:2}" ;;
   setup) classic Setup "$name_server" ;;
-  grpc) exec java -Xms1g -Xmx1g -XX:+UseG1GC "${client_jvm[@]}" -cp "$classes:$grpc_libs/*" "${@:2}" ;;
+  classic-load) exec java "${load_jvm[@]}" -cp "$classes:$server_libs/*" ClassicLoad ;;
+  grpc) exec java "${load_jvm[@]}" -cp "$classes:$grpc_libs/*" "${@:2}" ;;
   *) usage >&2 && exit 2 ;;
 esac

@@ -14,7 +14,7 @@ use duolog_record::Record;
 use duolog_record::entry::Address;
 use duolog_record::group::GroupId;
 pub use duolog_record::{KEYS_HEADER, MESSAGE_ID_HEADER, TAG_HEADER};
-pub use duolog_replication::RelayRequest;
+pub use duolog_replication::{Call, CallError, CallService};
 pub use duolog_types::DeliveryId;
 use duolog_types::{
     LogIndex, MessageType, NodeId, Offset, Term, TimestampMs, TimestampType, TopicId, TopicPartition, limits,
@@ -54,7 +54,7 @@ pub struct SendMessage {
     pub topic: TopicRef,
     /// The partition.
     pub partition: i32,
-    /// A record batch of exactly one record.
+    /// A record batch without a producer id. Unless it is visible at once, it has exactly one record.
     pub batch: Bytes,
     /// When consumers may see it.
     pub delivery: Delivery,
@@ -79,7 +79,7 @@ pub enum Delivery {
 pub struct Sent {
     /// Its partition, also if it is not visible yet.
     pub partition: TopicPartition,
-    /// Its offset, when it is visible at once.
+    /// The offset of its first record, when it is visible at once.
     pub offset: Option<Offset>,
     /// Identifies a deferred message.
     pub handle: Option<DeferredHandle>,
@@ -173,6 +173,8 @@ pub struct Pull {
     pub offset: Offset,
     /// Maximum number of messages.
     pub count_max: u32,
+    /// The read ends with the message that reaches this many bytes. A message counts with its size in memory.
+    pub bytes_max: usize,
     /// The consumer's filter.
     pub filter: Filter,
     /// Longest wait for a first message.
@@ -188,6 +190,10 @@ pub struct Pulled {
     pub records: Vec<Record>,
     /// The offset for the next pull.
     pub next_offset: Offset,
+    /// The first retained offset.
+    pub log_start_offset: Offset,
+    /// The first offset that consumers may not read yet.
+    pub last_stable_offset: Offset,
 }
 
 /// A message that was delivered.
@@ -361,14 +367,20 @@ pub trait MessageApi: BrokerApi {
     /// is rolled back.
     fn record_checks(&self, orphans: Vec<(DeferredHandle, u32)>) -> impl Future<Output = ()> + Send;
 
-    /// The other nodes with a connected producer of a topic.
-    fn nodes_with_publishers(&self, topic: &str) -> impl Future<Output = Vec<NodeId>> + Send;
+    /// Sends an opaque request to a front end of another node, over the inter-node port, and returns its response. It
+    /// has no timeout, and dropping the future cancels the request.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    fn call_node(
+        &self,
+        node: NodeId,
+        service: CallService,
+        payload: Bytes,
+    ) -> impl Future<Output = Result<Bytes, CallError>> + Send;
 
-    /// Relays an opaque front-end request to a producer of the topic on another node. Returns whether one was reached.
-    fn relay_to(&self, node: NodeId, topic: &str, payload: Bytes) -> impl Future<Output = bool> + Send;
-
-    /// Subscribes to requests that other nodes relay.
-    fn relay_requests(&self) -> mpsc::Receiver<RelayRequest>;
+    /// Subscribes to the requests that other nodes send to a front end, replacing any earlier subscriber.
+    fn node_calls(&self, service: CallService) -> mpsc::Receiver<Call>;
 
     /// Recalls a delayed message. Idempotent.
     ///

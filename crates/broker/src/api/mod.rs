@@ -8,7 +8,9 @@ mod configs;
 mod groups;
 pub mod messages;
 pub mod properties;
+pub mod queues;
 mod quotas;
+pub mod search;
 mod transactions;
 
 use std::future::Future;

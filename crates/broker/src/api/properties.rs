@@ -22,8 +22,14 @@ pub const TRACE_HEADER: &str = "__TRACE_CONTEXT";
 pub const ENCODING_HEADER: &str = "__ENCODING";
 /// Header with the priority of a message that has one.
 pub const PRIORITY_HEADER: &str = "__PRIORITY";
-/// Header of a dead letter with the name of the topic that it came from.
+/// Header of a dead letter or a retry with the name of the topic that it came from.
 pub const ORIGIN_TOPIC_HEADER: &str = "DLQ_ORIGIN_TOPIC";
+/// Header with the number of times that a classic consumer sent the message back, unless that is 0.
+pub const RETRIES_HEADER: &str = "__RECONSUME_TIMES";
+/// Header with the application's flag of a classic producer's message, unless that is 0.
+pub const FLAG_HEADER: &str = "__FLAG";
+/// Header of a classic producer's half message with its producer group, which receives the transaction checks.
+pub const PRODUCER_GROUP_HEADER: &str = "__PRODUCER_GROUP";
 
 /// Property with the message group.
 pub const SHARDING_KEY: &str = "__SHARDINGKEY";
@@ -37,7 +43,7 @@ pub const CHECK_IMMUNITY: &str = "CHECK_IMMUNITY_TIME_IN_SECONDS";
 pub const CHECK_TIMES: &str = "TRANSACTION_CHECK_TIMES";
 
 /// Headers that are not user properties.
-const OWN_HEADERS: [&str; 14] = [
+const OWN_HEADERS: [&str; 17] = [
     TAG_HEADER,
     KEYS_HEADER,
     MESSAGE_ID_HEADER,
@@ -52,6 +58,9 @@ const OWN_HEADERS: [&str; 14] = [
     PRIORITY_HEADER,
     ORIGIN_TOPIC_HEADER,
     DELIVER_AT_HEADER,
+    RETRIES_HEADER,
+    FLAG_HEADER,
+    PRODUCER_GROUP_HEADER,
 ];
 /// Headers with this prefix are not user properties either.
 const OWN_PREFIX: &str = "duolog.";
@@ -148,6 +157,7 @@ mod tests {
             (ORIGIN_TOPIC_HEADER, "origin"),
             ("duolog.property.__BORN_HOST", "of the user"),
             ("empty", ""),
+            (RETRIES_HEADER, "1"),
             ("a", "1"),
         ]);
         let of_kafka = record(&[]);
@@ -167,6 +177,8 @@ mod tests {
             ("__BORN_HOST", Some("of the user"), None),
             ("a", Some("1"), None),
             ("empty", None, None),
+            ("RECONSUME_TIME", None, None),
+            ("__RECONSUME_TIMES", None, None),
             ("__TYPE", None, None),
             ("__STORE_TIME", None, None),
         ] {

@@ -119,13 +119,14 @@ mod tests {
         let row = CatalogTopic {
             name: "t".to_owned(),
             partitions: vec![BrokerGroupId(3), BrokerGroupId(3)],
+            numbers: vec![0, 1],
             config: TopicConfig::default(),
             created: TimestampMs(1),
             version: 1,
         };
         let assignments = assignments.iter().map(|list| list.to_vec()).collect();
         let wanted = NewPartitions { topic: "t".to_owned(), count, assignments };
-        let all = grown(&Topic { id: TopicId([1; 16]), row, counters: std::sync::Arc::default() }, &wanted, &groups)?;
+        let all = grown(&Topic::new(TopicId([1; 16]), row, std::sync::Arc::default()), &wanted, &groups)?;
         Ok(all.into_iter().map(|group| group.0).collect())
     }
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use duolog_record::RecordBatch;
 use duolog_record::entry::{Deferred, DeferredReason};
+use duolog_record::{RecordBatch, ValidationRules};
 use duolog_types::{ProducerId, TimestampMs};
 use futures_util::future::join_all;
 use tokio::time::Instant;
@@ -15,7 +15,8 @@ use crate::api::{Acks, ItemResult};
 use crate::clock::now;
 use crate::deferred::DeferredService;
 use crate::error::BrokerError;
-use crate::partition::produce::{ExtraReplicas, effective_durability, submit_batch, validate_batch, wait};
+use crate::partition::PartitionService;
+use crate::partition::produce::{ExtraReplicas, Origin, effective_durability, submit_batch, validate_batch, wait};
 use crate::partition::split_delayed::{Part, delayed};
 use crate::partition::validator::rocketmq_rules;
 use crate::replica::Sequenced;
@@ -26,29 +27,35 @@ pub(crate) async fn send(
     messages: Vec<SendMessage>,
     timeout_ms: i32,
 ) -> Vec<ItemResult<Sent>> {
-    join_all(messages.into_iter().map(|message| send_one(service, message, timeout_ms))).await
+    let send = |message| send_one(&service.partitions, message, Origin::Producer, timeout_ms);
+    join_all(messages.into_iter().map(send)).await
 }
 
-async fn send_one(service: &DeferredService, message: SendMessage, timeout_ms: i32) -> ItemResult<Sent> {
+/// Stores a message. The topic's limits apply only to a producer's. No header defers it: only its [`Delivery`] does.
+pub(crate) async fn send_one(
+    service: &PartitionService,
+    message: SendMessage,
+    origin: Origin,
+    timeout_ms: i32,
+) -> ItemResult<Sent> {
     let began = Instant::now();
     let deadline = began + Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0).max(1));
     let location = service.metadata.locate(&message.topic, message.partition)?;
     let replica = service.replicas.get(location.group)?;
     let deferred = deferred(message.delivery, now())?;
-    let batch = validate_batch(
-        &service.partitions,
-        &replica,
-        message.batch,
-        &rocketmq_rules(&location.topic.row.config, now()),
-    )?;
-    check_single(&batch)?;
-    let extra_replicas = ExtraReplicas::required(&service.partitions, &location, &replica)?;
+    let rules = match origin {
+        Origin::Producer => rocketmq_rules(&location.topic.row.config, now()),
+        Origin::Broker => ValidationRules::default(),
+    };
+    let batch = validate_batch(service, &replica, message.batch, &rules)?;
+    check_batch(&batch, message.delivery)?;
+    let extra_replicas = ExtraReplicas::required(service, &location, &replica)?;
     let (acks, volume) = (Acks::All { timeout_ms }, Volume::of_batch(batch.bytes()));
     let response = submit_batch(&location, &replica, Part { batch, deferred, split_position: None }, acks, None)?;
     let Sequenced { base_offset, lease, entry, deferred_slot, .. } = wait(&replica, response, deadline).await?;
     extra_replicas.wait(&replica, entry, deadline).await?;
     let (durability, _) = effective_durability(&location, acks, false);
-    service.partitions.counters.count_produced(&location.topic.counters, volume, durability, began.elapsed());
+    service.counters.count_produced(&location.topic.counters, volume, durability, began.elapsed());
     let partition = location.partition;
     let handle = entry.zip(deferred_slot).map(|((term, index), slot)| DeferredHandle { partition, index, term, slot });
     let offset = handle.is_none().then_some(base_offset);
@@ -68,12 +75,16 @@ fn deferred(delivery: Delivery, now: TimestampMs) -> ItemResult<Option<Deferred>
     }
 }
 
-fn check_single(batch: &RecordBatch) -> ItemResult<()> {
+fn check_batch(batch: &RecordBatch, delivery: Delivery) -> ItemResult<()> {
     let view = batch.view();
-    match (view.record_count(), view.producer_id()) {
-        (1, ProducerId::NONE) => Ok(()),
-        (1, _) => Err(BrokerError::InvalidRecord("a single message must not have a producer id".to_owned())),
-        (found, _) => Err(BrokerError::InvalidRecord(format!("a message must be one record, found {found}"))),
+    if view.producer_id() != ProducerId::NONE {
+        return Err(BrokerError::InvalidRecord("a message must not have a producer id".to_owned()));
+    }
+    match (view.record_count(), delivery) {
+        (1, _) | (_, Delivery::Now) => Ok(()),
+        (found, _) => Err(BrokerError::InvalidRecord(format!(
+            "a delayed or transactional message must be one record, found {found}: send them one by one"
+        ))),
     }
 }
 

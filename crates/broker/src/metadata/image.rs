@@ -13,6 +13,8 @@ use duolog_types::{Acl, BrokerGroupId, ClientQuotas, Durability, FlushPolicy, To
 
 use crate::activity::TopicCounters;
 use crate::api::TopicRef;
+use crate::api::messages::TopicHead;
+use crate::api::queues::Queue;
 use crate::error::BrokerError;
 
 /// A topic of the catalog.
@@ -22,6 +24,54 @@ pub(crate) struct Topic {
     pub(crate) row: CatalogTopic,
     /// Shared by all images that have the topic.
     pub(crate) counters: Arc<TopicCounters>,
+    /// The row's name, which a [`Queue`] shares.
+    name: Arc<str>,
+    /// The partitions in each broker group that has any, ascending. A position is a queue id.
+    queues: BTreeMap<BrokerGroupId, Vec<u32>>,
+}
+
+impl Topic {
+    pub(crate) fn new(id: TopicId, row: CatalogTopic, counters: Arc<TopicCounters>) -> Self {
+        let mut queues = BTreeMap::<BrokerGroupId, Vec<u32>>::new();
+        for (group, partition) in row.partitions.iter().zip(0_u32..) {
+            queues.entry(*group).or_default().push(partition);
+        }
+        Self { id, name: row.name.as_str().into(), row, counters, queues }
+    }
+
+    pub(crate) fn head(&self) -> TopicHead {
+        TopicHead {
+            id: self.id,
+            partitions: u32::try_from(self.row.partitions.len()).unwrap_or(u32::MAX),
+            message_type: self.row.config.message_type(),
+            timestamp_type: self.row.config.timestamp_type(),
+        }
+    }
+
+    /// The number of queues in each broker group that has any, by broker group.
+    pub(crate) fn queue_counts(&self) -> impl Iterator<Item = (BrokerGroupId, u32)> {
+        self.queues.iter().map(|(group, partitions)| (*group, u32::try_from(partitions.len()).unwrap_or(u32::MAX)))
+    }
+
+    /// A queue by broker group and queue id.
+    pub(crate) fn queue(&self, broker_group: BrokerGroupId, id: u32) -> Option<Queue> {
+        let partition = *self.queues.get(&broker_group)?.get(id as usize)?;
+        Some(Queue {
+            topic: self.name.clone(),
+            head: self.head(),
+            broker_group,
+            id,
+            partition: TopicPartition { topic: self.id, partition },
+            number: *self.row.numbers.get(partition as usize)?,
+        })
+    }
+
+    /// The queue of a partition.
+    pub(crate) fn queue_of(&self, partition: u32) -> Option<Queue> {
+        let broker_group = *self.row.partitions.get(partition as usize)?;
+        let id = self.queues.get(&broker_group)?.binary_search(&partition).ok()?;
+        self.queue(broker_group, u32::try_from(id).ok()?)
+    }
 }
 
 /// All topics, configs of consumer groups, users and ACLs, at one version of the catalog.
@@ -35,6 +85,8 @@ pub(crate) struct MetadataImage {
     pub(crate) quotas: ClientQuotas,
     by_id: HashMap<TopicId, Arc<Topic>>,
     by_name: BTreeMap<String, Arc<Topic>>,
+    /// Partitions by their cluster-wide number.
+    by_number: HashMap<u32, TopicPartition>,
     groups: BTreeMap<GroupId, CatalogGroup>,
     users: BTreeMap<String, CatalogUser>,
     /// By the principal's name, without `User:`. Each list is sorted.
@@ -54,7 +106,10 @@ impl MetadataImage {
         catalog.quotas = reader::client_quotas(tables)?;
         for (id, row) in reader::topics(tables)? {
             let counters = previous.by_id(id).map(|topic| topic.counters.clone()).unwrap_or_default();
-            let topic = Arc::new(Topic { id, row, counters });
+            for (number, partition) in row.numbers.iter().zip(0_u32..) {
+                catalog.by_number.insert(*number, TopicPartition { topic: id, partition });
+            }
+            let topic = Arc::new(Topic::new(id, row, counters));
             catalog.by_name.insert(topic.row.name.clone(), topic.clone());
             catalog.by_id.insert(id, topic);
         }
@@ -120,10 +175,20 @@ impl MetadataImage {
         self.by_id.get(&id)
     }
 
+    /// A topic by name.
+    pub(crate) fn by_name(&self, name: &str) -> Result<&Arc<Topic>, BrokerError> {
+        self.by_name.get(name).ok_or_else(|| BrokerError::UnknownTopic(name.to_owned()))
+    }
+
+    /// The partition with a cluster-wide number.
+    pub(crate) fn by_number(&self, number: u32) -> Option<TopicPartition> {
+        self.by_number.get(&number).copied()
+    }
+
     /// A topic by name or id.
     pub(crate) fn find(&self, topic: &TopicRef) -> Result<&Arc<Topic>, BrokerError> {
         match topic {
-            TopicRef::Name(name) => self.by_name.get(name).ok_or_else(|| BrokerError::UnknownTopic(name.clone())),
+            TopicRef::Name(name) => self.by_name(name),
             TopicRef::Id(id) => self.by_id.get(id).ok_or(BrokerError::UnknownTopicId(*id)),
         }
     }
@@ -145,17 +210,7 @@ impl MetadataImage {
 
     /// Topics that a data group must host, with the partitions there.
     pub(crate) fn hosted_by(&self, group: BrokerGroupId) -> impl Iterator<Item = (&Arc<Topic>, Vec<u32>)> {
-        self.by_name.values().filter_map(move |topic| {
-            let partitions: Vec<u32> = topic
-                .row
-                .partitions
-                .iter()
-                .zip(0_u32..)
-                .filter(|(host, _)| **host == group)
-                .map(|(_, number)| number)
-                .collect();
-            (!partitions.is_empty()).then_some((topic, partitions))
-        })
+        self.by_name.values().filter_map(move |topic| Some((topic, topic.queues.get(&group)?.clone())))
     }
 }
 
@@ -189,10 +244,7 @@ impl PartitionLocation {
             Some(TopicRow::Deleted { .. }) => None,
             Some(TopicRow::Live { catalog_version, config, .. }) if catalog_version > self.topic.row.version => {
                 let row = CatalogTopic { config, version: catalog_version, ..self.topic.row.clone() };
-                Some(Self {
-                    topic: Arc::new(Topic { id: self.topic.id, row, counters: self.topic.counters.clone() }),
-                    ..self
-                })
+                Some(Self { topic: Arc::new(Topic::new(self.topic.id, row, self.topic.counters.clone())), ..self })
             }
             _ => Some(self),
         })
@@ -224,13 +276,14 @@ mod tests {
             let row = CatalogTopic {
                 name: "t".into(),
                 partitions,
+                numbers: vec![0],
                 config: config("async"),
                 created: TimestampMs(0),
                 version,
             };
             let partition = TopicPartition { topic: id, partition: 0 };
             let location = PartitionLocation {
-                topic: Arc::new(Topic { id, row, counters: Arc::default() }),
+                topic: Arc::new(Topic::new(id, row, Arc::default())),
                 partition,
                 group: BrokerGroupId(1),
                 is_settled: true,

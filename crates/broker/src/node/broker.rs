@@ -26,6 +26,7 @@ use crate::controller::{Controller, elections, group_configs, partitions, topic_
 use crate::deferred::DeferredService;
 use crate::error::BrokerError;
 use crate::group::{self, GroupCoordinator};
+use crate::locks::LockService;
 use crate::memory_pool::MemoryPermit;
 use crate::metadata::cache::MetadataCache;
 use crate::metadata::{consumers, describe};
@@ -51,6 +52,7 @@ pub(super) struct Services {
     pub(super) transactions: Arc<TransactionService>,
     pub(super) deferred: DeferredService,
     pub(super) pop: PopService,
+    pub(super) locks: LockService,
     pub(super) history: Arc<Mutex<History>>,
 }
 

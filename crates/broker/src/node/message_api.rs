@@ -6,8 +6,8 @@ use duolog_types::{BrokerGroupId, NodeId, Offset, TopicId, TopicPartition};
 use tokio::sync::mpsc;
 
 use crate::api::messages::{
-    ConnectionId, Consumer, DeferredHandle, DeliveredMessage, MessageApi, Pull, Pulled, ReceiptHandle, Receive,
-    RelayRequest, Resolution, SendMessage, Sent, TopicHead, TransactionCheck,
+    Call, CallError, CallService, ConnectionId, Consumer, DeferredHandle, DeliveredMessage, MessageApi, Pull, Pulled,
+    ReceiptHandle, Receive, Resolution, SendMessage, Sent, TopicHead, TransactionCheck,
 };
 use crate::api::{ItemResult, TopicRef};
 use crate::node::broker::Broker;
@@ -17,14 +17,7 @@ use crate::{deferred, pop};
 impl MessageApi for Broker {
     fn topic_head(&self, topic: &TopicRef) -> ItemResult<TopicHead> {
         let catalog = self.0.metadata.catalog();
-        let topic = self.0.metadata.retriable_if_loading(&catalog, catalog.find(topic))?;
-        let config = &topic.row.config;
-        Ok(TopicHead {
-            id: topic.id,
-            partitions: u32::try_from(topic.row.partitions.len()).unwrap_or(u32::MAX),
-            message_type: config.message_type(),
-            timestamp_type: config.timestamp_type(),
-        })
+        Ok(self.0.metadata.retriable_if_loading(&catalog, catalog.find(topic))?.head())
     }
 
     fn leader(&self, partition: TopicPartition) -> ItemResult<Option<NodeId>> {
@@ -129,16 +122,12 @@ impl MessageApi for Broker {
         deferred::record_checks(&self.0.deferred, &checks).await;
     }
 
-    async fn nodes_with_publishers(&self, topic: &str) -> Vec<NodeId> {
-        self.0.replicas.cluster.nodes_with_publishers(topic).await
+    async fn call_node(&self, node: NodeId, service: CallService, payload: Bytes) -> Result<Bytes, CallError> {
+        self.0.replicas.cluster.call_node(node, service, payload).await
     }
 
-    async fn relay_to(&self, node: NodeId, topic: &str, payload: Bytes) -> bool {
-        self.0.replicas.cluster.relay(node, topic, payload).await
-    }
-
-    fn relay_requests(&self) -> mpsc::Receiver<RelayRequest> {
-        self.0.replicas.cluster.relay_requests()
+    fn node_calls(&self, service: CallService) -> mpsc::Receiver<Call> {
+        self.0.replicas.cluster.node_calls(service)
     }
 
     async fn recall(&self, handle: DeferredHandle) -> ItemResult<()> {

@@ -18,6 +18,7 @@ use crate::controller::access::create_bootstrap_user;
 use crate::controller::{Controller, reconciler};
 use crate::deferred::{self, DeferredService, Timers};
 use crate::group::{self, Coordinator, GroupCoordinator};
+use crate::locks::LockService;
 use crate::metadata::cache::MetadataCache;
 use crate::metadata::{liveness, loader};
 use crate::node::broker::{Broker, Services};
@@ -152,6 +153,7 @@ impl Broker {
             traces: Arc::new(traces),
             settings: settings.clone(),
         };
+        let locks = LockService::start(replicas.clone(), metadata.clone());
         let services = Services {
             settings,
             replicas,
@@ -163,6 +165,7 @@ impl Broker {
             transactions,
             deferred,
             pop,
+            locks,
             history: Arc::default(),
         };
         for input in inputs {

@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use duolog_record::group::GroupId;
 use duolog_record::{BatchBuilder, BuildError, Record, RecordHeader};
-use duolog_types::{TimestampMs, limits};
+use duolog_types::{BrokerGroupId, TimestampMs, limits};
 
 use super::ack::{LedQueue, acknowledge_partition, led};
 use super::{bad_receipt, locate, read};
@@ -16,13 +16,14 @@ use crate::clock::now;
 use crate::controller::internal_topics::{self, ensure_colocated_partition};
 use crate::error::BrokerError;
 use crate::metadata::consumers;
-use crate::metadata::image::MetadataImage;
+use crate::metadata::image::{MetadataImage, PartitionLocation};
 use crate::partition::produce::produce_own;
 use crate::pop::PopService;
 use crate::pop::trace::TraceKind;
 use crate::replica::disk_read;
 
-/// Maximum dead-letter topics. Every node keeps them in memory, and any reader of a topic can invent new groups.
+/// Maximum dead-letter topics, and maximum retry topics. Every node keeps them in memory, and any reader of a topic can
+/// invent new groups.
 const TOPICS_MAX: usize = 10_000;
 
 /// See [`crate::api::messages::MessageApi::dead_letter`].
@@ -55,48 +56,60 @@ async fn move_to_dead_letters(
     service: &PopService,
     group: &GroupId,
     receipt: ReceiptHandle,
-    record: Record,
+    mut record: Record,
 ) -> ItemResult<()> {
     let (origin, _) = locate(service, receipt.partition)?;
     let (name, _) = consumers::configured(&service.metadata.catalog(), group);
-    let topic = dead_letter_topic(&name);
-    check_capacity(&service.metadata.catalog(), &topic)?;
-    // Compaction as a cluster default would reject dead letters without a key, and remove others.
-    let configs = [("cleanup.policy", "delete")];
-    let partition = ensure_colocated_partition(&service.controller, &topic, &configs, origin.group).await?;
-    let records = letter(&origin.topic.row.name, receipt, record, now())?;
-    let produce = ProducePartition { topic: TopicRef::Name(topic), partition, records };
+    let (topic, partition) = ensure_partition(service, &name, origin.group).await?;
+    add_origin(&mut record, &origin);
+    let produce = ProducePartition { topic, partition, records: copy(record, now())? };
     produce_own(&service.partitions, produce, internal_topics::TIMEOUT_MS).await?;
     acknowledge_partition(service, group, receipt.partition, &[receipt]).await?;
     service.trace(&name, (receipt.partition, receipt.offset), || TraceKind::DeadLetter);
     Ok(())
 }
 
-/// Limits the number of dead-letter topics. Concurrent requests may exceed the limit slightly.
-fn check_capacity(catalog: &MetadataImage, topic: &str) -> ItemResult<()> {
-    if catalog.find(&TopicRef::Name(topic.to_owned())).is_ok() {
+/// A consumer group's dead-letter topic and its partition in a broker group. Creates them if needed.
+pub(super) async fn ensure_partition(
+    service: &PopService,
+    group: &GroupId,
+    broker_group: BrokerGroupId,
+) -> ItemResult<(TopicRef, i32)> {
+    let topic = dead_letter_topic(group);
+    check_capacity(&service.metadata.catalog(), &topic, limits::DEAD_LETTER_TOPIC_PREFIX)?;
+    // Compaction as a cluster default would reject dead letters without a key, and remove others.
+    let configs = [("cleanup.policy", "delete")];
+    let partition = ensure_colocated_partition(&service.controller, &topic, &configs, broker_group).await?;
+    Ok((TopicRef::Name(topic), partition))
+}
+
+/// Limits the number of topics with a prefix. Concurrent requests may exceed the limit slightly.
+pub(super) fn check_capacity(catalog: &MetadataImage, topic: &str, prefix: &str) -> ItemResult<()> {
+    if catalog.by_name(topic).is_ok() {
         return Ok(());
     }
     let names = catalog.topics().map(|topic| &topic.row.name);
-    if names.filter(|name| name.starts_with(limits::DEAD_LETTER_TOPIC_PREFIX)).count() < TOPICS_MAX {
+    if names.filter(|name| name.starts_with(prefix)).count() < TOPICS_MAX {
         return Ok(());
     }
     let message = format!(
-        "cannot create {topic}: the limit of {TOPICS_MAX} dead-letter topics is reached; delete one of another group \
+        "cannot create {topic}: the limit of {TOPICS_MAX} {prefix} topics is reached; delete one of another group \
          (duolog topic delete)"
     );
     Err(BrokerError::InvalidRequest(message))
 }
 
-/// Builds the dead letter, with origin headers. Its timestamp is now, which restarts retention; a header keeps the born
-/// time.
-fn letter(topic: &str, receipt: ReceiptHandle, record: Record, now: TimestampMs) -> ItemResult<Bytes> {
+/// Adds headers with the place that a record was read from.
+pub(super) fn add_origin(record: &mut Record, origin: &PartitionLocation) {
+    record.headers.push(RecordHeader::text(ORIGIN_TOPIC_HEADER, origin.topic.row.name.as_str()));
+    record.headers.push(RecordHeader::text("DLQ_ORIGIN_PARTITION", origin.partition.partition.to_string()));
+    record.headers.push(RecordHeader::text("DLQ_ORIGIN_OFFSET", record.offset.to_string()));
+}
+
+/// Builds a batch with a copy of a record. Its timestamp is now, which restarts retention; a header keeps the born time.
+pub(super) fn copy(record: Record, now: TimestampMs) -> ItemResult<Bytes> {
     let mut headers = record.headers;
-    let has_born_time = headers.iter().any(|header| header.key == BORN_TIME_HEADER.as_bytes());
-    headers.push(RecordHeader::text(ORIGIN_TOPIC_HEADER, topic));
-    headers.push(RecordHeader::text("DLQ_ORIGIN_PARTITION", receipt.partition.partition.to_string()));
-    headers.push(RecordHeader::text("DLQ_ORIGIN_OFFSET", receipt.offset.to_string()));
-    if !has_born_time {
+    if !headers.iter().any(|header| header.key == BORN_TIME_HEADER.as_bytes()) {
         headers.push(RecordHeader::text(BORN_TIME_HEADER, record.timestamp.0.to_string()));
     }
     let invalid = |error: BuildError| BrokerError::InvalidRecord(error.to_string());
@@ -110,15 +123,15 @@ fn letter(topic: &str, receipt: ReceiptHandle, record: Record, now: TimestampMs)
 mod tests {
     use duolog_state::rows::CatalogTopic;
     use duolog_state::{MemoryTables, TableId, TableWriter, WriteSet, codec, keys};
-    use duolog_types::{BrokerGroupId, TopicConfig, TopicId};
+    use duolog_types::{TopicConfig, TopicId};
 
     use super::*;
 
     fn catalog(names: impl Iterator<Item = String>) -> MetadataImage {
         let (mut tables, mut rows) = (MemoryTables::new(), WriteSet::default());
         for (name, number) in names.zip(0_u128..) {
-            let (partitions, config) = (vec![BrokerGroupId(1)], TopicConfig::default());
-            let row = CatalogTopic { name, partitions, config, created: TimestampMs(1), version: 1 };
+            let (partitions, numbers, config) = (vec![BrokerGroupId(1)], vec![number as u32], TopicConfig::default());
+            let row = CatalogTopic { name, partitions, numbers, config, created: TimestampMs(1), version: 1 };
             rows.put(TableId::Catalog, keys::catalog_topic(TopicId(number.to_be_bytes())), codec::encode(&row));
         }
         tables.write(&rows).unwrap();
@@ -128,10 +141,12 @@ mod tests {
     #[test]
     fn full_catalog_rejects_only_new_dead_letter_topics() {
         let letters = |number: usize| dead_letter_topic(&GroupId(number.to_string()));
+        let prefix = limits::DEAD_LETTER_TOPIC_PREFIX;
         let full = catalog((0..TOPICS_MAX).map(letters));
-        assert_eq!(check_capacity(&full, &letters(0)), Ok(()));
-        assert!(matches!(check_capacity(&full, &letters(TOPICS_MAX)), Err(BrokerError::InvalidRequest(_))));
+        assert_eq!(check_capacity(&full, &letters(0), prefix), Ok(()));
+        assert!(matches!(check_capacity(&full, &letters(TOPICS_MAX), prefix), Err(BrokerError::InvalidRequest(_))));
+        assert_eq!(check_capacity(&full, "%RETRY%0", limits::RETRY_TOPIC_PREFIX), Ok(()));
         let nearly = catalog((1..TOPICS_MAX).map(letters).chain(["t".to_owned()]));
-        assert_eq!(check_capacity(&nearly, &letters(0)), Ok(()));
+        assert_eq!(check_capacity(&nearly, &letters(0), prefix), Ok(()));
     }
 }

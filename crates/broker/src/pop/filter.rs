@@ -15,6 +15,11 @@ const TAGS_MAX: usize = 100_000;
 /// Maximum length of a condition, which every request parses.
 const CONDITION_BYTES_MAX: usize = 2 << 20;
 
+/// See [`crate::api::queues::QueueApi::check_filter`].
+pub(crate) fn check_filter(filter: &Filter) -> ItemResult<()> {
+    Compiled::new(filter).map(drop)
+}
+
 /// A validated filter.
 pub(super) enum Compiled {
     All,

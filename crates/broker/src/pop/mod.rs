@@ -12,8 +12,8 @@
 //!
 //! 1. Records: `sql`, `filter`, `read`.
 //! 2. State: `acked`, `committed`, `queues`, `proposer`, `start_position`.
-//! 3. Outcomes of a delivery: `trace`, `ack`, `dead_letters`, `undelivered`.
-//! 4. Consumption: `pull`, `receive`, `offset_sync`.
+//! 3. Outcomes of a delivery: `trace`, `ack`, `dead_letters`, `retries`, `undelivered`.
+//! 4. Consumption: `pull`, `search`, `receive`, `offset_sync`.
 
 mod ack;
 mod acked;
@@ -26,6 +26,8 @@ mod pull;
 mod queues;
 mod read;
 mod receive;
+pub(crate) mod retries;
+mod search;
 pub(crate) mod sql;
 mod start_position;
 pub(crate) mod trace;
@@ -50,11 +52,13 @@ use crate::replica::manager::ReplicaManager;
 
 pub(crate) use ack::{acknowledge, attempts, change_invisible, release, release_message, renew, suspend};
 pub(crate) use dead_letters::dead_letter;
+pub(crate) use filter::check_filter;
 pub(crate) use offset_sync::publish;
 pub(crate) use proposer::run as propose;
 pub(crate) use pull::pull;
 pub(crate) use queues::{PopQueues, Submitted};
 pub(crate) use receive::receive;
+pub(crate) use search::{message_at, search};
 pub(crate) use start_position::missed_from;
 
 /// The service that delivers single messages to consumer groups.

@@ -30,9 +30,9 @@ pub(crate) async fn pull(service: &PopService, pull: Pull) -> ItemResult<Pulled>
     let mut next_offset = pull.offset;
     loop {
         let served = serve(&location, &replica, EpochCheck::default()).await?;
-        check_range(&replica, location.partition, next_offset, served.high_watermark)?;
+        let log_start = check_range(&replica, location.partition, next_offset, served.high_watermark)?;
         let at = Pull { offset: next_offset, ..pull.clone() };
-        let read = || read(&replica, &location, &at, served.last_stable_offset, &filter);
+        let read = || read(&replica, &location, &at, (log_start, served.last_stable_offset), &filter);
         let pulled = disk_read::from_offset(&replica, location.partition, next_offset, read).await?;
         if !pulled.records.is_empty() || Instant::now() >= deadline {
             let volumes = pulled.records.iter().map(Volume::of_record);
@@ -50,10 +50,16 @@ pub(crate) async fn pull(service: &PopService, pull: Pull) -> ItemResult<Pulled>
     }
 }
 
-fn check_range(replica: &Replica, partition: TopicPartition, offset: Offset, high_watermark: Offset) -> ItemResult<()> {
+/// Returns the log start offset.
+fn check_range(
+    replica: &Replica,
+    partition: TopicPartition,
+    offset: Offset,
+    high_watermark: Offset,
+) -> ItemResult<Offset> {
     let log_start = reader::log_start(&*replica.tables(), partition).map_err(storage)?;
     if (log_start..=high_watermark).contains(&offset) {
-        return Ok(());
+        return Ok(log_start);
     }
     Err(BrokerError::OffsetOutOfRange { found: offset.0, start: log_start.0, end_inclusive: high_watermark.0 })
 }
@@ -62,13 +68,19 @@ fn read(
     replica: &Replica,
     location: &PartitionLocation,
     pull: &Pull,
-    stable_end: Offset,
+    (log_start, stable_end): (Offset, Offset),
     filter: &Compiled,
 ) -> ItemResult<Pulled> {
     let partition = location.partition;
     let count_max = usize::try_from(pull.count_max).unwrap_or(1).max(1);
-    let mut pulled = Pulled { partition, records: Vec::new(), next_offset: pull.offset };
-    let (mut scanned, mut held_bytes) = (0, 0);
+    let mut pulled = Pulled {
+        partition,
+        records: Vec::new(),
+        next_offset: pull.offset,
+        log_start_offset: log_start,
+        last_stable_offset: stable_end.max(log_start),
+    };
+    let (mut scanned, mut held_bytes, mut pulled_bytes) = (0, 0, 0);
     while pulled.next_offset < stable_end && scanned < SCAN_BYTES_MAX && held_bytes < DECOMPRESSED_BYTES_MAX {
         let wanted = (filter, count_max - pulled.records.len());
         let from = pulled.next_offset;
@@ -84,13 +96,15 @@ fn read(
             break;
         }
         for record in found {
-            held_bytes += read::size_bytes(&record);
+            let size_bytes = read::size_bytes(&record);
+            held_bytes += size_bytes;
             pulled.next_offset = Offset(record.offset.0 + 1);
             if filter.wants(&location.topic.row.config, &record) {
                 pulled.records.push(record);
-            }
-            if pulled.records.len() == count_max {
-                return Ok(pulled);
+                pulled_bytes += size_bytes;
+                if pulled.records.len() == count_max || pulled_bytes >= pull.bytes_max {
+                    return Ok(pulled);
+                }
             }
         }
     }

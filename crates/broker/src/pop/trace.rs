@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use duolog_record::group::GroupId;
 use duolog_record::{BatchBuilder, BuildError, RecordHeader};
-use duolog_types::limits::TRACE_TOPIC;
+use duolog_types::limits::{TRACE_TOPIC, TRACE_TOPIC_CONFIGS};
 use duolog_types::{BrokerGroupId, Offset, TimestampMs, TopicPartition};
 use tokio::sync::mpsc;
 
@@ -25,14 +25,6 @@ use crate::error::BrokerError;
 use crate::partition::produce::produce;
 use crate::pop::PopService;
 
-/// Three days of retention, as in RocketMQ. Losing traces in a power loss is acceptable.
-const CONFIGS: &[(&str, &str)] = &[
-    ("retention.ms", "259200000"),
-    ("duolog.flush", "async"),
-    // These override cluster defaults that would reject the topic or compact its events.
-    ("flush.messages", "9223372036854775807"),
-    ("cleanup.policy", "delete"),
-];
 /// Capacity of the event queue.
 const QUEUE_MAX: usize = 65_536;
 /// Maximum events per write.
@@ -121,7 +113,7 @@ pub(crate) async fn run(service: PopService, mut queue: mpsc::Receiver<Event>) {
 }
 
 async fn write(service: &PopService, group: BrokerGroupId, events: &[(String, Event)]) -> ItemResult<()> {
-    let partition = ensure_colocated_partition(&service.controller, TRACE_TOPIC, CONFIGS, group).await?;
+    let partition = ensure_colocated_partition(&service.controller, TRACE_TOPIC, TRACE_TOPIC_CONFIGS, group).await?;
     let mut batches = Vec::new();
     for events in events.chunks(BATCH_RECORDS) {
         let records = batch(events).map_err(|error| BrokerError::InvalidRecord(error.to_string()))?;

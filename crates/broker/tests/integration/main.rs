@@ -10,6 +10,7 @@ mod groups;
 mod offsets;
 mod pop;
 mod produce;
+mod queues;
 mod quotas;
 mod races;
 mod topic_defaults;

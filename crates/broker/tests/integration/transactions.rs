@@ -200,8 +200,15 @@ fn rocketmq_consumers_read_committed() {
     second.write(&node, "committed", 1);
     node.produce_to_first_partition(batch_at(TimestampMs(1), b"plain"));
     second.end(&node, Commit);
-    let pull =
-        Pull { topic: topic(), partition: 0, offset: Offset(0), count_max: 16, filter: Filter::All, wait_ms_max: 0 };
+    let pull = Pull {
+        topic: topic(),
+        partition: 0,
+        offset: Offset(0),
+        count_max: 16,
+        bytes_max: usize::MAX,
+        filter: Filter::All,
+        wait_ms_max: 0,
+    };
     let pull = || node.runtime.block_on(node.broker.pull(pull.clone())).unwrap();
     let receive = || {
         node.receive_with(|request| (request.partition, request.consumer.group.0) = (Some(0), "pop".to_owned()))

@@ -1,7 +1,7 @@
 //! `duolog group describe`.
 
 use clap::Args;
-use duolog_admin_api::{GroupDetails, GroupOffset, Member};
+use duolog_admin_api::{GroupDetails, GroupOffset, Member, RemotingMember};
 
 use super::path;
 use crate::arguments::OutputArgs;
@@ -40,6 +40,12 @@ pub async fn run(command: DescribeCommand) -> anyhow::Result<()> {
     }
     out.line("")?;
     out.table(&offset_table(&offsets, &members))?;
+    let (remoting, members): (Vec<Member>, Vec<Member>) =
+        members.into_iter().partition(|member| member.remoting.is_some());
+    if !remoting.is_empty() {
+        out.line("")?;
+        out.table(&remoting_table(remoting))?;
+    }
     if members.is_empty() {
         return Ok(());
     }
@@ -50,6 +56,18 @@ pub async fn run(command: DescribeCommand) -> anyhow::Result<()> {
     }
     out.line("")?;
     out.table(&table)
+}
+
+/// The members that use RocketMQ's remoting protocol.
+fn remoting_table(members: Vec<Member>) -> Table {
+    let mut table = Table::new(&["CLIENT", "ADDRESS", "LANGUAGE", "VERSION", "MODE", "SUBSCRIPTIONS"]);
+    for Member { client_id, host, remoting, .. } in members {
+        let Some(RemotingMember { language, version, broadcasting, subscriptions }) = remoting else { continue };
+        let mode = if broadcasting { "broadcasting" } else { "clustering" };
+        let topics: Vec<String> = subscriptions.iter().map(|(topic, filter)| format!("{topic} ({filter})")).collect();
+        table.row(vec![client_id, host, language, version, mode.to_owned(), topics.join(", ")]);
+    }
+    table
 }
 
 /// Member ids are long, so this table refers to the rows of the table of members.

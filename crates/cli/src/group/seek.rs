@@ -20,7 +20,7 @@ use crate::time;
   duolog group seek billing --topic payments --partition 0 --by -100 --execute
 
 Without --execute nothing is changed. Offsets beyond either end of a partition are clamped to that end. The group must not have
-members: their commits would overwrite the new offsets."
+Kafka members: their commits would overwrite the new offsets. Running RocketMQ consumers move to the new offsets."
 )]
 pub struct SeekCommand {
     #[command(flatten)]

@@ -9,7 +9,6 @@ pub(crate) mod guard_release;
 pub(crate) mod leader_balancer;
 pub(crate) mod member_cache;
 pub(crate) mod peer_client;
-pub(crate) mod relay;
 pub(crate) mod stop_notice;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +25,6 @@ use tokio::sync::watch;
 
 use crate::cluster::calls::Calls;
 use crate::cluster::guard_release::PeerLogIds;
-use crate::cluster::relay::RelayRequests;
 use crate::model::drain::Drain;
 use crate::model::identity::{Identity, IdentityError};
 use crate::model::power_loss_guard::PowerLossGuard;
@@ -149,12 +147,10 @@ pub(crate) type Authorizer = Box<dyn Fn(&Session, Action<'_>, &str) -> Option<bo
 pub(crate) struct Shared {
     pub(crate) identity: Arc<Identity>,
     pub(crate) calls: Calls,
-    pub(crate) node_calls: Calls,
     pub(crate) guard: Arc<PowerLossGuard>,
     pub(crate) options: ClusterOptions,
     pub(crate) drop_received_marks: bool,
     pub(crate) hooks: Hooks,
-    pub(crate) relay_requests: RelayRequests,
     pub(crate) drain: Drain,
     pub(crate) groups: BTreeMap<BrokerGroupId, Arc<RaftGroup>>,
     pub(crate) started: Instant,

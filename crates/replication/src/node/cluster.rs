@@ -14,8 +14,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::{mpsc, watch};
 
 use crate::admin::{self, AdminReply, AdminRequest, GroupStatus};
-use crate::cluster::calls::{self, Call};
-use crate::cluster::relay::{self, RelayRequest};
+use crate::cluster::calls::{self, Call, CallError, CallService};
 use crate::cluster::{ClusterOptions, Shared, StartError, context, leader_balancer, stop_notice};
 use crate::model::identity::Identity;
 use crate::model::power_loss_guard::PowerLossGuard;
@@ -26,6 +25,7 @@ use crate::raft::shards::Shards;
 use crate::storage::log_store::AppendListener;
 use crate::storage::state_dir::StateFactory;
 use crate::transport::codec;
+use crate::transport::codec::proto::call_request::Target;
 use crate::transport::hooks::Hooks;
 use crate::util::disk_space::{DiskSpace, DiskState};
 use crate::util::tasks::Tasks;
@@ -177,19 +177,25 @@ impl Cluster {
     /// Subscribes to the requests of [`Cluster::call`], replacing any earlier subscriber.
     #[must_use]
     pub fn calls(&self) -> mpsc::Receiver<Call> {
-        self.shared.calls.subscribe()
+        self.shared.calls.subscribe(Target::Leader)
     }
 
-    /// Sends one request to another member. Returns `None` if it fails to respond; the request may still take effect. There is
-    /// no timeout.
-    pub async fn call_node(&self, node: NodeId, payload: Bytes) -> Option<Bytes> {
-        calls::call_node(&self.shared, node, payload).await
+    /// Sends one request to a service of a member, and returns its response. Each may have up to 128 MiB. There is no
+    /// timeout. The caller's runtime drives the connection, which only calls to that service share.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    ///
+    /// # Cancel safety
+    /// Dropping the future closes [`Call::reply`] at the receiver. The request may still take effect.
+    pub async fn call_node(&self, node: NodeId, service: CallService, payload: Bytes) -> Result<Bytes, CallError> {
+        calls::send(&self.shared, node, service.into(), BrokerGroupId::SYSTEM, payload).await
     }
 
-    /// Subscribes to the requests of [`Cluster::call_node`], replacing any earlier subscriber.
+    /// Subscribes to the requests of [`Cluster::call_node`] for a service, replacing any earlier subscriber.
     #[must_use]
-    pub fn node_calls(&self) -> mpsc::Receiver<Call> {
-        self.shared.node_calls.subscribe()
+    pub fn node_calls(&self, service: CallService) -> mpsc::Receiver<Call> {
+        self.shared.calls.subscribe(service.into())
     }
 
     /// The members of any broker group. A node that waits to join knows none.
@@ -279,31 +285,6 @@ impl Cluster {
     /// Queries every replica of a broker group for its status. `None` if this node has no such group.
     pub async fn group_status(&self, group: BrokerGroupId) -> Option<GroupStatus> {
         Some(admin::group_status(&self.shared, self.group(group)?).await)
-    }
-
-    /// Subscribes to relayed requests, replacing any earlier subscriber.
-    #[must_use]
-    pub fn relay_requests(&self) -> mpsc::Receiver<RelayRequest> {
-        self.shared.relay_requests.subscribe()
-    }
-
-    /// Returns the other reachable nodes to which a producer of the topic is connected.
-    pub async fn nodes_with_publishers(&self, topic: &str) -> Vec<NodeId> {
-        let shared = &self.shared;
-        let requested = relay::others(shared).into_iter().map(|other| async move {
-            let is_there = relay::relay(shared, &other, topic, Bytes::new()).await;
-            is_there.then_some(other.node_id)
-        });
-        join_all(requested).await.into_iter().flatten().collect()
-    }
-
-    /// Relays a request to a producer of the topic on another node. Returns whether there was one.
-    pub async fn relay(&self, node: NodeId, topic: &str, payload: Bytes) -> bool {
-        let shared = &self.shared;
-        match relay::others(shared).into_iter().find(|other| other.node_id == node) {
-            Some(other) => relay::relay(shared, &other, topic, payload).await,
-            None => false,
-        }
     }
 
     /// Transfers leadership, flushes all data and records a clean shutdown. Blocks. A second call does nothing.

@@ -23,9 +23,7 @@ enum Permission {
 fn permission(method: &str) -> Option<Permission> {
     match method {
         "Vote" | "PreVote" | "TransferLeader" | "InstallSnapshot" | "FetchState" | "ReplicaStatus" | "ReadEntry"
-        | "ReadBatches" | "Call" | "CallNode" | "Propose" | "Relay" | "Probe" | "Adopt" | "AnnounceStop" => {
-            Some(Permission::Nodes)
-        }
+        | "ReadBatches" | "CallNode" | "Propose" | "Probe" | "Adopt" | "AnnounceStop" => Some(Permission::Nodes),
         "Admin" => Some(Permission::PerAdminRequest),
         _ => None,
     }

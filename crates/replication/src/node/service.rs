@@ -10,8 +10,9 @@ use openraft::raft::VoteRequest;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use duolog_types::{BrokerGroupId, LogIndex, NodeId};
+use duolog_types::{LogIndex, NodeId};
 
+use crate::cluster::calls::CallError;
 use crate::cluster::{Shared, StartError};
 use crate::model::identity::Caller;
 use crate::model::type_config::TypeConfig;
@@ -231,17 +232,10 @@ impl proto::cluster_server::Cluster for ClusterService {
         Ok(Response::new(proto::ReadBatchesReply { batches: blocking(read).await? }))
     }
 
-    async fn call(&self, request: Request<proto::CallRequest>) -> Result<Response<proto::CallReply>, Status> {
-        self.verify(&request)?;
-        let proto::CallRequest { group, payload } = request.into_inner();
-        let payload = self.0.calls.serve(BrokerGroupId(group), payload).await;
-        Ok(Response::new(proto::CallReply { payload: payload.ok_or_else(|| Status::unavailable("no response"))? }))
-    }
-
     async fn call_node(&self, request: Request<proto::CallRequest>) -> Result<Response<proto::CallReply>, Status> {
         self.verify(&request)?;
-        let payload = self.0.node_calls.serve(BrokerGroupId::SYSTEM, request.into_inner().payload).await;
-        Ok(Response::new(proto::CallReply { payload: payload.ok_or_else(|| Status::unavailable("no response"))? }))
+        let payload = self.0.calls.serve(request.into_inner()).await.map_err(CallError::to_status)?;
+        Ok(Response::new(proto::CallReply { payload }))
     }
 
     async fn propose(&self, request: Request<proto::ProposeRequest>) -> Result<Response<proto::ProposeReply>, Status> {
@@ -261,12 +255,6 @@ impl proto::cluster_server::Cluster for ClusterService {
             })),
             Err(ProposeError::Unknown(reason)) => Err(Status::unknown(reason)),
         }
-    }
-
-    async fn relay(&self, request: Request<proto::RelayRequest>) -> Result<Response<proto::RelayReply>, Status> {
-        self.verify(&request)?;
-        let delivered = self.0.relay_requests.pass(request.into_inner()).await;
-        Ok(Response::new(proto::RelayReply { delivered }))
     }
 
     async fn probe(&self, request: Request<proto::ProbeRequest>) -> Result<Response<proto::ProbeReply>, Status> {

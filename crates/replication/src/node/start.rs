@@ -13,7 +13,6 @@ use tokio::sync::watch;
 
 use crate::cluster::calls::Calls;
 use crate::cluster::guard_release::{self, PeerLogIds};
-use crate::cluster::relay::RelayRequests;
 use crate::cluster::{ClusterOptions, Shared, StartError, context};
 use crate::cluster::{addresses, bootstrap, decommission, group_count, leader_balancer, member_cache};
 use crate::model::drain::Drain;
@@ -95,8 +94,6 @@ pub(crate) async fn start(
         drop_received_marks: options.drop_received_marks,
         hooks,
         calls: Calls::default(),
-        node_calls: Calls::default(),
-        relay_requests: RelayRequests::default(),
         drain,
         groups,
         started: Instant::now(),

@@ -1,5 +1,6 @@
 //! The gRPC client for inter-node RPCs, and the probe that needs no identity.
 
+use std::error::Error;
 use std::io;
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use futures_util::TryFutureExt;
 use hyper_util::rt::TokioIo;
 use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Request, Response, Status};
+use tonic::{ConnectError, Request, Response, Status};
 
 use crate::model::identity::NodeFile;
 use crate::transport::codec::{self, proto};
@@ -44,7 +45,22 @@ where
         .http2_keep_alive_interval(Duration::from_secs(2))
         .keep_alive_timeout(Duration::from_secs(5))
         .keep_alive_while_idle(true)
+        // A response that crosses the cancellation of its request counts as an error. By default, 1,024 of them close
+        // the connection with all other requests.
+        .http2_max_local_error_reset_streams(None::<usize>)
         .connect_with_connector_lazy(tower::service_fn(move |_| dial().map_ok(TokioIo::new)))
+}
+
+/// Whether a request failed because its channel could not connect. No part of such a request was sent.
+pub(crate) fn failed_to_connect(status: &Status) -> bool {
+    let mut cause = status.source();
+    while let Some(error) = cause {
+        if error.is::<ConnectError>() {
+            return true;
+        }
+        cause = error.source();
+    }
+    false
 }
 
 /// The client of a channel.

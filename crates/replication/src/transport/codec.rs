@@ -241,6 +241,7 @@ fn endpoint_to_wire(Endpoint { protocol, listener, host, port }: Endpoint) -> pr
         Protocol::Kafka => proto::endpoint::Protocol::Kafka,
         Protocol::Rocketmq => proto::endpoint::Protocol::Rocketmq,
         Protocol::Http => proto::endpoint::Protocol::Http,
+        Protocol::Remoting => proto::endpoint::Protocol::Remoting,
     };
     proto::Endpoint { protocol: protocol.into(), listener, host, port: port.into() }
 }
@@ -251,6 +252,7 @@ fn endpoint_from_wire(endpoint: &proto::Endpoint) -> Option<Endpoint> {
         proto::endpoint::Protocol::Kafka => Protocol::Kafka,
         proto::endpoint::Protocol::Rocketmq => Protocol::Rocketmq,
         proto::endpoint::Protocol::Http => Protocol::Http,
+        proto::endpoint::Protocol::Remoting => Protocol::Remoting,
     };
     let port = endpoint.port.try_into().ok()?;
     Some(Endpoint { protocol, listener: endpoint.listener.clone(), host: endpoint.host.clone(), port })

@@ -20,13 +20,15 @@ use tonic::Request;
 use crate::model::identity::NodeFile;
 use crate::model::type_config::Member;
 use crate::transport::client::{self, Client};
+use crate::transport::codec::proto::call_request::Target;
 use crate::transport::codec::{member_from_wire, proto};
 use crate::transport::connector::Connection;
 use crate::transport::hooks::Hooks;
 use crate::transport::lane::Lane;
 use crate::transport::tls;
 
-/// How long short requests share a connection. A connection to an outdated address is not used for longer.
+/// How long new requests share a connection, which stays open until they have ended. A connection to an outdated address
+/// is not used for longer.
 const REUSE_TIME: Duration = Duration::from_secs(5);
 /// After a failed attempt, the requests that share the connection fail for this long without another attempt.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -42,12 +44,13 @@ type Attempt = BoxFuture<'static, io::Result<Connection>>;
 pub(crate) struct Dialer {
     hooks: Hooks,
     tls: Option<Connector>,
-    /// The control runtime. It drives the shared connections, whose votes a busy caller's runtime must not delay.
+    /// The control runtime. It drives the connections for short requests, whose votes a busy caller's runtime must not delay.
     pub(crate) runtime: Handle,
     /// The addresses of the other nodes in the config.
     pub(crate) configured: Vec<Address>,
     announced: Mutex<BTreeMap<NodeId, Member>>,
-    reusable: Mutex<BTreeMap<Address, Reusable>>,
+    /// The connections for short requests have no target.
+    reusable: Mutex<BTreeMap<(Address, Option<Target>), Reusable>>,
 }
 
 struct Reusable {
@@ -137,13 +140,23 @@ impl Dialer {
     /// also share the attempt to open it: a TLS handshake per waiting request would overload a slow peer.
     pub(crate) fn connect_to(&self, address: Address) -> Client {
         let _runtime = self.runtime.enter();
+        self.reuse(address, None)
+    }
+
+    /// A client for a call to a service of a member. Such calls may be large and numerous, and must not delay votes and
+    /// probes. Each target therefore has its own connection, which the caller's runtime drives.
+    pub(crate) fn connect_for(&self, target: Target, node: NodeId, member: &Member) -> Client {
+        self.reuse(self.address(node, member), Some(target))
+    }
+
+    fn reuse(&self, address: Address, target: Option<Target>) -> Client {
         let mut reusable = self.reusable.lock();
         reusable.retain(|_, known| known.created.elapsed() < REUSE_TIME);
         let open = || Reusable {
             client: client::over(client::channel(with_retry_delay(self.dial(address.clone())))),
             created: Instant::now(),
         };
-        reusable.entry(address.clone()).or_insert_with(open).client.clone()
+        reusable.entry((address.clone(), target)).or_insert_with(open).client.clone()
     }
 
     /// A client with a connection of its own.
@@ -241,6 +254,20 @@ mod tests {
             let silent = silent.into_std().unwrap();
             assert_eq!(std::iter::from_fn(|| silent.accept().ok()).count(), 1);
         }
+    }
+
+    #[tokio::test]
+    async fn calls_do_not_share_the_connection_of_short_requests() {
+        let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let grpc_port = silent.local_addr().unwrap().port();
+        let member = Member { host: "127.0.0.1".to_owned(), grpc_port, ..Member::default() };
+        let dialer = Dialer::new(Hooks::default(), None, Vec::new());
+        let for_calls = || dialer.connect_for(Target::Remoting, NodeId(1), &member);
+        let clients = [dialer.connect(NodeId(1), &member), for_calls(), for_calls()];
+        let probes = clients.map(|client| client::probe(client, Default::default()));
+        assert!(futures_util::future::join_all(probes).await.iter().all(Result::is_err));
+        let silent = silent.into_std().unwrap();
+        assert_eq!(std::iter::from_fn(|| silent.accept().ok()).count(), 2);
     }
 
     /// Starts a server that answers every request as node 1, and returns that member.

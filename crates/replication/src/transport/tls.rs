@@ -13,7 +13,7 @@ use futures_util::StreamExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use crate::transport::connector::{Connection, Incoming};
 
@@ -21,8 +21,6 @@ use crate::transport::connector::{Connection, Incoming};
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Handshakes in progress. A further one replaces the oldest one of the address that has the most.
 const HANDSHAKES_MAX: usize = 256;
-/// Backoff after a failed accept, so that running out of file descriptors does not cause a busy loop.
-const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 /// Time limit of a diagnosis.
 const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(1);
 /// The port's name in the audit log.
@@ -55,7 +53,7 @@ impl NodeTls {
 pub(crate) async fn listen(address: SocketAddr, acceptor: Acceptor) -> io::Result<Incoming> {
     let listener = TcpListener::bind(address).await?;
     let handshakes = Handshakes { listener, acceptor, tasks: JoinSet::new(), pending: VecDeque::new() };
-    let next = |mut handshakes: Handshakes| async move { Some((Ok(handshakes.next().await), handshakes)) };
+    let next = |mut handshakes: Handshakes| async move { Some((handshakes.next().await, handshakes)) };
     Ok(futures_util::stream::unfold(handshakes, next).boxed())
 }
 
@@ -68,23 +66,20 @@ struct Handshakes {
 }
 
 impl Handshakes {
-    async fn next(&mut self) -> Connection {
+    async fn next(&mut self) -> io::Result<Connection> {
         loop {
             tokio::select! {
                 biased;
                 Some(ended) = self.tasks.join_next() => {
                     if let Ok(Some(connection)) = ended {
-                        return connection;
+                        return Ok(connection);
                     }
                 }
                 // A replaced handshake holds its socket until its task has ended.
-                accepted = self.listener.accept(), if self.tasks.len() <= HANDSHAKES_MAX => match accepted {
-                    Ok((tcp, peer)) => self.begin(tcp, peer.ip()),
-                    Err(error) => {
-                        tracing::warn!(%error, "failed to accept an inter-node connection");
-                        sleep(ACCEPT_BACKOFF).await;
-                    }
-                },
+                accepted = self.listener.accept(), if self.tasks.len() <= HANDSHAKES_MAX => {
+                    let (tcp, peer) = accepted?;
+                    self.begin(tcp, peer.ip());
+                }
             }
         }
     }

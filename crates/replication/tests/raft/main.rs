@@ -8,6 +8,7 @@ mod admin;
 mod apply;
 mod balance;
 mod bootstrap;
+mod calls;
 mod cleaner;
 mod common;
 mod configuration;

@@ -5,6 +5,7 @@ use duolog_record::group::GroupId;
 use duolog_types::limits;
 
 use crate::common::error_codes::RequestError;
+use crate::common::names;
 use crate::grpc::request_context::RequestContext;
 use crate::proto::{Code, Resource};
 
@@ -34,22 +35,7 @@ pub(crate) fn consumer(group: Option<&Resource>, context: &RequestContext) -> Re
 
 fn name(resource: Option<&Resource>, what: &str, bytes_max: usize) -> Result<String, String> {
     let name = resource.map(|resource| resource.name.clone()).unwrap_or_default();
-    if name.is_empty() {
-        return Err(format!("the {what} has no name"));
-    }
-    if name.len() > bytes_max {
-        return Err(format!("the name of the {what} has {} bytes: expected at most {bytes_max}", name.len()));
-    }
-    match name.chars().find(|character| !is_legal(*character)) {
-        Some(found) => Err(format!(
-            "the name of the {what} contains {found:?}: expected letters, digits, '%', '|', '_', '-' and '.'"
-        )),
-        None => Ok(name),
-    }
-}
-
-fn is_legal(character: char) -> bool {
-    character.is_ascii_alphanumeric() || matches!(character, '%' | '|' | '_' | '-' | '.')
+    names::check(&name, what, bytes_max).map(|()| name)
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Server;
 
+use crate::common::transaction_checks::Producers;
 use crate::config::RocketmqConfig;
 use crate::grpc::auth::access::admit;
 use crate::grpc::clients::transaction_check;
@@ -33,6 +34,8 @@ const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
 const METADATA_BYTES_MAX: u32 = 16 << 10;
 /// Connections that finished the handshake and wait to be served.
 const BEGUN_MAX: usize = 64;
+/// Pause between two scans for expired clients.
+const EXPIRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// A RocketMQ front end.
 pub struct RocketmqServer<B> {
@@ -51,6 +54,12 @@ impl<B: MessageApi> RocketmqServer<B> {
         self.state.metrics.clone()
     }
 
+    /// Returns the gRPC producers of all nodes, for [`crate::check_transactions`].
+    #[must_use]
+    pub fn producers(&self) -> Arc<dyn Producers> {
+        Arc::new(self.state.clone())
+    }
+
     /// Serves until `shutdown` resolves. It then stops accepting, ends long polls and telemetry, waits up to
     /// [`RocketmqConfig::shutdown_grace_ms`] for other requests, and closes all connections. Call it at most once.
     ///
@@ -61,7 +70,7 @@ impl<B: MessageApi> RocketmqServer<B> {
         let (begun, incoming) = mpsc::channel(BEGUN_MAX);
         let mut tasks = JoinSet::new();
         tasks.spawn(serve_http2(server.clone(), incoming));
-        tasks.spawn(transaction_check::run(server.clone()));
+        tasks.spawn(expire_clients(server.clone()));
         tasks.spawn(transaction_check::relay(server.clone()));
         tasks.spawn(response_budget::run(server.responses.clone(), server.stop.clone()));
         let grace = Duration::from_millis(server.config.shutdown_grace_ms);
@@ -84,6 +93,15 @@ impl ConnectionObserver for RocketmqMetrics {
 
     fn rejected(&self) {
         self.connections_refused.inc();
+    }
+}
+
+/// Removes expired clients until the front end stops.
+async fn expire_clients<B: MessageApi>(server: ServerState<B>) {
+    while !server.stop.is_cancelled() {
+        server.clients.expire();
+        server.metrics.clients.set(server.clients.count() as u64);
+        server.stop.run_until_cancelled(tokio::time::sleep(EXPIRY_PAUSE)).await;
     }
 }
 

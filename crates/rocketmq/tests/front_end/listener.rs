@@ -100,7 +100,7 @@ async fn shutdown_closes_open_connections() {
 #[should_panic(expected = "injected panic")]
 async fn the_panic_of_a_background_task_propagates_out_of_serve() {
     let broker = FakeBroker::new();
-    broker.state.lock().checks_panic = true;
+    broker.state.lock().node_calls_panic = true;
     let server = RocketmqServer::new(broker, RocketmqConfig::default());
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     tokio::time::timeout(LIMIT, server.serve(vec![listener.into()], std::future::pending())).await.expect("serve ends");

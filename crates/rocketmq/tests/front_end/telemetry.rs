@@ -1,16 +1,21 @@
 //! The telemetry stream: settings exchange and transaction checks.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::support::{Client, FakeBroker, start, until};
 use bytes::Bytes;
 use duolog_broker::api::messages::{DeferredHandle, TransactionCheck};
-use duolog_record::Record;
+use duolog_broker::api::properties::PRODUCER_GROUP_HEADER;
+use duolog_record::{Record, RecordHeader};
 use duolog_rocketmq::proto::settings::PubSub;
 use duolog_rocketmq::proto::telemetry_command::Command;
 use duolog_rocketmq::proto::*;
+use duolog_rocketmq::{Producers, check_transactions};
 use duolog_types::{GroupConfig, LogIndex, NodeId, Offset, TimestampMs, TopicId, TopicPartition};
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
@@ -201,6 +206,37 @@ async fn undelivered_check_is_not_counted() {
         node.stop().await;
     }
     assert!(broker.state.lock().checks_sent.is_empty());
+}
+
+/// Producers that receive every check.
+#[derive(Default)]
+struct Recorder(Mutex<Vec<DeferredHandle>>);
+
+impl Producers for Recorder {
+    fn send_checks(&self, checks: Vec<TransactionCheck>) -> BoxFuture<'_, Vec<(DeferredHandle, u32)>> {
+        self.0.lock().extend(checks.iter().map(|check| check.handle));
+        let sent: Vec<_> = checks.iter().map(|check| (check.handle, check.checks)).collect();
+        Box::pin(std::future::ready(sent))
+    }
+}
+
+#[tokio::test]
+async fn check_goes_only_to_the_protocol_of_its_producer() {
+    for has_remoting in [true, false] {
+        let broker = FakeBroker::new().with_topic("tx", "TRANSACTION", &[0]);
+        let (classic, other) = (orphan(&broker, "tx", 3, 0), orphan(&broker, "tx", 4, 0));
+        broker.state.lock().orphans[0].record.headers.push(RecordHeader::text(PRODUCER_GROUP_HEADER, "group"));
+        let (grpc, remoting) = (Arc::new(Recorder::default()), Arc::new(Recorder::default()));
+        let erase = |recorder: &Arc<Recorder>| -> Arc<dyn Producers> { recorder.clone() };
+        let checker = check_transactions(broker.clone(), Some(erase(&grpc)), has_remoting.then(|| erase(&remoting)));
+        let expected = if has_remoting { vec![classic] } else { Vec::new() };
+        tokio::select! {
+            () = checker => unreachable!("the checker never returns"),
+            () = until("the checks are recorded", || broker.state.lock().checks_sent.len() == 1 + expected.len()) => {}
+        }
+        assert_eq!(*grpc.0.lock(), [other]);
+        assert_eq!(*remoting.0.lock(), expected);
+    }
 }
 
 #[tokio::test]

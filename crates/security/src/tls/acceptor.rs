@@ -59,15 +59,16 @@ impl Acceptor {
         Ok(Self { configs, user_certificates, optional_node_certificate })
     }
 
-    /// Creates an HTTP/2 acceptor with a new self-signed certificate, for clients that skip verification.
+    /// Creates an acceptor with a new self-signed certificate, for clients that skip verification. `http2` is as in
+    /// [`AcceptorOptions`].
     ///
     /// # Errors
     /// `host` is not valid in a certificate.
-    pub fn self_signed(host: &str) -> Result<Self, TlsError> {
+    pub fn self_signed(host: &str, http2: bool) -> Result<Self, TlsError> {
         let own = rcgen::generate_simple_self_signed(["localhost".to_owned(), host.to_owned()]).map_err(setup)?;
         let key = PrivateKeyDer::Pkcs8(own.signing_key.serialize_der().into());
         let key = CertifiedKey::from_der(vec![own.cert.der().clone()], key, &provider()).map_err(setup)?;
-        let clients = config(key, WebPkiClientVerifier::no_client_auth(), true)?;
+        let clients = config(key, WebPkiClientVerifier::no_client_auth(), http2)?;
         let configs = Reloading::new(Vec::new(), move || Ok(Configs { clients: clients.clone(), nodes: None }))?;
         Ok(Self { configs, user_certificates: false, optional_node_certificate: false })
     }

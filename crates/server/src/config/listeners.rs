@@ -21,9 +21,14 @@ pub struct Listen {
     #[serde(deserialize_with = "address")]
     pub kafka: SocketAddr,
     /// IP address and port for RocketMQ 5 clients (gRPC), and for their requests that other nodes forward. Without
-    /// `[tls]`, it accepts plaintext, and TLS with a self-signed certificate. If unset, RocketMQ is disabled.
+    /// `[tls]`, it accepts plaintext, and TLS with a self-signed certificate. If unset, RocketMQ 5 clients cannot connect.
     #[serde(default, deserialize_with = "some_address")]
     pub rocketmq: Option<SocketAddr>,
+    /// IP address and first port for RocketMQ's classic clients (the remoting protocol), such as `0.0.0.0:9876`. Clients use
+    /// it as `namesrvAddr`. The listener occupies one consecutive port per broker group: 9876 to 9879 with four. Without
+    /// `[tls]`, it accepts plaintext, and TLS with a self-signed certificate. Set it on all nodes or on none.
+    #[serde(default, deserialize_with = "some_address")]
+    pub remoting: Option<SocketAddr>,
     /// IP address and port for health checks, metrics and the HTTP API.
     #[serde(deserialize_with = "address")]
     pub http: SocketAddr,
@@ -43,17 +48,18 @@ pub struct Listener {
     /// In each `[[listeners]]`: its name, such as `external`. Its clients are given the addresses of the other nodes'
     /// listeners with the same name and protocol, so every node needs one.
     pub name: String,
-    /// In each `[[listeners]]`: `kafka`, `rocketmq` or `http`.
+    /// In each `[[listeners]]`: `kafka`, `rocketmq`, `remoting` or `http`.
     #[schemars(with = "String")]
     pub protocol: Protocol,
-    /// In each `[[listeners]]`: the IP address and port to listen on.
+    /// In each `[[listeners]]`: the IP address and port to listen on. A `remoting` listener occupies one consecutive port
+    /// per broker group, here and at `listeners.advertised`.
     #[serde(deserialize_with = "address")]
     pub address: SocketAddr,
     /// In each `[[listeners]]`: the `HOST:PORT` at which its clients reach this node. If unset, `nodes.host` and the port
     /// of `listeners.address`. A change takes effect when the node restarts.
     #[serde(default)]
     pub advertised: Option<String>,
-    /// In each `[[listeners]]`, for RocketMQ only: whether routes repeat the address that the client connected to. One
+    /// In each `[[listeners]]`, for `rocketmq` only: whether routes repeat the address that the client connected to. One
     /// load balancer address then serves all nodes.
     #[serde(default)]
     pub advertise_client_address: bool,
@@ -134,6 +140,7 @@ impl NodeConfig {
         let defaults = [
             ("kafka", Protocol::Kafka, Some(listen.kafka), own.kafka_port),
             ("rocketmq", Protocol::Rocketmq, listen.rocketmq, own.rocketmq_port),
+            ("remoting", Protocol::Remoting, listen.remoting, own.remoting_port),
             ("http", Protocol::Http, Some(listen.http), http_port),
         ];
         let defaults = defaults.into_iter().filter_map(|(key, protocol, address, port)| {
@@ -151,6 +158,7 @@ impl NodeConfig {
         let ports = [
             (Protocol::Kafka, node.kafka_port),
             (Protocol::Rocketmq, node.rocketmq_port),
+            (Protocol::Remoting, node.remoting_port),
             (Protocol::Http, node.http_port),
         ];
         let known = ports.into_iter().filter(|(_, port)| *port > 0);
@@ -191,11 +199,16 @@ impl NodeConfig {
     }
 
     pub(super) fn check_listeners(&self) -> Result<(), String> {
-        if let Some(address) = self.listen.rocketmq.filter(|_| self.own_node().rocketmq_port == 0) {
-            let id = self.node_id;
-            return Err(format!(
-                "listen.rocketmq = {address}: expected nodes.rocketmq_port of node {id}, so that clients find it"
-            ));
+        let (id, own) = (self.node_id, self.own_node());
+        for (key, address, port) in [
+            ("rocketmq", self.listen.rocketmq, own.rocketmq_port),
+            ("remoting", self.listen.remoting, own.remoting_port),
+        ] {
+            if let Some(address) = address.filter(|_| port == 0) {
+                return Err(format!(
+                    "listen.{key} = {address}: expected nodes.{key}_port of node {id}, so that clients find it"
+                ));
+            }
         }
         for (index, named) in self.listeners.iter().enumerate() {
             self.check_named(index, named).map_err(|problem| format!("listeners[{index}].{problem}"))?;
@@ -243,6 +256,10 @@ impl NodeConfig {
             (
                 is_rocketmq && self.listen.rocketmq.is_none(),
                 "protocol = \"rocketmq\": expected listen.rocketmq as well, to which nodes forward requests",
+            ),
+            (
+                named.advertise_client_address && *protocol == Protocol::Remoting,
+                "advertise_client_address = true: classic clients do not send the address that they used. Set advertised on each node instead",
             ),
             (
                 named.advertise_client_address && !is_rocketmq,

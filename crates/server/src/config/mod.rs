@@ -6,6 +6,7 @@ mod listeners;
 mod load;
 mod own_id;
 mod redact;
+mod remoting;
 mod security;
 mod validate;
 
@@ -82,6 +83,9 @@ pub struct Node {
     /// In each `[[nodes]]`: its port for RocketMQ clients and for requests forwarded by other nodes; 0 if it has none.
     #[serde(default)]
     pub rocketmq_port: u16,
+    /// In each `[[nodes]]`: its first port for RocketMQ's classic clients, as in `listen.remoting`; 0 if it has none.
+    #[serde(default)]
+    pub remoting_port: u16,
     /// In each `[[nodes]]`: its HTTP port; if 0, the port of its `listen.http`. The command line uses it to
     /// find the nodes.
     #[serde(default)]
@@ -187,9 +191,11 @@ pub struct Memory {
     pub log_tail_bytes: usize,
     /// Memory for in-flight Kafka requests across all connections, in bytes.
     pub connection_bytes: usize,
-    /// Memory for in-flight RocketMQ requests across all connections, in bytes. Requests forwarded by other nodes have
-    /// a separate pool of the same size.
+    /// Memory for in-flight RocketMQ gRPC requests across all connections, in bytes. Requests forwarded by other nodes
+    /// have a separate pool of the same size.
     pub rocketmq_request_bytes: usize,
+    /// Memory for in-flight requests of RocketMQ's classic clients across all connections, in bytes.
+    pub remoting_request_bytes: usize,
 }
 
 /// Logging settings.
@@ -285,6 +291,7 @@ impl Default for Memory {
             log_tail_bytes: 48 << 20,
             connection_bytes: 32 << 20,
             rocketmq_request_bytes: 64 << 20,
+            remoting_request_bytes: 64 << 20,
         }
     }
 }
@@ -313,6 +320,7 @@ grpc_port = 7070
         let config = load::parse(GOOD, &[]).unwrap().config;
         assert_eq!(config.broker_groups, 4);
         assert_eq!((config.listen.rocketmq, config.nodes[0].rocketmq_port), (None, 0));
+        assert_eq!((config.listen.remoting, config.nodes[0].remoting_port), (None, 0));
         assert_eq!(config.log.segment_size_bytes, 256 << 20);
     }
 }

@@ -34,6 +34,7 @@ impl NodeConfig {
         }
         self.tls.check()?;
         self.check_listeners()?;
+        self.check_remoting_ports()?;
         self.auth.check()?;
         self.raft.check()?;
         self.broker.check()?;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use duolog_admin_api::ErrorCode;
+use duolog_replication::{CallError, CallService};
 use duolog_types::{BrokerGroupId, NodeId};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
@@ -52,20 +53,21 @@ impl NodeHandles {
         let timeout = call.timeout();
         let reply = async {
             if node == self.node_id {
-                return Some(call.serve(self.clone()).await);
+                return Ok(call.serve(self.clone()).await);
             }
             let mut request = format!("{}\n", C::NAME).into_bytes();
             serde_json::to_writer(&mut request, &call).expect("a call is plain data");
-            let reply = self.broker.replication().call_node(node, request.into()).await?;
-            Some(serde_json::from_slice(&reply).unwrap_or_else(|_| Err(other_version(node))))
+            let reply = self.broker.replication().call_node(node, CallService::Admin, request.into()).await;
+            reply.map(|reply| serde_json::from_slice(&reply).unwrap_or_else(|_| Err(other_version(node))))
         };
-        tokio::time::timeout(timeout, reply).await.ok().flatten().unwrap_or_else(|| {
-            Err(if C::CHANGES {
-                ApiError::new(ErrorCode::TimedOut, format!("node {node} did not respond, so the outcome is unknown"))
-            } else {
-                ApiError::unavailable(format!("node {node} did not respond"))
-            })
-        })
+        match tokio::time::timeout(timeout, reply).await {
+            Ok(Ok(reply)) => reply,
+            Ok(Err(CallError::NoResponse)) | Err(_) if C::CHANGES => Err(ApiError::new(
+                ErrorCode::TimedOut,
+                format!("node {node} did not respond, so the outcome is unknown"),
+            )),
+            Ok(Err(_)) | Err(_) => Err(ApiError::unavailable(format!("node {node} did not respond"))),
+        }
     }
 
     /// Calls all members at the same time, including this node.
@@ -139,7 +141,8 @@ impl Servers {
 
     /// Serves each call in a task of its own, as long as the runtime lives.
     pub(super) fn start(self, node: &NodeHandles) {
-        let (servers, node, mut calls) = (Arc::new(self), node.clone(), node.broker.replication().node_calls());
+        let (servers, node) = (Arc::new(self), node.clone());
+        let mut calls = node.broker.replication().node_calls(CallService::Admin);
         tokio::spawn(async move {
             while let Some(duolog_replication::Call { payload, mut reply, .. }) = calls.recv().await {
                 let (servers, node) = (servers.clone(), node.clone());

@@ -23,6 +23,7 @@ use axum::http::request;
 use duolog_admin_api::ErrorCode;
 use duolog_broker::Broker;
 use duolog_frontend::listener::Port;
+use duolog_rocketmq::RemotingConsumers;
 use duolog_security::login::Authenticator;
 use duolog_security::secrets::SecretsKey;
 use duolog_types::NodeId;
@@ -54,6 +55,8 @@ pub fn openapi() -> &'static str {
 #[derive(Clone)]
 struct NodeHandles {
     broker: Broker,
+    /// `None` without a remoting listener.
+    remoting: Option<RemotingConsumers>,
     config: Arc<NodeConfig>,
     registry: Arc<Registry>,
     node_id: NodeId,
@@ -77,12 +80,14 @@ impl HttpState {
         &self,
         config: &NodeConfig,
         broker: Broker,
+        remoting: Option<RemotingConsumers>,
         registry: Arc<Registry>,
         authenticator: Arc<Authenticator>,
         is_accepting: Arc<AtomicBool>,
     ) {
         let node = NodeHandles {
             broker,
+            remoting,
             config: Arc::new(config.clone()),
             registry,
             node_id: NodeId(config.node_id),

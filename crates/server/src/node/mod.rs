@@ -19,7 +19,9 @@ use duolog_broker::{BootstrapUser, Broker, Settings};
 use duolog_commit_log::LogOptions;
 use duolog_kafka::{KafkaConfig, KafkaServer};
 use duolog_replication::{CleanerOptions, ClusterOptions, NodeAddress, NodeTls, RaftTimes, ScrubOptions, StartError};
-use duolog_rocketmq::{AccessConfig, RocketmqConfig, RocketmqServer};
+use duolog_rocketmq::{
+    AccessConfig, RemotingConfig, RemotingServer, RocketmqConfig, RocketmqServer, check_transactions,
+};
 use duolog_security::scram;
 use duolog_security::tls::Connector;
 use duolog_types::{NodeId, Protocol, User, UserType};
@@ -38,6 +40,13 @@ use crate::node::signals::ShutdownSignals;
 /// Without a quorum the ports open after this timeout, and clients get an error.
 const METADATA_LOAD_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The ports that open when the metadata is loaded.
+struct ClientPorts {
+    kafka: BoundPorts,
+    rocketmq: BoundPorts,
+    remoting: BoundPorts,
+}
+
 /// Runs the node until a shutdown signal or a fatal error.
 pub fn run(loaded: Loaded) -> anyhow::Result<()> {
     let Loaded { config, environment, warnings } = loaded;
@@ -54,18 +63,20 @@ pub fn run(loaded: Loaded) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().thread_name("client").build()?;
     let bind = |protocol| BoundPorts::bind(&config, protocol);
     let (kafka, rocketmq, http) = (bind(Protocol::Kafka)?, bind(Protocol::Rocketmq)?, bind(Protocol::Http)?);
+    let remoting = bind(Protocol::Remoting)?;
     let options = cluster_options(&config)?;
     let tls = options.tls.as_ref().map(|tls| tls.connector.clone());
     let stage = http::HttpState::default();
     let listener = runtime.block_on(async { http.listen() })?;
-    let limits = ConnectionLimits::of_this_process();
+    let rocketmq_protocols = usize::from(!rocketmq.is_empty()) + usize::from(!remoting.is_empty());
+    let limits = ConnectionLimits::of_this_process(rocketmq_protocols);
     let listen = || runtime.block_on(async { ShutdownSignals::listen() });
     let (signals, early_exit) = (listen()?, runtime.spawn(listen()?.exit_during_recovery()));
     let http = runtime.spawn(http::serve(listener, limits.http, stage.clone()));
     let broker = Broker::start(settings(&config), options, runtime.handle()).map_err(start_error)?;
     early_exit.abort();
-    let result =
-        runtime.block_on(serve(&config, limits, broker.clone(), signals, (kafka, rocketmq, tls), (&stage, http)));
+    let ports = ClientPorts { kafka, rocketmq, remoting };
+    let result = runtime.block_on(serve(&config, limits, broker.clone(), signals, (ports, tls), (&stage, http)));
     let result = match result {
         Ok(()) => broker.stop().context("failed to shut down cleanly").inspect(|()| tracing::info!("stopped cleanly")),
         // The node can no longer keep its guarantees: exit immediately, without flushing.
@@ -92,7 +103,7 @@ async fn serve(
     limits: ConnectionLimits,
     broker: Broker,
     mut signals: ShutdownSignals,
-    (kafka_ports, rocketmq_ports, tls): (BoundPorts, BoundPorts, Option<Connector>),
+    (ports, tls): (ClientPorts, Option<Connector>),
     (stage, mut http): (&http::HttpState, JoinHandle<()>),
 ) -> anyhow::Result<()> {
     let (stop, stopped) = watch::channel(false);
@@ -106,7 +117,9 @@ async fn serve(
     };
     let kafka = KafkaServer::new(broker.clone(), kafka_config);
     let rocketmq =
-        (!rocketmq_ports.is_empty()).then(|| RocketmqServer::new(broker.clone(), rocketmq_config(config, limits, tls)));
+        (!ports.rocketmq.is_empty()).then(|| RocketmqServer::new(broker.clone(), rocketmq_config(config, limits, tls)));
+    let remoting =
+        (!ports.remoting.is_empty()).then(|| RemotingServer::new(broker.clone(), remoting_config(config, limits)));
     let is_accepting = Arc::new(AtomicBool::new(false));
     let mut registry = Registry::default();
     allocator::register_metric(&mut registry);
@@ -115,7 +128,17 @@ async fn serve(
     if let Some(rocketmq) = &rocketmq {
         rocketmq.metrics().register(&mut registry);
     }
-    stage.open(config, broker.clone(), Arc::new(registry), authenticator, is_accepting.clone());
+    if let Some(remoting) = &remoting {
+        remoting.metrics().register(&mut registry);
+    }
+    stage.open(
+        config,
+        broker.clone(),
+        remoting.as_ref().map(RemotingServer::consumers),
+        Arc::new(registry),
+        authenticator,
+        is_accepting.clone(),
+    );
     let shutdown = || {
         let mut stopped = stopped.clone();
         async move {
@@ -124,26 +147,43 @@ async fn serve(
         }
     };
     let mut serving = JoinSet::new();
-    let (kafka_shutdown, rocketmq_shutdown, stops) = (shutdown(), shutdown(), shutdown());
+    let [kafka_shutdown, rocketmq_shutdown, remoting_shutdown, checks_shutdown, stops] =
+        std::array::from_fn(|_| shutdown());
     let known = broker.clone();
     serving.spawn(async move {
         tokio::select! {
             () = known.wait_until_loaded(METADATA_LOAD_TIMEOUT) => {}
             () = stops => {}
         }
-        drop(known);
-        let (kafka_ports, rocketmq_ports) = (kafka_ports.listen()?, rocketmq_ports.listen()?);
+        let (kafka_ports, rocketmq_ports, remoting_ports) =
+            (ports.kafka.listen()?, ports.rocketmq.listen()?, ports.remoting.listen()?);
         is_accepting.store(true, Ordering::Relaxed);
+        let grpc_producers = rocketmq.as_ref().map(|server| server.producers());
+        let remoting_producers = remoting.as_ref().map(|server| server.producers());
+        let check = async move {
+            if grpc_producers.is_some() || remoting_producers.is_some() {
+                tokio::select! {
+                    () = check_transactions(known, grpc_producers, remoting_producers) => {}
+                    () = checks_shutdown => {}
+                }
+            }
+        };
         let serve_rocketmq = async {
             if let Some(server) = rocketmq {
                 server.serve(rocketmq_ports, rocketmq_shutdown).await;
             }
         };
-        tokio::join!(kafka.serve(kafka_ports, kafka_shutdown), serve_rocketmq);
+        let serve_remoting = async {
+            if let Some(server) = remoting {
+                server.serve(remoting_ports, remoting_shutdown).await;
+            }
+        };
+        tokio::join!(kafka.serve(kafka_ports, kafka_shutdown), serve_rocketmq, serve_remoting, check);
         anyhow::Ok(())
     });
     let rocketmq_listen = config.listen.rocketmq.map(|address| address.to_string());
-    tracing::info!(node_id = config.node_id, kafka = %config.listen.kafka, rocketmq = rocketmq_listen, http = %config.listen.http, grpc = %config.listen.grpc, "node started");
+    let remoting_listen = config.listen.remoting.map(|address| address.to_string());
+    tracing::info!(node_id = config.node_id, kafka = %config.listen.kafka, rocketmq = rocketmq_listen, remoting = remoting_listen, http = %config.listen.http, grpc = %config.listen.grpc, "node started");
     let mut fatal = broker.fatal();
     let outcome = tokio::select! {
         signal = signals.next() => Ok(signal),
@@ -185,6 +225,14 @@ fn rocketmq_config(config: &NodeConfig, limits: ConnectionLimits, tls: Option<Co
         },
         request_budget_bytes: config.memory.rocketmq_request_bytes,
         ..RocketmqConfig::default()
+    }
+}
+
+fn remoting_config(config: &NodeConfig, limits: ConnectionLimits) -> RemotingConfig {
+    RemotingConfig {
+        cluster_name: config.remoting_cluster_name(),
+        connections_max: limits.rocketmq,
+        request_budget_bytes: config.memory.remoting_request_bytes,
     }
 }
 

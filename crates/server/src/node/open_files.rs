@@ -21,16 +21,18 @@ pub fn raise_limit() {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ConnectionLimits {
     pub kafka: usize,
+    /// For each of RocketMQ's protocols: gRPC and remoting.
     pub rocketmq: usize,
     pub http: usize,
 }
 
 impl ConnectionLimits {
-    /// Splits the open file limit: half for Kafka, a quarter for RocketMQ and an eighth for HTTP.
-    pub fn of_this_process() -> Self {
+    /// Splits the open file limit: half for Kafka, a quarter for RocketMQ and an eighth for HTTP. The enabled
+    /// `rocketmq_protocols` get equal parts of the quarter.
+    pub fn of_this_process(rocketmq_protocols: usize) -> Self {
         let limits = std::fs::read_to_string("/proc/self/limits").unwrap_or_default();
         let files = files_max(&limits);
-        let connections = files.map_or(Self::of(usize::MAX), Self::of);
+        let connections = Self::of(files.unwrap_or(usize::MAX), rocketmq_protocols);
         let Self { kafka: kafka_connections_max, rocketmq: rocketmq_connections_max, .. } = connections;
         match files {
             Some(open_files_max @ ..FILES_MIN) => tracing::warn!(
@@ -49,10 +51,10 @@ impl ConnectionLimits {
         connections
     }
 
-    fn of(files: usize) -> Self {
+    fn of(files: usize, rocketmq_protocols: usize) -> Self {
         Self {
             kafka: (files / 2).clamp(1, KAFKA_CONNECTIONS_MAX),
-            rocketmq: (files / 4).clamp(1, ROCKETMQ_CONNECTIONS_MAX),
+            rocketmq: (files / 4 / rocketmq_protocols.max(1)).clamp(1, ROCKETMQ_CONNECTIONS_MAX),
             http: (files / 8).clamp(1, HTTP_CONNECTIONS_MAX),
         }
     }
@@ -73,8 +75,16 @@ mod tests {
         let limits =
             "Max processes  1  1  processes\nMax open files            1024                 524288     files\n";
         assert_eq!(files_max(limits), Some(1_024));
-        assert_eq!(ConnectionLimits::of(1_024), ConnectionLimits { kafka: 512, rocketmq: 256, http: 128 });
+        assert_eq!(ConnectionLimits::of(1_024, 1), ConnectionLimits { kafka: 512, rocketmq: 256, http: 128 });
         assert_eq!(files_max("Max open files  unlimited unlimited files"), None);
-        assert_eq!(ConnectionLimits::of(usize::MAX), ConnectionLimits { kafka: 10_000, rocketmq: 10_000, http: 256 });
+        assert_eq!(
+            ConnectionLimits::of(usize::MAX, 2),
+            ConnectionLimits { kafka: 10_000, rocketmq: 10_000, http: 256 }
+        );
+    }
+
+    #[test]
+    fn rocketmq_protocols_share_a_quarter() {
+        assert_eq!([0, 1, 2].map(|protocols| ConnectionLimits::of(1_024, protocols).rocketmq), [256, 256, 128]);
     }
 }

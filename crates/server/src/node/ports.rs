@@ -1,12 +1,13 @@
 //! The sockets and TLS settings of the client listeners.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use anyhow::Context;
 use duolog_frontend::config::{ListenerConfig, TlsMode};
 use duolog_frontend::listener::Port;
 use duolog_security::tls::{Acceptor, AcceptorOptions, TlsError};
-use duolog_types::Protocol;
+use duolog_types::{BrokerGroupId, Protocol};
 use tokio::net::TcpSocket;
 
 use crate::config::{Authentication, Invalid, NodeConfig, ResolvedListener};
@@ -21,11 +22,14 @@ pub struct BoundPorts(Vec<(TcpSocket, ListenerConfig)>);
 impl BoundPorts {
     pub fn bind(config: &NodeConfig, protocol: Protocol) -> anyhow::Result<Self> {
         let listeners = config.client_listeners().into_iter().filter(|listener| listener.endpoint.protocol == protocol);
-        let bound = listeners.map(|listener| {
+        let mut bound = Vec::new();
+        for listener in listeners {
             let settings = listener_config(config, &listener).map_err(|error| Invalid(error.into()))?;
-            Ok((bind(&listener)?, settings))
-        });
-        bound.collect::<anyhow::Result<_>>().map(Self)
+            for (broker_group, address) in config.socket_addresses(&listener) {
+                bound.push((bind(&listener, address)?, ListenerConfig { broker_group, ..settings.clone() }));
+            }
+        }
+        Ok(Self(bound))
     }
 
     pub fn is_empty(&self) -> bool {
@@ -45,11 +49,12 @@ impl BoundPorts {
     }
 }
 
-fn bind(ResolvedListener { key, address, .. }: &ResolvedListener) -> anyhow::Result<TcpSocket> {
+fn bind(ResolvedListener { key, endpoint, .. }: &ResolvedListener, address: SocketAddr) -> anyhow::Result<TcpSocket> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.set_reuseaddr(true)?;
-    socket.bind(*address).with_context(|| {
-        format!("cannot listen on {address} ({key} in node.toml): check that the port is free and the address is local")
+    socket.bind(address).with_context(|| {
+        let note = if endpoint.protocol == Protocol::Remoting { ", with one port per broker group" } else { "" };
+        format!("cannot listen on {address} ({key} in node.toml{note}): check that the port is free and the address is local")
     })?;
     // Otherwise another process could bind the address before `listen`.
     socket.set_reuseaddr(false)?;
@@ -59,6 +64,7 @@ fn bind(ResolvedListener { key, address, .. }: &ResolvedListener) -> anyhow::Res
 /// Loads a listener's TLS files.
 pub fn listener_config(config: &NodeConfig, listener: &ResolvedListener) -> Result<ListenerConfig, TlsError> {
     let is_rocketmq = listener.endpoint.protocol == Protocol::Rocketmq;
+    let is_remoting = listener.endpoint.protocol == Protocol::Remoting;
     // An operator's node certificate works on the HTTP port when the users cannot be loaded.
     let is_http = listener.endpoint.protocol == Protocol::Http;
     let options = AcceptorOptions {
@@ -70,8 +76,11 @@ pub fn listener_config(config: &NodeConfig, listener: &ResolvedListener) -> Resu
     };
     let tls = match config.tls.files().filter(|_| listener.tls) {
         Some(files) => TlsMode::Required(Acceptor::new(&files, options)?),
-        // RocketMQ's Java and Go clients use TLS by default, and do not verify the certificate.
-        None if is_rocketmq => TlsMode::Optional(Acceptor::self_signed(&listener.endpoint.host)?),
+        // RocketMQ's Java and Go clients use TLS by default, and do not verify the certificate. Its classic clients
+        // expect a broker to accept both TLS and plaintext.
+        None if is_rocketmq || is_remoting => {
+            TlsMode::Optional(Acceptor::self_signed(&listener.endpoint.host, is_rocketmq)?)
+        }
         None => TlsMode::Off,
     };
     Ok(ListenerConfig {
@@ -80,5 +89,6 @@ pub fn listener_config(config: &NodeConfig, listener: &ResolvedListener) -> Resu
         requires_credentials: listener.authentication != Authentication::None,
         proxy_protocol: listener.proxy_protocol,
         advertise_client_address: listener.advertise_client_address,
+        broker_group: BrokerGroupId::SYSTEM,
     })
 }

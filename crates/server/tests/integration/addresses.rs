@@ -1,5 +1,6 @@
-//! Members that return with other addresses.
+//! The addresses of members, and members that return with other addresses.
 
+use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
 use crate::common::{Cluster, Layout, wait_for};
@@ -8,15 +9,21 @@ const LIMIT: Duration = Duration::from_secs(60);
 const TOPIC: &str = "moved";
 const LAYOUT: Layout = Layout { nodes: 3, broker_groups: 2, tables: "" };
 
-/// Waits until every node reports the current ports, in Kafka's metadata and in every broker group.
+/// Waits until every node reports the current ports, in Kafka's metadata, in the HTTP API and in every broker group.
 fn wait_for_current_ports(cluster: &mut Cluster) {
     cluster.wait_ready();
     let kafka: Vec<i32> = (0..3).map(|id| cluster.node(id).ports.kafka.into()).collect();
     let grpc: Vec<String> = (0..3).map(|id| cluster.node(id).grpc_address()).collect();
+    let remoting: Vec<String> = (0..3).map(|id| cluster.node(id).remoting_address(0)).collect();
     for node in (0..3).map(|id| cluster.node(id)) {
         wait_for("the metadata has the new ports", LIMIT, || {
             let metadata = node.client().metadata(TOPIC);
             metadata.is_ok_and(|metadata| metadata.brokers.iter().map(|broker| &broker.port).eq(&kafka))
+        });
+        wait_for("the HTTP API has the new name server addresses", LIMIT, || {
+            let Some((200, body)) = node.get("/api/v1/cluster") else { return false };
+            let view: duolog_admin_api::Cluster = serde_json::from_str(&body).expect(&body);
+            view.nodes.iter().filter_map(|node| node.remoting_address.as_ref()).eq(&remoting)
         });
         wait_for("every membership has the new ports", LIMIT, || {
             let Some(status) = node.cluster_status() else { return false };
@@ -41,4 +48,22 @@ fn members_return_with_other_ports() {
     wait_for_current_ports(&mut cluster);
     assert_eq!(cluster.produce(TOPIC, "third").error_code, 0);
     assert_eq!(cluster.fetch_all(TOPIC), ["first", "second", "third"]);
+}
+
+#[test]
+fn remoting_listener_needs_the_port_of_every_broker_group() {
+    let mut cluster = Cluster::down(Layout { nodes: 1, broker_groups: 3, tables: "" });
+    let node = cluster.node_mut(0);
+    let last = node.remoting_address(2);
+    let taken = TcpListener::bind(&last).expect("a free port");
+    node.start();
+    assert!(!node.wait_for_end().success());
+    let output = node.output();
+    assert!(output.contains(&format!("cannot listen on {last} (listen.remoting")), "{output}");
+
+    drop(taken);
+    node.start();
+    cluster.wait_ready();
+    let is_open = |broker_group| TcpStream::connect(cluster.node(0).remoting_address(broker_group)).is_ok();
+    assert_eq!([0, 1, 2, 3].map(is_open), [true, true, true, false]);
 }

@@ -120,7 +120,7 @@ fn follower_serves_topics_records_and_groups() {
     for path in ["GET /topics", "GET /groups", "GET /topics/t/records"] {
         assert_ne!(http.ok(path, "")["warnings"], json!([]), "{path}");
     }
-    // The outcome is unknown (504) until the node has noticed that the leader is unreachable.
+    // The outcome is unknown (504) until the node has noticed that its connection to the leader is gone.
     wait_for("a definite refusal", LIMIT, || http.send("POST /topics/t/records/raw", "lost").0 == 503);
 }
 

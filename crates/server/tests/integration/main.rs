@@ -30,4 +30,5 @@ mod monitoring;
 mod node_certificates;
 mod operators;
 mod profiles;
+mod remoting;
 mod transaction_checks;

@@ -3,8 +3,8 @@
 use duolog_record::group::GroupId;
 use duolog_types::{BrokerGroupId, GroupConfig, ProducerId, TimestampMs, TopicConfig, TopicId, limits};
 
-use super::access;
 use super::context::Context;
+use super::{access, partition_numbers};
 use crate::command::{CatalogCommand, ClusterNode, Response};
 use crate::event::StateEvent;
 use crate::rows::{
@@ -118,9 +118,13 @@ fn create_topic(
         Ok(config) => config,
         Err(error) => return Ok(Response::Invalid(error.to_string())),
     };
+    let numbers = match partition_numbers::allocate(context, partitions.len())? {
+        Ok(numbers) => numbers,
+        Err(reason) => return Ok(Response::Invalid(reason)),
+    };
     let version = bump_version(context)?;
     context.put(TableId::Catalog, keys::catalog_name(&name), &NameRow(id));
-    let topic = CatalogTopic { name, partitions, config, created, version };
+    let topic = CatalogTopic { name, partitions, numbers, config, created, version };
     context.put(TableId::Catalog, keys::catalog_topic(id), &topic);
     Ok(Response::TopicCreated { id, version })
 }
@@ -219,8 +223,12 @@ fn add_partitions(
     if let Err(reason) = check_topic(&topic.name, &partitions, &cluster.data_groups) {
         return Ok(Response::Invalid(reason));
     }
+    let numbers = match partition_numbers::allocate(context, added.len())? {
+        Ok(numbers) => [topic.numbers.as_slice(), numbers.as_slice()].concat(),
+        Err(reason) => return Ok(Response::Invalid(reason)),
+    };
     let version = bump_version(context)?;
-    context.put(TableId::Catalog, keys::catalog_topic(id), &CatalogTopic { partitions, version, ..topic });
+    context.put(TableId::Catalog, keys::catalog_topic(id), &CatalogTopic { partitions, numbers, version, ..topic });
     Ok(Response::TopicChanged { version })
 }
 

@@ -14,6 +14,8 @@ mod consumer_groups;
 mod context;
 mod deferred;
 mod groups;
+mod locks;
+mod partition_numbers;
 mod partitions;
 mod pop;
 mod producers;
@@ -169,6 +171,7 @@ fn apply_entry(
             Command::Deferred(command) => deferred::apply(context, command),
             Command::Transactions(command) => transactions::apply(context, command),
             Command::Rewrite(rewrite) => compaction::apply(context, entry, &rewrite),
+            Command::Locks(changes) => locks::apply(context, changes),
         },
         EntryKind::RunBarrier => {
             let barrier = RunBarrier::decode(&entry.body).map_err(bad)?;

@@ -67,6 +67,7 @@ fn delete_topic(context: &mut Context<'_>, topic: TopicId, catalog_version: u64)
         TableId::Producers,
         TableId::Pop,
         TableId::Compaction,
+        TableId::QueueLocks,
     ] {
         context.tables.delete_range(table, topic.0.to_vec(), keys::topic_end(topic));
     }

@@ -7,6 +7,7 @@ mod catalog;
 mod compaction;
 mod deferred;
 mod groups;
+mod locks;
 mod partitions;
 mod pop;
 mod transactions;
@@ -19,6 +20,7 @@ pub use catalog::{CatalogCommand, ClusterNode};
 pub use compaction::{Rewrite, RewriteItem};
 pub use deferred::{CheckBack, DeferredCommand};
 pub use groups::{GroupCommand, OffsetTruncation, Progress};
+pub use locks::LockChange;
 pub use partitions::PartitionCommand;
 pub use pop::PopUpdate;
 pub use transactions::{TransactionAction, TransactionCommand, TransactionResult, TransactionUpdate};
@@ -43,6 +45,8 @@ pub enum Command {
     Transactions(TransactionCommand),
     /// To the data group that hosts the partition.
     Rewrite(Rewrite),
+    /// To the data group that hosts the partitions, in order.
+    Locks(Vec<LockChange>),
 }
 versioned!(Command = 1);
 

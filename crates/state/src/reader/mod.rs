@@ -9,6 +9,7 @@ mod deferred;
 mod epochs;
 mod groups;
 mod live;
+mod locks;
 mod partitions;
 mod pop;
 mod producers;
@@ -25,6 +26,7 @@ pub(crate) use epochs::last_epoch;
 pub use epochs::{CurrentEpoch, EpochEnd, epoch_end_offset, epoch_of, leader_epochs};
 pub use groups::{committed_offset, committed_offsets, group, groups, groups_with_offsets, has_offsets, stored_group};
 pub use live::{StoredBatch, live_batches};
+pub use locks::{queue_lock, queue_locks};
 pub use partitions::{
     Batch, PartitionState, compaction, find_batch, hosted_topic, hosted_topics, last_batch, log_end, log_start,
     oversize_end, partition_row, partition_size_bytes, partition_state, scan_batches, tail,

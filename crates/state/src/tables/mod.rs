@@ -44,11 +44,13 @@ pub enum TableId {
     ConsumerGroups = 14,
     /// The progress of compaction per partition, and the batches that it rewrote.
     Compaction = 15,
+    /// The owners of the queue locks of orderly consumers.
+    QueueLocks = 16,
 }
 
 impl TableId {
     /// All tables, in the order of the state hash.
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 17] = [
         Self::Meta,
         Self::Catalog,
         Self::Topics,
@@ -65,6 +67,7 @@ impl TableId {
         Self::Transactions,
         Self::ConsumerGroups,
         Self::Compaction,
+        Self::QueueLocks,
     ];
 
     /// The name on disk. Never change one.
@@ -87,6 +90,7 @@ impl TableId {
             Self::Transactions => "transactions",
             Self::ConsumerGroups => "consumer_groups",
             Self::Compaction => "compaction",
+            Self::QueueLocks => "queue_locks",
         }
     }
 }

@@ -6,6 +6,7 @@ mod cluster_configs;
 mod expiry;
 mod live;
 mod overlay;
+mod queues;
 mod retention;
 mod transaction_pause;
 mod transactions;

@@ -4,10 +4,12 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 use super::acl::{Acl, AclOperation, AclResourceType};
 
 /// The identity of a connection or request.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Principal {
     /// A client of a listener without authentication. ACLs call it `User:ANONYMOUS`.
     Anonymous,
@@ -34,7 +36,7 @@ impl Principal {
 }
 
 /// A principal at an address. Cloning is cheap.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Session {
     /// The identity.
     pub principal: Principal,

@@ -95,6 +95,11 @@ impl Duolog {
         nodes.join(";")
     }
 
+    /// The `namesrvAddr` for RocketMQ's classic clients.
+    pub fn name_servers(&self) -> String {
+        node_config::name_servers(self.node_count)
+    }
+
     pub fn create_topic(&self, name: &str, partitions: u32, durability: Durability, configs: &[&str]) -> Result<()> {
         let (partitions, durability) = (partitions.to_string(), durability.name().replace('-', "/"));
         let fixed = ["create", name, "--partitions", &partitions, "--durability", &durability];

@@ -8,14 +8,14 @@ use super::sources::Source;
 const ORDER: [(&str, &str); 5] = [
     (
         "broker",
-        "error memory_pool prometheus activity quota api config clock replica metadata controller partition group transaction deferred pop node",
+        "error memory_pool prometheus activity quota api config clock replica metadata controller partition group transaction deferred pop locks node",
     ),
     ("replication", "util model transport storage raft cluster admin node testing"),
     (
         "kafka",
         "config protocol metrics fetch_sessions throttle request_context response_budget server_state response_limits authorization handler api server",
     ),
-    ("rocketmq", "proto config metrics common grpc"),
+    ("rocketmq", "proto config metrics common grpc remoting"),
     ("server", "config diagnostics http node commands"),
 ];
 

@@ -3,7 +3,7 @@
 //! ```text
 //! types ← record ← {state, commit-log}     state ← {coordinator, state-store}
 //! {commit-log, state-store} ← replication  {coordinator, replication} ← broker ← {kafka, rocketmq} ← server
-//! types ← admin-api                        kafka ← fuzz
+//! types ← admin-api                        {kafka, rocketmq} ← fuzz
 //! {record, replication, admin-api} ← cli ← server      console ← server
 //! frontend ← {kafka, rocketmq}             rocketmq ← chaos
 //! types ← security ← {replication, frontend}
@@ -36,7 +36,7 @@ const BELOW: [(&str, &[&str]); 21] = [
     ("sim", &["server", "chaos"]),
     ("chaos", &["rocketmq"]),
     ("chaos-preload", &[]),
-    ("fuzz", &["kafka"]),
+    ("fuzz", &["kafka", "rocketmq"]),
     ("xtask", &[]),
 ];
 

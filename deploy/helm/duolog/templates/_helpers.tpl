@@ -35,10 +35,27 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- required "set external.host to the name at which clients outside Kubernetes reach the nodes" .Values.external.host -}}
 {{- end }}
 
-{{/* The external listeners, by protocol. */}}
+{{/* The ports of a remoting listener, one per broker group: each name with its distance from the first port. */}}
+{{- define "duolog.remotingPorts" -}}
+remoting: 0
+{{- range $group := untilStep 1 (dig "broker_groups" 4 .Values.config | int) 1 }}
+remoting-{{ $group }}: {{ $group }}
+{{- end }}
+{{- end }}
+
+{{/* The external ports, by name. A listener's first port has the name of its protocol. A pod's node port is node + step × ordinal. */}}
 {{- define "duolog.externalPorts" -}}
-kafka: {container: 19092, service: 9092}
-rocketmq: {container: 18081, service: 8081}
+{{- $external := .Values.external -}}
+kafka: {container: 19092, service: 9092, node: {{ $external.nodePorts.kafka }}, step: 1}
+rocketmq: {container: 18081, service: 8081, node: {{ $external.nodePorts.rocketmq }}, step: 1}
+{{- if $external.remoting }}
+{{- range $name, $group := include "duolog.remotingPorts" . | fromYaml }}
+{{- if and $external.enabled (eq $external.type "NodePort") (ge (int $group) 10) }}
+{{- fail "external.remoting: node ports have room for 10 broker groups; use external.type LoadBalancer" }}
+{{- end }}
+{{ $name }}: {container: {{ add 19876 $group }}, service: {{ add 9876 $group }}, node: {{ add $external.nodePorts.remoting $group }}, step: 10}
+{{- end }}
+{{- end }}
 {{- end }}
 
 {{/* The names and addresses for which the node certificate must be valid, one per line. */}}

@@ -18,6 +18,7 @@ data:
   DUOLOG_NODES_{{ $ordinal }}_HOST: {{ include "duolog.name" $ }}-{{ $ordinal }}.{{ include "duolog.domain" $ }}
   DUOLOG_NODES_{{ $ordinal }}_KAFKA_PORT: "9092"
   DUOLOG_NODES_{{ $ordinal }}_ROCKETMQ_PORT: "8081"
+  DUOLOG_NODES_{{ $ordinal }}_REMOTING_PORT: "9876"
   DUOLOG_NODES_{{ $ordinal }}_HTTP_PORT: "8090"
   DUOLOG_NODES_{{ $ordinal }}_GRPC_PORT: "7070"
   {{- end }}

@@ -16,6 +16,9 @@ spec:
   ports:
     - { name: kafka, port: 9092, targetPort: kafka }
     - { name: rocketmq, port: 8081, targetPort: rocketmq }
+    {{- range $port, $group := include "duolog.remotingPorts" . | fromYaml }}
+    - { name: {{ $port }}, port: {{ add 9876 $group }}, targetPort: {{ $port }} }
+    {{- end }}
     - { name: https, port: 8090, targetPort: https }
     - { name: nodes, port: 7070, targetPort: nodes }
 ---
@@ -31,6 +34,8 @@ spec:
   ports:
     - { name: kafka, port: 9092, targetPort: kafka }
     - { name: rocketmq, port: 8081, targetPort: rocketmq }
+    # The name server. Its routes lead to the pods.
+    - { name: remoting, port: 9876, targetPort: remoting }
     - { name: https, port: 8090, targetPort: https }
 {{- if .Values.external.enabled }}
 {{- $external := .Values.external }}
@@ -62,12 +67,12 @@ spec:
     {{- include "duolog.selector" $ | nindent 4 }}
     statefulset.kubernetes.io/pod-name: {{ $pod }}
   ports:
-    {{- range $protocol, $port := include "duolog.externalPorts" $ | fromYaml }}
-    - name: {{ $protocol }}
+    {{- range $portName, $port := include "duolog.externalPorts" $ | fromYaml }}
+    - name: {{ $portName }}
       port: {{ $port.service }}
-      targetPort: {{ $protocol }}-ext
+      targetPort: {{ $portName }}-ext
       {{- if eq $external.type "NodePort" }}
-      nodePort: {{ add (get $external.nodePorts $protocol) $ordinal }}
+      nodePort: {{ add $port.node (mul $port.step $ordinal) }}
       {{- end }}
     {{- end }}
 {{- end }}

@@ -10,13 +10,14 @@
   "auth.authorization_enabled" true
   "auth.init_user" .Values.auth.adminUser
 -}}
-{{- range $index, $protocol := keys $externalPorts | sortAlpha }}
+{{- range $index, $protocol := keys (pick $externalPorts "kafka" "remoting" "rocketmq") | sortAlpha }}
   {{- $port := get $externalPorts $protocol }}
   {{- $host := include "duolog.externalHost" $ }}
   {{- $advertised := printf "$(POD_NAME).%s:%v" $host $port.service }}
   {{- if eq $.Values.external.type "NodePort" }}
-    {{- /* Kubernetes cannot add, so the ordinal becomes the last digit. */}}
-    {{- $advertised = printf "%s:%d$(POD_INDEX)" $host (div (get $.Values.external.nodePorts $protocol) 10) }}
+    {{- /* Kubernetes cannot add, so the ordinal becomes a digit: the last one, or the one before the broker group's. */}}
+    {{- $digits := ternary "$(POD_INDEX)0" "$(POD_INDEX)" (eq $protocol "remoting") }}
+    {{- $advertised = printf "%s:%d%s" $host (div $port.node (mul $port.step 10)) $digits }}
   {{- end }}
   {{- $address := printf "0.0.0.0:%v" $port.container }}
   {{- range $key, $value := dict "name" "external" "protocol" $protocol "address" $address "advertised" $advertised }}
@@ -121,10 +122,13 @@ spec:
           ports:
             - { name: kafka, containerPort: 9092 }
             - { name: rocketmq, containerPort: 8081 }
+            {{- range $port, $group := include "duolog.remotingPorts" . | fromYaml }}
+            - { name: {{ $port }}, containerPort: {{ add 9876 $group }} }
+            {{- end }}
             - { name: https, containerPort: 8090 }
             - { name: nodes, containerPort: 7070 }
-            {{- range $protocol, $port := $externalPorts }}
-            - { name: {{ $protocol }}-ext, containerPort: {{ $port.container }} }
+            {{- range $portName, $port := $externalPorts }}
+            - { name: {{ $portName }}-ext, containerPort: {{ $port.container }} }
             {{- end }}
           {{- if .Values.maintenance }}
           command: [sleep, infinity]

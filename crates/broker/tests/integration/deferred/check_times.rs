@@ -26,7 +26,15 @@ fn committed_message_carries_transaction_check_count() {
     count(overtaken, 0);
     let matching = |condition: &str| {
         let filter = Filter::Sql(format!("{CHECK_TIMES} {condition}"));
-        let pull = Pull { topic: topic(), partition: 0, offset: Offset(0), count_max: 16, filter, wait_ms_max: 0 };
+        let pull = Pull {
+            topic: topic(),
+            partition: 0,
+            offset: Offset(0),
+            count_max: 16,
+            bytes_max: usize::MAX,
+            filter,
+            wait_ms_max: 0,
+        };
         let records = node.runtime.block_on(node.broker.pull(pull)).unwrap().records;
         records.iter().map(|record| record.offset.0).collect::<Vec<_>>()
     };

@@ -5,6 +5,7 @@ mod dead_letters;
 mod filters;
 mod in_flight;
 pub mod node;
+mod search;
 mod start;
 mod traces;
 mod unreadable;

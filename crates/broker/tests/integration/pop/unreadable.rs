@@ -52,7 +52,15 @@ fn pull_skips_undecompressable_batch() {
     node.send("a", None, &[]);
     node.produce_to_first_partition(unreadable());
     let pull = |offset| {
-        let pull = Pull { topic: topic(), partition: 0, offset, count_max: 16, filter: Filter::All, wait_ms_max: 0 };
+        let pull = Pull {
+            topic: topic(),
+            partition: 0,
+            offset,
+            count_max: 16,
+            bytes_max: usize::MAX,
+            filter: Filter::All,
+            wait_ms_max: 0,
+        };
         node.runtime.block_on(node.broker.pull(pull)).unwrap()
     };
     let first = pull(Offset(0));

@@ -1,7 +1,7 @@
 import { useMemo } from "preact/hooks";
 import { api, call, groupPath, type Maybe } from "../api/client";
 import { type History, intervalFor, record, useLive, useReloadingState } from "../api/live";
-import type { GroupDetails, GroupOffset, Member } from "../api/schema";
+import type { GroupDetails, GroupOffset, Member, RemotingMember } from "../api/schema";
 import { Chart } from "../ui/Chart";
 import { ConfigTable } from "../ui/Configs";
 import { DialogButton, FormDialog } from "../ui/dialog";
@@ -20,6 +20,9 @@ const SPAN_MIN_MS = 30_000;
 
 /** Kafka writes an address with a leading slash. */
 const host = (member: Member) => member.host.replace(/^\//, "");
+
+const clientKind = ({ language, version, broadcasting }: RemotingMember) =>
+  `${language} ${version}, ${broadcasting ? "broadcasting" : "clustering"}`;
 
 type Details = GroupDetails & { lags: History<Maybe<number>> };
 
@@ -81,13 +84,13 @@ export function GroupPage({ id, tab = "offsets" }: { id: string; tab?: string })
               <Card>
                 <Table
                   label="Members"
-                  columns={MEMBER_COLUMNS}
+                  columns={memberColumns(members)}
                   rows={members}
                   rowKey={(member) => member.member_id}
                   empty={
                     <Empty
                       icon="groups"
-                      title={group.members == null ? "RocketMQ consumers are not tracked" : "No consumer is connected"}
+                      title={group.members == null ? "gRPC consumers are not tracked" : "No consumer is connected"}
                     />
                   }
                 />
@@ -164,31 +167,51 @@ const offsetColumns = (members: Member[]): Column<GroupOffset>[] => [
   { title: "Lag", kind: "number", cell: (row) => (row.committed == null ? NONE : known(row.lag, count)) },
 ];
 
-const MEMBER_COLUMNS: Column<Member>[] = [
+/** Consumers of the remoting protocol divide the partitions themselves, so only their subscriptions are known. */
+const memberColumns = (members: Member[]): Column<Member>[] => [
+  ...CLIENT_COLUMNS,
+  ...(members.some((member) => !member.remoting) ? [ASSIGNMENT_COLUMN] : []),
+  ...(members.some((member) => member.remoting) ? [SUBSCRIPTION_COLUMN] : []),
+];
+
+const CLIENT_COLUMNS: Column<Member>[] = [
   {
     title: "Client",
     sort: (member) => member.client_id,
     cell: (member) => (
       <>
         {member.client_id}
-        <small class="mono">{member.instance_id ?? member.member_id}</small>
+        {member.remoting ? (
+          <small>{clientKind(member.remoting)}</small>
+        ) : (
+          <small class="mono">{member.instance_id ?? member.member_id}</small>
+        )}
       </>
     ),
   },
   { title: "Host", sort: (member) => member.host, cell: host },
-  {
-    title: "Assigned partitions",
-    kind: "wrap",
-    cell({ assignment }) {
-      const topics = Object.entries(assignment).map(([topic, partitions]) => (
-        <div>
-          <a href={href(["topics", topic])}>{topic}</a> {ranges(partitions)}
-        </div>
-      ));
-      return topics.length > 0 ? topics : NONE;
-    },
-  },
 ];
+
+const ASSIGNMENT_COLUMN: Column<Member> = {
+  title: "Assigned partitions",
+  kind: "wrap",
+  cell: (member) => byTopic(member.assignment, (partitions) => ranges(partitions)),
+};
+
+const SUBSCRIPTION_COLUMN: Column<Member> = {
+  title: "Subscriptions",
+  kind: "wrap",
+  cell: (member) => byTopic<string>(member.remoting?.subscriptions ?? {}, (filter) => filter),
+};
+
+function byTopic<T>(values: Record<string, T>, text: (value: T) => string) {
+  const topics = Object.entries(values).map(([topic, value]) => (
+    <div>
+      <a href={href(["topics", topic])}>{topic}</a> {text(value)}
+    </div>
+  ));
+  return topics.length > 0 ? topics : NONE;
+}
 
 function DeleteGroup({ id }: { id: string }) {
   async function submit() {
@@ -200,7 +223,7 @@ function DeleteGroup({ id }: { id: string }) {
     <FormDialog title={`Delete ${id}?`} action="Delete group" isDestructive onSubmit={submit}>
       <p>
         This deletes the group's committed offsets. Its Kafka consumers then start where <code>auto.offset.reset</code>{" "}
-        says. RocketMQ consumers keep their position.
+        says. RocketMQ's gRPC and pop consumers keep their position.
       </p>
     </FormDialog>
   );

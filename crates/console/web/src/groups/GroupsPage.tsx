@@ -12,10 +12,11 @@ export const PROTOCOLS: Record<GroupProtocol, string> = {
   classic: "Kafka classic",
   consumer: "Kafka KIP-848",
   rocketmq: "RocketMQ",
+  remoting: "RocketMQ remoting",
   none: "Offsets only",
 };
 
-/** No coordinator tracks RocketMQ consumers, so their group has neither a state nor a number of members. */
+/** No coordinator tracks RocketMQ's gRPC consumers, so their group has neither a state nor a number of members. */
 const NOT_TRACKED = <span class="muted">not tracked</span>;
 
 export const memberCount = (group: Group) =>

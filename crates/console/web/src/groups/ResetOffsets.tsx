@@ -68,7 +68,7 @@ export function ResetOffsets({ group }: { group: Group }) {
       onSubmit={submit}
       onInput={(event) => (event.target as Element).closest(".field") && setPreview(undefined)}
     >
-      {group.protocol !== "rocketmq" && Boolean(group.members) && (
+      {group.protocol !== "rocketmq" && group.protocol !== "remoting" && Boolean(group.members) && (
         <Notice tone="warn">
           The group has {plural(group.members!, "member")}. Stop the consumers first, because their commits would
           overwrite the new offsets.

@@ -38,7 +38,12 @@ export function ReplicaMap({ cluster }: { cluster: Cluster }) {
 function NodeHeading({ node }: { node: Node }) {
   const { disk } = node;
   const diskTone = disk && ({ writable: "neutral", nearly_full: "warn", full: "bad" } as const)[disk.state];
-  const addresses = { Kafka: node.kafka_address, RocketMQ: node.rocketmq_address, HTTP: node.http_address };
+  const addresses = {
+    Kafka: node.kafka_address,
+    RocketMQ: node.rocketmq_address,
+    "RocketMQ name server": node.remoting_address,
+    HTTP: node.http_address,
+  };
   const tooltip = Object.entries(addresses).flatMap(([name, address]) => (address ? `${name} ${address}` : []));
   return (
     <th scope="col" class={node.reachable ? undefined : "down"}>

@@ -17,7 +17,7 @@ use duolog_broker::api::properties::{
     STORE_HOST_HEADER, TRACE_CONTEXT, TRACE_HEADER, TRANSACTION_ID, message_group, property_of,
 };
 use duolog_record::Record;
-use duolog_types::{TimestampMs, TopicPartition};
+use duolog_types::{Offset, TimestampMs, TopicPartition};
 
 use crate::common::digest;
 use crate::common::time::to_timestamp;
@@ -51,7 +51,7 @@ pub(crate) fn to_message(record: &Record, place: RecordLocation<'_>) -> Message 
     let mut system = SystemProperties {
         tag: parsed.text(TAG_HEADER),
         keys,
-        message_id: parsed.text(MESSAGE_ID_HEADER).unwrap_or_else(|| derived_id(place.partition, record)),
+        message_id: parsed.text(MESSAGE_ID_HEADER).unwrap_or_else(|| derived_id(place.partition, record.offset)),
         body_digest: Some(digest::of(&body)),
         born_timestamp: Some(to_timestamp(parsed.time(BORN_TIME_HEADER).unwrap_or(record.timestamp))),
         born_host: parsed.text(BORN_HOST_HEADER).unwrap_or_default(),
@@ -130,7 +130,7 @@ fn text_of(bytes: &[u8]) -> Option<String> {
 }
 
 /// Derives an id for a record without one: "01", like client ids, plus 32 hex digits.
-fn derived_id(partition: TopicPartition, record: &Record) -> String {
-    let pieces = [&partition.topic.0[..], &partition.partition.to_be_bytes(), &record.offset.0.to_be_bytes()];
+pub(crate) fn derived_id(partition: TopicPartition, offset: Offset) -> String {
+    let pieces = [&partition.topic.0[..], &partition.partition.to_be_bytes(), &offset.0.to_be_bytes()];
     format!("01{}", digest::md5_hex(&pieces))
 }

@@ -13,13 +13,10 @@ use duolog_record::BatchBuilder;
 use duolog_types::TimestampMs;
 
 use crate::common::error_codes::RequestError;
+use crate::common::sending::record_timestamp;
 use crate::common::time::from_timestamp;
 use crate::common::validator::Kind;
 use crate::proto::{Code, Encoding, Message, SystemProperties};
-
-/// Maximum client clock skew. Beyond it the record gets the node's time, because retention would immediately delete
-/// records with old timestamps.
-const BORN_SKEW_MS_MAX: u64 = 60_000;
 
 /// Enough for the reserved headers of most messages and a few properties.
 const HEADERS_EXPECTED: usize = 12;
@@ -41,11 +38,10 @@ pub(crate) fn to_batch(message: &Message, kind: Kind, stamp: Stamp<'_>) -> Resul
     let nothing = SystemProperties::default();
     let system = message.system_properties.as_ref().unwrap_or(&nothing);
     let born = system.born_timestamp.as_ref().map_or(stamp.now, from_timestamp);
-    let is_trusted = born.0.abs_diff(stamp.now.0) <= BORN_SKEW_MS_MAX;
-    let timestamp = if is_trusted { born } else { stamp.now };
+    let timestamp = record_timestamp(born, stamp.now);
     let key = system.message_group.as_ref().or(system.keys.first());
     let mut headers = headers_of(system, kind, stamp);
-    if stamp.is_log_append_time || !is_trusted {
+    if stamp.is_log_append_time || timestamp != born {
         headers.push((BORN_TIME_HEADER.into(), born.0.to_string().into()));
     }
     headers.extend(message.user_properties.iter().map(|(name, value)| (header_of(name), Cow::from(value))));

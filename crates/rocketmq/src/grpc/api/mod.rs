@@ -19,10 +19,8 @@ pub(crate) mod telemetry;
 pub(crate) mod update_offset;
 
 use crate::common::error_codes::RequestError;
+use crate::common::pop::INVISIBLE_MS_MAX;
 use crate::proto::Code;
-
-/// Maximum invisible duration: twelve hours, as in RocketMQ.
-const INVISIBLE_MS_MAX: u64 = 12 * 3_600 * 1_000;
 
 /// Error for the lite topic RPCs.
 pub(crate) fn not_implemented(call: &str) -> RequestError {

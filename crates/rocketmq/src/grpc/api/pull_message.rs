@@ -17,7 +17,7 @@ use crate::grpc::clients::settings::{POLL_MS, RECEIVE_BATCH_MAX};
 use crate::grpc::limits::quotas;
 use crate::grpc::names;
 use crate::grpc::request_context::RequestContext;
-use crate::grpc::routing::route::{Backoff, Leader, leader_of};
+use crate::grpc::routing::route::{Leader, leader_of, retries};
 use crate::grpc::server_state::ServerState;
 use crate::proto::pull_message_response::Content;
 use crate::proto::{Code, PullMessageRequest};
@@ -37,7 +37,7 @@ pub(crate) async fn handle<B: MessageApi>(
     let wait = request.long_polling_timeout.as_ref().and_then(from_duration).unwrap_or(POLL_MS).min(2 * POLL_MS);
     let wait = Duration::from_millis(wait);
     let until = context.deadline(wait);
-    let mut backoff = Backoff::new(&context, context.deadline(wait + server.retry()));
+    let mut backoff = retries(&context, context.deadline(wait + server.retry()));
     loop {
         let left = until.saturating_duration_since(Instant::now());
         let result = match leader_of(&server, &context, queue.partition) {
@@ -68,6 +68,7 @@ async fn here<B: MessageApi>(
         partition: queue.id,
         offset: Offset(request.offset),
         count_max: u32::try_from(request.batch_size).unwrap_or(0).clamp(1, RECEIVE_BATCH_MAX),
+        bytes_max: usize::MAX,
         filter: filter_of(request.filter_expression.as_ref())?,
         wait_ms_max: u64::try_from(wait.as_millis()).unwrap_or(POLL_MS),
     };

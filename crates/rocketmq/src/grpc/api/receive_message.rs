@@ -16,13 +16,15 @@ use super::query_assignment::ANY_QUEUE;
 use super::query_route::node_named;
 use crate::common::convert::{RecordLocation, to_message};
 use crate::common::error_codes::RequestError;
+use crate::common::filter::tag_filter;
+use crate::common::pop::ATTEMPT_ID_BYTES_MAX;
 use crate::common::receipt_handle;
 use crate::common::time::{from_duration, to_duration};
 use crate::grpc::clients::settings::{self, POLL_MS, RECEIVE_BATCH_MAX};
 use crate::grpc::limits::quotas;
 use crate::grpc::names;
 use crate::grpc::request_context::RequestContext;
-use crate::grpc::routing::route::{Backoff, Leader, node_of};
+use crate::grpc::routing::route::{Leader, node_of, retries};
 use crate::grpc::server_state::ServerState;
 use crate::proto::{Code, FilterExpression, FilterType, Message, ReceiveMessageRequest, Resource, Status};
 
@@ -37,9 +39,6 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// Go's simple consumer sends no long-poll timeout, only a deadline three seconds later. The poll ends this long before
 /// the deadline, or after half of the time if that is later, to allow for a slow response.
 const RESPONSE_MARGIN: Duration = Duration::from_millis(1_500);
-
-/// Maximum length of an attempt id, which the leader caches. Clients send UUIDs.
-const ATTEMPT_ID_BYTES_MAX: usize = 128;
 
 /// Status of an empty response.
 pub(crate) fn nothing() -> Status {
@@ -89,7 +88,7 @@ pub(crate) async fn handle<B: MessageApi>(
     let first = topic.partitions.first().and_then(|partition| partition.leader);
     let is_spread = topic.partitions.iter().any(|partition| partition.leader != first);
     let polls_others = is_spread && !context.is_forwarded && server.clients.is_simple_consumer(&context.client_id);
-    let mut backoff = Backoff::new(&context, context.deadline(wait + server.retry()));
+    let mut backoff = retries(&context, context.deadline(wait + server.retry()));
     loop {
         let begun = Instant::now();
         let left = until.saturating_duration_since(begun);
@@ -210,20 +209,13 @@ fn attempt_id(request: &ReceiveMessageRequest) -> Result<Option<String>, Request
     Ok(id.cloned())
 }
 
-/// As `FilterAPI` of RocketMQ 5.5.0: `*` means all only when it is the whole expression.
 pub(super) fn filter_of(expression: Option<&FilterExpression>) -> Result<Filter, RequestError> {
     let Some(expression) = expression else { return Ok(Filter::All) };
     let text = expression.expression.as_str();
     match expression.r#type() {
         FilterType::Sql => Ok(Filter::Sql(text.to_owned())),
-        FilterType::Tag | FilterType::Unspecified if text.is_empty() || text == "*" => Ok(Filter::All),
-        FilterType::Tag | FilterType::Unspecified if text.split("||").all(str::is_empty) => Err(RequestError::new(
-            Code::IllegalFilterExpression,
-            "the tag expression has no tag: expected \"a||b\" or \"*\"",
-        )),
         FilterType::Tag | FilterType::Unspecified => {
-            let tags = text.split("||").map(|tag| tag.trim_matches(|c| c <= ' ')).filter(|tag| !tag.is_empty());
-            Ok(Filter::Tags(tags.map(str::to_owned).collect()))
+            tag_filter(text).map_err(|why| RequestError::new(Code::IllegalFilterExpression, why))
         }
     }
 }

@@ -3,17 +3,18 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use duolog_broker::api::TopicRef;
 use duolog_broker::api::messages::{Delivery, MessageApi, SendMessage, Sent};
 use duolog_broker::api::properties::CHECK_IMMUNITY;
-use duolog_broker::api::{AckLease, Produced, TopicRef};
 use duolog_types::limits::DELAY_MS_MAX;
-use duolog_types::{NodeId, Offset, TimestampMs, TimestampType, TopicPartition, partition_of_message_group};
+use duolog_types::{NodeId, TimestampMs, TimestampType, TopicPartition, partition_of_message_group};
 use tokio::time::Instant;
 
 use crate::common::convert::{Stamp, to_batch};
 use crate::common::error_codes::{RequestError, ok, overall};
 use crate::common::normalize::normalize;
 use crate::common::receipt_handle;
+use crate::common::sending::{confirm_lease, on_commit};
 use crate::common::time::{from_duration, from_timestamp, now};
 use crate::common::validator::{self, Kind};
 use crate::grpc::limits::quotas;
@@ -22,9 +23,6 @@ use crate::grpc::request_context::RequestContext;
 use crate::grpc::routing::route::scatter;
 use crate::grpc::server_state::ServerState;
 use crate::proto::{Code, Message, SendMessageRequest, SendMessageResponse, SendResultEntry, Status, SystemProperties};
-
-/// Default delay before a half message's first transaction check.
-const CHECK_AFTER_MS: u64 = 10_000;
 
 /// A validated message.
 #[derive(Clone)]
@@ -166,9 +164,7 @@ fn delivery_of(
         }
         (Kind::Transaction, _) => {
             let requested = system.orphaned_transaction_recovery_duration.as_ref().and_then(from_duration);
-            let requested = requested.or_else(|| Some(immunity?.parse::<u64>().ok()?.saturating_mul(1_000)));
-            let after_ms = i64::try_from(requested.filter(|ms| *ms > 0).unwrap_or(CHECK_AFTER_MS)).unwrap_or(i64::MAX);
-            Delivery::OnCommit { check_at: TimestampMs(now.0.saturating_add(after_ms)) }
+            on_commit(requested, immunity, now)
         }
         _ => Delivery::Now,
     };
@@ -238,9 +234,7 @@ fn confirm<B: MessageApi>(
         Stored::Here(sent) => sent,
         Stored::There(entry) => return Ok(entry),
     };
-    if let Some(lease) = sent.lease {
-        confirm_lease(server, sent.offset, lease)?;
-    }
+    confirm_lease(&server.broker, &sent)?;
     let handle = sent.handle.map(|handle| receipt_handle::write_hidden(&handle, message_id)).unwrap_or_default();
     let (transaction_id, recall_handle) = match kind {
         Kind::Transaction => (handle, String::new()),
@@ -253,21 +247,6 @@ fn confirm<B: MessageApi>(
         offset: sent.offset.map_or(0, |offset| offset.0),
         recall_handle,
     })
-}
-
-fn confirm_lease<B: MessageApi>(
-    server: &ServerState<B>,
-    offset: Option<Offset>,
-    lease: AckLease,
-) -> Result<(), RequestError> {
-    let produced = Produced {
-        base_offset: offset.unwrap_or_default(),
-        log_append_time: None,
-        log_start_offset: Offset::default(),
-        lease: Some(lease),
-    };
-    server.broker.confirm(produced)?;
-    Ok(())
 }
 
 #[cfg(test)]

@@ -14,15 +14,12 @@ use tonic::codegen::http::HeaderMap;
 use tonic::metadata::MetadataMap;
 
 use crate::common::error_codes::RequestError;
-use crate::common::signature::{DATE_TIME, Signature, SignedAt};
+use crate::common::signature::{DATE_TIME, NO_SECRET, Signature, SignedAt};
 use crate::common::time::now;
 use crate::grpc::handshake::Peer;
 use crate::grpc::request_context::RequestContext;
 use crate::grpc::server_state::ServerState;
 use crate::proto::Code;
-
-/// Dummy secret for unknown users, so that rejecting them takes the same time.
-const NO_SECRET: &str = "no user has this secret: it has blanks";
 
 /// A request that ran longer is checked again, because users and permissions may have changed.
 const WAITED_MIN: Duration = Duration::from_secs(1);

@@ -1,4 +1,4 @@
-//! Background tasks for transaction checks and client expiry.
+//! Transaction checks for gRPC producers.
 //!
 //! A check goes to a local producer if there is one. Otherwise another node relays it to one of its producers. A check
 //! contains the message, so only producers that currently may publish to the topic receive it.
@@ -9,14 +9,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use duolog_broker::api::TopicRef;
-use duolog_broker::api::messages::{MessageApi, RelayRequest, TransactionCheck};
+use duolog_broker::api::messages::{Call, CallService, DeferredHandle, MessageApi, TransactionCheck};
 use duolog_broker::api::properties::CHECK_TIMES;
 use duolog_types::{MessageType, NodeId};
+use futures_util::future::{BoxFuture, join_all};
 use prost::Message as _;
-use tokio::time::sleep;
+use tokio::time::timeout;
 
 use crate::common::convert::{RecordLocation, to_message};
 use crate::common::receipt_handle;
+use crate::common::transaction_checks::Producers;
 use crate::grpc::auth::access::{authorize, verify_signature};
 use crate::grpc::auth::permissions;
 use crate::grpc::request_context::RequestContext;
@@ -24,81 +26,69 @@ use crate::grpc::server_state::ServerState;
 use crate::proto::telemetry_command::Command;
 use crate::proto::{RecoverOrphanedTransactionCommand, Resource, TelemetryCommand};
 
-/// Pause between two scans for due checks, while there are half messages.
-const CHECK_PAUSE: Duration = Duration::from_millis(500);
-/// Pause between two scans for expired clients.
-const EXPIRY_PAUSE: Duration = Duration::from_secs(5);
+/// How long another node may take to accept a connection and respond.
+const RELAY_TIMEOUT: Duration = Duration::from_secs(1);
+/// The response of a node that has a producer. The response of any other node is empty.
+const REACHED: &[u8] = &[1];
 
-/// Runs until the front end stops.
-pub(crate) async fn run<B: MessageApi>(server: ServerState<B>) {
-    let check = async {
-        loop {
-            server.broker.wait_for_half_messages().await;
-            send_due_checks(&server).await;
-            sleep(CHECK_PAUSE).await;
-        }
-    };
-    let expire = async {
-        loop {
-            server.clients.expire();
-            server.metrics.clients.set(server.clients.count() as u64);
-            sleep(EXPIRY_PAUSE).await;
-        }
-    };
-    tokio::select! {
-        () = check => {}
-        () = expire => {}
-        () = server.stop.cancelled() => {}
+/// A request to another node, for one of its producers of a topic.
+#[derive(prost::Message)]
+struct RelayRequest {
+    #[prost(string, tag = "1")]
+    topic: String,
+    /// `None` only queries whether such a producer is connected.
+    #[prost(message, optional, tag = "2")]
+    command: Option<TelemetryCommand>,
+}
+
+impl<B: MessageApi> Producers for ServerState<B> {
+    fn send_checks(&self, checks: Vec<TransactionCheck>) -> BoxFuture<'_, Vec<(DeferredHandle, u32)>> {
+        Box::pin(send_all(self, checks))
     }
 }
 
 /// Relays other nodes' transaction checks to local producers until the front end stops.
 pub(crate) async fn relay<B: MessageApi>(server: ServerState<B>) {
-    let mut relay_requests = server.broker.relay_requests();
-    loop {
-        let request = tokio::select! {
-            request = relay_requests.recv() => request,
-            () = server.stop.cancelled() => None,
-        };
-        let Some(RelayRequest { topic, payload, delivered }) = request else { return };
-        let was_delivered = match TelemetryCommand::decode(payload.clone()) {
-            Ok(_) if payload.is_empty() => {
+    let mut calls = server.broker.node_calls(CallService::RocketmqGrpc);
+    while let Some(Some(Call { payload, reply, .. })) = server.stop.run_until_cancelled(calls.recv()).await {
+        let is_reached = match RelayRequest::decode(payload) {
+            Ok(RelayRequest { topic, command: None }) => {
                 server.clients.has_producer(&topic, |context| is_authorized(&server, context, &topic))
             }
-            Ok(command) => check_locally(&server, &topic, server.next_turn().into(), &command),
+            Ok(RelayRequest { topic, command: Some(command) }) => {
+                check_locally(&server, &topic, server.next_turn().into(), &command)
+            }
             // Sent by a node with another version.
             Err(_) => false,
         };
         // The other node may have timed out.
-        let _ = delivered.send(was_delivered);
+        let _ = reply.send(if is_reached { Bytes::from_static(REACHED) } else { Bytes::new() });
     }
 }
 
-async fn send_due_checks<B: MessageApi>(server: &ServerState<B>) {
+async fn send_all<B: MessageApi>(server: &ServerState<B>, checks: Vec<TransactionCheck>) -> Vec<(DeferredHandle, u32)> {
     let mut elsewhere: BTreeMap<String, Vec<NodeId>> = BTreeMap::new();
-    let mut requested = Vec::new();
-    for orphan in server.broker.due_checks().await {
+    let mut sent = Vec::new();
+    for orphan in checks {
         let command = check_command(server, &orphan);
         // Rotate per message. With a shared counter, a message could reach the same producer every time.
         let turn = orphan.handle.index.0 + u64::from(orphan.checks);
         if check_locally(server, &orphan.topic, turn, &command) {
-            requested.push((orphan.handle, orphan.checks));
+            sent.push((orphan.handle, orphan.checks));
             continue;
         }
         let nodes = match elsewhere.entry(orphan.topic.clone()) {
             Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(new) => new.insert(server.broker.nodes_with_publishers(&orphan.topic).await),
+            Entry::Vacant(new) => new.insert(nodes_with_producers(server, &orphan.topic).await),
         };
-        if check_remotely(server, nodes, &orphan.topic, turn, command.encode_to_vec().into()).await {
-            requested.push((orphan.handle, orphan.checks));
+        if check_remotely(server, nodes, turn, relay_payload(&orphan.topic, Some(command))).await {
+            sent.push((orphan.handle, orphan.checks));
         } else {
             tracing::debug!(topic = orphan.topic, checks = orphan.checks, "no producer for transaction check");
         }
     }
-    if !requested.is_empty() {
-        server.metrics.checks.inc_by(requested.len() as u64);
-        server.broker.record_checks(requested).await;
-    }
+    server.metrics.checks.inc_by(sent.len() as u64);
+    sent
 }
 
 /// Whether a producer may see the topic's half messages. Its permissions may have been revoked since it registered.
@@ -113,21 +103,34 @@ fn check_locally<B: MessageApi>(server: &ServerState<B>, topic: &str, turn: u64,
     server.clients.send_to_producer(topic, turn, command, may)
 }
 
+/// Returns the other reachable nodes to which a producer of the topic is connected.
+async fn nodes_with_producers<B: MessageApi>(server: &ServerState<B>, topic: &str) -> Vec<NodeId> {
+    let mut others: Vec<NodeId> = server.broker.cluster().nodes.iter().map(|node| node.id).collect();
+    others.retain(|node| *node != server.broker.node_id() && server.broker.is_reachable(*node));
+    let queries: Vec<_> = others.iter().map(|node| relay_to(server, *node, relay_payload(topic, None))).collect();
+    let found = join_all(queries).await;
+    others.into_iter().zip(found).filter_map(|(node, has_producer)| has_producer.then_some(node)).collect()
+}
+
 /// Sends a check through another node, rotating with `turn`.
-async fn check_remotely<B: MessageApi>(
-    server: &ServerState<B>,
-    nodes: &[NodeId],
-    topic: &str,
-    turn: u64,
-    payload: Bytes,
-) -> bool {
+async fn check_remotely<B: MessageApi>(server: &ServerState<B>, nodes: &[NodeId], turn: u64, payload: Bytes) -> bool {
     let first = (turn as usize).checked_rem(nodes.len()).unwrap_or(0);
     for node in nodes[first..].iter().chain(&nodes[..first]) {
-        if server.broker.relay_to(*node, topic, payload.clone()).await {
+        if relay_to(server, *node, payload.clone()).await {
             return true;
         }
     }
     false
+}
+
+fn relay_payload(topic: &str, command: Option<TelemetryCommand>) -> Bytes {
+    RelayRequest { topic: topic.to_owned(), command }.encode_to_vec().into()
+}
+
+/// Sends a [`RelayRequest`] to another node. Returns whether that node has a producer for it.
+async fn relay_to<B: MessageApi>(server: &ServerState<B>, node: NodeId, payload: Bytes) -> bool {
+    let response = timeout(RELAY_TIMEOUT, server.broker.call_node(node, CallService::RocketmqGrpc, payload)).await;
+    matches!(response, Ok(Ok(bytes)) if bytes == REACHED)
 }
 
 fn check_command<B: MessageApi>(server: &ServerState<B>, orphan: &TransactionCheck) -> TelemetryCommand {

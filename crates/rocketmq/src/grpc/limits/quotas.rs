@@ -8,9 +8,10 @@ use std::time::Duration;
 use duolog_broker::Quota;
 use duolog_broker::api::messages::MessageApi;
 use duolog_types::QuotaKind;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::sleep;
 
 use crate::common::error_codes::RequestError;
+use crate::common::quotas::{reserve_send, wait_until_within};
 use crate::grpc::request_context::RequestContext;
 use crate::grpc::server_state::ServerState;
 use crate::proto::Code;
@@ -42,14 +43,9 @@ pub(crate) async fn admit_send<B: MessageApi>(
     request: &impl prost::Message,
 ) -> Result<(), RequestError> {
     let Some(quota) = quota(server, context, QuotaKind::Produce) else { return Ok(()) };
-    let limiter = server.broker.quota_limiter();
-    let reserved = limiter.reserve(quota, request.encoded_len(), wait_max(context, SEND_WAIT_MAX));
-    let (Ok(wait) | Err(wait)) = reserved;
-    limiter.count_throttle(quota, wait);
-    if reserved.is_err() {
-        let reason = format!("the quota producer_byte_rate is exceeded: send again in {} ms", wait.as_millis());
-        return Err(RequestError::new(Code::TooManyRequests, reason));
-    }
+    let (limiter, bytes) = (server.broker.quota_limiter(), request.encoded_len());
+    let wait = reserve_send(limiter, quota, bytes, wait_max(context, SEND_WAIT_MAX))
+        .map_err(|reason| RequestError::new(Code::TooManyRequests, reason))?;
     if !wait.is_zero() {
         sleep(wait).await;
     }
@@ -59,19 +55,7 @@ pub(crate) async fn admit_send<B: MessageApi>(
 /// Waits until the consumer is within its quota. Returns `false` if the poll must end without messages instead.
 pub(crate) async fn admit_poll<B: MessageApi>(server: &ServerState<B>, context: &RequestContext) -> bool {
     let Some(quota) = quota(server, context, QuotaKind::Consume) else { return true };
-    let (limiter, began) = (server.broker.quota_limiter(), Instant::now());
-    let until = began + wait_max(context, POLL_WAIT_MAX);
-    let mut throttle = limiter.throttle(quota);
-    if throttle.is_zero() {
-        return true;
-    }
-    // Other polls that share the quota may extend the wait.
-    while !throttle.is_zero() && Instant::now() < until && !server.stop.is_cancelled() {
-        server.stop.run_until_cancelled(sleep_until(until.min(Instant::now() + throttle))).await;
-        throttle = limiter.throttle(quota);
-    }
-    limiter.count_throttle(quota, began.elapsed());
-    throttle.is_zero()
+    wait_until_within(server.broker.quota_limiter(), quota, wait_max(context, POLL_WAIT_MAX), &server.stop).await
 }
 
 /// Counts the messages of a receive or pull. `bytes` is called only if the consumer has a quota.

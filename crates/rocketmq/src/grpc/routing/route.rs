@@ -10,23 +10,19 @@
 
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::time::Duration;
 
 use duolog_broker::BrokerError;
 use duolog_broker::api::messages::MessageApi;
 use duolog_broker::api::{PartitionView, TopicView};
 use duolog_types::{NodeId, TopicPartition};
 use futures_util::future::{join, join_all};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
+use crate::common::backoff::Backoff;
 use crate::common::error_codes::RequestError;
 use crate::grpc::request_context::RequestContext;
 use crate::grpc::routing::forward::Forward;
 use crate::grpc::server_state::ServerState;
-
-/// Exponential backoff bounds while there is no leader.
-const PAUSE_FIRST: Duration = Duration::from_millis(20);
-const PAUSE_LONGEST: Duration = Duration::from_millis(200);
 
 /// The node that handles a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,28 +31,9 @@ pub(crate) enum Leader {
     There(NodeId),
 }
 
-/// Retry backoff of a request.
-pub(crate) struct Backoff {
-    deadline: Instant,
-    pause: Duration,
-}
-
-impl Backoff {
-    /// A forwarded request gets no retries.
-    pub(crate) fn new(context: &RequestContext, deadline: Instant) -> Self {
-        let deadline = if context.is_forwarded { Instant::now() } else { deadline };
-        Self { deadline, pause: PAUSE_FIRST }
-    }
-
-    /// Waits before the next attempt. Returns `false` if the deadline allows none.
-    pub(crate) async fn wait(&mut self) -> bool {
-        if Instant::now() + self.pause >= self.deadline {
-            return false;
-        }
-        sleep(self.pause).await;
-        self.pause = (self.pause * 2).min(PAUSE_LONGEST);
-        true
-    }
+/// The retries of a request. A forwarded request gets none.
+pub(crate) fn retries(context: &RequestContext, deadline: Instant) -> Backoff {
+    Backoff::until(if context.is_forwarded { Instant::now() } else { deadline })
 }
 
 /// Returns a partition's leader.
@@ -104,7 +81,7 @@ where
     T: Fn(NodeId, Vec<I>) -> TF + Send + Sync,
     TF: Future<Output = Vec<Result<O, RequestError>>> + Send,
 {
-    let mut backoff = Backoff::new(context, deadline);
+    let mut backoff = retries(context, deadline);
     // Most requests have one item and arrive at its leader.
     while let [(partition, item)] = items
         && matches!(leader_of(server, context, *partition), Ok(Leader::Here))
@@ -202,7 +179,7 @@ where
     HF: Future<Output = Result<R::Response, RequestError>>,
 {
     let deadline = context.deadline(server.retry());
-    let mut backoff = Backoff::new(context, deadline);
+    let mut backoff = retries(context, deadline);
     loop {
         let result = match find() {
             Ok(Leader::Here) => here().await,

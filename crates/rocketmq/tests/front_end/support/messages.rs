@@ -6,8 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use duolog_broker::BrokerError;
 use duolog_broker::api::messages::{
-    ConnectionId, Consumer, DeferredHandle, DeliveredMessage, Delivery, DeliveryId, Filter, MessageApi, Pull, Pulled,
-    ReceiptHandle, Receive, RelayRequest, Resolution, SendMessage, Sent, TopicHead, TransactionCheck,
+    Call, CallError, CallService, ConnectionId, Consumer, DeferredHandle, DeliveredMessage, Delivery, DeliveryId,
+    Filter, MessageApi, Pull, Pulled, ReceiptHandle, Receive, Resolution, SendMessage, Sent, TopicHead,
+    TransactionCheck,
 };
 use duolog_broker::api::{AckLease, BrokerApi, GroupId, ItemResult, TopicRef};
 use duolog_types::{BrokerGroupId, NodeId, Offset, Term, TopicId, TopicPartition};
@@ -100,7 +101,7 @@ impl MessageApi for FakeBroker {
         let from = stored.iter().map(|(record, _)| record.clone()).filter(|record| record.offset >= request.offset);
         let records: Vec<_> = from.take(request.count_max as usize).collect();
         let next_offset = records.last().map_or(request.offset, |last| Offset(last.offset.0 + 1));
-        Ok(Pulled { partition, records, next_offset })
+        Ok(Pulled { partition, records, next_offset, log_start_offset: Offset(0), last_stable_offset: Offset(end) })
     }
 
     async fn missed_from(&self, group: GroupId, partition: TopicPartition) -> ItemResult<Option<Offset>> {
@@ -180,7 +181,6 @@ impl MessageApi for FakeBroker {
     async fn wait_for_half_messages(&self) {}
 
     async fn due_checks(&self) -> Vec<TransactionCheck> {
-        assert!(!self.state.lock().checks_panic, "injected panic");
         let all = std::mem::take(&mut self.state.lock().orphans);
         let is_own = |orphan: &TransactionCheck| self.leads(orphan.handle.partition).is_ok();
         let (own, others): (Vec<TransactionCheck>, Vec<TransactionCheck>) = all.into_iter().partition(is_own);
@@ -192,29 +192,17 @@ impl MessageApi for FakeBroker {
         self.state.lock().checks_sent.extend(orphans.into_iter().map(|(handle, _)| (self.id, handle)));
     }
 
-    async fn nodes_with_publishers(&self, topic: &str) -> Vec<NodeId> {
-        let nodes: Vec<NodeId> =
-            self.state.lock().relay_requests.keys().copied().filter(|node| *node != self.id).collect();
-        let mut found = Vec::new();
-        for node in nodes {
-            if self.relay_to(node, topic, Bytes::new()).await {
-                found.push(node);
-            }
-        }
-        found
+    async fn call_node(&self, node: NodeId, service: CallService, payload: Bytes) -> Result<Bytes, CallError> {
+        let sender = self.state.lock().node_calls.get(&(node, service)).cloned().ok_or(CallError::NotSent)?;
+        let (reply, response) = oneshot::channel();
+        sender.try_send(Call { group: BrokerGroupId::SYSTEM, payload, reply }).map_err(|_| CallError::NotSent)?;
+        response.await.map_err(|_| CallError::NoResponse)
     }
 
-    async fn relay_to(&self, node: NodeId, topic: &str, payload: Bytes) -> bool {
-        let sender = self.state.lock().relay_requests.get(&node).cloned();
-        let Some(sender) = sender else { return false };
-        let (delivered, response) = oneshot::channel();
-        let request = RelayRequest { topic: topic.to_owned(), payload, delivered };
-        sender.send(request).await.is_ok() && response.await.unwrap_or(false)
-    }
-
-    fn relay_requests(&self) -> mpsc::Receiver<RelayRequest> {
+    fn node_calls(&self, service: CallService) -> mpsc::Receiver<Call> {
+        assert!(!self.state.lock().node_calls_panic, "injected panic");
         let (sender, receiver) = mpsc::channel(4);
-        self.state.lock().relay_requests.insert(self.id, sender);
+        self.state.lock().node_calls.insert((self.id, service), sender);
         receiver
     }
 

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use duolog_broker::BrokerError;
 use duolog_broker::api::messages::{
-    ConnectionId, DeferredHandle, ReceiptHandle, Receive, RelayRequest, Resolution, TransactionCheck,
+    Call, CallService, ConnectionId, DeferredHandle, ReceiptHandle, Receive, Resolution, TransactionCheck,
 };
 use duolog_broker::api::{GroupId, PartitionView, TopicRef, TopicView};
 use duolog_record::{Record, RecordBatch};
@@ -72,12 +72,12 @@ pub struct State {
     /// Half and delayed messages.
     pub hidden: Vec<(DeferredHandle, Record)>,
     pub orphans: Vec<TransactionCheck>,
-    /// Whether the query for due transaction checks panics.
-    pub checks_panic: bool,
+    /// Whether subscribing to the calls of other nodes panics.
+    pub node_calls_panic: bool,
     /// Transaction checks that were sent, with the node that recorded each.
     pub checks_sent: Vec<(NodeId, DeferredHandle)>,
-    /// Each node's channel for relayed transaction checks.
-    pub relay_requests: BTreeMap<NodeId, mpsc::Sender<RelayRequest>>,
+    /// The subscribers to the calls of other nodes.
+    pub node_calls: BTreeMap<(NodeId, CallService), mpsc::Sender<Call>>,
     pub acknowledged: Vec<ReceiptHandle>,
     /// Invisible durations set on delivered messages.
     pub invisible_ms: Vec<u64>,

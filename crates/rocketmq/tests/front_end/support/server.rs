@@ -6,7 +6,7 @@ use duolog_frontend::config::{ListenerConfig, TlsMode};
 use duolog_frontend::listener::Port;
 use duolog_rocketmq::proto::messaging_service_client::MessagingServiceClient;
 use duolog_rocketmq::proto::{Message, Resource, SystemProperties};
-use duolog_rocketmq::{RocketmqConfig, RocketmqMetrics, RocketmqServer};
+use duolog_rocketmq::{RocketmqConfig, RocketmqMetrics, RocketmqServer, check_transactions};
 use duolog_security::tls::Acceptor;
 use duolog_types::Protocol;
 use hyper_util::rt::TokioIo;
@@ -126,7 +126,7 @@ pub async fn start_with(brokers: &[FakeBroker], config: RocketmqConfig) -> Vec<N
 
 /// A default listener that requires signatures.
 pub fn signed_listener() -> ListenerConfig {
-    let tls = TlsMode::Optional(Acceptor::self_signed("127.0.0.1").unwrap());
+    let tls = TlsMode::Optional(Acceptor::self_signed("127.0.0.1", true).unwrap());
     ListenerConfig { tls, requires_credentials: true, ..ListenerConfig::default() }
 }
 
@@ -147,11 +147,15 @@ pub async fn start_on(brokers: &[FakeBroker], config: RocketmqConfig, listeners:
         broker.state.lock().endpoints.insert(broker.id, endpoints);
         let server = RocketmqServer::new(broker.clone(), RocketmqConfig { own_address, ..config.clone() });
         let (metrics, (stop, stopped)) = (server.metrics(), oneshot::channel::<()>());
+        let checker = check_transactions(broker.clone(), Some(server.producers()), None);
         let task = tokio::spawn(async move {
             let shutdown = async {
                 let _ = stopped.await;
             };
-            server.serve(bound, shutdown).await;
+            tokio::select! {
+                () = server.serve(bound, shutdown) => {}
+                () = checker => unreachable!("the checker never returns"),
+            }
         });
         nodes.push(Node { port: ports[0], ports, broker: broker.clone(), metrics, stop, task });
     }

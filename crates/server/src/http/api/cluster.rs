@@ -144,6 +144,7 @@ async fn describe(node: NodeHandles, caller: Caller) -> Json<Cluster> {
             address: replicas[0].address.clone(),
             kafka_address: listener(Protocol::Kafka),
             rocketmq_address: listener(Protocol::Rocketmq),
+            remoting_address: listener(Protocol::Remoting),
             http_address: listener(Protocol::Http),
             version: report.map(|report| report.version.clone()),
             uptime_ms: report.map(|report| report.uptime_ms),

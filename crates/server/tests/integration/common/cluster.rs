@@ -14,6 +14,8 @@ use super::{show, wait_for};
 /// and away from `cargo xtask up` and from the chaos runner.
 const PORT_BASE: u16 = 24_000;
 const PORTS: u16 = 8_000;
+/// The remoting ports of a node, and so the most broker groups of a layout.
+const REMOTING_PORTS: u16 = 8;
 const READY_LIMIT: Duration = Duration::from_secs(60);
 
 /// Settings shared by the nodes of a cluster.
@@ -33,6 +35,7 @@ pub struct Cluster {
 impl Cluster {
     /// Nodes 0.. of the layout, all of them down.
     pub fn down(layout: Layout) -> Self {
+        assert!(layout.broker_groups <= u32::from(REMOTING_PORTS), "raise REMOTING_PORTS");
         let dir = tempfile::tempdir().expect("a temporary directory");
         let mut cluster = Self { nodes: Vec::new(), layout, dir };
         let listed: Vec<(u64, Ports)> = (0..cluster.layout.nodes).map(|id| (id, free_ports())).collect();
@@ -74,20 +77,21 @@ impl Cluster {
         let dir = self.dir.path().join(format!("node-{id}"));
         let mut base = format!(
             "cluster_name = \"test\"\nnode_id = {id}\ndata_dir = {:?}\nbroker_groups = {}\nboot_id_path = {:?}\nbackup_dir = {:?}\n\
-             [listen]\nkafka = \"127.0.0.1:{}\"\nrocketmq = \"127.0.0.1:{}\"\nhttp = \"127.0.0.1:{}\"\ngrpc = \"127.0.0.1:{}\"\n",
+             [listen]\nkafka = \"127.0.0.1:{}\"\nrocketmq = \"127.0.0.1:{}\"\nremoting = \"127.0.0.1:{}\"\nhttp = \"127.0.0.1:{}\"\ngrpc = \"127.0.0.1:{}\"\n",
             dir.join("data"),
             self.layout.broker_groups,
             dir.join("boot_id"),
             std::env::temp_dir(),
             ports.kafka,
             ports.rocketmq,
+            ports.remoting,
             ports.http,
             ports.grpc,
         );
-        for (id, Ports { kafka, rocketmq, http, grpc }) in listed {
+        for (id, Ports { kafka, rocketmq, remoting, http, grpc }) in listed {
             write!(
                 base,
-                "[[nodes]]\nid = {id}\nhost = \"127.0.0.1\"\nkafka_port = {kafka}\nrocketmq_port = {rocketmq}\nhttp_port = {http}\ngrpc_port = {grpc}\n"
+                "[[nodes]]\nid = {id}\nhost = \"127.0.0.1\"\nkafka_port = {kafka}\nrocketmq_port = {rocketmq}\nremoting_port = {remoting}\nhttp_port = {http}\ngrpc_port = {grpc}\n"
             )
             .expect("a string takes everything");
         }
@@ -130,16 +134,16 @@ impl Drop for Cluster {
     }
 }
 
-/// Returns four free ports that are unique within this process.
+/// Returns free ports for a node. They are unique within this process.
 pub fn free_ports() -> Ports {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     // Test processes may run concurrently.
-    let first = (std::process::id() % 500) as u16 * 16;
-    let next = || loop {
-        let port = PORT_BASE + (first + NEXT.fetch_add(1, Ordering::Relaxed)) % PORTS;
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
+    let first = (std::process::id() % 125) as u16 * 64;
+    let next = |count: u16| loop {
+        let port = PORT_BASE + (first + NEXT.fetch_add(count, Ordering::Relaxed) % PORTS) % PORTS;
+        if (port..port + count).all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok()) {
             return port;
         }
     };
-    Ports { kafka: next(), rocketmq: next(), http: next(), grpc: next() }
+    Ports { kafka: next(1), rocketmq: next(1), remoting: next(REMOTING_PORTS), http: next(1), grpc: next(1) }
 }

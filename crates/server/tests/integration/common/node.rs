@@ -23,6 +23,8 @@ const END_LIMIT: Duration = Duration::from_secs(30);
 pub struct Ports {
     pub kafka: u16,
     pub rocketmq: u16,
+    /// The first of the ports of the broker groups.
+    pub remoting: u16,
     pub http: u16,
     pub grpc: u16,
 }
@@ -176,6 +178,11 @@ impl Node {
 
     pub fn grpc_address(&self) -> String {
         format!("127.0.0.1:{}", self.ports.grpc)
+    }
+
+    /// The address at which classic clients reach a broker group. That of group 0 is the name server address.
+    pub fn remoting_address(&self, broker_group: u32) -> String {
+        format!("127.0.0.1:{}", u32::from(self.ports.remoting) + broker_group)
     }
 
     pub fn http_address(&self) -> String {

@@ -119,6 +119,7 @@ impl AccountReader {
             partition: self.account.partition,
             offset: Offset(self.position),
             count_max: COUNT_MAX,
+            bytes_max: usize::MAX,
             filter: Filter::All,
             wait_ms_max: POLL_MS,
         };

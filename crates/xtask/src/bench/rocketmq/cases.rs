@@ -2,7 +2,7 @@
 
 use super::super::duolog::Durability;
 use super::super::round::Against;
-use super::side::{Flush, MessageType, Topic};
+use super::side::{Client, Flush, MessageType, Topic};
 
 /// The load that a case puts on a running cluster.
 #[derive(Clone, Copy)]
@@ -29,6 +29,7 @@ pub struct Case {
 /// Cases that run in sequence on one cluster. RocketMQ sets its flush policy per broker.
 pub struct Suite {
     pub against: Against,
+    pub client: Client,
     pub nodes: u16,
     pub flush: Flush,
     pub cases: Vec<(String, Case)>,
@@ -37,7 +38,12 @@ pub struct Suite {
 const TOPIC: Topic = Topic { message_type: MessageType::Normal, partitions: 8, durability: Durability::SyncSync };
 
 pub fn suites() -> Vec<Suite> {
-    let warm = |nodes, flush, cases| Suite { against: Against::WarmPeer, nodes, flush, cases };
+    grpc_suites().into_iter().chain(classic_suites()).collect()
+}
+
+fn grpc_suites() -> Vec<Suite> {
+    let client = Client::Grpc;
+    let warm = |nodes, flush, cases| Suite { against: Against::WarmPeer, client, nodes, flush, cases };
     let send = Load::Send { in_flight: 256 };
     let three_nodes = [
         case("send", send, TOPIC),
@@ -54,7 +60,21 @@ pub fn suites() -> Vec<Suite> {
         warm(3, Flush::Sync, sends("flushes-send", Durability::SyncSync).collect()),
         warm(1, Flush::Async, variants("one-node-send").collect()),
         warm(1, Flush::Sync, sends("one-node-flushes-send", Durability::SyncSync).collect()),
-        Suite { against: Against::FreshPeer, nodes: 3, flush: Flush::Async, cases: vec![leader_kill] },
+        Suite { against: Against::FreshPeer, client, nodes: 3, flush: Flush::Async, cases: vec![leader_kill] },
+    ]
+}
+
+fn classic_suites() -> Vec<Suite> {
+    let suite = |against, flush, cases| Suite { against, client: Client::Classic, nodes: 3, flush, cases };
+    let send = Load::Send { in_flight: 256 };
+    let send_and_push = vec![case("classic-send", send, TOPIC), case("classic-push", Load::Push, TOPIC)];
+    let leader_kill = |name, partitions| vec![case(name, Load::LeaderKill, Topic { partitions, ..TOPIC })];
+    vec![
+        suite(Against::WarmPeer, Flush::Async, send_and_push),
+        suite(Against::WarmPeer, Flush::Sync, vec![case("classic-flushes-send", send, TOPIC)]),
+        suite(Against::FreshPeer, Flush::Async, leader_kill("classic-leader-kill", TOPIC.partitions)),
+        // The client has no other broker to turn to.
+        suite(Against::FreshPeer, Flush::Async, leader_kill("classic-leader-kill-1-partition", 1)),
     ]
 }
 

@@ -1,5 +1,6 @@
-//! The cases that use RocketMQ's protocol. Their load is `chaos-tests/conformance/peers/rocketmq/Load.java`, on the
-//! official gRPC client. One JVM serves all sides of a comparison, so the client is equally warm for each.
+//! The cases that use RocketMQ's protocols. Their loads are in `chaos-tests/conformance/peers/rocketmq`: `Load.java` on
+//! the gRPC client, and `ClassicLoad.java` on the classic client. One JVM serves all sides of a comparison, so the
+//! client is equally warm for each.
 
 mod cases;
 mod side;
@@ -20,7 +21,7 @@ use super::script::Script;
 use super::side::Side;
 use crate::process;
 use cases::{Case, Load, Suite};
-use side::PROXY_PORT;
+use side::{Client, PROXY_PORT};
 
 /// The properties of a RocketMQ that is paused between its turns. It must not take a pause for a failure.
 const PAUSABLE: &str = "controllerHeartBeatTimeoutMills=3600000
@@ -44,7 +45,7 @@ pub fn install() -> Result<Script> {
 }
 
 pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
-    for Suite { against, nodes, flush, cases } in cases::suites() {
+    for Suite { against, client, nodes, flush, cases } in cases::suites() {
         let cases = lab.wanted(cases);
         if cases.is_empty() {
             continue;
@@ -53,11 +54,19 @@ pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
         if against == Against::WarmPeer {
             script = script.with("ROCKETMQ_EXTRA", PAUSABLE);
         }
-        let tool = RefCell::new(LoadProcess::spawn(script.command().args(["grpc", "Load"]))?);
+        if client == Client::Classic {
+            // An idle proxy would add to RocketMQ's CPU time.
+            script = script.with("ROCKETMQ_PROXY", "none");
+        }
+        let arguments: &[&str] = match client {
+            Client::Grpc => &["grpc", "Load"],
+            Client::Classic => &["classic-load"],
+        };
+        let tool = RefCell::new(LoadProcess::spawn(script.command().args(arguments))?);
         let (sides, passes) = (round::sides(lab, against, &script, nodes, None), Cell::new(0));
         round::compare(lab, against, &sides, &cases, report, |side| {
-            let bench =
-                RocketMqBench { side, tool: &tool, seconds: lab.seconds, pass: passes.replace(passes.get() + 1) };
+            let pass = passes.replace(passes.get() + 1);
+            let bench = RocketMqBench { side, client, tool: &tool, seconds: lab.seconds, pass };
             side.create_topics(&cases.iter().map(|(_, case)| (bench.topic(case), case.topic)).collect::<Vec<_>>())?;
             Ok(bench)
         })?;
@@ -68,6 +77,7 @@ pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
 /// One side in one round.
 struct RocketMqBench<'a> {
     side: &'a Side,
+    client: Client,
     tool: &'a RefCell<LoadProcess>,
     seconds: u32,
     /// Each pass has its own topics, because consumers of the previous pass may still be polling.
@@ -104,11 +114,12 @@ impl Bench for RocketMqBench<'_> {
             Load::Receive => format!("simple seconds={seconds} inflight=256"),
             Load::Push => format!("push seconds={seconds} inflight=256"),
             Load::Delay => format!("delay seconds={seconds} inflight=256 rate=1000"),
+            Load::LeaderKill if self.client == Client::Classic => format!("send {LEADER_KILL_SETTINGS} call=sync"),
             Load::LeaderKill => format!("send {LEADER_KILL_SETTINGS}"),
         };
         let (brokers, mut tool) = (self.side.pids()?, self.tool.borrow_mut());
         let leader = matches!(case.load, Load::LeaderKill).then(|| self.side.leader_pid(&topic)).transpose()?;
-        tool.write_line(&format!("{load} topic={topic} endpoints={}", self.side.endpoints()))?;
+        tool.write_line(&format!("{load} topic={topic} endpoints={}", self.side.endpoints(self.client)))?;
         let Some(leader) = leader else { return tool.measure(&brokers) };
         tool.await_start()?;
         sleep(KILL_AFTER);

@@ -11,6 +11,15 @@ use super::super::side::Side;
 
 /// RocketMQ's proxy accepts plaintext and TLS on this port.
 pub const PROXY_PORT: u16 = 28_081;
+const NAME_SERVER_PORT: u16 = PROXY_PORT + 1;
+
+/// The Java client that puts the load on a cluster.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Client {
+    Grpc,
+    /// The client of the remoting protocol.
+    Classic,
+}
 
 /// When a RocketMQ broker flushes: its `flushDiskType`.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -65,10 +74,12 @@ impl Flush {
 }
 
 impl Side {
-    pub fn endpoints(&self) -> String {
-        match self {
-            Side::Peer { .. } => format!("127.0.0.1:{PROXY_PORT}"),
-            Side::Duolog(cluster) => cluster.endpoints(),
+    pub fn endpoints(&self, client: Client) -> String {
+        match (self, client) {
+            (Side::Peer { .. }, Client::Grpc) => format!("127.0.0.1:{PROXY_PORT}"),
+            (Side::Peer { .. }, Client::Classic) => format!("127.0.0.1:{NAME_SERVER_PORT}"),
+            (Side::Duolog(cluster), Client::Grpc) => cluster.endpoints(),
+            (Side::Duolog(cluster), Client::Classic) => cluster.name_servers(),
         }
     }
 

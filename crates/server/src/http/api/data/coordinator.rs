@@ -102,6 +102,14 @@ impl GroupState {
         Self { id, protocol, state, strategy: None, members: Vec::new(), progress: GroupProgress::default() }
     }
 
+    /// Adds the members that use RocketMQ's remoting protocol. Kafka members keep deciding the protocol and the state.
+    pub(super) fn add_remoting(&mut self, members: Vec<Member>) {
+        if self.members.is_empty() && !members.is_empty() {
+            (self.protocol, self.state, self.strategy) = (GroupProtocol::Remoting, "Stable".to_owned(), None);
+        }
+        self.members.extend(members);
+    }
+
     fn with_progress(mut self, broker: &Broker) -> ItemResult<Self> {
         self.progress = broker.group_progress(&GroupId(self.id.clone()))?;
         // Kafka members own the committed offsets while they exist.
@@ -145,6 +153,7 @@ fn classic(id: String, group: GroupDescription) -> GroupState {
         client_id: member.client_id,
         host: member.client_host,
         assignment: assigned_partitions(member.assignment).filter(|_| is_consumer).unwrap_or_default(),
+        remoting: None,
     });
     GroupState {
         protocol: if group.protocol_type.is_empty() { GroupProtocol::None } else { GroupProtocol::Classic },
@@ -170,6 +179,7 @@ fn consumer(broker: &Broker, id: String, group: ConsumerGroupDescription) -> Gro
             client_id: member.client_id,
             host: member.client_host,
             assignment,
+            remoting: None,
         }
     });
     GroupState {
@@ -243,11 +253,13 @@ async fn commit(broker: &Broker, group: String, offsets: Vec<(String, u32, i64)>
 async fn delete(broker: &Broker, group: String) -> ApiResult<()> {
     broker.delete_group(GroupId(group.clone())).await.map_err(|cause| match cause {
         BrokerError::Group(GroupError::GroupIdNotFound) => unknown_group(&group),
-        BrokerError::Group(GroupError::NonEmptyGroup) => {
-            ApiError::new(ErrorCode::Conflict, format!("consumer group {group:?} has members: stop them first"))
-        }
+        BrokerError::Group(GroupError::NonEmptyGroup) => non_empty_group(&group),
         cause => cause.into(),
     })
+}
+
+pub(super) fn non_empty_group(group: &str) -> ApiError {
+    ApiError::new(ErrorCode::Conflict, format!("consumer group {group:?} has members: stop them first"))
 }
 
 pub(super) fn unknown_group(group: &str) -> ApiError {

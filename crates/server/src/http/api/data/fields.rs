@@ -4,8 +4,7 @@
 use duolog_admin_api::{self as api, Header, MessageFields, Payload};
 use duolog_broker::api::messages::{BORN_TIME_HEADER, STORE_TIME_HEADER};
 use duolog_broker::api::properties::{BORN_HOST_HEADER, STORE_HOST_HEADER, property_of};
-use duolog_record::{KEYS_HEADER, MESSAGE_ID_HEADER, NameFilter, Record, TAG_HEADER};
-use serde::{Deserialize, Serialize};
+use duolog_record::{KEYS_HEADER, MESSAGE_ID_HEADER, Record, TAG_HEADER};
 
 /// The prefix of the headers that name the origin of a dead letter.
 pub(super) const ORIGIN_PREFIX: &str = "DLQ_ORIGIN_";
@@ -85,30 +84,6 @@ pub(super) fn header<'a>(record: &'a Record, name: &str) -> Option<&'a str> {
     std::str::from_utf8(header.value.as_deref()?).ok()
 }
 
-/// The search criterion.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Wanted {
-    /// A message id.
-    Id(String),
-    /// One of the message's keys, its message group, or a Kafka record's key.
-    Key(String),
-}
-
-impl Wanted {
-    /// The filter for batches that may contain a match.
-    pub(super) fn filter(&self) -> NameFilter {
-        let (Self::Id(name) | Self::Key(name)) = self;
-        NameFilter::of_name(name.as_bytes())
-    }
-
-    pub(super) fn is(&self, record: &Record) -> bool {
-        match self {
-            Self::Id(id) => header(record, MESSAGE_ID_HEADER) == Some(id.as_str()),
-            Self::Key(key) => record.key.as_deref() == Some(key.as_bytes()) || keys(record).any(|one| one == key),
-        }
-    }
-}
-
 /// The creation time of a message id, in milliseconds. RocketMQ clients encode it as seconds since 2021.
 pub(super) fn made_ms(id: &str) -> Option<i64> {
     /// The first of January 2021, UTC.
@@ -140,17 +115,8 @@ mod tests {
     }
 
     #[test]
-    fn messages_are_found_by_id_and_by_any_key() {
+    fn message_shows_keys_and_user_properties() {
         let sent = record("k1", &[("UNIQ_KEY", "01A"), ("KEYS", "k1 k2"), ("colour", "red"), ("__TYPE", "FIFO")]);
-        for (wanted, expected) in [
-            (Wanted::Id("01A".to_owned()), true),
-            (Wanted::Id("01".to_owned()), false),
-            (Wanted::Key("k2".to_owned()), true),
-            (Wanted::Key("k".to_owned()), false),
-        ] {
-            assert_eq!(wanted.is(&sent), expected, "{wanted:?}");
-        }
-        assert!(Wanted::Key("plain".to_owned()).is(&record("plain", &[])));
         let message = shown(3, &sent, usize::MAX).message;
         assert_eq!(message.properties, BTreeMap::from([("colour".to_owned(), "red".to_owned())]));
         assert_eq!(message.keys, ["k1", "k2"]);

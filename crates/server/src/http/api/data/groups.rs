@@ -10,11 +10,12 @@ use duolog_broker::BrokerError;
 use duolog_broker::api::messages::dead_letter_topic;
 use duolog_broker::api::{BrokerApi, GroupId, TopicRef};
 use duolog_types::{AclOperation, Action, ConfigSource, NodeId};
+use futures_util::future::join;
 use tokio::time::sleep;
 
-use super::coordinator::{DeleteGroup, DescribeGroup, GroupState, ListGroups, unknown_group};
+use super::coordinator::{DeleteGroup, DescribeGroup, GroupState, ListGroups, non_empty_group, unknown_group};
 use super::ranges::{Ranges, missing_leaders};
-use super::{Context, PAUSE, page_of, read};
+use super::{Context, PAUSE, page_of, read, remoting};
 use crate::http::error::ApiResult;
 
 /// The groups that the caller may describe, by id and with their coordinators, and why some may be missing.
@@ -26,10 +27,15 @@ pub(super) async fn visible(context: &Context) -> (Vec<(NodeId, GroupState)>, Ve
 
 async fn gather(context: &Context) -> (Vec<(NodeId, GroupState)>, Vec<String>) {
     let (mut states, mut served) = (BTreeMap::new(), BTreeSet::new());
-    let gathered = context.node.call_all(ListGroups).await;
+    let (gathered, members) = join(context.node.call_all(ListGroups), remoting::members_by_group(context, None)).await;
     for (node, reply) in gathered.replies {
         served.extend(reply.broker_groups);
         states.extend(reply.groups.into_iter().map(|state| (state.id.clone(), (node, state))));
+    }
+    for (id, members) in members {
+        // A group is unknown to its coordinator until it commits an offset.
+        let Ok(node) = coordinator(context, &id) else { continue };
+        states.entry(id.clone()).or_insert_with(|| (node, GroupState::empty(id))).1.add_remoting(members);
     }
     let mut warnings =
         missing_leaders(context, |group| served.contains(group), "the consumer groups that it coordinates are missing");
@@ -49,12 +55,17 @@ pub(super) fn hide_topics(context: &Context, state: &mut GroupState) {
     state.progress.committed.retain(|topic, _| is_visible(topic));
     for member in &mut state.members {
         member.assignment.retain(|topic, _| is_visible(topic));
+        if let Some(remoting) = &mut member.remoting {
+            remoting.subscriptions.retain(|topic, _| is_visible(topic));
+        }
     }
 }
 
 fn topics_of(state: &GroupState) -> BTreeSet<String> {
     let assigned = state.members.iter().flat_map(|member| member.assignment.keys());
-    state.progress.committed.keys().chain(assigned).cloned().collect()
+    let remoting = state.members.iter().filter_map(|member| member.remoting.as_ref());
+    let subscribed = remoting.flat_map(|member| member.subscriptions.keys());
+    state.progress.committed.keys().chain(assigned).chain(subscribed).cloned().collect()
 }
 
 pub(super) async fn list(context: &Context) -> GroupList {
@@ -115,13 +126,16 @@ pub(super) fn coordinator(context: &Context, group: &str) -> ApiResult<NodeId> {
 
 pub(super) async fn describe(context: &Context, id: &str, page: &Page) -> ApiResult<GroupDetails> {
     let node = coordinator(context, id)?;
-    let state = context.node.call(node, DescribeGroup(id.to_owned())).await?;
+    let (state, members) =
+        join(context.node.call(node, DescribeGroup(id.to_owned())), remoting::members(context, id)).await;
+    let state = state?;
     let group = GroupId(id.to_owned());
     let config = context.node.broker.group_config(&group);
-    if state.is_none() && config.is_empty() {
+    if state.is_none() && members.is_empty() && config.is_empty() {
         return Err(unknown_group(id));
     }
     let mut state = state.unwrap_or_else(|| GroupState::empty(id.to_owned()));
+    state.add_remoting(members);
     hide_topics(context, &mut state);
     let letters = context.node.broker.topic(&TopicRef::Name(dead_letter_topic(&group))).ok();
     let letters = letters.filter(|view| context.caller.may(Action::on_topic(AclOperation::Describe, &view.name)));
@@ -168,6 +182,9 @@ fn offsets(state: &GroupState, ranges: &Ranges, page: &Page) -> (Vec<GroupOffset
 }
 
 pub(super) async fn delete(context: &Context, id: &str) -> ApiResult<()> {
+    if !remoting::members(context, id).await.is_empty() {
+        return Err(non_empty_group(id));
+    }
     context.node.call_at(|| coordinator(context, id), DeleteGroup(id.to_owned())).await
 }
 

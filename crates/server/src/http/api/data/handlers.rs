@@ -13,7 +13,7 @@ use duolog_types::Offset;
 use utoipa_axum::routes;
 
 use super::configs::{self, Owner};
-use super::{Context, coordinator, groups, messages, now, produce, ranges, read, reset, scan, topics};
+use super::{Context, coordinator, groups, messages, now, produce, ranges, read, remoting, reset, scan, topics};
 use crate::http::error::ApiResult;
 use crate::http::extract::{Json, Name, Path, Query, RawBody};
 use crate::http::routes::Permission::{Group, InHandler, Topic};
@@ -55,6 +55,8 @@ pub(in crate::http::api) fn add(routes: &mut Routes) {
     routes.call::<coordinator::DescribeGroup>();
     routes.call::<coordinator::CommitOffsets>();
     routes.call::<coordinator::DeleteGroup>();
+    routes.call::<remoting::ListConsumers>();
+    routes.call::<remoting::SeekConsumers>();
 }
 
 /// Lists the topics.
@@ -260,7 +262,7 @@ async fn alter_group_configs(
     configs::alter(&context, Owner::Group(&group), body).await.map(Json)
 }
 
-/// Previews or commits new offsets for a consumer group without members.
+/// Previews or commits new offsets for a consumer group without Kafka members.
 #[utoipa::path(
     post,
     path = "/groups/{group}/offsets/reset",

@@ -9,7 +9,8 @@ use duolog_admin_api::{
     self as api, ErrorCode, GroupProgress, Resend, Resent, SearchQuery, SearchResult, Trace, TraceEvent,
 };
 use duolog_broker::api::messages::{BORN_TIME_HEADER, FIFO_HEADER};
-use duolog_broker::api::properties::ORIGIN_TOPIC_HEADER;
+use duolog_broker::api::properties::{ORIGIN_TOPIC_HEADER, RETRIES_HEADER};
+use duolog_broker::api::search::Wanted;
 use duolog_broker::api::{BrokerApi, TopicRef, TopicView};
 use duolog_broker::{BrokerError, PartitionRange};
 use duolog_record::{Record, RecordHeader};
@@ -17,7 +18,7 @@ use duolog_types::limits::{DEAD_LETTER_TOPIC_PREFIX, TRACE_TOPIC};
 use duolog_types::{AclOperation, Action, QuotaKind, TimestampMs, partition_of_key, partition_of_message_group};
 
 use super::cursor::Position;
-use super::fields::{ORIGIN_PREFIX, Wanted, header, made_ms};
+use super::fields::{ORIGIN_PREFIX, header, made_ms};
 use super::ranges::Ranges;
 use super::read::{LIMIT_MAX, Reader};
 use super::scan::{Goal, Scanned};
@@ -165,9 +166,10 @@ fn partition_for(record: &Record, partition: u32, partitions: u32) -> u32 {
     }
 }
 
-/// Copies a message without the dead-letter origin headers. Retention starts again, and a header keeps the creation time.
+/// Copies a message without the dead-letter origin headers. Retries and retention start again, and a header keeps the
+/// creation time.
 fn copy(mut record: Record, now: TimestampMs) -> Record {
-    record.headers.retain(|header| !header.key.starts_with(ORIGIN_PREFIX.as_bytes()));
+    record.headers.retain(|header| !header.key.starts_with(ORIGIN_PREFIX.as_bytes()) && header.key != RETRIES_HEADER);
     if header(&record, BORN_TIME_HEADER).is_none() {
         record.headers.push(RecordHeader::text(BORN_TIME_HEADER, record.timestamp.to_string()));
     }

@@ -12,6 +12,7 @@ mod messages;
 mod produce;
 mod ranges;
 mod read;
+mod remoting;
 mod reset;
 mod scan;
 mod topics;

@@ -1,4 +1,4 @@
-//! Resetting the committed offsets of a consumer group. RocketMQ consumers follow a new committed offset within seconds.
+//! Resetting the committed offsets of a consumer group. Running RocketMQ consumers move to the new offsets within seconds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use super::groups::{coordinator, hide_topics};
 use super::ranges::{Ranges, no_leader};
 use super::read::Reader;
 use super::scan::Goal;
-use super::{Context, check_partition, topic};
+use super::{Context, check_partition, remoting, topic};
 use crate::http::error::{ApiError, ApiResult};
 
 /// How long a leader may look up times.
@@ -43,6 +43,13 @@ pub(super) async fn reset(context: &Context, id: &str, request: ResetOffsets) ->
         return Err(ApiError::invalid(format!("offset {offset}: expected 0 or more")));
     }
     let state = memberless(context, id).await?;
+    let running = remoting::members(context, id).await;
+    if running.iter().filter_map(|member| member.remoting.as_ref()).any(|member| member.broadcasting) {
+        let message = format!(
+            "consumer group {id:?} is broadcasting: each consumer keeps its offsets in a local file, so change them there"
+        );
+        return Err(ApiError::new(ErrorCode::Conflict, message));
+    }
     let names: BTreeSet<&String> = match request.topics.is_empty() {
         true => state.progress.committed.keys().collect(),
         false => request.topics.iter().collect(),
@@ -62,10 +69,13 @@ pub(super) async fn reset(context: &Context, id: &str, request: ResetOffsets) ->
         let offsets = offsets.iter().map(|change| (change.topic.clone(), change.partition, change.new)).collect();
         context.node.call_at(|| coordinator(context, id), CommitOffsets { group: id.to_owned(), offsets }).await?;
     }
+    if request.execute && !running.is_empty() {
+        remoting::seek(context, id, &offsets).await?;
+    }
     Ok(OffsetReset { executed: request.execute, offsets })
 }
 
-/// The state of a group without members. A group that does not exist may get offsets before its first member joins.
+/// The state of a group without Kafka members. A group that does not exist may get offsets before its first member joins.
 async fn memberless(context: &Context, id: &str) -> ApiResult<GroupState> {
     let state = context.node.call_at(|| coordinator(context, id), DescribeGroup(id.to_owned())).await?;
     let mut state = state.unwrap_or_else(|| GroupState::empty(id.to_owned()));

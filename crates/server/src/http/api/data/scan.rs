@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use duolog_admin_api as api;
+use duolog_broker::api::search::Wanted;
 use duolog_broker::api::{
     AbortedTransaction, BrokerApi, EpochCheck, Fetch, FetchPartition, Fetched, ItemResult, NameSearch, OffsetQuery,
     TopicRef,
@@ -18,7 +19,7 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::cursor::Position;
-use super::fields::{Wanted, shown, weight};
+use super::fields::{shown, weight};
 use super::ranges::wait_for_partition;
 use crate::http::NodeHandles;
 use crate::http::calls::Call;

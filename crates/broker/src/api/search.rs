@@ -1,0 +1,90 @@
+//! The search for messages by id or key.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use duolog_record::{KEYS_HEADER, MESSAGE_ID_HEADER, NameFilter, Record};
+use duolog_types::{TimestampMs, TopicPartition};
+use serde::{Deserialize, Serialize};
+
+use crate::api::properties::text;
+
+/// The search criterion.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Wanted {
+    /// A message id.
+    Id(String),
+    /// One of the message's keys, its message group, or a Kafka record's key.
+    Key(String),
+}
+
+impl Wanted {
+    /// The filter for batches that may contain a match.
+    #[must_use]
+    pub fn filter(&self) -> NameFilter {
+        let (Self::Id(name) | Self::Key(name)) = self;
+        NameFilter::of_name(name.as_bytes())
+    }
+
+    /// Whether a record matches.
+    #[must_use]
+    pub fn is(&self, record: &Record) -> bool {
+        match self {
+            Self::Id(id) => text(record, MESSAGE_ID_HEADER) == Some(id.as_str()),
+            Self::Key(key) => {
+                record.key.as_deref() == Some(key.as_bytes())
+                    || text(record, KEYS_HEADER).is_some_and(|keys| keys.split(' ').any(|one| one == key))
+            }
+        }
+    }
+}
+
+/// A search in partitions that one node leads.
+#[derive(Debug, Clone)]
+pub struct Search {
+    /// The partitions.
+    pub partitions: Vec<TopicPartition>,
+    /// The criterion. A search for an id ends soon after its first match.
+    pub wanted: Wanted,
+    /// The record timestamps that match; `None` means all.
+    pub times: Option<RangeInclusive<TimestampMs>>,
+    /// Maximum number of matches.
+    pub count_max: usize,
+    /// Maximum size of the matches in memory. A single match may exceed it.
+    pub bytes_max: usize,
+    /// The search starts no read after this time.
+    pub time_max: Duration,
+}
+
+/// The response to [`Search`].
+#[derive(Debug, Clone)]
+pub struct Searched {
+    /// The matches, newest first.
+    pub records: Vec<(TopicPartition, Record)>,
+    /// Whether the time ran out, so that older matches may be missing.
+    pub is_late: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use duolog_record::RecordHeader;
+    use duolog_types::Offset;
+
+    use super::*;
+
+    #[test]
+    fn messages_are_found_by_id_and_by_any_key() {
+        let headers = vec![RecordHeader::text("UNIQ_KEY", "01A"), RecordHeader::text("KEYS", "k1 k2")];
+        let record =
+            Record { offset: Offset(7), timestamp: TimestampMs(1), key: Some("plain".into()), value: None, headers };
+        for (wanted, expected) in [
+            (Wanted::Id("01A".to_owned()), true),
+            (Wanted::Id("01".to_owned()), false),
+            (Wanted::Key("k2".to_owned()), true),
+            (Wanted::Key("plain".to_owned()), true),
+            (Wanted::Key("k".to_owned()), false),
+        ] {
+            assert_eq!(wanted.is(&record), expected, "{wanted:?}");
+        }
+    }
+}

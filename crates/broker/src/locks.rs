@@ -1,0 +1,240 @@
+//! The queue locks of orderly consumers. One task per broker group owns its [`LockTable`].
+//!
+//! ```text
+//!  requests ──▶ decide ──▶ propose the new owners ──▶ applied ──▶ lease is valid ──▶ responses
+//!                 ▲                                                                     │
+//!                 └───────────────────────────── next round ◀───────────────────────────┘
+//! ```
+//!
+//! A lock never has two owners:
+//! - Rounds do not overlap, and a caller that gives up does not cancel its round.
+//! - A proposal with an unknown outcome is repeated until it is applied or the term ends. No round starts before then.
+//! - A response needs the leader's lease, so it precedes the next leader's term. That leader knows the owner, and waits
+//!   for a full lock period.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use duolog_coordinator::locks::{Decision, LOCKS_MAX, LOCKS_PER_PARTITION_MAX, LockTable};
+use duolog_record::group::GroupId;
+use duolog_replication::outcome;
+use duolog_state::command::{Command, LockChange};
+use duolog_state::reader;
+use duolog_types::{BrokerGroupId, Term, TopicPartition};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+
+use crate::api::{EpochCheck, ItemResult, TopicRef};
+use crate::clock::POLL_INTERVAL;
+use crate::error::BrokerError;
+use crate::metadata::cache::MetadataCache;
+use crate::partition::fetch::serve;
+use crate::replica::Replica;
+use crate::replica::manager::ReplicaManager;
+
+/// Maximum queued requests of a broker group, and maximum requests of a round.
+const REQUESTS_MAX: usize = 1_024;
+/// Maximum changes per log entry.
+const CHANGES_MAX: usize = 1_024;
+/// Bounds the age of a decision at its response. A lock lasts 30 s longer than its owner trusts it.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// How often expired locks are removed.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
+
+/// What a consumer asks for.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Operation {
+    Lock,
+    Unlock,
+}
+
+/// A consumer's request to one broker group.
+struct Request {
+    operation: Operation,
+    group: GroupId,
+    owner: String,
+    partitions: Vec<TopicPartition>,
+    /// Gets the partitions that were granted. It is dropped if this node cannot decide.
+    reply: oneshot::Sender<Vec<TopicPartition>>,
+}
+
+/// The service for queue locks.
+pub(crate) struct LockService {
+    replicas: Arc<ReplicaManager>,
+    metadata: Arc<MetadataCache>,
+    requests: BTreeMap<BrokerGroupId, mpsc::Sender<Request>>,
+}
+
+impl LockService {
+    /// Starts the task of each broker group.
+    pub(crate) fn start(replicas: Arc<ReplicaManager>, metadata: Arc<MetadataCache>) -> Self {
+        let mut requests = BTreeMap::new();
+        for replica in replicas.all() {
+            let (sender, receiver) = mpsc::channel(REQUESTS_MAX);
+            replicas.cluster.tasks().spawn("queue-locks", Some(replica.id()), run(replica.clone(), receiver));
+            requests.insert(replica.id(), sender);
+        }
+        Self { replicas, metadata, requests }
+    }
+
+    /// Locks or unlocks partitions, and returns those that were granted. See
+    /// [`crate::api::queues::QueueApi::lock_queues`].
+    pub(crate) async fn request(
+        &self,
+        operation: Operation,
+        group: GroupId,
+        owner: String,
+        partitions: Vec<TopicPartition>,
+    ) -> ItemResult<Vec<TopicPartition>> {
+        let (mut granted, deadline) = (Vec::new(), Instant::now() + TIMEOUT);
+        for (broker_group, partitions) in self.served(partitions).await? {
+            let (reply, response) = oneshot::channel();
+            let request = Request { operation, group: group.clone(), owner: owner.clone(), partitions, reply };
+            let decided = async {
+                self.requests[&broker_group].send(request).await.ok()?;
+                response.await.ok()
+            };
+            match timeout_at(deadline, decided).await {
+                Ok(Some(partitions)) => granted.extend(partitions),
+                Ok(None) => return Err(self.replicas.get(broker_group)?.not_leader()),
+                Err(_) => {
+                    return Err(BrokerError::RequestTimedOut("the queue locks are not replicated yet".to_owned()));
+                }
+            }
+        }
+        Ok(granted)
+    }
+
+    /// The partitions that exist, by broker group. Fails unless this node serves them all.
+    async fn served(
+        &self,
+        mut partitions: Vec<TopicPartition>,
+    ) -> ItemResult<BTreeMap<BrokerGroupId, Vec<TopicPartition>>> {
+        partitions.sort_unstable();
+        partitions.dedup();
+        let mut served = BTreeMap::<BrokerGroupId, Vec<TopicPartition>>::new();
+        for partition in partitions {
+            let location = match self.metadata.locate(&TopicRef::Id(partition.topic), partition.partition.cast_signed())
+            {
+                Err(BrokerError::UnknownTopicId(_) | BrokerError::UnknownPartition { .. }) => continue,
+                location => location?,
+            };
+            let replica = self.replicas.get(location.group)?;
+            serve(&location, &replica, EpochCheck::default()).await?;
+            served.entry(location.group).or_default().push(partition);
+        }
+        Ok(served)
+    }
+}
+
+/// Runs until the node stops.
+async fn run(replica: Arc<Replica>, mut requests: mpsc::Receiver<Request>) {
+    let mut serving = replica.subscribe_serving();
+    loop {
+        let term = *serving.borrow_and_update();
+        let Some(term) = term else {
+            // A request that is dropped fails with `NotLeader`.
+            tokio::select! {
+                biased;
+                changed = serving.changed() => if changed.is_err() { return },
+                request = requests.recv() => if request.is_none() { return },
+            }
+            continue;
+        };
+        let rows = reader::queue_locks(&*replica.tables());
+        let table = match rows {
+            Ok(rows) => LockTable::new(rows, replica.now_ms()),
+            Err(error) => {
+                return replica
+                    .fail(format!("the queue locks of broker group {} cannot be read: {error}", replica.id()));
+            }
+        };
+        let mut leader = Leader { replica: replica.clone(), term, table, has_logged_limit: false };
+        tokio::select! {
+            biased;
+            // The end of the term drops the table, and the requests of an unfinished round.
+            changed = serving.changed() => if changed.is_err() { return },
+            () = leader.serve(&mut requests) => return,
+        }
+    }
+}
+
+/// The leader of a broker group in one term.
+struct Leader {
+    replica: Arc<Replica>,
+    term: Term,
+    table: LockTable,
+    has_logged_limit: bool,
+}
+
+impl Leader {
+    /// Serves rounds until the node stops.
+    async fn serve(&mut self, requests: &mut mpsc::Receiver<Request>) {
+        let mut expire_at = Instant::now() + EXPIRY_INTERVAL;
+        loop {
+            let mut round = Vec::new();
+            let has_locks = !self.table.is_empty();
+            tokio::select! {
+                biased;
+                count = requests.recv_many(&mut round, REQUESTS_MAX) => if count == 0 { return },
+                () = sleep_until(expire_at), if has_locks => {}
+            }
+            // A caller that has given up would not learn that it holds a lock.
+            round.retain(|request| !request.reply.is_closed());
+            let granted: Vec<Vec<TopicPartition>> = round.iter().map(|request| self.decide(request)).collect();
+            if Instant::now() >= expire_at {
+                self.table.expire(self.replica.now_ms());
+                expire_at = Instant::now() + EXPIRY_INTERVAL;
+            }
+            let changes = self.table.take_changes();
+            for chunk in changes.chunks(CHANGES_MAX) {
+                self.replicate(chunk).await;
+            }
+            if self.replica.group().lease_is_valid(self.term) {
+                for (request, granted) in round.into_iter().zip(granted) {
+                    // The caller may have given up.
+                    let _ = request.reply.send(granted);
+                }
+            }
+        }
+    }
+
+    /// Returns the partitions that are granted.
+    fn decide(&mut self, request: &Request) -> Vec<TopicPartition> {
+        let Request { operation, group, owner, partitions, .. } = request;
+        let (mut granted, now_ms) = (Vec::new(), self.replica.now_ms());
+        for &partition in partitions {
+            match operation {
+                Operation::Unlock => self.table.unlock(partition, group, owner),
+                Operation::Lock => match self.table.lock(partition, group, owner, now_ms) {
+                    Decision::Granted => granted.push(partition),
+                    Decision::HeldByOther => {}
+                    Decision::LimitReached => self.log_limit(partition, group),
+                },
+            }
+        }
+        granted
+    }
+
+    /// Logs once per term, because consumers repeat their requests.
+    fn log_limit(&mut self, partition: TopicPartition, group: &GroupId) {
+        if !std::mem::replace(&mut self.has_logged_limit, true) {
+            tracing::warn!(broker_group = %self.replica.id(), %partition, consumer_group = %group,
+                partition_limit = LOCKS_PER_PARTITION_MAX, broker_group_limit = LOCKS_MAX,
+                "refused a queue lock because a limit is reached; stop unused orderly consumer groups");
+        }
+    }
+
+    /// Proposes changes until they are applied. They are idempotent, and a repetition follows its original in the log.
+    async fn replicate(&self, changes: &[LockChange]) {
+        let body = Command::Locks(changes.to_vec()).encode();
+        loop {
+            let applied = self.replica.inbox().propose(self.term, body.clone()).await.map(outcome);
+            if matches!(applied, Ok(Ok(_))) {
+                return;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! Retries of classic consumers. A failed message is copied to the group's retry topic, and the consumer commits past
+//! the original. After the last retry, the copy goes to the dead-letter topic.
+//!
+//! A copy stays in the broker group of its original, so one leader reads the one and writes the other.
+
+use duolog_record::group::GroupId;
+use duolog_record::{Record, RecordHeader};
+use duolog_state::reader;
+use duolog_types::{BrokerGroupId, TimestampMs, limits};
+
+use super::{dead_letters, locate, read};
+use crate::api::messages::{DELIVER_AT_HEADER, Delivery, MESSAGE_ID_HEADER, STORE_TIME_HEADER, SendMessage, Sent};
+use crate::api::properties::{KIND_HEADER, ORIGIN_TOPIC_HEADER, PRODUCER_GROUP_HEADER, RETRIES_HEADER, text};
+use crate::api::queues::{Resend, SendBack, delay_of_level_ms, retry_topic};
+use crate::api::{EpochCheck, ItemResult, TopicRef};
+use crate::clock::{deadline, now};
+use crate::controller::internal_topics::{TIMEOUT_MS, ensure_colocated_partition};
+use crate::controller::topics::wait_hosted;
+use crate::deferred::send_one;
+use crate::error::BrokerError;
+use crate::partition::fetch::serve;
+use crate::partition::produce::Origin;
+use crate::pop::PopService;
+use crate::replica::{disk_read, storage};
+
+/// RocketMQ's `retryMaxTimes`.
+const RETRIES_MAX_DEFAULT: u32 = 16;
+/// The delay level of a first retry, unless the consumer chooses one.
+const FIRST_DELAY_LEVEL: u32 = 3;
+/// Compaction as a cluster default would remove retries. The message type permits the `%` in the name.
+const CONFIGS: &[(&str, &str)] = &[("cleanup.policy", "delete"), ("message.type", "MIXED")];
+/// Headers that describe how the original was stored, and are untrue of a copy.
+const DROPPED_HEADERS: [&str; 5] =
+    [RETRIES_HEADER, STORE_TIME_HEADER, DELIVER_AT_HEADER, KIND_HEADER, PRODUCER_GROUP_HEADER];
+
+/// See [`crate::api::queues::QueueApi::ensure_retry_topic`].
+pub(crate) async fn ensure_topic(service: &PopService, group: &GroupId) -> ItemResult<()> {
+    let (catalog, deadline) = (service.metadata.catalog(), deadline(TIMEOUT_MS));
+    if let Ok(topic) = catalog.by_name(&retry_topic(group))
+        && topic.queue_counts().count() == catalog.data_groups.len()
+    {
+        // Another request may have just created it.
+        return wait_hosted(&service.controller, topic.id, topic.row.version, deadline).await;
+    }
+    for broker_group in service.metadata.data_groups(deadline).await? {
+        ensure_partition(service, group, broker_group).await?;
+    }
+    Ok(())
+}
+
+/// See [`crate::api::queues::QueueApi::send_back`].
+pub(crate) async fn send_back(service: &PopService, request: SendBack) -> ItemResult<()> {
+    let SendBack { group, partition, offset, message_id, delay_level, retries_max } = request;
+    let (origin, replica) = locate(service, partition)?;
+    let stable_end = serve(&origin, &replica, EpochCheck::default()).await?.last_stable_offset;
+    let log_start = replica.log_start(partition)?;
+    let missing = || BrokerError::OffsetOutOfRange { found: offset.0, start: log_start.0, end_inclusive: stable_end.0 };
+    if !(log_start..stable_end).contains(&offset) {
+        return Err(missing());
+    }
+    let read = || read::at(&replica, partition, offset, stable_end);
+    // Compaction may have deleted the record.
+    let mut record = disk_read::from_offset(&replica, partition, offset, read).await?.ok_or_else(missing)?;
+    if text(&record, ORIGIN_TOPIC_HEADER).is_none() {
+        dead_letters::add_origin(&mut record, &origin);
+    }
+    let retries = count_retry(&mut record, message_id);
+    let delay_ms = delay_ms(retries, limit(service, &group, retries_max), delay_level);
+    let (topic, partition) = match delay_ms {
+        Some(_) => ensure_partition(service, &group, origin.group).await?,
+        None => dead_letters::ensure_partition(service, &group, origin.group).await?,
+    };
+    let now = now();
+    let delivery = delay_ms.map_or(Delivery::Now, |delay_ms| Delivery::At(TimestampMs(now.0 + delay_ms)));
+    store(service, SendMessage { topic, partition, batch: dead_letters::copy(record, now)?, delivery }).await.map(drop)
+}
+
+/// See [`crate::api::queues::QueueApi::resend`].
+pub(crate) async fn resend(service: &PopService, request: Resend) -> ItemResult<Sent> {
+    let Resend { group, broker_group, batch, retries, retries_max, deliver_at } = request;
+    let is_dead = retries > limit(service, &group, retries_max) || is_orderly(service, &group, broker_group)?;
+    let ((topic, partition), deliver_at) = match is_dead {
+        true => (dead_letters::ensure_partition(service, &group, broker_group).await?, None),
+        false => (ensure_partition(service, &group, broker_group).await?, deliver_at),
+    };
+    let delivery = deliver_at.map_or(Delivery::Now, Delivery::At);
+    store(service, SendMessage { topic, partition, batch, delivery }).await
+}
+
+/// A consumer group's retry topic and its first partition in a broker group. Creates them if needed.
+async fn ensure_partition(
+    service: &PopService,
+    group: &GroupId,
+    broker_group: BrokerGroupId,
+) -> ItemResult<(TopicRef, i32)> {
+    let topic = retry_topic(group);
+    dead_letters::check_capacity(&service.metadata.catalog(), &topic, limits::RETRY_TOPIC_PREFIX)?;
+    let partition = ensure_colocated_partition(&service.controller, &topic, CONFIGS, broker_group).await?;
+    Ok((TopicRef::Name(topic), partition))
+}
+
+/// The topic's limits do not apply: a message that one topic accepted must not be rejected by another.
+async fn store(service: &PopService, message: SendMessage) -> ItemResult<Sent> {
+    send_one(&service.partitions, message, Origin::Broker, TIMEOUT_MS).await
+}
+
+/// The most retries of a message.
+fn limit(service: &PopService, group: &GroupId, of_client: Option<u32>) -> u32 {
+    let attempts_max = service.metadata.catalog().group(&group.0).and_then(|row| row.config.attempts_max());
+    attempts_max.map(|attempts| attempts - 1).or(of_client).unwrap_or(RETRIES_MAX_DEFAULT)
+}
+
+/// Whether a consumer group holds the lock of its retry queue in a broker group. Only orderly consumers lock queues.
+fn is_orderly(service: &PopService, group: &GroupId, broker_group: BrokerGroupId) -> ItemResult<bool> {
+    let catalog = service.metadata.catalog();
+    let queue = catalog.by_name(&retry_topic(group)).ok().and_then(|topic| topic.queue(broker_group, 0));
+    let Some(queue) = queue else { return Ok(false) };
+    let tables = service.replicas.get(broker_group)?.tables();
+    Ok(reader::queue_lock(&*tables, queue.partition, group).map_err(storage)?.is_some())
+}
+
+/// Gives a record the headers of its next retry. Returns the number of earlier retries.
+fn count_retry(record: &mut Record, message_id: String) -> u32 {
+    let retries: u32 = text(record, RETRIES_HEADER).and_then(|count| count.parse().ok()).unwrap_or(0);
+    record.headers.retain(|header| !DROPPED_HEADERS.iter().any(|name| header.key == name.as_bytes()));
+    record.headers.push(RecordHeader::text(RETRIES_HEADER, retries.saturating_add(1).to_string()));
+    if text(record, MESSAGE_ID_HEADER).is_none() {
+        record.headers.push(RecordHeader::text(MESSAGE_ID_HEADER, message_id));
+    }
+    retries
+}
+
+/// The delay of a message's next retry; `None` if it becomes a dead letter.
+fn delay_ms(earlier_retries: u32, retries_max: u32, level: i32) -> Option<i64> {
+    let level = match u32::try_from(level).ok()? {
+        0 => FIRST_DELAY_LEVEL.saturating_add(earlier_retries),
+        level => level,
+    };
+    (earlier_retries < retries_max).then(|| delay_of_level_ms(level))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn delay_grows_with_each_retry_until_the_limit() {
+        for (retries, retries_max, level, expected) in [
+            (0, 16, 0, Some(10_000)),
+            (1, 16, 0, Some(30_000)),
+            (15, 16, 0, Some(7_200_000)),
+            (u32::MAX - 1, u32::MAX, 0, Some(7_200_000)),
+            (5, 16, 1, Some(1_000)),
+            (16, 16, 1, None),
+            (0, 0, 0, None),
+            (0, 16, -1, None),
+        ] {
+            assert_eq!(delay_ms(retries, retries_max, level), expected, "{retries} of {retries_max}, level {level}");
+        }
+    }
+}

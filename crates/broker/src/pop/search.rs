@@ -1,0 +1,156 @@
+//! Reads of single messages: by offset, and by id or key.
+//!
+//! The consume queue can only be scanned forwards, but recent messages matter most. A search therefore reads windows
+//! that double in size, from the end of each partition backwards.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use duolog_record::{NameSearch, Record};
+use duolog_state::reader;
+use duolog_types::{Offset, TimestampMs, TopicPartition};
+use tokio::time::Instant;
+
+use super::filter::Compiled;
+use super::{locate, read};
+use crate::api::search::{Search, Searched, Wanted};
+use crate::api::{EpochCheck, ItemResult, OffsetQuery, TopicRef};
+use crate::partition::fetch::serve;
+use crate::partition::list_offsets::list_offset;
+use crate::pop::PopService;
+use crate::replica::{disk_read, storage};
+
+/// The offsets in the first window.
+const FIRST_WINDOW: i64 = 1_024;
+/// Records per read where the consume queue's filters exclude nothing.
+const UNFILTERED_RECORDS: usize = 256;
+
+/// See [`crate::Broker::message_at`].
+pub(crate) async fn message_at(
+    service: &PopService,
+    partition: TopicPartition,
+    offset: Offset,
+) -> ItemResult<Option<Record>> {
+    let (located, replica) = locate(service, partition)?;
+    let stable_end = serve(&located, &replica, EpochCheck::default()).await?.last_stable_offset;
+    let log_start = reader::log_start(&*replica.tables(), partition).map_err(storage)?;
+    if !(log_start..stable_end).contains(&offset) {
+        return Ok(None);
+    }
+    disk_read::from_offset(&replica, partition, offset, || read::at(&replica, partition, offset, stable_end)).await
+}
+
+/// See [`crate::Broker::search`].
+pub(crate) async fn search(service: &PopService, search: &Search) -> ItemResult<Searched> {
+    let deadline = Instant::now() + search.time_max;
+    let mut unread = Vec::new();
+    for partition in &search.partitions {
+        if Instant::now() >= deadline {
+            return Ok(Searched { records: Vec::new(), is_late: true });
+        }
+        for range in ranges(service, search, *partition).await? {
+            unread.push((*partition, range));
+        }
+    }
+    let (mut matches, mut size) = (Matches::default(), FIRST_WINDOW);
+    while !unread.is_empty() && !matches.is_enough(search) {
+        for (partition, range) in &mut unread {
+            let window = Offset(range.end.0.saturating_sub(size)).max(range.start)..range.end;
+            range.end = window.start;
+            if !scan(service, search, (*partition, window), deadline, &mut matches).await? {
+                return Ok(matches.into_searched(true));
+            }
+        }
+        unread.retain(|(_, range)| !range.is_empty());
+        size = size.saturating_mul(2);
+    }
+    Ok(matches.into_searched(false))
+}
+
+/// The offsets to search: those before the first record that is too new, and the rest. The rest can have matches,
+/// because timestamps may decrease.
+async fn ranges(service: &PopService, search: &Search, partition: TopicPartition) -> ItemResult<[Range<Offset>; 2]> {
+    let end = find(service, partition, OffsetQuery::LastStable).await?;
+    let Some(times) = &search.times else {
+        return Ok([find(service, partition, OffsetQuery::Earliest).await?.min(end)..end, end..end]);
+    };
+    let or_end = |found: Offset| if found.0 < 0 { end } else { found.min(end) };
+    let first = or_end(find(service, partition, OffsetQuery::AtOrAfter(*times.start())).await?);
+    let too_new = OffsetQuery::AtOrAfter(TimestampMs(times.end().0.saturating_add(1)));
+    let split = or_end(find(service, partition, too_new).await?).max(first);
+    Ok([first..split, split..end])
+}
+
+/// Adds the matches in a window. Returns false if the time ran out.
+async fn scan(
+    service: &PopService,
+    search: &Search,
+    (partition, window): (TopicPartition, Range<Offset>),
+    deadline: Instant,
+    matches: &mut Matches,
+) -> ItemResult<bool> {
+    let (located, replica) = locate(service, partition)?;
+    let stable_end = serve(&located, &replica, EpochCheck::default()).await?.last_stable_offset;
+    let (mut from, name) = (window.start, search.wanted.filter());
+    while from < window.end {
+        if Instant::now() >= deadline {
+            return Ok(false);
+        }
+        let candidate = find(service, partition, OffsetQuery::MayHold(NameSearch { from, name })).await?;
+        if candidate >= window.end {
+            break;
+        }
+        let capacity = if candidate > from { 1 } else { UNFILTERED_RECORDS };
+        let read = || read::wanted(&replica, partition, (candidate, stable_end), (&Compiled::All, capacity), &mut 1);
+        let (reached, records) = disk_read::from_offset(&replica, partition, candidate, read).await?;
+        from = records.last().map_or(reached, |last| Offset(last.offset.0 + 1));
+        if from <= candidate {
+            // The remaining range is deleted or has no records.
+            break;
+        }
+        for record in records {
+            let is_in_time = search.times.as_ref().is_none_or(|times| times.contains(&record.timestamp));
+            if record.offset < window.end && is_in_time && search.wanted.is(&record) {
+                matches.insert(search, partition, record);
+            }
+        }
+        tokio::task::yield_now().await;
+    }
+    Ok(true)
+}
+
+async fn find(service: &PopService, partition: TopicPartition, query: OffsetQuery) -> ItemResult<Offset> {
+    let (topic, number) = (TopicRef::Id(partition.topic), partition.partition.cast_signed());
+    Ok(list_offset(&service.partitions, topic, number, query, EpochCheck::default()).await?.offset)
+}
+
+/// The newest matches that fit the limits of a search.
+#[derive(Default)]
+struct Matches {
+    records: BTreeMap<(TimestampMs, TopicPartition, Offset), Record>,
+    size_bytes: usize,
+    has_dropped: bool,
+}
+
+impl Matches {
+    fn insert(&mut self, search: &Search, partition: TopicPartition, record: Record) {
+        self.size_bytes += read::size_bytes(&record);
+        self.records.insert((record.timestamp, partition, record.offset), record);
+        while (self.records.len() > search.count_max || (self.size_bytes > search.bytes_max && self.records.len() > 1))
+            && let Some((_, oldest)) = self.records.pop_first()
+        {
+            self.size_bytes -= read::size_bytes(&oldest);
+            self.has_dropped = true;
+        }
+    }
+
+    fn is_enough(&self, search: &Search) -> bool {
+        let count = if matches!(search.wanted, Wanted::Id(_)) { 1 } else { search.count_max };
+        self.has_dropped || self.records.len() >= count
+    }
+
+    fn into_searched(self, is_late: bool) -> Searched {
+        let records = self.records.into_iter().rev().map(|((_, partition, _), record)| (partition, record));
+        Searched { records: records.collect(), is_late }
+    }
+}

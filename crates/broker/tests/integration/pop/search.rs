@@ -1,0 +1,69 @@
+//! Lookups of messages by id, key and offset.
+
+use std::time::Duration;
+
+use duolog_broker::api::messages::{Delivery, MessageApi, SendMessage};
+use duolog_broker::api::search::{Search, Wanted};
+use duolog_record::{BatchBuilder, Record};
+use duolog_types::{Offset, TimestampMs, TopicPartition};
+
+use super::node::topic;
+use crate::common::{Node, TIMEOUT};
+
+fn partition(node: &Node, partition: u32) -> TopicPartition {
+    TopicPartition { topic: node.broker.topic_head(&topic()).unwrap().id, partition }
+}
+
+fn value(record: &Record) -> String {
+    String::from_utf8(record.value.as_deref().unwrap().to_vec()).unwrap()
+}
+
+/// The values that a search for the key `k` finds, and whether it was late.
+fn search(node: &Node, change: impl FnOnce(&mut Search)) -> (String, bool) {
+    let mut search = Search {
+        partitions: vec![partition(node, 0), partition(node, 1)],
+        wanted: Wanted::Key("k".to_owned()),
+        times: None,
+        count_max: 32,
+        bytes_max: 1 << 20,
+        time_max: TIMEOUT,
+    };
+    change(&mut search);
+    let found = node.runtime.block_on(node.broker.search(&search)).unwrap();
+    (found.records.iter().map(|(_, record)| value(record)).collect(), found.is_late)
+}
+
+#[test]
+fn search_finds_the_newest_matches_within_its_limits() {
+    let node = Node::start();
+    node.create_topic_of("t", 2, &[]);
+    node.send_to(0, TimestampMs(10), "a", None, &[("KEYS", "j k"), ("UNIQ_KEY", "first")]);
+    // More than the first window.
+    let mut builder = BatchBuilder::new();
+    builder.push(TimestampMs(15), Some(b"other".as_slice()), Some(b"x".as_slice())).unwrap();
+    let batch = builder.build().unwrap().into_bytes();
+    let others = vec![SendMessage { topic: topic(), partition: 0, batch, delivery: Delivery::Now }; 1_100];
+    assert!(node.runtime.block_on(node.broker.send_messages(others, 30_000)).iter().all(Result::is_ok));
+    node.send_to(1, TimestampMs(30), "c", Some("k"), &[]);
+    node.send_to(0, TimestampMs(40), "d", Some("k"), &[]);
+    node.send_to(0, TimestampMs(20), "b", Some("k"), &[]);
+
+    let found = |values: &str| (values.to_owned(), false);
+    assert_eq!(search(&node, |_| {}), found("dcba"));
+    assert_eq!(search(&node, |search| search.count_max = 2), found("dc"));
+    assert_eq!(search(&node, |search| search.bytes_max = 1), found("d"));
+    assert_eq!(search(&node, |search| search.partitions.truncate(1)), found("dba"));
+    assert_eq!(search(&node, |search| search.times = Some(TimestampMs(11)..=TimestampMs(30))), found("cb"));
+    assert_eq!(search(&node, |search| search.wanted = Wanted::Id("first".to_owned())), found("a"));
+    assert_eq!(search(&node, |search| search.wanted = Wanted::Id("k".to_owned())), found(""));
+    assert_eq!(search(&node, |search| search.time_max = Duration::ZERO), (String::new(), true));
+}
+
+#[test]
+fn only_an_offset_in_the_partition_has_a_message() {
+    let node = Node::with_topic(&[]);
+    node.send_each(&["a", "b"]);
+    let at = |offset| node.runtime.block_on(node.broker.message_at(partition(&node, 0), Offset(offset))).unwrap();
+    let values = [-1, 0, 1, 2].map(|offset| at(offset).as_ref().map(value).unwrap_or_default());
+    assert_eq!(values, ["", "a", "b", ""]);
+}

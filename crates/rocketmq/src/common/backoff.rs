@@ -1,0 +1,30 @@
+//! The pauses between the attempts of a request while there is no leader.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+const PAUSE_FIRST: Duration = Duration::from_millis(20);
+const PAUSE_LONGEST: Duration = Duration::from_millis(200);
+
+/// Exponential backoff up to a deadline.
+pub(crate) struct Backoff {
+    deadline: Instant,
+    pause: Duration,
+}
+
+impl Backoff {
+    pub(crate) fn until(deadline: Instant) -> Self {
+        Self { deadline, pause: PAUSE_FIRST }
+    }
+
+    /// Waits before the next attempt. Returns `false` if the deadline allows none.
+    pub(crate) async fn wait(&mut self) -> bool {
+        if Instant::now() + self.pause >= self.deadline {
+            return false;
+        }
+        sleep(self.pause).await;
+        self.pause = (self.pause * 2).min(PAUSE_LONGEST);
+        true
+    }
+}

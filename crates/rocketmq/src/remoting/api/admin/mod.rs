@@ -1,0 +1,45 @@
+//! The requests of `mqadmin` and of the clients' admin APIs.
+//!
+//! A tool asks every broker and merges the responses, so a broker reports only its own queues. Topics and consumer
+//! groups belong to the whole cluster. A tool sends a change to every broker, so each change is idempotent.
+//!
+//! Each request needs the permissions of the matching Kafka request.
+
+pub(super) mod brokers;
+pub(super) mod connections;
+pub(super) mod groups;
+pub(super) mod progress;
+pub(super) mod reset;
+pub(super) mod topics;
+
+use duolog_broker::api::queues::{Queue, QueueApi};
+use duolog_types::BrokerGroupId;
+
+use crate::remoting::protocol::command::Command;
+use crate::remoting::protocol::error::{RemotingError, Result};
+use crate::remoting::protocol::json::{MessageQueue, queue_map};
+use crate::remoting::request::Request;
+use crate::remoting::server_state::Server;
+
+/// The broker of a request that the name server's port cannot answer.
+fn data_group(server: &Server, request: &Request) -> Result<BrokerGroupId> {
+    let group = request.broker_group();
+    if !server.broker.data_groups()?.contains(&group) {
+        return Err(RemotingError::invalid(
+            "this address is only a name server: use a broker's address, which `mqadmin clusterList` shows",
+        ));
+    }
+    Ok(group)
+}
+
+/// The queues of a topic on one broker, by id.
+fn queues_in(server: &Server, topic: &str, group: BrokerGroupId) -> Result<Vec<Queue>> {
+    let mut queues = server.broker.queues(topic)?;
+    queues.retain(|queue| queue.broker_group == group);
+    Ok(queues)
+}
+
+/// A response whose body has a value per queue.
+fn offset_table<V: serde::Serialize>(entries: Vec<(MessageQueue, V)>) -> Command {
+    Command::success().with_body(format!("{{\"offsetTable\":{}}}", queue_map(entries)))
+}

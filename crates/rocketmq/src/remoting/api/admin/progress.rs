@@ -1,0 +1,113 @@
+//! The offsets of a topic's queues, and a consumer group's progress in them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use duolog_broker::api::messages::{Filter, MessageApi, Pull};
+use duolog_broker::api::queues::Queue;
+use duolog_broker::api::{BrokerApi, EpochCheck, OffsetQuery, TopicRef};
+use duolog_record::group::GroupId;
+use duolog_types::{AclOperation, BrokerGroupId, Offset, TopicId, TopicPartition};
+use serde_json::{Value, json};
+
+use super::{data_group, offset_table, queues_in};
+use crate::remoting::api::offsets::{self, Boundary};
+use crate::remoting::protocol::codes;
+use crate::remoting::protocol::command::Command;
+use crate::remoting::protocol::error::Result;
+use crate::remoting::protocol::json::MessageQueue;
+use crate::remoting::request::Request;
+use crate::remoting::routing::at_leader;
+use crate::remoting::server_state::Server;
+use crate::remoting::{access, consumer_offsets};
+
+pub(in crate::remoting) async fn topic_stats(server: &Server, request: &Request) -> Result<Command> {
+    let topic = request.command.text("topic")?;
+    access::require_topic(server, request, AclOperation::Describe, topic)?;
+    let broker_group = data_group(server, request)?;
+    at_leader(server, request, broker_group, || topic_table(server, topic, broker_group)).await
+}
+
+async fn topic_table(server: &Server, topic: &str, broker_group: BrokerGroupId) -> Result<Command> {
+    let mut entries = Vec::new();
+    for queue in queues_in(server, topic, broker_group)? {
+        let first = offsets::list(server, &queue, Boundary::First).await?;
+        let end = offsets::list(server, &queue, Boundary::End).await?;
+        let (id, partition) = (TopicRef::Id(queue.partition.topic), queue.partition.partition.cast_signed());
+        let latest = server.broker.list_offset(id, partition, OffsetQuery::MaxTimestamp, EpochCheck::default()).await?;
+        let stats =
+            json!({ "minOffset": first.0, "maxOffset": end.0, "lastUpdateTimestamp": latest.timestamp.0.max(0) });
+        entries.push((MessageQueue::from(&queue), stats));
+    }
+    Ok(offset_table(entries))
+}
+
+/// The progress in the named topics, or else in those with a committed offset that the client may describe.
+pub(in crate::remoting) async fn consume_stats(server: &Server, request: &Request) -> Result<Command> {
+    let (command, group) = (&request.command, request.group("consumerGroup")?);
+    access::require_group(server, request, AclOperation::Describe, &group)?;
+    let named = command.optional_text("topicList").or(command.optional_text("topic")).unwrap_or_default();
+    let named: BTreeSet<String> = named.split(';').filter(|topic| !topic.is_empty()).map(str::to_owned).collect();
+    for topic in &named {
+        access::require_topic(server, request, AclOperation::Describe, topic)?;
+    }
+    let broker_group = data_group(server, request)?;
+    at_leader(server, request, broker_group, || group_table(server, request, &group, named.clone(), broker_group)).await
+}
+
+async fn group_table(
+    server: &Server,
+    request: &Request,
+    group: &GroupId,
+    mut topics: BTreeSet<String>,
+    broker_group: BrokerGroupId,
+) -> Result<Command> {
+    let committed: BTreeMap<TopicPartition, Offset> =
+        consumer_offsets::fetch(server, group, None).await?.into_iter().collect();
+    if topics.is_empty() {
+        let ids: BTreeSet<TopicId> = committed.keys().map(|partition| partition.topic).collect();
+        topics.extend(ids.into_iter().filter_map(|id| server.broker.topic_name(id).ok()));
+        topics.retain(|topic| access::is_topic_allowed(server, &request.origin.session, AclOperation::Describe, topic));
+    }
+    let mut entries = Vec::new();
+    for topic in topics {
+        let queues = match queues_in(server, &topic, broker_group) {
+            // A retry topic has a route before it exists.
+            Err(error) if error.code == codes::TOPIC_NOT_EXIST => continue,
+            queues => queues?,
+        };
+        for queue in queues {
+            let progress = progress(server, &queue, committed.get(&queue.partition).copied()).await?;
+            entries.push((MessageQueue::from(&queue), progress));
+        }
+    }
+    Ok(offset_table(entries))
+}
+
+/// A queue's `OffsetWrapper`. Without a committed offset, all retained messages count as lag.
+async fn progress(server: &Server, queue: &Queue, committed: Option<Offset>) -> Result<Value> {
+    let consumed = match committed {
+        Some(offset) => offset,
+        None => offsets::list(server, queue, Boundary::First).await?,
+    };
+    let end = offsets::list(server, queue, Boundary::End).await?;
+    let time_ms = time_before(server, queue, consumed).await.unwrap_or(0);
+    // Pulls are not tracked. `mqadmin` shows the distance between the two consumer offsets as messages in flight.
+    Ok(
+        json!({ "brokerOffset": end.0, "consumerOffset": consumed.0, "pullOffset": consumed.0, "lastTimestamp": time_ms }),
+    )
+}
+
+/// The timestamp of the message just before an offset, in milliseconds; `None` if it cannot be read.
+async fn time_before(server: &Server, queue: &Queue, next: Offset) -> Option<i64> {
+    let pull = Pull {
+        topic: TopicRef::Id(queue.partition.topic),
+        partition: queue.partition.partition.cast_signed(),
+        offset: Offset(next.0.checked_sub(1).filter(|offset| *offset >= 0)?),
+        count_max: 1,
+        bytes_max: 1,
+        filter: Filter::All,
+        wait_ms_max: 0,
+    };
+    let record = server.broker.pull(pull).await.ok()?.records.pop()?;
+    (record.offset < next).then_some(record.timestamp.0.max(0))
+}

@@ -1,0 +1,152 @@
+//! Resetting the offsets of a consumer group, with or without running consumers.
+
+use std::collections::BTreeMap;
+
+use duolog_broker::api::queues::{Queue, QueueApi};
+use duolog_record::group::GroupId;
+use duolog_types::{BrokerGroupId, Offset, TimestampMs, TopicPartition};
+
+use super::{data_group, offset_table, queues_in};
+use crate::remoting::api::offsets::{self, Boundary};
+use crate::remoting::protocol::command::Command;
+use crate::remoting::protocol::error::{RemotingError, Result};
+use crate::remoting::protocol::json::MessageQueue;
+use crate::remoting::request::Request;
+use crate::remoting::routing::at_leader;
+use crate::remoting::server_state::Server;
+use crate::remoting::{access, clients, consumer_offsets};
+
+/// What a request asks for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Reset {
+    /// `None` means all queues of the broker.
+    queue_id: Option<u32>,
+    target: Target,
+    /// Whether an offset may move forward, which skips messages.
+    may_skip: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Target {
+    Offset(Offset),
+    Time(TimestampMs),
+    End,
+}
+
+impl Reset {
+    /// −1 stands for no queue, no offset, and the current time.
+    fn of(command: &Command) -> Result<Self> {
+        let queue_id = command.optional::<i32>("queueId")?.and_then(|id| u32::try_from(id).ok());
+        let offset = command.optional::<i64>("offset")?.filter(|offset| *offset != -1 && queue_id.is_some());
+        let target = match (offset, command.field::<i64>("timestamp")?) {
+            (Some(offset), _) => Target::Offset(Offset(offset)),
+            (None, -1) => Target::End,
+            (None, time) => Target::Time(TimestampMs(time)),
+        };
+        // `mqadmin` never sets `isForce` together with an offset.
+        let may_skip = offset.is_some() || command.optional::<bool>("isForce")? == Some(true);
+        Ok(Self { queue_id, target, may_skip })
+    }
+
+    /// The offset to commit.
+    fn limited(self, target: Offset, committed: Option<Offset>) -> Offset {
+        committed.filter(|_| !self.may_skip).map_or(target, |committed| committed.min(target))
+    }
+}
+
+pub(in crate::remoting) async fn reset(server: &Server, request: &Request) -> Result<Command> {
+    let (group, topic) = (request.group("group")?, request.command.text("topic")?);
+    access::require_consumer(server, request, &group, topic)?;
+    let (reset, broker_group) = (Reset::of(&request.command)?, data_group(server, request)?);
+    at_leader(server, request, broker_group, || apply(server, &group, topic, broker_group, reset)).await
+}
+
+/// Runs at the leader, which holds the pulls of these queues.
+async fn apply(
+    server: &Server,
+    group: &GroupId,
+    topic: &str,
+    broker_group: BrokerGroupId,
+    reset: Reset,
+) -> Result<Command> {
+    let queues = match reset.queue_id {
+        Some(id) => vec![server.broker.queue(topic, broker_group, id)?],
+        None => queues_in(server, topic, broker_group)?,
+    };
+    let members = clients::members(server, group).await;
+    if members.iter().any(|member| member.consumption.is_broadcasting()) {
+        return Err(RemotingError::invalid(format!(
+            "consumer group {group} is broadcasting: each consumer keeps its offsets in a local file, so change them there"
+        )));
+    }
+    let partitions: Vec<TopicPartition> = queues.iter().map(|queue| queue.partition).collect();
+    let committed: BTreeMap<TopicPartition, Offset> =
+        consumer_offsets::fetch(server, group, Some(partitions)).await?.into_iter().collect();
+    let (mut moved, mut entries) = (Vec::new(), Vec::new());
+    for queue in &queues {
+        let (old, target) = (committed.get(&queue.partition).copied(), resolve(server, queue, reset.target).await?);
+        let new = reset.limited(target, old);
+        // Consumers are ahead of their committed offsets, so a queue that stays must not send them back.
+        if new == target {
+            moved.push((queue.partition, new));
+        }
+        entries.push((MessageQueue::from(queue), new.0));
+    }
+    consumer_offsets::commit(server, group, moved.clone()).await?;
+    if !members.is_empty() {
+        server.resets.insert(group, &moved);
+    }
+    Ok(offset_table(entries))
+}
+
+async fn resolve(server: &Server, queue: &Queue, target: Target) -> Result<Offset> {
+    match target {
+        Target::End => offsets::list(server, queue, Boundary::End).await,
+        Target::Time(time) => offsets::list(server, queue, Boundary::AtOrAfter(time)).await,
+        Target::Offset(offset) => {
+            let first = offsets::list(server, queue, Boundary::First).await?;
+            let end = offsets::list(server, queue, Boundary::End).await?;
+            match (first..=end).contains(&offset) {
+                true => Ok(offset),
+                false => Err(RemotingError::invalid(format!("offset {offset}: expected {first} to {end}"))),
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::remoting::protocol::command::Kind;
+
+    fn parse(fields: &[(&str, &str)]) -> Reset {
+        let command = Command::new(Kind::Request, 222);
+        Reset::of(&fields.iter().fold(command, |command, (name, value)| command.with(name, value))).unwrap()
+    }
+
+    #[test]
+    fn requests_of_both_versions_are_understood() {
+        assert_eq!(
+            parse(&[("timestamp", "-1"), ("isForce", "true")]),
+            Reset { queue_id: None, target: Target::End, may_skip: true }
+        );
+        assert_eq!(
+            parse(&[("timestamp", "7"), ("isForce", "false"), ("queueId", "-1"), ("offset", "-1")]),
+            Reset { queue_id: None, target: Target::Time(TimestampMs(7)), may_skip: false }
+        );
+        assert_eq!(
+            parse(&[("timestamp", "0"), ("isForce", "false"), ("queueId", "2"), ("offset", "9")]),
+            Reset { queue_id: Some(2), target: Target::Offset(Offset(9)), may_skip: true }
+        );
+    }
+
+    #[test]
+    fn only_a_forced_reset_moves_forward() {
+        for (may_skip, committed, expected) in
+            [(true, Some(3), 5), (false, Some(3), 3), (false, Some(8), 5), (false, None, 5)]
+        {
+            let reset = Reset { queue_id: None, target: Target::End, may_skip };
+            assert_eq!(reset.limited(Offset(5), committed.map(Offset)), Offset(expected), "{may_skip} {committed:?}");
+        }
+    }
+}

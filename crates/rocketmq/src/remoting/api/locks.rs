@@ -1,0 +1,86 @@
+//! The queue locks of orderly consumers. A request names queues of one broker.
+
+use duolog_broker::api::queues::{Queue, QueueApi, retry_topic};
+use duolog_record::group::GroupId;
+use duolog_types::{AclOperation, TopicPartition};
+use serde::Deserialize;
+use serde_json::json;
+
+use crate::remoting::access;
+use crate::remoting::protocol::command::Command;
+use crate::remoting::protocol::error::Result;
+use crate::remoting::protocol::json::{MessageQueue, broker_group_of};
+use crate::remoting::request::{Request, check_client_id, group_named};
+use crate::remoting::routing::at_leader;
+use crate::remoting::server_state::Server;
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Body {
+    consumer_group: String,
+    client_id: String,
+    mq_set: Vec<MessageQueue>,
+}
+
+/// An authorized request.
+struct Locks {
+    group: GroupId,
+    /// The user and the client id, so that no user can release another's locks.
+    owner: String,
+    /// Those that exist.
+    queues: Vec<Queue>,
+}
+
+impl Locks {
+    async fn of(server: &Server, request: &Request) -> Result<Self> {
+        let Body { consumer_group, client_id, mq_set } = request.command.json()?;
+        let group = group_named(&consumer_group)?;
+        access::require_group(server, request, AclOperation::Read, &group)?;
+        check_client_id(&client_id)?;
+        // A consumer locks its retry queues before it first pulls them.
+        let retry_topic = retry_topic(&group);
+        if mq_set.iter().any(|queue| queue.topic == retry_topic) {
+            server.broker.ensure_retry_topic(&group).await?;
+        }
+        let mut queues = Vec::new();
+        for MessageQueue { broker_name, queue_id, topic } in mq_set {
+            access::require_consumer(server, request, &group, &topic)?;
+            let broker_group = broker_group_of(&broker_name).unwrap_or(request.origin.broker_group);
+            queues.extend(server.broker.queue(&topic, broker_group, queue_id.cast_unsigned()));
+        }
+        let owner = format!("{}\n{client_id}", request.origin.session.principal.name());
+        Ok(Self { group, owner, queues })
+    }
+
+    fn partitions(&self) -> Vec<TopicPartition> {
+        self.queues.iter().map(|queue| queue.partition).collect()
+    }
+}
+
+pub(super) async fn lock(server: &Server, request: &Request) -> Result<Command> {
+    // An earlier one-way unlock must not release the lock that this request renews.
+    let _order = request.before_later_releases().await;
+    let locks = &Locks::of(server, request).await?;
+    let response = |held: &[TopicPartition]| {
+        let queues = held.iter().filter_map(|partition| server.broker.queue_of(*partition));
+        let queues: Vec<MessageQueue> = queues.map(|queue| MessageQueue::from(&queue)).collect();
+        Command::success().with_json(&json!({ "lockOKMQSet": queues }))
+    };
+    let Some(first) = locks.queues.first() else { return Ok(response(&[])) };
+    let here = || async {
+        Ok(response(&server.broker.lock_queues(locks.group.clone(), locks.owner.clone(), locks.partitions()).await?))
+    };
+    at_leader(server, request, first.broker_group, here).await
+}
+
+pub(super) async fn unlock(server: &Server, request: &Request) -> Result<Command> {
+    // The consumer has sent its last offsets without waiting for them. The next owner must find them.
+    let _order = request.as_release().await;
+    let locks = &Locks::of(server, request).await?;
+    let Some(first) = locks.queues.first() else { return Ok(Command::success()) };
+    let here = || async {
+        server.broker.unlock_queues(locks.group.clone(), locks.owner.clone(), locks.partitions()).await?;
+        Ok(Command::success())
+    };
+    at_leader(server, request, first.broker_group, here).await
+}

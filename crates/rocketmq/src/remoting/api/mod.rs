@@ -1,0 +1,141 @@
+//! The requests of clients, one file per family, and the calls between nodes.
+//!
+//! A handler authorizes its request. A forwarded request passes through the same handler again.
+
+mod admin;
+mod heartbeat;
+mod locks;
+mod name_server;
+mod offsets;
+mod pop;
+pub(super) mod pull;
+mod query;
+mod recall;
+mod reply;
+mod send;
+mod send_back;
+pub(super) mod transaction;
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, ready};
+
+use super::nodes::serve_as;
+use super::protocol::codes;
+use super::protocol::command::Command;
+use super::protocol::error::{RemotingError, Result};
+use super::request::Request;
+use super::server_state::Server;
+use super::{clients, consumer_offsets, routing};
+
+/// The requests that may be held until there are messages: pull, lite pull and pop.
+pub(super) const LONG_POLLS: [i32; 3] = [11, 361, 200_050];
+
+macro_rules! requests {
+    ($($code:literal $name:ident => $handler:path;)*) => {
+        /// Serves a request. Requests take effect in the order in which their futures are first polled.
+        pub(super) fn handle<'a>(server: &'a Server, request: &'a Request) -> BoxFuture<'a, Result<Command>> {
+            match request.command.code {
+                $($code => $handler(server, request).boxed(),)*
+                code => {
+                    let remark = format!("request code {code} is not supported");
+                    ready(Err(RemotingError::new(codes::REQUEST_CODE_NOT_SUPPORTED, remark))).boxed()
+                }
+            }
+        }
+
+        /// The supported request codes.
+        pub(super) const CODES: &[i32] = &[$($code),*];
+
+        /// The name of a request code in RocketMQ's `RequestCode`, if the code is supported.
+        pub(super) fn name(code: i32) -> Option<&'static str> {
+            match code {
+                $($code => Some(stringify!($name)),)*
+                _ => None,
+            }
+        }
+    };
+}
+
+requests! {
+    105 GET_ROUTEINFO_BY_TOPIC => name_server::route;
+    106 GET_BROKER_CLUSTER_INFO => name_server::cluster_info;
+    206 GET_ALL_TOPIC_LIST_FROM_NAMESERVER => name_server::topic_list;
+
+    34 HEART_BEAT => heartbeat::heartbeat;
+    35 UNREGISTER_CLIENT => heartbeat::unregister;
+    38 GET_CONSUMER_LIST_BY_GROUP => heartbeat::consumer_list;
+    46 CHECK_CLIENT_CONFIG => heartbeat::check_subscription;
+
+    // Producers.
+    10 SEND_MESSAGE => send::send;
+    310 SEND_MESSAGE_V2 => send::send;
+    320 SEND_BATCH_MESSAGE => send::send;
+    37 END_TRANSACTION => transaction::end_transaction;
+    370 RECALL_MESSAGE => recall::recall;
+    324 SEND_REPLY_MESSAGE => reply::reply;
+    325 SEND_REPLY_MESSAGE_V2 => reply::reply;
+
+    11 PULL_MESSAGE => pull::pull;
+    361 LITE_PULL_MESSAGE => pull::pull;
+    14 QUERY_CONSUMER_OFFSET => offsets::query_consumer_offset;
+    15 UPDATE_CONSUMER_OFFSET => offsets::update_consumer_offset;
+    29 SEARCH_OFFSET_BY_TIMESTAMP => offsets::search_offset;
+    30 GET_MAX_OFFSET => offsets::max_offset;
+    31 GET_MIN_OFFSET => offsets::min_offset;
+    36 CONSUMER_SEND_MSG_BACK => send_back::send_back;
+    41 LOCK_BATCH_MQ => locks::lock;
+    42 UNLOCK_BATCH_MQ => locks::unlock;
+
+    // Pop and queries.
+    400 QUERY_ASSIGNMENT => pop::query_assignment;
+    401 SET_MESSAGE_REQUEST_MODE => pop::set_request_mode;
+    200_050 POP_MESSAGE => pop::pop;
+    200_051 ACK_MESSAGE => pop::acknowledge;
+    200_053 CHANGE_MESSAGE_INVISIBLETIME => pop::change_invisible_time;
+    12 QUERY_MESSAGE => query::query;
+    33 VIEW_MESSAGE_BY_ID => query::view;
+
+    // Administration.
+    17 UPDATE_AND_CREATE_TOPIC => admin::topics::update;
+    215 DELETE_TOPIC_IN_BROKER => admin::topics::delete;
+    216 DELETE_TOPIC_IN_NAMESRV => admin::topics::delete_from_name_server;
+    100 PUT_KV_CONFIG => admin::topics::put_in_name_server;
+    102 DELETE_KV_CONFIG => admin::topics::delete_from_name_server;
+    351 GET_TOPIC_CONFIG => admin::topics::config;
+    21 GET_ALL_TOPIC_CONFIG => admin::topics::all_configs;
+    200 UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => admin::groups::update;
+    207 DELETE_SUBSCRIPTIONGROUP => admin::groups::delete;
+    201 GET_ALL_SUBSCRIPTIONGROUP_CONFIG => admin::groups::all_configs;
+    300 QUERY_TOPIC_CONSUME_BY_WHO => admin::groups::of_topic;
+    202 GET_TOPIC_STATS_INFO => admin::progress::topic_stats;
+    208 GET_CONSUME_STATS => admin::progress::consume_stats;
+    222 INVOKE_BROKER_TO_RESET_OFFSET => admin::reset::reset;
+    203 GET_CONSUMER_CONNECTION_LIST => admin::connections::consumers;
+    204 GET_PRODUCER_CONNECTION_LIST => admin::connections::producers;
+    307 GET_CONSUMER_RUNNING_INFO => admin::connections::running_info;
+    26 GET_BROKER_CONFIG => admin::brokers::config;
+    28 GET_BROKER_RUNTIME_INFO => admin::brokers::runtime_info;
+    315 VIEW_BROKER_STATS_DATA => admin::brokers::statistic;
+}
+
+/// Serves an encoded call of another node; `None` if it is unknown.
+pub(super) fn serve_call<'a>(server: &'a Server, payload: &[u8]) -> Option<BoxFuture<'a, Bytes>> {
+    type Serve = for<'a> fn(&'a Server, &[u8]) -> Option<BoxFuture<'a, Bytes>>;
+    let calls: &[Serve] = &[
+        serve_as::<routing::Forwarded>,
+        serve_as::<clients::ListMembers>,
+        serve_as::<clients::MembersChanged>,
+        serve_as::<clients::Unregister>,
+        serve_as::<consumer_offsets::FetchOffsets>,
+        serve_as::<consumer_offsets::CommitOffsets>,
+        serve_as::<transaction::SendCheck>,
+        serve_as::<reply::PushReply>,
+        serve_as::<offsets::ListOffset>,
+        serve_as::<admin::groups::FindGroups>,
+        serve_as::<admin::groups::DeleteGroup>,
+        serve_as::<admin::connections::FindClients>,
+        serve_as::<admin::connections::AskConsumer>,
+    ];
+    calls.iter().find_map(|serve| serve(server, payload))
+}

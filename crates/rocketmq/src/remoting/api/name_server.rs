@@ -1,0 +1,116 @@
+//! The name server: routes, brokers and topics. Every port serves these requests.
+
+use std::collections::BTreeMap;
+
+use duolog_broker::BrokerError;
+use duolog_broker::api::BrokerApi;
+use duolog_broker::api::queues::QueueApi;
+use duolog_types::{AclOperation, BrokerGroupId, Protocol, limits};
+use serde_json::{Value, json};
+
+use crate::remoting::access;
+use crate::remoting::protocol::codes;
+use crate::remoting::protocol::command::Command;
+use crate::remoting::protocol::error::{RemotingError, Result};
+use crate::remoting::protocol::json::broker_name;
+use crate::remoting::request::Request;
+use crate::remoting::server_state::Server;
+
+/// A producer uses the route of this topic for one that does not exist yet.
+pub(super) const TEMPLATE_TOPIC: &str = "TBW102";
+/// The most queues per broker of a topic that is created by its first message.
+pub(super) const TEMPLATE_QUEUES: u32 = 8;
+/// A requester's reply topic is the cluster's name with this suffix. Nothing is stored in it.
+pub(super) const REPLY_TOPIC_SUFFIX: &str = "_REPLY_TOPIC";
+/// The permission bits of a queue that can be read and written.
+pub(super) const READ_WRITE: u8 = 6;
+
+pub(super) async fn route(server: &Server, request: &Request) -> Result<Command> {
+    let topic = request.command.text("topic")?;
+    check_quorum(server)?;
+    let counts = match (queues_of_virtual_topic(server, topic), server.broker.queue_counts(topic)) {
+        (Some(count), Err(BrokerError::UnknownTopic(_))) => {
+            server.broker.data_groups()?.into_iter().map(|group| (group, count)).collect()
+        }
+        (Some(_), counts) => counts?,
+        (None, counts) => {
+            access::require_topic(server, request, AclOperation::Describe, topic)?;
+            counts?
+        }
+    };
+    let queues = |(group, count): &(BrokerGroupId, u32)| {
+        json!({
+            "brokerName": broker_name(*group),
+            "perm": READ_WRITE,
+            "readQueueNums": count,
+            "writeQueueNums": count,
+            "topicSysFlag": 0,
+        })
+    };
+    let brokers = brokers(server, request, counts.iter().map(|(group, _)| *group))?;
+    Ok(Command::success().with_json(&json!({
+        "brokerDatas": brokers.into_values().collect::<Vec<_>>(),
+        "queueDatas": counts.iter().map(queues).collect::<Vec<_>>(),
+        "filterServerTable": {},
+    })))
+}
+
+/// An isolated node would name itself for every broker, and draw its clients away from the leaders.
+fn check_quorum(server: &Server) -> Result<()> {
+    let (nodes, own) = (server.broker.cluster().nodes, server.broker.node_id());
+    let reachable = nodes.iter().filter(|node| node.id == own || server.broker.is_reachable(node.id)).count();
+    if 2 * reachable > nodes.len() {
+        return Ok(());
+    }
+    Err(RemotingError::new(codes::SERVICE_NOT_AVAILABLE, "this node cannot reach a majority of the cluster"))
+}
+
+/// The queues per broker of a topic that has a route without existing.
+///
+/// A retry topic has one before the group's first heartbeat, so that the first retry is on time. mqadmin also finds the
+/// brokers of any group by that route.
+fn queues_of_virtual_topic(server: &Server, topic: &str) -> Option<u32> {
+    let cluster = server.config.cluster_name.as_str();
+    if topic == TEMPLATE_TOPIC {
+        return server.broker.auto_create_topics().then_some(TEMPLATE_QUEUES);
+    }
+    let is_of_cluster = topic.strip_suffix(REPLY_TOPIC_SUFFIX).unwrap_or(topic) == cluster;
+    (is_of_cluster || topic.starts_with(limits::RETRY_TOPIC_PREFIX)).then_some(1)
+}
+
+pub(super) async fn cluster_info(server: &Server, request: &Request) -> Result<Command> {
+    let brokers = brokers(server, request, server.broker.data_groups()?)?;
+    let clusters = BTreeMap::from([(&server.config.cluster_name, brokers.keys().collect::<Vec<_>>())]);
+    Ok(Command::success().with_json(&json!({ "brokerAddrTable": brokers, "clusterAddrTable": clusters })))
+}
+
+pub(super) async fn topic_list(server: &Server, request: &Request) -> Result<Command> {
+    let mut topics = server.broker.topic_names();
+    topics.retain(|topic| access::is_topic_allowed(server, &request.origin.session, AclOperation::Describe, topic));
+    Ok(Command::success().with_json(&json!({ "topicList": topics })))
+}
+
+/// The `BrokerData` of broker groups, by name. A broker's address is at its leader, or at this node if the client cannot
+/// reach one.
+fn brokers(
+    server: &Server,
+    request: &Request,
+    groups: impl IntoIterator<Item = BrokerGroupId>,
+) -> Result<BTreeMap<String, Value>> {
+    let (nodes, listener) = (server.broker.cluster().nodes, &request.origin.session.listener);
+    let endpoint = |id| nodes.iter().find(|node| node.id == id)?.endpoint(Protocol::Remoting, listener);
+    let own = endpoint(server.broker.node_id());
+    let broker = |group| {
+        let leader = server.broker.group_leader(group).filter(|leader| server.broker.is_reachable(*leader));
+        let endpoint = leader.and_then(endpoint).or(own).ok_or_else(|| {
+            RemotingError::new(codes::SERVICE_NOT_AVAILABLE, "the cluster does not know this node's address yet")
+        })?;
+        let data = json!({
+            "cluster": server.config.cluster_name,
+            "brokerName": broker_name(group),
+            "brokerAddrs": { "0": endpoint.of_broker_group(group).address() },
+        });
+        Ok((broker_name(group), data))
+    };
+    groups.into_iter().map(broker).collect()
+}

@@ -1,0 +1,55 @@
+//! Acknowledgements and changes of the invisible time.
+//!
+//! The receipt alone decides the queue. The request's topic, broker name, queue id and offset are ignored.
+
+use duolog_broker::api::messages::{Consumer, MessageApi, ReceiptHandle};
+use duolog_broker::api::queues::QueueApi;
+use duolog_types::BrokerGroupId;
+
+use super::checkpoint::{self, Invisibility};
+use super::{consumer, invisible_ms};
+use crate::common::time::now;
+use crate::remoting::access;
+use crate::remoting::protocol::codes;
+use crate::remoting::protocol::command::Command;
+use crate::remoting::protocol::error::{RemotingError, Result};
+use crate::remoting::request::Request;
+use crate::remoting::routing::at_leader;
+use crate::remoting::server_state::Server;
+
+pub(in crate::remoting) async fn acknowledge(server: &Server, request: &Request) -> Result<Command> {
+    let (consumer, receipt, broker_group) = authorize(server, request)?;
+    let here = || async {
+        for result in server.broker.acknowledge(consumer.clone(), vec![receipt]).await {
+            result?;
+        }
+        Ok(Command::success())
+    };
+    at_leader(server, request, broker_group, here).await
+}
+
+/// A push consumer sends this for a failed message, with its retry delay. The response has no room for the new receipt,
+/// so the message can only be acknowledged after its next delivery.
+pub(in crate::remoting) async fn change_invisible_time(server: &Server, request: &Request) -> Result<Command> {
+    let (consumer, receipt, broker_group) = authorize(server, request)?;
+    let duration_ms = invisible_ms(&request.command, 0)?;
+    let is_suspended = request.command.optional::<bool>("suspend")? == Some(true);
+    let here = || async {
+        if is_suspended {
+            server.broker.suspend(consumer.clone(), receipt, duration_ms).await?;
+        } else {
+            server.broker.change_invisible(consumer.clone(), receipt, duration_ms).await?;
+        }
+        Ok(Invisibility { since: now(), duration_ms }.response(codes::SUCCESS))
+    };
+    at_leader(server, request, broker_group, here).await
+}
+
+/// Authorizes a request for the topic of its receipt. Also returns the broker group of the message.
+fn authorize(server: &Server, request: &Request) -> Result<(Consumer, ReceiptHandle, BrokerGroupId)> {
+    let (group, receipt) = (request.group("consumerGroup")?, checkpoint::read(request.command.text("extraInfo")?)?);
+    let unknown = || RemotingError::new(codes::TOPIC_NOT_EXIST, "the queue of the receipt does not exist");
+    let queue = server.broker.queue_of(receipt.partition).ok_or_else(unknown)?;
+    access::require_consumer(server, request, &group, &queue.topic)?;
+    Ok((consumer(request, group), receipt, queue.broker_group))
+}

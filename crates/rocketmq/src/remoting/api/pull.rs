@@ -1,0 +1,232 @@
+//! Pulls of push consumers and lite pull consumers, with long polling.
+//!
+//! A pull may also carry an offset to commit. It is ignored, because each commit is replicated. Consumers commit every
+//! five seconds anyway, and before they give up a queue.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use duolog_broker::BrokerError;
+use duolog_broker::api::TopicRef;
+use duolog_broker::api::messages::{MessageApi, Pull, Pulled};
+use duolog_broker::api::queues::Queue;
+use duolog_record::group::GroupId;
+use duolog_types::{Offset, TopicPartition};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use super::offsets::consumed_queue;
+use crate::remoting::clients::{self, Consumption};
+use crate::remoting::protocol::codes;
+use crate::remoting::protocol::command::Command;
+use crate::remoting::protocol::error::{RemotingError, Result};
+use crate::remoting::protocol::json::{SQL92, Subscription, filter_of};
+use crate::remoting::request::Request;
+use crate::remoting::routing::poll_at_leader;
+use crate::remoting::server_state::Server;
+use crate::remoting::{access, consumer_offsets, convert, quotas};
+
+/// Bits of the field `sysFlag`.
+const MAY_HOLD: i32 = 2;
+const HAS_SUBSCRIPTION: i32 = 4;
+
+/// Clients wait 30 s for a response.
+const HOLD_MAX: Duration = Duration::from_secs(20);
+const MESSAGES_MAX: u32 = 1_024;
+/// RocketMQ's `maxTransferBytesOnMessageInMemory`. The last message may exceed it.
+const BYTES_MAX: usize = 256 << 10;
+/// The same limit after gzip bodies are decompressed. Clients reject a frame of more than 16 MiB.
+const DECOMPRESSED_BYTES_MAX: usize = 4 << 20;
+/// A reset that no consumer has seen is dropped after this time.
+const RESET_EXPIRATION: Duration = Duration::from_secs(120);
+
+pub(super) async fn pull(server: &Server, request: &Request) -> Result<Command> {
+    let (group, queue) = consumed_queue(server, request).await?;
+    let flags: i32 = request.command.field("sysFlag")?;
+    let offset = Offset(request.command.field("queueOffset")?);
+    if offset < Offset(0) {
+        // An orderly consumer of Java 4 does so after it failed to read its offset. It commits the one that it is sent to.
+        let committed = consumer_offsets::fetch(server, &group, Some(vec![queue.partition])).await?.pop();
+        let to = committed.map_or(Offset(0), |(_, offset)| offset);
+        return Ok(response(codes::PULL_OFFSET_MOVED, to, (to, to)));
+    }
+    let completed;
+    let request = if flags & HAS_SUBSCRIPTION == 0 {
+        completed = with_subscription(server, request, &group, flags).await?;
+        &completed
+    } else {
+        request
+    };
+    let hold_ms: Option<i64> = request.command.optional("suspendTimeoutMillis")?.filter(|_| flags & MAY_HOLD != 0);
+    let hold = Duration::from_millis(hold_ms.unwrap_or(0).max(0).cast_unsigned()).min(HOLD_MAX);
+    let until = Instant::now() + hold;
+    if !quotas::admit_poll(server, request).await {
+        return Ok(response(codes::PULL_NOT_FOUND, offset, (offset, offset)));
+    }
+    let polled = poll_at_leader(server, request, queue.broker_group, hold, || {
+        read(server, request, (&group, &queue), offset, until)
+    });
+    let response = match server.stop.run_until_cancelled(polled).await {
+        Some(response) => response?,
+        None => return Err(RemotingError::new(codes::SERVICE_NOT_AVAILABLE, "the node is shutting down")),
+    };
+    // A permission may have been revoked while the pull was held.
+    access::require_consumer(server, request, &group, &queue.topic)?;
+    quotas::charge_poll(server, request, response.body.len());
+    Ok(response)
+}
+
+/// Adds the filter from the client's heartbeat to a pull, so that any node can serve it.
+///
+/// That heartbeat may be missing or outdated, and an old filter would lose messages. Clients check tags again, so they
+/// then get all messages. They do not check SQL92 again, so they need the filter from a heartbeat to another broker.
+async fn with_subscription(server: &Server, request: &Request, group: &GroupId, flags: i32) -> Result<Request> {
+    let (command, topic) = (&request.command, request.command.text("topic")?);
+    let version: i64 = command.optional("subVersion")?.unwrap_or(0);
+    let current = |consumption: &Consumption| {
+        consumption.subscriptions.iter().find(|known| known.topic == topic && known.sub_version >= version).cloned()
+    };
+    let client = request.connection.as_ref().and_then(|connection| server.clients.get(connection.id));
+    let subscription = match client.and_then(|client| current(client.consumer_groups.get(group)?)) {
+        Some(known) => known,
+        // Go names the type TAG in every pull.
+        None if command.optional_text("expressionType") == Some(SQL92) || command.is_from_go() => {
+            let members = Box::pin(clients::members(server, group)).await;
+            members.iter().find_map(|member| current(&member.consumption)).ok_or_else(|| {
+                let remark =
+                    format!("the filter for topic {topic} has not arrived yet: it comes with the next heartbeat");
+                RemotingError::new(codes::SUBSCRIPTION_NOT_LATEST, remark)
+            })?
+        }
+        None => Subscription::default(),
+    };
+    let command = command
+        .clone()
+        .with("sysFlag", flags | HAS_SUBSCRIPTION)
+        .with("expressionType", subscription.expression_type.unwrap_or_default())
+        .with("subscription", subscription.sub_string.unwrap_or_default());
+    Ok(Request { command, origin: request.origin.clone(), connection: request.connection.clone() })
+}
+
+/// Serves a pull at the queue's leader.
+async fn read(
+    server: &Server,
+    request: &Request,
+    (group, queue): (&GroupId, &Queue),
+    offset: Offset,
+    until: Instant,
+) -> Result<Command> {
+    let command = &request.command;
+    let bytes_max = command.optional::<i64>("maxMsgBytes")?.and_then(|bytes| usize::try_from(bytes).ok());
+    let pull = Pull {
+        topic: TopicRef::Id(queue.partition.topic),
+        partition: queue.partition.partition.cast_signed(),
+        offset,
+        count_max: command.field::<i32>("maxMsgNums")?.max(1).cast_unsigned().min(MESSAGES_MAX),
+        bytes_max: bytes_max.filter(|bytes| *bytes > 0).unwrap_or(BYTES_MAX).min(BYTES_MAX),
+        filter: filter_of(command.optional_text("expressionType"), command.optional_text("subscription"))?,
+        wait_ms_max: u64::try_from(until.saturating_duration_since(Instant::now()).as_millis()).unwrap_or(0),
+    };
+    let pulled = tokio::select! {
+        biased;
+        to = server.resets.next(group, queue.partition, offset) => {
+            return Ok(response(codes::PULL_OFFSET_MOVED, to, (to, to)));
+        }
+        pulled = server.broker.pull(pull) => pulled,
+    };
+    match pulled {
+        Ok(pulled) => Ok(found(server, request, queue, offset, &pulled)),
+        Err(BrokerError::OffsetOutOfRange { found, start, end_inclusive }) => {
+            let next = Offset(found.clamp(start, end_inclusive.max(start)));
+            Ok(response(codes::PULL_OFFSET_MOVED, next, (Offset(start), Offset(end_inclusive))))
+        }
+        Err(BrokerError::InvalidRequest(why)) => Err(RemotingError::new(codes::SUBSCRIPTION_PARSE_FAILED, why)),
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn found(server: &Server, request: &Request, queue: &Queue, offset: Offset, pulled: &Pulled) -> Command {
+    let (mut body, mut next) = (BytesMut::new(), pulled.next_offset);
+    let mut count = 0;
+    for record in &pulled.records {
+        if body.len() > DECOMPRESSED_BYTES_MAX {
+            next = record.offset;
+            break;
+        }
+        convert::to_message(record, queue, request.origin.store_host).encode(&mut body);
+        count += 1;
+    }
+    server.metrics.delivered_messages.inc_by(count);
+    let code = match (body.is_empty(), next > offset) {
+        (false, _) => codes::SUCCESS,
+        (true, true) => codes::PULL_RETRY_IMMEDIATELY,
+        (true, false) => codes::PULL_NOT_FOUND,
+    };
+    response(code, next, (pulled.log_start_offset, pulled.last_stable_offset)).with_body(body)
+}
+
+fn response(code: i32, next: Offset, (first, end): (Offset, Offset)) -> Command {
+    Command::response(code)
+        .with("nextBeginOffset", next.0)
+        .with("minOffset", first.0)
+        .with("maxOffset", end.0)
+        .with("suggestWhichBrokerId", 0)
+}
+
+/// The offset resets that running consumers have not seen yet, on the leader of their queues.
+#[derive(Default)]
+pub(in crate::remoting) struct Resets {
+    pending: Mutex<HashMap<(TopicPartition, GroupId), (Offset, Instant)>>,
+    changed: Notify,
+}
+
+impl Resets {
+    /// Sends the group's held or next pull of each partition to an offset.
+    pub(in crate::remoting) fn insert(&self, group: &GroupId, offsets: &[(TopicPartition, Offset)]) {
+        let (mut pending, now) = (self.pending.lock(), Instant::now());
+        pending.retain(|_, (_, at)| now - *at < RESET_EXPIRATION);
+        pending.extend(offsets.iter().map(|(partition, offset)| ((*partition, group.clone()), (*offset, now))));
+        self.changed.notify_waiters();
+    }
+
+    /// Waits for a reset that moves a pull from `offset`. A reset ends when a pull arrives at its offset, because a
+    /// response may be lost or go to the queue's former owner.
+    async fn next(&self, group: &GroupId, partition: TopicPartition, offset: Offset) -> Offset {
+        let key = (partition, group.clone());
+        loop {
+            let changed = self.changed.notified();
+            if let Entry::Occupied(reset) = self.pending.lock().entry(key.clone()) {
+                let (to, at) = *reset.get();
+                if to != offset && at.elapsed() < RESET_EXPIRATION {
+                    return to;
+                }
+                reset.remove();
+            }
+            changed.await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use duolog_types::TopicId;
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn reset_moves_the_pulls_of_its_group_until_one_arrives() {
+        let (resets, partition) = (Resets::default(), TopicPartition { topic: TopicId([1; 16]), partition: 0 });
+        let [group, other] = ["g", "h"].map(|name| GroupId(name.to_owned()));
+        let mut held = Box::pin(resets.next(&group, partition, Offset(9)));
+        assert_eq!((&mut held).now_or_never(), None);
+        resets.insert(&group, &[(partition, Offset(4))]);
+        assert_eq!(resets.next(&other, partition, Offset(9)).now_or_never(), None);
+        assert_eq!(held.now_or_never(), Some(Offset(4)));
+        let moved = [9, 4, 5].map(|offset| resets.next(&group, partition, Offset(offset)).now_or_never());
+        assert_eq!(moved, [Some(Offset(4)), None, None]);
+    }
+}

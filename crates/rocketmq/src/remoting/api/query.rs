@@ -1,0 +1,210 @@
+//! Queries for messages: by key, by unique key, and by commit-log offset.
+
+use std::ops::{Range, RangeInclusive};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use duolog_broker::api::queues::{Queue, QueueApi};
+use duolog_broker::api::search::{Search, Wanted};
+use duolog_record::Record;
+use duolog_types::{AclOperation, Offset, TimestampMs, TopicPartition};
+use tokio::sync::Semaphore;
+
+use super::offsets::{self, Boundary};
+use crate::common::convert::derived_id;
+use crate::common::time::now;
+use crate::remoting::protocol::codes;
+use crate::remoting::protocol::command::Command;
+use crate::remoting::protocol::error::{RemotingError, Result};
+use crate::remoting::protocol::offset_id::Position;
+use crate::remoting::request::Request;
+use crate::remoting::routing::{at_leader, poll_at_leader};
+use crate::remoting::server_state::Server;
+use crate::remoting::{access, convert, quotas};
+
+/// RocketMQ's `maxMsgsNumBatch`.
+const MESSAGES_MAX: usize = 64;
+/// Only a single message may exceed it.
+const BYTES_MAX: usize = 4 << 20;
+/// How long a leader searches. Clients wait 18 s.
+const TIME_MAX: Duration = Duration::from_secs(5);
+/// The offsets whose derived ids one query computes. The queues share them evenly.
+const DERIVED_IDS_MAX: i64 = 1_000_000;
+
+/// Bounds the concurrent searches of the process.
+static SEARCHES: Semaphore = Semaphore::const_new(4);
+
+/// A client asks each broker of the topic and joins the results, so a broker searches only its own queues.
+pub(super) async fn query(server: &Server, request: &Request) -> Result<Command> {
+    let (topic, broker_group) = (request.command.text("topic")?, request.broker_group());
+    access::require_topic(server, request, AclOperation::Read, topic)?;
+    let mut queues = server.broker.queues(topic)?;
+    queues.retain(|queue| queue.broker_group == broker_group);
+    let search = search_of(&request.command, queues.iter().map(|queue| queue.partition).collect())?;
+    admit(server, request).await?;
+    let here = || find(server, request, &queues, &search);
+    let response = poll_at_leader(server, request, broker_group, TIME_MAX, here).await?;
+    quotas::charge_poll(server, request, response.body.len());
+    Ok(response)
+}
+
+fn search_of(command: &Command, partitions: Vec<TopicPartition>) -> Result<Search> {
+    let index_type = command.optional_text("indexType");
+    if !matches!(index_type, None | Some("K" | "U")) || command.optional_text("lastKey").is_some() {
+        return Err(RemotingError::invalid("queries by tag and paging are not supported: query by key or unique key"));
+    }
+    let key = command.text("key")?.to_owned();
+    let is_unique = index_type == Some("U") || command.optional::<bool>("_UNIQUE_KEY_QUERY")? == Some(true);
+    // Clients invent the time range for a unique key. Java 4 reads it from the id, also if the id has no time.
+    let (wanted, times) = if is_unique { (Wanted::Id(key), None) } else { (Wanted::Key(key), times_of(command)?) };
+    let count_max = usize::try_from(command.field::<i32>("maxNum")?).unwrap_or(0).clamp(1, MESSAGES_MAX);
+    Ok(Search { partitions, wanted, times, count_max, bytes_max: BYTES_MAX, time_max: TIME_MAX })
+}
+
+/// `None` for the range that clients send to mean all messages.
+fn times_of(command: &Command) -> Result<Option<RangeInclusive<TimestampMs>>> {
+    let (begin, end): (i64, i64) = (command.field("beginTimestamp")?, command.field("endTimestamp")?);
+    Ok((begin > 0 || end < i64::MAX).then_some(TimestampMs(begin.max(0))..=TimestampMs(end)))
+}
+
+/// Serves a query at the leader.
+async fn find(server: &Server, request: &Request, queues: &[Queue], search: &Search) -> Result<Command> {
+    let Ok(_permit) = tokio::time::timeout(TIME_MAX, SEARCHES.acquire()).await else {
+        return Err(RemotingError::new(codes::SYSTEM_BUSY, "too many queries are running: try again later"));
+    };
+    let mut found = server.broker.search(search).await?;
+    if let (Wanted::Id(id), true) = (&search.wanted, found.records.is_empty()) {
+        found.records.extend(find_derived(server, queues, id).await?);
+    }
+    if found.records.is_empty() {
+        let remark = match found.is_late {
+            true => "no recent message matches, and the time ran out: query by key with a narrower time range",
+            false => "no message matches",
+        };
+        return Err(RemotingError::new(codes::QUERY_NOT_FOUND, remark));
+    }
+    let located = found
+        .records
+        .iter()
+        .filter_map(|(partition, record)| Some((queues.iter().find(|queue| queue.partition == *partition)?, record)));
+    // There is no separate index that could lag.
+    let response = Command::success().with("indexLastUpdateTimestamp", now().0).with("indexLastUpdatePhyoffset", 0);
+    Ok(response.with_body(encode(request, located)))
+}
+
+/// Finds a Kafka record by the id that consumers see. That id is a hash of its position and is not stored.
+async fn find_derived(server: &Server, queues: &[Queue], id: &str) -> Result<Option<(TopicPartition, Record)>> {
+    if id.len() != 34 || !id.starts_with("01") {
+        return Ok(None);
+    }
+    let share = DERIVED_IDS_MAX / i64::try_from(queues.len().max(1)).unwrap_or(i64::MAX);
+    for queue in queues {
+        let first = offsets::list(server, queue, Boundary::First).await?;
+        let end = offsets::list(server, queue, Boundary::End).await?;
+        if let Some(offset) = offset_of_derived(queue.partition, first.0.max(end.0 - share)..end.0, id).await {
+            let record = server.broker.message_at(queue.partition, offset).await?;
+            return Ok(record.map(|record| (queue.partition, record)));
+        }
+    }
+    Ok(None)
+}
+
+async fn offset_of_derived(partition: TopicPartition, offsets: Range<i64>, id: &str) -> Option<Offset> {
+    for offset in offsets.rev().map(Offset) {
+        if derived_id(partition, offset) == id {
+            return Some(offset);
+        }
+        if offset.0 % 256 == 0 {
+            tokio::task::yield_now().await;
+        }
+    }
+    None
+}
+
+/// Any broker serves any commit-log offset.
+pub(super) async fn view(server: &Server, request: &Request) -> Result<Command> {
+    let number: i64 = request.command.field("offset")?;
+    let unknown =
+        || RemotingError::new(codes::QUERY_NOT_FOUND, format!("no message has the commit-log offset {number}"));
+    let (queue, offset) = match Position::decode(number).ok_or_else(unknown)? {
+        Position::Visible { partition_number, offset } => {
+            (server.broker.queue_by_number(partition_number).ok_or_else(unknown)?, offset)
+        }
+        // It names a log entry, which may hold several such messages.
+        Position::Deferred { .. } => {
+            let remark = "the offset id is that of a delayed or transactional send: query by the message's unique key";
+            return Err(RemotingError::new(codes::QUERY_NOT_FOUND, remark));
+        }
+    };
+    access::require_topic(server, request, AclOperation::Read, &queue.topic)?;
+    admit(server, request).await?;
+    let here = || async {
+        let record = server.broker.message_at(queue.partition, offset).await?.ok_or_else(unknown)?;
+        Ok(Command::success().with_body(encode(request, [(&queue, &record)])))
+    };
+    let response = at_leader(server, request, queue.broker_group, here).await?;
+    quotas::charge_poll(server, request, response.body.len());
+    Ok(response)
+}
+
+async fn admit(server: &Server, request: &Request) -> Result<()> {
+    match quotas::admit_poll(server, request).await {
+        true => Ok(()),
+        false => Err(RemotingError::new(codes::SYSTEM_BUSY, "the client is being throttled: try again later")),
+    }
+}
+
+fn encode<'a>(request: &Request, records: impl IntoIterator<Item = (&'a Queue, &'a Record)>) -> Bytes {
+    let mut body = BytesMut::new();
+    for (queue, record) in records {
+        convert::to_message(record, queue, request.origin.store_host).encode(&mut body);
+    }
+    body.freeze()
+}
+
+#[cfg(test)]
+mod tests {
+    use duolog_types::TopicId;
+
+    use super::*;
+    use crate::remoting::protocol::command::Kind;
+
+    fn parse(fields: &[(&str, &str)]) -> Result<Search> {
+        let usual = [("key", "k"), ("maxNum", "32"), ("beginTimestamp", "5"), ("endTimestamp", "9")];
+        let command = Command::new(Kind::Request, 12);
+        let command = usual.iter().chain(fields).fold(command, |command, (name, value)| command.with(name, value));
+        search_of(&command, Vec::new())
+    }
+
+    #[test]
+    fn time_range_applies_only_to_keys() {
+        let (key, id) = (Wanted::Key("k".to_owned()), Wanted::Id("k".to_owned()));
+        for (fields, wanted, times) in [
+            (vec![("_UNIQUE_KEY_QUERY", "false")], &key, Some(TimestampMs(5)..=TimestampMs(9))),
+            (vec![("indexType", "K"), ("beginTimestamp", "0"), ("endTimestamp", "9223372036854775807")], &key, None),
+            (vec![("_UNIQUE_KEY_QUERY", "true")], &id, None),
+            (vec![("indexType", "U")], &id, None),
+        ] {
+            let search = parse(&fields).unwrap();
+            assert_eq!((&search.wanted, search.times), (wanted, times), "{fields:?}");
+        }
+    }
+
+    #[test]
+    fn query_is_limited() {
+        assert_eq!(["-1", "7", "1000"].map(|count| parse(&[("maxNum", count)]).unwrap().count_max), [1, 7, 64]);
+        for field in [("indexType", "T"), ("lastKey", "x"), ("key", "")] {
+            assert_eq!(parse(&[field]).unwrap_err().code, codes::INVALID_PARAMETER, "{field:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn derived_id_is_found_only_in_its_partition_and_range() {
+        let [own, other] = [0, 1].map(|partition| TopicPartition { topic: TopicId([1; 16]), partition });
+        let id = derived_id(own, Offset(100));
+        assert_eq!((id.len(), &id[..2]), (34, "01"));
+        assert_eq!(offset_of_derived(own, 100..600, &id).await, Some(Offset(100)));
+        assert_eq!(offset_of_derived(own, 0..100, &id).await, None);
+        assert_eq!(offset_of_derived(other, 0..600, &id).await, None);
+    }
+}

@@ -1,0 +1,197 @@
+//! Sends: single messages, batches, delayed messages, half messages, and a consumer's own retries.
+//!
+//! A send reaches the sequencer in its first poll, so pipelined sends keep their order. The exceptions are a send that
+//! waits for a quota, a leader or a new topic, and one that is forwarded.
+
+mod queue;
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::time::Duration;
+
+use duolog_broker::api::TopicRef;
+use duolog_broker::api::messages::{Delivery, MessageApi, SendMessage, Sent, TopicHead};
+use duolog_broker::api::queues::{Queue, QueueApi, Resend};
+use duolog_record::group::GroupId;
+use duolog_types::{AclOperation, Offset, limits};
+use tokio::time::Instant;
+
+use super::recall;
+use crate::common::sending::confirm_lease;
+use crate::common::time::now;
+use crate::remoting::convert::{Arrival, Converted, to_batch};
+use crate::remoting::protocol::codes;
+use crate::remoting::protocol::command::Command;
+use crate::remoting::protocol::error::{RemotingError, Result};
+use crate::remoting::protocol::message::{find_property, property};
+use crate::remoting::protocol::offset_id::{Position, deferred_queue_offset};
+use crate::remoting::protocol::send_header::SendHeader;
+use crate::remoting::request::{Request, group_named};
+use crate::remoting::routing::at_leader;
+use crate::remoting::server_state::Server;
+use crate::remoting::{access, quotas};
+
+/// A client waits 3 s for all its attempts together. The rest lets it try another broker.
+const TIMEOUT: Duration = Duration::from_millis(2_500);
+/// A send that has waited for a leader still gets this time.
+const TIMEOUT_MS_MIN: i32 = 500;
+/// The delay level of a consumer's first retry.
+const FIRST_RETRY_LEVEL: u32 = 3;
+
+pub(super) async fn send(server: &Server, request: &Request) -> Result<Command> {
+    let deadline = Instant::now() + TIMEOUT;
+    let header = SendHeader::of(&request.command)?;
+    access::require_topic(server, request, AclOperation::Write, header.topic)?;
+    quotas::admit_send(server, request).await?;
+    // The rare paths are boxed, so that they do not enlarge the future of every send.
+    if let Some(group) = header.topic.strip_prefix(limits::RETRY_TOPIC_PREFIX) {
+        let group = group_named(group)?;
+        let here = || resend(server, request, &header, &group);
+        return Box::pin(at_leader(server, request, request.broker_group(), here)).await;
+    }
+    let queue = match queue::find(server, request, &header)? {
+        Some(queue) => queue,
+        None => Box::pin(queue::find_missing(server, request, &header)).await?,
+    };
+    at_leader(server, request, queue.broker_group, || store(server, request, &header, &queue, deadline)).await
+}
+
+/// Stores the messages at the queue's leader.
+async fn store(
+    server: &Server,
+    request: &Request,
+    header: &SendHeader<'_>,
+    queue: &Queue,
+    deadline: Instant,
+) -> Result<Command> {
+    let Converted { batch, count, delivery } = convert(server, request, header, Some(queue.head))?;
+    let (topic, partition) = (TopicRef::Id(queue.partition.topic), queue.partition.partition.cast_signed());
+    let left = deadline.saturating_duration_since(Instant::now());
+    let timeout_ms = i32::try_from(left.as_millis()).unwrap_or(i32::MAX).max(TIMEOUT_MS_MIN);
+    let mut results =
+        server.broker.send_messages(vec![SendMessage { topic, partition, batch, delivery }], timeout_ms).await;
+    let sent = results.pop().expect("the broker returns a result per message")?;
+    confirm_lease(&server.broker, &sent)?;
+    server.metrics.sent_messages.inc_by(u64::from(count));
+
+    let response = acknowledgement(queue, &sent, count, request.origin.store_host);
+    let id = || find_property(header.properties, property::UNIQ_KEY).unwrap_or_default();
+    Ok(match (delivery, sent.handle) {
+        (Delivery::OnCommit { .. }, _) => response.with("transactionId", id()),
+        (Delivery::At(time), Some(handle)) => response.with("recallHandle", recall::write(queue, &handle, time, id())),
+        _ => response,
+    })
+}
+
+/// Stores a message that a Java consumer sends to its retry topic. An orderly consumer does so to get a dead letter, and
+/// any other after a failed [`super::send_back`].
+async fn resend(server: &Server, request: &Request, header: &SendHeader<'_>, group: &GroupId) -> Result<Command> {
+    if header.is_batch {
+        return Err(RemotingError::new(codes::MESSAGE_ILLEGAL, "a retry topic takes no batches: send single messages"));
+    }
+    let header = SendHeader { reconsume_times: retries(header), ..header.clone() };
+    let Converted { batch, delivery, .. } = convert(server, request, &header, None)?;
+    let resend = Resend {
+        group: group.clone(),
+        broker_group: request.broker_group(),
+        batch,
+        retries: header.reconsume_times,
+        retries_max: header.reconsume_times_max,
+        deliver_at: if let Delivery::At(time) = delivery { Some(time) } else { None },
+    };
+    let sent = server.broker.resend(resend).await?;
+    confirm_lease(&server.broker, &sent)?;
+    server.metrics.sent_messages.inc();
+    let deleted = || RemotingError::new(codes::TOPIC_NOT_EXIST, "the topic was deleted during the send");
+    let queue = server.broker.queue_of(sent.partition).ok_or_else(deleted)?;
+    Ok(acknowledgement(&queue, &sent, 1, request.origin.store_host))
+}
+
+/// The retries of a resent message, including this one.
+///
+/// The orderly consumer of Java 4.9 sends the count without this retry, and expects a dead letter when that equals its
+/// limit. The delay level tells the two counts apart, because every consumer derives it from the earlier retries.
+fn retries(header: &SendHeader<'_>) -> u32 {
+    let level = find_property(header.properties, property::DELAY_LEVEL).and_then(|level| level.parse::<u32>().ok());
+    header.reconsume_times + u32::from(level == Some(FIRST_RETRY_LEVEL + header.reconsume_times))
+}
+
+fn convert(server: &Server, request: &Request, header: &SendHeader<'_>, topic: Option<TopicHead>) -> Result<Converted> {
+    let arrival = Arrival { session: &request.origin.session, cluster: &server.config.cluster_name, now: now(), topic };
+    to_batch(header, &request.command.body, arrival)
+}
+
+/// The response for `count` stored messages. A producer returns a half message's offset id and queue offset when it ends
+/// the transaction.
+fn acknowledgement(queue: &Queue, sent: &Sent, count: u32, host: SocketAddr) -> Command {
+    let (partition_number, first) = (queue.number, sent.offset.unwrap_or_default());
+    let host = SocketAddr::new(host.ip().to_canonical(), host.port());
+    let (ids, queue_offset) = match sent.handle {
+        Some(handle) => {
+            // The Go client reads every offset id as one with an IPv4 address.
+            let host = if host.is_ipv4() { host } else { SocketAddr::from((Ipv4Addr::UNSPECIFIED, host.port())) };
+            let position = Position::Deferred { partition_number, index: handle.index };
+            (position.offset_id(host), deferred_queue_offset(&handle))
+        }
+        None => {
+            let id =
+                |n: u32| Position::Visible { partition_number, offset: Offset(first.0 + i64::from(n)) }.offset_id(host);
+            (if count == 1 { id(0) } else { (0..count).map(id).collect::<Vec<_>>().join(",") }, first.0)
+        }
+    };
+    // Without the switch, the Go client does not trace the send.
+    Command::success()
+        .with("msgId", ids)
+        .with("queueId", queue.id)
+        .with("queueOffset", queue_offset)
+        .with("TRACE_ON", "true")
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use duolog_broker::api::messages::DeferredHandle;
+    use duolog_types::{BrokerGroupId, LogIndex, MessageType, Term, TimestampType, TopicId, TopicPartition};
+
+    use super::*;
+    use crate::remoting::protocol::offset_id::deferred_handle;
+
+    /// A queue of the topic `t`, with partition number 1.
+    pub(in crate::remoting::api) fn queue_at(group: BrokerGroupId, id: u32) -> Queue {
+        let (message_type, timestamp_type) = (MessageType::Mixed, TimestampType::CreateTime);
+        let head = TopicHead { id: TopicId([1; 16]), partitions: 8, message_type, timestamp_type };
+        let partition = TopicPartition { topic: head.id, partition: 5 };
+        Queue { topic: "t".into(), head, broker_group: group, id, partition, number: 1 }
+    }
+
+    #[test]
+    fn batch_gets_an_offset_id_per_message() {
+        let queue = queue_at(BrokerGroupId(1), 2);
+        let sent = Sent { partition: queue.partition, offset: Some(Offset(15)), handle: None, lease: None };
+        let response = acknowledgement(&queue, &sent, 2, "127.0.0.1:1".parse().unwrap());
+        assert_eq!(
+            ["msgId", "queueId", "queueOffset"].map(|name| response.text(name).unwrap()),
+            ["7F00000100000001000004000000000F,7F000001000000010000040000000010", "2", "15"]
+        );
+    }
+
+    #[test]
+    fn go_client_finds_half_message_also_on_ipv6() {
+        let queue = queue_at(BrokerGroupId(1), 2);
+        let handle = DeferredHandle { partition: queue.partition, index: LogIndex(77), term: Term(3), slot: 4 };
+        let sent = Sent { partition: queue.partition, offset: None, handle: Some(handle), lease: None };
+        for host in ["10.0.0.1:1", "[2001:db8::1]:1"] {
+            let response = acknowledgement(&queue, &sent, 1, host.parse().unwrap());
+            let number = i64::from_str_radix(&response.text("msgId").unwrap()[16..], 16).unwrap();
+            assert_eq!(Position::decode(number), Some(Position::Deferred { partition_number: 1, index: handle.index }));
+            assert_eq!(deferred_handle(queue.partition, handle.index, response.field("queueOffset").unwrap()), handle);
+        }
+    }
+
+    #[test]
+    fn third_retry_counts_three_in_every_client_version() {
+        let count =
+            |reconsume_times, properties| retries(&SendHeader { reconsume_times, properties, ..SendHeader::default() });
+        assert_eq!(count(3, "DELAY\u{1}5"), 3, "Java 5.5, and the concurrent consumer of 4.9");
+        assert_eq!(count(2, "DELAY\u{1}5"), 3, "the orderly consumer of 4.9");
+        assert_eq!(count(0, ""), 0, "an application's own message");
+    }
+}

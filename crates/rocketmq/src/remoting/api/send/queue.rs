@@ -1,0 +1,168 @@
+//! The queue of a send, and topics that are created by their first message.
+//!
+//! A producer that finds no route for its topic uses that of the template until its next refresh, up to 30 s later. The
+//! topic may be created meanwhile with fewer queues. Another queue then stands in for a missing one.
+//!
+//! Every choice depends only on the request and the catalog. So the leader repeats the choice of a forwarding node.
+
+use duolog_broker::BrokerError;
+use duolog_broker::api::queues::{Queue, QueueApi};
+use duolog_broker::api::{BrokerApi, NewTopic};
+use duolog_types::{AclOperation, BrokerGroupId, MessageType, TopicPartition, limits};
+
+use crate::remoting::access;
+use crate::remoting::api::name_server::{REPLY_TOPIC_SUFFIX, TEMPLATE_QUEUES, TEMPLATE_TOPIC};
+use crate::remoting::protocol::error::{RemotingError, Result};
+use crate::remoting::protocol::json::broker_name;
+use crate::remoting::protocol::message::{find_property, property};
+use crate::remoting::protocol::send_header::SendHeader;
+use crate::remoting::request::Request;
+use crate::remoting::server_state::Server;
+
+const CREATE_TIMEOUT_MS: i32 = 2_000;
+
+/// The queue of a send; `None` if this node does not know the topic or the queue.
+pub(super) fn find(server: &Server, request: &Request, header: &SendHeader<'_>) -> Result<Option<Queue>> {
+    let group = request.broker_group();
+    let found = match header.queue_id {
+        Some(id) => server.broker.queue(header.topic, group, id).map(Some),
+        // A client counts its requests, so they take turns.
+        None => {
+            server.broker.queues(header.topic).map(|all| any_of(all, group, request.command.opaque.cast_unsigned()))
+        }
+    };
+    match found {
+        Ok(queue) => Ok(queue.map(|queue| by_priority(server, header, &queue).unwrap_or(queue))),
+        Err(BrokerError::UnknownTopic(_) | BrokerError::UnknownPartition { .. }) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// The queue of a send for which [`find`] has none. Creates the topic if that is allowed.
+pub(super) async fn find_missing(server: &Server, request: &Request, header: &SendHeader<'_>) -> Result<Queue> {
+    let has_template = header.template == TEMPLATE_TOPIC && server.broker.auto_create_topics();
+    let topic = new_topic(header, server.broker.data_groups()?.len());
+    // Validating the creation also updates this node's catalog, which may lag behind the producer's route.
+    if !create(server, topic.clone(), true).await? {
+        if !has_template || is_reserved(header.topic, &server.config.cluster_name) {
+            return Err(BrokerError::UnknownTopic(header.topic.to_owned()).into());
+        }
+        require_create(server, request, header.topic)?;
+        create(server, topic, false).await?;
+    }
+    if let Some(queue) = find(server, request, header)? {
+        return Ok(queue);
+    }
+    let (group, id) = (request.broker_group(), header.queue_id.unwrap_or(0));
+    let is_of_template = has_template && id < queues_per_broker(header);
+    let substitute = any_of(server.broker.queues(header.topic)?, group, id).filter(|_| is_of_template);
+    let queue = substitute.ok_or_else(|| {
+        let (topic, broker) = (header.topic, broker_name(group));
+        RemotingError::invalid(format!("topic {topic} has no queue {id} on {broker}: choose one from its route"))
+    })?;
+    Ok(by_priority(server, header, &queue).unwrap_or(queue))
+}
+
+/// In a PRIORITY topic, a message's priority is its partition, capped at the last one.
+fn by_priority(server: &Server, header: &SendHeader<'_>, queue: &Queue) -> Option<Queue> {
+    if queue.head.message_type != MessageType::Priority {
+        return None;
+    }
+    let priority: u32 = find_property(header.properties, property::PRIORITY)?.parse().ok()?;
+    let partition = priority.min(queue.head.partitions.saturating_sub(1));
+    server.broker.queue_of(TopicPartition { topic: queue.head.id, partition })
+}
+
+/// One of a topic's queues, in this broker group if it has any.
+fn any_of(mut queues: Vec<Queue>, group: BrokerGroupId, turn: u32) -> Option<Queue> {
+    if queues.iter().any(|queue| queue.broker_group == group) {
+        queues.retain(|queue| queue.broker_group == group);
+    }
+    let position = (turn as usize).checked_rem(queues.len())?;
+    Some(queues.swap_remove(position))
+}
+
+fn queues_per_broker(header: &SendHeader<'_>) -> u32 {
+    header.template_queues.max(1).cast_unsigned().min(TEMPLATE_QUEUES)
+}
+
+fn new_topic(header: &SendHeader<'_>, brokers: usize) -> NewTopic {
+    let mut configs = vec![("message.type", "MIXED")];
+    if header.topic == limits::TRACE_TOPIC {
+        configs.extend_from_slice(limits::TRACE_TOPIC_CONFIGS);
+    }
+    NewTopic {
+        name: header.topic.to_owned(),
+        partitions: i32::try_from(queues_per_broker(header) as usize * brokers).ok(),
+        replication_factor: None,
+        assignments: Vec::new(),
+        configs: configs.into_iter().map(|(name, value)| (name.to_owned(), Some(value.to_owned()))).collect(),
+    }
+}
+
+/// Whether a send never creates a topic of this name. The first dead letter creates a dead-letter topic.
+fn is_reserved(topic: &str, cluster: &str) -> bool {
+    topic == TEMPLATE_TOPIC
+        || topic.starts_with(limits::DEAD_LETTER_TOPIC_PREFIX)
+        || topic.strip_suffix(REPLY_TOPIC_SUFFIX) == Some(cluster)
+}
+
+/// As in Kafka, the permission may be on the topic or on the cluster.
+fn require_create(server: &Server, request: &Request, topic: &str) -> Result<()> {
+    match access::is_topic_allowed(server, &request.origin.session, AclOperation::Create, topic) {
+        true => access::require_topic(server, request, AclOperation::Create, topic),
+        false => access::require_cluster(server, request, AclOperation::Create),
+    }
+}
+
+/// Returns whether the topic existed already. This node's catalog then has it.
+async fn create(server: &Server, topic: NewTopic, validate_only: bool) -> Result<bool> {
+    match server.broker.create_topics(vec![topic], CREATE_TIMEOUT_MS, validate_only).await.pop() {
+        Some(Err(BrokerError::TopicExists(_))) => Ok(true),
+        Some(Err(error)) => Err(error.into()),
+        Some(Ok(_)) | None => Ok(false),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use duolog_types::TopicConfig;
+
+    use super::*;
+    use crate::remoting::api::send::tests::queue_at;
+
+    #[test]
+    fn substitute_is_on_the_same_broker_if_possible() {
+        let queues = [(1, 0), (1, 1), (2, 0)].map(|(group, id)| queue_at(BrokerGroupId(group), id));
+        let chosen = |group, turn| any_of(queues.to_vec(), BrokerGroupId(group), turn).unwrap();
+        assert_eq!([chosen(1, 2), chosen(1, 3), chosen(2, 3)], queues);
+        assert_eq!([chosen(3, 0), chosen(3, 1), chosen(3, 2)], queues);
+        assert_eq!(any_of(Vec::new(), BrokerGroupId(1), 0), None);
+    }
+
+    #[test]
+    fn new_topic_has_the_requested_queues_on_each_broker() {
+        for (template_queues, partitions) in [(4, 12), (1_000, 24), (0, 3), (-1, 3)] {
+            let header = SendHeader { topic: "t", template_queues, ..SendHeader::default() };
+            assert_eq!(new_topic(&header, 3).partitions, Some(partitions));
+        }
+    }
+
+    #[test]
+    fn new_topic_is_mixed_and_traces_have_their_own_configs() {
+        for (topic, count) in [("t", 1), (limits::TRACE_TOPIC, 1 + limits::TRACE_TOPIC_CONFIGS.len())] {
+            let configs = new_topic(&SendHeader { topic, ..SendHeader::default() }, 1).configs;
+            let configs: Vec<(String, String)> =
+                configs.into_iter().map(|(name, value)| (name, value.unwrap())).collect();
+            assert_eq!(configs.len(), count);
+            assert_eq!(TopicConfig::new(configs).unwrap().message_type(), MessageType::Mixed);
+        }
+    }
+
+    #[test]
+    fn only_system_names_are_reserved() {
+        let reserved =
+            ["TBW102", "%DLQ%g", "c_REPLY_TOPIC", "other_REPLY_TOPIC", "t"].map(|name| is_reserved(name, "c"));
+        assert_eq!(reserved, [true, true, true, false, false]);
+    }
+}

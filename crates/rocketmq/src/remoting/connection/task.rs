@@ -1,0 +1,467 @@
+//! The task of a connection. It reads, serves all requests concurrently, and writes responses as they become ready.
+//!
+//! ```text
+//! read ─┬─ request ─▶ authenticate ─┬─ long poll ─▶ polls ────────────────┬─▶ outbox ─▶ write
+//!       │                           └─ other ─▶ memory permit ─▶ requests ┘
+//!       └─ response ─▶ the waiting call
+//! ```
+//!
+//! - Requests and the outbox advance whenever reading waits, so a burst of requests shares its system calls.
+//! - Requests are first polled in arrival order. A send takes its place in the log in that poll.
+//! - Reading pauses at the limits of requests, request memory and unwritten responses. Long polls have their own limit,
+//!   at which they are rejected, so they never pause it.
+//! - Requests advance even if the client does not read, because they may hold resources that others wait for.
+//! - When the connection ends, long polls are dropped and all other requests complete.
+
+use std::future::poll_fn;
+use std::net::{IpAddr, SocketAddr};
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use duolog_broker::api::BrokerApi;
+use duolog_broker::prometheus::Gauge;
+use duolog_broker::{MemoryPermit, MemoryPool};
+use duolog_frontend::config::ListenerConfig;
+use duolog_frontend::handshake::{Established, HandshakeError, Stream, establish, log_refusal};
+use duolog_frontend::listener::Standing;
+use duolog_types::{Principal, Protocol, Session};
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::task::unconstrained;
+use tokio::time::{Instant, Sleep, sleep, timeout};
+use tokio_util::either::Either;
+use tokio_util::sync::CancellationToken;
+
+use super::reader::{Frame, ReadError, Reader};
+use super::{CALLS_MAX, Connection};
+use crate::remoting::protocol::client_errors::is_withheld;
+use crate::remoting::protocol::codes;
+use crate::remoting::protocol::command::{Command, Kind};
+use crate::remoting::protocol::error::RemotingError;
+use crate::remoting::request::{Origin, Request};
+use crate::remoting::server_state::Server;
+use crate::remoting::{access, api, clients};
+
+/// The protocol's name in the log.
+pub(in crate::remoting) const PROTOCOL: &str = "RocketMQ remoting";
+
+/// The time for the PROXY protocol header and TLS.
+const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
+/// A connection without requests is closed after this time (RocketMQ's `serverChannelMaxIdleTimeSeconds`).
+const IDLE_TIME_MAX: Duration = Duration::from_secs(120);
+/// A client that reads nothing of its pending responses for this long is disconnected.
+const WRITE_STALL_MAX: Duration = Duration::from_secs(60);
+
+/// Requests in flight, without long polls. Requests that wait for calls to their own client cannot reach this limit, so
+/// the client's responses are still read.
+const REQUESTS_MAX: usize = 4 * CALLS_MAX;
+/// Unwritten bytes above which reading pauses.
+const UNWRITTEN_BYTES_MAX: usize = 4 << 20;
+/// The same for a client that has yet to authenticate.
+const STRANGER_UNWRITTEN_BYTES_MAX: usize = 4 << 10;
+/// The memory for large frames of clients that have yet to authenticate.
+const STRANGERS_BUDGET_BYTES: usize = 16 << 20;
+/// The memory of the long polls of one connection, and of all connections. A typical pull counts as 5 KiB.
+const POLL_BYTES_MAX: usize = 64 << 20;
+const NODE_POLL_BYTES_MAX: u64 = 512 << 20;
+/// What a request and each of its fields count in addition to the frame.
+const REQUEST_OVERHEAD_BYTES: usize = 3 << 10;
+const FIELD_OVERHEAD_BYTES: usize = 100;
+
+/// The request memory that all connections share.
+#[derive(Clone)]
+pub(in crate::remoting) struct Budgets {
+    clients: MemoryPool,
+    /// A signature covers the body, so a client's first frame is read before it can be checked.
+    strangers: MemoryPool,
+}
+
+impl Budgets {
+    pub(in crate::remoting) fn new(request_bytes: usize) -> Self {
+        Self { clients: MemoryPool::new(request_bytes), strangers: MemoryPool::new(STRANGERS_BUDGET_BYTES) }
+    }
+}
+
+/// Why a connection ends before the front end stops.
+#[derive(Debug, thiserror::Error)]
+enum End {
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    #[error("no request for {} s", IDLE_TIME_MAX.as_secs())]
+    Idle,
+    #[error("the client read no response for {} s", WRITE_STALL_MAX.as_secs())]
+    WriteStalled,
+}
+
+/// Serves a connection until it ends or the front end stops, and then completes its requests.
+pub(in crate::remoting) async fn run(
+    server: &Server,
+    budgets: &Budgets,
+    (socket, peer): (TcpStream, SocketAddr),
+    listener: &ListenerConfig,
+    standing: &Standing,
+) {
+    // Every wake-up polls the token, which takes a lock. A child's lock is not shared with other connections.
+    let stop = server.stop.child_token();
+    let opened = stop.run_until_cancelled(Box::pin(open(server, socket, peer, listener))).await;
+    let Some(Some((stream, origin, requires_signature))) = opened else { return };
+    standing.protect(!requires_signature);
+    let connection = Arc::new(Connection::new(requires_signature, server.metrics.unread_bytes.clone()));
+    let scope = Scope { server, budgets, connection: &connection, standing };
+    match stream {
+        Either::Left(tcp) => {
+            let (input, output) = tcp.into_split();
+            Task::new(scope, origin, output).serve(Reader::new(input), &stop).await;
+        }
+        Either::Right(tls) => {
+            // One task uses both halves, so their lock is never contended.
+            let (input, output) = tokio::io::split(tls);
+            Task::new(scope, origin, output).serve(Reader::new(input), &stop).await;
+        }
+    }
+}
+
+/// Performs the handshake, and logs a failure. The last value is whether requests must be signed.
+async fn open(
+    server: &Server,
+    socket: TcpStream,
+    peer: SocketAddr,
+    listener: &ListenerConfig,
+) -> Option<(Stream, Origin, bool)> {
+    let local = socket.local_addr().ok()?;
+    let reason = match timeout(HANDSHAKE_TIME_MAX, establish(socket, peer, listener)).await {
+        Ok(Ok(Established { stream, peer, principal })) => {
+            let requires_signature = principal.is_none();
+            let origin = Origin {
+                session: Session::new(principal.unwrap_or(Principal::Anonymous), peer.ip(), listener.name.clone()),
+                client: SocketAddr::new(peer.ip().to_canonical(), peer.port()),
+                broker_group: listener.broker_group,
+                store_host: store_host(server, listener, local),
+            };
+            return Some((stream, origin, requires_signature));
+        }
+        Ok(Err(HandshakeError::Silent)) => return None,
+        Ok(Err(error)) => error.to_string(),
+        // Java clients connect to every name server in advance, and send nothing.
+        Err(_) => {
+            tracing::debug!(%peer, "no handshake within {} s", HANDSHAKE_TIME_MAX.as_secs());
+            return None;
+        }
+    };
+    server.metrics.connections_broken.inc();
+    log_refusal(PROTOCOL, &listener.name, peer, &reason);
+    None
+}
+
+/// The advertised address of a port. An offset id cannot hold a host name, so the socket's address replaces one.
+fn store_host(server: &Server, listener: &ListenerConfig, local: SocketAddr) -> SocketAddr {
+    let (nodes, own) = (server.broker.cluster().nodes, server.broker.node_id());
+    let advertised = nodes
+        .iter()
+        .find(|node| node.id == own)
+        .and_then(|node| node.endpoint(Protocol::Remoting, &listener.name))
+        .map(|endpoint| endpoint.of_broker_group(listener.broker_group));
+    let ip = advertised.as_ref().and_then(|endpoint| endpoint.host.parse::<IpAddr>().ok()).unwrap_or(local.ip());
+    SocketAddr::new(ip.to_canonical(), advertised.map_or(local.port(), |endpoint| endpoint.port))
+}
+
+/// What a connection's task borrows.
+#[derive(Clone, Copy)]
+struct Scope<'a> {
+    server: &'a Server,
+    budgets: &'a Budgets,
+    connection: &'a Arc<Connection>,
+    standing: &'a Standing,
+}
+
+struct Task<'a, W> {
+    scope: Scope<'a>,
+    /// Its principal is that of the last request.
+    origin: Origin,
+    /// Whether the client has yet to send a valid signature.
+    is_stranger: bool,
+    output: W,
+    /// Each future queues its response, and returns the bytes that it counted as.
+    requests: FuturesUnordered<BoxFuture<'a, usize>>,
+    polls: FuturesUnordered<BoxFuture<'a, usize>>,
+    poll_bytes: usize,
+    /// When the last request passed authentication.
+    heard_at: Instant,
+    idle: Pin<Box<Sleep>>,
+    /// Set while the socket blocks a write.
+    write_stall: Option<Pin<Box<Sleep>>>,
+}
+
+/// Also runs when the task is aborted.
+impl<W> Drop for Task<'_, W> {
+    fn drop(&mut self) {
+        self.scope.connection.close();
+        clients::disconnected(self.scope.server, self.scope.connection.id);
+    }
+}
+
+impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
+    fn new(scope: Scope<'a>, origin: Origin, output: W) -> Self {
+        Self {
+            scope,
+            origin,
+            is_stranger: scope.connection.requires_signature,
+            output,
+            requests: FuturesUnordered::new(),
+            polls: FuturesUnordered::new(),
+            poll_bytes: 0,
+            heard_at: Instant::now(),
+            idle: Box::pin(sleep(IDLE_TIME_MAX)),
+            write_stall: None,
+        }
+    }
+
+    async fn serve<R: AsyncRead + Unpin>(mut self, mut reader: Reader<R>, stop: &CancellationToken) {
+        let reading = async {
+            loop {
+                if let Err(end) = self.read_frame(&mut reader).await {
+                    break end;
+                }
+            }
+        };
+        let ended = stop.run_until_cancelled(reading).await;
+        if let Some(end) = ended {
+            self.log(&end);
+            self.polls.clear();
+            self.scope.connection.close();
+            // The group rebalances at once. Dropping the task removes a client that a pending heartbeat adds again.
+            clients::disconnected(self.scope.server, self.scope.connection.id);
+        }
+        poll_fn(|cx| {
+            // A stalled write closes the outbox, and the requests continue.
+            let _ = self.advance(cx);
+            if self.is_busy() || self.write_stall.is_some() { Poll::Pending } else { Poll::Ready(()) }
+        })
+        .await;
+    }
+
+    /// Reads a frame, and starts its request.
+    async fn read_frame<R: AsyncRead + Unpin>(&mut self, reader: &mut Reader<R>) -> Result<(), End> {
+        let Scope { server, budgets, connection, standing } = self.scope;
+        poll_fn(|cx| self.poll_room(cx)).await?;
+        let budget = if self.is_stranger { &budgets.strangers } else { &budgets.clients };
+        let Frame { mut command, form, bytes, permit } = {
+            let read = pin!(reader.read(budget));
+            self.advance_during(read).await??
+        };
+        server.metrics.received_bytes.inc_by(bytes as u64);
+        connection.outbox.lock().form = form;
+        if command.kind == Kind::Response {
+            connection.complete(command);
+            return Ok(());
+        }
+        server.metrics.count_request(metric_index(command.code));
+        if let Err(error) = access::authenticate(server, &mut self.origin, connection.requires_signature, &mut command)
+        {
+            respond(server, connection, &command, error.into());
+            return Ok(());
+        }
+        self.heard_at = Instant::now();
+        if self.is_stranger && self.origin.session.principal != Principal::Anonymous {
+            self.is_stranger = false;
+            standing.protect(true);
+        }
+        let bytes = bytes + REQUEST_OVERHEAD_BYTES + command.fields.len() * FIELD_OVERHEAD_BYTES;
+        if api::LONG_POLLS.contains(&command.code) {
+            self.start_poll(command, bytes);
+            return Ok(());
+        }
+        let permit = match permit {
+            Some(permit) => permit,
+            None => {
+                let budget = if self.is_stranger { &budgets.strangers } else { &budgets.clients };
+                let admit = pin!(budget.admit(bytes));
+                self.advance_during(admit).await?
+            }
+        };
+        let request = self.start(command, Reserved::new(&server.metrics.requests_bytes, bytes, Some(permit)));
+        self.requests.push(request);
+        Ok(())
+    }
+
+    fn start_poll(&mut self, command: Command, bytes: usize) {
+        let Scope { server, connection, .. } = self.scope;
+        if self.poll_bytes + bytes > POLL_BYTES_MAX || server.metrics.polls_bytes.get() > NODE_POLL_BYTES_MAX {
+            let remark = "too many pulls are held: divide the queues among more consumers or nodes";
+            respond(server, connection, &command, RemotingError::new(codes::SYSTEM_BUSY, remark).into());
+            return;
+        }
+        self.poll_bytes += bytes;
+        let poll = self.start(command, Reserved::new(&server.metrics.polls_bytes, bytes, None));
+        self.polls.push(poll);
+    }
+
+    /// The future of the request that was just read. `FuturesUnordered` first polls futures in the order of insertion.
+    fn start(&self, command: Command, reserved: Reserved<'a>) -> BoxFuture<'a, usize> {
+        let (server, connection, began) = (self.scope.server, self.scope.connection, self.heard_at);
+        let request = Request { command, origin: self.origin.clone(), connection: Some(connection.clone()) };
+        let serve = async move {
+            let response = api::handle(server, &request).await.unwrap_or_else(Command::from);
+            server.metrics.count_took(metric_index(request.command.code), began.elapsed());
+            respond(server, connection, &request.command, response);
+            reserved.release()
+        };
+        // Once tokio's cooperative budget is used up, a channel returns Pending without taking a send. A later send
+        // could then overtake it.
+        unconstrained(serve).boxed()
+    }
+
+    fn is_busy(&self) -> bool {
+        !self.requests.is_empty() || !self.polls.is_empty()
+    }
+
+    fn has_room(&self) -> bool {
+        let outbox = self.scope.connection.outbox.lock();
+        let bytes_max = if self.is_stranger { STRANGER_UNWRITTEN_BYTES_MAX } else { UNWRITTEN_BYTES_MAX };
+        self.requests.len() < REQUESTS_MAX && outbox.bytes() <= bytes_max && !outbox.is_full()
+    }
+
+    /// Advances until another frame may be read.
+    fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), End>> {
+        if self.has_room() {
+            return Poll::Ready(Ok(()));
+        }
+        self.advance(cx)?;
+        if self.has_room() { Poll::Ready(Ok(())) } else { Poll::Pending }
+    }
+
+    /// Advances until `future` resolves.
+    async fn advance_during<F: Future + Unpin>(&mut self, mut future: F) -> Result<F::Output, End> {
+        let mut has_waited = false;
+        poll_fn(|cx| -> Poll<Result<F::Output, End>> {
+            // Requests go first after a wake-up, so that a busy reader cannot starve them. Otherwise they go last, so
+            // that a burst of requests causes one write.
+            if has_waited {
+                self.advance(cx)?;
+            }
+            if let Poll::Ready(output) = future.poll_unpin(cx) {
+                return Poll::Ready(Ok(output));
+            }
+            if !has_waited {
+                has_waited = true;
+                self.advance(cx)?;
+            }
+            self.poll_idle(cx).map(|()| Err(End::Idle))
+        })
+        .await
+    }
+
+    /// Makes all progress that is possible now. The task is woken when more is possible.
+    fn advance(&mut self, cx: &mut Context<'_>) -> Result<(), End> {
+        while let Poll::Ready(Some(_)) = self.requests.poll_next_unpin(cx) {}
+        while let Poll::Ready(Some(bytes)) = self.polls.poll_next_unpin(cx) {
+            self.poll_bytes -= bytes;
+        }
+        self.write(cx)
+    }
+
+    fn write(&mut self, cx: &mut Context<'_>) -> Result<(), End> {
+        let Scope { server, connection, .. } = self.scope;
+        connection.writer.register(cx.waker());
+        let mut outbox = connection.outbox.lock();
+        let before = outbox.bytes();
+        let result = outbox.poll_write(cx, &mut self.output);
+        if outbox.bytes() < before {
+            server.metrics.sent_bytes.inc_by((before - outbox.bytes()) as u64);
+            self.write_stall = None;
+        }
+        let result = match result {
+            Poll::Ready(Ok(())) => Ok(()),
+            // Reading continues to the end of the stream, which may still hold one-way requests.
+            Poll::Ready(Err(_)) => {
+                outbox.close();
+                Ok(())
+            }
+            Poll::Pending => {
+                let stall = self.write_stall.get_or_insert_with(|| Box::pin(sleep(WRITE_STALL_MAX)));
+                if stall.poll_unpin(cx).is_pending() {
+                    return Ok(());
+                }
+                outbox.close();
+                Err(End::WriteStalled)
+            }
+        };
+        self.write_stall = None;
+        result
+    }
+
+    /// The timer is moved only when it fires, so that a request does not touch it.
+    fn poll_idle(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        while self.idle.poll_unpin(cx).is_ready() {
+            let now = Instant::now();
+            let left = IDLE_TIME_MAX.saturating_sub(now - self.heard_at);
+            match (left.is_zero(), self.is_busy()) {
+                (true, false) => return Poll::Ready(()),
+                (true, true) => self.idle.as_mut().reset(now + IDLE_TIME_MAX),
+                (false, _) => self.idle.as_mut().reset(now + left),
+            }
+        }
+        Poll::Pending
+    }
+
+    fn log(&self, end: &End) {
+        let peer = self.origin.client;
+        match end {
+            End::Read(ReadError::Disconnected(_)) | End::Idle => tracing::debug!(%peer, %end, "connection closed"),
+            End::Read(ReadError::Frame(_) | ReadError::Stalled) | End::WriteStalled => {
+                self.scope.server.metrics.connections_broken.inc();
+                log_refusal(PROTOCOL, &self.origin.session.listener, peer, end);
+            }
+        }
+    }
+}
+
+/// The memory of a request in flight.
+struct Reserved<'a> {
+    gauge: &'a Gauge,
+    bytes: usize,
+    _permit: Option<MemoryPermit>,
+}
+
+impl<'a> Reserved<'a> {
+    fn new(gauge: &'a Gauge, bytes: usize, permit: Option<MemoryPermit>) -> Self {
+        gauge.inc_by(bytes as u64);
+        Self { gauge, bytes, _permit: permit }
+    }
+
+    /// Returns the bytes that it counted.
+    fn release(self) -> usize {
+        self.bytes
+    }
+}
+
+impl Drop for Reserved<'_> {
+    fn drop(&mut self) {
+        self.gauge.dec_by(self.bytes as u64);
+    }
+}
+
+/// Counts a response, and queues it unless the request is one-way or the client would misread it.
+fn respond(server: &Server, connection: &Connection, request: &Command, response: Command) {
+    let code = match request.kind {
+        Kind::Request if !is_withheld(request, response.code) => connection.respond(request.opaque, response),
+        Kind::Request | Kind::OneWay | Kind::Response => response.code,
+    };
+    server.metrics.count_response(code);
+}
+
+/// The series of a request code in the metrics. Unsupported codes share the one after those of [`api::CODES`].
+fn metric_index(code: i32) -> usize {
+    api::CODES.iter().position(|known| *known == code).unwrap_or(api::CODES.len())
+}
+
+/// The label of a [`metric_index`].
+pub(in crate::remoting) fn metric_label(index: usize) -> String {
+    const { assert!(api::CODES.len() < crate::metrics::REQUEST_SERIES_MAX) };
+    api::CODES.get(index).and_then(|code| api::name(*code)).unwrap_or("UNSUPPORTED").to_owned()
+}

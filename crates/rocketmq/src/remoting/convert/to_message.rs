@@ -1,0 +1,168 @@
+//! Conversion of a record from any protocol to a message.
+//!
+//! A header value that cannot be a property is base64-encoded under the name plus `.base64`. A header with an empty value
+//! or an unusable name is dropped.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::str::FromStr;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use duolog_broker::api::messages::{
+    BORN_TIME_HEADER, DELIVER_AT_HEADER, KEYS_HEADER, MESSAGE_ID_HEADER, STORE_TIME_HEADER, TAG_HEADER,
+};
+use duolog_broker::api::properties::{
+    BORN_HOST_HEADER, ENCODING_HEADER, FLAG_HEADER, KIND_HEADER, ORIGIN_TOPIC_HEADER, PRIORITY_HEADER,
+    PRODUCER_GROUP_HEADER, RETRIES_HEADER, SHARDING_KEY, TRACE_CONTEXT, TRACE_HEADER, TRANSACTION_ID, message_group,
+    property_of,
+};
+use duolog_broker::api::queues::Queue;
+use duolog_record::{BodyCodec, Record};
+use duolog_types::{MessageType, limits};
+
+use crate::common::convert::derived_id;
+use crate::common::validator::{BODY_BYTES_MAX, Kind};
+use crate::proto::Encoding;
+use crate::remoting::protocol::message::{Message, TOPIC_BYTES_MAX, is_representable, property};
+use crate::remoting::protocol::offset_id::Position;
+
+/// RocketMQ's default. The Java client traces the consumption of a message only if it has a region.
+const REGION: &str = "DefaultRegion";
+
+type Properties = BTreeMap<String, String>;
+
+/// The headers of the broker. One that is empty or not UTF-8 counts as missing.
+#[derive(Default)]
+struct OwnHeaders<'a> {
+    id: Option<&'a str>,
+    tag: Option<&'a str>,
+    keys: Option<&'a str>,
+    kind: Option<&'a str>,
+    flag: Option<&'a str>,
+    born_host: Option<&'a str>,
+    born_time: Option<&'a str>,
+    store_time: Option<&'a str>,
+    deliver_at: Option<&'a str>,
+    priority: Option<&'a str>,
+    trace: Option<&'a str>,
+    encoding: Option<&'a str>,
+    origin_topic: Option<&'a str>,
+    retries: Option<&'a str>,
+    producer_group: Option<&'a str>,
+}
+
+/// Converts a record of a queue. `store_host` becomes part of the message's offset id.
+pub(in crate::remoting) fn to_message(record: &Record, queue: &Queue, store_host: SocketAddr) -> Message {
+    let (own, mut properties) = split_headers(record);
+    add_system_properties(&mut properties, &own, record, queue);
+    let mut body = record.value.clone().unwrap_or_default();
+    if own.encoding == Some(Encoding::Gzip.as_str_name()) {
+        match BodyCodec::Gzip.decompress(&body, BODY_BYTES_MAX) {
+            Ok(plain) => body = plain,
+            Err(_) => put(&mut properties, ENCODING_HEADER, Encoding::Gzip.as_str_name().as_bytes()),
+        }
+    }
+    let born_address: Option<IpAddr> = parsed(own.born_host);
+    if let (None, Some(name)) = (born_address, own.born_host) {
+        put(&mut properties, property::BORN_HOST, name.as_bytes());
+    }
+    // A consumer replaces its retry topic with the origin, but would not recognize a truncated name.
+    let is_long_retry = queue.topic.len() > TOPIC_BYTES_MAX && queue.topic.starts_with(limits::RETRY_TOPIC_PREFIX);
+    Message {
+        topic: own.origin_topic.filter(|_| is_long_retry).unwrap_or(&*queue.topic).to_owned(),
+        queue_id: queue.id.cast_signed(),
+        flag: parsed(own.flag).unwrap_or(0),
+        queue_offset: record.offset.0,
+        commit_log_offset: Position::Visible { partition_number: queue.number, offset: record.offset }.encode(),
+        born_timestamp: parsed(own.born_time).unwrap_or(record.timestamp.0),
+        born_host: SocketAddr::new(born_address.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED)), 0),
+        store_timestamp: parsed(own.store_time).unwrap_or(record.timestamp.0),
+        store_host,
+        reconsume_times: parsed::<i32>(own.retries).unwrap_or(0).max(0),
+        properties,
+        body,
+    }
+}
+
+/// Separates the broker's headers from the user properties. The last of duplicates wins.
+fn split_headers(record: &Record) -> (OwnHeaders<'_>, Properties) {
+    let (mut own, mut properties) = (OwnHeaders::default(), Properties::new());
+    for header in &record.headers {
+        let Ok(name) = std::str::from_utf8(&header.key) else { continue };
+        let value: &[u8] = header.value.as_deref().unwrap_or_default();
+        let field = match name {
+            MESSAGE_ID_HEADER => &mut own.id,
+            TAG_HEADER => &mut own.tag,
+            KEYS_HEADER => &mut own.keys,
+            KIND_HEADER => &mut own.kind,
+            FLAG_HEADER => &mut own.flag,
+            BORN_HOST_HEADER => &mut own.born_host,
+            BORN_TIME_HEADER => &mut own.born_time,
+            STORE_TIME_HEADER => &mut own.store_time,
+            DELIVER_AT_HEADER => &mut own.deliver_at,
+            PRIORITY_HEADER => &mut own.priority,
+            TRACE_HEADER => &mut own.trace,
+            ENCODING_HEADER => &mut own.encoding,
+            ORIGIN_TOPIC_HEADER => &mut own.origin_topic,
+            RETRIES_HEADER => &mut own.retries,
+            PRODUCER_GROUP_HEADER => &mut own.producer_group,
+            _ => {
+                // A consumer would acknowledge the message with a receipt that its producer chose.
+                if let Some(name) = property_of(name).filter(|name| *name != property::POP_RECEIPT) {
+                    put(&mut properties, name, value);
+                }
+                continue;
+            }
+        };
+        *field = text_of(value);
+    }
+    (own, properties)
+}
+
+fn add_system_properties(properties: &mut Properties, own: &OwnHeaders<'_>, record: &Record, queue: &Queue) {
+    let id = own.id.filter(|id| is_representable(id));
+    let id = id.map_or_else(|| derived_id(queue.partition, record.offset), str::to_owned);
+    let group = message_group(record, queue.head.message_type == MessageType::Fifo);
+    let key = record.key.as_deref().filter(|_| group.is_none());
+    let is_transactional = own.kind == Some(Kind::Transaction.as_str_name());
+    let is_first_copy = own.origin_topic.is_some() && !properties.contains_key(property::ORIGIN_MESSAGE_ID);
+    for (name, value) in [
+        (property::TAGS, own.tag),
+        (property::KEYS, own.keys.or_else(|| text_of(key?))),
+        (property::REGION, Some(REGION)),
+        (property::TIMER_DELIVER_MS, own.deliver_at),
+        (property::PRIORITY, own.priority),
+        (property::RETRY_TOPIC, own.origin_topic),
+        (property::ORIGIN_MESSAGE_ID, is_first_copy.then_some(id.as_str())),
+        (property::PRODUCER_GROUP, own.producer_group),
+        (property::TRANSACTIONAL, is_transactional.then_some("true")),
+        (TRANSACTION_ID, is_transactional.then_some(id.as_str())),
+        (TRACE_CONTEXT, own.trace),
+    ] {
+        if let Some(value) = value {
+            put(properties, name, value.as_bytes());
+        }
+    }
+    if let Some(group) = group.filter(|group| !group.is_empty()) {
+        let text = text_of(group).filter(|text| is_representable(text));
+        properties.insert(SHARDING_KEY.to_owned(), text.map_or_else(|| STANDARD.encode(group), str::to_owned));
+    }
+    properties.insert(property::UNIQ_KEY.to_owned(), id);
+}
+
+fn put(properties: &mut Properties, name: &str, value: &[u8]) {
+    match text_of(value).filter(|text| is_representable(text)) {
+        Some(text) => properties.insert(name.to_owned(), text.to_owned()),
+        None if value.is_empty() => properties.remove(name),
+        None => properties.insert(format!("{name}.base64"), STANDARD.encode(value)),
+    };
+}
+
+fn text_of(bytes: &[u8]) -> Option<&str> {
+    std::str::from_utf8(bytes).ok().filter(|text| !text.is_empty())
+}
+
+fn parsed<T: FromStr>(text: Option<&str>) -> Option<T> {
+    text?.parse().ok()
+}

@@ -1,0 +1,19 @@
+//! The server of RocketMQ's remoting protocol: name server and brokers for the classic clients (ADR 0039).
+//!
+//! Each data broker group is one broker, with its own port on every node. Routes name the group's leader. Any other node
+//! forwards what it cannot serve, over the inter-node port.
+
+mod access;
+mod api;
+mod clients;
+mod connection;
+mod consumer_offsets;
+pub(crate) mod consumers;
+mod convert;
+mod nodes;
+pub(crate) mod protocol;
+mod quotas;
+mod request;
+mod routing;
+pub(crate) mod server;
+mod server_state;

@@ -1,0 +1,113 @@
+//! A request or a response, independent of its encoding.
+
+use std::collections::BTreeMap;
+use std::str::FromStr;
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::codes;
+use super::error::{RemotingError, Result};
+
+/// The version in this server's commands: that of RocketMQ 5.5.0.
+pub(crate) const VERSION: i32 = 513;
+
+/// What a command expects from its receiver.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Kind {
+    Request,
+    /// A request that gets no response.
+    OneWay,
+    Response,
+}
+
+/// RocketMQ's `RemotingCommand`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Command {
+    /// The request code or the response code.
+    pub(crate) code: i32,
+    pub(crate) kind: Kind,
+    /// Matches a response to its request. The connection sets it.
+    pub(crate) opaque: i32,
+    /// The sender's language, such as `JAVA` or `GO`.
+    pub(crate) language: String,
+    /// The sender's version number.
+    pub(crate) version: i32,
+    /// The text of an error.
+    pub(crate) remark: Option<String>,
+    /// The fields of the request's own header (`extFields`).
+    pub(crate) fields: BTreeMap<String, String>,
+    pub(crate) body: Bytes,
+}
+
+impl Command {
+    pub(crate) fn new(kind: Kind, code: i32) -> Self {
+        let (language, fields) = ("JAVA".to_owned(), BTreeMap::new());
+        Self { code, kind, opaque: 0, language, version: VERSION, remark: None, fields, body: Bytes::new() }
+    }
+
+    pub(crate) fn response(code: i32) -> Self {
+        Self::new(Kind::Response, code)
+    }
+
+    pub(crate) fn success() -> Self {
+        Self::response(codes::SUCCESS)
+    }
+
+    pub(crate) fn is_from_go(&self) -> bool {
+        self.language == "GO"
+    }
+
+    /// Sets a field.
+    pub(crate) fn with(mut self, name: &str, value: impl ToString) -> Self {
+        self.fields.insert(name.to_owned(), value.to_string());
+        self
+    }
+
+    pub(crate) fn with_body(self, body: impl Into<Bytes>) -> Self {
+        Self { body: body.into(), ..self }
+    }
+
+    pub(crate) fn with_json(self, body: &impl Serialize) -> Self {
+        self.with_body(serde_json::to_vec(body).expect("a body is plain data"))
+    }
+
+    /// A field, unless it is missing or empty.
+    pub(crate) fn optional_text(&self, name: &str) -> Option<&str> {
+        self.fields.get(name).map(String::as_str).filter(|value| !value.is_empty())
+    }
+
+    /// A required field.
+    pub(crate) fn text(&self, name: &str) -> Result<&str> {
+        self.optional_text(name).ok_or_else(|| missing(name))
+    }
+
+    /// A number or a boolean, unless the field is missing or empty.
+    pub(crate) fn optional<T: FromStr>(&self, name: &str) -> Result<Option<T>> {
+        let invalid = |text: &str| {
+            RemotingError::invalid(format!("field {name} is \"{text:.80}\": expected {}", std::any::type_name::<T>()))
+        };
+        self.optional_text(name).map(|text| text.parse().map_err(|_| invalid(text))).transpose()
+    }
+
+    /// A required number or boolean.
+    pub(crate) fn field<T: FromStr>(&self, name: &str) -> Result<T> {
+        self.optional(name)?.ok_or_else(|| missing(name))
+    }
+
+    /// The body, as JSON.
+    pub(crate) fn json<T: DeserializeOwned>(&self) -> Result<T> {
+        serde_json::from_slice(&self.body).map_err(|error| RemotingError::invalid(format!("invalid body: {error}")))
+    }
+}
+
+impl From<RemotingError> for Command {
+    fn from(error: RemotingError) -> Self {
+        Self { remark: Some(error.remark), ..Self::response(error.code) }
+    }
+}
+
+fn missing(name: &str) -> RemotingError {
+    RemotingError::invalid(format!("the request has no field {name}"))
+}

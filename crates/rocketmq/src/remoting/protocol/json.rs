@@ -1,0 +1,95 @@
+//! Values that occur in several JSON bodies.
+
+use duolog_broker::api::messages::Filter;
+use duolog_broker::api::queues::Queue;
+use duolog_types::BrokerGroupId;
+use serde::{Deserialize, Serialize};
+
+use super::codes;
+use super::error::{RemotingError, Result};
+use crate::common::filter::tag_filter;
+
+const BROKER_NAME_PREFIX: &str = "broker-";
+
+/// The name under which clients see a broker group. Clients keep locks and offsets by it, so it never changes.
+pub(crate) fn broker_name(group: BrokerGroupId) -> String {
+    format!("{BROKER_NAME_PREFIX}{}", group.0)
+}
+
+/// The broker group of a [`broker_name`].
+pub(crate) fn broker_group_of(name: &str) -> Option<BrokerGroupId> {
+    name.strip_prefix(BROKER_NAME_PREFIX)?.parse().ok().map(BrokerGroupId)
+}
+
+/// A queue as clients name it.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct MessageQueue {
+    pub(crate) broker_name: String,
+    pub(crate) queue_id: i32,
+    pub(crate) topic: String,
+}
+
+impl From<&Queue> for MessageQueue {
+    fn from(queue: &Queue) -> Self {
+        let queue_id = i32::try_from(queue.id).unwrap_or(i32::MAX);
+        Self { broker_name: broker_name(queue.broker_group), queue_id, topic: queue.topic.to_string() }
+    }
+}
+
+/// A consumer's subscription to a topic (`SubscriptionData`).
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct Subscription {
+    pub(crate) topic: String,
+    /// The filter expression.
+    pub(crate) sub_string: Option<String>,
+    /// `TAG` or `SQL92`. `None` means `TAG`.
+    pub(crate) expression_type: Option<String>,
+    /// Rises with each change of the consumer's filter or queues.
+    pub(crate) sub_version: i64,
+}
+
+impl Subscription {
+    pub(crate) fn filter(&self) -> Result<Filter> {
+        filter_of(self.expression_type.as_deref(), self.sub_string.as_deref())
+    }
+}
+
+pub(crate) const SQL92: &str = "SQL92";
+
+/// The filter of an expression. The broker validates an SQL92 expression when it uses it.
+pub(crate) fn filter_of(expression_type: Option<&str>, expression: Option<&str>) -> Result<Filter> {
+    let (text, invalid) =
+        (expression.unwrap_or_default(), |why| RemotingError::new(codes::SUBSCRIPTION_PARSE_FAILED, why));
+    match expression_type.unwrap_or_default() {
+        "" | "TAG" => tag_filter(text).map_err(|why| invalid(why.to_owned())),
+        SQL92 => Ok(Filter::Sql(text.to_owned())),
+        other => Err(invalid(format!("expression type \"{other:.40}\": expected TAG or SQL92"))),
+    }
+}
+
+/// Writes a map whose keys are queues. That is not JSON: the Java clients expect each key as a bare object.
+pub(crate) fn queue_map<V: Serialize>(entries: impl IntoIterator<Item = (MessageQueue, V)>) -> String {
+    fn text(value: &impl Serialize) -> String {
+        serde_json::to_string(value).expect("a body is plain data")
+    }
+    let entries: Vec<String> =
+        entries.into_iter().map(|(key, value)| format!("{}:{}", text(&key), text(&value))).collect();
+    format!("{{{}}}", entries.join(","))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn queue_map_has_bare_objects_as_keys() {
+        let queue = |queue_id| MessageQueue { broker_name: broker_name(BrokerGroupId(2)), queue_id, topic: "t".into() };
+        assert_eq!(
+            queue_map([(queue(0), 7), (queue(1), 8)]),
+            r#"{{"brokerName":"broker-2","queueId":0,"topic":"t"}:7,{"brokerName":"broker-2","queueId":1,"topic":"t"}:8}"#
+        );
+        assert_eq!(["broker-2", "broker-a", "2"].map(broker_group_of), [Some(BrokerGroupId(2)), None, None]);
+    }
+}

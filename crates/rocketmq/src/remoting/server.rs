@@ -1,0 +1,93 @@
+//! The remoting server: it serves the connections of all ports and owns the background tasks.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use duolog_broker::Broker;
+use duolog_frontend::listener::{Accepted, ConnectionObserver, Listener, Port};
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use super::api::transaction::RemotingProducers;
+use super::connection::task::{self, Budgets};
+use super::server_state::{Server, ServerState};
+use super::{clients, nodes};
+use crate::common::transaction_checks::Producers;
+use crate::config::RemotingConfig;
+use crate::metrics::RemotingMetrics;
+
+/// How long a shutdown waits for requests in flight.
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
+
+/// The front end of RocketMQ's remoting protocol.
+pub struct RemotingServer {
+    pub(super) state: Server,
+    budgets: Budgets,
+}
+
+impl RemotingServer {
+    /// Creates a front end for a broker.
+    #[must_use]
+    pub fn new(broker: Broker, config: RemotingConfig) -> Self {
+        let budgets = Budgets::new(config.request_budget_bytes);
+        let state = ServerState {
+            broker,
+            config,
+            metrics: Arc::new(RemotingMetrics::new(task::metric_label)),
+            clients: Default::default(),
+            signers: Default::default(),
+            resets: Default::default(),
+            stop: CancellationToken::new(),
+        };
+        Self { state: Arc::new(state), budgets }
+    }
+
+    /// Returns the metrics.
+    #[must_use]
+    pub fn metrics(&self) -> Arc<RemotingMetrics> {
+        self.state.metrics.clone()
+    }
+
+    /// The producers that answer transaction checks.
+    #[must_use]
+    pub fn producers(&self) -> Arc<dyn Producers> {
+        Arc::new(RemotingProducers(self.state.clone()))
+    }
+
+    /// Serves one port per listener and broker group until `shutdown` resolves. It then stops accepting and reading, ends
+    /// long polls, waits up to five seconds for other requests, and closes all connections. Call it at most once.
+    ///
+    /// # Panics
+    /// If one of its background tasks panics.
+    pub async fn serve(&self, ports: Vec<Port>, shutdown: impl Future<Output = ()>) {
+        let server = &self.state;
+        let mut tasks = JoinSet::new();
+        tasks.spawn(nodes::run(server.clone()));
+        tasks.spawn(clients::expire(server.clone()));
+        let serve_connection = |Accepted { stream, peer, config, permit }| {
+            let (server, budgets) = (server.clone(), self.budgets.clone());
+            async move {
+                task::run(&server, &budgets, (stream, peer), &config, &permit.standing).await;
+                drop(permit);
+            }
+        };
+        let listener = Listener::new(task::PROTOCOL, ports, server.config.connections_max, self.metrics());
+        // `join_all` resumes the panic of a task as soon as it occurs.
+        tokio::join!(listener.serve(shutdown, &server.stop, SHUTDOWN_GRACE, serve_connection), tasks.join_all());
+    }
+}
+
+impl ConnectionObserver for RemotingMetrics {
+    fn opened(&self) {
+        self.connections.inc();
+        self.connections_accepted.inc();
+    }
+
+    fn closed(&self) {
+        self.connections.dec();
+    }
+
+    fn rejected(&self) {
+        self.connections_refused.inc();
+    }
+}

@@ -1,0 +1,133 @@
+//! The consumers that use RocketMQ's remoting protocol. No coordinator tracks them, so every node is asked.
+
+use std::collections::BTreeMap;
+
+use duolog_admin_api::{ErrorCode, Member, OffsetChange, RemotingMember};
+use duolog_broker::api::messages::MessageApi;
+use duolog_broker::api::{BrokerApi, GroupId, TopicRef};
+use duolog_rocketmq::RemotingConsumer;
+use duolog_types::{Offset, Protocol, TopicPartition};
+use serde::{Deserialize, Serialize};
+
+use super::Context;
+use crate::http::NodeHandles;
+use crate::http::calls::Call;
+use crate::http::error::{ApiError, ApiResult};
+
+/// The members of one group or of all, by group and client id.
+///
+/// A consumer is connected to every node that leads one of its queues, so a node that does not respond is ignored.
+pub(super) async fn members_by_group(context: &Context, group: Option<&str>) -> BTreeMap<String, Vec<Member>> {
+    let nodes = context.node.broker.cluster().nodes;
+    if !nodes.iter().flat_map(|node| &node.endpoints).any(|endpoint| endpoint.protocol == Protocol::Remoting) {
+        return BTreeMap::new();
+    }
+    let replies = context.node.call_all(ListConsumers(group.map(str::to_owned))).await.replies;
+    by_group(replies.into_values().flatten())
+}
+
+/// The members of a group, by client id.
+pub(super) async fn members(context: &Context, group: &str) -> Vec<Member> {
+    members_by_group(context, Some(group)).await.remove(group).unwrap_or_default()
+}
+
+fn by_group(members: impl IntoIterator<Item = (String, Member)>) -> BTreeMap<String, Vec<Member>> {
+    let mut groups: BTreeMap<String, BTreeMap<String, Member>> = BTreeMap::new();
+    for (group, member) in members {
+        groups.entry(group).or_default().entry(member.client_id.clone()).or_insert(member);
+    }
+    groups.into_iter().map(|(group, members)| (group, members.into_values().collect())).collect()
+}
+
+/// Moves a group's running consumers to the offsets that were just committed.
+pub(super) async fn seek(context: &Context, group: &str, changes: &[OffsetChange]) -> ApiResult<()> {
+    let mut offsets = Vec::new();
+    for change in changes {
+        let topic = context.node.broker.topic_head(&TopicRef::Name(change.topic.clone()))?.id;
+        offsets.push((TopicPartition { topic, partition: change.partition }, Offset(change.new)));
+    }
+    let replies = context.node.call_all(SeekConsumers { group: group.to_owned(), offsets }).await.replies;
+    if replies.into_values().sum::<usize>() < changes.len() {
+        let message = "the offsets were committed, but a partition has no leader, so running consumers may overwrite \
+                       them: check the offsets and repeat the reset";
+        return Err(ApiError::new(ErrorCode::TimedOut, message));
+    }
+    Ok(())
+}
+
+/// Asks a node for its members of one group, or of all.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct ListConsumers(Option<String>);
+
+impl Call for ListConsumers {
+    const NAME: &'static str = "list-remoting-consumers";
+    /// Each with its group.
+    type Reply = Vec<(String, Member)>;
+
+    async fn serve(self, node: NodeHandles) -> ApiResult<Self::Reply> {
+        let consumers = node.remoting.map(|consumers| consumers.list(self.0.map(GroupId).as_ref()));
+        Ok(consumers.into_iter().flatten().map(member).collect())
+    }
+}
+
+fn member(consumer: RemotingConsumer) -> (String, Member) {
+    let RemotingConsumer { group, client_id, address, language, version, is_broadcasting, subscriptions } = consumer;
+    let member = Member {
+        member_id: client_id.clone(),
+        instance_id: None,
+        client_id,
+        host: address,
+        assignment: BTreeMap::new(),
+        remoting: Some(RemotingMember { language, version, broadcasting: is_broadcasting, subscriptions }),
+    };
+    (group.0, member)
+}
+
+/// Asks a node to move a group's consumers in the partitions that it leads.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct SeekConsumers {
+    group: String,
+    offsets: Vec<(TopicPartition, Offset)>,
+}
+
+impl Call for SeekConsumers {
+    const NAME: &'static str = "seek-remoting-consumers";
+    /// The number of those partitions.
+    type Reply = usize;
+
+    async fn serve(self, node: NodeHandles) -> ApiResult<usize> {
+        Ok(node.remoting.map_or(0, |consumers| consumers.seek(&GroupId(self.group), self.offsets)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use duolog_admin_api::GroupProtocol;
+
+    use super::super::coordinator::GroupState;
+    use super::*;
+
+    fn connected(group: &str, client_id: &str) -> (String, Member) {
+        member(RemotingConsumer {
+            group: GroupId(group.to_owned()),
+            client_id: client_id.to_owned(),
+            address: "10.0.0.1:4000".to_owned(),
+            language: "JAVA".to_owned(),
+            version: "4.9.8".to_owned(),
+            is_broadcasting: false,
+            subscriptions: BTreeMap::new(),
+        })
+    }
+
+    #[test]
+    fn consumer_on_several_nodes_counts_once_and_makes_its_group_active() {
+        let mut groups = by_group([connected("g", "b"), connected("h", "b"), connected("g", "a"), connected("g", "b")]);
+        let mut state = GroupState::empty("g".to_owned());
+        state.add_remoting(Vec::new());
+        assert_eq!((state.protocol, state.state.as_str()), (GroupProtocol::None, "Empty"));
+        state.add_remoting(groups.remove("g").unwrap());
+        assert_eq!((state.protocol, state.state.as_str()), (GroupProtocol::Remoting, "Stable"));
+        assert_eq!(state.members.iter().map(|member| member.client_id.as_str()).collect::<Vec<_>>(), ["a", "b"]);
+        assert_eq!(groups["h"].len(), 1);
+    }
+}

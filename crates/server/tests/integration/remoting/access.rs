@@ -1,0 +1,83 @@
+//! Signatures and ACLs.
+
+use super::client::{Client, Frame, LIMIT, SUCCESS};
+use crate::cli::Commands;
+use crate::common::{Cluster, Layout, wait_for};
+
+const NO_PERMISSION: i32 = 16;
+const SECRET: &str = "a-good-secret";
+const TABLES: &str = "[auth]\nauthentication_enabled = true\nauthorization_enabled = true\ninit_user = \"admin\"\n\
+                      init_user_password = \"the-first-password\"\ninit_user_secret = \"the-first-secret\"\n\
+                      secrets_key = \"0123456789abcdef0123456789abcdef\"\n";
+
+fn commands(cluster: &Cluster) -> Commands<'_> {
+    Commands::of(cluster).with_login("admin", "the-first-password")
+}
+
+/// A node with one message in topic `t`, and the user `shop` without ACLs.
+fn start() -> (Cluster, Client) {
+    let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 2, tables: TABLES });
+    commands(&cluster).run(&["topic", "create", "t", "--partitions", "1"]);
+    commands(&cluster).run(&["user", "create", "shop", "--secret", SECRET]);
+    let mut client = Client::connect(&cluster.node(0).remoting_address(1));
+    let send = Frame::send("t", "first").signed("admin", "the-first-secret");
+    wait_for("a send of the super user", LIMIT, || client.call(send.clone()).code == SUCCESS);
+    (cluster, client)
+}
+
+#[track_caller]
+fn assert_denied(response: &Frame, reason: &str) {
+    assert!(response.code == NO_PERMISSION && response.remark.contains(reason), "{response:?}");
+}
+
+#[test]
+fn every_request_needs_a_valid_signature() {
+    let (cluster, mut client) = start();
+    commands(&cluster).run(&["acl", "create", "--user", "shop", "--operation", "write", "--topic", "t"]);
+    let send = || Frame::send("t", "body");
+    let signed = send().signed("shop", SECRET);
+    assert_eq!(client.call(signed.clone()).code, SUCCESS);
+    assert_denied(&client.call(send()), "not signed");
+    assert_denied(&client.call(send().signed("shop", "a-wrong-secret")), "unknown user or wrong secret");
+    assert_denied(&client.call(send().signed("nobody", SECRET)), "unknown user or wrong secret");
+    assert_denied(&client.call(signed.clone().with("AccessKey", "admin")), "wrong secret");
+    assert_denied(&client.call(Frame { body: "forged".into(), ..signed.clone() }), "wrong secret");
+
+    let large = Frame::send("t", &"x".repeat(1 << 20)).signed("shop", SECRET);
+    let mut second = Client::connect(&cluster.node(0).remoting_address(1));
+    assert_eq!(second.call(large).code, SUCCESS, "a connection's first request may be large");
+
+    commands(&cluster).run(&["user", "alter", "shop", "--status", "disabled"]);
+    assert_denied(&client.call(signed), "disabled");
+    wait_for("the audit event", LIMIT, || cluster.node(0).output().contains("login failed"));
+    assert!(!cluster.node(0).output().contains(SECRET), "a secret was logged");
+}
+
+#[test]
+fn acls_apply_to_the_user_of_each_request() {
+    let (cluster, mut client) = start();
+    let mut call = |request: Frame| client.call(request.signed("shop", SECRET));
+    let allow_read = |kind: &str, name: &str| {
+        commands(&cluster).run(&["acl", "create", "--user", "shop", "--operation", "read", kind, name]);
+    };
+    assert_denied(&call(Frame::route("t")), "DESCRIBE");
+    assert_denied(&call(Frame::pull("g", "t", 0)), "\"g\"");
+    allow_read("--group", "g");
+    assert_denied(&call(Frame::pull("g", "t", 0)), "\"t\"");
+    assert_denied(&call(Frame::pull("g", "%RETRY%other", 0)), "\"other\"");
+    allow_read("--topic", "t");
+    assert!(call(Frame::pull("g", "t", 0)).body_contains("first"));
+    assert_denied(&call(Frame::send("t", "body")), "WRITE");
+    wait_for("the audit event", LIMIT, || cluster.node(0).output().contains("action denied"));
+}
+
+#[test]
+fn acl_for_the_anonymous_user_admits_only_unsigned_routes() {
+    let (cluster, mut client) = start();
+    assert_denied(&client.call(Frame::route("t")), "not signed");
+    commands(&cluster).run(&["acl", "create", "--user", "ANONYMOUS", "--operation", "all", "--topic", "t"]);
+    assert_eq!(client.call(Frame::route("t")).code, SUCCESS);
+    for request in [Frame::route("other"), Frame::send("t", "body"), Frame::new(106, &[("topic", "t")])] {
+        assert_denied(&client.call(request), "not signed");
+    }
+}

@@ -1,0 +1,165 @@
+//! Frames, concurrency, forwarding and the end of a connection.
+
+use std::io::Write;
+
+use serde_json::json;
+
+use super::client::{Client, Frame, LIMIT, SUCCESS};
+use crate::cli::Commands;
+use crate::common::{Cluster, Layout, wait_for, wait_for_some};
+
+const NOT_SUPPORTED: i32 = 3;
+const SERVICE_NOT_AVAILABLE: i32 = 14;
+const TOPIC_NOT_EXIST: i32 = 17;
+const POLLS_BYTES: &str = "duolog_remoting_polls_bytes";
+
+/// A cluster whose topic `t` has one queue, in broker group 1.
+fn start(nodes: u64) -> Cluster {
+    let cluster = Cluster::start(Layout { nodes, broker_groups: 2, tables: "" });
+    Commands::of(&cluster).run(&["topic", "create", "t", "--partitions", "1"]);
+    for id in 0..nodes {
+        let mut client = broker(&cluster, id);
+        wait_for("the topic on every node", LIMIT, || client.call(Frame::route("t")).code == SUCCESS);
+    }
+    cluster
+}
+
+fn broker(cluster: &Cluster, node: u64) -> Client {
+    Client::connect(&cluster.node(node).remoting_address(1))
+}
+
+/// Stores the first message, which waits for a leader.
+fn send_first(client: &mut Client) {
+    wait_for("the first send", LIMIT, || client.call(Frame::send("t", "first")).code == SUCCESS);
+}
+
+#[test]
+fn responses_have_the_form_of_the_request() {
+    let cluster = start(1);
+    let mut client = Client::connect(&cluster.node(0).remoting_address(0));
+    for is_binary in [false, true, false] {
+        let unknown = client.call(Frame { is_binary, ..Frame::new(9_999, &[]) });
+        assert_eq!((unknown.code, unknown.is_binary), (NOT_SUPPORTED, is_binary));
+        assert!(unknown.remark.contains("9999"), "{unknown:?}");
+        let route = client.call(Frame { is_binary, ..Frame::route("t") }).json();
+        assert_eq!(route["brokerDatas"][0]["brokerAddrs"], json!({ "0": cluster.node(0).remoting_address(1) }));
+        assert_eq!(route["queueDatas"][0]["writeQueueNums"], 1);
+        assert_eq!(client.call(Frame { is_binary, ..Frame::route("missing") }).code, TOPIC_NOT_EXIST);
+    }
+    assert_eq!(cluster.node(0).metric("duolog_remoting_requests_total{request=\"UNSUPPORTED\"}"), 3);
+}
+
+#[test]
+fn invalid_frame_closes_only_its_connection() {
+    let cluster = start(1);
+    let mut bystander = broker(&cluster, 0);
+    let oversized = ((16_u32 << 20) + 1).to_be_bytes();
+    for bytes in [&oversized[..], &b"\0\0\0\x04\x07\0\0\0"[..], &b"\0\0\0\x05\0\0\0\x01{"[..]] {
+        let mut client = broker(&cluster, 0);
+        client.socket.write_all(bytes).unwrap();
+        assert!(client.is_closed(), "{bytes:?}");
+    }
+    assert_eq!(bystander.call(Frame::route("t")).code, SUCCESS);
+    assert_eq!(cluster.node(0).metric("duolog_remoting_connections_broken_total"), 3);
+}
+
+#[test]
+fn pipelined_sends_keep_their_order() {
+    const SENDS: i32 = 1_000;
+    let cluster = start(1);
+    let mut client = broker(&cluster, 0);
+    send_first(&mut client);
+    // The first one is a large frame.
+    let first = client.write(Frame::send("t", &"x".repeat(1 << 20)));
+    for _ in 1..SENDS {
+        client.write(Frame::send("t", "small"));
+    }
+    for _ in 0..SENDS {
+        let response = client.response();
+        assert_eq!(response.code, SUCCESS, "{response:?}");
+        assert_eq!(response.fields["queueOffset"], (1 + response.opaque - first).to_string());
+    }
+}
+
+#[test]
+fn one_way_sends_get_no_response_and_outlive_their_connection() {
+    let cluster = start(1);
+    let mut observer = broker(&cluster, 0);
+    send_first(&mut observer);
+    let mut is_stored = |count: &str| {
+        observer.call(Frame::new(30, &[("topic", "t"), ("queueId", "0")])).fields.get("offset")
+            == Some(&count.to_owned())
+    };
+    let mut client = broker(&cluster, 0);
+    client.write(Frame::send("t", "one-way").one_way());
+    wait_for("the one-way send", LIMIT, || is_stored("2"));
+    assert_eq!(client.call(Frame::route("t")).code, SUCCESS);
+    for _ in 0..500 {
+        client.write(Frame::send("t", "one-way").one_way());
+    }
+    drop(client);
+    wait_for("the sends before the close", LIMIT, || is_stored("502"));
+}
+
+#[test]
+fn held_pulls_block_nothing_and_end_with_their_connection() {
+    let cluster = start(1);
+    let mut client = broker(&cluster, 0);
+    send_first(&mut client);
+    // More than the limit of other requests.
+    for _ in 0..5_000 {
+        client.write(Frame::pull("g", "t", 1));
+    }
+    assert_eq!(client.call(Frame::heartbeat("c", "g")).code, SUCCESS);
+    assert!(cluster.node(0).metric(POLLS_BYTES) > 0);
+    drop(client);
+    wait_for("the end of the pulls", LIMIT, || cluster.node(0).metric(POLLS_BYTES) == 0);
+}
+
+#[test]
+fn members_are_notified_when_a_connection_closes() {
+    let cluster = start(1);
+    let (mut stays, mut leaves) = (broker(&cluster, 0), broker(&cluster, 0));
+    for (client, id) in [(&mut leaves, "leaves"), (&mut stays, "stays")] {
+        client.write(Frame::heartbeat(id, "g"));
+        // The response, and the notice of its own joining.
+        assert_eq!(client.read().code.max(client.read().code), 40);
+    }
+    drop(leaves);
+    let notice = stays.read();
+    assert_eq!((notice.code, notice.fields["consumerGroup"].as_str()), (40, "g"));
+    let members = stays.call(Frame::new(38, &[("consumerGroup", "g")])).json();
+    assert_eq!(members["consumerIdList"], json!(["stays"]));
+}
+
+#[test]
+fn shutdown_answers_held_pulls() {
+    let mut cluster = start(1);
+    let mut client = broker(&cluster, 0);
+    send_first(&mut client);
+    let pull = client.write(Frame::pull("g", "t", 1));
+    wait_for("the pull", LIMIT, || cluster.node(0).metric(POLLS_BYTES) > 0);
+    assert!(cluster.node_mut(0).terminate().success());
+    let response = client.response();
+    assert_eq!((response.opaque, response.code), (pull, SERVICE_NOT_AVAILABLE));
+    assert!(client.is_closed());
+}
+
+#[test]
+fn every_node_serves_sends_and_pulls() {
+    let cluster = start(3);
+    for node in 0..3 {
+        let (mut client, body) = (broker(&cluster, node), format!("through node {node}"));
+        let sent = wait_for_some("a send", LIMIT, || {
+            Some(client.call(Frame::send("t", &body))).filter(|response| response.code == SUCCESS)
+        });
+        let address = cluster.node(node).remoting_address(1);
+        let port: u16 = address.rsplit(':').next().unwrap().parse().unwrap();
+        assert!(sent.fields["msgId"].starts_with(&format!("7F000001{port:08X}")), "{sent:?}");
+        let pull = Frame::pull("g", "t", sent.fields["queueOffset"].parse().unwrap());
+        let pulled = broker(&cluster, (node + 1) % 3).call(pull);
+        assert!(pulled.code == SUCCESS && pulled.body_contains(&body), "{pulled:?}");
+    }
+    let forwarded = (0..3).map(|node| cluster.node(node).metric("duolog_remoting_forwarded_requests_total"));
+    assert!(forwarded.sum::<u64>() > 0);
+}

@@ -1,0 +1,5 @@
+//! RocketMQ's remoting protocol on real nodes, with a raw client.
+
+mod access;
+mod client;
+mod connections;
