@@ -146,7 +146,7 @@ fn cost_of_reading_an_empty_partition_is_independent_of_deleted_topics() {
     let [deleted, empty] = [1, 2].map(|id| TopicPartition { topic: TopicId([id; 16]), partition: 0 });
     let (mut puts, mut deletion) = (WriteSet::default(), WriteSet::default());
     (0..5_000).for_each(|offset| puts.put(TableId::ConsumeQueue, keys::batch(deleted, Offset(offset)), vec![0]));
-    deletion.delete_range(TableId::ConsumeQueue, keys::partition(deleted), keys::topic_end(deleted.topic));
+    deletion.delete_range(TableId::ConsumeQueue, deleted.topic.0.to_vec(), keys::topic_end(deleted.topic));
     tables.write(&puts).and_then(|()| tables.write(&deletion)).unwrap();
 
     perf::set_perf_stats(PerfStatsLevel::EnableCount);
