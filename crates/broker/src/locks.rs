@@ -18,10 +18,10 @@ use std::time::Duration;
 
 use duolog_coordinator::locks::{Decision, LOCKS_MAX, LOCKS_PER_PARTITION_MAX, LockTable};
 use duolog_record::group::GroupId;
-use duolog_replication::outcome;
+use duolog_replication::{Proposal, outcome};
 use duolog_state::command::{Command, LockChange};
-use duolog_state::reader;
-use duolog_types::{BrokerGroupId, Term, TopicPartition};
+use duolog_state::{EntryKind, reader};
+use duolog_types::{BrokerGroupId, FlushPolicy, Term, TopicPartition};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
@@ -230,8 +230,10 @@ impl Leader {
     async fn replicate(&self, changes: &[LockChange]) {
         let body = Command::Locks(changes.to_vec()).encode();
         loop {
-            let applied = self.replica.inbox().propose(self.term, body.clone()).await.map(outcome);
-            if matches!(applied, Ok(Ok(_))) {
+            let proposal = Proposal { kind: EntryKind::Command, flush: FlushPolicy::Now, body: body.clone() };
+            if let Ok(receiver) = self.replica.group().propose_as(self.term, proposal).await
+                && matches!(receiver.await.map(outcome), Ok(Ok(_)))
+            {
                 return;
             }
             sleep(POLL_INTERVAL).await;

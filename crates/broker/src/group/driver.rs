@@ -15,8 +15,8 @@ use duolog_coordinator::groups::{
 use duolog_record::group::{GroupRecord, GroupState, OffsetCommit};
 use duolog_replication::{CommandResponse, ProposeError, outcome};
 use duolog_state::command::{self, Command, TransactionCommand};
-use duolog_state::{Response, StateError, TableReader, reader};
-use duolog_types::{BrokerGroupId, Term, TimestampMs};
+use duolog_state::{EntryKind, Response, StateError, TableReader, reader};
+use duolog_types::{BrokerGroupId, FlushPolicy, Term, TimestampMs};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesOrdered;
@@ -131,16 +131,16 @@ pub(super) async fn run(
     let mut before_tick: Option<usize> = None;
     loop {
         let term = *serving.borrow_and_update();
-        driver.follow(term);
+        driver.follow(term).await;
         if before_tick == Some(0) {
             before_tick = None;
-            driver.on(Event::Tick);
+            driver.on(Event::Tick).await;
         }
         let deadline = driver.deadline();
         tokio::select! {
             biased;
             changed = serving.changed() => if changed.is_err() { return },
-            Some(outcome) = driver.outcomes.next(), if !driver.outcomes.is_empty() => driver.on_outcome(outcome),
+            Some(outcome) = driver.outcomes.next(), if !driver.outcomes.is_empty() => driver.on_outcome(outcome).await,
             () = tokio::time::sleep_until(deadline), if before_tick.is_none() => {
                 // Let connections that also stalled enqueue their requests.
                 tokio::task::yield_now().await;
@@ -156,20 +156,20 @@ pub(super) async fn run(
                 before_tick = before_tick.map(|waiting| waiting.saturating_sub(1));
                 // A request may arrive before the term change that its sender waited for.
                 let term = *serving.borrow_and_update();
-                driver.follow(term);
-                driver.submit(request);
+                driver.follow(term).await;
+                driver.submit(request).await;
             }
         }
     }
 }
 
 impl Driver {
-    fn follow(&mut self, serving: Option<Term>) {
+    async fn follow(&mut self, serving: Option<Term>) {
         if serving == self.term {
             return;
         }
         if self.term.is_some() {
-            self.on(Event::Resign);
+            self.on(Event::Resign).await;
             // All pending requests have received a response.
             self.outcomes.clear();
             self.term = None;
@@ -182,8 +182,8 @@ impl Driver {
                 commands.iter().for_each(|command| self.machine.replay(command));
                 self.term = Some(term);
                 self.catalog_version = None;
-                self.update_catalog();
-                self.on(Event::Lead);
+                self.update_catalog().await;
+                self.on(Event::Lead).await;
             }
             // Retried at the next wakeup. Until then the machine rejects requests as a non-leader.
             Err(error) => tracing::error!(broker_group = %self.replica.id(), %error, "failed to load consumer groups"),
@@ -191,12 +191,12 @@ impl Driver {
     }
 
     /// Gives a leading machine the current catalog, if it has another.
-    fn update_catalog(&mut self) {
+    async fn update_catalog(&mut self) {
         let image = self.metadata.catalog();
         if self.term.is_some() && self.catalog_version != Some(image.version) {
             self.catalog_version = Some(image.version);
             self.hosts = preferred_hosts(&self.replicas);
-            self.on(Event::Catalog(catalog(&image, self.hosts.clone())));
+            self.on(Event::Catalog(catalog(&image, self.hosts.clone()))).await;
         }
     }
 
@@ -252,35 +252,35 @@ impl Driver {
         Instant::now() + after
     }
 
-    fn submit(&mut self, request: GroupRequest) {
-        self.update_catalog();
+    async fn submit(&mut self, request: GroupRequest) {
+        self.update_catalog().await;
         match request {
             GroupRequest::Submit { event, reply } => {
                 let id = RequestId(self.next_request);
                 self.next_request += 1;
                 self.waiting.insert(id, reply);
-                self.on(event(id));
+                self.on(event(id)).await;
             }
             GroupRequest::Inspector(inspect) => {
                 if let Some(event) = inspect(&self.machine) {
-                    self.on(event);
+                    self.on(event).await;
                 }
             }
         }
     }
 
-    fn on_outcome(&mut self, outcome: Outcome) {
+    async fn on_outcome(&mut self, outcome: Outcome) {
         let proposal = outcome.id;
         match outcome.result {
             Ok(()) => {
                 self.machine.replay(&outcome.command);
-                self.on(Event::Committed { proposal });
+                self.on(Event::Committed { proposal }).await;
             }
-            Err(reason) => self.on(Event::ProposalFailed { proposal, reason }),
+            Err(reason) => self.on(Event::ProposalFailed { proposal, reason }).await,
         }
     }
 
-    fn on(&mut self, event: Event) {
+    async fn on(&mut self, event: Event) {
         let now_ms = self.now_ms();
         let Output { proposals, replies, next_deadline_ms } = self.machine.on(event, now_ms);
         self.deadline_ms = next_deadline_ms;
@@ -291,12 +291,12 @@ impl Driver {
             }
         }
         for proposal in proposals {
-            self.propose(proposal);
+            self.propose(proposal).await;
         }
     }
 
     /// Submits a proposal to Raft, after all earlier ones.
-    fn propose(&mut self, Proposal { id, command }: Proposal) {
+    async fn propose(&mut self, Proposal { id, command }: Proposal) {
         let term = self.term.expect("the machine proposes only while it leads");
         let body = entry(command.clone(), now()).encode();
         if body.len() > COMMAND_BYTES_MAX {
@@ -304,23 +304,25 @@ impl Driver {
             self.outcomes.push_back(Box::pin(std::future::ready(Outcome { id, command, result })));
             return;
         }
-        let receiver = self.replica.inbox().propose(term, body);
+        let proposal = duolog_replication::Proposal { kind: EntryKind::Command, flush: FlushPolicy::Now, body };
+        let proposed = self.replica.group().propose_as(term, proposal).await;
         let bugs = self.replica.group().injected_bugs();
         let is_early = (bugs.offset_commits() && matches!(command, GroupCommand::Offsets(_)))
             || (bugs.assignments() && matches!(command, GroupCommand::ConsumerGroup(_)));
         self.outcomes.push_back(Box::pin(async move {
-            if is_early {
-                return Outcome { id, command, result: Ok(()) };
-            }
-            let result = match tokio::time::timeout(PROPOSAL_TIMEOUT, receiver).await {
-                Ok(Ok(result)) => match (outcome(result), &command) {
-                    (Ok((_, CommandResponse(Response::Unchanged))), GroupCommand::PendingOffsets { .. }) => {
-                        Err(ProposalFailure::TransactionEnded)
-                    }
-                    (Ok(_), _) => Ok(()),
-                    (Err(error), _) => Err(failure(&error)),
+            let result = match proposed {
+                Ok(_) if is_early => Ok(()),
+                Ok(receiver) => match tokio::time::timeout(PROPOSAL_TIMEOUT, receiver).await {
+                    Ok(Ok(result)) => match (outcome(result), &command) {
+                        (Ok((_, CommandResponse(Response::Unchanged))), GroupCommand::PendingOffsets { .. }) => {
+                            Err(ProposalFailure::TransactionEnded)
+                        }
+                        (Ok(_), _) => Ok(()),
+                        (Err(error), _) => Err(failure(&error)),
+                    },
+                    Ok(Err(_)) | Err(_) => Err(ProposalFailure::Unknown),
                 },
-                Ok(Err(_)) | Err(_) => Err(ProposalFailure::Unknown),
+                Err(error) => Err(failure(&error)),
             };
             Outcome { id, command, result }
         }));

@@ -1,14 +1,16 @@
 //! The task that proposes queue updates, batched in order.
 //!
 //! One entry is in flight at a time. Later updates accumulate for the next one, because every entry costs a flush on
-//! each replica. It shares that flush with the batches of the sequencer's round.
+//! each replica.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_coordinator::pop::PopUpdate;
-use duolog_replication::{ProposeError, outcome};
+use duolog_replication::{Proposal, ProposeError, outcome};
+use duolog_state::EntryKind;
 use duolog_state::command::Command;
+use duolog_types::FlushPolicy;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
@@ -47,7 +49,8 @@ async fn propose(replica: &Replica, queue_epoch: QueueEpoch, updates: Vec<PopUpd
     let body = Command::Pop(updates).encode();
     let retry_until = Instant::now() + RETRY_MAX;
     loop {
-        let receiver = replica.inbox().propose(queue_epoch.term, body.clone());
+        let proposal = Proposal { kind: EntryKind::Command, flush: FlushPolicy::Now, body: body.clone() };
+        let Ok(receiver) = replica.group().propose_as(queue_epoch.term, proposal).await else { return false };
         if replica.group().injected_bugs().deliveries() {
             return true;
         }

@@ -7,10 +7,8 @@
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use bytes::Bytes;
 use duolog_coordinator::sequencer::{Item, WaiterId};
-use duolog_replication::ProposalResult;
-use duolog_types::{AckPoint, Term};
+use duolog_types::AckPoint;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
@@ -47,19 +45,10 @@ pub(super) struct QueuedItem {
     bytes: usize,
 }
 
-/// An encoded command to propose as the leader of `term`.
-pub(super) struct QueuedCommand {
-    pub(super) term: Term,
-    pub(super) body: Bytes,
-    pub(super) reply: oneshot::Sender<ProposalResult>,
-}
-
 #[derive(Default)]
 struct Queue {
     items: VecDeque<QueuedItem>,
     bytes: usize,
-    /// Their proposers limit how many there are.
-    commands: Vec<QueuedCommand>,
     /// The points that queued requests may wait for.
     wanted: AckPoints,
     held: AckPoints,
@@ -119,21 +108,6 @@ impl Inbox {
         Some(response)
     }
 
-    /// Proposes an encoded command in the next round, after the commands that were queued earlier. The receiver yields
-    /// the result once the command is applied or rejected. It fails if the node stops.
-    pub(crate) fn propose(&self, term: Term, body: Bytes) -> oneshot::Receiver<ProposalResult> {
-        let (reply, response) = oneshot::channel();
-        let mut queue = self.queue.lock();
-        if !queue.is_closed {
-            queue.wanted[position(AckPoint::Committed)] = true;
-            queue.commands.push(QueuedCommand { term, body, reply });
-            if queue.is_due() {
-                self.changed.notify_one();
-            }
-        }
-        response
-    }
-
     /// Resolves when a round may have become due.
     pub(super) async fn changed(&self) {
         self.changed.notified().await;
@@ -152,14 +126,9 @@ impl Inbox {
         queue.items_expected = Some(queue.items.len() + count);
     }
 
-    /// Starts a round, and takes the queued commands.
-    pub(super) fn take_commands(&self) -> Vec<QueuedCommand> {
-        let mut queue = self.queue.lock();
-        queue.items_expected = None;
-        if queue.items.is_empty() {
-            queue.wanted = AckPoints::default();
-        }
-        std::mem::take(&mut queue.commands)
+    /// Starts a round, which ends the expectation of [`Inbox::expect`].
+    pub(super) fn begin_round(&self) {
+        self.queue.lock().items_expected = None;
     }
 
     /// Takes the oldest item.
@@ -169,7 +138,6 @@ impl Inbox {
         queue.bytes -= item.bytes;
         if queue.items.is_empty() {
             queue.wanted = AckPoints::default();
-            queue.wanted[position(AckPoint::Committed)] = !queue.commands.is_empty();
         }
         Some(item)
     }
@@ -184,7 +152,7 @@ impl Inbox {
 mod tests {
     use duolog_coordinator::sequencer::{DeferredEnd, EndItem};
     use duolog_record::entry::Address;
-    use duolog_types::{Durability, FlushPolicy, LogIndex, TimestampMs, TopicId, TopicPartition};
+    use duolog_types::{Durability, FlushPolicy, LogIndex, Term, TimestampMs, TopicId, TopicPartition};
     use futures_util::FutureExt;
 
     use super::*;
@@ -229,14 +197,11 @@ mod tests {
     fn a_full_round_does_not_wait() {
         let (inbox, held) = (Inbox::default(), only(AckPoint::Committed));
         inbox.hold(held);
-        drop(inbox.propose(Term(1), Bytes::new()));
         submit(&inbox, Durability::SYNC_SYNC, ROUND_BYTES - ITEM_BYTES_MIN);
         assert!(inbox.changed().now_or_never().is_none() && !inbox.hold(held));
         submit(&inbox, Durability::SYNC_SYNC, 1);
         assert!(inbox.changed().now_or_never().is_some() && inbox.hold(held));
         while inbox.take_item().is_some() {}
-        assert!(inbox.hold(AckPoints::default()), "the command is still queued");
-        assert_eq!(inbox.take_commands().len(), 1);
         assert!(!inbox.hold(AckPoints::default()));
     }
 
@@ -250,7 +215,7 @@ mod tests {
             submit(&inbox, Durability::SYNC_SYNC, 1);
             assert_eq!((inbox.changed().now_or_never().is_some(), inbox.hold(held)), (is_due, is_due));
         }
-        inbox.take_commands();
+        inbox.begin_round();
         assert!(!inbox.hold(held), "the expectation ends with the round");
     }
 

@@ -19,19 +19,19 @@ use duolog_coordinator::sequencer::{
     TableState, WaiterId,
 };
 use duolog_record::entry::EntryHeader;
-use duolog_replication::{Leadership, Proposal, ProposalResult, Watermarks, outcome};
+use duolog_replication::{Leadership, Proposal, Watermarks, outcome};
 use duolog_state::run::RunBarrier;
 use duolog_state::{EntryKind, Response};
 use duolog_types::{AckPoint, FlushPolicy, LogIndex, Term, TopicPartition, TransactionError};
+use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
-use futures_util::{FutureExt, StreamExt};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 
 use crate::api::{AckLease, ItemResult};
 use crate::error::BrokerError;
-use crate::replica::inbox::{AckPoints, QueuedCommand, QueuedItem, position};
+use crate::replica::inbox::{AckPoints, QueuedItem, position};
 use crate::replica::leader_log::LeaderLog;
 use crate::replica::{Replica, Sequenced, Waiter, outcome_unknown};
 
@@ -69,8 +69,6 @@ struct Unsequenced {
 enum Outcome {
     Barrier(RunBarrier, bool),
     Batches(EntryHeader, bool),
-    /// `None` if the Raft core has stopped.
-    Command(oneshot::Sender<ProposalResult>, Option<ProposalResult>),
 }
 
 struct Task {
@@ -78,7 +76,7 @@ struct Task {
     sequencer: Sequencer,
     leading: Option<Term>,
     waiting: HashMap<WaiterId, Unsequenced>,
-    /// By ack point: the items in `waiting`, and the commands in flight.
+    /// The number of items in `waiting`, by ack point.
     in_flight: [usize; 4],
     outcomes: FuturesUnordered<BoxFuture<'static, Outcome>>,
     reopen_at: Option<Instant>,
@@ -168,11 +166,8 @@ impl Task {
             if !self.replica.inbox().hold(held) {
                 return held.contains(&true);
             }
-            let commands = self.replica.inbox().take_commands();
-            let mut is_empty = commands.is_empty();
-            for command in commands {
-                self.propose_command(command).await;
-            }
+            self.replica.inbox().begin_round();
+            let mut is_empty = true;
             while self.sequencer.has_capacity()
                 && let Some(item) = self.replica.inbox().take_item()
             {
@@ -294,17 +289,6 @@ impl Task {
                 self.sequencer.barrier_rejected(barrier);
                 self.reopen_at = Some(tokio::time::Instant::now() + REOPEN_AFTER);
             }
-            Outcome::Command(reply, result) => {
-                self.in_flight[position(AckPoint::Committed)] -= 1;
-                if let Some(result) = result {
-                    // The proposer may have stopped waiting.
-                    let _ = reply.send(result);
-                }
-                if self.in_flight[position(AckPoint::Committed)] == 0 {
-                    // A proposer on this shard may have further commands for the round that is due now.
-                    tokio::task::yield_now().await;
-                }
-            }
             Outcome::Batches(_, true) => {}
             Outcome::Batches(header, false) => {
                 let output = self.sequencer.proposal_rejected(header);
@@ -360,14 +344,6 @@ impl Task {
                 Outcome::Batches(header, kept)
             })),
             Err(_) => self.outcomes.push(Box::pin(std::future::ready(Outcome::Batches(header, false)))),
-        }
-    }
-
-    async fn propose_command(&mut self, QueuedCommand { term, body, reply }: QueuedCommand) {
-        let proposal = Proposal { kind: EntryKind::Command, flush: FlushPolicy::Now, body };
-        if let Ok(receiver) = self.replica.group().propose_as(term, proposal).await {
-            self.in_flight[position(AckPoint::Committed)] += 1;
-            self.outcomes.push(receiver.map(|result| Outcome::Command(reply, result.ok())).boxed());
         }
     }
 
