@@ -75,6 +75,9 @@ pub trait QueueApi: MessageApi {
     /// The node that leads a broker group, as far as this node knows.
     fn group_leader(&self, group: BrokerGroupId) -> Option<NodeId>;
 
+    /// Resolves once this node knows a leader of the broker group other than `leader`, or does not run that group.
+    fn leader_replaced(&self, group: BrokerGroupId, leader: NodeId) -> impl Future<Output = ()> + Send;
+
     /// The names of all topics, ascending.
     fn topic_names(&self) -> Vec<String>;
 

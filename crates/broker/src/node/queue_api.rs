@@ -31,6 +31,12 @@ impl QueueApi for Broker {
         self.0.replicas.by_group.get(&group)?.leadership().leader
     }
 
+    async fn leader_replaced(&self, group: BrokerGroupId, leader: NodeId) {
+        let Some(replica) = self.0.replicas.by_group.get(&group) else { return };
+        let mut leadership = replica.group().leadership();
+        drop(leadership.wait_for(|now| now.leader.is_some_and(|node| node != leader)).await);
+    }
+
     fn topic_names(&self) -> Vec<String> {
         let catalog = self.0.metadata.catalog();
         catalog.topics().map(|topic| topic.row.name.clone()).collect()

@@ -1,5 +1,6 @@
 //! The pauses between the attempts of a request while there is no leader.
 
+use std::future::Future;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
@@ -26,5 +27,22 @@ impl Backoff {
         sleep(self.pause).await;
         self.pause = (self.pause * 2).min(PAUSE_LONGEST);
         true
+    }
+
+    /// Repeats `attempt` while it fails with a transient error and the deadline allows. Returns the last result.
+    pub(crate) async fn retry<T, E, F: Future<Output = Result<T, E>>>(
+        mut self,
+        attempt: impl Fn() -> F,
+        is_transient: impl Fn(&E) -> bool,
+    ) -> Result<T, E> {
+        loop {
+            let error = match attempt().await {
+                Err(error) if is_transient(&error) => error,
+                result => return result,
+            };
+            if !self.wait().await {
+                return Err(error);
+            }
+        }
     }
 }

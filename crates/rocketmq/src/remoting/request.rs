@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use duolog_broker::api::queues::{Queue, QueueApi};
 use duolog_record::group::GroupId;
@@ -40,6 +41,8 @@ pub(super) struct Request {
     pub(super) origin: Origin,
     /// `None` if another node forwarded the request.
     pub(super) connection: Option<Arc<Connection>>,
+    /// The remaining time of a forwarded long poll. It replaces the time that the client asked for.
+    pub(super) hold_left: Option<Duration>,
 }
 
 impl Request {

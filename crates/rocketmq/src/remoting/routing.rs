@@ -17,16 +17,15 @@ use tokio::time::{Instant, sleep};
 use super::api;
 use super::nodes::{self, NodeCall};
 use super::protocol::command::Command;
-use super::protocol::error::Result;
+use super::protocol::error::{RemotingError, Result};
 use super::request::{Origin, Request};
 use super::server_state::Server;
 use crate::common::backoff::Backoff;
 
 /// How long a request waits for a leader. Clients wait 3 s, and a synchronous send then still tries another broker.
 pub(super) const LEADER_WAIT: Duration = Duration::from_secs(2);
-const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The fields with the time of a long poll in milliseconds: that of a pull, and that of a pop.
-const HOLD_FIELDS: [&str; 2] = ["suspendTimeoutMillis", "pollTime"];
+/// How long a forwarded request still waits for a replaced leader, which responds if it has handed over.
+const HANDOVER_WAIT: Duration = Duration::from_millis(200);
 
 /// Runs `here` if this node leads the broker group, and otherwise forwards the request to the leader.
 pub(super) async fn at_leader<F: Future<Output = Result<Command>>>(
@@ -50,21 +49,16 @@ pub(super) async fn poll_at_leader<F: Future<Output = Result<Command>>>(
         return here().await;
     }
     let until = Instant::now() + hold;
-    let mut backoff = Backoff::until(until + LEADER_WAIT);
-    loop {
-        let result = match leader(server, group) {
-            Ok(node) if node == server.broker.node_id() => here().await,
-            Ok(node) => {
-                let hold = (!hold.is_zero()).then(|| until.saturating_duration_since(Instant::now()));
-                Box::pin(forward(server, request, (group, node), hold)).await
-            }
-            Err(error) => Err(error),
-        };
-        match result {
-            Err(error) if error.is_transient() && !server.stop.is_cancelled() && backoff.wait().await => {}
-            result => return result,
+    let attempt = || async {
+        let node = leader(server, group)?;
+        if node == server.broker.node_id() {
+            return here().await;
         }
-    }
+        let hold = (!hold.is_zero()).then(|| until.saturating_duration_since(Instant::now()));
+        Box::pin(forward(server, request, (group, node), hold)).await
+    };
+    let is_transient = |error: &RemotingError| error.is_transient() && !server.stop.is_cancelled();
+    Backoff::until(until + LEADER_WAIT).retry(attempt, is_transient).await
 }
 
 /// Forwards a request to a leader, until it responds or is replaced. `hold` is the remaining time of a long poll.
@@ -75,22 +69,14 @@ async fn forward(
     hold: Option<Duration>,
 ) -> Result<Command> {
     server.metrics.forwarded.inc();
-    let mut command = request.command.clone();
-    for field in HOLD_FIELDS {
-        if let Some((value, hold)) = command.fields.get_mut(field).zip(hold) {
-            *value = hold.as_millis().to_string();
-        }
-    }
+    let forwarded = Forwarded { command: request.command.clone(), origin: request.origin.clone(), hold };
     let replaced = async {
-        while server.broker.group_leader(group).is_none_or(|leader| leader == node) {
-            sleep(LEADER_POLL_INTERVAL).await;
-        }
-        // A leader that has handed over still responds.
-        sleep(LEADER_POLL_INTERVAL).await;
+        server.broker.leader_replaced(group, node).await;
+        sleep(HANDOVER_WAIT).await;
     };
     tokio::select! {
         biased;
-        response = nodes::call(server, node, Forwarded { command, origin: request.origin.clone(), hold }) => response,
+        response = nodes::call(server, node, forwarded) => response,
         () = replaced => Err(nodes::no_response(node, hold.is_some())),
     }
 }
@@ -106,21 +92,11 @@ pub(super) async fn call_coordinator<C: NodeCall>(server: &Server, group: &Group
 }
 
 async fn call_located<C: NodeCall>(server: &Server, locate: impl Fn() -> Result<NodeId>, call: C) -> Result<C::Reply> {
-    let mut backoff = Backoff::until(Instant::now() + LEADER_WAIT);
-    loop {
-        let result = match locate() {
-            Ok(node) => nodes::call(server, node, call.clone()).await,
-            Err(error) => Err(error),
-        };
-        match result {
-            Err(error) if error.is_transient() => {
-                if !backoff.wait().await {
-                    return Err(error);
-                }
-            }
-            result => return result,
-        }
-    }
+    let attempt = || async {
+        let node = locate()?;
+        nodes::call(server, node, call.clone()).await
+    };
+    Backoff::until(Instant::now() + LEADER_WAIT).retry(attempt, RemotingError::is_transient).await
 }
 
 fn leader(server: &Server, group: BrokerGroupId) -> Result<NodeId> {
@@ -132,7 +108,7 @@ fn leader(server: &Server, group: BrokerGroupId) -> Result<NodeId> {
 pub(super) struct Forwarded {
     command: Command,
     origin: Origin,
-    /// Set for a long poll.
+    /// The remaining time of a long poll.
     hold: Option<Duration>,
 }
 
@@ -149,6 +125,7 @@ impl NodeCall for Forwarded {
     }
 
     async fn serve(self, server: &Server) -> Result<Command> {
-        api::handle(server, &Request { command: self.command, origin: self.origin, connection: None }).await
+        let Self { command, origin, hold } = self;
+        api::handle(server, &Request { command, origin, connection: None, hold_left: hold }).await
     }
 }

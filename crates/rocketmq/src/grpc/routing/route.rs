@@ -179,16 +179,11 @@ where
     HF: Future<Output = Result<R::Response, RequestError>>,
 {
     let deadline = context.deadline(server.retry());
-    let mut backoff = retries(context, deadline);
-    loop {
-        let result = match find() {
-            Ok(Leader::Here) => here().await,
-            Ok(Leader::There(node)) => server.peers.forward(node, context, request.clone(), deadline).await,
-            Err(rejection) => Err(rejection),
-        };
-        match result {
-            Err(rejection) if rejection.is_transient() && backoff.wait().await => {}
-            result => return result,
+    let attempt = || async {
+        match find()? {
+            Leader::Here => here().await,
+            Leader::There(node) => server.peers.forward(node, context, request.clone(), deadline).await,
         }
-    }
+    };
+    retries(context, deadline).retry(attempt, RequestError::is_transient).await
 }

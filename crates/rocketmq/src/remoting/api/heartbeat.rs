@@ -55,7 +55,7 @@ struct ConsumerData {
 /// One heartbeat names all groups of a process. A group that is invalid or forbidden fails the request, but the others
 /// are registered.
 pub(super) async fn heartbeat(server: &Server, request: &Request) -> Result<Command> {
-    let Request { command, origin, connection: Some(connection) } = request else {
+    let Request { command, origin, connection: Some(connection), .. } = request else {
         return Err(RemotingError::invalid("a heartbeat cannot be forwarded"));
     };
     if command.body.len() > HEARTBEAT_BYTES_MAX {

@@ -61,7 +61,8 @@ pub(super) async fn pull(server: &Server, request: &Request) -> Result<Command> 
         request
     };
     let hold_ms: Option<i64> = request.command.optional("suspendTimeoutMillis")?.filter(|_| flags & MAY_HOLD != 0);
-    let hold = Duration::from_millis(hold_ms.unwrap_or(0).max(0).cast_unsigned()).min(HOLD_MAX);
+    let asked = Duration::from_millis(hold_ms.unwrap_or(0).max(0).cast_unsigned());
+    let hold = request.hold_left.unwrap_or(asked).min(HOLD_MAX);
     let until = Instant::now() + hold;
     if !quotas::admit_poll(server, request).await {
         return Ok(response(codes::PULL_NOT_FOUND, offset, (offset, offset)));
@@ -108,7 +109,7 @@ async fn with_subscription(server: &Server, request: &Request, group: &GroupId, 
         .with("sysFlag", flags | HAS_SUBSCRIPTION)
         .with("expressionType", subscription.expression_type.unwrap_or_default())
         .with("subscription", subscription.sub_string.unwrap_or_default());
-    Ok(Request { command, origin: request.origin.clone(), connection: request.connection.clone() })
+    Ok(Request { command, origin: request.origin.clone(), connection: request.connection.clone(), ..*request })
 }
 
 /// Serves a pull at the queue's leader.

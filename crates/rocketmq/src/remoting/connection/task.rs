@@ -304,7 +304,8 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
     /// The future of the request that was just read. `FuturesUnordered` first polls futures in the order of insertion.
     fn start(&self, command: Command, reserved: Reserved<'a>) -> BoxFuture<'a, usize> {
         let (server, connection, began) = (self.scope.server, self.scope.connection, self.heard_at);
-        let request = Request { command, origin: self.origin.clone(), connection: Some(connection.clone()) };
+        let request =
+            Request { command, origin: self.origin.clone(), connection: Some(connection.clone()), hold_left: None };
         let serve = async move {
             let response = api::handle(server, &request).await.unwrap_or_else(Command::from);
             server.metrics.count_took(metric_index(request.command.code), began.elapsed());

@@ -45,7 +45,7 @@ pub(in crate::remoting) async fn pop(server: &Server, request: &Request) -> Resu
     let queue = server.broker.queue(topic, request.broker_group(), id.unwrap_or(0))?;
     let place = (TopicRef::Id(queue.partition.topic), id.map(|_| queue.partition.partition.cast_signed()));
     let receive = receive_of(command, consumer(request, group.clone()), place, &server.broker.group_config(&group))?;
-    let hold = Duration::from_millis(receive.wait_ms_max);
+    let hold = request.hold_left.unwrap_or(Duration::from_millis(receive.wait_ms_max));
     let until = Instant::now() + hold;
     if !quotas::admit_poll(server, request).await {
         return Ok(Invisibility { since: now(), duration_ms: receive.invisible_ms }.popped(Bytes::new()));
