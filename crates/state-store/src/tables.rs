@@ -50,7 +50,7 @@ const BATCH_HEADER_BYTES: usize = 12;
 const ROW_OVERHEAD_BYTES: usize = 6;
 /// Bytes written between two checks for a write stall. Far less than a memtable, so that at most one fills up between.
 const STALL_CHECK_BYTES: usize = 64 << 10;
-/// The deletion of a topic flushes a consume queue with more rows than this in its memtable.
+/// A write that empties a partition flushes a consume queue with more rows than this in its memtable.
 const DELETED_ROWS_MAX: u64 = 500;
 
 impl RocksTables {
@@ -300,13 +300,12 @@ impl Store {
         error
     }
 
-    /// Whether these changes delete a topic that may have many rows in a memtable. A backward seek in an empty partition
-    /// steps over each of them, even below its lower bound (RocksDB 11.8.1). A flush drops them.
-    fn keeps_deleted_topic(&self, changes: &WriteSet) -> bool {
+    /// Whether these changes empty a partition that may have many rows in a memtable. A backward seek in an empty
+    /// partition steps over each of them, even below its lower bound (RocksDB 11.8.1). A flush drops them.
+    fn leaves_deleted_rows(&self, changes: &WriteSet) -> bool {
         let table = TableId::ConsumeQueue;
         let rows = || self.db.property_int_value_cf(self.handle(table), properties::NUM_ENTRIES_ACTIVE_MEM_TABLE);
-        changes.ranges().iter().any(|(id, from, _)| *id == table && from.len() < keys::PARTITION_BYTES)
-            && rows().ok().flatten().is_some_and(|rows| rows > DELETED_ROWS_MAX)
+        changes.empties_partition() && rows().ok().flatten().is_some_and(|rows| rows > DELETED_ROWS_MAX)
     }
 
     fn write(&self, changes: &WriteSet) -> Result<(), StoreError> {
@@ -380,7 +379,7 @@ impl TableReader for RocksTables {
 impl TableWriter for RocksTables {
     fn write(&mut self, changes: &WriteSet) -> Result<(), StateError> {
         self.reader.store.write(changes)?;
-        if self.reader.store.keeps_deleted_topic(changes) {
+        if self.reader.store.leaves_deleted_rows(changes) {
             self.flush()?;
         }
         Ok(())

@@ -147,6 +147,7 @@ fn cost_of_reading_an_empty_partition_is_independent_of_deleted_topics() {
     let (mut puts, mut deletion) = (WriteSet::default(), WriteSet::default());
     (0..5_000).for_each(|offset| puts.put(TableId::ConsumeQueue, keys::batch(deleted, Offset(offset)), vec![0]));
     deletion.delete_range(TableId::ConsumeQueue, deleted.topic.0.to_vec(), keys::topic_end(deleted.topic));
+    deletion.note_emptied_partition();
     tables.write(&puts).and_then(|()| tables.write(&deletion)).unwrap();
 
     perf::set_perf_stats(PerfStatsLevel::EnableCount);

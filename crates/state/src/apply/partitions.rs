@@ -71,6 +71,7 @@ fn delete_topic(context: &mut Context<'_>, topic: TopicId, catalog_version: u64)
     ] {
         context.tables.delete_range(table, topic.0.to_vec(), keys::topic_end(topic));
     }
+    context.tables.note_emptied_partition();
     for keys in keys::transactions::of_topic(topic) {
         context.tables.delete_range(TableId::Transactions, keys.start, keys.end);
     }
@@ -119,6 +120,9 @@ fn advance_log_start(context: &mut Context<'_>, tp: TopicPartition, offset: Offs
     let gapless_bytes = position(first_kept)? - position(gaps_end)?;
     let passed_bytes = gapless_bytes + compaction::release_range(context, tp, first_before, gaps_end)?;
     context.tables.delete_range(TableId::ConsumeQueue, keys::batch(tp, Offset(0)), keys::batch(tp, first_kept));
+    if log_start == tail.end {
+        context.tables.note_emptied_partition();
+    }
     deferred::unpin(context, tp, first_before..first_kept)?;
     trim_aborted(context, tp, log_start)?;
     trim_time_index(context, tp, first_kept)?;

@@ -13,6 +13,7 @@ use crate::StateError;
 pub struct WriteSet {
     ranges: Vec<(TableId, Vec<u8>, Vec<u8>)>,
     rows: BTreeMap<(TableId, Vec<u8>), Option<Vec<u8>>>,
+    empties_partition: bool,
 }
 
 impl WriteSet {
@@ -31,6 +32,17 @@ impl WriteSet {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.ranges.is_empty() && self.rows.is_empty()
+    }
+
+    /// Whether a range deletion removes all batches of a partition. A store may use this hint to discard the rows early.
+    #[must_use]
+    pub fn empties_partition(&self) -> bool {
+        self.empties_partition
+    }
+
+    /// Sets [`WriteSet::empties_partition`].
+    pub fn note_emptied_partition(&mut self) {
+        self.empties_partition = true;
     }
 
     /// Puts a row.
@@ -91,6 +103,11 @@ impl<'a> Overlay<'a> {
     /// Deletes the rows of `from .. to_exclusive`.
     pub fn delete_range(&mut self, table: TableId, from: Vec<u8>, to_exclusive: Vec<u8>) {
         self.changes.delete_range(table, from, to_exclusive);
+    }
+
+    /// Sets [`WriteSet::empties_partition`].
+    pub fn note_emptied_partition(&mut self) {
+        self.changes.note_emptied_partition();
     }
 
     /// The changes, to be written atomically.

@@ -3,6 +3,7 @@
 mod access;
 mod apply;
 mod cluster_configs;
+mod emptied_partitions;
 mod expiry;
 mod live;
 mod overlay;
