@@ -58,7 +58,7 @@ fn adopt_target_dir() -> Result<()> {
     }
     if target_dir()?.exists() {
         let members = members()?;
-        for profile in ["dev", "release"] {
+        for profile in ["dev", "release", "dist"] {
             let packages = members.iter().flat_map(|name| ["--package", name.as_str()]);
             let status = cargo_command()?.args(["clean", "--quiet", "--profile", profile]).args(packages).status()?;
             ensure!(status.success(), "`cargo clean` failed ({status})");
@@ -109,6 +109,8 @@ pub enum Profile {
     /// Not optimized: compiles in seconds. The tests use it.
     Dev,
     Release,
+    /// `Release` with thin link-time optimization. It links the same prebuilt RocksDB, if there is one.
+    Dist,
 }
 
 /// Builds a binary of the workspace and returns its path.
@@ -120,6 +122,7 @@ pub fn binary(name: &str, profile: Profile) -> Result<PathBuf> {
         // With `--tests`, cargo unifies the same features as for `test` and reuses that binary.
         Profile::Dev => ("--tests", "debug"),
         Profile::Release => ("--release", "release"),
+        Profile::Dist => ("--profile=dist", "dist"),
     };
     cargo(&["build", "--workspace", "--bin", name, option])?;
     Ok(target_dir()?.join(dir).join(name))

@@ -1,6 +1,6 @@
 //! `dist`: the release archive. It has the layout of `/usr/local`, and needs only glibc.
 //!
-//! The optimized programs are copied, not rebuilt. Their other libraries, such as a prebuilt RocksDB, are copied to
+//! The programs are built with the `dist` profile. Their other libraries, such as a prebuilt RocksDB, are copied to
 //! `lib/duolog`, where a relative run path finds them.
 
 use std::ffi::OsStr;
@@ -41,7 +41,7 @@ pub fn run() -> Result<()> {
         fs::remove_dir_all(&prefix).with_context(|| format!("cannot remove {}", prefix.display()))?;
     }
     for program in PROGRAMS {
-        add_program(&build::binary(program, Profile::Release)?, &prefix)?;
+        add_program(&build::binary(program, Profile::Dist)?, &prefix)?;
     }
     for program in PROGRAMS {
         verify(&prefix.join("bin").join(program), &prefix)?;
