@@ -21,6 +21,8 @@ const ONE_WAY: i32 = 2;
 #[derive(Debug, Clone, Default)]
 pub struct Frame {
     pub is_binary: bool,
+    /// The language and version in a request's JSON header. `None` means Java 5.5.0.
+    pub sender: Option<(&'static str, i32)>,
     pub code: i32,
     pub opaque: i32,
     pub flag: i32,
@@ -51,6 +53,11 @@ impl Frame {
         let fields = [("consumerGroup", group), ("topic", topic), ("queueId", "0"), ("subscription", "*")];
         let request = Self::new(11, &fields).with("queueOffset", offset).with("maxMsgNums", 32);
         request.with("sysFlag", 6).with("suspendTimeoutMillis", 20_000)
+    }
+
+    /// Asks for a group's committed offset of queue 0.
+    pub fn query_offset(group: &str, topic: &str) -> Self {
+        Self::new(14, &[("consumerGroup", group), ("topic", topic), ("queueId", "0"), ("setZeroIfNotFound", "false")])
     }
 
     pub fn heartbeat(client_id: &str, group: &str) -> Self {
@@ -95,9 +102,10 @@ impl Frame {
     }
 
     fn json_header(&self) -> Vec<u8> {
+        let (language, version) = self.sender.unwrap_or(("JAVA", 513));
         let header = json!({
             "code": self.code, "opaque": self.opaque, "flag": self.flag, "extFields": self.fields,
-            "language": "JAVA", "version": 513,
+            "language": language, "version": version,
         });
         header.to_string().into()
     }

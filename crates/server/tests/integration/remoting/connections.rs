@@ -5,33 +5,13 @@ use std::io::Write;
 use serde_json::json;
 
 use super::client::{Client, Frame, LIMIT, SUCCESS};
-use crate::cli::Commands;
-use crate::common::{Cluster, Layout, wait_for, wait_for_some};
+use super::setup::{broker, send_first, start};
+use crate::common::{wait_for, wait_for_some};
 
 const NOT_SUPPORTED: i32 = 3;
 const SERVICE_NOT_AVAILABLE: i32 = 14;
 const TOPIC_NOT_EXIST: i32 = 17;
 const POLLS_BYTES: &str = "duolog_remoting_polls_bytes";
-
-/// A cluster whose topic `t` has one queue, in broker group 1.
-fn start(nodes: u64) -> Cluster {
-    let cluster = Cluster::start(Layout { nodes, broker_groups: 2, tables: "" });
-    Commands::of(&cluster).run(&["topic", "create", "t", "--partitions", "1"]);
-    for id in 0..nodes {
-        let mut client = broker(&cluster, id);
-        wait_for("the topic on every node", LIMIT, || client.call(Frame::route("t")).code == SUCCESS);
-    }
-    cluster
-}
-
-fn broker(cluster: &Cluster, node: u64) -> Client {
-    Client::connect(&cluster.node(node).remoting_address(1))
-}
-
-/// Stores the first message, which waits for a leader.
-fn send_first(client: &mut Client) {
-    wait_for("the first send", LIMIT, || client.call(Frame::send("t", "first")).code == SUCCESS);
-}
 
 #[test]
 fn responses_have_the_form_of_the_request() {

@@ -3,3 +3,6 @@
 mod access;
 mod client;
 mod connections;
+mod consumers;
+mod setup;
+mod withheld_errors;
