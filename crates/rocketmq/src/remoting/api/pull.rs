@@ -3,8 +3,8 @@
 //! A pull may also carry an offset to commit. It is ignored, because each commit is replicated. Consumers commit every
 //! five seconds anyway, and before they give up a queue.
 
-use std::collections::HashMap;
 use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -20,10 +20,11 @@ use tokio::time::Instant;
 
 use super::offsets::consumed_queue;
 use crate::remoting::clients::{self, Consumption};
+use crate::remoting::protocol::codec::BODY_BYTES_MAX;
 use crate::remoting::protocol::codes;
 use crate::remoting::protocol::command::Command;
 use crate::remoting::protocol::error::{RemotingError, Result};
-use crate::remoting::protocol::json::{SQL92, Subscription, filter_of};
+use crate::remoting::protocol::json::{SQL92, Subscription, broker_name, filter_of};
 use crate::remoting::request::Request;
 use crate::remoting::routing::poll_at_leader;
 use crate::remoting::server_state::Server;
@@ -38,8 +39,10 @@ const HOLD_MAX: Duration = Duration::from_secs(20);
 const MESSAGES_MAX: u32 = 1_024;
 /// RocketMQ's `maxTransferBytesOnMessageInMemory`. The last message may exceed it.
 const BYTES_MAX: usize = 256 << 10;
-/// The same limit after gzip bodies are decompressed. Clients reject a frame of more than 16 MiB.
+/// The same limit after gzip bodies are decompressed. Only a single message may exceed it.
 const DECOMPRESSED_BYTES_MAX: usize = 4 << 20;
+/// The shortest time between two warnings about an oversized message in one queue.
+const OVERSIZED_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// A reset that no consumer has seen is dropped after this time.
 const RESET_EXPIRATION: Duration = Duration::from_secs(120);
 
@@ -139,7 +142,7 @@ async fn read(
         pulled = server.broker.pull(pull) => pulled,
     };
     match pulled {
-        Ok(pulled) => Ok(found(server, request, queue, offset, &pulled)),
+        Ok(pulled) => found(server, request, queue, offset, &pulled),
         Err(BrokerError::OffsetOutOfRange { found, start, end_inclusive }) => {
             let next = Offset(found.clamp(start, end_inclusive.max(start)));
             Ok(response(codes::PULL_OFFSET_MOVED, next, (Offset(start), Offset(end_inclusive))))
@@ -149,15 +152,20 @@ async fn read(
     }
 }
 
-fn found(server: &Server, request: &Request, queue: &Queue, offset: Offset, pulled: &Pulled) -> Command {
+fn found(server: &Server, request: &Request, queue: &Queue, offset: Offset, pulled: &Pulled) -> Result<Command> {
     let (mut body, mut next) = (BytesMut::new(), pulled.next_offset);
     let mut count = 0;
     for record in &pulled.records {
-        if body.len() > DECOMPRESSED_BYTES_MAX {
+        let before_bytes = body.len();
+        convert::to_message(record, queue, request.origin.store_host).encode(&mut body);
+        if body.len() > DECOMPRESSED_BYTES_MAX && count > 0 {
+            body.truncate(before_bytes);
             next = record.offset;
             break;
         }
-        convert::to_message(record, queue, request.origin.store_host).encode(&mut body);
+        if body.len() > BODY_BYTES_MAX {
+            return Err(oversized(request.command.text("consumerGroup")?, queue, record.offset, body.len()));
+        }
         count += 1;
     }
     server.metrics.delivered_messages.inc_by(count);
@@ -166,7 +174,28 @@ fn found(server: &Server, request: &Request, queue: &Queue, offset: Offset, pull
         (true, true) => codes::PULL_RETRY_IMMEDIATELY,
         (true, false) => codes::PULL_NOT_FOUND,
     };
-    response(code, next, (pulled.log_start_offset, pulled.last_stable_offset)).with_body(body)
+    Ok(response(code, next, (pulled.log_start_offset, pulled.last_stable_offset)).with_body(body))
+}
+
+/// The error for a message that fits in no frame. Consumers repeat their pull, so the warning is limited per queue.
+fn oversized(group: &str, queue: &Queue, offset: Offset, size_bytes: usize) -> RemotingError {
+    static WARNED_AT: Mutex<BTreeMap<TopicPartition, Instant>> = Mutex::new(BTreeMap::new());
+    let (topic, id, broker, next) = (&queue.topic, queue.id, broker_name(queue.broker_group), offset.plus(1));
+    let remark = format!(
+        "the message at offset {offset} of topic {topic}, queue {id} of {broker}, has {size_bytes} bytes: classic clients \
+         read at most {BODY_BYTES_MAX}. Read it from partition {} with a Kafka client, and skip it with `mqadmin \
+         resetOffsetByTime -g {group} -t {topic} -s now -b BROKER_ADDRESS -q {id} -o {next}`",
+        queue.partition.partition
+    );
+    let is_due = {
+        let mut warned_at = WARNED_AT.lock();
+        warned_at.retain(|_, at| at.elapsed() < OVERSIZED_WARNING_INTERVAL);
+        !warned_at.contains_key(&queue.partition) && warned_at.insert(queue.partition, Instant::now()).is_none()
+    };
+    if is_due {
+        tracing::warn!(consumer_group = group, reason = %remark, "a message is too large, and blocks its queue");
+    }
+    RemotingError::new(codes::SYSTEM_ERROR, remark)
 }
 
 fn response(code: i32, next: Offset, (first, end): (Offset, Offset)) -> Command {

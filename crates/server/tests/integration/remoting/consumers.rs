@@ -1,5 +1,7 @@
-//! Queue locks, offset commits and offset resets.
+//! Queue locks, offset commits, offset resets, and a message that no consumer can receive.
 
+use duolog_record::{BatchBuilder, Compression};
+use duolog_types::TimestampMs;
 use serde_json::{Value, json};
 
 use super::client::{Client, Frame, LIMIT, SUCCESS};
@@ -8,6 +10,7 @@ use crate::common::{Cluster, wait_for};
 
 const LOCK: i32 = 41;
 const UNLOCK: i32 = 42;
+const SYSTEM_ERROR: i32 = 1;
 const PULL_OFFSET_MOVED: i32 = 21;
 
 /// A node with the offsets 0 to 2 in topic `t`, for which group `g` has committed offset 0.
@@ -24,6 +27,10 @@ fn start_with_messages() -> (Cluster, Client) {
 
 fn commit(offset: i64) -> Frame {
     Frame::new(15, &[("consumerGroup", "g"), ("topic", "t"), ("queueId", "0")]).with("commitOffset", offset)
+}
+
+fn reset(offset: i64) -> Frame {
+    Frame::new(222, &[("group", "g"), ("topic", "t"), ("queueId", "0"), ("timestamp", "0")]).with("offset", offset)
 }
 
 fn committed(client: &mut Client) -> String {
@@ -86,8 +93,7 @@ fn reset_moves_pulls_until_one_arrives_at_its_offset() {
     assert_eq!(consumer.call(Frame::heartbeat("c", "g")).code, SUCCESS);
     let held = consumer.write(Frame::pull("g", "t", 3));
     let mut other = broker(&cluster, 0);
-    let reset = Frame::new(222, &[("group", "g"), ("topic", "t"), ("queueId", "0"), ("timestamp", "0")]);
-    assert_eq!(other.call(reset.with("offset", 1)).code, SUCCESS);
+    assert_eq!(other.call(reset(1)).code, SUCCESS);
     assert_eq!(committed(&mut other), "1");
 
     let first = consumer.response();
@@ -100,4 +106,31 @@ fn reset_moves_pulls_until_one_arrives_at_its_offset() {
 
     assert!(consumer.call(Frame::pull("g", "t", 1)).body_contains("second"));
     assert!(consumer.call(Frame::pull("g", "t", 2)).body_contains("third"), "the reset has ended");
+}
+
+#[test]
+fn oversized_record_is_reported_until_a_reset_skips_it() {
+    const WARNING: &str = "a message is too large";
+    let (cluster, mut consumer) = start_with_messages();
+    assert_eq!(consumer.call(Frame::heartbeat("c", "g")).code, SUCCESS);
+    let now = TimestampMs(std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64);
+    let mut batch = BatchBuilder::new().compression(Compression::Zstd);
+    for value in [b"before".to_vec(), vec![b'x'; 17 << 20], b"after".to_vec()] {
+        batch.push(now, None, Some(value.as_slice())).unwrap();
+    }
+    let produced = cluster.node(0).client().produce_records("t", 0, batch.build().unwrap().into_bytes()).unwrap();
+    assert_eq!((produced.error_code, produced.offset), (0, 3));
+
+    let before = consumer.call(Frame::pull("g", "t", 3));
+    assert!(before.body_contains("before") && before.fields["nextBeginOffset"] == "4", "{:?}", before.fields);
+    for _ in 0..2 {
+        let Frame { code, remark, .. } = consumer.call(Frame::pull("g", "t", 4));
+        assert_eq!(code, SYSTEM_ERROR);
+        assert!(remark.contains("offset 4 of topic t, queue 0 of broker-1") && remark.contains("-o 5"), "{remark}");
+    }
+    assert_eq!(consumer.call(reset(5)).code, SUCCESS);
+    assert_eq!(consumer.call(Frame::pull("g", "t", 4)).code, PULL_OFFSET_MOVED);
+    assert!(consumer.call(Frame::pull("g", "t", 5)).body_contains("after"));
+    wait_for("the warning", LIMIT, || cluster.node(0).output().contains(WARNING));
+    assert_eq!(cluster.node(0).output().matches(WARNING).count(), 1);
 }
