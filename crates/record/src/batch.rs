@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use duolog_types::Offset;
 
-use crate::header::{ATTRIBUTES_AT, LENGTH_AT, LENGTH_OVERHEAD_BYTES, MAGIC, MAGIC_AT};
+use crate::encoding::header::{ATTRIBUTES_AT, LENGTH_AT, LENGTH_OVERHEAD_BYTES, MAGIC, MAGIC_AT};
 use crate::{BATCH_HEADER_BYTES, BatchError, BatchView};
 
 /// A record batch v2. Cloning shares the bytes.

@@ -2,13 +2,9 @@
 
 mod bench;
 mod build;
-mod chaos;
-mod conformance;
 mod console;
-mod deploy_check;
 mod dist;
 mod docs;
-mod fuzz;
 mod http;
 mod lint;
 mod local;
@@ -17,14 +13,14 @@ mod node_config;
 mod process;
 mod rocksdb;
 mod secure;
-mod sim;
-mod soak;
-mod test;
+mod suites;
 
 use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::{Parser, Subcommand};
+
+use crate::suites::{chaos, conformance, deploy_check, fuzz, sim, soak, test};
 
 #[derive(Parser)]
 #[command(name = "cargo xtask", about = "Duolog's development commands")]

@@ -8,7 +8,8 @@ use duolog_record::{BatchBuilder, BuildError, Record, RecordHeader};
 use duolog_types::{BrokerGroupId, TimestampMs, limits};
 
 use super::ack::{LedQueue, acknowledge_partition, led};
-use super::{bad_receipt, locate, read};
+use super::records::read;
+use super::{bad_receipt, locate};
 use crate::api::messages::{BORN_TIME_HEADER, ReceiptHandle, dead_letter_topic};
 use crate::api::properties::ORIGIN_TOPIC_HEADER;
 use crate::api::{ItemResult, ProducePartition, TopicRef};

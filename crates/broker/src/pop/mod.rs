@@ -10,7 +10,7 @@
 //!
 //! This file holds the service. Each other file imports only those listed before it:
 //!
-//! 1. Records: `sql`, `filter`, `read`.
+//! 1. Reading and filtering: `records`.
 //! 2. State: `acked`, `committed`, `queues`, `proposer`, `start_position`.
 //! 3. Outcomes of a delivery: `trace`, `ack`, `dead_letters`, `retries`, `undelivered`.
 //! 4. Consumption: `pull`, `search`, `receive`, `offset_sync`.
@@ -19,16 +19,14 @@ mod ack;
 mod acked;
 pub(crate) mod committed;
 mod dead_letters;
-mod filter;
 mod offset_sync;
 mod proposer;
 mod pull;
 mod queues;
-mod read;
 mod receive;
+mod records;
 pub(crate) mod retries;
 mod search;
-pub(crate) mod sql;
 mod start_position;
 pub(crate) mod trace;
 mod undelivered;
@@ -52,12 +50,12 @@ use crate::replica::manager::ReplicaManager;
 
 pub(crate) use ack::{acknowledge, attempts, change_invisible, release, release_message, renew, suspend};
 pub(crate) use dead_letters::dead_letter;
-pub(crate) use filter::check_filter;
 pub(crate) use offset_sync::publish;
 pub(crate) use proposer::run as propose;
 pub(crate) use pull::pull;
 pub(crate) use queues::{PopQueues, Submitted};
 pub(crate) use receive::receive;
+pub(crate) use records::filter::check_filter;
 pub(crate) use search::{message_at, search};
 pub(crate) use start_position::missed_from;
 

@@ -8,8 +8,8 @@ use duolog_types::{Offset, TopicPartition};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::filter::Compiled;
-use super::read::{self, DECOMPRESSED_BYTES_MAX, READ_BYTES, SCAN_BYTES_MAX};
+use super::records::filter::Compiled;
+use super::records::read::{self, DECOMPRESSED_BYTES_MAX, READ_BYTES, SCAN_BYTES_MAX};
 use crate::activity::Volume;
 use crate::api::messages::{Pull, Pulled};
 use crate::api::{EpochCheck, ItemResult};

@@ -14,9 +14,9 @@ use duolog_types::{ConsumptionOrder, DeliveryId, MessageType, Offset, TimestampM
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
-use super::filter::Compiled;
 use super::queues::{Queue, QueueHandle};
-use super::read::{self, DECOMPRESSED_BYTES_MAX, READ_BYTES, SCAN_BYTES_MAX};
+use super::records::filter::Compiled;
+use super::records::read::{self, DECOMPRESSED_BYTES_MAX, READ_BYTES, SCAN_BYTES_MAX};
 use super::undelivered::Undelivered;
 use super::{after, dead_letters, locate, start_position};
 use crate::activity::Volume;

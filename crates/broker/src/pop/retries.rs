@@ -8,7 +8,8 @@ use duolog_record::{Record, RecordHeader};
 use duolog_state::reader;
 use duolog_types::{BrokerGroupId, TimestampMs, limits};
 
-use super::{dead_letters, locate, read};
+use super::records::read;
+use super::{dead_letters, locate};
 use crate::api::messages::{DELIVER_AT_HEADER, Delivery, MESSAGE_ID_HEADER, STORE_TIME_HEADER, SendMessage, Sent};
 use crate::api::properties::{KIND_HEADER, ORIGIN_TOPIC_HEADER, PRODUCER_GROUP_HEADER, RETRIES_HEADER, text};
 use crate::api::queues::{Resend, SendBack, delay_of_level_ms, retry_topic};

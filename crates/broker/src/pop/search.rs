@@ -11,8 +11,9 @@ use duolog_state::reader;
 use duolog_types::{Offset, TimestampMs, TopicPartition};
 use tokio::time::Instant;
 
-use super::filter::Compiled;
-use super::{locate, read};
+use super::locate;
+use super::records::filter::Compiled;
+use super::records::read;
 use crate::api::search::{Search, Searched, Wanted};
 use crate::api::{EpochCheck, ItemResult, OffsetQuery, TopicRef};
 use crate::partition::fetch::serve;

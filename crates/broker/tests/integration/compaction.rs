@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use duolog_broker::BrokerError;
-use duolog_broker::api::messages::{Delivery, Filter, MessageApi, Pull, SendMessage};
+use duolog_broker::api::messages::{Delivery, MessageApi, SendMessage};
 use duolog_broker::api::{Acks, BrokerApi, ConfigChange, ConfigEdit, EpochCheck, OffsetQuery, ProducePartition};
 use duolog_record::{BatchBuilder, Compression, RecordBatch};
 use duolog_types::{Offset, ProducerEpoch, ProducerId, TimestampMs};
 
-use crate::common::{Node, batch_at, fetch_request, topic, until};
+use crate::common::{Node, batch_at, fetch_request, pull_request, topic, until};
 use crate::pop::node::{HOUR_MS, values};
 
 /// Configs with which every record is due at once. Retention would delete the tests' records, whose timestamps are old.
@@ -85,16 +85,7 @@ fn readers_pass_over_gaps_in_every_codec() {
         let at = |time| OffsetQuery::AtOrAfter(TimestampMs(time));
         let queries = [OffsetQuery::Earliest, at(0), at(13), at(22), OffsetQuery::MaxTimestamp, OffsetQuery::Latest];
         assert_eq!(queries.map(|query| offset(&node, query)), [0, 2, 5, -1, 6, 7]);
-        let pull = Pull {
-            topic: topic(),
-            partition: 0,
-            offset: Offset(4),
-            count_max: 9,
-            bytes_max: usize::MAX,
-            filter: Filter::All,
-            wait_ms_max: 0,
-        };
-        let pulled = node.runtime.block_on(node.broker.pull(pull)).unwrap();
+        let pulled = node.runtime.block_on(node.broker.pull(pull_request(Offset(4)))).unwrap();
         assert_eq!((pulled.records.len(), pulled.next_offset), (2, Offset(7)));
         assert_eq!(values(&node.receive(16, HOUR_MS)), ["c2", "b3", "a5", "d6"]);
     }

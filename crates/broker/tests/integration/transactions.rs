@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use duolog_broker::BrokerError;
-use duolog_broker::api::messages::{Filter, MessageApi, Pull};
+use duolog_broker::api::messages::MessageApi;
 use duolog_broker::api::{
     Acks, BrokerApi, Fetch, GroupId, OffsetCommits, PartitionOffset, ProducePartition, TopicRef, TransactionApi,
     TransactionPhase, TransactionalProducer,
@@ -16,7 +16,7 @@ use duolog_types::{
 };
 use futures_util::future::join_all;
 
-use crate::common::{Node, batch_at, fetch_request, topic, until};
+use crate::common::{Node, batch_at, fetch_request, pull_request, topic, until};
 use crate::pop::node::values;
 
 const ACKS: Acks = Acks::All { timeout_ms: 30_000 };
@@ -200,16 +200,7 @@ fn rocketmq_consumers_read_committed() {
     second.write(&node, "committed", 1);
     node.produce_to_first_partition(batch_at(TimestampMs(1), b"plain"));
     second.end(&node, Commit);
-    let pull = Pull {
-        topic: topic(),
-        partition: 0,
-        offset: Offset(0),
-        count_max: 16,
-        bytes_max: usize::MAX,
-        filter: Filter::All,
-        wait_ms_max: 0,
-    };
-    let pull = || node.runtime.block_on(node.broker.pull(pull.clone())).unwrap();
+    let pull = || node.runtime.block_on(node.broker.pull(pull_request(Offset(0)))).unwrap();
     let receive = || {
         node.receive_with(|request| (request.partition, request.consumer.group.0) = (Some(0), "pop".to_owned()))
             .unwrap()

@@ -1,7 +1,7 @@
 //! Cluster-wide partition numbers.
 //!
 //! Message ids contain a partition's number, so the number of a deleted partition is reused as late as possible. A
-//! counter passes over all numbers, wraps around, and skips those in use.
+//! counter assigns the numbers in ascending order, wraps around, and skips those in use.
 
 use std::collections::BTreeSet;
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use duolog_broker::api::messages::{Filter, Pull};
 use duolog_broker::api::{Acks, BrokerApi, EpochCheck, Fetch, FetchPartition, NewTopic, ProducePartition, TopicRef};
 use duolog_broker::{Broker, Settings};
 use duolog_commit_log::{LogOptions, RealDisk};
@@ -158,6 +159,19 @@ impl Node {
 
 pub fn topic() -> TopicRef {
     TopicRef::Name("t".to_owned())
+}
+
+/// An unfiltered pull from partition 0 of topic "t" that does not wait.
+pub fn pull_request(offset: Offset) -> Pull {
+    Pull {
+        topic: topic(),
+        partition: 0,
+        offset,
+        count_max: 16,
+        bytes_max: usize::MAX,
+        filter: Filter::All,
+        wait_ms_max: 0,
+    }
 }
 
 /// A batch with one record.

@@ -5,8 +5,8 @@ use duolog_broker::api::properties::{CHECK_TIMES, KIND_HEADER};
 use duolog_record::RecordHeader;
 use duolog_types::Offset;
 
-use super::node::{Node, after, batch_with, topic};
-use crate::common::until;
+use super::node::{Node, after, batch_with};
+use crate::common::{pull_request, until};
 
 /// As in RocketMQ 5.5.0.
 #[test]
@@ -26,15 +26,7 @@ fn committed_message_carries_transaction_check_count() {
     count(overtaken, 0);
     let matching = |condition: &str| {
         let filter = Filter::Sql(format!("{CHECK_TIMES} {condition}"));
-        let pull = Pull {
-            topic: topic(),
-            partition: 0,
-            offset: Offset(0),
-            count_max: 16,
-            bytes_max: usize::MAX,
-            filter,
-            wait_ms_max: 0,
-        };
+        let pull = Pull { filter, ..pull_request(Offset(0)) };
         let records = node.runtime.block_on(node.broker.pull(pull)).unwrap().records;
         records.iter().map(|record| record.offset.0).collect::<Vec<_>>()
     };

@@ -4,12 +4,12 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use bytes::Bytes;
-use duolog_broker::api::messages::{DeliveredMessage, Filter, MessageApi, Pull};
+use duolog_broker::api::messages::{DeliveredMessage, MessageApi};
 use duolog_broker::api::{Acks, BrokerApi, ProducePartition};
 use duolog_record::{BatchBuilder, Compression};
 use duolog_types::{Offset, TimestampMs};
 
-use crate::common::Node;
+use crate::common::{Node, pull_request};
 use crate::pop::node::{HOUR_MS, topic, values};
 
 /// One record of 65 MiB.
@@ -51,18 +51,7 @@ fn pull_skips_undecompressable_batch() {
     node.produce_to_first_partition(unreadable());
     node.send("a", None, &[]);
     node.produce_to_first_partition(unreadable());
-    let pull = |offset| {
-        let pull = Pull {
-            topic: topic(),
-            partition: 0,
-            offset,
-            count_max: 16,
-            bytes_max: usize::MAX,
-            filter: Filter::All,
-            wait_ms_max: 0,
-        };
-        node.runtime.block_on(node.broker.pull(pull)).unwrap()
-    };
+    let pull = |offset| node.runtime.block_on(node.broker.pull(pull_request(offset))).unwrap();
     let first = pull(Offset(0));
     assert_eq!(first.records.iter().map(|record| record.offset).collect::<Vec<_>>(), [Offset(1)]);
     let rest = pull(Offset(2));

@@ -166,7 +166,7 @@ impl NodeCall for AskConsumer {
     async fn serve(self, server: &Server) -> Result<Command> {
         let Self { consumer, with_stacks } = self;
         let client = server.clients.matching(|client| consumer.is(client)).pop().ok_or_else(|| consumer.offline())?;
-        // The request is built anew, so that the consumer does not get the operator's signature.
+        // The consumer gets a new request, so that it does not see the operator's signature.
         let request = Command::new(Kind::Request, to_client::GET_CONSUMER_RUNNING_INFO)
             .with("consumerGroup", &consumer.group.0)
             .with("clientId", &consumer.client_id)

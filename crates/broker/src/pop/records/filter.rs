@@ -5,10 +5,10 @@ use std::collections::HashSet;
 use duolog_record::{Record, TagFilter};
 use duolog_types::{MessageType, TopicConfig};
 
+use super::sql::Condition;
 use crate::api::messages::{Filter, TAG_HEADER};
 use crate::api::{ItemResult, properties};
 use crate::error::BrokerError;
-use crate::pop::sql::Condition;
 
 /// Maximum tags per filter.
 const TAGS_MAX: usize = 100_000;
@@ -21,7 +21,7 @@ pub(crate) fn check_filter(filter: &Filter) -> ItemResult<()> {
 }
 
 /// A validated filter.
-pub(super) enum Compiled {
+pub(in crate::pop) enum Compiled {
     All,
     /// The tags, and their distinct Bloom filters: there are at most 2,080 of those.
     Tags(HashSet<String>, Vec<TagFilter>),
@@ -29,7 +29,7 @@ pub(super) enum Compiled {
 }
 
 impl Compiled {
-    pub(super) fn new(filter: &Filter) -> ItemResult<Self> {
+    pub(in crate::pop) fn new(filter: &Filter) -> ItemResult<Self> {
         let rejected = |message| Err(BrokerError::InvalidRequest(message));
         match filter {
             Filter::All => Ok(Self::All),
@@ -53,7 +53,7 @@ impl Compiled {
     }
 
     /// Whether a batch with these tags may contain a match.
-    pub(super) fn may_want(&self, tags: TagFilter) -> bool {
+    pub(in crate::pop) fn may_want(&self, tags: TagFilter) -> bool {
         match self {
             Self::All | Self::Sql(_) => true,
             Self::Tags(_, blooms) => blooms.iter().any(|bloom| tags.may_hold(*bloom)),
@@ -61,7 +61,7 @@ impl Compiled {
     }
 
     /// Whether a record of a topic with this config matches.
-    pub(super) fn wants(&self, topic: &TopicConfig, record: &Record) -> bool {
+    pub(in crate::pop) fn wants(&self, topic: &TopicConfig, record: &Record) -> bool {
         match self {
             Self::All => true,
             Self::Tags(tags, _) => properties::text(record, TAG_HEADER).is_some_and(|tag| tags.contains(tag)),
@@ -73,7 +73,7 @@ impl Compiled {
     }
 
     /// What testing one record costs, counted like bytes that are read. A scan with a long condition yields to other tasks sooner.
-    pub(super) fn cost_bytes(&self) -> usize {
+    pub(in crate::pop) fn cost_bytes(&self) -> usize {
         match self {
             Self::All | Self::Tags(..) => 0,
             Self::Sql(condition) => condition.steps(),

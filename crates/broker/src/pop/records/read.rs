@@ -19,9 +19,9 @@ use crate::partition::fetch::{Amount, aborted_in, read_batches};
 use crate::replica::{Replica, storage};
 
 /// Bytes per read.
-pub(super) const READ_BYTES: usize = 256 << 10;
+pub(in crate::pop) const READ_BYTES: usize = 256 << 10;
 /// Maximum bytes per poll of a partition; a filter may match one message in a million.
-pub(super) const SCAN_BYTES_MAX: usize = 8 << 20;
+pub(in crate::pop) const SCAN_BYTES_MAX: usize = 8 << 20;
 /// Consume queue rows per tag scan.
 const ROWS: usize = 1_024;
 /// Minimum records per read.
@@ -29,7 +29,7 @@ const RECORDS_MIN: usize = 16;
 /// Minimum batches per read with a filter.
 const BATCHES_MIN_FILTERED: usize = 64;
 /// Limit on decompressed record bytes in memory; highly compressed data would exhaust it otherwise.
-pub(super) const DECOMPRESSED_BYTES_MAX: usize = 32 << 20;
+pub(in crate::pop) const DECOMPRESSED_BYTES_MAX: usize = 32 << 20;
 /// Records of a batch up to this decompressed size share its buffer.
 const SHARED_BYTES_MAX: usize = READ_BYTES;
 /// Maximum decompressed size of a record.
@@ -40,7 +40,7 @@ const RECORD_BYTES_MAX: usize = 64 << 20;
 ///
 /// `batch_records` is the expected number of records per batch, at least 1. It limits an unfiltered read, and is set to
 /// the mean of the batches that were read.
-pub(super) fn wanted(
+pub(in crate::pop) fn wanted(
     replica: &Replica,
     partition: TopicPartition,
     (offset, stable_end): (Offset, Offset),
@@ -155,7 +155,7 @@ fn detach(record: &mut Record) {
 }
 
 /// The memory size of a record.
-pub(super) fn size_bytes(record: &Record) -> usize {
+pub(in crate::pop) fn size_bytes(record: &Record) -> usize {
     let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
     let header_bytes = |header: &RecordHeader| size_of::<RecordHeader>() + header.key.len() + length(&header.value);
     let headers = record.headers.iter().map(header_bytes);
@@ -163,7 +163,7 @@ pub(super) fn size_bytes(record: &Record) -> usize {
 }
 
 /// Reads one record; `None` if it was deleted. Fails at or beyond the last stable offset, where it may still appear.
-pub(super) fn at(
+pub(in crate::pop) fn at(
     replica: &Replica,
     partition: TopicPartition,
     offset: Offset,
@@ -224,7 +224,7 @@ fn decode_records(
 }
 
 /// The ordering key of a record; `None` if it is unordered.
-pub(super) fn order(config: &TopicConfig, wanted: ConsumptionOrder, record: &Record) -> Option<u64> {
+pub(in crate::pop) fn order(config: &TopicConfig, wanted: ConsumptionOrder, record: &Record) -> Option<u64> {
     match wanted {
         ConsumptionOrder::Fifo => Some(QUEUE_ORDER),
         ConsumptionOrder::Concurrent => None,

@@ -1,0 +1,9 @@
+//! The commands that run tests, one file per suite.
+
+pub mod chaos;
+pub mod conformance;
+pub mod deploy_check;
+pub mod fuzz;
+pub mod sim;
+pub mod soak;
+pub mod test;
