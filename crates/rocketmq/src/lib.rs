@@ -16,6 +16,7 @@
 //!   and `routing` (forwarding to the leader).
 //! - `remoting`: [`RemotingServer`], the name server and the brokers of the classic clients. Its folders are `protocol`
 //!   (wire formats), `connection` (reading, writing and their limits) and `api` (one file per family of requests).
+//! - [`testing`]: a client's frames of the remoting protocol.
 //!
 //! Not supported: lite topics.
 #![warn(missing_docs)]
@@ -27,6 +28,7 @@ mod remoting;
 pub mod config;
 pub mod metrics;
 pub mod proto;
+pub mod testing;
 
 pub use common::describe::{MessageParts, parts_of, read_transaction_id, transaction_id};
 pub use common::transaction_checks::{Producers, check_transactions};

@@ -15,7 +15,7 @@ const ORDER: [(&str, &str); 5] = [
         "kafka",
         "config protocol metrics fetch_sessions throttle request_context response_budget server_state response_limits authorization handler api server",
     ),
-    ("rocketmq", "proto config metrics common grpc remoting"),
+    ("rocketmq", "proto config metrics common grpc remoting testing"),
     ("server", "config diagnostics http node commands"),
 ];
 
