@@ -1,16 +1,14 @@
 //! Checkers for the guarantees to RocketMQ clients, one file per property.
 
-mod after_ack;
-mod attempts;
 mod contents;
 mod copies;
 mod counts;
 mod dead_letters;
 mod delays;
+mod deliveries;
 mod drained;
 mod enough;
 mod filtered;
-mod invisible;
 mod lost;
 mod order;
 mod recalls;
@@ -22,6 +20,7 @@ pub use counts::MessageCounts;
 use super::{Findings, Violation};
 use crate::history::History;
 use crate::history::messages::MessagePosition;
+use deliveries::{after_ack, attempts, invisible};
 use view::MessageView;
 
 /// Runs every checker, if the run had RocketMQ clients.

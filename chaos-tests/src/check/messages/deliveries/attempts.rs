@@ -1,7 +1,7 @@
 //! Checks that delivery attempt numbers are at least 1 and increase with each redelivery.
 
-use super::view::MessageView;
 use crate::check::Findings;
+use crate::check::messages::view::MessageView;
 
 pub fn check(view: &MessageView, findings: &mut Findings) {
     for (spot, deliveries) in &view.deliveries_at {

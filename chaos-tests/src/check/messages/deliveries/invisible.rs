@@ -4,8 +4,8 @@
 //! The broker delivers between request and response. The time is therefore measured from the request of the earlier
 //! delivery or change to the response of the later delivery. A change with an unknown outcome allows both times.
 
-use super::view::{Delivery, MessageView};
 use crate::check::Findings;
+use crate::check::messages::view::{Delivery, MessageView};
 use crate::history::messages::Outcome;
 
 /// The broker and the history round to milliseconds on different clocks.

@@ -1,8 +1,8 @@
 //! Checks that a receive request sent after a successful acknowledgement never delivers the message again. Also checks
 //! that only the newest receipt handle is valid, so a slow consumer cannot acknowledge another consumer's delivery.
 
-use super::view::{Delivery, MessageView};
 use crate::check::Findings;
+use crate::check::messages::view::{Delivery, MessageView};
 use crate::history::messages::{MessagePosition, Outcome};
 
 pub fn check(view: &MessageView, findings: &mut Findings) {
