@@ -10,6 +10,7 @@ use duolog_types::fnv1a;
 use serde::{Deserialize, Serialize};
 
 pub mod messages;
+pub mod remoting;
 pub mod transactions;
 
 use messages::{MessageEvent, MessageTopic};
@@ -429,9 +430,10 @@ mod tests {
 
     #[test]
     fn history_file_round_trips() {
-        let history = crate::check::fixture::clean();
-        let mut file = Vec::new();
-        history.write(&mut file).expect("write to memory");
-        assert_eq!(History::read(&file[..]).expect("read back"), history);
+        for history in [crate::check::fixture::clean(), crate::check::fixture::Fixture::with_remoting().history] {
+            let mut file = Vec::new();
+            history.write(&mut file).expect("write to memory");
+            assert_eq!(History::read(&file[..]).expect("read back"), history);
+        }
     }
 }

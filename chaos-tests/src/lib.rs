@@ -6,8 +6,8 @@
 //! observers─┘    (events)          └─ … one file per property
 //! ```
 //!
-//! The workload has Kafka clients and, on separate topics, RocketMQ clients ([`workload::messages`], checked by
-//! [`check::messages`]).
+//! The workload has Kafka clients and, on separate topics, RocketMQ clients of both protocols
+//! ([`workload::messages`], checked by [`check::messages`]).
 //!
 //! If network faults are enabled, nodes connect to each other through the relays of [`net`].
 //!

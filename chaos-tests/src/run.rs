@@ -15,7 +15,7 @@ use crate::history::{Event, History, Run};
 use crate::observe::{self, Leaders};
 use crate::recorder::{Recorder, wait_until};
 use crate::report::ReportNotes;
-use crate::workload::messages::{self, Messages};
+use crate::workload::messages::{self, Brokers, Messages};
 use crate::workload::topics::ConfigNames;
 use crate::workload::transactions::Transactions;
 use crate::workload::{Shared, Threads, final_read, group, probe, producer, tail, topics};
@@ -95,7 +95,7 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
     let leaders = Arc::new(Leaders::default());
     let observers = start_observers(&shared, &leaders);
     let producers = start_producers(&shared, settings.records_per_second);
-    let messages = settings.with_messages.then(|| Messages::start(&shared, cluster.rocketmq_ports())).transpose()?;
+    let messages = settings.with_messages.then(|| start_messages(&shared, &cluster)).transpose()?;
     let transactions =
         settings.with_transactions.then(|| Transactions::start(&shared, settings.config_names)).transpose()?;
     let load_begin_ms = shared.recorder.now_ms();
@@ -220,6 +220,11 @@ pub fn start_readers(shared: &Arc<Shared>) -> Result<Threads> {
         });
     }
     Ok(threads)
+}
+
+fn start_messages(shared: &Arc<Shared>, cluster: &Cluster) -> Result<Messages> {
+    let groups = cluster.broker_groups_of(&messages::topics::remoting().name, START_LIMIT)?;
+    Messages::start(shared, cluster.rocketmq_ports(), Brokers { name_servers: cluster.remoting_ports(), groups })
 }
 
 fn start_observers(shared: &Arc<Shared>, leaders: &Arc<Leaders>) -> Threads {

@@ -6,6 +6,7 @@
 //! RocketMQ events.
 
 pub mod messages;
+pub mod remoting;
 
 use super::{Findings, Verdict, check};
 use crate::history::{Event, Fault, History, PartitionKey, Run, Sync, Topic, Value, WatermarkSource};

@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::history::Event;
+use crate::http;
 use crate::net::{Network, Route};
 use crate::power::{self, Lost};
 use crate::preload::{self, Control};
@@ -109,6 +110,27 @@ impl Cluster {
 
     pub fn rocketmq_ports(&self) -> Vec<u16> {
         self.nodes.iter().map(|node| node.ports.rocketmq).collect()
+    }
+
+    /// The nodes' first ports for the remoting protocol.
+    pub fn remoting_ports(&self) -> Vec<u16> {
+        self.nodes.iter().map(|node| node.ports.remoting).collect()
+    }
+
+    /// The broker group of each partition of a topic. Waits up to `limit` for node 0 to know the topic.
+    pub fn broker_groups_of(&self, topic: &str, limit: Duration) -> Result<Vec<u16>> {
+        let ask = || -> Option<Vec<u16>> {
+            let page = http::get(self.nodes[0].ports.http, &format!("/api/v1/topics/{topic}"), limit).ok()?;
+            let details: serde_json::Value = serde_json::from_str(&page.body).ok()?;
+            let partitions = details["partitions"].as_array()?.iter();
+            partitions.map(|partition| u16::try_from(partition["broker_group"].as_u64()?).ok()).collect()
+        };
+        let mut groups = None;
+        wait_until(limit, || {
+            groups = ask();
+            groups.is_some()
+        });
+        groups.with_context(|| format!("node 0 did not describe topic {topic}"))
     }
 
     /// The `namesrvAddr` of RocketMQ's classic clients.

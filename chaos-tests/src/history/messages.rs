@@ -5,6 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::remoting::RemotingEvent;
 use super::{Sync, Value};
 
 /// A topic that RocketMQ clients use.
@@ -32,7 +33,7 @@ impl MessageTopic {
     }
 }
 
-/// The purpose of a topic. Except for `Letters` and `Filtered`, this is its `message.type`.
+/// The purpose of a topic. Except for `Letters`, `Filtered` and `Remoting`, this is its `message.type`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
@@ -44,6 +45,8 @@ pub enum Kind {
     Letters,
     /// Normal messages. The group subscribes to [`WANTED_TAG`] only.
     Filtered,
+    /// Ordered and half messages of the remoting protocol. The `order` of a message is the partition of its queue.
+    Remoting,
 }
 
 /// The tag that the group of a filtered topic subscribes to.
@@ -156,4 +159,6 @@ pub enum MessageEvent {
     DeadLetter { origin: MessagePosition, value: Value },
     /// The drain phase after the faults ended after `waited_ms`, with `owed` items outstanding.
     Drained { waited_ms: u64, owed: u64 },
+    /// An event of a remoting consumer. The JSON object has a `step` field next to `message`.
+    Remoting(RemotingEvent),
 }

@@ -37,5 +37,9 @@ pub fn besides(kind: Kind, counts: &MessageCounts) -> String {
         Kind::Delay => format!("{} delayed, {recalled} recalled, {recalled_late} too late", counts.delayed),
         Kind::Transaction => format!("{committed} committed, {rolled_back} rolled back, {checked} of them checked"),
         Kind::Letters => format!("{dead_letters} dead letters"),
+        Kind::Remoting => format!(
+            "{} locks granted, {} refused, {} offset commits, {} sent back, {committed} committed, {rolled_back} rolled back",
+            counts.locks_granted, counts.locks_refused, counts.offset_commits, counts.sent_back
+        ),
     }
 }

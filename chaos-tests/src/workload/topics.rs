@@ -77,6 +77,7 @@ fn new_message_topic(topic: &MessageTopic) -> NewTopic<'_> {
         Kind::Fifo => "FIFO",
         Kind::Delay => "DELAY",
         Kind::Transaction => "TRANSACTION",
+        Kind::Remoting => "MIXED",
     };
     NewTopic::new(&topic.name, topic.partition_count, TopicReplication::Fixed(-1))
         .set("message.type", message_type)

@@ -248,6 +248,7 @@ fn message_type(kind: Kind) -> &'static str {
         Kind::Fifo => "FIFO",
         Kind::Delay => "DELAY",
         Kind::Transaction => "TRANSACTION",
+        Kind::Remoting => "MIXED",
     }
 }
 

@@ -8,6 +8,7 @@ use super::view::MessageView;
 use crate::check::Findings;
 use crate::history::Value;
 use crate::history::messages::{End, Form, Outcome};
+use crate::history::remoting::RemotingEvent;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct MessageCounts {
@@ -32,6 +33,13 @@ pub struct MessageCounts {
     /// Recalls that came too late.
     pub recalled_late: u64,
     pub dead_letters: u64,
+    /// Requests for a queue lock that were granted, including renewals.
+    pub locks_granted: u64,
+    pub locks_refused: u64,
+    /// Acknowledged offset commits.
+    pub offset_commits: u64,
+    /// Acknowledged send-backs.
+    pub sent_back: u64,
     /// The longest time under load without an acknowledged send.
     pub longest_no_ack_ms: u64,
 }
@@ -79,7 +87,28 @@ fn of_topic(view: &MessageView, topic: u16) -> MessageCounts {
         counts.recalled_late += u64::from(matches!(recall.outcome, Outcome::Rejected(_)));
     }
     counts.dead_letters = view.dead_letters.keys().filter(|spot| spot.topic == topic).count() as u64;
+    count_remoting(view, topic, &mut counts);
     counts
+}
+
+fn count_remoting(view: &MessageView, topic: u16, counts: &mut MessageCounts) {
+    for (_, pulls) in view.pulls.iter().filter(|(spot, _)| spot.topic == topic) {
+        counts.delivered += 1;
+        counts.redelivered += pulls.len() as u64 - 1;
+    }
+    for event in &view.remoting {
+        match **event {
+            RemotingEvent::Locked { place, is_granted, .. } if place.topic == topic => {
+                counts.locks_granted += u64::from(is_granted);
+                counts.locks_refused += u64::from(!is_granted);
+            }
+            RemotingEvent::Committed { place, outcome: Outcome::Ok, .. } if place.topic == topic => {
+                counts.offset_commits += 1;
+            }
+            RemotingEvent::SentBack { spot, outcome: Outcome::Ok, .. } if spot.topic == topic => counts.sent_back += 1,
+            _ => {}
+        }
+    }
 }
 
 fn longest_no_ack_ms(view: &MessageView, topic: u16) -> u64 {

@@ -35,6 +35,14 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
                 need(counts.checked, "transaction was checked");
             }
             Kind::Letters => need(counts.dead_letters, "dead letter"),
+            Kind::Remoting => {
+                need(counts.locks_granted, "queue lock was granted");
+                need(counts.locks_refused, "queue lock was refused");
+                need(counts.offset_commits, "offset was committed");
+                need(counts.sent_back, "message was sent back");
+                need(counts.committed, "commit");
+                need(counts.rolled_back, "rollback");
+            }
         }
         let name = &of_topic.name;
         findings.inconclusive.extend(missing.into_iter().map(|missing| format!("topic {name}: {missing}")));
@@ -47,6 +55,7 @@ mod tests {
     use crate::check::fixture::messages::NORMAL;
     use crate::check::{Verdict, check};
     use crate::history::messages::MessageEvent;
+    use crate::history::remoting::RemotingEvent;
 
     fn is_inconclusive(fixture: &Fixture) {
         let findings = check(&fixture.history);
@@ -58,6 +67,21 @@ mod tests {
         let mut fixture = Fixture::clean();
         fixture.slow_down_sends(NORMAL);
         is_inconclusive(&fixture);
+    }
+
+    #[test]
+    fn remoting_consumers_did_too_little() {
+        let omissions: [fn(&RemotingEvent) -> bool; 4] = [
+            |event| matches!(event, RemotingEvent::Locked { is_granted: true, .. }),
+            |event| matches!(event, RemotingEvent::Locked { is_granted: false, .. }),
+            |event| matches!(event, RemotingEvent::Committed { .. }),
+            |event| matches!(event, RemotingEvent::SentBack { .. } | RemotingEvent::Retried { .. }),
+        ];
+        for is_omitted in omissions {
+            let mut fixture = Fixture::with_remoting();
+            fixture.remove_remoting(is_omitted);
+            is_inconclusive(&fixture);
+        }
     }
 
     #[test]

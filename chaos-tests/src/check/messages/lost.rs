@@ -20,6 +20,7 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
     // A message may be a dead letter because the responses of all its deliveries were lost.
     for (spot, value) in view.finals.iter().filter(|(spot, _)| !view.dead_letters.contains_key(spot)) {
         match view.deliveries_at.get(spot) {
+            None if view.pulls.contains_key(spot) => {}
             None if !view.topics[usize::from(spot.topic)].wants(*value) => {}
             None => findings.at_spot(PROPERTY, view, *spot, format!("{value} was never delivered")),
             Some(deliveries) if !view.may_be_acked(*spot) => {

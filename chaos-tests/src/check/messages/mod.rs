@@ -12,6 +12,7 @@ mod filtered;
 mod lost;
 mod order;
 mod recalls;
+mod remoting;
 mod transactions;
 mod view;
 
@@ -42,6 +43,7 @@ pub fn check(history: &History, findings: &mut Findings) {
     dead_letters::check(&view, findings);
     filtered::check(&view, findings);
     copies::check(&view, findings);
+    remoting::check(&view, findings);
     drained::check(&view, findings);
     enough::check(&view, findings);
 }

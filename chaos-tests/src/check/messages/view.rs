@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::history::messages::{End, Form, MessageEvent, MessagePosition, MessageTopic, Outcome};
+use crate::history::remoting::RemotingEvent;
 use crate::history::{Event, Fault, History, Run, Value};
 
 pub struct MessageView<'a> {
@@ -21,6 +22,10 @@ pub struct MessageView<'a> {
     pub recalls: BTreeMap<Value, Vec<Recall<'a>>>,
     /// The records that the Kafka reader received during the run.
     pub reads: Vec<Read>,
+    /// The events of remoting consumers, in recording order.
+    pub remoting: Vec<&'a RemotingEvent>,
+    /// The messages that remoting consumers received.
+    pub pulls: BTreeMap<MessagePosition, Vec<Read>>,
     /// The messages that each member of a topic's broadcasting group received.
     pub copies: BTreeMap<(u16, u32), Vec<(MessagePosition, Value)>>,
     /// The records of the final read.
@@ -153,6 +158,8 @@ impl<'a> MessageView<'a> {
             ends: BTreeMap::new(),
             recalls: BTreeMap::new(),
             reads: Vec::new(),
+            remoting: Vec::new(),
+            pulls: BTreeMap::new(),
             copies: BTreeMap::new(),
             wrong_clocks: wrong_clocks(history),
             finals: BTreeMap::new(),
@@ -187,7 +194,10 @@ impl<'a> MessageView<'a> {
     pub fn given(&self) -> impl Iterator<Item = (u64, MessagePosition, Value, &'static str)> + '_ {
         let deliveries =
             self.deliveries.iter().map(|given| (given.time_ms, given.spot, given.value, "a RocketMQ consumer"));
-        deliveries.chain(self.reads.iter().map(|read| (read.time_ms, read.spot, read.value, "a Kafka reader")))
+        let reads = self.reads.iter().map(|read| (read.time_ms, read.spot, read.value, "a Kafka reader"));
+        let pulls =
+            self.pulls.values().flatten().map(|pull| (pull.time_ms, pull.spot, pull.value, "a remoting consumer"));
+        deliveries.chain(reads).chain(pulls)
     }
 
     fn take(&mut self, event: &'a MessageEvent, ends_read: &mut BTreeMap<(u16, i32), bool>) {
@@ -229,6 +239,12 @@ impl<'a> MessageView<'a> {
             }
             MessageEvent::DeadLetter { origin, value } => drop(self.dead_letters.insert(origin, value)),
             MessageEvent::Drained { waited_ms, owed } => self.drained = Some((waited_ms, owed)),
+            MessageEvent::Remoting(ref event) => {
+                if let RemotingEvent::Pulled { time_ms, spot, value, .. } = *event {
+                    self.pulls.entry(spot).or_default().push(Read { time_ms, spot, value });
+                }
+                self.remoting.push(event);
+            }
         }
     }
 }

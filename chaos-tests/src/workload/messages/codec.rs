@@ -32,6 +32,13 @@ pub fn message(topic: &str, value: Value) -> Message {
     }
 }
 
+/// The properties string of a value's message in the remoting protocol.
+pub fn properties(value: Value) -> String {
+    let properties =
+        [("UNIQ_KEY", id(value)), ("TAGS", tag(value)), ("KEYS", key(value)), (PROPERTY, sequence(value).to_string())];
+    properties.map(|(name, text)| format!("{name}\u{1}{text}\u{2}")).concat()
+}
+
 /// Gives the message a wrong body digest, which the broker must reject.
 pub fn spoil(mut message: Message) -> Message {
     let digest = Digest { r#type: DigestType::Sha1.into(), checksum: "0".repeat(40) };
@@ -51,7 +58,7 @@ pub fn value(message: &Message) -> Value {
     if is_whole { value } else { foreign(&message.body) }
 }
 
-/// The value of a record that Kafka read. `header` gives a header's bytes.
+/// The value of a record that Kafka read, or of a pulled message. `header` gives the bytes of a header or a property.
 pub fn value_of_record<'a>(payload: &[u8], header: impl Fn(&str) -> Option<&'a [u8]>) -> Value {
     let value = Value::of_payload(payload);
     let Value::Sent { .. } = value else { return value };
@@ -79,7 +86,7 @@ pub fn is_doomed(value: Value) -> bool {
 
 pub fn kind_of(kind: Kind) -> MessageType {
     match kind {
-        Kind::Normal | Kind::Letters | Kind::Filtered => MessageType::Normal,
+        Kind::Normal | Kind::Letters | Kind::Filtered | Kind::Remoting => MessageType::Normal,
         Kind::Fifo => MessageType::Fifo,
         Kind::Delay => MessageType::Delay,
         Kind::Transaction => MessageType::Transaction,

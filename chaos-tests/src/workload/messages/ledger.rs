@@ -16,6 +16,8 @@ pub enum Obligation {
     Letter,
     /// A stored message that this member of the broadcasting group has not acknowledged.
     Copy(u32),
+    /// A message that was sent back and has not arrived in the retry topic.
+    Retry,
 }
 
 pub struct Ledger(Mutex<Inner>);

@@ -17,6 +17,7 @@ mod kafka;
 pub mod ledger;
 mod ordered;
 mod plain;
+mod remoting;
 mod send;
 pub mod topics;
 mod transactions;
@@ -35,6 +36,7 @@ use crate::history::Event;
 use crate::history::messages::{Kind, MessageEvent, MessageTopic};
 use crate::recorder::wait_until;
 use ledger::Ledger;
+pub use remoting::Brokers;
 
 /// The longest time without progress after the faults. A half message is checked every 30 s, so a check lost in the
 /// last fault delays it by that much. The total time has a separate limit, because a long run on few cores leaves a
@@ -63,6 +65,7 @@ struct Context {
     shared: Arc<Shared>,
     /// The nodes' ports for RocketMQ.
     ports: Vec<u16>,
+    brokers: Brokers,
     ledger: Ledger,
     phase: watch::Receiver<Phase>,
     next_number: AtomicU64,
@@ -102,11 +105,12 @@ pub struct Messages {
 }
 
 impl Messages {
-    pub fn start(shared: &Arc<Shared>, ports: Vec<u16>) -> Result<Messages> {
+    pub fn start(shared: &Arc<Shared>, ports: Vec<u16>, brokers: Brokers) -> Result<Messages> {
         let (phase, watched) = watch::channel(Phase::Load);
         let context = Arc::new(Context {
             shared: Arc::clone(shared),
             ports,
+            brokers,
             ledger: Ledger::new(),
             phase: watched,
             next_number: AtomicU64::new(0),
@@ -165,6 +169,10 @@ async fn run(context: Arc<Context>, producers_ended: std::sync::mpsc::Sender<()>
             Kind::Fifo => ordered::spawn(&context, topic, &mut producers),
             Kind::Delay => delayed::spawn(&context, topic, &mut producers),
             Kind::Transaction => transactions::spawn(&context, topic, &checks, &mut producers),
+            Kind::Remoting => {
+                remoting::spawn(&context, topic, &mut producers, &mut others);
+                continue;
+            }
         }
         if of_topic.kind == Kind::Letters {
             others.spawn(dead_letters::read(Arc::clone(&context), topic));

@@ -6,8 +6,8 @@ use crate::workload::topics::PARTITION_COUNT;
 
 const BROADCAST_MEMBERS: u32 = 2;
 
-/// Each type uses both modes with synchronous replication. The letters topic, the filtered topic and the broadcasting
-/// group use one mode each.
+/// Each type uses both modes with synchronous replication. The letters topic, the filtered topic, the broadcasting
+/// group and the remoting clients use one mode each.
 pub fn all() -> Vec<MessageTopic> {
     let mut topics = Vec::new();
     for kind in [Kind::Normal, Kind::Fifo, Kind::Delay, Kind::Transaction] {
@@ -17,7 +17,13 @@ pub fn all() -> Vec<MessageTopic> {
     }
     topics.push(topic(Kind::Letters, Sync::Async));
     topics.push(topic(Kind::Filtered, Sync::Async));
+    topics.push(remoting());
     topics
+}
+
+/// The topic of the remoting clients.
+pub fn remoting() -> MessageTopic {
+    topic(Kind::Remoting, Sync::Sync)
 }
 
 fn topic(kind: Kind, flush: Sync) -> MessageTopic {
@@ -36,5 +42,6 @@ fn word(kind: Kind) -> &'static str {
         Kind::Transaction => "transaction",
         Kind::Letters => "letters",
         Kind::Filtered => "filtered",
+        Kind::Remoting => "remoting",
     }
 }

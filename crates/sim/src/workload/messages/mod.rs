@@ -57,6 +57,7 @@ pub fn spawn(clients: &Clients, topic: u16, random: &mut Random) -> Vec<JoinHand
         Kind::Fifo => tasks.extend(producers::spawn_ordered(clients, topic, random)),
         Kind::Delay => tasks.extend(delayed::spawn(clients, topic, random)),
         Kind::Transaction => tasks.extend(transactions::spawn(clients, topic, random)),
+        Kind::Remoting => unreachable!("the simulation has no remoting clients"),
     }
     if kind == Kind::Letters {
         tasks.push(spawn_local(dead_letters::follow(clients.clone(), topic)));

@@ -1,0 +1,126 @@
+//! A client of one broker, with one request in flight.
+//!
+//! Like the Java client, it refreshes its route only periodically, so it keeps using a former leader. After a failure it
+//! uses the broker's port on the next node. In both cases a node must forward its requests.
+
+use std::io;
+use std::time::{Duration, Instant};
+
+use duolog_rocketmq::testing::{Frame, SUCCESS};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+
+use super::Queue;
+use crate::history::messages::Outcome;
+use crate::workload::messages::Context;
+use crate::workload::messages::client::{CALL_LIMIT, PAUSE};
+
+/// Half of the Java client's interval, so that a short run refreshes its routes during the faults.
+const ROUTE_INTERVAL: Duration = Duration::from_secs(15);
+/// A node without a majority does not respond to a route request.
+const ROUTE_LIMIT: Duration = Duration::from_secs(1);
+
+/// The codes other than `SUCCESS` that are not errors: a pull without messages (19 to 21), and no committed offset.
+const EMPTY_RESULTS: std::ops::RangeInclusive<i32> = 19..=22;
+
+pub struct Client {
+    name_servers: Vec<u16>,
+    topic: String,
+    queue: Queue,
+    /// Selects the next node to try.
+    turn: usize,
+    /// The broker's address, and the time of the last route request. `None` before the first route.
+    route: Option<(String, Instant)>,
+    socket: Option<TcpStream>,
+}
+
+impl Client {
+    pub fn new(context: &Context, topic: &str, queue: Queue) -> Client {
+        let (name_servers, turn) = (context.brokers.name_servers.clone(), context.number() as usize);
+        Client { name_servers, topic: topic.to_owned(), queue, turn, route: None, socket: None }
+    }
+
+    /// Sends one request to one node.
+    ///
+    /// # Errors
+    /// The request failed or got no response. It may take effect, also later. The backoff has already elapsed.
+    pub async fn call(&mut self, request: &Frame) -> Result<Frame, String> {
+        self.refresh_route().await;
+        let Some((address, routed_at)) = self.route.clone() else {
+            sleep(PAUSE).await;
+            return Err("no name server gave a route".to_owned());
+        };
+        let error = match timeout(CALL_LIMIT, exchange(&mut self.socket, &address, request)).await {
+            Ok(Ok(response)) if response.code == SUCCESS || EMPTY_RESULTS.contains(&response.code) => {
+                return Ok(response);
+            }
+            Ok(Ok(response)) => format!("code {}: {}", response.code, response.remark),
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => format!("no response in {} ms", CALL_LIMIT.as_millis()),
+        };
+        self.socket = None;
+        self.route = Some((self.next_address(self.queue.broker_group), routed_at));
+        sleep(PAUSE).await;
+        Err(error)
+    }
+
+    /// Keeps the old address if the name server gives no route.
+    async fn refresh_route(&mut self) {
+        if self.route.as_ref().is_some_and(|(_, routed_at)| routed_at.elapsed() < ROUTE_INTERVAL) {
+            return;
+        }
+        let (name_server, request, mut socket) = (self.next_address(0), Frame::route(&self.topic), None);
+        let found = match timeout(ROUTE_LIMIT, exchange(&mut socket, &name_server, &request)).await {
+            Ok(Ok(route)) if route.code == SUCCESS => broker_address(&route, &self.queue.broker_name()),
+            _ => None,
+        };
+        let old = self.route.take().map(|(address, _)| address);
+        self.route = found.or(old).map(|address| (address, Instant::now()));
+        self.socket = None;
+    }
+
+    /// A broker group's port on the next node.
+    fn next_address(&mut self, broker_group: u16) -> String {
+        self.turn += 1;
+        format!("127.0.0.1:{}", self.name_servers[self.turn % self.name_servers.len()] + broker_group)
+    }
+}
+
+/// No error code proves that a request had no effect.
+pub fn outcome(response: &Result<Frame, String>) -> Outcome {
+    response.as_ref().map_or_else(|error| Outcome::Open(error.clone()), |_| Outcome::Ok)
+}
+
+/// A numeric field of a response.
+///
+/// # Panics
+/// If the response lacks it. The task's outstanding work then fails the run.
+pub fn number(response: &Frame, name: &str) -> i64 {
+    let number = response.fields.get(name).and_then(|text| text.parse::<i64>().ok());
+    number.unwrap_or_else(|| panic!("a response with code {} has no number {name}", response.code))
+}
+
+fn broker_address(route: &Frame, name: &str) -> Option<String> {
+    let route = route.json();
+    let broker = route["brokerDatas"].as_array()?.iter().find(|broker| broker["brokerName"] == name)?;
+    broker["brokerAddrs"]["0"].as_str().map(str::to_owned)
+}
+
+/// Connects if necessary. The caller must drop the socket after an error or a timeout.
+async fn exchange(socket: &mut Option<TcpStream>, address: &str, request: &Frame) -> io::Result<Frame> {
+    if socket.is_none() {
+        *socket = Some(TcpStream::connect(address).await?);
+    }
+    let socket = socket.as_mut().expect("it is connected");
+    socket.write_all(&request.encode()).await?;
+    loop {
+        let length = socket.read_u32().await?;
+        let mut bytes = vec![0_u8; length as usize];
+        socket.read_exact(&mut bytes).await?;
+        let frame = Frame::decode(bytes.into());
+        if frame.is_response() {
+            return Ok(frame);
+        }
+    }
+}
