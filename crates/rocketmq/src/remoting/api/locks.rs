@@ -1,5 +1,6 @@
 //! The queue locks of orderly consumers. A request names queues of one broker.
 
+use duolog_broker::BrokerError;
 use duolog_broker::api::queues::{Queue, QueueApi, retry_topic};
 use duolog_record::group::GroupId;
 use duolog_types::{AclOperation, TopicPartition};
@@ -46,7 +47,10 @@ impl Locks {
         for MessageQueue { broker_name, queue_id, topic } in mq_set {
             access::require_consumer(server, request, &group, &topic)?;
             let broker_group = broker_group_of(&broker_name).unwrap_or(request.origin.broker_group);
-            queues.extend(server.broker.queue(&topic, broker_group, queue_id.cast_unsigned()));
+            match server.broker.queue(&topic, broker_group, queue_id.cast_unsigned()) {
+                Err(BrokerError::UnknownTopic(_) | BrokerError::UnknownPartition { .. }) => {}
+                queue => queues.push(queue?),
+            }
         }
         let owner = format!("{}\n{client_id}", request.origin.session.principal.name());
         Ok(Self { group, owner, queues })

@@ -1,16 +1,19 @@
 //! Queue locks, offset commits, offset resets, and a message that no consumer can receive.
 
+use std::net::TcpStream;
+
 use duolog_record::{BatchBuilder, Compression};
 use duolog_types::TimestampMs;
 use serde_json::{Value, json};
 
 use super::client::{Client, Frame, LIMIT, SUCCESS};
 use super::setup::{broker, send_first, start};
-use crate::common::{Cluster, wait_for};
+use crate::common::{Cluster, Layout, wait_for};
 
 const LOCK: i32 = 41;
 const UNLOCK: i32 = 42;
 const SYSTEM_ERROR: i32 = 1;
+const SERVICE_NOT_AVAILABLE: i32 = 14;
 const PULL_OFFSET_MOVED: i32 = 21;
 
 /// A node with the offsets 0 to 2 in topic `t`, for which group `g` has committed offset 0.
@@ -84,6 +87,21 @@ fn lock_waits_for_the_earlier_unlocks_of_its_connection() {
         let requests = vec![commit(offset), locks(UNLOCK, "owner", &[0]), locks(LOCK, "owner", &[0])];
         assert_served_in_order(&mut owner, requests);
         assert!(!gets_lock(&mut rival, "rival"));
+    }
+}
+
+#[test]
+fn node_that_has_not_caught_up_does_not_confirm_an_unlock() {
+    let mut cluster = Cluster::start(Layout { nodes: 3, broker_groups: 2, tables: "" });
+    assert_eq!(broker(&cluster, 0).call(locks(UNLOCK, "owner", &[0])).code, SUCCESS, "the topic does not exist");
+    for id in 0..3 {
+        cluster.node_mut(id).kill();
+    }
+    // The other nodes may have created the topic in the meantime.
+    cluster.node_mut(0).start();
+    wait_for("the listener", LIMIT, || TcpStream::connect(cluster.node(0).remoting_address(1)).is_ok());
+    for code in [UNLOCK, LOCK] {
+        assert_eq!(broker(&cluster, 0).call(locks(code, "owner", &[0])).code, SERVICE_NOT_AVAILABLE);
     }
 }
 
