@@ -16,15 +16,17 @@ pub const RATE: &str = "records_per_s";
 const COLD_JIT_CPU_PERCENT: f64 = 15.0;
 const PER_RECORD: Option<(&str, &str)> = Some(("broker_cpu_us_per_record", "µs"));
 
-pub const ROWS: [Row; 8] = [
+pub const ROWS: [Row; 10] = [
     Row { case: "calls-1", label: "Kafka: 1 producer, single records", cpu: PER_RECORD },
     Row { case: "calls-64", label: "Kafka: 64 producers, single records", cpu: PER_RECORD },
     Row { case: "stream-1k", label: "Kafka: batches of 1 KiB records", cpu: PER_RECORD },
     Row { case: "stream-100b", label: "Kafka: batches of 100 B records", cpu: PER_RECORD },
     Row { case: "idle", label: "Kafka: idle", cpu: Some(("broker_cpu_percent", "% of a core")) },
-    Row { case: "rocketmq-send", label: "RocketMQ: send, 256 in flight", cpu: PER_RECORD },
-    Row { case: "rocketmq-receive", label: "RocketMQ: receive and acknowledge", cpu: PER_RECORD },
-    Row { case: "rocketmq-delay", label: "RocketMQ: 1,000 delayed messages/s", cpu: None },
+    Row { case: "rocketmq-send", label: "RocketMQ gRPC: send, 256 in flight", cpu: PER_RECORD },
+    Row { case: "rocketmq-receive", label: "RocketMQ gRPC: receive and ack", cpu: PER_RECORD },
+    Row { case: "rocketmq-delay", label: "RocketMQ gRPC: 1,000 delayed messages/s", cpu: None },
+    Row { case: "rocketmq-classic-send", label: "RocketMQ classic: send, 256 in flight", cpu: PER_RECORD },
+    Row { case: "rocketmq-classic-push", label: "RocketMQ classic: push consumer", cpu: PER_RECORD },
 ];
 
 /// Prints the rows that have results, in Markdown. A cell is "Duolog / peer (ratio)".

@@ -29,8 +29,7 @@ brokerNotActiveTimeoutMillis=3600000
 haMaxTimeSlaveNotCatchup=3600000
 haHousekeepingInterval=3600000";
 
-/// All messages may be in flight: a client that blocks would hide failures.
-const LEADER_KILL_SETTINGS: &str = "seconds=40 rate=500 inflight=20000";
+const LEADER_KILL_SETTINGS: &str = "seconds=40 rate=500";
 const KILL_AFTER: Duration = Duration::from_secs(6);
 
 pub fn case_names() -> Vec<String> {
@@ -114,8 +113,12 @@ impl Bench for RocketMqBench<'_> {
             Load::Receive => format!("simple seconds={seconds} inflight=256"),
             Load::Push => format!("push seconds={seconds} inflight=256"),
             Load::Delay => format!("delay seconds={seconds} inflight=256 rate=1000"),
-            Load::LeaderKill if self.client == Client::Classic => format!("send {LEADER_KILL_SETTINGS} call=sync"),
-            Load::LeaderKill => format!("send {LEADER_KILL_SETTINGS}"),
+            // Each send in flight is a thread. Thousands of them would overload a RocketMQ that has just started.
+            Load::LeaderKill if self.client == Client::Classic => {
+                format!("send {LEADER_KILL_SETTINGS} inflight=32 call=sync")
+            }
+            // All messages may be in flight: a client that blocks would hide failures.
+            Load::LeaderKill => format!("send {LEADER_KILL_SETTINGS} inflight=20000"),
         };
         let (brokers, mut tool) = (self.side.pids()?, self.tool.borrow_mut());
         let leader = matches!(case.load, Load::LeaderKill).then(|| self.side.leader_pid(&topic)).transpose()?;
