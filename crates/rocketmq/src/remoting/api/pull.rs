@@ -7,11 +7,12 @@ use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use duolog_broker::BrokerError;
 use duolog_broker::api::TopicRef;
 use duolog_broker::api::messages::{MessageApi, Pull, Pulled};
 use duolog_broker::api::queues::Queue;
+use duolog_record::Record;
 use duolog_record::group::GroupId;
 use duolog_types::{Offset, TopicPartition};
 use parking_lot::Mutex;
@@ -43,6 +44,8 @@ const BYTES_MAX: usize = 256 << 10;
 const DECOMPRESSED_BYTES_MAX: usize = 4 << 20;
 /// The shortest time between two warnings about an oversized message in one queue.
 const OVERSIZED_WARNING_INTERVAL: Duration = Duration::from_secs(60);
+/// What most messages need beside their body.
+const MESSAGE_OVERHEAD_BYTES: usize = 256;
 /// A reset that no consumer has seen is dropped after this time.
 const RESET_EXPIRATION: Duration = Duration::from_secs(120);
 
@@ -153,7 +156,9 @@ async fn read(
 }
 
 fn found(server: &Server, request: &Request, queue: &Queue, offset: Offset, pulled: &Pulled) -> Result<Command> {
-    let (mut body, mut next) = (BytesMut::new(), pulled.next_offset);
+    let expected_bytes = |record: &Record| record.value.as_ref().map_or(0, Bytes::len) + MESSAGE_OVERHEAD_BYTES;
+    let mut body = BytesMut::with_capacity(pulled.records.iter().map(expected_bytes).sum());
+    let mut next = pulled.next_offset;
     let mut count = 0;
     for record in &pulled.records {
         let before_bytes = body.len();
