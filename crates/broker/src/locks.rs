@@ -20,8 +20,8 @@ use duolog_coordinator::locks::{Decision, LOCKS_MAX, LOCKS_PER_PARTITION_MAX, Lo
 use duolog_record::group::GroupId;
 use duolog_replication::{Proposal, outcome};
 use duolog_state::command::{Command, LockChange};
-use duolog_state::{EntryKind, reader};
-use duolog_types::{BrokerGroupId, FlushPolicy, Term, TopicPartition};
+use duolog_state::reader;
+use duolog_types::{BrokerGroupId, Term, TopicPartition};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
@@ -230,7 +230,7 @@ impl Leader {
     async fn replicate(&self, changes: &[LockChange]) {
         let body = Command::Locks(changes.to_vec()).encode();
         loop {
-            let proposal = Proposal { kind: EntryKind::Command, flush: FlushPolicy::Now, body: body.clone() };
+            let proposal = Proposal::command(body.clone());
             if let Ok(receiver) = self.replica.group().propose_as(self.term, proposal).await
                 && matches!(receiver.await.map(outcome), Ok(Ok(_)))
             {

@@ -15,8 +15,8 @@ use duolog_coordinator::groups::{
 use duolog_record::group::{GroupRecord, GroupState, OffsetCommit};
 use duolog_replication::{CommandResponse, ProposeError, outcome};
 use duolog_state::command::{self, Command, TransactionCommand};
-use duolog_state::{EntryKind, Response, StateError, TableReader, reader};
-use duolog_types::{BrokerGroupId, FlushPolicy, Term, TimestampMs};
+use duolog_state::{Response, StateError, TableReader, reader};
+use duolog_types::{BrokerGroupId, Term, TimestampMs};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesOrdered;
@@ -304,7 +304,7 @@ impl Driver {
             self.outcomes.push_back(Box::pin(std::future::ready(Outcome { id, command, result })));
             return;
         }
-        let proposal = duolog_replication::Proposal { kind: EntryKind::Command, flush: FlushPolicy::Now, body };
+        let proposal = duolog_replication::Proposal::command(body);
         let proposed = self.replica.group().propose_as(term, proposal).await;
         let bugs = self.replica.group().injected_bugs();
         let is_early = (bugs.offset_commits() && matches!(command, GroupCommand::Offsets(_)))

@@ -15,8 +15,8 @@ use duolog_record::group::{CommittedOffset, GroupId};
 use duolog_replication::outcome;
 use duolog_state::command::{Command, GroupCommand, OffsetTruncation};
 use duolog_state::rows::TopicRow;
-use duolog_state::{EntryKind, Response, StateError, TableReader, reader};
-use duolog_types::{BrokerGroupId, FlushPolicy, LeaderEpoch, Offset, Term, TopicPartition};
+use duolog_state::{Response, StateError, TableReader, reader};
+use duolog_types::{BrokerGroupId, LeaderEpoch, Offset, Term, TopicPartition};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -177,7 +177,7 @@ async fn truncate_offset(
 ) -> ItemResult<CommittedOffset> {
     let (group, partition) = (truncation.group.clone(), truncation.partition);
     let body = Command::Groups(GroupCommand::TruncateOffset(truncation)).encode();
-    let proposal = duolog_replication::Proposal { kind: EntryKind::Command, flush: FlushPolicy::Now, body };
+    let proposal = duolog_replication::Proposal::command(body);
     let unknown = || BrokerError::CoordinatorNotAvailable;
     let proposed = coordinator.replica.group().propose_as(term, proposal).await.map_err(|_| unknown())?;
     let (_, response) = outcome(proposed.await.map_err(|_| unknown())?).map_err(|_| BrokerError::NotCoordinator)?;
@@ -194,6 +194,7 @@ mod tests {
 
     use duolog_record::BatchBuilder;
     use duolog_record::entry::{BatchMeta, EntryBuilder, EntryHeader};
+    use duolog_state::EntryKind;
     use duolog_state::command::PartitionCommand;
     use duolog_state::run::RunBarrier;
     use duolog_state::{AppliedEntry, Machine, MemoryTables};

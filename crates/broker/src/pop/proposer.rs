@@ -8,9 +8,7 @@ use std::time::Duration;
 
 use duolog_coordinator::pop::PopUpdate;
 use duolog_replication::{Proposal, ProposeError, outcome};
-use duolog_state::EntryKind;
 use duolog_state::command::Command;
-use duolog_types::FlushPolicy;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
@@ -49,7 +47,7 @@ async fn propose(replica: &Replica, queue_epoch: QueueEpoch, updates: Vec<PopUpd
     let body = Command::Pop(updates).encode();
     let retry_until = Instant::now() + RETRY_MAX;
     loop {
-        let proposal = Proposal { kind: EntryKind::Command, flush: FlushPolicy::Now, body: body.clone() };
+        let proposal = Proposal::command(body.clone());
         let Ok(receiver) = replica.group().propose_as(queue_epoch.term, proposal).await else { return false };
         if replica.group().injected_bugs().deliveries() {
             return true;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use duolog_replication::{CommandResponse, Proposal, outcome};
 use duolog_state::command::{Command, TransactionAction, TransactionCommand, TransactionResult};
 use duolog_state::rows::TransactionRow;
-use duolog_state::{EntryKind, Response, StateError, reader};
+use duolog_state::{Response, StateError, reader};
 use duolog_types::{BrokerGroupId, FlushPolicy, Term, TimestampMs, TransactionOutcome, TransactionalId};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
@@ -124,7 +124,7 @@ impl<'a> Driver<'a> {
     async fn propose(&mut self, queued: Vec<QueuedUpdate>) {
         let (updates, waiters) = queued.into_iter().map(|(update, reply)| (update.clone(), (update.id, reply))).unzip();
         let body = Command::Transactions(TransactionCommand::Update(updates)).encode();
-        let proposal = Proposal { kind: EntryKind::Command, flush: FlushPolicy::Now, body };
+        let proposal = Proposal::command(body);
         let Ok(receiver) = self.shard.replica.group().propose_as(self.term, proposal).await else { return };
         self.entries.push(Box::pin(async move {
             match receiver.await.map(outcome) {

@@ -56,6 +56,14 @@ pub struct Proposal {
     pub body: Bytes,
 }
 
+impl Proposal {
+    /// An encoded command that is flushed at once.
+    #[must_use]
+    pub fn command(body: Bytes) -> Self {
+        Self { kind: EntryKind::Command, flush: FlushPolicy::Now, body }
+    }
+}
+
 impl fmt::Debug for Proposal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{self}")
