@@ -114,13 +114,8 @@ async fn finish(context: &Context, client: &mut Client, open: Open) {
     let Open { topic, value, checked, .. } = open;
     let (end, _) = codec::decided(value);
     let transaction = fnv1a(open.transaction_id.as_bytes());
-    let mut deadline = Instant::now() + RETRY_TIMEOUT;
-    while context.phase() != Phase::Over {
-        if goes_on(context) {
-            deadline = Instant::now() + RETRY_TIMEOUT;
-        } else if Instant::now() >= deadline {
-            return;
-        }
+    let mut retries = EndRetries::begin();
+    while context.phase() != Phase::Over && retries.allow_attempt(context) {
         let mut request = EndTransactionRequest {
             topic: Some(codec::resource(&context.topic(topic).name)),
             message_id: open.message_id.clone(),
@@ -148,10 +143,7 @@ async fn finish(context: &Context, client: &mut Client, open: Open) {
             }
         };
         if outcome == Outcome::Ok {
-            if end == End::Commit {
-                context.ledger.owe(Obligation::Message, value);
-            }
-            context.ledger.pay(Obligation::End, value);
+            note_ended(context, value, end);
         }
         let is_open = matches!(outcome, Outcome::Open(_));
         let time_ms = context.now_ms();
@@ -162,6 +154,32 @@ async fn finish(context: &Context, client: &mut Client, open: Open) {
         client.turn();
         tokio::time::sleep(PAUSE).await;
     }
+}
+
+/// The time for the attempts to end one transaction. See [`RETRY_TIMEOUT`].
+pub struct EndRetries {
+    under_load_at: Instant,
+}
+
+impl EndRetries {
+    pub fn begin() -> EndRetries {
+        EndRetries { under_load_at: Instant::now() }
+    }
+
+    pub fn allow_attempt(&mut self, context: &Context) -> bool {
+        if goes_on(context) {
+            self.under_load_at = Instant::now();
+        }
+        self.under_load_at.elapsed() < RETRY_TIMEOUT
+    }
+}
+
+/// Updates the ledger after the end of a transaction was acknowledged.
+pub fn note_ended(context: &Context, value: Value, end: End) {
+    if end == End::Commit {
+        context.ledger.owe(Obligation::Message, value);
+    }
+    context.ledger.pay(Obligation::End, value);
 }
 
 fn settings(topics: &[&str]) -> Settings {

@@ -1,7 +1,7 @@
 //! Synchronous sends to a chosen queue: ordered messages and half messages.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use duolog_rocketmq::testing::Frame;
 
@@ -11,6 +11,7 @@ use crate::history::Value;
 use crate::history::messages::{End, Form, MessageEvent};
 use crate::workload::messages::ledger::Obligation;
 use crate::workload::messages::send::{goes_on, pace};
+use crate::workload::messages::transactions::{EndRetries, note_ended};
 use crate::workload::messages::{Context, codec};
 
 const END_TRANSACTION: i32 = 37;
@@ -20,8 +21,6 @@ const ROLLBACK: i32 = 12;
 
 const ORDERED_PER_SECOND: u64 = 4;
 const HALVES_PER_SECOND: u64 = 1;
-/// How long the end of a transaction is retried after the load.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Each message is retried until it is acknowledged or the load ends, so the order is known.
 pub async fn send_ordered(context: Arc<Context>, queue: Queue) {
@@ -78,21 +77,15 @@ async fn finish(context: &Context, client: &mut Client, (topic, value, end): (u1
         .with("commitLogOffset", transaction.cast_signed())
         .with("tranStateTableOffset", number(sent, "queueOffset"))
         .with("commitOrRollback", if end == End::Commit { COMMIT } else { ROLLBACK });
-    let mut under_load_at = Instant::now();
-    while under_load_at.elapsed() < RETRY_TIMEOUT {
+    let mut retries = EndRetries::begin();
+    while retries.allow_attempt(context) {
         let start_ms = context.now_ms();
         let response = client.call(&request).await;
         let (time_ms, checked, outcome) = (context.now_ms(), false, outcome(&response));
         context.record(MessageEvent::Ended { start_ms, time_ms, topic, value, transaction, end, checked, outcome });
         if response.is_ok() {
-            if end == End::Commit {
-                context.ledger.owe(Obligation::Message, value);
-            }
-            context.ledger.pay(Obligation::End, value);
+            note_ended(context, value, end);
             return;
-        }
-        if goes_on(context) {
-            under_load_at = Instant::now();
         }
     }
 }
