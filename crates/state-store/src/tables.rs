@@ -10,7 +10,9 @@ use duolog_state::rows::Applied;
 use duolog_state::tables::Row;
 use duolog_state::{StateError, TableId, TableReader, TableWriter, WriteSet, codec, keys};
 use rocksdb::checkpoint::Checkpoint;
-use rocksdb::{ColumnFamily, DB, FlushOptions, Options, ReadOptions, ReadTier, WriteBatch, WriteOptions, properties};
+use rocksdb::{
+    ColumnFamily, DB, ErrorKind, FlushOptions, Options, ReadOptions, ReadTier, WriteBatch, WriteOptions, properties,
+};
 
 use crate::error::is_unreadable;
 use crate::snapshot::RocksSnapshot;
@@ -19,6 +21,9 @@ use crate::{StoreBudget, StoreError, options};
 /// The tables of one broker group. There is one writer; [`RocksTables::reader`] returns read handles.
 pub struct RocksTables {
     reader: RocksReader,
+    /// Consume queue rows that were deleted from a memtable since the last flush for that reason. Counting stops above
+    /// [`DELETED_ROWS_MAX`].
+    deleted_rows: usize,
 }
 
 /// Reads the latest state. Cloning is cheap. Dropping the last handle flushes and closes the database.
@@ -50,8 +55,8 @@ const BATCH_HEADER_BYTES: usize = 12;
 const ROW_OVERHEAD_BYTES: usize = 6;
 /// Bytes written between two checks for a write stall. Far less than a memtable, so that at most one fills up between.
 const STALL_CHECK_BYTES: usize = 64 << 10;
-/// A write that empties a partition flushes a consume queue with more rows than this in its memtable.
-const DELETED_ROWS_MAX: u64 = 500;
+/// A write that empties a partition starts a flush if the consume queue's memtable may hold more deleted rows than this.
+const DELETED_ROWS_MAX: usize = 500;
 
 impl RocksTables {
     /// Opens the tables in a directory of their own, or creates them.
@@ -70,7 +75,7 @@ impl RocksTables {
         let db = DB::open_cf_descriptors(&options::database(budget), path, options::tables(budget))
             .map_err(|error| StoreError::rocks(path, "open", error))?;
         let store = Store::new(db, path, budget);
-        let tables = Self { reader: RocksReader { store: Arc::new(store) } };
+        let tables = Self { reader: RocksReader { store: Arc::new(store) }, deleted_rows: 0 };
         if let Some(reason) = found {
             tables.verify_after_read_error(&reason)?;
         }
@@ -100,7 +105,7 @@ impl RocksTables {
     /// A handle for slow file operations.
     #[must_use]
     pub fn files(&self) -> RocksFiles {
-        RocksFiles(Self { reader: self.reader.clone() })
+        RocksFiles(Self { reader: self.reader.clone(), deleted_rows: 0 })
     }
 
     /// Whether the next write may be delayed or blocked until a flush or compaction ends. It does no I/O.
@@ -147,10 +152,7 @@ impl RocksTables {
     /// `Failed` on a disk error; the replica must stop.
     pub fn flush(&self) -> Result<(), StoreError> {
         let store = &self.reader.store;
-        let handles = TableId::ALL.map(|table| store.handle(table));
-        let mut wait = FlushOptions::default();
-        wait.set_wait(true);
-        store.db.flush_cfs_opt(&handles, &wait).map_err(|error| store.error("flush", error))
+        store.flush(true).map_err(|error| store.error("flush", error))
     }
 
     /// Writes a checkpoint into `directory`, which must not exist, and fsyncs its files, itself and its parent.
@@ -300,12 +302,19 @@ impl Store {
         error
     }
 
-    /// Whether these changes empty a partition that may have many rows in a memtable. A backward seek in an empty
-    /// partition steps over each of them, even below its lower bound (RocksDB 11.8.1). A flush drops them.
-    fn leaves_deleted_rows(&self, changes: &WriteSet) -> bool {
-        let table = TableId::ConsumeQueue;
-        let rows = || self.db.property_int_value_cf(self.handle(table), properties::NUM_ENTRIES_ACTIVE_MEM_TABLE);
-        changes.empties_partition() && rows().ok().flatten().is_some_and(|rows| rows > DELETED_ROWS_MAX)
+    fn flush(&self, wait: bool) -> Result<(), rocksdb::Error> {
+        let handles = TableId::ALL.map(|table| self.handle(table));
+        let mut options = FlushOptions::default();
+        options.set_wait(wait);
+        self.db.flush_cfs_opt(&handles, &options)
+    }
+
+    /// Counts the consume queue's rows of a key range that are in a memtable, up to `limit`. It does no I/O.
+    fn count_unflushed_batches(&self, from: &[u8], to_exclusive: &[u8], limit: usize) -> Result<usize, StateError> {
+        let mut options = bounded_above(Some(to_exclusive));
+        options.set_read_tier(ReadTier::Memtable);
+        let mut rows = self.db.raw_iterator_cf_opt(self.handle(TableId::ConsumeQueue), options);
+        Ok(scan(self, &mut rows, from, limit)?.len())
     }
 
     fn write(&self, changes: &WriteSet) -> Result<(), StoreError> {
@@ -378,9 +387,22 @@ impl TableReader for RocksTables {
 
 impl TableWriter for RocksTables {
     fn write(&mut self, changes: &WriteSet) -> Result<(), StateError> {
-        self.reader.store.write(changes)?;
-        if self.reader.store.leaves_deleted_rows(changes) {
-            self.flush()?;
+        let store = &self.reader.store;
+        for (table, from, to_exclusive) in changes.ranges() {
+            if *table == TableId::ConsumeQueue && self.deleted_rows <= DELETED_ROWS_MAX {
+                self.deleted_rows += store.count_unflushed_batches(from, to_exclusive, DELETED_ROWS_MAX + 1)?;
+            }
+        }
+        store.write(changes)?;
+        // A backward seek in an empty partition steps over each deleted row of a memtable, even below its lower bound
+        // (RocksDB 11.8.1). A flush drops those rows.
+        if changes.empties_partition() && self.deleted_rows > DELETED_ROWS_MAX {
+            match store.flush(false) {
+                Ok(()) => self.deleted_rows = 0,
+                // Writes are stopped until a flush or a compaction ends.
+                Err(error) if error.kind() == ErrorKind::TryAgain => {}
+                Err(error) => return Err(store.error("flush", error).into()),
+            }
         }
         Ok(())
     }

@@ -1,7 +1,8 @@
 //! Goal: RocksDB meets the table contract, and its files always hold the state at one applied index.
 
-use std::fs;
 use std::path::Path;
+use std::time::{Duration, Instant};
+use std::{fs, thread};
 
 use duolog_state::conformance::{self, SampleLog};
 use duolog_state::rows::Applied;
@@ -152,12 +153,41 @@ fn cost_of_reading_an_empty_partition_is_independent_of_deleted_topics() {
 
     perf::set_perf_stats(PerfStatsLevel::EnableCount);
     let mut counters = PerfContext::default();
-    for tables in [&tables as &dyn TableReader, &tables.snapshot()] {
+    let mut is_cheap = |tables: &dyn TableReader| {
         counters.reset();
         assert_eq!(reader::last_batch(tables, empty).unwrap(), None);
-        let comparisons = counters.metric(PerfMetric::UserKeyComparisonCount);
-        assert!((1..200).contains(&comparisons), "{comparisons} comparisons");
+        (1..200).contains(&counters.metric(PerfMetric::UserKeyComparisonCount))
+    };
+    // The flush runs in the background.
+    let deadline = Instant::now() + Duration::from_mins(1);
+    while !(is_cheap(&tables) && is_cheap(&tables.snapshot())) {
+        assert!(Instant::now() < deadline, "the reads still step over the deleted rows");
+        thread::sleep(Duration::from_millis(10));
     }
+}
+
+/// Otherwise retention would flush a busy broker group once for each idle partition.
+#[test]
+fn emptying_a_partition_whose_rows_are_on_disk_causes_no_flush() {
+    let directory = TempDir::new().unwrap();
+    let mut tables = RocksTables::open(directory.path(), &StoreBudget::default()).unwrap();
+    let [idle, busy] = [1, 2].map(|id| TopicPartition { topic: TopicId([id; 16]), partition: 0 });
+    let batches = |partition| {
+        let mut puts = WriteSet::default();
+        (0..1_000).for_each(|offset| puts.put(TableId::ConsumeQueue, keys::batch(partition, Offset(offset)), vec![0]));
+        puts
+    };
+    tables.write(&batches(idle)).unwrap();
+    tables.flush().unwrap();
+    let mut deletion = WriteSet::default();
+    deletion.delete_range(TableId::ConsumeQueue, keys::batch(idle, Offset(0)), keys::batch(idle, Offset(1_000)));
+    deletion.note_emptied_partition();
+    tables.write(&batches(busy)).and_then(|()| tables.write(&deletion)).unwrap();
+
+    // RocksDB logs each requested flush. The one that closes the database is not among them.
+    drop(tables);
+    let log = fs::read_to_string(directory.path().join("LOG")).unwrap();
+    assert_eq!(log.matches("Manual atomic flush start").count(), 1, "{log}");
 }
 
 #[test]
