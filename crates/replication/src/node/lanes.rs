@@ -31,6 +31,7 @@ use crate::transport::lane::{Event, Lane, MAGIC};
 const IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
 /// A connection is closed if it has not identified its protocol and its lane in this time.
 const OPENING_TIMEOUT: Duration = Duration::from_secs(20);
+const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// Backoff after a failed accept, so that running out of file descriptors does not cause a busy loop.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 /// How often the sender of heartbeats is checked against the membership again.
@@ -82,7 +83,13 @@ async fn open(
     let mut start = [0; MAGIC.len()];
     connection.read_exact(&mut start).await?;
     if start != MAGIC {
-        connection.unread = start.to_vec();
+        let mut unread = start.to_vec();
+        // The HTTP/2 server has no timeout until it has the whole preface.
+        if HTTP2_PREFACE.starts_with(&start) {
+            unread.resize(HTTP2_PREFACE.len(), 0);
+            connection.read_exact(&mut unread[start.len()..]).await?;
+        }
+        connection.unread = unread;
         // The server stops only with the node.
         let _ = others.send(connection);
         return Ok(());

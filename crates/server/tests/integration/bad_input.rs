@@ -210,3 +210,12 @@ fn http_reports_unknown_routes() {
     let response = read_to_end(&mut stream);
     assert!(response.starts_with(b"HTTP/1.1 405"), "{}", String::from_utf8_lossy(&response));
 }
+
+#[test]
+fn inter_node_port_closes_a_connection_with_an_incomplete_preface() {
+    let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 1, tables: "" });
+    let mut stream = connect(cluster.node(0).ports.grpc);
+    stream.write_all(&HTTP2_PREFACE[..10]).expect("a write");
+    stream.set_read_timeout(Some(2 * LIMIT)).expect("a socket option");
+    stream.read_to_end(&mut Vec::new()).expect("the node closes the connection");
+}
