@@ -16,7 +16,7 @@ mod script;
 mod side;
 mod table;
 
-use std::fs;
+use std::fs::{self, File};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -148,6 +148,9 @@ fn measure(options: &Options, dir: PathBuf, report: &mut Report) -> Result<()> {
         }
     };
     fs::create_dir_all(&dir)?;
+    // A run first stops the processes that an interrupted one has left in this directory.
+    let lock = File::create(dir.join("lock"))?;
+    lock.try_lock().context("another benchmark is running on this machine: wait for its end")?;
     let lab = Lab {
         server,
         baseline: options.baseline.as_ref().map(std::path::absolute).transpose()?,
