@@ -5,7 +5,7 @@
 mod admin;
 mod heartbeat;
 mod locks;
-mod name_server;
+pub(super) mod name_server;
 mod offsets;
 mod pop;
 pub(super) mod pull;

@@ -13,7 +13,7 @@ use crate::remoting::protocol::codes;
 use crate::remoting::protocol::command::Command;
 use crate::remoting::protocol::error::{RemotingError, Result};
 use crate::remoting::protocol::json::broker_name;
-use crate::remoting::request::Request;
+use crate::remoting::request::{Origin, Request};
 use crate::remoting::server_state::Server;
 
 /// A producer uses the route of this topic for one that does not exist yet.
@@ -24,6 +24,10 @@ pub(super) const TEMPLATE_QUEUES: u32 = 8;
 pub(super) const REPLY_TOPIC_SUFFIX: &str = "_REPLY_TOPIC";
 /// The permission bits of a queue that can be read and written.
 pub(super) const READ_WRITE: u8 = 6;
+const WRITE_ONLY: u8 = 2;
+const GET_ROUTEINFO_BY_TOPIC: i32 = 105;
+/// The only broker in the route of [`refusal`].
+const REFUSED_BROKER: &str = "unauthenticated";
 
 pub(super) async fn route(server: &Server, request: &Request) -> Result<Command> {
     let topic = request.command.text("topic")?;
@@ -53,6 +57,30 @@ pub(super) async fn route(server: &Server, request: &Request) -> Result<Command>
         "queueDatas": counts.iter().map(queues).collect::<Vec<_>>(),
         "filterServerTable": {},
     })))
+}
+
+/// The response to a request that failed authentication.
+///
+/// A producer hides the error of a route request, and then asks for the route of [`TEMPLATE_TOPIC`]. That route leads it
+/// back to this node's name server port, where its send fails with the reason. The route names no other node.
+pub(in crate::remoting) fn refusal(
+    server: &Server,
+    origin: &Origin,
+    request: &Command,
+    error: RemotingError,
+) -> Command {
+    let is_template = request.code == GET_ROUTEINFO_BY_TOPIC && request.optional_text("topic") == Some(TEMPLATE_TOPIC);
+    if !is_template || error.code != codes::NO_PERMISSION {
+        return error.into();
+    }
+    let (nodes, own) = (server.broker.cluster().nodes, server.broker.node_id());
+    let node = nodes.iter().find(|node| node.id == own);
+    let Some(endpoint) = node.and_then(|node| node.endpoint(Protocol::Remoting, &origin.session.listener)) else {
+        return error.into();
+    };
+    let broker = json!({ "cluster": "", "brokerName": REFUSED_BROKER, "brokerAddrs": { "0": endpoint.address() } });
+    let queues = json!({ "brokerName": REFUSED_BROKER, "perm": WRITE_ONLY, "readQueueNums": 1, "writeQueueNums": 1 });
+    Command::success().with_json(&json!({ "brokerDatas": [broker], "queueDatas": [queues], "filterServerTable": {} }))
 }
 
 /// An isolated node would name itself for every broker, and draw its clients away from the leaders.

@@ -263,7 +263,7 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
         server.metrics.count_request(metric_index(command.code));
         if let Err(error) = access::authenticate(server, &mut self.origin, connection.requires_signature, &mut command)
         {
-            respond(server, connection, &command, error.into());
+            respond(server, connection, &command, api::name_server::refusal(server, &self.origin, &command, error));
             return Ok(());
         }
         self.heard_at = Instant::now();

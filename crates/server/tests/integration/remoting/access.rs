@@ -54,6 +54,23 @@ fn every_request_needs_a_valid_signature() {
 }
 
 #[test]
+fn refused_producer_is_routed_to_a_port_that_gives_the_reason() {
+    let (cluster, mut client) = start();
+    let wrong = |request: Frame| request.signed("shop", "a-wrong-secret");
+    assert_denied(&client.call(wrong(Frame::route("t"))), "wrong secret");
+    assert_denied(&client.call(wrong(Frame::send("TBW102", "body").with("topic", "TBW102"))), "wrong secret");
+    let route = client.call(wrong(Frame::route("TBW102"))).json();
+    let address = cluster.node(0).remoting_address(0);
+    assert_eq!(route["brokerDatas"].as_array().map(Vec::len), Some(1), "{route}");
+    assert_eq!(route["brokerDatas"][0]["brokerAddrs"]["0"].as_str(), Some(address.as_str()), "{route}");
+
+    let mut routed = Client::connect(&address);
+    assert_denied(&routed.call(wrong(Frame::send("t", "body"))), "wrong secret");
+    let admitted = routed.call(Frame::send("t", "body").signed("admin", "the-first-secret"));
+    assert!(admitted.code != SUCCESS && admitted.remark.contains("has no queue 0"), "{admitted:?}");
+}
+
+#[test]
 fn acls_apply_to_the_user_of_each_request() {
     let (cluster, mut client) = start();
     let mut call = |request: Frame| client.call(request.signed("shop", SECRET));

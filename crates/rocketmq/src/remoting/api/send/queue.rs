@@ -54,7 +54,9 @@ pub(super) async fn find_missing(server: &Server, request: &Request, header: &Se
         return Ok(queue);
     }
     let (group, id) = (request.broker_group(), header.queue_id.unwrap_or(0));
-    let is_of_template = has_template && id < queues_per_broker(header);
+    // A producer that was refused may still have a route to the name server's port. Any queue would break its order.
+    let is_broker = server.broker.data_groups()?.contains(&group);
+    let is_of_template = has_template && is_broker && id < queues_per_broker(header);
     let substitute = any_of(server.broker.queues(header.topic)?, group, id).filter(|_| is_of_template);
     let queue = substitute.ok_or_else(|| {
         let (topic, broker) = (header.topic, broker_name(group));
