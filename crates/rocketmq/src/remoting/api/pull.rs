@@ -59,13 +59,12 @@ pub(super) async fn pull(server: &Server, request: &Request) -> Result<Command> 
         let to = committed.map_or(Offset(0), |(_, offset)| offset);
         return Ok(response(codes::PULL_OFFSET_MOVED, to, (to, to)));
     }
-    let completed;
-    let request = if flags & HAS_SUBSCRIPTION == 0 {
-        completed = with_subscription(server, request, &group, flags).await?;
-        &completed
-    } else {
-        request
+    let subscription = match flags & HAS_SUBSCRIPTION {
+        0 => Some(find_subscription(server, request, &group).await?),
+        _ => None,
     };
+    let completed = subscription.as_ref().map(|subscription| with_subscription(request, subscription, flags));
+    let request = completed.as_ref().unwrap_or(request);
     let hold_ms: Option<i64> = request.command.optional("suspendTimeoutMillis")?.filter(|_| flags & MAY_HOLD != 0);
     let asked = Duration::from_millis(hold_ms.unwrap_or(0).max(0).cast_unsigned());
     let hold = request.hold_left.unwrap_or(asked).min(HOLD_MAX);
@@ -76,46 +75,64 @@ pub(super) async fn pull(server: &Server, request: &Request) -> Result<Command> 
     let polled = poll_at_leader(server, request, queue.broker_group, hold, || {
         read(server, request, (&group, &queue), offset, until)
     });
-    let response = match server.stop.run_until_cancelled(polled).await {
-        Some(response) => response?,
+    let served = match server.stop.run_until_cancelled(polled).await {
+        Some(served) => served?,
         None => return Err(RemotingError::new(codes::SERVICE_NOT_AVAILABLE, "the node is shutting down")),
     };
     // A permission may have been revoked while the pull was held.
     access::require_consumer(server, request, &group, &queue.topic)?;
-    quotas::charge_poll(server, request, response.body.len());
-    Ok(response)
+    // The former filter may have skipped messages that the new one matches.
+    if let Some(used) = &subscription
+        && own_subscription(server, request, &group).is_some_and(|current| !current.has_filter_of(used))
+    {
+        return Ok(response(codes::PULL_RETRY_IMMEDIATELY, offset, (offset, offset)));
+    }
+    quotas::charge_poll(server, request, served.body.len());
+    Ok(served)
 }
 
-/// Adds the filter from the client's heartbeat to a pull, so that any node can serve it.
+/// The subscription for a pull that carries none.
 ///
-/// That heartbeat may be missing or outdated, and an old filter would lose messages. Clients check tags again, so they
-/// then get all messages. They do not check SQL92 again, so they need the filter from a heartbeat to another broker.
-async fn with_subscription(server: &Server, request: &Request, group: &GroupId, flags: i32) -> Result<Request> {
+/// The client's heartbeat may be missing or outdated, and an old filter would lose messages. Clients check tags again, so
+/// they then get all messages. They do not check SQL92 again, so they need the filter from a heartbeat to another broker.
+async fn find_subscription(server: &Server, request: &Request, group: &GroupId) -> Result<Subscription> {
     let (command, topic) = (&request.command, request.command.text("topic")?);
-    let version: i64 = command.optional("subVersion")?.unwrap_or(0);
-    let current = |consumption: &Consumption| {
-        consumption.subscriptions.iter().find(|known| known.topic == topic && known.sub_version >= version).cloned()
-    };
-    let client = request.connection.as_ref().and_then(|connection| server.clients.get(connection.id));
-    let subscription = match client.and_then(|client| current(client.consumer_groups.get(group)?)) {
-        Some(known) => known,
+    match own_subscription(server, request, group) {
+        Some(known) => Ok(known),
         // Go names the type TAG in every pull.
         None if command.optional_text("expressionType") == Some(SQL92) || command.is_from_go() => {
             let members = Box::pin(clients::members(server, group)).await;
-            members.iter().find_map(|member| current(&member.consumption)).ok_or_else(|| {
+            members.iter().find_map(|member| current_subscription(command, &member.consumption)).ok_or_else(|| {
                 let remark =
                     format!("the filter for topic {topic} has not arrived yet: it comes with the next heartbeat");
                 RemotingError::new(codes::SUBSCRIPTION_NOT_LATEST, remark)
-            })?
+            })
         }
-        None => Subscription::default(),
-    };
-    let command = command
+        None => Ok(Subscription::default()),
+    }
+}
+
+/// The subscription in the last heartbeat on the pull's connection.
+fn own_subscription(server: &Server, request: &Request, group: &GroupId) -> Option<Subscription> {
+    let client = server.clients.get(request.connection.as_ref()?.id)?;
+    current_subscription(&request.command, client.consumer_groups.get(group)?)
+}
+
+/// The subscription to the pull's topic, unless it is older than the pull.
+fn current_subscription(pull: &Command, consumption: &Consumption) -> Option<Subscription> {
+    let (topic, version) = (pull.optional_text("topic")?, pull.optional::<i64>("subVersion").ok()?.unwrap_or(0));
+    consumption.subscriptions.iter().find(|known| known.topic == topic && known.sub_version >= version).cloned()
+}
+
+/// Adds the filter to a pull, so that any node can serve it.
+fn with_subscription(request: &Request, subscription: &Subscription, flags: i32) -> Request {
+    let command = request
+        .command
         .clone()
         .with("sysFlag", flags | HAS_SUBSCRIPTION)
-        .with("expressionType", subscription.expression_type.unwrap_or_default())
-        .with("subscription", subscription.sub_string.unwrap_or_default());
-    Ok(Request { command, origin: request.origin.clone(), connection: request.connection.clone(), ..*request })
+        .with("expressionType", subscription.expression_type.as_deref().unwrap_or_default())
+        .with("subscription", subscription.sub_string.as_deref().unwrap_or_default());
+    Request { command, origin: request.origin.clone(), connection: request.connection.clone(), ..*request }
 }
 
 /// Serves a pull at the queue's leader.
@@ -169,7 +186,7 @@ fn found(server: &Server, request: &Request, queue: &Queue, offset: Offset, pull
             break;
         }
         if body.len() > BODY_BYTES_MAX {
-            return Err(oversized(request.command.text("consumerGroup")?, queue, record.offset, body.len()));
+            return Err(oversized(request, queue, record.offset, body.len()));
         }
         count += 1;
     }
@@ -183,13 +200,15 @@ fn found(server: &Server, request: &Request, queue: &Queue, offset: Offset, pull
 }
 
 /// The error for a message that fits in no frame. Consumers repeat their pull, so the warning is limited per queue.
-fn oversized(group: &str, queue: &Queue, offset: Offset, size_bytes: usize) -> RemotingError {
+fn oversized(request: &Request, queue: &Queue, offset: Offset, size_bytes: usize) -> RemotingError {
     static WARNED_AT: Mutex<BTreeMap<TopicPartition, Instant>> = Mutex::new(BTreeMap::new());
     let (topic, id, broker, next) = (&queue.topic, queue.id, broker_name(queue.broker_group), offset.plus(1));
+    let (group, address) =
+        (request.command.optional_text("consumerGroup").unwrap_or_default(), request.origin.store_host);
     let remark = format!(
         "the message at offset {offset} of topic {topic}, queue {id} of {broker}, has {size_bytes} bytes: classic clients \
-         read at most {BODY_BYTES_MAX}. Read it from partition {} with a Kafka client, and skip it with `mqadmin \
-         resetOffsetByTime -g {group} -t {topic} -s now -b BROKER_ADDRESS -q {id} -o {next}`",
+         read at most {BODY_BYTES_MAX}. Read it from partition {} with a Kafka client, and skip it with version 5 of \
+         `mqadmin resetOffsetByTime -g {group} -t {topic} -s now -b {address} -q {id} -o {next}`",
         queue.partition.partition
     );
     let is_due = {

@@ -54,6 +54,10 @@ impl Subscription {
     pub(crate) fn filter(&self) -> Result<Filter> {
         filter_of(self.expression_type.as_deref(), self.sub_string.as_deref())
     }
+
+    pub(crate) fn has_filter_of(&self, other: &Self) -> bool {
+        (&self.expression_type, &self.sub_string) == (&other.expression_type, &other.sub_string)
+    }
 }
 
 pub(crate) const SQL92: &str = "SQL92";

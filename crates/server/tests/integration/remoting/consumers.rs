@@ -1,4 +1,4 @@
-//! Queue locks, offset commits, offset resets, and a message that no consumer can receive.
+//! Queue locks, offset commits, offset resets, filter changes, and a message that no consumer can receive.
 
 use std::net::TcpStream;
 
@@ -14,6 +14,7 @@ const LOCK: i32 = 41;
 const UNLOCK: i32 = 42;
 const SYSTEM_ERROR: i32 = 1;
 const SERVICE_NOT_AVAILABLE: i32 = 14;
+const PULL_RETRY_IMMEDIATELY: i32 = 20;
 const PULL_OFFSET_MOVED: i32 = 21;
 
 /// A node with the offsets 0 to 2 in topic `t`, for which group `g` has committed offset 0.
@@ -124,6 +125,28 @@ fn reset_moves_pulls_until_one_arrives_at_its_offset() {
 
     assert!(consumer.call(Frame::pull("g", "t", 1)).body_contains("second"));
     assert!(consumer.call(Frame::pull("g", "t", 2)).body_contains("third"), "the reset has ended");
+}
+
+#[test]
+fn held_pull_skips_nothing_when_its_filter_changes() {
+    let (_cluster, mut consumer) = start_with_messages();
+    let subscribe = |tags: &str, version: i64| {
+        let subscriptions = [json!({ "topic": "t", "subString": tags, "subVersion": version })];
+        let body =
+            json!({ "clientID": "c", "consumerDataSet": [{ "groupName": "g", "subscriptionDataSet": subscriptions }] });
+        Frame { body: body.to_string().into(), ..Frame::heartbeat("c", "g") }
+    };
+    let pull = |version: i64| Frame::pull("g", "t", 0).with("sysFlag", 2).with("subVersion", version);
+    assert_eq!(consumer.call(subscribe("old", 1)).code, SUCCESS);
+    let held = consumer.write(pull(1));
+    // The pull starts during this round trip. A heartbeat right behind it could overtake it.
+    assert_eq!(consumer.call(Frame::route("t")).code, SUCCESS);
+    assert_eq!(consumer.call(subscribe("old || tag", 2)).code, SUCCESS);
+    consumer.write(Frame::send("t", "wakes the pull").with("i", "TAGS\u{1}old\u{2}").one_way());
+
+    let Frame { opaque, code, fields, .. } = consumer.response();
+    assert_eq!((opaque, code, fields["nextBeginOffset"].as_str()), (held, PULL_RETRY_IMMEDIATELY, "0"));
+    assert!(consumer.call(pull(2)).body_contains("first"));
 }
 
 #[test]
