@@ -217,6 +217,14 @@ fn retry_in_a_topic_with_a_long_name_shows_its_origin() {
     }
 }
 
+/// RocketMQ 5.5.0 cancels the timer and delivers neither message. Storing this one would deliver both.
+#[test]
+fn message_that_cancels_a_timer_is_rejected() {
+    let properties = encoded("TIMER_DELAY_MS=5000;TIMER_DEL_UNIQKEY=t+A");
+    let error = convert(&SendHeader { properties: &properties, ..SendHeader::default() }, TEXT, mixed()).unwrap_err();
+    assert_eq!(error.code, codes::MESSAGE_ILLEGAL);
+}
+
 #[test]
 fn batch_has_a_record_per_message_and_no_delay() {
     let header = SendHeader { is_batch: true, properties: "UNIQ_KEY\u{1}BATCH", ..SendHeader::default() };

@@ -175,6 +175,7 @@ struct SystemProperties<'a> {
     delay_s: Option<&'a str>,
     delay_ms: Option<&'a str>,
     deliver_at_ms: Option<&'a str>,
+    cancelled_timer: Option<&'a str>,
 }
 
 /// Returns the system properties, and the headers of all others.
@@ -197,6 +198,7 @@ fn split_properties(text: &str, is_retry: bool) -> (SystemProperties<'_>, Vec<He
             property::TIMER_DELAY_SEC => &mut system.delay_s,
             property::TIMER_DELAY_MS => &mut system.delay_ms,
             property::TIMER_DELIVER_MS => &mut system.deliver_at_ms,
+            property::TIMER_DELETE_KEY => &mut system.cancelled_timer,
             _ if TRANSIENT.contains(&name) => continue,
             _ => {
                 if name == CHECK_IMMUNITY {
@@ -214,6 +216,10 @@ fn split_properties(text: &str, is_retry: bool) -> (SystemProperties<'_>, Vec<He
 impl SystemProperties<'_> {
     /// A message in a batch and a retry are never half messages, even if they are copies of one.
     fn delivery(&self, is_in_batch: bool, is_retry: bool, now: TimestampMs) -> Result<Delivery> {
+        if self.cancelled_timer.is_some() {
+            let name = property::TIMER_DELETE_KEY;
+            return Err(illegal(format!("{name} is not supported: cancel a delayed message with `recallMessage`")));
+        }
         let is_marked = self.transactional.is_some_and(|value| value.eq_ignore_ascii_case("true"));
         let is_half = is_marked && !is_in_batch && !is_retry;
         match self.deliver_at(now)? {

@@ -33,6 +33,8 @@ pub(crate) mod property {
     pub(crate) const TIMER_DELAY_SEC: &str = "TIMER_DELAY_SEC";
     pub(crate) const TIMER_DELAY_MS: &str = "TIMER_DELAY_MS";
     pub(crate) const TIMER_DELIVER_MS: &str = "TIMER_DELIVER_MS";
+    /// Marks a message that cancels an earlier timer message.
+    pub(crate) const TIMER_DELETE_KEY: &str = "TIMER_DEL_UNIQKEY";
     pub(crate) const TRANSACTIONAL: &str = "TRAN_MSG";
     pub(crate) const PRODUCER_GROUP: &str = "PGROUP";
     pub(crate) const PRIORITY: &str = "_SYS_MSG_PRIORITY_";
