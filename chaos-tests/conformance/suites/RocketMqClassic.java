@@ -628,6 +628,28 @@ public class RocketMqClassic {
             }
             in.exactly(List.of("m4", "m6", "m8"), 30);
         });
+        all.put("widened_filter_skips_nothing", c -> {
+            Inbox in = new Inbox();
+            var consumer = c.push(c.group, in, x -> x.subscribe(c.topic, MessageSelector.bySql("TAGS = 'a'")));
+            Step<String> send = body -> c.producer.send(new Message(c.topic, body.substring(0, 1), body.getBytes()), c.queues.get(0));
+            send.on("a1");
+            in.reach(1, 60);
+            Thread.sleep(1000); // the next pull is held
+            consumer.subscribe(c.topic, MessageSelector.bySql("TAGS IN ('a', 'b')"));
+            Thread.sleep(1000);
+            for (String body : List.of("b1", "b2", "a2")) send.on(body);
+            in.exactly(List.of("a1", "b1", "b2", "a2"), 40);
+        });
+        all.put("earliest_store_time", c -> {
+            long empty = c.producer.earliestMsgStoreTime(c.queues.get(0)), before = now();
+            check(empty == -1, "an empty queue has the time " + empty);
+            c.producer.send(c.message("first"), c.queues.get(0));
+            long after = now();
+            Thread.sleep(1000);
+            c.producer.send(c.message("second"), c.queues.get(0));
+            long time = c.producer.earliestMsgStoreTime(c.queues.get(0));
+            check(before <= time && time <= after, time + " is not between " + before + " and " + after);
+        });
         all.put("delay_level", c -> {
             Inbox in = c.inbox();
             Message m = c.message("late");

@@ -61,6 +61,7 @@ requests! {
     105 GET_ROUTEINFO_BY_TOPIC => name_server::route;
     106 GET_BROKER_CLUSTER_INFO => name_server::cluster_info;
     206 GET_ALL_TOPIC_LIST_FROM_NAMESERVER => name_server::topic_list;
+    224 GET_TOPICS_BY_CLUSTER => name_server::topic_list;
 
     34 HEART_BEAT => heartbeat::heartbeat;
     35 UNREGISTER_CLIENT => heartbeat::unregister;
@@ -83,6 +84,7 @@ requests! {
     29 SEARCH_OFFSET_BY_TIMESTAMP => offsets::search_offset;
     30 GET_MAX_OFFSET => offsets::max_offset;
     31 GET_MIN_OFFSET => offsets::min_offset;
+    32 GET_EARLIEST_MSG_STORETIME => offsets::earliest_time;
     36 CONSUMER_SEND_MSG_BACK => send_back::send_back;
     41 LOCK_BATCH_MQ => locks::lock;
     42 UNLOCK_BATCH_MQ => locks::unlock;

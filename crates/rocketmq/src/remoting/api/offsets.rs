@@ -13,7 +13,7 @@ use crate::remoting::protocol::codes;
 use crate::remoting::protocol::command::Command;
 use crate::remoting::protocol::error::{RemotingError, Result};
 use crate::remoting::request::Request;
-use crate::remoting::routing::call_leader;
+use crate::remoting::routing::{at_leader, call_leader};
 use crate::remoting::server_state::Server;
 use crate::remoting::{access, consumer_offsets};
 
@@ -85,6 +85,19 @@ pub(super) async fn search_offset(server: &Server, request: &Request) -> Result<
     let is_upper = request.command.optional_text("boundaryType").is_some_and(|name| name.eq_ignore_ascii_case("upper"));
     let boundary = if is_upper { Boundary::AtOrBefore } else { Boundary::AtOrAfter };
     queue_offset(server, request, boundary(TimestampMs(time))).await
+}
+
+/// The timestamp of the queue's first message, or −1 if it is empty.
+pub(super) async fn earliest_time(server: &Server, request: &Request) -> Result<Command> {
+    access::require_topic(server, request, AclOperation::Describe, request.command.text("topic")?)?;
+    let queue = request.queue(server)?;
+    let here = || async {
+        let (topic, number) = (TopicRef::Id(queue.partition.topic), queue.partition.partition.cast_signed());
+        let query = OffsetQuery::AtOrAfter(TimestampMs(0));
+        let first = server.broker.list_offset(topic, number, query, EpochCheck::default()).await?;
+        Ok(Command::success().with("timestamp", first.timestamp.0))
+    };
+    at_leader(server, request, queue.broker_group, here).await
 }
 
 async fn queue_offset(server: &Server, request: &Request, boundary: Boundary) -> Result<Command> {
