@@ -21,6 +21,15 @@ start_duolog() {
   local -x DUOLOG_LOG_SEGMENT_SIZE_BYTES=$((64 << 20)) "${@:2}"
   mapfile -t node_ids < <(seq 0 $(($1 - 1)))
   start_cluster || exit 2
+  # Leadership transfers follow the start, and some tests expect fixed leaders. The metrics of a secured node need a login.
+  [ "${http_scheme:-}" = https ] || wait_until 60 all_nodes_lead || cannot "a node leads no broker group after a minute"
+}
+
+all_nodes_lead() {
+  local node
+  for node in "${node_ids[@]}"; do
+    curl -sf "http://127.0.0.1:$(http_port "$node")/metrics" | grep '^duolog_broker_group_leader{.*} 1' > /dev/null || return 1
+  done
 }
 
 # A panic, or a node that has exited, fails the part.

@@ -4,7 +4,8 @@
 # "FAIL TEST" and "SKIP TEST" in $work/out, each FAIL followed by a line "# reason".
 
 all_parts=(differential kafka-cases kafka-python kafkajs kafka-tools exactly-once stateful security
-  rocketmq-cases rocketmq-java rocketmq-python rocketmq-classic rocketmq-classic-4 rocketmq-classic-binary disk)
+  rocketmq-cases rocketmq-java rocketmq-python rocketmq-classic rocketmq-classic-4 rocketmq-classic-binary
+  mqadmin mqadmin-4 exchange disk)
 duolog_only_parts=(differential disk)
 part_limit_s=2400
 suites=$conformance/suites
@@ -137,7 +138,8 @@ install_security() {
   needs openssl "OpenSSL, version 3 or newer," && install_kafka_clients && install_rocketmq_python && install_kafkajs && "$kafka_sh" install &&
     here=$conformance cache=$cache/conformance install_maven security/java &&
     javac -proc:none -cp "$java/lib/*" -d "$java/classes" "$conformance"/security/java/*.java &&
-    build_go_cases "$here/franz" "$conformance/security"
+    build_go_cases "$here/franz" "$conformance/security" &&
+    "$rocketmq_sh" install && build_go_cases "$here/rocketmq-classic/go" "$conformance/security/classic"
 }
 # First the clients, with sessions that they must renew. Then the tests differential_*, with one node of each broker.
 run_security() {
@@ -152,7 +154,8 @@ run_security() {
     fi
     run_program "$python" "$conformance/security/driver.py" --bootstrap "$kafka_sasl" ${binary:+--binary "$binary"} \
       --class-path "$java/classes:$java/lib/*" --franz-go "$cache/conformance/go/franz_attempt" \
-      --node-modules "$cache/kafkajs/node_modules" --rocketmq-python "$rocketmq_python" "$@"
+      --node-modules "$cache/kafkajs/node_modules" --rocketmq-python "$rocketmq_python" \
+      --classic-go "$cache/conformance/go/classic_attempt" "$@"
     stop_duolog
   fi
   if [[ $target = duolog && ${1:-differential_} = differential_* ]]; then
@@ -220,3 +223,23 @@ run_rocketmq_classic_4() { run_classic_suite classic-4 JSON "$@"; }
 # With version 4.9, because the request code of version 5's pop does not fit into a binary header.
 install_rocketmq_classic_binary() { "$rocketmq_sh" install; }
 run_rocketmq_classic_binary() { run_classic_suite classic-4 ROCKETMQ "$@"; }
+
+# run_mqadmin_suite CLIENT [TEST]
+run_mqadmin_suite() {
+  node_count=3 use_rocketmq
+  [ $target = peer ] || local -x HTTP_API=http://127.0.0.1:$(http_port 0)/api/v1
+  run_program "$rocketmq_sh" "$1" "$suites/Mqadmin.java" "$REMOTING" "${@:2}"
+}
+
+install_mqadmin() { "$rocketmq_sh" install; }
+run_mqadmin() { run_mqadmin_suite classic "$@"; }
+
+install_mqadmin_4() { "$rocketmq_sh" install; }
+run_mqadmin_4() { run_mqadmin_suite classic-4 "$@"; }
+
+install_exchange() { here=$conformance cache=$cache/conformance install_maven exchange; }
+run_exchange() {
+  node_count=3 use_rocketmq
+  run_program java -XX:TieredStopAtLevel=1 -Duser.home=. -cp "$cache/conformance/exchange/lib/*" "$conformance/exchange/Exchange.java" \
+    "$REMOTING" "$rocketmq" "${PROVISION_BOOTSTRAP:-}" "$@"
+}

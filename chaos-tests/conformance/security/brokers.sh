@@ -2,6 +2,7 @@
 #
 # Ports above a broker's first one, as in cluster.py: Kafka with client certificates + 4; Kafka behind a relay + 5, its relay + 6;
 # Kafka with the PROXY protocol + 7, its relay + 8; RocketMQ with the PROXY protocol + 9, its relay + 10.
+# Remoting + 60; without TLS + 70; with client certificates + 80.
 
 # listener_toml NAME PROTOCOL PORT SETTING…
 listener_toml() { printf '%s\n' "[[listeners]]" "name = '$1'" "protocol = '$2'" "address = '127.0.0.1:$3'" "${@:4}"; }
@@ -28,6 +29,8 @@ EOF
   listener_toml outside kafka $((port + 5)) "advertised = '127.0.0.1:$((port + 6))'"
   listener_toml balanced kafka $((port + 7)) "advertised = '127.0.0.1:$((port + 8))'" "proxy_protocol = true"
   listener_toml balanced rocketmq $((port + 9)) "advertise_client_address = true" "proxy_protocol = true"
+  listener_toml plaintext remoting $((port + 70)) "tls = false"
+  listener_toml mutual remoting $((port + 80)) "authentication = 'certificate'"
 }
 
 # start_secure_duolog NODE_COUNT [VARIABLE=VALUE…]
@@ -35,7 +38,8 @@ start_secure_duolog() {
   local extra_toml=secure_toml http_scheme=https
   mkdir -p "$work/backups"
   start_duolog "$@" "CURL_CA_BUNDLE=$work/keys/ca.crt" "DUOLOG_BACKUP_DIR=$work/backups" DUOLOG_BROKER_GROUP_INITIAL_REBALANCE_DELAY_MS=0 \
-    "DUOLOG_AUTH_INIT_USER_PASSWORD=$(< "$work/keys/admin.password")" "DUOLOG_AUTH_SECRETS_KEY=$(< "$work/keys/secrets.secret")"
+    "DUOLOG_AUTH_INIT_USER_PASSWORD=$(< "$work/keys/admin.password")" "DUOLOG_AUTH_SECRETS_KEY=$(< "$work/keys/secrets.secret")" \
+    "DUOLOG_AUTH_INIT_USER_SECRET=$(< "$work/keys/admin.secret")"
 }
 
 # start_secure_kafka PROPERTIES…: sets $kafka_sasl. Only kafka.sh and the broker itself use the plaintext listener.

@@ -16,6 +16,7 @@ import confluent_kafka
 import keys
 
 HERE = Path(__file__).resolve().parent
+ROCKETMQ_SH = HERE.parent / "peers/rocketmq/rocketmq.sh"
 LIMIT_S = 60
 
 
@@ -38,7 +39,7 @@ def program(command, attempt, **variables):
     return done.stdout.strip() or f"exit code {done.returncode}"
 
 
-def franz_go(binary, attempt):
+def go(binary, attempt):
     return program([binary], attempt)
 
 
@@ -52,6 +53,18 @@ def kafkajs(modules, attempt):
 
 def rocketmq_python(python, attempt):
     return program([python, HERE / "rocketmq_attempt.py"], attempt, HOME=os.getcwd(), GRPC_DEFAULT_SSL_ROOTS_FILE_PATH=keys.CA)
+
+
+def classic_jvm(version):
+    """The command of a JVM whose classic clients use TLS and verify the server. `version` is classic or classic-4."""
+    return [ROCKETMQ_SH, version, "-Dtls.enable=true", "-Dtls.test.mode.enable=false", "-Dtls.client.authServer=true",
+            f"-Dtls.client.trustCertPath={keys.CA}"]
+
+
+def classic_java(version, attempt):
+    certificate = [f"-Dtls.client.certPath={attempt.secret}.crt", f"-Dtls.client.keyPath={attempt.secret}.key"]
+    options = certificate if attempt.mechanism == "certificate" else []
+    return program([*classic_jvm(version), *options, HERE / "classic/ClassicAttempt.java"], attempt)
 
 
 class Java:

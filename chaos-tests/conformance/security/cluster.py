@@ -14,6 +14,7 @@ from subjects.log import new_topic
 
 # Ports above a node's first one; see brokers.sh.
 HTTP, GRPC, ROCKETMQ, OUTSIDE, BALANCED, BALANCED_ROCKETMQ = 1, 2, 3, 5, 7, 9
+REMOTING, PLAINTEXT_REMOTING, MUTUAL_REMOTING = 60, 70, 80
 # The client address that the relays state. The ACLs of the user `remote` name only this host.
 REMOTE_HOST = "192.0.2.7"
 QUOTA_BYTES_PER_S = 20_000

@@ -19,7 +19,8 @@ import keys
 import raw
 import wire
 from batches import Batch, Record
-from cluster import BALANCED, BALANCED_ROCKETMQ, GRPC, HTTP, OUTSIDE, REMOTE_HOST, ROCKETMQ, Cluster, Relay, error_codes, eventually
+from cluster import (BALANCED, BALANCED_ROCKETMQ, GRPC, HTTP, MUTUAL_REMOTING, OUTSIDE, PLAINTEXT_REMOTING, REMOTE_HOST, REMOTING, ROCKETMQ,
+                     Cluster, Relay, error_codes, eventually)
 from subjects.log import new_topic
 from values import now_ms
 
@@ -40,6 +41,7 @@ GROUP_DENIED = "GroupAuthorization|GROUP_AUTHORIZATION_FAILED|Group authorizatio
 WRITE_DENIED = TOPIC_DENIED + "|ClusterAuthorization|CLUSTER_AUTHORIZATION_FAILED"
 # RocketMQ's clients hide the reason for some refusals, so the tests take it from the audit log.
 REFUSED = "Unauthorized|Forbidden|failed to fetch topic|Failed to fetch topics"
+WRONG_SECRET = "unknown user or wrong secret"
 
 
 def secret_of(user, mechanism, directory=keys.KEYS):
@@ -93,6 +95,45 @@ def rocketmq_client(client):
     # These routes name only the relay. The topic has one partition, so two of the nodes forward, with the client's user and host.
     for relay in relays[BALANCED_ROCKETMQ]:
         signed(OK, user="remote", address=relay.address)
+
+
+def classic_acls(client, ports):
+    signed = functools.partial(expect, client=client, mechanism="signature", address=";".join(cluster.addresses(ports)))
+    signed(OK, user="app")
+    signed('"stranger" .* lacks WRITE on topic "app-orders"', user="stranger")
+    signed('"groupless" .* lacks READ on group "app-', user="groupless")
+
+
+def classic_wrong_secret(client, ports):
+    with audited(message="login failed", user="app"):
+        expect(WRONG_SECRET, client, "app", "signature", cluster.addresses(ports)[0], secret=keys.signing_secret("app", keys.WRONG))
+
+
+def classic_certificate(client):
+    certified = functools.partial(expect, client=client, mechanism="certificate", address=cluster.addresses(MUTUAL_REMOTING)[0])
+    certified(OK, user="app")
+    certified('"stranger" .* lacks WRITE on topic "app-orders"', user="stranger")
+
+
+def mqadmin(version):
+    """The super user passes the whole suite. Others are told why they are refused."""
+    name_server = cluster.addresses(REMOTING)[0]
+
+    def run(user, directory, *arguments):
+        # The secret is quoted because YAML could read it as a number.
+        (home / "conf/tools.yml").write_text(f'accessKey: {user}\nsecretKey: "{keys.signing_secret(user, directory)}"\n')
+        command = [*clients.classic_jvm(version), "-Drocketmq.home.dir=.", *arguments]
+        return subprocess.run(command, cwd=home, capture_output=True, text=True, timeout=900)
+
+    home = Path(f"mqadmin-{version}")
+    (home / "conf").mkdir(parents=True)
+    suite = run("admin", keys.KEYS, clients.HERE.parent / "suites/Mqadmin.java", name_server)
+    (home / "log").write_text(suite.stderr)
+    assert suite.returncode == 0 and "PASS" in suite.stdout and "FAIL" not in suite.stdout, f"see {home}/log: {suite.stdout}"
+    delete = ["org.apache.rocketmq.tools.command.MQAdminStartup", "deleteTopic", "-n", name_server, "-c", "clients", "-t", "app-orders"]
+    for directory, reason in {keys.WRONG: WRONG_SECRET, keys.KEYS: 'lacks DELETE on topic "app-orders"'}.items():
+        printed = run("app", directory, *delete).stderr
+        assert reason in printed, f"deleteTopic does not print {reason}: {printed}"
 
 
 def java_transaction():
@@ -265,7 +306,7 @@ def certificate_reload():
         keys.certify(cluster.binary, "node", f"renewed-{index}")
         for suffix in ("key", "crt"):
             renewed = (keys.KEYS / f"renewed-{index}.{suffix}").replace(keys.KEYS / f"node-{index}.{suffix}")
-        for ports in (0, HTTP, GRPC, ROCKETMQ, raw.MUTUAL):
+        for ports in (0, HTTP, GRPC, ROCKETMQ, REMOTING, raw.MUTUAL):
             eventually(lambda: presents(raw.above(node, ports), renewed.read_text()))
     assert "brokers" in older.call("Metadata", 12, topics=[]), "an open connection was closed"
     expect(OK, clients.librdkafka, "app")
@@ -313,7 +354,7 @@ def tests():
                         refused_on_kafka)
     kafka_clients = {
         "java": java.action("kafka"), "librdkafka": clients.librdkafka, "kafka_python": clients.kafka_python,
-        "franz_go": functools.partial(clients.franz_go, options.franz_go), "kafkajs": functools.partial(clients.kafkajs, options.node_modules),
+        "franz_go": functools.partial(clients.go, options.franz_go), "kafkajs": functools.partial(clients.kafkajs, options.node_modules),
     }
     for mechanism in MECHANISMS:
         for name, client in kafka_clients.items():
@@ -325,12 +366,23 @@ def tests():
         "rocketmq_java": lambda: rocketmq_client(java.action("rocketmq")),
         "rocketmq_python": lambda: rocketmq_client(functools.partial(clients.rocketmq_python, options.rocketmq_python)),
     }
+    classic_clients = {
+        "classic_java": (functools.partial(clients.classic_java, "classic"), REMOTING),
+        "classic_java_4": (functools.partial(clients.classic_java, "classic-4"), REMOTING),
+        "classic_go": (functools.partial(clients.go, options.classic_go), PLAINTEXT_REMOTING),
+    }
+    for name, (client, ports) in classic_clients.items():
+        in_turn[f"{name}_acls"] = functools.partial(classic_acls, client, ports)
+        in_turn[f"{name}_wrong_secret"] = functools.partial(classic_wrong_secret, client, ports)
+        if ports == REMOTING:
+            in_turn[f"{name}_certificate"] = functools.partial(classic_certificate, client)
+    in_turn |= {"mqadmin": lambda: mqadmin("classic"), "mqadmin_4": lambda: mqadmin("classic-4")}
     return (overlapping | named(behind_relay, proxy_protocol, refused_on_http),
             in_turn | named(refused_backups, certificate_reload, audit_log, no_secret_is_stored))
 
 
 parser = argparse.ArgumentParser(description=__doc__)
-for required in ("--bootstrap", "--class-path", "--franz-go", "--node-modules", "--rocketmq-python"):
+for required in ("--bootstrap", "--class-path", "--franz-go", "--node-modules", "--rocketmq-python", "--classic-go"):
     parser.add_argument(required, required=True)
 parser.add_argument("--binary", help="Duolog's; without it the broker is Apache Kafka")
 parser.add_argument("test", nargs="?")

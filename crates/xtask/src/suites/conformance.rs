@@ -13,7 +13,7 @@ use crate::{build, native};
 pub struct Options {
     /// What to run: PART or PART/TEST. Default: everything. The parts are differential, kafka-cases, kafka-python, kafkajs,
     /// kafka-tools, exactly-once, stateful, security, rocketmq-cases, rocketmq-java, rocketmq-python, rocketmq-classic,
-    /// rocketmq-classic-4, rocketmq-classic-binary and disk.
+    /// rocketmq-classic-4, rocketmq-classic-binary, mqadmin, mqadmin-4, exchange and disk.
     parts: Vec<String>,
     /// Run the suites and cases against Apache Kafka and Apache RocketMQ instead of Duolog.
     #[arg(long, conflicts_with_all = ["binary", "nodes"])]
@@ -21,8 +21,8 @@ pub struct Options {
     /// The Duolog binary to test. Default: build one.
     #[arg(long)]
     binary: Option<PathBuf>,
-    /// The number of Duolog nodes: 1 or 3. The differential test always uses one; exactly-once, stateful, security
-    /// and the rocketmq-classic parts use three.
+    /// The number of Duolog nodes: 1 or 3. The differential test always uses one; exactly-once, stateful, security,
+    /// exchange, and the rocketmq-classic and mqadmin parts use three.
     #[arg(long, default_value_t = 1)]
     nodes: u16,
     /// The brokers listen on this port and the 500 above it.
