@@ -238,7 +238,7 @@ mod tests {
         let (mut body, mut expected) = (BytesMut::new(), Vec::new());
         for (queue_offset, host) in [(3, "[2001:db8::1]:1"), (4, "10.0.0.1:1")] {
             let message = Message {
-                topic: "t".into(),
+                topic: "t".to_owned(),
                 queue_id: 1,
                 flag: 2,
                 queue_offset,
@@ -248,11 +248,11 @@ mod tests {
                 store_timestamp: 7,
                 store_host: host.parse().unwrap(),
                 reconsume_times: 9,
-                properties: BTreeMap::from([("a".into(), "b".into())]),
+                properties: BTreeMap::from([("a".to_owned(), "b".to_owned())]),
                 body: Bytes::from_static(b"abcd"),
             };
             message.encode(&mut body);
-            let (body, properties) = (message.body, BTreeMap::from([("a".to_owned(), "b".to_owned())]));
+            let (body, properties) = (message.body, message.properties);
             expected.push(PulledMessage { queue_offset, commit_log_offset: 70, body, properties });
         }
         assert_eq!(Frame { body: body.to_vec(), ..Frame::default() }.messages(), expected);

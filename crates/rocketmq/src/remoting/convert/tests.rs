@@ -254,8 +254,7 @@ proptest! {
 
         let mut message = received(&record);
         message.properties.retain(|name, _| name != "UNIQ_KEY" && name != "MSG_REGION");
-        let properties = message.properties.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
-        prop_assert_eq!((message.body.to_vec(), properties), (body.clone(), sent.clone()));
+        prop_assert_eq!((message.body.to_vec(), message.properties), (body.clone(), sent.clone()));
         let message = received_by_grpc(&record);
         let properties: BTreeMap<String, String> = message.user_properties.into_iter().collect();
         prop_assert_eq!((message.body.to_vec(), properties), (body, sent));

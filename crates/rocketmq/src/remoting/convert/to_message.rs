@@ -3,6 +3,7 @@
 //! A header value that cannot be a property is base64-encoded under the name plus `.base64`. A header with an empty value
 //! or an unusable name is dropped.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::str::FromStr;
 
@@ -23,12 +24,13 @@ use duolog_types::{MessageType, limits};
 use crate::common::convert::derived_id;
 use crate::common::validator::{BODY_BYTES_MAX, Kind};
 use crate::proto::Encoding;
-use crate::remoting::protocol::command::TextMap;
 use crate::remoting::protocol::message::{Message, TOPIC_BYTES_MAX, is_representable, property};
 use crate::remoting::protocol::offset_id::Position;
 
 /// RocketMQ's default. The Java client traces the consumption of a message only if it has a region.
 const REGION: &str = "DefaultRegion";
+
+type Properties = BTreeMap<String, String>;
 
 /// The headers of the broker. One that is empty or not UTF-8 counts as missing.
 #[derive(Default)]
@@ -68,7 +70,7 @@ pub(in crate::remoting) fn to_message(record: &Record, queue: &Queue, store_host
     // A consumer replaces its retry topic with the origin, but would not recognize a truncated name.
     let is_long_retry = queue.topic.len() > TOPIC_BYTES_MAX && queue.topic.starts_with(limits::RETRY_TOPIC_PREFIX);
     Message {
-        topic: own.origin_topic.filter(|_| is_long_retry).unwrap_or(&*queue.topic).into(),
+        topic: own.origin_topic.filter(|_| is_long_retry).unwrap_or(&*queue.topic).to_owned(),
         queue_id: queue.id.cast_signed(),
         flag: parsed(own.flag).unwrap_or(0),
         queue_offset: record.offset.0,
@@ -84,8 +86,8 @@ pub(in crate::remoting) fn to_message(record: &Record, queue: &Queue, store_host
 }
 
 /// Separates the broker's headers from the user properties. The last of duplicates wins.
-fn split_headers(record: &Record) -> (OwnHeaders<'_>, TextMap) {
-    let (mut own, mut properties) = (OwnHeaders::default(), TextMap::new());
+fn split_headers(record: &Record) -> (OwnHeaders<'_>, Properties) {
+    let (mut own, mut properties) = (OwnHeaders::default(), Properties::new());
     for header in &record.headers {
         let Ok(name) = std::str::from_utf8(&header.key) else { continue };
         let value: &[u8] = header.value.as_deref().unwrap_or_default();
@@ -118,7 +120,7 @@ fn split_headers(record: &Record) -> (OwnHeaders<'_>, TextMap) {
     (own, properties)
 }
 
-fn add_system_properties(properties: &mut TextMap, own: &OwnHeaders<'_>, record: &Record, queue: &Queue) {
+fn add_system_properties(properties: &mut Properties, own: &OwnHeaders<'_>, record: &Record, queue: &Queue) {
     let id = own.id.filter(|id| is_representable(id));
     let id = id.map_or_else(|| derived_id(queue.partition, record.offset), str::to_owned);
     let group = message_group(record, queue.head.message_type == MessageType::Fifo);
@@ -144,16 +146,16 @@ fn add_system_properties(properties: &mut TextMap, own: &OwnHeaders<'_>, record:
     }
     if let Some(group) = group.filter(|group| !group.is_empty()) {
         let text = text_of(group).filter(|text| is_representable(text));
-        properties.insert(SHARDING_KEY.into(), text.map_or_else(|| STANDARD.encode(group).into(), Into::into));
+        properties.insert(SHARDING_KEY.to_owned(), text.map_or_else(|| STANDARD.encode(group), str::to_owned));
     }
-    properties.insert(property::UNIQ_KEY.into(), id.into());
+    properties.insert(property::UNIQ_KEY.to_owned(), id);
 }
 
-fn put(properties: &mut TextMap, name: &str, value: &[u8]) {
+fn put(properties: &mut Properties, name: &str, value: &[u8]) {
     match text_of(value).filter(|text| is_representable(text)) {
-        Some(text) => properties.insert(name.into(), text.into()),
+        Some(text) => properties.insert(name.to_owned(), text.to_owned()),
         None if value.is_empty() => properties.remove(name),
-        None => properties.insert(format!("{name}.base64").into(), STANDARD.encode(value).into()),
+        None => properties.insert(format!("{name}.base64"), STANDARD.encode(value)),
     };
 }
 

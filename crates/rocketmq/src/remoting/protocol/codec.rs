@@ -10,16 +10,16 @@
 //! Invalid UTF-8 in a header is replaced, as the Java clients do.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::RangeInclusive;
 
 use bytes::{BufMut, Bytes};
-use compact_str::{CompactString, ToCompactString};
 use duolog_frontend::handshake::{TLS_HANDSHAKE, UNEXPECTED_TLS};
 use serde::de::{self, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::command::{Command, Kind, TextMap};
+use super::command::{Command, Kind};
 
 /// The size of a frame's length field.
 pub(crate) const LENGTH_BYTES: usize = 4;
@@ -166,7 +166,7 @@ fn decode_json(header: &[u8]) -> Result<Command, FrameError> {
         code: header.code,
         kind: kind_of(header.flag.unwrap_or(0)),
         opaque: header.opaque.unwrap_or(0),
-        language: header.language.map_or_else(|| LANGUAGES[OTHER_LANGUAGE].to_owned(), |language| language.0.into()),
+        language: header.language.map_or_else(|| LANGUAGES[OTHER_LANGUAGE].to_owned(), |language| language.0),
         version: header.version.unwrap_or(0),
         remark: header.remark.filter(|remark| !remark.is_empty()),
         fields: header.ext_fields.map(|fields| fields.0).unwrap_or_default(),
@@ -180,7 +180,7 @@ fn encode_json(command: &Command, out: &mut Vec<u8>) {
     struct Header<'a> {
         code: i32,
         #[serde(skip_serializing_if = "Option::is_none")]
-        ext_fields: Option<&'a TextMap>,
+        ext_fields: Option<&'a BTreeMap<String, String>>,
         flag: i32,
         language: &'a str,
         opaque: i32,
@@ -201,7 +201,7 @@ fn encode_json(command: &Command, out: &mut Vec<u8>) {
 }
 
 /// The members of `extFields` that are not null.
-struct Fields(TextMap);
+struct Fields(BTreeMap<String, String>);
 
 impl<'de> Deserialize<'de> for Fields {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
@@ -219,8 +219,8 @@ impl<'de> Visitor<'de> for FieldsVisitor {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Fields, A::Error> {
-        let mut fields = TextMap::new();
-        while let Some((name, value)) = members.next_entry::<CompactString, Option<Scalar>>()? {
+        let mut fields = BTreeMap::new();
+        while let Some((name, value)) = members.next_entry::<String, Option<Scalar>>()? {
             if let Some(Scalar(value)) = value {
                 fields.insert(name, value);
             }
@@ -233,7 +233,7 @@ impl<'de> Visitor<'de> for FieldsVisitor {
 }
 
 /// A string, or the text of an integer or a boolean. RocketMQ's broker accepts these as field values.
-struct Scalar(CompactString);
+struct Scalar(String);
 
 impl<'de> Deserialize<'de> for Scalar {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
@@ -251,19 +251,19 @@ impl Visitor<'_> for ScalarVisitor {
     }
 
     fn visit_str<E: de::Error>(self, value: &str) -> Result<Scalar, E> {
-        Ok(Scalar(value.into()))
+        Ok(Scalar(value.to_owned()))
     }
 
     fn visit_i64<E: de::Error>(self, value: i64) -> Result<Scalar, E> {
-        Ok(Scalar(value.to_compact_string()))
+        Ok(Scalar(value.to_string()))
     }
 
     fn visit_u64<E: de::Error>(self, value: u64) -> Result<Scalar, E> {
-        Ok(Scalar(value.to_compact_string()))
+        Ok(Scalar(value.to_string()))
     }
 
     fn visit_bool<E: de::Error>(self, value: bool) -> Result<Scalar, E> {
-        Ok(Scalar(value.to_compact_string()))
+        Ok(Scalar(value.to_string()))
     }
 }
 
@@ -275,11 +275,11 @@ fn decode_binary(mut header: &[u8]) -> Result<Command, FrameError> {
     let kind = kind_of(i32::from_be_bytes(take_array(&mut header)?));
     let remark = take_sized(&mut header)?;
     let mut entries = take_sized(&mut header)?;
-    let mut fields = TextMap::new();
+    let mut fields = BTreeMap::new();
     while !entries.is_empty() {
         let length = usize::from(u16::from_be_bytes(take_array(&mut entries)?));
-        let name = text(take(&mut entries, length)?).into();
-        fields.insert(name, text(take_sized(&mut entries)?).into());
+        let name = text(take(&mut entries, length)?).into_owned();
+        fields.insert(name, text(take_sized(&mut entries)?).into_owned());
         if fields.len() > FIELDS_MAX {
             return Err(FrameError::Fields);
         }

@@ -1,11 +1,9 @@
 //! A request or a response, independent of its encoding.
 
 use std::collections::BTreeMap;
-use std::fmt::Display;
 use std::str::FromStr;
 
 use bytes::Bytes;
-use compact_str::{CompactString, ToCompactString};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -14,9 +12,6 @@ use super::error::{RemotingError, Result};
 
 /// The version in this server's commands: that of RocketMQ 5.5.0.
 pub(crate) const VERSION: i32 = 513;
-
-/// The fields of a header, or the properties of a message. Most names and values are short, and need no allocation.
-pub(crate) type TextMap = BTreeMap<CompactString, CompactString>;
 
 /// What a command expects from its receiver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,13 +37,13 @@ pub(crate) struct Command {
     /// The text of an error.
     pub(crate) remark: Option<String>,
     /// The fields of the request's own header (`extFields`).
-    pub(crate) fields: TextMap,
+    pub(crate) fields: BTreeMap<String, String>,
     pub(crate) body: Bytes,
 }
 
 impl Command {
     pub(crate) fn new(kind: Kind, code: i32) -> Self {
-        let (language, fields) = ("JAVA".to_owned(), TextMap::new());
+        let (language, fields) = ("JAVA".to_owned(), BTreeMap::new());
         Self { code, kind, opaque: 0, language, version: VERSION, remark: None, fields, body: Bytes::new() }
     }
 
@@ -65,8 +60,8 @@ impl Command {
     }
 
     /// Sets a field.
-    pub(crate) fn with(mut self, name: &str, value: impl Display) -> Self {
-        self.fields.insert(name.into(), value.to_compact_string());
+    pub(crate) fn with(mut self, name: &str, value: impl ToString) -> Self {
+        self.fields.insert(name.to_owned(), value.to_string());
         self
     }
 
@@ -80,7 +75,7 @@ impl Command {
 
     /// A field, unless it is missing or empty.
     pub(crate) fn optional_text(&self, name: &str) -> Option<&str> {
-        self.fields.get(name).map(CompactString::as_str).filter(|value| !value.is_empty())
+        self.fields.get(name).map(String::as_str).filter(|value| !value.is_empty())
     }
 
     /// A required field.

@@ -15,13 +15,12 @@
 //! [`Message::encode`] writes a valid message whatever its fields contain.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 use bytes::{BufMut, Bytes, BytesMut};
-use compact_str::CompactString;
 
 use super::codes;
-use super::command::TextMap;
 use super::error::{RemotingError, Result};
 
 /// The names of system properties, as in `MessageConst` of RocketMQ 5.5.0. The broker's API has the others.
@@ -69,7 +68,7 @@ const ESSENTIAL: [&str; 5] =
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Message {
     /// Cut to [`TOPIC_BYTES_MAX`] when encoded.
-    pub(crate) topic: CompactString,
+    pub(crate) topic: String,
     pub(crate) queue_id: i32,
     /// The application's own flag.
     pub(crate) flag: i32,
@@ -85,7 +84,7 @@ pub(crate) struct Message {
     pub(crate) reconsume_times: i32,
     /// The encoding omits those that are not [representable](is_representable), and the largest ones beyond
     /// [`PROPERTIES_BYTES_MAX`].
-    pub(crate) properties: TextMap,
+    pub(crate) properties: BTreeMap<String, String>,
     /// Uncompressed.
     pub(crate) body: Bytes,
 }
@@ -120,7 +119,7 @@ impl Message {
         if properties_bytes <= PROPERTIES_BYTES_MAX {
             put_properties(out, self.properties.iter());
         } else {
-            let mut ranked: Vec<(&CompactString, &CompactString)> = self.properties.iter().collect();
+            let mut ranked: Vec<(&String, &String)> = self.properties.iter().collect();
             ranked.sort_by_key(|entry| (!ESSENTIAL.contains(&entry.0.as_str()), property_bytes(*entry)));
             put_properties(out, ranked.into_iter());
         }
@@ -138,7 +137,7 @@ fn put_host(out: &mut BytesMut, host: SocketAddr) {
 }
 
 /// Writes the length and the properties. It skips each one that no longer fits.
-fn put_properties<'a>(out: &mut BytesMut, properties: impl Iterator<Item = (&'a CompactString, &'a CompactString)>) {
+fn put_properties<'a>(out: &mut BytesMut, properties: impl Iterator<Item = (&'a String, &'a String)>) {
     let (start, mut length) = (out.len(), 0);
     out.put_u16(0);
     for (name, value) in properties {
@@ -154,7 +153,7 @@ fn put_properties<'a>(out: &mut BytesMut, properties: impl Iterator<Item = (&'a 
     out[start..start + 2].copy_from_slice(&(length as u16).to_be_bytes());
 }
 
-fn property_bytes((name, value): (&CompactString, &CompactString)) -> usize {
+fn property_bytes((name, value): (&String, &String)) -> usize {
     name.len() + value.len() + 2
 }
 
@@ -244,7 +243,7 @@ pub(crate) mod tests {
 
     fn message() -> Message {
         Message {
-            topic: "t".into(),
+            topic: "t".to_owned(),
             queue_id: 1,
             flag: 2,
             queue_offset: 3,
@@ -254,13 +253,13 @@ pub(crate) mod tests {
             store_timestamp: 7,
             store_host: ([10, 0, 0, 2], 8).into(),
             reconsume_times: 9,
-            properties: TextMap::from([("a".into(), "b".into())]),
+            properties: BTreeMap::from([("a".to_owned(), "b".to_owned())]),
             body: Bytes::from_static(b"abcd"),
         }
     }
 
     /// Encodes a message after another one. Reads its body, topic and properties with Java's signed lengths.
-    fn as_received(sent: &Message) -> (Bytes, Bytes, TextMap) {
+    fn as_received(sent: &Message) -> (Bytes, Bytes, BTreeMap<String, String>) {
         let mut out = BytesMut::new();
         message().encode(&mut out);
         let start = out.len();
@@ -281,7 +280,7 @@ pub(crate) mod tests {
         let length = usize::try_from(input.get_i16()).unwrap();
         assert_eq!(length, input.len());
         let properties = properties_of(std::str::from_utf8(&input).unwrap());
-        (body, topic, properties.map(|(name, value)| (name.into(), value.into())).collect())
+        (body, topic, properties.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
     }
 
     #[test]
@@ -296,9 +295,9 @@ pub(crate) mod tests {
 
     #[test]
     fn oversized_properties_lose_the_largest_but_never_the_tag() {
-        let small = (0..3_000).map(|number| (format!("p{number:04}").into(), "value".into()));
+        let small = (0..3_000).map(|number| (format!("p{number:04}"), "value".to_owned()));
         let large = [("TAGS", 100), ("UNIQ_KEY", 100), ("large", 100), ("huge", 70_000)];
-        let properties = small.chain(large.map(|(name, bytes)| (name.into(), "x".repeat(bytes).into()))).collect();
+        let properties = small.chain(large.map(|(name, bytes)| (name.to_owned(), "x".repeat(bytes)))).collect();
         let (_, _, received) = as_received(&Message { properties, ..message() });
         let kept = ["TAGS", "UNIQ_KEY", "p0000", "large", "huge"].map(|name| received.contains_key(name));
         assert_eq!(kept, [true, true, true, false, false]);
@@ -328,13 +327,12 @@ pub(crate) mod tests {
         fn any_message_is_decodable(
             topic in "[a-z]{1,249}",
             body in vec(any::<u8>(), 0..50),
-            properties in btree_map("[ab\\x01\\x02]{0,3}", "[aé\\x01\\x02]{0,3}", 0..8),
+            mut properties in btree_map("[ab\\x01\\x02]{0,3}", "[aé\\x01\\x02]{0,3}", 0..8),
             hosts in any::<[IpAddr; 2]>(),
         ) {
             let [born_host, store_host] = hosts.map(|address| SocketAddr::new(address, 1));
             let body = Bytes::from(body);
-            let mut properties: TextMap = properties.iter().map(|(name, value)| (name.into(), value.into())).collect();
-            let sent = Message { topic: topic.into(), body, properties: properties.clone(), born_host, store_host, ..message() };
+            let sent = Message { topic, body, properties: properties.clone(), born_host, store_host, ..message() };
             properties.retain(|name, value| is_representable(name) && is_representable(value));
             let topic = Bytes::from(sent.topic.bytes().take(127).collect::<Vec<u8>>());
             prop_assert_eq!(as_received(&sent), (sent.body.clone(), topic, properties));
