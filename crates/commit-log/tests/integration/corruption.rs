@@ -256,6 +256,12 @@ fn failed_open_changes_nothing_when_tail_spans_corrupt_segment() {
     let (log, _) = open_with(&disk, options).unwrap();
     append_and_wait(&log, 0..120, 1);
     append_and_wait(&log, 120..123, 1);
+    let segment = segment_files(&disk)[0].clone();
+    let sidecar = PathBuf::from(format!("{}.index", segment.display()));
+    // A sidecar is written after its flush is reported.
+    while !disk.paths().contains(&sidecar) {
+        std::thread::yield_now();
+    }
     // The last entry is then in the first segment. The truncation is not flushed.
     log.truncate_after(Some(LogIndex(5))).unwrap();
     while log.written() != Some((Term(1), LogIndex(5))) {
@@ -266,8 +272,6 @@ fn failed_open_changes_nothing_when_tail_spans_corrupt_segment() {
     let (log, recovered) = open(&disk.fork());
     assert_eq!(recovered.last, Some((Term(1), LogIndex(5))), "the truncation is in the tail");
     drop(log);
-    let segment = segment_files(&disk)[0].clone();
-    let sidecar = PathBuf::from(format!("{}.index", segment.display()));
     flip(&disk, &segment, 400);
     flip(&disk, &sidecar, 80);
     assert_rejected_unchanged(&disk);
