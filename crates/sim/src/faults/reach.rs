@@ -2,6 +2,7 @@
 //! Records that it acknowledged asynchronously during its last lease may be lost.
 
 use std::collections::BTreeMap;
+use std::convert::identity;
 
 /// The running nodes and the cut links.
 pub struct Reach {
@@ -27,9 +28,9 @@ struct Cuts {
 struct Reached {
     /// A bit for each node whose link is not certainly cut.
     nodes: u32,
-    /// Whether these nodes are a majority.
+    /// Whether these nodes are a majority of any voter set.
     at_best: bool,
-    /// Whether they are a majority even if every doubtful connection is dead.
+    /// Whether they are a majority of every voter set, even if every doubtful connection is dead.
     at_worst: bool,
 }
 
@@ -93,11 +94,11 @@ impl Reach {
             .fold(1 << node, |nodes, other| nodes | 1 << other)
     }
 
-    /// Whether `nodes` are a majority of every voter set.
-    fn are_majority(&self, nodes: u32) -> bool {
+    /// For each voter set, whether `nodes` are a majority of it.
+    fn majorities(&self, nodes: u32) -> impl Iterator<Item = bool> {
         let has_majority =
-            |voters: &Vec<u32>| voters.iter().filter(|voter| nodes & 1 << **voter != 0).count() > voters.len() / 2;
-        self.configurations.iter().all(has_majority)
+            move |voters: &Vec<u32>| voters.iter().filter(|voter| nodes & 1 << **voter != 0).count() > voters.len() / 2;
+        self.configurations.iter().map(has_majority)
     }
 
     /// Returns the changes of running nodes since the last call.
@@ -105,8 +106,9 @@ impl Reach {
         let mut changes = Vec::new();
         for node in 0..self.up.len() as u32 {
             let nodes = self.nodes_reached(node, |cuts| cuts.sure > 0);
-            let at_best = self.are_majority(nodes);
-            let at_worst = self.are_majority(self.nodes_reached(node, |cuts| cuts.sure + cuts.doubtful > 0));
+            let at_best = self.majorities(nodes).any(identity);
+            let at_worst =
+                self.majorities(self.nodes_reached(node, |cuts| cuts.sure + cuts.doubtful > 0)).all(identity);
             let before = std::mem::replace(&mut self.reached[node as usize], Reached { nodes, at_best, at_worst });
             if !self.is_up(node) {
                 continue;
@@ -186,6 +188,18 @@ mod tests {
         assert_eq!(reach.changes(), [Change::Found(0), Change::Found(1)]);
         reach.set_configurations(vec![vec![0, 1]]);
         assert_eq!(reach.changes(), []);
+    }
+
+    #[test]
+    fn link_cut_counts_if_only_the_new_voters_had_a_quorum() {
+        let mut reach = Reach::new(4, 4);
+        reach.set_configurations(vec![vec![0, 1, 2], vec![1, 2, 3]]);
+        reach.set_up(0, false);
+        reach.set_up(2, false);
+        let lost = [Change::Lost(1), Change::Lost(3)];
+        assert_eq!(reach.changes(), lost);
+        reach.cut(1, 3);
+        assert_eq!(reach.changes(), lost);
     }
 
     #[test]
