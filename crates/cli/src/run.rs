@@ -2,17 +2,25 @@
 
 use std::future::Future;
 use std::io::{self, BufRead, IsTerminal, Write};
+use std::pin::{Pin, pin};
 
 use anyhow::Context;
 
 /// Runs a future to completion on a single-threaded runtime.
 pub(crate) fn block_on<T>(future: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
+    let mut result = None;
+    drive(pin!(async { result = Some(future.await) }))?;
+    result.expect("the future has completed")
+}
+
+/// Not generic, so that the scheduler is compiled once for all commands.
+fn drive(future: Pin<&mut dyn Future<Output = ()>>) -> anyhow::Result<()> {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().context("cannot start the async runtime")?;
-    let result = runtime.block_on(future);
+    runtime.block_on(future);
     // A thread blocked on standard input must not delay the exit.
     runtime.shutdown_background();
-    result
+    Ok(())
 }
 
 /// Completes on SIGINT or SIGTERM.

@@ -45,3 +45,4 @@ pub use util::blocking::blocking;
 pub use util::disk_space::{DiskSpace, DiskState};
 pub use util::files;
 pub use util::tasks::Tasks;
+pub use util::thread_safe::ThreadSafe;

@@ -5,6 +5,7 @@ use duolog_types::{
     Acl, AclFilter, AclOperation, AclResourceType, Action, Principal, Session, User, UserStatus, UserType,
     is_allowed_on_any,
 };
+use futures_util::FutureExt;
 
 use crate::api::{AccessApi, ItemResult, Signer, UserError, VerifierChanges};
 use crate::controller::access::acls;
@@ -71,12 +72,12 @@ impl AccessApi for Broker {
         self.0.metadata.loaded_catalog().await.acls().filter(|acl| filter.finds(acl)).cloned().collect()
     }
 
-    async fn create_acls(&self, acls: Vec<Acl>) -> Vec<ItemResult<()>> {
-        acls::create(&self.0.controller, acls).await
+    fn create_acls(&self, acls: Vec<Acl>) -> impl Future<Output = Vec<ItemResult<()>>> {
+        acls::create(&self.0.controller, acls).boxed()
     }
 
-    async fn delete_acls(&self, filters: Vec<AclFilter>) -> Vec<ItemResult<Vec<Acl>>> {
-        acls::delete(&self.0.controller, filters).await
+    fn delete_acls(&self, filters: Vec<AclFilter>) -> impl Future<Output = Vec<ItemResult<Vec<Acl>>>> {
+        acls::delete(&self.0.controller, filters).boxed()
     }
 }
 

@@ -1,4 +1,6 @@
 //! The broker of a node: connects broker groups, the catalog and background tasks, and serves front ends.
+//!
+//! A future is compiled in every crate that polls it, so operations off the message path return boxed ones (ADR 0040).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,9 +10,11 @@ use duolog_coordinator::groups::{
     JoinRequest, LeaveRequest, SyncReply, SyncRequest,
 };
 use duolog_record::group::{GroupId, MemberId};
+use duolog_replication::ThreadSafe;
 use duolog_replication::admin::{AdminReply, AdminRequest};
 use duolog_types::GroupConfig as ConsumerGroupConfig;
 use duolog_types::{BrokerGroupId, ConfigValue, LeaderEpoch, NodeId, Offset, TopicId};
+use futures_util::FutureExt;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -38,7 +42,7 @@ use crate::transaction::TransactionService;
 
 /// The broker of a node; a clone is a handle.
 #[derive(Clone)]
-pub struct Broker(pub(super) Arc<Services>);
+pub struct Broker(pub(super) Arc<ThreadSafe<Services>>);
 
 /// The services of a node. Each uses only those above it.
 pub(super) struct Services {
@@ -196,25 +200,34 @@ impl BrokerApi for Broker {
         self.0.metadata.catalog().topic_defaults.config.describe_as_defaults(self.0.replicas.topic_environment())
     }
 
-    async fn alter_topic_defaults(&self, edit: ConfigEdit, validate_only: bool) -> ItemResult<()> {
-        topic_defaults::alter(&self.0.controller, edit, validate_only).await
+    fn alter_topic_defaults(&self, edit: ConfigEdit, validate_only: bool) -> impl Future<Output = ItemResult<()>> {
+        topic_defaults::alter(&self.0.controller, edit, validate_only).boxed()
     }
 
-    async fn create_topics(
+    fn create_topics(
         &self,
         topics: Vec<NewTopic>,
         timeout_ms: i32,
         validate_only: bool,
-    ) -> Vec<ItemResult<CreatedTopic>> {
-        topics::create(&self.0.controller, topics, timeout_ms, validate_only).await
+    ) -> impl Future<Output = Vec<ItemResult<CreatedTopic>>> {
+        topics::create(&self.0.controller, topics, timeout_ms, validate_only).boxed()
     }
 
-    async fn delete_topics(&self, topics: Vec<TopicRef>, timeout_ms: i32) -> Vec<ItemResult<TopicView>> {
-        topics::delete(&self.0.controller, topics, timeout_ms).await
+    fn delete_topics(
+        &self,
+        topics: Vec<TopicRef>,
+        timeout_ms: i32,
+    ) -> impl Future<Output = Vec<ItemResult<TopicView>>> {
+        topics::delete(&self.0.controller, topics, timeout_ms).boxed()
     }
 
-    async fn alter_topic_config(&self, topic: String, edit: ConfigEdit, validate_only: bool) -> ItemResult<()> {
-        topics::alter(&self.0.controller, topic, edit, validate_only).await
+    fn alter_topic_config(
+        &self,
+        topic: String,
+        edit: ConfigEdit,
+        validate_only: bool,
+    ) -> impl Future<Output = ItemResult<()>> {
+        topics::alter(&self.0.controller, topic, edit, validate_only).boxed()
     }
 
     fn group_config(&self, group: &GroupId) -> ConsumerGroupConfig {
@@ -229,27 +242,33 @@ impl BrokerApi for Broker {
         self.0.metadata.catalog().groups().map(|(group, _)| group.clone()).collect()
     }
 
-    async fn alter_group_config(&self, group: GroupId, edit: ConfigEdit, validate_only: bool) -> ItemResult<()> {
-        group_configs::alter(&self.0.controller, group, edit, validate_only).await
+    fn alter_group_config(
+        &self,
+        group: GroupId,
+        edit: ConfigEdit,
+        validate_only: bool,
+    ) -> impl Future<Output = ItemResult<()>> {
+        group_configs::alter(&self.0.controller, group, edit, validate_only).boxed()
     }
 
-    async fn create_partitions(
+    fn create_partitions(
         &self,
         topics: Vec<NewPartitions>,
         timeout_ms: i32,
         validate_only: bool,
-    ) -> Vec<ItemResult<()>> {
-        partitions::create(&self.0.controller, topics, timeout_ms, validate_only).await
+    ) -> impl Future<Output = Vec<ItemResult<()>>> {
+        partitions::create(&self.0.controller, topics, timeout_ms, validate_only).boxed()
     }
 
-    async fn delete_records(
+    fn delete_records(
         &self,
         topic: TopicRef,
         partition: i32,
         before: Option<Offset>,
         timeout_ms: i32,
-    ) -> ItemResult<Offset> {
-        delete_records::delete_before(&self.0.partitions, &topic, partition, before, timeout_ms).await
+    ) -> impl Future<Output = ItemResult<Offset>> {
+        async move { delete_records::delete_before(&self.0.partitions, &topic, partition, before, timeout_ms).await }
+            .boxed()
     }
 
     fn log_dir(&self) -> ItemResult<LogDirView> {
@@ -260,17 +279,17 @@ impl BrokerApi for Broker {
         crate::partition::describe::producers(&self.0.partitions, &topic, partition).await
     }
 
-    async fn elect_leaders(
+    fn elect_leaders(
         &self,
         partitions: Vec<(TopicRef, i32)>,
         election: Election,
         timeout_ms: i32,
-    ) -> Vec<ItemResult<Elected>> {
-        elections::elect(&self.0.controller, partitions, election, timeout_ms).await
+    ) -> impl Future<Output = Vec<ItemResult<Elected>>> {
+        elections::elect(&self.0.controller, partitions, election, timeout_ms).boxed()
     }
 
-    async fn system_quorum(&self) -> ItemResult<QuorumView> {
-        elections::system_quorum(&self.0.controller).await
+    fn system_quorum(&self) -> impl Future<Output = ItemResult<QuorumView>> {
+        elections::system_quorum(&self.0.controller).boxed()
     }
 
     async fn produce(&self, partitions: Vec<ProducePartition>, acks: Acks) -> Vec<ItemResult<Produced>> {
@@ -285,92 +304,103 @@ impl BrokerApi for Broker {
         fetch::fetch(&self.0.partitions, fetch).await
     }
 
-    async fn list_offset(
+    fn list_offset(
         &self,
         topic: TopicRef,
         partition: i32,
         query: OffsetQuery,
         epoch: EpochCheck,
-    ) -> ItemResult<FoundOffset> {
-        list_offsets::list_offset(&self.0.partitions, topic, partition, query, epoch).await
+    ) -> impl Future<Output = ItemResult<FoundOffset>> {
+        list_offsets::list_offset(&self.0.partitions, topic, partition, query, epoch).boxed()
     }
 
-    async fn leader_epoch_end(
+    fn leader_epoch_end(
         &self,
         topic: TopicRef,
         partition: i32,
         leader_epoch: LeaderEpoch,
         epoch: EpochCheck,
-    ) -> ItemResult<Option<EpochEnd>> {
-        list_offsets::leader_epoch_end(&self.0.partitions, topic, partition, leader_epoch, epoch).await
+    ) -> impl Future<Output = ItemResult<Option<EpochEnd>>> {
+        list_offsets::leader_epoch_end(&self.0.partitions, topic, partition, leader_epoch, epoch).boxed()
     }
 
-    async fn init_producer_id(&self) -> ItemResult<ProducerIdentity> {
-        producer_ids::init(&self.0.controller).await
+    fn init_producer_id(&self) -> impl Future<Output = ItemResult<ProducerIdentity>> {
+        producer_ids::init(&self.0.controller).boxed()
     }
 
     fn find_group_coordinator(&self, group_id: &str) -> ItemResult<NodeView> {
         self.coordinator_node(self.0.metadata.coordinating_group(group_id)?)
     }
 
-    async fn join_group(&self, request: JoinRequest, permit: Option<MemoryPermit>) -> Result<JoinReply, JoinError> {
-        group::join(&self.0.groups, request, permit).await
+    fn join_group(
+        &self,
+        request: JoinRequest,
+        permit: Option<MemoryPermit>,
+    ) -> impl Future<Output = Result<JoinReply, JoinError>> {
+        group::join(&self.0.groups, request, permit).boxed()
     }
 
-    async fn sync_group(&self, request: SyncRequest, permit: Option<MemoryPermit>) -> ItemResult<SyncReply> {
-        group::sync(&self.0.groups, request, permit).await
+    fn sync_group(
+        &self,
+        request: SyncRequest,
+        permit: Option<MemoryPermit>,
+    ) -> impl Future<Output = ItemResult<SyncReply>> {
+        group::sync(&self.0.groups, request, permit).boxed()
     }
 
     async fn heartbeat(&self, request: HeartbeatRequest) -> ItemResult<()> {
         group::heartbeat(&self.0.groups, request).await
     }
 
-    async fn leave_group(&self, request: LeaveRequest) -> ItemResult<Vec<ItemResult<()>>> {
-        group::leave(&self.0.groups, request).await
+    fn leave_group(&self, request: LeaveRequest) -> impl Future<Output = ItemResult<Vec<ItemResult<()>>>> {
+        group::leave(&self.0.groups, request).boxed()
     }
 
-    async fn commit_offsets(&self, request: OffsetCommits) -> Vec<ItemResult<()>> {
-        group::commit(&self.0.groups, request, None).await
+    fn commit_offsets(&self, request: OffsetCommits) -> impl Future<Output = Vec<ItemResult<()>>> {
+        group::commit(&self.0.groups, request, None).boxed()
     }
 
-    async fn fetch_offsets(
+    fn fetch_offsets(
         &self,
         group: GroupId,
         wanted: Option<Vec<(TopicRef, i32)>>,
-    ) -> ItemResult<Vec<GroupOffset>> {
-        group::fetch(&self.0.groups, group, wanted).await
+    ) -> impl Future<Output = ItemResult<Vec<GroupOffset>>> {
+        group::fetch(&self.0.groups, group, wanted).boxed()
     }
 
-    async fn list_groups(&self) -> ItemResult<Vec<GroupListing>> {
-        group::list(&self.0.groups).await
+    fn list_groups(&self) -> impl Future<Output = ItemResult<Vec<GroupListing>>> {
+        group::list(&self.0.groups).boxed()
     }
 
-    async fn describe_group(&self, group: GroupId) -> ItemResult<Option<GroupDescription>> {
-        group::describe(&self.0.groups, group).await
+    fn describe_group(&self, group: GroupId) -> impl Future<Output = ItemResult<Option<GroupDescription>>> {
+        group::describe(&self.0.groups, group).boxed()
     }
 
     async fn consumer_heartbeat(&self, request: ConsumerHeartbeatRequest) -> ItemResult<ConsumerHeartbeatReply> {
         group::consumer_heartbeat(&self.0.groups, request).await
     }
 
-    async fn describe_consumer_group(&self, group: GroupId) -> ItemResult<Option<ConsumerGroupDescription>> {
-        group::describe_consumer_group(&self.0.groups, group).await
+    fn describe_consumer_group(
+        &self,
+        group: GroupId,
+    ) -> impl Future<Output = ItemResult<Option<ConsumerGroupDescription>>> {
+        group::describe_consumer_group(&self.0.groups, group).boxed()
     }
 
     async fn check_member_epoch(&self, group: GroupId, member: MemberId, epoch: i32) -> ItemResult<()> {
         group::check_member_epoch(&self.0.groups, group, member, epoch).await
     }
 
-    async fn delete_group(&self, group: GroupId) -> ItemResult<()> {
-        group::delete(&self.0.groups, group).await
+    fn delete_group(&self, group: GroupId) -> impl Future<Output = ItemResult<()>> {
+        group::delete(&self.0.groups, group).boxed()
     }
 
-    async fn delete_offsets(
+    fn delete_offsets(
         &self,
         group: GroupId,
         partitions: Vec<(TopicRef, i32)>,
-    ) -> ItemResult<Vec<ItemResult<()>>> {
-        group::delete_offsets(&self.0.groups, group, partitions).await
+    ) -> impl Future<Output = ItemResult<Vec<ItemResult<()>>>> {
+        group::delete_offsets(&self.0.groups, group, partitions).boxed()
     }
 
     fn topic_configs(&self, topic: &TopicRef) -> ItemResult<Vec<ConfigValue>> {

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use duolog_record::group::GroupId;
 use duolog_types::{BrokerGroupId, NodeId, Offset, TopicId, TopicPartition};
+use futures_util::FutureExt;
 use tokio::sync::mpsc;
 
 use crate::api::messages::{
@@ -72,30 +73,37 @@ impl MessageApi for Broker {
         pop::attempts(&self.0.pop, &self.0.metadata.group_of(&consumer), receipt).await
     }
 
-    async fn change_invisible(
+    fn change_invisible(
         &self,
         consumer: Consumer,
         receipt: ReceiptHandle,
         invisible_ms: u64,
-    ) -> ItemResult<ReceiptHandle> {
-        pop::change_invisible(&self.0.pop, &self.0.metadata.group_of(&consumer), receipt, invisible_ms).await
+    ) -> impl Future<Output = ItemResult<ReceiptHandle>> {
+        async move {
+pop::change_invisible(&self.0.pop, &self.0.metadata.group_of(&consumer), receipt, invisible_ms).await
+}.boxed()
     }
 
-    async fn suspend(
+    fn suspend(
         &self,
         consumer: Consumer,
         receipt: ReceiptHandle,
         invisible_ms: u64,
-    ) -> ItemResult<ReceiptHandle> {
-        pop::suspend(&self.0.pop, &self.0.metadata.group_of(&consumer), receipt, invisible_ms).await
+    ) -> impl Future<Output = ItemResult<ReceiptHandle>> {
+        async move { pop::suspend(&self.0.pop, &self.0.metadata.group_of(&consumer), receipt, invisible_ms).await }
+            .boxed()
     }
 
-    async fn release_message(&self, consumer: Consumer, receipt: ReceiptHandle) -> ItemResult<ReceiptHandle> {
-        pop::release_message(&self.0.pop, &self.0.metadata.group_of(&consumer), receipt).await
+    fn release_message(
+        &self,
+        consumer: Consumer,
+        receipt: ReceiptHandle,
+    ) -> impl Future<Output = ItemResult<ReceiptHandle>> {
+        async move { pop::release_message(&self.0.pop, &self.0.metadata.group_of(&consumer), receipt).await }.boxed()
     }
 
-    async fn dead_letter(&self, consumer: Consumer, receipt: ReceiptHandle) -> ItemResult<()> {
-        pop::dead_letter(&self.0.pop, &self.0.metadata.group_of(&consumer), receipt).await
+    fn dead_letter(&self, consumer: Consumer, receipt: ReceiptHandle) -> impl Future<Output = ItemResult<()>> {
+        async move { pop::dead_letter(&self.0.pop, &self.0.metadata.group_of(&consumer), receipt).await }.boxed()
     }
 
     async fn renew(&self, client_id: &str, connection: ConnectionId) {
@@ -106,20 +114,23 @@ impl MessageApi for Broker {
         pop::release(&self.0.pop, client_id).await;
     }
 
-    async fn end_transaction(&self, handle: DeferredHandle, resolution: Resolution) -> ItemResult<()> {
-        deferred::end_transaction(&self.0.deferred, handle, resolution).await
+    fn end_transaction(&self, handle: DeferredHandle, resolution: Resolution) -> impl Future<Output = ItemResult<()>> {
+        deferred::end_transaction(&self.0.deferred, handle, resolution).boxed()
     }
 
     async fn wait_for_half_messages(&self) {
         deferred::wait_for_half_messages(&self.0.deferred).await;
     }
 
-    async fn due_checks(&self) -> Vec<TransactionCheck> {
-        deferred::due_checks(&self.0.deferred).await
+    fn due_checks(&self) -> impl Future<Output = Vec<TransactionCheck>> {
+        deferred::due_checks(&self.0.deferred).boxed()
     }
 
-    async fn record_checks(&self, checks: Vec<(DeferredHandle, u32)>) {
-        deferred::record_checks(&self.0.deferred, &checks).await;
+    fn record_checks(&self, checks: Vec<(DeferredHandle, u32)>) -> impl Future<Output = ()> {
+        async move {
+            deferred::record_checks(&self.0.deferred, &checks).await;
+        }
+        .boxed()
     }
 
     async fn call_node(&self, node: NodeId, service: CallService, payload: Bytes) -> Result<Bytes, CallError> {
@@ -130,7 +141,7 @@ impl MessageApi for Broker {
         self.0.replicas.cluster.node_calls(service)
     }
 
-    async fn recall(&self, handle: DeferredHandle) -> ItemResult<()> {
-        deferred::recall(&self.0.deferred, handle).await
+    fn recall(&self, handle: DeferredHandle) -> impl Future<Output = ItemResult<()>> {
+        deferred::recall(&self.0.deferred, handle).boxed()
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use duolog_record::group::GroupId;
 use duolog_types::{BrokerGroupId, NodeId, TopicPartition};
+use futures_util::FutureExt;
 
 use crate::api::ItemResult;
 use crate::api::messages::{Filter, Sent};
@@ -92,11 +93,11 @@ impl QueueApi for Broker {
         retries::ensure_topic(&self.0.pop, group).await
     }
 
-    async fn send_back(&self, request: SendBack) -> ItemResult<()> {
-        retries::send_back(&self.0.pop, request).await
+    fn send_back(&self, request: SendBack) -> impl Future<Output = ItemResult<()>> {
+        retries::send_back(&self.0.pop, request).boxed()
     }
 
-    async fn resend(&self, request: Resend) -> ItemResult<Sent> {
-        retries::resend(&self.0.pop, request).await
+    fn resend(&self, request: Resend) -> impl Future<Output = ItemResult<Sent>> {
+        retries::resend(&self.0.pop, request).boxed()
     }
 }

@@ -1,6 +1,7 @@
 //! The [`QuotaApi`] of the broker.
 
 use duolog_types::{ClientQuotas, QuotaChange, QuotaEntity};
+use futures_util::FutureExt;
 
 use crate::api::{ItemResult, QuotaApi};
 use crate::controller::quotas;
@@ -16,12 +17,12 @@ impl QuotaApi for Broker {
         self.0.metadata.loaded_catalog().await.quotas.clone()
     }
 
-    async fn alter_client_quotas(
+    fn alter_client_quotas(
         &self,
         entity: QuotaEntity,
         changes: Vec<QuotaChange>,
         validate_only: bool,
-    ) -> ItemResult<()> {
-        quotas::alter(&self.0.controller, entity, changes, validate_only).await
+    ) -> impl Future<Output = ItemResult<()>> {
+        quotas::alter(&self.0.controller, entity, changes, validate_only).boxed()
     }
 }

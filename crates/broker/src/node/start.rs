@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use duolog_coordinator::groups::GroupConfig;
 use duolog_replication::testing::Hooks;
-use duolog_replication::{AppendListener, Cluster, ClusterOptions, StartError, StateFactory};
+use duolog_replication::{AppendListener, Cluster, ClusterOptions, StartError, StateFactory, ThreadSafe};
 use duolog_state_store::StoreBudget;
 use duolog_types::{BrokerGroupId, NodeId};
 use tokio::sync::mpsc;
@@ -88,7 +88,7 @@ impl Broker {
     ) -> Result<Self, StartError> {
         let parts = Parts::new(&options);
         let store = RocksStore(StoreBudget::new(settings.write_buffer_bytes, settings.block_cache_bytes));
-        let cluster = Cluster::start(options, parts.factory(store), parts.taps())?;
+        let cluster = Cluster::start(options, parts.factory(store), &parts.taps())?;
         let broker = Self::assemble(settings, parts, cluster, handle);
         let _runtime = handle.enter();
         broker.start_sampler();
@@ -108,7 +108,7 @@ impl Broker {
         hooks: Hooks,
     ) -> Result<Self, StartError> {
         let parts = Parts::new(&options);
-        let cluster = Cluster::join_here(options, parts.factory(store), parts.taps(), hooks).await?;
+        let cluster = Cluster::join_here(options, parts.factory(store), &parts.taps(), hooks).await?;
         Ok(Self::assemble(settings, parts, cluster, &tokio::runtime::Handle::current()))
     }
 
@@ -186,7 +186,7 @@ impl Broker {
         if let Some(user) = settings.bootstrap_user.clone() {
             tasks.spawn("bootstrap-user", None, create_bootstrap_user(controller.clone(), user));
         }
-        let services = Arc::new(services);
+        let services = Arc::new(ThreadSafe::new(services));
         // The services own the cluster, so a strong reference would keep both alive.
         let weak = Arc::downgrade(&services);
         services.replicas.cluster.set_authorizer(move |session, action, request| {

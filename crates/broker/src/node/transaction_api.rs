@@ -2,6 +2,7 @@
 
 use duolog_record::group::GroupId;
 use duolog_types::{ProducerIdentity, TransactionOutcome, TransactionVersion, TransactionalId};
+use futures_util::FutureExt;
 
 use crate::api::{
     Acks, ItemResult, NodeView, OffsetCommits, ProducePartition, Produced, TopicRef, TransactionApi, TransactionView,
@@ -27,25 +28,29 @@ impl TransactionApi for Broker {
         self.coordinator_node(transaction_coordinator(&self.0.metadata.catalog(), id)?)
     }
 
-    async fn init_txn_producer(
+    fn init_txn_producer(
         &self,
         id: TransactionalId,
         timeout_ms: i32,
         current: Option<ProducerIdentity>,
-    ) -> ItemResult<ProducerIdentity> {
-        coordinator::init_producer(&self.0.transactions, id, timeout_ms, current).await
+    ) -> impl Future<Output = ItemResult<ProducerIdentity>> {
+        coordinator::init_producer(&self.0.transactions, id, timeout_ms, current).boxed()
     }
 
-    async fn add_partitions_to_txn(
+    fn add_partitions_to_txn(
         &self,
         producer: TransactionalProducer,
         partitions: Vec<(TopicRef, i32)>,
-    ) -> Vec<ItemResult<()>> {
-        coordinator::add_partitions(&self.0.transactions, producer, partitions).await
+    ) -> impl Future<Output = Vec<ItemResult<()>>> {
+        coordinator::add_partitions(&self.0.transactions, producer, partitions).boxed()
     }
 
-    async fn add_offsets_to_txn(&self, producer: TransactionalProducer, group: GroupId) -> ItemResult<()> {
-        coordinator::add_offsets(&self.0.transactions, producer, group).await
+    fn add_offsets_to_txn(
+        &self,
+        producer: TransactionalProducer,
+        group: GroupId,
+    ) -> impl Future<Output = ItemResult<()>> {
+        coordinator::add_offsets(&self.0.transactions, producer, group).boxed()
     }
 
     async fn produce_in_txn(
@@ -58,33 +63,38 @@ impl TransactionApi for Broker {
         writes::produce(&self.0.transactions, id, version, partitions, acks).await
     }
 
-    async fn commit_offsets_in_txn(
+    fn commit_offsets_in_txn(
         &self,
         producer: TransactionalProducer,
         version: TransactionVersion,
         request: OffsetCommits,
-    ) -> Vec<ItemResult<()>> {
-        writes::commit_offsets(&self.0.transactions, producer, version, request).await
+    ) -> impl Future<Output = Vec<ItemResult<()>>> {
+        writes::commit_offsets(&self.0.transactions, producer, version, request).boxed()
     }
 
-    async fn end_txn(
+    fn end_txn(
         &self,
         producer: TransactionalProducer,
         outcome: TransactionOutcome,
         version: TransactionVersion,
-    ) -> ItemResult<ProducerIdentity> {
-        coordinator::end(&self.0.transactions, producer, outcome, version).await
+    ) -> impl Future<Output = ItemResult<ProducerIdentity>> {
+        coordinator::end(&self.0.transactions, producer, outcome, version).boxed()
     }
 
-    async fn describe_txn(&self, id: TransactionalId) -> ItemResult<TransactionView> {
-        admin::describe(&self.0.transactions, id).await
+    fn describe_txn(&self, id: TransactionalId) -> impl Future<Output = ItemResult<TransactionView>> {
+        admin::describe(&self.0.transactions, id).boxed()
     }
 
-    async fn list_txns(&self) -> ItemResult<Vec<TransactionView>> {
-        admin::list(&self.0.transactions).await
+    fn list_txns(&self) -> impl Future<Output = ItemResult<Vec<TransactionView>>> {
+        admin::list(&self.0.transactions).boxed()
     }
 
-    async fn abort_txn(&self, topic: TopicRef, partition: i32, producer: ProducerIdentity) -> ItemResult<()> {
-        admin::abort(&self.0.transactions, &topic, partition, producer).await
+    fn abort_txn(
+        &self,
+        topic: TopicRef,
+        partition: i32,
+        producer: ProducerIdentity,
+    ) -> impl Future<Output = ItemResult<()>> {
+        async move { admin::abort(&self.0.transactions, &topic, partition, producer).await }.boxed()
     }
 }

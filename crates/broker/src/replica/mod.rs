@@ -21,7 +21,7 @@ use std::time::Instant;
 
 use duolog_record::entry::Deferred;
 use duolog_record::group::GroupId;
-use duolog_replication::{Leadership, RaftGroup};
+use duolog_replication::{Leadership, RaftGroup, ThreadSafe};
 use duolog_state::rows::TopicRow;
 use duolog_state::run::EntryValidator;
 use duolog_state::{StateEvent, reader};
@@ -80,7 +80,7 @@ pub(crate) struct Replica {
     node_id: NodeId,
     started: Instant,
     tables: RwLock<Option<Arc<dyn StateReader>>>,
-    group: OnceLock<Arc<RaftGroup>>,
+    group: ThreadSafe<OnceLock<Arc<RaftGroup>>>,
     leader: Mutex<Option<LeaderLog<Waiter>>>,
     purgatory: FetchPurgatory,
     log_starts: LogStarts,
@@ -146,7 +146,7 @@ impl Replica {
             node_id,
             started: Instant::now(),
             tables: RwLock::new(None),
-            group: OnceLock::new(),
+            group: ThreadSafe::new(OnceLock::new()),
             leader: Mutex::new(None),
             purgatory: FetchPurgatory::default(),
             log_starts: LogStarts::default(),

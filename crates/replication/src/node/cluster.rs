@@ -1,4 +1,6 @@
 //! The public handle to the replication layer of one node.
+//!
+//! Its futures are boxed, so that other crates do not compile openraft and the gRPC client again (ADR 0040).
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -8,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use duolog_types::{Action, BrokerGroupId, FlushPolicy, LogIndex, NodeId, Session, Term};
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, LocalBoxFuture, join_all};
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::{mpsc, watch};
@@ -29,10 +31,11 @@ use crate::transport::codec::proto::call_request::Target;
 use crate::transport::hooks::Hooks;
 use crate::util::disk_space::{DiskSpace, DiskState};
 use crate::util::tasks::Tasks;
+use crate::util::thread_safe::ThreadSafe;
 
 /// The replication layer of one node.
 pub struct Cluster {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: ThreadSafe<Arc<Shared>>,
     /// The control runtime, and then those of the shards. Empty in a simulation, and after a stop.
     runtimes: Mutex<Vec<Runtime>>,
     _lock: File,
@@ -46,7 +49,7 @@ impl Cluster {
     pub fn start(
         options: ClusterOptions,
         factory: Arc<dyn StateFactory>,
-        tap: impl Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
+        tap: &dyn Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
     ) -> Result<Self, StartError> {
         Self::start_with(options, factory, tap, Hooks::default())
     }
@@ -59,7 +62,7 @@ impl Cluster {
     pub fn start_with(
         options: ClusterOptions,
         factory: Arc<dyn StateFactory>,
-        tap: impl Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
+        tap: &dyn Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
         hooks: Hooks,
     ) -> Result<Self, StartError> {
         let failed = || context("failed to start the Raft threads");
@@ -69,7 +72,7 @@ impl Cluster {
         let shards = Shards::on(runtimes.iter().map(|runtime| runtime.handle().clone()));
         let (shared, lock) = control.block_on(start::start(options, factory, tap, hooks, shards))?;
         runtimes.insert(0, control);
-        Ok(Self { shared, runtimes: Mutex::new(runtimes), _lock: lock })
+        Ok(Self { shared: ThreadSafe::new(shared), runtimes: Mutex::new(runtimes), _lock: lock })
     }
 
     /// Like [`Cluster::start`], but on the caller's runtime, for single-threaded simulations.
@@ -77,14 +80,16 @@ impl Cluster {
     /// # Errors
     /// See [`StartError`].
     #[doc(hidden)]
-    pub async fn join_here(
+    pub fn join_here(
         options: ClusterOptions,
         factory: Arc<dyn StateFactory>,
-        tap: impl Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
+        tap: &dyn Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
         hooks: Hooks,
-    ) -> Result<Self, StartError> {
-        let (shared, lock) = start::start(options, factory, tap, hooks, Shards::on([Handle::current()])).await?;
-        Ok(Self { shared, runtimes: Mutex::default(), _lock: lock })
+    ) -> LocalBoxFuture<'_, Result<Self, StartError>> {
+        Box::pin(async {
+            let (shared, lock) = start::start(options, factory, tap, hooks, Shards::on([Handle::current()])).await?;
+            Ok(Self { shared: ThreadSafe::new(shared), runtimes: Mutex::default(), _lock: lock })
+        })
     }
 
     pub(crate) fn take_runtimes(&self) -> Vec<Runtime> {
@@ -158,20 +163,20 @@ impl Cluster {
     ///
     /// # Errors
     /// [`ProposeError::Unknown`] when the outcome is not known by the deadline.
-    pub async fn propose(
+    pub fn propose(
         &self,
         group: BrokerGroupId,
         command: Bytes,
         flush: FlushPolicy,
         deadline: Instant,
-    ) -> Result<(LogIndex, CommandResponse), ProposeError> {
-        self.shared.propose(group, command, flush, deadline).await
+    ) -> BoxFuture<'_, Result<(LogIndex, CommandResponse), ProposeError>> {
+        Box::pin(self.shared.propose(group, command, flush, deadline))
     }
 
     /// Sends one request to the broker that leads a broker group, which may be this node's. Returns `None` if there is
     /// no leader, it fails to respond, or its term ends; the request may still take effect. There is no timeout.
-    pub async fn call(&self, group: BrokerGroupId, payload: Bytes) -> Option<Bytes> {
-        calls::call(&self.shared, group, payload).await
+    pub fn call(&self, group: BrokerGroupId, payload: Bytes) -> BoxFuture<'_, Option<Bytes>> {
+        Box::pin(calls::call(&self.shared, group, payload))
     }
 
     /// Subscribes to the requests of [`Cluster::call`], replacing any earlier subscriber.
@@ -188,8 +193,13 @@ impl Cluster {
     ///
     /// # Cancel safety
     /// Dropping the future closes [`Call::reply`] at the receiver. The request may still take effect.
-    pub async fn call_node(&self, node: NodeId, service: CallService, payload: Bytes) -> Result<Bytes, CallError> {
-        calls::send(&self.shared, node, service.into(), BrokerGroupId::SYSTEM, payload).await
+    pub fn call_node(
+        &self,
+        node: NodeId,
+        service: CallService,
+        payload: Bytes,
+    ) -> BoxFuture<'_, Result<Bytes, CallError>> {
+        Box::pin(calls::send(&self.shared, node, service.into(), BrokerGroupId::SYSTEM, payload))
     }
 
     /// Subscribes to the requests of [`Cluster::call_node`] for a service, replacing any earlier subscriber.
@@ -211,30 +221,34 @@ impl Cluster {
     }
 
     /// Handles an admin request. The caller has authorized it.
-    pub async fn admin(&self, request: AdminRequest) -> AdminReply {
-        admin::dispatch(&self.shared, request).await.unwrap_or_else(|reason| AdminReply::Failed { reason })
+    pub fn admin(&self, request: AdminRequest) -> BoxFuture<'_, AdminReply> {
+        Box::pin(async move {
+            admin::dispatch(&self.shared, request).await.unwrap_or_else(|reason| AdminReply::Failed { reason })
+        })
     }
 
     /// Queries the leader of a broker group for its term and last log index. `None` unless a leader with a valid lease
     /// responds.
-    pub async fn leader_last(&self, group: BrokerGroupId) -> Option<(Term, LogIndex)> {
-        self.shared.leader_last(self.group(group)?).await
+    pub fn leader_last(&self, group: BrokerGroupId) -> BoxFuture<'_, Option<(Term, LogIndex)>> {
+        Box::pin(async move { self.shared.leader_last(self.group(group)?).await })
     }
 
     /// Returns the reachable members of the system group and their disk states.
-    pub async fn reachable(&self) -> BTreeMap<NodeId, DiskState> {
-        let Some(group) = self.shared.group(BrokerGroupId::SYSTEM) else { return BTreeMap::new() };
-        let shared = &self.shared;
-        let requested = group.members().into_iter().map(|view| async move {
-            // A response from before the notice must not cancel it.
-            let had_announced_stop = shared.stopping_peers.lock().contains(&view.node_id);
-            let response = shared.query_status(BrokerGroupId::SYSTEM, view.node_id, &view.member).await;
-            if had_announced_stop && response.as_ref().is_some_and(|status| !status.stopping) {
-                shared.stopping_peers.lock().remove(&view.node_id);
-            }
-            response.map(|status| (view.node_id, codec::disk_from_wire(status.disk())))
-        });
-        join_all(requested).await.into_iter().flatten().collect()
+    pub fn reachable(&self) -> BoxFuture<'_, BTreeMap<NodeId, DiskState>> {
+        Box::pin(async move {
+            let Some(group) = self.shared.group(BrokerGroupId::SYSTEM) else { return BTreeMap::new() };
+            let shared = &self.shared;
+            let requested = group.members().into_iter().map(|view| async move {
+                // A response from before the notice must not cancel it.
+                let had_announced_stop = shared.stopping_peers.lock().contains(&view.node_id);
+                let response = shared.query_status(BrokerGroupId::SYSTEM, view.node_id, &view.member).await;
+                if had_announced_stop && response.as_ref().is_some_and(|status| !status.stopping) {
+                    shared.stopping_peers.lock().remove(&view.node_id);
+                }
+                response.map(|status| (view.node_id, codec::disk_from_wire(status.disk())))
+            });
+            join_all(requested).await.into_iter().flatten().collect()
+        })
     }
 
     /// Whether a peer has announced a clean shutdown, and [`Cluster::reachable`] has not seen it running since.
@@ -245,9 +259,11 @@ impl Cluster {
 
     /// Transfers leadership of all groups to other ready nodes. Called before a planned shutdown, while clients can
     /// still be redirected to the new leaders.
-    pub async fn transfer_leaderships(&self) {
-        self.shared.drain.stop();
-        leader_balancer::transfer_all_leaderships(&self.shared).await;
+    pub fn transfer_leaderships(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.shared.drain.stop();
+            leader_balancer::transfer_all_leaderships(&self.shared).await;
+        })
     }
 
     /// Whether shutdown has started.
@@ -260,31 +276,33 @@ impl Cluster {
     ///
     /// # Errors
     /// The reason why leadership was not transferred.
-    pub async fn transfer_to_preferred(&self, group: BrokerGroupId, deadline: Instant) -> Result<(), String> {
-        let replica = self.group(group).ok_or_else(|| format!("no broker group {group}"))?;
-        let leader = replica.leadership().borrow().leader;
-        let leader = leader.ok_or_else(|| format!("broker group {group} has no leader at the moment"))?;
-        if leader == self.shared.node_id() {
-            return leader_balancer::transfer_to_preferred(&self.shared, replica).await;
-        }
-        let members = replica.members();
-        let member = members.iter().find(|view| view.node_id == leader).map(|view| &view.member);
-        let member = member.ok_or_else(|| format!("node {leader} is not a member of broker group {group}"))?;
-        let request = AdminRequest::HandToPreferred { broker_group: group.0 };
-        let client = self.shared.dialer.connect(leader, member);
-        match admin::call_within(client, &member.to_string(), &request, deadline).await? {
-            AdminReply::Failed { reason } | AdminReply::Unavailable { reason } => Err(reason),
-            AdminReply::NotLeader { .. } => Err(format!("node {leader} no longer leads broker group {group}")),
-            AdminReply::Done { .. }
-            | AdminReply::Status(_)
-            | AdminReply::Announced { .. }
-            | AdminReply::Cleaners { .. } => Ok(()),
-        }
+    pub fn transfer_to_preferred(&self, group: BrokerGroupId, deadline: Instant) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async move {
+            let replica = self.group(group).ok_or_else(|| format!("no broker group {group}"))?;
+            let leader = replica.leadership().borrow().leader;
+            let leader = leader.ok_or_else(|| format!("broker group {group} has no leader at the moment"))?;
+            if leader == self.shared.node_id() {
+                return leader_balancer::transfer_to_preferred(&self.shared, replica).await;
+            }
+            let members = replica.members();
+            let member = members.iter().find(|view| view.node_id == leader).map(|view| &view.member);
+            let member = member.ok_or_else(|| format!("node {leader} is not a member of broker group {group}"))?;
+            let request = AdminRequest::HandToPreferred { broker_group: group.0 };
+            let client = self.shared.dialer.connect(leader, member);
+            match admin::call_within(client, &member.to_string(), &request, deadline).await? {
+                AdminReply::Failed { reason } | AdminReply::Unavailable { reason } => Err(reason),
+                AdminReply::NotLeader { .. } => Err(format!("node {leader} no longer leads broker group {group}")),
+                AdminReply::Done { .. }
+                | AdminReply::Status(_)
+                | AdminReply::Announced { .. }
+                | AdminReply::Cleaners { .. } => Ok(()),
+            }
+        })
     }
 
     /// Queries every replica of a broker group for its status. `None` if this node has no such group.
-    pub async fn group_status(&self, group: BrokerGroupId) -> Option<GroupStatus> {
-        Some(admin::group_status(&self.shared, self.group(group)?).await)
+    pub fn group_status(&self, group: BrokerGroupId) -> BoxFuture<'_, Option<GroupStatus>> {
+        Box::pin(async move { Some(admin::group_status(&self.shared, self.group(group)?).await) })
     }
 
     /// Transfers leadership, flushes all data and records a clean shutdown. Blocks. A second call does nothing.
@@ -306,13 +324,15 @@ impl Cluster {
     /// # Errors
     /// A flush failed.
     #[doc(hidden)]
-    pub async fn stop_here(&self) -> io::Result<()> {
-        self.shared.drain.stop();
-        leader_balancer::transfer_all_leaderships(&self.shared).await;
-        for group in self.shared.groups.values() {
-            group.close().await?;
-        }
-        self.shared.guard.mark_clean()
+    pub fn stop_here(&self) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(async move {
+            self.shared.drain.stop();
+            leader_balancer::transfer_all_leaderships(&self.shared).await;
+            for group in self.shared.groups.values() {
+                group.close().await?;
+            }
+            self.shared.guard.mark_clean()
+        })
     }
 }
 

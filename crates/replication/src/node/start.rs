@@ -57,7 +57,7 @@ pub fn lock_data_dir(data_dir: &Path) -> Result<File, StartError> {
 pub(crate) async fn start(
     options: ClusterOptions,
     factory: Arc<dyn StateFactory>,
-    tap: impl Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
+    tap: &dyn Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
     hooks: Hooks,
     shards: Shards,
 ) -> Result<(Arc<Shared>, File), StartError> {
@@ -136,7 +136,7 @@ async fn recover(
     ids: &[BrokerGroupId],
     (identity, guard, disk_space): (Arc<Identity>, Arc<PowerLossGuard>, watch::Receiver<DiskSpace>),
     factory: Arc<dyn StateFactory>,
-    tap: impl Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
+    tap: &dyn Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
     (hooks, dialer, shards): (&Hooks, &Arc<Dialer>, &Shards),
     tasks: &Tasks,
 ) -> Result<BTreeMap<BrokerGroupId, Arc<RaftGroup>>, StartError> {

@@ -44,6 +44,7 @@ use crate::transport::dialer::Dialer;
 use crate::transport::hooks::Hooks;
 use crate::util::blocking::blocking;
 use crate::util::tasks::Tasks;
+use crate::util::thread_safe::ThreadSafe;
 
 /// Longest wait for openraft to take a snapshot and purge, and the poll interval.
 const PURGE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -118,7 +119,7 @@ pub struct RaftGroup {
     node_id: NodeId,
     tasks: Tasks,
     pub(crate) shard: tokio::runtime::Handle,
-    pub(crate) raft: GroupRaft,
+    pub(crate) raft: ThreadSafe<GroupRaft>,
     log: CommitLog,
     pub(crate) progress: LogProgress,
     pub(crate) cell: Arc<StateDir>,
@@ -256,7 +257,7 @@ impl RaftGroup {
             node_id: options.node_id,
             tasks: options.tasks,
             shard,
-            raft,
+            raft: ThreadSafe::new(raft),
             log,
             progress,
             cell,

@@ -4,3 +4,4 @@ pub(crate) mod blocking;
 pub(crate) mod disk_space;
 pub mod files;
 pub(crate) mod tasks;
+pub(crate) mod thread_safe;

@@ -4,6 +4,7 @@ use std::panic::AssertUnwindSafe;
 
 use duolog_types::BrokerGroupId;
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tracing::Instrument;
 
@@ -25,6 +26,11 @@ impl Tasks {
         broker_group: Option<BrokerGroupId>,
         future: impl Future<Output = ()> + Send + 'static,
     ) {
+        self.spawn_boxed(name, broker_group, future.boxed());
+    }
+
+    /// Not generic, so that tokio's task is compiled once.
+    fn spawn_boxed(&self, name: &'static str, broker_group: Option<BrokerGroupId>, future: BoxFuture<'static, ()>) {
         let span = tracing::info_span!(parent: None, "task", name, broker_group = broker_group.map(|id| id.0));
         let tasks = self.clone();
         // The node stops after a panic, so it does not rely on the state that the task leaves behind.

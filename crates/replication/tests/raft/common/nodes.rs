@@ -245,7 +245,7 @@ impl Nodes {
                 ..self.hooks.clone()
             };
             let factory = Arc::new(self.nodes[&id].recorder.clone());
-            match Cluster::start_with(self.options(id), factory, |_| Arc::new(NoopListener), hooks) {
+            match Cluster::start_with(self.options(id), factory, &|_| Arc::new(NoopListener), hooks) {
                 // The previous instance has not released its resources yet.
                 Err(StartError::Listen { .. } | StartError::InUse(_)) if Instant::now() < deadline => {
                     std::thread::sleep(POLL_INTERVAL);
