@@ -85,7 +85,7 @@ async fn bundle(command: BundleCommand) -> anyhow::Result<()> {
         bail!("nothing could be collected: {reason}");
     }
     let manifest =
-        json!({"created": time.to_string(), "command_version": env!("CARGO_PKG_VERSION"), "missing": bundle.missing});
+        json!({"created": time.to_string(), "command_version": duolog_types::VERSION, "missing": bundle.missing});
     bundle.add_json("manifest.json".to_owned(), &manifest);
     let archive = bundle.archive(&name, time)?;
     write_new(&file, &archive).with_context(|| format!("cannot create {} (--file)", file.display()))?;

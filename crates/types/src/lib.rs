@@ -18,6 +18,7 @@ mod partitioner;
 mod quota;
 mod topic_config;
 mod transaction;
+mod version;
 
 pub use access::{
     AccessError, Acl, AclFilter, AclOperation, AclPatternFilter, AclPermission, AclResourceType, Action, PatternType,
@@ -49,3 +50,4 @@ pub use transaction::{
     IsolationLevel, ProducerIdentity, TransactionError, TransactionMarker, TransactionNumber, TransactionOutcome,
     TransactionVersion, TransactionalId,
 };
+pub use version::{VERSION, quick_build_notice};

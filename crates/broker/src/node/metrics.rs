@@ -167,7 +167,7 @@ impl Broker {
     }
 
     fn encode_node(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
-        let version = vec![("version", env!("CARGO_PKG_VERSION").to_owned())];
+        let version = vec![("version", duolog_types::VERSION.to_owned())];
         family(encoder, "build_info", Gauge, "1, with the version of the binary.", [(version, 1)])?;
         let cluster = &self.0.replicas.cluster;
         let space = cluster.disk_space();

@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, ensure};
 use clap::{Args, value_parser};
 use duolog_admin_api::{self as admin, CreateTopic, CreatedTopic, ErrorCode, Page, TopicDetails, segment};
-use duolog_types::Durability;
+use duolog_types::{Durability, VERSION, quick_build_notice};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use jiff::SignedDuration;
@@ -107,11 +107,15 @@ impl BenchCommand {
     async fn bench(&self) -> anyhow::Result<Exit> {
         let cluster = self.connection.connect().await?;
         let api = cluster.api()?;
+        // With --max-mib, the user needs no permission to describe the cluster.
+        let nodes = api.get::<admin::Cluster>("/cluster").await.map(|cluster| cluster.nodes);
+        warn_of_quick_builds(nodes.as_deref().unwrap_or_default());
         let bytes_max = match self.max_mib {
             Some(mib) => u64::from(mib) << 20,
-            None => {
-                disk_share(&api).await.context("cannot derive a byte limit from the free disk space; set --max-mib")?
-            }
+            None => nodes
+                .map_err(anyhow::Error::from)
+                .and_then(|nodes| disk_share(&nodes))
+                .context("cannot derive a byte limit from the free disk space; set --max-mib")?,
         };
         let (mut temporary, mut measurements) = (Vec::new(), Vec::new());
         let measured = self.measure_all(&cluster, bytes_max, &mut temporary, &mut measurements).await;
@@ -227,9 +231,17 @@ impl BenchCommand {
     }
 }
 
+/// An unoptimized node or load generator makes the result meaningless.
+fn warn_of_quick_builds(nodes: &[admin::Node]) {
+    if let Some(notice) = nodes.iter().find_map(|node| quick_build_notice(node.version.as_ref()?)) {
+        crate::note!("warning: {notice}\n");
+    } else if quick_build_notice(VERSION).is_some() {
+        crate::note!("warning: this command is the quick build, and limits the load: use target/release/duolog\n");
+    }
+}
+
 /// A quarter of the fullest disk's spare space, divided by the number of nodes, which may share that disk.
-async fn disk_share(api: &Api) -> anyhow::Result<u64> {
-    let nodes = api.get::<admin::Cluster>("/cluster").await?.nodes;
+fn disk_share(nodes: &[admin::Node]) -> anyhow::Result<u64> {
     let free_bytes = nodes.iter().filter_map(|node| node.disk).map(|disk| disk.free_bytes).min();
     Ok(free_bytes.context("no node reports its disk")?.saturating_sub(RESERVED_BYTES) / 4 / nodes.len() as u64)
 }

@@ -19,6 +19,13 @@ test("the console outlives the node that serves it @short", async ({ page, clust
   await expect(page.getByText("Unreachable")).toHaveCount(0);
 });
 
+test("only a quick build names the build to measure @short", async ({ page, cluster }) => {
+  const { version } = await cluster.api("GET", "/session");
+  await page.goto(cluster.url());
+  await expect(page.getByText("Healthy.")).toBeVisible();
+  await expect(page.getByText("cargo xtask up --release")).toBeVisible({ visible: version.endsWith("+quick") });
+});
+
 test("without a quorum, values are unknown instead of zero", async ({ page, cluster }) => {
   await cluster.api("POST", "/topics", { name: "stranded", partitions: 3 });
   await page.goto(cluster.url());

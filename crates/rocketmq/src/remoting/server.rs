@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use duolog_broker::Broker;
 use duolog_frontend::listener::{Accepted, ConnectionObserver, Listener, Port};
+use futures_util::future::BoxFuture;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -59,21 +60,23 @@ impl RemotingServer {
     ///
     /// # Panics
     /// If one of its background tasks panics.
-    pub async fn serve(&self, ports: Vec<Port>, shutdown: impl Future<Output = ()>) {
-        let server = &self.state;
-        let mut tasks = JoinSet::new();
-        tasks.spawn(nodes::run(server.clone()));
-        tasks.spawn(clients::expire(server.clone()));
-        let serve_connection = |Accepted { stream, peer, config, permit }| {
-            let (server, budgets) = (server.clone(), self.budgets.clone());
-            async move {
-                task::run(&server, &budgets, (stream, peer), &config, &permit.standing).await;
-                drop(permit);
-            }
-        };
-        let listener = Listener::new(task::PROTOCOL, ports, server.config.connections_max, self.metrics());
-        // `join_all` resumes the panic of a task as soon as it occurs.
-        tokio::join!(listener.serve(shutdown, &server.stop, SHUTDOWN_GRACE, serve_connection), tasks.join_all());
+    pub fn serve(&self, ports: Vec<Port>, shutdown: BoxFuture<'static, ()>) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let server = &self.state;
+            let mut tasks = JoinSet::new();
+            tasks.spawn(nodes::run(server.clone()));
+            tasks.spawn(clients::expire(server.clone()));
+            let serve_connection = |Accepted { stream, peer, config, permit }| {
+                let (server, budgets) = (server.clone(), self.budgets.clone());
+                async move {
+                    task::run(&server, &budgets, (stream, peer), &config, &permit.standing).await;
+                    drop(permit);
+                }
+            };
+            let listener = Listener::new(task::PROTOCOL, ports, server.config.connections_max, self.metrics());
+            // `join_all` resumes the panic of a task as soon as it occurs.
+            tokio::join!(listener.serve(shutdown, &server.stop, SHUTDOWN_GRACE, serve_connection), tasks.join_all());
+        })
     }
 }
 

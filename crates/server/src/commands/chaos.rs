@@ -36,8 +36,7 @@ impl ChaosCommand {
         let beside = own.parent().unwrap_or(Path::new(".")).join(PROGRAM);
         let Some(program) = find(&beside, std::env::var_os("PATH")) else {
             bail!(
-                "{PROGRAM} not found at {} or in PATH; copy it there, or build it with \
-                 `cargo build --release --workspace --bin {PROGRAM}`",
+                "{PROGRAM} not found at {} or in PATH; copy it there, or run `cargo xtask chaos`, which builds it",
                 beside.display()
             );
         };

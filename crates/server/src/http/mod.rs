@@ -33,9 +33,6 @@ use crate::config::NodeConfig;
 use crate::http::error::ApiError;
 use crate::http::routes::Routes;
 
-/// The version of this binary.
-const VERSION: &str = env!("CARGO_PKG_VERSION");
-
 /// Every route, and every call that nodes serve for each other.
 fn routes() -> Routes {
     let mut routes = Routes::default();

@@ -7,16 +7,15 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use duolog_broker::{AccessApi, prometheus};
-use utoipa_axum::routes;
 
 use super::error::ApiResult;
-use super::routes::{Permission, Routes};
+use super::routes::{Permission, Routes, route};
 use super::{HttpState, NodeHandles};
 
 pub(super) fn add(routes: &mut Routes) {
-    routes.documented("", Permission::Open, routes!(health));
-    routes.documented("", Permission::Open, routes!(live));
-    routes.documented("", Permission::Metrics, routes!(metrics));
+    routes.documented("", Permission::Open, route!(health));
+    routes.documented("", Permission::Open, route!(live));
+    routes.documented("", Permission::Metrics, route!(metrics));
 }
 
 /// Readiness check for load balancers and orchestrators.

@@ -2,12 +2,15 @@
 
 use std::fmt;
 
+use axum::extract::Request;
+use axum::handler::Handler;
 use axum::http::{HeaderValue, header};
 use axum::response::Response;
 use axum::routing::{MethodRouter, any};
 use axum::{Router, middleware};
 use duolog_admin_api::{Error, ErrorCode, PREFIX};
 use duolog_types::AclOperation;
+use futures_util::future::BoxFuture;
 use utoipa::openapi::extensions::ExtensionsBuilder;
 use utoipa::openapi::path::{Operation, ParameterBuilder, ParameterIn};
 use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityRequirement, SecurityScheme};
@@ -19,7 +22,7 @@ use utoipa_axum::router::UtoipaMethodRouter;
 
 use super::calls::{Call, Servers};
 use super::error::ApiError;
-use super::{HttpState, VERSION, access};
+use super::{HttpState, access};
 
 /// What a client needs for a route. All but the first two need credentials.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,6 +58,28 @@ impl fmt::Display for Permission {
     }
 }
 
+/// The route of a handler that has the attribute `utoipa::path`.
+macro_rules! route {
+    ($handler:ident) => {{
+        let $handler =
+            $crate::http::routes::BoxedHandler(|request, state| axum::handler::Handler::call($handler, request, state));
+        utoipa_axum::routes!($handler)
+    }};
+}
+pub(super) use route;
+
+/// The one type of all handlers, so that axum's services are compiled once.
+#[derive(Clone, Copy)]
+pub(super) struct BoxedHandler(pub(super) fn(Request, HttpState) -> BoxFuture<'static, Response>);
+
+impl Handler<(), HttpState> for BoxedHandler {
+    type Future = BoxFuture<'static, Response>;
+
+    fn call(self, request: Request, state: HttpState) -> Self::Future {
+        self.0(request, state)
+    }
+}
+
 /// The routes and the calls of a node.
 #[derive(Default)]
 pub(super) struct Routes {
@@ -65,7 +90,7 @@ pub(super) struct Routes {
 }
 
 impl Routes {
-    /// Adds `utoipa_axum::routes!(handler)` below `/api/v1`. The document gets its path parameters, its tag and its error response
+    /// Adds `route!(handler)` below `/api/v1`. The document gets its path parameters, its tag and its error response
     /// from here.
     pub(super) fn api(&mut self, permission: Permission, route: UtoipaMethodRouter<HttpState>) {
         self.documented(PREFIX, permission, route);
@@ -129,7 +154,7 @@ impl Routes {
             .schema_from::<ErrorCode>()
             .security_scheme("basic", scheme(HttpAuthScheme::Basic))
             .security_scheme("bearer", scheme(HttpAuthScheme::Bearer));
-        let mut document = OpenApi::new(Info::new("Duolog admin API", VERSION), self.paths);
+        let mut document = OpenApi::new(Info::new("Duolog admin API", env!("CARGO_PKG_VERSION")), self.paths);
         document.components = Some(components.build());
         document
     }

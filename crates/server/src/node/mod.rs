@@ -24,7 +24,7 @@ use duolog_rocketmq::{
 };
 use duolog_security::scram;
 use duolog_security::tls::Connector;
-use duolog_types::{NodeId, Protocol, User, UserType};
+use duolog_types::{NodeId, Protocol, User, UserType, VERSION, quick_build_notice};
 use prometheus_client::registry::Registry;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
@@ -51,6 +51,9 @@ struct ClientPorts {
 pub fn run(loaded: Loaded) -> anyhow::Result<()> {
     let Loaded { config, environment, warnings } = loaded;
     logging::init(&config.logging).map_err(config::Invalid)?;
+    if let Some(notice) = quick_build_notice(VERSION) {
+        tracing::info!(version = VERSION, "{notice}");
+    }
     open_files::raise_limit();
     for FromEnvironment { key, variable, .. } in environment {
         tracing::info!(key, variable, "config key set by environment variable");
@@ -175,7 +178,7 @@ async fn serve(
         };
         let serve_remoting = async {
             if let Some(server) = remoting {
-                server.serve(remoting_ports, remoting_shutdown).await;
+                server.serve(remoting_ports, Box::pin(remoting_shutdown)).await;
             }
         };
         tokio::join!(kafka.serve(kafka_ports, kafka_shutdown), serve_rocketmq, serve_remoting, check);

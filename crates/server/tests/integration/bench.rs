@@ -52,6 +52,17 @@ fn four_modes_are_measured_within_the_byte_limit() {
 }
 
 #[test]
+fn only_the_quick_build_names_the_build_to_measure() {
+    let cluster = start();
+    let node = cluster.node(0);
+    let (_, _, bench) = finish(spawn(node, "--durability sync/sync --duration 100ms --max-mib 1 --output json"));
+    let version = String::from_utf8(duolog(&["--version"]).stdout).unwrap();
+    for text in [bench, version, node.output()] {
+        assert_eq!(text.contains("cargo xtask up --release"), cfg!(debug_assertions), "{text}");
+    }
+}
+
+#[test]
 fn existing_topic_keeps_exactly_the_reported_records() {
     let cluster = start();
     let node = cluster.node(0);

@@ -104,6 +104,12 @@ export function Shell({ identity }: { identity: Identity }) {
             </a>
           ))}
         </nav>
+        {identity.version.endsWith("+quick") && (
+          <p class="quick-build">
+            <Badge tone="warn">Quick build</Badge> It is not optimized. To measure, use{" "}
+            <code>cargo xtask up --release</code>
+          </p>
+        )}
         <footer>
           <span class="cut">
             {identity.method === "none" ? "No login" : identity.user}

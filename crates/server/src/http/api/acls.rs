@@ -5,18 +5,17 @@ use duolog_admin_api::{AclList, AclQuery};
 use duolog_broker::AccessApi;
 use duolog_types::AclOperation::{Alter, Describe};
 use duolog_types::{Acl, AclFilter, AclPatternFilter};
-use utoipa_axum::routes;
 
 use crate::http::NodeHandles;
 use crate::http::access::Caller;
 use crate::http::error::{ApiError, ApiResult};
 use crate::http::extract::{Json, Query};
-use crate::http::routes::{Permission, Routes};
+use crate::http::routes::{Permission, Routes, route};
 
 pub(super) fn add(routes: &mut Routes) {
-    routes.api(Permission::Cluster(Describe), routes!(list));
-    routes.api(Permission::Cluster(Alter), routes!(create));
-    routes.api(Permission::Cluster(Alter), routes!(delete));
+    routes.api(Permission::Cluster(Describe), route!(list));
+    routes.api(Permission::Cluster(Alter), route!(create));
+    routes.api(Permission::Cluster(Alter), route!(delete));
 }
 
 /// Lists ACLs.

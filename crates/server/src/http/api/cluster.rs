@@ -14,22 +14,21 @@ use duolog_types::AclOperation::Describe;
 use duolog_types::{BrokerGroupId, DEFAULT_LISTENER, Endpoint, NodeId, Protocol, TimestampMs};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
-use utoipa_axum::routes;
 
 use super::health;
 use crate::http::access::Caller;
 use crate::http::calls::Call;
 use crate::http::error::{ApiError, ApiResult};
 use crate::http::extract::{Json, Query};
-use crate::http::routes::{Permission, Routes};
-use crate::http::{NodeHandles, VERSION, now_ms};
+use crate::http::routes::{Permission, Routes, route};
+use crate::http::{NodeHandles, now_ms};
 
 const INTERVAL_MS: i64 = SAMPLE_INTERVAL.as_millis() as i64;
 
 pub(super) fn add(routes: &mut Routes) {
-    routes.api(Permission::Authenticated, routes!(addresses));
-    routes.api(Permission::Cluster(Describe), routes!(describe));
-    routes.api(Permission::Cluster(Describe), routes!(recent_activity));
+    routes.api(Permission::Authenticated, route!(addresses));
+    routes.api(Permission::Cluster(Describe), route!(describe));
+    routes.api(Permission::Cluster(Describe), route!(recent_activity));
     routes.call::<Report>();
     routes.call::<History>();
 }
@@ -77,7 +76,7 @@ impl Call for Report {
             duolog_replication::DiskState::Exhausted => DiskState::Full,
         };
         Ok(NodeReport {
-            version: VERSION.to_owned(),
+            version: duolog_types::VERSION.to_owned(),
             uptime_ms: u64::try_from(node.started.elapsed().as_millis()).unwrap_or(u64::MAX),
             disk: Disk { state, total_bytes: space.usage.total_bytes, free_bytes: space.usage.free_bytes },
             member: replication.own_member(),

@@ -6,19 +6,18 @@ use duolog_admin_api::Diagnostics;
 use duolog_broker::prometheus;
 use duolog_types::{AclOperation, NodeId};
 use serde::{Deserialize, Serialize};
-use utoipa_axum::routes;
 
 use crate::diagnostics::host;
 use crate::diagnostics::recent_log::RECENT_LOG;
 use crate::http::calls::Call;
 use crate::http::error::{ApiError, ApiResult};
 use crate::http::extract::{Json, Path};
-use crate::http::routes::{Permission, Routes};
-use crate::http::{NodeHandles, VERSION, now_ms};
+use crate::http::routes::{Permission, Routes, route};
+use crate::http::{NodeHandles, now_ms};
 
 pub(super) fn add(routes: &mut Routes) {
     // The log names topics, users and clients regardless of ACLs, so DESCRIBE is not enough.
-    routes.api(Permission::Cluster(AclOperation::Alter), routes!(describe));
+    routes.api(Permission::Cluster(AclOperation::Alter), route!(describe));
     routes.call::<Diagnose>();
 }
 
@@ -54,7 +53,7 @@ fn collect(node: &NodeHandles) -> ApiResult<Diagnostics> {
     let config = &node.config;
     Ok(Diagnostics {
         node_id: node.node_id.0,
-        version: VERSION.to_owned(),
+        version: duolog_types::VERSION.to_owned(),
         now_ms: now_ms(),
         host: host::describe(&config.data_dir),
         config: config.redacted().map_err(|error| ApiError::internal(format!("cannot show the config: {error}")))?,

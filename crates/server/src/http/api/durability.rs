@@ -10,14 +10,13 @@ use duolog_broker::BrokerError;
 use duolog_types::AclOperation::Describe;
 use duolog_types::{AckPoint, Action, Durability, FlushMode, NodeId, ReplicationMode};
 use serde::{Deserialize, Serialize};
-use utoipa_axum::routes;
 
 use super::cluster::{latency, rates};
 use crate::http::access::Caller;
 use crate::http::calls::Call;
 use crate::http::error::ApiResult;
 use crate::http::extract::{Json, Query};
-use crate::http::routes::{Permission, Routes};
+use crate::http::routes::{Permission, Routes, route};
 use crate::http::{NodeHandles, now_ms};
 
 /// The replica count that guarantees about the loss of one machine require.
@@ -30,7 +29,7 @@ const ACKS_NOTE: &str =
     "min.insync.replicas=1: this applies to acks=all; batches with acks=0 or acks=1 are replicated asynchronously";
 
 pub(super) fn add(routes: &mut Routes) {
-    routes.api(Permission::Cluster(Describe), routes!(report));
+    routes.api(Permission::Cluster(Describe), route!(report));
     routes.call::<Measure>();
 }
 

@@ -15,12 +15,11 @@ mod users;
 use axum::http::header;
 use axum::response::IntoResponse;
 pub(super) use cluster::explain;
-use utoipa_axum::routes;
 
-use super::routes::{Permission, Routes};
+use super::routes::{Permission, Routes, route};
 
 pub(super) fn add(routes: &mut Routes) {
-    routes.api(Permission::Open, routes!(openapi));
+    routes.api(Permission::Open, route!(openapi));
     session::add(routes);
     cluster::add(routes);
     nodes::add(routes);

@@ -4,18 +4,17 @@ use duolog_admin_api::{Quota, QuotaEntity, QuotaList, QuotaName, QuotaUpdate};
 use duolog_broker::api::QuotaApi;
 use duolog_types::AclOperation::{AlterConfigs, DescribeConfigs};
 use duolog_types::{self as types, QuotaChange, QuotaKind};
-use utoipa_axum::routes;
 
 use crate::http::NodeHandles;
 use crate::http::access::Caller;
 use crate::http::error::{ApiError, ApiResult};
 use crate::http::extract::Json;
-use crate::http::routes::{Permission, Routes};
+use crate::http::routes::{Permission, Routes, route};
 
 pub(super) fn add(routes: &mut Routes) {
-    routes.api(Permission::Cluster(DescribeConfigs), routes!(list));
-    routes.api(Permission::Cluster(AlterConfigs), routes!(set));
-    routes.api(Permission::Cluster(AlterConfigs), routes!(delete));
+    routes.api(Permission::Cluster(DescribeConfigs), route!(list));
+    routes.api(Permission::Cluster(AlterConfigs), route!(set));
+    routes.api(Permission::Cluster(AlterConfigs), route!(delete));
 }
 
 /// Lists the quotas.

@@ -6,21 +6,20 @@ use axum::response::IntoResponse;
 use duolog_admin_api::{Identity, Login, LoginMethod, PREFIX};
 use duolog_broker::AccessApi;
 use duolog_types::{Principal, Session};
-use utoipa_axum::routes;
 
 use crate::http::access::{self, COOKIE, Caller};
 use crate::http::error::{ApiError, ApiResult};
 use crate::http::extract::{Json, SecretJson};
 use crate::http::listener::Connection;
-use crate::http::routes::{Permission, Routes};
-use crate::http::{NodeHandles, VERSION, now_ms};
+use crate::http::routes::{Permission, Routes, route};
+use crate::http::{NodeHandles, now_ms};
 
 const SESSION_SECONDS: i64 = 12 * 3_600;
 
 pub(super) fn add(routes: &mut Routes) {
-    routes.api(Permission::Authenticated, routes!(who));
-    routes.api(Permission::Open, routes!(log_in));
-    routes.api(Permission::Open, routes!(log_out));
+    routes.api(Permission::Authenticated, route!(who));
+    routes.api(Permission::Open, route!(log_in));
+    routes.api(Permission::Open, route!(log_out));
 }
 
 /// Who the client is.
@@ -76,6 +75,6 @@ fn identity(node: &NodeHandles, session: &Session, method: LoginMethod) -> Ident
         authorization_enabled: node.broker.enforces_acls(),
         cluster_name: node.broker.replication().identity().get().cluster_name,
         node_id: node.node_id.0,
-        version: VERSION.to_owned(),
+        version: duolog_types::VERSION.to_owned(),
     }
 }

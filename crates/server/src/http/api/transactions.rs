@@ -15,27 +15,26 @@ use duolog_rocketmq::{parts_of, read_transaction_id, transaction_id};
 use duolog_types::AclOperation::{Alter, Describe, Read};
 use duolog_types::{AclResourceType, Action, NodeId, TransactionError, TransactionalId};
 use serde::{Deserialize, Serialize};
-use utoipa_axum::routes;
 
 use super::health::named;
 use crate::http::access::Caller;
 use crate::http::calls::{Call, Gathered};
 use crate::http::error::{ApiError, ApiResult};
 use crate::http::extract::{Json, Name, Path, Query};
-use crate::http::routes::{Permission, Routes};
+use crate::http::routes::{Permission, Routes, route};
 use crate::http::{NodeHandles, now_ms};
 
 const LIMIT_DEFAULT: u32 = 200;
 const LIMIT_MAX: u32 = 10_000;
 
 pub(super) fn add(routes: &mut Routes) {
-    routes.api(Permission::Cluster(Describe), routes!(list));
-    routes.api(Permission::InHandler("DESCRIBE on the transactional id"), routes!(describe_kafka));
-    routes.api(Permission::Cluster(Alter), routes!(abort_kafka));
-    routes.api(Permission::Cluster(Describe), routes!(describe_half));
-    routes.api(Permission::Cluster(Alter), routes!(commit));
-    routes.api(Permission::Cluster(Alter), routes!(roll_back));
-    routes.api(Permission::Cluster(Describe), routes!(list_delayed));
+    routes.api(Permission::Cluster(Describe), route!(list));
+    routes.api(Permission::InHandler("DESCRIBE on the transactional id"), route!(describe_kafka));
+    routes.api(Permission::Cluster(Alter), route!(abort_kafka));
+    routes.api(Permission::Cluster(Describe), route!(describe_half));
+    routes.api(Permission::Cluster(Alter), route!(commit));
+    routes.api(Permission::Cluster(Alter), route!(roll_back));
+    routes.api(Permission::Cluster(Describe), route!(list_delayed));
     routes.call::<ListKafka>();
     routes.call::<DescribeKafka>();
     routes.call::<AbortKafka>();

@@ -9,19 +9,18 @@ use duolog_broker::api::AccessApi;
 use duolog_security::scram;
 use duolog_types::AclOperation::{Alter, Describe};
 use duolog_types::{Acl, AclFilter, User, UserStatus, UserType};
-use utoipa_axum::routes;
 
 use crate::http::NodeHandles;
 use crate::http::access::Caller;
 use crate::http::error::{ApiError, ApiResult};
 use crate::http::extract::{Json, Name, Path, SecretJson};
-use crate::http::routes::{Permission, Routes};
+use crate::http::routes::{Permission, Routes, route};
 
 pub(super) fn add(routes: &mut Routes) {
-    routes.api(Permission::Cluster(Describe), routes!(list));
-    routes.api(Permission::Cluster(Alter), routes!(create));
-    routes.api(Permission::Cluster(Alter), routes!(alter));
-    routes.api(Permission::Cluster(Alter), routes!(delete));
+    routes.api(Permission::Cluster(Describe), route!(list));
+    routes.api(Permission::Cluster(Alter), route!(create));
+    routes.api(Permission::Cluster(Alter), route!(alter));
+    routes.api(Permission::Cluster(Alter), route!(delete));
 }
 
 /// Lists the users.

@@ -10,44 +10,43 @@ use duolog_admin_api::{
 use duolog_record::Record;
 use duolog_types::AclOperation::{Delete, Describe, Read, Write};
 use duolog_types::Offset;
-use utoipa_axum::routes;
 
 use super::configs::{self, Owner};
 use super::{Context, coordinator, groups, messages, now, produce, ranges, read, remoting, reset, scan, topics};
 use crate::http::error::ApiResult;
 use crate::http::extract::{Json, Name, Path, Query, RawBody};
 use crate::http::routes::Permission::{Group, InHandler, Topic};
-use crate::http::routes::Routes;
+use crate::http::routes::{Routes, route};
 
 pub(in crate::http::api) fn add(routes: &mut Routes) {
-    routes.api(InHandler("any user; topics without DESCRIBE are omitted"), routes!(list_topics));
-    routes.api(InHandler("CREATE on the topic or the cluster"), routes!(create_topic));
-    routes.api(Topic(Describe), routes!(describe_topic));
-    routes.api(InHandler("DELETE on the topic or the cluster"), routes!(delete_topic));
-    routes.api(InHandler("ALTER on the topic"), routes!(grow_topic));
-    routes.api(InHandler("DESCRIBE_CONFIGS on the topic"), routes!(topic_configs));
-    routes.api(InHandler("ALTER_CONFIGS on the topic"), routes!(alter_topic_configs));
-    routes.api(InHandler("DESCRIBE_CONFIGS on the cluster"), routes!(default_configs));
-    routes.api(InHandler("ALTER_CONFIGS on the cluster"), routes!(alter_default_configs));
-    routes.api(Topic(Write), routes!(produce_records));
-    routes.api(Topic(Write), routes!(produce_raw));
-    routes.api(Topic(Read), routes!(read_records));
-    routes.api(Topic(Read), routes!(search_messages));
-    routes.api(Topic(Read), routes!(trace_message));
-    routes.api(InHandler("READ on the topic and WRITE on the target"), routes!(resend_message));
+    routes.api(InHandler("any user; topics without DESCRIBE are omitted"), route!(list_topics));
+    routes.api(InHandler("CREATE on the topic or the cluster"), route!(create_topic));
+    routes.api(Topic(Describe), route!(describe_topic));
+    routes.api(InHandler("DELETE on the topic or the cluster"), route!(delete_topic));
+    routes.api(InHandler("ALTER on the topic"), route!(grow_topic));
+    routes.api(InHandler("DESCRIBE_CONFIGS on the topic"), route!(topic_configs));
+    routes.api(InHandler("ALTER_CONFIGS on the topic"), route!(alter_topic_configs));
+    routes.api(InHandler("DESCRIBE_CONFIGS on the cluster"), route!(default_configs));
+    routes.api(InHandler("ALTER_CONFIGS on the cluster"), route!(alter_default_configs));
+    routes.api(Topic(Write), route!(produce_records));
+    routes.api(Topic(Write), route!(produce_raw));
+    routes.api(Topic(Read), route!(read_records));
+    routes.api(Topic(Read), route!(search_messages));
+    routes.api(Topic(Read), route!(trace_message));
+    routes.api(InHandler("READ on the topic and WRITE on the target"), route!(resend_message));
     routes.api(
         InHandler("any user; groups without DESCRIBE on the group or the cluster are omitted"),
-        routes!(list_groups),
+        route!(list_groups),
     );
-    routes.api(Group(Describe), routes!(describe_group));
-    routes.api(Group(Delete), routes!(delete_group));
-    routes.api(InHandler("DESCRIBE_CONFIGS on the group"), routes!(group_configs));
+    routes.api(Group(Describe), route!(describe_group));
+    routes.api(Group(Delete), route!(delete_group));
+    routes.api(InHandler("DESCRIBE_CONFIGS on the group"), route!(group_configs));
     routes.api(
         InHandler("ALTER_CONFIGS on the group; also on the cluster to start broadcasting"),
-        routes!(alter_group_configs),
+        route!(alter_group_configs),
     );
-    routes.api(InHandler("READ on the group and its topics; DESCRIBE for a preview"), routes!(reset_offsets));
-    routes.api(InHandler("READ on the dead-letter topic"), routes!(read_dead_letters));
+    routes.api(InHandler("READ on the group and its topics; DESCRIBE for a preview"), route!(reset_offsets));
+    routes.api(InHandler("READ on the dead-letter topic"), route!(read_dead_letters));
     routes.call::<ranges::ListRanges>();
     routes.call::<scan::ScanRequest>();
     routes.call::<produce::Append>();
