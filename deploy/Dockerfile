@@ -11,11 +11,11 @@ RUN apt-get update \
     && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY . .
-# Without last-checkout, xtask rebuilds Duolog's own crates. The cached ones may be from a checkout with newer files.
+# Duolog's own crates are always rebuilt. The cached ones may be from a checkout with newer files.
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/root,sharing=locked \
-    rm -f /root/.cache/duolog/target/last-checkout \
-    && cargo xtask dist \
+    find crates chaos-tests -type f -exec touch {} + \
+    && CARGO_TARGET_DIR=/root/target cargo xtask dist \
     && mkdir /out \
     && tar -xzf dist/duolog-*.tar.gz -C /out --strip-components=1 --exclude=duolog-chaos --exclude=systemd
 

@@ -10,10 +10,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail};
 use clap::Parser;
+use duolog_checker::check::{self, Findings, Verdict};
+use duolog_checker::history::{Event, History};
 
-use duolog_chaos::check::{self, Findings, Verdict};
 use duolog_chaos::faults::Kind;
-use duolog_chaos::history::{Event, History};
 use duolog_chaos::report::{self, ReportNotes};
 use duolog_chaos::run::{self, Outcome, Settings};
 use duolog_chaos::target;

@@ -6,12 +6,12 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use duolog_checker::history::{Event, PartitionKey, WatermarkSource};
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use serde::Deserialize;
 
 use crate::client;
 use crate::cluster::Node;
-use crate::history::{Event, PartitionKey, WatermarkSource};
 use crate::http;
 use crate::workload::{Shared, Stop};
 

@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
+use duolog_checker::check::messages::MessageCounts;
+use duolog_checker::check::transactions::TransactionCounts;
+use duolog_checker::check::{Findings, TopicCounts, Verdict, Violation};
+use duolog_checker::history::{History, Sync};
 use serde::Serialize;
 
 pub mod html;
 mod messages;
 
-use crate::check::messages::MessageCounts;
-use crate::check::transactions::TransactionCounts;
-use crate::check::{Findings, TopicCounts, Verdict, Violation};
-use crate::history::{History, Sync};
 use messages::besides;
 
 /// The number of violations shown per property. All are counted.
@@ -89,8 +89,12 @@ pub fn table(history: &History, findings: &Findings, remarks: &ReportNotes) -> S
     let mut text = String::new();
     let seconds = (history.run.load_end_ms - history.run.load_begin_ms) / 1_000;
     let faults: Vec<String> = findings.faults.iter().map(|(name, rounds)| format!("{rounds} {name}")).collect();
-    let _ =
-        writeln!(text, "\n{seconds} s, seed {}; faults: {}\n", history.run.seed, crate::text::list(&faults, "none"));
+    let _ = writeln!(
+        text,
+        "\n{seconds} s, seed {}; faults: {}\n",
+        history.run.seed,
+        duolog_checker::text::list(&faults, "none")
+    );
     let _ = writeln!(
         text,
         "{:<12} {:<47} {:>9} {:>9} {:>9} {:>6} {:>10}  verdict",
@@ -204,7 +208,7 @@ fn longest_no_ack_ms(findings: &Findings) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::check::{check, fixture};
+    use duolog_checker::check::{check, fixture};
 
     #[test]
     fn the_summary_is_the_last_line_and_has_the_fixed_keys() {

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use duolog_checker::check::{self, Findings, Verdict};
+use duolog_checker::history::{Event, History, Run};
+use duolog_checker::recorder::{Recorder, wait_until};
 
-use crate::check::{self, Findings, Verdict};
 use crate::cluster::{Cluster, Plan};
 use crate::faults::{self, FaultContext, Kind};
-use crate::history::{Event, History, Run};
 use crate::observe::{self, Leaders};
-use crate::recorder::{Recorder, wait_until};
 use crate::report::ReportNotes;
 use crate::workload::messages::{self, Brokers, Messages};
 use crate::workload::topics::ConfigNames;

@@ -9,14 +9,14 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use duolog_checker::check;
+use duolog_checker::history::{History, Run};
+use duolog_checker::recorder::Recorder;
 use rdkafka::admin::{AdminClient, AdminOptions};
 use rdkafka::client::DefaultClientContext;
 
-use crate::check;
 use crate::client;
-use crate::history::{History, Run};
 use crate::observe;
-use crate::recorder::Recorder;
 use crate::report::ReportNotes;
 use crate::run::{self, Outcome};
 use crate::workload::topics::{self, ConfigNames};

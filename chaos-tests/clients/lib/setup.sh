@@ -1,7 +1,7 @@
 # The options and the work directory of a run, sourced by the run*.sh scripts. They set `usage` and `known_clients`, and may set
 # `default_duration_s`.
 
-binary=${CARGO_TARGET_DIR:-$HOME/.cache/duolog/target}/release/duolog
+binary=${CARGO_TARGET_DIR:-$here/../../target}/release/duolog
 cache=${DUOLOG_CLIENTS_DIR:-$HOME/.cache/duolog/clients}
 duration_s=${default_duration_s:-30}
 clients=("${known_clients[@]}")

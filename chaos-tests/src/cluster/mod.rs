@@ -15,13 +15,13 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use duolog_checker::history::Event;
+use duolog_checker::recorder::{Recorder, wait_until};
 
-use crate::history::Event;
 use crate::http;
 use crate::net::{Network, Route};
 use crate::power::{self, Lost};
 use crate::preload::{self, Control};
-use crate::recorder::{Recorder, wait_until};
 use config::{Files, Ports, certificates_dir, free_ports, node_toml};
 
 pub use config::{DISK_FREE_BYTES_MIN, Plan, SCRUB_BYTES_PER_SECOND};
@@ -221,7 +221,7 @@ impl Cluster {
         ensure!(
             healthy,
             "nodes {} did not return 200 for /health within {} s",
-            crate::text::list(&self.unhealthy(), ""),
+            duolog_checker::text::list(&self.unhealthy(), ""),
             limit.as_secs()
         );
         if self.preload.is_some() && !self.nodes.iter().all(|node| node.control.is_alive()) {

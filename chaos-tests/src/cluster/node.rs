@@ -7,11 +7,11 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use duolog_checker::recorder::wait_until;
 
 use super::config::{Files, Ports};
 use crate::http;
 use crate::preload::Control;
-use crate::recorder::wait_until;
 
 /// The arguments that start a node: `duolog start --config node.toml`. `xtask` uses the same.
 const SERVE: [&str; 2] = ["start", "--config"];

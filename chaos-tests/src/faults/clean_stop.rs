@@ -3,9 +3,9 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use duolog_checker::history::Fault;
 
 use super::FaultContext;
-use crate::history::Fault;
 
 /// The time for leadership transfer, flush and exit on a busy machine. A slower node is killed.
 const STOP_LIMIT: Duration = Duration::from_secs(20);

@@ -3,10 +3,10 @@
 use std::ops::Range;
 
 use anyhow::Result;
+use duolog_checker::history::Fault;
 use rand::RngExt;
 
 use super::FaultContext;
-use crate::history::Fault;
 
 /// Shorter than the final drain wait, because a jump can extend a message's invisible time by this much.
 const JUMP_MS: Range<i64> = 100..20_000;

@@ -5,12 +5,12 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use duolog_checker::history::{Event, Fault};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
 use crate::cluster::Cluster;
-use crate::history::{Event, Fault};
 use crate::observe::{self, Leaders};
 use crate::workload::Shared;
 

@@ -4,10 +4,10 @@ use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::Result;
+use duolog_checker::history::Fault;
 
 use super::FaultContext;
 use crate::cluster::DISK_FREE_BYTES_MIN;
-use crate::history::Fault;
 use crate::preload::Control;
 
 /// Longer than the node's disk space poll interval of 500 ms.

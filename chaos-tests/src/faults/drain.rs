@@ -4,9 +4,9 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use duolog_checker::history::Fault;
 
 use super::FaultContext;
-use crate::history::Fault;
 
 const DRAINED_MS: Range<u64> = 500..4_000;
 /// The node may have just become healthy.

@@ -7,12 +7,12 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use duolog_checker::history::{Event, Fault};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 
 use super::FaultContext;
 use crate::cluster::SCRUB_BYTES_PER_SECOND;
-use crate::history::{Event, Fault};
 use crate::observe;
 
 /// A flip that is undetected after this time plus two full scrubber passes is assumed to be outside any entry.

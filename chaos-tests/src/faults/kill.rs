@@ -3,11 +3,11 @@
 use std::ops::Range;
 
 use anyhow::Result;
+use duolog_checker::history::Fault;
 use rand::RngExt;
 
 use super::FaultContext;
 use super::context::DOWN_MS;
-use crate::history::Fault;
 
 /// The kills in a storm, and the uptime before each: from before the log is open to after the first election.
 const STORM_KILLS: Range<u32> = 3..7;

@@ -4,10 +4,10 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use duolog_checker::history::{Event, Fault};
 
 use super::FaultContext;
 use crate::cluster::Step;
-use crate::history::{Event, Fault};
 
 /// The time limit for a change after the faults have ended.
 const LIMIT: Duration = Duration::from_secs(60);

@@ -114,11 +114,6 @@ impl Kind {
         matches!(self, Kind::SlowDisk | Kind::FailingDisk | Kind::Power | Kind::Clock)
     }
 
-    /// Whether the fault lasts about a second, so that many rounds are expected.
-    pub fn is_short(name: &str) -> bool {
-        [Kind::Kill, Kind::KillAll, Kind::Pause].iter().any(|kind| kind.name() == name)
-    }
-
     fn inject(self, context: &mut FaultContext) -> Result<()> {
         match self {
             Kind::Kill => kill::one(context),
@@ -200,10 +195,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_checker_knows_the_short_faults_by_name() {
+        assert_eq!(
+            [Kind::Kill, Kind::KillAll, Kind::Pause].map(Kind::name),
+            duolog_checker::check::enough::SHORT_FAULTS
+        );
+    }
+
+    #[test]
     fn names_match_command_line() {
         assert_eq!(Kind::KillAll.name(), "kill-all");
         assert_eq!(Kind::all().count(), Kind::value_variants().len());
-        assert!(Kind::is_short("kill-all") && !Kind::is_short("partition"));
     }
 
     #[test]

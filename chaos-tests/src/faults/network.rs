@@ -5,9 +5,9 @@ use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::Result;
+use duolog_checker::history::Fault;
 
 use super::FaultContext;
-use crate::history::Fault;
 use crate::net::Link;
 
 /// From less than an election timeout to more than the timeout of an unresponsive connection.
@@ -48,7 +48,10 @@ pub fn ring(context: &mut FaultContext) -> Result<()> {
         context,
         &nodes,
         &links,
-        &format!("each receives only from its predecessor in the ring of nodes {}", crate::text::list(&nodes, "")),
+        &format!(
+            "each receives only from its predecessor in the ring of nodes {}",
+            duolog_checker::text::list(&nodes, "")
+        ),
     )
 }
 

@@ -3,9 +3,9 @@
 use std::ops::Range;
 
 use anyhow::Result;
+use duolog_checker::history::Fault;
 
 use super::FaultContext;
-use crate::history::Fault;
 
 /// Longer than `lost::LATE_REPORT_MS`. The range spans the election timeout.
 const PAUSE_MS: Range<u64> = 500..2_500;

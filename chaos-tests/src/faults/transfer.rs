@@ -6,9 +6,9 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use duolog_checker::history::Fault;
 
 use super::{FaultContext, clean_stop};
-use crate::history::Fault;
 
 /// The node must catch up before it can become leader.
 const READY_LIMIT: Duration = Duration::from_secs(20);

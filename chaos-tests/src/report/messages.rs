@@ -2,9 +2,9 @@
 
 use std::fmt::Write;
 
-use crate::check::messages::MessageCounts;
-use crate::history::History;
-use crate::history::messages::Kind;
+use duolog_checker::check::messages::MessageCounts;
+use duolog_checker::history::History;
+use duolog_checker::history::messages::Kind;
 
 /// Returns an empty string for a run without RocketMQ clients.
 pub fn table(history: &History, counts: &[MessageCounts]) -> String {

@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
+use duolog_checker::history::{Event, PartitionKey, ProducerSequence};
+use duolog_checker::recorder::wait_until;
 use duolog_record::BatchView;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::{ApiKey, FetchRequest, FetchResponse, RequestHeader, ResponseHeader, TopicName};
@@ -16,8 +18,6 @@ use rdkafka::consumer::{BaseConsumer, Consumer};
 
 use super::Shared;
 use crate::client;
-use crate::history::{Event, PartitionKey, ProducerSequence};
-use crate::recorder::wait_until;
 
 const FETCH_VERSION: i16 = 11;
 /// A batch's length field counts the bytes after this position.

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use duolog_checker::history::{Event, PartitionKey, Value};
+use duolog_checker::recorder::wait_until;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::message::Message;
 
 use super::{Shared, batches, tail};
 use crate::client;
-use crate::history::{Event, PartitionKey, Value};
-use crate::recorder::wait_until;
 
 /// A partition is unreadable if no record arrives for this long.
 const SILENCE_LIMIT: Duration = Duration::from_secs(20);

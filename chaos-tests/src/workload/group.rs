@@ -6,6 +6,7 @@ use std::thread::{sleep, spawn};
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use duolog_checker::history::{Event, PartitionKey, Value};
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext, Rebalance};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::message::Message;
@@ -13,7 +14,6 @@ use rdkafka::{ClientContext, Offset, TopicPartitionList, config::FromClientConfi
 
 use super::{Shared, Stop};
 use crate::client;
-use crate::history::{Event, PartitionKey, Value};
 
 const POLL: Duration = Duration::from_millis(100);
 const COMMIT_EVERY: Duration = Duration::from_millis(500);

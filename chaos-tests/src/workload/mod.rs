@@ -18,10 +18,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
 use anyhow::{Result, anyhow};
-
-use crate::history::messages::MessageTopic;
-use crate::history::{PartitionKey, Topic};
-use crate::recorder::Recorder;
+use duolog_checker::history::messages::MessageTopic;
+use duolog_checker::history::{PartitionKey, Topic};
+use duolog_checker::recorder::Recorder;
 
 /// State shared by all clients.
 pub struct Shared {

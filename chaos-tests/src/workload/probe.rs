@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use duolog_checker::history::{Event, PartitionKey, Value};
+use duolog_checker::recorder::wait_until;
 
 use super::{Shared, producer};
-use crate::history::{Event, PartitionKey, Value};
-use crate::recorder::wait_until;
 
 /// The time limit for a topic to recover.
 pub const LIMIT: Duration = Duration::from_secs(30);

@@ -7,6 +7,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use duolog_checker::history::{Event, PartitionKey, Value};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::{BorrowedMessage, Message};
 use rdkafka::producer::{BaseRecord, DeliveryResult, Producer, ProducerContext, ThreadedProducer};
@@ -14,7 +15,6 @@ use rdkafka::{ClientContext, bindings, config::FromClientConfigAndContext};
 
 use super::{Shared, Stop};
 use crate::client;
-use crate::history::{Event, PartitionKey, Value};
 
 /// The limit on outstanding records. Enough for a failover, and low enough to reveal a stuck topic.
 const OUTSTANDING_MAX: i32 = 3_000;

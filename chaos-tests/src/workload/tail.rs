@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::Result;
+use duolog_checker::history::{Event, PartitionKey, Value};
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::Message;
@@ -11,7 +12,6 @@ use rdkafka::{Offset, TopicPartitionList};
 
 use super::{Shared, Stop};
 use crate::client;
-use crate::history::{Event, PartitionKey, Value};
 
 const POLL: Duration = Duration::from_millis(100);
 

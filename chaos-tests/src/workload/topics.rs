@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
+use duolog_checker::history::messages::{Kind, MessageTopic};
+use duolog_checker::history::{Sync, Topic};
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
 
 use crate::client;
-use crate::history::messages::{Kind, MessageTopic};
-use crate::history::{Sync, Topic};
 
 pub const PARTITION_COUNT: i32 = 4;
 

@@ -18,9 +18,9 @@ use std::time::{Duration, Instant};
 
 use duolog_chaos::client;
 use duolog_chaos::cluster::{Cluster, Plan};
-use duolog_chaos::history::{Sync, Topic};
-use duolog_chaos::recorder::wait_until;
 use duolog_chaos::workload::topics::{self, ConfigNames};
+use duolog_checker::history::{Sync, Topic};
+use duolog_checker::recorder::wait_until;
 use rdkafka::ClientContext;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::message::Message;

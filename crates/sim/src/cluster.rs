@@ -10,8 +10,8 @@ use duolog_broker::api::{
     ProducePartition, Produced, TopicRef,
 };
 use duolog_broker::{Broker, BrokerError};
-use duolog_chaos::history::messages::{Kind, MessageTopic};
-use duolog_chaos::history::{PartitionKey, Topic, Value};
+use duolog_checker::history::messages::{Kind, MessageTopic};
+use duolog_checker::history::{PartitionKey, Topic, Value};
 use duolog_record::{Record, RecordBatch};
 use duolog_types::{IsolationLevel, LeaderEpoch, Offset};
 use tokio::time::{Instant, sleep, timeout};

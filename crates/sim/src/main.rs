@@ -32,10 +32,10 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, anyhow};
 use clap::{Parser, ValueEnum};
-use duolog_chaos::check::Findings;
-use duolog_chaos::check::messages::MessageCounts;
-use duolog_chaos::history::messages::{self, MessageEvent};
-use duolog_chaos::history::{Event, History};
+use duolog_checker::check::Findings;
+use duolog_checker::check::messages::MessageCounts;
+use duolog_checker::history::messages::{self, MessageEvent};
+use duolog_checker::history::{Event, History};
 use duolog_types::fnv1a;
 use parking_lot::Mutex;
 

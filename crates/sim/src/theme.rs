@@ -1,6 +1,6 @@
 //! The topic setup of a seed, which determines the allowed faults.
 
-use duolog_chaos::history::{Sync, Topic};
+use duolog_checker::history::{Sync, Topic};
 
 use crate::random::Random;
 

@@ -8,13 +8,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
-use duolog_chaos::check::{self, Findings};
-use duolog_chaos::history::{Event, History, PartitionKey, Run, Value};
-use duolog_chaos::recorder::Recorder;
+use duolog_checker::check::{self, Findings};
+use duolog_checker::history::{Event, History, PartitionKey, Run, Value};
+use duolog_checker::reach::Reach;
+use duolog_checker::recorder::Recorder;
 use turmoil::{Builder, Sim};
 
 use crate::cluster::SimCluster;
-use crate::faults::reach::Reach;
 use crate::faults::{Ending, LATENCY_MIN, Members, Skew};
 use crate::injected_bug::InjectedBug;
 use crate::interpose;

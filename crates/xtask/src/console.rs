@@ -7,14 +7,14 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 
-use crate::{build, native};
+use crate::build::{self, Profile, tools};
 
 #[derive(Args)]
 pub struct TestOptions {
     /// Run only the tests that `.ci/run` runs.
     #[arg(long)]
     short: bool,
-    /// The server to test. Default: build the optimized one.
+    /// The server to test. Default: the quick build.
     #[arg(long)]
     binary: Option<PathBuf>,
     /// Instead of testing, save screenshots of every page in this directory: empty, busy and with a node down.
@@ -24,26 +24,25 @@ pub struct TestOptions {
 
 /// Builds the console into `crates/console/dist`. Unchanged files are not rewritten, so they cause no compilation.
 pub fn bundle() -> Result<()> {
-    run(npm()?.args(["run", "--silent", "build"]))
+    run(npm(Packages::Bundle)?.args(["run", "--silent", "build"]))
 }
 
 /// Checks the formatting, and the types against `docs/reference/openapi.json`.
 pub fn lint() -> Result<()> {
-    run(npm()?.args(["run", "--silent", "lint"]))
+    run(npm(Packages::All)?.args(["run", "--silent", "lint"]))
 }
 
 /// Runs the browser tests. They start their own clusters.
 pub fn test(options: &TestOptions) -> Result<()> {
     let binary = if let Some(binary) = &options.binary {
-        // A debug binary reads the built files from its checkout.
+        // A quick build reads the built files from its checkout.
         bundle()?;
         path::absolute(binary)?
     } else {
-        native::ensure()?;
-        build::server()?
+        build::binary(build::SERVER, Profile::Quick)?
     };
-    let browser = native::ensure_browser()?;
-    let mut command = npm()?;
+    let browser = tools::ensure_browser()?;
+    let mut command = npm(Packages::All)?;
     command.env("DUOLOG_BINARY", binary).env("CHROMIUM", browser).args(["run", "--silent", "test", "--"]);
     if let Some(dir) = &options.screenshots {
         command.env("SCREENSHOTS", path::absolute(dir)?);
@@ -53,9 +52,15 @@ pub fn test(options: &TestOptions) -> Result<()> {
     run(&mut command)
 }
 
+enum Packages {
+    /// Without the linters and the test tools.
+    Bundle,
+    All,
+}
+
 /// An npm command in the console's directory. Installs Node.js and the locked packages first, if necessary.
-fn npm() -> Result<Command> {
-    native::ensure_node()?;
+fn npm(packages: Packages) -> Result<Command> {
+    tools::ensure(&[tools::NODE, tools::NPM])?;
     let dir = build::root().join("crates/console/web");
     let command = || {
         let mut command = Command::new("npm");
@@ -65,9 +70,13 @@ fn npm() -> Result<Command> {
     };
     let (lock, installed) = (dir.join("package-lock.json"), dir.join("node_modules/.installed-lock.json"));
     let locked = fs::read(&lock).with_context(|| format!("cannot read {}", lock.display()))?;
-    if !fs::read(&installed).is_ok_and(|installed| installed == locked) {
+    let (option, is_complete) = match packages {
+        Packages::Bundle => ("--omit=dev", true),
+        Packages::All => ("--include=dev", dir.join("node_modules/typescript").exists()),
+    };
+    if !is_complete || !fs::read(&installed).is_ok_and(|installed| installed == locked) {
         eprintln!("installing the console's packages: npm ci");
-        run(command().arg("ci"))?;
+        run(command().args(["ci", option]))?;
         fs::write(&installed, locked).with_context(|| format!("cannot write {}", installed.display()))?;
     }
     Ok(command())

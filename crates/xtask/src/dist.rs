@@ -10,8 +10,7 @@ use std::{env, fs};
 
 use anyhow::{Context, Result, ensure};
 
-use crate::build::Profile;
-use crate::{build, native};
+use crate::build::{self, Profile, tools};
 
 const PROGRAMS: [&str; 2] = [build::SERVER, build::CHAOS_RUNNER];
 const LIBRARY_DIR: &str = "lib/duolog";
@@ -33,7 +32,7 @@ const COMPLETIONS: [(&str, &str); 3] = [
 
 /// Writes the archive and its checksum to `dist/`, and prints the archive's path.
 pub fn run() -> Result<()> {
-    native::ensure_for_dist()?;
+    tools::ensure(&[tools::PATCHELF])?;
     let name = format!("duolog-{}-linux-{}", env!("CARGO_PKG_VERSION"), env::consts::ARCH);
     let dist = build::root().join("dist");
     let (prefix, archive) = (dist.join(&name), format!("{name}.tar.gz"));

@@ -1,6 +1,7 @@
 //! `up` and `down`: a cluster on this machine.
 
 use std::fs;
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,14 +11,21 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 
-use crate::build::Profile;
+use crate::build::{self, ProfileArgs, disk, rocksdb, tools};
 use crate::process::{self, NodeFiles};
 use crate::secure::{self, SecureFiles};
-use crate::{build, http, native, node_config};
+use crate::{console, http, node_config};
 
 const READY_LIMIT: Duration = Duration::from_secs(120);
 const STOP_LIMIT: Duration = Duration::from_secs(30);
+const NODE_COUNT_FILE: &str = "node-count";
 const NODE_COUNT_MAX: u16 = 3;
+/// The disk space of a new cluster: its first segments, and the reserve below which nodes reject writes.
+const DATA_MIB: u64 = 2_048;
+/// The disk space of a first build.
+const BUILD_MIB: u64 = 4_096;
+const QUICK_NOTICE: &str =
+    "This is the quick build, which is not optimized. To measure, use `cargo xtask up --release`.";
 
 /// One topic per durability mode: name, `duolog.replication`, `duolog.flush`.
 const TOPICS: [(&str, &str, &str); 4] = [
@@ -41,6 +49,8 @@ pub struct UpOptions {
     /// Return when every node is ready, and print the process ids.
     #[arg(long)]
     detach: bool,
+    #[command(flatten)]
+    build: ProfileArgs,
     #[command(flatten)]
     place: DirectoryArgs,
 }
@@ -68,47 +78,41 @@ pub fn up(options: &UpOptions) -> Result<()> {
         "a cluster is running in {}: stop it first (cargo xtask down)",
         dir.display()
     );
-    if options.fresh && dir.exists() {
-        fs::remove_dir_all(&dir).with_context(|| format!("cannot delete {}", dir.display()))?;
+    if !options.fresh {
+        check_node_count(&dir, options.nodes)?;
     }
-    check_node_count(&dir, options.nodes)?;
     let nodes = nodes_in(&dir, options.nodes);
     let secure = options.secure.then(|| SecureFiles { dir: dir.join("security") });
     let secure = secure.as_ref();
     if let Some(node) = nodes.iter().find(|node| node.pid().is_some()) {
-        let advice = if is_secure(node) { "with --secure" } else { "without --secure" };
-        ensure!(
-            is_secure(node) == options.secure,
-            "the cluster is running {advice}: use the same option, or stop it first (cargo xtask down)"
-        );
+        check_same_options(options, node)?;
     }
     if running == nodes.len() {
         println!("already running:");
         return print_endpoints(options, &nodes, secure);
     }
-    native::ensure()?;
-    let binary = build::server()?;
-    secure.map(|secure| secure.ensure(&binary)).transpose()?;
+    let (profile, started_at) = (options.build.profile(), Instant::now());
+    let step = |number, name| eprintln!("[{number}/5, {} s] {name}", started_at.elapsed().as_secs());
+    step(1, "checking ports, disk space and system packages");
+    check_resources(options, &nodes)?;
+    tools::ensure(&tools::BUILD)?;
+    step(2, "preparing RocksDB");
+    rocksdb::configure()?;
+    step(3, "building the console");
+    console::bundle()?;
+    step(4, "compiling duolog");
+    let binary = build::compile(build::SERVER, profile)?;
+    step(5, "starting the nodes");
+    // The build may have taken minutes and gigabytes.
+    check_resources(options, &nodes)?;
+    if options.fresh && dir.exists() {
+        fs::remove_dir_all(&dir).with_context(|| format!("cannot delete {}", dir.display()))?;
+    }
+    let stopped: Vec<NodeFiles> = nodes.iter().filter(|node| node.pid().is_none()).cloned().collect();
     interrupt::listen();
-    let mut started = Vec::new();
-    for (id, node) in (0..).zip(&nodes) {
-        if node.pid().is_none() {
-            node_config::write(node, id, options.nodes, secure)?;
-            node.start(&binary)?;
-            started.push(node.clone());
-        }
-    }
-    let ready = wait_ready(&binary, &nodes).and_then(|()| create_topics(&binary, options.nodes, secure));
-    if let Err(error) = ready {
-        process::stop(&started, STOP_LIMIT)?;
+    if let Err(error) = start(&binary, &dir, &nodes, secure).and_then(|()| print_endpoints(options, &nodes, secure)) {
+        process::stop(&stopped, STOP_LIMIT)?;
         return Err(error);
-    }
-    print_endpoints(options, &nodes, secure)?;
-    println!("the command line is {}", binary.display());
-    // Built after the start, so that the cluster is usable in the meantime.
-    println!("the cluster is ready; building the program behind `duolog chaos`");
-    if let Err(error) = build::binary(build::CHAOS_RUNNER, Profile::Release) {
-        eprintln!("`duolog chaos` is not available: {error:#}. Run `cargo xtask chaos` to build it.");
     }
     if options.detach {
         println!("stop with: cargo xtask down{}", options.place.option());
@@ -116,6 +120,63 @@ pub fn up(options: &UpOptions) -> Result<()> {
     }
     println!("stop with Ctrl-C; the data is kept in {}", dir.display());
     supervise(&nodes)
+}
+
+/// Starts the nodes that are not running, and creates the topics.
+fn start(binary: &Path, dir: &Path, nodes: &[NodeFiles], secure: Option<&SecureFiles>) -> Result<()> {
+    let node_count = nodes.len() as u16;
+    if !dir.join(NODE_COUNT_FILE).exists() {
+        let written =
+            fs::create_dir_all(dir).and_then(|()| fs::write(dir.join(NODE_COUNT_FILE), node_count.to_string()));
+        written.with_context(|| format!("cannot write to {}", dir.display()))?;
+    }
+    secure.map(|secure| secure.ensure(binary)).transpose()?;
+    for (id, node) in (0..).zip(nodes).filter(|(_, node)| node.pid().is_none()) {
+        node_config::write(node, id, node_count, secure)?;
+        node.start(binary)?;
+    }
+    wait_ready(binary, nodes)?;
+    create_topics(binary, node_count, secure)
+}
+
+fn check_same_options(options: &UpOptions, running: &NodeFiles) -> Result<()> {
+    let is_release = running.binary().is_some_and(|binary| binary.ends_with("release/duolog"));
+    for (option, is_set, is_requested) in
+        [("--secure", is_secure(running), options.secure), ("--release", is_release, options.build.release)]
+    {
+        ensure!(
+            is_set == is_requested,
+            "the cluster is running {} {option}: use the same option, or stop it first (cargo xtask down{})",
+            if is_set { "with" } else { "without" },
+            options.place.option()
+        );
+    }
+    Ok(())
+}
+
+/// Checks the ports of the nodes that are not running, and the disk space of a first build and of a new cluster.
+fn check_resources(options: &UpOptions, nodes: &[NodeFiles]) -> Result<()> {
+    for (id, _) in (0..).zip(nodes).filter(|(_, node)| node.pid().is_none()) {
+        node_config::ports(id).try_for_each(|port| check_port(id, port))?;
+    }
+    let build_dir = options.build.profile().dir();
+    if !build_dir.exists() {
+        disk::require(&build_dir, BUILD_MIB, disk::TARGET_REMEDY)?;
+    }
+    if !nodes[0].data().exists() {
+        disk::require(&options.place.dir()?, DATA_MIB, "choose another disk with --data-dir")?;
+    }
+    Ok(())
+}
+
+fn check_port(node: u16, port: u16) -> Result<()> {
+    if let Err(error) = TcpListener::bind(("127.0.0.1", port)) {
+        bail!(
+            "node {node} cannot listen on port {port}: {error}. Stop the process that `ss -ltnp 'sport = {port}'` shows. \
+             If it is a cluster with another --data-dir, use `cargo xtask down` with that directory"
+        );
+    }
+    Ok(())
 }
 
 pub fn down(options: &DownOptions) -> Result<()> {
@@ -149,20 +210,14 @@ pub fn nodes_in(dir: &Path, node_count: u16) -> Vec<NodeFiles> {
 
 /// A cluster cannot be resized, because its data records its members.
 fn check_node_count(dir: &Path, node_count: u16) -> Result<()> {
-    let file = dir.join("node-count");
-    match fs::read_to_string(&file) {
-        Ok(text) if text.trim() == node_count.to_string() => Ok(()),
-        Ok(text) => bail!(
-            "{} holds a cluster of {} nodes, not {node_count}: use --nodes {}, --fresh, or another --data-dir",
-            dir.display(),
-            text.trim(),
-            text.trim()
-        ),
-        Err(_) => {
-            fs::create_dir_all(dir)?;
-            Ok(fs::write(file, node_count.to_string())?)
-        }
-    }
+    let Ok(text) = fs::read_to_string(dir.join(NODE_COUNT_FILE)) else { return Ok(()) };
+    let found = text.trim();
+    ensure!(
+        found == node_count.to_string(),
+        "{} holds a cluster of {found} nodes, not {node_count}: use --nodes {found}, --fresh, or another --data-dir",
+        dir.display()
+    );
+    Ok(())
 }
 
 fn is_secure(node: &NodeFiles) -> bool {
@@ -223,7 +278,8 @@ fn print_endpoints(options: &UpOptions, nodes: &[NodeFiles], secure: Option<&Sec
     let bootstrap = node_config::bootstrap(nodes.len() as u16);
     let scheme = if secure.is_some() { "https" } else { "http" };
     let kcat = secure.map_or("kcat".to_owned(), |secure| format!("kcat -F {}", secure.path("kcat.conf").display()));
-    let flags = [(options.secure, " --secure"), (options.nodes == 1, " --nodes 1")];
+    let flags =
+        [(options.build.release, " --release"), (options.secure, " --secure"), (options.nodes == 1, " --nodes 1")];
     let flags: String = flags.iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| *flag).collect();
     let up = format!("up{flags}{}", options.place.option());
     println!();
@@ -259,6 +315,10 @@ fn print_endpoints(options: &UpOptions, nodes: &[NodeFiles], secure: Option<&Sec
          duolog cluster status\n",
         names.join(" ")
     );
+    println!("the command line is {}", options.build.profile().dir().join(build::SERVER).display());
+    if !options.build.release {
+        println!("{QUICK_NOTICE}");
+    }
     Ok(())
 }
 
@@ -310,5 +370,19 @@ mod interrupt {
 
     pub fn is_wanted() -> bool {
         WANTED.load(Ordering::Relaxed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_busy_port_is_reported_with_a_remedy() {
+        let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let error = check_port(1, port).unwrap_err().to_string();
+        assert!(error.contains(&format!("ss -ltnp 'sport = {port}'")), "{error}");
+        check_port(1, 0).unwrap();
     }
 }

@@ -8,10 +8,8 @@ mod docs;
 mod http;
 mod lint;
 mod local;
-mod native;
 mod node_config;
 mod process;
-mod rocksdb;
 mod secure;
 mod suites;
 
@@ -37,6 +35,8 @@ enum Command {
     Down(local::DownOptions),
     /// Build the optimized programs and print their paths.
     Build,
+    /// Measure how long `up`, `test` and `.ci/run` take, and which crates cost most.
+    BuildTimes(build::times::Options),
     /// Build the release archive in dist/. Its programs run on other machines.
     Dist,
     /// Check the files in deploy/, and run the clusters that they describe in network namespaces.
@@ -69,6 +69,9 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("xtask: {error:#}");
+            if let Err(cause) = build::disk::check_build_dirs() {
+                eprintln!("xtask: {cause:#}. A repeated command resumes the build.");
+            }
             ExitCode::FAILURE
         }
     }
@@ -79,12 +82,12 @@ fn run(command: Command) -> Result<()> {
         Command::Up(options) => local::up(&options),
         Command::Down(options) => local::down(&options),
         Command::Build => {
-            native::ensure()?;
             for name in [build::SERVER, build::CHAOS_RUNNER] {
                 println!("{}", build::binary(name, build::Profile::Release)?.display());
             }
             Ok(())
         }
+        Command::BuildTimes(options) => build::times::run(&options),
         Command::Dist => dist::run(),
         Command::DeployCheck(options) => deploy_check::run(&options),
         Command::Soak => soak::run(),

@@ -36,6 +36,12 @@ pub fn grpc_port(node: u16) -> u16 {
     7_070 + PORT_STEP * node
 }
 
+/// All ports that a node listens on.
+pub fn ports(node: u16) -> impl Iterator<Item = u16> {
+    let remoting = (remoting_port(node)..).take(BROKER_GROUPS as usize);
+    [kafka_port(node), rocketmq_port(node), http_port(node), grpc_port(node)].into_iter().chain(remoting)
+}
+
 pub fn bootstrap(nodes: u16) -> String {
     let hosts: Vec<String> = (0..nodes).map(|node| format!("127.0.0.1:{}", kafka_port(node))).collect();
     hosts.join(",")

@@ -52,6 +52,12 @@ impl NodeFiles {
             .then_some(pid)
     }
 
+    /// The path by which the running node was started.
+    pub fn binary(&self) -> Option<PathBuf> {
+        let cmdline = fs::read_to_string(format!("/proc/{}/cmdline", self.pid()?)).ok()?;
+        cmdline.split('\0').next().map(PathBuf::from)
+    }
+
     pub fn start(&self, binary: &Path) -> Result<u32> {
         let log = OpenOptions::new().create(true).append(true).open(self.log())?;
         let mut command = Command::new(binary);
@@ -61,8 +67,12 @@ impl NodeFiles {
         unsafe {
             command.pre_exec(|| setsid().map(|_| ()).map_err(std::io::Error::from));
         }
-        let child = command.spawn().with_context(|| format!("cannot start {}", binary.display()))?;
-        fs::write(self.pid_file(), child.id().to_string())?;
+        let mut child = command.spawn().with_context(|| format!("cannot start {}", binary.display()))?;
+        if let Err(error) = fs::write(self.pid_file(), child.id().to_string()) {
+            // Without the file, `down` could not find the node.
+            child.kill()?;
+            return Err(error).with_context(|| format!("cannot write {}", self.pid_file().display()));
+        }
         Ok(child.id())
     }
 

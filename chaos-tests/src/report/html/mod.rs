@@ -5,9 +5,10 @@ mod series;
 
 use std::fmt::Write;
 
+use duolog_checker::check::{Findings, TopicCounts, Verdict};
+use duolog_checker::history::History;
+
 use super::{ReportNotes, besides, describe, guarantee, longest_no_ack_ms, shown, transactions, violations_of};
-use crate::check::{Findings, TopicCounts, Verdict};
-use crate::history::History;
 use series::Timeline;
 
 const THEME: &str = include_str!("../../../../crates/console/web/src/theme.css");
@@ -168,9 +169,9 @@ fn grouped(number: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::check::check;
-    use crate::check::fixture::{Fixture, SYNC};
-    use crate::history::Event;
+    use duolog_checker::check::check;
+    use duolog_checker::check::fixture::{Fixture, SYNC};
+    use duolog_checker::history::Event;
 
     fn of(fixture: &Fixture, remarks: &ReportNotes) -> String {
         page(&fixture.history, &check(&fixture.history), remarks)

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
+use duolog_checker::history::Fault;
+
 use super::series::{Band, GAP_MS_MIN, Line, Timeline};
 use super::{escape, grouped};
-use crate::history::Fault;
 
 const WIDTH: f64 = 1_080.0;
 const LEFT: f64 = 80.0;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::history::messages::{MessageEvent, Outcome};
-use crate::history::{Event, Fault, History, PartitionKey};
+use duolog_checker::history::messages::{MessageEvent, Outcome};
+use duolog_checker::history::{Event, Fault, History, PartitionKey};
 
 /// Shorter gaps do not count as unavailability, because the client's own backoff is as long.
 pub const GAP_MS_MIN: u64 = 500;
@@ -126,7 +126,7 @@ fn time_of(event: &Event) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::check::fixture::{ASYNC, Fixture};
+    use duolog_checker::check::fixture::{ASYNC, Fixture};
 
     #[test]
     fn gap_bounds_and_fault_duration_are_computed() {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use duolog_checker::history::messages::Outcome;
 use duolog_rocketmq::proto::messaging_service_client::MessagingServiceClient;
 use duolog_rocketmq::proto::telemetry_command::Command;
 use duolog_rocketmq::proto::{Code, RecoverOrphanedTransactionCommand, Settings, Status, TelemetryCommand};
@@ -10,8 +11,6 @@ use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Response};
-
-use crate::history::messages::Outcome;
 
 pub type Stub = MessagingServiceClient<Channel>;
 

@@ -2,12 +2,11 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use duolog_checker::history::Value;
+use duolog_checker::history::messages::{Kind, id, tag};
 use duolog_rocketmq::proto::{Digest, DigestType, Encoding, Message, MessageType, Resource, SystemProperties};
 use duolog_types::fnv1a;
 use prost_types::Timestamp;
-
-use crate::history::Value;
-use crate::history::messages::{End, Kind, tag};
 
 /// The user property that every message has.
 const PROPERTY: &str = "sequence";
@@ -68,22 +67,6 @@ pub fn value_of_record<'a>(payload: &[u8], header: impl Fn(&str) -> Option<&'a [
     if is_whole { value } else { foreign(payload) }
 }
 
-/// A deterministic number below 100 for a value and a label.
-pub fn percent(value: Value, label: &str) -> u64 {
-    fnv1a(format!("{label} of {}", id(value)).as_bytes()) / 7 % 100
-}
-
-/// The resolution of a value's transaction, and whether its producer waits for a transaction check.
-pub fn decided(value: Value) -> (End, bool) {
-    let end = if percent(value, "end") < 60 { End::Commit } else { End::RollBack };
-    (end, percent(value, "asked") < 30)
-}
-
-/// Whether a message of the letters topic is never acknowledged.
-pub fn is_doomed(value: Value) -> bool {
-    percent(value, "doomed") < 50
-}
-
 pub fn kind_of(kind: Kind) -> MessageType {
     match kind {
         Kind::Normal | Kind::Letters | Kind::Filtered | Kind::Remoting => MessageType::Normal,
@@ -104,11 +87,6 @@ pub fn timestamp(time: SystemTime) -> Timestamp {
 
 pub fn duration(duration: Duration) -> prost_types::Duration {
     prost_types::Duration { seconds: duration.as_secs() as i64, nanos: duration.subsec_nanos() as i32 }
-}
-
-fn id(value: Value) -> String {
-    let Value::Sent { producer, sequence } = value else { return String::new() };
-    format!("01{producer:08X}{sequence:024X}")
 }
 
 fn key(value: Value) -> String {
@@ -150,12 +128,5 @@ mod tests {
         ] {
             assert!(matches!(value(&bad), Value::Foreign { .. }), "{bad:?}");
         }
-    }
-
-    #[test]
-    fn decisions_are_distributed() {
-        let values = (0..1_000).map(|sequence| Value::Sent { producer: 20_000, sequence });
-        let doomed = values.filter(|value| is_doomed(*value)).count();
-        assert!((400..600).contains(&doomed), "{doomed} of 1000");
     }
 }

@@ -10,10 +10,11 @@ use std::time::{Duration, Instant};
 
 use super::client::{CALL_LIMIT, Client, Failure, PAUSE, outcome, perhaps_done};
 use super::codec;
-use super::ledger::Obligation;
 use super::{Context, Phase};
-use crate::history::Value;
-use crate::history::messages::{Kind, MessageEvent, MessagePosition, MessageTopic, Outcome, WANTED_TAG};
+use duolog_checker::decisions;
+use duolog_checker::history::Value;
+use duolog_checker::history::messages::{Kind, MessageEvent, MessagePosition, MessageTopic, Outcome, WANTED_TAG};
+use duolog_checker::ledger::Obligation;
 use duolog_rocketmq::proto::receive_message_response::Content;
 use duolog_rocketmq::proto::settings::PubSub;
 use duolog_rocketmq::proto::{
@@ -227,10 +228,10 @@ fn take(context: &Context, given: &ResponseFields, message: &Message) -> Option<
             invisible_ms: given.invisible.as_millis() as u64,
         },
     });
-    let is_doomed = context.topic(given.topic).kind == Kind::Letters && codec::is_doomed(value);
+    let is_doomed = context.topic(given.topic).kind == Kind::Letters && decisions::is_doomed(value);
     let is_withheld = context.phase() == Phase::Load
         && attempt <= WITHHELD_ATTEMPTS_MAX
-        && codec::percent(value, &format!("withhold {attempt}")) < WITHHELD_PERCENT;
+        && decisions::percent(value, &format!("withhold {attempt}")) < WITHHELD_PERCENT;
     (!is_doomed && !is_withheld).then_some(Held { spot, value, message_id: system.message_id, receipt_handle })
 }
 

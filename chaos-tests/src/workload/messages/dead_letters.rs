@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use duolog_checker::history::messages::{MessageEvent, MessagePosition};
+use duolog_checker::ledger::Obligation;
 use duolog_rocketmq::proto::{AckMessageEntry, AckMessageRequest, Message, MessageQueue, ReceiveMessageRequest};
 
 use super::client::{CALL_LIMIT, Client, PAUSE};
 use super::consumer::{everything, receive};
-use super::ledger::Obligation;
 use super::{Context, Phase, codec};
-use crate::history::messages::{MessageEvent, MessagePosition};
 
 const BATCH: i32 = 32;
 const POLL: Duration = Duration::from_secs(1);

@@ -3,6 +3,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use duolog_checker::decisions;
+use duolog_checker::history::Value;
+use duolog_checker::history::messages::{Form, Kind, MessageEvent, Outcome};
+use duolog_checker::ledger::Obligation;
 use duolog_rocketmq::proto::RecallMessageRequest;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -10,10 +14,7 @@ use tokio::task::JoinSet;
 use super::Context;
 use super::client::{CALL_LIMIT, Client, Failure, PAUSE, outcome, perhaps_done};
 use super::codec;
-use super::ledger::Obligation;
 use super::send::{Attempt, goes_on, pace, send};
-use crate::history::Value;
-use crate::history::messages::{Form, Kind, MessageEvent, Outcome};
 
 const PRODUCERS_PER_TOPIC: u32 = 3;
 const PER_SECOND: u64 = 7;
@@ -49,7 +50,7 @@ async fn produce(context: Arc<Context>, topic: u16, producer: u32, recalls: mpsc
         pace.tick().await;
         let value = Value::Sent { producer, sequence };
         sequence += 1;
-        let delay = Duration::from_millis(DELAY_MS_MIN + DELAY_MS_PER_PERCENT * codec::percent(value, "delay"));
+        let delay = Duration::from_millis(DELAY_MS_MIN + DELAY_MS_PER_PERCENT * decisions::percent(value, "delay"));
         // Read the history's clock first, so that its due time is not later than the broker's.
         let (due_ms, now) = (context.now_ms() + delay.as_millis() as u64, Instant::now());
         let mut message = codec::message(&context.topic(topic).name, value);
@@ -60,9 +61,9 @@ async fn produce(context: Arc<Context>, topic: u16, producer: u32, recalls: mpsc
         if let Attempt::Acked(entry) = sent {
             context.ledger.owe(Obligation::Message, value);
             // A message that is already due has no recall handle.
-            if codec::percent(value, "recall") < RECALLED_PERCENT && !entry.recall_handle.is_empty() {
-                let is_late = codec::percent(value, "late") < LATE_PERCENT;
-                let at = now + if is_late { delay } else { delay * codec::percent(value, "when") as u32 / 100 };
+            if decisions::percent(value, "recall") < RECALLED_PERCENT && !entry.recall_handle.is_empty() {
+                let is_late = decisions::percent(value, "late") < LATE_PERCENT;
+                let at = now + if is_late { delay } else { delay * decisions::percent(value, "when") as u32 / 100 };
                 // The receiving task outlives this one.
                 let _ = recalls.send(Recall { at, handle: entry.recall_handle, value });
             }

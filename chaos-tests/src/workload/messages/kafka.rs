@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use duolog_checker::history::messages::{MessageEvent, MessagePosition};
+use duolog_checker::history::{Event, Value};
+use duolog_checker::recorder::wait_until;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::message::{BorrowedMessage, Headers, Message};
 use rdkafka::{Offset, TopicPartitionList};
 
 use super::codec;
 use crate::client;
-use crate::history::messages::{MessageEvent, MessagePosition};
-use crate::history::{Event, Value};
-use crate::recorder::wait_until;
 use crate::workload::{Shared, Stop};
 
 const POLL: Duration = Duration::from_millis(100);

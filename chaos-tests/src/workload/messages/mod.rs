@@ -14,7 +14,6 @@ mod consumer;
 mod dead_letters;
 mod delayed;
 mod kafka;
-pub mod ledger;
 mod ordered;
 mod plain;
 mod remoting;
@@ -28,14 +27,14 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow};
+use duolog_checker::history::Event;
+use duolog_checker::history::messages::{Kind, MessageEvent, MessageTopic};
+use duolog_checker::ledger::Ledger;
+use duolog_checker::recorder::wait_until;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 use super::{Shared, Threads};
-use crate::history::Event;
-use crate::history::messages::{Kind, MessageEvent, MessageTopic};
-use crate::recorder::wait_until;
-use ledger::Ledger;
 pub use remoting::Brokers;
 
 /// The longest time without progress after the faults. A half message is checked every 30 s, so a check lost in the

@@ -4,15 +4,15 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use duolog_checker::history::Value;
+use duolog_checker::history::messages::{Form, Kind};
+use duolog_checker::ledger::Obligation;
 use tokio::task::JoinSet;
 
 use super::Context;
 use super::client::Client;
 use super::codec;
-use super::ledger::Obligation;
 use super::send::{Attempt, goes_on, pace, send};
-use crate::history::Value;
-use crate::history::messages::{Form, Kind};
 
 const ORDERS_PER_TOPIC: u32 = 8;
 const PER_SECOND: u64 = 5;

@@ -3,15 +3,16 @@
 
 use std::sync::Arc;
 
+use duolog_checker::decisions;
+use duolog_checker::history::Value;
+use duolog_checker::history::messages::Form;
+use duolog_checker::ledger::Obligation;
 use tokio::task::JoinSet;
 
 use super::client::Client;
 use super::codec;
-use super::ledger::Obligation;
 use super::send::{Attempt, goes_on, pace, send};
 use super::{Context, Kind};
-use crate::history::Value;
-use crate::history::messages::Form;
 
 const PRODUCERS_PER_TOPIC: u32 = 2;
 const PER_SECOND: u64 = 25;
@@ -35,10 +36,10 @@ async fn produce(context: Arc<Context>, topic: u16, producer: u32) {
         let value = Value::Sent { producer, sequence };
         sequence += 1;
         let mut message = codec::message(&context.topic(topic).name, value);
-        if codec::percent(value, "spoil") < SPOILED_PERCENT {
+        if decisions::percent(value, "spoil") < SPOILED_PERCENT {
             message = codec::spoil(message);
         }
-        let is_doomed = is_letter && codec::is_doomed(value);
+        let is_doomed = is_letter && decisions::is_doomed(value);
         let form = if is_doomed { Form::Doomed } else { Form::Plain };
         if let Attempt::Acked(_) = send(&context, &mut client, (topic, value, form), message).await {
             if context.topic(topic).wants(value) {

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use duolog_checker::history::Value;
+use duolog_checker::history::messages::{Form, MessageEvent, Outcome};
 use duolog_rocketmq::proto::{Message, SendMessageRequest, SendResultEntry};
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
 use super::client::{CALL_LIMIT, Client, Failure, PAUSE, outcome};
 use super::{Context, Phase};
-use crate::history::Value;
-use crate::history::messages::{Form, MessageEvent, Outcome};
 
 /// The result of a send attempt.
 pub enum Attempt {

@@ -1,7 +1,8 @@
 //! The topics of RocketMQ clients: each message type in the modes that guarantee no loss on kills.
 
-use crate::history::Sync;
-use crate::history::messages::{Kind, MessageTopic};
+use duolog_checker::history::Sync;
+use duolog_checker::history::messages::{Kind, MessageTopic};
+
 use crate::workload::topics::PARTITION_COUNT;
 
 const BROADCAST_MEMBERS: u32 = 2;

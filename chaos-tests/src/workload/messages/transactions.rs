@@ -6,6 +6,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use duolog_checker::decisions;
+use duolog_checker::history::Value;
+use duolog_checker::history::messages::{End, Form, Kind, MessageEvent, Outcome};
+use duolog_checker::ledger::Obligation;
 use duolog_rocketmq::proto::settings::PubSub;
 use duolog_rocketmq::proto::{
     ClientType, EndTransactionRequest, Publishing, RecoverOrphanedTransactionCommand, Settings, TransactionResolution,
@@ -17,11 +21,8 @@ use tokio::task::JoinSet;
 
 use super::client::{CALL_LIMIT, CheckSender, Client, Failure, PAUSE, outcome};
 use super::codec;
-use super::ledger::Obligation;
 use super::send::{Attempt, goes_on, pace, send};
 use super::{Context, Phase};
-use crate::history::Value;
-use crate::history::messages::{End, Form, Kind, MessageEvent, Outcome};
 
 const PRODUCERS_PER_TOPIC: u32 = 4;
 const PER_SECOND: u64 = 5;
@@ -66,7 +67,7 @@ async fn produce(context: Arc<Context>, topic: u16, producer: u32, checks: Check
 }
 
 async fn one(context: &Context, client: &mut Client, topic: u16, value: Value) {
-    let (end, checked) = codec::decided(value);
+    let (end, checked) = decisions::decided(value);
     let mut message = codec::message(&context.topic(topic).name, value);
     let system = message.system_properties.get_or_insert_default();
     system.orphaned_transaction_recovery_duration = Some(codec::duration(CHECK_AFTER));
@@ -112,7 +113,7 @@ pub async fn answer(
 /// Ends a transaction with its predetermined resolution. The request may be repeated.
 async fn finish(context: &Context, client: &mut Client, open: Open) {
     let Open { topic, value, checked, .. } = open;
-    let (end, _) = codec::decided(value);
+    let (end, _) = decisions::decided(value);
     let transaction = fnv1a(open.transaction_id.as_bytes());
     let mut retries = EndRetries::begin();
     while context.phase() != Phase::Over && retries.allow_attempt(context) {

@@ -1,4 +1,4 @@
-//! Kafka transactions with librdkafka, which uses transaction version 1. [`crate::history::transactions`] describes the
+//! Kafka transactions with librdkafka, which uses transaction version 1. [`duolog_checker::history::transactions`] describes the
 //! workload.
 
 mod readers;
@@ -8,13 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
+use duolog_checker::history::transactions::TransactionEvent;
+use duolog_checker::history::{Event, Sync, Topic};
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, ThreadedProducer};
 
 use super::topics::{self, ConfigNames};
 use super::{Shared, Stop, Threads};
 use crate::client;
-use crate::history::transactions::TransactionEvent;
-use crate::history::{Event, Sync, Topic};
 
 const INPUT_TOPIC: &str = "chaos-input";
 const WORKERS: u32 = 3;

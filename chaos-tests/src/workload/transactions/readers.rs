@@ -4,6 +4,9 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use duolog_checker::history::PartitionKey;
+use duolog_checker::history::transactions::{Posting, Reader, TransactionEvent};
+use duolog_checker::recorder::wait_until;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::KafkaError;
 use rdkafka::message::{BorrowedMessage, Message};
@@ -11,9 +14,6 @@ use rdkafka::{Offset, TopicPartitionList};
 
 use super::{account_topic, record};
 use crate::client;
-use crate::history::PartitionKey;
-use crate::history::transactions::{Posting, Reader, TransactionEvent};
-use crate::recorder::wait_until;
 use crate::workload::{Shared, Stop};
 
 const POLL: Duration = Duration::from_millis(100);

@@ -8,6 +8,8 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use duolog_checker::history::transactions::{Posting, TransactionEvent};
+use duolog_checker::recorder::wait_until;
 use duolog_types::SplitMix64;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::message::Message;
@@ -16,8 +18,6 @@ use rdkafka::{Offset, TopicPartitionList};
 
 use super::{INPUT_TOPIC, WORKERS, account_topic, record};
 use crate::client;
-use crate::history::transactions::{Posting, TransactionEvent};
-use crate::recorder::wait_until;
 use crate::workload::{Shared, Stop};
 
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(5);

@@ -151,7 +151,7 @@ impl World {
         self.count("fault: lost disk");
         self.tell(&format!("node {node} loses its disk"));
         self.power_lost_at = Some(self.sim.elapsed());
-        self.record_begin(node, duolog_chaos::history::Fault::Kill);
+        self.record_begin(node, duolog_checker::history::Fault::Kill);
         self.take_down(node, Crash::PowerLoss);
         self.clients.cluster.nodes[node as usize].set_standing(MembershipStatus::Gone);
     }

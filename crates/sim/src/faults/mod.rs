@@ -7,15 +7,14 @@ mod drain;
 mod members;
 mod network;
 mod nodes;
-pub mod reach;
 mod witness;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use duolog_chaos::history::{Event, Fault};
+use duolog_checker::history::{Event, Fault};
+use duolog_checker::reach::Change;
 
-use self::reach::Change;
 use crate::theme::Theme;
 use crate::world::World;
 

@@ -1,7 +1,7 @@
 //! Consumers of the topics of all modes.
 
 use duolog_broker::BrokerError;
-use duolog_chaos::history::{Event, PartitionKey, Sync, WatermarkSource};
+use duolog_checker::history::{Event, PartitionKey, Sync, WatermarkSource};
 use tokio::time::sleep;
 
 use super::deletions::Deletions;

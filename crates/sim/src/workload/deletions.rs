@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use duolog_broker::api::messages::{Delivery, MessageApi, SendMessage};
 use duolog_broker::api::{BrokerApi, TopicRef};
-use duolog_chaos::history::{Event, PartitionKey, Value};
-use duolog_chaos::workload::messages::ledger::Obligation;
+use duolog_checker::history::{Event, PartitionKey, Value};
+use duolog_checker::ledger::Obligation;
 use duolog_types::{Offset, TimestampMs};
 use tokio::time::{Instant, sleep};
 

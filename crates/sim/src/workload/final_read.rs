@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use duolog_broker::BrokerError;
-use duolog_chaos::history::{Event, PartitionKey, Value};
+use duolog_checker::history::{Event, PartitionKey, Value};
 use tokio::time::{Instant, sleep};
 
 use super::{Clients, Phase, RECOVERY, batch, groups, log_files, messages, replicas, transactions};

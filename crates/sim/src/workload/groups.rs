@@ -11,8 +11,8 @@ use duolog_broker::api::{
     BrokerApi, GroupError, GroupId, HeartbeatRequest, JoinReply, JoinRequest, LeaveRequest, LeavingMember, MemberId,
     MemberProtocol, OffsetCommits, PartitionOffset, SyncRequest, TopicRef,
 };
-use duolog_chaos::history::{Event, PartitionKey};
-use duolog_chaos::workload::messages::ledger::Obligation;
+use duolog_checker::history::{Event, PartitionKey};
+use duolog_checker::ledger::Obligation;
 use duolog_types::{LeaderEpoch, Offset};
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep};

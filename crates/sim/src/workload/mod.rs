@@ -28,9 +28,9 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use duolog_chaos::history::{PartitionKey, Value};
-use duolog_chaos::recorder::Recorder;
-use duolog_chaos::workload::messages::ledger::Ledger;
+use duolog_checker::history::{PartitionKey, Value};
+use duolog_checker::ledger::Ledger;
+use duolog_checker::recorder::Recorder;
 use duolog_record::BatchBuilder;
 use duolog_types::{ProducerId, TimestampMs};
 use tokio::task::{JoinHandle, spawn_local};

@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use duolog_broker::BrokerError;
 use duolog_broker::api::{BrokerApi, ProducerIdentity};
-use duolog_chaos::history::{Event, PartitionKey, Value};
+use duolog_checker::history::{Event, PartitionKey, Value};
 use duolog_record::{BatchBuilder, Compression, RecordHeader};
 use duolog_types::{Offset, TimestampMs};
 use tokio::task::{JoinHandle, spawn_local};

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use duolog_broker::BrokerError;
-use duolog_chaos::history::Value;
+use duolog_checker::history::Value;
 use duolog_types::{BrokerGroupId, NodeId};
 use tokio::time::{Instant, sleep};
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use duolog_broker::api::{BrokerApi, ConfigChange, ConfigEdit, NewPartitions, TopicRef};
 use duolog_broker::{Broker, BrokerError};
-use duolog_chaos::history::Value;
+use duolog_checker::history::Value;
 use duolog_types::TopicId;
 use tokio::time::sleep;
 

@@ -23,7 +23,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use clap::{Args, ValueEnum, value_parser};
 
-use crate::{build, native};
+use crate::build::{self, Profile};
 use report::Report;
 use script::Script;
 
@@ -142,10 +142,7 @@ fn measure(options: &Options, dir: PathBuf, report: &mut Report) -> Result<()> {
     let peers: Vec<(Peer, Script)> = peers.map(|peer| Ok((peer, peer.install()?))).collect::<Result<_>>()?;
     let server = match &options.binary {
         Some(server) => std::path::absolute(server)?,
-        None => {
-            native::ensure()?;
-            build::server()?
-        }
+        None => build::binary(build::SERVER, Profile::Release)?,
     };
     fs::create_dir_all(&dir)?;
     // A run first stops the processes that an interrupted one has left in this directory.

@@ -1,6 +1,6 @@
 //! Where dependencies come from and under which licences. `deny.toml` says the same for cargo-deny.
 
-use super::metadata::{Metadata, Package};
+use crate::build::metadata::{Metadata, Package};
 
 const REGISTRY: &str = "registry+https://github.com/rust-lang/crates.io-index";
 

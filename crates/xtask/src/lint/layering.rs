@@ -5,18 +5,19 @@
 //! {commit-log, state-store} ← replication  {coordinator, replication} ← broker ← {kafka, rocketmq} ← server
 //! types ← admin-api                        {kafka, rocketmq} ← fuzz
 //! {record, replication, admin-api} ← cli ← server      console ← server
-//! frontend ← {kafka, rocketmq}             rocketmq ← chaos
-//! types ← security ← {replication, frontend}
+//! frontend ← {kafka, rocketmq}             {rocketmq, checker} ← chaos
+//! types ← security ← {replication, frontend}           {broker, checker} ← sim
+//! types ← checker                          {server, chaos} ← features
 //! ```
 //! A crate may use everything below it, not only the next one. A crate that the table does not know is refused, so that
 //! a new one is placed on purpose. The rules hold for tests and build scripts too.
 
 use std::collections::BTreeSet;
 
-use super::metadata::{Metadata, Package};
+use crate::build::metadata::{Metadata, Package};
 
 /// Crate, and the crates directly below it (without the `duolog-` prefix).
-const BELOW: [(&str, &[&str]); 21] = [
+const BELOW: [(&str, &[&str]); 23] = [
     ("types", &[]),
     ("record", &["types"]),
     ("state", &["record"]),
@@ -33,10 +34,12 @@ const BELOW: [(&str, &[&str]); 21] = [
     ("cli", &["record", "replication", "admin-api"]),
     ("console", &[]),
     ("server", &["kafka", "rocketmq", "cli", "console"]),
-    ("sim", &["server", "chaos"]),
-    ("chaos", &["rocketmq"]),
+    ("checker", &["types"]),
+    ("sim", &["broker", "checker"]),
+    ("chaos", &["rocketmq", "checker"]),
     ("chaos-preload", &[]),
     ("fuzz", &["kafka", "rocketmq"]),
+    ("features", &["server", "chaos"]),
     ("xtask", &[]),
 ];
 
@@ -103,19 +106,19 @@ fn short(name: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use super::super::metadata::{self, Dependency};
     use super::*;
+    use crate::build::metadata::{self, Dependency};
 
     #[test]
     fn the_workspace_keeps_the_layering() {
-        let metadata = metadata::load().expect("cargo metadata works");
+        let metadata = metadata::load_members().expect("cargo metadata works");
         let problems = check(&metadata);
         assert!(problems.is_empty(), "{problems:#?}");
     }
 
     fn package(name: &str, dependency: &str) -> Package {
         let dependencies = vec![Dependency { name: dependency.into(), kind: None }];
-        Package { id: name.into(), name: name.into(), license: None, source: None, dependencies }
+        Package { name: name.into(), dependencies, ..Package::default() }
     }
 
     #[test]

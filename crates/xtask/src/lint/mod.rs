@@ -4,37 +4,45 @@
 //! licences, sources) are checked by [`layering`] and [`dependencies`] in any case; where cargo-deny is installed it runs too.
 
 mod dependencies;
+mod features;
 mod folders;
 mod layering;
-mod metadata;
 mod named_tests;
 mod sources;
 
-use std::process::{Command, Stdio};
-
 use anyhow::{Result, bail};
 
-use crate::{build, console, docs, native};
+use crate::build::{self, metadata};
+use crate::{console, docs};
 
+/// Runs the checks that compile nothing first.
 pub fn run() -> Result<()> {
-    native::ensure()?;
-    step("layering", || report(layering::check(&metadata::load()?)))?;
-    step("folders", || report(folders::check(&sources::load()?)))?;
-    step("dependencies", || report(dependencies::check(&metadata::load()?)))?;
-    step("source files", || report(sources::check(&sources::load()?)))?;
+    step("format", || build::cargo(&["fmt", "--all", "--check"]))?;
+    let (metadata, sources) = (metadata::load()?, sources::load()?);
+    step("layering", || report(layering::check(&metadata)))?;
+    step("folders", || report(folders::check(&sources)))?;
+    step("dependencies", || report(dependencies::check(&metadata)))?;
+    step("features", || report(features::check()?))?;
+    step("source files", || report(sources::check(&sources)))?;
     step("tests that the docs name", || {
         let lessons = std::fs::read_to_string(build::root().join("docs/internals/lessons.md"))?;
-        report(named_tests::check(&sources::load()?, &lessons))
+        report(named_tests::check(&sources, &lessons))
     })?;
     step("types and format of the console", console::lint)?;
-    step("format", || build::cargo(&["fmt", "--all", "--check"]))?;
-    step("clippy", || build::cargo(&["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]))?;
-    step("format of the simulation", || build::cargo(&["fmt", "--manifest-path", build::SIM_MANIFEST, "--check"]))?;
-    step("clippy of the simulation", || {
-        let arguments = ["clippy", "--manifest-path", build::SIM_MANIFEST, "--all-targets", "--", "-D", "warnings"];
-        build::cargo(&arguments)
+    build::prepare()?;
+    step("clippy", || {
+        build::cargo(&[
+            "clippy",
+            "--workspace",
+            "--all-targets",
+            "--features",
+            build::SIM_FEATURE,
+            "--",
+            "-D",
+            "warnings",
+        ])
     })?;
-    if has_cargo_deny()? {
+    if has_cargo_deny() {
         // The advisories need a database from the network.
         step("cargo deny", || build::cargo(&["deny", "check", "bans", "licenses", "sources"]))?;
     } else {
@@ -55,11 +63,6 @@ fn report(problems: Vec<String>) -> Result<()> {
     bail!("\n  {}", problems.join("\n  "))
 }
 
-fn has_cargo_deny() -> Result<bool> {
-    let mut command = build::cargo_command()?;
-    Ok(quiet(command.args(["deny", "--version"])))
-}
-
-fn quiet(command: &mut Command) -> bool {
-    command.stdout(Stdio::null()).stderr(Stdio::null()).status().is_ok_and(|status| status.success())
+fn has_cargo_deny() -> bool {
+    build::cargo_command(&["deny", "--version"]).output().is_ok_and(|output| output.status.success())
 }

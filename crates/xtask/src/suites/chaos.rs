@@ -5,8 +5,7 @@ use std::process::Command;
 use anyhow::{Context, Result, bail};
 use clap::Args;
 
-use crate::build::Profile;
-use crate::{build, native};
+use crate::build::{self, Profile};
 
 #[derive(Args)]
 pub struct Options {
@@ -34,8 +33,9 @@ pub struct Options {
 }
 
 pub fn run(options: &Options) -> Result<()> {
-    native::ensure()?;
-    let (server, runner) = (build::server()?, build::binary(build::CHAOS_RUNNER, Profile::Release)?);
+    // On two cores, the workload overloads three nodes of the quick build (ADR 0040).
+    let profile = Profile::Release;
+    let (server, runner) = (build::binary(build::SERVER, profile)?, build::compile(build::CHAOS_RUNNER, profile)?);
     let mut command = Command::new(&runner);
     command.arg("--binary").arg(server);
     command.args(["--duration", &options.duration, "--nodes", &options.nodes.to_string()]);

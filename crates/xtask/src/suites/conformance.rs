@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::{Context, Result};
 use clap::Args;
 
-use crate::{build, native};
+use crate::build::{self, Profile};
 
 #[derive(Args)]
 pub struct Options {
@@ -49,7 +49,7 @@ pub fn run(options: &Options) -> Result<()> {
     if options.peer {
         command.arg("--peer");
     } else {
-        let built = || native::ensure().and_then(|()| build::server());
+        let built = || build::binary(build::SERVER, Profile::Release);
         command.arg("--binary").arg(options.binary.clone().map_or_else(built, Ok)?);
     }
     command.args(["--nodes", &options.nodes.to_string(), "--port-base", &options.port_base.to_string()]);

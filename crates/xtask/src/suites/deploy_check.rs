@@ -7,8 +7,7 @@ use std::process::Command;
 use anyhow::{Context, Result};
 use clap::Args;
 
-use crate::build::Profile;
-use crate::{build, native};
+use crate::build::{self, Profile};
 
 #[derive(Args)]
 pub struct Options {
@@ -24,7 +23,7 @@ pub fn run(options: &Options) -> Result<()> {
     let script = build::root().join("deploy/check/run.sh");
     let mut command = Command::new(&script);
     if options.parts.is_empty() || options.parts.iter().any(|part| part != "files" && part != "monitoring") {
-        let built = || native::ensure().and_then(|()| build::binary(build::SERVER, Profile::Dev));
+        let built = || build::binary(build::SERVER, Profile::Quick);
         command.arg("--binary").arg(options.binary.clone().map_or_else(built, Ok)?);
     }
     Err(command.args(&options.parts).exec()).with_context(|| format!("cannot run {}", script.display()))

@@ -17,7 +17,7 @@ use std::time::SystemTime;
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, ValueEnum};
 
-use crate::{build, native};
+use crate::build;
 
 /// The variable that names a target's seed directory. Must match `crates/fuzz/src/seeds.rs`.
 const SEEDS_VARIABLE: &str = "DUOLOG_FUZZ_SEEDS";
@@ -67,14 +67,13 @@ impl Target {
 }
 
 pub fn run(options: &Options) -> Result<()> {
-    native::ensure()?;
     ensure!(options.seconds > 0, "--seconds must be at least 1");
     let binaries = build::fuzz_targets()?;
     let chosen = options.target.as_ref().map_or(Target::value_variants(), std::slice::from_ref);
     for target in chosen {
         let name = target.name();
         eprintln!("fuzz: {name} for {} s", options.seconds);
-        let directory = build::target_dir()?.join("fuzz").join(name);
+        let directory = build::target_dir().join("fuzz").join(name);
         println!("{name}: {}", search(&binaries.join(format!("fuzz_{name}")), &directory, options.seconds)?);
     }
     Ok(())

@@ -5,7 +5,7 @@ use std::process::Command;
 use anyhow::{Context, Result, bail};
 use clap::Args;
 
-use crate::{build, native};
+use crate::build::{self, ProfileArgs};
 
 #[derive(Args)]
 pub struct Options {
@@ -18,14 +18,15 @@ pub struct Options {
     /// Run the regression seeds first, each with every `--profile`.
     #[arg(long)]
     known: bool,
+    #[command(flatten)]
+    build: ProfileArgs,
     /// More options of the simulation, after `--`; see `cargo xtask sim -- --help`.
     #[arg(last = true)]
     rest: Vec<String>,
 }
 
 pub fn run(options: &Options) -> Result<()> {
-    native::ensure()?;
-    let runner = build::sim()?;
+    let runner = build::binary(build::SIM, options.build.profile())?;
     let mut command = Command::new(&runner);
     command.args(options.seeds.map(|seeds| format!("--seeds={seeds}")));
     command.args(options.known.then_some("--known"));

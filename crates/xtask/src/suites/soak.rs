@@ -6,7 +6,7 @@ use clap::Parser;
 use crate::Options;
 
 const STEPS: [&[&str]; 3] =
-    [&["sim", "--known", "--seeds", "300"], &["chaos", "--duration", "5m"], &["fuzz", "--seconds", "60"]];
+    [&["sim", "--release", "--known", "--seeds", "300"], &["chaos", "--duration", "5m"], &["fuzz", "--seconds", "60"]];
 
 pub fn run() -> Result<()> {
     for step in STEPS {

@@ -5,24 +5,24 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::Mutex;
-use std::thread;
 use std::time::Instant;
+use std::{env, thread};
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 use serde_json::Value;
 
-use crate::{build, console, native};
+use crate::build::{self, metadata};
+use crate::console;
 
-/// How many test binaries run at once. Each runs as many tests as there are processors.
-const BINARIES_AT_ONCE: usize = 2;
+/// How many tests run at once, per processor.
+const TESTS_PER_PROCESSOR: usize = 2;
 /// The slowest packages. They start first, so that the others overlap with them.
-const SLOWEST: [&str; 3] = ["server", "replication", "broker"];
+const SLOWEST: [&str; 6] = ["server", "replication", "broker", "state-store", "chaos-tests", "coordinator"];
 
 #[derive(Args)]
 pub struct Options {
-    /// Test only the package in this directory: `broker`, `kafka`, `chaos-tests`, `sim`. May be repeated.
+    /// Test only the package in this directory: `broker`, `kafka`, `chaos-tests`. May be repeated.
     #[arg(short, long)]
     package: Vec<String>,
     /// Passed on to every test binary: parts of test names, `--nocapture`, `--exact`.
@@ -37,48 +37,47 @@ struct TestBinary {
 }
 
 pub fn run(options: &Options) -> Result<()> {
-    native::ensure()?;
-    let is_selected = |package: &str| options.package.is_empty() || options.package.iter().any(|name| name == package);
-    let mut binaries = Vec::new();
-    if options.package != ["sim"] {
-        console::bundle()?;
-        binaries.extend(compile(&["--workspace"])?);
+    let selection = selection(&options.package)?;
+    build::prepare()?;
+    console::bundle()?;
+    if options.package.iter().any(|dir| dir == "chaos-tests") {
+        // Its tests start the server, which cargo builds only for the server's own tests.
+        build::compile(build::SERVER, build::Profile::Quick)?;
     }
-    if is_selected("sim") {
-        binaries.extend(compile(&["--manifest-path", build::SIM_MANIFEST])?);
-    }
-    for name in &options.package {
-        let is_known = binaries.iter().any(|binary| binary.package() == name);
-        ensure!(is_known, "no package with tests is called {name}: use the name of its directory, such as `broker`");
-    }
-    binaries.retain(|binary| is_selected(binary.package()));
+    let mut binaries = compile(&selection)?;
+    ensure!(!binaries.is_empty(), "{} has no tests", options.package.join(", "));
     binaries.sort_by_key(|binary| SLOWEST.iter().position(|name| *name == binary.package()).unwrap_or(SLOWEST.len()));
-
-    let (queue, failed) = (Mutex::new(binaries.iter()), Mutex::new(Vec::new()));
-    let next = || queue.lock().expect("no thread panics with the lock").next();
-    thread::scope(|scope| {
-        for _ in 0..BINARIES_AT_ONCE {
-            scope.spawn(|| {
-                while let Some(binary) = next() {
-                    if let Err(error) = binary.run(&options.rest) {
-                        failed.lock().expect("no thread panics with the lock").push(format!("{error:#}"));
-                    }
-                }
-            });
-        }
-    });
-    let failed = failed.into_inner().expect("no thread panics with the lock");
+    // The tests of one package are mostly in one binary, which then gets all threads.
+    let threads =
+        thread::available_parallelism()?.get() * if options.package.len() == 1 { TESTS_PER_PROCESSOR } else { 1 };
+    let errors = build::in_parallel(&binaries, TESTS_PER_PROCESSOR, |binary| binary.run(&options.rest, threads));
+    let failed: Vec<_> = errors.iter().map(|error| format!("{error:#}")).collect();
     ensure!(failed.is_empty(), "tests failed:\n  {}", failed.join("\n  "));
     Ok(())
 }
 
-/// Builds the tests of a workspace and lists their binaries.
-fn compile(selection: &[&str]) -> Result<Vec<TestBinary>> {
-    let mut command = build::build_command()?;
-    command.args(["test", "--no-run", "--message-format=json-render-diagnostics"]).args(selection);
-    let output = command.stderr(Stdio::inherit()).output().context("cannot run cargo")?;
-    ensure!(output.status.success(), "the tests do not compile ({})", output.status);
-    let messages = serde_json::Deserializer::from_slice(&output.stdout).into_iter::<Value>();
+/// The options of cargo that select the packages in these directories, or all packages.
+fn selection(dirs: &[String]) -> Result<Vec<String>> {
+    if dirs.is_empty() {
+        return Ok(vec!["--workspace".to_owned()]);
+    }
+    let metadata = metadata::load_members()?;
+    let mut options = vec![format!("--package={}", build::FEATURES_PACKAGE)];
+    for dir in dirs {
+        let package = metadata.members().find(|package| package.dir().ends_with(dir));
+        let package = package
+            .with_context(|| format!("there is no package {dir}: use the name of its directory, such as `broker`"))?;
+        options.push(format!("--package={}", package.name));
+    }
+    Ok(options)
+}
+
+/// Builds the selected tests and lists their binaries.
+fn compile(selection: &[String]) -> Result<Vec<TestBinary>> {
+    let mut arguments = vec!["test", "--no-run", "--tests", "--message-format=json-render-diagnostics"];
+    arguments.extend(selection.iter().map(String::as_str));
+    let output = build::cargo_output(&arguments)?;
+    let messages = serde_json::Deserializer::from_str(&output).into_iter::<Value>();
     Ok(messages.collect::<Result<Vec<_>, _>>()?.iter().filter_map(TestBinary::from_cargo_message).collect())
 }
 
@@ -97,10 +96,11 @@ impl TestBinary {
     }
 
     /// Runs the binary. Prints one line on success, and all output on failure or with `--nocapture`.
-    fn run(&self, arguments: &[String]) -> Result<()> {
+    fn run(&self, arguments: &[String], threads: usize) -> Result<()> {
         let (name, begin) = (format!("{} ({})", self.package(), self.target), Instant::now());
         let mut command = Command::new(&self.executable);
         command.args(arguments).current_dir(&self.package_dir).stdin(Stdio::null());
+        command.env("RUST_TEST_THREADS", env::var("RUST_TEST_THREADS").unwrap_or_else(|_| threads.to_string()));
         let output = command.output().with_context(|| format!("cannot run {}", self.executable.display()))?;
         let stdout = String::from_utf8_lossy(&output.stdout);
         let passed =

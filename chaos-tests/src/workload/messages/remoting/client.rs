@@ -6,13 +6,13 @@
 use std::io;
 use std::time::{Duration, Instant};
 
+use duolog_checker::history::messages::Outcome;
 use duolog_rocketmq::testing::{Frame, SUCCESS};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 use super::Queue;
-use crate::history::messages::Outcome;
 use crate::workload::messages::Context;
 use crate::workload::messages::client::{CALL_LIMIT, PAUSE};
 

@@ -11,16 +11,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
+use duolog_checker::decisions;
+use duolog_checker::history::messages::{MessageEvent, MessagePosition};
+use duolog_checker::history::remoting::RemotingEvent;
+use duolog_checker::history::{PartitionKey, Value};
+use duolog_checker::ledger::Obligation;
 use duolog_rocketmq::testing::{Frame, PulledMessage, SUCCESS};
 use serde_json::json;
 use tokio::time::sleep;
 
 use super::Queue;
 use super::client::{Client, number, outcome};
-use crate::history::messages::{MessageEvent, MessagePosition};
-use crate::history::remoting::RemotingEvent;
-use crate::history::{PartitionKey, Value};
-use crate::workload::messages::ledger::Obligation;
 use crate::workload::messages::{Context, Phase, codec};
 
 const QUERY_CONSUMER_OFFSET: i32 = 14;
@@ -118,7 +119,7 @@ impl Consumer {
                 (MessagePosition { topic, partition, offset: message.queue_offset }, value_of(&message));
             self.record(RemotingEvent::Pulled { time_ms, reader: self.reader, spot, value });
             self.context.ledger.delivered();
-            if codec::percent(value, "send back") < SENT_BACK_PERCENT {
+            if decisions::percent(value, "send back") < SENT_BACK_PERCENT {
                 self.send_back(spot, value, message.commit_log_offset).await?;
             }
             self.context.ledger.pay(Obligation::Message, value);

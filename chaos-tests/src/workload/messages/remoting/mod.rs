@@ -10,10 +10,10 @@ mod producer;
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
 
+use duolog_checker::history::PartitionKey;
 use tokio::task::JoinSet;
 
 use super::{CONSUMERS_PER_TOPIC, Context};
-use crate::history::PartitionKey;
 
 /// Where remoting clients find their topic.
 pub struct Brokers {

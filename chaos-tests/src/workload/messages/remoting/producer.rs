@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use duolog_checker::decisions;
+use duolog_checker::history::Value;
+use duolog_checker::history::messages::{End, Form, MessageEvent};
+use duolog_checker::ledger::Obligation;
 use duolog_rocketmq::testing::Frame;
 
 use super::Queue;
 use super::client::{Client, number, outcome};
-use crate::history::Value;
-use crate::history::messages::{End, Form, MessageEvent};
-use crate::workload::messages::ledger::Obligation;
 use crate::workload::messages::send::{goes_on, pace};
 use crate::workload::messages::transactions::{EndRetries, note_ended};
 use crate::workload::messages::{Context, codec};
@@ -45,7 +46,7 @@ pub async fn send_halves(context: Arc<Context>, queue: Queue) {
         pace.tick().await;
         let value = Value::Sent { producer: 61_000 + queue.place.partition.cast_unsigned(), sequence };
         sequence += 1;
-        let (end, _) = codec::decided(value);
+        let (end, _) = decisions::decided(value);
         if let Some(response) = send(&context, &mut client, queue, value, Form::Half { end, checked: false }).await {
             context.ledger.owe(Obligation::End, value);
             finish(&context, &mut client, (queue.place.topic, value, end), &response).await;

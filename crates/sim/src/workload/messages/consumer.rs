@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use duolog_broker::api::messages::{Consumer, DeliveredMessage, Filter, MessageApi, ReceiptHandle, Receive};
 use duolog_broker::api::{GroupId, TopicRef};
-use duolog_chaos::history::Value;
-use duolog_chaos::history::messages::{Kind, MessageEvent, MessagePosition, Outcome, WANTED_TAG};
-use duolog_chaos::workload::messages::codec;
-use duolog_chaos::workload::messages::ledger::Obligation;
+use duolog_checker::decisions;
+use duolog_checker::history::Value;
+use duolog_checker::history::messages::{Kind, MessageEvent, MessagePosition, Outcome, WANTED_TAG};
+use duolog_checker::ledger::Obligation;
 use tokio::time::{Instant, sleep};
 
 use super::{digest, ms, spot};
@@ -142,17 +142,17 @@ impl Member {
                 receipt: digest(&receipt),
                 invisible_ms: clients.at_least_ms(invisible_ms),
             });
-            let is_doomed = is_letters && codec::is_doomed(value);
+            let is_doomed = is_letters && decisions::is_doomed(value);
             let is_withheld = clients.phase.get() == Phase::Load
                 && attempt <= WITHHELD_ATTEMPTS_MAX
-                && codec::percent(value, &format!("withhold {attempt}")) < WITHHELD_PERCENT;
+                && decisions::percent(value, &format!("withhold {attempt}")) < WITHHELD_PERCENT;
             let of_message = Held { spot, value, receipt };
             if is_doomed {
                 continue;
             }
             if !is_withheld {
                 held.push(of_message);
-            } else if codec::percent(value, "too late") < LATE_PERCENT {
+            } else if decisions::percent(value, "too late") < LATE_PERCENT {
                 late.push((Instant::now() + INVISIBLE + LATE_BY, of_message));
             }
         }

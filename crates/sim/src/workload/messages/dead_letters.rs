@@ -2,8 +2,8 @@
 
 use duolog_broker::api::messages::dead_letter_topic;
 use duolog_broker::api::{BrokerApi, GroupId, TopicRef};
-use duolog_chaos::history::messages::{MessageEvent, MessagePosition};
-use duolog_chaos::workload::messages::ledger::Obligation;
+use duolog_checker::history::messages::{MessageEvent, MessagePosition};
+use duolog_checker::ledger::Obligation;
 use duolog_record::Record;
 use tokio::time::sleep;
 

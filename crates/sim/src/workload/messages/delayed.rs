@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use duolog_broker::api::messages::{DeferredHandle, Delivery, MessageApi};
-use duolog_chaos::history::Value;
-use duolog_chaos::history::messages::{Form, MessageEvent, Outcome};
-use duolog_chaos::workload::messages::codec;
-use duolog_chaos::workload::messages::ledger::Obligation;
+use duolog_checker::decisions;
+use duolog_checker::history::Value;
+use duolog_checker::history::messages::{Form, MessageEvent, Outcome};
+use duolog_checker::ledger::Obligation;
 use duolog_types::TimestampMs;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -40,7 +40,7 @@ async fn produce(clients: Clients, topic: u16, producer: u32, mut random: Random
         pace(&clients, &mut random, PER_SECOND).await;
         let value = Value::Sent { producer, sequence };
         sequence += 1;
-        let delay = Duration::from_millis(DELAY_MS_MIN + DELAY_MS_PER_PERCENT * codec::percent(value, "delay"));
+        let delay = Duration::from_millis(DELAY_MS_MIN + DELAY_MS_PER_PERCENT * decisions::percent(value, "delay"));
         let due_ms = clients.due_ms(delay);
         let at = TimestampMs(wall_now().0 + i64::try_from(delay.as_millis()).unwrap_or(i64::MAX));
         let form = Form::Delayed { due_ms };
@@ -51,9 +51,10 @@ async fn produce(clients: Clients, topic: u16, producer: u32, mut random: Random
                 Attempt::Acked(sent) => {
                     clients.owe(Obligation::Message, value);
                     // A message that is already due has no recall handle.
-                    if let Some(handle) = sent.handle.filter(|_| codec::percent(value, "recall") < RECALLED_PERCENT) {
-                        let is_late = codec::percent(value, "late") < LATE_PERCENT;
-                        let part = if is_late { 100 } else { codec::percent(value, "when") as u32 };
+                    if let Some(handle) = sent.handle.filter(|_| decisions::percent(value, "recall") < RECALLED_PERCENT)
+                    {
+                        let is_late = decisions::percent(value, "late") < LATE_PERCENT;
+                        let part = if is_late { 100 } else { decisions::percent(value, "when") as u32 };
                         let work = recall(clients.clone(), (topic, value, handle), delay * part / 100, node);
                         drop(clients.spawn_producer(work));
                     }

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use duolog_chaos::history::messages::{MessageEvent, MessagePosition, Outcome};
-use duolog_chaos::history::{Event, Value};
+use duolog_checker::history::messages::{MessageEvent, MessagePosition, Outcome};
+use duolog_checker::history::{Event, Value};
 use tokio::time::{Instant, sleep};
 
 use super::{Clients, ms};

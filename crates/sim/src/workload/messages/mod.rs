@@ -10,9 +10,9 @@ mod transactions;
 
 use std::time::Duration;
 
-use duolog_chaos::history::messages::{Kind, MessageEvent, MessagePosition, MessageTopic};
-use duolog_chaos::history::{Event, Sync};
-use duolog_chaos::workload::messages::ledger::Obligation;
+use duolog_checker::history::messages::{Kind, MessageEvent, MessagePosition, MessageTopic};
+use duolog_checker::history::{Event, Sync};
+use duolog_checker::ledger::Obligation;
 use tokio::task::{JoinHandle, spawn_local};
 
 use super::Clients;
@@ -92,7 +92,7 @@ impl Clients {
         })
     }
 
-    fn owe(&self, debt: Obligation, value: duolog_chaos::history::Value) {
+    fn owe(&self, debt: Obligation, value: duolog_checker::history::Value) {
         self.ledger.owe(debt, value);
     }
 }

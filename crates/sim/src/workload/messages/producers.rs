@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use duolog_broker::api::messages::Delivery;
-use duolog_chaos::history::Value;
-use duolog_chaos::history::messages::{Form, Kind};
-use duolog_chaos::workload::messages::codec;
-use duolog_chaos::workload::messages::ledger::Obligation;
+use duolog_checker::decisions;
+use duolog_checker::history::Value;
+use duolog_checker::history::messages::{Form, Kind};
+use duolog_checker::ledger::Obligation;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -36,7 +36,7 @@ async fn plain(clients: Clients, topic: u16, producer: u32, mut random: Random) 
         pace(&clients, &mut random, if is_letter { LETTERS_PER_SECOND } else { PLAIN_PER_SECOND }).await;
         let value = Value::Sent { producer, sequence };
         sequence += 1;
-        let is_doomed = is_letter && codec::is_doomed(value);
+        let is_doomed = is_letter && decisions::is_doomed(value);
         let form = if is_doomed { Form::Doomed } else { Form::Plain };
         let partition = random.below(PARTITIONS as u64) as i32;
         let letter = Letter { topic, partition, value, form, delivery: Delivery::Now };

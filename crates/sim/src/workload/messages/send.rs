@@ -2,8 +2,8 @@
 
 use duolog_broker::api::TopicRef;
 use duolog_broker::api::messages::{Delivery, MessageApi, SendMessage, Sent, TAG_HEADER};
-use duolog_chaos::history::Value;
-use duolog_chaos::history::messages::{Form, MessageEvent, Outcome, tag};
+use duolog_checker::history::Value;
+use duolog_checker::history::messages::{Form, MessageEvent, Outcome, tag};
 use duolog_record::{BatchBuilder, RecordHeader};
 use tokio::time::sleep;
 

@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use duolog_broker::api::messages::{DeferredHandle, Delivery, MessageApi, Resolution, TransactionCheck};
-use duolog_chaos::history::Value;
-use duolog_chaos::history::messages::{End, Form, MessageEvent, Outcome};
-use duolog_chaos::workload::messages::codec;
-use duolog_chaos::workload::messages::ledger::Obligation;
+use duolog_checker::decisions;
+use duolog_checker::history::Value;
+use duolog_checker::history::messages::{End, Form, MessageEvent, Outcome};
+use duolog_checker::ledger::Obligation;
 use duolog_types::TimestampMs;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep};
@@ -49,7 +49,7 @@ async fn produce(clients: Clients, topic: u16, producer: u32, mut random: Random
         pace(&clients, &mut random, PER_SECOND).await;
         let value = Value::Sent { producer, sequence };
         sequence += 1;
-        let (end, checked) = codec::decided(value);
+        let (end, checked) = decisions::decided(value);
         let delivery = Delivery::OnCommit { check_at: TimestampMs(wall_now().0 + CHECK_AFTER_MS) };
         let partition = random.below(PARTITIONS as u64) as i32;
         let letter = Letter { topic, partition, value, form: Form::Half { end, checked }, delivery };
@@ -108,7 +108,7 @@ async fn end_otherwise(clients: &Clients, node: usize, handle: DeferredHandle, (
 /// Ends a transaction with its predetermined resolution. The request may be repeated.
 async fn finish(clients: &Clients, mut node: usize, open: Open) {
     let Open { topic, value, handle, checked } = open;
-    let (end, _) = codec::decided(value);
+    let (end, _) = decisions::decided(value);
     let resolution = match end {
         End::Commit => Resolution::Commit,
         End::RollBack => Resolution::Rollback,

@@ -1,11 +1,11 @@
-//! Kafka transactions in both versions. [`duolog_chaos::history::transactions`] describes the workload.
+//! Kafka transactions in both versions. [`duolog_checker::history::transactions`] describes the workload.
 
 mod producer;
 mod readers;
 mod worker;
 
-use duolog_chaos::history::transactions::TransactionEvent;
-use duolog_chaos::history::{Event, PartitionKey, Sync, Topic};
+use duolog_checker::history::transactions::TransactionEvent;
+use duolog_checker::history::{Event, PartitionKey, Sync, Topic};
 use futures_util::future::join_all;
 use tokio::task::spawn_local;
 use tokio::time::sleep;

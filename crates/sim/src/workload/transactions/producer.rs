@@ -13,8 +13,8 @@ use duolog_broker::api::{
     TransactionalProducer,
 };
 use duolog_broker::{Broker, BrokerError};
-use duolog_chaos::history::PartitionKey;
-use duolog_chaos::history::transactions::Posting;
+use duolog_checker::history::PartitionKey;
+use duolog_checker::history::transactions::Posting;
 use duolog_record::BatchBuilder;
 use duolog_types::{
     Offset, ProducerIdentity, TimestampMs, TransactionError, TransactionOutcome, TransactionVersion, TransactionalId,

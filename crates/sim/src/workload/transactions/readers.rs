@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use duolog_broker::api::messages::{Consumer, Filter, MessageApi, Pull, Receive};
 use duolog_broker::api::{Fetched, GroupId, TopicRef};
-use duolog_chaos::history::PartitionKey;
-use duolog_chaos::history::transactions::{Posting, Reader, TransactionEvent};
+use duolog_checker::history::PartitionKey;
+use duolog_checker::history::transactions::{Posting, Reader, TransactionEvent};
 use duolog_record::{Record, RecordBatch};
 use duolog_types::{IsolationLevel, Offset};
 use tokio::task::{JoinHandle, spawn_local};

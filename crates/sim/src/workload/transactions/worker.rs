@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use duolog_broker::api::{BrokerApi, TopicRef, TransactionApi, TransactionPhase};
 use duolog_broker::{Broker, BrokerError};
-use duolog_chaos::history::transactions::{Posting, TransactionEvent};
+use duolog_checker::history::transactions::{Posting, TransactionEvent};
 use duolog_record::BatchBuilder;
 use duolog_types::{ProducerIdentity, TimestampMs, TransactionError, TransactionOutcome, TransactionVersion};
 use futures_util::future::try_join;

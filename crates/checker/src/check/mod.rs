@@ -9,7 +9,6 @@ pub mod dense;
 pub mod duplicates;
 pub mod enough;
 pub mod equal_replicas;
-#[cfg(test)]
 pub mod fixture;
 pub mod high_watermark;
 pub mod liveness;

@@ -52,6 +52,12 @@ pub enum Kind {
 /// The tag that the group of a filtered topic subscribes to.
 pub const WANTED_TAG: &str = "tag-1";
 
+/// The id of a value's message.
+pub fn id(value: Value) -> String {
+    let Value::Sent { producer, sequence } = value else { return String::new() };
+    format!("01{producer:08X}{sequence:024X}")
+}
+
 /// The tag of a value's message. Three tags rotate.
 pub fn tag(value: Value) -> String {
     let Value::Sent { sequence, .. } = value else { return String::new() };

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use super::{Findings, View};
-use crate::faults::Kind;
 use crate::history::{Event, Fault};
 
+/// The faults that last about a second, so that many rounds are expected.
+pub const SHORT_FAULTS: [&str; 3] = ["kill", "kill-all", "pause"];
 /// The longest average time per fault round if all faults are short.
 pub const SHORT_FAULT_EVERY_MS: u64 = 5_000;
 /// The longest average time per fault round if some faults are long.
@@ -26,7 +27,7 @@ pub fn check(view: &View, findings: &mut Findings) {
         findings.faults.entry(fault.fault.as_str()).or_insert_with(|| rounds(view, fault.fault));
     }
     let all: BTreeSet<u32> = view.faults.iter().map(|fault| fault.round).collect();
-    let are_short = run.faults.iter().all(|name| Kind::is_short(name));
+    let are_short = run.faults.iter().all(|name| SHORT_FAULTS.contains(&name.as_str()));
     let every_ms = if are_short { SHORT_FAULT_EVERY_MS } else { FAULT_EVERY_MS };
     // On a slow machine a fault lasts longer and delays the next one.
     let wanted = load_ms.div_ceil(every_ms).min(FAULTS_MIN).max(quiet_ms(view).div_ceil(every_ms));

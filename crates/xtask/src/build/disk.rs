@@ -1,0 +1,43 @@
+//! Checks of the free disk space.
+
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+
+use crate::build;
+
+/// A compiler that fails on a full disk deletes its partial output, which frees up to this much.
+const NEARLY_FULL_MIB: u64 = 512;
+pub const TARGET_REMEDY: &str = "set CARGO_TARGET_DIR to a directory on another disk";
+
+/// Fails unless the file system of `dir`, which need not exist, has `required_mib` free.
+pub fn require(dir: &Path, required_mib: u64, remedy: &str) -> Result<()> {
+    let statistics = dir.ancestors().find_map(|dir| rustix::fs::statvfs(dir).ok());
+    let statistics = statistics.with_context(|| format!("cannot read the free space of {}", dir.display()))?;
+    let free_mib = (statistics.f_bavail * statistics.f_frsize) >> 20;
+    ensure!(
+        free_mib >= required_mib,
+        "the disk of {} has {free_mib} MiB free, and at least {required_mib} MiB are required: free some space, or {remedy}",
+        dir.display()
+    );
+    Ok(())
+}
+
+/// Fails if a disk that builds write to is nearly full. Compilers and linkers report that in many ways.
+pub fn check_build_dirs() -> Result<()> {
+    require(&build::target_dir(), NEARLY_FULL_MIB, TARGET_REMEDY)?;
+    require(&build::cache_dir()?, NEARLY_FULL_MIB, "set XDG_CACHE_HOME to a directory on another disk")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_directory_has_the_space_of_its_parent() {
+        let dir = build::root().join("missing/below");
+        require(&dir, 1, "move").unwrap();
+        let error = require(&dir, u64::MAX, "move").unwrap_err().to_string();
+        assert!(error.contains("missing/below") && error.ends_with("or move"), "{error}");
+    }
+}

@@ -1,0 +1,173 @@
+//! The builds, and what they need on the machine (ADR 0040).
+
+pub mod disk;
+pub mod metadata;
+pub mod rocksdb;
+pub mod times;
+pub mod tools;
+
+use std::ffi::OsStr;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::Mutex;
+use std::{env, thread};
+
+use anyhow::{Context, Result, ensure};
+use clap::Args;
+
+use crate::console;
+
+pub const SERVER: &str = "duolog";
+/// The program behind `duolog chaos`.
+pub const CHAOS_RUNNER: &str = "duolog-chaos";
+/// The package whose selection gives all quick builds the same features.
+pub const FEATURES_PACKAGE: &str = "duolog-features";
+pub const SIM: &str = "duolog-sim";
+pub const SIM_FEATURE: &str = "duolog-sim/simulation";
+/// Unoptimized seeds take longer than the optimization. A separate profile would compile the macros and build scripts again.
+const SIM_OPTIONS: [&str; 4] =
+    ["--features", SIM_FEATURE, "--config=profile.dev.opt-level=1", "--config=profile.dev.debug-assertions=false"];
+
+/// The checkout that `cargo xtask` runs in. The binary may have been built in another one.
+pub fn root() -> PathBuf {
+    let manifest = env::var_os("CARGO_MANIFEST_DIR").unwrap_or_else(|| env!("CARGO_MANIFEST_DIR").into());
+    Path::new(&manifest).ancestors().nth(2).expect("xtask is in crates/xtask of the repository").to_path_buf()
+}
+
+/// `$CARGO_TARGET_DIR`, else `target` in the checkout.
+pub fn target_dir() -> PathBuf {
+    root().join(env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()))
+}
+
+/// `duolog` in the user's cache directory.
+pub fn cache_dir() -> Result<PathBuf> {
+    Ok(user_dir("XDG_CACHE_HOME", ".cache")?.join("duolog"))
+}
+
+/// A directory of the XDG base directory specification.
+pub fn user_dir(variable: &str, below_home: &str) -> Result<PathBuf> {
+    if let Some(dir) = env::var_os(variable).filter(|dir| !dir.is_empty()) {
+        return Ok(dir.into());
+    }
+    let home = env::var_os("HOME").with_context(|| format!("neither {variable} nor HOME is set"))?;
+    Ok(Path::new(&home).join(below_home))
+}
+
+/// Prepares the machine for a build.
+pub fn prepare() -> Result<()> {
+    tools::ensure(&tools::BUILD)?;
+    rocksdb::configure()
+}
+
+/// Runs cargo in the repository and shows its output.
+pub fn cargo(arguments: &[&str]) -> Result<()> {
+    let status = cargo_command(arguments).status().context("cannot run cargo")?;
+    ensure!(status.success(), "`cargo {}` failed ({status})", arguments.join(" "));
+    Ok(())
+}
+
+/// Runs cargo in the repository and returns its standard output.
+pub fn cargo_output(arguments: &[&str]) -> Result<String> {
+    let output = cargo_command(arguments).stderr(Stdio::inherit()).output().context("cannot run cargo")?;
+    ensure!(output.status.success(), "`cargo {}` failed ({})", arguments.join(" "), output.status);
+    Ok(String::from_utf8(output.stdout)?)
+}
+
+pub fn cargo_command(arguments: &[&str]) -> Command {
+    let mut command = command(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    command.args(arguments).current_dir(root()).env("CARGO_TARGET_DIR", target_dir());
+    command
+}
+
+/// A command without the variables that `cargo run` sets for xtask. They would rerun build scripts.
+fn command(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
+    for (name, _) in env::vars_os() {
+        let text = name.to_string_lossy();
+        if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
+            command.env_remove(&name);
+        }
+    }
+    command
+}
+
+/// The cargo profile of a build.
+#[derive(Clone, Copy)]
+pub enum Profile {
+    /// Cargo's `dev`: optimized only in a few inner loops. `up` and `test` share it.
+    Quick,
+    Release,
+    /// `Release` with thin link-time optimization.
+    Dist,
+}
+
+impl Profile {
+    /// The directory of the binaries.
+    pub fn dir(self) -> PathBuf {
+        target_dir().join(match self {
+            Self::Quick => "debug",
+            Self::Release => "release",
+            Self::Dist => "dist",
+        })
+    }
+}
+
+#[derive(Args)]
+pub struct ProfileArgs {
+    /// Use the optimized build, which is the one to measure. It takes longer to compile.
+    #[arg(long)]
+    pub release: bool,
+}
+
+impl ProfileArgs {
+    pub fn profile(&self) -> Profile {
+        if self.release { Profile::Release } else { Profile::Quick }
+    }
+}
+
+/// Prepares the machine, builds a binary of the workspace and returns its path.
+pub fn binary(name: &str, profile: Profile) -> Result<PathBuf> {
+    prepare()?;
+    if name == SERVER {
+        console::bundle()?;
+    }
+    compile(name, profile)
+}
+
+/// The last step of [`binary`].
+pub fn compile(name: &str, profile: Profile) -> Result<PathBuf> {
+    let options: &[&str] = match profile {
+        Profile::Quick => &[],
+        Profile::Release => &["--profile", "release", "--exclude", FEATURES_PACKAGE],
+        Profile::Dist => &["--profile", "dist", "--exclude", FEATURES_PACKAGE],
+    };
+    let sim_options: &[&str] = if name == SIM { &SIM_OPTIONS } else { &[] };
+    cargo(&[&["build", "--workspace", "--bin", name], options, sim_options].concat())?;
+    Ok(profile.dir().join(name))
+}
+
+/// Builds the fuzz targets and returns their directory.
+///
+/// Cargo stores artifacts built through a wrapper separately and applies the wrapper to workspace crates only. The
+/// dependencies are shared with the tests.
+pub fn fuzz_targets() -> Result<PathBuf> {
+    prepare()?;
+    let mut command = cargo_command(&["build", "--workspace", "--features", "duolog-fuzz/libfuzzer"]);
+    command.env("RUSTC_WORKSPACE_WRAPPER", root().join("crates/fuzz/instrument.sh"));
+    command.args(["--bin", "fuzz_frame", "--bin", "fuzz_login", "--bin", "fuzz_remoting"]);
+    command.args(["--bin", "fuzz_batch", "--bin", "fuzz_recovery"]);
+    let status = command.status().context("cannot run cargo")?;
+    ensure!(status.success(), "failed to build the fuzz targets ({status})");
+    Ok(Profile::Quick.dir())
+}
+
+/// Runs `job` for each item, in order, on `threads` threads. Returns the errors.
+pub fn in_parallel<T: Sync>(items: &[T], threads: usize, job: impl Fn(&T) -> Result<()> + Sync) -> Vec<anyhow::Error> {
+    let queue = Mutex::new(items.iter());
+    let next = || queue.lock().expect("no thread panics with the lock").next();
+    let work = || std::iter::from_fn(next).filter_map(|item| job(item).err()).collect::<Vec<_>>();
+    thread::scope(|scope| {
+        let workers: Vec<_> = (0..threads.max(1)).map(|_| scope.spawn(work)).collect();
+        workers.into_iter().flat_map(|worker| worker.join().expect("a job does not panic")).collect()
+    })
+}

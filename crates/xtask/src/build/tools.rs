@@ -1,0 +1,159 @@
+//! The system packages that the builds need, and their installation.
+
+use std::io::{self, IsTerminal};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::{env, fs};
+
+use anyhow::{Context, Result, ensure};
+
+/// Each distribution and its install command. xtask runs only the first.
+const INSTALLERS: [(&str, &str); 3] =
+    [("Debian, Ubuntu", "apt-get install"), ("Fedora", "dnf install"), ("Arch", "pacman -S --needed")];
+
+pub struct Tool {
+    name: &'static str,
+    /// In the order of [`INSTALLERS`].
+    packages: [&'static str; 3],
+    is_installed: fn() -> bool,
+}
+
+/// RocksDB needs C++ and libclang, librdkafka needs make, and the console needs Node.js.
+pub const BUILD: [Tool; 5] = [
+    Tool { name: "a C++ compiler", packages: ["g++", "gcc-c++", "gcc"], is_installed: || cxx().is_some() },
+    Tool { name: "libclang", packages: ["libclang-dev", "clang-devel", "clang"], is_installed: has_libclang },
+    Tool { name: "make", packages: ["make"; 3], is_installed: || is_on_path("make") },
+    NODE,
+    NPM,
+];
+pub const NODE: Tool = Tool { name: "Node.js 18 or newer", packages: ["nodejs"; 3], is_installed: has_node };
+pub const NPM: Tool = Tool { name: "npm", packages: ["npm"; 3], is_installed: || is_on_path("npm") };
+pub const PATCHELF: Tool =
+    Tool { name: "patchelf", packages: ["patchelf"; 3], is_installed: || is_on_path("patchelf") };
+
+/// Installs the missing tools with apt-get: on a terminal after a confirmation, and otherwise only as root.
+///
+/// # Errors
+/// A tool is still missing. The error has the install commands.
+pub fn ensure(tools: &[Tool]) -> Result<()> {
+    let missing = || tools.iter().filter(|tool| !(tool.is_installed)()).collect::<Vec<_>>();
+    if missing().is_empty() {
+        return Ok(());
+    }
+    if is_on_path("apt-get") {
+        install(&missing())?;
+    }
+    ensure!(missing().is_empty(), "{}", instructions(&missing()));
+    Ok(())
+}
+
+fn install(tools: &[&Tool]) -> Result<()> {
+    let is_root = rustix::process::geteuid().is_root();
+    let (sudo, packages) = (if is_root { "" } else { "sudo " }, packages(tools, 0));
+    let may_install = if io::stdin().is_terminal() {
+        let question = format!("Missing: {}. Run `{sudo}apt-get install {packages}`?", names(tools));
+        (is_root || is_on_path("sudo")) && confirm(&question)?
+    } else {
+        is_root
+    };
+    if may_install {
+        eprintln!("installing {packages}");
+        let apt = format!("{sudo}env DEBIAN_FRONTEND=noninteractive apt-get");
+        let script = format!("{apt} update; {apt} install --yes --no-install-recommends {packages}");
+        Command::new("sh").args(["-c", &script]).stdin(Stdio::null()).stdout(io::stderr()).status()?;
+    }
+    Ok(())
+}
+
+fn confirm(question: &str) -> Result<bool> {
+    eprint!("{question} [y/N] ");
+    let mut response = String::new();
+    io::stdin().read_line(&mut response).context("cannot read the confirmation")?;
+    Ok(matches!(response.trim().to_lowercase().as_str(), "y" | "yes"))
+}
+
+fn instructions(tools: &[&Tool]) -> String {
+    let commands = INSTALLERS.iter().enumerate().map(|(index, (distribution, command))| {
+        format!("\n  {distribution:<15} sudo {command} {}", packages(tools, index))
+    });
+    format!("missing: {}. Install the packages, then repeat the command:{}", names(tools), commands.collect::<String>())
+}
+
+fn names(tools: &[&Tool]) -> String {
+    tools.iter().map(|tool| tool.name).collect::<Vec<_>>().join(", ")
+}
+
+fn packages(tools: &[&Tool], installer_index: usize) -> String {
+    tools.iter().map(|tool| tool.packages[installer_index]).collect::<Vec<_>>().join(" ")
+}
+
+/// Prepares the machine for the browser tests, and returns the browser's path.
+pub fn ensure_browser() -> Result<PathBuf> {
+    ensure(&[Tool {
+        name: "Chromium (or set CHROMIUM to its path)",
+        packages: ["chromium-headless-shell", "chromium", "chromium"],
+        is_installed: || find_browser().is_some(),
+    }])?;
+    find_browser().context("Chromium is not on the PATH: set CHROMIUM to its path")
+}
+
+fn find_browser() -> Option<PathBuf> {
+    let names = ["chromium-headless-shell", "chromium", "chromium-browser", "google-chrome"];
+    env::var_os("CHROMIUM").map(PathBuf::from).or_else(|| names.into_iter().find_map(find_on_path))
+}
+
+/// The command of the C++ compiler.
+pub fn cxx() -> Option<String> {
+    env::var("CXX").ok().or_else(|| ["c++", "g++", "clang++"].into_iter().find(|name| is_on_path(name)).map(Into::into))
+}
+
+pub fn is_on_path(program: &str) -> bool {
+    find_on_path(program).is_some()
+}
+
+fn find_on_path(program: &str) -> Option<PathBuf> {
+    let path = env::var_os("PATH").unwrap_or_default();
+    env::split_paths(&path).map(|dir| dir.join(program)).find(|file| file.is_file())
+}
+
+fn has_node() -> bool {
+    let Ok(output) = Command::new("node").arg("--version").output() else { return false };
+    let version = String::from_utf8_lossy(&output.stdout);
+    version.trim_start_matches('v').split('.').next().and_then(|major| major.parse::<u32>().ok()) >= Some(18)
+}
+
+/// Approximates bindgen's search for libclang.
+fn has_libclang() -> bool {
+    if let Some(dir) = env::var_os("LIBCLANG_PATH") {
+        return Path::new(&dir).exists();
+    }
+    let mut dirs = vec!["/usr/lib".into(), "/usr/lib64".into(), "/usr/local/lib".into()];
+    for entry in fs::read_dir("/usr/lib").into_iter().flatten().flatten() {
+        // llvm-14/lib, x86_64-linux-gnu
+        dirs.push(entry.path());
+        dirs.push(entry.path().join("lib"));
+    }
+    dirs.iter().any(|dir| {
+        let files = fs::read_dir(dir).into_iter().flatten().flatten();
+        files.map(|file| file.file_name()).any(|name| {
+            let name = name.to_string_lossy();
+            name.starts_with("libclang.so")
+                || name.starts_with("libclang-") && name.contains(".so") && !name.contains("cpp")
+        })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn instructions_name_the_packages_of_each_distribution() {
+        let text = instructions(&[&BUILD[0], &BUILD[1]]);
+        for command in
+            ["apt-get install g++ libclang-dev", "dnf install gcc-c++ clang-devel", "pacman -S --needed gcc clang"]
+        {
+            assert!(text.contains(command), "{text}");
+        }
+    }
+}

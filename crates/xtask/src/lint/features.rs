@@ -1,0 +1,52 @@
+//! The cargo features of the quick build: they are equal for every selection, and lack those of the simulation.
+
+use std::collections::BTreeSet;
+
+use anyhow::Result;
+
+use crate::build;
+
+/// A package and its feature that must not be in the server.
+const SIMULATION_ONLY: [(&str, &str); 2] = [("tokio", "test-util"), ("duolog-replication", "injected-bugs")];
+
+pub fn check() -> Result<Vec<String>> {
+    let tree = |selection: &[&str]| {
+        build::cargo_output(&[&["tree", "--quiet", "--prefix=none", "--format={p}|{f}"], selection].concat())
+    };
+    Ok(compare(&tree(&["--workspace"])?, &tree(&["--package", build::FEATURES_PACKAGE])?))
+}
+
+fn compare(workspace: &str, shared: &str) -> Vec<String> {
+    let (workspace, shared) = (parse(workspace), parse(shared));
+    // A member without features is the same in every selection.
+    let differing =
+        workspace.difference(&shared).filter(|(package, features)| !package.contains(" (/") || !features.is_empty());
+    let differing = differing.map(|(package, features)| {
+        format!("the tests use {package} with the features [{features}]: add what is missing to crates/features")
+    });
+    let leaked = SIMULATION_ONLY.iter().filter(|(name, feature)| {
+        let mut versions = workspace.iter().filter(|(package, _)| package.split(' ').next() == Some(name));
+        versions.any(|(_, features)| features.split(',').any(|enabled| enabled == *feature))
+    });
+    differing.chain(leaked.map(|(name, feature)| format!("only the simulation may enable {name}/{feature}"))).collect()
+}
+
+fn parse(tree: &str) -> BTreeSet<(&str, &str)> {
+    tree.lines().filter_map(|line| line.trim_end_matches(" (*)").split_once('|')).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn differing_and_leaked_features_are_found() {
+        for (workspace, shared, count) in [
+            ("xtask v1 (/x)|\ntokio v1|rt\ntokio v1|rt (*)", "tokio v1|rt", 0),
+            ("tokio v1|net,rt", "tokio v1|rt", 1),
+            ("tokio v1|rt,test-util", "tokio v1|rt,test-util", 1),
+        ] {
+            assert_eq!(compare(workspace, shared).len(), count, "{workspace}");
+        }
+    }
+}
