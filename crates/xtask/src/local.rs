@@ -160,7 +160,8 @@ fn check_resources(options: &UpOptions, nodes: &[NodeFiles]) -> Result<()> {
         node_config::ports(id).try_for_each(|port| check_port(id, port))?;
     }
     let build_dir = options.build.profile().dir();
-    if !build_dir.exists() {
+    // The directory exists before a first build, because it holds xtask.
+    if !build_dir.join(build::SERVER).exists() {
         disk::require(&build_dir, BUILD_MIB, disk::TARGET_REMEDY)?;
     }
     if !nodes[0].data().exists() {
