@@ -210,24 +210,44 @@ fn opens_directory_of_build_with_fewer_tables() {
     assert_eq!(open(directory.path()).applied(), Some(applied));
 }
 
-#[test]
-fn corruption_is_reported_with_directory() {
+/// Flushes the state after 25 and after 50 entries. Then inverts the byte at `position` of the manifest's last record,
+/// which starts with a checksum (4 bytes), a length (2) and a type (1).
+fn corrupt_manifest(position: usize) -> TempDir {
     let directory = TempDir::new().unwrap();
     let mut machine = open(directory.path());
-    apply_all(&mut machine, &log(50));
-    machine.tables().flush().unwrap();
-    drop(machine);
-    for file in fs::read_dir(directory.path()).unwrap().map(|file| file.unwrap().path()) {
-        if file.file_name().unwrap().to_string_lossy().starts_with("MANIFEST") {
-            let mut bytes = fs::read(&file).unwrap();
-            let middle = bytes.len() / 2;
-            bytes[middle] ^= 0xff;
-            fs::write(&file, bytes).unwrap();
-        }
+    for half in log(50).chunks(25) {
+        apply_all(&mut machine, half);
+        machine.tables().flush().unwrap();
     }
+    drop(machine);
+    let manifest = directory.path().join(fs::read_to_string(directory.path().join("CURRENT")).unwrap().trim());
+    let mut bytes = fs::read(&manifest).unwrap();
+    let next = |start: &usize| {
+        let length = u16::from_le_bytes([bytes[start + 4], bytes[start + 5]]);
+        Some(start + 7 + usize::from(length)).filter(|next| *next < bytes.len())
+    };
+    let last = std::iter::successors(Some(0), next).last().unwrap();
+    bytes[last + position] ^= 0xff;
+    fs::write(manifest, bytes).unwrap();
+    directory
+}
+
+#[test]
+fn corruption_is_reported_with_directory() {
+    let directory = corrupt_manifest(7);
     let error = RocksTables::open(directory.path(), &StoreBudget::default()).err().expect("the manifest is corrupt");
     assert!(matches!(error, StoreError::Corrupt { .. }), "{error:?}");
     assert!(error.to_string().starts_with(&directory.path().display().to_string()), "{error}");
+}
+
+/// RocksDB 11.8.1 treats a record that ends beyond the manifest as an interrupted write. The replica then replays its
+/// log, or copies the state if the log is purged.
+#[test]
+fn corrupt_record_length_in_the_manifest_leaves_an_earlier_state() {
+    let (directory, earlier) = (corrupt_manifest(5), log(25));
+    let machine = open(directory.path());
+    assert_eq!(index(machine.applied()), earlier.last().map(|entry| entry.index));
+    assert_eq!(state_hash(machine.tables()).unwrap(), hash_of_replay(&earlier));
 }
 
 #[test]
