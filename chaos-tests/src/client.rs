@@ -51,7 +51,6 @@ pub fn reader(bootstrap: &str) -> ClientConfig {
         .set("enable.auto.commit", "false")
         .set("enable.auto.offset.store", "false")
         .set("auto.offset.reset", "error")
-        .set("fetch.wait.max.ms", "100")
         .set("fetch.error.backoff.ms", "50")
         // A corrupt batch is a broker bug and must be detected.
         .set("check.crcs", "true");

@@ -17,6 +17,7 @@ pub mod client;
 pub mod cluster;
 pub mod faults;
 pub mod http;
+pub mod load;
 pub mod net;
 pub mod observe;
 pub mod power;

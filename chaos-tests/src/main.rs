@@ -14,6 +14,7 @@ use duolog_checker::check::{self, Findings, Verdict};
 use duolog_checker::history::{Event, History};
 
 use duolog_chaos::faults::Kind;
+use duolog_chaos::load::Load;
 use duolog_chaos::report::{self, ReportNotes};
 use duolog_chaos::run::{self, Outcome, Settings};
 use duolog_chaos::target;
@@ -77,6 +78,9 @@ struct Options {
     /// Records per second and topic.
     #[arg(long, default_value_t = 300)]
     rate: u32,
+    /// How often the clients send requests. Default: light if the binary is a quick build, otherwise full.
+    #[arg(long)]
+    load: Option<Load>,
     /// The directory for data, logs and history. Default: a new temporary directory.
     #[arg(long)]
     dir: Option<PathBuf>,
@@ -142,8 +146,10 @@ fn run_new(options: &Options) -> Result<Outcome> {
     }
     let seed = seed(options)?;
     let name = format!("duolog-chaos-{seed}-{}", std::process::id());
+    let binary = binary(options)?;
     let settings = Settings {
-        binary: binary(options)?,
+        load: options.load.map_or_else(|| Load::for_binary(&binary), Ok)?,
+        binary,
         upgrade_from: options.upgrade_from.clone(),
         dir: options.dir.clone().unwrap_or_else(|| std::env::temp_dir().join(name)),
         duration: options.duration,
@@ -162,6 +168,9 @@ fn run_new(options: &Options) -> Result<Outcome> {
     let json = options.json;
     let progress = |text: &str| eprintln!("chaos: {text}");
     progress(&format!("seed {seed}"));
+    if settings.load == Load::Light {
+        progress("light load; `cargo xtask chaos --release` runs the full load");
+    }
     let mut on_fault = |event: &Event| {
         if json {
             println!("{}", serde_json::to_string(event).expect("an event becomes JSON"));
@@ -178,6 +187,7 @@ fn run_target(options: &Options) -> Result<Outcome> {
     let settings = target::Settings {
         bootstrap: options.target.clone().unwrap_or_default(),
         duration: options.duration,
+        load: options.load.unwrap_or_default(),
         seed: seed(options)?,
         with_groups: !options.no_groups,
         config_names: config_names(options),

@@ -49,7 +49,7 @@ impl Leaders {
 /// Polls the metadata for leaders until stopped.
 pub fn follow_leaders(shared: &Shared, leaders: &Leaders, stop: &Stop) -> Result<()> {
     let consumer: BaseConsumer = client::reader(&shared.bootstrap).create()?;
-    repeat(stop, || {
+    repeat(stop, EVERY, || {
         let Ok(metadata) = consumer.fetch_metadata(None, client::REQUEST_TIMEOUT) else { return };
         for (topic, of_topic) in (0u16..).zip(&shared.topics) {
             let found = metadata.topics().iter().find(|found| found.name() == of_topic.name);
@@ -66,7 +66,7 @@ pub fn follow_leaders(shared: &Shared, leaders: &Leaders, stop: &Stop) -> Result
 /// Polls each partition's high watermark with ListOffsets until stopped.
 pub fn follow_watermarks(shared: &Shared, stop: &Stop) -> Result<()> {
     let consumer: BaseConsumer = client::reader(&shared.bootstrap).create()?;
-    repeat(stop, || {
+    repeat(stop, shared.load.interval(EVERY), || {
         for place in shared.places().take_while(|_| !stop.is_wanted()) {
             let start_ms = shared.recorder.now_ms();
             let response = consumer.fetch_watermarks(shared.name(place.topic), place.partition, PAGE_LIMIT);
@@ -190,10 +190,10 @@ fn is_level(responses: &[(u32, StateHashes)]) -> bool {
     applied.values().all(|indexes| indexes.len() == 1)
 }
 
-fn repeat(stop: &Stop, mut step: impl FnMut()) {
+fn repeat(stop: &Stop, interval: Duration, mut step: impl FnMut()) {
     while !stop.is_wanted() {
         step();
-        sleep(EVERY);
+        sleep(interval);
     }
 }
 

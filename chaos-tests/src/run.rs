@@ -13,6 +13,7 @@ use duolog_checker::recorder::{Recorder, wait_until};
 
 use crate::cluster::{Cluster, Plan};
 use crate::faults::{self, FaultContext, Kind};
+use crate::load::Load;
 use crate::observe::{self, Leaders};
 use crate::report::ReportNotes;
 use crate::workload::messages::{self, Brokers, Messages};
@@ -41,6 +42,7 @@ pub struct Settings {
     /// Must be empty or absent.
     pub dir: PathBuf,
     pub duration: Duration,
+    pub load: Load,
     pub seed: u64,
     pub node_count: u32,
     /// Whether the nodes use mutual TLS.
@@ -70,6 +72,7 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
     fs::create_dir_all(&settings.dir)?;
     progress(&format!("starting {} nodes in {}", settings.node_count, settings.dir.display()));
     let plan = Plan {
+        load: settings.load,
         tls: settings.tls,
         relays: settings.faults.iter().any(|kind| kind.needs_network()),
         disk_space: settings.faults.contains(&Kind::FullDisk),
@@ -82,7 +85,12 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
     let shared = Arc::new(Shared {
         bootstrap: cluster.bootstrap(),
         topics: topics::of_modes(&settings.modes, settings.with_groups),
-        message_topics: if settings.with_messages { messages::topics::all() } else { Vec::new() },
+        message_topics: if settings.with_messages {
+            messages::topics::all(settings.load, settings.seed)
+        } else {
+            Vec::new()
+        },
+        load: settings.load,
         recorder: Recorder::start(),
     });
     topics::create(&shared.bootstrap, &shared.topics, settings.config_names, &shared.message_topics)?;

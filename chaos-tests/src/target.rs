@@ -16,6 +16,7 @@ use rdkafka::admin::{AdminClient, AdminOptions};
 use rdkafka::client::DefaultClientContext;
 
 use crate::client;
+use crate::load::Load;
 use crate::observe;
 use crate::report::ReportNotes;
 use crate::run::{self, Outcome};
@@ -29,6 +30,7 @@ pub struct Settings {
     pub bootstrap: String,
     pub duration: Duration,
     /// Part of the topic names.
+    pub load: Load,
     pub seed: u64,
     pub with_groups: bool,
     pub config_names: ConfigNames,
@@ -46,6 +48,7 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str)) -> Result<Outcome> {
         bootstrap: settings.bootstrap.clone(),
         topics,
         message_topics: Vec::new(),
+        load: settings.load,
         recorder: Recorder::start(),
     });
     progress(&format!("creating topics {prefix}-… at {}", settings.bootstrap));

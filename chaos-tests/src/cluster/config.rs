@@ -2,9 +2,12 @@
 
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use serde_json::json;
+
+use crate::load::Load;
 
 /// The first port to try. It is below the ephemeral range (from 32768), so a client cannot take the port of a node that
 /// is down. It also avoids `cargo xtask up` (7070 to 10079) and the Kafka reference broker (19092).
@@ -15,14 +18,16 @@ const PORTS_PER_NODE: u16 = 9 + BROKER_GROUPS as u16;
 const SEGMENT_SIZE_BYTES: u64 = 4 << 20;
 
 /// So that segments are archived and packed during the faults. Some stay sealed long enough for a bit flip to be found.
-const CLEANER_INTERVAL_MS: u64 = 500;
+const CLEANER_INTERVAL: Duration = Duration::from_millis(500);
 const PACK_AFTER_MS: u64 = 5_000;
 
 /// So that a flipped bit is found within seconds.
-const SCRUB_INTERVAL_MS: u64 = 1_000;
+const SCRUB_INTERVAL: Duration = Duration::from_secs(1);
 pub const SCRUB_BYTES_PER_SECOND: u64 = 32 << 20;
 
 const BROKER_GROUPS: u32 = 4;
+/// Fewer groups send fewer heartbeats, and their partitions share more log entries.
+const BROKER_GROUPS_LIGHT: u32 = 3;
 
 /// The free space below which a node is read-only, in runs that simulate full disks.
 pub const DISK_FREE_BYTES_MIN: u64 = 1 << 30;
@@ -52,6 +57,8 @@ impl Ports {
 /// The fault injection mechanisms that a run needs.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Plan {
+    /// Scales the intervals of the cleaner and the scrubber, whose passes cost more as the log grows.
+    pub load: Load,
     /// Nodes connect to each other through relays.
     pub relays: bool,
     /// The runner simulates free disk space.
@@ -117,14 +124,14 @@ pub fn node_toml(node_id: u32, nodes: &[(u32, Ports)], files: &Files, plan: Plan
         "cluster_name": "chaos",
         "node_id": node_id,
         "data_dir": files.data.to_str().context("the data directory's name is not UTF-8")?,
-        "broker_groups": BROKER_GROUPS,
+        "broker_groups": if plan.load == Load::Light { BROKER_GROUPS_LIGHT } else { BROKER_GROUPS },
         "boot_id_path": files.boot_id,
         "listen": { "kafka": kafka, "rocketmq": rocketmq, "http": http, "grpc": at(own.grpc) },
         "log": {
             "segment_size_bytes": SEGMENT_SIZE_BYTES,
-            "cleaner_interval_ms": CLEANER_INTERVAL_MS,
+            "cleaner_interval_ms": plan.load.interval(CLEANER_INTERVAL).as_millis(),
             "pack_after_ms": PACK_AFTER_MS,
-            "scrub_interval_ms": SCRUB_INTERVAL_MS,
+            "scrub_interval_ms": plan.load.interval(SCRUB_INTERVAL).as_millis(),
             "scrub_bytes_per_second": SCRUB_BYTES_PER_SECOND,
         },
         "nodes": nodes.iter().map(peer).collect::<Vec<_>>(),

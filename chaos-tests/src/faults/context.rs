@@ -197,7 +197,7 @@ impl<'a> FaultContext<'a> {
                 for node in self.cluster.nodes().iter().filter(|node| node.is_running()) {
                     observe::read_metrics(self.shared, node);
                 }
-                metrics_at += METRICS_EVERY;
+                metrics_at += self.shared.load.interval(METRICS_EVERY);
             }
             let left = end.saturating_duration_since(Instant::now());
             if left.is_zero() {

@@ -31,7 +31,7 @@ pub fn run_member(shared: &Arc<Shared>, topic: u16, reader: u32, stop: &Stop) ->
     let consumer: Arc<BaseConsumer<Assignments>> = Arc::new(BaseConsumer::from_config_and_context(&config, context)?);
     consumer.subscribe(&[shared.name(topic)])?;
     let mut positions = BTreeMap::new();
-    let mut commit_at = Instant::now() + COMMIT_EVERY;
+    let mut commit_at = Instant::now() + shared.load.interval(COMMIT_EVERY);
     while !stop.is_wanted() {
         // The client retries errors such as timeouts or an unavailable coordinator.
         if let Some(Ok(message)) = consumer.poll(POLL) {
@@ -43,7 +43,7 @@ pub fn run_member(shared: &Arc<Shared>, topic: u16, reader: u32, stop: &Stop) ->
         }
         if Instant::now() >= commit_at {
             commit(&consumer, shared, &mut positions)?;
-            commit_at = Instant::now() + COMMIT_EVERY;
+            commit_at = Instant::now() + shared.load.interval(COMMIT_EVERY);
         }
     }
     finish_commit(&consumer);
@@ -92,7 +92,7 @@ pub fn run_offset_observer(shared: &Shared, topic: u16, stop: &Stop) -> Result<(
         client::reader(&shared.bootstrap).set("group.id", group_name(shared, topic)).create()?;
     while !stop.is_wanted() {
         let _ = send_request(&consumer, shared, topic);
-        let next_at = Instant::now() + QUERY_EVERY;
+        let next_at = Instant::now() + shared.load.interval(QUERY_EVERY);
         while !stop.is_wanted() && Instant::now() < next_at {
             sleep(POLL);
         }

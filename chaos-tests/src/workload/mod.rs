@@ -22,12 +22,15 @@ use duolog_checker::history::messages::MessageTopic;
 use duolog_checker::history::{PartitionKey, Topic};
 use duolog_checker::recorder::Recorder;
 
+use crate::load::Load;
+
 /// State shared by all clients.
 pub struct Shared {
     pub bootstrap: String,
     pub topics: Vec<Topic>,
     /// The topics of RocketMQ clients, if any.
     pub message_topics: Vec<MessageTopic>,
+    pub load: Load,
     pub recorder: Recorder,
 }
 

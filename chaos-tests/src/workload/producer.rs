@@ -15,6 +15,7 @@ use rdkafka::{ClientContext, bindings, config::FromClientConfigAndContext};
 
 use super::{Shared, Stop};
 use crate::client;
+use crate::load::Load;
 
 /// The limit on outstanding records. Enough for a failover, and low enough to reveal a stuck topic.
 const OUTSTANDING_MAX: i32 = 3_000;
@@ -32,8 +33,10 @@ pub struct Settings {
 pub fn run(shared: &Arc<Shared>, settings: &Settings, stop: &Stop) -> Result<()> {
     let &Settings { topic, producer, records_per_second } = settings;
     let mut kafka = connect(shared, settings)?;
-    let pause = Duration::from_secs(1) / records_per_second;
-    let mut next_at = Instant::now();
+    // The records of a burst share their requests. The two producers of a topic alternate.
+    let burst = if shared.load == Load::Light { records_per_second } else { 1 };
+    let pause = Duration::from_secs(1) * burst / records_per_second;
+    let mut next_at = Instant::now() + pause * (producer % 2) / 2;
     let mut sequence = 0;
     while !stop.is_wanted() {
         if let Some((_, error)) = kafka.client().fatal_error() {
@@ -41,9 +44,10 @@ pub fn run(shared: &Arc<Shared>, settings: &Settings, stop: &Stop) -> Result<()>
             shared.recorder.record(Event::ProducerDied { time_ms, topic, producer, error });
             kafka = connect(shared, settings)?;
         }
-        let waiting = kafka.in_flight_count() >= OUTSTANDING_MAX;
-        if !waiting && send(&kafka, shared, settings, sequence)? {
-            sequence += 1;
+        for _ in 0..burst {
+            if kafka.in_flight_count() < OUTSTANDING_MAX && send(&kafka, shared, settings, sequence)? {
+                sequence += 1;
+            }
         }
         next_at += pause;
         match next_at.checked_duration_since(Instant::now()) {

@@ -16,8 +16,8 @@ use super::client::{CALL_LIMIT, Client, Failure, PAUSE, outcome, perhaps_done};
 use super::codec;
 use super::send::{Attempt, goes_on, pace, send};
 
-const PRODUCERS_PER_TOPIC: u32 = 3;
-const PER_SECOND: u64 = 7;
+const PRODUCERS_PER_TOPIC: u32 = 7;
+const PER_SECOND: u64 = 3;
 const DELAY_MS_MIN: u64 = 1_000;
 const DELAY_MS_PER_PERCENT: u64 = 50;
 const RECALLED_PERCENT: u64 = 20;
@@ -44,7 +44,7 @@ pub fn spawn(context: &Arc<Context>, topic: u16, producers: &mut JoinSet<()>) {
 
 async fn produce(context: Arc<Context>, topic: u16, producer: u32, recalls: mpsc::UnboundedSender<Recall>) {
     let mut client = Client::new(format!("producer-{producer}"), &context.ports, producer as usize);
-    let mut pace = pace(PER_SECOND);
+    let mut pace = pace(&context, PER_SECOND);
     let mut sequence = 0;
     while goes_on(&context) {
         pace.tick().await;

@@ -29,7 +29,7 @@ pub fn spawn(context: &Arc<Context>, topic: u16, producers: &mut JoinSet<()>) {
 /// The producer's number is also the message group.
 async fn produce(context: Arc<Context>, topic: u16, producer: u32) {
     let mut client = Client::new(format!("producer-{producer}"), &context.ports, producer as usize);
-    let mut pace = pace(PER_SECOND);
+    let mut pace = pace(&context, PER_SECOND);
     let mut sequence = 0;
     while goes_on(&context) {
         pace.tick().await;

@@ -14,9 +14,10 @@ use super::codec;
 use super::send::{Attempt, goes_on, pace, send};
 use super::{Context, Kind};
 
-const PRODUCERS_PER_TOPIC: u32 = 2;
-const PER_SECOND: u64 = 25;
-const LETTERS_PER_SECOND: u64 = 5;
+/// A producer waits for each response, so a slow cluster needs several to reach the rate that the checker requires.
+const PRODUCERS_PER_TOPIC: u32 = 5;
+const PER_SECOND: u64 = 10;
+const LETTERS_PER_SECOND: u64 = 4;
 const SPOILED_PERCENT: u64 = 1;
 
 pub fn spawn(context: &Arc<Context>, topic: u16, producers: &mut JoinSet<()>) {
@@ -29,7 +30,7 @@ pub fn spawn(context: &Arc<Context>, topic: u16, producers: &mut JoinSet<()>) {
 async fn produce(context: Arc<Context>, topic: u16, producer: u32) {
     let mut client = Client::new(format!("producer-{producer}"), &context.ports, producer as usize);
     let is_letter = context.topic(topic).kind == Kind::Letters;
-    let mut pace = pace(if is_letter { LETTERS_PER_SECOND } else { PER_SECOND });
+    let mut pace = pace(&context, if is_letter { LETTERS_PER_SECOND } else { PER_SECOND });
     let mut sequence = 0;
     while goes_on(&context) {
         pace.tick().await;

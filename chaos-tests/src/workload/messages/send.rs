@@ -54,9 +54,9 @@ pub async fn send(
     }
 }
 
-/// A rate limiter that does not catch up on missed ticks.
-pub fn pace(per_second: u64) -> Interval {
-    let mut pace = interval(Duration::from_millis(1_000 / per_second));
+/// A rate limiter that does not catch up on missed ticks. `per_second` is the rate of the full load.
+pub fn pace(context: &Context, per_second: u64) -> Interval {
+    let mut pace = interval(context.shared.load.interval(Duration::from_millis(1_000 / per_second)));
     pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
     pace
 }

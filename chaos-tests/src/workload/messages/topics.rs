@@ -3,18 +3,22 @@
 use duolog_checker::history::Sync;
 use duolog_checker::history::messages::{Kind, MessageTopic};
 
+use crate::load::Load;
 use crate::workload::topics::PARTITION_COUNT;
 
 const BROADCAST_MEMBERS: u32 = 2;
 
 /// Each type uses both modes with synchronous replication. The letters topic, the filtered topic, the broadcasting
-/// group and the remoting clients use one mode each.
-pub fn all() -> Vec<MessageTopic> {
+/// group and the remoting clients use one mode each. Under the light load every type uses one mode, which the seed selects.
+pub fn all(load: Load, seed: u64) -> Vec<MessageTopic> {
     let mut topics = Vec::new();
-    for kind in [Kind::Normal, Kind::Fifo, Kind::Delay, Kind::Transaction] {
-        for flush in [Sync::Sync, Sync::Async] {
-            topics.push(topic(kind, flush));
-        }
+    for (bit, kind) in [Kind::Normal, Kind::Fifo, Kind::Delay, Kind::Transaction].into_iter().enumerate() {
+        let flushes: &[Sync] = match load {
+            Load::Full => &[Sync::Sync, Sync::Async],
+            Load::Light if (seed >> bit) & 1 == 0 => &[Sync::Sync],
+            Load::Light => &[Sync::Async],
+        };
+        topics.extend(flushes.iter().map(|flush| topic(kind, *flush)));
     }
     topics.push(topic(Kind::Letters, Sync::Async));
     topics.push(topic(Kind::Filtered, Sync::Async));

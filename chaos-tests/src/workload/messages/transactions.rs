@@ -24,8 +24,8 @@ use super::codec;
 use super::send::{Attempt, goes_on, pace, send};
 use super::{Context, Phase};
 
-const PRODUCERS_PER_TOPIC: u32 = 4;
-const PER_SECOND: u64 = 5;
+const PRODUCERS_PER_TOPIC: u32 = 7;
+const PER_SECOND: u64 = 3;
 const LIFE: Duration = Duration::from_secs(5);
 /// The delay before the first transaction check.
 const CHECK_AFTER: Duration = Duration::from_millis(1_500);
@@ -50,7 +50,7 @@ pub fn spawn(context: &Arc<Context>, topic: u16, checks: &CheckSender, producers
 }
 
 async fn produce(context: Arc<Context>, topic: u16, producer: u32, checks: CheckSender) {
-    let mut pace = pace(PER_SECOND);
+    let mut pace = pace(&context, PER_SECOND);
     let mut sequence = 0;
     while goes_on(&context) {
         let name = format!("producer-{producer}-{}", context.number());

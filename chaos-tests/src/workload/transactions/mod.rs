@@ -71,7 +71,7 @@ fn produce_input(shared: &Shared, stop: &Stop) -> Result<()> {
         for partition in 0..WORKERS as i32 {
             let _ = producer.send(BaseRecord::<(), _>::to(INPUT_TOPIC).partition(partition).payload("transfer"));
         }
-        std::thread::sleep(INPUT_INTERVAL);
+        std::thread::sleep(shared.load.interval(INPUT_INTERVAL));
     }
     Ok(())
 }

@@ -43,7 +43,7 @@ pub fn observe(shared: &Shared, stop: &Stop) -> Result<()> {
             record(shared, TransactionEvent::StableOffset { time_ms: shared.recorder.now_ms(), account, offset });
         }
         // Polling also discards the client's connection errors.
-        let _ = consumer.poll(POLL);
+        let _ = consumer.poll(shared.load.interval(POLL));
     }
     Ok(())
 }

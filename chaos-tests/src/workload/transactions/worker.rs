@@ -66,7 +66,7 @@ pub fn run(shared: &Shared, number: u32, stop: &Stop) -> Result<()> {
             _ => Ending::Commit,
         };
         worker.transact(ending);
-        sleep(PAUSE);
+        sleep(shared.load.interval(PAUSE));
     }
     let has_recovered = wait_until(RECOVERY_LIMIT, || worker.transact(Ending::Commit).is_some());
     record(shared, TransactionEvent::WorkerEnded { worker: number, has_recovered });

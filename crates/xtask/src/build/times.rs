@@ -56,8 +56,7 @@ pub fn run(options: &Options) -> Result<()> {
         sandbox.measure("test -p broker after a change", "cargo xtask test -p broker")?;
     }
     if needs(Row::Ci) {
-        sandbox
-            .measure("other builds of .ci/run", "cargo xtask lint && cargo xtask sim --seeds 0 && cargo xtask build")?;
+        sandbox.measure("other builds of .ci/run", "cargo xtask lint && cargo xtask sim --seeds 0")?;
         sandbox.edit()?;
         sandbox.measure(".ci/run after a change", ".ci/run")?;
     }

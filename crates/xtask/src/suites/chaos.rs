@@ -5,10 +5,12 @@ use std::process::Command;
 use anyhow::{Context, Result, bail};
 use clap::Args;
 
-use crate::build::{self, Profile};
+use crate::build::{self, ProfileArgs};
 
 #[derive(Args)]
 pub struct Options {
+    #[command(flatten)]
+    build: ProfileArgs,
     /// The duration of load and faults: `60s`, `10m`.
     #[arg(long, default_value = "60s")]
     duration: String,
@@ -33,8 +35,7 @@ pub struct Options {
 }
 
 pub fn run(options: &Options) -> Result<()> {
-    // On two cores, the workload overloads three nodes of the quick build (ADR 0040).
-    let profile = Profile::Release;
+    let profile = options.build.profile();
     let (server, runner) = (build::binary(build::SERVER, profile)?, build::compile(build::CHAOS_RUNNER, profile)?);
     let mut command = Command::new(&runner);
     command.arg("--binary").arg(server);

@@ -5,8 +5,11 @@ use clap::Parser;
 
 use crate::Options;
 
-const STEPS: [&[&str]; 3] =
-    [&["sim", "--release", "--known", "--seeds", "300"], &["chaos", "--duration", "5m"], &["fuzz", "--seconds", "60"]];
+const STEPS: [&[&str]; 3] = [
+    &["sim", "--release", "--known", "--seeds", "300"],
+    &["chaos", "--release", "--duration", "5m"],
+    &["fuzz", "--seconds", "60"],
+];
 
 pub fn run() -> Result<()> {
     for step in STEPS {

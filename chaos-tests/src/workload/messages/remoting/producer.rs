@@ -27,7 +27,7 @@ const HALVES_PER_SECOND: u64 = 1;
 pub async fn send_ordered(context: Arc<Context>, queue: Queue) {
     let mut client = Client::new(&context, &context.topic(queue.place.topic).name, queue);
     let order = queue.place.partition.cast_unsigned();
-    let (mut pace, mut sequence) = (pace(ORDERED_PER_SECOND), 0);
+    let (mut pace, mut sequence) = (pace(&context, ORDERED_PER_SECOND), 0);
     while goes_on(&context) {
         pace.tick().await;
         let value = Value::Sent { producer: 60_000 + order, sequence };
@@ -41,7 +41,7 @@ pub async fn send_ordered(context: Arc<Context>, queue: Queue) {
 /// Nobody responds to transaction checks, so a half message whose send failed must stay invisible.
 pub async fn send_halves(context: Arc<Context>, queue: Queue) {
     let mut client = Client::new(&context, &context.topic(queue.place.topic).name, queue);
-    let (mut pace, mut sequence) = (pace(HALVES_PER_SECOND), 0);
+    let (mut pace, mut sequence) = (pace(&context, HALVES_PER_SECOND), 0);
     while goes_on(&context) {
         pace.tick().await;
         let value = Value::Sent { producer: 61_000 + queue.place.partition.cast_unsigned(), sequence };

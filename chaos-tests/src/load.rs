@@ -1,0 +1,39 @@
+//! The intensity of a run. Both loads have the same faults and checkers.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use clap::ValueEnum;
+use duolog_types::quick_build_notice;
+
+/// The light load polls and sends this many times less often.
+const SLOWDOWN: u32 = 5;
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
+pub enum Load {
+    /// For a release build.
+    #[default]
+    Full,
+    /// Fewer requests, so that three nodes of the quick build fit on two cores.
+    Light,
+}
+
+impl Load {
+    /// The load that suits a `duolog` binary.
+    pub fn for_binary(binary: &Path) -> Result<Self> {
+        let output = Command::new(binary).arg("--version").output();
+        let output = output.with_context(|| format!("cannot run {}", binary.display()))?;
+        let is_quick = String::from_utf8_lossy(&output.stdout).lines().any(|line| quick_build_notice(line).is_some());
+        Ok(if is_quick { Self::Light } else { Self::Full })
+    }
+
+    /// Scales an interval of the full load.
+    pub fn interval(self, full: Duration) -> Duration {
+        match self {
+            Self::Full => full,
+            Self::Light => full * SLOWDOWN,
+        }
+    }
+}
