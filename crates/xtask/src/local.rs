@@ -103,11 +103,11 @@ pub fn up(options: &UpOptions) -> Result<()> {
     step(4, "compiling duolog");
     let binary = build::compile(build::SERVER, profile)?;
     step(5, "starting the nodes");
-    // The build may have taken minutes and gigabytes.
-    check_resources(options, &nodes)?;
     if options.fresh && dir.exists() {
         fs::remove_dir_all(&dir).with_context(|| format!("cannot delete {}", dir.display()))?;
     }
+    // The build may have taken minutes and gigabytes.
+    check_resources(options, &nodes)?;
     let stopped: Vec<NodeFiles> = nodes.iter().filter(|node| node.pid().is_none()).cloned().collect();
     interrupt::listen();
     if let Err(error) = start(&binary, &dir, &nodes, secure).and_then(|()| print_endpoints(options, &nodes, secure)) {

@@ -69,7 +69,9 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("xtask: {error:#}");
-            if let Err(cause) = build::disk::check_build_dirs() {
+            if let Err(cause) = build::disk::check_build_dirs()
+                && !error.is::<build::disk::NoSpace>()
+            {
                 eprintln!("xtask: {cause:#}. A repeated command resumes the build.");
             }
             ExitCode::FAILURE

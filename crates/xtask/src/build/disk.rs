@@ -1,5 +1,6 @@
 //! Checks of the free disk space.
 
+use std::fmt;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
@@ -10,16 +11,26 @@ use crate::build;
 const NEARLY_FULL_MIB: u64 = 512;
 pub const TARGET_REMEDY: &str = "set CARGO_TARGET_DIR to a directory on another disk";
 
+/// The error of a failed check.
+#[derive(Debug)]
+pub struct NoSpace(String);
+
+impl fmt::Display for NoSpace {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(formatter)
+    }
+}
+
 /// Fails unless the file system of `dir`, which need not exist, has `required_mib` free.
 pub fn require(dir: &Path, required_mib: u64, remedy: &str) -> Result<()> {
     let statistics = dir.ancestors().find_map(|dir| rustix::fs::statvfs(dir).ok());
     let statistics = statistics.with_context(|| format!("cannot read the free space of {}", dir.display()))?;
     let free_mib = (statistics.f_bavail * statistics.f_frsize) >> 20;
-    ensure!(
-        free_mib >= required_mib,
-        "the disk of {} has {free_mib} MiB free, and at least {required_mib} MiB are required: free some space, or {remedy}",
-        dir.display()
+    let dir = dir.display();
+    let message = format!(
+        "the disk of {dir} has {free_mib} MiB free, and at least {required_mib} MiB are required: free some space, or {remedy}"
     );
+    ensure!(free_mib >= required_mib, NoSpace(message));
     Ok(())
 }
 
@@ -37,7 +48,7 @@ mod tests {
     fn a_missing_directory_has_the_space_of_its_parent() {
         let dir = build::root().join("missing/below");
         require(&dir, 1, "move").unwrap();
-        let error = require(&dir, u64::MAX, "move").unwrap_err().to_string();
+        let error = require(&dir, u64::MAX, "move").unwrap_err().downcast::<NoSpace>().unwrap().to_string();
         assert!(error.contains("missing/below") && error.ends_with("or move"), "{error}");
     }
 }
