@@ -1,4 +1,4 @@
-//! Rebuilds a release when a file is added to `dist` or removed from it. A debug build reads `dist` at run time.
+//! Rebuilds a release when a file is added to `dist` or removed from it. The quick build reads `dist` at run time.
 
 fn main() {
     let is_release = std::env::var("PROFILE").is_ok_and(|profile| profile == "release");

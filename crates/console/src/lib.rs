@@ -1,6 +1,6 @@
 //! The files of the web console. The sources are in `web`, and `cargo xtask` builds them into `dist`.
 //!
-//! A release build embeds `dist`. A debug build reads it on each request, so a change needs no compilation.
+//! A release build embeds `dist`. The quick build reads it on each request, so a change needs no compilation.
 
 use std::borrow::Cow;
 

@@ -8,8 +8,9 @@ mod response_queue;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_broker::MemoryPool;
+use duolog_broker::{Broker, MemoryPool};
 use duolog_frontend::listener::{Accepted, ConnectionObserver, Listener, Port};
+use futures_util::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::KafkaConfig;
@@ -52,6 +53,13 @@ impl<B: KafkaBroker> KafkaServer<B> {
         };
         let listener = Listener::new("Kafka", ports, config.connections_max, self.metrics());
         listener.serve(shutdown, &stop, grace, serve_connection).await;
+    }
+}
+
+impl KafkaServer<Broker> {
+    /// [`Self::serve`] without type parameters, so that this crate compiles the front end (ADR 0040).
+    pub fn serve_boxed(&self, ports: Vec<Port>, shutdown: BoxFuture<'static, ()>) -> BoxFuture<'_, ()> {
+        Box::pin(self.serve(ports, shutdown))
     }
 }
 

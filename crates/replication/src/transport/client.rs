@@ -7,6 +7,7 @@ use std::time::Duration;
 use duolog_security::net::{CONNECT_TIMEOUT, connect_tcp};
 use duolog_security::tls::Connector;
 use futures_util::TryFutureExt;
+use futures_util::future::BoxFuture;
 use hyper_util::rt::TokioIo;
 use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint};
@@ -38,6 +39,11 @@ pub(crate) fn channel<F>(mut dial: impl FnMut() -> F + Send + 'static) -> Channe
 where
     F: Future<Output = io::Result<Connection>> + Send + 'static,
 {
+    erased_channel(Box::new(move || Box::pin(dial())))
+}
+
+/// Not generic, so that tonic's client is compiled once.
+fn erased_channel(mut dial: Box<dyn FnMut() -> BoxFuture<'static, io::Result<Connection>> + Send>) -> Channel {
     Endpoint::from_static("http://node")
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES)

@@ -4,9 +4,11 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use duolog_broker::Broker;
 use duolog_broker::api::messages::MessageApi;
 use duolog_frontend::handshake::log_refusal;
 use duolog_frontend::listener::{Accepted, ConnectionObserver, Listener, Port};
+use futures_util::future::BoxFuture;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
@@ -78,6 +80,13 @@ impl<B: MessageApi> RocketmqServer<B> {
         let begin = |accepted| begin_connection(server.clone(), accepted, begun.clone());
         // `join_all` resumes the panic of a task as soon as it occurs.
         tokio::join!(listener.serve(shutdown, &server.stop, grace, begin), tasks.join_all());
+    }
+}
+
+impl RocketmqServer<Broker> {
+    /// [`Self::serve`] without type parameters, so that this crate compiles the front end (ADR 0040).
+    pub fn serve_boxed(&self, ports: Vec<Port>, shutdown: BoxFuture<'static, ()>) -> BoxFuture<'_, ()> {
+        Box::pin(self.serve(ports, shutdown))
     }
 }
 

@@ -51,23 +51,21 @@ impl NodeHandles {
     /// Calls a member, which may be this node.
     pub(super) async fn call<C: Call>(&self, node: NodeId, call: C) -> ApiResult<C::Reply> {
         let timeout = call.timeout();
-        let reply = async {
-            if node == self.node_id {
-                return Ok(call.serve(self.clone()).await);
-            }
-            let mut request = format!("{}\n", C::NAME).into_bytes();
-            serde_json::to_writer(&mut request, &call).expect("a call is plain data");
-            let reply = self.broker.replication().call_node(node, CallService::Admin, request.into()).await;
-            reply.map(|reply| serde_json::from_slice(&reply).unwrap_or_else(|_| Err(other_version(node))))
-        };
-        match tokio::time::timeout(timeout, reply).await {
-            Ok(Ok(reply)) => reply,
-            Ok(Err(CallError::NoResponse)) | Err(_) if C::CHANGES => Err(ApiError::new(
-                ErrorCode::TimedOut,
-                format!("node {node} did not respond, so the outcome is unknown"),
-            )),
-            Ok(Err(_)) | Err(_) => Err(ApiError::unavailable(format!("node {node} did not respond"))),
+        if node == self.node_id {
+            let reply = tokio::time::timeout(timeout, call.serve(self.clone()).boxed()).await;
+            return reply.unwrap_or_else(|_| Err(no_response(node, C::CHANGES)));
         }
+        let mut request = format!("{}\n", C::NAME).into_bytes();
+        serde_json::to_writer(&mut request, &call).expect("a call is plain data");
+        let reply = self.send(node, request.into(), timeout).await;
+        let reply = reply.map_err(|error| no_response(node, C::CHANGES && matches!(error, CallError::NoResponse)))?;
+        serde_json::from_slice(&reply).unwrap_or_else(|_| Err(other_version(node)))
+    }
+
+    /// The part of [`Self::call`] that is compiled once for all calls.
+    fn send(&self, node: NodeId, request: Bytes, timeout: Duration) -> BoxFuture<'_, Result<Bytes, CallError>> {
+        let reply = self.broker.replication().call_node(node, CallService::Admin, request);
+        tokio::time::timeout(timeout, reply).map(|reply| reply.unwrap_or(Err(CallError::NoResponse))).boxed()
     }
 
     /// Calls all members at the same time, including this node.
@@ -115,6 +113,14 @@ impl NodeHandles {
     }
 }
 
+fn no_response(node: NodeId, is_outcome_unknown: bool) -> ApiError {
+    if is_outcome_unknown {
+        ApiError::new(ErrorCode::TimedOut, format!("node {node} did not respond, so the outcome is unknown"))
+    } else {
+        ApiError::unavailable(format!("node {node} did not respond"))
+    }
+}
+
 fn other_version(node: NodeId) -> ApiError {
     ApiError::internal(format!("node {node} runs a different Duolog version: finish the upgrade"))
 }
@@ -130,7 +136,7 @@ impl Servers {
         let server: Server = |node, json| {
             async move {
                 encode(&match serde_json::from_slice::<C>(&json) {
-                    Ok(call) => call.serve(node).await,
+                    Ok(call) => call.serve(node).boxed().await,
                     Err(_) => Err(other_version(node.node_id)),
                 })
             }
