@@ -24,7 +24,8 @@ struct Counting<A>(A);
 
 fn count() {
     let uncounted = (UNCOUNTED.get() + 1) % COUNT_STEP;
-    UNCOUNTED.set(uncounted);
+    // Unlike `set`, this is inlined at level "s".
+    UNCOUNTED.with(|cell| cell.set(uncounted));
     if uncounted == 0 {
         TOTAL.fetch_add(u64::from(COUNT_STEP), Ordering::Relaxed);
     }
