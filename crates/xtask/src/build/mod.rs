@@ -76,6 +76,10 @@ pub fn cargo_output(arguments: &[&str]) -> Result<String> {
 pub fn cargo_command(arguments: &[&str]) -> Command {
     let mut command = command(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.args(arguments).current_dir(root()).env("CARGO_TARGET_DIR", target_dir());
+    if env::var_os("MALLOC_CONF").is_none() {
+        // With huge pages in its allocator (jemalloc), rustc needs about 7 % less CPU.
+        command.env("MALLOC_CONF", "thp:always,metadata_thp:always");
+    }
     command
 }
 
