@@ -77,9 +77,9 @@ fn torn_tail_is_not_corruption() {
     let disk = log();
     let path = segment_files(&disk).last().unwrap().clone();
     let mut bytes = disk.file(&path);
-    let used = bytes.iter().rposition(|byte| *byte != 0).unwrap();
-    bytes.resize(used.next_multiple_of(8) + 4096, 0);
-    let end = used.next_multiple_of(8);
+    // The last record may end in zeros.
+    let end = inspect(&disk.process(), Path::new(DIR)).unwrap().last().unwrap().bytes as usize;
+    bytes.resize(end + 4096, 0);
     bytes[end..end + 100].fill(0x55);
     disk.set_file(&path, &bytes);
     let found = findings(&disk);
