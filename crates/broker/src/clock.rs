@@ -14,8 +14,8 @@ pub(crate) fn now() -> TimestampMs {
     TimestampMs(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
 }
 
-pub(crate) fn deadline(timeout_ms: i32) -> Instant {
-    Instant::now() + Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0)).max(TIMEOUT_MIN)
+pub(crate) fn deadline(timeout: Duration) -> Instant {
+    Instant::now() + timeout.max(TIMEOUT_MIN)
 }
 
 /// Pause between two checks of a condition that has no notification.

@@ -1,6 +1,9 @@
 //! The core of a node: produce, fetch, the durability gate, topics, groups. See `docs/internals/architecture.md`.
 //!
-//! Front ends see [`api::BrokerApi`] and [`BrokerError`] and nothing else; this crate sees no protocol.
+//! A front end calls the services of a [`Broker`] with the types of [`api`]. This crate knows no wire protocol.
+//!
+//! A future is compiled in every crate that polls it. An operation off the message path that several crates call
+//! therefore returns a boxed future (ADR 0040).
 #![warn(missing_docs)]
 
 pub mod activity;
@@ -22,17 +25,24 @@ mod quota;
 mod replica;
 mod transaction;
 
-pub use api::{AccessApi, UserError};
+pub use api::UserError;
 pub use config::{BootstrapUser, Settings};
 pub use controller::Controller;
 pub use controller::access::UserEdit;
 pub use deferred::DeferredService;
 pub use deferred::{Delayed, Transaction, TransactionState};
 pub use error::BrokerError;
+pub use group::GroupCoordinator;
+pub use locks::LockService;
 pub use memory_pool::{MemoryPermit, MemoryPool};
+pub use metadata::authorizer::Authorizer;
+pub use metadata::cache::MetadataCache;
 pub use node::broker::Broker;
 pub use node::exposure::{LedExposure, TopicDurability};
 pub use node::overview::{GroupProgress, LedPartitions, PartitionRange};
+pub use partition::PartitionService;
+pub use pop::PopService;
 pub use quota::{Quota, QuotaLimiter};
 pub use replica::leader_log::Exposure;
 pub use replica::store::{StateReader, StateStore, StoredTables};
+pub use transaction::TransactionService;

@@ -42,9 +42,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// How often expired locks are removed.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
 
-/// What a consumer asks for.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Operation {
+enum Operation {
     Lock,
     Unlock,
 }
@@ -60,7 +59,7 @@ struct Request {
 }
 
 /// The service for queue locks.
-pub(crate) struct LockService {
+pub struct LockService {
     replicas: Arc<ReplicaManager>,
     metadata: Arc<MetadataCache>,
     requests: BTreeMap<BrokerGroupId, mpsc::Sender<Request>>,
@@ -78,9 +77,39 @@ impl LockService {
         Self { replicas, metadata, requests }
     }
 
-    /// Locks or unlocks partitions, and returns those that were granted. See
-    /// [`crate::api::queues::QueueApi::lock_queues`].
-    pub(crate) async fn request(
+    /// Locks queues for a consumer, or renews its locks. Returns those that it holds now. Queues that this node does
+    /// not lead are an error.
+    ///
+    /// A lock expires 60 s after its last renewal. Its owner is replicated, and a new leader counts that time from the
+    /// start of its term. A queue that does not exist is not held, and neither is one beyond the limits of
+    /// [`duolog_coordinator::locks`].
+    ///
+    /// # Errors
+    /// `NotLeader`, `LeaderNotAvailable`, `RequestTimedOut`.
+    pub async fn lock_queues(
+        &self,
+        group: GroupId,
+        owner: String,
+        partitions: Vec<TopicPartition>,
+    ) -> ItemResult<Vec<TopicPartition>> {
+        self.request(Operation::Lock, group, owner, partitions).await
+    }
+
+    /// Releases the locks that a consumer holds among these queues.
+    ///
+    /// # Errors
+    /// As [`Self::lock_queues`].
+    pub async fn unlock_queues(
+        &self,
+        group: GroupId,
+        owner: String,
+        partitions: Vec<TopicPartition>,
+    ) -> ItemResult<()> {
+        self.request(Operation::Unlock, group, owner, partitions).await.map(drop)
+    }
+
+    /// Locks or unlocks partitions, and returns those that were granted.
+    async fn request(
         &self,
         operation: Operation,
         group: GroupId,

@@ -1,17 +1,22 @@
-//! Fuzz target for Kafka protocol frames, against a live server with an in-memory broker.
+//! Fuzz target for Kafka protocol frames, against a live server with a real broker.
 //!
 //! An input is the bytes that one client writes before it closes its side of the connection. The frame reader,
 //! decoders, handlers and encoders must not panic. The server survives a decoder panic, but the request schemas should
 //! prevent it. The server must stop cleanly, and is periodically checked to still serve other clients.
+//!
+//! All inputs share one broker, because its start takes longer than a hundred inputs. State that an input
+//! leaves behind can therefore be part of a later failure.
 
 use std::cell::Cell;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
 
+use duolog_broker::api::{NewTopic, TopicRef};
 use duolog_frontend::config::ListenerConfig;
 use duolog_frontend::listener::Port;
 use duolog_kafka::{KafkaConfig, KafkaServer};
+use duolog_test_broker::{TIMEOUT, TestNode};
 use kafka_protocol::messages::ApiVersionsRequest;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -22,7 +27,7 @@ use tokio::task::yield_now;
 use tokio::time::timeout;
 
 pub use crate::frame_seeds::seeds;
-use crate::kafka_support::{FakeBroker, frame};
+use crate::kafka_support::frame;
 
 /// Yields before the client closes its side, so that the server also writes responses. Deliberately generous.
 const TURNS: u32 = 16;
@@ -39,6 +44,7 @@ const LISTENERS: usize = 8;
 thread_local! {
     static SITE: Site = Site {
         runtime: runtime(),
+        node: TestNode::start(),
         listeners: std::array::from_fn(|_| listen()),
         inputs: Cell::new(0),
     };
@@ -47,6 +53,7 @@ thread_local! {
 /// State shared by all inputs.
 struct Site {
     runtime: Runtime,
+    node: TestNode,
     listeners: [TcpListener; LISTENERS],
     inputs: Cell<usize>,
 }
@@ -81,12 +88,32 @@ pub(crate) fn run_on(input: &[u8], requires_credentials: bool) {
         let number = site.inputs.replace(site.inputs.get() + 1);
         let listener = site.listeners[number % LISTENERS].try_clone().expect("a file descriptor is free");
         let has_bystander = number.is_multiple_of(BYSTANDER_EVERY);
-        let exchange = async { timeout(LIMIT, exchange(listener, requires_credentials, input, has_bystander)).await };
+        reset_topics(&site.node);
+        let exchange =
+            async { timeout(LIMIT, exchange(&site.node, listener, requires_credentials, input, has_bystander)).await };
         site.runtime.block_on(exchange).expect("the server responds and stops");
+        assert_eq!(*site.node.fatal().borrow(), None, "the broker failed");
     });
 }
 
-async fn exchange(listener: TcpListener, requires_credentials: bool, input: &[u8], has_bystander: bool) {
+/// Leaves only the topic that the seeds name.
+fn reset_topics(node: &TestNode) {
+    let names = node.metadata().topic_names();
+    if names != ["topic"] {
+        node.run(node.controller().delete_topics(names.into_iter().map(TopicRef::Name).collect(), TIMEOUT));
+        // A request of an earlier input may still create it first.
+        let topic = NewTopic { name: "topic".to_owned(), partitions: Some(2), ..NewTopic::default() };
+        node.run(node.controller().create_topics(vec![topic], TIMEOUT, false));
+    }
+}
+
+async fn exchange(
+    node: &TestNode,
+    listener: TcpListener,
+    requires_credentials: bool,
+    input: &[u8],
+    has_bystander: bool,
+) {
     let config = KafkaConfig {
         frame_bytes_max: 1 << 20,
         request_budget_bytes: 1 << 20,
@@ -95,15 +122,12 @@ async fn exchange(listener: TcpListener, requires_credentials: bool, input: &[u8
         shutdown_grace_ms: 1,
         ..KafkaConfig::default()
     };
-    let broker = FakeBroker::new().with_topic("topic", 2).with_topic("elsewhere", 1).with_topic("leaderless", 1);
     let address = listener.local_addr().expect("it is bound");
     let socket = tokio::net::TcpListener::from_std(listener).expect("it is non-blocking");
     let (stop, stopped) = oneshot::channel::<()>();
     let port = Port { socket, config: Arc::new(ListenerConfig { requires_credentials, ..ListenerConfig::default() }) };
-    let server = KafkaServer::new(broker, config);
-    let server = server.serve(vec![port], async {
-        let _ = stopped.await;
-    });
+    let server = KafkaServer::new(node.broker.clone(), config);
+    let server = server.serve(vec![port], Box::pin(async { drop(stopped.await) }));
     let clients = async {
         send(address, input).await;
         if has_bystander {

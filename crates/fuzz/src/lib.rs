@@ -1,6 +1,6 @@
 //! Fuzz targets for the bytes that come from clients, the network or the disk.
 //!
-//! A target is a deterministic function of bytes that panics if an invariant is violated. `cargo xtask fuzz` builds
+//! A target is a function of bytes that panics if an invariant is violated. `cargo xtask fuzz` builds
 //! each with coverage counters ([libFuzzer](https://llvm.org/docs/LibFuzzer.html)), runs it from the seeds, and keeps
 //! the corpus under the target directory. This crate's tests run every seed without libFuzzer.
 //!
@@ -20,9 +20,7 @@ mod recovery_scenarios;
 pub mod remoting;
 pub mod seeds;
 
-/// The Kafka front end's test support: in-memory broker, server and encoders.
-#[path = "../../kafka/tests/integration/support/mod.rs"]
-#[allow(dead_code, unused_imports, reason = "the fuzz targets use a part")]
+#[path = "../../kafka/tests/integration/support/frame.rs"]
 mod kafka_support;
 
 /// The commit log's test support.

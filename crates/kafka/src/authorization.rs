@@ -5,7 +5,7 @@
 use std::sync::LazyLock;
 
 use duolog_broker::BrokerError;
-use duolog_broker::api::{BrokerApi, ItemResult, TopicRef};
+use duolog_broker::api::{ItemResult, TopicRef};
 use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::messages::ApiKey;
 
@@ -16,14 +16,14 @@ use crate::server_state::ServerState;
 /// By API key, for the audit log.
 static API_NAMES: LazyLock<Vec<String>> = LazyLock::new(|| (0..API_COUNT).map(api_name).collect());
 
-impl<B: BrokerApi> ServerState<B> {
+impl ServerState {
     /// Checks an action that the client requested. Denials and administrative actions go to the audit log.
     ///
     /// # Errors
     /// `Unauthorized`. While this node is loading the ACLs, an error that clients of the request's API retry.
     pub(crate) fn authorize(&self, context: &RequestContext, action: Action<'_>) -> ItemResult<()> {
         let api = &API_NAMES[context.header.api_key as usize];
-        match self.broker.authorize(&context.session, action, api) {
+        match self.broker.authorizer().authorize(&context.session, action, api) {
             Ok(true) => Ok(()),
             Ok(false) => Err(BrokerError::Unauthorized(action.resource_type)),
             Err(_) => Err(loading(context)),
@@ -52,8 +52,8 @@ impl<B: BrokerApi> ServerState<B> {
     ) -> ItemResult<()> {
         match topic {
             TopicRef::Name(name) => self.authorize(context, Action::on_topic(operation, name)),
-            TopicRef::Id(_) if !self.broker.is_restricted(&context.session) => Ok(()),
-            TopicRef::Id(id) => match self.broker.topic_name(*id) {
+            TopicRef::Id(_) if !self.broker.authorizer().is_restricted(&context.session) => Ok(()),
+            TopicRef::Id(id) => match self.broker.metadata().topic_name(*id) {
                 Ok(name) => self.authorize(context, Action::on_topic(operation, &name)),
                 Err(BrokerError::LeaderNotAvailable) => Err(loading(context)),
                 Err(error) => Err(error),
@@ -69,7 +69,12 @@ impl<B: BrokerApi> ServerState<B> {
         operation: AclOperation,
         resource_type: AclResourceType,
     ) -> ItemResult<()> {
-        if self.broker.is_allowed_on_any(&context.session, operation, resource_type).map_err(|_| loading(context))? {
+        if self
+            .broker
+            .authorizer()
+            .is_allowed_on_any(&context.session, operation, resource_type)
+            .map_err(|_| loading(context))?
+        {
             return Ok(());
         }
         self.authorize(context, action)
@@ -80,7 +85,7 @@ impl<B: BrokerApi> ServerState<B> {
     /// # Errors
     /// As [`Self::authorize`] while this node is loading the ACLs.
     pub(crate) fn is_allowed(&self, context: &RequestContext, action: Action<'_>) -> ItemResult<bool> {
-        self.broker.is_allowed(&context.session, action).map_err(|_| loading(context))
+        self.broker.authorizer().is_allowed(&context.session, action).map_err(|_| loading(context))
     }
 
     /// Whether a listing may show a resource. It shows none while this node is loading the ACLs.

@@ -3,7 +3,6 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use duolog_broker::api::{BrokerApi, TransactionApi};
 use kafka_protocol::protocol::{Encodable, HeaderVersion, Request};
 
 use crate::protocol::api::OrderingClass;
@@ -13,11 +12,6 @@ use crate::protocol::response::{self, CloseReason, Response};
 use crate::protocol::schema::Schema;
 use crate::request_context::RequestContext;
 use crate::server_state::ServerState;
-
-/// The broker APIs that this front end uses.
-pub trait KafkaBroker: BrokerApi + TransactionApi {}
-
-impl<B: BrokerApi + TransactionApi> KafkaBroker for B {}
 
 /// A range of API versions.
 pub(crate) type Versions = RangeInclusive<i16>;
@@ -37,17 +31,13 @@ pub(crate) trait Handler: Request + Send + 'static {
     /// Serves a request. The code before the first suspension of an [`OrderingClass::Immediate`] API runs in request
     /// order.
     fn handle(
-        server: ServerState<impl KafkaBroker>,
+        server: ServerState,
         context: &mut RequestContext,
         request: Self,
     ) -> impl Future<Output = Self::Output> + Send;
 
     /// Responds to a supported version that kafka-protocol cannot decode. Returns `None` for the other versions.
-    fn handle_undecodable(
-        _: &ServerState<impl KafkaBroker>,
-        _: RequestHeader,
-        _body: &Bytes,
-    ) -> Result<Option<Response>, CloseReason> {
+    fn handle_undecodable(_: &ServerState, _: RequestHeader, _body: &Bytes) -> Result<Option<Response>, CloseReason> {
         Ok(None)
     }
 }

@@ -1,8 +1,8 @@
-//! The Kafka front end. It translates TCP frames to and from calls of a [`KafkaBroker`] and contains no
+//! The Kafka front end. It translates TCP frames to and from calls of a [`duolog_broker::Broker`] and contains no
 //! broker logic.
 //!
 //! ```text
-//! socket ─▶ frame ─▶ header ─▶ registry ─▶ schema check ─▶ kafka-protocol decode ─▶ Handler ─▶ BrokerApi
+//! socket ─▶ frame ─▶ header ─▶ registry ─▶ schema check ─▶ kafka-protocol decode ─▶ Handler ─▶ Broker
 //! socket ◀─ vectored writes, in request order ◀─ encode ◀─────────────────────────────────────────┘
 //! ```
 //!
@@ -33,7 +33,6 @@ pub mod metrics;
 pub mod server;
 
 pub use config::KafkaConfig;
-pub use handler::KafkaBroker;
 pub use metrics::KafkaMetrics;
 pub use protocol::api::{Permissions, SupportedApi};
 pub use server::KafkaServer;

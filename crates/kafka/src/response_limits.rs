@@ -56,7 +56,7 @@ pub(crate) struct ResponseSizeLimit {
 
 impl ResponseSizeLimit {
     /// Returns an error code and message once the response is full.
-    pub(crate) fn rejection<B>(&self, server: &ServerState<B>) -> Option<(i16, Option<StrBytes>)> {
+    pub(crate) fn rejection(&self, server: &ServerState) -> Option<(i16, Option<StrBytes>)> {
         let is_full = self.used_bytes.load(Ordering::Relaxed) >= RESPONSE_BYTES_MAX;
         is_full.then(|| {
             let message = format!("response limit of {RESPONSE_BYTES_MAX} bytes reached: request fewer items");

@@ -3,8 +3,8 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
-use duolog_broker::BrokerError;
-use duolog_broker::api::{BrokerApi, GroupId, ItemResult};
+use duolog_broker::api::{GroupId, ItemResult};
+use duolog_broker::{Broker, BrokerError};
 use duolog_types::NodeId;
 use kafka_protocol::messages;
 use kafka_protocol::protocol::StrBytes;
@@ -19,10 +19,11 @@ use crate::request_context::RequestContext;
 use crate::response_budget::UnwrittenResponses;
 
 /// Shared by all connections; cheap to clone.
-pub(crate) struct ServerState<B>(Arc<Shared<B>>);
+#[derive(Clone)]
+pub(crate) struct ServerState(Arc<Shared>);
 
-pub(crate) struct Shared<B> {
-    pub(crate) broker: B,
+pub(crate) struct Shared {
+    pub(crate) broker: Broker,
     /// The APIs that ApiVersions advertises.
     pub(crate) apis: &'static [SupportedApi],
     pub(crate) config: KafkaConfig,
@@ -31,8 +32,8 @@ pub(crate) struct Shared<B> {
     pub(crate) unwritten: UnwrittenResponses,
 }
 
-impl<B> ServerState<B> {
-    pub(crate) fn new(broker: B, apis: &'static [SupportedApi], config: KafkaConfig) -> Self {
+impl ServerState {
+    pub(crate) fn new(broker: Broker, apis: &'static [SupportedApi], config: KafkaConfig) -> Self {
         let metrics = Arc::new(KafkaMetrics::default());
         let sessions = FetchSessions::new(config.fetch_sessions_max, metrics.clone());
         Self(Arc::new(Shared { broker, apis, config, metrics, sessions, unwritten: UnwrittenResponses::default() }))
@@ -62,16 +63,14 @@ impl<B> ServerState<B> {
         self.metrics.count_error(code);
         (code, Some(StrBytes::from_string(message.into())))
     }
-}
 
-impl<B: BrokerApi> ServerState<B> {
     /// Returns the cluster view for a client. Java's AdminClient queries every node for its consumer groups and fails
     /// if one is unreachable. Java clients therefore see only reachable nodes and the leaders that the response refers
     /// to (ADR 0008). A node that cannot reach a majority lists all nodes, or Java would never query another one.
     pub(crate) fn cluster(&self, context: &RequestContext, leads: impl Fn(NodeId) -> bool) -> KafkaCluster {
-        let mut cluster = self.broker.cluster();
+        let mut cluster = self.broker.metadata().cluster();
         let own = self.broker.node_id();
-        let is_reachable = |id| id == own || self.broker.is_reachable(id);
+        let is_reachable = |id| id == own || self.broker.metadata().is_reachable(id);
         let reachable = cluster.nodes.iter().filter(|node| is_reachable(node.id)).count();
         if context.is_java() && 2 * reachable > cluster.nodes.len() {
             let controller = cluster.controller;
@@ -82,20 +81,14 @@ impl<B: BrokerApi> ServerState<B> {
 
     /// Returns a member's effective group. In broadcasting mode each client has its own.
     pub(crate) fn member_group(&self, group: &messages::GroupId, context: &RequestContext) -> GroupId {
-        self.broker.member_group(&group_id(group), &context.client_id())
+        self.broker.metadata().member_group(&group_id(group), &context.client_id())
     }
 }
 
-impl<B> Clone for ServerState<B> {
-    fn clone(&self) -> Self {
-        Self(self.0.clone())
-    }
-}
+impl Deref for ServerState {
+    type Target = Shared;
 
-impl<B> Deref for ServerState<B> {
-    type Target = Shared<B>;
-
-    fn deref(&self) -> &Shared<B> {
+    fn deref(&self) -> &Shared {
         &self.0
     }
 }

@@ -1,9 +1,9 @@
 //! The RocketMQ front ends, for the gRPC protocol and the remoting protocol. They contain no broker logic. The first
 //! translates requests of `apache.rocketmq.v2.MessagingService` to calls of
-//! [`duolog_broker::api::messages::MessageApi`].
+//! [`duolog_broker::Broker`].
 //!
 //! ```text
-//! socket ─▶ PROXY protocol and TLS ─▶ HTTP/2 preface ─▶ tonic ─▶ service ─▶ api/*.rs ─┬─▶ MessageApi (this node leads)
+//! socket ─▶ PROXY protocol and TLS ─▶ HTTP/2 preface ─▶ tonic ─▶ service ─▶ api/*.rs ─┬─▶ Broker (this node leads)
 //!                                                                                     └─▶ forwarded to the leader's node
 //! ```
 //!

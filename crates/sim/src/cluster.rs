@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use duolog_broker::api::{
-    Acks, BrokerApi, EpochCheck, EpochEnd, Fetch, FetchPartition, Fetched, GroupError, ItemResult, NewTopic,
-    ProducePartition, Produced, TopicRef,
+    Acks, EpochCheck, EpochEnd, Fetch, FetchPartition, Fetched, GroupError, ItemResult, NewTopic, ProducePartition,
+    Produced, TopicRef,
 };
 use duolog_broker::{Broker, BrokerError};
 use duolog_checker::history::messages::{Kind, MessageTopic};
@@ -108,10 +108,13 @@ impl SimCluster {
         let topic = TopicRef::Name(topic.to_owned());
         let produced = self.attempt(node, move |broker| async move {
             let partition = ProducePartition { topic, partition, records };
-            let produced: Produced =
-                broker.produce(vec![partition], Acks::All { timeout_ms: 2_000 }).await.remove(0)?;
+            let produced: Produced = broker
+                .partitions()
+                .produce(vec![partition], Acks::All { timeout: Duration::from_secs(2) })
+                .await
+                .remove(0)?;
             // No await may come between this and the acknowledgement.
-            broker.confirm(produced)
+            broker.partitions().confirm(produced)
         });
         produced.await.map(|produced| produced.base_offset)
     }
@@ -158,7 +161,7 @@ impl SimCluster {
             };
             let fetch =
                 Fetch { partitions: vec![partition], bytes_min: 1, bytes_max: 1 << 20, wait_ms_max: 200, isolation };
-            broker.fetch(fetch).await.remove(0)
+            broker.partitions().fetch(fetch).await.remove(0)
         })
         .await
     }
@@ -203,7 +206,7 @@ impl SimCluster {
                 let topics = vec![topic.clone()];
                 let node = turn % self.nodes.len();
                 let created = self.attempt(node, move |broker| async move {
-                    broker.create_topics(topics, 5_000, false).await.remove(0)
+                    broker.controller().create_topics(topics, Duration::from_secs(5), false).await.remove(0)
                 });
                 match created.await {
                     Ok(_) | Err(Failure::Final(BrokerError::TopicExists(_))) => break,

@@ -1,12 +1,10 @@
-//! The single-message API for the RocketMQ front end, in addition to [`BrokerApi`].
+//! The types of single messages, for the RocketMQ front ends.
 //!
 //! A message is a batch of exactly one record. The front end maps properties, keys and tags to the record's key and
 //! headers. The broker reads only what a [`Filter`] and FIFO delivery need.
 //!
 //! Delivery state is replicated: which messages are invisible, for which consumer, until when, and their attempts. A
 //! request for a partition with another leader returns [`crate::BrokerError::NotLeader`]; the front end forwards it.
-
-use std::future::Future;
 
 use bytes::Bytes;
 pub use duolog_coordinator::pop::ConnectionId;
@@ -16,12 +14,9 @@ use duolog_record::group::GroupId;
 pub use duolog_record::{KEYS_HEADER, MESSAGE_ID_HEADER, TAG_HEADER};
 pub use duolog_replication::{Call, CallError, CallService};
 pub use duolog_types::DeliveryId;
-use duolog_types::{
-    LogIndex, MessageType, NodeId, Offset, Term, TimestampMs, TimestampType, TopicId, TopicPartition, limits,
-};
-use tokio::sync::mpsc;
+use duolog_types::{LogIndex, MessageType, Offset, Term, TimestampMs, TimestampType, TopicId, TopicPartition, limits};
 
-use crate::api::{AckLease, BrokerApi, ItemResult, TopicRef};
+use crate::api::{AckLease, TopicRef};
 
 /// Header that marks the record's key as a message group, whose messages are delivered in order. In FIFO topics every
 /// key is a message group.
@@ -83,7 +78,7 @@ pub struct Sent {
     pub offset: Option<Offset>,
     /// Identifies a deferred message.
     pub handle: Option<DeferredHandle>,
-    /// See [`BrokerApi::confirm`].
+    /// See [`crate::PartitionService::confirm`].
     pub lease: Option<AckLease>,
 }
 
@@ -138,7 +133,7 @@ pub struct Consumer {
 /// A request for messages.
 #[derive(Debug, Clone)]
 pub struct Receive {
-    /// The consumer. With `auto_renew`, [`MessageApi::renew`] extends the invisible time of its messages.
+    /// The consumer. With `auto_renew`, [`crate::PopService::renew`] extends the invisible time of its messages.
     pub consumer: Consumer,
     /// The topic.
     pub topic: TopicRef,
@@ -231,162 +226,6 @@ pub struct TransactionCheck {
     pub record: Record,
     /// The number of earlier checks.
     pub checks: u32,
-}
-
-/// The broker as a front end of single messages sees it.
-pub trait MessageApi: BrokerApi {
-    /// Topic metadata without partition state. Unlike [`BrokerApi::topic`], its cost is independent of the partition
-    /// count.
-    ///
-    /// # Errors
-    /// `UnknownTopic` or `UnknownTopicId`.
-    fn topic_head(&self, topic: &TopicRef) -> ItemResult<TopicHead>;
-
-    /// The node that leads a partition, as far as this node knows.
-    ///
-    /// # Errors
-    /// `UnknownTopicId` or `UnknownPartition`.
-    fn leader(&self, partition: TopicPartition) -> ItemResult<Option<NodeId>>;
-
-    /// Picks, round-robin, a partition of the topic that this node leads; `None` if it leads none.
-    fn own_partition(&self, topic: TopicId, turn: u32) -> Option<u32>;
-
-    /// Stores messages; each is acknowledged at its topic's ack point. Results in order.
-    fn send_messages(
-        &self,
-        messages: Vec<SendMessage>,
-        timeout_ms: i32,
-    ) -> impl Future<Output = Vec<ItemResult<Sent>>> + Send;
-
-    /// Delivers messages and makes them invisible to the group's other consumers. Empty on timeout.
-    ///
-    /// # Errors
-    /// `InvalidRequest` for a filter that cannot be parsed.
-    fn receive(&self, request: Receive) -> impl Future<Output = ItemResult<Vec<DeliveredMessage>>> + Send;
-
-    /// Reads a partition without storing any state. Empty on timeout.
-    ///
-    /// # Errors
-    /// `OffsetOutOfRange`; `InvalidRequest` for a filter that cannot be parsed.
-    fn pull(&self, request: Pull) -> impl Future<Output = ItemResult<Pulled>> + Send;
-
-    /// The start offset for a group without a committed offset in this partition. Returns the first offset if the group
-    /// has committed in another partition of the topic, else `None`. Works on any node.
-    ///
-    /// # Errors
-    /// `LeaderNotAvailable` when this node's replica of the partition does not catch up in time.
-    fn missed_from(
-        &self,
-        group: GroupId,
-        partition: TopicPartition,
-    ) -> impl Future<Output = ItemResult<Option<Offset>>> + Send;
-
-    /// Acknowledges messages. Results in order. A retry succeeds while the leader still has the receipt cached.
-    ///
-    /// # Errors
-    /// `InvalidReceipt`.
-    fn acknowledge(
-        &self,
-        consumer: Consumer,
-        receipts: Vec<ReceiptHandle>,
-    ) -> impl Future<Output = Vec<ItemResult<()>>> + Send;
-
-    /// The number of delivery attempts of an in-flight message.
-    ///
-    /// # Errors
-    /// `InvalidReceipt`.
-    fn attempts(&self, consumer: Consumer, receipt: ReceiptHandle) -> impl Future<Output = ItemResult<u32>> + Send;
-
-    /// Makes an in-flight message visible after `invisible_ms`. Returns the new receipt.
-    ///
-    /// # Errors
-    /// `InvalidReceipt`.
-    fn change_invisible(
-        &self,
-        consumer: Consumer,
-        receipt: ReceiptHandle,
-        invisible_ms: u64,
-    ) -> impl Future<Output = ItemResult<ReceiptHandle>> + Send;
-
-    /// As [`MessageApi::change_invisible`], but the last delivery does not count as an attempt.
-    ///
-    /// # Errors
-    /// `InvalidReceipt`.
-    fn suspend(
-        &self,
-        consumer: Consumer,
-        receipt: ReceiptHandle,
-        invisible_ms: u64,
-    ) -> impl Future<Output = ItemResult<ReceiptHandle>> + Send;
-
-    /// Releases a message that never reached its consumer. It is visible again at once, and the delivery does not count
-    /// as an attempt. Returns the new receipt.
-    ///
-    /// # Errors
-    /// `InvalidReceipt`.
-    fn release_message(
-        &self,
-        consumer: Consumer,
-        receipt: ReceiptHandle,
-    ) -> impl Future<Output = ItemResult<ReceiptHandle>> + Send;
-
-    /// Puts a delivered message into the group's dead-letter topic; it counts as consumed.
-    ///
-    /// # Errors
-    /// `InvalidReceipt`.
-    fn dead_letter(&self, consumer: Consumer, receipt: ReceiptHandle) -> impl Future<Output = ItemResult<()>> + Send;
-
-    /// Handles a consumer heartbeat: renews its `auto_renew` deliveries in partitions that this node leads. A delivery
-    /// is renewed only if its response used this connection or one of that response's messages is settled. Any other
-    /// response may have been lost.
-    fn renew(&self, client_id: &str, connection: ConnectionId) -> impl Future<Output = ()> + Send;
-
-    /// Handles a consumer shutdown: its unsettled `auto_renew` deliveries in partitions that this node leads become
-    /// visible in one second.
-    fn release(&self, client_id: &str) -> impl Future<Output = ()> + Send;
-
-    /// Ends a transaction. Idempotent.
-    ///
-    /// # Errors
-    /// `InvalidReceipt` when there is no such half message, or when it ended the other way.
-    fn end_transaction(
-        &self,
-        handle: DeferredHandle,
-        resolution: Resolution,
-    ) -> impl Future<Output = ItemResult<()>> + Send;
-
-    /// Waits until a partition that this node leads may have an unresolved half message. Until then,
-    /// [`MessageApi::due_checks`] finds nothing. Only one task may wait at a time.
-    fn wait_for_half_messages(&self) -> impl Future<Output = ()> + Send;
-
-    /// Half messages that are due for a transaction check, in partitions that this node leads. An unresolved message is
-    /// returned again after 10 s, or 30 s after a [recorded check](MessageApi::record_checks).
-    fn due_checks(&self) -> impl Future<Output = Vec<TransactionCheck>> + Send;
-
-    /// Records checks that were sent to producers, each with its previous check count. A message with too many checks
-    /// is rolled back.
-    fn record_checks(&self, orphans: Vec<(DeferredHandle, u32)>) -> impl Future<Output = ()> + Send;
-
-    /// Sends an opaque request to a front end of another node, over the inter-node port, and returns its response. It
-    /// has no timeout, and dropping the future cancels the request.
-    ///
-    /// # Errors
-    /// See [`CallError`].
-    fn call_node(
-        &self,
-        node: NodeId,
-        service: CallService,
-        payload: Bytes,
-    ) -> impl Future<Output = Result<Bytes, CallError>> + Send;
-
-    /// Subscribes to the requests that other nodes send to a front end, replacing any earlier subscriber.
-    fn node_calls(&self, service: CallService) -> mpsc::Receiver<Call>;
-
-    /// Recalls a delayed message. Idempotent.
-    ///
-    /// # Errors
-    /// `InvalidReceipt` when it is visible already.
-    fn recall(&self, handle: DeferredHandle) -> impl Future<Output = ItemResult<()>> + Send;
 }
 
 /// The dead-letter topic of a consumer group.

@@ -1,7 +1,7 @@
-//! The broker API for front ends: the boundary between protocols and the core.
+//! The requests and responses of the broker's services.
 //!
-//! This module names no wire types. A front end translates a request into these types, calls the trait, and maps
-//! [`BrokerError`] to its own codes in one exhaustive `match`. The simulation drives the same trait.
+//! This module names no wire types. A front end translates a request into these types, calls a service, and maps
+//! [`BrokerError`] to its own codes in one exhaustive `match`. The simulation calls the same services.
 
 mod access;
 mod configs;
@@ -9,22 +9,20 @@ mod groups;
 pub mod messages;
 pub mod properties;
 pub mod queues;
-mod quotas;
 pub mod search;
 mod transactions;
 
-use std::future::Future;
+use std::time::Duration;
 
 use bytes::Bytes;
 use duolog_types::{
-    BrokerGroupId, ConfigValue, Endpoint, GroupConfig, IsolationLevel, LeaderEpoch, NodeId, Offset, ProducerEpoch,
-    ProducerId, Protocol, Term, TimestampMs, TopicConfig, TopicId,
+    BrokerGroupId, ConfigValue, Endpoint, IsolationLevel, LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId,
+    Protocol, Term, TimestampMs, TopicConfig, TopicId,
 };
 
 use crate::error::BrokerError;
-use crate::memory_pool::MemoryPermit;
 
-pub use access::{AccessApi, Signer, UserError, VerifierChanges};
+pub use access::{Signer, UserError, VerifierChanges};
 pub use configs::{BrokerConfigValue, ConfigChange, ConfigEdit};
 pub use duolog_coordinator::groups::{
     ConsumerGroupDescription, ConsumerHeartbeatReply, ConsumerHeartbeatRequest, ConsumerPhase, GroupDescription,
@@ -37,8 +35,7 @@ pub use duolog_record::{NameFilter, NameSearch};
 pub use duolog_state::rows::{AbortedTransaction, TransactionPhase};
 pub use duolog_types::ProducerIdentity;
 pub use groups::{GroupOffset, JoinError, OffsetCommits, PartitionOffset};
-pub use quotas::QuotaApi;
-pub use transactions::{TransactionApi, TransactionView, TransactionalProducer};
+pub use transactions::{TransactionView, TransactionalProducer};
 
 /// The result of an operation on one item.
 pub type ItemResult<T> = Result<T, BrokerError>;
@@ -113,7 +110,7 @@ pub enum TopicRef {
 }
 
 /// A topic to create.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NewTopic {
     /// Its name; checked by the broker.
     pub name: String,
@@ -159,8 +156,8 @@ pub enum Acks {
     Leader,
     /// `acks=all`.
     All {
-        /// How long to wait for other replicas, in milliseconds.
-        timeout_ms: i32,
+        /// How long to wait for other replicas.
+        timeout: Duration,
     },
 }
 
@@ -173,7 +170,7 @@ pub struct Produced {
     pub log_append_time: Option<TimestampMs>,
     /// First retained offset.
     pub log_start_offset: Offset,
-    /// Set if the acknowledgement does not require a quorum; see [`BrokerApi::confirm`].
+    /// Set if the acknowledgement does not require a quorum; see [`crate::PartitionService::confirm`].
     pub lease: Option<AckLease>,
 }
 
@@ -371,268 +368,4 @@ pub struct QuorumReplica {
     pub is_voter: bool,
     /// The end of its log; `None` if it is unreachable.
     pub log_end_next: Option<u64>,
-}
-
-/// The broker as front ends see it. One implementation serves a node; a fake serves the front ends' tests.
-///
-/// Any node accepts any request. A request that needs another leader returns [`BrokerError::NotLeader`] or
-/// [`BrokerError::NotCoordinator`]. Catalog changes are forwarded.
-pub trait BrokerApi: AccessApi + QuotaApi + Clone + Send + Sync + 'static {
-    /// This node's id.
-    fn node_id(&self) -> NodeId;
-
-    /// The cluster as this node sees it.
-    fn cluster(&self) -> ClusterView;
-
-    /// Whether a cluster member has responded to this node in the last few seconds.
-    fn is_reachable(&self, _: NodeId) -> bool {
-        true
-    }
-
-    /// All topics, by name. After a restart, waits briefly for the catalog to load.
-    fn topics(&self) -> impl Future<Output = Vec<TopicView>> + Send;
-
-    /// One topic.
-    ///
-    /// # Errors
-    /// `UnknownTopic` or `UnknownTopicId`.
-    fn topic(&self, topic: &TopicRef) -> ItemResult<TopicView>;
-
-    /// The name of a topic. Unlike [`BrokerApi::topic`], its cost need not grow with the partitions.
-    ///
-    /// # Errors
-    /// `UnknownTopicId`; `LeaderNotAvailable` while the catalog is loading.
-    fn topic_name(&self, id: TopicId) -> ItemResult<String> {
-        self.topic(&TopicRef::Id(id)).map(|topic| topic.name)
-    }
-
-    /// Whether topics are created on first use.
-    fn auto_create_topics(&self) -> bool;
-
-    /// The node's own configs.
-    fn broker_configs(&self) -> Vec<BrokerConfigValue>;
-
-    /// Every topic config that can have a cluster default, with its current default.
-    fn topic_defaults(&self) -> Vec<ConfigValue>;
-
-    /// Changes the cluster defaults of topic configs, which `edit` names as broker configs. Returns once the hosting
-    /// groups of all topics have committed them.
-    ///
-    /// # Errors
-    /// `InvalidRequest` for another broker config. `InvalidConfig` for an invalid value or a conflict with a topic.
-    fn alter_topic_defaults(
-        &self,
-        edit: ConfigEdit,
-        validate_only: bool,
-    ) -> impl Future<Output = ItemResult<()>> + Send;
-
-    /// Creates topics and returns once the catalog and all hosting groups have applied them. Results in order.
-    fn create_topics(
-        &self,
-        topics: Vec<NewTopic>,
-        timeout_ms: i32,
-        validate_only: bool,
-    ) -> impl Future<Output = Vec<ItemResult<CreatedTopic>>> + Send;
-
-    /// Deletes topics. Results in order.
-    fn delete_topics(
-        &self,
-        topics: Vec<TopicRef>,
-        timeout_ms: i32,
-    ) -> impl Future<Output = Vec<ItemResult<TopicView>>> + Send;
-
-    /// Changes a topic's configs and returns once every hosting group has committed them.
-    fn alter_topic_config(
-        &self,
-        topic: String,
-        edit: ConfigEdit,
-        validate_only: bool,
-    ) -> impl Future<Output = ItemResult<()>> + Send;
-
-    /// The configs of a consumer group, or the defaults if it has none.
-    fn group_config(&self, group: &GroupId) -> GroupConfig;
-
-    /// The group that holds a client's state. In broadcasting mode (`consumption.mode`) each client has its own group,
-    /// `group@client id`, with the same coordinator.
-    fn member_group(&self, group: &GroupId, client_id: &str) -> GroupId;
-
-    /// The consumer groups with explicit configs, by name.
-    fn configured_groups(&self) -> Vec<GroupId>;
-
-    /// Changes a consumer group's configs, even if the group does not exist. Returns once this node has applied them.
-    fn alter_group_config(
-        &self,
-        group: GroupId,
-        edit: ConfigEdit,
-        validate_only: bool,
-    ) -> impl Future<Output = ItemResult<()>> + Send;
-
-    /// Adds partitions and returns once the catalog and all hosting groups have applied them. Results in order.
-    fn create_partitions(
-        &self,
-        topics: Vec<NewPartitions>,
-        timeout_ms: i32,
-        validate_only: bool,
-    ) -> impl Future<Output = Vec<ItemResult<()>>> + Send;
-
-    /// Deletes a partition's records before an offset; `None` means the high watermark. Returns the committed log start
-    /// offset.
-    ///
-    /// # Errors
-    /// `OffsetOutOfRange` beyond the high watermark.
-    fn delete_records(
-        &self,
-        topic: TopicRef,
-        partition: i32,
-        before: Option<Offset>,
-        timeout_ms: i32,
-    ) -> impl Future<Output = ItemResult<Offset>> + Send;
-
-    /// This node's data directory.
-    fn log_dir(&self) -> ItemResult<LogDirView>;
-
-    /// Idempotent producers of a partition that this node leads, by id.
-    fn producers(&self, topic: TopicRef, partition: i32) -> impl Future<Output = ItemResult<Vec<ProducerView>>> + Send;
-
-    /// Elects leaders of partitions. A broker group has one leader, so its other partitions move too. Results in order.
-    ///
-    /// # Errors
-    /// `PreferredLeaderNotAvailable`, `EligibleLeadersNotAvailable`.
-    fn elect_leaders(
-        &self,
-        partitions: Vec<(TopicRef, i32)>,
-        election: Election,
-        timeout_ms: i32,
-    ) -> impl Future<Output = Vec<ItemResult<Elected>>> + Send;
-
-    /// The Raft group of the catalog.
-    ///
-    /// # Errors
-    /// `LeaderNotAvailable`.
-    fn system_quorum(&self) -> impl Future<Output = ItemResult<QuorumView>> + Send;
-
-    /// Produces; each partition is acknowledged at its topic's ack point. Results in order. Transactional batches
-    /// need [`TransactionApi::produce_in_txn`].
-    fn produce(
-        &self,
-        partitions: Vec<ProducePartition>,
-        acks: Acks,
-    ) -> impl Future<Output = Vec<ItemResult<Produced>>> + Send;
-
-    /// Revalidates a result of [`BrokerApi::produce`]. Call it just before writing the response: while the response was
-    /// queued or the process was paused, a node without the records may have become leader.
-    ///
-    /// # Errors
-    /// `RequestTimedOut`: the records may or may not be kept.
-    fn confirm(&self, produced: Produced) -> ItemResult<Produced>;
-
-    /// Fetches, waiting up to `wait_ms_max` for `bytes_min`. Results in order.
-    fn fetch(&self, fetch: Fetch) -> impl Future<Output = Vec<ItemResult<Fetched>>> + Send;
-
-    /// Finds an offset.
-    fn list_offset(
-        &self,
-        topic: TopicRef,
-        partition: i32,
-        query: OffsetQuery,
-        epoch: EpochCheck,
-    ) -> impl Future<Output = ItemResult<FoundOffset>> + Send;
-
-    /// The end of a leader epoch (KIP-320). `None` when the epoch is unknown.
-    fn leader_epoch_end(
-        &self,
-        topic: TopicRef,
-        partition: i32,
-        leader_epoch: LeaderEpoch,
-        epoch: EpochCheck,
-    ) -> impl Future<Output = ItemResult<Option<EpochEnd>>> + Send;
-
-    /// Allocates a new producer id with epoch 0. Not for transactional producers.
-    fn init_producer_id(&self) -> impl Future<Output = ItemResult<ProducerIdentity>> + Send;
-
-    /// The node that coordinates a consumer group.
-    fn find_group_coordinator(&self, group_id: &str) -> ItemResult<NodeView>;
-
-    /// Joins a classic group. The broker chooses the request's `uuid`. Returns when the next generation begins, which
-    /// may take minutes, so the memory permit `permit` is released once the coordinator accepts the request.
-    fn join_group(
-        &self,
-        request: JoinRequest,
-        permit: Option<MemoryPermit>,
-    ) -> impl Future<Output = Result<JoinReply, JoinError>> + Send;
-
-    /// Returns a member's assignment once the leader's assignments are committed. Waits like [`BrokerApi::join_group`].
-    ///
-    /// # Errors
-    /// `Group`, `NotCoordinator`, `CoordinatorLoading`, `CoordinatorNotAvailable`, like all group requests.
-    fn sync_group(
-        &self,
-        request: SyncRequest,
-        permit: Option<MemoryPermit>,
-    ) -> impl Future<Output = ItemResult<SyncReply>> + Send;
-
-    /// Keeps a member's session alive.
-    fn heartbeat(&self, request: HeartbeatRequest) -> impl Future<Output = ItemResult<()>> + Send;
-
-    /// Removes members from a group. Results in order.
-    fn leave_group(&self, request: LeaveRequest) -> impl Future<Output = ItemResult<Vec<ItemResult<()>>>> + Send;
-
-    /// Joins, updates or leaves a group of the consumer protocol (KIP-848). Returns once the response's epoch and
-    /// assignment are committed.
-    fn consumer_heartbeat(
-        &self,
-        request: ConsumerHeartbeatRequest,
-    ) -> impl Future<Output = ItemResult<ConsumerHeartbeatReply>> + Send;
-
-    /// Describes a group of the consumer protocol; `None` if there is none with this id.
-    fn describe_consumer_group(
-        &self,
-        group: GroupId,
-    ) -> impl Future<Output = ItemResult<Option<ConsumerGroupDescription>>> + Send;
-
-    /// Checks the member that an OffsetFetch names. Only groups of the consumer protocol check it.
-    ///
-    /// # Errors
-    /// `GroupError::UnknownMemberId`, `StaleMemberEpoch`, `IllegalGeneration`.
-    fn check_member_epoch(
-        &self,
-        group: GroupId,
-        member: MemberId,
-        epoch: i32,
-    ) -> impl Future<Output = ItemResult<()>> + Send;
-
-    /// Commits offsets and returns once Raft has committed them. Results in order.
-    fn commit_offsets(&self, request: OffsetCommits) -> impl Future<Output = Vec<ItemResult<()>>> + Send;
-
-    /// Committed offsets of partitions, in order; `None` means all, by topic and partition.
-    fn fetch_offsets(
-        &self,
-        group: GroupId,
-        wanted: Option<Vec<(TopicRef, i32)>>,
-    ) -> impl Future<Output = ItemResult<Vec<GroupOffset>>> + Send;
-
-    /// Consumer groups that this node coordinates, including those with only committed offsets.
-    fn list_groups(&self) -> impl Future<Output = ItemResult<Vec<GroupListing>>> + Send;
-
-    /// Describes a classic group; `None` if there is none with this id.
-    fn describe_group(&self, group: GroupId) -> impl Future<Output = ItemResult<Option<GroupDescription>>> + Send;
-
-    /// Deletes a consumer group without members, with its committed offsets.
-    ///
-    /// # Errors
-    /// `GroupError::NonEmptyGroup`, `GroupIdNotFound`.
-    fn delete_group(&self, group: GroupId) -> impl Future<Output = ItemResult<()>> + Send;
-
-    /// Deletes committed offsets of topics that no member subscribes to. Results in order.
-    fn delete_offsets(
-        &self,
-        group: GroupId,
-        partitions: Vec<(TopicRef, i32)>,
-    ) -> impl Future<Output = ItemResult<Vec<ItemResult<()>>>> + Send;
-
-    /// Every config of a topic, with its effective value.
-    ///
-    /// # Errors
-    /// As [`BrokerApi::topic`].
-    fn topic_configs(&self, topic: &TopicRef) -> ItemResult<Vec<ConfigValue>>;
 }

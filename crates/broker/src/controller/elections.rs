@@ -3,6 +3,7 @@
 //! A broker group has one leader for all its partitions, so an election for one of them moves them all.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use duolog_types::{BrokerGroupId, LeaderEpoch, NodeId};
 use tokio::time::Instant;
@@ -12,33 +13,64 @@ use crate::clock::deadline;
 use crate::controller::Controller;
 use crate::error::BrokerError;
 
-/// Elects leaders of partitions; results in order.
-pub(crate) async fn elect(
-    controller: &Controller,
-    partitions: Vec<(TopicRef, i32)>,
-    election: Election,
-    timeout_ms: i32,
-) -> Vec<ItemResult<Elected>> {
-    let deadline = deadline(timeout_ms);
-    let mut by_group: BTreeMap<BrokerGroupId, ItemResult<Elected>> = BTreeMap::new();
-    let mut results = Vec::with_capacity(partitions.len());
-    for (topic, number) in partitions {
-        let group = match controller.metadata.locate(&topic, number) {
-            Ok(location) => location.group,
-            Err(error) => {
-                results.push(Err(error));
-                continue;
-            }
-        };
-        // Elect once per broker group, or its second partition would report `NotNeeded`.
-        let elected = match by_group.get(&group) {
-            Some(elected) => elected.clone(),
-            None => elect_group(controller, group, election, deadline).await,
-        };
-        by_group.insert(group, elected.clone());
-        results.push(elected);
+impl Controller {
+    /// Elects leaders of partitions. A broker group has one leader, so its other partitions move too. Results in order.
+    ///
+    /// # Errors
+    /// `PreferredLeaderNotAvailable`, `EligibleLeadersNotAvailable`.
+    pub async fn elect_leaders(
+        &self,
+        partitions: Vec<(TopicRef, i32)>,
+        election: Election,
+        timeout: Duration,
+    ) -> Vec<ItemResult<Elected>> {
+        let deadline = deadline(timeout);
+        let mut by_group: BTreeMap<BrokerGroupId, ItemResult<Elected>> = BTreeMap::new();
+        let mut results = Vec::with_capacity(partitions.len());
+        for (topic, number) in partitions {
+            let group = match self.metadata.locate(&topic, number) {
+                Ok(location) => location.group,
+                Err(error) => {
+                    results.push(Err(error));
+                    continue;
+                }
+            };
+            // Elect once per broker group, or its second partition would report `NotNeeded`.
+            let elected = match by_group.get(&group) {
+                Some(elected) => elected.clone(),
+                None => elect_group(self, group, election, deadline).await,
+            };
+            by_group.insert(group, elected.clone());
+            results.push(elected);
+        }
+        results
     }
-    results
+
+    /// The Raft group of the catalog.
+    ///
+    /// # Errors
+    /// `LeaderNotAvailable`.
+    pub async fn system_quorum(&self) -> ItemResult<QuorumView> {
+        let status = self.replicas.cluster.group_status(BrokerGroupId::SYSTEM).await;
+        let status = status.ok_or(BrokerError::LeaderNotAvailable)?;
+        let leader = NodeId(status.leader.ok_or(BrokerError::LeaderNotAvailable)?);
+        let of_leader = status.replicas.iter().find(|replica| replica.node_id == leader.0 && replica.reachable);
+        let of_leader = of_leader.ok_or(BrokerError::LeaderNotAvailable)?;
+        Ok(QuorumView {
+            leader,
+            leader_epoch: LeaderEpoch(i32::try_from(status.term).unwrap_or(i32::MAX)),
+            committed_next: of_leader.applied_next,
+            replicas: status
+                .replicas
+                .iter()
+                .map(|replica| QuorumReplica {
+                    node: NodeId(replica.node_id),
+                    is_voter: replica.voter,
+                    log_end_next: replica.reachable.then(|| replica.last_index.map_or(0, |last| last + 1)),
+                })
+                .collect(),
+        })
+    }
 }
 
 async fn elect_group(
@@ -82,27 +114,4 @@ async fn transfer_leadership(
             "node {preferred} does not lead broker group {group} yet; the transfer may still complete"
         ))),
     }
-}
-
-/// Describes the system group by querying each replica's log end.
-pub(crate) async fn system_quorum(controller: &Controller) -> ItemResult<QuorumView> {
-    let status = controller.replicas.cluster.group_status(BrokerGroupId::SYSTEM).await;
-    let status = status.ok_or(BrokerError::LeaderNotAvailable)?;
-    let leader = NodeId(status.leader.ok_or(BrokerError::LeaderNotAvailable)?);
-    let of_leader = status.replicas.iter().find(|replica| replica.node_id == leader.0 && replica.reachable);
-    let of_leader = of_leader.ok_or(BrokerError::LeaderNotAvailable)?;
-    Ok(QuorumView {
-        leader,
-        leader_epoch: LeaderEpoch(i32::try_from(status.term).unwrap_or(i32::MAX)),
-        committed_next: of_leader.applied_next,
-        replicas: status
-            .replicas
-            .iter()
-            .map(|replica| QuorumReplica {
-                node: NodeId(replica.node_id),
-                is_voter: replica.voter,
-                log_end_next: replica.reachable.then(|| replica.last_index.map_or(0, |last| last + 1)),
-            })
-            .collect(),
-    })
 }

@@ -6,6 +6,7 @@ use duolog_record::group::GroupId;
 use duolog_state::Response;
 use duolog_state::command::{CatalogCommand, Command};
 use duolog_types::{BrokerGroupId, FlushPolicy, limits};
+use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::api::{ConfigEdit, ItemResult};
@@ -16,37 +17,45 @@ use crate::metadata::routing::GROUP_ID_BYTES_MAX;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Changes a group's configs; retries after a concurrent change.
-pub(crate) async fn alter(
-    controller: &Controller,
-    group: GroupId,
-    edit: ConfigEdit,
-    validate_only: bool,
-) -> ItemResult<()> {
-    check_name(&group)?;
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        let catalog = controller.metadata.catalog();
-        let found = catalog.group(&group.0).cloned();
-        let (before, expected_version) = found.map_or((Default::default(), 0), |row| (row.config, row.version));
-        let config = configs::apply(&edit, &before)?;
-        // Propose even an apparent no-op, because the local catalog may be stale.
-        if !config.is_empty() {
-            check_capacity(&catalog, &group)?;
-        }
-        if validate_only {
-            return Ok(());
-        }
-        let command =
-            Command::Catalog(CatalogCommand::PutGroupConfig { group: group.clone(), config, expected_version });
-        match controller.replicas.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await? {
-            Response::GroupConfigChanged { version } => {
-                return controller.metadata.wait_catalog(version, deadline).await;
+impl Controller {
+    /// Changes a consumer group's configs, even if the group does not exist. Returns once this node has applied them.
+    pub fn alter_group_config(
+        &self,
+        group: GroupId,
+        edit: ConfigEdit,
+        validate_only: bool,
+    ) -> BoxFuture<'_, ItemResult<()>> {
+        Box::pin(async move {
+            check_name(&group)?;
+            let deadline = Instant::now() + TIMEOUT;
+            loop {
+                let catalog = self.metadata.catalog();
+                let found = catalog.group(&group.0).cloned();
+                let (before, expected_version) = found.map_or((Default::default(), 0), |row| (row.config, row.version));
+                let config = configs::apply(&edit, &before)?;
+                // Propose even an apparent no-op, because the local catalog may be stale.
+                if !config.is_empty() {
+                    check_capacity(&catalog, &group)?;
+                }
+                if validate_only {
+                    return Ok(());
+                }
+                let command =
+                    Command::Catalog(CatalogCommand::PutGroupConfig { group: group.clone(), config, expected_version });
+                match self.replicas.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await? {
+                    Response::GroupConfigChanged { version } => {
+                        return self.metadata.wait_catalog(version, deadline).await;
+                    }
+                    // The local catalog lacks a change: a concurrent one, or this one if its first response was lost.
+                    Response::VersionConflict { .. } => {
+                        self.metadata.wait_catalog(catalog.version + 1, deadline).await?
+                    }
+                    other => {
+                        return Err(BrokerError::Storage(format!("unexpected response from the catalog: {other:?}")));
+                    }
+                }
             }
-            // The local catalog lacks a change: a concurrent one, or this one if its first response was lost.
-            Response::VersionConflict { .. } => controller.metadata.wait_catalog(catalog.version + 1, deadline).await?,
-            other => return Err(BrokerError::Storage(format!("unexpected response from the catalog: {other:?}"))),
-        }
+        })
     }
 }
 

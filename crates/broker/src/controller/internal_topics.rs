@@ -7,13 +7,13 @@ use tokio::time::{Instant, sleep};
 
 use crate::api::{ItemResult, NewPartitions, NewTopic, TopicRef};
 use crate::clock::deadline;
-use crate::controller::topics::{self, place_partitions, wait_hosted};
-use crate::controller::{Controller, partitions};
+use crate::controller::Controller;
+use crate::controller::topics::{place_partitions, wait_hosted};
 use crate::error::BrokerError;
 use crate::metadata::image::Topic;
 
 /// Timeout for creating an internal topic or writing to it.
-pub(crate) const TIMEOUT_MS: i32 = 5_000;
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 /// Backoff while another node is creating the topic.
 const PAUSE: Duration = Duration::from_millis(20);
 
@@ -28,10 +28,10 @@ pub(crate) async fn ensure_colocated_partition(
     configs: &[(&str, &str)],
     group: BrokerGroupId,
 ) -> ItemResult<i32> {
-    let deadline = deadline(TIMEOUT_MS);
+    let deadline = deadline(TIMEOUT);
     let name = TopicRef::Name(topic.to_owned());
     while Instant::now() < deadline {
-        let groups = controller.metadata.data_groups(deadline).await?;
+        let groups = controller.metadata.wait_data_groups(deadline).await?;
         let found = match controller.metadata.catalog().find(&name) {
             Ok(found) => Some(found.clone()),
             Err(BrokerError::UnknownTopic(_)) => None,
@@ -66,7 +66,7 @@ async fn create(controller: &Controller, topic: &str, configs: &[(&str, &str)], 
         assignments: Vec::new(),
         configs: configs.iter().map(|(name, value)| ((*name).to_owned(), Some((*value).to_owned()))).collect(),
     };
-    topics::create(controller, vec![new], TIMEOUT_MS, false).await.swap_remove(0).map(drop)
+    controller.create_topics(vec![new], TIMEOUT, false).await.swap_remove(0).map(drop)
 }
 
 /// Adds partitions until one is placed in the broker group.
@@ -84,5 +84,5 @@ async fn grow(
     let count = i32::try_from(old + beside + 1).unwrap_or(i32::MAX);
     tracing::info!(topic = topic.row.name, count, "adding partitions to an internal topic");
     let more = NewPartitions { topic: topic.row.name.clone(), count, assignments: Vec::new() };
-    partitions::create(controller, vec![more], TIMEOUT_MS, false).await.swap_remove(0)
+    controller.create_partitions(vec![more], TIMEOUT, false).await.swap_remove(0)
 }

@@ -1,8 +1,11 @@
 //! CreatePartitions: proposed to the system group, acknowledged once every hosting group has applied it.
 
+use std::time::Duration;
+
 use duolog_state::Response;
 use duolog_state::command::{CatalogCommand, Command};
 use duolog_types::{BrokerGroupId, FlushPolicy, limits};
+use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::api::{ItemResult, NewPartitions, TopicRef};
@@ -13,23 +16,27 @@ use crate::controller::topics::{place_partitions, wait_hosted};
 use crate::error::BrokerError;
 use crate::metadata::image::Topic;
 
-/// Adds partitions to topics sequentially; results in order.
-pub(crate) async fn create(
-    controller: &Controller,
-    topics: Vec<NewPartitions>,
-    timeout_ms: i32,
-    validate_only: bool,
-) -> Vec<ItemResult<()>> {
-    let deadline = deadline(timeout_ms);
-    let mut results = Vec::with_capacity(topics.len());
-    let newest = controller.metadata.catch_up_catalog(deadline).await;
-    for topic in topics {
-        results.push(match newest.clone() {
-            Ok(()) => create_one(controller, topic, deadline, validate_only).await,
-            Err(error) => Err(error),
-        });
+impl Controller {
+    /// Adds partitions and returns once the catalog and all hosting groups have applied them. Results in order.
+    pub fn create_partitions(
+        &self,
+        topics: Vec<NewPartitions>,
+        timeout: Duration,
+        validate_only: bool,
+    ) -> BoxFuture<'_, Vec<ItemResult<()>>> {
+        Box::pin(async move {
+            let deadline = deadline(timeout);
+            let mut results = Vec::with_capacity(topics.len());
+            let newest = self.metadata.catch_up_catalog(deadline).await;
+            for topic in topics {
+                results.push(match newest.clone() {
+                    Ok(()) => create_one(self, topic, deadline, validate_only).await,
+                    Err(error) => Err(error),
+                });
+            }
+            results
+        })
     }
-    results
 }
 
 async fn create_one(
@@ -38,7 +45,7 @@ async fn create_one(
     deadline: Instant,
     validate_only: bool,
 ) -> ItemResult<()> {
-    let groups = placement::voters(controller, &controller.metadata.data_groups(deadline).await?)?;
+    let groups = placement::voters(controller, &controller.metadata.wait_data_groups(deadline).await?)?;
     let mut proposed: Option<Vec<BrokerGroupId>> = None;
     loop {
         let catalog = controller.metadata.catalog();

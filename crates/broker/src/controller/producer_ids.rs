@@ -5,6 +5,7 @@ use std::time::Duration;
 use duolog_state::Response;
 use duolog_state::command::{CatalogCommand, Command};
 use duolog_types::{BrokerGroupId, FlushPolicy, ProducerEpoch, ProducerId};
+use futures_util::future::BoxFuture;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
@@ -33,8 +34,13 @@ impl ProducerIds {
     }
 }
 
-/// Always allocates a new id. Without a transactional id, a client's id proves nothing: @platformatic/kafka 2.12.1
-/// starts with id 0.
-pub(crate) async fn init(controller: &Controller) -> ItemResult<ProducerIdentity> {
-    Ok(ProducerIdentity { id: controller.producer_ids.next(controller).await?, epoch: ProducerEpoch(0) })
+impl Controller {
+    /// Allocates a new producer id with epoch 0. Not for transactional producers.
+    ///
+    /// Without a transactional id, a client's current id proves nothing: @platformatic/kafka 2.12.1 starts with id 0.
+    pub fn init_producer_id(&self) -> BoxFuture<'_, ItemResult<ProducerIdentity>> {
+        Box::pin(
+            async move { Ok(ProducerIdentity { id: self.producer_ids.next(self).await?, epoch: ProducerEpoch(0) }) },
+        )
+    }
 }

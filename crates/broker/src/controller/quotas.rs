@@ -5,6 +5,7 @@ use std::time::Duration;
 use duolog_state::Response;
 use duolog_state::command::{CatalogCommand, Command};
 use duolog_types::{BrokerGroupId, FlushPolicy, QuotaChange, QuotaEntity};
+use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::api::ItemResult;
@@ -13,22 +14,30 @@ use crate::error::BrokerError;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(crate) async fn alter(
-    controller: &Controller,
-    entity: QuotaEntity,
-    changes: Vec<QuotaChange>,
-    validate_only: bool,
-) -> ItemResult<()> {
-    let checked = controller.metadata.catalog().quotas.check(&entity, &changes);
-    checked.map_err(|error| BrokerError::InvalidRequest(error.to_string()))?;
-    if validate_only {
-        return Ok(());
-    }
-    let deadline = Instant::now() + TIMEOUT;
-    let command = Command::Catalog(CatalogCommand::AlterQuotas { entity, changes });
-    match controller.replicas.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await? {
-        Response::AccessChanged { version } => controller.metadata.wait_catalog(version, deadline).await,
-        Response::Invalid(reason) => Err(BrokerError::InvalidRequest(reason)),
-        other => Err(BrokerError::Storage(format!("unexpected response from the catalog: {other:?}"))),
+impl Controller {
+    /// Changes the quotas of an entity and returns once this node enforces them.
+    ///
+    /// # Errors
+    /// `InvalidRequest`.
+    pub fn alter_client_quotas(
+        &self,
+        entity: QuotaEntity,
+        changes: Vec<QuotaChange>,
+        validate_only: bool,
+    ) -> BoxFuture<'_, ItemResult<()>> {
+        Box::pin(async move {
+            let checked = self.metadata.catalog().quotas.check(&entity, &changes);
+            checked.map_err(|error| BrokerError::InvalidRequest(error.to_string()))?;
+            if validate_only {
+                return Ok(());
+            }
+            let deadline = Instant::now() + TIMEOUT;
+            let command = Command::Catalog(CatalogCommand::AlterQuotas { entity, changes });
+            match self.replicas.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await? {
+                Response::AccessChanged { version } => self.metadata.wait_catalog(version, deadline).await,
+                Response::Invalid(reason) => Err(BrokerError::InvalidRequest(reason)),
+                other => Err(BrokerError::Storage(format!("unexpected response from the catalog: {other:?}"))),
+            }
+        })
     }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use duolog_state::Response;
 use duolog_state::command::{CatalogCommand, Command};
 use duolog_types::{BrokerGroupId, FlushPolicy, broker_config_name, topic_config_name};
+use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::api::{ConfigChange, ConfigEdit, ItemResult};
@@ -17,39 +18,49 @@ use crate::error::BrokerError;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Changes the defaults, which `edit` names as broker configs; retries after a concurrent change.
-pub(crate) async fn alter(controller: &Controller, mut edit: ConfigEdit, validate_only: bool) -> ItemResult<()> {
-    use_topic_names(&mut edit)?;
-    let deadline = Instant::now() + TIMEOUT;
-    controller.metadata.catch_up_catalog(deadline).await?;
-    let version = loop {
-        let catalog = controller.metadata.catalog();
-        let defaults = configs::apply(&edit, &catalog.topic_defaults.config)?;
-        for topic in catalog.topics() {
-            if let Err(error) = topic.row.config.inheriting(&defaults) {
-                return Err(BrokerError::InvalidConfig(format!("topic {}: {error}", topic.row.name)));
+impl Controller {
+    /// Changes the cluster defaults of topic configs, which `edit` names as broker configs. Returns once the hosting
+    /// groups of all topics have committed them.
+    ///
+    /// # Errors
+    /// `InvalidRequest` for another broker config. `InvalidConfig` for an invalid value or a conflict with a topic.
+    pub fn alter_topic_defaults(&self, mut edit: ConfigEdit, validate_only: bool) -> BoxFuture<'_, ItemResult<()>> {
+        Box::pin(async move {
+            use_topic_names(&mut edit)?;
+            let deadline = Instant::now() + TIMEOUT;
+            self.metadata.catch_up_catalog(deadline).await?;
+            let version = loop {
+                let catalog = self.metadata.catalog();
+                let defaults = configs::apply(&edit, &catalog.topic_defaults.config)?;
+                for topic in catalog.topics() {
+                    if let Err(error) = topic.row.config.inheriting(&defaults) {
+                        return Err(BrokerError::InvalidConfig(format!("topic {}: {error}", topic.row.name)));
+                    }
+                }
+                if validate_only {
+                    return Ok(());
+                }
+                let expected_version = catalog.topic_defaults.version;
+                let command = Command::Catalog(CatalogCommand::PutTopicDefaults { defaults, expected_version });
+                match self.replicas.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await? {
+                    Response::TopicChanged { version } => break version,
+                    Response::VersionConflict { found, .. } => self.metadata.wait_catalog(found, deadline).await?,
+                    Response::Invalid(reason) => return Err(BrokerError::InvalidConfig(reason)),
+                    other => {
+                        return Err(BrokerError::Storage(format!("unexpected response from the catalog: {other:?}")));
+                    }
+                }
+            };
+            self.metadata.wait_catalog(version, deadline).await?;
+            // Wait for all topics: an earlier attempt, whose response was lost, may have changed them at a lower version.
+            let catalog = self.metadata.catalog();
+            let topics: Vec<_> = catalog.topics().map(|topic| (topic.id, topic.row.version)).collect();
+            for (id, version) in topics {
+                wait_hosted(self, id, version, deadline).await?;
             }
-        }
-        if validate_only {
-            return Ok(());
-        }
-        let expected_version = catalog.topic_defaults.version;
-        let command = Command::Catalog(CatalogCommand::PutTopicDefaults { defaults, expected_version });
-        match controller.replicas.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await? {
-            Response::TopicChanged { version } => break version,
-            Response::VersionConflict { found, .. } => controller.metadata.wait_catalog(found, deadline).await?,
-            Response::Invalid(reason) => return Err(BrokerError::InvalidConfig(reason)),
-            other => return Err(BrokerError::Storage(format!("unexpected response from the catalog: {other:?}"))),
-        }
-    };
-    controller.metadata.wait_catalog(version, deadline).await?;
-    // Wait for all topics: an earlier attempt, whose response was lost, may have changed them at a lower version.
-    let catalog = controller.metadata.catalog();
-    let topics: Vec<_> = catalog.topics().map(|topic| (topic.id, topic.row.version)).collect();
-    for (id, version) in topics {
-        wait_hosted(controller, id, version, deadline).await?;
+            Ok(())
+        })
     }
-    Ok(())
 }
 
 /// Replaces the names of broker configs by those of their topic configs.

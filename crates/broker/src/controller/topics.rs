@@ -6,7 +6,8 @@ use std::time::Duration;
 use duolog_state::command::{CatalogCommand, Command};
 use duolog_state::rows::TopicRow;
 use duolog_state::{Response, reader};
-use duolog_types::{BrokerGroupId, FlushPolicy, TopicConfig, TopicId, limits};
+use duolog_types::{BrokerGroupId, ConfigValue, FlushPolicy, TopicConfig, TopicId, limits};
+use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::api::{ConfigEdit, CreatedTopic, ItemResult, NewTopic, TopicRef, TopicView};
@@ -83,7 +84,7 @@ fn check(controller: &Controller, topic: NewTopic) -> ItemResult<Checked> {
                 BrokerError::InvalidPartitions(format!("number of partitions must be 1 to {max}, found {count}"))
             })?,
     };
-    let nodes = i16::try_from(describe::cluster(&controller.metadata).nodes.len()).unwrap_or(i16::MAX);
+    let nodes = i16::try_from(controller.metadata.cluster().nodes.len()).unwrap_or(i16::MAX);
     match topic.replication_factor {
         None => {}
         Some(factor) if (1..=nodes).contains(&factor) => {}
@@ -103,23 +104,106 @@ fn check(controller: &Controller, topic: NewTopic) -> ItemResult<Checked> {
     Ok(Checked { name: topic.name, partitions, assignments, replication_factor: nodes, config })
 }
 
-/// Creates topics sequentially.
-pub(crate) async fn create(
-    controller: &Controller,
-    topics: Vec<NewTopic>,
-    timeout_ms: i32,
-    validate_only: bool,
-) -> Vec<ItemResult<CreatedTopic>> {
-    let deadline = deadline(timeout_ms);
-    let mut results = Vec::with_capacity(topics.len());
-    let newest = controller.metadata.catch_up_catalog(deadline).await;
-    for topic in topics {
-        results.push(match newest.clone() {
-            Ok(()) => create_one(controller, topic, deadline, validate_only).await,
-            Err(error) => Err(error),
-        });
+impl Controller {
+    /// Every config of a topic, with its effective value.
+    ///
+    /// # Errors
+    /// As [`crate::MetadataCache::topic`].
+    pub fn topic_configs(&self, topic: &TopicRef) -> ItemResult<Vec<ConfigValue>> {
+        let catalog = self.metadata.catalog();
+        if let (TopicRef::Name(name), Err(_)) = (topic, catalog.find(topic)) {
+            check_name(name, false)?;
+        }
+        Ok(self
+            .metadata
+            .retriable_if_loading(&catalog, catalog.find(topic))?
+            .row
+            .config
+            .describe(self.replicas.topic_environment()))
     }
-    results
+
+    /// Creates topics and returns once the catalog and all hosting groups have applied them. Results in order.
+    pub fn create_topics(
+        &self,
+        topics: Vec<NewTopic>,
+        timeout: Duration,
+        validate_only: bool,
+    ) -> BoxFuture<'_, Vec<ItemResult<CreatedTopic>>> {
+        Box::pin(async move {
+            let deadline = deadline(timeout);
+            let mut results = Vec::with_capacity(topics.len());
+            let newest = self.metadata.catch_up_catalog(deadline).await;
+            for topic in topics {
+                results.push(match newest.clone() {
+                    Ok(()) => create_one(self, topic, deadline, validate_only).await,
+                    Err(error) => Err(error),
+                });
+            }
+            results
+        })
+    }
+
+    /// Deletes topics. Results in order.
+    pub fn delete_topics(&self, topics: Vec<TopicRef>, timeout: Duration) -> BoxFuture<'_, Vec<ItemResult<TopicView>>> {
+        Box::pin(async move {
+            let deadline = deadline(timeout);
+            let mut results = Vec::with_capacity(topics.len());
+            let newest = self.metadata.catch_up_catalog(deadline).await;
+            for topic in topics {
+                results.push(match newest.clone() {
+                    Ok(()) => delete_one(self, &topic, deadline).await,
+                    Err(error) => Err(error),
+                });
+            }
+            results
+        })
+    }
+
+    /// Changes a topic's configs and returns once every hosting group has committed them.
+    pub fn alter_topic_config(
+        &self,
+        name: String,
+        edit: ConfigEdit,
+        validate_only: bool,
+    ) -> BoxFuture<'_, ItemResult<()>> {
+        Box::pin(async move {
+            if name.is_empty() {
+                return Err(BrokerError::InvalidRequest(
+                    "the topic name is empty: name a topic, or change the defaults of all topics on the default broker"
+                        .to_owned(),
+                ));
+            }
+            let deadline = Instant::now() + Duration::from_secs(30);
+            self.metadata.catch_up_catalog(deadline).await?;
+            loop {
+                let catalog = self.metadata.catalog();
+                let topic =
+                    self.metadata.retriable_if_loading(&catalog, catalog.find(&TopicRef::Name(name.clone())))?.clone();
+                let config = configs::apply(&edit, &topic.row.config)?;
+                let config = config.inheriting(&catalog.topic_defaults.config).map_err(configs::invalid)?;
+                if validate_only {
+                    return Ok(());
+                }
+                let command = Command::Catalog(CatalogCommand::AlterTopicConfig {
+                    id: topic.id,
+                    config,
+                    expected_version: topic.row.version,
+                });
+                match self.replicas.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await? {
+                    Response::TopicChanged { version } => return wait_hosted(self, topic.id, version, deadline).await,
+                    Response::Unchanged | Response::Ok => return Ok(()),
+                    Response::VersionConflict { found, .. } => {
+                        self.metadata.wait_topic_version(topic.id, found, deadline).await?
+                    }
+                    Response::NoSuchTopic | Response::TopicDeleted => return Err(BrokerError::UnknownTopic(name)),
+                    Response::Invalid(reason) => return Err(BrokerError::InvalidConfig(reason)),
+                    other => {
+                        return Err(BrokerError::Storage(format!("unexpected response from the catalog: {other:?}")));
+                    }
+                }
+            }
+        })
+    }
 }
 
 async fn create_one(
@@ -140,7 +224,7 @@ async fn create_one(
         replication_factor: topic.replication_factor,
         configs: topic.config.describe(controller.replicas.topic_environment()),
     };
-    let groups = controller.metadata.data_groups(deadline).await?;
+    let groups = controller.metadata.wait_data_groups(deadline).await?;
     let id = TopicId(*uuid::Uuid::new_v4().as_bytes());
     let partitions = match topic.assignments.is_empty() {
         true => place_partitions(&topic.name, topic.partitions, &groups),
@@ -224,28 +308,10 @@ pub(crate) async fn wait_hosted(
     Ok(())
 }
 
-/// Deletes topics sequentially.
-pub(crate) async fn delete(
-    controller: &Controller,
-    topics: Vec<TopicRef>,
-    timeout_ms: i32,
-) -> Vec<ItemResult<TopicView>> {
-    let deadline = deadline(timeout_ms);
-    let mut results = Vec::with_capacity(topics.len());
-    let newest = controller.metadata.catch_up_catalog(deadline).await;
-    for topic in topics {
-        results.push(match newest.clone() {
-            Ok(()) => delete_one(controller, &topic, deadline).await,
-            Err(error) => Err(error),
-        });
-    }
-    results
-}
-
 async fn delete_one(controller: &Controller, topic: &TopicRef, deadline: Instant) -> ItemResult<TopicView> {
     let catalog = controller.metadata.catalog();
     let found = controller.metadata.retriable_if_loading(&catalog, catalog.find(topic))?.clone();
-    let view = describe::topic(&controller.metadata, &found);
+    let view = describe::topic_view(&controller.metadata, &found);
     let command = Command::Catalog(CatalogCommand::DeleteTopic { id: found.id });
     let version = match controller.replicas.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await?
     {
@@ -266,48 +332,6 @@ async fn delete_one(controller: &Controller, topic: &TopicRef, deadline: Instant
     };
     wait_hosted(controller, found.id, version, deadline).await?;
     Ok(view)
-}
-
-/// Changes a topic's configs; retries after a concurrent change.
-pub(crate) async fn alter(
-    controller: &Controller,
-    name: String,
-    edit: ConfigEdit,
-    validate_only: bool,
-) -> ItemResult<()> {
-    if name.is_empty() {
-        return Err(BrokerError::InvalidRequest(
-            "the topic name is empty: name a topic, or change the defaults of all topics on the default broker"
-                .to_owned(),
-        ));
-    }
-    let deadline = Instant::now() + Duration::from_secs(30);
-    controller.metadata.catch_up_catalog(deadline).await?;
-    loop {
-        let catalog = controller.metadata.catalog();
-        let topic =
-            controller.metadata.retriable_if_loading(&catalog, catalog.find(&TopicRef::Name(name.clone())))?.clone();
-        let config = configs::apply(&edit, &topic.row.config)?;
-        let config = config.inheriting(&catalog.topic_defaults.config).map_err(configs::invalid)?;
-        if validate_only {
-            return Ok(());
-        }
-        let command = Command::Catalog(CatalogCommand::AlterTopicConfig {
-            id: topic.id,
-            config,
-            expected_version: topic.row.version,
-        });
-        match controller.replicas.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await? {
-            Response::TopicChanged { version } => return wait_hosted(controller, topic.id, version, deadline).await,
-            Response::Unchanged | Response::Ok => return Ok(()),
-            Response::VersionConflict { found, .. } => {
-                controller.metadata.wait_topic_version(topic.id, found, deadline).await?
-            }
-            Response::NoSuchTopic | Response::TopicDeleted => return Err(BrokerError::UnknownTopic(name)),
-            Response::Invalid(reason) => return Err(BrokerError::InvalidConfig(reason)),
-            other => return Err(BrokerError::Storage(format!("unexpected response from the catalog: {other:?}"))),
-        }
-    }
 }
 
 #[cfg(test)]

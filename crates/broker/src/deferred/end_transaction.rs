@@ -6,6 +6,7 @@ use std::time::Duration;
 use duolog_coordinator::sequencer::{DeferredEnd, EndItem};
 use duolog_state::reader;
 use duolog_types::{LogIndex, TimestampMs};
+use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::api::messages::{DeferredHandle, Resolution};
@@ -26,30 +27,36 @@ const GIVEN_UP_KEPT_MS: i64 = 72 * 3_600_000;
 /// The size charged to the sequencer's queue per request.
 const END_BYTES: usize = 256;
 
-/// See [`crate::api::messages::MessageApi::end_transaction`].
-pub(crate) async fn end_transaction(
-    service: &DeferredService,
-    handle: DeferredHandle,
-    resolution: Resolution,
-) -> ItemResult<()> {
-    let end = match resolution {
-        Resolution::Commit => DeferredEnd::Commit,
-        Resolution::Rollback => DeferredEnd::RollBack,
-    };
-    end_deferred(service, handle, end).await
-}
-
-/// See [`crate::api::messages::MessageApi::recall`].
-pub(crate) async fn recall(service: &DeferredService, handle: DeferredHandle) -> ItemResult<()> {
-    let recalled = end_deferred(service, handle, DeferredEnd::Recall).await;
-    if let Err(BrokerError::InvalidReceipt(_)) = recalled {
-        // A recall deletes the message's row. One that was delivered keeps its row until retention deletes the message.
-        let replica = service.replicas.get(locate(service, &handle)?.group)?;
-        if reader::deferred(&*replica.tables(), handle.partition, handle.address()).map_err(storage)?.is_none() {
-            return Ok(());
-        }
+impl DeferredService {
+    /// Ends a transaction. Idempotent.
+    ///
+    /// # Errors
+    /// `InvalidReceipt` when there is no such half message, or when it ended the other way.
+    pub fn end_transaction(&self, handle: DeferredHandle, resolution: Resolution) -> BoxFuture<'_, ItemResult<()>> {
+        Box::pin(async move {
+            let end = match resolution {
+                Resolution::Commit => DeferredEnd::Commit,
+                Resolution::Rollback => DeferredEnd::RollBack,
+            };
+            end_deferred(self, handle, end).await
+        })
     }
-    recalled
+
+    /// Recalls a delayed message. Idempotent.
+    ///
+    /// # Errors
+    /// `InvalidReceipt` when it is visible already.
+    pub async fn recall(&self, handle: DeferredHandle) -> ItemResult<()> {
+        let recalled = end_deferred(self, handle, DeferredEnd::Recall).await;
+        if let Err(BrokerError::InvalidReceipt(_)) = recalled {
+            // A recall deletes the message's row. One that was delivered keeps its row until retention deletes the message.
+            let replica = self.replicas.get(locate(self, &handle)?.group)?;
+            if reader::deferred(&*replica.tables(), handle.partition, handle.address()).map_err(storage)?.is_none() {
+                return Ok(());
+            }
+        }
+        recalled
+    }
 }
 
 pub(super) async fn end_deferred(

@@ -36,10 +36,8 @@ use crate::replica::{Replica, storage};
 pub(crate) use cleanup::clean_up;
 pub(crate) use delivery::deliver;
 pub use describe::{Delayed, Transaction, TransactionState};
-pub(crate) use end_transaction::{end_transaction, recall};
-pub(crate) use send::{send, send_one};
+pub(crate) use send::send_one;
 pub(crate) use timers::Timers;
-pub(crate) use transaction_check::{due_checks, record_checks, wait_for_half_messages};
 
 /// Maximum decompressed size of a record.
 const RECORD_BYTES_MAX: usize = 64 << 20;

@@ -21,14 +21,12 @@ use crate::partition::split_delayed::{Part, delayed};
 use crate::partition::validator::rocketmq_rules;
 use crate::replica::Sequenced;
 
-/// Stores messages. The first poll submits all of them to their sequencers, in order.
-pub(crate) async fn send(
-    service: &DeferredService,
-    messages: Vec<SendMessage>,
-    timeout_ms: i32,
-) -> Vec<ItemResult<Sent>> {
-    let send = |message| send_one(&service.partitions, message, Origin::Producer, timeout_ms);
-    join_all(messages.into_iter().map(send)).await
+impl DeferredService {
+    /// Stores messages; each is acknowledged at its topic's ack point. Results in order.
+    pub async fn send_messages(&self, messages: Vec<SendMessage>, timeout: Duration) -> Vec<ItemResult<Sent>> {
+        let send = |message| send_one(&self.partitions, message, Origin::Producer, timeout);
+        join_all(messages.into_iter().map(send)).await
+    }
 }
 
 /// Stores a message. The topic's limits apply only to a producer's. No header defers it: only its [`Delivery`] does.
@@ -36,10 +34,10 @@ pub(crate) async fn send_one(
     service: &PartitionService,
     message: SendMessage,
     origin: Origin,
-    timeout_ms: i32,
+    timeout: Duration,
 ) -> ItemResult<Sent> {
     let began = Instant::now();
-    let deadline = began + Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0).max(1));
+    let deadline = began + timeout.max(Duration::from_millis(1));
     let location = service.metadata.locate(&message.topic, message.partition)?;
     let replica = service.replicas.get(location.group)?;
     let deferred = deferred(message.delivery, now())?;
@@ -50,7 +48,7 @@ pub(crate) async fn send_one(
     let batch = validate_batch(service, &replica, message.batch, &rules)?;
     check_batch(&batch, message.delivery)?;
     let extra_replicas = ExtraReplicas::required(service, &location, &replica)?;
-    let (acks, volume) = (Acks::All { timeout_ms }, Volume::of_batch(batch.bytes()));
+    let (acks, volume) = (Acks::All { timeout }, Volume::of_batch(batch.bytes()));
     let response = submit_batch(&location, &replica, Part { batch, deferred, split_position: None }, acks, None)?;
     let Sequenced { base_offset, lease, entry, deferred_slot, .. } = wait(&replica, response, deadline).await?;
     extra_replicas.wait(&replica, entry, deadline).await?;

@@ -59,13 +59,51 @@ struct Due {
     checks: u32,
 }
 
-/// See [`crate::api::messages::MessageApi::wait_for_half_messages`].
-pub(crate) async fn wait_for_half_messages(service: &DeferredService) {
-    let mut groups = FuturesUnordered::new();
-    for replica in service.replicas.all() {
-        groups.push(wait_in_group(service, replica));
+impl DeferredService {
+    /// Waits until a partition that this node leads may have an unresolved half message. Until then,
+    /// [`Self::due_checks`] finds nothing. Only one task may wait at a time.
+    pub async fn wait_for_half_messages(&self) {
+        let mut groups = FuturesUnordered::new();
+        for replica in self.replicas.all() {
+            groups.push(wait_in_group(self, replica));
+        }
+        groups.next().await;
     }
-    groups.next().await;
+
+    /// Half messages that are due for a transaction check, in partitions that this node leads. An unresolved message is
+    /// returned again after 10 s, or 30 s after a [recorded check](Self::record_checks).
+    pub async fn due_checks(&self) -> Vec<TransactionCheck> {
+        // Concurrently, so that a broker group without a quorum does not block the others.
+        let scan_group = |replica: &Arc<Replica>| {
+            let replica = replica.clone();
+            async move {
+                of_group(self, &replica).await.unwrap_or_else(|error| {
+                    tracing::debug!(broker_group = %replica.id(), %error, "failed to scan for half messages");
+                    Vec::new()
+                })
+            }
+        };
+        join_all(self.replicas.all().map(scan_group)).await.into_iter().flatten().collect()
+    }
+
+    /// Records checks that were sent to producers, each with its previous check count. A message with too many checks
+    /// is rolled back.
+    pub async fn record_checks(&self, sent: &[(DeferredHandle, u32)]) {
+        let now = now();
+        let mut by_group: BTreeMap<BrokerGroupId, Vec<CheckBack>> = BTreeMap::new();
+        for (handle, checks) in sent.iter().copied() {
+            // Deleting a topic also deletes its half messages.
+            if let Ok(location) = locate(self, &handle) {
+                by_group.entry(location.group).or_default().push(check(handle, checks, now, CHECK_INTERVAL_MS));
+            }
+        }
+        for (group, due) in by_group {
+            let counted = async { count(self, &*self.replicas.get(group)?, due).await };
+            if let Err(error) = counted.await {
+                tracing::debug!(broker_group = %group, %error, "failed to record transaction checks");
+            }
+        }
+    }
 }
 
 async fn wait_in_group(service: &DeferredService, replica: &Replica) {
@@ -77,21 +115,6 @@ async fn wait_in_group(service: &DeferredService, replica: &Replica) {
             () = service.timers(replica).check_backs.wait_for_timer(), if is_serving => return,
         }
     }
-}
-
-/// See [`crate::api::messages::MessageApi::due_checks`].
-pub(crate) async fn due_checks(service: &DeferredService) -> Vec<TransactionCheck> {
-    // Concurrently, so that a broker group without a quorum does not block the others.
-    let scan_group = |replica: &Arc<Replica>| {
-        let replica = replica.clone();
-        async move {
-            of_group(service, &replica).await.unwrap_or_else(|error| {
-                tracing::debug!(broker_group = %replica.id(), %error, "failed to scan for half messages");
-                Vec::new()
-            })
-        }
-    };
-    join_all(service.replicas.all().map(scan_group)).await.into_iter().flatten().collect()
 }
 
 async fn of_group(service: &DeferredService, replica: &Arc<Replica>) -> ItemResult<Vec<TransactionCheck>> {
@@ -131,24 +154,6 @@ fn stored_at(record: &Record) -> TimestampMs {
     let header = record.headers.iter().find(|header| header.key == STORE_TIME_HEADER.as_bytes());
     let text = header.and_then(|header| std::str::from_utf8(header.value.as_deref()?).ok());
     text.and_then(|text| text.parse().ok()).map_or(record.timestamp, TimestampMs)
-}
-
-/// See [`crate::api::messages::MessageApi::record_checks`].
-pub(crate) async fn record_checks(service: &DeferredService, sent: &[(DeferredHandle, u32)]) {
-    let now = now();
-    let mut by_group: BTreeMap<BrokerGroupId, Vec<CheckBack>> = BTreeMap::new();
-    for (handle, checks) in sent.iter().copied() {
-        // Deleting a topic also deletes its half messages.
-        if let Ok(location) = locate(service, &handle) {
-            by_group.entry(location.group).or_default().push(check(handle, checks, now, CHECK_INTERVAL_MS));
-        }
-    }
-    for (group, due) in by_group {
-        let counted = async { count(service, &*service.replicas.get(group)?, due).await };
-        if let Err(error) = counted.await {
-            tracing::debug!(broker_group = %group, %error, "failed to record transaction checks");
-        }
-    }
 }
 
 /// Due half messages, oldest first, up to the limits of one scan.

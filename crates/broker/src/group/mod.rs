@@ -30,11 +30,8 @@ use duolog_types::BrokerGroupId;
 use duolog_types::Term;
 use tokio::sync::{mpsc, oneshot};
 
-pub(crate) use admin::{delete, delete_offsets, describe, list};
-pub(crate) use consumer::{check_member_epoch, consumer_heartbeat, describe_consumer_group};
 pub(crate) use offset_commit::commit;
 pub(crate) use offset_expiry::expire;
-pub(crate) use offset_fetch::fetch;
 pub(crate) use offset_truncation::resume_offset;
 
 use self::driver::GroupRequest;
@@ -53,7 +50,7 @@ const REQUESTS_MAX: usize = 4_096;
 
 /// The service that coordinates consumer groups.
 #[derive(Clone)]
-pub(crate) struct GroupCoordinator {
+pub struct GroupCoordinator {
     pub(crate) replicas: Arc<ReplicaManager>,
     pub(crate) metadata: Arc<MetadataCache>,
     pub(crate) shards: Arc<BTreeMap<BrokerGroupId, Arc<Coordinator>>>,
@@ -148,62 +145,61 @@ pub(crate) fn locate(service: &GroupCoordinator, topic: &TopicRef, partition: i3
     })
 }
 
-/// JoinGroup; returns when the group's next generation begins.
-pub(crate) async fn join(
-    service: &GroupCoordinator,
-    request: JoinRequest,
-    permit: Option<MemoryPermit>,
-) -> Result<JoinReply, JoinError> {
-    let member_id = request.member_id.clone();
-    let rejected = |error| JoinError { error, member_id };
-    let coordinator = match coordinator(service, &request.group) {
-        Ok(coordinator) => coordinator,
-        Err(error) => return Err(rejected(error)),
-    };
-    let request = JoinRequest { uuid: uuid::Uuid::new_v4().to_string(), ..request };
-    let event = |reply_to| {
-        drop(permit);
-        Event::Join { reply_to, request }
-    };
-    match coordinator.send_event(event).await {
-        Ok(ReplyBody::Join(result)) => {
-            result.map_err(|rejection| JoinError { error: rejection.error.into(), member_id: rejection.member_id })
+impl GroupCoordinator {
+    /// Joins a classic group. The broker chooses the request's `uuid`. Returns when the next generation begins, which
+    /// may take minutes, so the memory permit `permit` is released once the coordinator accepts the request.
+    pub async fn join_group(&self, request: JoinRequest, permit: Option<MemoryPermit>) -> Result<JoinReply, JoinError> {
+        let member_id = request.member_id.clone();
+        let rejected = |error| JoinError { error, member_id };
+        let coordinator = match coordinator(self, &request.group) {
+            Ok(coordinator) => coordinator,
+            Err(error) => return Err(rejected(error)),
+        };
+        let request = JoinRequest { uuid: uuid::Uuid::new_v4().to_string(), ..request };
+        let event = |reply_to| {
+            drop(permit);
+            Event::Join { reply_to, request }
+        };
+        match coordinator.send_event(event).await {
+            Ok(ReplyBody::Join(result)) => {
+                result.map_err(|rejection| JoinError { error: rejection.error.into(), member_id: rejection.member_id })
+            }
+            Ok(other) => unreachable!("expected a JoinGroup response, found {other:?}"),
+            Err(error) => Err(rejected(error)),
         }
-        Ok(other) => unreachable!("expected a JoinGroup response, found {other:?}"),
-        Err(error) => Err(rejected(error)),
     }
-}
 
-/// SyncGroup; returns when the leader's assignments are committed.
-pub(crate) async fn sync(
-    service: &GroupCoordinator,
-    request: SyncRequest,
-    permit: Option<MemoryPermit>,
-) -> ItemResult<SyncReply> {
-    let coordinator = coordinator(service, &request.group)?;
-    let event = |reply_to| {
-        drop(permit);
-        Event::Sync { reply_to, request }
-    };
-    match coordinator.send_event(event).await? {
-        ReplyBody::Sync(result) => Ok(result?),
-        other => unreachable!("expected a SyncGroup response, found {other:?}"),
+    /// Returns a member's assignment once the leader's assignments are committed. Waits like [`Self::join_group`].
+    ///
+    /// # Errors
+    /// `Group`, `NotCoordinator`, `CoordinatorLoading`, `CoordinatorNotAvailable`, like all group requests.
+    pub async fn sync_group(&self, request: SyncRequest, permit: Option<MemoryPermit>) -> ItemResult<SyncReply> {
+        let coordinator = coordinator(self, &request.group)?;
+        let event = |reply_to| {
+            drop(permit);
+            Event::Sync { reply_to, request }
+        };
+        match coordinator.send_event(event).await? {
+            ReplyBody::Sync(result) => Ok(result?),
+            other => unreachable!("expected a SyncGroup response, found {other:?}"),
+        }
     }
-}
 
-pub(crate) async fn heartbeat(service: &GroupCoordinator, request: HeartbeatRequest) -> ItemResult<()> {
-    let coordinator = coordinator(service, &request.group)?;
-    match coordinator.send_event(|reply_to| Event::Heartbeat { reply_to, request }).await? {
-        ReplyBody::Heartbeat(result) => Ok(result?),
-        other => unreachable!("expected a Heartbeat response, found {other:?}"),
+    /// Keeps a member's session alive.
+    pub async fn heartbeat(&self, request: HeartbeatRequest) -> ItemResult<()> {
+        let coordinator = coordinator(self, &request.group)?;
+        match coordinator.send_event(|reply_to| Event::Heartbeat { reply_to, request }).await? {
+            ReplyBody::Heartbeat(result) => Ok(result?),
+            other => unreachable!("expected a Heartbeat response, found {other:?}"),
+        }
     }
-}
 
-/// LeaveGroup; one result per member, in order.
-pub(crate) async fn leave(service: &GroupCoordinator, request: LeaveRequest) -> ItemResult<Vec<ItemResult<()>>> {
-    let coordinator = coordinator(service, &request.group)?;
-    match coordinator.send_event(|reply_to| Event::Leave { reply_to, request }).await? {
-        ReplyBody::Leave(results) => Ok(results?.into_iter().map(|result| Ok(result?)).collect()),
-        other => unreachable!("expected a LeaveGroup response, found {other:?}"),
+    /// Removes members from a group. Results in order.
+    pub async fn leave_group(&self, request: LeaveRequest) -> ItemResult<Vec<ItemResult<()>>> {
+        let coordinator = coordinator(self, &request.group)?;
+        match coordinator.send_event(|reply_to| Event::Leave { reply_to, request }).await? {
+            ReplyBody::Leave(results) => Ok(results?.into_iter().map(|result| Ok(result?)).collect()),
+            other => unreachable!("expected a LeaveGroup response, found {other:?}"),
+        }
     }
 }

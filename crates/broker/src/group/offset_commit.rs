@@ -6,6 +6,7 @@ use duolog_coordinator::groups::{Event, OffsetCommitRequest, PartitionCommit, Re
 use duolog_record::group::GroupId;
 use duolog_state::reader;
 use duolog_types::{ProducerId, TopicPartition, TransactionNumber};
+use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::{Coordinator, check_coordinator, coordinator, locate, offset_truncation};
@@ -14,6 +15,13 @@ use crate::clock::now;
 use crate::group::GroupCoordinator;
 use crate::metadata::image::PartitionLocation;
 use crate::replica::PARK_MAX;
+
+impl GroupCoordinator {
+    /// Commits offsets and returns once Raft has committed them. Results in order.
+    pub fn commit_offsets(&self, request: OffsetCommits) -> BoxFuture<'_, Vec<ItemResult<()>>> {
+        Box::pin(commit(self, request, None))
+    }
+}
 
 /// Commits offsets, or stores them as pending in a transaction that the group was added to. One result per partition, in order.
 pub(crate) async fn commit(

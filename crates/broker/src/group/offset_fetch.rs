@@ -3,6 +3,7 @@
 use duolog_record::group::{CommittedOffset, GroupId};
 use duolog_state::{TableReader, reader};
 use duolog_types::{BrokerGroupId, TopicPartition};
+use futures_util::future::BoxFuture;
 
 use super::{coordinator, locate, offset_truncation};
 use crate::api::{GroupOffset, ItemResult, TopicRef};
@@ -34,59 +35,69 @@ fn check_catalog(service: &GroupCoordinator, tables: &dyn TableReader, group: &G
     Ok(())
 }
 
-/// Committed offsets of the requested partitions, in order; `None` means all, by topic id and partition.
-pub(crate) async fn fetch(
-    service: &GroupCoordinator,
-    group: GroupId,
-    wanted: Option<Vec<(TopicRef, i32)>>,
-) -> ItemResult<Vec<GroupOffset>> {
-    let coordinator = coordinator(service, &group)?;
-    let term = coordinator.serving().await?;
-    let tables = coordinator.replica.tables();
-    let all = wanted.is_none();
-    let wanted = match wanted {
-        Some(wanted) => wanted,
-        None => reader::committed_offsets(&*tables, &group)
-            .map_err(storage)?
-            .into_keys()
-            .map(|at| (TopicRef::Id(at.topic), i32::try_from(at.partition).expect("topics have few enough partitions")))
-            .collect(),
-    };
-    let mut responses = Vec::with_capacity(wanted.len());
-    let mut found = Vec::new();
-    let mut is_short = false;
-    for (topic, partition) in wanted {
-        let location = match locate(service, &topic, partition) {
-            Ok(location) => location,
-            Err(BrokerError::CoordinatorLoading) => return Err(BrokerError::CoordinatorLoading),
-            // The topic was deleted.
-            Err(_) if all => {
-                is_short = true;
-                continue;
+impl GroupCoordinator {
+    /// Committed offsets of partitions, in order; `None` means all, by topic and partition.
+    pub fn fetch_offsets(
+        &self,
+        group: GroupId,
+        wanted: Option<Vec<(TopicRef, i32)>>,
+    ) -> BoxFuture<'_, ItemResult<Vec<GroupOffset>>> {
+        Box::pin(async move {
+            let coordinator = coordinator(self, &group)?;
+            let term = coordinator.serving().await?;
+            let tables = coordinator.replica.tables();
+            let all = wanted.is_none();
+            let wanted = match wanted {
+                Some(wanted) => wanted,
+                None => reader::committed_offsets(&*tables, &group)
+                    .map_err(storage)?
+                    .into_keys()
+                    .map(|at| {
+                        (
+                            TopicRef::Id(at.topic),
+                            i32::try_from(at.partition).expect("topics have few enough partitions"),
+                        )
+                    })
+                    .collect(),
+            };
+            let mut responses = Vec::with_capacity(wanted.len());
+            let mut found = Vec::new();
+            let mut is_short = false;
+            for (topic, partition) in wanted {
+                let location = match locate(self, &topic, partition) {
+                    Ok(location) => location,
+                    Err(BrokerError::CoordinatorLoading) => return Err(BrokerError::CoordinatorLoading),
+                    // The topic was deleted.
+                    Err(_) if all => {
+                        is_short = true;
+                        continue;
+                    }
+                    // As in Kafka, nothing is committed for a partition that does not exist.
+                    Err(_) => {
+                        responses.push((GroupOffset { topic, partition, committed: None, is_unstable: false }, None));
+                        continue;
+                    }
+                };
+                // Read first: the end of a transaction replaces the pending offset with the committed one.
+                let is_unstable =
+                    !reader::pending_offsets(&*tables, &group, location.partition).map_err(storage)?.is_empty();
+                let committed = reader::committed_offset(&*tables, &group, location.partition).map_err(storage)?;
+                let index = committed.map(|committed| {
+                    found.push(Found { partition: location.partition, host: location.group, committed });
+                    found.len() - 1
+                });
+                let topic = if all { TopicRef::Name(location.topic.row.name.clone()) } else { topic };
+                responses.push((GroupOffset { topic, partition, committed: None, is_unstable }, index));
             }
-            // As in Kafka, nothing is committed for a partition that does not exist.
-            Err(_) => {
-                responses.push((GroupOffset { topic, partition, committed: None, is_unstable: false }, None));
-                continue;
+            if is_short || responses.iter().any(|(_, committed)| committed.is_none()) {
+                check_catalog(self, &*tables, &group)?;
             }
-        };
-        // Read first: the end of a transaction replaces the pending offset with the committed one.
-        let is_unstable = !reader::pending_offsets(&*tables, &group, location.partition).map_err(storage)?.is_empty();
-        let committed = reader::committed_offset(&*tables, &group, location.partition).map_err(storage)?;
-        let index = committed.map(|committed| {
-            found.push(Found { partition: location.partition, host: location.group, committed });
-            found.len() - 1
-        });
-        let topic = if all { TopicRef::Name(location.topic.row.name.clone()) } else { topic };
-        responses.push((GroupOffset { topic, partition, committed: None, is_unstable }, index));
+            offset_truncation::check(self, &coordinator, term, &group, &mut found).await?;
+            let filled = responses.into_iter().map(|(response, index)| GroupOffset {
+                committed: index.map(|index| found[index].committed.clone()),
+                ..response
+            });
+            Ok(filled.collect())
+        })
     }
-    if is_short || responses.iter().any(|(_, committed)| committed.is_none()) {
-        check_catalog(service, &*tables, &group)?;
-    }
-    offset_truncation::check(service, &coordinator, term, &group, &mut found).await?;
-    let filled = responses.into_iter().map(|(response, index)| GroupOffset {
-        committed: index.map(|index| found[index].committed.clone()),
-        ..response
-    });
-    Ok(filled.collect())
 }

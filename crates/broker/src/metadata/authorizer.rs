@@ -1,14 +1,127 @@
-//! The selection of the ACLs that decide an action.
+//! The authorizer of all ports: it looks up users, and decides actions by their ACLs.
+
+use std::sync::Arc;
 
 use duolog_record::group::GroupId;
-use duolog_types::{Acl, AclResourceType, Action, PatternType, Session};
+use duolog_security::audit;
+use duolog_security::secrets::WrongKey;
+use duolog_types::{
+    Acl, AclFilter, AclOperation, AclResourceType, Action, PatternType, Principal, Session, User, UserStatus, UserType,
+    is_allowed_on_any,
+};
 
+use crate::api::{ItemResult, Signer};
+use crate::config::Settings;
+use crate::error::BrokerError;
+use crate::metadata::cache::MetadataCache;
 use crate::metadata::consumers;
 use crate::metadata::image::MetadataImage;
 
+/// Authentication and authorization, by this node's copy of the catalog.
+pub struct Authorizer {
+    pub(crate) settings: Arc<Settings>,
+    pub(crate) metadata: Arc<MetadataCache>,
+}
+
+impl Authorizer {
+    /// Returns a user with its verifiers, to check a login; `None` if it does not exist.
+    ///
+    /// # Errors
+    /// `LeaderNotAvailable` while this node is loading users.
+    pub fn user(&self, name: &str) -> ItemResult<Option<User>> {
+        let catalog = self.metadata.catalog();
+        let is_bootstrap_user = self.settings.bootstrap_user.as_ref().is_some_and(|first| first.name == name);
+        let is_pending = is_bootstrap_user && catalog.users().next().is_none();
+        match catalog.user(name).map(|row| row.user.clone()) {
+            None if is_pending || self.metadata.is_behind(&catalog) => Err(BrokerError::LeaderNotAvailable),
+            found => Ok(found),
+        }
+    }
+
+    /// Returns a user's signing secret; `None` if the user does not exist or has none.
+    ///
+    /// # Errors
+    /// As [`user`](Self::user). `InvalidConfig` if this node's `auth.secrets_key` does not decrypt the secret.
+    pub fn signer(&self, name: &str) -> ItemResult<Option<Signer>> {
+        let Some(User { signing_secret: Some(encrypted), status, .. }) = self.user(name)? else { return Ok(None) };
+        let key = self.settings.secrets_key.as_ref().ok_or(WrongKey);
+        let secret = key.and_then(|key| key.decrypt(name, &encrypted)).map_err(|error| {
+            static LOGGED: std::sync::Once = std::sync::Once::new();
+            LOGGED.call_once(|| tracing::error!(user = name, %error, "failed to decrypt a signing secret"));
+            BrokerError::InvalidConfig(error.to_string())
+        })?;
+        Ok(Some(Signer { secret, status }))
+    }
+
+    /// Decides an action. Everything is allowed while authorization is off, and to nodes and super users. A
+    /// disabled user is allowed nothing. It writes no audit event, so it suits filtering a listing. The ACLs of a
+    /// broadcasting group decide for its consumers' own groups.
+    ///
+    /// # Errors
+    /// `LeaderNotAvailable` while this node is loading users and ACLs.
+    pub fn is_allowed(&self, session: &Session, action: Action<'_>) -> ItemResult<bool> {
+        self.decide(session, |catalog| is_allowed(catalog, session, action))
+    }
+
+    /// Like [`is_allowed`](Self::is_allowed), for an action that a client requested. Denials and administrative actions go to
+    /// the audit log. `request` names the API, RPC or route.
+    ///
+    /// # Errors
+    /// As [`is_allowed`](Self::is_allowed).
+    pub fn authorize(&self, session: &Session, action: Action<'_>, request: &str) -> ItemResult<bool> {
+        self.is_allowed(session, action).inspect(|is_allowed| audit::decision(session, action, request, *is_allowed))
+    }
+
+    /// Like [`is_allowed`](Self::is_allowed), for at least one name of a resource type.
+    ///
+    /// # Errors
+    /// As [`is_allowed`](Self::is_allowed).
+    pub fn is_allowed_on_any(
+        &self,
+        session: &Session,
+        operation: AclOperation,
+        resource_type: AclResourceType,
+    ) -> ItemResult<bool> {
+        self.decide(session, |catalog| {
+            let acls = catalog.acls_of(session.principal.name()).into_iter().flatten();
+            is_allowed_on_any(acls, session, operation, resource_type)
+        })
+    }
+
+    /// Whether anything may be denied to the session. It takes no lock while authorization is off.
+    pub fn is_restricted(&self, session: &Session) -> bool {
+        self.decide(session, |_| false) != Ok(true)
+    }
+
+    /// Whether authorization is on. If not, a front end need not work out the actions of a request.
+    pub fn enforces_acls(&self) -> bool {
+        self.settings.authorization_enabled
+    }
+
+    /// The ACLs that match a filter. After a restart, waits briefly for the catalog to load.
+    pub async fn acls(&self, filter: &AclFilter) -> Vec<Acl> {
+        self.metadata.loaded_catalog().await.acls().filter(|acl| filter.finds(acl)).cloned().collect()
+    }
+
+    /// Calls `by_acls` unless the principal alone decides. ACLs that are still loading decide nothing, since a denial or a
+    /// deletion may be missing.
+    fn decide(&self, session: &Session, by_acls: impl FnOnce(&MetadataImage) -> bool) -> ItemResult<bool> {
+        if !self.settings.authorization_enabled || session.principal == Principal::Node {
+            return Ok(true);
+        }
+        let catalog = self.metadata.catalog();
+        match catalog.user(session.principal.name()).map(|row| &row.user) {
+            Some(user) if user.user_type == UserType::Super && user.status != UserStatus::Disabled => Ok(true),
+            _ if self.metadata.is_behind(&catalog) => Err(BrokerError::LeaderNotAvailable),
+            Some(user) if user.status == UserStatus::Disabled => Ok(false),
+            _ => Ok(by_acls(&catalog)),
+        }
+    }
+}
+
 /// Whether the catalog's ACLs allow an action. A consumer's own group counts as the broadcasting group that it belongs
 /// to, so naming it directly gains nothing.
-pub(crate) fn is_allowed(catalog: &MetadataImage, session: &Session, action: Action<'_>) -> bool {
+fn is_allowed(catalog: &MetadataImage, session: &Session, action: Action<'_>) -> bool {
     let owner = match action.resource_type {
         AclResourceType::Group => consumers::broadcasting(catalog, &GroupId(action.name.to_owned())),
         _ => None,

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use duolog_record::group::GroupId;
 use duolog_state::reader;
 use duolog_types::NodeId;
 use duolog_types::{BrokerGroupId, TopicId};
@@ -13,19 +12,17 @@ use parking_lot::RwLock;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use crate::api::messages::Consumer;
 use crate::api::{ItemResult, TopicRef};
 use crate::clock::POLL_INTERVAL;
 use crate::error::BrokerError;
 use crate::metadata::image::{MetadataImage, PartitionLocation};
 use crate::metadata::liveness::{LEADER_MISSED_MAX, UNREACHABLE_AFTER_PROBES};
-use crate::metadata::{consumers, routing};
 use crate::quota::QuotaLimiter;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::{PARK_MAX, Replica, storage};
 
 /// The catalog as this node has applied it, and which other nodes are reachable.
-pub(crate) struct MetadataCache {
+pub struct MetadataCache {
     pub(super) replicas: Arc<ReplicaManager>,
     image: RwLock<Arc<MetadataImage>>,
     version: watch::Sender<u64>,
@@ -51,13 +48,13 @@ impl MetadataCache {
     }
 
     /// Whether the node has missed too few probes to be left out of Metadata responses.
-    pub(crate) fn is_reachable(&self, node: NodeId) -> bool {
+    pub fn is_reachable(&self, node: NodeId) -> bool {
         self.unreachable.read().get(&node).is_none_or(|missed| *missed < UNREACHABLE_AFTER_PROBES)
     }
 
-    /// See [`routing::coordinating_group`].
-    pub(crate) fn coordinating_group(&self, group_id: &str) -> ItemResult<BrokerGroupId> {
-        routing::coordinating_group(&self.catalog(), group_id)
+    /// This node's quota limiter, which all front ends share.
+    pub fn quota_limiter(&self) -> &QuotaLimiter {
+        &self.quota_limiter
     }
 
     pub(crate) fn catalog(&self) -> Arc<MetadataImage> {
@@ -98,11 +95,6 @@ impl MetadataCache {
 
     pub(crate) fn is_alive(&self, node: NodeId) -> bool {
         !self.unreachable.read().contains_key(&node)
-    }
-
-    /// The group that holds a consumer's state.
-    pub(crate) fn group_of(&self, consumer: &Consumer) -> GroupId {
-        consumers::member(&self.catalog(), &consumer.group, &consumer.client_id)
     }
 
     /// The reasons why this node is not ready; empty if it is. A ready node is a cluster member, knows a leader of
@@ -178,7 +170,7 @@ impl MetadataCache {
     }
 
     /// The data groups, once the catalog is initialized.
-    pub(crate) async fn data_groups(&self, deadline: Instant) -> ItemResult<Vec<BrokerGroupId>> {
+    pub(crate) async fn wait_data_groups(&self, deadline: Instant) -> ItemResult<Vec<BrokerGroupId>> {
         let mut changed = self.subscribe_catalog();
         loop {
             changed.mark_unchanged();

@@ -11,9 +11,34 @@
 use duolog_record::group::GroupId;
 use duolog_types::{ConsumptionMode, GroupConfig};
 
+use crate::api::messages::Consumer;
+use crate::metadata::cache::MetadataCache;
 use crate::metadata::image::MetadataImage;
 
 const SEPARATOR: char = '@';
+
+impl MetadataCache {
+    /// The configs of a consumer group, or the defaults if it has none.
+    pub fn group_config(&self, group: &GroupId) -> GroupConfig {
+        self.catalog().group(&group.0).map(|row| row.config.clone()).unwrap_or_default()
+    }
+
+    /// The group that holds a client's state. In broadcasting mode (`consumption.mode`) each client has its own group,
+    /// `group@client id`, with the same coordinator.
+    pub fn member_group(&self, group: &GroupId, client_id: &str) -> GroupId {
+        member(&self.catalog(), group, client_id)
+    }
+
+    /// The group that holds a consumer's state.
+    pub(crate) fn group_of(&self, consumer: &Consumer) -> GroupId {
+        self.member_group(&consumer.group, &consumer.client_id)
+    }
+
+    /// The consumer groups with explicit configs, by name.
+    pub fn configured_groups(&self) -> Vec<GroupId> {
+        self.catalog().groups().map(|(group, _)| group.clone()).collect()
+    }
+}
 
 /// The group that holds a client's state.
 pub(crate) fn member(catalog: &MetadataImage, group: &GroupId, client_id: &str) -> GroupId {

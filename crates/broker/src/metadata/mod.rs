@@ -8,4 +8,5 @@ mod health_log;
 pub(crate) mod image;
 pub(crate) mod liveness;
 pub(crate) mod loader;
+mod queues;
 pub(crate) mod routing;

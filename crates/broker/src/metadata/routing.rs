@@ -1,26 +1,83 @@
-//! Routing of a consumer group or a transactional id to the broker group that coordinates it.
+//! Routing: the leader of a partition, and the coordinator of a consumer group or a transactional id.
 
 use duolog_coordinator::groups::GroupError;
 use duolog_record::group::GroupId;
-use duolog_types::{BrokerGroupId, TransactionalId, fnv1a};
+use duolog_types::{BrokerGroupId, NodeId, TopicId, TopicPartition, TransactionalId, fnv1a};
 
-use crate::api::ItemResult;
+use crate::api::{ItemResult, NodeView, TopicRef};
 use crate::error::BrokerError;
+use crate::metadata::cache::MetadataCache;
 use crate::metadata::consumers;
 use crate::metadata::image::MetadataImage;
 
 /// Longest id of a consumer group: what a Kafka string of any version can hold.
 pub(crate) const GROUP_ID_BYTES_MAX: usize = 32_767;
 
-/// The broker group that coordinates a consumer group, once the catalog is initialized.
-pub(crate) fn coordinating_group(catalog: &MetadataImage, group_id: &str) -> ItemResult<BrokerGroupId> {
-    if group_id.len() > GROUP_ID_BYTES_MAX {
-        return Err(GroupError::InvalidGroupId.into());
+impl MetadataCache {
+    /// The node that leads a partition, as far as this node knows.
+    ///
+    /// # Errors
+    /// `UnknownTopicId` or `UnknownPartition`.
+    pub fn leader(&self, partition: TopicPartition) -> ItemResult<Option<NodeId>> {
+        let number = i32::try_from(partition.partition).unwrap_or(i32::MAX);
+        let location = self.locate(&TopicRef::Id(partition.topic), number)?;
+        Ok(self.replicas.get(location.group).ok().and_then(|replica| replica.leadership().leader))
     }
 
-    let broadcasting = consumers::broadcasting(catalog, &GroupId(group_id.to_owned()));
-    let name = broadcasting.as_ref().map_or(group_id, |group| &group.0);
-    coordinator_of(catalog, name)
+    /// Picks, round-robin, a partition of the topic that this node leads; `None` if it leads none.
+    pub fn own_partition(&self, topic: TopicId, turn: u32) -> Option<u32> {
+        let catalog = self.catalog();
+        let hosts = &catalog.by_id(topic)?.row.partitions;
+        let is_led =
+            |group: &&BrokerGroupId| self.replicas.get(**group).is_ok_and(|replica| replica.leadership().is_self);
+        let led: Vec<BrokerGroupId> = catalog.data_groups.iter().filter(is_led).copied().collect();
+        let own = || hosts.iter().zip(0_u32..).filter(|(group, _)| led.contains(group)).map(|(_, partition)| partition);
+        let count = own().count();
+        (count > 0).then(|| own().nth(turn as usize % count))?
+    }
+
+    /// The node that leads a broker group, as far as this node knows.
+    pub fn group_leader(&self, group: BrokerGroupId) -> Option<NodeId> {
+        self.replicas.by_group.get(&group)?.leadership().leader
+    }
+
+    /// Resolves once this node knows a leader of the broker group other than `leader`, or does not run that group.
+    pub async fn leader_replaced(&self, group: BrokerGroupId, leader: NodeId) {
+        let Some(replica) = self.replicas.by_group.get(&group) else { return };
+        let mut leadership = replica.group().leadership();
+        drop(leadership.wait_for(|now| now.leader.is_some_and(|node| node != leader)).await);
+    }
+
+    /// The node that coordinates a consumer group.
+    pub fn find_group_coordinator(&self, group_id: &str) -> ItemResult<NodeView> {
+        self.coordinator_node(self.coordinating_group(group_id)?)
+    }
+
+    /// The node that coordinates a transactional id.
+    ///
+    /// # Errors
+    /// `CoordinatorNotAvailable`; `InvalidRequest` if the id is too long.
+    pub fn find_txn_coordinator(&self, id: &TransactionalId) -> ItemResult<NodeView> {
+        self.coordinator_node(transaction_coordinator(&self.catalog(), id)?)
+    }
+
+    /// The leader of a coordinator's broker group.
+    fn coordinator_node(&self, group: BrokerGroupId) -> ItemResult<NodeView> {
+        let leader = self.replicas.get(group)?.leadership().leader.ok_or(BrokerError::CoordinatorNotAvailable)?;
+        let nodes = self.cluster().nodes;
+        nodes.into_iter().find(|node| node.id == leader).ok_or(BrokerError::CoordinatorNotAvailable)
+    }
+
+    /// The broker group that coordinates a consumer group, once the catalog is initialized.
+    pub(crate) fn coordinating_group(&self, group_id: &str) -> ItemResult<BrokerGroupId> {
+        if group_id.len() > GROUP_ID_BYTES_MAX {
+            return Err(GroupError::InvalidGroupId.into());
+        }
+        let catalog = &self.catalog();
+        let broadcasting = consumers::broadcasting(catalog, &GroupId(group_id.to_owned()));
+        let name = broadcasting.as_ref().map_or(group_id, |group| &group.0);
+        coordinator_of(catalog, name)
+    }
 }
 
 /// The broker group that coordinates a transactional id, once the catalog is initialized.

@@ -12,13 +12,13 @@ use duolog_state_store::StoreBudget;
 use duolog_types::{BrokerGroupId, NodeId};
 use tokio::sync::mpsc;
 
-use crate::api::AccessApi;
 use crate::config::Settings;
 use crate::controller::access::create_bootstrap_user;
 use crate::controller::{Controller, reconciler};
 use crate::deferred::{self, DeferredService, Timers};
 use crate::group::{self, Coordinator, GroupCoordinator};
 use crate::locks::LockService;
+use crate::metadata::authorizer::Authorizer;
 use crate::metadata::cache::MetadataCache;
 use crate::metadata::{liveness, loader};
 use crate::node::broker::{Broker, Services};
@@ -155,6 +155,7 @@ impl Broker {
         };
         let locks = LockService::start(replicas.clone(), metadata.clone());
         let services = Services {
+            authorizer: Authorizer { settings: settings.clone(), metadata: metadata.clone() },
             settings,
             replicas,
             metadata,
@@ -192,12 +193,12 @@ impl Broker {
         services.replicas.cluster.set_authorizer(move |session, action, request| {
             let broker = Self(weak.upgrade()?);
             // Disabling its user revokes a certificate, also while authorization is off.
-            let user = broker.user(session.principal.name()).ok()?;
+            let user = broker.authorizer().user(session.principal.name()).ok()?;
             if user.is_some_and(|user| user.status == duolog_types::UserStatus::Disabled) {
                 duolog_security::audit::decision(session, action, request, false);
                 return Some(false);
             }
-            broker.authorize(session, action, request).ok()
+            broker.authorizer().authorize(session, action, request).ok()
         });
         Self(services)
     }

@@ -12,39 +12,45 @@ use crate::partition::fetch::serve;
 use crate::partition::{PartitionService, log_start};
 use crate::replica::storage;
 
-/// Deletes the records before an offset or the high watermark. Returns the log start offset once it is applied here.
-pub(crate) async fn delete_before(
-    service: &PartitionService,
-    topic: &TopicRef,
-    partition: i32,
-    before: Option<Offset>,
-    timeout_ms: i32,
-) -> ItemResult<Offset> {
-    let location = service.metadata.locate(topic, partition)?;
-    let replica = service.replicas.get(location.group)?;
-    serve(&location, &replica, EpochCheck::default()).await?;
-    let (name, config) = (&location.topic.row.name, &location.topic.row.config);
-    if config.compacts() && !config.deletes() {
-        return Err(BrokerError::PolicyViolation(format!(
-            "records of topic {name} cannot be deleted by offset: set its cleanup.policy to compact,delete"
-        )));
-    }
-    let partition = location.partition;
-    let (high_watermark, _) = replica.ends(partition)?.ok_or(BrokerError::LeaderNotAvailable)?;
-    let offset = before.unwrap_or(high_watermark);
-    if !(Offset(0)..=high_watermark).contains(&offset) {
-        let start = reader::log_start(&*replica.tables(), partition).map_err(storage)?.0;
-        return Err(BrokerError::OffsetOutOfRange { found: offset.0, start, end_inclusive: high_watermark.0 });
-    }
-    // All records below the high watermark precede this command in the log, so apply does not clamp the offset.
-    let advanced = log_start::advance(&replica, partition, offset, log_start::LATE_MAX);
-    let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0)).max(crate::clock::TIMEOUT_MIN);
-    match tokio::time::timeout(timeout, advanced).await {
-        Ok(Ok(Response::LogStart { offset })) => Ok(offset),
-        Ok(Ok(Response::NoSuchTopic)) => Err(BrokerError::UnknownTopic(location.topic.row.name.clone())),
-        Ok(Ok(other)) => Err(BrokerError::Storage(format!("unexpected response from the broker group: {other:?}"))),
-        Ok(Err(ProposeError::NotLeader { .. })) => Err(replica.not_leader()),
-        Ok(Err(ProposeError::Unknown(reason))) => Err(BrokerError::RequestTimedOut(reason)),
-        Err(_) => Err(BrokerError::RequestTimedOut("the deletion is incomplete: retry the request".to_owned())),
+impl PartitionService {
+    /// Deletes a partition's records before an offset; `None` means the high watermark. Returns the committed log start
+    /// offset.
+    ///
+    /// # Errors
+    /// `OffsetOutOfRange` beyond the high watermark.
+    pub async fn delete_records(
+        &self,
+        topic: TopicRef,
+        partition: i32,
+        before: Option<Offset>,
+        timeout: Duration,
+    ) -> ItemResult<Offset> {
+        let location = self.metadata.locate(&topic, partition)?;
+        let replica = self.replicas.get(location.group)?;
+        serve(&location, &replica, EpochCheck::default()).await?;
+        let (name, config) = (&location.topic.row.name, &location.topic.row.config);
+        if config.compacts() && !config.deletes() {
+            return Err(BrokerError::PolicyViolation(format!(
+                "records of topic {name} cannot be deleted by offset: set its cleanup.policy to compact,delete"
+            )));
+        }
+        let partition = location.partition;
+        let (high_watermark, _) = replica.ends(partition)?.ok_or(BrokerError::LeaderNotAvailable)?;
+        let offset = before.unwrap_or(high_watermark);
+        if !(Offset(0)..=high_watermark).contains(&offset) {
+            let start = reader::log_start(&*replica.tables(), partition).map_err(storage)?.0;
+            return Err(BrokerError::OffsetOutOfRange { found: offset.0, start, end_inclusive: high_watermark.0 });
+        }
+        // All records below the high watermark precede this command in the log, so apply does not clamp the offset.
+        let advanced = log_start::advance(&replica, partition, offset, log_start::LATE_MAX);
+        let timeout = timeout.max(crate::clock::TIMEOUT_MIN);
+        match tokio::time::timeout(timeout, advanced).await {
+            Ok(Ok(Response::LogStart { offset })) => Ok(offset),
+            Ok(Ok(Response::NoSuchTopic)) => Err(BrokerError::UnknownTopic(location.topic.row.name.clone())),
+            Ok(Ok(other)) => Err(BrokerError::Storage(format!("unexpected response from the broker group: {other:?}"))),
+            Ok(Err(ProposeError::NotLeader { .. })) => Err(replica.not_leader()),
+            Ok(Err(ProposeError::Unknown(reason))) => Err(BrokerError::RequestTimedOut(reason)),
+            Err(_) => Err(BrokerError::RequestTimedOut("the deletion is incomplete: retry the request".to_owned())),
+        }
     }
 }

@@ -9,49 +9,47 @@ use crate::partition::PartitionService;
 use crate::partition::fetch::serve;
 use crate::replica::storage;
 
-/// The data directory, with the size of every partition that this node has a replica of.
-///
-/// A size is the sum of the partition's applied record batches, because partitions share their broker group's log
-/// files.
-pub(crate) fn log_dir(service: &PartitionService) -> ItemResult<LogDirView> {
-    let path = &service.replicas.data_dir;
-    let usage = service.replicas.cluster.disk_space().usage;
-    let mut partitions = Vec::new();
-    for topic in service.metadata.catalog().topics() {
-        for (group, number) in topic.row.partitions.iter().zip(0_u32..) {
-            let Ok(replica) = service.replicas.get(*group) else { continue };
-            let partition = TopicPartition { topic: topic.id, partition: number };
-            let size = reader::partition_size_bytes(&*replica.tables(), partition).map_err(storage)?;
-            if let Some(size_bytes) = size {
-                partitions.push(PartitionSize { topic: topic.row.name.clone(), partition: number, size_bytes });
+impl PartitionService {
+    /// This node's data directory, with the size of every partition that it has a replica of.
+    ///
+    /// A size is the sum of the partition's applied record batches, because partitions share their broker group's log
+    /// files.
+    pub fn log_dir(&self) -> ItemResult<LogDirView> {
+        let path = &self.replicas.data_dir;
+        let usage = self.replicas.cluster.disk_space().usage;
+        let mut partitions = Vec::new();
+        for topic in self.metadata.catalog().topics() {
+            for (group, number) in topic.row.partitions.iter().zip(0_u32..) {
+                let Ok(replica) = self.replicas.get(*group) else { continue };
+                let partition = TopicPartition { topic: topic.id, partition: number };
+                let size = reader::partition_size_bytes(&*replica.tables(), partition).map_err(storage)?;
+                if let Some(size_bytes) = size {
+                    partitions.push(PartitionSize { topic: topic.row.name.clone(), partition: number, size_bytes });
+                }
             }
         }
+        Ok(LogDirView {
+            path: path.display().to_string(),
+            total_bytes: usage.total_bytes,
+            usable_bytes: usage.free_bytes,
+            partitions,
+        })
     }
-    Ok(LogDirView {
-        path: path.display().to_string(),
-        total_bytes: usage.total_bytes,
-        usable_bytes: usage.free_bytes,
-        partitions,
-    })
-}
 
-/// The idempotent producers of a partition that this node leads, by id.
-pub(crate) async fn producers(
-    service: &PartitionService,
-    topic: &TopicRef,
-    partition: i32,
-) -> ItemResult<Vec<ProducerView>> {
-    let location = service.metadata.locate(topic, partition)?;
-    let replica = service.replicas.get(location.group)?;
-    serve(&location, &replica, EpochCheck::default()).await?;
-    let rows = reader::producers(&*replica.tables(), location.partition).map_err(storage)?;
-    let view = |(id, row): (_, ProducerRow)| ProducerView {
-        id,
-        epoch: row.epoch,
-        last_sequence: row.last_sequence(),
-        last_timestamp: row.last_write().map_or(TimestampMs(-1), |(_, timestamp)| timestamp),
-        coordinator_epoch: row.last_marker.map(|marker| marker.coordinator_epoch),
-        transaction_start: row.transaction_start,
-    };
-    Ok(rows.into_iter().map(view).collect())
+    /// Idempotent producers of a partition that this node leads, by id.
+    pub async fn producers(&self, topic: TopicRef, partition: i32) -> ItemResult<Vec<ProducerView>> {
+        let location = self.metadata.locate(&topic, partition)?;
+        let replica = self.replicas.get(location.group)?;
+        serve(&location, &replica, EpochCheck::default()).await?;
+        let rows = reader::producers(&*replica.tables(), location.partition).map_err(storage)?;
+        let view = |(id, row): (_, ProducerRow)| ProducerView {
+            id,
+            epoch: row.epoch,
+            last_sequence: row.last_sequence(),
+            last_timestamp: row.last_write().map_or(TimestampMs(-1), |(_, timestamp)| timestamp),
+            coordinator_epoch: row.last_marker.map(|marker| marker.coordinator_epoch),
+            transaction_start: row.transaction_start,
+        };
+        Ok(rows.into_iter().map(view).collect())
+    }
 }

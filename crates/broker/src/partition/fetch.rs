@@ -32,47 +32,49 @@ const FIRST_ROWS: usize = 64;
 /// Maximum batches per partition in a response. Small batches are costly and delay other requests.
 const BATCHES_MAX: usize = 1_024;
 
-/// Handles a fetch request.
-pub(crate) async fn fetch(service: &PartitionService, fetch: Fetch) -> Vec<ItemResult<Fetched>> {
-    let wait = Duration::from_millis(u64::try_from(fetch.wait_ms_max).unwrap_or(0));
-    let begun = Instant::now();
-    let located: Vec<ItemResult<(PartitionLocation, Arc<Replica>)>> = fetch
-        .partitions
-        .iter()
-        .map(|wanted| {
-            let located = service.metadata.locate(&wanted.topic, wanted.partition)?;
-            let replica = service.replicas.get(located.group)?;
-            Ok((located, replica))
-        })
-        .collect();
-    let poll = Arc::new(Notify::new());
-    let mut registrations = Vec::new();
-    loop {
-        let (responses, ready_bytes) = collect(&fetch, &located).await;
-        let has_error = responses.iter().any(Result::is_err);
-        let deadline = begun + if has_error { wait.min(PARK_MAX) } else { wait };
-        if responses.iter().any(is_final)
-            || ready_bytes >= usize::try_from(fetch.bytes_min).unwrap_or(0)
-            || Instant::now() >= deadline
-        {
-            for (located, response) in located.iter().zip(&responses) {
-                if let (Ok((location, _)), Ok(fetched)) = (located, response) {
-                    let volumes = fetched.records.iter().map(|batch| Volume::of_batch(batch));
-                    service.counters.count_consumed(&location.topic.counters, volumes);
+impl PartitionService {
+    /// Fetches, waiting up to `wait_ms_max` for `bytes_min`. Results in order.
+    pub async fn fetch(&self, fetch: Fetch) -> Vec<ItemResult<Fetched>> {
+        let wait = Duration::from_millis(u64::try_from(fetch.wait_ms_max).unwrap_or(0));
+        let begun = Instant::now();
+        let located: Vec<ItemResult<(PartitionLocation, Arc<Replica>)>> = fetch
+            .partitions
+            .iter()
+            .map(|wanted| {
+                let located = self.metadata.locate(&wanted.topic, wanted.partition)?;
+                let replica = self.replicas.get(located.group)?;
+                Ok((located, replica))
+            })
+            .collect();
+        let poll = Arc::new(Notify::new());
+        let mut registrations = Vec::new();
+        loop {
+            let (responses, ready_bytes) = collect(&fetch, &located).await;
+            let has_error = responses.iter().any(Result::is_err);
+            let deadline = begun + if has_error { wait.min(PARK_MAX) } else { wait };
+            if responses.iter().any(is_final)
+                || ready_bytes >= usize::try_from(fetch.bytes_min).unwrap_or(0)
+                || Instant::now() >= deadline
+            {
+                for (located, response) in located.iter().zip(&responses) {
+                    if let (Ok((location, _)), Ok(fetched)) = (located, response) {
+                        let volumes = fetched.records.iter().map(|batch| Volume::of_batch(batch));
+                        self.counters.count_consumed(&location.topic.counters, volumes);
+                    }
+                }
+                return responses;
+            }
+            if registrations.is_empty() {
+                // Most requests return before this point. Poll again: records may have arrived before the registration.
+                registrations = register(&located, &poll);
+                if !registrations.is_empty() {
+                    continue;
                 }
             }
-            return responses;
+            let until = if has_error { deadline.min(Instant::now() + POLL_INTERVAL) } else { deadline };
+            // The loop handles both a wakeup and a timeout.
+            let _ = tokio::time::timeout_at(until, poll.notified()).await;
         }
-        if registrations.is_empty() {
-            // Most requests return before this point. Poll again: records may have arrived before the registration.
-            registrations = register(&located, &poll);
-            if !registrations.is_empty() {
-                continue;
-            }
-        }
-        let until = if has_error { deadline.min(Instant::now() + POLL_INTERVAL) } else { deadline };
-        // The loop handles both a wakeup and a timeout.
-        let _ = tokio::time::timeout_at(until, poll.notified()).await;
     }
 }
 

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use duolog_record::{NameSearch, RecordBatch, first_record_at_or_after, max_timestamp_record};
 use duolog_state::reader;
 use duolog_types::{LeaderEpoch, Offset, Term, TimestampMs, TopicPartition};
+use futures_util::future::BoxFuture;
 
 use crate::api::{EpochCheck, EpochEnd, FoundOffset, ItemResult, OffsetQuery, TopicRef};
 use crate::error::BrokerError;
@@ -18,52 +19,73 @@ const SEARCHED_PAGES_MAX: usize = 16;
 
 const NOT_FOUND: FoundOffset = FoundOffset { offset: Offset(-1), timestamp: TimestampMs(-1), leader_epoch: None };
 
-/// Finds an offset.
-pub(crate) async fn list_offset(
-    service: &PartitionService,
-    topic: TopicRef,
-    partition: i32,
-    query: OffsetQuery,
-    epoch: EpochCheck,
-) -> ItemResult<FoundOffset> {
-    let location = service.metadata.locate(&topic, partition)?;
-    let replica = service.replicas.get(location.group)?;
-    let Served { term, last_stable_offset, high_watermark, .. } = serve(&location, &replica, epoch).await?;
-    let tp = location.partition;
-    let tables = replica.tables();
-    let epoch_at = |offset: Offset| -> ItemResult<Option<LeaderEpoch>> {
-        // Unapplied records were appended in this term.
-        if reader::log_end(&*tables, tp).map_err(storage)?.is_none_or(|applied| offset >= applied) {
-            return Ok(Some(term.leader_epoch()));
-        }
-        Ok(Some(reader::epoch_of(&*tables, tp, offset).map_err(storage)?.unwrap_or(term.leader_epoch())))
-    };
-    let response = |found: Option<Stamp>| {
-        found.map_or(Ok(NOT_FOUND), |(offset, timestamp)| {
-            Ok(FoundOffset { offset, timestamp, leader_epoch: epoch_at(offset)? })
+impl PartitionService {
+    /// Finds an offset.
+    pub fn list_offset(
+        &self,
+        topic: TopicRef,
+        partition: i32,
+        query: OffsetQuery,
+        epoch: EpochCheck,
+    ) -> BoxFuture<'_, ItemResult<FoundOffset>> {
+        Box::pin(async move {
+            let location = self.metadata.locate(&topic, partition)?;
+            let replica = self.replicas.get(location.group)?;
+            let Served { term, last_stable_offset, high_watermark, .. } = serve(&location, &replica, epoch).await?;
+            let tp = location.partition;
+            let tables = replica.tables();
+            let epoch_at = |offset: Offset| -> ItemResult<Option<LeaderEpoch>> {
+                // Unapplied records were appended in this term.
+                if reader::log_end(&*tables, tp).map_err(storage)?.is_none_or(|applied| offset >= applied) {
+                    return Ok(Some(term.leader_epoch()));
+                }
+                Ok(Some(reader::epoch_of(&*tables, tp, offset).map_err(storage)?.unwrap_or(term.leader_epoch())))
+            };
+            let response = |found: Option<Stamp>| {
+                found.map_or(Ok(NOT_FOUND), |(offset, timestamp)| {
+                    Ok(FoundOffset { offset, timestamp, leader_epoch: epoch_at(offset)? })
+                })
+            };
+            match query {
+                OffsetQuery::Earliest => {
+                    let start = reader::log_start(&*tables, tp).map_err(storage)?;
+                    Ok(FoundOffset { offset: start, timestamp: TimestampMs(-1), leader_epoch: epoch_at(start)? })
+                }
+                OffsetQuery::Latest => Ok(FoundOffset {
+                    offset: high_watermark,
+                    timestamp: TimestampMs(-1),
+                    leader_epoch: Some(term.leader_epoch()),
+                }),
+                OffsetQuery::LastStable => Ok(FoundOffset {
+                    offset: last_stable_offset.max(reader::log_start(&*tables, tp).map_err(storage)?),
+                    timestamp: TimestampMs(-1),
+                    leader_epoch: Some(term.leader_epoch()),
+                }),
+                OffsetQuery::AtOrAfter(time) => disk_read::cold(|| response(at_or_after(&replica, tp, time)?)).await,
+                OffsetQuery::MayHold(search) => {
+                    let offset = disk_read::cold(|| may_hold(&replica, tp, high_watermark, search)).await?;
+                    Ok(FoundOffset { offset, timestamp: TimestampMs(-1), leader_epoch: epoch_at(offset)? })
+                }
+                OffsetQuery::MaxTimestamp => disk_read::cold(|| response(greatest(&replica, tp)?)).await,
+            }
         })
-    };
-    match query {
-        OffsetQuery::Earliest => {
-            let start = reader::log_start(&*tables, tp).map_err(storage)?;
-            Ok(FoundOffset { offset: start, timestamp: TimestampMs(-1), leader_epoch: epoch_at(start)? })
-        }
-        OffsetQuery::Latest => Ok(FoundOffset {
-            offset: high_watermark,
-            timestamp: TimestampMs(-1),
-            leader_epoch: Some(term.leader_epoch()),
-        }),
-        OffsetQuery::LastStable => Ok(FoundOffset {
-            offset: last_stable_offset.max(reader::log_start(&*tables, tp).map_err(storage)?),
-            timestamp: TimestampMs(-1),
-            leader_epoch: Some(term.leader_epoch()),
-        }),
-        OffsetQuery::AtOrAfter(time) => disk_read::cold(|| response(at_or_after(&replica, tp, time)?)).await,
-        OffsetQuery::MayHold(search) => {
-            let offset = disk_read::cold(|| may_hold(&replica, tp, high_watermark, search)).await?;
-            Ok(FoundOffset { offset, timestamp: TimestampMs(-1), leader_epoch: epoch_at(offset)? })
-        }
-        OffsetQuery::MaxTimestamp => disk_read::cold(|| response(greatest(&replica, tp)?)).await,
+    }
+
+    /// The end of a leader epoch (KIP-320). `None` when the epoch is unknown.
+    pub async fn leader_epoch_end(
+        &self,
+        topic: TopicRef,
+        partition: i32,
+        leader_epoch: LeaderEpoch,
+        epoch: EpochCheck,
+    ) -> ItemResult<Option<EpochEnd>> {
+        let location = self.metadata.locate(&topic, partition)?;
+        let replica = self.replicas.get(location.group)?;
+        let Served { term, high_watermark, .. } = serve(&location, &replica, epoch).await?;
+        let current = reader::CurrentEpoch { epoch: term.leader_epoch(), log_end: high_watermark };
+        let end =
+            reader::epoch_end_offset(&*replica.tables(), location.partition, leader_epoch, current).map_err(storage)?;
+        Ok(end.map(|end| EpochEnd { epoch: end.epoch, end_offset: end.end_offset }))
     }
 }
 
@@ -198,21 +220,4 @@ fn greatest_in(batch: Timed, from: Offset) -> ItemResult<Option<Stamp>> {
         Timed::Batch(bytes) => max_timestamp_record(&parsed(bytes)?, from).map_err(storage),
         Timed::Reference(offset, at) => Ok((offset >= from).then_some((offset, at))),
     }
-}
-
-/// The end of a leader epoch.
-pub(crate) async fn leader_epoch_end(
-    service: &PartitionService,
-    topic: TopicRef,
-    partition: i32,
-    leader_epoch: LeaderEpoch,
-    epoch: EpochCheck,
-) -> ItemResult<Option<EpochEnd>> {
-    let location = service.metadata.locate(&topic, partition)?;
-    let replica = service.replicas.get(location.group)?;
-    let Served { term, high_watermark, .. } = serve(&location, &replica, epoch).await?;
-    let current = reader::CurrentEpoch { epoch: term.leader_epoch(), log_end: high_watermark };
-    let end =
-        reader::epoch_end_offset(&*replica.tables(), location.partition, leader_epoch, current).map_err(storage)?;
-    Ok(end.map(|end| EpochEnd { epoch: end.epoch, end_offset: end.end_offset }))
 }

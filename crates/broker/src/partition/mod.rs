@@ -20,7 +20,7 @@ use crate::replica::manager::ReplicaManager;
 
 /// The service that writes and reads partitions.
 #[derive(Clone)]
-pub(crate) struct PartitionService {
+pub struct PartitionService {
     pub(crate) replicas: Arc<ReplicaManager>,
     pub(crate) metadata: Arc<MetadataCache>,
     pub(crate) counters: Arc<NodeCounters>,

@@ -33,42 +33,55 @@ const WAIT_MAX: Duration = Duration::from_secs(30);
 /// The sequencer's pending response for an item.
 pub(crate) type PendingResponse = oneshot::Receiver<ItemResult<Sequenced>>;
 
-/// Produces to several partitions. Submits all batches in order before waiting for any.
-pub(crate) async fn produce(
-    service: &PartitionService,
-    partitions: Vec<ProducePartition>,
-    acks: Acks,
-) -> Vec<ItemResult<Produced>> {
-    let began = Instant::now();
-    let partitions = match <[ProducePartition; 1]>::try_from(partitions) {
-        // The usual request needs none of the allocations below.
-        Ok([wanted]) => {
-            let result = match begin(service, wanted, acks, Origin::Producer) {
-                Ok(pending) => pending.finish(service, began).await,
-                Err(error) => Err(error),
-            };
-            return vec![result];
+impl PartitionService {
+    /// Produces; each partition is acknowledged at its topic's ack point. Results in order. Transactional batches
+    /// need [`crate::TransactionService::produce_in_txn`].
+    pub async fn produce(&self, partitions: Vec<ProducePartition>, acks: Acks) -> Vec<ItemResult<Produced>> {
+        let began = Instant::now();
+        let partitions = match <[ProducePartition; 1]>::try_from(partitions) {
+            // The usual request needs none of the allocations below.
+            Ok([wanted]) => {
+                let result = match begin(self, wanted, acks, Origin::Producer) {
+                    Ok(pending) => pending.finish(self, began).await,
+                    Err(error) => Err(error),
+                };
+                return vec![result];
+            }
+            Err(partitions) => partitions,
+        };
+        // Submit in the first poll, so that pipelined batches keep their order even while a leader opens its run.
+        // `join_all` may yield before it has polled every future once.
+        let begun: Vec<_> =
+            partitions.into_iter().map(|partition| begin(self, partition, acks, Origin::Producer)).collect();
+        join_all(begun.into_iter().map(|begun| async move { begun?.finish(self, began).await })).await
+    }
+
+    /// Revalidates a result of [`Self::produce`]. Call it just before writing the response: while the response was
+    /// queued or the process was paused, a node without the records may have become leader.
+    ///
+    /// # Errors
+    /// `RequestTimedOut`: the records may or may not be kept.
+    pub fn confirm(&self, produced: Produced) -> ItemResult<Produced> {
+        match produced.lease {
+            Some(lease) if !self.replicas.get(lease.broker_group)?.group().can_replicate(lease.term) => {
+                Err(outcome_unknown())
+            }
+            Some(_) | None => Ok(produced),
         }
-        Err(partitions) => partitions,
-    };
-    // Submit in the first poll, so that pipelined batches keep their order even while a leader opens its run.
-    // `join_all` may yield before it has polled every future once.
-    let begun: Vec<_> =
-        partitions.into_iter().map(|partition| begin(service, partition, acks, Origin::Producer)).collect();
-    join_all(begun.into_iter().map(|begun| async move { begun?.finish(service, began).await })).await
+    }
 }
 
 /// Produces an internal batch, visible at once. The topic's limits do not apply: a record that one topic accepted must
 /// not be rejected by another.
 ///
 /// # Errors
-/// As [`crate::api::BrokerApi::produce`].
+/// As [`Self::produce`].
 pub(crate) async fn produce_own(
     service: &PartitionService,
     wanted: ProducePartition,
-    timeout_ms: i32,
+    timeout: Duration,
 ) -> ItemResult<Produced> {
-    begin(service, wanted, Acks::All { timeout_ms }, Origin::Broker)?.finish(service, Instant::now()).await
+    begin(service, wanted, Acks::All { timeout }, Origin::Broker)?.finish(service, Instant::now()).await
 }
 
 /// The source of a batch.
@@ -147,8 +160,8 @@ impl ValidBatch {
         let log_start = replica.log_start(location.partition)?;
         // As in Kafka, the timeout bounds only the wait for other replicas.
         let (extra_replicas, timeout) = match acks {
-            Acks::All { timeout_ms } if replica.group().voter_count() > 1 => {
-                let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0).max(1));
+            Acks::All { timeout } if replica.group().voter_count() > 1 => {
+                let timeout = timeout.max(Duration::from_millis(1));
                 (ExtraReplicas::required(service, &location, &replica)?, timeout)
             }
             Acks::All { .. } | Acks::Leader => (ExtraReplicas::NONE, WAIT_MAX),
@@ -338,16 +351,6 @@ pub(crate) async fn wait(replica: &Replica, response: PendingResponse, deadline:
         Ok(Ok(result)) => result,
         Ok(Err(_)) => Err(replica.not_leader()),
         Err(_) => Err(BrokerError::RequestTimedOut("the ack point was not reached in time".to_owned())),
-    }
-}
-
-/// See [`crate::api::BrokerApi::confirm`].
-pub(crate) fn confirm(service: &PartitionService, produced: Produced) -> ItemResult<Produced> {
-    match produced.lease {
-        Some(lease) if !service.replicas.get(lease.broker_group)?.group().can_replicate(lease.term) => {
-            Err(outcome_unknown())
-        }
-        Some(_) | None => Ok(produced),
     }
 }
 

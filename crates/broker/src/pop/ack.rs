@@ -10,8 +10,9 @@ use duolog_types::{DeliveryId, Offset, TimestampMs, TopicPartition};
 use tokio::time::Instant;
 
 use super::queues::{Queue, QueueHandle};
+use super::trace::TraceKind;
 use super::{after, bad_receipt, locate, start_position};
-use crate::api::messages::ReceiptHandle;
+use crate::api::messages::{Consumer, ReceiptHandle};
 use crate::api::{EpochCheck, ItemResult};
 use crate::clock::now;
 use crate::partition::fetch::serve;
@@ -25,29 +26,110 @@ const KEEP_BELOW_MS: i64 = 40_000;
 /// Redelivery delay after a consumer stops; its last acknowledgements may be in flight.
 const RELEASE_MS: u64 = 1_000;
 
-/// See [`crate::api::messages::MessageApi::acknowledge`].
-pub(crate) async fn acknowledge(
-    service: &PopService,
-    group: &GroupId,
-    receipts: &[ReceiptHandle],
-) -> Vec<ItemResult<()>> {
-    let mut by_partition: BTreeMap<TopicPartition, Vec<usize>> = BTreeMap::new();
-    for (at, receipt) in receipts.iter().enumerate() {
-        by_partition.entry(receipt.partition).or_default().push(at);
-    }
-    let mut results = vec![Ok(()); receipts.len()];
-    for (partition, locations) in by_partition {
-        let wanted: Vec<ReceiptHandle> = locations.iter().map(|at| receipts[*at]).collect();
-        match acknowledge_partition(service, group, partition, &wanted).await {
-            Ok(good) => {
-                for (at, is_good) in locations.into_iter().zip(good) {
-                    results[at] = if is_good { Ok(()) } else { Err(bad_receipt()) };
-                }
-            }
-            Err(error) => locations.into_iter().for_each(|at| results[at] = Err(error.clone())),
+impl PopService {
+    /// Acknowledges messages. Results in order. A retry succeeds while the leader still has the receipt cached.
+    ///
+    /// # Errors
+    /// `InvalidReceipt`.
+    pub async fn acknowledge(&self, consumer: Consumer, receipts: Vec<ReceiptHandle>) -> Vec<ItemResult<()>> {
+        let group = &self.metadata.group_of(&consumer);
+        let mut by_partition: BTreeMap<TopicPartition, Vec<usize>> = BTreeMap::new();
+        for (at, receipt) in receipts.iter().enumerate() {
+            by_partition.entry(receipt.partition).or_default().push(at);
         }
+        let mut results = vec![Ok(()); receipts.len()];
+        for (partition, locations) in by_partition {
+            let wanted: Vec<ReceiptHandle> = locations.iter().map(|at| receipts[*at]).collect();
+            match acknowledge_partition(self, group, partition, &wanted).await {
+                Ok(good) => {
+                    for (at, is_good) in locations.into_iter().zip(good) {
+                        results[at] = if is_good { Ok(()) } else { Err(bad_receipt()) };
+                    }
+                }
+                Err(error) => locations.into_iter().for_each(|at| results[at] = Err(error.clone())),
+            }
+        }
+        for (receipt, _) in receipts.iter().zip(&results).filter(|(_, result)| result.is_ok()) {
+            let kind = || TraceKind::Acknowledged { client_id: consumer.client_id.clone() };
+            self.trace(&consumer.group, (receipt.partition, receipt.offset), kind);
+        }
+        results
     }
-    results
+
+    /// The number of delivery attempts of an in-flight message.
+    ///
+    /// # Errors
+    /// `InvalidReceipt`.
+    pub async fn attempts(&self, consumer: Consumer, receipt: ReceiptHandle) -> ItemResult<u32> {
+        let group = &self.metadata.group_of(&consumer);
+        let LedQueue { handle, .. } = led(self, group, receipt.partition).await?;
+        let queue = handle.lock().await;
+        queue.pop.attempts(receipt.delivery, receipt.offset).ok_or_else(bad_receipt)
+    }
+
+    /// Makes an in-flight message visible after `invisible_ms`. Returns the new receipt.
+    ///
+    /// # Errors
+    /// `InvalidReceipt`.
+    pub async fn change_invisible(
+        &self,
+        consumer: Consumer,
+        receipt: ReceiptHandle,
+        invisible_ms: u64,
+    ) -> ItemResult<ReceiptHandle> {
+        let group = &self.metadata.group_of(&consumer);
+        postpone(self, group, receipt, invisible_ms, PopQueue::move_message).await
+    }
+
+    /// As [`Self::change_invisible`], but the last delivery does not count as an attempt.
+    ///
+    /// # Errors
+    /// `InvalidReceipt`.
+    pub async fn suspend(
+        &self,
+        consumer: Consumer,
+        receipt: ReceiptHandle,
+        invisible_ms: u64,
+    ) -> ItemResult<ReceiptHandle> {
+        let group = &self.metadata.group_of(&consumer);
+        postpone(self, group, receipt, invisible_ms, PopQueue::suspend).await
+    }
+
+    /// Releases a message that never reached its consumer. It is visible again at once, and the delivery does not count
+    /// as an attempt. Returns the new receipt.
+    ///
+    /// # Errors
+    /// `InvalidReceipt`.
+    pub async fn release_message(&self, consumer: Consumer, receipt: ReceiptHandle) -> ItemResult<ReceiptHandle> {
+        let group = &self.metadata.group_of(&consumer);
+        make_visible(self, group, receipt).await
+    }
+
+    /// Handles a consumer heartbeat: renews its `auto_renew` deliveries in partitions that this node leads. A delivery
+    /// is renewed only if its response used this connection or one of that response's messages is settled. Any other
+    /// response may have been lost.
+    pub async fn renew(&self, client_id: &str, connection: ConnectionId) {
+        let now = now();
+        let at = |ms: i64| TimestampMs(now.0.saturating_add(ms));
+        let ms_max = i64::try_from(self.settings.renew_max_ms).unwrap_or(i64::MAX);
+        let renewal = Renewal { now, before: at(KEEP_BELOW_MS), due: at(KEEP_MS), ms_max };
+        change_all(self, |queue, _| queue.keep(client_id, connection, renewal)).await;
+    }
+
+    /// Handles a consumer shutdown: its unsettled `auto_renew` deliveries in partitions that this node leads become
+    /// visible in one second.
+    pub async fn release(&self, client_id: &str) {
+        let due = after(RELEASE_MS);
+        let release = |queue: &mut PopQueue, replica: &Replica| {
+            let update = queue.release(client_id, due);
+            if !update.is_empty() {
+                // Wake a waiting poll to pick up the new due time.
+                replica.purgatory().wake_one(queue.partition(), queue.group());
+            }
+            update
+        };
+        change_all(self, release).await;
+    }
 }
 
 /// Settles messages of one partition. Once that is committed, returns which receipts were valid.
@@ -81,35 +163,8 @@ pub(super) async fn acknowledge_partition(
     Ok(good)
 }
 
-/// See [`crate::api::messages::MessageApi::attempts`].
-pub(crate) async fn attempts(service: &PopService, group: &GroupId, receipt: ReceiptHandle) -> ItemResult<u32> {
-    let LedQueue { handle, .. } = led(service, group, receipt.partition).await?;
-    let queue = handle.lock().await;
-    queue.pop.attempts(receipt.delivery, receipt.offset).ok_or_else(bad_receipt)
-}
-
-/// See [`crate::api::messages::MessageApi::change_invisible`].
-pub(crate) async fn change_invisible(
-    service: &PopService,
-    group: &GroupId,
-    receipt: ReceiptHandle,
-    invisible_ms: u64,
-) -> ItemResult<ReceiptHandle> {
-    postpone(service, group, receipt, invisible_ms, PopQueue::move_message).await
-}
-
-/// See [`crate::api::messages::MessageApi::suspend`].
-pub(crate) async fn suspend(
-    service: &PopService,
-    group: &GroupId,
-    receipt: ReceiptHandle,
-    invisible_ms: u64,
-) -> ItemResult<ReceiptHandle> {
-    postpone(service, group, receipt, invisible_ms, PopQueue::suspend).await
-}
-
 /// Makes a message invisible with `change`. A retry of the original request no longer gets its response.
-async fn postpone(
+pub(super) async fn postpone(
     service: &PopService,
     group: &GroupId,
     receipt: ReceiptHandle,
@@ -123,8 +178,8 @@ async fn postpone(
     move_to_new_delivery(service, group, receipt, change).await
 }
 
-/// See [`crate::api::messages::MessageApi::release_message`].
-pub(crate) async fn release_message(
+/// Makes a message visible at once, without counting its delivery as an attempt.
+pub(super) async fn make_visible(
     service: &PopService,
     group: &GroupId,
     receipt: ReceiptHandle,
@@ -157,29 +212,6 @@ async fn move_to_new_delivery(
     // Wake a waiting poll to pick up the new due time.
     replica.purgatory().wake_one(receipt.partition, group);
     Ok(ReceiptHandle { delivery, ..receipt })
-}
-
-/// See [`crate::api::messages::MessageApi::renew`].
-pub(crate) async fn renew(service: &PopService, client_id: &str, connection: ConnectionId) {
-    let now = now();
-    let at = |ms: i64| TimestampMs(now.0.saturating_add(ms));
-    let ms_max = i64::try_from(service.settings.renew_max_ms).unwrap_or(i64::MAX);
-    let renewal = Renewal { now, before: at(KEEP_BELOW_MS), due: at(KEEP_MS), ms_max };
-    change_all(service, |queue, _| queue.keep(client_id, connection, renewal)).await;
-}
-
-/// See [`crate::api::messages::MessageApi::release`].
-pub(crate) async fn release(service: &PopService, client_id: &str) {
-    let due = after(RELEASE_MS);
-    let release = |queue: &mut PopQueue, replica: &Replica| {
-        let update = queue.release(client_id, due);
-        if !update.is_empty() {
-            // Wake a waiting poll to pick up the new due time.
-            replica.purgatory().wake_one(queue.partition(), queue.group());
-        }
-        update
-    };
-    change_all(service, release).await;
 }
 
 /// Updates all queues that this node leads. Ignores updates that fail to commit.

@@ -10,7 +10,7 @@ use duolog_types::{BrokerGroupId, TimestampMs, limits};
 use super::ack::{LedQueue, acknowledge_partition, led};
 use super::records::read;
 use super::{bad_receipt, locate};
-use crate::api::messages::{BORN_TIME_HEADER, ReceiptHandle, dead_letter_topic};
+use crate::api::messages::{BORN_TIME_HEADER, Consumer, ReceiptHandle, dead_letter_topic};
 use crate::api::properties::ORIGIN_TOPIC_HEADER;
 use crate::api::{ItemResult, ProducePartition, TopicRef};
 use crate::clock::now;
@@ -27,18 +27,24 @@ use crate::replica::disk_read;
 /// invent new groups.
 const TOPICS_MAX: usize = 10_000;
 
-/// See [`crate::api::messages::MessageApi::dead_letter`].
-pub(crate) async fn dead_letter(service: &PopService, group: &GroupId, receipt: ReceiptHandle) -> ItemResult<()> {
-    let LedQueue { replica, handle } = led(service, group, receipt.partition).await?;
-    if !handle.lock().await.pop.is_out(receipt.delivery, receipt.offset) {
-        return Err(bad_receipt());
-    }
-    let (high_watermark, _) = replica.ends(receipt.partition)?.ok_or(BrokerError::LeaderNotAvailable)?;
-    let read = || read::at(&replica, receipt.partition, receipt.offset, high_watermark);
-    match disk_read::from_offset(&replica, receipt.partition, receipt.offset, read).await? {
-        Some(record) => move_to_dead_letters(service, group, receipt, record).await,
-        // Retention or compaction has deleted the record.
-        None => acknowledge_partition(service, group, receipt.partition, &[receipt]).await.map(drop),
+impl PopService {
+    /// Puts a delivered message into the group's dead-letter topic; it counts as consumed.
+    ///
+    /// # Errors
+    /// `InvalidReceipt`.
+    pub async fn dead_letter(&self, consumer: Consumer, receipt: ReceiptHandle) -> ItemResult<()> {
+        let group = &self.metadata.group_of(&consumer);
+        let LedQueue { replica, handle } = led(self, group, receipt.partition).await?;
+        if !handle.lock().await.pop.is_out(receipt.delivery, receipt.offset) {
+            return Err(bad_receipt());
+        }
+        let (high_watermark, _) = replica.ends(receipt.partition)?.ok_or(BrokerError::LeaderNotAvailable)?;
+        let read = || read::at(&replica, receipt.partition, receipt.offset, high_watermark);
+        match disk_read::from_offset(&replica, receipt.partition, receipt.offset, read).await? {
+            Some(record) => move_to_dead_letters(self, group, receipt, record).await,
+            // Retention or compaction has deleted the record.
+            None => acknowledge_partition(self, group, receipt.partition, &[receipt]).await.map(drop),
+        }
     }
 }
 
@@ -64,7 +70,7 @@ async fn move_to_dead_letters(
     let (topic, partition) = ensure_partition(service, &name, origin.group).await?;
     add_origin(&mut record, &origin);
     let produce = ProducePartition { topic, partition, records: copy(record, now())? };
-    produce_own(&service.partitions, produce, internal_topics::TIMEOUT_MS).await?;
+    produce_own(&service.partitions, produce, internal_topics::TIMEOUT).await?;
     acknowledge_partition(service, group, receipt.partition, &[receipt]).await?;
     service.trace(&name, (receipt.partition, receipt.offset), || TraceKind::DeadLetter);
     Ok(())

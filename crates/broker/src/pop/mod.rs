@@ -48,20 +48,13 @@ use crate::partition::PartitionService;
 use crate::replica::Replica;
 use crate::replica::manager::ReplicaManager;
 
-pub(crate) use ack::{acknowledge, attempts, change_invisible, release, release_message, renew, suspend};
-pub(crate) use dead_letters::dead_letter;
 pub(crate) use offset_sync::publish;
 pub(crate) use proposer::run as propose;
-pub(crate) use pull::pull;
 pub(crate) use queues::{PopQueues, Submitted};
-pub(crate) use receive::receive;
-pub(crate) use records::filter::check_filter;
-pub(crate) use search::{message_at, search};
-pub(crate) use start_position::missed_from;
 
 /// The service that delivers single messages to consumer groups.
 #[derive(Clone)]
-pub(crate) struct PopService {
+pub struct PopService {
     pub(crate) replicas: Arc<ReplicaManager>,
     pub(crate) metadata: Arc<MetadataCache>,
     pub(crate) controller: Controller,

@@ -19,33 +19,38 @@ use crate::partition::fetch::serve;
 use crate::pop::PopService;
 use crate::replica::{Replica, disk_read, storage};
 
-/// See [`crate::api::messages::MessageApi::pull`].
-pub(crate) async fn pull(service: &PopService, pull: Pull) -> ItemResult<Pulled> {
-    let filter = Compiled::new(&pull.filter)?;
-    let location = service.metadata.locate(&pull.topic, pull.partition)?;
-    let replica = service.replicas.get(location.group)?;
-    let deadline = Instant::now() + Duration::from_millis(pull.wait_ms_max);
-    let poll = Arc::new(Notify::new());
-    let _registration = replica.purgatory().register(vec![location.partition], &poll);
-    let mut next_offset = pull.offset;
-    loop {
-        let served = serve(&location, &replica, EpochCheck::default()).await?;
-        let log_start = check_range(&replica, location.partition, next_offset, served.high_watermark)?;
-        let at = Pull { offset: next_offset, ..pull.clone() };
-        let read = || read(&replica, &location, &at, (log_start, served.last_stable_offset), &filter);
-        let pulled = disk_read::from_offset(&replica, location.partition, next_offset, read).await?;
-        if !pulled.records.is_empty() || Instant::now() >= deadline {
-            let volumes = pulled.records.iter().map(Volume::of_record);
-            service.partitions.counters.count_consumed(&location.topic.counters, volumes);
-            return Ok(pulled);
-        }
-        let is_at_end = pulled.next_offset >= served.last_stable_offset || pulled.next_offset == next_offset;
-        next_offset = pulled.next_offset;
-        if is_at_end {
-            // The loop handles both a wakeup and a timeout.
-            let _ = tokio::time::timeout_at(deadline, poll.notified()).await;
-        } else {
-            tokio::task::yield_now().await;
+impl PopService {
+    /// Reads a partition without storing any state. Empty on timeout.
+    ///
+    /// # Errors
+    /// `OffsetOutOfRange`; `InvalidRequest` for a filter that cannot be parsed.
+    pub async fn pull(&self, pull: Pull) -> ItemResult<Pulled> {
+        let filter = Compiled::new(&pull.filter)?;
+        let location = self.metadata.locate(&pull.topic, pull.partition)?;
+        let replica = self.replicas.get(location.group)?;
+        let deadline = Instant::now() + Duration::from_millis(pull.wait_ms_max);
+        let poll = Arc::new(Notify::new());
+        let _registration = replica.purgatory().register(vec![location.partition], &poll);
+        let mut next_offset = pull.offset;
+        loop {
+            let served = serve(&location, &replica, EpochCheck::default()).await?;
+            let log_start = check_range(&replica, location.partition, next_offset, served.high_watermark)?;
+            let at = Pull { offset: next_offset, ..pull.clone() };
+            let read = || read(&replica, &location, &at, (log_start, served.last_stable_offset), &filter);
+            let pulled = disk_read::from_offset(&replica, location.partition, next_offset, read).await?;
+            if !pulled.records.is_empty() || Instant::now() >= deadline {
+                let volumes = pulled.records.iter().map(Volume::of_record);
+                self.partitions.counters.count_consumed(&location.topic.counters, volumes);
+                return Ok(pulled);
+            }
+            let is_at_end = pulled.next_offset >= served.last_stable_offset || pulled.next_offset == next_offset;
+            next_offset = pulled.next_offset;
+            if is_at_end {
+                // The loop handles both a wakeup and a timeout.
+                let _ = tokio::time::timeout_at(deadline, poll.notified()).await;
+            } else {
+                tokio::task::yield_now().await;
+            }
         }
     }
 }

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use super::queues::{Queue, QueueHandle};
 use super::records::filter::Compiled;
 use super::records::read::{self, DECOMPRESSED_BYTES_MAX, READ_BYTES, SCAN_BYTES_MAX};
+use super::trace::TraceKind;
 use super::undelivered::Undelivered;
 use super::{after, dead_letters, locate, start_position};
 use crate::activity::Volume;
@@ -46,72 +47,82 @@ static TURN: AtomicUsize = AtomicUsize::new(0);
 
 type Location = (PartitionLocation, Arc<Replica>);
 
-/// See [`crate::api::messages::MessageApi::receive`].
-pub(crate) async fn receive(service: &PopService, request: Receive) -> ItemResult<Vec<DeliveredMessage>> {
-    let filter = Compiled::new(&request.filter)?;
-    let group = service.metadata.group_of(&request.consumer);
-    let (_, config) = consumers::configured(&service.metadata.catalog(), &group);
-    let consumer = PopRequest { group: &group, order: config.order(), request: &request, filter: &filter };
-    let deadline = Instant::now() + Duration::from_millis(request.wait_ms_max);
-    let poll = Arc::new(Notify::new());
-    let mut registrations: Vec<Registration> = Vec::new();
-    let mut undelivered = Undelivered::new(service, &group);
-    loop {
-        let mut locations = poll_order(locations(service, &request)?);
-        if registrations.is_empty() {
-            retried_first(service, &mut locations, &group, &request);
-        }
-        let mut popped = PopResult {
-            delivered: Vec::new(),
-            proposed: Vec::new(),
-            next_due: None,
-            has_more: false,
-            held_bytes: 0,
-            parked_until: Instant::now() + PARK_MAX,
-        };
-        let mut failed = Vec::new();
-        for location in &locations {
-            // An unreadable partition does not block the others.
-            failed.extend(pop_partition(service, location, &consumer, &mut popped, &mut undelivered).await.err());
-            if popped.is_full(&request) {
-                // A delivery that fails leaves room for the remaining partitions.
-                popped.wait_for_commits(service, &group, &mut failed).await;
+impl PopService {
+    /// Delivers messages and makes them invisible to the group's other consumers. Empty on timeout.
+    ///
+    /// # Errors
+    /// `InvalidRequest` for a filter that cannot be parsed.
+    pub async fn receive(&self, request: Receive) -> ItemResult<Vec<DeliveredMessage>> {
+        let filter = Compiled::new(&request.filter)?;
+        let group = self.metadata.group_of(&request.consumer);
+        let (_, config) = consumers::configured(&self.metadata.catalog(), &group);
+        let consumer = PopRequest { group: &group, order: config.order(), request: &request, filter: &filter };
+        let deadline = Instant::now() + Duration::from_millis(request.wait_ms_max);
+        let poll = Arc::new(Notify::new());
+        let mut registrations: Vec<Registration> = Vec::new();
+        let mut undelivered = Undelivered::new(self, &group);
+        loop {
+            let mut locations = poll_order(locations(self, &request)?);
+            if registrations.is_empty() {
+                retried_first(self, &mut locations, &group, &request);
+            }
+            let mut popped = PopResult {
+                delivered: Vec::new(),
+                proposed: Vec::new(),
+                next_due: None,
+                has_more: false,
+                held_bytes: 0,
+                parked_until: Instant::now() + PARK_MAX,
+            };
+            let mut failed = Vec::new();
+            for location in &locations {
+                // An unreadable partition does not block the others.
+                failed.extend(pop_partition(self, location, &consumer, &mut popped, &mut undelivered).await.err());
                 if popped.is_full(&request) {
-                    break;
+                    // A delivery that fails leaves room for the remaining partitions.
+                    popped.wait_for_commits(self, &group, &mut failed).await;
+                    if popped.is_full(&request) {
+                        break;
+                    }
                 }
             }
-        }
-        popped.wait_for_commits(service, &group, &mut failed).await;
-        if popped.delivered.is_empty()
-            && (failed.len() == locations.len() || Instant::now() >= deadline)
-            && let Some(error) = failed.pop()
-        {
-            return Err(error);
-        }
-        if !popped.delivered.is_empty() || Instant::now() >= deadline {
-            undelivered.disarm();
-            // All partitions belong to one topic.
-            if let Some((located, _)) = locations.first() {
-                let volumes = popped.delivered.iter().map(|message| Volume::of_record(&message.record));
-                service.partitions.counters.count_consumed(&located.topic.counters, volumes);
+            popped.wait_for_commits(self, &group, &mut failed).await;
+            if popped.delivered.is_empty()
+                && (failed.len() == locations.len() || Instant::now() >= deadline)
+                && let Some(error) = failed.pop()
+            {
+                return Err(error);
             }
-            return Ok(popped.delivered);
+            if !popped.delivered.is_empty() || Instant::now() >= deadline {
+                undelivered.disarm();
+                // All partitions belong to one topic.
+                if let Some((located, _)) = locations.first() {
+                    let volumes = popped.delivered.iter().map(|message| Volume::of_record(&message.record));
+                    self.partitions.counters.count_consumed(&located.topic.counters, volumes);
+                }
+                for message in &popped.delivered {
+                    let (consumer, attempt) = (&request.consumer, message.attempt);
+                    let kind = || TraceKind::Delivered { client_id: consumer.client_id.clone(), attempt };
+                    self.trace(&consumer.group, (message.partition, message.record.offset), kind);
+                }
+                return Ok(popped.delivered);
+            }
+            if registrations.is_empty() {
+                registrations = locations
+                    .iter()
+                    .map(|(located, replica)| replica.purgatory().register_member(located.partition, &group, &poll))
+                    .collect();
+                continue;
+            }
+            if popped.has_more {
+                tokio::task::yield_now().await;
+                continue;
+            }
+            let sleep = popped.next_due.map_or(SLEEP_MAX, |due| until(due).min(SLEEP_MAX));
+            let wake_at = deadline.min(Instant::now() + sleep);
+            // The loop handles both a wakeup and a timeout.
+            let _ = tokio::time::timeout_at(wake_at, poll.notified()).await;
         }
-        if registrations.is_empty() {
-            registrations = locations
-                .iter()
-                .map(|(located, replica)| replica.purgatory().register_member(located.partition, &group, &poll))
-                .collect();
-            continue;
-        }
-        if popped.has_more {
-            tokio::task::yield_now().await;
-            continue;
-        }
-        let sleep = popped.next_due.map_or(SLEEP_MAX, |due| until(due).min(SLEEP_MAX));
-        let wake_at = deadline.min(Instant::now() + sleep);
-        // The loop handles both a wakeup and a timeout.
-        let _ = tokio::time::timeout_at(wake_at, poll.notified()).await;
     }
 }
 

@@ -15,7 +15,7 @@ use crate::api::properties::{KIND_HEADER, ORIGIN_TOPIC_HEADER, PRODUCER_GROUP_HE
 use crate::api::queues::{Resend, SendBack, delay_of_level_ms, retry_topic};
 use crate::api::{EpochCheck, ItemResult, TopicRef};
 use crate::clock::{deadline, now};
-use crate::controller::internal_topics::{TIMEOUT_MS, ensure_colocated_partition};
+use crate::controller::internal_topics::{TIMEOUT, ensure_colocated_partition};
 use crate::controller::topics::wait_hosted;
 use crate::deferred::send_one;
 use crate::error::BrokerError;
@@ -34,58 +34,74 @@ const CONFIGS: &[(&str, &str)] = &[("cleanup.policy", "delete"), ("message.type"
 const DROPPED_HEADERS: [&str; 5] =
     [RETRIES_HEADER, STORE_TIME_HEADER, DELIVER_AT_HEADER, KIND_HEADER, PRODUCER_GROUP_HEADER];
 
-/// See [`crate::api::queues::QueueApi::ensure_retry_topic`].
-pub(crate) async fn ensure_topic(service: &PopService, group: &GroupId) -> ItemResult<()> {
-    let (catalog, deadline) = (service.metadata.catalog(), deadline(TIMEOUT_MS));
-    if let Ok(topic) = catalog.by_name(&retry_topic(group))
-        && topic.queue_counts().count() == catalog.data_groups.len()
-    {
-        // Another request may have just created it.
-        return wait_hosted(&service.controller, topic.id, topic.row.version, deadline).await;
+impl PopService {
+    /// Creates a consumer group's [retry topic](retry_topic), with a queue in each data group, unless it has one. Works
+    /// on any node.
+    ///
+    /// # Errors
+    /// `InvalidRequest` at the limit of retry topics; `InvalidTopicName`, `LeaderNotAvailable`, `RequestTimedOut`.
+    pub async fn ensure_retry_topic(&self, group: &GroupId) -> ItemResult<()> {
+        let (catalog, deadline) = (self.metadata.catalog(), deadline(TIMEOUT));
+        if let Ok(topic) = catalog.by_name(&retry_topic(group))
+            && topic.queue_counts().count() == catalog.data_groups.len()
+        {
+            // Another request may have just created it.
+            return wait_hosted(&self.controller, topic.id, topic.row.version, deadline).await;
+        }
+        for broker_group in self.metadata.wait_data_groups(deadline).await? {
+            ensure_partition(self, group, broker_group).await?;
+        }
+        Ok(())
     }
-    for broker_group in service.metadata.data_groups(deadline).await? {
-        ensure_partition(service, group, broker_group).await?;
-    }
-    Ok(())
-}
 
-/// See [`crate::api::queues::QueueApi::send_back`].
-pub(crate) async fn send_back(service: &PopService, request: SendBack) -> ItemResult<()> {
-    let SendBack { group, partition, offset, message_id, delay_level, retries_max } = request;
-    let (origin, replica) = locate(service, partition)?;
-    let stable_end = serve(&origin, &replica, EpochCheck::default()).await?.last_stable_offset;
-    let log_start = replica.log_start(partition)?;
-    let missing = || BrokerError::OffsetOutOfRange { found: offset.0, start: log_start.0, end_inclusive: stable_end.0 };
-    if !(log_start..stable_end).contains(&offset) {
-        return Err(missing());
+    /// Stores a delayed copy of a message in the group's retry topic. After the last retry, it stores a dead letter
+    /// instead. Both are in the broker group of the message, which this node must lead.
+    ///
+    /// # Errors
+    /// `NotLeader`, `LeaderNotAvailable`, `RequestTimedOut`; `OffsetOutOfRange` if the message is not stored. The consumer
+    /// then keeps its own copy.
+    pub async fn send_back(&self, request: SendBack) -> ItemResult<()> {
+        let SendBack { group, partition, offset, message_id, delay_level, retries_max } = request;
+        let (origin, replica) = locate(self, partition)?;
+        let stable_end = serve(&origin, &replica, EpochCheck::default()).await?.last_stable_offset;
+        let log_start = replica.log_start(partition)?;
+        let missing =
+            || BrokerError::OffsetOutOfRange { found: offset.0, start: log_start.0, end_inclusive: stable_end.0 };
+        if !(log_start..stable_end).contains(&offset) {
+            return Err(missing());
+        }
+        let read = || read::at(&replica, partition, offset, stable_end);
+        // Compaction may have deleted the record.
+        let mut record = disk_read::from_offset(&replica, partition, offset, read).await?.ok_or_else(missing)?;
+        if text(&record, ORIGIN_TOPIC_HEADER).is_none() {
+            dead_letters::add_origin(&mut record, &origin);
+        }
+        let retries = count_retry(&mut record, message_id);
+        let delay_ms = delay_ms(retries, limit(self, &group, retries_max), delay_level);
+        let (topic, partition) = match delay_ms {
+            Some(_) => ensure_partition(self, &group, origin.group).await?,
+            None => dead_letters::ensure_partition(self, &group, origin.group).await?,
+        };
+        let now = now();
+        let delivery = delay_ms.map_or(Delivery::Now, |delay_ms| Delivery::At(TimestampMs(now.0 + delay_ms)));
+        store(self, SendMessage { topic, partition, batch: dead_letters::copy(record, now)?, delivery }).await.map(drop)
     }
-    let read = || read::at(&replica, partition, offset, stable_end);
-    // Compaction may have deleted the record.
-    let mut record = disk_read::from_offset(&replica, partition, offset, read).await?.ok_or_else(missing)?;
-    if text(&record, ORIGIN_TOPIC_HEADER).is_none() {
-        dead_letters::add_origin(&mut record, &origin);
-    }
-    let retries = count_retry(&mut record, message_id);
-    let delay_ms = delay_ms(retries, limit(service, &group, retries_max), delay_level);
-    let (topic, partition) = match delay_ms {
-        Some(_) => ensure_partition(service, &group, origin.group).await?,
-        None => dead_letters::ensure_partition(service, &group, origin.group).await?,
-    };
-    let now = now();
-    let delivery = delay_ms.map_or(Delivery::Now, |delay_ms| Delivery::At(TimestampMs(now.0 + delay_ms)));
-    store(service, SendMessage { topic, partition, batch: dead_letters::copy(record, now)?, delivery }).await.map(drop)
-}
 
-/// See [`crate::api::queues::QueueApi::resend`].
-pub(crate) async fn resend(service: &PopService, request: Resend) -> ItemResult<Sent> {
-    let Resend { group, broker_group, batch, retries, retries_max, deliver_at } = request;
-    let is_dead = retries > limit(service, &group, retries_max) || is_orderly(service, &group, broker_group)?;
-    let ((topic, partition), deliver_at) = match is_dead {
-        true => (dead_letters::ensure_partition(service, &group, broker_group).await?, None),
-        false => (ensure_partition(service, &group, broker_group).await?, deliver_at),
-    };
-    let delivery = deliver_at.map_or(Delivery::Now, Delivery::At);
-    store(service, SendMessage { topic, partition, batch, delivery }).await
+    /// Stores a message in the group's retry topic or dead-letter topic. It is always a dead letter if the group holds
+    /// the lock of that retry queue, because an orderly consumer resends only after its last retry.
+    ///
+    /// # Errors
+    /// As [`crate::DeferredService::send_messages`].
+    pub async fn resend(&self, request: Resend) -> ItemResult<Sent> {
+        let Resend { group, broker_group, batch, retries, retries_max, deliver_at } = request;
+        let is_dead = retries > limit(self, &group, retries_max) || is_orderly(self, &group, broker_group)?;
+        let ((topic, partition), deliver_at) = match is_dead {
+            true => (dead_letters::ensure_partition(self, &group, broker_group).await?, None),
+            false => (ensure_partition(self, &group, broker_group).await?, deliver_at),
+        };
+        let delivery = deliver_at.map_or(Delivery::Now, Delivery::At);
+        store(self, SendMessage { topic, partition, batch, delivery }).await
+    }
 }
 
 /// A consumer group's retry topic and its first partition in a broker group. Creates them if needed.
@@ -102,7 +118,7 @@ async fn ensure_partition(
 
 /// The topic's limits do not apply: a message that one topic accepted must not be rejected by another.
 async fn store(service: &PopService, message: SendMessage) -> ItemResult<Sent> {
-    send_one(&service.partitions, message, Origin::Broker, TIMEOUT_MS).await
+    send_one(&service.partitions, message, Origin::Broker, TIMEOUT).await
 }
 
 /// The most retries of a message.

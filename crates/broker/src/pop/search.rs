@@ -17,7 +17,6 @@ use super::records::read;
 use crate::api::search::{Search, Searched, Wanted};
 use crate::api::{EpochCheck, ItemResult, OffsetQuery, TopicRef};
 use crate::partition::fetch::serve;
-use crate::partition::list_offsets::list_offset;
 use crate::pop::PopService;
 use crate::replica::{disk_read, storage};
 
@@ -26,46 +25,50 @@ const FIRST_WINDOW: i64 = 1_024;
 /// Records per read where the consume queue's filters exclude nothing.
 const UNFILTERED_RECORDS: usize = 256;
 
-/// See [`crate::Broker::message_at`].
-pub(crate) async fn message_at(
-    service: &PopService,
-    partition: TopicPartition,
-    offset: Offset,
-) -> ItemResult<Option<Record>> {
-    let (located, replica) = locate(service, partition)?;
-    let stable_end = serve(&located, &replica, EpochCheck::default()).await?.last_stable_offset;
-    let log_start = reader::log_start(&*replica.tables(), partition).map_err(storage)?;
-    if !(log_start..stable_end).contains(&offset) {
-        return Ok(None);
+impl PopService {
+    /// The message at an offset; `None` if there is none.
+    ///
+    /// # Errors
+    /// As [`Self::search`].
+    pub async fn message_at(&self, partition: TopicPartition, offset: Offset) -> ItemResult<Option<Record>> {
+        let (located, replica) = locate(self, partition)?;
+        let stable_end = serve(&located, &replica, EpochCheck::default()).await?.last_stable_offset;
+        let log_start = reader::log_start(&*replica.tables(), partition).map_err(storage)?;
+        if !(log_start..stable_end).contains(&offset) {
+            return Ok(None);
+        }
+        disk_read::from_offset(&replica, partition, offset, || read::at(&replica, partition, offset, stable_end)).await
     }
-    disk_read::from_offset(&replica, partition, offset, || read::at(&replica, partition, offset, stable_end)).await
-}
 
-/// See [`crate::Broker::search`].
-pub(crate) async fn search(service: &PopService, search: &Search) -> ItemResult<Searched> {
-    let deadline = Instant::now() + search.time_max;
-    let mut unread = Vec::new();
-    for partition in &search.partitions {
-        if Instant::now() >= deadline {
-            return Ok(Searched { records: Vec::new(), is_late: true });
-        }
-        for range in ranges(service, search, *partition).await? {
-            unread.push((*partition, range));
-        }
-    }
-    let (mut matches, mut size) = (Matches::default(), FIRST_WINDOW);
-    while !unread.is_empty() && !matches.is_enough(search) {
-        for (partition, range) in &mut unread {
-            let window = Offset(range.end.0.saturating_sub(size)).max(range.start)..range.end;
-            range.end = window.start;
-            if !scan(service, search, (*partition, window), deadline, &mut matches).await? {
-                return Ok(matches.into_searched(true));
+    /// Finds messages by id or key. It works backwards from the ends of all partitions in turn, until it has enough.
+    ///
+    /// # Errors
+    /// `NotLeader`, `LeaderNotAvailable`, `UnknownTopicId`, `UnknownPartition`, `Storage`.
+    pub async fn search(&self, search: &Search) -> ItemResult<Searched> {
+        let deadline = Instant::now() + search.time_max;
+        let mut unread = Vec::new();
+        for partition in &search.partitions {
+            if Instant::now() >= deadline {
+                return Ok(Searched { records: Vec::new(), is_late: true });
+            }
+            for range in ranges(self, search, *partition).await? {
+                unread.push((*partition, range));
             }
         }
-        unread.retain(|(_, range)| !range.is_empty());
-        size = size.saturating_mul(2);
+        let (mut matches, mut size) = (Matches::default(), FIRST_WINDOW);
+        while !unread.is_empty() && !matches.is_enough(search) {
+            for (partition, range) in &mut unread {
+                let window = Offset(range.end.0.saturating_sub(size)).max(range.start)..range.end;
+                range.end = window.start;
+                if !scan(self, search, (*partition, window), deadline, &mut matches).await? {
+                    return Ok(matches.into_searched(true));
+                }
+            }
+            unread.retain(|(_, range)| !range.is_empty());
+            size = size.saturating_mul(2);
+        }
+        Ok(matches.into_searched(false))
     }
-    Ok(matches.into_searched(false))
 }
 
 /// The offsets to search: those before the first record that is too new, and the rest. The rest can have matches,
@@ -122,7 +125,7 @@ async fn scan(
 
 async fn find(service: &PopService, partition: TopicPartition, query: OffsetQuery) -> ItemResult<Offset> {
     let (topic, number) = (TopicRef::Id(partition.topic), partition.partition.cast_signed());
-    Ok(list_offset(&service.partitions, topic, number, query, EpochCheck::default()).await?.offset)
+    Ok(service.partitions.list_offset(topic, number, query, EpochCheck::default()).await?.offset)
 }
 
 /// The newest matches that fit the limits of a search.

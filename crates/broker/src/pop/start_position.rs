@@ -70,18 +70,20 @@ async fn open(
     disk_read::cold(|| service.queues(replica).queue(replica, served.term, group, partition, load)).await
 }
 
-/// See [`crate::api::messages::MessageApi::missed_from`].
-pub(crate) async fn missed_from(
-    service: &PopService,
-    group: &GroupId,
-    partition: TopicPartition,
-) -> ItemResult<Option<Offset>> {
-    if !has_offsets(service, group, partition.topic)? {
-        return Ok(None);
+impl PopService {
+    /// The start offset for a group without a committed offset in this partition. Returns the first offset if the group
+    /// has committed in another partition of the topic, else `None`. Works on any node.
+    ///
+    /// # Errors
+    /// `LeaderNotAvailable` when this node's replica of the partition does not catch up in time.
+    pub async fn missed_from(&self, group: &GroupId, partition: TopicPartition) -> ItemResult<Option<Offset>> {
+        if !has_offsets(self, group, partition.topic)? {
+            return Ok(None);
+        }
+        let (located, replica) = locate(self, partition)?;
+        catch_up(self, located.group, Instant::now() + PARK_MAX).await?;
+        reader::log_start(&*replica.tables(), partition).map(Some).map_err(storage)
     }
-    let (located, replica) = locate(service, partition)?;
-    catch_up(service, located.group, Instant::now() + PARK_MAX).await?;
-    reader::log_start(&*replica.tables(), partition).map(Some).map_err(storage)
 }
 
 async fn catch_up(service: &PopService, group: BrokerGroupId, deadline: Instant) -> ItemResult<()> {

@@ -20,9 +20,8 @@ use tokio::sync::mpsc;
 
 use crate::api::{Acks, ItemResult, ProducePartition, TopicRef};
 use crate::clock::now;
-use crate::controller::internal_topics::{TIMEOUT_MS, ensure_colocated_partition};
+use crate::controller::internal_topics::{TIMEOUT, ensure_colocated_partition};
 use crate::error::BrokerError;
-use crate::partition::produce::produce;
 use crate::pop::PopService;
 
 /// Capacity of the event queue.
@@ -119,7 +118,9 @@ async fn write(service: &PopService, group: BrokerGroupId, events: &[(String, Ev
         let records = batch(events).map_err(|error| BrokerError::InvalidRecord(error.to_string()))?;
         batches.push(ProducePartition { topic: TopicRef::Name(TRACE_TOPIC.to_owned()), partition, records });
     }
-    produce(&service.partitions, batches, Acks::All { timeout_ms: TIMEOUT_MS })
+    service
+        .partitions
+        .produce(batches, Acks::All { timeout: TIMEOUT })
         .await
         .into_iter()
         .collect::<ItemResult<Vec<_>>>()

@@ -1,8 +1,9 @@
 //! Drop guard for deliveries whose request is cancelled before the response.
 
+use duolog_coordinator::pop::PopQueue;
 use duolog_record::group::GroupId;
 
-use super::ack::{change_invisible, release_message};
+use super::ack::{make_visible, postpone};
 use crate::api::messages::ReceiptHandle;
 use crate::pop::PopService;
 
@@ -47,8 +48,8 @@ impl Drop for Undelivered<'_> {
             // In reverse, so that no remaining message follows a released one.
             for (receipt, invisible_ms) in receipts.into_iter().rev() {
                 let moved = match invisible_ms {
-                    Some(ms) => change_invisible(&service, &group, receipt, ms).await,
-                    None => release_message(&service, &group, receipt).await,
+                    Some(ms) => postpone(&service, &group, receipt, ms, PopQueue::move_message).await,
+                    None => make_visible(&service, &group, receipt).await,
                 };
                 if let Err(error) = moved {
                     tracing::debug!(consumer_group = %group, %error, "failed to release an undelivered message");

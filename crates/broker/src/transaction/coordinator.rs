@@ -14,7 +14,6 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::TransactionService;
 use crate::api::{ItemResult, TopicRef, TransactionalProducer};
 use crate::clock::{POLL_INTERVAL, now};
-use crate::controller::producer_ids;
 use crate::error::BrokerError;
 use crate::group;
 
@@ -54,7 +53,7 @@ pub(super) async fn update(
         match result {
             TransactionResult::Done { producer, number } => return Ok((producer, number)),
             TransactionResult::NeedsProducerId => {
-                let allocated = producer_ids::init(&service.controller).await;
+                let allocated = service.controller.init_producer_id().await;
                 update.new_producer_id = Some(allocated.map_err(|_| BrokerError::CoordinatorLoading)?.id);
             }
             TransactionResult::Rejected(TransactionError::Concurrent) if Instant::now() < deadline => {
@@ -68,58 +67,60 @@ pub(super) async fn update(
     }
 }
 
-/// See [`crate::api::TransactionApi::init_txn_producer`].
-pub(crate) async fn init_producer(
-    service: &TransactionService,
-    id: TransactionalId,
-    timeout_ms: i32,
-    current: Option<ProducerIdentity>,
-) -> ItemResult<ProducerIdentity> {
-    let allowed = 1..=service.settings.transaction_max_timeout_ms;
-    if !id.0.is_empty() && !u64::try_from(timeout_ms).is_ok_and(|timeout_ms| allowed.contains(&timeout_ms)) {
-        return Err(TransactionError::InvalidTimeout.into());
+impl TransactionService {
+    /// Starts a new epoch, which fences earlier producers and aborts their open transaction. `current` is set by a
+    /// running producer that bumps its own epoch (KIP-360). An empty id is an `InvalidRequest`.
+    pub async fn init_txn_producer(
+        &self,
+        id: TransactionalId,
+        timeout_ms: i32,
+        current: Option<ProducerIdentity>,
+    ) -> ItemResult<ProducerIdentity> {
+        let allowed = 1..=self.settings.transaction_max_timeout_ms;
+        if !id.0.is_empty() && !u64::try_from(timeout_ms).is_ok_and(|timeout_ms| allowed.contains(&timeout_ms)) {
+            return Err(TransactionError::InvalidTimeout.into());
+        }
+        Ok(update(self, id, TransactionAction::Init { timeout_ms, current }).await?.0)
     }
-    Ok(update(service, id, TransactionAction::Init { timeout_ms, current }).await?.0)
-}
 
-/// See [`crate::api::TransactionApi::add_partitions_to_txn`].
-pub(crate) async fn add_partitions(
-    service: &TransactionService,
-    producer: TransactionalProducer,
-    partitions: Vec<(TopicRef, i32)>,
-) -> Vec<ItemResult<()>> {
-    let locate = |(topic, number): &(TopicRef, i32)| {
-        let location = group::locate(&service.groups, topic, *number)?;
-        Ok((location.group, Participant::Partition(location.partition)))
-    };
-    let located: Vec<ItemResult<_>> = partitions.iter().map(locate).collect();
-    if located.iter().any(Result::is_err) {
-        return located.into_iter().map(|found| found.and(Err(TransactionError::NotAttempted.into()))).collect();
+    /// Adds all partitions to the transaction, or none. Results in order.
+    pub async fn add_partitions_to_txn(
+        &self,
+        producer: TransactionalProducer,
+        partitions: Vec<(TopicRef, i32)>,
+    ) -> Vec<ItemResult<()>> {
+        let locate = |(topic, number): &(TopicRef, i32)| {
+            let location = group::locate(&self.groups, topic, *number)?;
+            Ok((location.group, Participant::Partition(location.partition)))
+        };
+        let located: Vec<ItemResult<_>> = partitions.iter().map(locate).collect();
+        if located.iter().any(Result::is_err) {
+            return located.into_iter().map(|found| found.and(Err(TransactionError::NotAttempted.into()))).collect();
+        }
+        if located.is_empty() {
+            return Vec::new();
+        }
+        let action = TransactionAction::Add {
+            producer: producer.identity,
+            participants: located.into_iter().flatten().collect(),
+        };
+        vec![update(self, producer.id, action).await.map(drop); partitions.len()]
     }
-    if located.is_empty() {
-        return Vec::new();
+
+    /// Adds a consumer group's offsets to the transaction.
+    pub async fn add_offsets_to_txn(&self, producer: TransactionalProducer, group: GroupId) -> ItemResult<()> {
+        let participants = [(self.metadata.coordinating_group(&group.0)?, Participant::Offsets(group))].into();
+        update(self, producer.id, TransactionAction::Add { producer: producer.identity, participants }).await.map(drop)
     }
-    let action =
-        TransactionAction::Add { producer: producer.identity, participants: located.into_iter().flatten().collect() };
-    vec![update(service, producer.id, action).await.map(drop); partitions.len()]
-}
 
-/// See [`crate::api::TransactionApi::add_offsets_to_txn`].
-pub(crate) async fn add_offsets(
-    service: &TransactionService,
-    producer: TransactionalProducer,
-    group: GroupId,
-) -> ItemResult<()> {
-    let participants = [(service.metadata.coordinating_group(&group.0)?, Participant::Offsets(group))].into();
-    update(service, producer.id, TransactionAction::Add { producer: producer.identity, participants }).await.map(drop)
-}
-
-/// See [`crate::api::TransactionApi::end_txn`].
-pub(crate) async fn end(
-    service: &TransactionService,
-    producer: TransactionalProducer,
-    outcome: TransactionOutcome,
-    version: TransactionVersion,
-) -> ItemResult<ProducerIdentity> {
-    Ok(update(service, producer.id, TransactionAction::End { producer: producer.identity, outcome, version }).await?.0)
+    /// Commits or aborts the transaction. Returns the identity for the next one, once the decision is committed. The
+    /// markers follow.
+    pub async fn end_txn(
+        &self,
+        producer: TransactionalProducer,
+        outcome: TransactionOutcome,
+        version: TransactionVersion,
+    ) -> ItemResult<ProducerIdentity> {
+        Ok(update(self, producer.id, TransactionAction::End { producer: producer.identity, outcome, version }).await?.0)
+    }
 }

@@ -41,8 +41,12 @@ use crate::metadata::routing::transaction_coordinator;
 use crate::partition::PartitionService;
 use crate::replica::manager::ReplicaManager;
 
-/// The service for Kafka transactions.
-pub(crate) struct TransactionService {
+/// Kafka transactions (KIP-98, KIP-890).
+///
+/// The requests for the coordinator fail with `NotCoordinator`, `CoordinatorLoading` or `CoordinatorNotAvailable`
+/// unless this node coordinates the id. Any request may fail with `Transaction`. A request that arrives while the
+/// previous transaction is ending waits for up to a second, and then fails with `TransactionError::Concurrent`.
+pub struct TransactionService {
     pub(crate) settings: Arc<Settings>,
     pub(crate) replicas: Arc<ReplicaManager>,
     pub(crate) metadata: Arc<MetadataCache>,

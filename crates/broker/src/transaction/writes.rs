@@ -50,45 +50,80 @@ impl Drop for Turn<'_> {
     }
 }
 
-/// See [`crate::api::TransactionApi::produce_in_txn`].
-pub(crate) async fn produce(
-    service: &TransactionService,
-    id: TransactionalId,
-    version: TransactionVersion,
-    partitions: Vec<ProducePartition>,
-    acks: Acks,
-) -> Vec<ItemResult<Produced>> {
-    let turn = service.produce_order.turn(&id).await;
-    let validate = |wanted| {
-        let valid = ValidBatch::new(&service.partitions, wanted, Origin::Producer)?;
-        Ok((producer_of(&valid).filter(|producer| !is_open(&valid, *producer)), valid))
-    };
-    // Each batch comes with its producer if it must join.
-    let batches: Vec<ItemResult<(Option<ProducerIdentity>, ValidBatch)>> =
-        partitions.into_iter().map(validate).collect();
-    let mut joined = None;
-    if let Some(identity) = batches.iter().flatten().find_map(|(joining, _)| *joining) {
-        let own = batches.iter().flatten().filter(|(joining, _)| *joining == Some(identity));
-        let participants =
-            own.map(|(_, valid)| (valid.location.group, Participant::Partition(valid.location.partition)));
-        let participants = participants.collect();
-        let producer = TransactionalProducer { id: id.clone(), identity };
-        joined = Some((identity, join(service, producer, version, participants).await));
-    }
-    let began = Instant::now();
-    let submit = |batch: ItemResult<(Option<ProducerIdentity>, ValidBatch)>| {
-        let (joining, valid) = batch?;
-        let number = match (joining, &joined) {
-            (None, _) => None,
-            (Some(own), Some((identity, number))) if own == *identity => Some(number.clone()?),
-            (Some(_), _) => return Err(TransactionError::InvalidProducerIdMapping.into()),
+impl TransactionService {
+    /// Like [`crate::PartitionService::produce`], for a request with a transactional id. It goes to the partition leader.
+    /// Requests of one id are sequenced in the order of their first polls. `CoordinatorNotAvailable` means that the
+    /// leader could not reach the coordinator, and that nothing was stored.
+    pub async fn produce_in_txn(
+        &self,
+        id: TransactionalId,
+        version: TransactionVersion,
+        partitions: Vec<ProducePartition>,
+        acks: Acks,
+    ) -> Vec<ItemResult<Produced>> {
+        let turn = self.produce_order.turn(&id).await;
+        let validate = |wanted| {
+            let valid = ValidBatch::new(&self.partitions, wanted, Origin::Producer)?;
+            Ok((producer_of(&valid).filter(|producer| !is_open(&valid, *producer)), valid))
         };
-        let write = producer_of(&valid).map(|_| TransactionalWrite { number, version });
-        valid.submit(&service.partitions, acks, write)
-    };
-    let pending: Vec<_> = batches.into_iter().map(submit).collect();
-    drop(turn);
-    join_all(pending.into_iter().map(|pending| async move { pending?.finish(&service.partitions, began).await })).await
+        // Each batch comes with its producer if it must join.
+        let batches: Vec<ItemResult<(Option<ProducerIdentity>, ValidBatch)>> =
+            partitions.into_iter().map(validate).collect();
+        let mut joined = None;
+        if let Some(identity) = batches.iter().flatten().find_map(|(joining, _)| *joining) {
+            let own = batches.iter().flatten().filter(|(joining, _)| *joining == Some(identity));
+            let participants =
+                own.map(|(_, valid)| (valid.location.group, Participant::Partition(valid.location.partition)));
+            let participants = participants.collect();
+            let producer = TransactionalProducer { id: id.clone(), identity };
+            joined = Some((identity, join(self, producer, version, participants).await));
+        }
+        let began = Instant::now();
+        let submit = |batch: ItemResult<(Option<ProducerIdentity>, ValidBatch)>| {
+            let (joining, valid) = batch?;
+            let number = match (joining, &joined) {
+                (None, _) => None,
+                (Some(own), Some((identity, number))) if own == *identity => Some(number.clone()?),
+                (Some(_), _) => return Err(TransactionError::InvalidProducerIdMapping.into()),
+            };
+            let write = producer_of(&valid).map(|_| TransactionalWrite { number, version });
+            valid.submit(&self.partitions, acks, write)
+        };
+        let pending: Vec<_> = batches.into_iter().map(submit).collect();
+        drop(turn);
+        join_all(pending.into_iter().map(|pending| async move { pending?.finish(&self.partitions, began).await })).await
+    }
+
+    /// Like [`crate::GroupCoordinator::commit_offsets`], but the offsets take effect only if the transaction commits. It goes
+    /// to the group coordinator.
+    ///
+    /// The group's generation is checked after the join, when the offsets are proposed. Otherwise a rebalance could
+    /// come in between, and a member that has lost its partitions could commit.
+    pub async fn commit_offsets_in_txn(
+        &self,
+        producer: TransactionalProducer,
+        version: TransactionVersion,
+        request: OffsetCommits,
+    ) -> Vec<ItemResult<()>> {
+        // As in Kafka, a request without a known partition does not begin a transaction.
+        let locate = |wanted: &PartitionOffset| group::locate(&self.groups, &wanted.topic, wanted.partition).map(drop);
+        let located: Vec<_> = request.partitions.iter().map(locate).collect();
+        let producer_id = producer.identity.id;
+        let joined = match group::check_coordinator(&self.groups, &request.group).await {
+            Ok(_) if located.iter().all(Result::is_err) => return located,
+            Ok(host) => {
+                join(self, producer, version, [(host, Participant::Offsets(request.group.clone()))].into()).await
+            }
+            Err(error) => Err(error),
+        };
+        match joined {
+            Ok(number) => {
+                let is_pending = !self.replicas.system().group().injected_bugs().pending_offsets();
+                group::commit(&self.groups, request, is_pending.then_some((producer_id, number))).await
+            }
+            Err(error) => vec![Err(error); request.partitions.len()],
+        }
+    }
 }
 
 /// The producer of a transactional batch.
@@ -102,36 +137,6 @@ fn producer_of(valid: &ValidBatch) -> Option<ProducerIdentity> {
 fn is_open(valid: &ValidBatch, producer: ProducerIdentity) -> bool {
     let row = reader::producer(&*valid.replica.tables(), valid.location.partition, producer.id).ok().flatten();
     row.is_some_and(|row| row.epoch == producer.epoch && row.transaction_start.is_some())
-}
-
-/// See [`crate::api::TransactionApi::commit_offsets_in_txn`].
-///
-/// The group's generation is checked after the join, when the offsets are proposed. Otherwise a rebalance could come in
-/// between, and a member that has lost its partitions could commit.
-pub(crate) async fn commit_offsets(
-    service: &TransactionService,
-    producer: TransactionalProducer,
-    version: TransactionVersion,
-    request: OffsetCommits,
-) -> Vec<ItemResult<()>> {
-    // As in Kafka, a request without a known partition does not begin a transaction.
-    let locate = |wanted: &PartitionOffset| group::locate(&service.groups, &wanted.topic, wanted.partition).map(drop);
-    let located: Vec<_> = request.partitions.iter().map(locate).collect();
-    let producer_id = producer.identity.id;
-    let joined = match group::check_coordinator(&service.groups, &request.group).await {
-        Ok(_) if located.iter().all(Result::is_err) => return located,
-        Ok(host) => {
-            join(service, producer, version, [(host, Participant::Offsets(request.group.clone()))].into()).await
-        }
-        Err(error) => Err(error),
-    };
-    match joined {
-        Ok(number) => {
-            let is_pending = !service.replicas.system().group().injected_bugs().pending_offsets();
-            group::commit(&service.groups, request, is_pending.then_some((producer_id, number))).await
-        }
-        Err(error) => vec![Err(error); request.partitions.len()],
-    }
 }
 
 /// Returns the open transaction once its coordinator has stored the participants.

@@ -4,8 +4,8 @@ use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, RwLock};
 
-use crate::common::{Node, batch_at, fetch_request, topic, until};
-use duolog_broker::api::{Acks, BrokerApi, ProducePartition};
+use crate::common::{Node, TIMEOUT, batch_at, fetch_request, topic, until};
+use duolog_broker::api::{Acks, ProducePartition};
 use duolog_commit_log::{DiskHook, HookedDisk, RealDisk};
 use duolog_types::{BrokerGroupId, Offset, TimestampMs};
 
@@ -38,7 +38,9 @@ fn holds(bytes: &[u8], value: &[u8]) -> bool {
 fn produce(node: &Node, value: &[u8]) {
     let wanted = ProducePartition { topic: topic(), partition: 0, records: batch_at(TimestampMs(1), value) };
     let broker = node.broker.clone();
-    let task = node.runtime.spawn(async move { broker.produce(vec![wanted], Acks::All { timeout_ms: 30_000 }).await });
+    let task = node
+        .runtime
+        .spawn(async move { broker.partitions().produce(vec![wanted], Acks::All { timeout: TIMEOUT }).await });
     until("the produce request completes", || task.is_finished());
     node.runtime.block_on(task).unwrap().remove(0).unwrap();
 }
@@ -63,7 +65,7 @@ fn a_produce_completes_while_more_fetches_than_workers_wait_for_the_disk() {
     let fetches = [(); FETCHES].map(|()| {
         let fetch = fetch_request(0, 0, 1 << 20, 30_000);
         let broker = node.broker.clone();
-        node.runtime.spawn(async move { broker.fetch(fetch).await })
+        node.runtime.spawn(async move { broker.partitions().fetch(fetch).await })
     });
     until("all fetches wait for the disk", || reads.blocked.load(Ordering::SeqCst) >= FETCHES);
     produce(&node, b"a later record");

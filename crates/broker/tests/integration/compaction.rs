@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use duolog_broker::BrokerError;
-use duolog_broker::api::messages::{Delivery, MessageApi, SendMessage};
-use duolog_broker::api::{Acks, BrokerApi, ConfigChange, ConfigEdit, EpochCheck, OffsetQuery, ProducePartition};
+use duolog_broker::api::messages::{Delivery, SendMessage};
+use duolog_broker::api::{Acks, ConfigChange, ConfigEdit, EpochCheck, OffsetQuery, ProducePartition};
 use duolog_record::{BatchBuilder, Compression, RecordBatch};
 use duolog_types::{Offset, ProducerEpoch, ProducerId, TimestampMs};
 
-use crate::common::{Node, batch_at, fetch_request, pull_request, topic, until};
+use crate::common::{Node, TIMEOUT, batch_at, fetch_request, pull_request, topic, until};
 use crate::pop::node::{HOUR_MS, values};
 
 /// Configs with which every record is due at once. Retention would delete the tests' records, whose timestamps are old.
@@ -22,7 +22,7 @@ fn node_with(configs: &[(&str, &str)]) -> Node {
 
 fn set(node: &Node, key: &str, value: &str) {
     let edit = ConfigEdit::Changes(vec![ConfigChange::Set(key.to_owned(), value.to_owned())]);
-    node.runtime.block_on(node.broker.alter_topic_config("t".to_owned(), edit, false)).unwrap();
+    node.runtime.block_on(node.broker.controller().alter_topic_config("t".to_owned(), edit, false)).unwrap();
 }
 
 /// A batch of keys and values. The records have the timestamps `first_time`, `first_time + 1` and so on.
@@ -35,12 +35,14 @@ fn keyed(mut builder: BatchBuilder, first_time: i64, records: &[(&str, Option<&s
 
 fn produce(node: &Node, records: Bytes) -> Result<i64, BrokerError> {
     let wanted = ProducePartition { topic: topic(), partition: 0, records };
-    let produced = node.runtime.block_on(node.broker.produce(vec![wanted], Acks::All { timeout_ms: 30_000 })).remove(0);
+    let produced =
+        node.runtime.block_on(node.broker.partitions().produce(vec![wanted], Acks::All { timeout: TIMEOUT })).remove(0);
     produced.map(|produced| produced.base_offset.0)
 }
 
 fn batches(node: &Node, from: i64) -> Result<Vec<RecordBatch>, BrokerError> {
-    let fetched = node.runtime.block_on(node.broker.fetch(fetch_request(0, from, 1 << 20, 0))).remove(0)?;
+    let fetched =
+        node.runtime.block_on(node.broker.partitions().fetch(fetch_request(0, from, 1 << 20, 0))).remove(0)?;
     Ok(fetched.records.into_iter().map(|bytes| RecordBatch::parse(bytes).unwrap()).collect())
 }
 
@@ -59,7 +61,11 @@ fn until_offsets(node: &Node, from: i64, expected: &[i64]) {
 }
 
 fn offset(node: &Node, query: OffsetQuery) -> i64 {
-    node.runtime.block_on(node.broker.list_offset(topic(), 0, query, EpochCheck::default())).unwrap().offset.0
+    node.runtime
+        .block_on(node.broker.partitions().list_offset(topic(), 0, query, EpochCheck::default()))
+        .unwrap()
+        .offset
+        .0
 }
 
 #[test]
@@ -81,11 +87,11 @@ fn readers_pass_over_gaps_in_every_codec() {
         let kept = batches(&node, 0).unwrap();
         assert_eq!((kept[0].view().compression(), kept[0].end_offset()), (Ok(codec), Offset(5)));
         let size_bytes = kept.iter().map(|batch| batch.size_bytes() as u64).sum::<u64>();
-        assert_eq!(node.broker.log_dir().unwrap().partitions[0].size_bytes, size_bytes);
+        assert_eq!(node.broker.partitions().log_dir().unwrap().partitions[0].size_bytes, size_bytes);
         let at = |time| OffsetQuery::AtOrAfter(TimestampMs(time));
         let queries = [OffsetQuery::Earliest, at(0), at(13), at(22), OffsetQuery::MaxTimestamp, OffsetQuery::Latest];
         assert_eq!(queries.map(|query| offset(&node, query)), [0, 2, 5, -1, 6, 7]);
-        let pulled = node.runtime.block_on(node.broker.pull(pull_request(Offset(4)))).unwrap();
+        let pulled = node.runtime.block_on(node.broker.pop().pull(pull_request(Offset(4)))).unwrap();
         assert_eq!((pulled.records.len(), pulled.next_offset), (2, Offset(7)));
         assert_eq!(values(&node.receive(16, HOUR_MS)), ["c2", "b3", "a5", "d6"]);
     }
@@ -111,7 +117,8 @@ fn only_the_delete_policy_allows_retention_and_delete_records() {
         produce(&node, keyed(BatchBuilder::new(), 1, &[(key, Some("value"))])).unwrap();
     }
     until_offsets(&node, 0, &[0, 2, 3]);
-    let delete = || node.runtime.block_on(node.broker.delete_records(topic(), 0, Some(Offset(1)), 30_000));
+    let delete =
+        || node.runtime.block_on(node.broker.partitions().delete_records(topic(), 0, Some(Offset(1)), TIMEOUT));
     assert!(matches!(delete(), Err(BrokerError::PolicyViolation(_))));
     set(&node, "retention.ms", "-1");
     set(&node, "cleanup.policy", "compact,delete");
@@ -128,13 +135,15 @@ fn a_delayed_message_supersedes_and_is_superseded_at_its_offset() {
     node.send("first", Some("a"), &[]);
     let (batch, due) = (keyed(BatchBuilder::new(), 1, &[("a", Some("delayed"))]), now.as_millis() as i64 + 500);
     let message = SendMessage { topic: topic(), partition: 0, batch, delivery: Delivery::At(TimestampMs(due)) };
-    node.runtime.block_on(node.broker.send_messages(vec![message], 30_000)).remove(0).unwrap();
+    node.runtime.block_on(node.broker.deferred().send_messages(vec![message], TIMEOUT)).remove(0).unwrap();
     until_offsets(&node, 0, &[1]);
     let delivered = node.receive(1, HOUR_MS);
     assert_eq!(values(&delivered), ["delayed"]);
     node.send("last", Some("a"), &[]);
     until_offsets(&node, 0, &[2]);
     // A delivered message that compaction removed counts as consumed.
-    node.runtime.block_on(node.broker.change_invisible(crate::pop::node::consumer(), delivered[0].receipt, 0)).unwrap();
+    node.runtime
+        .block_on(node.broker.pop().change_invisible(crate::pop::node::consumer(), delivered[0].receipt, 0))
+        .unwrap();
     assert_eq!(values(&node.receive(16, HOUR_MS)), ["last"]);
 }

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use crate::common::{Node, batch_at, fetch_request, until};
 use duolog_broker::BrokerError;
-use duolog_broker::api::BrokerApi;
 use duolog_commit_log::SimDisk;
 use duolog_types::{BrokerGroupId, TimestampMs};
 
@@ -35,7 +34,7 @@ fn unreadable_batch_fails_fetch_and_is_marked_suspect() {
     disk.break_page(path, position as u64 + 10_000);
     let fetch = fetch_request(0, 0, 1 << 20, 1_000);
     let begun = Instant::now();
-    let rejected = node.runtime.block_on(node.broker.fetch(fetch)).remove(0).unwrap_err();
+    let rejected = node.runtime.block_on(node.broker.partitions().fetch(fetch)).remove(0).unwrap_err();
     assert!(
         begun.elapsed() >= Duration::from_secs(1),
         "it may be repaired meanwhile, and the Java consumer does not back off"

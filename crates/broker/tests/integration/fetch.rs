@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::common::{Node, TIMEOUT, fetch_request, topic};
 use bytes::Bytes;
-use duolog_broker::api::{Acks, BrokerApi, Fetch, ProducePartition};
+use duolog_broker::api::{Acks, Fetch, ProducePartition};
 use duolog_record::BatchBuilder;
 use duolog_types::{ProducerEpoch, ProducerId, TimestampMs};
 use futures_util::future::join_all;
@@ -21,7 +21,7 @@ fn batch(producer: usize) -> Bytes {
 
 async fn one(node: &Node, producer: usize) {
     let wanted = ProducePartition { topic: topic(), partition: 0, records: batch(producer) };
-    let produced = node.broker.produce(vec![wanted], Acks::All { timeout_ms: 30_000 }).await;
+    let produced = node.broker.partitions().produce(vec![wanted], Acks::All { timeout: TIMEOUT }).await;
     assert!(produced[0].is_ok(), "{produced:?}");
 }
 
@@ -32,7 +32,7 @@ fn request(bytes_min: usize, bytes_max: usize) -> Fetch {
 }
 
 async fn fetch(node: &Node, bytes_min: usize, bytes_max: usize) -> usize {
-    let fetched = timeout(TIMEOUT, node.broker.fetch(request(bytes_min, bytes_max))).await;
+    let fetched = timeout(TIMEOUT, node.broker.partitions().fetch(request(bytes_min, bytes_max))).await;
     fetched.expect("enough bytes are available").remove(0).unwrap().records.len()
 }
 

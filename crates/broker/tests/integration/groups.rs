@@ -5,8 +5,8 @@ use std::time::Duration;
 use crate::common::{Node, TIMEOUT, until};
 use bytes::Bytes;
 use duolog_broker::api::{
-    Acks, BrokerApi, ConfigEdit, GroupError, GroupId, HeartbeatRequest, JoinReply, JoinRequest, LeaveRequest,
-    LeavingMember, MemberId, MemberProtocol, OffsetCommits, PartitionOffset, ProducePartition, SyncRequest, TopicRef,
+    Acks, ConfigEdit, GroupError, GroupId, HeartbeatRequest, JoinReply, JoinRequest, LeaveRequest, LeavingMember,
+    MemberId, MemberProtocol, OffsetCommits, PartitionOffset, ProducePartition, SyncRequest, TopicRef,
 };
 use duolog_broker::{BrokerError, MemoryPool};
 use duolog_record::BatchBuilder;
@@ -47,23 +47,26 @@ fn sync_of(group: &str, joined: &JoinReply, assignment: &'static [u8]) -> SyncRe
 
 impl Node {
     fn join(&self, group: &str) -> JoinReply {
-        self.runtime.block_on(self.broker.join_group(join_of(group), None)).unwrap()
+        self.runtime.block_on(self.broker.groups().join_group(join_of(group), None)).unwrap()
     }
 
     fn sync(&self, group: &str, joined: &JoinReply, assignment: &'static [u8]) -> Bytes {
-        self.runtime.block_on(self.broker.sync_group(sync_of(group, joined, assignment), None)).unwrap().assignment
+        self.runtime
+            .block_on(self.broker.groups().sync_group(sync_of(group, joined, assignment), None))
+            .unwrap()
+            .assignment
     }
 
     fn beat(&self, group: &str, member_id: &MemberId, generation: i32) -> Result<(), BrokerError> {
         let (group, member_id) = (GroupId(group.to_owned()), member_id.clone());
         let request = HeartbeatRequest { group, member_id, instance_id: None, generation };
-        self.runtime.block_on(self.broker.heartbeat(request))
+        self.runtime.block_on(self.broker.groups().heartbeat(request))
     }
 
     fn leave(&self, group: &str, member_id: &MemberId) -> Vec<Result<(), BrokerError>> {
         let members = vec![LeavingMember { member_id: Some(member_id.clone()), instance_id: None }];
         let request = LeaveRequest { group: GroupId(group.to_owned()), members };
-        self.runtime.block_on(self.broker.leave_group(request)).unwrap()
+        self.runtime.block_on(self.broker.groups().leave_group(request)).unwrap()
     }
 
     /// Commits as a member, or as a client without group management.
@@ -99,14 +102,15 @@ impl Node {
             supports_member_epochs: false,
             partitions: partitions.collect(),
         };
-        self.runtime.block_on(self.broker.commit_offsets(request))
+        self.runtime.block_on(self.broker.groups().commit_offsets(request))
     }
 
     /// Offset and metadata per partition that has a committed offset.
     fn committed_offsets(&self, group: &str, wanted: Option<&[(&str, i32)]>) -> Vec<(String, i32, i64, String)> {
         let named = |(topic, partition): &(&str, i32)| (TopicRef::Name((*topic).to_owned()), *partition);
         let wanted = wanted.map(|wanted| wanted.iter().map(named).collect());
-        let found = self.runtime.block_on(self.broker.fetch_offsets(GroupId(group.to_owned()), wanted)).unwrap();
+        let found =
+            self.runtime.block_on(self.broker.groups().fetch_offsets(GroupId(group.to_owned()), wanted)).unwrap();
         let committed = found.into_iter().filter_map(|found| {
             let TopicRef::Name(name) = found.topic else { panic!("offsets come by name") };
             found.committed.map(|committed| (name, found.partition, committed.offset.0, committed.metadata))
@@ -121,7 +125,8 @@ impl Node {
         }
         let records = batch.build().unwrap().into_bytes();
         let wanted = ProducePartition { topic: TopicRef::Name(topic.to_owned()), partition, records };
-        let produced = self.runtime.block_on(self.broker.produce(vec![wanted], Acks::All { timeout_ms: 30_000 }));
+        let produced =
+            self.runtime.block_on(self.broker.partitions().produce(vec![wanted], Acks::All { timeout: TIMEOUT }));
         assert!(produced[0].is_ok(), "{produced:?}");
     }
 
@@ -181,11 +186,12 @@ fn request_queued_during_stall_precedes_expired_deadline() {
     let node = Node::start_on(runtime, |_, _| {});
     // A member that does not sync within this time is removed.
     let request = JoinRequest { rebalance_timeout_ms: REBALANCE_TIMEOUT_MS, ..join_of("g") };
-    let joined = node.runtime.block_on(node.broker.join_group(request, None)).unwrap();
+    let joined = node.runtime.block_on(node.broker.groups().join_group(request, None)).unwrap();
     std::thread::sleep(2 * Duration::from_millis(u64::from(REBALANCE_TIMEOUT_MS)));
     let (broker, request) = (node.broker.clone(), sync_of("g", &joined, b"mine"));
-    let synced =
-        node.runtime.block_on(async { tokio::spawn(async move { broker.sync_group(request, None).await }).await });
+    let synced = node
+        .runtime
+        .block_on(async { tokio::spawn(async move { broker.groups().sync_group(request, None).await }).await });
     assert_eq!(synced.unwrap().map(|reply| reply.assignment), Ok(Bytes::from_static(b"mine")));
 }
 
@@ -198,7 +204,7 @@ fn waiting_join_releases_memory_permit() {
     let share = node.runtime.block_on(budget.admit(700));
     let broker = node.broker.clone();
     // The existing member has not rejoined yet.
-    let waits = node.runtime.spawn(async move { broker.join_group(join_of("g"), Some(share)).await });
+    let waits = node.runtime.spawn(async move { broker.groups().join_group(join_of("g"), Some(share)).await });
     let admitted = node.runtime.block_on(async { tokio::time::timeout(TIMEOUT, budget.admit(700)).await });
     assert!(admitted.is_ok(), "the permit is still held");
     assert!(!waits.is_finished());
@@ -208,7 +214,7 @@ fn waiting_join_releases_memory_permit() {
 #[test]
 fn offset_beyond_log_end_is_returned_unchanged() {
     let node = Node::with_topic(&[]);
-    let epoch = node.broker.topic(&TopicRef::Name("t".to_owned())).unwrap().partitions[1].leader_epoch;
+    let epoch = node.broker.metadata().topic(&TopicRef::Name("t".to_owned())).unwrap().partitions[1].leader_epoch;
     assert_eq!(node.commit_offsets("g", None, &[("t", 0, 7)]), [Ok(())]);
     assert_eq!(node.commit_with("g", None, &[("t", 1, 9)], epoch), [Ok(())]);
     let expected = [("t".to_owned(), 0, 7, "at 7".to_owned()), ("t".to_owned(), 1, 9, "at 9".to_owned())];
@@ -221,7 +227,7 @@ fn offset_beyond_epoch_end_is_truncated_on_first_fetch() {
     let node = Node::start_small();
     node.create_topic("t", &[]);
     node.produce_records("t", 0, 5);
-    let epoch = node.broker.topic(&TopicRef::Name("t".to_owned())).unwrap().partitions[0].leader_epoch;
+    let epoch = node.broker.metadata().topic(&TopicRef::Name("t".to_owned())).unwrap().partitions[0].leader_epoch;
     assert_eq!(node.commit_with("g", None, &[("t", 0, 5)], epoch), [Ok(())]);
     // This group has never read the topic. It commits the position that it had in a deleted one of the same name.
     assert_eq!(node.commit_with("old", None, &[("t", 0, 100)], epoch), [Ok(())]);
@@ -229,7 +235,10 @@ fn offset_beyond_epoch_end_is_truncated_on_first_fetch() {
     assert_eq!(node.commit_with("g", None, &[("t", 0, 7)], epoch), [Ok(())]);
     let node = node.restart_small();
     until("the partition has a new leader epoch", || {
-        node.broker.topic(&TopicRef::Name("t".to_owned())).is_ok_and(|topic| topic.partitions[0].leader_epoch > epoch)
+        node.broker
+            .metadata()
+            .topic(&TopicRef::Name("t".to_owned()))
+            .is_ok_and(|topic| topic.partitions[0].leader_epoch > epoch)
     });
     for _ in 0..2 {
         assert_eq!(node.committed_offsets("g", None), [("t".to_owned(), 0, 5, "at 7".to_owned())]);
@@ -244,7 +253,7 @@ fn epoch_0_never_truncates_offset() {
     let node = Node::with_topic(&[]);
     node.produce_records("t", 0, 5);
     assert_eq!(node.commit_with("g", None, &[("t", 0, 5)], LeaderEpoch(0)), [Ok(())]);
-    let found = node.runtime.block_on(node.broker.fetch_offsets(GroupId("g".to_owned()), None)).unwrap();
+    let found = node.runtime.block_on(node.broker.groups().fetch_offsets(GroupId("g".to_owned()), None)).unwrap();
     let committed = found[0].committed.as_ref().unwrap();
     assert_eq!((committed.offset, committed.leader_epoch), (Offset(5), Some(LeaderEpoch(0))));
     assert_eq!(node.truncated_offsets(), 0);
@@ -254,7 +263,7 @@ fn epoch_0_never_truncates_offset() {
 #[test]
 fn coordinator_with_stale_metadata_never_reports_missing_offset() {
     let node = Node::with_topic(&[]);
-    let topic = node.broker.topic(&TopicRef::Name("t".to_owned())).unwrap().id;
+    let topic = node.broker.metadata().topic(&TopicRef::Name("t".to_owned())).unwrap().id;
     // As if committed through another coordinator, whose catalog had more partitions.
     let partition = TopicPartition { topic, partition: 100 };
     let committed = CommittedOffset {
@@ -275,7 +284,7 @@ fn coordinator_with_stale_metadata_never_reports_missing_offset() {
         });
     }
     for wanted in [None, Some(vec![(TopicRef::Name("t".to_owned()), 100)])] {
-        let found = node.runtime.block_on(node.broker.fetch_offsets(GroupId("g".to_owned()), wanted));
+        let found = node.runtime.block_on(node.broker.groups().fetch_offsets(GroupId("g".to_owned()), wanted));
         assert_eq!(found, Err(BrokerError::CoordinatorLoading));
     }
 }
@@ -285,7 +294,7 @@ fn coordinator_with_stale_metadata_never_reports_missing_offset() {
 fn lag_is_reported_until_group_is_deleted() {
     let node = Node::with_topic(&[]);
     let edit = ConfigEdit::Replacement(vec![("consumption.mode".to_owned(), "broadcasting".to_owned())]);
-    node.runtime.block_on(node.broker.alter_group_config(GroupId("all".to_owned()), edit, false)).unwrap();
+    node.runtime.block_on(node.broker.controller().alter_group_config(GroupId("all".to_owned()), edit, false)).unwrap();
     node.produce_records("t", 0, 5);
     node.produce_records("t", 1, 1);
     assert_eq!(node.lags(), Vec::<String>::new());
@@ -299,7 +308,7 @@ fn lag_is_reported_until_group_is_deleted() {
     assert_eq!(node.lags(), [lag("a\\\"b", 0, 3), lag("g", 0, 3), lag("h", 0, 3), lag("h", 1, 0)]);
     node.produce_records("t", 0, 1);
     assert_eq!(node.commit_offsets("g", None, &[("t", 0, 6)]), [Ok(())]);
-    node.runtime.block_on(node.broker.delete_group(GroupId("a\"b".to_owned()))).unwrap();
+    node.runtime.block_on(node.broker.groups().delete_group(GroupId("a\"b".to_owned()))).unwrap();
     assert_eq!(node.lags(), [lag("g", 0, 0), lag("h", 0, 4), lag("h", 1, 0)]);
 }
 
@@ -323,6 +332,6 @@ fn id_not_encodable_as_kafka_string_is_rejected() {
     assert_eq!(node.commit_offsets(&id, None, &[("t", 0, 0)]), [Err(GroupError::InvalidGroupId.into())]);
     assert_eq!(node.beat(&id, &MemberId("m".to_owned()), 1), Err(GroupError::InvalidGroupId.into()));
     let edit = ConfigEdit::Replacement(vec![("retry.max.times".to_owned(), "3".to_owned())]);
-    let altered = node.runtime.block_on(node.broker.alter_group_config(GroupId(id), edit, false));
+    let altered = node.runtime.block_on(node.broker.controller().alter_group_config(GroupId(id), edit, false));
     assert!(matches!(altered, Err(BrokerError::InvalidRequest(_))), "{altered:?}");
 }

@@ -1,7 +1,7 @@
 //! ListOffsets by time on a real node, after records were deleted.
 
-use crate::common::{Node, topic};
-use duolog_broker::api::{BrokerApi, EpochCheck, OffsetQuery};
+use crate::common::{Node, TIMEOUT, topic};
+use duolog_broker::api::{EpochCheck, OffsetQuery};
 use duolog_record::patch::set_timestamp;
 use duolog_record::{BatchBuilder, RecordBatch, TimestampKind};
 use duolog_types::{Offset, TimestampMs};
@@ -23,13 +23,16 @@ impl Node {
 
     /// Returns the new log start.
     fn delete_before(&self, offset: Option<i64>) -> i64 {
-        let deleted = self.broker.delete_records(topic(), 0, offset.map(Offset), 30_000);
+        let deleted = self.broker.partitions().delete_records(topic(), 0, offset.map(Offset), TIMEOUT);
         self.runtime.block_on(deleted).unwrap().0
     }
 
     /// Offset and timestamp.
     fn lookup(&self, query: OffsetQuery) -> (i64, i64) {
-        let found = self.runtime.block_on(self.broker.list_offset(topic(), 0, query, EpochCheck::default())).unwrap();
+        let found = self
+            .runtime
+            .block_on(self.broker.partitions().list_offset(topic(), 0, query, EpochCheck::default()))
+            .unwrap();
         (found.offset.0, found.timestamp.0)
     }
 

@@ -1,14 +1,16 @@
 //! Produce on a real node. The expected results are those of Kafka 4.4.0.
 
+use std::time::Duration;
+
 use duolog_broker::BrokerError;
-use duolog_broker::api::{Acks, BrokerApi, EpochCheck, ItemResult, OffsetQuery, ProducePartition, Produced, TopicRef};
+use duolog_broker::api::{Acks, EpochCheck, ItemResult, OffsetQuery, ProducePartition, Produced, TopicRef};
 use duolog_record::patch::set_timestamp;
 use duolog_record::{BatchBuilder, Compression, RecordBatch, TimestampKind};
 use duolog_types::{ProducerEpoch, TimestampMs};
 
-use crate::common::{Node, until};
+use crate::common::{Node, TIMEOUT, until};
 
-const ALL: Acks = Acks::All { timeout_ms: 30_000 };
+const ALL: Acks = Acks::All { timeout: TIMEOUT };
 
 fn batch(mut builder: BatchBuilder, timestamps: &[i64], value_bytes: usize) -> RecordBatch {
     for timestamp in timestamps {
@@ -20,11 +22,11 @@ fn batch(mut builder: BatchBuilder, timestamps: &[i64], value_bytes: usize) -> R
 fn produce(node: &Node, topic: &str, batch: RecordBatch, acks: Acks) -> ItemResult<Produced> {
     let wanted =
         ProducePartition { topic: TopicRef::Name(topic.to_owned()), partition: 0, records: batch.into_bytes() };
-    node.runtime.block_on(node.broker.produce(vec![wanted], acks)).swap_remove(0)
+    node.runtime.block_on(node.broker.partitions().produce(vec![wanted], acks)).swap_remove(0)
 }
 
 fn list_offset(node: &Node, topic: &str, query: OffsetQuery) -> i64 {
-    let found = node.broker.list_offset(TopicRef::Name(topic.to_owned()), 0, query, EpochCheck::default());
+    let found = node.broker.partitions().list_offset(TopicRef::Name(topic.to_owned()), 0, query, EpochCheck::default());
     node.runtime.block_on(found).unwrap().offset.0
 }
 
@@ -44,7 +46,7 @@ fn samples_show_traffic_and_latency_in_the_mode_of_the_topic() {
     assert_eq!(measured.map(|(mode, _)| mode.to_string()).collect::<Vec<_>>(), ["sync/async"]);
     assert!(node.broker.activity_history(Some(sample.time)).iter().all(|later| later.time > sample.time));
     let topics = node.broker.topic_activity().unwrap();
-    let topic = topics[&node.broker.topic(&TopicRef::Name("t".to_owned())).unwrap().id];
+    let topic = topics[&node.broker.metadata().topic(&TopicRef::Name("t".to_owned())).unwrap().id];
     assert!(topic.rates.records_in > 0.0 && topic.produce_latency.is_some_and(|latency| latency.count == 1));
 }
 
@@ -52,7 +54,7 @@ fn samples_show_traffic_and_latency_in_the_mode_of_the_topic() {
 fn producer_ids_are_unique() {
     let node = Node::with_topic(&[]);
     for expected in 0..3 {
-        let identity = node.runtime.block_on(node.broker.init_producer_id()).unwrap();
+        let identity = node.runtime.block_on(node.broker.controller().init_producer_id()).unwrap();
         assert_eq!(identity.epoch, ProducerEpoch(0));
         let first = batch(BatchBuilder::new().producer(identity.id, identity.epoch, 0), &[1], 1);
         assert_eq!(produce(&node, "t", first, ALL).unwrap().base_offset.0, expected);
@@ -63,7 +65,7 @@ fn producer_ids_are_unique() {
 fn timeout_is_ignored_without_replication_wait() {
     let node = Node::with_topic(&[]);
     for _ in 0..20 {
-        produce(&node, "t", batch(BatchBuilder::new(), &[1], 100_000), Acks::All { timeout_ms: 0 }).unwrap();
+        produce(&node, "t", batch(BatchBuilder::new(), &[1], 100_000), Acks::All { timeout: Duration::ZERO }).unwrap();
     }
 }
 

@@ -1,6 +1,5 @@
 //! Client quotas, from the catalog to the limiter.
 
-use duolog_broker::api::QuotaApi;
 use duolog_types::{QuotaEntity, QuotaKind};
 
 use crate::common::{Node, until};
@@ -8,11 +7,11 @@ use crate::common::{Node, until};
 fn alter(node: &Node, rate: Option<u64>, validate_only: bool) {
     let entity = QuotaEntity::from_parts([(QuotaEntity::USER, Some("ann"))]).unwrap();
     let changes = vec![(QuotaKind::Produce, rate)];
-    node.runtime.block_on(node.broker.alter_client_quotas(entity, changes, validate_only)).unwrap();
+    node.runtime.block_on(node.broker.controller().alter_client_quotas(entity, changes, validate_only)).unwrap();
 }
 
 fn burst_bytes(node: &Node) -> Option<u64> {
-    node.broker.quota_limiter().quota(QuotaKind::Produce, "ann", || "c").map(|quota| quota.burst_bytes())
+    node.broker.metadata().quota_limiter().quota(QuotaKind::Produce, "ann", || "c").map(|quota| quota.burst_bytes())
 }
 
 #[test]

@@ -2,23 +2,21 @@
 
 use std::cell::Cell;
 use std::io;
-use std::net::TcpListener;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::common::{Node, batch_at, fetch_request, topic, until};
-use duolog_broker::api::{AckLease, BrokerApi, Produced};
+use crate::common::{Node, TIMEOUT, batch_at, fetch_request, topic, until};
+use duolog_broker::api::{AckLease, Produced};
 use duolog_broker::{Broker, BrokerError, StateReader, StateStore, StoredTables};
-use duolog_commit_log::{DiskHook, DiskUsage, HookedDisk, RealDisk};
 use duolog_replication::testing::Hooks;
-use duolog_replication::{Mark, NodeAddress, StateFiles};
+use duolog_replication::{Mark, StateFiles};
 use duolog_state::reader::StoredBatch;
 use duolog_state::rows::Applied;
 use duolog_state::tables::{MemoryTables, Row};
 use duolog_state::{StateError, TableId, TableReader, TableWriter, WriteSet, reader};
-use duolog_types::{BatchLocation, BrokerGroupId, LogIndex, NodeId, Offset, TimestampMs};
+use duolog_test_broker::TestNode;
+use duolog_types::{BatchLocation, BrokerGroupId, LogIndex, Offset, TimestampMs};
 
 thread_local! {
     /// Runs once, before this thread's next scan of the consume queue.
@@ -108,58 +106,29 @@ fn fetch_overtaken_by_log_start_is_out_of_range() {
 
     let (broker, handle) = (node.broker.clone(), node.runtime.handle().clone());
     BEFORE_SCAN.set(Some(Box::new(move || {
-        let delete = move || handle.block_on(broker.delete_records(topic(), 0, Some(Offset(2)), 30_000));
+        let delete = move || handle.block_on(broker.partitions().delete_records(topic(), 0, Some(Offset(2)), TIMEOUT));
         assert_eq!(std::thread::spawn(delete).join().unwrap(), Ok(Offset(2)));
     })));
     let fetch = fetch_request(0, 0, 1 << 20, 10_000);
-    let fetched = node.runtime.block_on(node.broker.fetch(fetch)).remove(0);
+    let fetched = node.runtime.block_on(node.broker.partitions().fetch(fetch)).remove(0);
     assert!(matches!(fetched, Err(BrokerError::OffsetOutOfRange { found: 0, start: 2, .. })), "{fetched:?}");
-}
-
-/// A disk that can be switched to report no free space.
-#[derive(Default)]
-struct Space {
-    is_full: AtomicBool,
-}
-
-impl DiskHook for Space {
-    fn usage(&self, real: DiskUsage) -> DiskUsage {
-        DiskUsage { free_bytes: if self.is_full.load(Ordering::Relaxed) { 0 } else { real.free_bytes }, ..real }
-    }
 }
 
 /// A follower with a full disk still confirms its leader's lease but accepts no records.
 #[test]
 fn early_ack_is_not_confirmed_without_writable_quorum() {
-    let ports = [0, 1].map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).map(|free| free.local_addr().unwrap().port());
-    let spaces = [0, 1].map(|_| Arc::new(Space::default()));
-    let start = |own: usize| {
-        Node::start_with(|_, options| {
-            let address = |(id, grpc_port)| NodeAddress { id: NodeId(id), grpc_port, ..options.nodes[0].clone() };
-            options.nodes = (0..).zip(ports).map(address).collect();
-            options.node_id = options.nodes[own].id;
-            options.grpc_listen.set_port(ports[own]);
-            options.broker_groups = 1;
-            options.disk = Arc::new(HookedDisk::new(Arc::new(RealDisk), spaces[own].clone()));
-            options.disk_free_bytes_min = 1 << 20;
-            // The lease must outlast the pauses of a busy machine.
-            (options.times.election_timeout_min_ms, options.times.election_timeout_max_ms) = (2_000, 2_500);
-        })
-    };
-    let nodes = std::thread::scope(|scope| {
-        [0, 1].map(|own| scope.spawn(move || start(own))).map(|started| started.join().unwrap())
-    });
+    let nodes: [_; 2] = TestNode::cluster(&|_, _| {});
     let groups = nodes.each_ref().map(|node| node.broker.replica(BrokerGroupId::SYSTEM).unwrap());
     let term = |node: usize| groups[node].leadership().borrow().term;
     let confirm = |node: usize| {
         let lease = Some(AckLease { broker_group: BrokerGroupId::SYSTEM, term: term(node) });
         let produced = Produced { base_offset: Offset(0), log_append_time: None, log_start_offset: Offset(0), lease };
-        nodes[node].broker.confirm(produced)
+        nodes[node].broker.partitions().confirm(produced)
     };
     until("a leader confirms", || confirm(0).is_ok() || confirm(1).is_ok());
     let leader = usize::from(groups[1].leadership().borrow().is_self);
 
-    spaces[1 - leader].is_full.store(true, Ordering::Relaxed);
+    nodes[1 - leader].disk.fill();
     until("the leader keeps its lease and confirms nothing", || {
         let has_lease = || groups[leader].lease_is_valid(term(leader));
         has_lease() && matches!(confirm(leader), Err(BrokerError::RequestTimedOut(_))) && has_lease()

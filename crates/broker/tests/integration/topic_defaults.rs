@@ -1,21 +1,25 @@
 //! Cluster defaults of topic configs.
 
 use duolog_broker::BrokerError;
-use duolog_broker::api::{Acks, BrokerApi, ConfigChange, ConfigEdit, ProducePartition, TopicRef};
+use duolog_broker::api::{Acks, ConfigChange, ConfigEdit, ProducePartition, TopicRef};
 use duolog_types::TimestampMs;
 
-use crate::common::{Node, batch_at};
+use crate::common::{Node, TIMEOUT, batch_at};
 
 fn set(node: &Node, key: &str, value: &str, validate_only: bool) -> Result<(), BrokerError> {
     let edit = ConfigEdit::Changes(vec![ConfigChange::Set(key.to_owned(), value.to_owned())]);
-    node.runtime.block_on(node.broker.alter_topic_defaults(edit, validate_only))
+    node.runtime.block_on(node.broker.controller().alter_topic_defaults(edit, validate_only))
 }
 
 /// Whether a topic accepts a record of 2,000 bytes.
 fn accepts(node: &Node, topic: &str) -> bool {
     let records = batch_at(TimestampMs(1), &[7; 2_000]);
     let wanted = ProducePartition { topic: TopicRef::Name(topic.to_owned()), partition: 0, records };
-    match node.runtime.block_on(node.broker.produce(vec![wanted], Acks::All { timeout_ms: 30_000 })).remove(0) {
+    match node
+        .runtime
+        .block_on(node.broker.partitions().produce(vec![wanted], Acks::All { timeout: TIMEOUT }))
+        .remove(0)
+    {
         Ok(_) => true,
         Err(BrokerError::MessageTooLarge { .. }) => false,
         Err(error) => panic!("{error}"),
@@ -32,7 +36,9 @@ fn default_applies_at_once_to_topics_that_do_not_override_it() {
     set(&node, "message.max.bytes", "1000", false).unwrap();
     node.create_topic("new", &[]);
     assert_eq!(["t", "other", "own", "new"].map(|topic| accepts(&node, topic)), [false, false, true, false]);
-    node.runtime.block_on(node.broker.alter_topic_defaults(ConfigEdit::Replacement(Vec::new()), false)).unwrap();
+    node.runtime
+        .block_on(node.broker.controller().alter_topic_defaults(ConfigEdit::Replacement(Vec::new()), false))
+        .unwrap();
     assert!(accepts(&node, "t") && accepts(&node, "new"));
 }
 

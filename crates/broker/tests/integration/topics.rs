@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::common::{Node, until};
+use crate::common::{Node, TIMEOUT, until};
 use duolog_broker::BrokerError;
-use duolog_broker::api::{BrokerApi, NewPartitions, NewTopic, TopicRef};
+use duolog_broker::api::{NewPartitions, NewTopic, TopicRef};
 use duolog_commit_log::SimDisk;
 use duolog_types::BrokerGroupId;
 
 impl Node {
     fn hosts(&self, topic: &TopicRef) -> Vec<BrokerGroupId> {
-        self.broker.topic(topic).unwrap().partitions.iter().map(|partition| partition.broker_group).collect()
+        self.broker.metadata().topic(topic).unwrap().partitions.iter().map(|partition| partition.broker_group).collect()
     }
 }
 
@@ -23,7 +23,7 @@ fn recreated_topic_keeps_its_placement() {
     node.create_topic("t", &[]);
     let hosts = node.hosts(&topic);
     for _ in 0..10 {
-        let deleted = node.runtime.block_on(node.broker.delete_topics(vec![topic.clone()], 30_000));
+        let deleted = node.runtime.block_on(node.broker.controller().delete_topics(vec![topic.clone()], TIMEOUT));
         assert!(deleted[0].is_ok(), "{deleted:?}");
         node.create_topic("t", &[]);
         assert_eq!(node.hosts(&topic), hosts);
@@ -48,7 +48,9 @@ fn request_twice(
     disk.set_flush_delay(Duration::from_millis(200));
     let rejection = std::thread::scope(|scope| {
         scope.spawn(|| request(&node).unwrap());
-        until("the catalog has it", || node.broker.topic(&topic).is_ok_and(|view| view.partitions.len() == partitions));
+        until("the catalog has it", || {
+            node.broker.metadata().topic(&topic).is_ok_and(|view| view.partitions.len() == partitions)
+        });
         let rejection = request(&node).unwrap_err();
         let hosts = node.hosts(&topic);
         for (replica, before) in replicas.iter().zip(before).filter(|(replica, _)| hosts.contains(&replica.id())) {
@@ -70,7 +72,10 @@ fn topic_exists_error_waits_for_broker_groups() {
         configs: Vec::new(),
     };
     let create = |node: &Node| {
-        node.runtime.block_on(node.broker.create_topics(vec![topic.clone()], 30_000, false)).remove(0).map(drop)
+        node.runtime
+            .block_on(node.broker.controller().create_topics(vec![topic.clone()], TIMEOUT, false))
+            .remove(0)
+            .map(drop)
     };
     let rejection = request_twice(|_| {}, 3, create);
     assert!(matches!(rejection, BrokerError::TopicExists(_)), "{rejection:?}");
@@ -79,8 +84,9 @@ fn topic_exists_error_waits_for_broker_groups() {
 #[test]
 fn partitions_exist_error_waits_for_broker_groups() {
     let more = NewPartitions { topic: "t".to_owned(), count: 3, assignments: Vec::new() };
-    let grow =
-        |node: &Node| node.runtime.block_on(node.broker.create_partitions(vec![more.clone()], 30_000, false)).remove(0);
+    let grow = |node: &Node| {
+        node.runtime.block_on(node.broker.controller().create_partitions(vec![more.clone()], TIMEOUT, false)).remove(0)
+    };
     let rejection = request_twice(|node| node.create_topic_of("t", 1, &[]), 3, grow);
     assert!(matches!(rejection, BrokerError::InvalidPartitions(_)), "{rejection:?}");
 }

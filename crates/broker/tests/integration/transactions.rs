@@ -3,10 +3,9 @@
 use std::cell::Cell;
 
 use duolog_broker::BrokerError;
-use duolog_broker::api::messages::MessageApi;
 use duolog_broker::api::{
-    Acks, BrokerApi, Fetch, GroupId, OffsetCommits, PartitionOffset, ProducePartition, TopicRef, TransactionApi,
-    TransactionPhase, TransactionalProducer,
+    Acks, Fetch, GroupId, OffsetCommits, PartitionOffset, ProducePartition, TopicRef, TransactionPhase,
+    TransactionalProducer,
 };
 use duolog_record::{BatchBuilder, RecordBatch, RecordHeader};
 use duolog_types::TransactionOutcome::{Abort, Commit};
@@ -16,10 +15,10 @@ use duolog_types::{
 };
 use futures_util::future::join_all;
 
-use crate::common::{Node, batch_at, fetch_request, pull_request, topic, until};
+use crate::common::{Node, TIMEOUT, batch_at, fetch_request, pull_request, topic, until};
 use crate::pop::node::values;
 
-const ACKS: Acks = Acks::All { timeout_ms: 30_000 };
+const ACKS: Acks = Acks::All { timeout: TIMEOUT };
 
 struct Producer {
     of: TransactionalProducer,
@@ -31,7 +30,8 @@ impl Producer {
     fn new(node: &Node, id: &str, version: TransactionVersion, timeout_ms: i32) -> Self {
         let id = TransactionalId(id.to_owned());
         let identity =
-            retry(|| node.runtime.block_on(node.broker.init_txn_producer(id.clone(), timeout_ms, None))).unwrap();
+            retry(|| node.runtime.block_on(node.broker.transactions().init_txn_producer(id.clone(), timeout_ms, None)))
+                .unwrap();
         Self { of: TransactionalProducer { id, identity }, version, sequences: Default::default() }
     }
 
@@ -45,16 +45,18 @@ impl Producer {
     }
 
     fn produce(&self, node: &Node, batch: &ProducePartition) -> Result<i64, BrokerError> {
-        let produce = || node.broker.produce_in_txn(self.of.id.clone(), self.version, vec![batch.clone()], ACKS);
+        let produce =
+            || node.broker.transactions().produce_in_txn(self.of.id.clone(), self.version, vec![batch.clone()], ACKS);
         retry(|| node.runtime.block_on(produce()).remove(0)).map(|produced| produced.base_offset.0)
     }
 
     /// Writes the value to both partitions, and commits `offset` for group "g".
     fn write(&self, node: &Node, value: &str, offset: i64) {
         if self.version == V1 {
-            let add = || node.broker.add_partitions_to_txn(self.of.clone(), vec![(topic(), 0), (topic(), 1)]);
+            let add =
+                || node.broker.transactions().add_partitions_to_txn(self.of.clone(), vec![(topic(), 0), (topic(), 1)]);
             retry(|| node.runtime.block_on(add()).remove(0)).unwrap();
-            node.runtime.block_on(node.broker.add_offsets_to_txn(self.of.clone(), group())).unwrap();
+            node.runtime.block_on(node.broker.transactions().add_offsets_to_txn(self.of.clone(), group())).unwrap();
         }
         for partition in 0..2 {
             self.produce(node, &self.batch(partition, value, &[])).unwrap();
@@ -65,14 +67,19 @@ impl Producer {
     fn commit_offset(&self, node: &Node, offset: i64) -> Result<(), BrokerError> {
         retry(|| {
             node.runtime
-                .block_on(node.broker.commit_offsets_in_txn(self.of.clone(), self.version, commit_of(offset)))
+                .block_on(node.broker.transactions().commit_offsets_in_txn(
+                    self.of.clone(),
+                    self.version,
+                    commit_of(offset),
+                ))
                 .remove(0)
         })
     }
 
     /// Ends the transaction and waits for its markers.
     fn end(&mut self, node: &Node, outcome: TransactionOutcome) {
-        let next = node.runtime.block_on(node.broker.end_txn(self.of.clone(), outcome, self.version)).unwrap();
+        let next =
+            node.runtime.block_on(node.broker.transactions().end_txn(self.of.clone(), outcome, self.version)).unwrap();
         if next != std::mem::replace(&mut self.of.identity, next) {
             self.sequences = Default::default();
         }
@@ -80,7 +87,9 @@ impl Producer {
     }
 
     fn until_complete(&self, node: &Node, outcome: TransactionOutcome) {
-        let phase = || node.runtime.block_on(node.broker.describe_txn(self.of.id.clone())).map(|view| view.phase);
+        let phase = || {
+            node.runtime.block_on(node.broker.transactions().describe_txn(self.of.id.clone())).map(|view| view.phase)
+        };
         until("the transaction is complete", || phase() == Ok(TransactionPhase::Complete(outcome)));
     }
 }
@@ -123,7 +132,7 @@ fn commit_of(offset: i64) -> OffsetCommits {
 
 /// The committed offset, and whether it is unstable.
 fn offset(node: &Node) -> (Option<i64>, bool) {
-    let found = retry(|| node.runtime.block_on(node.broker.fetch_offsets(group(), Some(vec![(topic(), 1)]))))
+    let found = retry(|| node.runtime.block_on(node.broker.groups().fetch_offsets(group(), Some(vec![(topic(), 1)]))))
         .unwrap()
         .remove(0);
     (found.committed.map(|committed| committed.offset.0), found.is_unstable)
@@ -132,7 +141,7 @@ fn offset(node: &Node) -> (Option<i64>, bool) {
 /// What a `read_committed` consumer gets from a partition, by the rule that Kafka's clients follow.
 fn committed_values(node: &Node, partition: i32) -> Vec<String> {
     let fetch = Fetch { isolation: IsolationLevel::ReadCommitted, ..fetch_request(partition, 0, 1 << 20, 0) };
-    let mut fetched = node.runtime.block_on(node.broker.fetch(fetch)).remove(0).unwrap();
+    let mut fetched = node.runtime.block_on(node.broker.partitions().fetch(fetch)).remove(0).unwrap();
     let mut values = Vec::new();
     for batch in fetched.records.into_iter().map(|bytes| RecordBatch::parse(bytes).unwrap()) {
         let view = batch.view();
@@ -200,7 +209,7 @@ fn rocketmq_consumers_read_committed() {
     second.write(&node, "committed", 1);
     node.produce_to_first_partition(batch_at(TimestampMs(1), b"plain"));
     second.end(&node, Commit);
-    let pull = || node.runtime.block_on(node.broker.pull(pull_request(Offset(0)))).unwrap();
+    let pull = || node.runtime.block_on(node.broker.pop().pull(pull_request(Offset(0)))).unwrap();
     let receive = || {
         node.receive_with(|request| (request.partition, request.consumer.group.0) = (Some(0), "pop".to_owned()))
             .unwrap()
@@ -216,10 +225,11 @@ fn rocketmq_consumers_read_committed() {
 fn transactional_batch_waits_for_a_quorum_in_an_async_topic() {
     let node = Node::with_topic(&[("duolog.replication", "async")]);
     let plain = ProducePartition { topic: topic(), partition: 0, records: batch_at(TimestampMs(1), b"plain") };
-    let produce_plain = || node.runtime.block_on(node.broker.produce(vec![plain.clone()], ACKS)).remove(0);
+    let produce_plain = || node.runtime.block_on(node.broker.partitions().produce(vec![plain.clone()], ACKS)).remove(0);
     until("the topic's own mode applies", || produce_plain().is_ok_and(|produced| produced.lease.is_some()));
     let producer = Producer::new(&node, "p", V2, 60_000);
-    let produce = node.broker.produce_in_txn(producer.of.id.clone(), V2, vec![producer.batch(0, "v", &[])], ACKS);
+    let produce =
+        node.broker.transactions().produce_in_txn(producer.of.id.clone(), V2, vec![producer.batch(0, "v", &[])], ACKS);
     assert_eq!(node.runtime.block_on(produce).remove(0).unwrap().lease, None);
 }
 
@@ -227,7 +237,9 @@ fn transactional_batch_waits_for_a_quorum_in_an_async_topic() {
 fn pipelined_batches_wait_for_the_join_in_order() {
     let node = Node::with_topic(&[]);
     let producer = Producer::new(&node, "p", V2, 60_000);
-    let produce = |_| node.broker.produce_in_txn(producer.of.id.clone(), V2, vec![producer.batch(0, "v", &[])], ACKS);
+    let produce = |_| {
+        node.broker.transactions().produce_in_txn(producer.of.id.clone(), V2, vec![producer.batch(0, "v", &[])], ACKS)
+    };
     let results = node.runtime.block_on(join_all((0..5).map(produce)));
     assert_eq!(
         results.into_iter().flatten().map(|produced| produced.unwrap().base_offset.0).collect::<Vec<_>>(),
@@ -243,13 +255,15 @@ fn timeout_successor_and_operator_abort_everything_and_fence() {
         if cause == "timeout" {
             // The timeout may precede any later request.
             let batches = vec![old.batch(0, cause, &[]), old.batch(1, cause, &[])];
-            node.runtime.block_on(node.broker.produce_in_txn(old.of.id.clone(), V2, batches, ACKS));
+            node.runtime.block_on(node.broker.transactions().produce_in_txn(old.of.id.clone(), V2, batches, ACKS));
         } else {
             old.write(&node, cause, 1);
         }
         match cause {
             "successor" => drop(Producer::new(&node, cause, V2, 60_000)),
-            "operator" => node.runtime.block_on(node.broker.abort_txn(topic(), 0, old.of.identity)).unwrap(),
+            "operator" => {
+                node.runtime.block_on(node.broker.transactions().abort_txn(topic(), 0, old.of.identity)).unwrap()
+            }
             _ => {}
         }
         if cause != "successor" {
@@ -257,7 +271,7 @@ fn timeout_successor_and_operator_abort_everything_and_fence() {
         }
         assert_eq!(old.produce(&node, &old.batch(1, cause, &[])), rejected(TransactionError::ProducerFenced));
         assert_eq!(old.commit_offset(&node, 9), rejected(TransactionError::ProducerFenced));
-        node.runtime.block_on(node.broker.end_txn(old.of.clone(), Commit, V2)).unwrap_err();
+        node.runtime.block_on(node.broker.transactions().end_txn(old.of.clone(), Commit, V2)).unwrap_err();
     }
     let mut producer = Producer::new(&node, "last", V2, 60_000);
     assert_eq!(offset(&node), (None, false));
@@ -271,7 +285,7 @@ fn commit_that_was_sent_later_wins() {
     let node = Node::with_topic(&[]);
     let mut producer = Producer::new(&node, "p", V2, 60_000);
     producer.commit_offset(&node, 9).unwrap();
-    node.runtime.block_on(node.broker.commit_offsets(commit_of(7))).remove(0).unwrap();
+    node.runtime.block_on(node.broker.groups().commit_offsets(commit_of(7))).remove(0).unwrap();
     assert_eq!(offset(&node), (Some(7), true));
     producer.end(&node, Commit);
     assert_eq!(offset(&node), (Some(7), false));
@@ -282,22 +296,27 @@ fn deleted_topic_and_group_do_not_block_the_end() {
     let node = Node::with_topic(&[]);
     let mut producer = Producer::new(&node, "p", V2, 60_000);
     producer.write(&node, "v", 1);
-    node.runtime.block_on(node.broker.delete_group(group())).unwrap();
-    node.runtime.block_on(node.broker.delete_topics(vec![topic()], 30_000)).remove(0).unwrap();
+    node.runtime.block_on(node.broker.groups().delete_group(group())).unwrap();
+    node.runtime.block_on(node.broker.controller().delete_topics(vec![topic()], TIMEOUT)).remove(0).unwrap();
     producer.end(&node, Commit);
-    assert_eq!(node.runtime.block_on(node.broker.fetch_offsets(group(), None)), Ok(Vec::new()));
+    assert_eq!(node.runtime.block_on(node.broker.groups().fetch_offsets(group(), None)), Ok(Vec::new()));
 }
 
 #[test]
 fn bad_input_is_rejected_and_stores_nothing() {
     let node = Node::with_topic(&[("message.type", "MIXED")]);
     let init = |timeout_ms| {
-        node.runtime.block_on(node.broker.init_txn_producer(TransactionalId("p".to_owned()), timeout_ms, None))
+        node.runtime.block_on(node.broker.transactions().init_txn_producer(
+            TransactionalId("p".to_owned()),
+            timeout_ms,
+            None,
+        ))
     };
     assert_eq!([init(0), init(900_001)], [0; 2].map(|_| rejected(TransactionError::InvalidTimeout)));
     let producer = Producer::new(&node, "p", V1, 60_000);
     let add = node
         .broker
+        .transactions()
         .add_partitions_to_txn(producer.of.clone(), vec![(topic(), 0), (TopicRef::Name("no".to_owned()), 0)]);
     assert_eq!(
         node.runtime.block_on(add),
@@ -307,7 +326,7 @@ fn bad_input_is_rejected_and_stores_nothing() {
     assert_eq!(producer.produce(&node, &batch), rejected(TransactionError::NotAdded));
     assert_eq!(producer.commit_offset(&node, 1), rejected(TransactionError::NotAdded));
     assert_eq!(
-        node.runtime.block_on(node.broker.produce(vec![batch], ACKS)),
+        node.runtime.block_on(node.broker.partitions().produce(vec![batch], ACKS)),
         [rejected(TransactionError::MissingTransactionalId)]
     );
     let delayed = producer.batch(1, "v", &[RecordHeader::text("duolog.deliver-at", soon().to_string())]);
@@ -315,7 +334,11 @@ fn bad_input_is_rejected_and_stores_nothing() {
         matches!(producer.produce(&node, &delayed), Err(BrokerError::InvalidRecord(why)) if why.contains("cannot be delayed"))
     );
     assert_eq!(
-        node.runtime.block_on(node.broker.fetch(fetch_request(0, 0, 1, 0))).remove(0).unwrap().high_watermark,
+        node.runtime
+            .block_on(node.broker.partitions().fetch(fetch_request(0, 0, 1, 0)))
+            .remove(0)
+            .unwrap()
+            .high_watermark,
         Offset(0)
     );
 }
@@ -339,14 +362,19 @@ fn idle_ids_expire_but_a_producer_with_an_open_transaction_does_not() {
     idle.end(&node, Commit);
     let ids = || {
         node.runtime
-            .block_on(node.broker.list_txns())
+            .block_on(node.broker.transactions().list_txns())
             .unwrap()
             .into_iter()
             .map(|view| view.producer.id.0)
             .collect::<Vec<_>>()
     };
     let producers = || {
-        node.runtime.block_on(node.broker.producers(topic(), 0)).unwrap().iter().map(|view| view.id).collect::<Vec<_>>()
+        node.runtime
+            .block_on(node.broker.partitions().producers(topic(), 0))
+            .unwrap()
+            .iter()
+            .map(|view| view.id)
+            .collect::<Vec<_>>()
     };
     until("the idle producer has expired", || ids() == ["open"] && producers() == [open.of.identity.id]);
     open.end(&node, Commit);

@@ -1,6 +1,5 @@
 //! ApiVersions (18), versions 0–4: the supported APIs and versions. KIP-35, KIP-511.
 
-use duolog_broker::api::BrokerApi;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
 use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
@@ -37,7 +36,7 @@ impl Handler for ApiVersionsRequest {
         &Schema { flexible_from: 3, fields: &[field(Kind::String).from(3), field(Kind::String).from(3)] };
     type Output = ApiVersionsResponse;
 
-    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         context.introduce(&request.client_software_name);
         response(server.apis)
     }
@@ -45,7 +44,7 @@ impl Handler for ApiVersionsRequest {
 
 /// Response to an unsupported version. It must be encoded as version 0, so that the client can read the supported
 /// versions.
-pub(crate) fn unsupported_version<B: BrokerApi>(server: &ServerState<B>) -> ApiVersionsResponse {
+pub(crate) fn unsupported_version(server: &ServerState) -> ApiVersionsResponse {
     let code = ResponseError::UnsupportedVersion.code();
     server.metrics.count_error(code);
     response(server.apis).with_error_code(code)

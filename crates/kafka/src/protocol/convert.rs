@@ -1,13 +1,14 @@
 //! Conversions shared by several APIs: ids, names, leaders.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 use std::time::SystemTime;
 
-use duolog_broker::BrokerError;
 use duolog_broker::api::{
-    BrokerApi, ClusterView, ConsumerPhase, EpochCheck, GroupId, InstanceId, MemberId, NodeView, PartitionView, Phase,
-    TopicRef, TransactionalProducer,
+    ClusterView, ConsumerPhase, EpochCheck, GroupId, InstanceId, MemberId, NodeView, PartitionView, Phase, TopicRef,
+    TransactionalProducer,
 };
+use duolog_broker::{Broker, BrokerError};
 use duolog_types::{
     IsolationLevel, LeaderEpoch, NodeId, ProducerEpoch, ProducerId, ProducerIdentity, Protocol, TopicId,
     TopicPartition, TransactionVersion, TransactionalId, limits,
@@ -16,6 +17,11 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{self, BrokerId, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
+
+/// A time in milliseconds from a request. A negative one counts as 0.
+pub(crate) fn duration(ms: i32) -> Duration {
+    Duration::from_millis(u64::try_from(ms).unwrap_or(0))
+}
 
 /// Authorized operations were not requested.
 pub(crate) const OPERATIONS_NOT_REQUESTED: i32 = i32::MIN;
@@ -212,11 +218,11 @@ impl KafkaCluster {
 }
 
 /// Addresses of the given leaders on a listener (KIP-951).
-pub(crate) fn endpoints<B: BrokerApi>(broker: &B, listener: &str, leaders: &BTreeSet<NodeId>) -> Vec<KafkaNode> {
+pub(crate) fn endpoints(broker: &Broker, listener: &str, leaders: &BTreeSet<NodeId>) -> Vec<KafkaNode> {
     if leaders.is_empty() {
         return Vec::new();
     }
-    let nodes = broker.cluster().nodes;
+    let nodes = broker.metadata().cluster().nodes;
     nodes.iter().filter(|node| leaders.contains(&node.id)).filter_map(|node| KafkaNode::of(node, listener)).collect()
 }
 

@@ -81,6 +81,13 @@ pub(crate) fn fetch_error(error: &BrokerError) -> ResponseError {
     }
 }
 
+/// Kafka's code for an error in Heartbeat; `None` reports a success.
+///
+/// Some clients leave the group on COORDINATOR_LOAD_IN_PROGRESS. The new coordinator checks its members soon enough.
+pub(crate) fn heartbeat_error(error: &BrokerError) -> Option<ResponseError> {
+    (*error != BrokerError::CoordinatorLoading).then(|| response_error(error))
+}
+
 /// Kafka's code for an error in SyncGroup.
 ///
 /// While a group is loading, Kafka returns REBALANCE_IN_PROGRESS here (`GroupCoordinatorService.syncGroup`): the
@@ -210,5 +217,44 @@ fn group_error(error: GroupError) -> ResponseError {
         GroupError::UnsupportedVersion => ResponseError::UnsupportedVersion,
         GroupError::GroupSubscribedToTopic => ResponseError::GroupSubscribedToTopic,
         GroupError::UnknownServerError => ResponseError::UnknownServerError,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn loading_group_coordinator_keeps_its_members() {
+        assert_eq!(heartbeat_error(&BrokerError::CoordinatorLoading), None);
+        assert_eq!(sync_error(&BrokerError::CoordinatorLoading), ResponseError::RebalanceInProgress);
+    }
+
+    #[test]
+    fn unclean_election_without_a_leader_is_rejected() {
+        assert_eq!(response_error(&BrokerError::EligibleLeadersNotAvailable).code(), 83);
+    }
+
+    #[test]
+    fn transactional_producers_get_transient_errors_as_codes_that_they_retry() {
+        let concurrent = BrokerError::from(TransactionError::Concurrent);
+        for (error, expected) in [
+            (concurrent.clone(), 51),
+            (BrokerError::CoordinatorLoading, 14),
+            (BrokerError::LeaderNotAvailable, 14),
+            (BrokerError::NotLeader { leader: None, epoch: None }, 14),
+            (BrokerError::RequestTimedOut("no quorum".to_owned()), 14),
+            (BrokerError::Storage("the disk is full".to_owned()), 14),
+        ] {
+            assert_eq!(coordinator_error(&error).code(), expected, "{error}");
+            for version in 0..=5 {
+                let apis = [init_producer_error, transaction_coordinator_error, txn_offset_commit_error];
+                let expected = [expected, expected, if version < 2 { 15 } else { 14 }];
+                assert_eq!(apis.map(|code_of| code_of(&error, version).code()), expected, "{error}, version {version}");
+            }
+        }
+        for error in [concurrent, BrokerError::CoordinatorLoading, BrokerError::CoordinatorNotAvailable] {
+            assert!((3..=12).all(|version| produce_error(&error, version).code() == 19), "{error}");
+        }
     }
 }

@@ -41,7 +41,6 @@ use tokio_util::either::Either;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::handler::KafkaBroker;
 use crate::metrics::KafkaMetrics;
 use crate::protocol::api::{OrderingClass, SupportedApi};
 use crate::protocol::frame::{Frame, FrameError, FrameReader};
@@ -107,8 +106,8 @@ enum ConnectionError {
 
 /// Serves a connection until the client closes it, violates the protocol, or `stop` is cancelled. After `stop`, pending
 /// responses are written until the caller drops the future.
-pub(crate) async fn run<B: KafkaBroker>(
-    server: ServerState<B>,
+pub(crate) async fn run(
+    server: ServerState,
     budget: MemoryPool,
     stream: TcpStream,
     peer: SocketAddr,
@@ -135,8 +134,8 @@ pub(crate) async fn run<B: KafkaBroker>(
 }
 
 /// Performs the handshake and the first login. Logs a failure.
-async fn open<B: KafkaBroker>(
-    server: &ServerState<B>,
+async fn open(
+    server: &ServerState,
     stream: TcpStream,
     peer: SocketAddr,
     listener: &ListenerConfig,
@@ -162,8 +161,8 @@ async fn open<B: KafkaBroker>(
     opened.inspect_err(|_| refuse(client, &format!("no handshake and login within {limit_ms} ms"))).ok()?
 }
 
-async fn serve<B: KafkaBroker>(
-    server: &ServerState<B>,
+async fn serve(
+    server: &ServerState,
     budget: &MemoryPool,
     gate: Gate,
     (input, output): (impl AsyncRead + Unpin, impl AsyncWrite + Unpin),
@@ -191,8 +190,8 @@ async fn serve<B: KafkaBroker>(
 }
 
 /// Reads and starts requests until the end of the stream or the idle timeout.
-async fn read_requests<B: KafkaBroker, R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
-    server: &ServerState<B>,
+async fn read_requests<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
+    server: &ServerState,
     budget: &MemoryPool,
     mut gate: Gate,
     mut reader: FrameReader<R>,
@@ -260,8 +259,8 @@ async fn next_request<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
 }
 
 /// Starts a request other than Produce, and polls its future once.
-async fn begin<B: KafkaBroker>(
-    server: &ServerState<B>,
+async fn begin(
+    server: &ServerState,
     peer: &Peer,
     (response_slot, commits): (&ResponseSlot, &mut Commits),
     header: RequestHeader,
@@ -313,8 +312,8 @@ async fn timed(metrics: Arc<KafkaMetrics>, api: usize, response: Pending) -> Res
     response
 }
 
-async fn compute<B: KafkaBroker>(
-    server: ServerState<B>,
+async fn compute(
+    server: ServerState,
     response: impl Future<Output = Result<Response, CloseReason>>,
     place: impl Future<Output = Option<ResponseSlotGuard>>,
 ) -> Result<Computed, CloseReason> {
@@ -326,7 +325,7 @@ async fn compute<B: KafkaBroker>(
     Ok(Computed { response, place })
 }
 
-fn log_end<B: KafkaBroker>(server: &ServerState<B>, listener: &str, peer: SocketAddr, error: &ConnectionError) {
+fn log_end(server: &ServerState, listener: &str, peer: SocketAddr, error: &ConnectionError) {
     match error {
         // Client disconnects are routine.
         ConnectionError::Frame(FrameError::Socket(error)) | ConnectionError::Write(WriteError::Socket(error))

@@ -27,7 +27,6 @@ use kafka_protocol::protocol::StrBytes;
 use tokio::io::AsyncReadExt;
 use tokio::time::sleep;
 
-use crate::handler::KafkaBroker;
 use crate::protocol::frame::{self, Frame, FrameError};
 use crate::protocol::header::RequestHeader;
 use crate::protocol::response::{self, CloseReason, Pieces, Response};
@@ -104,11 +103,7 @@ impl Gate {
     }
 
     /// Serves ApiVersions and SASL until the connection has a principal. The caller limits the duration.
-    pub(super) async fn log_in(
-        &mut self,
-        server: &ServerState<impl KafkaBroker>,
-        stream: &mut Stream,
-    ) -> Result<(), Refusal> {
+    pub(super) async fn log_in(&mut self, server: &ServerState, stream: &mut Stream) -> Result<(), Refusal> {
         while !matches!(self.state, State::Serving) {
             let bytes = read_small_frame(stream).await?;
             server.metrics.received_bytes.inc_by(4 + bytes.len() as u64);
@@ -122,11 +117,7 @@ impl Gate {
         Ok(())
     }
 
-    async fn before_login(
-        &mut self,
-        server: &ServerState<impl KafkaBroker>,
-        bytes: Bytes,
-    ) -> Result<Reply, CloseReason> {
+    async fn before_login(&mut self, server: &ServerState, bytes: Bytes) -> Result<Reply, CloseReason> {
         if let State::Exchange { is_raw: true, .. } | State::Refused { is_raw: true, .. } = self.state {
             let message = self.step(server, &bytes).await?.map_err(CloseReason)?;
             return Ok(Reply(Response::Frame(Pieces::framed(BytesMut::zeroed(4), [message])?), None));
@@ -143,11 +134,7 @@ impl Gate {
     ///
     /// # Errors
     /// The session has expired, or its user is disabled or deleted, or has a new password.
-    pub(super) fn intercepts(
-        &mut self,
-        server: &ServerState<impl KafkaBroker>,
-        frame: &[u8],
-    ) -> Result<bool, CloseReason> {
+    pub(super) fn intercepts(&mut self, server: &ServerState, frame: &[u8]) -> Result<bool, CloseReason> {
         let Principal::User(name) = &self.peer.session.principal else { return Ok(false) };
         if !matches!(self.state, State::Serving) {
             return Ok(true);
@@ -172,7 +159,7 @@ impl Gate {
                 user.status == UserStatus::Disabled
                     || (has_password && !user.scram.values().any(|verifier| self.verifiers.contains(verifier)))
             };
-            if server.broker.user(name).is_ok_and(|user| user.map_or(has_password, is_revoked)) {
+            if server.broker.authorizer().user(name).is_ok_and(|user| user.map_or(has_password, is_revoked)) {
                 server.metrics.sessions_ended.inc();
                 let mechanism = self.mechanism.map_or("certificate", Mechanism::name);
                 let listener = &self.peer.session.listener;
@@ -190,11 +177,7 @@ impl Gate {
     }
 
     /// Handles a request during a login.
-    pub(super) async fn sasl_request(
-        &mut self,
-        server: &ServerState<impl KafkaBroker>,
-        frame: &Bytes,
-    ) -> Result<Reply, CloseReason> {
+    pub(super) async fn sasl_request(&mut self, server: &ServerState, frame: &Bytes) -> Result<Reply, CloseReason> {
         let (header, api) = registry::find(frame)?;
         let (response, close) = match api.key {
             ApiKey::SaslHandshake => {
@@ -219,7 +202,7 @@ impl Gate {
 
     fn handshake(
         &mut self,
-        server: &ServerState<impl KafkaBroker>,
+        server: &ServerState,
         name: &str,
         is_raw: bool,
     ) -> (SaslHandshakeResponse, Option<CloseReason>) {
@@ -242,7 +225,7 @@ impl Gate {
 
     async fn authenticate(
         &mut self,
-        server: &ServerState<impl KafkaBroker>,
+        server: &ServerState,
         message: &[u8],
     ) -> Result<(SaslAuthenticateResponse, Option<CloseReason>), CloseReason> {
         let response = SaslAuthenticateResponse::default();
@@ -266,12 +249,9 @@ impl Gate {
     ///
     /// # Errors
     /// The credentials cannot be checked now. Clients retry after a disconnect, but not after an error code.
-    async fn step(
-        &mut self,
-        server: &ServerState<impl KafkaBroker>,
-        message: &[u8],
-    ) -> Result<Result<Bytes, String>, CloseReason> {
-        let users = |name: &str| server.broker.user(name).map_err(|_| "this node is loading its users".to_owned());
+    async fn step(&mut self, server: &ServerState, message: &[u8]) -> Result<Result<Bytes, String>, CloseReason> {
+        let users =
+            |name: &str| server.broker.authorizer().user(name).map_err(|_| "this node is loading its users".to_owned());
         let (mechanism, exchange, is_raw) = match mem::replace(&mut self.state, State::Handshake) {
             State::Exchange { mechanism, exchange, is_raw } => (mechanism, exchange, is_raw),
             State::Refused { mechanism, .. } => return Ok(Err(invalid_credentials(mechanism).await)),
@@ -297,12 +277,7 @@ impl Gate {
         Ok(Ok(challenge.into()))
     }
 
-    fn accept(
-        &mut self,
-        server: &ServerState<impl KafkaBroker>,
-        mechanism: Mechanism,
-        login: Login,
-    ) -> Result<(), String> {
+    fn accept(&mut self, server: &ServerState, mechanism: Mechanism, login: Login) -> Result<(), String> {
         let principal = Principal::User(login.user);
         if self.mechanism.is_some_and(|first| first != mechanism || principal != self.peer.session.principal) {
             let reason = "Authentication failed: re-authentication must keep the user and the mechanism";
@@ -319,19 +294,13 @@ impl Gate {
         Ok(())
     }
 
-    fn record_failure(
-        &self,
-        server: &ServerState<impl KafkaBroker>,
-        mechanism: &str,
-        user: Option<&str>,
-        reason: impl Display,
-    ) {
+    fn record_failure(&self, server: &ServerState, mechanism: &str, user: Option<&str>, reason: impl Display) {
         server.metrics.logins_failed.inc();
         audit::login_failed(&self.peer.session.listener, self.address.ip(), mechanism, user, reason);
     }
 
     /// Logs why the first login did not complete.
-    pub(super) fn log_refusal(&self, server: &ServerState<impl KafkaBroker>, refusal: &Refusal) {
+    pub(super) fn log_refusal(&self, server: &ServerState, refusal: &Refusal) {
         if let Refusal::Frame(FrameError::Socket(_) | FrameError::HalfFrame) = refusal {
             return tracing::debug!(peer = %self.address, "client disconnected before it authenticated");
         }

@@ -14,20 +14,19 @@ use futures_util::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::KafkaConfig;
-use crate::handler::KafkaBroker;
 use crate::metrics::KafkaMetrics;
 use crate::server_state::ServerState;
 
 /// A Kafka front end. It can serve several listeners, which share its budget and metrics.
-pub struct KafkaServer<B> {
-    state: ServerState<B>,
+pub struct KafkaServer {
+    state: ServerState,
     budget: MemoryPool,
 }
 
-impl<B: KafkaBroker> KafkaServer<B> {
+impl KafkaServer {
     /// Creates a front end for a broker.
     #[must_use]
-    pub fn new(broker: B, config: KafkaConfig) -> Self {
+    pub fn new(broker: Broker, config: KafkaConfig) -> Self {
         let budget = MemoryPool::new(config.request_budget_bytes);
         Self { state: ServerState::new(broker, registry::supported_apis(), config), budget }
     }
@@ -40,26 +39,21 @@ impl<B: KafkaBroker> KafkaServer<B> {
 
     /// Serves until `shutdown` resolves. It then stops accepting and reading, writes pending responses for up to
     /// [`KafkaConfig::shutdown_grace_ms`], and closes all connections.
-    pub async fn serve(&self, ports: Vec<Port>, shutdown: impl Future<Output = ()>) {
-        let config = &self.state.config;
-        let grace = Duration::from_millis(config.shutdown_grace_ms);
-        let stop = CancellationToken::new();
-        let serve_connection = |Accepted { stream, peer, config, permit }| {
-            let (server, budget, stop) = (self.state.clone(), self.budget.clone(), stop.clone());
-            async move {
-                connection::run(server, budget, stream, peer, &config, &permit.standing, stop).await;
-                drop(permit);
-            }
-        };
-        let listener = Listener::new("Kafka", ports, config.connections_max, self.metrics());
-        listener.serve(shutdown, &stop, grace, serve_connection).await;
-    }
-}
-
-impl KafkaServer<Broker> {
-    /// [`Self::serve`] without type parameters, so that this crate compiles the front end (ADR 0040).
-    pub fn serve_boxed(&self, ports: Vec<Port>, shutdown: BoxFuture<'static, ()>) -> BoxFuture<'_, ()> {
-        Box::pin(self.serve(ports, shutdown))
+    pub fn serve(&self, ports: Vec<Port>, shutdown: BoxFuture<'static, ()>) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let config = &self.state.config;
+            let grace = Duration::from_millis(config.shutdown_grace_ms);
+            let stop = CancellationToken::new();
+            let serve_connection = |Accepted { stream, peer, config, permit }| {
+                let (server, budget, stop) = (self.state.clone(), self.budget.clone(), stop.clone());
+                async move {
+                    connection::run(server, budget, stream, peer, &config, &permit.standing, stop).await;
+                    drop(permit);
+                }
+            };
+            let listener = Listener::new("Kafka", ports, config.connections_max, self.metrics());
+            listener.serve(shutdown, &stop, grace, serve_connection).await;
+        })
     }
 }
 

@@ -12,7 +12,7 @@ use kafka_protocol::messages::{self, ApiKey};
 use kafka_protocol::protocol::{Decodable, Request};
 
 use crate::api::api_versions;
-use crate::handler::{Handler, IntoResponse, KafkaBroker};
+use crate::handler::{Handler, IntoResponse};
 use crate::protocol::api::SupportedApi;
 use crate::protocol::frame::Frame;
 use crate::protocol::header::RequestHeader;
@@ -26,13 +26,13 @@ macro_rules! registry {
     ($($request:ident,)*) => {
         static TABLE: LazyLock<Vec<SupportedApi>> = LazyLock::new(|| vec![$(describe::<messages::$request>()),*]);
 
-        fn route<B: KafkaBroker>(
-            server: &ServerState<B>,
+        fn route(
+            server: &ServerState,
             context: RequestContext,
             body: Bytes,
         ) -> Result<Pending, CloseReason> {
             match context.header.api_key {
-                $(messages::$request::KEY => start::<messages::$request, B>(server, context, body),)*
+                $(messages::$request::KEY => start::<messages::$request>(server, context, body),)*
                 key => Err(unsupported(key)),
             }
         }
@@ -137,8 +137,8 @@ fn unsupported(key: i16) -> CloseReason {
 /// # Errors
 /// An unsupported version or a malformed request. Like Kafka, the server closes the connection without a response,
 /// since the client could not know the response's version.
-pub(crate) fn dispatch<B: KafkaBroker>(
-    server: &ServerState<B>,
+pub(crate) fn dispatch(
+    server: &ServerState,
     peer: &Peer,
     header: RequestHeader,
     api: &SupportedApi,
@@ -161,7 +161,7 @@ pub(crate) fn dispatch<B: KafkaBroker>(
 /// # Errors
 /// As [`dispatch`].
 pub(crate) fn read<R: Decodable>(
-    server: &ServerState<impl KafkaBroker>,
+    server: &ServerState,
     header: RequestHeader,
     api: &SupportedApi,
     frame: &Bytes,
@@ -173,11 +173,7 @@ pub(crate) fn read<R: Decodable>(
     decode(header, checked_body(header, api, frame)?)
 }
 
-fn start<H: Handler, B: KafkaBroker>(
-    server: &ServerState<B>,
-    mut context: RequestContext,
-    body: Bytes,
-) -> Result<Pending, CloseReason> {
+fn start<H: Handler>(server: &ServerState, mut context: RequestContext, body: Bytes) -> Result<Pending, CloseReason> {
     let header = context.header;
     if let Some(response) = H::handle_undecodable(server, header, &body)? {
         return Ok(Box::pin(std::future::ready(Ok(response))));
@@ -197,11 +193,7 @@ fn checked_body(header: RequestHeader, api: &SupportedApi, frame: &Bytes) -> Res
     Ok(body)
 }
 
-fn reject_version<B: KafkaBroker>(
-    server: &ServerState<B>,
-    header: RequestHeader,
-    api: &SupportedApi,
-) -> Result<Pending, CloseReason> {
+fn reject_version(server: &ServerState, header: RequestHeader, api: &SupportedApi) -> Result<Pending, CloseReason> {
     match api.key {
         ApiKey::ApiVersions => {
             let response = api_versions::unsupported_version(server);

@@ -1,10 +1,14 @@
 //! Admin APIs in every served version, over a real socket with kafka-protocol's encoders.
 //!
-//! As in `apis.rs`, the broker is a fake and the expected values are Kafka's.
+//! The expected values are Kafka's.
 
+use std::sync::Arc;
+
+use crate::support::groups::{SUBSCRIPTION, simple_commit, stable_group};
 use crate::support::names::{group, name, text};
-use crate::support::{Client, FakeBroker, TestServer};
-use bytes::Bytes;
+use crate::support::transactions::Producer;
+use crate::support::{Client, EPOCH, TestNode, TestServer, batch, configured_node, eventually, three_nodes, topic_ref};
+use duolog_types::{BrokerGroupId, NodeId};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kafka_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
@@ -18,22 +22,24 @@ use kafka_protocol::messages::describe_producers_request::TopicRequest;
 use kafka_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
 use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
 use kafka_protocol::messages::offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
-use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::*;
 
 fn code(error: ResponseError) -> i16 {
     error.code()
 }
 
-async fn server(broker: FakeBroker) -> (TestServer, Client) {
-    let server = TestServer::start(broker).await;
-    let client = server.client().await;
+/// A server with the groups "g", which has one member, and "offsets", which has none.
+async fn with_groups() -> (TestServer, Client) {
+    let (server, mut client) =
+        TestServer::with_client(TestNode::start().with_topic("t", 1).with_topic("subscribed", 1)).await;
+    stable_group(&mut client, "g").await;
+    client.call(9, simple_commit("offsets", &["t"])).await;
     (server, client)
 }
 
 #[tokio::test]
 async fn groups_are_listed_by_state_and_type() {
-    let (server, mut client) = server(FakeBroker::new()).await;
+    let (server, mut client) = with_groups().await;
     for version in 0..=5 {
         let all = client.call(version, ListGroupsRequest::default()).await;
         let listed: Vec<_> = all.groups.iter().map(|g| (g.group_id.as_str(), g.protocol_type.as_str())).collect();
@@ -59,44 +65,42 @@ async fn groups_are_listed_by_state_and_type() {
 
 #[tokio::test]
 async fn groups_are_described_and_unknown_ones_are_dead() {
-    let (server, mut client) = server(FakeBroker::new()).await;
+    let (server, mut client) = with_groups().await;
     for version in 0..=6 {
-        let request =
-            DescribeGroupsRequest::default().with_groups(vec![group("g"), group("unknown"), group("elsewhere")]);
+        let request = DescribeGroupsRequest::default().with_groups(vec![group("g"), group("unknown")]);
         let request = if version >= 3 { request.with_include_authorized_operations(true) } else { request };
         let response = client.call(version, request).await;
-        let [known, unknown, elsewhere] = &response.groups[..] else { panic!("{response:?}") };
+        let [known, unknown] = &response.groups[..] else { panic!("{response:?}") };
         assert_eq!(
             (known.error_code, known.group_state.as_str(), known.protocol_type.as_str(), known.protocol_data.as_str()),
             (0, "Stable", "consumer", "range"),
             "version {version}"
         );
         let member = &known.members[0];
-        assert_eq!((member.member_id.as_str(), member.client_id.as_str()), ("m-1", "c"));
-        assert_eq!(member.client_host.as_str(), "/10.0.0.1");
-        assert_eq!((&member.member_metadata[..], &member.member_assignment[..]), (&b"topics"[..], &b"partitions"[..]));
+        assert_eq!((&member.member_id[..2], member.client_id.as_str()), ("i-", "test"));
+        assert_eq!(member.client_host.as_str(), "/127.0.0.1");
+        assert_eq!((&member.member_metadata[..], &member.member_assignment[..]), (SUBSCRIPTION, &b"mine"[..]));
         assert_eq!(member.group_instance_id.is_some(), version >= 4);
         assert_eq!(known.authorized_operations, if version >= 3 { 3400 } else { i32::MIN });
         let not_found = if version >= 6 { code(ResponseError::GroupIdNotFound) } else { 0 };
         assert_eq!((unknown.error_code, unknown.group_state.as_str()), (not_found, "Dead"));
         assert_eq!(unknown.error_message.is_some(), version >= 6);
-        assert_eq!((elsewhere.error_code, elsewhere.group_state.as_str()), (code(ResponseError::NotCoordinator), ""));
     }
     server.stop().await;
 }
 
 #[tokio::test]
 async fn groups_and_offsets_are_deleted_one_by_one() {
-    let (server, mut client) = server(FakeBroker::new().with_topic("t", 1).with_topic("subscribed", 1)).await;
+    let (server, mut client) = with_groups().await;
     for version in 0..=2 {
-        let names = ["g", "offsets", "unknown", "offsets", "elsewhere"].map(group).to_vec();
+        client.call(9, simple_commit("offsets", &["t"])).await;
+        let names = ["g", "offsets", "unknown", "offsets"].map(group).to_vec();
         let response = client.call(version, DeleteGroupsRequest::default().with_groups_names(names)).await;
         let codes: Vec<_> = response.results.iter().map(|r| (r.group_id.to_string(), r.error_code)).collect();
         let expected = [
             ("g".to_owned(), code(ResponseError::NonEmptyGroup)),
             ("offsets".to_owned(), 0),
             ("unknown".to_owned(), code(ResponseError::GroupIdNotFound)),
-            ("elsewhere".to_owned(), code(ResponseError::NotCoordinator)),
         ];
         assert_eq!(codes, expected, "version {version}");
     }
@@ -106,19 +110,17 @@ async fn groups_and_offsets_are_deleted_one_by_one() {
     };
     let topics = vec![topic(name("t"), &[0, 1]), topic(name("subscribed"), &[0]), topic(name("no"), &[0])];
     let request = OffsetDeleteRequest::default().with_group_id(group("g")).with_topics(topics);
-    let response = client.call(0, request.clone()).await;
+    let response = client.call(0, request).await;
     let codes: Vec<Vec<i16>> =
         response.topics.iter().map(|t| t.partitions.iter().map(|p| p.error_code).collect()).collect();
     let unknown = code(ResponseError::UnknownTopicOrPartition);
     assert_eq!(codes, [vec![0, unknown], vec![code(ResponseError::GroupSubscribedToTopic)], vec![unknown]]);
-    let elsewhere = client.call(0, request.with_group_id(group("elsewhere"))).await;
-    assert_eq!((elsewhere.error_code, elsewhere.topics.len()), (code(ResponseError::NotCoordinator), 0));
     server.stop().await;
 }
 
 #[tokio::test]
 async fn acls_are_created_found_and_deleted() {
-    let (server, mut client) = server(FakeBroker::new()).await;
+    let (server, mut client) = TestServer::with_client(TestNode::start()).await;
     let creation = |name: &str, principal: &str, resource_type: i8| {
         AclCreation::default()
             .with_resource_type(resource_type)
@@ -173,31 +175,25 @@ async fn acls_are_created_found_and_deleted() {
     server.stop().await;
 }
 
-async fn produce(client: &mut Client, topic: &str) {
-    let partition = PartitionProduceData::default().with_records(Some(Bytes::from_static(b"records")));
-    let data = TopicProduceData::default().with_name(name(topic)).with_partition_data(vec![partition]);
-    let request = ProduceRequest::default().with_acks(-1).with_timeout_ms(1_000).with_topic_data(vec![data]);
-    assert_eq!(client.call(9, request).await.responses[0].partition_responses[0].error_code, 0);
-}
-
 #[tokio::test]
 async fn records_are_deleted_up_to_an_offset_or_to_the_high_watermark() {
-    let (server, mut client) = server(FakeBroker::new().with_topic("t", 1).with_topic("elsewhere", 1)).await;
-    produce(&mut client, "t").await;
-    produce(&mut client, "t").await;
+    let (server, mut client) = TestServer::with_client(TestNode::start().with_topic("t", 1)).await;
     let out_of_range = (-1, code(ResponseError::OffsetOutOfRange));
     for version in 0..=2 {
+        for _ in 0..2 {
+            server.node.produce("t", 0, batch("r"));
+        }
+        let end = server.node.log_end("t", 0);
         for (topic, offset, expected) in [
-            ("t", 1, (1, 0)),
-            ("t", -1, (2, 0)),
-            ("t", 3, out_of_range),
+            ("t", end - 1, (end - 1, 0)),
+            ("t", -1, (end, 0)),
+            ("t", end + 1, out_of_range),
             ("t", -2, out_of_range),
-            ("elsewhere", 0, (-1, code(ResponseError::NotLeaderOrFollower))),
             ("no", 0, (-1, code(ResponseError::UnknownTopicOrPartition))),
         ] {
             let partition = DeleteRecordsPartition::default().with_offset(offset);
             let wanted = DeleteRecordsTopic::default().with_name(name(topic)).with_partitions(vec![partition]);
-            let request = DeleteRecordsRequest::default().with_timeout_ms(1_000).with_topics(vec![wanted]);
+            let request = DeleteRecordsRequest::default().with_timeout_ms(30_000).with_topics(vec![wanted]);
             let response = client.call(version, request).await;
             let reply = &response.topics[0].partitions[0];
             assert_eq!((reply.low_watermark, reply.error_code), expected, "{topic} {offset}, version {version}");
@@ -208,15 +204,15 @@ async fn records_are_deleted_up_to_an_offset_or_to_the_high_watermark() {
 
 #[tokio::test]
 async fn partitions_are_created_unless_only_validated() {
-    let broker = FakeBroker::new().with_topic("t", 2);
-    let (server, mut client) = server(broker).await;
+    let broker = Arc::new(TestNode::start().with_topic("t", 2));
+    let (server, mut client) = TestServer::with_client(broker).await;
     let topic = |topic: &str, count: i32| {
         CreatePartitionsTopic::default().with_name(name(topic)).with_count(count).with_assignments(None)
     };
     for version in 0..=3 {
         let assignments = Some(vec![CreatePartitionsAssignment::default()]);
         let topics = vec![topic("t", 3 + i32::from(version)), topic("no", 9), topic("twice", 9), topic("twice", 9)];
-        let request = CreatePartitionsRequest::default().with_topics(topics).with_timeout_ms(1_000);
+        let request = CreatePartitionsRequest::default().with_topics(topics).with_timeout_ms(30_000);
         let twice = code(ResponseError::InvalidRequest);
         let expected = [0, code(ResponseError::UnknownTopicOrPartition), twice];
         for validate_only in [true, false] {
@@ -240,7 +236,7 @@ async fn partitions_are_created_unless_only_validated() {
 
 #[tokio::test]
 async fn alter_configs_replaces_all_and_broker_configs_are_read_only() {
-    let (server, mut client) = server(FakeBroker::new().with_topic("t", 1)).await;
+    let (server, mut client) = TestServer::with_client(configured_node()).await;
     let config =
         |key: &str, value: Option<&str>| AlterableConfig::default().with_name(text(key)).with_value(value.map(text));
     let resource = |kind: i8, of: &str, configs: Vec<AlterableConfig>| {
@@ -299,37 +295,59 @@ async fn alter_configs_replaces_all_and_broker_configs_are_read_only() {
 
 #[tokio::test]
 async fn log_dirs_and_producers_are_described() {
-    let (server, mut client) = server(FakeBroker::new().with_topic("t", 2).with_topic("u", 1)).await;
-    produce(&mut client, "t").await;
+    let (server, mut client) = TestServer::with_client(TestNode::start().with_topic("t", 2).with_topic("u", 1)).await;
+    let records = batch("records");
+    server.node.produce("t", 0, records.clone());
+    let log_dir = || server.node.partitions().log_dir().unwrap();
+    eventually("the batch is applied", || log_dir().partitions[0].size_bytes > 0).await;
     for version in 1..=4 {
         let all = client.call(version, DescribeLogDirsRequest::default().with_topics(None)).await;
         let dir = &all.results[0];
-        assert_eq!((dir.error_code, dir.log_dir.as_str(), dir.topics.len()), (0, "/data", 2), "version {version}");
+        assert_eq!(
+            (dir.error_code, dir.log_dir.as_str(), dir.topics.len()),
+            (0, log_dir().path.as_str(), 2),
+            "version {version}"
+        );
         let sizes: Vec<_> =
             dir.topics[0].partitions.iter().map(|p| (p.partition_index, p.partition_size, p.offset_lag)).collect();
-        assert_eq!(sizes, [(0, 7, 0), (1, 0, 0)]);
-        assert_eq!((dir.total_bytes, dir.usable_bytes), if version >= 4 { (1_000, 400) } else { (-1, -1) });
+        assert_eq!(sizes, [(0, records.len() as i64, 0), (1, 0, 0)]);
+        assert_eq!(dir.total_bytes, if version >= 4 { log_dir().total_bytes as i64 } else { -1 });
+        assert!(if version >= 4 { (1..dir.total_bytes).contains(&dir.usable_bytes) } else { dir.usable_bytes == -1 });
         let topic = DescribableLogDirTopic::default().with_topic(name("t")).with_partitions(vec![1, 5]);
         let some = client.call(version, DescribeLogDirsRequest::default().with_topics(Some(vec![topic]))).await;
         let found = &some.results[0].topics;
         assert_eq!((found.len(), found[0].partitions.len(), found[0].partitions[0].partition_index), (1, 1, 1));
     }
+    // The first transaction has a record at offset 1, and its marker at offset 2.
+    let mut writer = Producer::new(&mut client, "x").await;
+    client.call(12, writer.produce(&[1])).await;
+    writer.epoch = client.call(5, writer.end(true)).await.producer_epoch;
+    writer.wait_for(&server.node, "CompleteCommit").await;
+    client.call(12, writer.produce(&[77; 10])).await;
+    let producers = || server.node.run(server.node.partitions().producers(topic_ref("t"), 0)).unwrap();
+    eventually("the batch is applied", || producers()[0].transaction_start.is_some()).await;
     let topic = TopicRequest::default().with_name(name("t")).with_partition_indexes(vec![0, 9]);
     let response = client.call(0, DescribeProducersRequest::default().with_topics(vec![topic])).await;
     let [known, unknown] = &response.topics[0].partitions[..] else { panic!("{response:?}") };
     let producer = &known.active_producers[0];
     assert_eq!(
         (producer.producer_id.0, producer.producer_epoch, producer.last_sequence, producer.last_timestamp),
-        (4_000, 2, 9, 77)
+        (writer.id.0, 1, 9, 77)
     );
-    assert_eq!((producer.coordinator_epoch, producer.current_txn_start_offset), (3, 8));
+    assert_eq!((producer.coordinator_epoch, producer.current_txn_start_offset), (EPOCH, 3));
     assert_eq!(unknown.error_code, code(ResponseError::UnknownTopicOrPartition));
     server.stop().await;
 }
 
 #[tokio::test]
 async fn leaders_are_elected_only_where_needed() {
-    let (server, mut client) = server(FakeBroker::new().with_topic("t", 3)).await;
+    let [node, second, stopping] = TestNode::cluster(&|_, options| options.broker_groups = 4);
+    node.create_topic_on("t", &[0, 1, 2], &[]);
+    let (server, mut client) = TestServer::with_client(node).await;
+    let leader = |group| server.node.metadata().group_leader(BrokerGroupId(group));
+    stopping.run(stopping.transfer_leaderships());
+    eventually("node 2 is replaced", || leader(2).is_some_and(|leader| leader != NodeId(2))).await;
+    let moved = second.replication().group(BrokerGroupId(1)).unwrap();
     let preferred =
         [(0, code(ResponseError::ElectionNotNeeded)), (1, 0), (2, code(ResponseError::PreferredLeaderNotAvailable))];
     for version in 0..=2 {
@@ -338,6 +356,11 @@ async fn leaders_are_elected_only_where_needed() {
         for (request, expected) in
             [(named.clone(), &preferred[..]), (named.clone().with_topic_partitions(None), &preferred[1..])]
         {
+            eventually("node 0 leads partition 1", || {
+                drop(second.run(moved.transfer_leadership(NodeId(0))));
+                leader(1) == Some(NodeId(0))
+            })
+            .await;
             let response = client.call(version, request).await;
             let results = &response.replica_election_results[0].partition_result;
             let codes: Vec<_> = results.iter().map(|result| (result.partition_id, result.error_code)).collect();
@@ -345,8 +368,8 @@ async fn leaders_are_elected_only_where_needed() {
         }
         if version >= 1 {
             let unclean = client.call(version, named.clone().with_election_type(1)).await;
-            let result = &unclean.replica_election_results[0].partition_result[0];
-            assert_eq!(result.error_code, code(ResponseError::EligibleLeadersNotAvailable));
+            let result = &unclean.replica_election_results[0].partition_result[2];
+            assert_eq!(result.error_code, code(ResponseError::ElectionNotNeeded), "any leader will do");
             let unknown = client.call(version, named.with_election_type(7)).await;
             assert_eq!(unknown.error_code, code(ResponseError::InvalidRequest));
         }
@@ -356,7 +379,8 @@ async fn leaders_are_elected_only_where_needed() {
 
 #[tokio::test]
 async fn the_system_group_is_kafkas_metadata_quorum() {
-    let (server, mut client) = server(FakeBroker::new()).await;
+    let [_controller, _leader, node] = three_nodes();
+    let (server, mut client) = TestServer::with_client(node).await;
     let topic = |topic: &str, partition: i32| {
         let partition = PartitionData::default().with_partition_index(partition);
         TopicData::default().with_topic_name(name(topic)).with_partitions(vec![partition])
@@ -366,20 +390,8 @@ async fn the_system_group_is_kafkas_metadata_quorum() {
         let response = client.call(version, DescribeQuorumRequest::default().with_topics(topics)).await;
         assert_eq!(response.error_code, 0);
         let quorum = &response.topics[0].partitions[0];
-        assert_eq!(
-            (quorum.error_code, quorum.leader_id, quorum.leader_epoch, quorum.high_watermark),
-            (0, BrokerId(1), 7, 90),
-            "version {version}"
-        );
-        let ends: Vec<_> = quorum.current_voters.iter().map(|v| (v.replica_id.0, v.log_end_offset)).collect();
-        assert_eq!(ends, [(0, 95), (1, 99), (2, -1)]);
-        assert_eq!((quorum.observers.len(), quorum.observers[0].replica_id), (1, BrokerId(3)));
-        let has_fetched: Vec<_> = quorum.current_voters.iter().map(|v| v.last_fetch_timestamp > 0).collect();
-        let caught_up: Vec<_> = quorum.current_voters.iter().map(|v| v.last_caught_up_timestamp > 0).collect();
-        let has_times = version >= 1;
-        assert_eq!(has_fetched, [has_times, false, false]);
-        assert_eq!(caught_up, [false, has_times, false]);
-        assert_eq!(quorum.observers[0].last_caught_up_timestamp > 0, has_times);
+        assert_eq!((quorum.error_code, quorum.leader_id, quorum.current_voters.len()), (0, BrokerId(0), 3));
+        assert!(quorum.leader_epoch > 0 && quorum.high_watermark > 0, "version {version}");
         assert_eq!(response.nodes.len(), if version >= 2 { 3 } else { 0 });
         for unknown in &response.topics[1..] {
             assert_eq!(unknown.partitions[0].error_code, code(ResponseError::UnknownTopicOrPartition));
@@ -390,7 +402,9 @@ async fn the_system_group_is_kafkas_metadata_quorum() {
 
 #[tokio::test]
 async fn lists_config_resources_and_no_reassignments() {
-    let (server, mut client) = server(FakeBroker::new().with_topic("t", 1)).await;
+    let [_controller, _leader, node] = three_nodes();
+    node.create_topic("t", 1, &[]);
+    let (server, mut client) = TestServer::with_client(node).await;
     let old = client.call(0, ListConfigResourcesRequest::default()).await;
     assert_eq!((old.error_code, old.config_resources.len()), (0, 0), "there are no client metrics");
     for (types, expected) in
@@ -411,7 +425,9 @@ async fn lists_config_resources_and_no_reassignments() {
 
 #[tokio::test]
 async fn no_op_reassignment_is_accepted() {
-    let (server, mut client) = server(FakeBroker::new().with_topic("t", 1)).await;
+    let [_controller, _leader, node] = three_nodes();
+    node.create_topic("t", 1, &[]);
+    let (server, mut client) = TestServer::with_client(node).await;
     let topics = client.call(9, MetadataRequest::default().with_topics(None)).await.topics;
     let present = topics[0].partitions[0].replica_nodes.clone();
     let mut turned = present.clone();

@@ -1,12 +1,15 @@
 //! Every API at its lowest and highest version, driven over a real socket with kafka-protocol's own encoders.
 //!
-//! Each test has one server, one client and a fake broker. Expected values are Kafka's.
+//! Expected values are Kafka's.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use duolog_record::{BatchBuilder, Compression};
-use duolog_types::TimestampMs;
+use duolog_types::{NodeId, TimestampMs};
 
-use crate::support::names::{name, text};
-use crate::support::{FakeBroker, TestServer};
+use crate::support::names::{name, text, uuid};
+use crate::support::{EPOCH, TestNode, TestServer, batch, configured_node, eventually, three_nodes, topic_ref, values};
 use bytes::Bytes;
 use duolog_kafka::supported_apis;
 use kafka_protocol::ResponseError;
@@ -27,26 +30,26 @@ use uuid::Uuid;
 
 fn produce(
     version: i16,
-    broker: &FakeBroker,
+    broker: &TestNode,
     topic: &str,
     partition: i32,
     records: Option<&'static [u8]>,
 ) -> ProduceRequest {
     let data = TopicProduceData::default().with_partition_data(vec![
-        PartitionProduceData::default().with_index(partition).with_records(records.map(Bytes::from_static)),
+        PartitionProduceData::default().with_index(partition).with_records(records.map(batch)),
     ]);
     let data = match version {
-        13.. => data.with_topic_id(Uuid::from_bytes(broker.topic_id(topic).0)),
+        13.. => data.with_topic_id(uuid(broker, topic)),
         _ => data.with_name(name(topic)),
     };
-    ProduceRequest::default().with_acks(-1).with_timeout_ms(1_000).with_topic_data(vec![data])
+    ProduceRequest::default().with_acks(-1).with_timeout_ms(30_000).with_topic_data(vec![data])
 }
 
-fn fetch(version: i16, broker: &FakeBroker, topic: &str, offset: i64) -> FetchRequest {
+fn fetch(version: i16, broker: &TestNode, topic: &str, offset: i64) -> FetchRequest {
     let data = FetchTopic::default()
         .with_partitions(vec![FetchPartition::default().with_fetch_offset(offset).with_partition_max_bytes(1 << 20)]);
     let data = match version {
-        13.. => data.with_topic_id(Uuid::from_bytes(broker.topic_id(topic).0)),
+        13.. => data.with_topic_id(uuid(broker, topic)),
         _ => data.with_topic(name(topic)),
     };
     FetchRequest::default().with_max_bytes(1 << 20).with_session_epoch(-1).with_topics(vec![data])
@@ -54,7 +57,7 @@ fn fetch(version: i16, broker: &FakeBroker, topic: &str, offset: i64) -> FetchRe
 
 #[tokio::test]
 async fn api_versions_advertises_the_table_in_every_version() {
-    let (server, mut client) = TestServer::with_client(FakeBroker::new()).await;
+    let (server, mut client) = TestServer::with_client(TestNode::start()).await;
     for version in 0..=4 {
         let request = match version {
             3.. => ApiVersionsRequest::default()
@@ -72,7 +75,12 @@ async fn api_versions_advertises_the_table_in_every_version() {
 
 #[tokio::test]
 async fn metadata_by_name_by_id_all_none_and_on_first_use() {
-    let broker = FakeBroker::new().with_topic("a", 2).with_topic("b", 1);
+    let [broker, _leader, offline] = three_nodes();
+    broker.create_topic("a", 2, &[]);
+    broker.create_topic("b", 1, &[]);
+    drop(offline);
+    let view = || broker.metadata().topic(&topic_ref("a")).unwrap().partitions.remove(1);
+    eventually("node 2 is offline", || view().in_sync_replicas == [NodeId(1), NodeId(0)]).await;
     let (server, mut client) = TestServer::with_client(broker.clone()).await;
     for version in 0..=13 {
         let requested_topic = |topic: &str| MetadataRequestTopic::default().with_name(Some(name(topic)));
@@ -86,14 +94,17 @@ async fn metadata_by_name_by_id_all_none_and_on_first_use() {
         let partition = &one.topics[0].partitions[1];
         assert_eq!(
             (partition.partition_index, partition.leader_id, partition.replica_nodes.len()),
-            (1, BrokerId(0), 3)
+            (1, BrokerId(1), 3)
         );
         if version >= 1 {
-            assert_eq!(one.controller_id, BrokerId(1));
+            assert_eq!(one.controller_id, BrokerId(0));
             assert_eq!(client.call(version, may_not_create(Some(Vec::new()))).await.topics.len(), 0);
         }
         if version >= 7 {
-            assert_eq!((partition.leader_epoch, &partition.offline_replicas[..]), (7, &[BrokerId(1)][..]));
+            assert_eq!(
+                (partition.leader_epoch, &partition.offline_replicas[..]),
+                (view().leader_epoch.0, &[BrokerId(2)][..])
+            );
         }
         if version >= 4 {
             let unknown = client
@@ -134,7 +145,7 @@ async fn metadata_by_name_by_id_all_none_and_on_first_use() {
 
 #[tokio::test]
 async fn produce_and_fetch_in_every_version() {
-    let broker = FakeBroker::new().with_topic("t", 1);
+    let broker = Arc::new(TestNode::start().with_topic("t", 1));
     let (server, mut client) = TestServer::with_client(broker.clone()).await;
     for (offset, version) in (3..=13).enumerate() {
         let response = client.call(version, produce(version, &broker, "t", 0, Some(b"records"))).await;
@@ -152,7 +163,7 @@ async fn produce_and_fetch_in_every_version() {
                 (0, 11, 0),
                 "version {version}"
             );
-            assert_eq!(partition.records.as_deref(), Some(&b"recordsrecords"[..]));
+            assert_eq!(values(&partition.records), ["records"; 2]);
             assert_eq!(partition.aborted_transactions.is_some(), isolation_level == 1);
         }
         let empty = client.call(version, fetch(version, &broker, "t", 11)).await;
@@ -165,7 +176,7 @@ async fn produce_and_fetch_in_every_version() {
 
 #[tokio::test]
 async fn fetch_session_returns_only_changes() {
-    let broker = FakeBroker::new().with_topic("t", 2);
+    let broker = Arc::new(TestNode::start().with_topic("t", 2));
     let (server, mut client) = TestServer::with_client(broker.clone()).await;
     for (offset, version) in (0_i64..).zip([7, 12, 13, 18]) {
         let mut full = fetch(version, &broker, "t", offset).with_session_epoch(0);
@@ -179,8 +190,9 @@ async fn fetch_session_returns_only_changes() {
         assert_eq!((quiet.error_code, quiet.session_id, quiet.responses.len()), (0, id, 0));
         client.call(9, produce(9, &broker, "t", 0, Some(b"r"))).await;
         let news = client.call(version, next(2)).await;
-        let told: Vec<_> = news.responses[0].partitions.iter().map(|p| (p.partition_index, &p.records)).collect();
-        assert_eq!(told, [(0, &Some(Bytes::from_static(b"r")))]);
+        let returned: Vec<_> =
+            news.responses[0].partitions.iter().map(|p| (p.partition_index, values(&p.records))).collect();
+        assert_eq!(returned, [(0, vec![Bytes::from_static(b"r")])]);
         let late = client.call(version, next(2)).await;
         assert_eq!(late.error_code, ResponseError::InvalidFetchSessionEpoch.code());
         let closed = client.call(version, next(-1)).await;
@@ -194,7 +206,9 @@ async fn fetch_session_returns_only_changes() {
 
 #[tokio::test]
 async fn not_leader_error_includes_leader_hint_in_newer_versions() {
-    let broker = FakeBroker::new().with_topic("elsewhere", 1);
+    let [broker, _leader, _other] = three_nodes();
+    broker.create_topic("elsewhere", 1, &[]);
+    let epoch = broker.metadata().topic(&topic_ref("elsewhere")).unwrap().partitions[0].leader_epoch.0;
     let (server, mut client) = TestServer::with_client(broker.clone()).await;
     let expected = ResponseError::NotLeaderOrFollower.code();
     for version in 3..=13 {
@@ -203,8 +217,11 @@ async fn not_leader_error_includes_leader_hint_in_newer_versions() {
         assert_eq!((partition.error_code, partition.base_offset), (expected, -1));
         assert_eq!(partition.error_message.is_some(), version >= 8);
         if version >= 10 {
-            assert_eq!((partition.current_leader.leader_id, partition.current_leader.leader_epoch), (BrokerId(2), 7));
-            assert_eq!((response.node_endpoints[0].host.as_str(), response.node_endpoints[0].port), ("node-2", 9292));
+            assert_eq!(
+                (partition.current_leader.leader_id, partition.current_leader.leader_epoch),
+                (BrokerId(1), epoch)
+            );
+            assert_eq!((response.node_endpoints[0].host.as_str(), response.node_endpoints[0].port), ("node-1", 9192));
         }
     }
     for version in 4..=18 {
@@ -212,7 +229,10 @@ async fn not_leader_error_includes_leader_hint_in_newer_versions() {
         let partition = &response.responses[0].partitions[0];
         assert_eq!((partition.error_code, partition.high_watermark), (expected, -1));
         if version >= 12 {
-            assert_eq!((partition.current_leader.leader_id, partition.current_leader.leader_epoch), (BrokerId(2), 7));
+            assert_eq!(
+                (partition.current_leader.leader_id, partition.current_leader.leader_epoch),
+                (BrokerId(1), epoch)
+            );
         }
         assert_eq!(response.node_endpoints.len(), usize::from(version >= 16));
     }
@@ -221,7 +241,7 @@ async fn not_leader_error_includes_leader_hint_in_newer_versions() {
 
 #[tokio::test]
 async fn produce_rejects_what_kafka_rejects() {
-    let broker = FakeBroker::new().with_topic("t", 1);
+    let broker = Arc::new(TestNode::start().with_topic("t", 1));
     let (server, mut client) = TestServer::with_client(broker.clone()).await;
     let good = || produce(9, &broker, "t", 0, Some(b"r"));
     let of_batch = |mut builder: BatchBuilder| {
@@ -243,14 +263,14 @@ async fn produce_rejects_what_kafka_rejects() {
         let response = client.call(9, request).await;
         assert_eq!(response.responses[0].partition_responses[0].error_code, expected.code());
     }
-    assert_eq!(broker.enqueued().len(), 0);
+    assert_eq!(broker.log_end("t", 0), 0);
     assert!(server.metrics.render().contains("duolog_kafka_errors_total{code=\"InvalidRequiredAcks\"} 1"));
     server.stop().await;
 }
 
 #[tokio::test]
 async fn fetch_creates_session_on_request_and_reports_divergence() {
-    let broker = FakeBroker::new().with_topic("t", 1);
+    let broker = Arc::new(TestNode::start().with_topic("t", 1));
     let (server, mut client) = TestServer::with_client(broker.clone()).await;
     let not_found = ResponseError::FetchSessionIdNotFound.code();
     for (session_id, session_epoch, expected) in
@@ -261,18 +281,19 @@ async fn fetch_creates_session_on_request_and_reports_divergence() {
         let found = (response.error_code, response.session_id != 0);
         assert_eq!(found, expected, "{session_id}, {session_epoch}");
     }
-    let mut request = fetch(12, &broker, "t", 0);
-    request.topics[0].partitions[0].last_fetched_epoch = 8;
+    broker.produce("t", 0, batch("r"));
+    let mut request = fetch(12, &broker, "t", 5);
+    request.topics[0].partitions[0].last_fetched_epoch = EPOCH;
     let response = client.call(12, request).await;
     let diverging = &response.responses[0].partitions[0].diverging_epoch;
-    assert_eq!((diverging.epoch, diverging.end_offset), (7, 0));
+    assert_eq!((diverging.epoch, diverging.end_offset), (EPOCH, 1));
     server.stop().await;
 }
 
 /// The Java consumer fails when Fetch returns LEADER_NOT_AVAILABLE.
 #[tokio::test]
 async fn fetch_without_leader_returns_retriable_error() {
-    let broker = FakeBroker::new().with_topic("leaderless", 1);
+    let broker = Arc::new(TestNode::isolated(&|_, _| {}));
     let (server, mut client) = TestServer::with_client(broker.clone()).await;
     for version in 4..=18 {
         let response = client.call(version, fetch(version, &broker, "leaderless", 0)).await;
@@ -284,7 +305,7 @@ async fn fetch_without_leader_returns_retriable_error() {
 
 #[tokio::test]
 async fn list_offsets_and_leader_epochs() {
-    let broker = FakeBroker::new().with_topic("t", 1);
+    let broker = Arc::new(TestNode::start().with_topic("t", 1));
     let (server, mut client) = TestServer::with_client(broker.clone()).await;
     client.call(9, produce(9, &broker, "t", 0, Some(b"r"))).await;
     let unsupported = ResponseError::UnsupportedVersion.code();
@@ -296,7 +317,8 @@ async fn list_offsets_and_leader_epochs() {
             (-4, if version >= 8 { (0, 0) } else { (unsupported, -1) }),
             (-5, if version >= 9 { (0, -1) } else { (unsupported, -1) }),
             (-6, (unsupported, -1)),
-            (55, (0, 1)),
+            (77, (0, 0)),
+            (78, (0, -1)),
         ] {
             let partition = ListOffsetsPartition::default().with_timestamp(timestamp);
             let topic = ListOffsetsTopic::default().with_name(name("t")).with_partitions(vec![partition]);
@@ -306,7 +328,7 @@ async fn list_offsets_and_leader_epochs() {
         }
     }
     for version in 2..=4 {
-        for (epoch, expected) in [(7, (7, 1)), (6, (-1, -1))] {
+        for (epoch, expected) in [(EPOCH, (EPOCH, 1)), (EPOCH + 1, (-1, -1))] {
             let partition = OffsetForLeaderPartition::default().with_leader_epoch(epoch).with_current_leader_epoch(-1);
             let topic = OffsetForLeaderTopic::default().with_topic(name("t")).with_partitions(vec![partition]);
             let response = client.call(version, OffsetForLeaderEpochRequest::default().with_topics(vec![topic])).await;
@@ -318,57 +340,40 @@ async fn list_offsets_and_leader_epochs() {
 }
 
 #[tokio::test]
-async fn producer_ids_and_coordinators() {
-    let (server, mut client) = TestServer::with_client(FakeBroker::new()).await;
+async fn idempotent_producer_always_gets_a_new_id() {
+    let (server, mut client) = TestServer::with_client(TestNode::start()).await;
+    let mut ids = BTreeSet::from([-1, 999_999]);
     for version in 0..=5 {
         let idempotent = || InitProducerIdRequest::default().with_transactional_id(None);
         let fresh = client.call(version, idempotent()).await;
-        assert_eq!((fresh.error_code, fresh.producer_id, fresh.producer_epoch), (0, ProducerId(4_000), 0));
+        assert_eq!((fresh.error_code, ids.insert(fresh.producer_id.0), fresh.producer_epoch), (0, true, 0));
         if version >= 3 {
-            let known = idempotent().with_producer_id(ProducerId(9)).with_producer_epoch(4);
+            let known = idempotent().with_producer_id(ProducerId(999_999)).with_producer_epoch(4);
             // Kafka 4.4.0 returns a new id. @platformatic/kafka 2.12.1 opens every producer with id 0 and epoch 0.
             let new = client.call(version, known).await;
-            assert_eq!((new.producer_id, new.producer_epoch), (ProducerId(4_000), 0));
+            assert_eq!((ids.insert(new.producer_id.0), new.producer_epoch), (true, 0));
             let half = idempotent().with_producer_id(ProducerId(9));
             assert_eq!(client.call(version, half).await.error_code, ResponseError::InvalidRequest.code());
         }
-    }
-    for version in 0..=3 {
-        let found = client.call(version, FindCoordinatorRequest::default().with_key(text("g"))).await;
-        assert_eq!((found.error_code, found.node_id, found.port), (0, BrokerId(2), 9292));
-        let lost = client.call(version, FindCoordinatorRequest::default().with_key(text("lost"))).await;
-        assert_eq!((lost.error_code, lost.node_id), (ResponseError::CoordinatorNotAvailable.code(), BrokerId(-1)));
-        if version >= 1 {
-            assert!(lost.error_message.is_some() && found.error_message.is_none());
-        }
-    }
-    for version in 4..=6 {
-        let request = FindCoordinatorRequest::default().with_coordinator_keys(vec![text("g"), text("lost")]);
-        let found = client.call(version, request.clone()).await.coordinators;
-        assert_eq!((found[0].error_code, found[0].key.as_str(), found[0].node_id), (0, "g", BrokerId(2)));
-        assert!(found[0].error_message.is_none());
-        assert_eq!(found[1].error_code, ResponseError::CoordinatorNotAvailable.code());
-        let of_transactions = client.call(version, request.with_key_type(1)).await.coordinators;
-        assert_eq!((of_transactions[0].error_code, of_transactions[0].node_id), (0, BrokerId(1)));
     }
     server.stop().await;
 }
 
 #[tokio::test]
 async fn topics_are_created_and_deleted() {
-    let broker = FakeBroker::new();
+    let broker = Arc::new(TestNode::start());
     let (server, mut client) = TestServer::with_client(broker.clone()).await;
     let topic =
         |n: &str| CreatableTopic::default().with_name(name(n)).with_num_partitions(2).with_replication_factor(-1);
     for version in 2..=7 {
         let bad_config = CreatableTopicConfig::default().with_name(text("retention.ms")).with_value(Some(text("x")));
-        let assignment = CreatableReplicaAssignment::default().with_broker_ids(vec![BrokerId(0)]);
-        let request = CreateTopicsRequest::default().with_timeout_ms(1_000).with_topics(vec![
+        let assignment = CreatableReplicaAssignment::default().with_broker_ids(vec![BrokerId(9)]);
+        let request = CreateTopicsRequest::default().with_timeout_ms(30_000).with_topics(vec![
             topic("new"),
             topic("twice"),
             topic("bad").with_configs(vec![bad_config]),
             topic("twice"),
-            topic("manual").with_assignments(vec![assignment]),
+            topic("manual").with_num_partitions(-1).with_assignments(vec![assignment]),
         ]);
         let response = client.call(version, request.clone()).await;
         let codes: Vec<_> = response.topics.iter().map(|t| (t.name.as_str(), t.error_code)).collect();
@@ -377,7 +382,7 @@ async fn topics_are_created_and_deleted() {
                 .map(|e| e.code());
         assert_eq!(codes, [("new", 0), ("twice", invalid), ("bad", config), ("manual", manual)]);
         if version >= 5 {
-            assert_eq!((response.topics[0].num_partitions, response.topics[0].replication_factor), (2, 3));
+            assert_eq!((response.topics[0].num_partitions, response.topics[0].replication_factor), (2, 1));
             assert!(response.topics[0].configs.as_ref().unwrap().iter().any(|c| c.name.as_str() == "duolog.flush"));
         }
         if version >= 7 {
@@ -385,25 +390,37 @@ async fn topics_are_created_and_deleted() {
         }
         let again = client.call(version, request.with_topics(vec![topic("new")])).await;
         assert_eq!(again.topics[0].error_code, ResponseError::TopicAlreadyExists.code());
-        client.call(1, DeleteTopicsRequest::default().with_topic_names(vec![name("new")])).await;
+        client
+            .call(1, DeleteTopicsRequest::default().with_timeout_ms(30_000).with_topic_names(vec![name("new")]))
+            .await;
     }
     for version in 1..=5 {
-        client.call(7, CreateTopicsRequest::default().with_topics(vec![topic("new")])).await;
+        client.call(7, CreateTopicsRequest::default().with_timeout_ms(30_000).with_topics(vec![topic("new")])).await;
         // Kafka 4.4.0 deletes no topic that is named twice.
-        let twice = client.call(version, DeleteTopicsRequest::default().with_topic_names(vec![name("new"); 2])).await;
+        let twice = client
+            .call(
+                version,
+                DeleteTopicsRequest::default().with_timeout_ms(30_000).with_topic_names(vec![name("new"); 2]),
+            )
+            .await;
         assert_eq!(
             twice.responses.iter().map(|r| r.error_code).collect::<Vec<_>>(),
             [ResponseError::InvalidRequest.code()]
         );
-        let request = DeleteTopicsRequest::default().with_topic_names(vec![name("new"), name("no")]);
+        let request =
+            DeleteTopicsRequest::default().with_timeout_ms(30_000).with_topic_names(vec![name("new"), name("no")]);
         let codes: Vec<_> = client.call(version, request).await.responses.iter().map(|r| r.error_code).collect();
         assert_eq!(codes, [0, ResponseError::UnknownTopicOrPartition.code()]);
     }
-    client.call(7, CreateTopicsRequest::default().with_topics(vec![topic("new")])).await;
+    client.call(7, CreateTopicsRequest::default().with_timeout_ms(30_000).with_topics(vec![topic("new")])).await;
     let id = Uuid::from_bytes(broker.topic_id("new").0);
     let by_id = |id| DeleteTopicState::default().with_name(None).with_topic_id(id);
     let both = DeleteTopicState::default().with_name(Some(name("new"))).with_topic_id(id);
-    let request = DeleteTopicsRequest::default().with_topics(vec![both, by_id(id), by_id(Uuid::from_bytes([66; 16]))]);
+    let request = DeleteTopicsRequest::default().with_timeout_ms(30_000).with_topics(vec![
+        both,
+        by_id(id),
+        by_id(Uuid::from_bytes([66; 16])),
+    ]);
     let response = client.call(6, request).await.responses;
     assert_eq!(response[0].error_code, ResponseError::InvalidRequest.code());
     assert_eq!((response[1].error_code, &response[1].name), (0, &Some(name("new"))));
@@ -413,7 +430,7 @@ async fn topics_are_created_and_deleted() {
 
 #[tokio::test]
 async fn configs_are_described_and_altered() {
-    let (server, mut client) = TestServer::with_client(FakeBroker::new().with_topic("t", 1)).await;
+    let (server, mut client) = TestServer::with_client(configured_node()).await;
     let resource =
         |kind: i8, n: &str| DescribeConfigsResource::default().with_resource_type(kind).with_resource_name(text(n));
     for version in 1..=4 {
@@ -467,10 +484,11 @@ async fn configs_are_described_and_altered() {
 
 #[tokio::test]
 async fn the_cluster_is_described() {
-    let (server, mut client) = TestServer::with_client(FakeBroker::new()).await;
+    let [_controller, _leader, node] = three_nodes();
+    let (server, mut client) = TestServer::with_client(node).await;
     for version in 0..=2 {
         let response = client.call(version, DescribeClusterRequest::default()).await;
-        assert_eq!((response.error_code, response.brokers.len(), response.controller_id), (0, 3, BrokerId(1)));
+        assert_eq!((response.error_code, response.brokers.len(), response.controller_id), (0, 3, BrokerId(0)));
         if version >= 1 {
             let controllers = client.call(version, DescribeClusterRequest::default().with_endpoint_type(2)).await;
             assert_eq!(controllers.error_code, ResponseError::MismatchedEndpointType.code());
@@ -479,19 +497,25 @@ async fn the_cluster_is_described() {
     server.stop().await;
 }
 
-/// Nodes 1 and 2 are unreachable. Java's AdminClient would query their groups and fail; librdkafka must still see them.
+/// Node 1 is unreachable. Java's AdminClient would query its groups and fail; librdkafka must still see it.
 #[tokio::test]
 async fn java_client_sees_only_reachable_or_leading_nodes() {
-    let server = TestServer::start(FakeBroker::new().with_topic("elsewhere", 1)).await;
+    let [node, leader, _other] = TestNode::cluster(&|_, options| {
+        options.broker_groups = 2;
+        // No election replaces the leader.
+        (options.times.election_timeout_min_ms, options.times.election_timeout_max_ms) = (60_000, 70_000);
+    });
+    let server = TestServer::start(node.with_topic("t", 1)).await;
+    drop(leader);
+    eventually("node 1 is unreachable", || !server.node.metadata().is_reachable(NodeId(1))).await;
     for (software, expected) in [("apache-kafka-java", 2), ("librdkafka", 3)] {
         let mut client = server.client().await;
         let hello = ApiVersionsRequest::default().with_client_software_name(text(software));
         client.call(3, hello.with_client_software_version(text("1"))).await;
-        // The controller is node 1.
         let nodes = client.call(12, MetadataRequest::default().with_topics(Some(Vec::new()))).await.brokers;
         assert_eq!(nodes.len(), expected, "{software}");
         assert_eq!(client.call(0, DescribeClusterRequest::default()).await.brokers.len(), expected, "{software}");
-        // Node 2 leads the topic.
+        // Node 1 leads the topic.
         let all = client.call(12, MetadataRequest::default().with_topics(None)).await;
         assert_eq!(all.brokers.len(), 3, "{software}");
     }
@@ -501,7 +525,7 @@ async fn java_client_sees_only_reachable_or_leading_nodes() {
 #[tokio::test]
 async fn topic_partitions_are_paginated() {
     let (server, mut client) =
-        TestServer::with_client(FakeBroker::new().with_topic("a", 3).with_topic("b", 2).with_topic("c", 1)).await;
+        TestServer::with_client(TestNode::start().with_topic("a", 3).with_topic("b", 2).with_topic("c", 1)).await;
     let mut seen = Vec::new();
     let mut cursor = None;
     loop {

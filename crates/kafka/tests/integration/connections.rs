@@ -1,33 +1,32 @@
 //! Order, limits and rejections of a connection, over a real socket.
 
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::names::{group, text};
-use crate::support::{FakeBroker, TestServer};
+use crate::support::groups::{join, member_count};
+use crate::support::names::text;
+use crate::support::{TestNode, TestServer, batch, eventually, frame, values};
 use bytes::{BufMut, Bytes, BytesMut};
 use duolog_kafka::KafkaConfig;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use kafka_protocol::messages::{
-    ApiVersionsRequest, FetchRequest, JoinGroupRequest, MetadataRequest, ProduceRequest, TopicName,
-};
+use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, FetchRequest, MetadataRequest, ProduceRequest, TopicName};
 use kafka_protocol::protocol::{Decodable, StrBytes};
 use tokio::io::AsyncWriteExt;
 use tokio::time::timeout;
 
 const T: StrBytes = StrBytes::from_static_str("t");
 
-fn produce(acks: i16, partition: i32, records: impl Into<Bytes>) -> ProduceRequest {
-    let data = PartitionProduceData::default().with_index(partition).with_records(Some(records.into()));
+fn produce(acks: i16, partition: i32, value: impl AsRef<[u8]>) -> ProduceRequest {
+    let data = PartitionProduceData::default().with_index(partition).with_records(Some(batch(value)));
     let topic = TopicProduceData::default().with_name(TopicName(T)).with_partition_data(vec![data]);
-    ProduceRequest::default().with_acks(acks).with_topic_data(vec![topic])
+    ProduceRequest::default().with_acks(acks).with_timeout_ms(30_000).with_topic_data(vec![topic])
 }
 
 fn long_poll(offset: i64, wait_ms_max: i32) -> FetchRequest {
-    let partition = FetchPartition::default().with_fetch_offset(offset);
+    let partition = FetchPartition::default().with_fetch_offset(offset).with_partition_max_bytes(1 << 20);
     let topic = FetchTopic::default().with_topic(TopicName(T)).with_partitions(vec![partition]);
     FetchRequest::default()
         .with_max_wait_ms(wait_ms_max)
@@ -37,63 +36,63 @@ fn long_poll(offset: i64, wait_ms_max: i32) -> FetchRequest {
         .with_topics(vec![topic])
 }
 
-/// Waits until other tasks make the condition true.
-async fn until(mut condition: impl FnMut() -> bool) {
-    let wait = async {
-        while !condition() {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-    };
-    timeout(Duration::from_secs(10), wait).await.expect("the condition becomes true");
+/// The values in partition 0.
+async fn stored(server: &TestServer) -> Vec<Bytes> {
+    values(&server.client().await.call(12, long_poll(0, 0)).await.responses[0].partitions[0].records)
 }
 
 #[tokio::test]
 async fn produces_are_enqueued_in_order_without_waiting_for_acknowledgements() {
-    let broker = FakeBroker::new().with_topic("t", 1);
-    broker.acks.forget_permits(1 << 20);
+    let broker = Arc::new(TestNode::start().with_topic("t", 1));
+    broker.disk.hold_flushes();
     let (server, mut client) = TestServer::with_client(broker.clone()).await;
     let expected: Vec<Bytes> = (0..5).map(|i| Bytes::from(format!("records {i}"))).collect();
     for records in &expected {
         client.send(9, &produce(-1, 0, records.clone())).await;
     }
-    until(|| broker.enqueued().len() == 5).await;
-    assert_eq!(broker.enqueued(), expected);
-    broker.acks.add_permits(5);
+    eventually("the batches are appended", || broker.log_end("t", 0) == 5).await;
+    broker.disk.release_flushes();
     for i in 0..5 {
         let (correlation_id, response) = client.receive_as::<ProduceRequest>(9).await;
         assert_eq!((correlation_id, response.responses[0].partition_responses[0].base_offset), (i + 1, i64::from(i)));
     }
+    assert_eq!(stored(&server).await, expected);
     server.stop().await;
 }
 
 #[tokio::test]
 async fn a_partition_is_produced_to_once_in_a_request() {
-    let broker = FakeBroker::new().with_topic("t", 1);
+    let broker = Arc::new(TestNode::start().with_topic("t", 1));
     let server = TestServer::start(broker.clone()).await;
-    let data = |records: &'static str| {
-        PartitionProduceData::default().with_index(0).with_records(Some(Bytes::from_static(records.as_bytes())))
-    };
+    let data = |records: &'static str| PartitionProduceData::default().with_index(0).with_records(Some(batch(records)));
     let topic = TopicProduceData::default().with_name(TopicName(T)).with_partition_data(vec![data("a"), data("b")]);
     let request = ProduceRequest::default().with_acks(-1).with_topic_data(vec![topic]);
     let response = server.client().await.call(9, request).await;
     let codes: Vec<i16> = response.responses[0].partition_responses.iter().map(|reply| reply.error_code).collect();
     assert_eq!(codes, [0, ResponseError::InvalidRequest.code()]);
-    assert_eq!(broker.enqueued(), ["a"]);
+    assert_eq!(stored(&server).await, ["a"]);
     server.stop().await;
 }
 
 /// A paused leader resumes with queued responses. Those that depend on its lease are checked again.
 #[tokio::test]
 async fn queued_ack_is_reconfirmed_before_write() {
-    let broker = FakeBroker::new().with_topic("t", 2);
+    let [broker, _follower] = TestNode::cluster(&|_, _| {}).map(Arc::new);
+    broker.create_topic("t", 2, &[("duolog.replication", "async")]);
     let server = TestServer::start(broker.clone()).await;
     let (mut client, mut other) = (server.client().await, server.client().await);
     for (round, leads, error_code) in [(0, true, 0), (1, false, ResponseError::RequestTimedOut.code())] {
         client.send(12, &long_poll(round, 600_000)).await;
         client.send(9, &produce(-1, 1, "waits behind the poll")).await;
-        until(|| broker.enqueued().len() as i64 == 2 * round + 1).await;
-        broker.leads.store(leads, Ordering::Relaxed);
-        other.call(9, produce(-1, 0, "ends the poll")).await;
+        // The record is visible only after its ack point.
+        let mut poll = long_poll(round, 600_000);
+        poll.topics[0].partitions[0].partition = 1;
+        other.call(12, poll).await;
+        if leads {
+            other.call(9, produce(-1, 0, "ends the poll")).await;
+        } else {
+            broker.run(broker.transfer_leaderships());
+        }
         client.receive_as::<FetchRequest>(12).await;
         let (_, response) = client.receive_as::<ProduceRequest>(9).await;
         assert_eq!(response.responses[0].partition_responses[0].error_code, error_code);
@@ -103,13 +102,13 @@ async fn queued_ack_is_reconfirmed_before_write() {
 
 #[tokio::test]
 async fn long_poll_delays_responses_but_not_processing() {
-    let broker = FakeBroker::new().with_topic("t", 1);
+    let broker = Arc::new(TestNode::start().with_topic("t", 1));
     let (server, mut client) = TestServer::with_client(broker.clone()).await;
     let poll = client.send(12, &long_poll(0, 600_000)).await;
     let metadata = client.send(9, &MetadataRequest::default().with_topics(None)).await;
     let produced = client.send(9, &produce(-1, 0, "records")).await;
     let (first, fetched) = client.receive_as::<FetchRequest>(12).await;
-    assert_eq!(fetched.responses[0].partitions[0].records.as_deref(), Some(&b"records"[..]));
+    assert_eq!(values(&fetched.responses[0].partitions[0].records), ["records"]);
     let (second, _) = client.receive_as::<MetadataRequest>(9).await;
     let (third, _) = client.receive_as::<ProduceRequest>(9).await;
     assert_eq!([first, second, third], [poll, metadata, produced]);
@@ -118,8 +117,8 @@ async fn long_poll_delays_responses_but_not_processing() {
 
 #[tokio::test]
 async fn pending_responses_limit_request_reads() {
-    let broker = FakeBroker::new().with_topic("t", 1);
-    broker.acks.forget_permits(1 << 20);
+    let broker = Arc::new(TestNode::start().with_topic("t", 1));
+    broker.disk.hold_flushes();
     let config = KafkaConfig { pending_responses_max: 4, ..KafkaConfig::default() };
     let server = TestServer::start_with(broker.clone(), config).await;
     let mut client = server.client().await;
@@ -127,9 +126,16 @@ async fn pending_responses_limit_request_reads() {
         client.send(9, &produce(1, 0, "r")).await;
     }
     // Four in the queue and the one that the writer awaits.
-    until(|| broker.enqueued().len() == 5).await;
-    assert!(timeout(Duration::from_millis(50), until(|| broker.enqueued().len() > 5)).await.is_err());
-    broker.acks.add_permits(20);
+    eventually("the batches are appended", || broker.log_end("t", 0) == 5).await;
+    assert!(
+        timeout(
+            Duration::from_millis(50),
+            eventually("the requests are read", || server.requests(ApiKey::Produce) > 5)
+        )
+        .await
+        .is_err()
+    );
+    broker.disk.release_flushes();
     for i in 1..=20 {
         assert_eq!(client.receive_as::<ProduceRequest>(9).await.0, i);
     }
@@ -138,7 +144,7 @@ async fn pending_responses_limit_request_reads() {
 
 #[tokio::test]
 async fn acks_0_has_no_response_and_closes_on_error() {
-    let broker = FakeBroker::new().with_topic("t", 1);
+    let broker = Arc::new(TestNode::start().with_topic("t", 1));
     let (server, mut client) = TestServer::with_client(broker.clone()).await;
     client.send(9, &produce(0, 0, "silent")).await;
     let requested = client.send(9, &produce(1, 0, "answered")).await;
@@ -150,7 +156,7 @@ async fn acks_0_has_no_response_and_closes_on_error() {
 
 #[tokio::test]
 async fn an_unknown_version_of_api_versions_gets_version_0() {
-    let (server, mut client) = TestServer::with_client(FakeBroker::new()).await;
+    let (server, mut client) = TestServer::with_client(TestNode::start()).await;
     for version in [5_i16, 6, 32_767, -1] {
         let mut frame = BytesMut::new();
         frame.put_i32(12);
@@ -170,7 +176,7 @@ async fn an_unknown_version_of_api_versions_gets_version_0() {
 
 #[tokio::test]
 async fn produce_below_version_3_gets_an_error() {
-    let (server, mut client) = TestServer::with_client(FakeBroker::new()).await;
+    let (server, mut client) = TestServer::with_client(TestNode::start()).await;
     for (version, tail) in [(0_i16, 0), (1, 4), (2, 12)] {
         let mut frame = BytesMut::new();
         frame.put_slice(&[0, 0, 0, 0, 0, 0]);
@@ -191,7 +197,7 @@ async fn produce_below_version_3_gets_an_error() {
 #[tokio::test]
 async fn malformed_request_closes_connection() {
     let config = KafkaConfig { frame_bytes_max: 1_000, frame_timeout_ms: 50, ..KafkaConfig::default() };
-    let server = TestServer::start_with(FakeBroker::new(), config).await;
+    let server = TestServer::start_with(TestNode::start(), config).await;
     let cases: [(&str, &[u8]); 9] = [
         ("negative length", b"\xff\xff\xff\xff"),
         ("too short for a header", b"\0\0\0\x01a"),
@@ -208,14 +214,18 @@ async fn malformed_request_closes_connection() {
         client.stream.write_all(bytes).await.unwrap();
         assert!(client.is_closed().await, "{what}");
     }
-    until(|| server.metrics.render().contains("duolog_kafka_connections_broken_total 9")).await;
+    eventually("the connections are closed", || {
+        server.metrics.render().contains("duolog_kafka_connections_broken_total 9")
+    })
+    .await;
     server.client().await.call(0, ApiVersionsRequest::default()).await;
     server.stop().await;
 }
 
 #[tokio::test]
 async fn one_request_larger_than_memory_pool_is_accepted() {
-    let broker = FakeBroker::new().with_topic("t", 1);
+    let broker = Arc::new(TestNode::start());
+    broker.create_topic("t", 1, &[("max.message.bytes", "4000000")]);
     let config = KafkaConfig { request_budget_bytes: 1_000, ..KafkaConfig::default() };
     let server = TestServer::start_with(broker.clone(), config).await;
     let (mut a, mut b) = (server.client().await, server.client().await);
@@ -238,20 +248,21 @@ const SMALL_BUDGET: usize = 4_000;
 #[tokio::test]
 async fn waiting_requests_hold_no_memory_permit() {
     const COUNT: usize = 20;
-    let broker = FakeBroker::new().with_topic("t", 1);
+    let node = TestNode::start_with(&|settings, _| settings.group_initial_rebalance_delay_ms = 600_000);
+    let broker = Arc::new(node.with_topic("t", 1));
     let config = KafkaConfig { request_budget_bytes: SMALL_BUDGET, ..KafkaConfig::default() };
     let server = TestServer::start_with(broker.clone(), config).await;
     let protocol = JoinGroupRequestProtocol::default().with_name(text("range")).with_metadata(vec![7_u8; 2_000].into());
-    let join = JoinGroupRequest::default().with_group_id(group("waiting")).with_protocols(vec![protocol]);
+    let join = join(3, "waiting", "").with_protocols(vec![protocol]);
     let mut waiting = Vec::new();
     for _ in 0..COUNT {
         let (mut polling, mut joining) = (server.client().await, server.client().await);
         polling.send(12, &large_poll()).await;
-        joining.send(5, &join).await;
+        joining.send(3, &join).await;
         waiting.extend([polling, joining]);
     }
-    until(|| server.metrics.render().contains(&format!("api=\"Fetch\"}} {COUNT}\n"))).await;
-    until(|| broker.joins().len() == COUNT).await;
+    eventually("the requests are read", || server.requests(ApiKey::Fetch) == COUNT).await;
+    eventually("the members wait", || member_count(&broker, "waiting") == COUNT).await;
     server.client().await.call(9, produce(-1, 0, vec![7; 3_000])).await;
     drop(waiting);
     server.stop().await;
@@ -260,8 +271,7 @@ async fn waiting_requests_hold_no_memory_permit() {
 /// Each produce needs the permit of the one before, whose response cannot be written yet.
 #[tokio::test]
 async fn produces_complete_behind_a_long_poll() {
-    let broker = FakeBroker::new().with_topic("t", 2);
-    broker.acks.forget_permits(1 << 20);
+    let broker = Arc::new(TestNode::start().with_topic("t", 2));
     let config = KafkaConfig { request_budget_bytes: SMALL_BUDGET, shutdown_grace_ms: 1, ..KafkaConfig::default() };
     let server = TestServer::start_with(broker.clone(), config).await;
     let mut client = server.client().await;
@@ -269,32 +279,29 @@ async fn produces_complete_behind_a_long_poll() {
     for _ in 0..3 {
         client.send(9, &produce(-1, 1, vec![7; 2_500])).await;
     }
-    for count in 1..=3 {
-        until(|| broker.enqueued().len() == count).await;
-        broker.acks.add_permits(1);
-    }
+    eventually("the batches are appended", || broker.log_end("t", 1) == 3).await;
     server.stop().await;
 }
 
 /// A queued fetch keeps its whole frame in memory.
 #[tokio::test]
 async fn queued_fetch_holds_memory_permit() {
-    let broker = FakeBroker::new().with_topic("t", 1);
+    let broker = Arc::new(TestNode::start().with_topic("t", 1));
     let config = KafkaConfig { request_budget_bytes: SMALL_BUDGET, shutdown_grace_ms: 1, ..KafkaConfig::default() };
     let server = TestServer::start_with(broker, config).await;
     let mut client = server.client().await;
     for _ in 0..3 {
         client.send(12, &large_poll()).await;
     }
-    let polls = |count: usize| server.metrics.render().contains(&format!("api=\"Fetch\"}} {count}\n"));
-    until(|| polls(2)).await;
-    assert!(timeout(Duration::from_millis(50), until(|| polls(3))).await.is_err());
+    let polls = |count: usize| server.requests(ApiKey::Fetch) == count;
+    eventually("the requests are read", || polls(2)).await;
+    assert!(timeout(Duration::from_millis(50), eventually("the requests are read", || polls(3))).await.is_err());
     server.stop().await;
 }
 
 #[tokio::test]
 async fn idle_connections_are_closed_and_waiting_ones_are_not() {
-    let broker = FakeBroker::new().with_topic("t", 1);
+    let broker = Arc::new(TestNode::start().with_topic("t", 1));
     let config = KafkaConfig { idle_timeout_ms: 30, ..KafkaConfig::default() };
     let server = TestServer::start_with(broker.clone(), config).await;
     let mut waiting = server.client().await;
@@ -307,18 +314,18 @@ async fn idle_connections_are_closed_and_waiting_ones_are_not() {
 
 #[tokio::test]
 async fn disconnect_releases_resources() {
-    let (server, mut client) = TestServer::with_client(FakeBroker::new().with_topic("t", 1)).await;
+    let (server, mut client) = TestServer::with_client(TestNode::start().with_topic("t", 1)).await;
     client.send(12, &long_poll(0, 600_000)).await;
-    until(|| server.metrics.render().contains("api=\"Fetch\"} 1")).await;
+    eventually("the requests are read", || server.requests(ApiKey::Fetch) == 1).await;
     drop(client);
-    until(|| server.metrics.connections() == 0).await;
+    eventually("the connections are closed", || server.metrics.connections() == 0).await;
     server.stop().await;
 }
 
 #[tokio::test]
 async fn responses_preceding_error_are_written() {
-    let (server, mut client) = TestServer::with_client(FakeBroker::new()).await;
-    let mut bytes = crate::support::frame(0, 1, &ApiVersionsRequest::default()).to_vec();
+    let (server, mut client) = TestServer::with_client(TestNode::start()).await;
+    let mut bytes = frame(0, 1, &ApiVersionsRequest::default()).to_vec();
     bytes.extend_from_slice(b"\xff\xff\xff\xff");
     client.stream.write_all(&bytes).await.unwrap();
     assert_eq!(client.receive_as::<ApiVersionsRequest>(0).await.0, 1);
@@ -328,7 +335,7 @@ async fn responses_preceding_error_are_written() {
 
 #[tokio::test]
 async fn shutdown_writes_pending_responses_until_timeout() {
-    let broker = FakeBroker::new().with_topic("t", 1);
+    let broker = Arc::new(TestNode::start().with_topic("t", 1));
     let config = KafkaConfig { shutdown_grace_ms: 3_000, ..KafkaConfig::default() };
     let server = TestServer::start_with(broker.clone(), config).await;
     let (mut answered, mut parked) = (server.client().await, server.client().await);
@@ -336,7 +343,7 @@ async fn shutdown_writes_pending_responses_until_timeout() {
     answered.call(0, ApiVersionsRequest::default()).await;
     answered.send(12, &long_poll(0, 50)).await;
     parked.send(12, &long_poll(0, 600_000)).await;
-    until(|| server.metrics.render().contains("api=\"Fetch\"} 2")).await;
+    eventually("the requests are read", || server.requests(ApiKey::Fetch) == 2).await;
     server.stop().await;
     answered.receive_as::<FetchRequest>(12).await;
     assert!(parked.is_closed().await);

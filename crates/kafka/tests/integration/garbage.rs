@@ -1,6 +1,8 @@
 //! Fuzz test: after random bytes the server neither panics nor hangs, and serves the next client.
 
-use crate::support::{FakeBroker, TestServer};
+use std::sync::Arc;
+
+use crate::support::{TestNode, TestServer};
 use bytes::{BufMut, BytesMut};
 use duolog_kafka::{KafkaConfig, supported_apis};
 use kafka_protocol::messages::ApiVersionsRequest;
@@ -24,15 +26,15 @@ fn garbage() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![prop::collection::vec(any::<u8>(), 0..300), frame]
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() })]
-
-    #[test]
-    fn next_client_is_served_after_garbage(writes in prop::collection::vec(garbage(), 1..4)) {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+#[test]
+fn next_client_is_served_after_garbage() {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let node = Arc::new(TestNode::start().with_topic("t", 1));
+    let cases = ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() };
+    proptest!(cases, |(writes in prop::collection::vec(garbage(), 1..4))| {
         runtime.block_on(async {
             let config = KafkaConfig { frame_timeout_ms: 20, shutdown_grace_ms: 50, ..KafkaConfig::default() };
-            let server = TestServer::start_with(FakeBroker::new().with_topic("t", 1), config).await;
+            let server = TestServer::start_with(node.clone(), config).await;
             let mut client = server.client().await;
             for bytes in writes {
                 let _ = client.stream.write_all(&bytes).await;
@@ -42,5 +44,5 @@ proptest! {
             drop(client);
             server.stop().await;
         });
-    }
+    });
 }

@@ -1,7 +1,9 @@
 //! SASL, re-authentication and revocation on a connection, and the SCRAM admin APIs.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use duolog_broker::UserEdit;
 use duolog_frontend::config::ListenerConfig;
 use duolog_kafka::KafkaConfig;
 use duolog_security::sasl::{ClientExchange, Mechanism};
@@ -15,12 +17,12 @@ use kafka_protocol::messages::*;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{sleep, timeout};
 
-use crate::support::{Client, FakeBroker, TestServer, frame};
+use crate::support::{Client, TestNode, TestServer, frame};
 
 const PASSWORD: &str = "a-good-password";
 
-async fn start(config: KafkaConfig) -> (TestServer, FakeBroker) {
-    let broker = FakeBroker::new();
+async fn start(config: KafkaConfig) -> (TestServer, Arc<TestNode>) {
+    let broker = Arc::new(TestNode::start());
     let user = User { scram: scram::verifiers(&Password::new(PASSWORD).unwrap()), ..User::default() };
     for name in ["ann", "bob"] {
         broker.set_user(name, Some(user.clone()));
@@ -119,7 +121,7 @@ async fn requests_out_of_order_close_the_connection() {
     assert!(client.is_closed().await, "a large frame before the login");
     server.stop().await;
 
-    let (server, mut client) = TestServer::with_client(FakeBroker::new()).await;
+    let (server, mut client) = TestServer::with_client(TestNode::start()).await;
     assert_eq!(client.call(1, handshake("PLAIN")).await.error_code, 34, "a listener without SASL");
     server.stop().await;
 }
@@ -161,11 +163,16 @@ async fn expired_session_may_only_reauthenticate() {
 #[tokio::test]
 async fn disabled_or_deleted_user_loses_its_connection() {
     let (server, broker) = start(KafkaConfig::default()).await;
-    for (name, user) in [("ann", None), ("bob", Some(User { status: UserStatus::Disabled, ..User::default() }))] {
+    for (name, status) in [("ann", None), ("bob", Some(UserStatus::Disabled))] {
         let mut client = server.client().await;
         log_in(&mut client, Mechanism::Plain, name, PASSWORD).await;
         assert!(is_served(&mut client).await);
-        broker.set_user(name, user);
+        match status {
+            Some(_) => {
+                broker.run(broker.controller().alter_user(name, UserEdit { status, ..UserEdit::default() })).unwrap()
+            }
+            None => broker.set_user(name, None),
+        }
         wait_until_closed(&mut client).await;
     }
     server.stop().await;

@@ -10,6 +10,7 @@ mod garbage;
 mod groups;
 mod login;
 mod quotas;
+mod routing;
 mod support;
 mod topic_defaults;
 mod transactions;

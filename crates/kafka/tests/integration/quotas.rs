@@ -1,7 +1,7 @@
 //! Client quotas: their admin APIs, and the throttling of Produce and Fetch.
 
-use bytes::Bytes;
-use duolog_broker::api::QuotaApi;
+use std::sync::Arc;
+
 use duolog_types::{QuotaEntity, QuotaKind};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
@@ -14,7 +14,7 @@ use kafka_protocol::messages::{
 use tokio::time::{Duration, Instant};
 
 use crate::support::names::{name, text};
-use crate::support::{Client, FakeBroker, TestServer};
+use crate::support::{Client, TestNode, TestServer, batch};
 
 async fn alter(client: &mut Client, parts: &[(&str, Option<&str>)], key: &str, value: f64) -> i16 {
     let entity = parts.iter().map(|&(entity_type, name)| {
@@ -26,15 +26,15 @@ async fn alter(client: &mut Client, parts: &[(&str, Option<&str>)], key: &str, v
 }
 
 /// A broker on which the test client may transfer 1,000 bytes per second.
-async fn limited(kind: QuotaKind) -> FakeBroker {
-    let broker = FakeBroker::new().with_topic("t", 2);
+async fn limited(kind: QuotaKind) -> Arc<TestNode> {
+    let broker = Arc::new(TestNode::start().with_topic("t", 2));
     let entity = QuotaEntity::from_parts([(QuotaEntity::CLIENT_ID, Some("test"))]).unwrap();
-    broker.alter_client_quotas(entity, vec![(kind, Some(1_000))], false).await.unwrap();
+    broker.controller().alter_client_quotas(entity, vec![(kind, Some(1_000))], false).await.unwrap();
     broker
 }
 
 fn produce(acks: i16, partition: i32, bytes: usize) -> ProduceRequest {
-    let data = PartitionProduceData::default().with_index(partition).with_records(Some(Bytes::from(vec![7; bytes])));
+    let data = PartitionProduceData::default().with_index(partition).with_records(Some(batch(vec![7; bytes])));
     let topic = TopicProduceData::default().with_name(name("t")).with_partition_data(vec![data]);
     ProduceRequest::default().with_acks(acks).with_topic_data(vec![topic])
 }
@@ -49,7 +49,7 @@ fn fetch(session_id: i32, epoch: i32, offsets: &[(i32, i64)]) -> FetchRequest {
 
 #[tokio::test]
 async fn quotas_are_validated_and_found_by_filters() {
-    let (server, mut client) = TestServer::with_client(FakeBroker::new()).await;
+    let (server, mut client) = TestServer::with_client(TestNode::start()).await;
     let (ann, any_client, key) = (("user", Some("ann")), ("client-id", None), "producer_byte_rate");
     let invalid = ResponseError::InvalidRequest.code();
     for (parts, key, value, expected) in [
@@ -92,7 +92,7 @@ async fn produce_over_its_quota_is_stored_and_pauses_the_connection() {
         let (server, mut client) = TestServer::with_client(broker.clone()).await;
         let began = Instant::now();
         // The request exceeds the burst by more than 100 ms of quota.
-        client.send(version, &produce(acks, 0, 10_100)).await;
+        client.send(version, &produce(acks, 0, 10_030)).await;
         client.send(3, &ApiVersionsRequest::default()).await;
         if acks != 0 {
             let (_, response) = client.receive_as::<ProduceRequest>(version).await;
@@ -100,7 +100,7 @@ async fn produce_over_its_quota_is_stored_and_pauses_the_connection() {
         }
         client.receive_as::<ApiVersionsRequest>(3).await;
         assert!(began.elapsed() >= Duration::from_millis(100), "version {version}, acks {acks}");
-        assert_eq!(broker.enqueued().len(), 1);
+        assert_eq!(broker.log_end("t", 0), 1);
         server.stop().await;
     }
 }
@@ -120,10 +120,10 @@ async fn throttled_fetch_is_empty_and_its_session_continues() {
     assert_eq!((throttled.error_code, throttled.session_id, throttled.responses.len()), (0, session, 0));
     let full = server.client().await.call(12, fetch(0, 0, &[(0, 0)])).await;
     assert_eq!((full.throttle_time_ms > 0, full.session_id, full.responses.len()), (true, 0, 0));
-    broker.quota_limiter().configure(&Default::default());
+    broker.metadata().quota_limiter().configure(&Default::default());
     let next = server.client().await.call(12, fetch(session, 2, &[])).await;
     assert_eq!((next.error_code, next.throttle_time_ms), (0, 0));
-    let told: Vec<i32> = next.responses[0].partitions.iter().map(|partition| partition.partition_index).collect();
-    assert_eq!(told, [1], "the partition that the throttled request added");
+    let returned: Vec<i32> = next.responses[0].partitions.iter().map(|partition| partition.partition_index).collect();
+    assert_eq!(returned, [1], "the partition that the throttled request added");
     server.stop().await;
 }

@@ -6,7 +6,7 @@ use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsRe
 use kafka_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
 
 use crate::support::names::text;
-use crate::support::{Client, FakeBroker, TestServer};
+use crate::support::{Client, TestServer, configured_node};
 
 /// Each config as its name and source, followed by its synonyms.
 async fn describe(client: &mut Client, kind: i8, name: &str, keys: &[&str]) -> Vec<String> {
@@ -28,7 +28,7 @@ async fn describe(client: &mut Client, kind: i8, name: &str, keys: &[&str]) -> V
 
 #[tokio::test]
 async fn defaults_are_set_on_the_default_broker_and_described_with_synonyms() {
-    let (server, mut client) = TestServer::with_client(FakeBroker::new().with_topic("t", 1)).await;
+    let (server, mut client) = TestServer::with_client(configured_node()).await;
     let set = |key: &str| AlterableConfig::default().with_name(text(key)).with_value(Some(text("9")));
     for (broker, expected) in [("0", ResponseError::InvalidRequest.code()), ("", 0)] {
         assert!(describe(&mut client, 4, "", &[]).await.is_empty());

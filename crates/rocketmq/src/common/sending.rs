@@ -1,7 +1,8 @@
 //! The rules of a send that both protocols share.
 
+use duolog_broker::Broker;
 use duolog_broker::api::messages::{Delivery, Sent};
-use duolog_broker::api::{BrokerApi, ItemResult, Produced};
+use duolog_broker::api::{ItemResult, Produced};
 use duolog_types::{Offset, TimestampMs};
 
 /// Default delay before a half message's first transaction check.
@@ -24,12 +25,12 @@ pub(crate) fn on_commit(requested_ms: Option<u64>, immunity: Option<&str>, now: 
 }
 
 /// Checks that a message may still be acknowledged. No await may come between this call and the response.
-pub(crate) fn confirm_lease(broker: &impl BrokerApi, sent: &Sent) -> ItemResult<()> {
+pub(crate) fn confirm_lease(broker: &Broker, sent: &Sent) -> ItemResult<()> {
     if sent.lease.is_none() {
         return Ok(());
     }
     let base_offset = sent.offset.unwrap_or_default();
     let produced =
         Produced { base_offset, log_append_time: None, log_start_offset: Offset::default(), lease: sent.lease };
-    broker.confirm(produced).map(drop)
+    broker.partitions().confirm(produced).map(drop)
 }

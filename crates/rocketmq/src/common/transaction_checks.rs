@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_broker::api::messages::{DeferredHandle, MessageApi, TransactionCheck};
+use duolog_broker::Broker;
+use duolog_broker::api::messages::{DeferredHandle, TransactionCheck};
 use duolog_broker::api::properties::PRODUCER_GROUP_HEADER;
 use futures_util::future::BoxFuture;
 
@@ -23,13 +24,13 @@ pub trait Producers: Send + Sync {
 /// A half message with [`PRODUCER_GROUP_HEADER`] goes to `remoting`, and any other to `grpc`. `None` means that this node
 /// does not serve the protocol. Its half messages are not checked while this node leads their partitions.
 pub async fn check_transactions(
-    broker: impl MessageApi,
+    broker: Broker,
     grpc: Option<Arc<dyn Producers>>,
     remoting: Option<Arc<dyn Producers>>,
 ) {
     loop {
-        broker.wait_for_half_messages().await;
-        let due = broker.due_checks().await;
+        broker.deferred().wait_for_half_messages().await;
+        let due = broker.deferred().due_checks().await;
         let (classic, others): (Vec<_>, Vec<_>) = due.into_iter().partition(is_classic);
         tokio::join!(send(&broker, grpc.clone(), others), send(&broker, remoting.clone(), classic));
         tokio::time::sleep(SCAN_PAUSE).await;
@@ -40,13 +41,13 @@ fn is_classic(check: &TransactionCheck) -> bool {
     check.record.headers.iter().any(|header| header.key == PRODUCER_GROUP_HEADER.as_bytes())
 }
 
-async fn send<B: MessageApi>(broker: &B, producers: Option<Arc<dyn Producers>>, checks: Vec<TransactionCheck>) {
+async fn send(broker: &Broker, producers: Option<Arc<dyn Producers>>, checks: Vec<TransactionCheck>) {
     if checks.is_empty() {
         return;
     }
     let Some(producers) = producers else { return };
     let sent = producers.send_checks(checks).await;
     if !sent.is_empty() {
-        broker.record_checks(sent).await;
+        broker.deferred().record_checks(&sent).await;
     }
 }

@@ -6,7 +6,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use duolog_broker::api::messages::MessageApi;
 use prost::Message as _;
 use tokio_stream::Stream;
 
@@ -19,8 +18,8 @@ use crate::proto::receive_message_response::Content;
 use crate::proto::{ChangeInvisibleDurationRequest, Message, ReceiveMessageResponse, Resource, Status};
 
 /// The items not yet sent to the client.
-pub(crate) struct Delivery<B: MessageApi> {
-    receiver: Arc<Receiver<B>>,
+pub(crate) struct Delivery {
+    receiver: Arc<Receiver>,
     status: Option<Status>,
     messages: UnreadItems<Message>,
     /// Whether the delivery timestamp is still to be sent. The Python push consumer requires it.
@@ -28,15 +27,15 @@ pub(crate) struct Delivery<B: MessageApi> {
 }
 
 /// The recipient of the response.
-struct Receiver<B> {
-    server: ServerState<B>,
+struct Receiver {
+    server: ServerState,
     context: RequestContext,
     group: Option<Resource>,
 }
 
-impl<B: MessageApi> Delivery<B> {
+impl Delivery {
     pub(crate) fn new(
-        server: ServerState<B>,
+        server: ServerState,
         context: RequestContext,
         group: Option<Resource>,
         status: Status,
@@ -65,7 +64,7 @@ impl<B: MessageApi> Delivery<B> {
     }
 }
 
-impl<B: MessageApi> Stream for Delivery<B> {
+impl Stream for Delivery {
     type Item = Result<ReceiveMessageResponse, tonic::Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Self::Item>> {
@@ -75,15 +74,15 @@ impl<B: MessageApi> Stream for Delivery<B> {
 }
 
 // No field is pinned.
-impl<B: MessageApi> Unpin for Delivery<B> {}
+impl Unpin for Delivery {}
 
-impl<B: MessageApi> Drop for Delivery<B> {
+impl Drop for Delivery {
     fn drop(&mut self) {
         self.receiver.release_message(self.messages.take());
     }
 }
 
-impl<B: MessageApi> Receiver<B> {
+impl Receiver {
     /// Makes undelivered messages visible again, in the background.
     fn release_message(&self, left: Vec<Message>) {
         let runtime = tokio::runtime::Handle::try_current();
@@ -93,8 +92,8 @@ impl<B: MessageApi> Receiver<B> {
     }
 }
 
-async fn release_message<B: MessageApi>(
-    server: ServerState<B>,
+async fn release_message(
+    server: ServerState,
     context: RequestContext,
     group: Option<Resource>,
     messages: Vec<Message>,

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_broker::Broker;
-use duolog_broker::api::messages::MessageApi;
 use duolog_frontend::handshake::log_refusal;
 use duolog_frontend::listener::{Accepted, ConnectionObserver, Listener, Port};
 use futures_util::future::BoxFuture;
@@ -40,13 +39,13 @@ const BEGUN_MAX: usize = 64;
 const EXPIRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// A RocketMQ front end.
-pub struct RocketmqServer<B> {
-    state: ServerState<B>,
+pub struct RocketmqServer {
+    state: ServerState,
 }
 
-impl<B: MessageApi> RocketmqServer<B> {
+impl RocketmqServer {
     /// Creates a front end for a broker.
-    pub fn new(broker: B, config: RocketmqConfig) -> Self {
+    pub fn new(broker: Broker, config: RocketmqConfig) -> Self {
         Self { state: ServerState::new(broker, config) }
     }
 
@@ -67,26 +66,21 @@ impl<B: MessageApi> RocketmqServer<B> {
     ///
     /// # Panics
     /// If one of its background tasks panics.
-    pub async fn serve(&self, ports: Vec<Port>, shutdown: impl Future<Output = ()>) {
-        let server = &self.state;
-        let (begun, incoming) = mpsc::channel(BEGUN_MAX);
-        let mut tasks = JoinSet::new();
-        tasks.spawn(serve_http2(server.clone(), incoming));
-        tasks.spawn(expire_clients(server.clone()));
-        tasks.spawn(transaction_check::relay(server.clone()));
-        tasks.spawn(response_budget::run(server.responses.clone(), server.stop.clone()));
-        let grace = Duration::from_millis(server.config.shutdown_grace_ms);
-        let listener = Listener::new("RocketMQ", ports, server.config.connections_max, self.metrics());
-        let begin = |accepted| begin_connection(server.clone(), accepted, begun.clone());
-        // `join_all` resumes the panic of a task as soon as it occurs.
-        tokio::join!(listener.serve(shutdown, &server.stop, grace, begin), tasks.join_all());
-    }
-}
-
-impl RocketmqServer<Broker> {
-    /// [`Self::serve`] without type parameters, so that this crate compiles the front end (ADR 0040).
-    pub fn serve_boxed(&self, ports: Vec<Port>, shutdown: BoxFuture<'static, ()>) -> BoxFuture<'_, ()> {
-        Box::pin(self.serve(ports, shutdown))
+    pub fn serve(&self, ports: Vec<Port>, shutdown: BoxFuture<'static, ()>) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let server = &self.state;
+            let (begun, incoming) = mpsc::channel(BEGUN_MAX);
+            let mut tasks = JoinSet::new();
+            tasks.spawn(serve_http2(server.clone(), incoming));
+            tasks.spawn(expire_clients(server.clone()));
+            tasks.spawn(transaction_check::relay(server.clone()));
+            tasks.spawn(response_budget::run(server.responses.clone(), server.stop.clone()));
+            let grace = Duration::from_millis(server.config.shutdown_grace_ms);
+            let listener = Listener::new("RocketMQ", ports, server.config.connections_max, self.metrics());
+            let begin = |accepted| begin_connection(server.clone(), accepted, begun.clone());
+            // `join_all` resumes the panic of a task as soon as it occurs.
+            tokio::join!(listener.serve(shutdown, &server.stop, grace, begin), tasks.join_all());
+        })
     }
 }
 
@@ -106,7 +100,7 @@ impl ConnectionObserver for RocketmqMetrics {
 }
 
 /// Removes expired clients until the front end stops.
-async fn expire_clients<B: MessageApi>(server: ServerState<B>) {
+async fn expire_clients(server: ServerState) {
     while !server.stop.is_cancelled() {
         server.clients.expire();
         server.metrics.clients.set(server.clients.count() as u64);
@@ -115,11 +109,7 @@ async fn expire_clients<B: MessageApi>(server: ServerState<B>) {
 }
 
 /// Performs the handshake and passes the connection to the HTTP/2 server. A shutdown does not wait for a handshake.
-async fn begin_connection<B: MessageApi>(
-    server: ServerState<B>,
-    accepted: Accepted,
-    begun: mpsc::Sender<io::Result<Connection>>,
-) {
+async fn begin_connection(server: ServerState, accepted: Accepted, begun: mpsc::Sender<io::Result<Connection>>) {
     let limit = Duration::from_millis(server.config.handshake_timeout_ms);
     let (peer, listener) = (accepted.peer, accepted.config.name.clone());
     let begin = async {
@@ -137,7 +127,7 @@ async fn begin_connection<B: MessageApi>(
 }
 
 /// Serves HTTP/2 until the front end stops and all connections have closed.
-async fn serve_http2<B: MessageApi>(server: ServerState<B>, incoming: mpsc::Receiver<io::Result<Connection>>) {
+async fn serve_http2(server: ServerState, incoming: mpsc::Receiver<io::Result<Connection>>) {
     let stop = server.stop.clone();
     let bytes_max = server.config.message_bytes_max;
     let streams_max = server.config.streams_max;

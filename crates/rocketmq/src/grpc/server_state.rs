@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use duolog_broker::api::messages::MessageApi;
+use duolog_broker::Broker;
 use duolog_types::{DEFAULT_LISTENER, Protocol};
 use tokio_util::sync::CancellationToken;
 
@@ -16,10 +16,11 @@ use crate::grpc::routing::forward::{NodeResolver, Peers};
 use crate::metrics::RocketmqMetrics;
 
 /// Shared by all connections; cheap to clone.
-pub(crate) struct ServerState<B>(Arc<Shared<B>>);
+#[derive(Clone)]
+pub(crate) struct ServerState(Arc<Shared>);
 
-pub(crate) struct Shared<B> {
-    pub(crate) broker: B,
+pub(crate) struct Shared {
+    pub(crate) broker: Broker,
     pub(crate) config: RocketmqConfig,
     pub(crate) metrics: Arc<RocketmqMetrics>,
     pub(crate) clients: Clients,
@@ -31,8 +32,8 @@ pub(crate) struct Shared<B> {
     turn: AtomicU32,
 }
 
-impl<B: MessageApi> ServerState<B> {
-    pub(crate) fn new(broker: B, config: RocketmqConfig) -> Self {
+impl ServerState {
+    pub(crate) fn new(broker: Broker, config: RocketmqConfig) -> Self {
         let metrics = Arc::new(RocketmqMetrics::default());
         Self(Arc::new(Shared {
             clients: Clients::new(config.clients_max, Duration::from_millis(config.client_expiration_ms)),
@@ -48,14 +49,14 @@ impl<B: MessageApi> ServerState<B> {
 }
 
 /// Looks up a member's default listener.
-fn lookup(broker: impl MessageApi) -> NodeResolver {
+fn lookup(broker: Broker) -> NodeResolver {
     Box::new(move |id| {
-        let member = broker.cluster().nodes.into_iter().find(|node| node.id == id)?;
+        let member = broker.metadata().cluster().nodes.into_iter().find(|node| node.id == id)?;
         member.endpoint(Protocol::Rocketmq, DEFAULT_LISTENER).cloned()
     })
 }
 
-impl<B> Shared<B> {
+impl Shared {
     /// How long a request is retried while there is no leader.
     pub(crate) fn retry(&self) -> Duration {
         Duration::from_millis(self.config.retry_ms)
@@ -67,16 +68,10 @@ impl<B> Shared<B> {
     }
 }
 
-impl<B> Clone for ServerState<B> {
-    fn clone(&self) -> Self {
-        Self(self.0.clone())
-    }
-}
+impl Deref for ServerState {
+    type Target = Shared;
 
-impl<B> Deref for ServerState<B> {
-    type Target = Shared<B>;
-
-    fn deref(&self) -> &Shared<B> {
+    fn deref(&self) -> &Shared {
         &self.0
     }
 }

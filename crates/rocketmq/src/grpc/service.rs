@@ -4,7 +4,6 @@ use std::future::Future;
 use std::pin::Pin;
 use std::time::Instant;
 
-use duolog_broker::api::messages::MessageApi;
 use tokio_stream::{Stream, iter};
 use tonic::{Request, Response, Status, Streaming, async_trait};
 
@@ -24,12 +23,12 @@ use crate::proto::*;
 type Items<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// The service on one broker.
-pub(crate) struct Service<B> {
-    server: ServerState<B>,
+pub(crate) struct Service {
+    server: ServerState,
 }
 
-impl<B: MessageApi> Service<B> {
-    pub(crate) fn new(server: ServerState<B>) -> Self {
+impl Service {
+    pub(crate) fn new(server: ServerState) -> Self {
         Self { server }
     }
 
@@ -39,7 +38,7 @@ impl<B: MessageApi> Service<B> {
         &self,
         call: Call,
         request: Request<R>,
-        handle: impl FnOnce(ServerState<B>, RequestContext, R) -> F,
+        handle: impl FnOnce(ServerState, RequestContext, R) -> F,
     ) -> Result<Response<A>, Status>
     where
         R: RequiredActions,
@@ -64,7 +63,7 @@ impl<B: MessageApi> Service<B> {
 }
 
 #[async_trait]
-impl<B: MessageApi> MessagingService for Service<B> {
+impl MessagingService for Service {
     async fn query_route(&self, request: Request<QueryRouteRequest>) -> Result<Response<QueryRouteResponse>, Status> {
         self.unary(Call::QueryRoute, request, api::query_route::handle).await
     }

@@ -13,7 +13,6 @@ use std::collections::HashSet;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use duolog_broker::api::AccessApi;
 use duolog_record::group::GroupId;
 use duolog_security::audit;
 use duolog_types::{AclOperation, Action, Principal, Session, UserStatus, limits};
@@ -81,7 +80,7 @@ fn identify(server: &Server, session: &mut Session, command: &Command) -> Result
             false => Err(denied("the request is not signed: configure an access key and a secret in the client")),
         };
     };
-    let signer = server.broker.signer(name)?;
+    let signer = server.broker.authorizer().signer(name)?;
     let is_valid = is_signed_with(command, signature, signer.as_ref().map_or(NO_SECRET, |user| user.secret.reveal()));
     match signer.filter(|_| is_valid) {
         None => return Err(denied(format!("user \"{name:.100}\": unknown user or wrong secret"))),
@@ -98,8 +97,8 @@ fn identify(server: &Server, session: &mut Session, command: &Command) -> Result
 /// Go's pull consumer and admin client do not sign their route requests. An ACL for the anonymous user admits those.
 fn is_public_route(server: &Server, anonymous: &Session, command: &Command) -> Result<bool> {
     match command.optional_text("topic") {
-        Some(topic) if command.code == ROUTE_REQUEST && server.broker.enforces_acls() => {
-            Ok(server.broker.is_allowed(anonymous, topic_action(AclOperation::Describe, topic))?)
+        Some(topic) if command.code == ROUTE_REQUEST && server.broker.authorizer().enforces_acls() => {
+            Ok(server.broker.authorizer().is_allowed(anonymous, topic_action(AclOperation::Describe, topic))?)
         }
         _ => Ok(false),
     }
@@ -134,7 +133,7 @@ fn is_covered(command: &Command, field: &str) -> bool {
 fn check_user(server: &Server, session: &Session, must_exist: impl FnOnce(&str) -> bool) -> Result<()> {
     let Principal::User(name) = &session.principal else { return Ok(()) };
     let name: &str = name;
-    match server.broker.user(name)? {
+    match server.broker.authorizer().user(name)? {
         Some(user) if user.status == UserStatus::Disabled => Err(disabled(name)),
         None if must_exist(name) => Err(denied(format!("user {name:?} was deleted"))),
         _ => Ok(()),
@@ -180,12 +179,12 @@ pub(super) fn is_group_allowed(server: &Server, session: &Session, operation: Ac
 
 fn is_allowed(server: &Server, session: &Session, action: Action<'_>) -> bool {
     check_user(server, session, |name| server.signers.0.lock().contains(name)).is_ok()
-        && server.broker.is_allowed(session, action).unwrap_or(false)
+        && server.broker.authorizer().is_allowed(session, action).unwrap_or(false)
 }
 
 fn require(server: &Server, request: &Request, action: Action<'_>) -> Result<()> {
     let session = &request.origin.session;
-    if server.broker.authorize(session, action, api::name(request.command.code).unwrap_or_default())? {
+    if server.broker.authorizer().authorize(session, action, api::name(request.command.code).unwrap_or_default())? {
         return Ok(());
     }
     Err(denied(format!("user {:?} at {} lacks {action}", session.principal.name(), session.host)))

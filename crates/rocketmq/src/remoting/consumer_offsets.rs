@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use duolog_broker::api::messages::MessageApi;
-use duolog_broker::api::{BrokerApi, OffsetCommits, PartitionOffset, TopicRef};
+use duolog_broker::api::{OffsetCommits, PartitionOffset, TopicRef};
 use duolog_record::group::GroupId;
 use duolog_types::{Offset, TopicPartition};
 use serde::{Deserialize, Serialize};
@@ -47,10 +46,11 @@ impl NodeCall for FetchOffsets {
 
     async fn serve(self, server: &Server) -> Result<Self::Reply> {
         let partitions = self.partitions.map(|partitions| partitions.iter().map(wanted).collect());
-        let found = server.broker.fetch_offsets(self.group, partitions).await?.into_iter().filter_map(|found| {
-            let topic = server.broker.topic_head(&found.topic).ok()?.id;
-            Some((TopicPartition { topic, partition: found.partition.cast_unsigned() }, found.committed?.offset))
-        });
+        let found =
+            server.broker.groups().fetch_offsets(self.group, partitions).await?.into_iter().filter_map(|found| {
+                let topic = server.broker.metadata().topic_head(&found.topic).ok()?.id;
+                Some((TopicPartition { topic, partition: found.partition.cast_unsigned() }, found.committed?.offset))
+            });
         Ok(found.collect())
     }
 }
@@ -71,7 +71,7 @@ impl NodeCall for CommitOffsets {
 
     async fn serve(self, server: &Server) -> Result<()> {
         let partitions = self.offsets.iter().map(|(partition, _)| wanted(partition)).collect();
-        let stored = server.broker.fetch_offsets(self.group.clone(), Some(partitions)).await?;
+        let stored = server.broker.groups().fetch_offsets(self.group.clone(), Some(partitions)).await?;
         let changed = self.offsets.iter().zip(stored).filter(|((_, offset), stored)| {
             stored.committed.as_ref().is_none_or(|stored| {
                 stored.offset != *offset || stored.commit_timestamp.0.abs_diff(now().0) >= REFRESH_MS
@@ -94,6 +94,6 @@ impl NodeCall for CommitOffsets {
             retention_ms: None,
             partitions,
         };
-        Ok(server.broker.commit_offsets(commits).await.into_iter().collect::<Result<(), _>>()?)
+        Ok(server.broker.groups().commit_offsets(commits).await.into_iter().collect::<Result<(), _>>()?)
     }
 }

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use duolog_broker::api::BrokerApi;
-use duolog_broker::api::messages::MessageApi;
 use duolog_broker::api::queues::retry_topic;
 use duolog_record::group::GroupId;
 use duolog_types::{Offset, TopicPartition};
@@ -67,7 +65,7 @@ impl RemotingConsumers {
     #[must_use]
     pub fn seek(&self, group: &GroupId, mut offsets: Vec<(TopicPartition, Offset)>) -> usize {
         let broker = &self.0.broker;
-        offsets.retain(|(partition, _)| broker.leader(*partition).ok().flatten() == Some(broker.node_id()));
+        offsets.retain(|(partition, _)| broker.metadata().leader(*partition).ok().flatten() == Some(broker.node_id()));
         self.0.resets.insert(group, &offsets);
         offsets.len()
     }

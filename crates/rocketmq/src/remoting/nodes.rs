@@ -7,8 +7,7 @@ use std::future::Future;
 use std::time::Duration;
 
 use bytes::Bytes;
-use duolog_broker::api::BrokerApi;
-use duolog_broker::api::messages::{Call, CallError, CallService, MessageApi};
+use duolog_broker::api::messages::{Call, CallError, CallService};
 use duolog_types::NodeId;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
@@ -45,7 +44,10 @@ pub(super) async fn call<C: NodeCall>(server: &Server, node: NodeId, call: C) ->
         return call.serve(server).await;
     }
     let payload = encode(format!("{}\n", C::NAME).into_bytes(), &call);
-    let response = tokio::time::timeout(call.timeout(), server.broker.call_node(node, CallService::Remoting, payload));
+    let response = tokio::time::timeout(
+        call.timeout(),
+        server.broker.replication().call_node(node, CallService::Remoting, payload),
+    );
     match response.await {
         Ok(Ok(response)) => decode::<Result<C::Reply>>(&response)?,
         Ok(Err(CallError::NotSent)) => Err(no_response(node, true)),
@@ -64,9 +66,9 @@ pub(super) fn no_response(node: NodeId, is_repeatable: bool) -> RemotingError {
 /// Calls all reachable nodes at the same time, including this one. Returns the successful replies, by node id.
 pub(super) async fn call_all<C: NodeCall>(server: &Server, request: C) -> Vec<(NodeId, C::Reply)> {
     let own = server.broker.node_id();
-    let others = server.broker.cluster().nodes.into_iter().map(|node| node.id);
+    let others = server.broker.metadata().cluster().nodes.into_iter().map(|node| node.id);
     let mut nodes: Vec<NodeId> =
-        others.filter(|id| *id != own && server.broker.is_reachable(*id)).chain([own]).collect();
+        others.filter(|id| *id != own && server.broker.metadata().is_reachable(*id)).chain([own]).collect();
     nodes.sort_unstable();
     let calls: Vec<_> = nodes.iter().map(|node| call(server, *node, request.clone())).collect();
     let replies = join_all(calls).await;
@@ -78,8 +80,8 @@ pub(super) async fn call_until_accepted<C: NodeCall<Reply = bool>>(server: &Serv
     if request.clone().serve(server).await == Ok(true) {
         return true;
     }
-    for node in server.broker.cluster().nodes {
-        let is_other = node.id != server.broker.node_id() && server.broker.is_reachable(node.id);
+    for node in server.broker.metadata().cluster().nodes {
+        let is_other = node.id != server.broker.node_id() && server.broker.metadata().is_reachable(node.id);
         if is_other && call(server, node.id, request.clone()).await == Ok(true) {
             return true;
         }
@@ -102,7 +104,7 @@ pub(super) fn serve_as<'a, C: NodeCall>(server: &'a Server, payload: &[u8]) -> O
 
 /// Serves the calls of other nodes until the front end stops.
 pub(super) async fn run(server: Server) {
-    let mut calls = server.broker.node_calls(CallService::Remoting);
+    let mut calls = server.broker.replication().node_calls(CallService::Remoting);
     while let Some(Some(Call { payload, mut reply, .. })) = server.stop.run_until_cancelled(calls.recv()).await {
         let server = server.clone();
         tokio::spawn(async move {

@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use duolog_broker::Quota;
-use duolog_broker::api::QuotaApi;
 use duolog_types::QuotaKind;
 use tokio::time::{Instant, sleep_until};
 
@@ -25,7 +24,7 @@ const POLL_WAIT_MAX: Duration = Duration::from_secs(5);
 fn quota(server: &Server, request: &Request, kind: QuotaKind) -> Option<Quota> {
     let connection = request.connection.as_ref()?;
     let client_id = || server.clients.get(connection.id).map_or_else(String::new, |c| c.identity.client_id.clone());
-    server.broker.quota_limiter().quota(kind, request.origin.session.principal.name(), client_id)
+    server.broker.metadata().quota_limiter().quota(kind, request.origin.session.principal.name(), client_id)
 }
 
 /// Counts a send, and waits until the client's earlier sends are within its quota. The sends of a connection return in
@@ -38,7 +37,7 @@ pub(super) async fn admit_send(server: &Server, request: &Request) -> Result<()>
         return Ok(());
     };
     let bytes = request.command.body.len() + request.command.fields.values().map(String::len).sum::<usize>();
-    let wait = reserve_send(server.broker.quota_limiter(), quota, bytes, SEND_WAIT_MAX)
+    let wait = reserve_send(server.broker.metadata().quota_limiter(), quota, bytes, SEND_WAIT_MAX)
         .map_err(|remark| RemotingError::new(codes::SYSTEM_BUSY, remark))?;
     let until = Instant::now() + wait;
     let _turn = connection.throttled_sends.lock().await;
@@ -52,7 +51,7 @@ pub(super) async fn admit_send(server: &Server, request: &Request) -> Result<()>
 /// quota or because the client does not read its responses.
 pub(super) async fn admit_poll(server: &Server, request: &Request) -> bool {
     if let Some(quota) = quota(server, request, QuotaKind::Consume)
-        && !wait_until_within(server.broker.quota_limiter(), quota, POLL_WAIT_MAX, &server.stop).await
+        && !wait_until_within(server.broker.metadata().quota_limiter(), quota, POLL_WAIT_MAX, &server.stop).await
     {
         return false;
     }
@@ -62,6 +61,6 @@ pub(super) async fn admit_poll(server: &Server, request: &Request) -> bool {
 /// Counts the messages of a pull or a pop.
 pub(super) fn charge_poll(server: &Server, request: &Request, bytes: usize) {
     if let Some(quota) = quota(server, request, QuotaKind::Consume) {
-        server.broker.quota_limiter().charge(quota, bytes);
+        server.broker.metadata().quota_limiter().charge(quota, bytes);
     }
 }

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_broker::api::queues::{Queue, QueueApi};
+use duolog_broker::api::queues::Queue;
 use duolog_record::group::GroupId;
 use duolog_types::{BrokerGroupId, Session, limits};
 use serde::{Deserialize, Serialize};
@@ -68,7 +68,11 @@ impl Request {
 
     /// The queue in the fields `topic` and `queueId`.
     pub(super) fn queue(&self, server: &Server) -> Result<Queue> {
-        Ok(server.broker.queue(self.command.text("topic")?, self.broker_group(), self.command.field("queueId")?)?)
+        Ok(server.broker.metadata().queue(
+            self.command.text("topic")?,
+            self.broker_group(),
+            self.command.field("queueId")?,
+        )?)
     }
 
     /// The consumer group in a field.

@@ -7,8 +7,6 @@ use std::future::Future;
 use std::time::Duration;
 
 use duolog_broker::BrokerError;
-use duolog_broker::api::BrokerApi;
-use duolog_broker::api::queues::QueueApi;
 use duolog_record::group::GroupId;
 use duolog_types::{BrokerGroupId, NodeId};
 use serde::{Deserialize, Serialize};
@@ -71,7 +69,7 @@ async fn forward(
     server.metrics.forwarded.inc();
     let forwarded = Forwarded { command: request.command.clone(), origin: request.origin.clone(), hold };
     let replaced = async {
-        server.broker.leader_replaced(group, node).await;
+        server.broker.metadata().leader_replaced(group, node).await;
         sleep(HANDOVER_WAIT).await;
     };
     tokio::select! {
@@ -88,7 +86,7 @@ pub(super) async fn call_leader<C: NodeCall>(server: &Server, group: BrokerGroup
 
 /// Calls the coordinator of a consumer group.
 pub(super) async fn call_coordinator<C: NodeCall>(server: &Server, group: &GroupId, call: C) -> Result<C::Reply> {
-    call_located(server, || Ok(server.broker.find_group_coordinator(&group.0)?.id), call).await
+    call_located(server, || Ok(server.broker.metadata().find_group_coordinator(&group.0)?.id), call).await
 }
 
 async fn call_located<C: NodeCall>(server: &Server, locate: impl Fn() -> Result<NodeId>, call: C) -> Result<C::Reply> {
@@ -100,7 +98,7 @@ async fn call_located<C: NodeCall>(server: &Server, locate: impl Fn() -> Result<
 }
 
 fn leader(server: &Server, group: BrokerGroupId) -> Result<NodeId> {
-    Ok(server.broker.group_leader(group).ok_or(BrokerError::LeaderNotAvailable)?)
+    Ok(server.broker.metadata().group_leader(group).ok_or(BrokerError::LeaderNotAvailable)?)
 }
 
 /// A client's request, for the leader of its broker group.

@@ -2,12 +2,15 @@
 
 use std::time::Duration;
 
+use duolog_broker::UserEdit;
 use duolog_frontend::config::{ListenerConfig, TlsMode};
 use duolog_rocketmq::proto::*;
 use duolog_rocketmq::{AccessConfig, RocketmqConfig};
+use duolog_security::secrets::SecretsKey;
 use duolog_security::tls::{Acceptor, AcceptorOptions, Authority, ClientFiles, Connector, NODE_NAME, NodeFiles};
+use duolog_test_broker::eventually;
 use duolog_types::{
-    Acl, AclOperation, AclPermission, AclResourceType, EncryptedSecret, PatternType, User, UserStatus, UserType,
+    Acl, AclOperation, AclPermission, AclResourceType, PatternType, Secret, User, UserStatus, UserType,
 };
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
@@ -16,16 +19,12 @@ use tonic::metadata::MetadataMap;
 use tonic::transport::Endpoint;
 
 use crate::support::{
-    Client, Credentials, FakeBroker, Node, message, plain, receive_all, resource, signed_listener, signing, start_on,
-    until,
+    Client, Credentials, Node, WAIT_MS, attempts, checks, config, create_topic, delete_topic, message, millis, orphan,
+    plain, receive_all, resource, signed_listener, signing, start_on,
 };
-use crate::telemetry::{Stream, orphan, producer};
+use crate::telemetry::{Stream, producer};
 
 const SECRET: &str = "a-good-secret";
-
-fn user(user_type: UserType, status: UserStatus) -> User {
-    User { signing_secret: Some(EncryptedSecret(SECRET.into())), user_type, status, ..User::default() }
-}
 
 fn allow(resource_type: AclResourceType, pattern: PatternType, name: &str, operation: AclOperation) -> Acl {
     Acl {
@@ -39,30 +38,38 @@ fn allow(resource_type: AclResourceType, pattern: PatternType, name: &str, opera
     }
 }
 
-async fn cluster(access: AccessConfig) -> Vec<Node> {
-    cluster_with(RocketmqConfig { access, shutdown_grace_ms: 500, ..RocketmqConfig::default() }).await
+async fn cluster<const N: usize>(access: AccessConfig) -> [Node; N] {
+    cluster_with(RocketmqConfig { access, ..config() }, true).await
 }
 
-/// Two nodes; the second leads topics `t-there` and `secret-there`. Ann may write and read `t-…` and read group `g`.
-async fn cluster_with(config: RocketmqConfig) -> Vec<Node> {
-    let broker = FakeBroker::new()
-        .with_topic("t-here", "NORMAL", &[0])
-        .with_topic("t-there", "NORMAL", &[1])
-        .with_topic("secret-here", "NORMAL", &[0])
-        .with_topic("secret-there", "NORMAL", &[1]);
-    {
-        let mut state = broker.state.lock();
-        state.enforces_acls = true;
-        state.users.insert("root".to_owned(), user(UserType::Super, UserStatus::Enabled));
-        state.users.insert("ann".to_owned(), user(UserType::Normal, UserStatus::Enabled));
-        state.users.insert("gone".to_owned(), user(UserType::Super, UserStatus::Disabled));
-        state.acls.extend([
-            allow(AclResourceType::Topic, PatternType::Prefixed, "t-", AclOperation::Write),
-            allow(AclResourceType::Topic, PatternType::Prefixed, "t-", AclOperation::Read),
-            allow(AclResourceType::Group, PatternType::Literal, "g", AclOperation::Read),
-        ]);
+/// Node 0 leads the topics `t-1` and `secret`. Ann may write and read `t-…` and read group `g`.
+async fn cluster_with<const N: usize>(config: RocketmqConfig, enforces_acls: bool) -> [Node; N] {
+    let key = SecretsKey::derive("a key for tests");
+    let nodes = start_on::<N>(config, &[signed_listener()], &|settings, _| {
+        settings.authorization_enabled = enforces_acls;
+        settings.secrets_key = Some(key.clone());
+    })
+    .await;
+    for (name, user_type, status) in [
+        ("root", UserType::Super, UserStatus::Enabled),
+        ("ann", UserType::Normal, UserStatus::Enabled),
+        ("gone", UserType::Super, UserStatus::Disabled),
+    ] {
+        let signing_secret = Some(key.encrypt(name, &Secret::new(SECRET.to_owned()).unwrap()));
+        nodes[0].broker.set_user(name, Some(User { signing_secret, user_type, status, ..User::default() }));
     }
-    start_on(&[broker.clone(), broker.node(1)], config, &[signed_listener()]).await
+    if enforces_acls {
+        create_acl(&nodes[0], allow(AclResourceType::Topic, PatternType::Prefixed, "t-", AclOperation::Write));
+        create_acl(&nodes[0], allow(AclResourceType::Topic, PatternType::Prefixed, "t-", AclOperation::Read));
+        create_acl(&nodes[0], allow(AclResourceType::Group, PatternType::Literal, "g", AclOperation::Read));
+    }
+    create_topic(&nodes, "t-1", "NORMAL", &[0]);
+    create_topic(&nodes, "secret", "NORMAL", &[0]);
+    nodes
+}
+
+fn create_acl(node: &Node, acl: Acl) {
+    node.broker.run(node.broker.controller().create_acls(vec![acl])).remove(0).unwrap();
 }
 
 async fn send(node: &Node, credentials: Credentials, topic: &str) -> Status {
@@ -89,8 +96,7 @@ async fn receive(client: &mut Client, topic: &str) -> (Status, Vec<String>) {
 
 #[tokio::test]
 async fn only_valid_signature_of_enabled_user_is_accepted() {
-    let nodes = cluster(AccessConfig::default()).await;
-    nodes[0].broker.state.lock().enforces_acls = false;
+    let nodes = cluster_with::<2>(config(), false).await;
     let good = Credentials::new("ann", SECRET);
     for (credentials, code, expected) in [
         (Credentials::none(), Code::Unauthorized, "not signed"),
@@ -104,7 +110,7 @@ async fn only_valid_signature_of_enabled_user_is_accepted() {
         (good.clone(), Code::Ok, ""),
         (Credentials::new("ann//Rocketmq", SECRET), Code::Ok, ""),
     ] {
-        for (node, topic) in [(&nodes[0], "t-here"), (&nodes[0], "t-there"), (&nodes[1], "secret-there")] {
+        for (node, topic) in [(&nodes[0], "t-1"), (&nodes[1], "t-1"), (&nodes[1], "secret")] {
             let status = send(node, credentials.clone(), topic).await;
             assert_eq!(status.code(), code, "{credentials:?} {topic}: {status:?}");
             assert!(status.message.contains(expected) && !status.message.contains(SECRET), "{status:?}");
@@ -118,32 +124,33 @@ async fn only_valid_signature_of_enabled_user_is_accepted() {
 #[tokio::test]
 async fn old_signatures_pass_when_age_check_is_disabled() {
     let access = AccessConfig { signature_age_ms_max: 0, ..AccessConfig::default() };
-    let nodes = cluster(access).await;
+    let nodes = cluster::<2>(access).await;
     let old = Credentials::new("ann", SECRET).at("whenever");
-    assert_eq!(send(&nodes[0], old, "t-there").await.code(), Code::Ok);
+    assert_eq!(send(&nodes[1], old, "t-1").await.code(), Code::Ok);
 }
 
 #[tokio::test]
 async fn acls_authorize_topics_and_groups() {
-    let nodes = cluster(AccessConfig::default()).await;
-    let ann = || Credentials::new("ann", SECRET);
-    for (topic, code) in [
-        ("t-here", Code::Ok),
-        ("t-there", Code::Ok),
-        ("secret-here", Code::Forbidden),
-        ("secret-there", Code::Forbidden),
-    ] {
-        let status = send(&nodes[0], ann(), topic).await;
-        assert_eq!(status.code(), code, "{topic}: {status:?}");
-        assert_eq!(send(&nodes[0], Credentials::new("root", SECRET), topic).await.code(), Code::Ok, "{topic}");
+    let nodes = cluster::<2>(AccessConfig::default()).await;
+    for node in &nodes {
+        check_acls(node).await;
     }
-    let mut client = signing(nodes[0].port, "c@1", ann()).await;
-    for (topic, group, code) in [
-        ("t-here", "g", Code::Ok),
-        ("t-there", "g", Code::Ok),
-        ("t-here", "other", Code::Forbidden),
-        ("secret-there", "g", Code::Forbidden),
-    ] {
+    for node in nodes {
+        node.stop().await;
+    }
+}
+
+async fn check_acls(node: &Node) {
+    let ann = || Credentials::new("ann", SECRET);
+    for (topic, code) in [("t-1", Code::Ok), ("secret", Code::Forbidden)] {
+        let status = send(node, ann(), topic).await;
+        assert_eq!(status.code(), code, "{topic}: {status:?}");
+        assert_eq!(send(node, Credentials::new("root", SECRET), topic).await.code(), Code::Ok, "{topic}");
+    }
+    let mut client = signing(node.port, "c@1", ann()).await;
+    for (topic, group, code) in
+        [("t-1", "g", Code::Ok), ("t-1", "other", Code::Forbidden), ("secret", "g", Code::Forbidden)]
+    {
         let mut items = client.receive_message(receive_request(topic, group)).await.unwrap().into_inner();
         let first = items.message().await.unwrap().unwrap().content.unwrap();
         let receive_message_response::Content::Status(status) = first else { panic!("{first:?}") };
@@ -152,7 +159,7 @@ async fn acls_authorize_topics_and_groups() {
         let response = client.query_assignment(assigned).await.unwrap().into_inner();
         assert_eq!(response.status.unwrap().code(), code, "{topic} {group}");
     }
-    for (topic, code) in [("t-there", Code::Ok), ("secret-there", Code::Forbidden)] {
+    for (topic, code) in [("t-1", Code::Ok), ("secret", Code::Forbidden)] {
         let route = QueryRouteRequest { topic: resource(topic), endpoints: None };
         assert_eq!(client.query_route(route).await.unwrap().into_inner().status.unwrap().code(), code);
     }
@@ -160,45 +167,41 @@ async fn acls_authorize_topics_and_groups() {
         let beat = HeartbeatRequest { group, ..HeartbeatRequest::default() };
         assert_eq!(client.heartbeat(beat).await.unwrap().into_inner().status.unwrap().code(), code);
     }
-    drop(client);
-    for node in nodes {
-        node.stop().await;
-    }
 }
 
 #[tokio::test]
 async fn receipt_requires_permission_on_its_own_topic() {
-    let nodes = cluster(AccessConfig::default()).await;
+    let nodes = cluster::<1>(AccessConfig::default()).await;
     let mut root = signing(nodes[0].port, "root@1", Credentials::new("root", SECRET)).await;
-    let request = SendMessageRequest { messages: vec![message("secret-here", "01A", 0)] };
+    let request = SendMessageRequest { messages: vec![message("secret", "01A", 0)] };
     assert_eq!(root.send_message(request).await.unwrap().into_inner().status.unwrap().code(), Code::Ok);
-    let receipt_handle = receive(&mut root, "secret-here").await.1.pop().expect("a message");
+    let receipt_handle = receive(&mut root, "secret").await.1.pop().expect("a message");
     let entry = AckMessageEntry { receipt_handle, ..AckMessageEntry::default() };
     // Ann names a topic that she may read.
-    let request = AckMessageRequest { group: resource("g"), topic: resource("t-here"), entries: vec![entry] };
+    let request = AckMessageRequest { group: resource("g"), topic: resource("t-1"), entries: vec![entry] };
     let mut ann = signing(nodes[0].port, "ann@1", Credentials::new("ann", SECRET)).await;
     let rejected = ann.ack_message(request.clone()).await.unwrap().into_inner().status.unwrap();
     assert_eq!(rejected.code(), Code::Forbidden, "{rejected:?}");
-    assert!(rejected.message.contains("secret-here") && rejected.message.contains("READ"), "{rejected:?}");
+    assert!(rejected.message.contains("secret") && rejected.message.contains("READ"), "{rejected:?}");
     assert_eq!(root.ack_message(request).await.unwrap().into_inner().status.unwrap().code(), Code::Ok);
 }
 
 /// Clients retry the acknowledgement forever if they get a topic error instead.
 #[tokio::test]
 async fn receipt_of_deleted_topic_is_invalid_with_authentication() {
-    let nodes = cluster(AccessConfig::default()).await;
+    let nodes = cluster::<1>(AccessConfig::default()).await;
     let credentials = Credentials::new("ann", SECRET);
-    assert_eq!(send(&nodes[0], credentials.clone(), "t-here").await.code(), Code::Ok);
+    assert_eq!(send(&nodes[0], credentials.clone(), "t-1").await.code(), Code::Ok);
     let mut ann = signing(nodes[0].port, "ann@1", credentials).await;
-    let receipt_handle = receive(&mut ann, "t-here").await.1.pop().expect("a message");
-    nodes[0].broker.state.lock().topics.clear();
+    let receipt_handle = receive(&mut ann, "t-1").await.1.pop().expect("a message");
+    delete_topic(&nodes[0].broker, "t-1");
     let entries = vec![AckMessageEntry { receipt_handle: receipt_handle.clone(), ..AckMessageEntry::default() }];
-    let request = AckMessageRequest { group: resource("g"), topic: resource("t-here"), entries };
+    let request = AckMessageRequest { group: resource("g"), topic: resource("t-1"), entries };
     let rejected = ann.ack_message(request).await.unwrap().into_inner().status.unwrap();
     assert_eq!(rejected.code(), Code::InvalidReceiptHandle, "{rejected:?}");
     let dead = ForwardMessageToDeadLetterQueueRequest {
         group: resource("g"),
-        topic: resource("t-here"),
+        topic: resource("t-1"),
         receipt_handle,
         ..ForwardMessageToDeadLetterQueueRequest::default()
     };
@@ -208,27 +211,26 @@ async fn receipt_of_deleted_topic_is_invalid_with_authentication() {
 
 #[tokio::test]
 async fn user_deleted_during_long_poll_gets_no_message() {
-    let nodes = cluster(AccessConfig::default()).await;
-    let state = nodes[0].broker.state.clone();
+    let nodes = cluster::<1>(AccessConfig::default()).await;
     let mut ann = signing(nodes[0].port, "ann@1", Credentials::new("ann", SECRET)).await;
-    let waiting = tokio::spawn(async move { receive(&mut ann, "t-here").await });
-    until("the poll waits", || !state.lock().received.is_empty()).await;
+    let waiting = tokio::spawn(async move { receive(&mut ann, "t-1").await });
+    eventually("the poll waits", || nodes[0].requests("ReceiveMessage") == 1).await;
     // Permissions are not checked again after shorter waits.
     tokio::time::sleep(Duration::from_secs(1)).await;
-    state.lock().users.remove("ann");
+    nodes[0].broker.set_user("ann", None);
     let credentials = Credentials::new("root", SECRET);
-    assert_eq!(send(&nodes[0], credentials.clone(), "t-here").await.code(), Code::Ok);
+    assert_eq!(send(&nodes[0], credentials.clone(), "t-1").await.code(), Code::Ok);
     let (status, receipts) = waiting.await.unwrap();
     assert_eq!((status.code(), receipts.len()), (Code::Unauthorized, 0), "{status:?}");
     let mut root = signing(nodes[0].port, "root@1", credentials).await;
-    let (status, receipts) = receive(&mut root, "t-here").await;
+    let (status, receipts) = receive(&mut root, "t-1").await;
     assert_eq!((status.code(), receipts.len()), (Code::Ok, 1), "{status:?}");
 }
 
 #[tokio::test]
 async fn one_user_cannot_take_all_client_slots() {
-    let config = RocketmqConfig { clients_max: 10, ..RocketmqConfig::default() };
-    let nodes = cluster_with(config).await;
+    let config = RocketmqConfig { clients_max: 10, ..config() };
+    let nodes = cluster_with::<1>(config, true).await;
     let beat = async |user: &str, id: &str| {
         let mut client = signing(nodes[0].port, id, Credentials::new(user, SECRET)).await;
         client.heartbeat(HeartbeatRequest::default()).await.unwrap().into_inner().status.unwrap()
@@ -246,29 +248,39 @@ async fn one_user_cannot_take_all_client_slots() {
 
 #[tokio::test]
 async fn user_cannot_impersonate_another_users_client() {
-    let nodes = cluster(AccessConfig::default()).await;
-    nodes[0].broker.state.lock().enforces_acls = false;
-    for user in ["ann", "root"] {
-        let mut client = signing(nodes[0].port, "c@1", Credentials::new(user, SECRET)).await;
-        assert_eq!(
-            client.heartbeat(HeartbeatRequest::default()).await.unwrap().into_inner().status.unwrap().code(),
-            Code::Ok
-        );
+    let [node] = cluster_with::<1>(config(), false).await;
+    assert_eq!(send(&node, Credentials::new("ann", SECRET), "t-1").await.code(), Code::Ok);
+    let request = |group: &str, wait_ms: u64| ReceiveMessageRequest {
+        auto_renew: true,
+        invisible_duration: millis(1),
+        long_polling_timeout: millis(wait_ms),
+        ..receive_request("t-1", group)
+    };
+    let mut ann = signing(node.port, "c@1", Credentials::new("ann", SECRET)).await;
+    let mut root = signing(node.port, "c@1", Credentials::new("root", SECRET)).await;
+    for (client, group) in [(&mut ann, "of-ann"), (&mut root, "of-root")] {
+        assert_eq!(attempts(&receive_all(client, request(group, WAIT_MS)).await.1), [1]);
+        let beat = client.heartbeat(HeartbeatRequest::default()).await.unwrap().into_inner();
+        assert_eq!(beat.status.unwrap().code(), Code::Ok);
     }
-    let renewed: Vec<String> = nodes[0].broker.state.lock().renewed.iter().map(|(_, client)| client.clone()).collect();
-    assert_eq!(renewed, ["ann/c@1", "root/c@1"]);
+    // Both messages are renewed, and a termination releases only that of its own user.
+    root.notify_client_termination(NotifyClientTerminationRequest::default()).await.unwrap();
+    assert_eq!(attempts(&receive_all(&mut root, request("of-root", WAIT_MS)).await.1), [2]);
+    assert_eq!(receive_all(&mut ann, request("of-ann", 1)).await.0.code(), Code::MessageNotFound);
+    node.broker.run(node.broker.pop().release("ann/c@1"));
+    assert_eq!(attempts(&receive_all(&mut ann, request("of-ann", WAIT_MS)).await.1), [2]);
 }
 
 #[tokio::test]
 async fn forwarded_marker_grants_no_permission() {
-    let nodes = cluster(AccessConfig::default()).await;
+    let nodes = cluster::<1>(AccessConfig::default()).await;
     let mut client = plain(nodes[0].port, "c@1").await;
-    let mut request = tonic::Request::new(SendMessageRequest { messages: vec![message("t-here", "01A", 0)] });
+    let mut request = tonic::Request::new(SendMessageRequest { messages: vec![message("t-1", "01A", 0)] });
     request.metadata_mut().insert("x-duolog-forwarded", "1".parse().unwrap());
     let status = client.send_message(request).await.unwrap().into_inner().status.unwrap();
     assert_eq!(status.code(), Code::Unauthorized);
     let mut ann = signing(nodes[0].port, "c@1", Credentials::new("ann", SECRET)).await;
-    let mut request = tonic::Request::new(SendMessageRequest { messages: vec![message("secret-here", "01A", 0)] });
+    let mut request = tonic::Request::new(SendMessageRequest { messages: vec![message("secret", "01A", 0)] });
     let metadata: &mut MetadataMap = request.metadata_mut();
     metadata.insert("x-duolog-forwarded", "1".parse().unwrap());
     let status = ann.send_message(request).await.unwrap().into_inner().status.unwrap();
@@ -277,11 +289,11 @@ async fn forwarded_marker_grants_no_permission() {
 
 #[tokio::test]
 async fn telemetry_is_authenticated_like_other_rpcs() {
-    let nodes = cluster(AccessConfig::default()).await;
+    let nodes = cluster::<1>(AccessConfig::default()).await;
     for (credentials, topic, code) in [
-        (Credentials::none(), "t-here", Code::Unauthorized),
-        (Credentials::new("ann", SECRET), "secret-here", Code::Forbidden),
-        (Credentials::new("ann", SECRET), "t-here", Code::Ok),
+        (Credentials::none(), "t-1", Code::Unauthorized),
+        (Credentials::new("ann", SECRET), "secret", Code::Forbidden),
+        (Credentials::new("ann", SECRET), "t-1", Code::Ok),
     ] {
         let mut client = signing(nodes[0].port, "c@1", credentials).await;
         let told =
@@ -295,13 +307,13 @@ async fn telemetry_is_authenticated_like_other_rpcs() {
 
 #[tokio::test]
 async fn a_user_that_is_disabled_loses_its_stream() {
-    let nodes = cluster(AccessConfig { stream_check_interval_ms: 50, ..AccessConfig::default() }).await;
+    let nodes = cluster::<1>(AccessConfig { stream_check_interval_ms: 50, ..AccessConfig::default() }).await;
     let mut client = signing(nodes[0].port, "c@1", Credentials::new("ann", SECRET)).await;
     let mut stream = Stream::open(&mut client).await;
     let silent = tokio::time::timeout(std::time::Duration::from_millis(300), stream.next()).await;
     assert!(silent.is_err(), "no command while authorized: {silent:?}");
-    let disabled = user(UserType::Normal, UserStatus::Disabled);
-    nodes[0].broker.state.lock().users.insert("ann".to_owned(), disabled);
+    let disable = UserEdit { status: Some(UserStatus::Disabled), ..UserEdit::default() };
+    nodes[0].broker.run(nodes[0].broker.controller().alter_user("ann", disable)).unwrap();
     // Commands that the node ignores must not postpone the check.
     let to_node = stream.to_node.clone();
     tokio::spawn(async move {
@@ -316,36 +328,25 @@ async fn a_user_that_is_disabled_loses_its_stream() {
 /// The stream stays open, because its permissions are checked rarely.
 #[tokio::test]
 async fn producer_with_revoked_permission_gets_no_checks() {
-    for keeps_right in [true, false] {
-        let mut nodes = cluster(AccessConfig { stream_check_interval_ms: 3_600_000, ..AccessConfig::default() }).await;
-        let (there, here) = (nodes.pop().unwrap(), nodes.pop().unwrap());
-        // This node would scan for due checks too.
-        there.stop().await;
-        let mut client = signing(here.port, "p@1", Credentials::new("ann", SECRET)).await;
-        let mut stream = Stream::open(&mut client).await;
-        assert_eq!(stream.exchange(producer(&["t-here"])).await.status.unwrap().code(), Code::Ok);
-        let broker = here.broker.clone();
-        broker.state.lock().acls.retain(|acl| keeps_right || acl.operation != AclOperation::Write);
-        orphan(&broker, "t-here", 3, 0);
-        until("the leader scans", || broker.state.lock().orphans.is_empty()).await;
-        // A scan in progress sends its checks before it can be stopped.
-        here.stop().await;
-        assert_eq!(broker.state.lock().checks_sent.len(), usize::from(keeps_right));
-        let check_request = stream.from_node.message().await;
-        let is_checked = matches!(
-            &check_request,
-            Ok(Some(TelemetryCommand {
-                command: Some(telemetry_command::Command::RecoverOrphanedTransactionCommand(_)),
-                ..
-            }))
-        );
-        assert_eq!(is_checked, keeps_right, "{check_request:?}");
-    }
+    let [node] = cluster::<1>(AccessConfig { stream_check_interval_ms: 3_600_000, ..AccessConfig::default() }).await;
+    let broker = &node.broker;
+    broker.grant("ann", AclResourceType::Topic, "secret", AclOperation::Write);
+    let mut client = signing(node.port, "p@1", Credentials::new("ann", SECRET)).await;
+    let mut stream = Stream::open(&mut client).await;
+    assert_eq!(stream.exchange(producer(&["secret", "t-1"])).await.status.unwrap().code(), Code::Ok);
+    let allowed = orphan(broker, "secret", &[]);
+    assert_eq!(stream.next_check().await.message.unwrap().topic, resource("secret"));
+    broker.revoke("secret");
+    broker.grant("ann", AclResourceType::Topic, "secret", AclOperation::Read);
+    let (denied, later) = (orphan(broker, "secret", &[]), orphan(broker, "t-1", &[]));
+    assert_eq!(stream.next_check().await.message.unwrap().topic, resource("t-1"));
+    eventually("the later check is recorded", || checks(broker, later) == Some(1)).await;
+    assert_eq!((checks(broker, allowed), checks(broker, denied)), (Some(1), Some(0)));
 }
 
 #[tokio::test]
 async fn every_rpc_requires_a_signature() {
-    let nodes = cluster(AccessConfig::default()).await;
+    let nodes = cluster::<1>(AccessConfig::default()).await;
     let proto = include_str!("../../proto/apache/rocketmq/v2/service.proto");
     for rpc in proto.lines().filter_map(|line| line.trim().strip_prefix("rpc ")?.split('(').next()) {
         let endpoint = Endpoint::from_shared(format!("http://127.0.0.1:{}", nodes[0].port)).unwrap();
@@ -363,13 +364,13 @@ async fn every_rpc_requires_a_signature() {
 
 #[tokio::test]
 async fn only_a_connection_without_a_valid_signature_is_closed() {
-    let nodes = cluster_with(RocketmqConfig { handshake_timeout_ms: 2_000, ..RocketmqConfig::default() }).await;
+    let nodes = cluster_with::<1>(RocketmqConfig { handshake_timeout_ms: 2_000, ..config() }, true).await;
     let mut ann = signing(nodes[0].port, "c@1", Credentials::new("ann", SECRET)).await;
     let mut stream = Stream::open(&mut ann).await;
     let mut stranger = signing(nodes[0].port, "c@1", Credentials::new("ann", "another-secret")).await;
     stranger.heartbeat(HeartbeatRequest::default()).await.unwrap();
-    until("the later connection is closed", || nodes[0].metrics.connections() == 1).await;
-    assert_eq!(stream.exchange(producer(&["t-here"])).await.status.unwrap().code(), Code::Ok);
+    eventually("the later connection is closed", || nodes[0].metrics.connections() == 1).await;
+    assert_eq!(stream.exchange(producer(&["t-1"])).await.status.unwrap().code(), Code::Ok);
 }
 
 /// The default listener would demand a signature, and the ACL does not allow the forwarding node's address.
@@ -385,17 +386,12 @@ async fn session_is_forwarded_over_mutual_tls() {
         ListenerConfig { tls: TlsMode::Required(acceptor), ..signed_listener() },
         ListenerConfig { name: "balanced".into(), proxy_protocol: true, ..ListenerConfig::default() },
     ];
-    let broker = FakeBroker::new().with_topic("t-there", "NORMAL", &[1]);
-    let write = allow(AclResourceType::Topic, PatternType::Literal, "t-there", AclOperation::Write);
-    broker.state.lock().acls.push(Acl {
-        principal: Acl::principal_of("ANONYMOUS"),
-        host: "192.0.2.7".to_owned(),
-        ..write
-    });
-    broker.state.lock().enforces_acls = true;
-    let config = RocketmqConfig { tls: Some(Connector::for_node(&files).unwrap()), ..RocketmqConfig::default() };
-    let nodes = start_on(&[broker.clone(), broker.node(1)], config, &listeners).await;
-    let port = nodes[0].ports[1];
+    let config = RocketmqConfig { tls: Some(Connector::for_node(&files).unwrap()), ..config() };
+    let nodes = start_on::<2>(config, &listeners, &|settings, _| settings.authorization_enabled = true).await;
+    let write = allow(AclResourceType::Topic, PatternType::Literal, "t-1", AclOperation::Write);
+    create_acl(&nodes[0], Acl { principal: Acl::principal_of("ANONYMOUS"), host: "192.0.2.7".to_owned(), ..write });
+    create_topic(&nodes, "t-1", "NORMAL", &[0]);
+    let port = nodes[1].ports[1];
     for (host, code) in [("192.0.2.7", Code::Ok), ("192.0.2.8", Code::Forbidden)] {
         let connect = tower::service_fn(move |_| async move {
             let mut tcp = TcpStream::connect(("127.0.0.1", port)).await?;
@@ -403,12 +399,12 @@ async fn session_is_forwarded_over_mutual_tls() {
             std::io::Result::Ok(hyper_util::rt::TokioIo::new(tcp))
         });
         let channel = Endpoint::from_static("http://balancer").connect_with_connector_lazy(connect);
-        let mut request = tonic::Request::new(SendMessageRequest { messages: vec![message("t-there", "01A", 0)] });
+        let mut request = tonic::Request::new(SendMessageRequest { messages: vec![message("t-1", "01A", 0)] });
         request.metadata_mut().insert("x-mq-client-id", "c@1".parse().unwrap());
         let response = messaging_service_client::MessagingServiceClient::new(channel).send_message(request).await;
         assert_eq!(response.unwrap().into_inner().status.unwrap().code(), code, "{host}");
     }
-    assert_eq!(broker.state.lock().taken_by, [nodes[1].broker.id]);
+    assert_eq!(nodes[0].broker.log_end("t-1", 0), 1);
 }
 
 #[tokio::test]
@@ -421,8 +417,8 @@ async fn certificate_of_a_disabled_user_is_refused_without_acls() {
     let options = AcceptorOptions { http2: true, user_certificates: true, ..Default::default() };
     let listener =
         ListenerConfig { tls: TlsMode::Required(Acceptor::new(&files, options).unwrap()), ..ListenerConfig::default() };
-    let broker = FakeBroker::new().with_topic("t", "NORMAL", &[0]);
-    let nodes = start_on(std::slice::from_ref(&broker), RocketmqConfig::default(), &[listener]).await;
+    let nodes = start_on::<1>(config(), &[listener], &|_, _| {}).await;
+    create_topic(&nodes, "t", "NORMAL", &[0]);
     let certificate = Some(authority.issue_user("ann", 1).unwrap().write(dir.path(), "ann").unwrap());
     let tls = Connector::for_client(&ClientFiles { ca: Some(ca), certificate, node_name: None }, true).unwrap();
     let port = nodes[0].port;
@@ -436,7 +432,7 @@ async fn certificate_of_a_disabled_user_is_refused_without_acls() {
     });
     let channel = Endpoint::from_static("http://node").connect_with_connector_lazy(connect);
     for (status, code) in [(User::default().status, Code::Ok), (UserStatus::Disabled, Code::Unauthorized)] {
-        broker.state.lock().users.insert("ann".to_owned(), user(UserType::Normal, status));
+        nodes[0].broker.set_user("ann", Some(User { status, ..User::default() }));
         let mut request = tonic::Request::new(SendMessageRequest { messages: vec![message("t", "01A", 0)] });
         request.metadata_mut().insert("x-mq-client-id", "c@1".parse().unwrap());
         let response =

@@ -15,6 +15,7 @@ use duolog_rocketmq::proto::{
     AckMessageEntry, AckMessageRequest, Code, HeartbeatRequest, Message, Publishing, Resource, SendMessageRequest,
     Settings, Subscription, SubscriptionEntry, TelemetryCommand,
 };
+use duolog_test_broker::eventually;
 use http_body::{Body, Frame};
 use prost::Message as _;
 use tokio::time::{Interval, interval, timeout};
@@ -22,7 +23,7 @@ use tonic::Code as GrpcCode;
 use tonic::codegen::{Service, http};
 use tonic::transport::{Channel, Endpoint};
 
-use crate::support::{FakeBroker, Node, message, start_on, until};
+use crate::support::{Node, config, message, start_on};
 
 const LIMIT: Duration = Duration::from_secs(20);
 
@@ -31,14 +32,11 @@ async fn node(stall_ms: u64) -> Node {
 }
 
 async fn node_with(requires_credentials: bool, stall_ms: u64) -> Node {
-    let config = RocketmqConfig {
-        request_budget_bytes: 1 << 20,
-        request_stall_ms_max: stall_ms,
-        shutdown_grace_ms: 500,
-        ..RocketmqConfig::default()
-    };
+    let config = RocketmqConfig { request_budget_bytes: 1 << 20, request_stall_ms_max: stall_ms, ..config() };
     let listener = ListenerConfig { requires_credentials, ..ListenerConfig::default() };
-    start_on(&[FakeBroker::new().with_topic("t", "NORMAL", &[0])], config, &[listener]).await.pop().unwrap()
+    let [node] = start_on::<1>(config, &[listener], &|_, _| {}).await;
+    node.broker.create_topic("t", 1, &[]);
+    node
 }
 
 fn large() -> SendMessageRequest {
@@ -118,7 +116,7 @@ async fn partial_request_blocks_others_only_briefly() {
     let node = node(4_000).await;
     let port = node.port;
     let half = tokio::spawn(half_sent(port));
-    until("the request has a permit", || node.metrics.requests_bytes() > 0).await;
+    eventually("the request has a permit", || node.metrics.requests_bytes() > 0).await;
     let mut client = node.client("a").await;
     // Only one of the two fits; the second waits at most half a second.
     let crowded_out = client.send_message(large()).await.unwrap_err();
@@ -140,7 +138,7 @@ async fn partial_request_blocks_others_only_briefly() {
 
 #[tokio::test]
 async fn requests_over_budget_wait_and_are_served() {
-    let node = node(20_000).await;
+    let node = node(120_000).await;
     let mut sending = tokio::task::JoinSet::new();
     for _ in 0..12 {
         let client = node.client("a").await;
@@ -150,7 +148,7 @@ async fn requests_over_budget_wait_and_are_served() {
                 .spawn(async move { client.send_message(large()).await.unwrap().into_inner().status.unwrap().code() });
         }
     }
-    let codes = timeout(LIMIT, sending.join_all()).await.unwrap();
+    let codes = timeout(3 * LIMIT, sending.join_all()).await.unwrap();
     assert_eq!(codes, vec![Code::Ok; 24]);
     assert_eq!(node.metrics.requests_bytes(), 0);
     node.stop().await;

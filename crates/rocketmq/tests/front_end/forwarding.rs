@@ -2,27 +2,35 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{Client, FakeBroker, Node, code, message, receive_all, resource, start, start_with};
-use duolog_rocketmq::RocketmqConfig;
+use crate::support::{
+    Client, Node, WAIT_MS, attempts, code, committed, config, configure_group, create_topic, message, millis,
+    receive_all, resource, start, start_isolated, start_two_leaders, start_with, step_down,
+};
+use crate::telemetry::due_check;
 use duolog_rocketmq::proto::*;
-use duolog_types::NodeId;
+use duolog_rocketmq::{RocketmqConfig, transaction_id};
+use duolog_test_broker::eventually;
+use duolog_types::partition_of_message_group;
 
 async fn send(client: &mut Client, messages: Vec<Message>) -> Vec<Code> {
     let sent = client.send_message(SendMessageRequest { messages }).await.unwrap().into_inner();
     sent.entries.iter().map(|entry| code(&entry.status)).collect()
 }
 
-async fn receive(client: &mut Client, topic: &str, id: i32, broker: &str) -> (Code, Vec<Message>) {
+fn receive_request(topic: &str, id: i32, broker: &str, wait_ms: u64) -> ReceiveMessageRequest {
     let broker = Some(Broker { name: broker.to_owned(), ..Broker::default() });
-    let request = ReceiveMessageRequest {
+    ReceiveMessageRequest {
         group: resource("g"),
         message_queue: Some(MessageQueue { topic: resource(topic), id, broker, ..MessageQueue::default() }),
         batch_size: 16,
         auto_renew: true,
-        long_polling_timeout: Some(prost_types::Duration { seconds: 0, nanos: 200_000_000 }),
+        long_polling_timeout: millis(wait_ms),
         ..ReceiveMessageRequest::default()
-    };
-    let (status, messages) = receive_all(client, request).await;
+    }
+}
+
+async fn receive(client: &mut Client, topic: &str, id: i32, broker: &str) -> (Code, Vec<Message>) {
+    let (status, messages) = receive_all(client, receive_request(topic, id, broker, 200)).await;
     (status.code(), messages)
 }
 
@@ -32,39 +40,41 @@ async fn become_push_consumer(client: &mut Client) {
     client.heartbeat(heartbeat).await.unwrap();
 }
 
-async fn cluster(topic: &str, kind: &str, leaders: &[u64]) -> (Vec<Node>, Client) {
-    let broker = FakeBroker::new().with_topic(topic, kind, leaders);
-    let nodes = start(&[broker.clone(), broker.node(1)]).await;
-    let client = nodes[0].client("c@1").await;
+/// Two nodes with a topic, and a client of node 1.
+async fn cluster(topic: &str, kind: &str, leaders: &[i32]) -> ([Node; 2], Client) {
+    let nodes = if leaders.contains(&1) { start_two_leaders().await } else { start::<2>().await };
+    create_topic(&nodes, topic, kind, leaders);
+    let client = nodes[1].client("c@1").await;
     (nodes, client)
 }
 
 #[tokio::test]
 async fn requests_are_forwarded_to_leader() {
-    let (nodes, mut client) = cluster("t", "NORMAL", &[0, 1]).await;
+    let (nodes, mut client) = cluster("t", "NORMAL", &[1, 0]).await;
     let messages = (0..4).map(|i| message("t", &format!("01{i}"), i % 2)).collect();
     assert_eq!(send(&mut client, messages).await, [Code::Ok; 4]);
-    let state = nodes[0].broker.state.clone();
-    let mut taken_by = state.lock().taken_by.clone();
-    taken_by.sort();
-    assert_eq!(taken_by, [NodeId(0), NodeId(0), NodeId(1), NodeId(1)]);
+    assert_eq!((nodes[1].broker.log_end("t", 0), nodes[0].broker.log_end("t", 1)), (2, 2));
 
     // Each broker's queue returns the partitions that it leads, whichever node gets the request.
-    let (status, own) = receive(&mut client, "t", -1, "node-0").await;
+    let (status, own) = receive(&mut client, "t", -1, "node-1").await;
     assert_eq!((status, own.len()), (Code::Ok, 2));
-    let (status, other) = receive(&mut client, "t", -1, "node-1").await;
+    let (status, other) = receive(&mut client, "t", -1, "node-0").await;
     assert_eq!((status, other.len()), (Code::Ok, 2));
     assert_eq!(other[0].system_properties.as_ref().unwrap().queue_id, 1);
-    assert_eq!(state.lock().received.last().unwrap().1.consumer.client_id, "c@1", "the client id is forwarded");
+    nodes[0].broker.run(nodes[0].broker.pop().release("c@1"));
+    let (_, other) = receive_all(&mut client, receive_request("t", -1, "node-0", WAIT_MS)).await;
+    assert_eq!(attempts(&other), [2, 2], "the client id is forwarded");
 
     let handle = |message: &Message| message.system_properties.clone().unwrap().receipt_handle.unwrap();
     let entries = [&own[0], &other[0], &other[1]];
     let entries = entries.map(|m| AckMessageEntry { receipt_handle: handle(m), ..AckMessageEntry::default() });
     let request = AckMessageRequest { group: resource("g"), topic: resource("t"), entries: entries.to_vec() };
     let acknowledged = client.ack_message(request).await.unwrap().into_inner();
-    assert_eq!((code(&acknowledged.status), state.lock().acknowledged.len()), (Code::Ok, 3));
-    assert!(nodes[0].metrics.forwarded() >= 3);
-    assert_eq!(nodes[1].metrics.forwarded(), 0);
+    assert_eq!(code(&acknowledged.status), Code::Ok);
+    let offsets = || [0, 1].map(|partition| committed(&nodes[0].broker, "t", partition));
+    eventually("three messages are acknowledged", || offsets() == [Some(1), Some(2)]).await;
+    assert!(nodes[1].metrics.forwarded() >= 3);
+    assert_eq!(nodes[0].metrics.forwarded(), 0);
     for node in nodes {
         node.stop().await;
     }
@@ -72,24 +82,24 @@ async fn requests_are_forwarded_to_leader() {
 
 #[tokio::test]
 async fn queue_of_former_leader_is_served_by_new_leader() {
-    let (nodes, mut client) = cluster("t", "NORMAL", &[1, 1]).await;
+    let (nodes, mut client) = cluster("t", "NORMAL", &[0, 0]).await;
     assert_eq!(send(&mut client, vec![message("t", "01A", 1)]).await, [Code::Ok]);
-    let (status, messages) = receive(&mut client, "t", -1, "node-0").await;
+    let (status, messages) = receive(&mut client, "t", -1, "node-1").await;
     assert_eq!((status, messages.len()), (Code::Ok, 1));
-    let (status, _) = receive(&mut client, "t", 1, "node-0").await;
+    let (status, _) = receive(&mut client, "t", 1, "node-1").await;
     assert_eq!(status, Code::MessageNotFound);
-    assert!(nodes[1].broker.state.lock().received.iter().all(|(node, _)| *node == NodeId(1)));
+    assert_eq!(nodes.each_ref().map(|node| node.metric("delivered_messages_total")), [Some(1), Some(0)]);
 }
 
 /// A push consumer polls the other assigned nodes itself. A request that names no node gets messages from any node.
 #[tokio::test]
 async fn push_consumer_polls_only_addressed_node() {
-    let (nodes, mut client) = cluster("t", "NORMAL", &[0, 1]).await;
+    let (nodes, mut client) = cluster("t", "NORMAL", &[1, 0]).await;
     become_push_consumer(&mut client).await;
     assert_eq!(send(&mut client, vec![message("t", "01A", 1)]).await, [Code::Ok]);
-    let forwarded = nodes[0].metrics.forwarded();
-    assert_eq!(receive(&mut client, "t", -1, "node-0").await.0, Code::MessageNotFound);
-    assert_eq!(nodes[0].metrics.forwarded(), forwarded);
+    let forwarded = nodes[1].metrics.forwarded();
+    assert_eq!(receive(&mut client, "t", -1, "node-1").await.0, Code::MessageNotFound);
+    assert_eq!(nodes[1].metrics.forwarded(), forwarded);
     let (status, messages) = receive(&mut client, "t", -1, "").await;
     assert_eq!((status, messages.len()), (Code::Ok, 1));
     for node in nodes {
@@ -100,80 +110,83 @@ async fn push_consumer_polls_only_addressed_node() {
 /// The Node.js push consumer requests immediate redelivery of failed messages.
 #[tokio::test]
 async fn push_consumer_gets_failed_message_after_backoff() {
-    // A remote leader does not know the client's type.
-    for (leader, expected_ms) in [(0, 10_000), (1, 1_000)] {
-        let (nodes, mut client) = cluster("t", "NORMAL", &[leader]).await;
+    let nodes = start::<2>().await;
+    // The third delivery fails. A remote leader does not know the client's type, so the first delay applies.
+    for (node, topic, delays_ms) in [(&nodes[0], "local", "1,600000,500,600000"), (&nodes[1], "remote", "500,600000")] {
+        create_topic(&nodes, topic, "NORMAL", &[0]);
+        configure_group(&node.broker, &[("retry.customized.next.ms", delays_ms)]);
+        let mut client = node.client("c@1").await;
         become_push_consumer(&mut client).await;
-        assert_eq!(send(&mut client, vec![message("t", "01A", 0)]).await, [Code::Ok]);
-        let (_, messages) = receive(&mut client, "t", -1, "").await;
+        assert_eq!(send(&mut client, vec![message(topic, "01A", 0)]).await, [Code::Ok]);
+        let poll = receive_request(topic, -1, "", WAIT_MS);
+        for _ in 0..2 {
+            receive_all(&mut client, ReceiveMessageRequest { invisible_duration: millis(1), ..poll.clone() }).await;
+        }
+        let (_, messages) = receive_all(&mut client, poll.clone()).await;
         let request = ChangeInvisibleDurationRequest {
             group: resource("g"),
-            topic: resource("t"),
+            topic: resource(topic),
             receipt_handle: messages[0].system_properties.clone().unwrap().receipt_handle.unwrap(),
-            invisible_duration: Some(prost_types::Duration::default()),
+            invisible_duration: millis(0),
             ..ChangeInvisibleDurationRequest::default()
         };
-        nodes[0].broker.state.lock().delivered[0].2 = 3;
+        let failed_at = Instant::now();
         let changed = client.change_invisible_duration(request).await.unwrap().into_inner();
         assert_eq!(code(&changed.status), Code::Ok);
-        assert_eq!(
-            nodes[0].broker.state.lock().invisible_ms,
-            [expected_ms],
-            "after the third delivery, node {leader} leads"
-        );
+        assert_eq!(attempts(&receive_all(&mut client, poll).await.1), [4], "{topic}");
+        assert!(failed_at.elapsed() >= Duration::from_millis(490), "{topic}: {:?}", failed_at.elapsed());
     }
 }
 
 #[tokio::test]
 async fn failover_only_delays_request() {
-    let (nodes, mut client) = cluster("t", "NORMAL", &[0]).await;
-    nodes[0].broker.lead("t", None);
-    let broker = nodes[0].broker.clone();
+    let ([leader, follower], mut client) = cluster("t", "NORMAL", &[0]).await;
+    let broker = leader.stop().await;
     let sending = tokio::spawn(async move { send(&mut client, vec![message("t", "01A", 0)]).await });
-    tokio::time::sleep(Duration::from_millis(150)).await;
-    broker.lead("t", Some(1));
+    eventually("the send is retried", || follower.metrics.forwarded() >= 2).await;
+    step_down(&broker);
     assert_eq!(sending.await.unwrap(), [Code::Ok]);
-    assert_eq!(broker.state.lock().taken_by, [NodeId(1)]);
+    assert_eq!((follower.metric("sent_messages_total"), follower.broker.log_end("t", 0)), (Some(1), 1));
 }
 
 #[tokio::test]
 async fn request_without_leader_ends_before_deadline() {
-    let broker = FakeBroker::new().with_topic("t", "NORMAL", &[0]);
-    broker.lead("t", None);
-    let config = RocketmqConfig { retry_ms: 300, ..RocketmqConfig::default() };
-    let node = start_with(&[broker], config).await.pop().unwrap();
+    let node = start_isolated(RocketmqConfig { retry_ms: 600, ..config() }).await;
     let mut client = node.client("c@1").await;
-    let begun = Instant::now();
     assert_eq!(send(&mut client, vec![message("t", "01A", 0)]).await, [Code::HaNotAvailable]);
-    assert!(begun.elapsed() < Duration::from_secs(2));
     assert_eq!(receive(&mut client, "t", -1, "node-0").await.0, Code::HaNotAvailable);
+    // A handle names its partition, so this request needs no topic lookup and waits for a leader.
+    let recall_handle = transaction_id(&due_check("t", 1, 0).handle, "01A");
+    let started_at = Instant::now();
+    let recalled = client.recall_message(RecallMessageRequest { topic: resource("t"), recall_handle }).await;
+    assert_eq!(code(&recalled.unwrap().into_inner().status), Code::HaNotAvailable);
+    assert!((100..10_000).contains(&started_at.elapsed().as_millis()), "{:?}", started_at.elapsed());
 }
 
 #[tokio::test]
 async fn unreachable_node_is_retried_and_reported() {
-    let broker = FakeBroker::new().with_topic("t", "NORMAL", &[1]);
-    let config = RocketmqConfig { retry_ms: 300, shutdown_grace_ms: 500, ..RocketmqConfig::default() };
-    let mut nodes = start_with(&[broker.clone(), broker.node(1)], config).await;
-    nodes.pop().unwrap().stop().await;
-    let mut client = nodes[0].client("c@1").await;
+    let nodes = start_with::<2>(RocketmqConfig { retry_ms: 300, ..config() }).await;
+    create_topic(&nodes, "t", "NORMAL", &[0]);
+    let [leader, follower] = nodes;
+    let _broker = leader.stop().await;
+    let mut client = follower.client("c@1").await;
     let request = SendMessageRequest { messages: vec![message("t", "01A", 0)] };
     let sent = client.send_message(request).await.unwrap().into_inner();
     assert_eq!(code(&sent.status), Code::HaNotAvailable);
-    assert!(sent.status.unwrap().message.contains("node 1"));
+    assert!(sent.status.unwrap().message.contains("node 0"));
+    assert_eq!(receive(&mut client, "t", -1, "node-0").await.0, Code::HaNotAvailable);
 }
 
 #[tokio::test]
 async fn message_group_overrides_client_partition() {
-    let (nodes, mut client) = cluster("f", "FIFO", &[0, 1, 0, 1]).await;
+    let (nodes, mut client) = cluster("f", "FIFO", &[0; 4]).await;
     let fifo = |i: i32| {
         let mut message = message("f", &format!("01{i}"), i);
         message.system_properties.as_mut().unwrap().message_group = Some("group".to_owned());
         message
     };
     assert_eq!(send(&mut client, (0..4).map(fifo).collect()).await, [Code::Ok; 4]);
-    let state = nodes[0].broker.state.lock();
-    let counts: Vec<usize> = state.stored.values().map(Vec::len).collect();
-    assert_eq!(counts, [4]);
+    assert_eq!(nodes[0].broker.log_end("f", partition_of_message_group("group", 4).cast_signed()), 4);
 }
 
 /// Two nodes lead alternate partitions. The highest priority comes first, whichever node gets the request.

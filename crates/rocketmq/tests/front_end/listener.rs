@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use crate::support::{Client, FakeBroker, Node, message, plain, resource, start_on, start_with, tls, until};
+use crate::support::{Client, Node, config, create_topic, message, plain, resource, start_on, start_with, tls};
 use duolog_frontend::config::ListenerConfig;
 use duolog_rocketmq::proto::{Address, Code, Endpoints, HeartbeatRequest, QueryRouteRequest};
 use duolog_rocketmq::{RocketmqConfig, RocketmqServer};
+use duolog_test_broker::{TestNode, eventually};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -17,7 +18,8 @@ async fn beat(client: &mut Client) {
 }
 
 async fn node(config: RocketmqConfig) -> Node {
-    start_with(&[FakeBroker::new().with_topic("t", "NORMAL", &[0])], config).await.pop().unwrap()
+    let [node] = start_with::<1>(config).await;
+    node
 }
 
 /// Whether the node closed the connection.
@@ -28,7 +30,8 @@ async fn is_closed(stream: &mut TcpStream) -> bool {
 
 #[tokio::test]
 async fn one_port_serves_tls_and_plaintext() {
-    let node = node(RocketmqConfig::default()).await;
+    let node = node(config()).await;
+    node.broker.create_topic("t", 1, &[]);
     let (mut plain, mut tls) = (plain(node.port, "a").await, tls(node.port, "b").await);
     for client in [&mut plain, &mut tls] {
         beat(client).await;
@@ -45,7 +48,7 @@ async fn one_port_serves_tls_and_plaintext() {
 
 #[tokio::test]
 async fn garbage_does_not_affect_other_clients() {
-    let node = node(RocketmqConfig { handshake_timeout_ms: 300, ..RocketmqConfig::default() }).await;
+    let node = node(RocketmqConfig { handshake_timeout_ms: 300, ..config() }).await;
     let mut client = node.client("a").await;
     let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
     let noise: Vec<u8> = (0..4_096_u32).map(|i| (i.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
@@ -73,10 +76,10 @@ async fn garbage_does_not_affect_other_clients() {
 
 #[tokio::test]
 async fn too_many_connections_are_rejected() {
-    let node = node(RocketmqConfig { connections_max: 2, ..RocketmqConfig::default() }).await;
+    let node = node(RocketmqConfig { connections_max: 2, ..config() }).await;
     let mut client = node.client("a").await;
     let _silent = TcpStream::connect(("127.0.0.1", node.port)).await.unwrap();
-    until("both are connected", || node.metrics.connections() >= 2).await;
+    eventually("both are connected", || node.metrics.connections() >= 2).await;
     let mut rejected = TcpStream::connect(("127.0.0.1", node.port)).await.unwrap();
     assert!(is_closed(&mut rejected).await);
     beat(&mut client).await;
@@ -85,7 +88,7 @@ async fn too_many_connections_are_rejected() {
 
 #[tokio::test]
 async fn shutdown_closes_open_connections() {
-    let config = RocketmqConfig { shutdown_grace_ms: 100, ..RocketmqConfig::default() };
+    let config = RocketmqConfig { shutdown_grace_ms: 100, ..config() };
     let node = node(config).await;
     let mut client = node.client("a").await;
     beat(&mut client).await;
@@ -96,14 +99,25 @@ async fn shutdown_closes_open_connections() {
     assert!(client.heartbeat(HeartbeatRequest::default()).await.is_err());
 }
 
-#[tokio::test]
-#[should_panic(expected = "injected panic")]
-async fn the_panic_of_a_background_task_propagates_out_of_serve() {
-    let broker = FakeBroker::new();
-    broker.state.lock().node_calls_panic = true;
-    let server = RocketmqServer::new(broker, RocketmqConfig::default());
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    tokio::time::timeout(LIMIT, server.serve(vec![listener.into()], std::future::pending())).await.expect("serve ends");
+/// The background tasks panic on a runtime without timers. An idle listener uses none.
+#[test]
+#[should_panic(expected = "timers are disabled")]
+fn the_panic_of_a_background_task_propagates_out_of_serve() {
+    let node = TestNode::start();
+    let server = RocketmqServer::new(node.broker.clone(), config());
+    let (expire, expired) = tokio::sync::oneshot::channel();
+    std::thread::spawn(move || {
+        std::thread::sleep(LIMIT);
+        expire.send(())
+    });
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().unwrap();
+    runtime.block_on(async {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        tokio::select! {
+            () = server.serve(vec![listener.into()], Box::pin(std::future::pending::<()>())) => {}
+            _ = expired => {}
+        }
+    });
 }
 
 #[tokio::test]
@@ -114,10 +128,10 @@ async fn routes_follow_the_listener_of_the_client() {
         ..ListenerConfig::default()
     };
     let listeners = [ListenerConfig::default(), named("outside", false), named("balanced", true)];
-    let broker = FakeBroker::new().with_topic("t", "NORMAL", &[1]);
-    let nodes = start_on(&[broker.clone(), broker.node(1)], RocketmqConfig::default(), &listeners).await;
+    let nodes = start_on::<2>(config(), &listeners, &|_, _| {}).await;
+    create_topic(&nodes, "t", "NORMAL", &[0]);
     let used = Endpoints { addresses: vec![Address { host: "balancer".to_owned(), port: 1 }], ..Endpoints::default() };
-    for (port, expected) in nodes[0].ports.iter().zip([nodes[1].ports[0], nodes[1].ports[1], 1]) {
+    for (port, expected) in nodes[1].ports.iter().zip([nodes[0].ports[0], nodes[0].ports[1], 1]) {
         let request = QueryRouteRequest { topic: resource("t"), endpoints: Some(used.clone()) };
         let mut route = plain(*port, "c@1").await.query_route(request).await.unwrap().into_inner();
         let endpoints = route.message_queues.remove(0).broker.unwrap().endpoints.unwrap();

@@ -1,4 +1,4 @@
-//! Client-level tests of the front end over fake brokers.
+//! Client-level tests of the front end over in-process brokers.
 
 mod access;
 mod budget;

@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
-use duolog_broker::api::QuotaApi;
 use duolog_rocketmq::proto::{Code, MessageQueue, ReceiveMessageRequest, SendMessageRequest};
 use duolog_types::{QuotaEntity, QuotaKind};
 
-use crate::support::{Client, FakeBroker, code, message, receive_all, resource, start};
+use crate::support::{Client, Node, code, create_topic, message, receive_all, resource, start};
 
-/// A broker on which each client id may transfer 10 bytes per second, and 100 at once.
-async fn limited(kind: QuotaKind, leader: u64) -> FakeBroker {
-    let broker = FakeBroker::new().with_topic("t", "NORMAL", &[leader]);
-    let entity = QuotaEntity::from_parts([(QuotaEntity::CLIENT_ID, None)]).unwrap();
-    broker.alter_client_quotas(entity, vec![(kind, Some(10))], false).await.unwrap();
-    broker
+/// A cluster in which each client id may transfer 10 bytes per second and node, and 100 at once.
+async fn limited<const N: usize>(kind: QuotaKind) -> [Node; N] {
+    let nodes = start::<N>().await;
+    let (broker, entity) = (&nodes[0].broker, QuotaEntity::from_parts([(QuotaEntity::CLIENT_ID, None)]).unwrap());
+    broker.run(broker.controller().alter_client_quotas(entity, vec![(kind, Some(10))], false)).unwrap();
+    create_topic(&nodes, "t", "NORMAL", &[0]);
+    nodes
 }
 
 async fn send(client: &mut Client, id: &str) -> Code {
@@ -24,18 +24,18 @@ async fn send(client: &mut Client, id: &str) -> Code {
 
 #[tokio::test]
 async fn forwarded_send_counts_once_and_a_long_wait_is_rejected() {
-    let broker = limited(QuotaKind::Produce, 1).await;
-    let nodes = start(&[broker.clone(), broker.node(1)]).await;
-    let mut client = nodes[0].client("c@1").await;
+    let [leader, follower] = limited::<2>(QuotaKind::Produce).await;
+    let mut client = follower.client("c@1").await;
     assert_eq!(send(&mut client, "A").await, Code::Ok);
     assert_eq!(send(&mut client, "B").await, Code::TooManyRequests);
-    assert_eq!(send(&mut nodes[0].client("c@2").await, "C").await, Code::Ok);
-    assert_eq!(broker.state.lock().taken_by.len(), 2);
+    assert_eq!(send(&mut follower.client("c@2").await, "C").await, Code::Ok);
+    assert_eq!(leader.broker.log_end("t", 0), 2);
+    assert_eq!(send(&mut leader.client("c@1").await, "D").await, Code::Ok, "the leader has counted nothing");
 }
 
 #[tokio::test]
 async fn consumer_over_its_quota_gets_an_empty_poll() {
-    let nodes = start(&[limited(QuotaKind::Consume, 0).await]).await;
+    let nodes = limited::<1>(QuotaKind::Consume).await;
     let mut client = nodes[0].client("c@1").await;
     let request = ReceiveMessageRequest {
         group: resource("g"),

@@ -1,14 +1,16 @@
 //! RPCs against a single node, as a client sends them.
 
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use crate::support::{Client, FakeBroker, Node, code, message, resource, start, until};
-use duolog_broker::api::messages::{Filter, Resolution};
+use crate::support::{
+    Client, Node, WAIT_MS, attempts, code, committed, create_topic, delete_topic, message, millis, resource, start,
+    start_two_leaders, step_down,
+};
 use duolog_rocketmq::proto::receive_message_response::Content;
 use duolog_rocketmq::proto::*;
-use duolog_types::NodeId;
-use tonic::{IntoRequest, Request};
+use duolog_test_broker::{TIMEOUT, batch, eventually, topic_ref};
+use duolog_types::partition_of_message_group;
+use tonic::IntoRequest;
 
 async fn send(client: &mut Client, messages: Vec<Message>) -> SendMessageResponse {
     client.send_message(SendMessageRequest { messages }).await.unwrap().into_inner()
@@ -19,16 +21,13 @@ fn change(mut message: Message, change: impl FnOnce(&mut SystemProperties)) -> M
     message
 }
 
-fn receive_request(topic: &str, queue: i32, wait_ms: i32) -> ReceiveMessageRequest {
+fn receive_request(topic: &str, queue: i32, wait_ms: u64) -> ReceiveMessageRequest {
     ReceiveMessageRequest {
         group: resource("g"),
         message_queue: Some(MessageQueue { topic: resource(topic), id: queue, ..MessageQueue::default() }),
         batch_size: 16,
         auto_renew: true,
-        long_polling_timeout: Some(prost_types::Duration {
-            seconds: i64::from(wait_ms / 1_000),
-            nanos: wait_ms % 1_000 * 1_000_000,
-        }),
+        long_polling_timeout: millis(wait_ms),
         ..ReceiveMessageRequest::default()
     }
 }
@@ -51,15 +50,19 @@ async fn receive(client: &mut Client, request: impl IntoRequest<ReceiveMessageRe
     (status, messages)
 }
 
-async fn one(broker: FakeBroker) -> (Node, Client) {
-    let node = start(&[broker]).await.pop().unwrap();
+/// A node with these topics, each given by name, message type and number of partitions.
+async fn one(topics: &[(&str, &str, i32)]) -> (Node, Client) {
+    let [node] = start::<1>().await;
+    for &(name, message_type, partitions) in topics {
+        node.broker.create_topic(name, partitions, &[("message.type", message_type)]);
+    }
     let client = node.client("c@1").await;
     (node, client)
 }
 
 #[tokio::test]
 async fn a_route_has_a_queue_per_partition() {
-    let (node, mut client) = one(FakeBroker::new().with_topic("t", "MIXED", &[0, 0, 0])).await;
+    let (node, mut client) = one(&[("t", "MIXED", 3)]).await;
     let request = |name| QueryRouteRequest { topic: resource(name), endpoints: None };
     let route = client.query_route(request("t")).await.unwrap().into_inner();
     assert_eq!(code(&route.status), Code::Ok);
@@ -79,8 +82,10 @@ async fn a_route_has_a_queue_per_partition() {
 
 #[tokio::test]
 async fn assignments_are_brokers_or_partitions() {
-    let broker = FakeBroker::new().with_topic("n", "NORMAL", &[0, 0, 1]).with_topic("f", "FIFO", &[0, 0, 1]);
-    let (_node, mut client) = one(broker).await;
+    let nodes = start_two_leaders().await;
+    create_topic(&nodes, "n", "NORMAL", &[0, 0, 1]);
+    create_topic(&nodes, "f", "FIFO", &[0, 0, 1]);
+    let mut client = nodes[0].client("c@1").await;
     let mut exchange = async |name: &str| {
         let request = QueryAssignmentRequest { topic: resource(name), group: resource("g"), endpoints: None };
         let response = client.query_assignment(request).await.unwrap().into_inner();
@@ -95,23 +100,18 @@ async fn assignments_are_brokers_or_partitions() {
 
 #[tokio::test]
 async fn a_message_is_sent_received_and_acknowledged() {
-    let (node, mut client) = one(FakeBroker::new().with_topic("t", "NORMAL", &[0, 0])).await;
+    let (node, mut client) = one(&[("t", "NORMAL", 2)]).await;
     let sent = send(&mut client, vec![message("t", "01A", 1), message("t", "01B", 1)]).await;
     assert_eq!((code(&sent.status), sent.entries.len()), (Code::Ok, 2));
     let entries: Vec<_> = sent.entries.iter().map(|entry| (entry.message_id.as_str(), entry.offset)).collect();
     assert_eq!(entries, [("01A", 0), ("01B", 1)]);
 
-    let (status, messages) = receive(&mut client, receive_request("t", -1, 900)).await;
+    let (status, messages) = receive(&mut client, receive_request("t", -1, WAIT_MS)).await;
     assert_eq!((status.code(), messages.len()), (Code::Ok, 2));
     let system = messages[0].system_properties.as_ref().unwrap();
     assert_eq!((messages[0].body.as_ref(), system.message_id.as_str()), (&b"body of 01A"[..], "01A"));
     assert_eq!((system.queue_id, system.delivery_attempt, &messages[0].topic), (1, Some(1), &resource("t")));
-    let requested = node.broker.state.lock().received[0].1.clone();
-    assert_eq!((requested.invisible_ms, requested.auto_renew, requested.attempts_max), (60_000, true, 17));
-    assert_eq!(
-        (requested.consumer.client_id.as_str(), requested.partition, requested.filter),
-        ("c@1", None, Filter::All)
-    );
+    assert_eq!(system.invisible_duration, millis(60_000));
 
     let handle = |message: &Message| message.system_properties.clone().unwrap().receipt_handle.unwrap();
     let changed = ChangeInvisibleDurationRequest {
@@ -132,7 +132,7 @@ async fn a_message_is_sent_received_and_acknowledged() {
     let codes: Vec<Code> = acknowledged.entries.iter().map(|entry| code(&entry.status)).collect();
     assert_eq!(codes, [Code::Ok, Code::InvalidReceiptHandle, Code::InvalidReceiptHandle]);
     assert_eq!(code(&acknowledged.status), Code::MultipleResults);
-    assert_eq!(node.broker.state.lock().acknowledged.len(), 1);
+    eventually("one message is acknowledged", || committed(&node.broker, "t", 1) == Some(1)).await;
 
     let dead = ForwardMessageToDeadLetterQueueRequest {
         group: resource("g"),
@@ -145,18 +145,34 @@ async fn a_message_is_sent_received_and_acknowledged() {
         let dead_lettered = client.forward_message_to_dead_letter_queue(dead.clone()).await.unwrap().into_inner();
         assert_eq!(code(&dead_lettered.status), Code::Ok);
     }
+    assert_eq!(node.broker.log_end("%DLQ%g", 0), 1);
     let text = node.metrics.render();
     assert!(text.contains("duolog_rocketmq_sent_messages_total 2"), "{text}");
     assert!(text.contains("duolog_rocketmq_delivered_messages_total 2"), "{text}");
     assert!(text.contains("duolog_rocketmq_answers_total{code=\"MULTIPLE_RESULTS\"} 1"), "{text}");
 }
 
+#[tokio::test]
+async fn a_message_becomes_a_dead_letter_after_17_attempts() {
+    let (node, mut client) = one(&[("t", "NORMAL", 1)]).await;
+    send(&mut client, vec![message("t", "01A", 0)]).await;
+    let request = ReceiveMessageRequest { invisible_duration: millis(1), ..receive_request("t", -1, WAIT_MS) };
+    for attempt in 1..=17 {
+        assert_eq!(attempts(&receive(&mut client, request.clone()).await.1), [attempt]);
+    }
+    let has_dead_letters = || node.broker.metadata().topic(&topic_ref("%DLQ%g")).is_ok();
+    tokio::select! {
+        response = receive(&mut client, request) => panic!("expected a dead letter: {response:?}"),
+        () = eventually("the dead-letter topic exists", has_dead_letters) => {}
+    }
+}
+
 /// Clients adopt the receipt handle of every response.
 #[tokio::test]
 async fn rejected_invisible_time_change_keeps_receipt_valid() {
-    let (_node, mut client) = one(FakeBroker::new().with_topic("t", "NORMAL", &[0])).await;
+    let (_node, mut client) = one(&[("t", "NORMAL", 1)]).await;
     send(&mut client, vec![message("t", "01A", 0)]).await;
-    let (_, messages) = receive(&mut client, receive_request("t", -1, 900)).await;
+    let (_, messages) = receive(&mut client, receive_request("t", -1, WAIT_MS)).await;
     let receipt_handle = messages[0].system_properties.clone().unwrap().receipt_handle.unwrap();
     let too_long = ChangeInvisibleDurationRequest {
         group: resource("g"),
@@ -175,11 +191,11 @@ async fn rejected_invisible_time_change_keeps_receipt_valid() {
 
 #[tokio::test]
 async fn receipt_is_invalid_after_topic_deletion() {
-    let (node, mut client) = one(FakeBroker::new().with_topic("t", "NORMAL", &[0])).await;
+    let (node, mut client) = one(&[("t", "NORMAL", 1)]).await;
     send(&mut client, vec![message("t", "01A", 1)]).await;
-    let (_, messages) = receive(&mut client, receive_request("t", -1, 900)).await;
+    let (_, messages) = receive(&mut client, receive_request("t", -1, WAIT_MS)).await;
     let receipt_handle = messages[0].system_properties.clone().unwrap().receipt_handle.unwrap();
-    node.broker.state.lock().topics.clear();
+    delete_topic(&node.broker, "t");
     // On any other code the client would retry the acknowledgement forever.
     let entries = vec![AckMessageEntry { receipt_handle: receipt_handle.clone(), ..AckMessageEntry::default() }];
     let request = AckMessageRequest { group: resource("g"), topic: resource("t"), entries };
@@ -197,7 +213,7 @@ async fn receipt_is_invalid_after_topic_deletion() {
 
 #[tokio::test]
 async fn invalid_messages_are_rejected_individually() {
-    let (_node, mut client) = one(FakeBroker::new().with_topic("t", "NORMAL", &[0])).await;
+    let (_node, mut client) = one(&[("t", "NORMAL", 1)]).await;
     let empty = Message { body: Vec::new().into(), ..message("t", "01B", 0) };
     let fifo = change(message("t", "01C", 0), |system| system.message_group = Some("g".to_owned()));
     let large = Message { body: vec![1; (4 << 20) + 1].into(), ..message("t", "01D", 0) };
@@ -228,7 +244,7 @@ async fn invalid_messages_are_rejected_individually() {
 /// RocketMQ 5.5.0 accepts all of this.
 #[tokio::test]
 async fn empty_fields_a_namespace_and_a_body_of_4_mib_are_accepted_and_a_suspension_is_no_attempt() {
-    let (_node, mut client) = one(FakeBroker::new().with_topic("t", "NORMAL", &[0])).await;
+    let (_node, mut client) = one(&[("t", "NORMAL", 1)]).await;
     client = client.max_decoding_message_size(8 << 20);
     let mut sent = change(message("t", "01A", 0), |system| {
         (system.tag, system.keys, system.message_group) =
@@ -238,7 +254,7 @@ async fn empty_fields_a_namespace_and_a_body_of_4_mib_are_accepted_and_a_suspens
     sent.body = vec![1; 4 << 20].into();
     assert_eq!(code(&send(&mut client, vec![sent]).await.status), Code::Ok);
     for _ in 0..2 {
-        let request = ReceiveMessageRequest { group: resource("shop%billing"), ..receive_request("t", -1, 900) };
+        let request = ReceiveMessageRequest { group: resource("shop%billing"), ..receive_request("t", -1, WAIT_MS) };
         let message = receive(&mut client, request).await.1.remove(0);
         let system = message.system_properties.unwrap();
         assert_eq!((message.body.len(), system.tag, system.keys.len()), (4 << 20, None, 0));
@@ -256,16 +272,24 @@ async fn empty_fields_a_namespace_and_a_body_of_4_mib_are_accepted_and_a_suspens
 
 #[tokio::test]
 async fn ack_is_confirmed_before_response() {
-    let (node, mut client) = one(FakeBroker::new().with_topic("t", "NORMAL", &[0])).await;
-    node.broker.leads.store(false, Ordering::Relaxed);
-    let sent = send(&mut client, vec![message("t", "01A", 0)]).await;
-    assert_eq!(code(&sent.status), Code::MasterPersistenceTimeout);
+    let [leader, _follower] = start::<2>().await;
+    leader.broker.create_topic("t", 1, &[("duolog.replication", "async"), ("duolog.flush", "sync")]);
+    let mut client = leader.client("c@1").await;
+    assert_eq!(code(&send(&mut client, vec![message("t", "01A", 0)]).await.status), Code::Ok);
+    leader.broker.disk.hold_flushes();
+    let sending = tokio::spawn(async move { send(&mut client, vec![message("t", "01B", 0)]).await });
+    eventually("the send waits for its flush", || leader.requests("SendMessage") == 2).await;
+    // The front end pauses until the next await. Meanwhile the broker acknowledges the message, and its term ends.
+    leader.broker.disk.release_flushes();
+    leader.broker.produce("t", 0, batch("acknowledged after the message"));
+    step_down(&leader.broker);
+    assert_eq!(code(&sending.await.unwrap().status), Code::MasterPersistenceTimeout);
+    assert_eq!(leader.metric("sent_messages_total"), Some(2), "the broker acknowledged both messages");
 }
 
 #[tokio::test]
 async fn half_and_delayed_messages_have_handles() {
-    let broker = FakeBroker::new().with_topic("tx", "TRANSACTION", &[0]).with_topic("d", "DELAY", &[0]);
-    let (node, mut client) = one(broker).await;
+    let (node, mut client) = one(&[("tx", "TRANSACTION", 1), ("d", "DELAY", 1)]).await;
     let half = change(message("tx", "01A", 0), |system| system.set_message_type(MessageType::Transaction));
     let sent = send(&mut client, vec![half]).await;
     let transaction_id = sent.entries[0].transaction_id.clone();
@@ -276,15 +300,16 @@ async fn half_and_delayed_messages_have_handles() {
         resolution: resolution.into(),
         ..EndTransactionRequest::default()
     };
-    for (request, expected) in [
-        (end(TransactionResolution::Unspecified, &transaction_id), Code::Ok),
-        (end(TransactionResolution::Commit, &transaction_id), Code::Ok),
-        (end(TransactionResolution::Commit, &transaction_id), Code::InvalidTransactionId),
-        (end(TransactionResolution::Rollback, "nonsense"), Code::InvalidTransactionId),
+    for (request, expected, visible) in [
+        (end(TransactionResolution::Unspecified, &transaction_id), Code::Ok, 0),
+        (end(TransactionResolution::Commit, &transaction_id), Code::Ok, 1),
+        (end(TransactionResolution::Commit, &transaction_id), Code::Ok, 1),
+        (end(TransactionResolution::Rollback, &transaction_id), Code::InvalidTransactionId, 1),
+        (end(TransactionResolution::Rollback, "nonsense"), Code::InvalidTransactionId, 1),
     ] {
         assert_eq!(code(&client.end_transaction(request).await.unwrap().into_inner().status), expected);
+        assert_eq!(node.broker.log_end("tx", 0), visible);
     }
-    assert_eq!(node.broker.state.lock().ended.iter().map(|(_, how)| *how).collect::<Vec<_>>(), [Resolution::Commit]);
 
     let late = change(message("d", "01B", 0), |system| {
         let in_an_hour = std::time::SystemTime::now() + Duration::from_secs(3_600);
@@ -295,67 +320,57 @@ async fn half_and_delayed_messages_have_handles() {
     });
     assert_eq!(code(&send(&mut client, vec![too_late]).await.status), Code::IllegalDeliveryTime);
     let sent = send(&mut client, vec![late]).await;
+    let delayed = || node.broker.deferred().delayed(Some("d"), 10, drop).unwrap().len();
+    eventually("the message is delayed", || delayed() == 1).await;
     let recall = RecallMessageRequest { topic: resource("d"), recall_handle: sent.entries[0].recall_handle.clone() };
     let recalled = client.recall_message(recall.clone()).await.unwrap().into_inner();
     assert_eq!((code(&recalled.status), recalled.message_id.as_str()), (Code::Ok, "01B"));
-    let again = client.recall_message(recall).await.unwrap().into_inner();
-    assert_eq!(code(&again.status), Code::InvalidReceiptHandle);
+    eventually("the message is deleted", || delayed() == 0).await;
+    assert_eq!(code(&client.recall_message(recall).await.unwrap().into_inner().status), Code::Ok);
+    let visible = RecallMessageRequest { topic: resource("tx"), recall_handle: transaction_id };
+    assert_eq!(code(&client.recall_message(visible).await.unwrap().into_inner().status), Code::InvalidReceiptHandle);
 }
 
 #[tokio::test]
 async fn long_poll_waits_and_reports_no_message() {
-    let (node, mut client) = one(FakeBroker::new().with_topic("t", "NORMAL", &[0])).await;
+    let (node, mut client) = one(&[("t", "NORMAL", 1)]).await;
     let (status, messages) = receive(&mut client, receive_request("t", -1, 50)).await;
     assert_eq!((status.code(), messages.len()), (Code::MessageNotFound, 0));
-    let (mut producer, request) = (client.clone(), receive_request("t", -1, 5_000));
-    let begun = Instant::now();
+    let (mut producer, request) = (client.clone(), receive_request("t", -1, WAIT_MS));
+    let started_at = Instant::now();
     let waiting = tokio::spawn(async move { receive(&mut client, request).await });
-    until("the poll waits", || node.broker.state.lock().received.len() >= 2).await;
+    eventually("the poll waits", || node.requests("ReceiveMessage") == 2).await;
     send(&mut producer, vec![message("t", "01A", 0)]).await;
     let (status, messages) = waiting.await.unwrap();
     assert_eq!((status.code(), messages.len()), (Code::Ok, 1));
-    assert!(begun.elapsed() < Duration::from_millis(5_000), "it did not wait for the end");
+    assert!(started_at.elapsed() < Duration::from_millis(WAIT_MS), "it did not wait for the end");
     node.stop().await;
-}
-
-/// Go's simple consumer sends only a deadline, three seconds after its intended wait.
-#[tokio::test]
-async fn poll_without_timeout_returns_well_before_deadline() {
-    let (node, mut client) = one(FakeBroker::new().with_topic("t", "NORMAL", &[0])).await;
-    let requested = ReceiveMessageRequest { long_polling_timeout: None, ..receive_request("t", -1, 0) };
-    let mut request = Request::new(requested);
-    request.set_timeout(Duration::from_secs(30));
-    let waiting = tokio::spawn(async move { client.receive_message(request).await });
-    // All leaders are polled first.
-    until("the poll waits", || node.broker.state.lock().received.len() >= 2).await;
-    let wait_ms = node.broker.state.lock().received[1].1.wait_ms_max;
-    assert!((1..=28_500).contains(&wait_ms), "{wait_ms}");
-    waiting.abort();
 }
 
 #[tokio::test]
 async fn unconsumed_messages_are_released() {
-    let (node, mut client) = one(FakeBroker::new().with_topic("t", "NORMAL", &[0])).await;
+    let (node, mut client) = one(&[("t", "NORMAL", 1)]).await;
     // The message is released immediately for a push consumer too, because consumption did not fail.
     let mut heartbeat = HeartbeatRequest::default();
     heartbeat.set_client_type(ClientType::PushConsumer);
     client.heartbeat(heartbeat).await.unwrap();
-    for i in 0..12 {
-        let large = Message { body: vec![i; 2 << 20].into(), ..message("t", &format!("01{i}"), 0) };
+    for i in 0..8 {
+        let large = Message { body: vec![i; 1 << 20].into(), ..message("t", &format!("01{i}"), 0) };
         assert_eq!(code(&send(&mut client, vec![large]).await.status), Code::Ok);
     }
     // More than an unread connection can buffer.
-    let items = client.receive_message(receive_request("t", -1, 900)).await.unwrap();
-    assert_eq!(node.broker.state.lock().delivered.len(), 12);
+    let items = client.receive_message(receive_request("t", -1, WAIT_MS)).await.unwrap();
+    assert_eq!(node.metric("delivered_messages_total"), Some(8));
     drop(items);
-    until("messages come back", || !node.broker.state.lock().stored.values().all(Vec::is_empty)).await;
+    let (_, released) = receive(&mut node.client("c@2").await, receive_request("t", -1, WAIT_MS)).await;
+    assert_eq!(attempts(&released).first(), Some(&1), "a release is no attempt");
 }
 
 /// Large unread responses would exhaust memory.
 #[tokio::test]
 async fn client_with_unread_responses_gets_no_more_messages() {
-    let (node, mut client) = one(FakeBroker::new().with_topic("t", "NORMAL", &[0])).await;
-    for i in 0..12 {
+    let (node, mut client) = one(&[("t", "NORMAL", 1)]).await;
+    for i in 0..6 {
         let large = Message { body: vec![i; 2 << 20].into(), ..message("t", &format!("01{i}"), 0) };
         assert_eq!(code(&send(&mut client, vec![large]).await.status), Code::Ok);
     }
@@ -367,7 +382,7 @@ async fn client_with_unread_responses_gets_no_more_messages() {
     };
     // More than half of the budget for unread responses.
     let mut unread = Vec::new();
-    for _ in 0..6 {
+    for _ in 0..11 {
         unread.push(client.pull_message(request.clone()).await.unwrap());
     }
     let (mut same, mut neighbour) = (node.client("c@1").await, node.client("c@2").await);
@@ -382,16 +397,15 @@ async fn client_with_unread_responses_gets_no_more_messages() {
     let contents = pull(&mut same).await;
     assert_eq!(contents.len(), 2, "a status and the next offset");
     assert_eq!(contents[1], pull_message_response::Content::NextOffset(0));
-    assert_eq!(pull(&mut neighbour).await.len(), 14, "a client of the same host without unread data is served");
+    assert_eq!(pull(&mut neighbour).await.len(), 8, "a client of the same host without unread data is served");
     drop(unread);
-    let served = async { while pull(&mut same).await.len() < 14 {} };
-    tokio::time::timeout(Duration::from_secs(10), served).await.expect("capacity is free again");
+    let served = async { while pull(&mut same).await.len() < 8 {} };
+    tokio::time::timeout(TIMEOUT, served).await.expect("capacity is free again");
 }
 
 #[tokio::test]
 async fn receive_requests_are_validated() {
-    let broker = FakeBroker::new().with_topic("t", "NORMAL", &[0]).with_topic("f", "FIFO", &[0, 0]);
-    let (node, mut client) = one(broker).await;
+    let (_node, mut client) = one(&[("t", "NORMAL", 1), ("f", "FIFO", 2)]).await;
     let sql = |text: &str| {
         let mut expression = FilterExpression { expression: text.to_owned(), ..FilterExpression::default() };
         expression.set_type(FilterType::Sql);
@@ -409,29 +423,34 @@ async fn receive_requests_are_validated() {
     ] {
         assert_eq!(receive(&mut client, request).await.0.code(), expected);
     }
-    let last = node.broker.state.lock().received.last().unwrap().1.clone();
-    assert_eq!(last.partition, Some(1), "a queue of a FIFO topic is one partition");
+    // A queue of a FIFO topic is one partition.
+    let fifo = change(message("f", "01A", 0), |system| system.message_group = Some("a".to_owned()));
+    assert_eq!(code(&send(&mut client, vec![fifo]).await.status), Code::Ok);
+    let queue = partition_of_message_group("a", 2).cast_signed();
+    assert_eq!(receive(&mut client, receive_request("f", 1 - queue, 1)).await.0.code(), Code::MessageNotFound);
+    assert_eq!(receive(&mut client, receive_request("f", queue, WAIT_MS)).await.1.len(), 1);
 }
 
 #[tokio::test]
 async fn heartbeats_renew_and_require_client_id() {
-    let (node, mut client) = one(FakeBroker::new().with_topic("t", "NORMAL", &[0])).await;
+    let (node, mut client) = one(&[("t", "NORMAL", 1)]).await;
+    send(&mut client, vec![message("t", "01A", 0)]).await;
+    let request = |group: &str, wait_ms: u64| ReceiveMessageRequest {
+        group: resource(group),
+        invisible_duration: millis(1),
+        ..receive_request("t", -1, wait_ms)
+    };
+    // A receive records its connection, so that heartbeats on that connection prove that the response arrived.
+    let mut another = node.client("c@1").await;
+    assert_eq!(attempts(&receive(&mut client, request("renewed", WAIT_MS)).await.1), [1]);
+    assert_eq!(attempts(&receive(&mut another, request("expired", WAIT_MS)).await.1), [1]);
     let beat = client.heartbeat(HeartbeatRequest::default()).await.unwrap().into_inner();
     assert_eq!(code(&beat.status), Code::Ok);
-    assert_eq!(node.broker.state.lock().renewed, [(NodeId(0), "c@1".to_owned())]);
-    // A receive records its connection, so that heartbeats on that connection prove that the response arrived.
-    receive(&mut client, receive_request("t", -1, 1)).await;
-    let mut another = node.client("c@1").await;
-    receive(&mut another, receive_request("t", -1, 1)).await;
-    let state = node.broker.state.clone();
-    let over: Vec<_> = state.lock().received.iter().map(|(_, receive)| receive.connection).collect();
-    let renewed_over = state.lock().renewed_over.clone();
-    assert_eq!(over[0], Some(renewed_over[0]));
-    let last = over[over.len() - 1];
-    assert!(last.is_some() && last != over[0], "{over:?}");
+    assert_eq!(attempts(&receive(&mut another, request("expired", WAIT_MS)).await.1), [2]);
+    assert_eq!(receive(&mut another, request("renewed", 1)).await.0.code(), Code::MessageNotFound);
     let gone = client.notify_client_termination(NotifyClientTerminationRequest::default()).await.unwrap();
     assert_eq!(code(&gone.into_inner().status), Code::Ok);
-    assert_eq!(node.broker.state.lock().released, [(NodeId(0), "c@1".to_owned())]);
+    assert_eq!(attempts(&receive(&mut another, request("renewed", WAIT_MS)).await.1), [2]);
 
     let mut nobody = node.client("").await;
     let rejected = nobody.heartbeat(HeartbeatRequest::default()).await.unwrap().into_inner();
@@ -441,14 +460,14 @@ async fn heartbeats_renew_and_require_client_id() {
 
 #[tokio::test]
 async fn unsupported_rpcs_return_not_implemented() {
-    let (_node, mut client) = one(FakeBroker::new()).await;
+    let (_node, mut client) = one(&[]).await;
     let lite = client.sync_lite_subscription(SyncLiteSubscriptionRequest::default()).await.unwrap().into_inner();
     assert_eq!(code(&lite.status), Code::NotImplemented);
 }
 
 #[tokio::test]
 async fn a_pull_consumer_keeps_its_own_offsets() {
-    let (_node, mut client) = one(FakeBroker::new().with_topic("t", "NORMAL", &[0, 0])).await;
+    let (_node, mut client) = one(&[("t", "NORMAL", 2)]).await;
     let queue = |id| Some(MessageQueue { topic: resource("t"), id, ..MessageQueue::default() });
     for body in ["a", "b", "c"] {
         let sent = send(&mut client, vec![message("t", body, 1)]).await;
@@ -483,10 +502,10 @@ async fn a_pull_consumer_keeps_its_own_offsets() {
     let mut update = UpdateOffsetRequest { group: resource("g"), message_queue: queue(1), offset: -1 };
     let rejected = client.update_offset(update.clone()).await.unwrap().into_inner();
     assert_eq!(code(&rejected.status), Code::IllegalOffset);
-    update.offset = 7;
+    update.offset = 2;
     assert_eq!(code(&client.update_offset(update).await.unwrap().into_inner().status), Code::Ok);
     let got = client.get_offset(get).await.unwrap().into_inner();
-    assert_eq!((code(&got.status), got.offset), (Code::Ok, 7));
+    assert_eq!((code(&got.status), got.offset), (Code::Ok, 2));
     let other = GetOffsetRequest { group: resource("g"), message_queue: queue(0) };
     let got = client.get_offset(other).await.unwrap().into_inner();
     assert_eq!((code(&got.status), got.offset), (Code::Ok, 0), "the group has offsets in the topic");

@@ -4,23 +4,23 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::{Client, FakeBroker, start, until};
+use crate::support::{Client, checks, config, configure_group, create_topic, orphan, start, start_on};
 use bytes::Bytes;
 use duolog_broker::api::messages::{DeferredHandle, TransactionCheck};
 use duolog_broker::api::properties::PRODUCER_GROUP_HEADER;
+use duolog_frontend::config::ListenerConfig;
 use duolog_record::{Record, RecordHeader};
 use duolog_rocketmq::proto::settings::PubSub;
 use duolog_rocketmq::proto::telemetry_command::Command;
 use duolog_rocketmq::proto::*;
 use duolog_rocketmq::{Producers, check_transactions};
-use duolog_types::{GroupConfig, LogIndex, NodeId, Offset, TimestampMs, TopicId, TopicPartition};
+use duolog_test_broker::{TIMEOUT, TestNode, eventually};
+use duolog_types::{LogIndex, NodeId, Offset, TimestampMs, TopicId, TopicPartition};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
-
-const LIMIT: Duration = Duration::from_secs(10);
 
 pub struct Stream {
     pub to_node: mpsc::Sender<TelemetryCommand>,
@@ -35,7 +35,14 @@ impl Stream {
     }
 
     pub async fn next(&mut self) -> Option<TelemetryCommand> {
-        tokio::time::timeout(LIMIT, self.from_node.message()).await.expect("in time").unwrap()
+        tokio::time::timeout(TIMEOUT, self.from_node.message()).await.expect("in time").unwrap()
+    }
+
+    pub async fn next_check(&mut self) -> RecoverOrphanedTransactionCommand {
+        match self.next().await.expect("a command").command {
+            Some(Command::RecoverOrphanedTransactionCommand(check)) => check,
+            other => panic!("expected a transaction check: {other:?}"),
+        }
     }
 
     pub async fn exchange(&mut self, settings: Settings) -> TelemetryCommand {
@@ -74,8 +81,9 @@ fn settings(command: TelemetryCommand) -> Settings {
 
 #[tokio::test]
 async fn settings_are_served_for_each_kind_of_client() {
-    let broker = FakeBroker::new().with_topic("n", "NORMAL", &[0]).with_topic("f", "FIFO", &[0]);
-    let node = start(&[broker]).await.pop().unwrap();
+    let [node] = start::<1>().await;
+    node.broker.create_topic("n", 1, &[]);
+    node.broker.create_topic("f", 1, &[("message.type", "FIFO")]);
     let mut client = node.client("c@1").await;
     let mut stream = Stream::open(&mut client).await;
     let told = settings(stream.exchange(producer(&["n"])).await);
@@ -97,15 +105,15 @@ async fn settings_are_served_for_each_kind_of_client() {
 
 #[tokio::test]
 async fn client_without_id_is_rejected() {
-    let node = start(&[FakeBroker::new()]).await.pop().unwrap();
+    let [node] = start::<1>().await;
     let mut client = node.client("").await;
     let mut stream = Stream::open(&mut client).await;
     assert_eq!(stream.next().await.unwrap().status.unwrap().code(), Code::ClientIdRequired);
     assert_eq!(stream.next().await, None);
 }
 
-/// An unresolved half message in a topic's partition.
-pub fn orphan(broker: &FakeBroker, topic: &str, index: u64, checks: u32) -> DeferredHandle {
+/// The check of a half message that no broker stores.
+pub fn due_check(topic: &str, index: u64, checks: u32) -> TransactionCheck {
     let partition = TopicPartition { topic: TopicId([1; 16]), partition: 0 };
     let record = Record {
         offset: Offset(-1),
@@ -115,37 +123,33 @@ pub fn orphan(broker: &FakeBroker, topic: &str, index: u64, checks: u32) -> Defe
         headers: Vec::new(),
     };
     let handle = DeferredHandle { partition, index: LogIndex(index), slot: 0, term: duolog_types::Term(1) };
-    let mut state = broker.state.lock();
-    state.hidden.push((handle, record.clone()));
-    state.orphans.push(TransactionCheck { handle, topic: topic.to_owned(), record, checks });
-    handle
+    TransactionCheck { handle, topic: topic.to_owned(), record, checks }
 }
 
 /// The leader is node 0; the producer is connected to it or to another node.
 #[tokio::test]
 async fn transaction_check_reaches_producer_on_any_node() {
-    for connected_to in [0, 1] {
-        let broker = FakeBroker::new().with_topic("tx", "TRANSACTION", &[0]);
-        let nodes = start(&[broker.clone(), broker.node(1)]).await;
-        let mut client = nodes[connected_to].client("p@1").await;
+    let nodes = start::<2>().await;
+    let leader = &nodes[0].broker;
+    for (node, name) in nodes.iter().zip(["local", "remote"]) {
+        create_topic(&nodes, name, "TRANSACTION", &[0]);
+        let mut client = node.client("p@1").await;
         let mut stream = Stream::open(&mut client).await;
-        settings(stream.exchange(producer(&["tx"])).await);
-        let handle = orphan(&broker, "tx", 3, 0);
-        let command = stream.next().await.unwrap().command;
-        let Some(Command::RecoverOrphanedTransactionCommand(check_request)) = command else { panic!("{command:?}") };
-        let message = check_request.message.unwrap();
+        settings(stream.exchange(producer(&[name])).await);
+        let handle = orphan(leader, name, &[]);
+        let check = stream.next_check().await;
+        let message = check.message.unwrap();
         assert_eq!(message.user_properties["TRANSACTION_CHECK_TIMES"], "1", "as in RocketMQ 5.5.0");
-        assert_eq!((message.body.as_ref(), message.topic), (&b"half"[..], Some(topic("tx"))));
-        let mut request = EndTransactionRequest { transaction_id: check_request.transaction_id, ..Default::default() };
+        assert_eq!((message.body.as_ref(), message.topic), (&b"half"[..], Some(topic(name))));
+        eventually("the leader records the check", || checks(leader, handle) == Some(1)).await;
+        let mut request = EndTransactionRequest { transaction_id: check.transaction_id, ..Default::default() };
         request.set_resolution(TransactionResolution::Commit);
         request.set_source(TransactionSource::SourceServerCheck);
         let ended = client.end_transaction(request).await.unwrap().into_inner();
-        assert_eq!(ended.status.unwrap().code(), Code::Ok);
-        assert_eq!(broker.state.lock().ended.len(), 1);
-        until("the leader records the check", || broker.state.lock().checks_sent == [(NodeId(0), handle)]).await;
-        for node in nodes {
-            node.stop().await;
-        }
+        assert_eq!((ended.status.unwrap().code(), leader.log_end(name, 0)), (Code::Ok, 1));
+    }
+    for node in nodes {
+        node.stop().await;
     }
 }
 
@@ -153,41 +157,46 @@ async fn transaction_check_reaches_producer_on_any_node() {
 /// other nodes.
 #[tokio::test]
 async fn transaction_checks_reach_every_producer() {
-    for connected_to in [[0, 0], [1, 2]] {
-        let broker = FakeBroker::new().with_topic("tx", "TRANSACTION", &[0]);
-        let nodes = start(&[broker.clone(), broker.node(1), broker.node(2)]).await;
+    let nodes = start::<3>().await;
+    for (name, connected_to) in [("local", [0_usize, 0]), ("remote", [1, 2])] {
         let mut producers = Vec::new();
         for (id, node) in ["p@1", "p@2"].into_iter().zip(connected_to) {
             let mut client = nodes[node].client(id).await;
             let mut stream = Stream::open(&mut client).await;
-            settings(stream.exchange(producer(&["tx"])).await);
+            settings(stream.exchange(producer(&[name])).await);
             producers.push((client, stream));
         }
-        for checks in 0..3 {
-            for index in [3, 4] {
-                orphan(&broker, "tx", index, checks);
+        // A broker would take a minute for three checks. They are repeated because a relay may time out.
+        let due: Vec<_> = (0..3).flat_map(|count| [3, 4].map(|index| due_check(name, index, count))).collect();
+        let sending = async {
+            for _ in 0..5 {
+                nodes[0].producers.send_checks(due.clone()).await;
+                tokio::time::sleep(Duration::from_secs(5)).await;
             }
-        }
-        for (_, stream) in &mut producers {
-            let mut requested = BTreeSet::new();
-            while requested.len() < 2 {
-                let command = stream.next().await.unwrap().command;
-                let Some(Command::RecoverOrphanedTransactionCommand(check_request)) = command else {
-                    panic!("{command:?}")
-                };
-                requested.insert(check_request.transaction_id);
+        };
+        let receiving = async {
+            for (_, stream) in &mut producers {
+                let mut requested = BTreeSet::new();
+                while requested.len() < 2 {
+                    requested.insert(stream.next_check().await.transaction_id);
+                }
             }
+        };
+        tokio::select! {
+            () = sending => panic!("a {name} producer did not get checks of both messages"),
+            () = receiving => {}
         }
-        for node in nodes {
-            node.stop().await;
-        }
+    }
+    for node in nodes {
+        node.stop().await;
     }
 }
 
 #[tokio::test]
 async fn undelivered_check_is_not_counted() {
-    let broker = FakeBroker::new().with_topic("tx", "TRANSACTION", &[0]).with_topic("other", "TRANSACTION", &[0]);
-    let nodes = start(&[broker.clone(), broker.node(1)]).await;
+    let nodes = start::<2>().await;
+    create_topic(&nodes, "tx", "TRANSACTION", &[0]);
+    create_topic(&nodes, "other", "TRANSACTION", &[0]);
     let mut without_group = consumer(&["tx"]);
     let Some(PubSub::Subscription(subscription)) = &mut without_group.pub_sub else { panic!("a subscription") };
     subscription.group = None;
@@ -200,12 +209,13 @@ async fn undelivered_check_is_not_counted() {
             open.push((client, stream));
         }
     }
-    orphan(&broker, "tx", 3, 0);
-    until("the leader scans", || broker.state.lock().orphans.is_empty()).await;
+    let leader = &nodes[0].broker;
+    let (undelivered, later) = (orphan(leader, "tx", &[]), orphan(leader, "other", &[]));
+    eventually("the later check is recorded", || checks(leader, later) == Some(1)).await;
+    assert_eq!(checks(leader, undelivered), Some(0));
     for node in nodes {
         node.stop().await;
     }
-    assert!(broker.state.lock().checks_sent.is_empty());
 }
 
 /// Producers that receive every check.
@@ -223,16 +233,18 @@ impl Producers for Recorder {
 #[tokio::test]
 async fn check_goes_only_to_the_protocol_of_its_producer() {
     for has_remoting in [true, false] {
-        let broker = FakeBroker::new().with_topic("tx", "TRANSACTION", &[0]);
-        let (classic, other) = (orphan(&broker, "tx", 3, 0), orphan(&broker, "tx", 4, 0));
-        broker.state.lock().orphans[0].record.headers.push(RecordHeader::text(PRODUCER_GROUP_HEADER, "group"));
+        let node = TestNode::start().with_topic("tx", 1);
+        let classic = orphan(&node, "tx", &[RecordHeader::text(PRODUCER_GROUP_HEADER, "group")]);
+        let other = orphan(&node, "tx", &[]);
         let (grpc, remoting) = (Arc::new(Recorder::default()), Arc::new(Recorder::default()));
         let erase = |recorder: &Arc<Recorder>| -> Arc<dyn Producers> { recorder.clone() };
-        let checker = check_transactions(broker.clone(), Some(erase(&grpc)), has_remoting.then(|| erase(&remoting)));
+        let checker =
+            check_transactions(node.broker.clone(), Some(erase(&grpc)), has_remoting.then(|| erase(&remoting)));
         let expected = if has_remoting { vec![classic] } else { Vec::new() };
+        let counts = || [other, classic].map(|handle| checks(&node, handle));
         tokio::select! {
             () = checker => unreachable!("the checker never returns"),
-            () = until("the checks are recorded", || broker.state.lock().checks_sent.len() == 1 + expected.len()) => {}
+            () = eventually("the checks are recorded", || counts() == [Some(1), Some(u32::from(has_remoting))]) => {}
         }
         assert_eq!(*grpc.0.lock(), [other]);
         assert_eq!(*remoting.0.lock(), expected);
@@ -241,14 +253,18 @@ async fn check_goes_only_to_the_protocol_of_its_producer() {
 
 #[tokio::test]
 async fn queues_stay_in_the_machine_room_of_their_node() {
-    let broker = FakeBroker::new().with_topic("n", "NORMAL", &[0, 0, 1]);
-    {
-        let mut state = broker.state.lock();
-        state.hosts = vec!["node-0.here".to_owned(), "10.0.0.2".to_owned()];
-        let rooms = ("assignment.rooms", "here=127.0.0.0/8,node-0.here; there=10.0.0.0/8");
-        state.group_config = GroupConfig::new([("assignment.strategy", "machine-room"), rooms]).unwrap();
-    }
-    let node = start(&[broker]).await.pop().unwrap();
+    let nodes = start_on::<2>(config(), &[ListenerConfig::default()], &|_, options| {
+        options.broker_groups = 3;
+        options.nodes[1].host = "127.0.0.2".to_owned();
+        if options.node_id == NodeId(1) {
+            options.grpc_listen.set_ip(std::net::Ipv4Addr::new(127, 0, 0, 2).into());
+        }
+    })
+    .await;
+    create_topic(&nodes, "n", "NORMAL", &[0, 0, 1]);
+    let [node, _other] = nodes;
+    let rooms = ("assignment.rooms", "here=127.0.0.1/32; there=127.0.0.2/32");
+    configure_group(&node.broker, &[("assignment.strategy", "machine-room"), rooms]);
     let mut streams = Vec::new();
     let mut queues = Vec::new();
     for id in ["c@1", "c@2"] {

@@ -8,7 +8,7 @@ use axum::http::{HeaderMap, HeaderValue, header, request};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use duolog_admin_api::{CONSOLE_HEADER, ErrorCode, LoginMethod, name_in};
-use duolog_broker::{AccessApi, Broker};
+use duolog_broker::Broker;
 use duolog_security::audit;
 use duolog_security::login::{FAILURE_DELAY, LoginError, check_enabled};
 use duolog_types::{AclOperation, Action, Principal, Session, User};
@@ -41,7 +41,7 @@ impl Caller {
 
     /// Requires a permission, and writes the audit log.
     pub(super) fn authorize(&self, action: Action<'_>) -> ApiResult<()> {
-        match self.broker.authorize(&self.session, action, &self.request) {
+        match self.broker.authorizer().authorize(&self.session, action, &self.request) {
             Ok(true) => Ok(()),
             Ok(false) => Err(ApiError::new(
                 ErrorCode::Forbidden,
@@ -53,7 +53,7 @@ impl Caller {
 
     /// Whether an action is allowed. It writes no audit event, so it suits filtering a listing.
     pub(super) fn may(&self, action: Action<'_>) -> bool {
-        self.broker.is_allowed(&self.session, action).unwrap_or(false)
+        self.broker.authorizer().is_allowed(&self.session, action).unwrap_or(false)
     }
 
     /// Whether a listing may name the topic.
@@ -164,7 +164,7 @@ pub(super) async fn attempt<T>(connection: &Connection, check: impl Future<Outpu
 
 /// Looks up a user for a login.
 pub(super) fn find_user(node: &NodeHandles, name: &str) -> Result<Option<User>, String> {
-    node.broker.user(name).map_err(|_| LOADING.to_owned())
+    node.broker.authorizer().user(name).map_err(|_| LOADING.to_owned())
 }
 
 /// The principal of the connection comes first, then the `Authorization` header, and then the cookie.

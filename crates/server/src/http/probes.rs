@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use duolog_broker::{AccessApi, prometheus};
+use duolog_broker::prometheus;
 
 use super::error::ApiResult;
 use super::routes::{Permission, Routes, route};
@@ -26,7 +26,7 @@ async fn health(State(stage): State<HttpState>) -> (StatusCode, String) {
         Err(recovering) => return (StatusCode::SERVICE_UNAVAILABLE, format!("{recovering}\n")),
     };
     let mut awaited = parts.awaited_user.lock().unwrap_or_else(PoisonError::into_inner);
-    awaited.take_if(|name| parts.broker.user(name).is_ok());
+    awaited.take_if(|name| parts.broker.authorizer().user(name).is_ok());
     match parts.broker.unready() {
         reasons if reasons.is_empty() && awaited.is_some() => {
             (StatusCode::SERVICE_UNAVAILABLE, "not ready: creating the first user\n".to_owned())

@@ -173,7 +173,7 @@ async fn serve(
         };
         let serve_rocketmq = async {
             if let Some(server) = rocketmq {
-                server.serve_boxed(rocketmq_ports, Box::pin(rocketmq_shutdown)).await;
+                server.serve(rocketmq_ports, Box::pin(rocketmq_shutdown)).await;
             }
         };
         let serve_remoting = async {
@@ -181,7 +181,7 @@ async fn serve(
                 server.serve(remoting_ports, Box::pin(remoting_shutdown)).await;
             }
         };
-        tokio::join!(kafka.serve_boxed(kafka_ports, Box::pin(kafka_shutdown)), serve_rocketmq, serve_remoting, check);
+        tokio::join!(kafka.serve(kafka_ports, Box::pin(kafka_shutdown)), serve_rocketmq, serve_remoting, check);
         anyhow::Ok(())
     });
     let rocketmq_listen = config.listen.rocketmq.map(|address| address.to_string());

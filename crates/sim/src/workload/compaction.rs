@@ -7,9 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use duolog_broker::api::{
-    Acks, BrokerApi, Fetched, ItemResult, ProducePartition, TopicRef, TransactionApi, TransactionalProducer,
-};
+use duolog_broker::api::{Acks, Fetched, ItemResult, ProducePartition, TopicRef, TransactionalProducer};
 use duolog_broker::{Broker, BrokerError};
 use duolog_record::{BatchBuilder, Compression, RecordBatch};
 use duolog_types::{
@@ -27,7 +25,7 @@ const KEYS: u64 = 6;
 const WRITES_PER_KEY: u64 = 8;
 /// A request is not retried after this time.
 const GIVE_UP: Duration = Duration::from_secs(3);
-const ACKS: Acks = Acks::All { timeout_ms: 2_000 };
+const ACKS: Acks = Acks::All { timeout: Duration::from_secs(2) };
 
 /// A key, and a unique value or a tombstone.
 type Pair = (u64, Option<u64>);
@@ -160,7 +158,9 @@ impl Client {
             ("delete.retention.ms", (self.random.below(3) * 1_000).to_string()),
         ];
         topic.configs.extend(configs.map(|(key, value)| (key.to_owned(), Some(value))));
-        let create = |broker: Broker| async move { broker.create_topics(vec![topic], 2_000, false).await.remove(0) };
+        let create = |broker: Broker| async move {
+            broker.controller().create_topics(vec![topic], Duration::from_secs(2), false).await.remove(0)
+        };
         let created = retry(&self.clients, &mut self.leader, create).await;
         matches!(created, Ok(_) | Err(Failure::Final(BrokerError::TopicExists(_))))
     }
@@ -197,7 +197,7 @@ impl Client {
     async fn transact(&mut self) -> Result<(), String> {
         let (id, version) = (TransactionalId(NAME.to_owned()), TransactionVersion::V2);
         let name = id.clone();
-        let init = |broker: Broker| async move { broker.init_txn_producer(name, 3_000, None).await };
+        let init = |broker: Broker| async move { broker.transactions().init_txn_producer(name, 3_000, None).await };
         let Ok(identity) = retry(&self.clients, &mut self.coordinator, init).await else { return Ok(()) };
         let (pairs, records) = self.batch(BatchBuilder::new().producer(identity.id, identity.epoch, 0).transactional());
         let values = || pairs.iter().filter_map(|(_, value)| *value);
@@ -205,14 +205,16 @@ impl Client {
         let (name, partition) =
             (id.clone(), ProducePartition { topic: TopicRef::Name(NAME.to_owned()), partition: 0, records });
         let produce = move |broker: Broker| async move {
-            broker.confirm(broker.produce_in_txn(name, version, vec![partition], ACKS).await.remove(0)?)
+            broker
+                .partitions()
+                .confirm(broker.transactions().produce_in_txn(name, version, vec![partition], ACKS).await.remove(0)?)
         };
         let Ok(produced) = retry(&self.clients, &mut self.leader, produce).await else { return Ok(()) };
         sleep(self.random.ms(0..700)).await;
         self.read().await?;
         let outcome = if self.random.one_in(2) { TransactionOutcome::Commit } else { TransactionOutcome::Abort };
         let producer = TransactionalProducer { id, identity };
-        let end = move |broker: Broker| async move { broker.end_txn(producer, outcome, version).await };
+        let end = move |broker: Broker| async move { broker.transactions().end_txn(producer, outcome, version).await };
         let ended = retry(&self.clients, &mut self.coordinator, end).await;
         if outcome == TransactionOutcome::Abort {
             return Ok(());

@@ -11,8 +11,7 @@ use std::time::Duration;
 
 use duolog_broker::Broker;
 use duolog_broker::api::{
-    Assignor, BrokerApi, ConfigEdit, ConsumerHeartbeatReply, ConsumerHeartbeatRequest, GroupId, LEAVE_EPOCH, MemberId,
-    Partitions,
+    Assignor, ConfigEdit, ConsumerHeartbeatReply, ConsumerHeartbeatRequest, GroupId, LEAVE_EPOCH, MemberId, Partitions,
 };
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep, timeout};
@@ -47,8 +46,9 @@ async fn configure(clients: Clients) {
     let mut node = 0;
     while clients.phase.get() == Phase::Load {
         let edit = ConfigEdit::Replacement(CONFIGS.map(|(key, value)| (key.to_owned(), value.to_owned())).into());
-        let alter =
-            |broker: Broker| async move { broker.alter_group_config(GroupId(GROUP.to_owned()), edit, false).await };
+        let alter = |broker: Broker| async move {
+            broker.controller().alter_group_config(GroupId(GROUP.to_owned()), edit, false).await
+        };
         if clients.cluster.attempt(node, alter).await.is_ok() {
             return;
         }
@@ -131,7 +131,8 @@ impl Member<'_> {
             owned: Some(owned),
             ..ConsumerHeartbeatRequest::default()
         };
-        let attempt = cluster.attempt(self.node, |broker| async move { broker.consumer_heartbeat(request).await });
+        let attempt =
+            cluster.attempt(self.node, |broker| async move { broker.groups().consumer_heartbeat(request).await });
         let response = timeout(RESPONSE_TIMEOUT, attempt).await.ok();
         if !matches!(response, Some(Ok(_) | Err(Failure::Final(_)))) {
             self.node = cluster.after(self.node);

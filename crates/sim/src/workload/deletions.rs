@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use duolog_broker::api::messages::{Delivery, MessageApi, SendMessage};
-use duolog_broker::api::{BrokerApi, TopicRef};
+use duolog_broker::api::TopicRef;
+use duolog_broker::api::messages::{Delivery, SendMessage};
 use duolog_checker::history::{Event, PartitionKey, Value};
 use duolog_checker::ledger::Obligation;
 use duolog_types::{Offset, TimestampMs};
@@ -16,7 +16,7 @@ use super::{Clients, Phase, batch, groups, wall_now};
 use crate::random::Random;
 
 const EVERY: Duration = Duration::from_secs(1);
-const TIMEOUT_MS: i32 = 2_000;
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// The first producer number of delayed messages. No other producer uses this range.
 const FIRST_DELAYED: u32 = 2_000_000_000;
 const DELAY_MS_MAX: u64 = 4_000;
@@ -37,7 +37,7 @@ pub async fn delay(clients: Clients, mut random: Random) {
         let topic = TopicRef::Name(clients.cluster.topic_name(place).to_owned());
         let message = SendMessage { topic, partition: place.partition, batch: batch(value), delivery };
         let sent = clients.cluster.attempt(node, |broker| async move {
-            broker.send_messages(vec![message], TIMEOUT_MS).await.remove(0).map(drop)
+            broker.deferred().send_messages(vec![message], TIMEOUT).await.remove(0).map(drop)
         });
         if sent.await.is_err() {
             node = clients.cluster.after(node);
@@ -113,7 +113,7 @@ impl Deletions {
         let cluster = &self.clients.cluster;
         let name = TopicRef::Name(cluster.topic_name(self.place).to_owned());
         let delete = move |broker: duolog_broker::Broker| async move {
-            broker.delete_records(name, partition, Some(Offset(below)), TIMEOUT_MS).await
+            broker.partitions().delete_records(name, partition, Some(Offset(below)), TIMEOUT).await
         };
         match cluster.attempt(self.node, delete).await {
             Ok(_) => self.clients.deleted.borrow_mut().entry(self.place).or_default().done = below,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use duolog_broker::BrokerError;
 use duolog_broker::api::{
-    BrokerApi, GroupError, GroupId, HeartbeatRequest, JoinReply, JoinRequest, LeaveRequest, LeavingMember, MemberId,
+    GroupError, GroupId, HeartbeatRequest, JoinReply, JoinRequest, LeaveRequest, LeavingMember, MemberId,
     MemberProtocol, OffsetCommits, PartitionOffset, SyncRequest, TopicRef,
 };
 use duolog_checker::history::{Event, PartitionKey};
@@ -141,7 +141,7 @@ impl Member {
             protocol_name: None,
             assignments,
         };
-        let synced = self.send_request(|broker| async move { broker.sync_group(request, None).await }).await;
+        let synced = self.send_request(|broker| async move { broker.groups().sync_group(request, None).await }).await;
         let assignment = synced.map_err(stop_of)?.assignment;
         let recorder = self.clients.recorder.clone();
         let partitions: Vec<i32> =
@@ -171,7 +171,8 @@ impl Member {
                 requires_member_id: true,
                 supports_skipping_assignment: true,
             };
-            let joined = self.send_request(|broker| async move { Ok(broker.join_group(request, None).await) }).await;
+            let joined =
+                self.send_request(|broker| async move { Ok(broker.groups().join_group(request, None).await) }).await;
             match joined {
                 Ok(Ok(reply)) => {
                     self.id = Some(reply.member_id.clone());
@@ -288,7 +289,7 @@ impl Member {
         let Some(member_id) = self.id.clone() else { return Err(Stop::Lost) };
         let (group, generation) = (self.group.clone(), self.generation);
         let request = HeartbeatRequest { group, member_id, instance_id: None, generation };
-        match self.send_request(|broker| async move { broker.heartbeat(request).await }).await {
+        match self.send_request(|broker| async move { broker.groups().heartbeat(request).await }).await {
             Err(Failure::Final(error)) => Err(stop_of(Failure::Final(error))),
             Ok(()) | Err(_) => Ok(()),
         }
@@ -323,7 +324,7 @@ impl Member {
         };
         let start_ms = recorder.now_ms();
         let responses = self.send_request(|broker| async move {
-            let results = broker.commit_offsets(request).await;
+            let results = broker.groups().commit_offsets(request).await;
             // All or none of a group's offsets are committed.
             results.into_iter().collect::<Result<Vec<()>, BrokerError>>()
         });
@@ -356,7 +357,7 @@ impl Member {
         let member = LeavingMember { member_id: Some(id), instance_id: None };
         let request = LeaveRequest { group: self.group.clone(), members: vec![member] };
         // If the request is lost, the session timeout removes the member.
-        let _ = self.send_request(|broker| async move { broker.leave_group(request).await }).await;
+        let _ = self.send_request(|broker| async move { broker.groups().leave_group(request).await }).await;
     }
 }
 
@@ -379,8 +380,9 @@ pub(super) async fn send_request(
     let (group, name) = (group_of(topic), cluster.topics[usize::from(topic)].name.clone());
     let wanted = partitions.iter().map(|partition| (TopicRef::Name(name.clone()), *partition)).collect();
     let start_ms = recorder.now_ms();
-    let response =
-        cluster.attempt(*node, move |broker| async move { broker.fetch_offsets(group, Some(wanted)).await }).await;
+    let response = cluster
+        .attempt(*node, move |broker| async move { broker.groups().fetch_offsets(group, Some(wanted)).await })
+        .await;
     let Ok(response) = response else {
         *node = cluster.after(*node);
         sleep(PAUSE).await;

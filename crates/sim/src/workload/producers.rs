@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use duolog_broker::BrokerError;
-use duolog_broker::api::{BrokerApi, ProducerIdentity};
+use duolog_broker::api::ProducerIdentity;
 use duolog_checker::history::{Event, PartitionKey, Value};
 use duolog_record::{BatchBuilder, Compression, RecordHeader};
 use duolog_types::{Offset, TimestampMs};
@@ -160,7 +160,8 @@ impl Producer {
     async fn new_identity(&mut self) -> Option<Identity> {
         let Clients { cluster, phase, producer_ids, .. } = &self.clients;
         while phase.get() == Phase::Load {
-            let response = cluster.attempt(self.node, |broker| async move { broker.init_producer_id().await }).await;
+            let response =
+                cluster.attempt(self.node, |broker| async move { broker.controller().init_producer_id().await }).await;
             if let Ok(of) = response {
                 if !producer_ids.borrow_mut().insert(of.id) {
                     self.clients.report(format!("producer id {} was assigned twice", of.id.0));

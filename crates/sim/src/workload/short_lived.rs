@@ -2,8 +2,9 @@
 //! remain until the deletion and must not appear in a later incarnation. The topic is made durable just before use.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-use duolog_broker::api::{BrokerApi, ConfigChange, ConfigEdit, NewPartitions, TopicRef};
+use duolog_broker::api::{ConfigChange, ConfigEdit, NewPartitions, TopicRef};
 use duolog_broker::{Broker, BrokerError};
 use duolog_checker::history::Value;
 use duolog_types::TopicId;
@@ -17,7 +18,7 @@ const NAME: &str = "short-lived";
 /// The first producer number. No other producer uses this range.
 const FIRST_PRODUCER: u32 = 3_000_000_000;
 const RECORDS: u64 = 5;
-const TIMEOUT_MS: i32 = 2_000;
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 struct Operator {
     clients: Clients,
@@ -47,7 +48,7 @@ impl Operator {
         }
         let grow = |broker: Broker| async move {
             let wanted = NewPartitions { topic: NAME.to_owned(), count: 2, assignments: Vec::new() };
-            broker.create_partitions(vec![wanted], TIMEOUT_MS, false).await.remove(0)
+            broker.controller().create_partitions(vec![wanted], TIMEOUT, false).await.remove(0)
         };
         self.until(grow, |error, may_be_done| may_be_done && matches!(error, BrokerError::InvalidPartitions(_)))
             .await?;
@@ -72,11 +73,12 @@ impl Operator {
         loop {
             let create = |broker: Broker| {
                 let topic = topic.clone();
-                async move { broker.create_topics(vec![topic], TIMEOUT_MS, false).await.remove(0).map(drop) }
+                async move { broker.controller().create_topics(vec![topic], TIMEOUT, false).await.remove(0).map(drop) }
             };
             self.until(create, |error, _| matches!(error, BrokerError::TopicExists(_))).await?;
-            let look =
-                |broker: Broker| async move { broker.topic(&TopicRef::Name(NAME.to_owned())).map(|topic| topic.id) };
+            let look = |broker: Broker| async move {
+                broker.metadata().topic(&TopicRef::Name(NAME.to_owned())).map(|topic| topic.id)
+            };
             if let Ok(id) = self.clients.cluster.attempt(self.node, look).await
                 && self.known.insert(id)
             {
@@ -91,7 +93,9 @@ impl Operator {
         while self.clients.phase.get() == Phase::Load {
             let set = |key: &str| ConfigChange::Set(key.to_owned(), "sync".to_owned());
             let edit = ConfigEdit::Changes(vec![set("duolog.replication"), set("duolog.flush")]);
-            let change = |broker: Broker| async move { broker.alter_topic_config(NAME.to_owned(), edit, false).await };
+            let change = |broker: Broker| async move {
+                broker.controller().alter_topic_config(NAME.to_owned(), edit, false).await
+            };
             if self.clients.cluster.attempt(self.node, change).await.is_ok() {
                 return Some(());
             }
@@ -103,7 +107,7 @@ impl Operator {
 
     async fn delete(&mut self) -> Option<()> {
         let delete = |broker: Broker| async move {
-            broker.delete_topics(vec![TopicRef::Name(NAME.to_owned())], TIMEOUT_MS).await.remove(0).map(drop)
+            broker.controller().delete_topics(vec![TopicRef::Name(NAME.to_owned())], TIMEOUT).await.remove(0).map(drop)
         };
         self.until(delete, |_, _| false).await
     }

@@ -10,14 +10,15 @@
 //! types ← checker                          {server, chaos} ← features
 //! ```
 //! A crate may use everything below it, not only the next one. A crate that the table does not know is refused, so that
-//! a new one is placed on purpose. The rules hold for tests and build scripts too.
+//! a new one is placed on purpose. The rules hold for tests and build scripts too, except that the tests of the
+//! broker and of the crates above it may use `test-broker`.
 
 use std::collections::BTreeSet;
 
 use crate::build::metadata::{Metadata, Package};
 
 /// Crate, and the crates directly below it (without the `duolog-` prefix).
-const BELOW: [(&str, &[&str]); 23] = [
+const BELOW: [(&str, &[&str]); 24] = [
     ("types", &[]),
     ("record", &["types"]),
     ("state", &["record"]),
@@ -27,6 +28,7 @@ const BELOW: [(&str, &[&str]); 23] = [
     ("security", &["types"]),
     ("replication", &["commit-log", "state-store", "security"]),
     ("broker", &["coordinator", "replication"]),
+    ("test-broker", &["broker"]),
     ("frontend", &["security"]),
     ("kafka", &["broker", "frontend"]),
     ("rocketmq", &["broker", "frontend"]),
@@ -38,7 +40,7 @@ const BELOW: [(&str, &[&str]); 23] = [
     ("sim", &["broker", "checker"]),
     ("chaos", &["rocketmq", "checker"]),
     ("chaos-preload", &[]),
-    ("fuzz", &["kafka", "rocketmq"]),
+    ("fuzz", &["kafka", "rocketmq", "test-broker"]),
     ("features", &["server", "chaos"]),
     ("xtask", &[]),
 ];
@@ -73,7 +75,10 @@ fn check_crate(package: &Package) -> Vec<String> {
         let dependency_name = dependency.name.as_str();
         let mut reject =
             |why: &str| problems.push(format!("{} must not depend on {dependency_name}: {why}", package.name));
-        if dependency_name.starts_with("duolog-") && !allowed.contains(short(dependency_name)) {
+        let is_fixture = dependency_name == "duolog-test-broker"
+            && dependency.kind.as_deref() == Some("dev")
+            && (name == "broker" || allowed.contains("broker"));
+        if dependency_name.starts_with("duolog-") && !is_fixture && !allowed.contains(short(dependency_name)) {
             reject("it is not below it");
         }
         if PURE.contains(&name) && dependency.kind.is_none() && IMPURE_DEPENDENCIES.contains(&dependency_name) {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use duolog_state::Response;
 use duolog_state::command::{CatalogCommand, Command};
 use duolog_types::{Acl, AclFilter, BrokerGroupId, FlushPolicy, limits};
+use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::api::ItemResult;
@@ -14,28 +15,43 @@ use crate::error::BrokerError;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(crate) async fn create(controller: &Controller, acls: Vec<Acl>) -> Vec<ItemResult<()>> {
-    let checked: Vec<ItemResult<()>> =
-        acls.iter().map(|acl| acl.check().map_err(|error| BrokerError::InvalidRequest(error.to_string()))).collect();
-    let good = acls.into_iter().zip(&checked).filter(|(_, result)| result.is_ok()).map(|(acl, _)| acl).collect();
-    let created = change(controller, good, CatalogCommand::AddAcls).await;
-    checked.into_iter().map(|result| result.and_then(|()| created.clone())).collect()
-}
-
-/// An ACL that matches several filters is reported for the first one.
-pub(crate) async fn delete(controller: &Controller, filters: Vec<AclFilter>) -> Vec<ItemResult<Vec<Acl>>> {
-    // Catch up first, or ACLs unknown to this node would survive.
-    if let Err(error) = controller.metadata.catch_up_catalog(Instant::now() + TIMEOUT).await {
-        return filters.iter().map(|_| Err(error.clone())).collect();
+impl Controller {
+    /// Adds ACLs and returns once this node has applied them. Results in order.
+    ///
+    /// # Errors
+    /// `InvalidRequest`.
+    pub fn create_acls(&self, acls: Vec<Acl>) -> BoxFuture<'_, Vec<ItemResult<()>>> {
+        Box::pin(async move {
+            let checked: Vec<ItemResult<()>> = acls
+                .iter()
+                .map(|acl| acl.check().map_err(|error| BrokerError::InvalidRequest(error.to_string())))
+                .collect();
+            let good =
+                acls.into_iter().zip(&checked).filter(|(_, result)| result.is_ok()).map(|(acl, _)| acl).collect();
+            let created = change(self, good, CatalogCommand::AddAcls).await;
+            checked.into_iter().map(|result| result.and_then(|()| created.clone())).collect()
+        })
     }
-    let catalog = controller.metadata.catalog();
-    let mut found = BTreeSet::new();
-    let per_filter: Vec<Vec<Acl>> = filters
-        .iter()
-        .map(|filter| catalog.acls().filter(|acl| filter.finds(acl) && found.insert((*acl).clone())).cloned().collect())
-        .collect();
-    let deleted = change(controller, found.into_iter().collect(), CatalogCommand::DeleteAcls).await;
-    per_filter.into_iter().map(|acls| deleted.clone().map(|()| acls)).collect()
+
+    /// Deletes the ACLs that match each filter. Returns them, in order, once this node has applied the deletion.
+    pub fn delete_acls(&self, filters: Vec<AclFilter>) -> BoxFuture<'_, Vec<ItemResult<Vec<Acl>>>> {
+        Box::pin(async move {
+            // Catch up first, or ACLs unknown to this node would survive.
+            if let Err(error) = self.metadata.catch_up_catalog(Instant::now() + TIMEOUT).await {
+                return filters.iter().map(|_| Err(error.clone())).collect();
+            }
+            let catalog = self.metadata.catalog();
+            let mut found = BTreeSet::new();
+            let per_filter: Vec<Vec<Acl>> = filters
+                .iter()
+                .map(|filter| {
+                    catalog.acls().filter(|acl| filter.finds(acl) && found.insert((*acl).clone())).cloned().collect()
+                })
+                .collect();
+            let deleted = change(self, found.into_iter().collect(), CatalogCommand::DeleteAcls).await;
+            per_filter.into_iter().map(|acls| deleted.clone().map(|()| acls)).collect()
+        })
+    }
 }
 
 async fn change(

@@ -76,8 +76,12 @@ impl Controller {
         self.update_user(name, |user| Ok(edit.clone().applied_to(user.ok_or_else(unknown)?))).await
     }
 
-    /// See [`AccessApi::alter_verifiers`](crate::api::AccessApi::alter_verifiers).
-    pub(crate) async fn alter_verifiers(&self, name: &str, changes: &VerifierChanges) -> Result<(), UserError> {
+    /// Makes all changes or none, and returns once this node has applied them. A missing user is created. A user that
+    /// loses its last verifier remains, with its ACLs.
+    ///
+    /// # Errors
+    /// `NoVerifier`, `Invalid`, `Broker`.
+    pub async fn alter_verifiers(&self, name: &str, changes: VerifierChanges) -> Result<(), UserError> {
         self.update_user(name, |user| changes.applied_to(name, user)).await
     }
 

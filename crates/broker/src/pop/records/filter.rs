@@ -15,9 +15,14 @@ const TAGS_MAX: usize = 100_000;
 /// Maximum length of a condition, which every request parses.
 const CONDITION_BYTES_MAX: usize = 2 << 20;
 
-/// See [`crate::api::queues::QueueApi::check_filter`].
-pub(crate) fn check_filter(filter: &Filter) -> ItemResult<()> {
-    Compiled::new(filter).map(drop)
+impl Filter {
+    /// Validates a filter.
+    ///
+    /// # Errors
+    /// `InvalidRequest`.
+    pub fn check(&self) -> ItemResult<()> {
+        Compiled::new(self).map(drop)
+    }
 }
 
 /// A validated filter.

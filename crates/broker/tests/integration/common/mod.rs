@@ -6,17 +6,14 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use duolog_broker::api::messages::{Filter, Pull};
-use duolog_broker::api::{Acks, BrokerApi, EpochCheck, Fetch, FetchPartition, NewTopic, ProducePartition, TopicRef};
+use duolog_broker::api::{Acks, EpochCheck, Fetch, FetchPartition, NewTopic, ProducePartition, TopicRef};
 use duolog_broker::{Broker, Settings};
-use duolog_commit_log::{LogOptions, RealDisk};
-use duolog_record::BatchBuilder;
-use duolog_replication::{CleanerOptions, ClusterOptions, NodeAddress, RaftTimes, ScrubOptions};
-use duolog_types::{BrokerGroupId, IsolationLevel, NodeId, Offset, TimestampMs};
+use duolog_replication::{ClusterOptions, RaftTimes};
+pub use duolog_test_broker::{TIMEOUT, batch_at, until};
+use duolog_test_broker::{cluster_options, settings};
+use duolog_types::{BrokerGroupId, IsolationLevel, Offset};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
-
-/// Timeout that allows for a busy machine.
-pub const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub struct Node {
     pub broker: Broker,
@@ -66,44 +63,12 @@ impl Node {
         let settings = Settings {
             num_partitions: 1,
             auto_create_topics: false,
-            retention_check_interval_ms: 300_000,
             compaction_check_interval_ms: 20,
-            compaction_bytes_per_second: 64 << 20,
-            offsets_retention_ms: 604_800_000,
-            offsets_retention_check_interval_ms: 600_000,
-            producer_id_expiration_ms: 86_400_000,
-            transaction_max_timeout_ms: 900_000,
-            transactional_id_expiration_ms: 604_800_000,
-            producer_id_expiration_check_interval_ms: 600_000,
-            consumer_offset_interval_ms: 50,
-            renew_max_ms: 10_800_000,
-            write_buffer_bytes: 8 << 20,
-            block_cache_bytes: 8 << 20,
-            group_initial_rebalance_delay_ms: 0,
-            broker_configs: Vec::new(),
             authorization_enabled: true,
-            bootstrap_user: None,
-            secrets_key: None,
+            ..settings()
         };
-        let own = NodeAddress { id: NodeId(0), host: "127.0.0.1".to_owned(), grpc_port: 1, endpoints: Vec::new() };
-        let options = ClusterOptions {
-            cluster_name: "test".to_owned(),
-            node_id: NodeId(0),
-            data_dir: dir.path().to_owned(),
-            broker_groups: 3,
-            boot_id_path: "/proc/sys/kernel/random/boot_id".into(),
-            grpc_listen: ([127, 0, 0, 1], 0).into(),
-            tls: None,
-            backup_dir: None,
-            nodes: vec![own],
-            log: LogOptions { segment_size_bytes: 16 << 20, allocation_step_bytes: 1 << 20, ..LogOptions::default() },
-            disk: Arc::new(RealDisk),
-            disk_free_bytes_min: 0,
-            scrub: ScrubOptions::default(),
-            cleaner: CleanerOptions::default(),
-            times: RaftTimes { heartbeat_interval_ms: 50, election_timeout_min_ms: 250, election_timeout_max_ms: 400 },
-            drop_received_marks: false,
-        };
+        let times = RaftTimes { heartbeat_interval_ms: 50, election_timeout_min_ms: 250, election_timeout_max_ms: 400 };
+        let options = ClusterOptions { broker_groups: 3, times, ..cluster_options(dir.path()) };
         let broker = start(settings, options, &runtime);
         let begun = Instant::now();
         while !broker.is_ready() {
@@ -127,7 +92,8 @@ impl Node {
     /// Produces to partition 0 of topic "t".
     pub fn produce_to_first_partition(&self, records: Bytes) {
         let wanted = ProducePartition { topic: topic(), partition: 0, records };
-        let produced = self.runtime.block_on(self.broker.produce(vec![wanted], Acks::All { timeout_ms: 30_000 }));
+        let produced =
+            self.runtime.block_on(self.broker.partitions().produce(vec![wanted], Acks::All { timeout: TIMEOUT }));
         assert!(produced[0].is_ok(), "{produced:?}");
     }
 
@@ -152,7 +118,7 @@ impl Node {
             assignments: Vec::new(),
             configs: configs.iter().map(|(key, value)| ((*key).to_owned(), Some((*value).to_owned()))).collect(),
         };
-        let created = self.runtime.block_on(self.broker.create_topics(vec![topic], 30_000, false));
+        let created = self.runtime.block_on(self.broker.controller().create_topics(vec![topic], TIMEOUT, false));
         assert!(created[0].is_ok(), "{created:?}");
     }
 }
@@ -174,13 +140,6 @@ pub fn pull_request(offset: Offset) -> Pull {
     }
 }
 
-/// A batch with one record.
-pub fn batch_at(time: TimestampMs, value: &[u8]) -> Bytes {
-    let mut builder = BatchBuilder::new();
-    builder.push(time, None, Some(value)).unwrap();
-    builder.build().unwrap().into_bytes()
-}
-
 /// A fetch from one partition of topic "t" that waits for the first byte.
 pub fn fetch_request(partition: i32, from: i64, bytes_max: i32, wait_ms_max: i32) -> Fetch {
     let partition = FetchPartition {
@@ -197,15 +156,6 @@ pub fn fetch_request(partition: i32, from: i64, bytes_max: i32, wait_ms_max: i32
         bytes_max,
         wait_ms_max,
         isolation: IsolationLevel::ReadUncommitted,
-    }
-}
-
-/// Waits until `look` returns true.
-pub fn until(what: &str, look: impl Fn() -> bool) {
-    let begun = Instant::now();
-    while !look() {
-        assert!(begun.elapsed() < TIMEOUT, "timed out waiting until: {what}");
-        std::thread::sleep(Duration::from_millis(5));
     }
 }
 

@@ -1,16 +1,15 @@
 //! Kafka produce requests with delayed records or many partitions.
 
+use crate::common::TIMEOUT;
 use bytes::Bytes;
 use duolog_broker::BrokerError;
 use duolog_broker::api::messages::DELIVER_AT_HEADER;
-use duolog_broker::api::{Acks, BrokerApi, ItemResult, ProducePartition, Produced};
+use duolog_broker::api::{Acks, ItemResult, ProducePartition, Produced};
 use duolog_record::{BatchBuilder, Compression, RecordHeader};
 use duolog_types::{Offset, ProducerEpoch, ProducerId};
 use futures_util::{pin_mut, poll};
 
 use crate::deferred::node::{Node, TOPIC, after, batch, now, topic, value};
-
-const TIMEOUT_MS: i32 = 30_000;
 
 /// Builds an idempotent producer's batch from values and delivery times.
 fn records(base_sequence: i32, records: &[(&str, Option<i64>)]) -> Bytes {
@@ -28,7 +27,7 @@ fn records(base_sequence: i32, records: &[(&str, Option<i64>)]) -> Bytes {
 
 fn produce(node: &Node, records: &Bytes) -> ItemResult<Produced> {
     let wanted = ProducePartition { topic: topic(), partition: 0, records: records.clone() };
-    node.runtime.block_on(node.broker.produce(vec![wanted], Acks::All { timeout_ms: TIMEOUT_MS })).swap_remove(0)
+    node.runtime.block_on(node.broker.partitions().produce(vec![wanted], Acks::All { timeout: TIMEOUT })).swap_remove(0)
 }
 
 fn values(node: &Node, count: usize) -> Vec<String> {
@@ -111,7 +110,7 @@ fn pipelined_requests_for_many_partitions_keep_their_order() {
     let broker = node.broker.clone();
     let request = |text: &'static str| {
         let of = move |partition| ProducePartition { topic: topic(), partition, records: batch(text.as_bytes()) };
-        broker.produce((0..PARTITIONS).map(of).collect(), Acks::All { timeout_ms: TIMEOUT_MS })
+        broker.partitions().produce((0..PARTITIONS).map(of).collect(), Acks::All { timeout: TIMEOUT })
     };
     node.runtime.block_on(async {
         let first = request("first");

@@ -9,11 +9,11 @@ use std::ops::Range;
 
 use duolog_broker::BrokerError;
 use duolog_broker::api::messages::{DeferredHandle, Delivery, Resolution, STORE_TIME_HEADER};
-use duolog_broker::api::{BrokerApi, EpochCheck, OffsetQuery, TopicRef};
+use duolog_broker::api::{EpochCheck, OffsetQuery, TopicRef};
 use duolog_record::{BatchBuilder, RecordHeader};
 use duolog_types::{BrokerGroupId, LogIndex, Offset};
 
-use crate::common::until;
+use crate::common::{TIMEOUT, until};
 use node::*;
 
 fn is_invalid(result: Result<(), BrokerError>) -> bool {
@@ -51,7 +51,8 @@ fn delayed_message_is_visible_only_when_due() {
     let topic = TopicRef::Name(TOPIC.to_owned());
     for (query, expected) in [(deliver_at.0, 2), (deliver_at.0 - 1, 2), (now().0 + 5, -1)] {
         let query = OffsetQuery::AtOrAfter(duolog_types::TimestampMs(query));
-        let found = node.runtime.block_on(node.broker.list_offset(topic.clone(), 0, query, EpochCheck::default()));
+        let found =
+            node.runtime.block_on(node.broker.partitions().list_offset(topic.clone(), 0, query, EpochCheck::default()));
         assert_eq!(found.unwrap().offset, Offset(expected), "{query:?}");
     }
 }
@@ -151,7 +152,7 @@ fn producer_is_checked_once_per_scan() {
     }
     assert_eq!(node.end(handle, Resolution::Commit), Ok(()));
     node.hide("gone", Delivery::OnCommit { check_at: now() });
-    let deleted = node.broker.delete_topics(vec![TopicRef::Name(TOPIC.to_owned())], 30_000);
+    let deleted = node.broker.controller().delete_topics(vec![TopicRef::Name(TOPIC.to_owned())], TIMEOUT);
     assert!(node.runtime.block_on(deleted)[0].is_ok());
     assert!(node.due_checks().is_empty(), "deferred messages are deleted with their topic");
     assert!(is_invalid(node.end(handle, Resolution::Commit)));
@@ -206,7 +207,7 @@ fn log_retains_deferred_batches_only_while_referenced() {
         }
     };
     let delete_before = |offset: Option<Offset>| {
-        let deleted = node.broker.delete_records(TopicRef::Name(TOPIC.to_owned()), 0, offset, 30_000);
+        let deleted = node.broker.partitions().delete_records(TopicRef::Name(TOPIC.to_owned()), 0, offset, TIMEOUT);
         node.runtime.block_on(deleted).unwrap().0
     };
     let assert_first = |offset: i64, expected: &str| {

@@ -5,10 +5,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use duolog_broker::TransactionState;
-use duolog_broker::api::messages::{
-    DeferredHandle, Delivery, MessageApi, Resolution, SendMessage, Sent, TransactionCheck,
-};
-use duolog_broker::api::{BrokerApi, ItemResult};
+use duolog_broker::api::ItemResult;
+use duolog_broker::api::messages::{DeferredHandle, Delivery, Resolution, SendMessage, Sent, TransactionCheck};
 use duolog_record::{BatchBuilder, Record, RecordBatch, RecordHeader};
 use duolog_types::TimestampMs;
 
@@ -76,13 +74,13 @@ impl Node {
             batch: batch(value.as_bytes()),
             delivery,
         };
-        let sent = self.broker.send_messages(messages.into_iter().map(message).collect(), 30_000);
+        let sent = self.broker.deferred().send_messages(messages.into_iter().map(message).collect(), TIMEOUT);
         self.runtime.block_on(sent).into_iter().map(Result::unwrap).collect()
     }
 
     pub fn send_batch(&self, batch: Bytes, delivery: Delivery) -> ItemResult<Sent> {
         let message = SendMessage { topic: topic(), partition: 0, batch, delivery };
-        self.runtime.block_on(self.broker.send_messages(vec![message], 30_000)).swap_remove(0)
+        self.runtime.block_on(self.broker.deferred().send_messages(vec![message], TIMEOUT)).swap_remove(0)
     }
 
     /// Sends a deferred message.
@@ -97,19 +95,19 @@ impl Node {
     }
 
     pub fn end(&self, handle: DeferredHandle, resolution: Resolution) -> ItemResult<()> {
-        self.runtime.block_on(self.broker.end_transaction(handle, resolution))
+        self.runtime.block_on(self.broker.deferred().end_transaction(handle, resolution))
     }
 
     pub fn recall(&self, handle: DeferredHandle) -> ItemResult<()> {
-        self.runtime.block_on(self.broker.recall(handle))
+        self.runtime.block_on(self.broker.deferred().recall(handle))
     }
 
     pub fn due_checks(&self) -> Vec<TransactionCheck> {
-        self.runtime.block_on(self.broker.due_checks())
+        self.runtime.block_on(self.broker.deferred().due_checks())
     }
 
     pub fn record_checks(&self, orphan: &TransactionCheck) {
-        self.runtime.block_on(self.broker.record_checks(vec![(orphan.handle, orphan.checks)]));
+        self.runtime.block_on(self.broker.deferred().record_checks(&[(orphan.handle, orphan.checks)]));
     }
 
     /// The number of transaction checks of an open half message.
@@ -127,7 +125,7 @@ impl Node {
 
     pub fn fetch_of(&self, partition: i32, from: i64, wait_ms_max: i32) -> Vec<Record> {
         let fetch = fetch_request(partition, from, 64 << 20, wait_ms_max);
-        let fetched = self.runtime.block_on(self.broker.fetch(fetch)).swap_remove(0).unwrap();
+        let fetched = self.runtime.block_on(self.broker.partitions().fetch(fetch)).swap_remove(0).unwrap();
         let parsed = fetched.records.into_iter().flat_map(|batch| {
             let batch = RecordBatch::parse(batch).unwrap();
             batch.check_crc().unwrap();

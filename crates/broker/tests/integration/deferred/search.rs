@@ -1,7 +1,7 @@
 //! Search by message id and key, without reading other messages.
 
 use duolog_broker::api::messages::{Delivery, KEYS_HEADER, MESSAGE_ID_HEADER, Resolution, Sent};
-use duolog_broker::api::{BrokerApi, EpochCheck, NameFilter, NameSearch, OffsetQuery};
+use duolog_broker::api::{EpochCheck, NameFilter, NameSearch, OffsetQuery};
 use duolog_record::RecordHeader;
 use duolog_types::Offset;
 
@@ -20,7 +20,8 @@ fn candidates(node: &Node, name: &str, end: i64) -> Vec<i64> {
     let mut from = 0;
     loop {
         let query = OffsetQuery::MayHold(NameSearch { from: Offset(from), name });
-        let found = node.runtime.block_on(node.broker.list_offset(topic(), 0, query, EpochCheck::default()));
+        let found =
+            node.runtime.block_on(node.broker.partitions().list_offset(topic(), 0, query, EpochCheck::default()));
         let Offset(found) = found.unwrap().offset;
         assert!(found >= from, "it went back from {from} to {found}");
         if found >= end {

@@ -1,10 +1,8 @@
 //! Consumer group configs, and Kafka's group tools applied to pop groups.
 
 use duolog_broker::BrokerError;
-use duolog_broker::api::messages::{Consumer, DeliveredMessage, MessageApi, Receive};
-use duolog_broker::api::{
-    BrokerApi, ConfigEdit, EpochCheck, GroupId, OffsetCommits, OffsetQuery, PartitionOffset, TopicRef,
-};
+use duolog_broker::api::messages::{Consumer, DeliveredMessage, Receive};
+use duolog_broker::api::{ConfigEdit, EpochCheck, GroupId, OffsetCommits, OffsetQuery, PartitionOffset, TopicRef};
 use duolog_types::{Offset, TimestampMs};
 
 use crate::common::{Node, until};
@@ -13,7 +11,11 @@ use crate::pop::node::{HOUR_MS, group, topic, values};
 impl Node {
     pub fn configure(&self, configs: &[(&str, &str)]) -> Result<(), BrokerError> {
         let configs = configs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
-        self.runtime.block_on(self.broker.alter_group_config(group(), ConfigEdit::Replacement(configs), false))
+        self.runtime.block_on(self.broker.controller().alter_group_config(
+            group(),
+            ConfigEdit::Replacement(configs),
+            false,
+        ))
     }
 
     fn receive_as(&self, client_id: &str, change: impl FnOnce(&mut Receive)) -> Vec<DeliveredMessage> {
@@ -26,13 +28,14 @@ impl Node {
 
     fn acknowledge_as(&self, client_id: &str, message: &DeliveredMessage) -> Result<(), BrokerError> {
         let consumer = Consumer { group: group(), client_id: client_id.to_owned() };
-        self.runtime.block_on(self.broker.acknowledge(consumer, vec![message.receipt])).remove(0)
+        self.runtime.block_on(self.broker.pop().acknowledge(consumer, vec![message.receipt])).remove(0)
     }
 
     /// A group's committed offset in partition 0.
     pub fn committed(&self, group: &str) -> Option<Offset> {
         let wanted = Some(vec![(topic(), 0)]);
-        let offsets = self.runtime.block_on(self.broker.fetch_offsets(GroupId(group.to_owned()), wanted)).unwrap();
+        let offsets =
+            self.runtime.block_on(self.broker.groups().fetch_offsets(GroupId(group.to_owned()), wanted)).unwrap();
         offsets[0].committed.as_ref().map(|committed| committed.offset)
     }
 
@@ -57,7 +60,7 @@ impl Node {
             supports_member_epochs: false,
             partitions: vec![partition],
         };
-        assert_eq!(self.runtime.block_on(self.broker.commit_offsets(request)), [Ok(())]);
+        assert_eq!(self.runtime.block_on(self.broker.groups().commit_offsets(request)), [Ok(())]);
     }
 }
 
@@ -100,7 +103,7 @@ fn group_starts_at_configured_position() {
     let start = |name: &str, at: &str| {
         let group = GroupId(name.to_owned());
         let edit = ConfigEdit::Replacement(vec![("consumption.start".to_owned(), at.to_owned())]);
-        node.runtime.block_on(node.broker.alter_group_config(group.clone(), edit, false)).unwrap();
+        node.runtime.block_on(node.broker.controller().alter_group_config(group.clone(), edit, false)).unwrap();
         node.receive_with(|request| request.consumer.group = group).unwrap()
     };
     assert_eq!(values(&start("first", "first")), ["a", "b", "c"]);
@@ -156,7 +159,7 @@ fn names_allow_rocketmq_characters() {
     node.send("a", None, &[]);
     let consumer = Consumer { group: GroupId("shop%billing|eu".to_owned()), client_id: "c".to_owned() };
     let got = node.receive_with(|request| request.consumer = consumer.clone()).unwrap();
-    node.runtime.block_on(node.broker.dead_letter(consumer, got[0].receipt)).unwrap();
+    node.runtime.block_on(node.broker.pop().dead_letter(consumer, got[0].receipt)).unwrap();
     let letters = node.receive_with(|request| request.topic = TopicRef::Name("%DLQ%shop%billing|eu".to_owned()));
     assert_eq!(values(&letters.unwrap()), ["a"]);
 }
@@ -172,9 +175,14 @@ fn kafka_tools_describe_and_reset_pop_offsets() {
     node.acknowledge(got[2].receipt).unwrap();
     node.acknowledge(got[1].receipt).unwrap();
     node.wait_committed("g", 3);
-    let end = node.runtime.block_on(node.broker.list_offset(topic(), 0, OffsetQuery::Latest, EpochCheck::default()));
+    let end = node.runtime.block_on(node.broker.partitions().list_offset(
+        topic(),
+        0,
+        OffsetQuery::Latest,
+        EpochCheck::default(),
+    ));
     assert_eq!(end.unwrap().offset, Offset(3), "the lag is 0");
-    let listed = || node.runtime.block_on(node.broker.list_groups()).unwrap();
+    let listed = || node.runtime.block_on(node.broker.groups().list_groups()).unwrap();
     until("the group is listed", || listed().iter().any(|listing| listing.group == group()));
 
     node.commit(1);

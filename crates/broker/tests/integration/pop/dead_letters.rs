@@ -1,7 +1,7 @@
 //! Dead letters: retention restarts, headers describe the origin, and size limits do not apply.
 
 use duolog_broker::api::TopicRef;
-use duolog_broker::api::messages::{BORN_TIME_HEADER, DELIVER_AT_HEADER, DeliveredMessage, MessageApi};
+use duolog_broker::api::messages::{BORN_TIME_HEADER, DELIVER_AT_HEADER, DeliveredMessage};
 use duolog_types::TimestampMs;
 
 use crate::common::Node;
@@ -11,7 +11,7 @@ use crate::pop::node::{HOUR_MS, consumer};
 /// Dead-letters the topic's only message and returns the dead letter.
 fn move_to_dead_letters(node: &Node) -> DeliveredMessage {
     let out = node.receive(1, HOUR_MS);
-    node.runtime.block_on(node.broker.dead_letter(consumer(), out[0].receipt)).unwrap();
+    node.runtime.block_on(node.broker.pop().dead_letter(consumer(), out[0].receipt)).unwrap();
     let mut letters = node.receive_with(|request| request.topic = TopicRef::Name("%DLQ%g".to_owned())).unwrap();
     assert_eq!(letters.len(), 1);
     letters.remove(0)

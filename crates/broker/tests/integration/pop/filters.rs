@@ -2,7 +2,7 @@
 
 use duolog_broker::BrokerError;
 use duolog_broker::api::GroupId;
-use duolog_broker::api::messages::{Filter, MessageApi, TAG_HEADER};
+use duolog_broker::api::messages::{Filter, TAG_HEADER};
 
 use crate::common::Node;
 use crate::pop::node::{HOUR_MS, consumer, values};
@@ -36,7 +36,7 @@ fn redelivery_uses_filter_of_current_request() {
             node.send(tag, Some("group"), &[(TAG_HEADER, tag)]);
         }
         for message in node.receive(2, HOUR_MS) {
-            node.runtime.block_on(node.broker.change_invisible(consumer(), message.receipt, 0)).unwrap();
+            node.runtime.block_on(node.broker.pop().change_invisible(consumer(), message.receipt, 0)).unwrap();
         }
         let again = node.receive_with(|request| (request.filter, request.wait_ms_max) = (filter, 30_000)).unwrap();
         assert_eq!((values(&again), again[0].attempt), (vec!["new"], 2));

@@ -3,13 +3,13 @@
 use std::fs;
 use std::time::Instant;
 
-use duolog_broker::api::messages::{DeliveredMessage, MessageApi};
-use duolog_broker::api::{Acks, BrokerApi, ProducePartition, TopicRef};
+use duolog_broker::api::messages::DeliveredMessage;
+use duolog_broker::api::{Acks, ProducePartition, TopicRef};
 use duolog_record::BatchBuilder;
 use duolog_types::TimestampMs;
 use futures_util::future::join_all;
 
-use crate::common::{Node, copy_dir};
+use crate::common::{Node, TIMEOUT, copy_dir};
 use crate::pop::node::{consumer, request, topic};
 
 const PARTITIONS: i32 = 8;
@@ -65,8 +65,9 @@ fn produce(node: &Node, count: usize) {
             partition,
             records: records.clone(),
         });
-        let produced =
-            node.runtime.block_on(node.broker.produce(partitions.collect(), Acks::All { timeout_ms: 30_000 }));
+        let produced = node
+            .runtime
+            .block_on(node.broker.partitions().produce(partitions.collect(), Acks::All { timeout: TIMEOUT }));
         assert!(produced.iter().all(Result::is_ok), "{produced:?}");
     }
 }
@@ -79,7 +80,7 @@ fn receive_all(node: &Node, count: usize) -> DeliveredMessage {
         request.consumer = consumer();
         let (mut received, mut last) = (0, None);
         loop {
-            let mut messages = node.broker.receive(request.clone()).await.unwrap();
+            let mut messages = node.broker.pop().receive(request.clone()).await.unwrap();
             received += messages.len();
             match messages.pop() {
                 Some(message) => last = Some(message),

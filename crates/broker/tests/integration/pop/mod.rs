@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 
 use crate::common::{Node, TIMEOUT, fetch_request};
 use duolog_broker::BrokerError;
-use duolog_broker::api::messages::{ConnectionId, MessageApi, Receive};
-use duolog_broker::api::{BrokerApi, GroupId, OffsetQuery, TopicRef};
+use duolog_broker::api::messages::{ConnectionId, Receive};
+use duolog_broker::api::{GroupId, OffsetQuery, TopicRef};
 use duolog_types::TimestampMs;
 use node::{HOUR_MS, consumer, request, topic, values};
 
@@ -47,7 +47,7 @@ fn message_is_invisible_until_timeout_or_ack_across_restart() {
     assert!(is_bad_receipt(node.acknowledge(short[0].receipt)), "it was delivered again since");
     node.acknowledge(first[0].receipt).unwrap();
     assert_eq!(node.acknowledge(first[0].receipt), Ok(()), "RocketMQ 5.5.0 accepts a repetition");
-    let renewed = node.runtime.block_on(node.broker.change_invisible(consumer(), first[0].receipt, 0));
+    let renewed = node.runtime.block_on(node.broker.pop().change_invisible(consumer(), first[0].receipt, 0));
     assert_eq!(renewed, Ok(first[0].receipt), "and a renewal that comes too late");
     assert!(node.receive(16, HOUR_MS).is_empty());
     // Another group has its own view.
@@ -66,7 +66,7 @@ fn long_poll_receives_new_and_released_messages() {
         assert_eq!(values(&got), ["a"]);
         let waiting = scope.spawn(|| node.receive_with(|request| request.wait_ms_max = 30_000).unwrap());
         std::thread::sleep(Duration::from_millis(100));
-        let released = node.broker.change_invisible(consumer(), got[0].receipt, 0);
+        let released = node.broker.pop().change_invisible(consumer(), got[0].receipt, 0);
         let receipt = node.runtime.block_on(released).unwrap();
         let again = waiting.join().unwrap();
         assert_eq!((values(&again), again[0].attempt), (vec!["a"], 2));
@@ -81,7 +81,7 @@ fn suspended_message_keeps_delivery_attempt() {
     let node = Node::with_topic(&[]);
     node.send("a", None, &[]);
     let first = node.receive(1, HOUR_MS);
-    node.runtime.block_on(node.broker.suspend(consumer(), first[0].receipt, 1)).unwrap();
+    node.runtime.block_on(node.broker.pop().suspend(consumer(), first[0].receipt, 1)).unwrap();
     let again = node.receive_with(|request| request.wait_ms_max = 30_000).unwrap();
     assert_eq!((values(&again), again[0].attempt), (vec!["a"], 1));
 }
@@ -93,7 +93,7 @@ fn receive_and_disconnect(node: &Node, change: impl Fn(&mut Receive)) {
     node.runtime.block_on(async {
         tokio::select! {
             biased;
-            got = node.broker.receive(requested) => panic!("committed before the first wait: {got:?}"),
+            got = node.broker.pop().receive(requested) => panic!("committed before the first wait: {got:?}"),
             () = std::future::ready(()) => {}
         }
     });
@@ -138,11 +138,11 @@ fn live_consumer_keeps_its_messages() {
         }
     };
     let lost = node.receive_with(over(1)).unwrap();
-    node.runtime.block_on(node.broker.renew("c", ConnectionId(2)));
+    node.runtime.block_on(node.broker.pop().renew("c", ConnectionId(2)));
     std::thread::sleep(Duration::from_millis(300));
     let kept = node.receive_with(over(2)).unwrap();
     assert_eq!((values(&kept), kept[0].attempt), (vec!["a"], 2), "nothing came over the first connection since");
-    node.runtime.block_on(node.broker.renew("c", ConnectionId(2)));
+    node.runtime.block_on(node.broker.pop().renew("c", ConnectionId(2)));
     std::thread::sleep(Duration::from_millis(300));
     assert!(node.receive(1, 1).is_empty());
     assert!(is_bad_receipt(node.acknowledge(lost[0].receipt)));
@@ -160,8 +160,8 @@ fn messages_of_terminated_consumer_are_redelivered_soon() {
     std::thread::scope(|scope| {
         let waiting = scope.spawn(|| node.receive_with(|request| request.wait_ms_max = 30_000).unwrap());
         std::thread::sleep(Duration::from_millis(100));
-        node.runtime.block_on(node.broker.release("another"));
-        node.runtime.block_on(node.broker.release("c"));
+        node.runtime.block_on(node.broker.pop().release("another"));
+        node.runtime.block_on(node.broker.pop().release("c"));
         let again = waiting.join().unwrap();
         assert_eq!((values(&again), again[0].attempt), (values(&lost), 2));
     });
@@ -206,9 +206,10 @@ fn message_group_blocks_only_its_own_messages() {
     assert_eq!((values(&again), again[0].attempt), (vec!["b1"], 1), "a retry gets the lost response");
     assert!(is_bad_receipt(node.acknowledge(others[0].receipt)), "the lost response's receipts are invalid");
     // Releasing the lost response must not take the messages from the retry.
-    let released = node.runtime.block_on(node.broker.change_invisible(consumer(), others[0].receipt, 0));
+    let released = node.runtime.block_on(node.broker.pop().change_invisible(consumer(), others[0].receipt, 0));
     assert!(is_bad_receipt(released.map(drop)));
-    let released = node.runtime.block_on(node.broker.change_invisible(consumer(), again[0].receipt, HOUR_MS)).unwrap();
+    let released =
+        node.runtime.block_on(node.broker.pop().change_invisible(consumer(), again[0].receipt, HOUR_MS)).unwrap();
     assert!(node.receive_with(by_attempt).unwrap().is_empty(), "it was released, so no retry gets it");
     node.acknowledge(released).unwrap();
     node.acknowledge(first[0].receipt).unwrap();
@@ -226,10 +227,10 @@ fn message_over_max_attempts_is_dead_lettered() {
         std::thread::sleep(Duration::from_millis(5));
         node.receive(2, HOUR_MS)
     };
-    node.runtime.block_on(node.broker.dead_letter(consumer(), rejected[1].receipt)).unwrap();
+    node.runtime.block_on(node.broker.pop().dead_letter(consumer(), rejected[1].receipt)).unwrap();
     // Its third delivery would be one too many.
     let receipt = rejected[0].receipt;
-    node.runtime.block_on(node.broker.change_invisible(consumer(), receipt, 0)).unwrap();
+    node.runtime.block_on(node.broker.pop().change_invisible(consumer(), receipt, 0)).unwrap();
     assert!(node.receive_with(|request| request.attempts_max = 2).unwrap().is_empty());
     let begun = Instant::now();
     let letters = loop {
@@ -252,10 +253,15 @@ fn message_over_max_attempts_is_dead_lettered() {
 fn kafka_clients_see_the_same_records() {
     let node = Node::with_topic(&[]);
     node.send("a", None, &[]);
-    let end = node.runtime.block_on(node.broker.list_offset(topic(), 0, OffsetQuery::Latest, Default::default()));
+    let end = node.runtime.block_on(node.broker.partitions().list_offset(
+        topic(),
+        0,
+        OffsetQuery::Latest,
+        Default::default(),
+    ));
     assert_eq!(end.unwrap().offset.0, 1);
     let fetch = fetch_request(0, 0, 1 << 20, 1_000);
-    let fetched = node.runtime.block_on(node.broker.fetch(fetch)).remove(0).unwrap();
+    let fetched = node.runtime.block_on(node.broker.partitions().fetch(fetch)).remove(0).unwrap();
     assert_eq!(fetched.records.len(), 1);
 }
 
@@ -271,7 +277,7 @@ fn the_highest_priority_comes_first() {
     assert_eq!(values(&first), ["high"]);
     assert_eq!(values(&node.receive(2, HOUR_MS)), ["high too", "middle"]);
     // A redelivered message keeps its priority.
-    node.runtime.block_on(node.broker.change_invisible(consumer(), first[0].receipt, 0)).unwrap();
+    node.runtime.block_on(node.broker.pop().change_invisible(consumer(), first[0].receipt, 0)).unwrap();
     assert_eq!(values(&node.receive(9, HOUR_MS)), ["high", "low"]);
 }
 
@@ -288,7 +294,7 @@ fn dead_letters_use_colocated_partition() {
             node.send_to(partition, TimestampMs(1), "poison", None, &[]);
         }
         let out = node.receive(9, HOUR_MS);
-        let dead_lettered = out.iter().map(|message| node.broker.dead_letter(consumer(), message.receipt));
+        let dead_lettered = out.iter().map(|message| node.broker.pop().dead_letter(consumer(), message.receipt));
         let dead_lettered = node.runtime.block_on(futures_util::future::join_all(dead_lettered));
         assert_eq!(dead_lettered, [const { Ok(()) }; 3], "{letters_partitions:?}");
         let letters = node.receive_with(|request| request.topic = TopicRef::Name("%DLQ%g".to_owned())).unwrap();

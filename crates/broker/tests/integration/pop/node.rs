@@ -2,14 +2,12 @@
 
 use duolog_broker::BrokerError;
 use duolog_broker::api::GroupId;
-use duolog_broker::api::messages::{
-    Consumer, DeliveredMessage, Delivery, Filter, MessageApi, ReceiptHandle, Receive, SendMessage,
-};
+use duolog_broker::api::messages::{Consumer, DeliveredMessage, Delivery, Filter, ReceiptHandle, Receive, SendMessage};
 use duolog_record::{BatchBuilder, RecordHeader};
 use duolog_types::TimestampMs;
 
-use crate::common::Node;
 pub use crate::common::topic;
+use crate::common::{Node, TIMEOUT};
 
 /// Longer than any test.
 pub const HOUR_MS: u64 = 3_600_000;
@@ -62,14 +60,14 @@ impl Node {
         builder.push_with_headers(born, key, Some(value.as_bytes()), &headers).unwrap();
         let batch = builder.build().unwrap().into_bytes();
         let message = SendMessage { topic: topic(), partition, batch, delivery: Delivery::Now };
-        let sent = self.runtime.block_on(self.broker.send_messages(vec![message], 30_000));
+        let sent = self.runtime.block_on(self.broker.deferred().send_messages(vec![message], TIMEOUT));
         assert!(sent[0].is_ok(), "{sent:?}");
     }
 
     pub fn receive_with(&self, change: impl FnOnce(&mut Receive)) -> Result<Vec<DeliveredMessage>, BrokerError> {
         let mut request = request();
         change(&mut request);
-        self.runtime.block_on(self.broker.receive(request))
+        self.runtime.block_on(self.broker.pop().receive(request))
     }
 
     pub fn receive(&self, count_max: u32, invisible_ms: u64) -> Vec<DeliveredMessage> {
@@ -77,7 +75,7 @@ impl Node {
     }
 
     pub fn acknowledge(&self, receipt: ReceiptHandle) -> Result<(), BrokerError> {
-        self.runtime.block_on(self.broker.acknowledge(consumer(), vec![receipt])).remove(0)
+        self.runtime.block_on(self.broker.pop().acknowledge(consumer(), vec![receipt])).remove(0)
     }
 }
 

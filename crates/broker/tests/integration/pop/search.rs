@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use duolog_broker::api::messages::{Delivery, MessageApi, SendMessage};
+use duolog_broker::api::messages::{Delivery, SendMessage};
 use duolog_broker::api::search::{Search, Wanted};
 use duolog_record::{BatchBuilder, Record};
 use duolog_types::{Offset, TimestampMs, TopicPartition};
@@ -11,7 +11,7 @@ use super::node::topic;
 use crate::common::{Node, TIMEOUT};
 
 fn partition(node: &Node, partition: u32) -> TopicPartition {
-    TopicPartition { topic: node.broker.topic_head(&topic()).unwrap().id, partition }
+    TopicPartition { topic: node.broker.metadata().topic_head(&topic()).unwrap().id, partition }
 }
 
 fn value(record: &Record) -> String {
@@ -29,7 +29,7 @@ fn search(node: &Node, change: impl FnOnce(&mut Search)) -> (String, bool) {
         time_max: TIMEOUT,
     };
     change(&mut search);
-    let found = node.runtime.block_on(node.broker.search(&search)).unwrap();
+    let found = node.runtime.block_on(node.broker.pop().search(&search)).unwrap();
     (found.records.iter().map(|(_, record)| value(record)).collect(), found.is_late)
 }
 
@@ -43,7 +43,7 @@ fn search_finds_the_newest_matches_within_its_limits() {
     builder.push(TimestampMs(15), Some(b"other".as_slice()), Some(b"x".as_slice())).unwrap();
     let batch = builder.build().unwrap().into_bytes();
     let others = vec![SendMessage { topic: topic(), partition: 0, batch, delivery: Delivery::Now }; 1_100];
-    assert!(node.runtime.block_on(node.broker.send_messages(others, 30_000)).iter().all(Result::is_ok));
+    assert!(node.runtime.block_on(node.broker.deferred().send_messages(others, TIMEOUT)).iter().all(Result::is_ok));
     node.send_to(1, TimestampMs(30), "c", Some("k"), &[]);
     node.send_to(0, TimestampMs(40), "d", Some("k"), &[]);
     node.send_to(0, TimestampMs(20), "b", Some("k"), &[]);
@@ -63,7 +63,7 @@ fn search_finds_the_newest_matches_within_its_limits() {
 fn only_an_offset_in_the_partition_has_a_message() {
     let node = Node::with_topic(&[]);
     node.send_each(&["a", "b"]);
-    let at = |offset| node.runtime.block_on(node.broker.message_at(partition(&node, 0), Offset(offset))).unwrap();
+    let at = |offset| node.runtime.block_on(node.broker.pop().message_at(partition(&node, 0), Offset(offset))).unwrap();
     let values = [-1, 0, 1, 2].map(|offset| at(offset).as_ref().map(value).unwrap_or_default());
     assert_eq!(values, ["", "a", "b", ""]);
 }

@@ -1,16 +1,18 @@
 //! `consumption.start` applies once per group and topic.
 
-use duolog_broker::api::messages::MessageApi;
-use duolog_broker::api::{BrokerApi, NewPartitions};
+use duolog_broker::api::NewPartitions;
 use duolog_types::{Offset, TimestampMs, TopicPartition};
 
-use crate::common::Node;
+use crate::common::{Node, TIMEOUT};
 use crate::pop::node::{HOUR_MS, group, topic, values};
 
 impl Node {
     fn grow(&self, count: i32) {
         let more = NewPartitions { topic: "t".to_owned(), count, assignments: Vec::new() };
-        assert_eq!(self.runtime.block_on(self.broker.create_partitions(vec![more], 30_000, false)), [Ok(())]);
+        assert_eq!(
+            self.runtime.block_on(self.broker.controller().create_partitions(vec![more], TIMEOUT, false)),
+            [Ok(())]
+        );
     }
 
     fn send_to_each(&self, partitions: i32, born_ms: i64, value: &str) {
@@ -52,8 +54,8 @@ fn started_pull_consumer_reads_added_partition_from_beginning() {
     node.create_topic_of("t", 1, &[]);
     node.grow(2);
     node.send_to_each(2, 1, "a");
-    let added = TopicPartition { topic: node.broker.topic_head(&topic()).unwrap().id, partition: 1 };
-    let from = || node.runtime.block_on(node.broker.missed_from(group(), added));
+    let added = TopicPartition { topic: node.broker.metadata().topic_head(&topic()).unwrap().id, partition: 1 };
+    let from = || node.runtime.block_on(node.broker.pop().missed_from(&group(), added));
     assert_eq!(from(), Ok(None));
     node.commit(1);
     assert_eq!(from(), Ok(Some(Offset(0))));

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use duolog_broker::api::messages::{DeliveredMessage, DeliveryId, MessageApi, ReceiptHandle};
+use duolog_broker::api::messages::{DeliveredMessage, DeliveryId, ReceiptHandle};
 use duolog_broker::api::{GroupId, TopicRef};
 
 use crate::common::{Node, TIMEOUT};
@@ -46,7 +46,7 @@ fn deliveries_acks_and_dead_letters_are_traced() {
     assert_eq!(values(&got), ["a", "b"]);
     node.acknowledge(got[0].receipt).unwrap();
     node.acknowledge(ReceiptHandle { delivery: DeliveryId(1), ..got[0].receipt }).unwrap_err();
-    node.runtime.block_on(node.broker.dead_letter(consumer(), got[1].receipt)).unwrap();
+    node.runtime.block_on(node.broker.pop().dead_letter(consumer(), got[1].receipt)).unwrap();
     let expected = [
         "t/0/0: event=acknowledged group=g client=c",
         "t/0/0: event=delivered group=g client=c attempt=1",

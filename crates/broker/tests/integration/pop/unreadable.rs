@@ -4,8 +4,8 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use bytes::Bytes;
-use duolog_broker::api::messages::{DeliveredMessage, MessageApi};
-use duolog_broker::api::{Acks, BrokerApi, ProducePartition};
+use duolog_broker::api::messages::DeliveredMessage;
+use duolog_broker::api::{Acks, ProducePartition};
 use duolog_record::{BatchBuilder, Compression};
 use duolog_types::{Offset, TimestampMs};
 
@@ -51,7 +51,7 @@ fn pull_skips_undecompressable_batch() {
     node.produce_to_first_partition(unreadable());
     node.send("a", None, &[]);
     node.produce_to_first_partition(unreadable());
-    let pull = |offset| node.runtime.block_on(node.broker.pull(pull_request(offset))).unwrap();
+    let pull = |offset| node.runtime.block_on(node.broker.pop().pull(pull_request(offset))).unwrap();
     let first = pull(Offset(0));
     assert_eq!(first.records.iter().map(|record| record.offset).collect::<Vec<_>>(), [Offset(1)]);
     let rest = pull(Offset(2));
@@ -66,7 +66,7 @@ fn every_record_of_a_batch_of_any_size_is_delivered() {
         builder.push(TimestampMs(1), None, Some(&vec![0; 4 << 20])).unwrap();
     }
     let produce = ProducePartition { topic: topic(), partition: 0, records: builder.build().unwrap().into_bytes() };
-    node.runtime.block_on(node.broker.produce(vec![produce], Acks::Leader)).swap_remove(0).unwrap();
+    node.runtime.block_on(node.broker.partitions().produce(vec![produce], Acks::Leader)).swap_remove(0).unwrap();
     node.send("after", None, &[]);
     let mut received = Vec::new();
     while received.last() != Some(&20) {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use duolog_broker::BrokerError;
-use duolog_broker::api::{BrokerApi, ItemResult};
+use duolog_broker::api::ItemResult;
 use duolog_security::audit;
 use duolog_types::{AclOperation, AclResourceType, Action, QuotaChange, QuotaEntity, QuotaKind};
 use kafka_protocol::messages::alter_client_quotas_request::{self as request, OpData};
@@ -32,7 +32,7 @@ impl Handler for AlterClientQuotasRequest {
     const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Cluster, AclOperation::AlterConfigs)]);
     type Output = AlterClientQuotasResponse;
 
-    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         let authorized = server.authorize(context, Action::on_cluster(AclOperation::AlterConfigs));
         let mut counts = BTreeMap::new();
         for entity in request.entries.iter().flat_map(entity_of) {
@@ -53,7 +53,8 @@ impl Handler for AlterClientQuotasRequest {
             let result = match authorized.clone().and(parsed) {
                 Ok((entity, changes)) => {
                     let change = entity.describe_changes(&changes);
-                    let result = server.broker.alter_client_quotas(entity, changes, request.validate_only).await;
+                    let result =
+                        server.broker.controller().alter_client_quotas(entity, changes, request.validate_only).await;
                     if result.is_ok() && !request.validate_only {
                         audit::changed(&context.session, change);
                     }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use duolog_broker::api::{BrokerApi, ConfigEdit, GroupId};
+use duolog_broker::api::{ConfigEdit, GroupId};
 use duolog_types::{AclOperation, AclResourceType};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::alter_configs_request::{AlterConfigsRequest, AlterConfigsResource};
@@ -33,7 +33,7 @@ impl Handler for AlterConfigsRequest {
     };
     type Output = AlterConfigsResponse;
 
-    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         let mut seen = BTreeSet::new();
         let mut responses = Vec::with_capacity(request.resources.len());
         for resource in request.resources {
@@ -62,8 +62,8 @@ impl Handler for AlterConfigsRequest {
     }
 }
 
-async fn replace<B: BrokerApi>(
-    server: &ServerState<B>,
+async fn replace(
+    server: &ServerState,
     resource: AlterConfigsResource,
     is_first: bool,
     validate_only: bool,
@@ -76,12 +76,22 @@ async fn replace<B: BrokerApi>(
         RESOURCE_TOPIC => {
             let edit = ConfigEdit::Replacement(configs(&resource).map_err(reject)?);
             let name = resource.resource_name.to_string();
-            server.broker.alter_topic_config(name, edit, validate_only).await.map_err(|error| server.failure(&error))
+            server
+                .broker
+                .controller()
+                .alter_topic_config(name, edit, validate_only)
+                .await
+                .map_err(|error| server.failure(&error))
         }
         RESOURCE_GROUP => {
             let edit = ConfigEdit::Replacement(configs(&resource).map_err(reject)?);
             let group = GroupId(resource.resource_name.to_string());
-            server.broker.alter_group_config(group, edit, validate_only).await.map_err(|error| server.failure(&error))
+            server
+                .broker
+                .controller()
+                .alter_group_config(group, edit, validate_only)
+                .await
+                .map_err(|error| server.failure(&error))
         }
         RESOURCE_BROKER if resource.resource_name.is_empty() => {
             let edit = ConfigEdit::Replacement(configs(&resource).map_err(reject)?);

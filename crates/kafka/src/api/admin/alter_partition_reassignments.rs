@@ -3,7 +3,7 @@
 //! A partition has the replicas of its broker group, which moves as a unit. A request for the current replicas
 //! succeeds. Any other request gets an error that names the commands for moving replicas.
 
-use duolog_broker::api::{BrokerApi, PartitionView};
+use duolog_broker::api::PartitionView;
 use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::alter_partition_reassignments_request::ReassignablePartition;
@@ -38,15 +38,11 @@ impl Handler for AlterPartitionReassignmentsRequest {
     };
     type Output = AlterPartitionReassignmentsResponse;
 
-    async fn handle(
-        server: ServerState<impl BrokerApi>,
-        context: &mut RequestContext,
-        mut request: Self,
-    ) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, mut request: Self) -> Self::Output {
         each_partition_once(request.topics.iter_mut().map(|t| (&t.name, &mut t.partitions)), |p| p.partition_index);
         let denial = server.authorize(context, Action::on_cluster(AclOperation::Alter)).err();
         let denial = denial.map(|error| server.failure(&error));
-        let known = if denial.is_none() { server.broker.topics().await } else { Vec::new() };
+        let known = if denial.is_none() { server.broker.metadata().topics().await } else { Vec::new() };
         let results = request.topics.into_iter().map(|topic| {
             let view = known.iter().find(|view| view.name == topic.name.as_str());
             let partitions = topic.partitions.into_iter().map(|wanted| {
@@ -74,8 +70,8 @@ impl Handler for AlterPartitionReassignmentsRequest {
     }
 }
 
-fn outcome<B: BrokerApi>(
-    server: &ServerState<B>,
+fn outcome(
+    server: &ServerState,
     topic: &TopicName,
     present: Option<&PartitionView>,
     wanted: &ReassignablePartition,

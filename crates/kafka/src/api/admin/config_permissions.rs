@@ -1,6 +1,6 @@
 //! The permissions for reading and changing configs.
 
-use duolog_broker::api::{BrokerApi, GroupId, ItemResult};
+use duolog_broker::api::{GroupId, ItemResult};
 use duolog_types::{AclOperation, Action, ConsumptionMode};
 
 use crate::api::{RESOURCE_GROUP, RESOURCE_TOPIC};
@@ -20,8 +20,8 @@ pub(super) fn config_action(operation: AclOperation, resource_type: i8, name: &s
 ///
 /// A broadcasting group takes over every group named `group@…`, and its ACLs replace theirs. Starting to broadcast
 /// therefore needs the permission on the cluster too.
-pub(super) fn authorize_change<'a, B: BrokerApi>(
-    server: &ServerState<B>,
+pub(super) fn authorize_change<'a>(
+    server: &ServerState,
     context: &RequestContext,
     resource_type: i8,
     name: &str,
@@ -30,6 +30,6 @@ pub(super) fn authorize_change<'a, B: BrokerApi>(
     server.authorize(context, config_action(AclOperation::AlterConfigs, resource_type, name))?;
     let starts_broadcasting = resource_type == RESOURCE_GROUP
         && configs.any(|(key, value)| key == "consumption.mode" && value.is_some_and(|mode| mode != "clustering"))
-        && server.broker.group_config(&GroupId(name.to_owned())).mode() != ConsumptionMode::Broadcasting;
+        && server.broker.metadata().group_config(&GroupId(name.to_owned())).mode() != ConsumptionMode::Broadcasting;
     if starts_broadcasting { server.authorize(context, Action::on_cluster(AclOperation::AlterConfigs)) } else { Ok(()) }
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use duolog_broker::api::{BrokerApi, NewPartitions};
+use duolog_broker::api::NewPartitions;
 use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
@@ -13,7 +13,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use crate::authorization::take_denied;
 use crate::handler::{Handler, Permissions, Versions};
-use crate::protocol::convert::node_ids;
+use crate::protocol::convert::{duration, node_ids};
 use crate::protocol::schema::{BOOL, INT32, Kind, Schema, field};
 use crate::request_context::RequestContext;
 use crate::response_limits::dedup_by_key;
@@ -36,7 +36,7 @@ impl Handler for CreatePartitionsRequest {
     };
     type Output = CreatePartitionsResponse;
 
-    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         let mut times_named: BTreeMap<StrBytes, usize> = BTreeMap::new();
         for topic in &request.topics {
             *times_named.entry(topic.name.0.clone()).or_default() += 1;
@@ -52,7 +52,13 @@ impl Handler for CreatePartitionsRequest {
         let denied: BTreeMap<_, _> = denied.into_iter().map(|(new, error)| (new.topic, error)).collect();
         let created = match wanted.is_empty() {
             true => Vec::new(),
-            false => server.broker.create_partitions(wanted, request.timeout_ms, request.validate_only).await,
+            false => {
+                server
+                    .broker
+                    .controller()
+                    .create_partitions(wanted, duration(request.timeout_ms), request.validate_only)
+                    .await
+            }
         };
         let mut created = created.into_iter();
         let results = names.into_iter().map(|name| {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use duolog_broker::api::{BrokerApi, CreatedTopic, NewTopic};
+use duolog_broker::api::{CreatedTopic, NewTopic};
 use duolog_types::{AclOperation, AclResourceType, Action, ConfigValue};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
@@ -14,7 +14,7 @@ use kafka_protocol::protocol::StrBytes;
 use super::describe_configs::topic_config_source;
 use crate::authorization::take_denied;
 use crate::handler::{Handler, Permissions, Versions};
-use crate::protocol::convert::{node_ids, string, uuid};
+use crate::protocol::convert::{duration, node_ids, string, uuid};
 use crate::protocol::schema::{BOOL, INT16, INT32, Kind, Schema, field};
 use crate::request_context::RequestContext;
 use crate::response_limits::dedup_by_key;
@@ -39,7 +39,7 @@ impl Handler for CreateTopicsRequest {
     };
     type Output = CreateTopicsResponse;
 
-    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         let version = context.header.version;
         let mut times_named: BTreeMap<StrBytes, usize> = BTreeMap::new();
         for topic in &request.topics {
@@ -60,7 +60,13 @@ impl Handler for CreateTopicsRequest {
         let denied: BTreeMap<_, _> = denied.into_iter().map(|(topic, error)| (topic.name, error)).collect();
         let created = match wanted.is_empty() {
             true => Vec::new(),
-            false => server.broker.create_topics(wanted, request.timeout_ms, request.validate_only).await,
+            false => {
+                server
+                    .broker
+                    .controller()
+                    .create_topics(wanted, duration(request.timeout_ms), request.validate_only)
+                    .await
+            }
         };
         let mut created = created.into_iter();
 

@@ -1,8 +1,9 @@
 //! DeleteRecords (21), versions 0–2: moves log start offsets; −1 means the high watermark. KIP-107.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use duolog_broker::api::{BrokerApi, TopicRef};
+use duolog_broker::api::TopicRef;
 use duolog_types::{AclOperation, AclResourceType, Action, Offset};
 use futures_util::future::join_all;
 use kafka_protocol::messages::delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult};
@@ -10,6 +11,7 @@ use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse, Topi
 
 use crate::authorization::take_denied;
 use crate::handler::{Handler, Permissions, Versions};
+use crate::protocol::convert::duration;
 use crate::protocol::schema::{INT32, INT64, Kind, Schema, field};
 use crate::request_context::RequestContext;
 use crate::server_state::ServerState;
@@ -32,8 +34,8 @@ impl Handler for DeleteRecordsRequest {
     };
     type Output = DeleteRecordsResponse;
 
-    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
-        let timeout_ms = request.timeout_ms;
+    async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
+        let timeout = duration(request.timeout_ms);
         // For a duplicate partition the last offset wins, as in Kafka.
         let mut wanted: BTreeMap<TopicName, BTreeMap<i32, i64>> = BTreeMap::new();
         for topic in request.topics {
@@ -46,7 +48,7 @@ impl Handler for DeleteRecordsRequest {
         });
         let topics = wanted.into_iter().map(|(name, offsets)| {
             let partitions =
-                offsets.into_iter().map(|(p, offset)| delete(&server, name.to_string(), p, offset, timeout_ms));
+                offsets.into_iter().map(|(p, offset)| delete(&server, name.to_string(), p, offset, timeout));
             let partitions = join_all(partitions);
             async move { DeleteRecordsTopicResult::default().with_name(name).with_partitions(partitions.await) }
         });
@@ -62,17 +64,17 @@ impl Handler for DeleteRecordsRequest {
     }
 }
 
-async fn delete<B: BrokerApi>(
-    server: &ServerState<B>,
+async fn delete(
+    server: &ServerState,
     topic: String,
     partition: i32,
     offset: i64,
-    timeout_ms: i32,
+    timeout: Duration,
 ) -> DeleteRecordsPartitionResult {
     let response = DeleteRecordsPartitionResult::default().with_partition_index(partition);
     let before = (offset != TO_HIGH_WATERMARK).then_some(Offset(offset));
     let topic = TopicRef::Name(topic);
-    match server.broker.delete_records(topic, partition, before, timeout_ms).await {
+    match server.broker.partitions().delete_records(topic, partition, before, timeout).await {
         Ok(log_start) => response.with_low_watermark(log_start.0),
         Err(error) => response.with_low_watermark(NO_LOW_WATERMARK).with_error_code(server.failure(&error).0),
     }

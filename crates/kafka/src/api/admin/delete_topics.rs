@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use duolog_broker::api::{BrokerApi, ItemResult, TopicRef};
+use duolog_broker::api::{ItemResult, TopicRef};
 use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
@@ -11,7 +11,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use crate::authorization::take_denied;
 use crate::handler::{Handler, Permissions, Versions};
-use crate::protocol::convert::{topic_id, topic_name, uuid};
+use crate::protocol::convert::{duration, topic_id, topic_name, uuid};
 use crate::protocol::schema::{INT32, Kind, Schema, UUID, field};
 use crate::request_context::RequestContext;
 use crate::response_limits::dedup_by_key;
@@ -30,7 +30,7 @@ impl Handler for DeleteTopicsRequest {
     };
     type Output = DeleteTopicsResponse;
 
-    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         let version = context.header.version;
         let mut states: Vec<_> = if version >= 6 {
             request.topics
@@ -53,8 +53,11 @@ impl Handler for DeleteTopicsRequest {
             topic.as_ref().map_or(Ok(()), |topic| authorize(&server, context, topic))
         });
         let topics: Vec<TopicRef> = named.iter().filter_map(|(_, topic)| topic.clone()).collect();
-        let deleted =
-            if topics.is_empty() { Vec::new() } else { server.broker.delete_topics(topics, request.timeout_ms).await };
+        let deleted = if topics.is_empty() {
+            Vec::new()
+        } else {
+            server.broker.controller().delete_topics(topics, duration(request.timeout_ms)).await
+        };
         let mut deleted = deleted.into_iter();
 
         let results = named.into_iter().map(|(state, topic)| {
@@ -80,7 +83,7 @@ impl Handler for DeleteTopicsRequest {
         let mut results: Vec<_> = results.collect();
         for ((state, _), error) in denied {
             let name = state.name.or_else(|| {
-                let name = server.broker.topic_name(topic_id(state.topic_id)).ok()?;
+                let name = server.broker.metadata().topic_name(topic_id(state.topic_id)).ok()?;
                 server.is_visible(context, AclResourceType::Topic, &name).then(|| topic_name(name))
             });
             let response = DeletableTopicResult::default().with_name(name).with_topic_id(state.topic_id);
@@ -91,11 +94,11 @@ impl Handler for DeleteTopicsRequest {
 }
 
 /// DELETE on the topic or on the cluster suffices. A client that may only describe a topic learns that it is missing.
-fn authorize<B: BrokerApi>(server: &ServerState<B>, context: &RequestContext, topic: &TopicRef) -> ItemResult<()> {
+fn authorize(server: &ServerState, context: &RequestContext, topic: &TopicRef) -> ItemResult<()> {
     let any_topic = Action::on_cluster(AclOperation::Delete);
     let name = match topic {
         TopicRef::Name(name) => name.clone(),
-        TopicRef::Id(id) => match server.broker.topic_name(*id) {
+        TopicRef::Id(id) => match server.broker.metadata().topic_name(*id) {
             Ok(name) => name,
             // This node may not know a new topic yet. The broker catches up before it deletes.
             Err(_) if server.is_allowed(context, any_topic)? => return server.authorize(context, any_topic),
@@ -104,7 +107,7 @@ fn authorize<B: BrokerApi>(server: &ServerState<B>, context: &RequestContext, to
     };
     let permitted = server.authorize_or(context, Action::on_topic(AclOperation::Delete, &name), any_topic);
     if permitted.is_err() && server.is_visible(context, AclResourceType::Topic, &name) {
-        server.broker.topic(topic)?;
+        server.broker.metadata().topic(topic)?;
     }
     permitted
 }

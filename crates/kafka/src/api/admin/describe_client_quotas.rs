@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use duolog_broker::api::BrokerApi;
 use duolog_types::{AclOperation, AclResourceType, Action, QuotaEntity, QuotaError};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_client_quotas_request::ComponentData;
@@ -37,7 +36,7 @@ impl Handler for DescribeClientQuotasRequest {
     const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Cluster, AclOperation::DescribeConfigs)]);
     type Output = DescribeClientQuotasResponse;
 
-    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         let checked = match server.authorize(context, Action::on_cluster(AclOperation::DescribeConfigs)) {
             Ok(()) => check(&request.components).map_err(|(code, message)| server.rejection(code, message)),
             Err(error) => Err(server.failure(&error)),
@@ -46,7 +45,7 @@ impl Handler for DescribeClientQuotasRequest {
         if let Err((code, message)) = checked {
             return response.with_error_code(code).with_error_message(message).with_entries(None);
         }
-        let quotas = server.broker.client_quotas().await;
+        let quotas = server.broker.metadata().client_quotas().await;
         let entries = quotas.iter().filter(|(entity, _)| is_match(&request, entity)).map(|(entity, rates)| {
             let parts = entity.parts().map(|(entity_type, name)| {
                 let part = EntityData::default().with_entity_type(StrBytes::from_static_str(entity_type));

@@ -1,6 +1,5 @@
 //! DescribeCluster (60), versions 0–2: nodes and controller. KIP-700, KIP-919.
 
-use duolog_broker::api::BrokerApi;
 use duolog_types::{AclOperation, AclResourceType};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
@@ -23,7 +22,7 @@ impl Handler for DescribeClusterRequest {
         &Schema { flexible_from: 0, fields: &[field(BOOL), field(INT8).from(1), field(BOOL).from(2)] };
     type Output = DescribeClusterResponse;
 
-    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         let version = context.header.version;
         if version >= 1 && request.endpoint_type != ENDPOINT_BROKER {
             let code = match request.endpoint_type {

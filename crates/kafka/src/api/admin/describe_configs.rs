@@ -1,6 +1,6 @@
 //! DescribeConfigs (32), versions 1–4: configs of topics, of consumer groups and of this node. KIP-226, KIP-569, KIP-848.
 
-use duolog_broker::api::{BrokerApi, BrokerConfigValue, GroupId, TopicRef};
+use duolog_broker::api::{BrokerConfigValue, GroupId, TopicRef};
 use duolog_types::{AclOperation, AclResourceType, ConfigSource, ConfigValue, broker_config_name};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
@@ -62,11 +62,7 @@ impl Handler for DescribeConfigsRequest {
     const ORDERING: OrderingClass = OrderingClass::Large;
     type Output = DescribeConfigsResponse;
 
-    async fn handle(
-        server: ServerState<impl BrokerApi>,
-        context: &mut RequestContext,
-        mut request: Self,
-    ) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, mut request: Self) -> Self::Output {
         let version = context.header.version;
         let wanted = Wanted {
             version,
@@ -98,15 +94,15 @@ impl Handler for DescribeConfigsRequest {
     }
 }
 
-fn describe<B: BrokerApi>(server: &ServerState<B>, wanted: Wanted, resource: &DescribeConfigsResource) -> Described {
+fn describe(server: &ServerState, wanted: Wanted, resource: &DescribeConfigsResource) -> Described {
     // Null means all configs. Kafka treats an empty list the same way.
     let keys = resource.configuration_keys.as_ref().filter(|keys| !keys.is_empty());
     let is_wanted = |name: &str| keys.is_none_or(|keys| keys.iter().any(|key| key.as_str() == name));
     match resource.resource_type {
         RESOURCE_TOPIC => {
-            let configs = server.broker.topic_configs(&TopicRef::Name(resource.resource_name.to_string()));
+            let configs = server.broker.controller().topic_configs(&TopicRef::Name(resource.resource_name.to_string()));
             let configs = configs.map_err(|error| server.failure(&error))?;
-            let defaults = if wanted.synonyms { server.broker.topic_defaults() } else { Vec::new() };
+            let defaults = if wanted.synonyms { server.broker.metadata().topic_defaults() } else { Vec::new() };
             let entry = |c: &ConfigValue| {
                 let default = defaults.iter().find(|default| default.key.name == c.key.name);
                 config(wanted, c.key.name, c, SOURCE_TOPIC, default)
@@ -114,7 +110,8 @@ fn describe<B: BrokerApi>(server: &ServerState<B>, wanted: Wanted, resource: &De
             Ok(configs.iter().filter(|c| is_wanted(c.key.name)).map(entry).collect())
         }
         RESOURCE_GROUP => {
-            let configs = server.broker.group_config(&GroupId(resource.resource_name.to_string())).describe();
+            let configs =
+                server.broker.metadata().group_config(&GroupId(resource.resource_name.to_string())).describe();
             Ok(configs
                 .iter()
                 .filter(|c| is_wanted(c.key.name))
@@ -124,7 +121,7 @@ fn describe<B: BrokerApi>(server: &ServerState<B>, wanted: Wanted, resource: &De
         RESOURCE_BROKER => {
             let configs = broker_configs(server, &resource.resource_name)?;
             let own = configs.iter().filter(|c| is_wanted(c.name)).map(|c| broker_config(wanted, c));
-            let defaults = server.broker.topic_defaults();
+            let defaults = server.broker.metadata().topic_defaults();
             let defaults = defaults.iter().filter_map(|c| {
                 let name = broker_config_name(c.key.name).filter(|name| is_wanted(name))?;
                 let is_shown = c.source == ConfigSource::ClusterDefault || !resource.resource_name.is_empty();
@@ -140,14 +137,11 @@ fn describe<B: BrokerApi>(server: &ServerState<B>, wanted: Wanted, resource: &De
 }
 
 /// The node's read-only configs. The empty name means the cluster, which has only the topic defaults that are set.
-fn broker_configs<B: BrokerApi>(
-    server: &ServerState<B>,
-    name: &StrBytes,
-) -> Result<Vec<BrokerConfigValue>, (i16, Option<StrBytes>)> {
+fn broker_configs(server: &ServerState, name: &StrBytes) -> Result<Vec<BrokerConfigValue>, (i16, Option<StrBytes>)> {
     let node_id = server.broker.node_id();
     match name.as_str() {
         "" => Ok(Vec::new()),
-        name if name.parse() == Ok(node_id.0) => Ok(server.broker.broker_configs()),
+        name if name.parse() == Ok(node_id.0) => Ok(server.broker.settings().broker_configs.clone()),
         other => Err(server.rejection(
             ResponseError::InvalidRequest,
             format!("broker {node_id} cannot describe the configs of broker {other:?}"),

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use duolog_broker::api::{BrokerApi, PartitionSize};
+use duolog_broker::api::PartitionSize;
 use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
@@ -28,14 +28,14 @@ impl Handler for DescribeLogDirsRequest {
     const ORDERING: OrderingClass = OrderingClass::Large;
     type Output = DescribeLogDirsResponse;
 
-    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         let version = context.header.version;
         if let Err(error) = server.authorize(context, Action::on_cluster(AclOperation::Describe)) {
             // Before version 3, clients read a response without directories as a denial.
             let (code, _) = server.failure(&error);
             return DescribeLogDirsResponse::default().with_error_code(if version >= 3 { code } else { 0 });
         }
-        let dir = match server.broker.log_dir() {
+        let dir = match server.broker.partitions().log_dir() {
             Ok(dir) => dir,
             Err(error) => {
                 let (code, _) = server.failure(&error);

@@ -1,6 +1,6 @@
 //! DescribeProducers (61), version 0: a partition's idempotent and transactional producers. KIP-664.
 
-use duolog_broker::api::{BrokerApi, ProducerView, TopicRef};
+use duolog_broker::api::{ProducerView, TopicRef};
 use duolog_types::{AclOperation, AclResourceType, Action};
 use futures_util::future::join_all;
 use kafka_protocol::messages::describe_producers_response::{PartitionResponse, ProducerState, TopicResponse};
@@ -24,11 +24,7 @@ impl Handler for DescribeProducersRequest {
     const ORDERING: OrderingClass = OrderingClass::Large;
     type Output = DescribeProducersResponse;
 
-    async fn handle(
-        server: ServerState<impl BrokerApi>,
-        context: &mut RequestContext,
-        mut request: Self,
-    ) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, mut request: Self) -> Self::Output {
         each_partition_once(request.topics.iter_mut().map(|t| (&t.name, &mut t.partition_indexes)), |index| *index);
         let denied = take_denied(&mut request.topics, |topic| {
             server.authorize(context, Action::on_topic(AclOperation::Read, &topic.name))
@@ -51,9 +47,9 @@ impl Handler for DescribeProducersRequest {
     }
 }
 
-async fn describe<B: BrokerApi>(server: &ServerState<B>, topic: String, partition: i32) -> PartitionResponse {
+async fn describe(server: &ServerState, topic: String, partition: i32) -> PartitionResponse {
     let response = PartitionResponse::default().with_partition_index(partition);
-    match server.broker.producers(TopicRef::Name(topic), partition).await {
+    match server.broker.partitions().producers(TopicRef::Name(topic), partition).await {
         Ok(producers) => {
             response.with_error_message(None).with_active_producers(producers.into_iter().map(state).collect())
         }

@@ -1,7 +1,7 @@
 //! DescribeQuorum (55), versions 0–2: the system group, shown as partition 0 of Kafka's `__cluster_metadata`. KIP-595,
 //! KIP-836, KIP-853.
 
-use duolog_broker::api::{BrokerApi, QuorumReplica, QuorumView};
+use duolog_broker::api::{QuorumReplica, QuorumView};
 use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_quorum_request::{self, DescribeQuorumRequest};
@@ -31,14 +31,10 @@ impl Handler for DescribeQuorumRequest {
     };
     type Output = DescribeQuorumResponse;
 
-    async fn handle(
-        server: ServerState<impl BrokerApi>,
-        context: &mut RequestContext,
-        mut request: Self,
-    ) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, mut request: Self) -> Self::Output {
         let version = context.header.version;
         let quorum = match server.authorize(context, Action::on_cluster(AclOperation::Describe)) {
-            Ok(()) => server.broker.system_quorum().await,
+            Ok(()) => server.broker.controller().system_quorum().await,
             Err(error) => Err(error),
         };
         let quorum = match quorum {
@@ -58,8 +54,8 @@ impl Handler for DescribeQuorumRequest {
     }
 }
 
-fn describe_topic<B: BrokerApi>(
-    server: &ServerState<B>,
+fn describe_topic(
+    server: &ServerState,
     version: i16,
     quorum: &QuorumView,
     topic: describe_quorum_request::TopicData,
@@ -113,7 +109,7 @@ fn replica_state(version: i16, quorum: &QuorumView, leader_end: u64, replica: &Q
     }
 }
 
-fn nodes<B: BrokerApi>(server: &ServerState<B>, listener: &str, quorum: &QuorumView) -> Vec<Node> {
+fn nodes(server: &ServerState, listener: &str, quorum: &QuorumView) -> Vec<Node> {
     let replicas = quorum.replicas.iter().map(|replica| replica.node).collect();
     let name = string(listener.to_uppercase());
     endpoints(&server.broker, listener, &replicas)
@@ -128,4 +124,36 @@ fn nodes<B: BrokerApi>(server: &ServerState<B>, listener: &str, quorum: &QuorumV
 
 fn signed(index: u64) -> i64 {
     i64::try_from(index).unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use duolog_types::{LeaderEpoch, NodeId};
+    use kafka_protocol::messages::BrokerId;
+
+    use super::*;
+
+    #[test]
+    fn lagging_and_unreachable_voters_and_observers_are_described() {
+        let replica = |node: u64, log_end_next| QuorumReplica { node: NodeId(node), is_voter: node < 3, log_end_next };
+        let replicas = vec![replica(0, Some(95)), replica(1, Some(99)), replica(2, None), replica(3, Some(99))];
+        let view = QuorumView { leader: NodeId(1), leader_epoch: LeaderEpoch(7), committed_next: 90, replicas };
+        for version in 0..=2 {
+            let quorum = described(PartitionData::default(), version, &view);
+            assert_eq!(
+                (quorum.error_code, quorum.leader_id, quorum.leader_epoch, quorum.high_watermark),
+                (0, BrokerId(1), 7, 90),
+                "version {version}"
+            );
+            let ends: Vec<_> = quorum.current_voters.iter().map(|v| (v.replica_id.0, v.log_end_offset)).collect();
+            assert_eq!(ends, [(0, 95), (1, 99), (2, -1)]);
+            assert_eq!((quorum.observers.len(), quorum.observers[0].replica_id), (1, BrokerId(3)));
+            let has_fetched: Vec<_> = quorum.current_voters.iter().map(|v| v.last_fetch_timestamp > 0).collect();
+            let caught_up: Vec<_> = quorum.current_voters.iter().map(|v| v.last_caught_up_timestamp > 0).collect();
+            let has_times = version >= 1;
+            assert_eq!(has_fetched, [has_times, false, false]);
+            assert_eq!(caught_up, [false, has_times, false]);
+            assert_eq!(quorum.observers[0].last_caught_up_timestamp > 0, has_times);
+        }
+    }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use duolog_broker::BrokerError;
-use duolog_broker::api::{BrokerApi, ItemResult, PartitionView, TopicRef, TopicView};
+use duolog_broker::api::{ItemResult, PartitionView, TopicRef, TopicView};
 use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::messages::describe_topic_partitions_request::DescribeTopicPartitionsRequest;
 use kafka_protocol::messages::describe_topic_partitions_response::{
@@ -38,7 +38,7 @@ impl Handler for DescribeTopicPartitionsRequest {
     const ORDERING: OrderingClass = OrderingClass::Large;
     type Output = DescribeTopicPartitionsResponse;
 
-    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         let (first_topic, first_partition) = match &request.cursor {
             Some(cursor) => (cursor.topic_name.to_string(), usize::try_from(cursor.partition_index).unwrap_or(0)),
             None => (String::new(), 0),
@@ -67,14 +67,14 @@ impl Handler for DescribeTopicPartitionsRequest {
 
 /// Returns topics sorted by name, since the cursor is a name. An empty set means all topics that the client may
 /// describe.
-async fn find<B: BrokerApi>(
-    server: &ServerState<B>,
+async fn find(
+    server: &ServerState,
     context: &RequestContext,
     requested: BTreeSet<String>,
 ) -> Vec<(String, ItemResult<TopicView>)> {
     if requested.is_empty() {
         let mut all: Vec<_> =
-            server.broker.topics().await.into_iter().map(|topic| (topic.name.clone(), Ok(topic))).collect();
+            server.broker.metadata().topics().await.into_iter().map(|topic| (topic.name.clone(), Ok(topic))).collect();
         all.retain(|(name, _)| server.is_visible(context, AclResourceType::Topic, name));
         all.sort_by(|(a, _), (b, _)| a.cmp(b));
         return all;
@@ -85,7 +85,7 @@ async fn find<B: BrokerApi>(
             if let Err(error) = server.authorize(context, Action::on_topic(AclOperation::Describe, &name)) {
                 return (name, Err(error));
             }
-            let found = server.broker.topic(&TopicRef::Name(name.clone()));
+            let found = server.broker.metadata().topic(&TopicRef::Name(name.clone()));
             let found = if found.is_ok() || is_topic_name(&name) {
                 found
             } else {
@@ -108,8 +108,8 @@ fn page(
     DescribeTopicPartitionsResponse::default().with_topics(topics).with_next_cursor(cursor)
 }
 
-fn topic<B: BrokerApi>(
-    server: &ServerState<B>,
+fn topic(
+    server: &ServerState,
     context: &RequestContext,
     name: &str,
     found: ItemResult<TopicView>,

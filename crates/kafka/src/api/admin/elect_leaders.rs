@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use duolog_broker::api::{BrokerApi, Elected, Election, ItemResult, TopicRef};
+use duolog_broker::api::{Elected, Election, ItemResult, TopicRef};
 use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
@@ -12,7 +12,7 @@ use kafka_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaE
 use kafka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
 
 use crate::handler::{Handler, Permissions, Versions};
-use crate::protocol::convert::topic_name;
+use crate::protocol::convert::{duration, topic_name};
 use crate::protocol::schema::{INT8, INT32, Kind, Schema, field};
 use crate::request_context::RequestContext;
 use crate::response_limits::dedup_by_key;
@@ -31,7 +31,7 @@ impl Handler for ElectLeadersRequest {
     };
     type Output = ElectLeadersResponse;
 
-    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         let version = context.header.version;
         let election = match request.election_type {
             0 => Election::Preferred,
@@ -53,7 +53,7 @@ impl Handler for ElectLeadersRequest {
         };
         let topics = partitions.iter().map(|(topic, partition)| (TopicRef::Name(topic.clone()), *partition)).collect();
         let results = match &permitted {
-            Ok(()) => server.broker.elect_leaders(topics, election, request.timeout_ms).await,
+            Ok(()) => server.broker.controller().elect_leaders(topics, election, duration(request.timeout_ms)).await,
             Err(error) => vec![Err(error.clone()); partitions.len()],
         };
         let mut by_topic: BTreeMap<String, Vec<PartitionResult>> = BTreeMap::new();
@@ -77,15 +77,15 @@ fn named(topics: Vec<TopicPartitions>) -> Vec<(String, i32)> {
     named
 }
 
-async fn every_partition<B: BrokerApi>(server: &ServerState<B>) -> Vec<(String, i32)> {
-    let topics = server.broker.topics().await;
+async fn every_partition(server: &ServerState) -> Vec<(String, i32)> {
+    let topics = server.broker.metadata().topics().await;
     let all = topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|p| (topic.name.clone(), i32::try_from(p.partition).unwrap_or(i32::MAX)))
     });
     all.collect()
 }
 
-fn outcome<B: BrokerApi>(server: &ServerState<B>, partition: i32, result: ItemResult<Elected>) -> PartitionResult {
+fn outcome(server: &ServerState, partition: i32, result: ItemResult<Elected>) -> PartitionResult {
     let (code, message) = match result {
         Ok(Elected::Done) => (0, None),
         Ok(Elected::NotNeeded) => {

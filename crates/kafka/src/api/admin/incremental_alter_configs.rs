@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use duolog_broker::BrokerError;
-use duolog_broker::api::{BrokerApi, ConfigChange, ConfigEdit, GroupId};
+use duolog_broker::api::{ConfigChange, ConfigEdit, GroupId};
 use duolog_types::{AclOperation, AclResourceType};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::incremental_alter_configs_request::{
@@ -40,7 +40,7 @@ impl Handler for IncrementalAlterConfigsRequest {
     };
     type Output = IncrementalAlterConfigsResponse;
 
-    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         let mut seen = BTreeSet::new();
         let mut responses = Vec::with_capacity(request.resources.len());
         for resource in request.resources {
@@ -69,8 +69,8 @@ impl Handler for IncrementalAlterConfigsRequest {
     }
 }
 
-async fn alter<B: BrokerApi>(
-    server: &ServerState<B>,
+async fn alter(
+    server: &ServerState,
     resource: AlterConfigsResource,
     is_first: bool,
     validate_only: bool,
@@ -84,13 +84,23 @@ async fn alter<B: BrokerApi>(
             let changes = changes(resource.configs)
                 .map_err(|message| server.rejection(ResponseError::InvalidRequest, message))?;
             let (name, edit) = (resource.resource_name.to_string(), ConfigEdit::Changes(changes));
-            server.broker.alter_topic_config(name, edit, validate_only).await.map_err(|error| server.failure(&error))
+            server
+                .broker
+                .controller()
+                .alter_topic_config(name, edit, validate_only)
+                .await
+                .map_err(|error| server.failure(&error))
         }
         RESOURCE_GROUP => {
             let changes = changes(resource.configs)
                 .map_err(|message| server.rejection(ResponseError::InvalidRequest, message))?;
             let (group, edit) = (GroupId(resource.resource_name.to_string()), ConfigEdit::Changes(changes));
-            server.broker.alter_group_config(group, edit, validate_only).await.map_err(|error| server.failure(&error))
+            server
+                .broker
+                .controller()
+                .alter_group_config(group, edit, validate_only)
+                .await
+                .map_err(|error| server.failure(&error))
         }
         RESOURCE_BROKER if resource.resource_name.is_empty() => {
             let changes = changes(resource.configs)
@@ -107,12 +117,12 @@ async fn alter<B: BrokerApi>(
 }
 
 /// As in Kafka, an invalid broker config is INVALID_REQUEST, although an invalid topic config is INVALID_CONFIG.
-pub(super) async fn alter_topic_defaults<B: BrokerApi>(
-    server: &ServerState<B>,
+pub(super) async fn alter_topic_defaults(
+    server: &ServerState,
     edit: ConfigEdit,
     validate_only: bool,
 ) -> Result<(), Rejected> {
-    server.broker.alter_topic_defaults(edit, validate_only).await.map_err(|error| match error {
+    server.broker.controller().alter_topic_defaults(edit, validate_only).await.map_err(|error| match error {
         BrokerError::InvalidConfig(_) => server.rejection(ResponseError::InvalidRequest, error.to_string()),
         error => server.failure(&error),
     })
@@ -120,8 +130,8 @@ pub(super) async fn alter_topic_defaults<B: BrokerApi>(
 
 /// The configs of a single broker cannot change at runtime. As in Kafka, read-only configs return INVALID_REQUEST and a request without
 /// changes succeeds.
-pub(super) fn reject_broker_configs<'a, B: BrokerApi>(
-    server: &ServerState<B>,
+pub(super) fn reject_broker_configs<'a>(
+    server: &ServerState,
     broker: &StrBytes,
     names: impl Iterator<Item = &'a str>,
 ) -> Result<(), Rejected> {
@@ -142,7 +152,7 @@ pub(super) fn reject_broker_configs<'a, B: BrokerApi>(
     Err(server.rejection(ResponseError::InvalidRequest, message))
 }
 
-pub(super) fn reject_resource_type<B: BrokerApi>(server: &ServerState<B>, found: i8) -> Result<(), Rejected> {
+pub(super) fn reject_resource_type(server: &ServerState, found: i8) -> Result<(), Rejected> {
     let message =
         format!("configs of resource type {found} cannot be changed: use 2 (topic), 4 (broker) or 32 (group)");
     Err(server.rejection(ResponseError::InvalidRequest, message))

@@ -1,7 +1,6 @@
 //! ListConfigResources (74), versions 0–1: resources that have configs. Version 0 (ListClientMetricsResources) always
 //! returns an empty list. KIP-714, KIP-1142.
 
-use duolog_broker::api::BrokerApi;
 use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::list_config_resources_response::ConfigResource;
@@ -26,7 +25,7 @@ impl Handler for ListConfigResourcesRequest {
     const SCHEMA: &'static Schema = &Schema { flexible_from: 0, fields: &[field(Kind::Array(&INT8)).from(1)] };
     type Output = ListConfigResourcesResponse;
 
-    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         let version = context.header.version;
         let response = ListConfigResourcesResponse::default();
         if let Err(error) = server.authorize(context, Action::on_cluster(AclOperation::DescribeConfigs)) {
@@ -45,14 +44,18 @@ impl Handler for ListConfigResourcesRequest {
         };
         let mut resources = Vec::new();
         if is_wanted(RESOURCE_TOPIC) {
-            resources.extend(server.broker.topics().await.into_iter().map(|topic| named(RESOURCE_TOPIC, topic.name)));
+            resources.extend(
+                server.broker.metadata().topics().await.into_iter().map(|topic| named(RESOURCE_TOPIC, topic.name)),
+            );
         }
         if is_wanted(RESOURCE_BROKER) {
-            let nodes = server.broker.cluster().nodes;
+            let nodes = server.broker.metadata().cluster().nodes;
             resources.extend(nodes.into_iter().map(|node| named(RESOURCE_BROKER, node.id.0.to_string())));
         }
         if is_wanted(RESOURCE_GROUP) {
-            resources.extend(server.broker.configured_groups().into_iter().map(|group| named(RESOURCE_GROUP, group.0)));
+            resources.extend(
+                server.broker.metadata().configured_groups().into_iter().map(|group| named(RESOURCE_GROUP, group.0)),
+            );
         }
         response.with_config_resources(resources)
     }

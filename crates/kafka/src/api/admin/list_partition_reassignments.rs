@@ -1,6 +1,5 @@
 //! ListPartitionReassignments (46), version 0: always empty. A partition has its broker group's replicas. KIP-455.
 
-use duolog_broker::api::BrokerApi;
 use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::messages::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};
 
@@ -18,7 +17,7 @@ impl Handler for ListPartitionReassignmentsRequest {
     };
     type Output = ListPartitionReassignmentsResponse;
 
-    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, _: Self) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, _: Self) -> Self::Output {
         let permitted = server.authorize(context, Action::on_cluster(AclOperation::Describe));
         let (code, message) = permitted.err().map_or((0, None), |error| server.failure(&error));
         ListPartitionReassignmentsResponse::default().with_error_code(code).with_error_message(message)

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use duolog_broker::BrokerError;
-use duolog_broker::api::{BrokerApi, ConsumerGroupDescription, GroupError, ItemResult, TopicRef};
+use duolog_broker::api::{ConsumerGroupDescription, GroupError, ItemResult, TopicRef};
 use duolog_types::{AclOperation, AclResourceType, Action, TopicId, TopicPartition};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::consumer_group_describe_response::{Assignment, DescribedGroup, Member, TopicPartitions};
@@ -34,11 +34,7 @@ impl Handler for ConsumerGroupDescribeRequest {
     const ORDERING: OrderingClass = OrderingClass::Large;
     type Output = ConsumerGroupDescribeResponse;
 
-    async fn handle(
-        server: ServerState<impl BrokerApi>,
-        context: &mut RequestContext,
-        mut request: Self,
-    ) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, mut request: Self) -> Self::Output {
         let with_operations = request.include_authorized_operations;
         dedup_by_key(&mut request.group_ids, Clone::clone);
         let capacity = ResponseSizeLimit::default();
@@ -49,8 +45,8 @@ impl Handler for ConsumerGroupDescribeRequest {
     }
 }
 
-async fn describe<B: BrokerApi>(
-    server: &ServerState<B>,
+async fn describe(
+    server: &ServerState,
     context: &RequestContext,
     with_operations: bool,
     capacity: &ResponseSizeLimit,
@@ -74,8 +70,8 @@ async fn describe<B: BrokerApi>(
 }
 
 /// As in Kafka, the client must be allowed to describe every topic of the group's assignments.
-async fn find<B: BrokerApi>(
-    server: &ServerState<B>,
+async fn find(
+    server: &ServerState,
     context: &RequestContext,
     id: &GroupId,
 ) -> ItemResult<Option<ConsumerGroupDescription>> {
@@ -83,7 +79,7 @@ async fn find<B: BrokerApi>(
     if id.is_empty() {
         return Err(GroupError::InvalidGroupId.into());
     }
-    let Some(group) = server.broker.describe_consumer_group(group_id(&id.0)).await? else { return Ok(None) };
+    let Some(group) = server.broker.groups().describe_consumer_group(group_id(&id.0)).await? else { return Ok(None) };
     let mut topics = BTreeSet::new();
     for member in &group.members {
         topics.extend(member.assigned.keys().chain(member.revoking.keys()).chain(&member.target).map(|at| at.topic));
@@ -97,12 +93,12 @@ async fn find<B: BrokerApi>(
     Ok(Some(group))
 }
 
-fn described<B: BrokerApi>(server: &ServerState<B>, group: ConsumerGroupDescription) -> DescribedGroup {
+fn described(server: &ServerState, group: ConsumerGroupDescription) -> DescribedGroup {
     let mut names: BTreeMap<TopicId, Option<TopicName>> = BTreeMap::new();
     // Deleted topics are omitted.
     let mut assignment = |partitions: Vec<TopicPartition>| {
         let topics = partitions_by_topic(partitions).into_iter().filter_map(|(id, numbers)| {
-            let look_up = || server.broker.topic(&TopicRef::Id(id)).ok().map(|topic| topic_name(topic.name));
+            let look_up = || server.broker.metadata().topic(&TopicRef::Id(id)).ok().map(|topic| topic_name(topic.name));
             let name = names.entry(id).or_insert_with(look_up).clone()?;
             Some(TopicPartitions::default().with_topic_id(uuid(id)).with_topic_name(name).with_partitions(numbers))
         });

@@ -1,7 +1,7 @@
 //! ConsumerGroupHeartbeat (68), versions 0–1: membership and assignment in the consumer protocol (KIP-848). From version 1
 //! the client chooses its member id (KIP-1082) and may subscribe by a regular expression.
 
-use duolog_broker::api::{BrokerApi, ConsumerHeartbeatRequest, ItemResult, MemberId, Partitions};
+use duolog_broker::api::{ConsumerHeartbeatRequest, ItemResult, MemberId, Partitions};
 use duolog_types::{AclOperation, AclResourceType, Action, TopicPartition};
 use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions as Owned;
 use kafka_protocol::messages::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
@@ -41,12 +41,12 @@ impl Handler for ConsumerGroupHeartbeatRequest {
     const ORDERING: OrderingClass = OrderingClass::Join;
     type Output = ConsumerGroupHeartbeatResponse;
 
-    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         if let Err(error) = authorize(&server, context, &request) {
             let (code, message) = server.failure(&error);
             return ConsumerGroupHeartbeatResponse::default().with_error_code(code).with_error_message(message);
         }
-        let is_restricted = server.broker.is_restricted(&context.session);
+        let is_restricted = server.broker.authorizer().is_restricted(&context.session);
         let needs_id = context.header.version == 0 && request.member_epoch == 0;
         let new_id = || needs_id.then(|| MemberId(Uuid::new_v4().to_string()));
         let text = |text: StrBytes| text.to_string();
@@ -66,7 +66,7 @@ impl Handler for ConsumerGroupHeartbeatRequest {
             owned: request.topic_partitions.as_deref().map(owned),
         };
         let response = ConsumerGroupHeartbeatResponse::default();
-        match server.broker.consumer_heartbeat(heartbeat).await {
+        match server.broker.groups().consumer_heartbeat(heartbeat).await {
             Ok(reply) => response
                 .with_member_id(Some(string(reply.member_id.0)))
                 .with_member_epoch(reply.member_epoch)
@@ -81,8 +81,8 @@ impl Handler for ConsumerGroupHeartbeatRequest {
 }
 
 /// The coordinator restricts a regular expression to the topics that the client may describe.
-fn authorize<B: BrokerApi>(
-    server: &ServerState<B>,
+fn authorize(
+    server: &ServerState,
     context: &RequestContext,
     request: &ConsumerGroupHeartbeatRequest,
 ) -> ItemResult<()> {

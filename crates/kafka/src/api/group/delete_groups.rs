@@ -1,6 +1,5 @@
 //! DeleteGroups (42), versions 0–2: deletes empty groups and their committed offsets. KIP-229.
 
-use duolog_broker::api::BrokerApi;
 use duolog_types::{AclOperation, AclResourceType, Action};
 use futures_util::future::join_all;
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
@@ -19,11 +18,7 @@ impl Handler for DeleteGroupsRequest {
     const SCHEMA: &'static Schema = &Schema { flexible_from: 2, fields: &[field(Kind::Array(&Kind::String))] };
     type Output = DeleteGroupsResponse;
 
-    async fn handle(
-        server: ServerState<impl BrokerApi>,
-        context: &mut RequestContext,
-        mut request: Self,
-    ) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, mut request: Self) -> Self::Output {
         // A group that is named twice is deleted once, as in Kafka.
         dedup_by_key(&mut request.groups_names, Clone::clone);
         let results = request.groups_names.into_iter().map(|group| delete(&server, context, group));
@@ -31,13 +26,9 @@ impl Handler for DeleteGroupsRequest {
     }
 }
 
-async fn delete<B: BrokerApi>(
-    server: &ServerState<B>,
-    context: &RequestContext,
-    group: GroupId,
-) -> DeletableGroupResult {
+async fn delete(server: &ServerState, context: &RequestContext, group: GroupId) -> DeletableGroupResult {
     let deleted = match server.authorize(context, Action::on_group(AclOperation::Delete, &group)) {
-        Ok(()) => server.broker.delete_group(group_id(&group.0)).await,
+        Ok(()) => server.broker.groups().delete_group(group_id(&group.0)).await,
         Err(error) => Err(error),
     };
     let code = deleted.map_or_else(|error| server.failure(&error).0, |()| 0);

@@ -1,7 +1,7 @@
 //! DescribeGroups (15), versions 0–6: state, members and assignments. Static members from version 4 (KIP-345). An
 //! unknown group or a KIP-848 group is an error from version 6 and has state Dead before that (KIP-1043).
 
-use duolog_broker::api::{BrokerApi, GroupDescription, MemberDescription};
+use duolog_broker::api::{GroupDescription, MemberDescription};
 use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
@@ -26,11 +26,7 @@ impl Handler for DescribeGroupsRequest {
     const ORDERING: OrderingClass = OrderingClass::Large;
     type Output = DescribeGroupsResponse;
 
-    async fn handle(
-        server: ServerState<impl BrokerApi>,
-        context: &mut RequestContext,
-        mut request: Self,
-    ) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, mut request: Self) -> Self::Output {
         let with_operations = request.include_authorized_operations;
         dedup_by_key(&mut request.groups, Clone::clone);
         let capacity = ResponseSizeLimit::default();
@@ -40,8 +36,8 @@ impl Handler for DescribeGroupsRequest {
     }
 }
 
-async fn describe<B: BrokerApi>(
-    server: &ServerState<B>,
+async fn describe(
+    server: &ServerState,
     context: &RequestContext,
     with_operations: bool,
     capacity: &ResponseSizeLimit,
@@ -62,7 +58,7 @@ async fn describe<B: BrokerApi>(
         true => server.authorized_operations(context, AclResourceType::Group, &id),
         false => OPERATIONS_NOT_REQUESTED,
     };
-    let response = match server.broker.describe_group(convert::group_id(&id.0)).await {
+    let response = match server.broker.groups().describe_group(convert::group_id(&id.0)).await {
         Ok(Some(group)) => described(response, version, group).with_authorized_operations(operations),
         Ok(None) if version < 6 => response.with_group_state(DEAD).with_authorized_operations(operations),
         Ok(None) => {

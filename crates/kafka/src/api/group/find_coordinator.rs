@@ -8,7 +8,7 @@ use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use crate::handler::{Handler, KafkaBroker, Permissions, Versions};
+use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::convert::{KafkaNode, broker_id, string, transactional_id};
 use crate::protocol::schema::{INT8, Kind, Schema, field};
 use crate::request_context::RequestContext;
@@ -27,11 +27,7 @@ impl Handler for FindCoordinatorRequest {
     };
     type Output = FindCoordinatorResponse;
 
-    async fn handle(
-        server: ServerState<impl KafkaBroker>,
-        context: &mut RequestContext,
-        mut request: Self,
-    ) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, mut request: Self) -> Self::Output {
         let version = context.header.version;
         let key_type = request.key_type;
         if version >= 4 {
@@ -50,12 +46,7 @@ impl Handler for FindCoordinatorRequest {
     }
 }
 
-fn coordinator<B: KafkaBroker>(
-    server: &ServerState<B>,
-    context: &RequestContext,
-    key_type: i8,
-    key: StrBytes,
-) -> Coordinator {
+fn coordinator(server: &ServerState, context: &RequestContext, key_type: i8, key: StrBytes) -> Coordinator {
     let on_listener = |node: NodeView| {
         let listener = context.listener();
         KafkaNode::of(&node, listener).ok_or_else(|| {
@@ -79,8 +70,8 @@ fn coordinator<B: KafkaBroker>(
     }
 }
 
-fn find<B: KafkaBroker>(
-    server: &ServerState<B>,
+fn find(
+    server: &ServerState,
     context: &RequestContext,
     key_type: i8,
     key: &StrBytes,
@@ -88,11 +79,11 @@ fn find<B: KafkaBroker>(
     match key_type {
         GROUP => server
             .authorize(context, Action::on_group(AclOperation::Describe, key))
-            .and_then(|()| server.broker.find_group_coordinator(key))
+            .and_then(|()| server.broker.metadata().find_group_coordinator(key))
             .map_err(|error| server.failure(&error)),
         TRANSACTION => server
             .authorize(context, Action::on_transactional_id(AclOperation::Describe, key))
-            .and_then(|()| server.broker.find_txn_coordinator(&transactional_id(key)))
+            .and_then(|()| server.broker.metadata().find_txn_coordinator(&transactional_id(key)))
             .map_err(|error| server.failure(&error)),
         other => Err(server.rejection(
             ResponseError::InvalidRequest,

@@ -1,12 +1,12 @@
 //! Heartbeat (12), versions 0–4: keeps a member's session alive. Static members from version 3 on (KIP-345).
 
-use duolog_broker::BrokerError;
-use duolog_broker::api::{BrokerApi, HeartbeatRequest as Beat};
+use duolog_broker::api::HeartbeatRequest as Beat;
 use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 
 use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::convert::{instance_id, member_id};
+use crate::protocol::error_codes::heartbeat_error;
 use crate::protocol::schema::{INT32, Kind, Schema, field};
 use crate::request_context::RequestContext;
 use crate::server_state::ServerState;
@@ -20,7 +20,7 @@ impl Handler for HeartbeatRequest {
     };
     type Output = HeartbeatResponse;
 
-    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         if let Err(error) = server.authorize(context, Action::on_group(AclOperation::Read, &request.group_id)) {
             return HeartbeatResponse::default().with_error_code(server.failure(&error).0);
         }
@@ -30,11 +30,7 @@ impl Handler for HeartbeatRequest {
             instance_id: instance_id(request.group_instance_id.as_ref()),
             generation: request.generation_id,
         };
-        let code = match server.broker.heartbeat(beat).await {
-            // Some clients leave the group on an error here. The new coordinator checks its members soon enough.
-            Ok(()) | Err(BrokerError::CoordinatorLoading) => 0,
-            Err(error) => server.failure(&error).0,
-        };
-        HeartbeatResponse::default().with_error_code(code)
+        let error = server.broker.groups().heartbeat(beat).await.err().as_ref().and_then(heartbeat_error);
+        HeartbeatResponse::default().with_error_code(error.map_or(0, |code| server.rejection(code, "").0))
     }
 }

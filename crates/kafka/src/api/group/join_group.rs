@@ -1,7 +1,7 @@
 //! JoinGroup (11), versions 0–9: KIP-62, KIP-345 (5), KIP-394 (4), KIP-559 (7), KIP-814 (9).
 
 use bytes::Bytes;
-use duolog_broker::api::{BrokerApi, JoinError, JoinReply, JoinRequest, MemberId, MemberProtocol};
+use duolog_broker::api::{JoinError, JoinReply, JoinRequest, MemberId, MemberProtocol};
 use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;
@@ -34,12 +34,12 @@ impl Handler for JoinGroupRequest {
     const ORDERING: OrderingClass = OrderingClass::Join;
     type Output = JoinGroupResponse;
 
-    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         let version = context.header.version;
         let permitted = server.authorize(context, Action::on_group(AclOperation::Read, &request.group_id));
         let request = translated(&server, version, context, request);
         let result = match permitted {
-            Ok(()) => server.broker.join_group(request, context.take_permit()).await,
+            Ok(()) => server.broker.groups().join_group(request, context.take_permit()).await,
             Err(error) => Err(JoinError { error, member_id: None }),
         };
         match result {
@@ -53,29 +53,28 @@ impl Handler for JoinGroupRequest {
 }
 
 /// Consumes everything that references the frame, so that the frame is freed while the member waits.
-fn translated<B: BrokerApi>(
-    server: &ServerState<B>,
-    version: i16,
-    context: &RequestContext,
-    request: JoinGroupRequest,
-) -> JoinRequest {
-    // A negative timeout is treated as zero.
-    let milliseconds = |ms: i32| u32::try_from(ms).unwrap_or(0);
-    let rebalance_timeout_ms = if version >= 1 { request.rebalance_timeout_ms } else { request.session_timeout_ms };
+fn translated(server: &ServerState, version: i16, context: &RequestContext, request: JoinGroupRequest) -> JoinRequest {
+    let (session_timeout_ms, rebalance_timeout_ms) = timeouts_ms(version, &request);
     JoinRequest {
         group: server.member_group(&request.group_id, context),
         member_id: member_id(&request.member_id),
         instance_id: instance_id(request.group_instance_id.as_ref()),
         client_id: context.client_id(),
         client_host: context.host(),
-        session_timeout_ms: milliseconds(request.session_timeout_ms),
-        rebalance_timeout_ms: milliseconds(rebalance_timeout_ms),
+        session_timeout_ms,
+        rebalance_timeout_ms,
         protocol_type: request.protocol_type.to_string(),
         protocols: owned_protocols(request.protocols),
         uuid: String::new(),
         requires_member_id: version >= 4,
         supports_skipping_assignment: version >= 9,
     }
+}
+
+/// The session timeout and the rebalance timeout. Version 0 has one value for both. A negative timeout counts as 0.
+fn timeouts_ms(version: i16, request: &JoinGroupRequest) -> (u32, u32) {
+    let rebalance_ms = if version >= 1 { request.rebalance_timeout_ms } else { request.session_timeout_ms };
+    (u32::try_from(request.session_timeout_ms).unwrap_or(0), u32::try_from(rebalance_ms).unwrap_or(0))
 }
 
 /// Copies the metadata. The coordinator keeps it for the member's lifetime, and a slice would pin the frame.
@@ -120,11 +119,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn version_0_rebalances_within_the_session_timeout() {
+        let request = JoinGroupRequest::default().with_session_timeout_ms(7_000).with_rebalance_timeout_ms(60_000);
+        assert_eq!([0, 1].map(|version| timeouts_ms(version, &request)), [(7_000, 7_000), (7_000, 60_000)]);
+    }
+
+    #[test]
     fn member_metadata_does_not_retain_frame() {
         let frame = Bytes::from(vec![7_u8; 100]);
         let requested =
             JoinGroupRequestProtocol::default().with_name(string("range")).with_metadata(frame.slice(10..20));
-        let owned = owned_protocols(vec![requested]);
+        let owned = owned_protocols(vec![requested; 2]);
+        assert_eq!(owned.len(), 2);
         assert_eq!((owned[0].name.as_str(), &owned[0].metadata[..]), ("range", &[7; 10][..]));
         assert!(frame.is_unique(), "the member keeps the frame");
     }

@@ -1,6 +1,6 @@
 //! LeaveGroup (13), versions 0–5: one member up to version 2, several from 3 on (KIP-345).
 
-use duolog_broker::api::{BrokerApi, LeaveRequest, LeavingMember};
+use duolog_broker::api::{LeaveRequest, LeavingMember};
 use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::messages::leave_group_response::MemberResponse;
@@ -28,7 +28,7 @@ impl Handler for LeaveGroupRequest {
     const ORDERING: OrderingClass = OrderingClass::Leave;
     type Output = LeaveGroupResponse;
 
-    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         if let Err(error) = server.authorize(context, Action::on_group(AclOperation::Read, &request.group_id)) {
             return LeaveGroupResponse::default().with_error_code(server.failure(&error).0);
         }
@@ -43,7 +43,7 @@ impl Handler for LeaveGroupRequest {
             instance_id: instance_id(member.group_instance_id.as_ref()),
         });
         let leave = LeaveRequest { group: server.member_group(&request.group_id, context), members: leaving.collect() };
-        let results = match server.broker.leave_group(leave).await {
+        let results = match server.broker.groups().leave_group(leave).await {
             Ok(results) => results,
             Err(error) => return LeaveGroupResponse::default().with_error_code(server.failure(&error).0),
         };

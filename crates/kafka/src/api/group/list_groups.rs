@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use duolog_broker::api::{BrokerApi, GroupStatus};
+use duolog_broker::api::GroupStatus;
 use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::messages::list_groups_response::ListedGroup;
 use kafka_protocol::messages::{GroupId, ListGroupsRequest, ListGroupsResponse};
@@ -26,13 +26,13 @@ impl Handler for ListGroupsRequest {
     const ORDERING: OrderingClass = OrderingClass::Large;
     type Output = ListGroupsResponse;
 
-    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         let version = context.header.version;
         let sees_all = match server.is_allowed(context, Action::on_cluster(AclOperation::Describe)) {
             Ok(sees_all) => sees_all,
             Err(error) => return ListGroupsResponse::default().with_error_code(server.failure(&error).0),
         };
-        let groups = match server.broker.list_groups().await {
+        let groups = match server.broker.groups().list_groups().await {
             Ok(groups) => groups,
             Err(error) => return ListGroupsResponse::default().with_error_code(server.failure(&error).0),
         };

@@ -1,7 +1,7 @@
 //! OffsetCommit (8), versions 2–9. Up to version 4 a retention time other than −1 replaces the broker's, as in Kafka 4.4.0.
 
 use duolog_broker::BrokerError;
-use duolog_broker::api::{BrokerApi, GroupError, OffsetCommits, PartitionOffset, TopicRef};
+use duolog_broker::api::{GroupError, OffsetCommits, PartitionOffset, TopicRef};
 use duolog_types::{AclOperation, AclResourceType, Action, Offset};
 use kafka_protocol::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
 use kafka_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
@@ -43,11 +43,7 @@ impl Handler for OffsetCommitRequest {
     const ORDERING: OrderingClass = OrderingClass::Commit;
     type Output = OffsetCommitResponse;
 
-    async fn handle(
-        server: ServerState<impl BrokerApi>,
-        context: &mut RequestContext,
-        mut request: Self,
-    ) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, mut request: Self) -> Self::Output {
         let version = context.header.version;
         let permitted = server.authorize(context, Action::on_group(AclOperation::Read, &request.group_id));
         let denied = take_denied(&mut request.topics, |topic| {
@@ -73,7 +69,8 @@ impl Handler for OffsetCommitRequest {
             retention_ms: Some(request.retention_time_ms).filter(|ms| *ms != -1),
             partitions: partitions.collect(),
         };
-        let results = if request.topics.is_empty() { Vec::new() } else { server.broker.commit_offsets(commits).await };
+        let results =
+            if request.topics.is_empty() { Vec::new() } else { server.broker.groups().commit_offsets(commits).await };
         let mut results = results.into_iter();
         let topics = request.topics.into_iter().map(|topic| {
             // One result per partition, in the order of the request.

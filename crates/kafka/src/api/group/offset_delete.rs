@@ -1,6 +1,6 @@
 //! OffsetDelete (47), version 0: deletes committed offsets of topics that no group member subscribes to. KIP-496.
 
-use duolog_broker::api::{BrokerApi, TopicRef};
+use duolog_broker::api::TopicRef;
 use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::offset_delete_response::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic};
@@ -31,11 +31,7 @@ impl Handler for OffsetDeleteRequest {
     };
     type Output = OffsetDeleteResponse;
 
-    async fn handle(
-        server: ServerState<impl BrokerApi>,
-        context: &mut RequestContext,
-        mut request: Self,
-    ) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, mut request: Self) -> Self::Output {
         if let Err(error) = server.authorize(context, Action::on_group(AclOperation::Delete, &request.group_id)) {
             return OffsetDeleteResponse::default().with_error_code(server.failure(&error).0);
         }
@@ -45,7 +41,7 @@ impl Handler for OffsetDeleteRequest {
         let partitions = request.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(|p| (TopicRef::Name(topic.name.to_string()), p.partition_index))
         });
-        let deleted = server.broker.delete_offsets(group_id(&request.group_id), partitions.collect()).await;
+        let deleted = server.broker.groups().delete_offsets(group_id(&request.group_id), partitions.collect()).await;
         let results = match deleted {
             Ok(results) => results,
             Err(error) => return OffsetDeleteResponse::default().with_error_code(server.failure(&error).0),

@@ -3,7 +3,7 @@
 //! transaction may replace (KIP-447).
 
 use duolog_broker::BrokerError;
-use duolog_broker::api::{BrokerApi, GroupOffset, ItemResult, TopicRef};
+use duolog_broker::api::{GroupOffset, ItemResult, TopicRef};
 use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
@@ -56,11 +56,7 @@ impl Handler for OffsetFetchRequest {
     const ORDERING: OrderingClass = OrderingClass::ReadOffsets;
     type Output = OffsetFetchResponse;
 
-    async fn handle(
-        server: ServerState<impl BrokerApi>,
-        context: &mut RequestContext,
-        mut request: Self,
-    ) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, mut request: Self) -> Self::Output {
         let version = context.header.version;
         let require_stable = request.require_stable;
         if version < 8 {
@@ -85,8 +81,8 @@ impl Handler for OffsetFetchRequest {
 }
 
 /// Handles one group of a batched request.
-async fn of_group<B: BrokerApi>(
-    server: &ServerState<B>,
+async fn of_group(
+    server: &ServerState,
     version: i16,
     context: &RequestContext,
     capacity: &ResponseSizeLimit,
@@ -104,7 +100,9 @@ async fn of_group<B: BrokerApi>(
     let member = group.member_id.as_ref().and_then(member_id);
     if member.is_some() || group.member_epoch >= 0 {
         let id = server.member_group(&group.group_id, context);
-        if let Err(error) = server.broker.check_member_epoch(id, member.unwrap_or_default(), group.member_epoch).await {
+        if let Err(error) =
+            server.broker.groups().check_member_epoch(id, member.unwrap_or_default(), group.member_epoch).await
+        {
             return response.with_error_code(server.rejection(offset_fetch_error(&error), error.to_string()).0);
         }
     }
@@ -137,8 +135,8 @@ fn single(version: i16, (code, topics): (i16, Committed)) -> OffsetFetchResponse
 }
 
 /// Returns the group's error code and offsets. On error, every requested partition carries the code.
-async fn committed<B: BrokerApi>(
-    server: &ServerState<B>,
+async fn committed(
+    server: &ServerState,
     context: &RequestContext,
     group: &GroupId,
     mut wanted: Option<Wanted>,
@@ -155,7 +153,7 @@ async fn committed<B: BrokerApi>(
         topics.iter().flat_map(|(name, partitions)| partitions.iter().map(move |p| named(name, p))).collect()
     });
     let found: ItemResult<Vec<GroupOffset>> =
-        server.broker.fetch_offsets(server.member_group(group, context), partitions).await;
+        server.broker.groups().fetch_offsets(server.member_group(group, context), partitions).await;
     let result = |offset: GroupOffset| {
         if require_stable && offset.is_unstable {
             return none(offset.partition).with_error_code(server.rejection(ResponseError::UnstableOffsetCommit, "").0);
@@ -185,7 +183,7 @@ async fn committed<B: BrokerApi>(
 }
 
 /// Returns an error's code, and the partitions with that code.
-fn failed<B>(server: &ServerState<B>, error: &BrokerError, topics: Wanted) -> (i16, Committed) {
+fn failed(server: &ServerState, error: &BrokerError, topics: Wanted) -> (i16, Committed) {
     let (code, _) = server.rejection(offset_fetch_error(error), error.to_string());
     let with_code = |partition: i32| none(partition).with_error_code(code);
     (

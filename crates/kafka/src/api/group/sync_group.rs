@@ -1,7 +1,7 @@
 //! SyncGroup (14), versions 0–5: takes the leader's assignments, returns the member's. KIP-345 (3), KIP-559 (5).
 
 use bytes::Bytes;
-use duolog_broker::api::{BrokerApi, GroupError, SyncRequest};
+use duolog_broker::api::{GroupError, SyncRequest};
 use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
 
@@ -29,13 +29,13 @@ impl Handler for SyncGroupRequest {
     };
     type Output = SyncGroupResponse;
 
-    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         if let Err(error) = server.authorize(context, Action::on_group(AclOperation::Read, &request.group_id)) {
             return SyncGroupResponse::default().with_error_code(server.failure(&error).0);
         }
         let version = context.header.version;
         let synced = match translated(&server, version, context, request) {
-            Ok(request) => server.broker.sync_group(request, context.take_permit()).await,
+            Ok(request) => server.broker.groups().sync_group(request, context.take_permit()).await,
             Err(error) => Err(error.into()),
         };
         match synced {
@@ -53,8 +53,8 @@ impl Handler for SyncGroupRequest {
 
 /// Consumes everything that references the frame, so that the frame is freed while the member waits. Assignments are
 /// copied because the coordinator keeps them for the whole generation.
-fn translated<B: BrokerApi>(
-    server: &ServerState<B>,
+fn translated(
+    server: &ServerState,
     version: i16,
     context: &RequestContext,
     request: SyncGroupRequest,

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use duolog_broker::BrokerError;
-use duolog_broker::api::{BrokerApi, Fetch, FetchPartition, Fetched, ItemResult, TopicRef};
+use duolog_broker::api::{Fetch, FetchPartition, Fetched, ItemResult, TopicRef};
 use duolog_types::{AclOperation, AclResourceType, Action, Offset, Principal, QuotaKind};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::FetchRequest;
@@ -66,20 +66,20 @@ impl Handler for FetchRequest {
     const ORDERING: OrderingClass = OrderingClass::LongPoll;
     type Output = Encoded;
 
-    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         Encoded(fetch(server, context, request).await)
     }
 }
 
-async fn fetch<B: BrokerApi>(
-    server: ServerState<B>,
+async fn fetch(
+    server: ServerState,
     context: &mut RequestContext,
     request: FetchRequest,
 ) -> Result<Response, CloseReason> {
     let header = context.header;
     let isolation = isolation_level(request.isolation_level);
     let bytes_left = i32::try_from(server.unwritten.response_bytes_max()).unwrap_or(i32::MAX);
-    let limiter = server.broker.quota_limiter();
+    let limiter = server.broker.metadata().quota_limiter();
     let quota = context.quota(limiter, QuotaKind::Consume);
     // A larger response would be followed by a long pause.
     let bytes_left =
@@ -115,7 +115,7 @@ async fn fetch<B: BrokerApi>(
         (Vec::new(), BTreeMap::new())
     } else {
         // A permission may be revoked during the wait.
-        let fetched = server.broker.fetch(fetch).await;
+        let fetched = server.broker.partitions().fetch(fetch).await;
         (fetched, denied_topics(&server, context, is_replica, &partitions))
     };
     let mut results: Vec<Option<ItemResult<Fetched>>> = fetched.into_iter().map(Some).collect();
@@ -143,15 +143,15 @@ async fn fetch<B: BrokerApi>(
 }
 
 /// Checks each topic once. As in Kafka, a request with a replica id needs CLUSTER_ACTION in place of READ.
-fn denied_topics<B: BrokerApi>(
-    server: &ServerState<B>,
+fn denied_topics(
+    server: &ServerState,
     context: &RequestContext,
     is_replica: bool,
     partitions: &[FetchPartition],
 ) -> BTreeMap<TopicRef, BrokerError> {
     let replicate = Action::on_cluster(AclOperation::ClusterAction);
     // The silent check keeps each permitted fetch out of the audit log.
-    if !server.broker.is_restricted(&context.session)
+    if !server.broker.authorizer().is_restricted(&context.session)
         || (is_replica && server.is_allowed(context, replicate) == Ok(true))
     {
         return BTreeMap::new();

@@ -18,7 +18,7 @@ use std::mem;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use duolog_broker::BrokerError;
-use duolog_broker::api::{AbortedTransaction, BrokerApi, Fetched, ItemResult, TopicRef};
+use duolog_broker::api::{AbortedTransaction, Fetched, ItemResult, TopicRef};
 use duolog_types::{IsolationLevel, NodeId};
 use kafka_protocol::ResponseError;
 
@@ -49,9 +49,9 @@ pub(super) struct PartitionResult {
 }
 
 impl FetchResult {
-    pub(super) fn encode<B: BrokerApi>(
+    pub(super) fn encode(
         self,
-        server: &ServerState<B>,
+        server: &ServerState,
         listener: &str,
         header: RequestHeader,
         isolation: IsolationLevel,
@@ -131,14 +131,14 @@ impl Output {
     }
 }
 
-struct Writer<'a, B> {
-    server: &'a ServerState<B>,
+struct Writer<'a> {
+    server: &'a ServerState,
     version: i16,
     isolation: IsolationLevel,
     leaders: BTreeSet<NodeId>,
 }
 
-impl<B: BrokerApi> Writer<'_, B> {
+impl Writer<'_> {
     fn response(&mut self, out: &mut Output, result: FetchResult, listener: &str) {
         out.buffer.put_i32(result.throttle_ms);
         if self.version >= 7 {

@@ -4,7 +4,7 @@ use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
 
-use crate::handler::{Handler, KafkaBroker, Permissions, Versions};
+use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::convert::{producer_identity, transactional_id};
 use crate::protocol::error_codes::init_producer_error;
 use crate::protocol::schema::{INT16, INT32, INT64, Kind, Schema, field};
@@ -20,11 +20,7 @@ impl Handler for InitProducerIdRequest {
     };
     type Output = InitProducerIdResponse;
 
-    async fn handle(
-        server: ServerState<impl KafkaBroker>,
-        context: &mut RequestContext,
-        request: Self,
-    ) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         let rejected = |code: i16| {
             InitProducerIdResponse::default()
                 .with_error_code(code)
@@ -49,9 +45,13 @@ impl Handler for InitProducerIdRequest {
         let result = match &request.transactional_id {
             Some(name) => {
                 let current = (id != -1).then(|| producer_identity(request.producer_id, epoch));
-                server.broker.init_txn_producer(transactional_id(name), request.transaction_timeout_ms, current).await
+                server
+                    .broker
+                    .transactions()
+                    .init_txn_producer(transactional_id(name), request.transaction_timeout_ms, current)
+                    .await
             }
-            None => server.broker.init_producer_id().await,
+            None => server.broker.controller().init_producer_id().await,
         };
         match result {
             Ok(identity) => InitProducerIdResponse::default()

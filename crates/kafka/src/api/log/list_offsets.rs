@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use duolog_broker::api::{BrokerApi, EpochCheck, FoundOffset, ItemResult, OffsetQuery, TopicRef};
+use duolog_broker::Broker;
+use duolog_broker::api::{EpochCheck, FoundOffset, ItemResult, OffsetQuery, TopicRef};
 use duolog_types::{AclOperation, AclResourceType, Action, IsolationLevel, Offset, TimestampMs};
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
@@ -46,11 +47,7 @@ impl Handler for ListOffsetsRequest {
     };
     type Output = ListOffsetsResponse;
 
-    async fn handle(
-        server: ServerState<impl BrokerApi>,
-        context: &mut RequestContext,
-        mut request: Self,
-    ) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, mut request: Self) -> Self::Output {
         let version = context.header.version;
         let isolation = isolation_level(request.isolation_level);
         let denied = take_denied(&mut request.topics, |topic| {
@@ -85,8 +82,8 @@ fn repeated(topics: &[ListOffsetsTopic]) -> BTreeSet<(TopicName, i32)> {
     named.filter(|partition| !seen.insert(partition.clone())).collect()
 }
 
-async fn partition<B: BrokerApi>(
-    server: &ServerState<B>,
+async fn partition(
+    server: &ServerState,
     version: i16,
     isolation: IsolationLevel,
     topic: TopicRef,
@@ -103,7 +100,9 @@ async fn partition<B: BrokerApi>(
             let epoch = epoch_check(requested.current_leader_epoch);
             let index = requested.partition_index;
             match isolation {
-                IsolationLevel::ReadUncommitted => server.broker.list_offset(topic, index, query, epoch).await,
+                IsolationLevel::ReadUncommitted => {
+                    server.broker.partitions().list_offset(topic, index, query, epoch).await
+                }
                 IsolationLevel::ReadCommitted => stable_offset(&server.broker, topic, index, query, epoch).await,
             }
         }
@@ -124,13 +123,13 @@ async fn partition<B: BrokerApi>(
 
 /// Finds an offset for a `read_committed` consumer.
 async fn stable_offset(
-    broker: &impl BrokerApi,
+    broker: &Broker,
     topic: TopicRef,
     partition: i32,
     query: OffsetQuery,
     epoch: EpochCheck,
 ) -> ItemResult<FoundOffset> {
-    let find = |query| broker.list_offset(topic.clone(), partition, query, epoch);
+    let find = |query| broker.partitions().list_offset(topic.clone(), partition, query, epoch);
     match query {
         OffsetQuery::Latest => find(OffsetQuery::LastStable).await,
         OffsetQuery::MaxTimestamp | OffsetQuery::AtOrAfter(_) => {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use duolog_broker::BrokerError;
-use duolog_broker::api::{BrokerApi, ItemResult, NewTopic, TopicRef, TopicView};
+use duolog_broker::api::{ItemResult, NewTopic, TopicRef, TopicView};
 use duolog_types::{
     AclOperation, AclResourceType, Action, DEFAULT_LISTENER, HTTP_ADDRESSES_TAG, NodeId, Protocol, limits,
 };
@@ -17,8 +17,8 @@ use uuid::Uuid;
 use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::api::OrderingClass;
 use crate::protocol::convert::{
-    KafkaCluster, OPERATIONS_NOT_REQUESTED, broker_id, broker_ids, is_topic_name, offline_replicas, optional_broker_id,
-    partition_error, string, topic_id, topic_name, uuid,
+    KafkaCluster, OPERATIONS_NOT_REQUESTED, broker_id, broker_ids, duration, is_topic_name, offline_replicas,
+    optional_broker_id, partition_error, string, topic_id, topic_name, uuid,
 };
 use crate::protocol::schema::{BOOL, Kind, Schema, UUID, field};
 use crate::request_context::RequestContext;
@@ -45,13 +45,14 @@ impl Handler for MetadataRequest {
     const ORDERING: OrderingClass = OrderingClass::Large;
     type Output = MetadataResponse;
 
-    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         let version = context.header.version;
         let with_operations = request.include_topic_authorized_operations;
-        let may_create = (version < 4 || request.allow_auto_topic_creation) && server.broker.auto_create_topics();
+        let may_create =
+            (version < 4 || request.allow_auto_topic_creation) && server.broker.settings().auto_create_topics;
         let topics = match requested(version, request.topics) {
             None => {
-                let mut all = server.broker.topics().await;
+                let mut all = server.broker.metadata().topics().await;
                 all.retain(|topic| server.is_visible(context, AclResourceType::Topic, &topic.name));
                 all.into_iter().map(|topic| (TopicRef::Id(topic.id), Ok(topic))).collect()
             }
@@ -74,8 +75,8 @@ impl Handler for MetadataRequest {
 
 /// The addresses at which the command line finds the admin API: the HTTP listeners with the name of the request's
 /// listener, or else the default ones.
-fn http_addresses<B: BrokerApi>(server: &ServerState<B>, context: &RequestContext) -> String {
-    let mut nodes = server.broker.cluster().nodes;
+fn http_addresses(server: &ServerState, context: &RequestContext) -> String {
+    let mut nodes = server.broker.metadata().cluster().nodes;
     nodes.sort_by_key(|node| node.id != server.broker.node_id());
     let endpoints = nodes.iter().filter_map(|node| {
         node.endpoint(Protocol::Http, context.listener()).or_else(|| node.endpoint(Protocol::Http, DEFAULT_LISTENER))
@@ -97,8 +98,8 @@ fn requested(
 }
 
 /// The permission is checked first, so that a denial does not reveal whether a topic exists.
-async fn find<B: BrokerApi>(
-    server: &ServerState<B>,
+async fn find(
+    server: &ServerState,
     context: &RequestContext,
     requested: Vec<TopicRef>,
     may_create: bool,
@@ -118,16 +119,16 @@ async fn find<B: BrokerApi>(
 }
 
 /// Distinguishes an invalid name from an unknown one. An existing RocketMQ topic may have a name that Kafka rejects.
-fn lookup<B: BrokerApi>(server: &ServerState<B>, topic: &TopicRef) -> ItemResult<TopicView> {
+fn lookup(server: &ServerState, topic: &TopicRef) -> ItemResult<TopicView> {
     match topic {
-        TopicRef::Name(name) if !is_topic_name(name) && server.broker.topic(topic).is_err() => {
+        TopicRef::Name(name) if !is_topic_name(name) && server.broker.metadata().topic(topic).is_err() => {
             Err(BrokerError::InvalidTopicName(format!("{name:?} is not a valid topic name")))
         }
-        _ => server.broker.topic(topic),
+        _ => server.broker.metadata().topic(topic),
     }
 }
 
-async fn create_missing<B: BrokerApi>(server: &ServerState<B>, context: &RequestContext, found: &mut [Found]) {
+async fn create_missing(server: &ServerState, context: &RequestContext, found: &mut [Found]) {
     let mut missing = BTreeMap::new();
     for (index, (_, result)) in found.iter_mut().enumerate() {
         if let Err(BrokerError::UnknownTopic(name)) = result
@@ -151,12 +152,13 @@ async fn create_missing<B: BrokerApi>(server: &ServerState<B>, context: &Request
         return;
     }
     let topics = missing.values().cloned().map(with_defaults).collect();
-    let created = server.broker.create_topics(topics, server.config.auto_create_timeout_ms, false).await;
+    let created =
+        server.broker.controller().create_topics(topics, duration(server.config.auto_create_timeout_ms), false).await;
     for ((index, name), created) in missing.into_iter().zip(created) {
         found[index].1 = match created {
             // Another request created it first, or creation is still in progress. Return the current state.
             Ok(_) | Err(BrokerError::TopicExists(_) | BrokerError::RequestTimedOut(_)) => {
-                server.broker.topic(&TopicRef::Name(name)).map_err(|_| BrokerError::LeaderNotAvailable)
+                server.broker.metadata().topic(&TopicRef::Name(name)).map_err(|_| BrokerError::LeaderNotAvailable)
             }
             Err(error) => Err(error),
         };
@@ -198,8 +200,8 @@ fn cluster(cluster: KafkaCluster, version: i16, mut topics: Vec<MetadataResponse
         .with_controller_id(optional_broker_id(cluster.controller))
 }
 
-fn topic<B: BrokerApi>(
-    server: &ServerState<B>,
+fn topic(
+    server: &ServerState,
     context: &RequestContext,
     with_operations: bool,
     (requested, found): Found,

@@ -1,6 +1,6 @@
 //! OffsetForLeaderEpoch (23), versions 2–4: a leader epoch's end offset, for detecting log truncation. KIP-320.
 
-use duolog_broker::api::{BrokerApi, TopicRef};
+use duolog_broker::api::TopicRef;
 use duolog_types::{AclOperation, AclResourceType, Action, LeaderEpoch};
 use futures_util::future::join_all;
 use kafka_protocol::messages::offset_for_leader_epoch_request::{
@@ -32,11 +32,7 @@ impl Handler for OffsetForLeaderEpochRequest {
     };
     type Output = OffsetForLeaderEpochResponse;
 
-    async fn handle(
-        server: ServerState<impl BrokerApi>,
-        context: &mut RequestContext,
-        mut request: Self,
-    ) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, mut request: Self) -> Self::Output {
         let denied = take_denied(&mut request.topics, |topic| {
             let describe = Action::on_topic(AclOperation::Describe, &topic.topic);
             server.authorize_or(context, describe, Action::on_cluster(AclOperation::ClusterAction))
@@ -58,14 +54,13 @@ impl Handler for OffsetForLeaderEpochRequest {
     }
 }
 
-async fn partition<B: BrokerApi>(
-    server: &ServerState<B>,
-    topic: TopicRef,
-    requested: OffsetForLeaderPartition,
-) -> EpochEndOffset {
+async fn partition(server: &ServerState, topic: TopicRef, requested: OffsetForLeaderPartition) -> EpochEndOffset {
     let epoch = epoch_check(requested.current_leader_epoch);
-    let end =
-        server.broker.leader_epoch_end(topic, requested.partition, LeaderEpoch(requested.leader_epoch), epoch).await;
+    let end = server
+        .broker
+        .partitions()
+        .leader_epoch_end(topic, requested.partition, LeaderEpoch(requested.leader_epoch), epoch)
+        .await;
     let response = none(requested.partition);
     match end {
         Ok(Some(end)) => response.with_leader_epoch(end.epoch.0).with_end_offset(end.end_offset.0),

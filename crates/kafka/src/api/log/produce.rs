@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use duolog_broker::BrokerError;
-use duolog_broker::api::{Acks, BrokerApi, ItemResult, ProducePartition, Produced, TopicRef};
+use duolog_broker::api::{Acks, ItemResult, ProducePartition, Produced, TopicRef};
 use duolog_record::{BatchView, Compression};
 use duolog_types::{AclOperation, AclResourceType, Action, NodeId, QuotaKind};
 use kafka_protocol::ResponseError;
@@ -21,10 +21,10 @@ use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
 use super::produce_legacy;
-use crate::handler::{Encoded, Handler, KafkaBroker, Permissions, Versions};
+use crate::handler::{Encoded, Handler, Permissions, Versions};
 use crate::protocol::convert::{
-    broker_id, current_leader, endpoints, optional_broker_id, string, topic_id, topic_ref, transaction_version,
-    transactional_id,
+    broker_id, current_leader, duration, endpoints, optional_broker_id, string, topic_id, topic_ref,
+    transaction_version, transactional_id,
 };
 use crate::protocol::error_codes::produce_error;
 use crate::protocol::header::RequestHeader;
@@ -66,16 +66,12 @@ impl Handler for ProduceRequest {
     };
     type Output = Encoded;
 
-    async fn handle(
-        server: ServerState<impl KafkaBroker>,
-        context: &mut RequestContext,
-        request: Self,
-    ) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         Encoded(produce(server, context, request).await)
     }
 
     fn handle_undecodable(
-        server: &ServerState<impl BrokerApi>,
+        server: &ServerState,
         header: RequestHeader,
         body: &Bytes,
     ) -> Result<Option<Response>, CloseReason> {
@@ -86,13 +82,13 @@ impl Handler for ProduceRequest {
 }
 
 /// Enqueues during the first poll, before the broker's first await.
-async fn produce<B: KafkaBroker>(
-    server: ServerState<B>,
+async fn produce(
+    server: ServerState,
     context: &RequestContext,
     request: ProduceRequest,
 ) -> Result<Response, CloseReason> {
     let (header, frame_bytes, listener) = (context.header, context.body_bytes, context.listener());
-    let limiter = server.broker.quota_limiter();
+    let limiter = server.broker.metadata().quota_limiter();
     let quota = context.quota(limiter, QuotaKind::Produce);
     let throttle_ms = quota.map_or(0, |quota| context.throttle().charge(limiter, quota, frame_bytes));
     let may_use_id = match request.transactional_id.as_ref().filter(|id| !id.is_empty()) {
@@ -137,15 +133,15 @@ async fn produce<B: KafkaBroker>(
         }
         topics.push((topic.name, topic.topic_id, indexes));
     }
-    let wanted = if acks == ACKS_ALL { Acks::All { timeout_ms: request.timeout_ms } } else { Acks::Leader };
+    let wanted = if acks == ACKS_ALL { Acks::All { timeout: duration(request.timeout_ms) } } else { Acks::Leader };
     let results = match request.transactional_id.filter(|id| !id.is_empty()).map(|id| transactional_id(&id)) {
         _ if partitions.is_empty() => Vec::new(),
         Some(id) => {
             let version = transaction_version(header.version, TRANSACTION_V2_FROM);
             // Boxed, so that this large future is not part of every produce.
-            Box::pin(server.broker.produce_in_txn(id, version, partitions, wanted)).await
+            Box::pin(server.broker.transactions().produce_in_txn(id, version, partitions, wanted)).await
         }
-        None => server.broker.produce(partitions, wanted).await,
+        None => server.broker.partitions().produce(partitions, wanted).await,
     };
     let depends_on_lease = results.iter().flatten().any(|produced| produced.lease.is_some());
     if !depends_on_lease || acks == ACKS_NONE {
@@ -170,8 +166,8 @@ fn detach_if_small(records: Bytes, frame_bytes: usize) -> Bytes {
 /// A topic's partitions, each with its outcome if the front end has already decided it.
 type RequestedTopic = (TopicName, Uuid, Vec<(i32, Option<Outcome>)>);
 
-fn reply<B: BrokerApi>(
-    server: &ServerState<B>,
+fn reply(
+    server: &ServerState,
     listener: &str,
     header: RequestHeader,
     acks: i16,
@@ -179,7 +175,7 @@ fn reply<B: BrokerApi>(
     results: Vec<ItemResult<Produced>>,
     throttle_ms: i32,
 ) -> Result<Response, CloseReason> {
-    let confirm = |produced| server.broker.confirm(produced);
+    let confirm = |produced| server.broker.partitions().confirm(produced);
     let mut results = results.into_iter().map(|result| outcome(result.and_then(confirm)));
     let mut reply = ResponseBuilder { server, version: header.version, leaders: BTreeSet::new(), first_failure: None };
     let mut responses = Vec::with_capacity(topics.len());
@@ -259,14 +255,14 @@ fn missing_result() -> Outcome {
 }
 
 /// Collects the response-level data.
-struct ResponseBuilder<'a, B> {
-    server: &'a ServerState<B>,
+struct ResponseBuilder<'a> {
+    server: &'a ServerState,
     version: i16,
     leaders: BTreeSet<NodeId>,
     first_failure: Option<String>,
 }
 
-impl<B: BrokerApi> ResponseBuilder<'_, B> {
+impl ResponseBuilder<'_> {
     fn partition(&mut self, index: i32, outcome: Outcome) -> PartitionProduceResponse {
         let reply = PartitionProduceResponse::default().with_index(index);
         match outcome {

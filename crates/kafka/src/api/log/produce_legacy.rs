@@ -7,7 +7,6 @@
 //! ```
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use duolog_broker::api::BrokerApi;
 use kafka_protocol::ResponseError;
 
 use crate::protocol::header::RequestHeader;
@@ -18,11 +17,7 @@ use crate::server_state::ServerState;
 pub(crate) const VERSIONS_END: i16 = 3;
 
 /// Builds the error response for a body that passed schema validation.
-pub(crate) fn reject<B: BrokerApi>(
-    server: &ServerState<B>,
-    header: RequestHeader,
-    body: &Bytes,
-) -> Result<Response, CloseReason> {
+pub(crate) fn reject(server: &ServerState, header: RequestHeader, body: &Bytes) -> Result<Response, CloseReason> {
     let short = |error| CloseReason(format!("Produce version {}: {error}", header.version));
     let mut body = body.clone();
     let acks = body.try_get_i16().map_err(|error| short(error.to_string()))?;
@@ -40,8 +35,8 @@ pub(crate) fn reject<B: BrokerApi>(
     Pieces::framed(response, []).map(Response::Frame)
 }
 
-fn copy_topics<B: BrokerApi>(
-    server: &ServerState<B>,
+fn copy_topics(
+    server: &ServerState,
     version: i16,
     body: &mut Bytes,
     response: &mut BytesMut,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use duolog_broker::UserError;
-use duolog_broker::api::{BrokerApi, VerifierChanges};
+use duolog_broker::api::VerifierChanges;
 use duolog_security::audit;
 use duolog_security::scram;
 use duolog_types::{AclOperation, AclResourceType, Action, ScramMechanism, ScramVerifier, check_user_name};
@@ -40,7 +40,7 @@ impl Handler for AlterUserScramCredentialsRequest {
     };
     type Output = AlterUserScramCredentialsResponse;
 
-    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         let allowed = server.authorize(context, Action::on_cluster(AclOperation::Alter));
         let mut users: BTreeMap<StrBytes, Vec<Change>> = BTreeMap::new();
         for deletion in request.deletions {
@@ -63,7 +63,7 @@ impl Handler for AlterUserScramCredentialsRequest {
 }
 
 async fn alter(
-    server: &ServerState<impl BrokerApi>,
+    server: &ServerState,
     context: &RequestContext,
     name: &str,
     changes: Vec<Change>,
@@ -72,7 +72,7 @@ async fn alter(
         Ok(changes) => changes,
         Err((code, message)) => return server.rejection(code, message),
     };
-    match server.broker.alter_verifiers(name, changes).await {
+    match server.broker.controller().alter_verifiers(name, changes).await {
         Ok(()) => {
             audit::changed(&context.session, format_args!("altered the SCRAM credentials of user {name}"));
             (0, None)

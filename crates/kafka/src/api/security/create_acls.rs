@@ -1,6 +1,5 @@
 //! CreateAcls (30), versions 1–3: adds ACLs to the catalog, for the clients of both protocols. KIP-140, KIP-290.
 
-use duolog_broker::api::BrokerApi;
 use duolog_security::audit;
 use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::ResponseError;
@@ -21,7 +20,7 @@ impl Handler for CreateAclsRequest {
         &Schema { flexible_from: 2, fields: &[field(Kind::Array(&Kind::Struct(acls::FIELDS)))] };
     type Output = CreateAclsResponse;
 
-    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         if let Err(error) = server.authorize(context, Action::on_cluster(AclOperation::Alter)) {
             let (code, message) = server.failure(&error);
             let denied = AclCreationResult::default().with_error_code(code).with_error_message(message);
@@ -31,7 +30,7 @@ impl Handler for CreateAclsRequest {
         let good: Vec<_> = wanted.iter().filter_map(|acl| acl.as_ref().ok().cloned()).collect();
         let mut created = match good.is_empty() {
             true => Vec::new(),
-            false => server.broker.create_acls(good).await,
+            false => server.broker.controller().create_acls(good).await,
         }
         .into_iter();
         let results = wanted.into_iter().map(|acl| {

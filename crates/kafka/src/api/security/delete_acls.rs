@@ -1,6 +1,5 @@
 //! DeleteAcls (31), versions 1–3: deletes the ACLs that match the filters. KIP-140, KIP-290.
 
-use duolog_broker::api::BrokerApi;
 use duolog_security::audit;
 use duolog_types::{Acl, AclFilter, AclOperation, AclResourceType, Action};
 use kafka_protocol::ResponseError;
@@ -21,7 +20,7 @@ impl Handler for DeleteAclsRequest {
         &Schema { flexible_from: 2, fields: &[field(Kind::Array(&Kind::Struct(acls::FIELDS)))] };
     type Output = DeleteAclsResponse;
 
-    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         if let Err(error) = server.authorize(context, Action::on_cluster(AclOperation::Alter)) {
             let (code, message) = server.failure(&error);
             let denied = DeleteAclsFilterResult::default().with_error_code(code).with_error_message(message);
@@ -31,7 +30,7 @@ impl Handler for DeleteAclsRequest {
         let good: Vec<_> = filters.iter().filter_map(|filter| filter.clone().ok()).collect();
         let mut deleted = match good.is_empty() {
             true => Vec::new(),
-            false => server.broker.delete_acls(good).await,
+            false => server.broker.controller().delete_acls(good).await,
         }
         .into_iter();
         let results = filters.into_iter().map(|filter| {

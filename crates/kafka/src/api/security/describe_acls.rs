@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use duolog_broker::api::BrokerApi;
 use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
@@ -22,7 +21,7 @@ impl Handler for DescribeAclsRequest {
     const ORDERING: OrderingClass = OrderingClass::Large;
     type Output = DescribeAclsResponse;
 
-    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         if let Err(error) = server.authorize(context, Action::on_cluster(AclOperation::Describe)) {
             let (code, message) = server.failure(&error);
             return DescribeAclsResponse::default().with_error_code(code).with_error_message(message);
@@ -44,7 +43,7 @@ impl Handler for DescribeAclsRequest {
             }
         };
         let mut resources: BTreeMap<_, Vec<AclDescription>> = BTreeMap::new();
-        for acl in server.broker.acls(&filter).await {
+        for acl in server.broker.authorizer().acls(&filter).await {
             let wire = acls::wire(&acl);
             let description = AclDescription::default()
                 .with_principal(wire.principal)

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use duolog_broker::api::BrokerApi;
 use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_user_scram_credentials_response::{
@@ -25,7 +24,7 @@ impl Handler for DescribeUserScramCredentialsRequest {
     const ORDERING: OrderingClass = OrderingClass::Large;
     type Output = DescribeUserScramCredentialsResponse;
 
-    async fn handle(server: ServerState<impl BrokerApi>, context: &mut RequestContext, request: Self) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         if let Err(error) = server.authorize(context, Action::on_cluster(AclOperation::Describe)) {
             let (code, message) = server.failure(&error);
             let denied = DescribeUserScramCredentialsResult::default().with_error_code(code);
@@ -33,7 +32,7 @@ impl Handler for DescribeUserScramCredentialsRequest {
             let response = DescribeUserScramCredentialsResponse::default().with_results(results.collect());
             return response.with_error_code(code).with_error_message(message);
         }
-        let users = server.broker.users().await.into_iter();
+        let users = server.broker.controller().users().await.into_iter();
         let users: BTreeMap<_, _> = users.filter(|(_, user)| !user.scram.is_empty()).collect();
         // By name, whether it is repeated.
         let mut wanted = BTreeMap::new();

@@ -2,7 +2,6 @@
 //!
 //! `server::login` serves it during a login. This handler serves it at any other time.
 
-use duolog_broker::api::BrokerApi;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 
@@ -17,7 +16,7 @@ impl Handler for SaslAuthenticateRequest {
     const SCHEMA: &'static Schema = &Schema { flexible_from: 2, fields: &[field(Kind::Bytes)] };
     type Output = SaslAuthenticateResponse;
 
-    async fn handle(server: ServerState<impl BrokerApi>, _: &mut RequestContext, _: Self) -> Self::Output {
+    async fn handle(server: ServerState, _: &mut RequestContext, _: Self) -> Self::Output {
         let reason = "the connection is already authenticated, or the listener does not use SASL";
         let (code, message) = server.rejection(ResponseError::IllegalSaslState, reason);
         SaslAuthenticateResponse::default().with_error_code(code).with_error_message(message)

@@ -2,7 +2,6 @@
 //!
 //! `server::login` serves it during a login. This handler serves it at any other time.
 
-use duolog_broker::api::BrokerApi;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
 
@@ -17,7 +16,7 @@ impl Handler for SaslHandshakeRequest {
     const SCHEMA: &'static Schema = &Schema { flexible_from: i16::MAX, fields: &[field(Kind::String)] };
     type Output = SaslHandshakeResponse;
 
-    async fn handle(server: ServerState<impl BrokerApi>, _: &mut RequestContext, _: Self) -> Self::Output {
+    async fn handle(server: ServerState, _: &mut RequestContext, _: Self) -> Self::Output {
         SaslHandshakeResponse::default().with_error_code(server.rejection(ResponseError::IllegalSaslState, "").0)
     }
 }

@@ -3,7 +3,7 @@
 use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 
-use crate::handler::{Handler, KafkaBroker, Permissions, Versions};
+use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::convert::transactional_producer;
 use crate::protocol::error_codes::transaction_coordinator_error;
 use crate::protocol::schema::{INT16, INT64, Kind, Schema, field};
@@ -20,11 +20,7 @@ impl Handler for AddOffsetsToTxnRequest {
         &Schema { flexible_from: 3, fields: &[field(Kind::String), field(INT64), field(INT16), field(Kind::String)] };
     type Output = AddOffsetsToTxnResponse;
 
-    async fn handle(
-        server: ServerState<impl KafkaBroker>,
-        context: &mut RequestContext,
-        request: Self,
-    ) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         let version = context.header.version;
         let permitted = server
             .authorize(context, Action::on_transactional_id(AclOperation::Write, &request.transactional_id))
@@ -34,7 +30,7 @@ impl Handler for AddOffsetsToTxnRequest {
         }
         let producer = transactional_producer(&request.transactional_id, request.producer_id, request.producer_epoch);
         let group = server.member_group(&request.group_id, context);
-        let result = server.broker.add_offsets_to_txn(producer, group).await;
+        let result = server.broker.transactions().add_offsets_to_txn(producer, group).await;
         let code = server.error_code(&result, |error| transaction_coordinator_error(error, version));
         AddOffsetsToTxnResponse::default().with_error_code(code)
     }

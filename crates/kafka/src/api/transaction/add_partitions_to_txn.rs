@@ -9,7 +9,7 @@ use kafka_protocol::messages::add_partitions_to_txn_response::{
 };
 use kafka_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
 
-use crate::handler::{Handler, KafkaBroker, Permissions, Versions};
+use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::convert::transactional_producer;
 use crate::protocol::error_codes::transaction_coordinator_error;
 use crate::protocol::schema::{INT16, INT32, INT64, Kind, Schema, field};
@@ -35,11 +35,7 @@ impl Handler for AddPartitionsToTxnRequest {
     };
     type Output = AddPartitionsToTxnResponse;
 
-    async fn handle(
-        server: ServerState<impl KafkaBroker>,
-        context: &mut RequestContext,
-        request: Self,
-    ) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         let version = context.header.version;
         let producer = transactional_producer(
             &request.v3_and_below_transactional_id,
@@ -53,7 +49,7 @@ impl Handler for AddPartitionsToTxnRequest {
             .flat_map(|topic| topic.partitions.iter().map(|index| (TopicRef::Name(topic.name.to_string()), *index)))
             .collect();
         let results = match denial(&server, context, &producer.id.0, &topics) {
-            None => server.broker.add_partitions_to_txn(producer, partitions).await,
+            None => server.broker.transactions().add_partitions_to_txn(producer, partitions).await,
             Some(results) => results,
         };
         let mut results = results.into_iter();
@@ -72,8 +68,8 @@ impl Handler for AddPartitionsToTxnRequest {
 }
 
 /// Returns each partition's result if any permission is missing. The permitted partitions are then not attempted, or unknown.
-fn denial<B: KafkaBroker>(
-    server: &ServerState<B>,
+fn denial(
+    server: &ServerState,
     context: &RequestContext,
     id: &str,
     topics: &[AddPartitionsToTxnTopic],
@@ -87,7 +83,7 @@ fn denial<B: KafkaBroker>(
         return None;
     }
     let results = topics.iter().zip(checks).flat_map(|(topic, permitted)| {
-        let found = permitted.and_then(|()| server.broker.topic(&TopicRef::Name(topic.name.to_string())));
+        let found = permitted.and_then(|()| server.broker.metadata().topic(&TopicRef::Name(topic.name.to_string())));
         let count = found.map(|view| view.partitions.len());
         topic.partitions.iter().map(move |&partition| match count.clone()? {
             count if usize::try_from(partition).is_ok_and(|index| index < count) => {

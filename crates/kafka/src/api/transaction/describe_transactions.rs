@@ -10,7 +10,7 @@ use kafka_protocol::messages::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, ProducerId, TransactionalId,
 };
 
-use crate::handler::{Handler, KafkaBroker, Permissions, Versions};
+use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::api::OrderingClass;
 use crate::protocol::convert::{topic_name, transactional_id};
 use crate::protocol::error_codes::coordinator_error;
@@ -26,11 +26,7 @@ impl Handler for DescribeTransactionsRequest {
     const ORDERING: OrderingClass = OrderingClass::Large;
     type Output = DescribeTransactionsResponse;
 
-    async fn handle(
-        server: ServerState<impl KafkaBroker>,
-        context: &mut RequestContext,
-        request: Self,
-    ) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         let mut ids = request.transactional_ids;
         dedup_by_key(&mut ids, Clone::clone);
         let capacity = ResponseSizeLimit::default();
@@ -39,8 +35,8 @@ impl Handler for DescribeTransactionsRequest {
     }
 }
 
-async fn describe<B: KafkaBroker>(
-    server: &ServerState<B>,
+async fn describe(
+    server: &ServerState,
     context: &RequestContext,
     capacity: &ResponseSizeLimit,
     id: TransactionalId,
@@ -55,7 +51,7 @@ async fn describe<B: KafkaBroker>(
     if id.is_empty() {
         return failed(server.rejection(ResponseError::InvalidRequest, ""));
     }
-    match server.broker.describe_txn(transactional_id(&id)).await {
+    match server.broker.transactions().describe_txn(transactional_id(&id)).await {
         Ok(view) => {
             let mut state = state(&view).with_transactional_id(id);
             state.topics.retain(|topic| server.is_visible(context, AclResourceType::Topic, &topic.topic));

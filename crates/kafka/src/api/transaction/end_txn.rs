@@ -3,7 +3,7 @@
 use duolog_types::{AclOperation, AclResourceType, Action, TransactionOutcome};
 use kafka_protocol::messages::{EndTxnRequest, EndTxnResponse, ProducerId};
 
-use crate::handler::{Handler, KafkaBroker, Permissions, Versions};
+use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::convert::{transaction_version, transactional_producer};
 use crate::protocol::error_codes::transaction_coordinator_error;
 use crate::protocol::schema::{BOOL, INT16, INT64, Kind, Schema, field};
@@ -19,18 +19,20 @@ impl Handler for EndTxnRequest {
         &Schema { flexible_from: 3, fields: &[field(Kind::String), field(INT64), field(INT16), field(BOOL)] };
     type Output = EndTxnResponse;
 
-    async fn handle(
-        server: ServerState<impl KafkaBroker>,
-        context: &mut RequestContext,
-        request: Self,
-    ) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         let version = context.header.version;
         let producer = transactional_producer(&request.transactional_id, request.producer_id, request.producer_epoch);
         let outcome = if request.committed { TransactionOutcome::Commit } else { TransactionOutcome::Abort };
         let result = match server
             .authorize(context, Action::on_transactional_id(AclOperation::Write, &request.transactional_id))
         {
-            Ok(()) => server.broker.end_txn(producer, outcome, transaction_version(version, TRANSACTION_V2_FROM)).await,
+            Ok(()) => {
+                server
+                    .broker
+                    .transactions()
+                    .end_txn(producer, outcome, transaction_version(version, TRANSACTION_V2_FROM))
+                    .await
+            }
             Err(error) => Err(error),
         };
         let code = server.error_code(&result, |error| transaction_coordinator_error(error, version));

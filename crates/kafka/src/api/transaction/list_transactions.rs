@@ -11,7 +11,7 @@ use kafka_protocol::messages::list_transactions_response::TransactionState;
 use kafka_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse, ProducerId, TransactionalId};
 use regex_lite::{Regex, RegexBuilder};
 
-use crate::handler::{Handler, KafkaBroker, Permissions, Versions};
+use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::api::OrderingClass;
 use crate::protocol::convert::{now_ms, string};
 use crate::protocol::error_codes::coordinator_error;
@@ -50,11 +50,7 @@ impl Handler for ListTransactionsRequest {
     const ORDERING: OrderingClass = OrderingClass::Large;
     type Output = ListTransactionsResponse;
 
-    async fn handle(
-        server: ServerState<impl KafkaBroker>,
-        context: &mut RequestContext,
-        request: Self,
-    ) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         let failed = |code| ListTransactionsResponse::default().with_error_code(server.rejection(code, "").0);
         let filter = match Filter::new(&request) {
             Ok(filter) => filter,
@@ -64,7 +60,7 @@ impl Handler for ListTransactionsRequest {
         if let Err(error) = server.is_allowed(context, Action::on_cluster(AclOperation::Describe)) {
             return failed(coordinator_error(&error));
         }
-        let mut views = match server.broker.list_txns().await {
+        let mut views = match server.broker.transactions().list_txns().await {
             Ok(views) => views,
             // Java's AdminClient retries only COORDINATOR_LOAD_IN_PROGRESS here.
             Err(BrokerError::CoordinatorNotAvailable) => return failed(ResponseError::CoordinatorLoadInProgress),

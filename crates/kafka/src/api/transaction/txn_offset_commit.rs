@@ -9,7 +9,7 @@ use kafka_protocol::messages::txn_offset_commit_response::{
 use kafka_protocol::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 
 use crate::authorization::take_denied;
-use crate::handler::{Handler, KafkaBroker, Permissions, Versions};
+use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::api::OrderingClass;
 use crate::protocol::convert::{instance_id, leader_epoch, member_id, transaction_version, transactional_producer};
 use crate::protocol::error_codes::txn_offset_commit_error;
@@ -51,11 +51,7 @@ impl Handler for TxnOffsetCommitRequest {
     const ORDERING: OrderingClass = OrderingClass::Commit;
     type Output = TxnOffsetCommitResponse;
 
-    async fn handle(
-        server: ServerState<impl KafkaBroker>,
-        context: &mut RequestContext,
-        mut request: Self,
-    ) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, mut request: Self) -> Self::Output {
         let version = context.header.version;
         let permitted = server
             .authorize(context, Action::on_transactional_id(AclOperation::Write, &request.transactional_id))
@@ -87,7 +83,7 @@ impl Handler for TxnOffsetCommitRequest {
         let protocol = transaction_version(version, TRANSACTION_V2_FROM);
         let results = match request.topics.is_empty() {
             true => Vec::new(),
-            false => server.broker.commit_offsets_in_txn(producer, protocol, commits).await,
+            false => server.broker.transactions().commit_offsets_in_txn(producer, protocol, commits).await,
         };
         let mut results = results.into_iter();
         let topics = request.topics.into_iter().map(|topic| {

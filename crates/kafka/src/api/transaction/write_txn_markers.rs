@@ -11,7 +11,7 @@ use kafka_protocol::messages::write_txn_markers_response::{
 };
 use kafka_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 
-use crate::handler::{Handler, KafkaBroker, Permissions, Versions};
+use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::convert::producer_identity;
 use crate::protocol::error_codes::write_txn_markers_error;
 use crate::protocol::schema::{BOOL, INT16, INT32, INT64, Kind, Schema, field};
@@ -34,11 +34,7 @@ impl Handler for WriteTxnMarkersRequest {
     };
     type Output = WriteTxnMarkersResponse;
 
-    async fn handle(
-        server: ServerState<impl KafkaBroker>,
-        context: &mut RequestContext,
-        request: Self,
-    ) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         let alter = Action::on_cluster(AclOperation::Alter);
         let permitted = server.authorize_or(context, alter, Action::on_cluster(AclOperation::ClusterAction));
         let mut markers = Vec::new();
@@ -49,11 +45,7 @@ impl Handler for WriteTxnMarkersRequest {
     }
 }
 
-async fn write<B: KafkaBroker>(
-    server: &ServerState<B>,
-    permitted: &ItemResult<()>,
-    marker: WritableTxnMarker,
-) -> WritableTxnMarkerResult {
+async fn write(server: &ServerState, permitted: &ItemResult<()>, marker: WritableTxnMarker) -> WritableTxnMarkerResult {
     let producer = producer_identity(marker.producer_id, marker.producer_epoch);
     let mut topics = Vec::new();
     for topic in marker.topics {
@@ -64,7 +56,7 @@ async fn write<B: KafkaBroker>(
             } else if marker.transaction_result {
                 Err(BrokerError::InvalidRequest("only its producer can commit a transaction".to_owned()))
             } else {
-                server.broker.abort_txn(TopicRef::Name(topic.name.to_string()), index, producer).await
+                server.broker.transactions().abort_txn(TopicRef::Name(topic.name.to_string()), index, producer).await
             };
             let code = server.error_code(&result, write_txn_markers_error);
             partitions

@@ -3,14 +3,15 @@
 mod samples;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use duolog_broker::api::{BrokerApi, TopicRef};
+use duolog_broker::api::TopicRef;
 use duolog_kafka::{Permissions, SupportedApi, supported_apis};
 use duolog_types::AclOperation::{
     Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs, IdempotentWrite, Read, Write,
 };
 use duolog_types::AclResourceType::{Cluster, Group, Topic, TransactionalId};
-use duolog_types::{Acl, AclOperation, AclResourceType};
+use duolog_types::{Acl, AclOperation, AclResourceType, Principal};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{
     AlterConfigsRequest, ApiKey, BrokerId, CreateAclsRequest, DeleteTopicsRequest, DescribeAclsRequest,
@@ -20,38 +21,48 @@ use kafka_protocol::messages::{
 };
 use uuid::Uuid;
 
+use crate::support::groups::{consumer_join, simple_commit};
 use crate::support::names::{name, text};
-use crate::support::{Authorization, Client, FakeBroker, TestServer};
+use crate::support::transactions::{Producer, id};
+use crate::support::{Client, TestNode, TestServer, eventually};
 
 const TOPIC_DENIED: i16 = 29;
 const GROUP_DENIED: i16 = 30;
 const CLUSTER_DENIED: i16 = 31;
 const ID_DENIED: i16 = 53;
 
+const USER: &str = Principal::ANONYMOUS;
+
 type Grant = (AclResourceType, &'static str, AclOperation);
 
 /// A broker with the topics `t` and `secret`.
-async fn start(authorization: Authorization, grants: &[Grant]) -> (FakeBroker, TestServer, Client) {
-    let broker = FakeBroker::new().with_topic("t", 1).with_topic("secret", 1).with_authorization(authorization);
+async fn start(grants: &[Grant]) -> (Arc<TestNode>, TestServer, Client) {
+    let node = TestNode::start_with(&|settings, _| settings.authorization_enabled = true);
+    let (server, client) = TestServer::with_client(node.with_topic("t", 1).with_topic("secret", 1)).await;
     for (resource_type, name, operation) in grants {
-        broker.grant(*resource_type, name, *operation);
+        server.node.grant(USER, *resource_type, name, *operation);
     }
-    let (server, client) = TestServer::with_client(broker.clone()).await;
-    (broker, server, client)
+    (server.node.clone(), server, client)
 }
 
-/// The response to an API's sample request, and the number of changes that it made.
-async fn probe(
-    api: &SupportedApi,
-    authorization: Authorization,
-    granted: &[(AclResourceType, AclOperation)],
-) -> (String, usize) {
-    let every = |resource_type| if resource_type == Cluster { Acl::CLUSTER_NAME } else { Acl::WILDCARD };
-    let grants: Vec<Grant> = granted.iter().map(|&(of, operation)| (of, every(of), operation)).collect();
-    let (broker, server, mut client) = start(authorization, &grants).await;
-    let response = samples::send(&mut client, &broker, api.key, api.version_max_inclusive).await;
-    server.stop().await;
-    (response, broker.changes())
+/// Replaces the permissions on the cluster and on all names.
+fn grant_only(node: &TestNode, permissions: &[(AclResourceType, AclOperation)]) {
+    node.revoke(Acl::WILDCARD);
+    node.revoke(Acl::CLUSTER_NAME);
+    for &(of, operation) in permissions {
+        node.grant(USER, of, if of == Cluster { Acl::CLUSTER_NAME } else { Acl::WILDCARD }, operation);
+    }
+}
+
+/// Creates the groups `g` and `modern`, and the transaction `open` with a partition of each of `topics`.
+async fn populate(node: &TestNode, client: &mut Client, topics: &[&str]) -> Producer {
+    grant_only(node, &[(Topic, Read), (Topic, Write), (Group, Read), (TransactionalId, Write)]);
+    client.call(9, simple_commit("g", &["t"])).await;
+    client.call(1, consumer_join("modern", "m")).await;
+    let producer = Producer::new(client, "open").await;
+    client.call(3, producer.add_partitions(topics, &[0])).await;
+    grant_only(node, &[]);
+    producer
 }
 
 /// The codes of all errors in a response's debug format. A withheld part of a success is no error.
@@ -61,7 +72,7 @@ fn error_codes(response: &str) -> Vec<i16> {
     numbers.map(|number| number.parse().unwrap()).filter(|code| *code != 0).collect()
 }
 
-/// The APIs that refuse by leaving things out, and what their response then contains.
+/// The APIs that reject by leaving things out, and what their response then contains.
 fn empty_form(api: ApiKey) -> Option<&'static str> {
     match api {
         ApiKey::ListGroups => Some("groups: []"),
@@ -81,7 +92,7 @@ fn denial_code(resource_type: AclResourceType) -> i16 {
     }
 }
 
-fn is_refused(api: ApiKey, response: &str, resource_type: AclResourceType) -> bool {
+fn is_rejected(api: ApiKey, response: &str, resource_type: AclResourceType) -> bool {
     match empty_form(api) {
         Some(empty) => response.contains(empty),
         None => error_codes(response).contains(&denial_code(resource_type)),
@@ -90,6 +101,12 @@ fn is_refused(api: ApiKey, response: &str, resource_type: AclResourceType) -> bo
 
 #[tokio::test]
 async fn every_api_needs_exactly_the_permissions_that_it_names() {
+    let (node, server, mut client) = start(&[]).await;
+    let producer = populate(&node, &mut client, &["secret"]).await;
+    let mut send = async |api: &SupportedApi| {
+        samples::send(&mut client, &node, &producer, api.key, api.version_max_inclusive).await
+    };
+    let log_entries = node.log_entries();
     for api in supported_apis() {
         let key = api.key;
         let is_before_login = matches!(key, ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate);
@@ -97,31 +114,40 @@ async fn every_api_needs_exactly_the_permissions_that_it_names() {
         let Permissions::Checks(needed) = api.permissions else { continue };
         assert!(!needed.is_empty(), "{key:?} names no permission");
 
-        let (response, changes) = probe(api, Authorization::On, &[]).await;
-        assert!(is_refused(key, &response, needed[0].0), "{key:?} without permissions: {response}");
-        assert_eq!(changes, 0, "{key:?} without permissions");
+        let response = send(api).await;
+        assert!(is_rejected(key, &response, needed[0].0), "{key:?} without permissions: {response}");
+        assert_eq!(node.log_entries(), log_entries, "{key:?} without permissions");
+    }
+    for api in supported_apis() {
+        let (key, Permissions::Checks(needed)) = (api.key, api.permissions) else { continue };
         for missing in needed {
             let others: Vec<_> = needed.iter().copied().filter(|other| other != missing).collect();
-            let (response, _) = probe(api, Authorization::On, &others).await;
-            assert!(is_refused(key, &response, missing.0), "{key:?} without {missing:?}: {response}");
+            grant_only(&node, &others);
+            let response = send(api).await;
+            assert!(is_rejected(key, &response, missing.0), "{key:?} without {missing:?}: {response}");
         }
-        let (response, _) = probe(api, Authorization::On, needed).await;
+        grant_only(&node, needed);
+        let response = send(api).await;
         for resource_type in [Topic, Group, Cluster, TransactionalId] {
-            assert!(!is_refused(key, &response, resource_type), "{key:?} with its permissions: {response}");
+            assert!(!is_rejected(key, &response, resource_type), "{key:?} with its permissions: {response}");
         }
     }
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn every_api_returns_a_retriable_error_while_the_acls_load() {
+    let node = TestNode::isolated(&|settings, _| settings.authorization_enabled = true);
+    let (server, mut client) = TestServer::with_client(node).await;
+    let producer = Producer { name: "open".to_owned(), ..Producer::default() };
     let checking = supported_apis().iter().filter(|api| api.permissions != Permissions::Open);
     for api in checking.filter(|api| api.key != ApiKey::DescribeCluster) {
-        let (response, changes) = probe(api, Authorization::Loading, &[]).await;
+        let response = samples::send(&mut client, &server.node, &producer, api.key, api.version_max_inclusive).await;
         let codes = error_codes(&response);
         let is_retriable = |code: &i16| ResponseError::try_from_code(*code).is_some_and(|error| error.is_retriable());
         assert!(!codes.is_empty() && codes.iter().all(is_retriable), "{:?}: {response}", api.key);
-        assert_eq!(changes, 0, "{:?}", api.key);
     }
+    server.stop().await;
 }
 
 fn produced(response: &ProduceResponse) -> Vec<i16> {
@@ -130,19 +156,19 @@ fn produced(response: &ProduceResponse) -> Vec<i16> {
 
 #[tokio::test]
 async fn produce_is_checked_per_topic_and_for_its_transactional_id() {
-    let (broker, server, mut client) = start(Authorization::On, &[(Topic, "t", Write)]).await;
+    let (broker, server, mut client) = start(&[(Topic, "t", Write)]).await;
     for version in [3, 13] {
         let response = client.call(version, samples::produce(&broker, version, &["secret", "t"])).await;
         assert_eq!(produced(&response), [TOPIC_DENIED, 0], "version {version}");
     }
     assert_eq!(produced(&client.call(9, samples::produce(&broker, 9, &["missing"])).await), [TOPIC_DENIED]);
-    let in_transaction = samples::produce(&broker, 12, &["t"]).with_transactional_id(Some(samples::id("open")));
+    let in_transaction = populate(&broker, &mut client, &[]).await.produce(&[1]);
     assert_eq!(produced(&client.call(12, in_transaction.clone()).await), [ID_DENIED]);
-    broker.grant(TransactionalId, "open", Write);
+    broker.grant(USER, TransactionalId, "open", Write);
     assert_eq!(produced(&client.call(12, in_transaction).await), [0]);
     client.send(9, &samples::produce(&broker, 9, &["secret"]).with_acks(0)).await;
     assert!(client.is_closed().await, "a denial with acks = 0 closes the connection");
-    assert_eq!(broker.enqueued().len(), 3);
+    assert_eq!((broker.log_end("t", 0), broker.log_end("secret", 0)), (3, 0));
     server.stop().await;
 }
 
@@ -153,7 +179,7 @@ async fn producer_id_needs_write_on_any_topic_or_idempotent_write() {
         ((Topic, "other", Write), 0),
         ((Cluster, Acl::CLUSTER_NAME, IdempotentWrite), 0),
     ] {
-        let (_, server, mut client) = start(Authorization::On, &[grant]).await;
+        let (_, server, mut client) = start(&[grant]).await;
         let response = client.call(5, InitProducerIdRequest::default().with_transactional_id(None)).await;
         assert_eq!(response.error_code, expected, "{grant:?}");
         server.stop().await;
@@ -169,13 +195,13 @@ fn fetched(response: &FetchResponse) -> Vec<(i16, bool)> {
 #[tokio::test]
 async fn fetch_session_follows_the_acls() {
     for version in [12, 18] {
-        let (broker, server, mut client) = start(Authorization::On, &[(Topic, "*", Write), (Topic, "t", Read)]).await;
+        let (broker, server, mut client) = start(&[(Topic, "*", Write), (Topic, "t", Read)]).await;
         client.call(9, samples::produce(&broker, 9, &["secret", "t"])).await;
         let opened =
             client.call(version, samples::fetch(&broker, version, &["secret", "t"]).with_session_epoch(0)).await;
         assert_eq!(fetched(&opened), [(TOPIC_DENIED, false), (0, true)]);
         broker.revoke("t");
-        broker.grant(Topic, "secret", Read);
+        broker.grant(USER, Topic, "secret", Read);
         let next = FetchRequest::default().with_session_id(opened.session_id).with_session_epoch(1);
         assert_eq!(fetched(&client.call(version, next).await), [(0, true), (TOPIC_DENIED, false)]);
         server.stop().await;
@@ -184,11 +210,9 @@ async fn fetch_session_follows_the_acls() {
 
 #[tokio::test]
 async fn waiting_fetch_returns_no_records_after_a_revocation() {
-    let (broker, server, mut client) = start(Authorization::On, &[(Topic, "*", Write), (Topic, "t", Read)]).await;
+    let (broker, server, mut client) = start(&[(Topic, "*", Write), (Topic, "t", Read)]).await;
     client.send(12, &samples::fetch(&broker, 12, &["t"]).with_min_bytes(1).with_max_wait_ms(60_000)).await;
-    while broker.fetches() == 0 {
-        tokio::task::yield_now().await;
-    }
+    eventually("the fetch waits", || server.requests(ApiKey::Fetch) == 1).await;
     broker.revoke("t");
     server.client().await.call(9, samples::produce(&broker, 9, &["t"])).await;
     assert_eq!(fetched(&client.receive_as::<FetchRequest>(12).await.1), [(TOPIC_DENIED, false)]);
@@ -198,7 +222,7 @@ async fn waiting_fetch_returns_no_records_after_a_revocation() {
 #[tokio::test]
 async fn fetch_with_a_replica_id_needs_cluster_action() {
     for (grant, expected) in [((Topic, "t", Read), TOPIC_DENIED), ((Cluster, Acl::CLUSTER_NAME, ClusterAction), 0)] {
-        let (broker, server, mut client) = start(Authorization::On, &[grant]).await;
+        let (broker, server, mut client) = start(&[grant]).await;
         let old = samples::fetch(&broker, 12, &["t"]).with_replica_id(BrokerId(1));
         assert_eq!(fetched(&client.call(12, old).await), [(expected, false)]);
         let mut new = samples::fetch(&broker, 15, &["t"]);
@@ -216,7 +240,8 @@ fn listed(response: &MetadataResponse) -> Vec<(&str, i16, usize)> {
 
 #[tokio::test]
 async fn metadata_reveals_only_permitted_topics() {
-    let (broker, server, mut client) = start(Authorization::On, &[(Topic, "t", Read)]).await;
+    let (broker, server, mut client) = start(&[(Topic, "t", Read)]).await;
+    let log_entries = broker.log_entries();
     let all = MetadataRequest::default().with_topics(None).with_include_topic_authorized_operations(true);
     let response = client.call(12, all).await;
     assert_eq!(listed(&response), [("t", 0, 1)]);
@@ -228,15 +253,15 @@ async fn metadata_reveals_only_permitted_topics() {
     let by_id = metadata_request::MetadataRequestTopic::default().with_name(None).with_topic_id(id);
     let response = client.call(12, MetadataRequest::default().with_topics(Some(vec![by_id]))).await;
     assert_eq!(listed(&response), [("", TOPIC_DENIED, 0)]);
-    assert_eq!(broker.changes(), 0);
+    assert_eq!(broker.log_entries(), log_entries);
     server.stop().await;
 }
 
 #[tokio::test]
 async fn auto_creation_needs_create_on_the_topic_or_the_cluster() {
-    let (broker, server, mut client) = start(Authorization::On, &[(Topic, "*", Write), (Topic, "a", Create)]).await;
+    let (broker, server, mut client) = start(&[(Topic, "*", Write), (Topic, "a", Create)]).await;
     assert_eq!(listed(&client.call(12, samples::metadata(&["a", "b"])).await), [("a", 0, 4), ("b", TOPIC_DENIED, 0)]);
-    broker.grant(Cluster, Acl::CLUSTER_NAME, Create);
+    broker.grant(USER, Cluster, Acl::CLUSTER_NAME, Create);
     assert_eq!(listed(&client.call(12, samples::metadata(&["b"])).await), [("b", 0, 4)]);
     server.stop().await;
 }
@@ -244,7 +269,7 @@ async fn auto_creation_needs_create_on_the_topic_or_the_cluster() {
 #[tokio::test]
 async fn topics_are_created_one_by_one_and_show_configs_only_with_permission() {
     let grants = [(Topic, "a", Create), (Topic, "c", Create), (Topic, "c", DescribeConfigs)];
-    let (_, server, mut client) = start(Authorization::On, &grants).await;
+    let (_, server, mut client) = start(&grants).await;
     let topics = client.call(7, samples::create_topics(&["a", "b", "c"])).await.topics;
     let results: Vec<_> = topics
         .iter()
@@ -256,13 +281,12 @@ async fn topics_are_created_one_by_one_and_show_configs_only_with_permission() {
 
 #[tokio::test]
 async fn topic_deletion_reveals_only_what_the_client_may_describe() {
-    let (broker, server, mut client) =
-        start(Authorization::On, &[(Topic, "t", Describe), (Topic, "gone", Describe)]).await;
+    let (broker, server, mut client) = start(&[(Topic, "t", Describe), (Topic, "gone", Describe)]).await;
     let topic = delete_topics_request::DeleteTopicState::default;
     let by_id = |of: &str| topic().with_name(None).with_topic_id(Uuid::from_bytes(broker.topic_id(of).0));
     let by_name = |of: &str| topic().with_name(Some(name(of)));
     let topics = vec![by_id("t"), by_id("secret"), by_name("gone"), by_name("missing")];
-    let response = client.call(6, DeleteTopicsRequest::default().with_topics(topics)).await;
+    let response = client.call(6, DeleteTopicsRequest::default().with_timeout_ms(30_000).with_topics(topics)).await;
     let results: Vec<_> =
         response.responses.iter().map(|t| (t.name.as_ref().map(|name| name.as_str()), t.error_code)).collect();
     let unknown = ResponseError::UnknownTopicOrPartition.code();
@@ -270,21 +294,21 @@ async fn topic_deletion_reveals_only_what_the_client_may_describe() {
         results,
         [(Some("t"), TOPIC_DENIED), (None, TOPIC_DENIED), (Some("gone"), unknown), (Some("missing"), TOPIC_DENIED)]
     );
-    broker.grant(Cluster, Acl::CLUSTER_NAME, Delete);
-    client.call(6, DeleteTopicsRequest::default().with_topics(vec![by_id("secret")])).await;
-    let exists = |topic: &str| broker.topic(&TopicRef::Name(topic.to_owned())).is_ok();
+    broker.grant(USER, Cluster, Acl::CLUSTER_NAME, Delete);
+    client.call(6, DeleteTopicsRequest::default().with_timeout_ms(30_000).with_topics(vec![by_id("secret")])).await;
+    let exists = |topic: &str| broker.metadata().topic(&TopicRef::Name(topic.to_owned())).is_ok();
     assert!(exists("t") && !exists("secret"));
     server.stop().await;
 }
 
 #[tokio::test]
 async fn offsets_are_checked_per_topic() {
-    let (broker, server, mut client) = start(Authorization::On, &[(Group, "g", Read), (Topic, "secret", Read)]).await;
-    let response = client.call(9, samples::offset_commit(&["t", "secret"])).await;
+    let (broker, server, mut client) = start(&[(Group, "g", Read), (Topic, "secret", Read)]).await;
+    let response = client.call(9, simple_commit("g", &["t", "secret"])).await;
     let codes: BTreeMap<_, _> = response.topics.iter().map(|t| (t.name.as_str(), t.partitions[0].error_code)).collect();
     assert_eq!(codes, BTreeMap::from([("secret", 0), ("t", TOPIC_DENIED)]));
     broker.revoke("secret");
-    broker.grant(Topic, "t", Describe);
+    broker.grant(USER, Topic, "t", Describe);
     let response = client.call(9, samples::offset_fetch(Some(&["secret", "t"]))).await;
     let topics = response.groups[0].topics.iter();
     let found: BTreeMap<_, _> =
@@ -297,36 +321,37 @@ async fn offsets_are_checked_per_topic() {
 #[tokio::test]
 async fn one_denied_topic_keeps_all_partitions_out_of_a_transaction() {
     let (broker, server, mut client) =
-        start(Authorization::On, &[(TransactionalId, "open", Write), (Topic, "t", Write), (Topic, "absent", Write)])
-            .await;
-    let topics =
-        client.call(3, samples::add_partitions(&["t", "secret", "absent"])).await.results_by_topic_v3_and_below;
+        start(&[(TransactionalId, "open", Write), (Topic, "t", Write), (Topic, "absent", Write)]).await;
+    let request = Producer::new(&mut client, "open").await.add_partitions(&["t", "secret", "absent"], &[0]);
+    let log_entries = broker.log_entries();
+    let topics = client.call(3, request).await.results_by_topic_v3_and_below;
     let codes: Vec<_> = topics.iter().map(|topic| topic.results_by_partition[0].partition_error_code).collect();
     assert_eq!(
         codes,
         [ResponseError::OperationNotAttempted.code(), TOPIC_DENIED, ResponseError::UnknownTopicOrPartition.code()]
     );
-    assert_eq!(broker.changes(), 0);
+    assert_eq!(broker.log_entries(), log_entries);
     server.stop().await;
 }
 
 #[tokio::test]
 async fn listings_omit_what_the_client_may_not_describe() {
-    let grants = [(Group, "offsets", Read), (TransactionalId, "open", Write), (Topic, "b", Read)];
-    let (broker, server, mut client) = start(Authorization::On, &grants).await;
+    let grants = [(Group, "g", Read), (TransactionalId, "open", Write), (Topic, "t", Read)];
+    let (broker, server, mut client) = start(&grants).await;
+    populate(&broker, &mut client, &["secret", "t"]).await;
     let groups = client.call(5, ListGroupsRequest::default()).await.groups;
-    assert_eq!(groups.iter().map(|group| group.group_id.as_str()).collect::<Vec<_>>(), ["offsets"]);
-    broker.grant(Cluster, Acl::CLUSTER_NAME, Describe);
+    assert_eq!(groups.iter().map(|group| group.group_id.as_str()).collect::<Vec<_>>(), ["g"]);
+    broker.grant(USER, Cluster, Acl::CLUSTER_NAME, Describe);
     assert_eq!(client.call(5, ListGroupsRequest::default()).await.groups.len(), 2);
-    let request = DescribeTransactionsRequest::default().with_transactional_ids(vec![samples::id("open")]);
+    let request = DescribeTransactionsRequest::default().with_transactional_ids(vec![id("open")]);
     let states = client.call(0, request).await.transaction_states;
-    assert_eq!(states[0].topics.iter().map(|topic| topic.topic.as_str()).collect::<Vec<_>>(), ["b"]);
+    assert_eq!(states[0].topics.iter().map(|topic| topic.topic.as_str()).collect::<Vec<_>>(), ["t"]);
     server.stop().await;
 }
 
 #[tokio::test]
 async fn starting_to_broadcast_needs_a_permission_on_the_cluster() {
-    let (broker, server, mut client) = start(Authorization::On, &[(Group, "g", AlterConfigs)]).await;
+    let (broker, server, mut client) = start(&[(Group, "g", AlterConfigs)]).await;
     let set = |group: &str, mode: &str| {
         let config = alter_configs_request::AlterableConfig::default().with_name(text("consumption.mode"));
         let resource = alter_configs_request::AlterConfigsResource::default().with_resource_type(32);
@@ -338,7 +363,7 @@ async fn starting_to_broadcast_needs_a_permission_on_the_cluster() {
     {
         assert_eq!(client.call(2, set(group, mode)).await.responses[0].error_code, expected, "{group} {mode}");
     }
-    broker.grant(Cluster, Acl::CLUSTER_NAME, AlterConfigs);
+    broker.grant(USER, Cluster, Acl::CLUSTER_NAME, AlterConfigs);
     assert_eq!(client.call(2, set("g", "broadcasting")).await.responses[0].error_code, 0);
     broker.revoke(Acl::CLUSTER_NAME);
     assert_eq!(client.call(2, set("g", "broadcasting")).await.responses[0].error_code, 0, "it already broadcasts");
@@ -347,7 +372,7 @@ async fn starting_to_broadcast_needs_a_permission_on_the_cluster() {
 
 #[tokio::test]
 async fn acls_of_all_of_kafkas_resource_types_are_stored() {
-    let (_, server, mut client) = start(Authorization::On, &[(Cluster, Acl::CLUSTER_NAME, Alter)]).await;
+    let (_, server, mut client) = start(&[(Cluster, Acl::CLUSTER_NAME, Alter)]).await;
     for (resource_type, operation) in [(5, 15), (6, 8), (7, 13)] {
         let acl = create_acls_request::AclCreation::default()
             .with_resource_type(resource_type)

@@ -1,31 +1,23 @@
 //! The plainest request of each API. They name topic `t`, group `g` and transactional id `open`.
 
-use bytes::Bytes;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::Request;
-use uuid::Uuid;
 
-use crate::support::names::{group, name, text};
-use crate::support::{Client, FakeBroker};
+use crate::support::groups::{consumer_join, join, simple_commit};
+use crate::support::names::{group, name, text, uuid};
+use crate::support::transactions::{Producer, id, init};
+use crate::support::{Client, TestNode, batch};
 
-pub fn id(id: &str) -> TransactionalId {
-    TransactionalId(text(id))
-}
-
-fn uuid(broker: &FakeBroker, topic: &str) -> Uuid {
-    Uuid::from_bytes(broker.topic_id(topic).0)
-}
-
-pub fn produce(broker: &FakeBroker, version: i16, topics: &[&str]) -> ProduceRequest {
+pub fn produce(broker: &TestNode, version: i16, topics: &[&str]) -> ProduceRequest {
     let topics = topics.iter().map(|topic| {
-        let records = produce_request::PartitionProduceData::default().with_records(Some(Bytes::from_static(b"r")));
+        let records = produce_request::PartitionProduceData::default().with_records(Some(batch("r")));
         let data = produce_request::TopicProduceData::default().with_partition_data(vec![records]);
         if version >= 13 { data.with_topic_id(uuid(broker, topic)) } else { data.with_name(name(topic)) }
     });
     ProduceRequest::default().with_acks(-1).with_topic_data(topics.collect())
 }
 
-pub fn fetch(broker: &FakeBroker, version: i16, topics: &[&str]) -> FetchRequest {
+pub fn fetch(broker: &TestNode, version: i16, topics: &[&str]) -> FetchRequest {
     let topics = topics.iter().map(|topic| {
         let partition = fetch_request::FetchPartition::default().with_partition_max_bytes(1 << 20);
         let data = fetch_request::FetchTopic::default().with_partitions(vec![partition]);
@@ -46,17 +38,6 @@ pub fn list_offsets() -> ListOffsetsRequest {
     ListOffsetsRequest::default().with_topics(vec![topic.with_partitions(vec![partition])])
 }
 
-pub fn offset_commit(topics: &[&str]) -> OffsetCommitRequest {
-    let topics = topics.iter().map(|topic| {
-        let partition = offset_commit_request::OffsetCommitRequestPartition::default().with_committed_offset(7);
-        offset_commit_request::OffsetCommitRequestTopic::default()
-            .with_name(name(topic))
-            .with_partitions(vec![partition])
-    });
-    let request = OffsetCommitRequest::default().with_group_id(group("g")).with_generation_id_or_member_epoch(5);
-    request.with_topics(topics.collect())
-}
-
 /// For version 8 or later. `None` means all topics.
 pub fn offset_fetch(topics: Option<&[&str]>) -> OffsetFetchRequest {
     let topic = |topic: &&str| {
@@ -72,17 +53,7 @@ pub fn create_topics(topics: &[&str]) -> CreateTopicsRequest {
         let topic = create_topics_request::CreatableTopic::default().with_name(name(topic));
         topic.with_num_partitions(1).with_replication_factor(-1)
     });
-    CreateTopicsRequest::default().with_topics(topics.collect())
-}
-
-pub fn add_partitions(topics: &[&str]) -> AddPartitionsToTxnRequest {
-    let topics = topics.iter().map(|topic| {
-        add_partitions_to_txn_request::AddPartitionsToTxnTopic::default()
-            .with_name(name(topic))
-            .with_partitions(vec![0])
-    });
-    let request = AddPartitionsToTxnRequest::default().with_v3_and_below_transactional_id(id("open"));
-    request.with_v3_and_below_topics(topics.collect())
+    CreateTopicsRequest::default().with_timeout_ms(30_000).with_topics(topics.collect())
 }
 
 async fn call<R: Request>(client: &mut Client, version: i16, request: R) -> String
@@ -93,7 +64,7 @@ where
 }
 
 /// Sends an API's sample, which suits its highest version, and returns the response in its debug format.
-pub async fn send(client: &mut Client, broker: &FakeBroker, api: ApiKey, version: i16) -> String {
+pub async fn send(client: &mut Client, broker: &TestNode, producer: &Producer, api: ApiKey, version: i16) -> String {
     macro_rules! samples {
         ($($key:ident => $request:expr,)*) => {
             match api {
@@ -108,10 +79,10 @@ pub async fn send(client: &mut Client, broker: &FakeBroker, api: ApiKey, version
         Fetch => fetch(broker, version, &["t"]),
         ListOffsets => list_offsets(),
         Metadata => metadata(&["t"]),
-        OffsetCommit => offset_commit(&["t"]),
+        OffsetCommit => simple_commit("g", &["t"]),
         OffsetFetch => offset_fetch(Some(&["t"])),
         FindCoordinator => FindCoordinatorRequest::default().with_coordinator_keys(vec![text("g")]),
-        JoinGroup => JoinGroupRequest::default().with_group_id(g),
+        JoinGroup => join(version, "new", ""),
         Heartbeat => HeartbeatRequest::default().with_group_id(g),
         LeaveGroup => LeaveGroupRequest::default().with_group_id(g),
         SyncGroup => SyncGroupRequest::default().with_group_id(g),
@@ -119,35 +90,32 @@ pub async fn send(client: &mut Client, broker: &FakeBroker, api: ApiKey, version
         ListGroups => ListGroupsRequest::default(),
         CreateTopics => create_topics(&["new"]),
         DeleteTopics => {
-            let topic = delete_topics_request::DeleteTopicState::default().with_name(Some(t));
-            DeleteTopicsRequest::default().with_topics(vec![topic])
+            let topic = delete_topics_request::DeleteTopicState::default().with_name(Some(name("secret")));
+            DeleteTopicsRequest::default().with_timeout_ms(30_000).with_topics(vec![topic])
         },
         DeleteRecords => {
             let topic = delete_records_request::DeleteRecordsTopic::default().with_name(t);
             DeleteRecordsRequest::default().with_topics(vec![topic.with_partitions(one())])
         },
-        InitProducerId => InitProducerIdRequest::default().with_transactional_id(Some(id("open"))),
+        InitProducerId => init("new"),
         OffsetForLeaderEpoch => {
             let topic = offset_for_leader_epoch_request::OffsetForLeaderTopic::default().with_topic(t);
             OffsetForLeaderEpochRequest::default().with_topics(vec![topic.with_partitions(one())])
         },
-        AddPartitionsToTxn => add_partitions(&["t"]),
-        AddOffsetsToTxn => AddOffsetsToTxnRequest::default().with_transactional_id(id("open")).with_group_id(g),
-        EndTxn => EndTxnRequest::default().with_transactional_id(id("open")),
+        AddPartitionsToTxn => producer.add_partitions(&["t"], &[0]),
+        AddOffsetsToTxn => producer.add_offsets(),
+        EndTxn => producer.end(false),
         WriteTxnMarkers => {
             let topic = write_txn_markers_request::WritableTxnMarkerTopic::default().with_name(t);
             let marker = write_txn_markers_request::WritableTxnMarker::default();
             let marker = marker.with_topics(vec![topic.with_partition_indexes(one())]);
             WriteTxnMarkersRequest::default().with_markers(vec![marker])
         },
-        TxnOffsetCommit => {
-            let topic = txn_offset_commit_request::TxnOffsetCommitRequestTopic::default().with_name(t);
-            let request = TxnOffsetCommitRequest::default().with_transactional_id(id("open")).with_group_id(g);
-            request.with_topics(vec![topic.with_partitions(one())])
-        },
+        TxnOffsetCommit => producer.commit_offset(),
         DescribeAcls => DescribeAclsRequest::default(),
         CreateAcls => {
             let acl = create_acls_request::AclCreation::default().with_resource_type(5).with_resource_pattern_type(3);
+            let acl = acl.with_resource_name(text("x")).with_principal(text("User:ann")).with_host(text("*"));
             CreateAclsRequest::default().with_creations(vec![acl.with_operation(4).with_permission_type(3)])
         },
         DeleteAcls => {
@@ -171,7 +139,7 @@ pub async fn send(client: &mut Client, broker: &FakeBroker, api: ApiKey, version
         DeleteGroups => DeleteGroupsRequest::default().with_groups_names(vec![g]),
         CreatePartitions => {
             let topic = create_partitions_request::CreatePartitionsTopic::default().with_name(t).with_count(2);
-            CreatePartitionsRequest::default().with_topics(vec![topic])
+            CreatePartitionsRequest::default().with_topics(vec![topic.with_assignments(None)])
         },
         ElectLeaders => ElectLeadersRequest::default().with_topic_partitions(None),
         AlterPartitionReassignments => AlterPartitionReassignmentsRequest::default(),
@@ -192,9 +160,7 @@ pub async fn send(client: &mut Client, broker: &FakeBroker, api: ApiKey, version
         },
         DescribeTransactions => DescribeTransactionsRequest::default().with_transactional_ids(vec![id("open")]),
         ListTransactions => ListTransactionsRequest::default(),
-        ConsumerGroupHeartbeat => {
-            ConsumerGroupHeartbeatRequest::default().with_group_id(g).with_subscribed_topic_names(Some(vec![t]))
-        },
+        ConsumerGroupHeartbeat => consumer_join("modern", "new"),
         ConsumerGroupDescribe => ConsumerGroupDescribeRequest::default().with_group_ids(vec![group("modern")]),
         ListConfigResources => ListConfigResourcesRequest::default(),
         DescribeTopicPartitions => {

@@ -3,21 +3,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes};
 use duolog_frontend::config::ListenerConfig;
 use duolog_frontend::listener::Port;
 use duolog_kafka::{KafkaConfig, KafkaMetrics, KafkaServer};
-use kafka_protocol::messages::{ApiKey, RequestHeader, ResponseHeader};
-use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
+use kafka_protocol::messages::{ApiKey, ResponseHeader};
+use kafka_protocol::protocol::{Decodable, HeaderVersion, Request};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-use super::FakeBroker;
+use super::{TestNode, frame};
 
 /// A server on its own port, stopped and awaited by [`TestServer::stop`].
 pub struct TestServer {
+    pub node: Arc<TestNode>,
     pub port: u16,
     pub metrics: Arc<KafkaMetrics>,
     stop: oneshot::Sender<()>,
@@ -25,39 +26,41 @@ pub struct TestServer {
 }
 
 impl TestServer {
-    pub async fn start(broker: FakeBroker) -> Self {
-        Self::start_with(broker, KafkaConfig::default()).await
+    pub async fn start(node: impl Into<Arc<TestNode>>) -> Self {
+        Self::start_with(node, KafkaConfig::default()).await
     }
 
     /// Starts a server and connects a client to it.
-    pub async fn with_client(broker: FakeBroker) -> (Self, Client) {
-        let server = Self::start(broker).await;
+    pub async fn with_client(node: impl Into<Arc<TestNode>>) -> (Self, Client) {
+        let server = Self::start(node).await;
         let client = server.client().await;
         (server, client)
     }
 
-    pub async fn start_with(broker: FakeBroker, config: KafkaConfig) -> Self {
-        Self::start_on(broker, config, ListenerConfig::default()).await
+    pub async fn start_with(node: impl Into<Arc<TestNode>>, config: KafkaConfig) -> Self {
+        Self::start_on(node, config, ListenerConfig::default()).await
     }
 
-    pub async fn start_on(broker: FakeBroker, config: KafkaConfig, settings: ListenerConfig) -> Self {
+    pub async fn start_on(node: impl Into<Arc<TestNode>>, config: KafkaConfig, settings: ListenerConfig) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
-        let server = KafkaServer::new(broker, config);
+        let node: Arc<TestNode> = node.into();
+        let server = KafkaServer::new(node.broker.clone(), config);
         let metrics = server.metrics();
         let (stop, stopped) = oneshot::channel();
-        let task = tokio::spawn(async move {
-            server
-                .serve(vec![Port { socket: listener, config: Arc::new(settings) }], async {
-                    let _ = stopped.await;
-                })
-                .await;
-        });
-        Self { port, metrics, stop, task }
+        let ports = vec![Port { socket: listener, config: Arc::new(settings) }];
+        let task = tokio::spawn(async move { server.serve(ports, Box::pin(async { drop(stopped.await) })).await });
+        Self { node, port, metrics, stop, task }
     }
 
     pub async fn client(&self) -> Client {
         Client { stream: TcpStream::connect(("127.0.0.1", self.port)).await.unwrap(), next_correlation_id: 1 }
+    }
+
+    /// The number of requests of an API that the server has begun to process.
+    pub fn requests(&self, api: ApiKey) -> usize {
+        let (metrics, label) = (self.metrics.render(), format!("requests_total{{api=\"{api:?}\"}} "));
+        metrics.lines().find_map(|line| line.split_once(&label)?.1.parse().ok()).unwrap_or(0)
     }
 
     pub async fn stop(self) {
@@ -101,8 +104,8 @@ impl Client {
 
     pub async fn call<R: Request>(&mut self, version: i16, request: R) -> R::Response {
         let sent = self.send(version, &request).await;
-        let (answered, response) = self.receive_as::<R>(version).await;
-        assert_eq!(answered, sent);
+        let (received, response) = self.receive_as::<R>(version).await;
+        assert_eq!(received, sent);
         response
     }
 
@@ -113,21 +116,4 @@ impl Client {
             .await
             .is_ok_and(|read| !matches!(read, Ok(1)))
     }
-}
-
-/// A request frame as a client sends it.
-pub fn frame<R: Request>(version: i16, correlation_id: i32, request: &R) -> Bytes {
-    let mut buffer = BytesMut::new();
-    buffer.put_i32(0);
-    RequestHeader::default()
-        .with_request_api_key(R::KEY)
-        .with_request_api_version(version)
-        .with_correlation_id(correlation_id)
-        .with_client_id(Some(StrBytes::from_static_str("test")))
-        .encode(&mut buffer, ApiKey::try_from(R::KEY).unwrap().request_header_version(version))
-        .unwrap();
-    request.encode(&mut buffer, version).unwrap();
-    let length = buffer.len() as i32 - 4;
-    buffer[..4].copy_from_slice(&length.to_be_bytes());
-    buffer.freeze()
 }

@@ -1,139 +1,87 @@
-//! Transactions of the fake broker. The transactional id selects the result, and nothing is stored.
+//! The requests of a transactional producer.
 
-use duolog_broker::BrokerError;
-use duolog_broker::api::{
-    Acks, BrokerApi, GroupId, ItemResult, NodeView, OffsetCommits, ProducePartition, Produced, TopicRef,
-    TransactionApi, TransactionPhase, TransactionView, TransactionalProducer,
+use duolog_record::BatchBuilder;
+use duolog_types::{ProducerEpoch, TimestampMs};
+use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kafka_protocol::messages::txn_offset_commit_request::{
+    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
-use duolog_types::{
-    ProducerEpoch, ProducerId, ProducerIdentity, TimestampMs, TransactionError, TransactionOutcome, TransactionVersion,
-    TransactionalId,
-};
+use kafka_protocol::messages::*;
 
-use super::{FakeBroker, node};
+use super::names::{group, name, text};
+use super::{Client, TestNode, eventually};
 
-fn check(id: &TransactionalId) -> ItemResult<()> {
-    match id.0.as_str() {
-        "fenced" => Err(TransactionError::ProducerFenced.into()),
-        "concurrent" => Err(TransactionError::Concurrent.into()),
-        "loading" => Err(BrokerError::CoordinatorLoading),
-        "lost" => Err(BrokerError::CoordinatorNotAvailable),
-        "leaderless" => Err(BrokerError::LeaderNotAvailable),
-        "deposed" => Err(BrokerError::NotLeader { leader: None, epoch: None }),
-        "slow" => Err(BrokerError::RequestTimedOut("no quorum".to_owned())),
-        "full" => Err(BrokerError::Storage("the disk is full".to_owned())),
-        _ => Ok(()),
-    }
+pub fn id(id: &str) -> TransactionalId {
+    TransactionalId(text(id))
 }
 
-/// The producer "not-added" has added nothing to its transaction.
-fn check_write(id: &TransactionalId, version: TransactionVersion) -> ItemResult<()> {
-    if id.0 == "not-added" && version == TransactionVersion::V1 {
-        return Err(TransactionError::NotAdded.into());
-    }
-    check(id)
+pub fn init(name: &str) -> InitProducerIdRequest {
+    InitProducerIdRequest::default().with_transactional_id(Some(id(name))).with_transaction_timeout_ms(600_000)
 }
 
-fn bumped(ProducerIdentity { id, epoch }: ProducerIdentity) -> ProducerIdentity {
-    ProducerIdentity { id, epoch: ProducerEpoch(epoch.0.wrapping_add(1)) }
+#[derive(Default)]
+pub struct Producer {
+    pub name: String,
+    pub id: ProducerId,
+    pub epoch: i16,
 }
 
-fn view(id: &str, producer_id: i64, phase: TransactionPhase, partitions: &[(&str, u32)]) -> TransactionView {
-    let identity = ProducerIdentity { id: ProducerId(producer_id), epoch: ProducerEpoch(2) };
-    TransactionView {
-        producer: TransactionalProducer { id: TransactionalId(id.to_owned()), identity },
-        phase,
-        timeout_ms: 60_000,
-        started: Some(TimestampMs(77)),
-        partitions: partitions.iter().map(|(topic, index)| ((*topic).to_owned(), *index)).collect(),
-        groups: Vec::new(),
-    }
-}
-
-impl TransactionApi for FakeBroker {
-    fn find_txn_coordinator(&self, id: &TransactionalId) -> ItemResult<NodeView> {
-        check(id).map(|()| node(1))
+impl Producer {
+    /// Starts a new epoch of a transactional id.
+    pub async fn new(client: &mut Client, name: &str) -> Self {
+        let response = client.call(5, init(name)).await;
+        assert_eq!(response.error_code, 0);
+        Self { name: name.to_owned(), id: response.producer_id, epoch: response.producer_epoch }
     }
 
-    async fn init_txn_producer(
-        &self,
-        id: TransactionalId,
-        _: i32,
-        current: Option<ProducerIdentity>,
-    ) -> ItemResult<ProducerIdentity> {
-        self.count_change();
-        check(&id)?;
-        Ok(current.map_or(ProducerIdentity { id: ProducerId(5_000), epoch: ProducerEpoch(0) }, bumped))
+    pub fn bump(&self) -> InitProducerIdRequest {
+        init(&self.name).with_producer_id(self.id).with_producer_epoch(self.epoch)
     }
 
-    async fn add_partitions_to_txn(
-        &self,
-        producer: TransactionalProducer,
-        partitions: Vec<(TopicRef, i32)>,
-    ) -> Vec<ItemResult<()>> {
-        self.count_change();
-        partitions.iter().map(|(topic, index)| self.with_partition(topic, *index, |_| check(&producer.id))).collect()
+    pub fn add_partitions(&self, topics: &[&str], partitions: &[i32]) -> AddPartitionsToTxnRequest {
+        let topic = AddPartitionsToTxnTopic::default().with_partitions(partitions.to_vec());
+        AddPartitionsToTxnRequest::default()
+            .with_v3_and_below_transactional_id(id(&self.name))
+            .with_v3_and_below_producer_id(self.id)
+            .with_v3_and_below_producer_epoch(self.epoch)
+            .with_v3_and_below_topics(topics.iter().map(|of| topic.clone().with_name(name(of))).collect())
     }
 
-    async fn add_offsets_to_txn(&self, producer: TransactionalProducer, _: GroupId) -> ItemResult<()> {
-        self.count_change();
-        check(&producer.id)
+    /// Adds group "g".
+    pub fn add_offsets(&self) -> AddOffsetsToTxnRequest {
+        let request = AddOffsetsToTxnRequest::default().with_transactional_id(id(&self.name)).with_group_id(group("g"));
+        request.with_producer_id(self.id).with_producer_epoch(self.epoch)
     }
 
-    async fn produce_in_txn(
-        &self,
-        id: TransactionalId,
-        version: TransactionVersion,
-        partitions: Vec<ProducePartition>,
-        acks: Acks,
-    ) -> Vec<ItemResult<Produced>> {
-        self.count_change();
-        match check_write(&id, version) {
-            Ok(()) => self.produce(partitions, acks).await,
-            Err(error) => vec![Err(error); partitions.len()],
+    /// The first batch of the epoch, for partition 0 of topic "t".
+    pub fn produce(&self, timestamps: &[i64]) -> ProduceRequest {
+        let (producer_id, epoch) = (duolog_types::ProducerId(self.id.0), ProducerEpoch(self.epoch));
+        let mut batch = BatchBuilder::new().producer(producer_id, epoch, 0).transactional();
+        for timestamp in timestamps {
+            batch.push(TimestampMs(*timestamp), None, Some(b"r")).unwrap();
         }
+        let partition = PartitionProduceData::default().with_records(Some(batch.build().unwrap().into_bytes()));
+        let topic = TopicProduceData::default().with_name(name("t")).with_partition_data(vec![partition]);
+        ProduceRequest::default().with_transactional_id(Some(id(&self.name))).with_acks(-1).with_topic_data(vec![topic])
     }
 
-    async fn commit_offsets_in_txn(
-        &self,
-        producer: TransactionalProducer,
-        version: TransactionVersion,
-        request: OffsetCommits,
-    ) -> Vec<ItemResult<()>> {
-        self.count_change();
-        vec![check_write(&producer.id, version); request.partitions.len()]
+    /// Commits an offset of group "g" in partition 0 of topic "t".
+    pub fn commit_offset(&self) -> TxnOffsetCommitRequest {
+        let partitions = vec![TxnOffsetCommitRequestPartition::default()];
+        let topic = TxnOffsetCommitRequestTopic::default().with_name(name("t")).with_partitions(partitions);
+        let request = TxnOffsetCommitRequest::default().with_transactional_id(id(&self.name)).with_group_id(group("g"));
+        request.with_producer_id(self.id).with_producer_epoch(self.epoch).with_topics(vec![topic])
     }
 
-    /// The producer "empty" can only abort.
-    async fn end_txn(
-        &self,
-        producer: TransactionalProducer,
-        outcome: TransactionOutcome,
-        version: TransactionVersion,
-    ) -> ItemResult<ProducerIdentity> {
-        self.count_change();
-        check(&producer.id)?;
-        if producer.id.0 == "empty" && (outcome, version) != (TransactionOutcome::Abort, TransactionVersion::V2) {
-            return Err(TransactionError::InvalidState.into());
-        }
-        Ok(bumped(producer.identity))
+    pub fn end(&self, is_commit: bool) -> EndTxnRequest {
+        let request = EndTxnRequest::default().with_transactional_id(id(&self.name)).with_committed(is_commit);
+        request.with_producer_id(self.id).with_producer_epoch(self.epoch)
     }
 
-    async fn describe_txn(&self, id: TransactionalId) -> ItemResult<TransactionView> {
-        check(&id)?;
-        let found = self.list_txns().await?.into_iter().find(|view| view.producer.id == id);
-        Ok(found.ok_or(TransactionError::NotFound)?)
-    }
-
-    async fn list_txns(&self) -> ItemResult<Vec<TransactionView>> {
-        Ok(vec![
-            view("open", 1, TransactionPhase::Ongoing, &[("a", 0), ("a", 2), ("b", 1)]),
-            view("done", 2, TransactionPhase::Complete(TransactionOutcome::Commit), &[]),
-        ])
-    }
-
-    async fn abort_txn(&self, topic: TopicRef, partition: i32, _: ProducerIdentity) -> ItemResult<()> {
-        self.count_change();
-        self.with_partition(&topic, partition, |_| Ok(()))
+    /// Waits until the transaction is in a state, by Kafka's name.
+    pub async fn wait_for(&self, node: &TestNode, state: &str) {
+        let describe = || node.transactions().describe_txn(duolog_types::TransactionalId(self.name.clone()));
+        eventually(state, || node.run(describe()).unwrap().phase.name() == state).await;
     }
 }

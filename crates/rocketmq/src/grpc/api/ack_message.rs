@@ -1,6 +1,6 @@
 //! AckMessage: acknowledges messages. The entries may belong to partitions with different leaders.
 
-use duolog_broker::api::messages::{MessageApi, ReceiptHandle};
+use duolog_broker::api::messages::ReceiptHandle;
 use duolog_types::NodeId;
 
 use crate::common::error_codes::{RequestError, ok, overall};
@@ -13,8 +13,8 @@ use crate::proto::{
     AckMessageEntry, AckMessageRequest, AckMessageResponse, AckMessageResultEntry, Code, Resource, Status,
 };
 
-pub(crate) async fn handle<B: MessageApi>(
-    server: ServerState<B>,
+pub(crate) async fn handle(
+    server: ServerState,
     context: RequestContext,
     request: AckMessageRequest,
 ) -> Result<AckMessageResponse, RequestError> {
@@ -36,7 +36,7 @@ pub(crate) async fn handle<B: MessageApi>(
     let deadline = context.deadline(server.retry());
     let here = |items: Vec<(ReceiptHandle, usize)>| {
         let receipts = items.into_iter().map(|(receipt, _)| receipt).collect();
-        let acknowledged = server.broker.acknowledge(consumer.clone(), receipts);
+        let acknowledged = server.broker.pop().acknowledge(consumer.clone(), receipts);
         async { acknowledged.await.into_iter().map(|result| result.map_err(RequestError::from)).collect() }
     };
     let there = |node, items: Vec<(ReceiptHandle, usize)>| {
@@ -58,8 +58,8 @@ pub(crate) async fn handle<B: MessageApi>(
     Ok(AckMessageResponse { status: Some(status), entries })
 }
 
-async fn forward<B: MessageApi>(
-    server: &ServerState<B>,
+async fn forward(
+    server: &ServerState,
     context: &RequestContext,
     node: NodeId,
     deadline: tokio::time::Instant,

@@ -1,6 +1,6 @@
 //! EndTransaction: commits or rolls back a half message.
 
-use duolog_broker::api::messages::{MessageApi, Resolution};
+use duolog_broker::api::messages::Resolution;
 
 use crate::common::error_codes::RequestError;
 use crate::common::receipt_handle;
@@ -9,8 +9,8 @@ use crate::grpc::routing::route::at_leader;
 use crate::grpc::server_state::ServerState;
 use crate::proto::{Code, EndTransactionRequest, EndTransactionResponse, TransactionResolution};
 
-pub(crate) async fn handle<B: MessageApi>(
-    server: ServerState<B>,
+pub(crate) async fn handle(
+    server: ServerState,
     context: RequestContext,
     request: EndTransactionRequest,
 ) -> Result<EndTransactionResponse, RequestError> {
@@ -23,7 +23,7 @@ pub(crate) async fn handle<B: MessageApi>(
         TransactionResolution::Unspecified => return Ok(EndTransactionResponse::default()),
     };
     let here = || async {
-        server.broker.end_transaction(handle, resolution).await?;
+        server.broker.deferred().end_transaction(handle, resolution).await?;
         Ok(EndTransactionResponse::default())
     };
     at_leader(&server, &context, handle.partition, request, here).await.map_err(named)

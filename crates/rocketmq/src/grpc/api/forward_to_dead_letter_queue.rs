@@ -1,7 +1,5 @@
 //! ForwardMessageToDeadLetterQueue: a consumer moves a message to the dead-letter topic.
 
-use duolog_broker::api::messages::MessageApi;
-
 use crate::common::error_codes::RequestError;
 use crate::common::receipt_handle;
 use crate::grpc::names;
@@ -10,15 +8,15 @@ use crate::grpc::routing::route::at_leader;
 use crate::grpc::server_state::ServerState;
 use crate::proto::{Code, ForwardMessageToDeadLetterQueueRequest, ForwardMessageToDeadLetterQueueResponse};
 
-pub(crate) async fn handle<B: MessageApi>(
-    server: ServerState<B>,
+pub(crate) async fn handle(
+    server: ServerState,
     context: RequestContext,
     request: ForwardMessageToDeadLetterQueueRequest,
 ) -> Result<ForwardMessageToDeadLetterQueueResponse, RequestError> {
     let consumer = names::consumer(request.group.as_ref(), &context)?;
     let receipt = receipt_handle::read_receipt(&request.receipt_handle)?;
     let here = || async {
-        server.broker.dead_letter(consumer.clone(), receipt).await?;
+        server.broker.pop().dead_letter(consumer.clone(), receipt).await?;
         Ok(ForwardMessageToDeadLetterQueueResponse::default())
     };
     match at_leader(&server, &context, receipt.partition, request, here).await.map_err(RequestError::about_receipt) {

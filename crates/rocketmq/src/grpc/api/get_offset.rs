@@ -4,7 +4,6 @@
 //! own start position and skip the messages that a new queue has received.
 
 use duolog_broker::api::TopicRef;
-use duolog_broker::api::messages::MessageApi;
 
 use super::queue::Queue;
 use crate::common::error_codes::RequestError;
@@ -14,20 +13,20 @@ use crate::grpc::routing::route::at_coordinator;
 use crate::grpc::server_state::ServerState;
 use crate::proto::{Code, GetOffsetRequest, GetOffsetResponse};
 
-pub(crate) async fn handle<B: MessageApi>(
-    server: ServerState<B>,
+pub(crate) async fn handle(
+    server: ServerState,
     context: RequestContext,
     request: GetOffsetRequest,
 ) -> Result<GetOffsetResponse, RequestError> {
     let group = names::group(request.group.as_ref())?;
-    let own = server.broker.member_group(&group, &context.client_id);
+    let own = server.broker.metadata().member_group(&group, &context.client_id);
     let queue = Queue::find(&server, request.message_queue.as_ref())?;
     let wanted = || Some(vec![(TopicRef::Id(queue.topic.id), queue.id)]);
     let here = || async {
-        let found = server.broker.fetch_offsets(own.clone(), wanted()).await?;
+        let found = server.broker.groups().fetch_offsets(own.clone(), wanted()).await?;
         let offset = match found.into_iter().find_map(|offset| offset.committed) {
             Some(committed) => Some(committed.offset),
-            None => server.broker.missed_from(own.clone(), queue.partition).await?,
+            None => server.broker.pop().missed_from(&own, queue.partition).await?,
         };
         match offset {
             Some(offset) => Ok(GetOffsetResponse { status: None, offset: offset.0 }),

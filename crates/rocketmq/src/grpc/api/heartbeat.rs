@@ -1,20 +1,18 @@
 //! Heartbeat: keeps a client registered and its auto-renewed messages invisible.
 
-use duolog_broker::api::messages::MessageApi;
-
 use crate::common::error_codes::RequestError;
 use crate::grpc::request_context::RequestContext;
 use crate::grpc::server_state::ServerState;
 use crate::proto::{HeartbeatRequest, HeartbeatResponse};
 
-pub(crate) async fn handle<B: MessageApi>(
-    server: ServerState<B>,
+pub(crate) async fn handle(
+    server: ServerState,
     context: RequestContext,
     request: HeartbeatRequest,
 ) -> Result<HeartbeatResponse, RequestError> {
     server.clients.record_heartbeat(&context.client_id, request.client_type())?;
     if let Some(connection) = context.connection {
-        server.broker.renew(&context.client_id, connection).await;
+        server.broker.pop().renew(&context.client_id, connection).await;
     }
     Ok(HeartbeatResponse::default())
 }

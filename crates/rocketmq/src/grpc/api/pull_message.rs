@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use duolog_broker::BrokerError;
 use duolog_broker::api::TopicRef;
-use duolog_broker::api::messages::{MessageApi, Pull};
+use duolog_broker::api::messages::Pull;
 use duolog_types::{MessageType, Offset};
 use tokio::time::Instant;
 
@@ -23,8 +23,8 @@ use crate::proto::pull_message_response::Content;
 use crate::proto::{Code, PullMessageRequest};
 
 /// Returns the response's items: status, messages and next offset.
-pub(crate) async fn handle<B: MessageApi>(
-    server: ServerState<B>,
+pub(crate) async fn handle(
+    server: ServerState,
     context: RequestContext,
     request: PullMessageRequest,
 ) -> Result<Vec<Content>, RequestError> {
@@ -57,8 +57,8 @@ pub(crate) async fn handle<B: MessageApi>(
     }
 }
 
-async fn here<B: MessageApi>(
-    server: &ServerState<B>,
+async fn here(
+    server: &ServerState,
     request: &PullMessageRequest,
     queue: &Queue,
     wait: Duration,
@@ -73,7 +73,7 @@ async fn here<B: MessageApi>(
         wait_ms_max: u64::try_from(wait.as_millis()).unwrap_or(POLL_MS),
     };
     let pulled = tokio::select! {
-        pulled = server.broker.pull(pull) => pulled,
+        pulled = server.broker.pop().pull(pull) => pulled,
         () = server.stop.cancelled() => Err(BrokerError::LeaderNotAvailable),
     };
     let pulled = pulled.map_err(|error| match error {

@@ -4,7 +4,6 @@
 
 use std::collections::BTreeSet;
 
-use duolog_broker::api::messages::MessageApi;
 use duolog_broker::api::{TopicRef, TopicView};
 use duolog_types::allocation::{assigned, nearby};
 use duolog_types::{AssignmentStrategy, MachineRooms};
@@ -21,15 +20,15 @@ use crate::proto::{Assignment, QueryAssignmentRequest, QueryAssignmentResponse};
 /// Any queue of a broker.
 pub(super) const ANY_QUEUE: i32 = -1;
 
-pub(crate) async fn handle<B: MessageApi>(
-    server: ServerState<B>,
+pub(crate) async fn handle(
+    server: ServerState,
     context: RequestContext,
     request: QueryAssignmentRequest,
 ) -> Result<QueryAssignmentResponse, RequestError> {
     let group = names::group(request.group.as_ref())?;
-    let topic = server.broker.topic(&TopicRef::Name(names::topic(request.topic.as_ref())?))?;
+    let topic = server.broker.metadata().topic(&TopicRef::Name(names::topic(request.topic.as_ref())?))?;
     let resource = request.topic.unwrap_or_default();
-    let config = server.broker.group_config(&group);
+    let config = server.broker.metadata().group_config(&group);
     let strategy = config.strategy();
     let any = strategy == AssignmentStrategy::Shared && !settings::is_in_order(&config, &topic);
     let consumers = match strategy {
@@ -51,22 +50,22 @@ pub(crate) async fn handle<B: MessageApi>(
             false => (leader, i32::try_from(partition).unwrap_or(i32::MAX)),
         })
         .collect();
-    let addresses = Addresses::new(&server.broker.cluster().nodes, &context, request.endpoints);
+    let addresses = Addresses::new(&server.broker.metadata().cluster().nodes, &context, request.endpoints);
     let assignment =
         |(leader, id)| Assignment { message_queue: Some(queue_of(&server, &addresses, &resource, &topic, id, leader)) };
     Ok(QueryAssignmentResponse { assignments: queues.into_iter().map(assignment).collect(), status: None })
 }
 
 /// Allocates queues by machine room. A node's room follows its advertised host, a consumer's its source address.
-fn in_rooms<B: MessageApi>(
-    server: &ServerState<B>,
+fn in_rooms(
+    server: &ServerState,
     rooms: &MachineRooms,
     topic: &TopicView,
     consumers: &[String],
     context: &RequestContext,
 ) -> Vec<usize> {
     let Some(own) = consumers.iter().position(|id| *id == context.client_id) else { return Vec::new() };
-    let nodes = server.broker.cluster().nodes;
+    let nodes = server.broker.metadata().cluster().nodes;
     let room_of_node = |id| nodes.iter().find(|node| node.id == id).and_then(|node| rooms.room_of(&node.host));
     let queues: Vec<_> = topic.partitions.iter().map(|partition| partition.leader.and_then(room_of_node)).collect();
     let room_of_consumer = |id: &String| match *id == context.client_id {

@@ -2,7 +2,6 @@
 //!
 //! The end is the last stable offset, so that a consumer that starts there gets all records of open Kafka transactions.
 
-use duolog_broker::api::messages::MessageApi;
 use duolog_broker::api::{EpochCheck, OffsetQuery, TopicRef};
 
 use super::queue::Queue;
@@ -13,8 +12,8 @@ use crate::grpc::routing::route::at_leader;
 use crate::grpc::server_state::ServerState;
 use crate::proto::{Code, QueryOffsetPolicy, QueryOffsetRequest, QueryOffsetResponse};
 
-pub(crate) async fn handle<B: MessageApi>(
-    server: ServerState<B>,
+pub(crate) async fn handle(
+    server: ServerState,
     context: RequestContext,
     request: QueryOffsetRequest,
 ) -> Result<QueryOffsetResponse, RequestError> {
@@ -22,7 +21,7 @@ pub(crate) async fn handle<B: MessageApi>(
     let query = query(&request)?;
     let list = |query| {
         let topic = TopicRef::Id(queue.topic.id);
-        server.broker.list_offset(topic, queue.id, query, EpochCheck::default())
+        server.broker.partitions().list_offset(topic, queue.id, query, EpochCheck::default())
     };
     let here = || async {
         let mut found = list(query).await?;

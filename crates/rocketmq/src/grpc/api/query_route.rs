@@ -1,7 +1,6 @@
 //! QueryRoute: one queue per partition, at its leader, plus a fallback if one node leads them all. Never creates a
 //! topic.
 
-use duolog_broker::api::messages::MessageApi;
 use duolog_broker::api::{PartitionView, TopicRef, TopicView};
 use duolog_types::NodeId;
 
@@ -13,13 +12,13 @@ use crate::grpc::routing::addresses::Addresses;
 use crate::grpc::server_state::ServerState;
 use crate::proto::{Broker, MessageQueue, Permission, QueryRouteRequest, QueryRouteResponse, Resource};
 
-pub(crate) async fn handle<B: MessageApi>(
-    server: ServerState<B>,
+pub(crate) async fn handle(
+    server: ServerState,
     context: RequestContext,
     request: QueryRouteRequest,
 ) -> Result<QueryRouteResponse, RequestError> {
-    let topic = server.broker.topic(&TopicRef::Name(names::topic(request.topic.as_ref())?))?;
-    let addresses = Addresses::new(&server.broker.cluster().nodes, &context, request.endpoints);
+    let topic = server.broker.metadata().topic(&TopicRef::Name(names::topic(request.topic.as_ref())?))?;
+    let addresses = Addresses::new(&server.broker.metadata().cluster().nodes, &context, request.endpoints);
     let resource = request.topic.unwrap_or_default();
     let queues = topic.partitions.iter().map(|partition| queue(&server, &addresses, &resource, &topic, partition));
     let message_queues = queues.chain(fallback_queue(&server, &addresses, &resource, &topic)).collect();
@@ -28,8 +27,8 @@ pub(crate) async fn handle<B: MessageApi>(
 
 /// If one node leads the whole topic, lists the first queue at a second node too. Clients refresh the route only every
 /// 30 seconds and would otherwise have no node to fail over to.
-fn fallback_queue<B: MessageApi>(
-    server: &ServerState<B>,
+fn fallback_queue(
+    server: &ServerState,
     addresses: &Addresses,
     resource: &Resource,
     topic: &TopicView,
@@ -42,8 +41,8 @@ fn fallback_queue<B: MessageApi>(
     Some(queue_of(server, addresses, resource, topic, id, other))
 }
 
-fn queue<B: MessageApi>(
-    server: &ServerState<B>,
+fn queue(
+    server: &ServerState,
     addresses: &Addresses,
     resource: &Resource,
     topic: &TopicView,
@@ -56,8 +55,8 @@ fn queue<B: MessageApi>(
 }
 
 /// A queue at a node.
-pub(super) fn queue_of<B: MessageApi>(
-    server: &ServerState<B>,
+pub(super) fn queue_of(
+    server: &ServerState,
     addresses: &Addresses,
     resource: &Resource,
     topic: &TopicView,

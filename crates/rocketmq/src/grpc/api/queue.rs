@@ -1,6 +1,5 @@
 //! Queue lookup for pull consumer requests.
 
-use duolog_broker::api::messages::MessageApi;
 use duolog_broker::api::{TopicRef, TopicView};
 use duolog_types::TopicPartition;
 
@@ -18,12 +17,9 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    pub(super) fn find<B: MessageApi>(
-        server: &ServerState<B>,
-        queue: Option<&MessageQueue>,
-    ) -> Result<Self, RequestError> {
+    pub(super) fn find(server: &ServerState, queue: Option<&MessageQueue>) -> Result<Self, RequestError> {
         let queue = queue.ok_or_else(|| RequestError::new(Code::BadRequest, "the request has no message queue"))?;
-        let topic = server.broker.topic(&TopicRef::Name(names::topic(queue.topic.as_ref())?))?;
+        let topic = server.broker.metadata().topic(&TopicRef::Name(names::topic(queue.topic.as_ref())?))?;
         let number = u32::try_from(queue.id)
             .map_err(|_| RequestError::new(Code::BadRequest, format!("queue {}: expected 0 or greater", queue.id)))?;
         partition_view(&topic, number)?;

@@ -1,7 +1,5 @@
 //! RecallMessage: cancels a delayed message.
 
-use duolog_broker::api::messages::MessageApi;
-
 use crate::common::error_codes::RequestError;
 use crate::common::receipt_handle;
 use crate::grpc::request_context::RequestContext;
@@ -9,14 +7,14 @@ use crate::grpc::routing::route::at_leader;
 use crate::grpc::server_state::ServerState;
 use crate::proto::{RecallMessageRequest, RecallMessageResponse};
 
-pub(crate) async fn handle<B: MessageApi>(
-    server: ServerState<B>,
+pub(crate) async fn handle(
+    server: ServerState,
     context: RequestContext,
     request: RecallMessageRequest,
 ) -> Result<RecallMessageResponse, RequestError> {
     let (handle, message_id) = receipt_handle::read_hidden(&request.recall_handle)?;
     let here = || async {
-        server.broker.recall(handle).await?;
+        server.broker.deferred().recall(handle).await?;
         Ok(RecallMessageResponse { message_id: message_id.clone(), status: None })
     };
     at_leader(&server, &context, handle.partition, request, here).await

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use duolog_broker::BrokerError;
-use duolog_broker::api::messages::{DeliveredMessage, Filter, MessageApi, Receive};
+use duolog_broker::api::messages::{DeliveredMessage, Filter, Receive};
 use duolog_broker::api::{TopicRef, TopicView};
 use duolog_types::{AssignmentStrategy, GroupConfig, MessageType, NodeId};
 use tokio::time::{Instant, sleep_until};
@@ -46,8 +46,8 @@ pub(crate) fn nothing() -> Status {
 }
 
 /// Returns the messages, or none if the poll times out.
-pub(crate) async fn handle<B: MessageApi>(
-    server: ServerState<B>,
+pub(crate) async fn handle(
+    server: ServerState,
     context: RequestContext,
     mut request: ReceiveMessageRequest,
 ) -> Result<Vec<Message>, RequestError> {
@@ -56,9 +56,9 @@ pub(crate) async fn handle<B: MessageApi>(
     }
     let mut queue = request.message_queue.clone().unwrap_or_default();
     let name = names::topic(queue.topic.as_ref())?;
-    let topic = server.broker.topic(&TopicRef::Name(name.clone()))?;
+    let topic = server.broker.metadata().topic(&TopicRef::Name(name.clone()))?;
     let resource = queue.topic.clone().unwrap_or_default();
-    let config = server.broker.group_config(&names::group(request.group.as_ref())?);
+    let config = server.broker.metadata().group_config(&names::group(request.group.as_ref())?);
     let is_assigned = config.strategy() != AssignmentStrategy::Shared || settings::is_in_order(&config, &topic);
     let is_fifo = topic.config.message_type() == MessageType::Fifo;
     let named = queue.broker.as_ref().and_then(|broker| node_named(&broker.name));
@@ -120,8 +120,8 @@ pub(crate) async fn handle<B: MessageApi>(
 
 /// Polls all leaders without waiting, so that a consumer does not wait at one node while another has messages. The
 /// named node comes first unless priorities decide the order. The caller retries failures.
-async fn poll_all_leaders<B: MessageApi>(
-    server: &ServerState<B>,
+async fn poll_all_leaders(
+    server: &ServerState,
     context: &RequestContext,
     request: &ReceiveMessageRequest,
     receive: &Receive,
@@ -173,8 +173,8 @@ fn with_wait(request: &ReceiveMessageRequest, left: Duration) -> ReceiveMessageR
     ReceiveMessageRequest { long_polling_timeout: Some(to_duration(ms)), ..request.clone() }
 }
 
-fn receive_of<B: MessageApi>(
-    server: &ServerState<B>,
+fn receive_of(
+    server: &ServerState,
     context: &RequestContext,
     request: &ReceiveMessageRequest,
     topic: &TopicView,
@@ -222,8 +222,8 @@ pub(super) fn filter_of(expression: Option<&FilterExpression>) -> Result<Filter,
 
 /// Returns the leader of the queue's partition. For "any queue" it prefers the named broker, then this node, then any
 /// leader.
-fn leader<B: MessageApi>(
-    server: &ServerState<B>,
+fn leader(
+    server: &ServerState,
     context: &RequestContext,
     topic: &str,
     queue: i32,
@@ -232,7 +232,7 @@ fn leader<B: MessageApi>(
     if context.is_forwarded {
         return Ok(Leader::Here);
     }
-    let topic = server.broker.topic(&TopicRef::Name(topic.to_owned()))?;
+    let topic = server.broker.metadata().topic(&TopicRef::Name(topic.to_owned()))?;
     let leader = match usize::try_from(queue) {
         Ok(partition) => {
             let view = topic.partitions.get(partition);
@@ -249,8 +249,8 @@ fn leader<B: MessageApi>(
     leader.map(|node| node_of(server, node)).ok_or_else(|| BrokerError::LeaderNotAvailable.into())
 }
 
-async fn here<B: MessageApi>(
-    server: &ServerState<B>,
+async fn here(
+    server: &ServerState,
     receive: Receive,
     wait: Duration,
     resource: &Resource,
@@ -259,7 +259,7 @@ async fn here<B: MessageApi>(
     let wait_ms_max = u64::try_from(wait.as_millis()).unwrap_or(POLL_MS);
     let invisible_ms = receive.invisible_ms;
     let received = tokio::select! {
-        received = server.broker.receive(Receive { wait_ms_max, ..receive }) => received,
+        received = server.broker.pop().receive(Receive { wait_ms_max, ..receive }) => received,
         () = server.stop.cancelled() => Ok(Vec::new()),
     };
     let delivered = received.map_err(|error| match error {
@@ -312,6 +312,17 @@ mod tests {
         assert_eq!(order("NORMAL", &spread), [(1, None), (0, None)]);
         assert_eq!(order("PRIORITY", &spread), [(0, Some(3)), (1, Some(1)), (0, Some(0))]);
         assert_eq!(order("PRIORITY", &[Some(0), Some(0)]), [(0, None)], "a single leader orders its own partitions");
+    }
+
+    /// Go's simple consumer sends only a deadline, three seconds after its intended wait.
+    #[test]
+    fn poll_without_timeout_returns_well_before_deadline() {
+        for (timeout, expected_ms) in [("20S", 10_001..=18_500), ("60S", 20_000..=20_000)] {
+            let mut metadata = tonic::metadata::MetadataMap::new();
+            metadata.insert("grpc-timeout", timeout.parse().unwrap());
+            let wait_ms = wait(&RequestContext::of(metadata), &ReceiveMessageRequest::default()).as_millis();
+            assert!(expected_ms.contains(&wait_ms), "{timeout}: {wait_ms}");
+        }
     }
 
     #[test]

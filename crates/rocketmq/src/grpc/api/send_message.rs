@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use duolog_broker::api::TopicRef;
-use duolog_broker::api::messages::{Delivery, MessageApi, SendMessage, Sent};
+use duolog_broker::api::messages::{Delivery, SendMessage, Sent};
 use duolog_broker::api::properties::CHECK_IMMUNITY;
 use duolog_types::limits::DELAY_MS_MAX;
 use duolog_types::{NodeId, TimestampMs, TimestampType, TopicPartition, partition_of_message_group};
@@ -43,8 +43,8 @@ enum Stored {
     There(SendResultEntry),
 }
 
-pub(crate) async fn handle<B: MessageApi>(
-    server: ServerState<B>,
+pub(crate) async fn handle(
+    server: ServerState,
     context: RequestContext,
     request: SendMessageRequest,
 ) -> Result<SendMessageResponse, RequestError> {
@@ -90,18 +90,18 @@ fn rejected(rejection: &RequestError) -> SendResultEntry {
     SendResultEntry { status: Some(rejection.status()), ..SendResultEntry::default() }
 }
 
-fn prepare<B: MessageApi>(
-    server: &ServerState<B>,
+fn prepare(
+    server: &ServerState,
     context: &RequestContext,
     mut message: Message,
 ) -> Result<(TopicPartition, Ready), RequestError> {
     let name = names::topic(message.topic.as_ref())?;
-    let topic = server.broker.topic_head(&TopicRef::Name(name.clone()))?;
+    let topic = server.broker.metadata().topic_head(&TopicRef::Name(name.clone()))?;
     normalize(&mut message, &context.session().host);
     let kind = validator::message(&message, topic.message_type)?;
     let system = message.system_properties.get_or_insert_default();
     let turn = server.next_turn();
-    let own = || server.broker.own_partition(topic.id, turn);
+    let own = || server.broker.metadata().own_partition(topic.id, turn);
     let partition =
         choose_partition(system, topic.partitions, context.is_forwarded, own).unwrap_or(turn % topic.partitions.max(1));
     // Pin the choice, so that a remote leader selects the same partition.
@@ -171,13 +171,9 @@ fn delivery_of(
     Ok(delivery)
 }
 
-async fn store<B: MessageApi>(
-    server: &ServerState<B>,
-    messages: Vec<Ready>,
-    deadline: Instant,
-) -> Vec<Result<Stored, RequestError>> {
+async fn store(server: &ServerState, messages: Vec<Ready>, deadline: Instant) -> Vec<Result<Stored, RequestError>> {
     let left = deadline.saturating_duration_since(Instant::now());
-    let timeout_ms = i32::try_from(left.as_millis()).unwrap_or(i32::MAX).max(1);
+
     let count = messages.len();
     let messages = messages.into_iter().map(|ready| SendMessage {
         topic: ready.topic,
@@ -185,14 +181,14 @@ async fn store<B: MessageApi>(
         batch: ready.batch,
         delivery: ready.delivery,
     });
-    let sent = server.broker.send_messages(messages.collect(), timeout_ms).await;
+    let sent = server.broker.deferred().send_messages(messages.collect(), left).await;
     server.metrics.sent_messages.inc_by(sent.iter().filter(|result| result.is_ok()).count() as u64);
     debug_assert_eq!(sent.len(), count, "the broker returns a result per message");
     sent.into_iter().map(|result| result.map(Stored::Here).map_err(RequestError::from)).collect()
 }
 
-async fn forward<B: MessageApi>(
-    server: &ServerState<B>,
+async fn forward(
+    server: &ServerState,
     context: &RequestContext,
     node: NodeId,
     messages: Vec<Ready>,
@@ -224,8 +220,8 @@ fn rejection_of(status: Option<Status>) -> RequestError {
 }
 
 /// Builds a message's result if its lease is still valid.
-fn confirm<B: MessageApi>(
-    server: &ServerState<B>,
+fn confirm(
+    server: &ServerState,
     stored: Stored,
     kind: Kind,
     message_id: &str,

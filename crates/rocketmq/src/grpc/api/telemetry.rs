@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_broker::api::TopicRef;
-use duolog_broker::api::messages::MessageApi;
 use duolog_record::group::GroupId;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
@@ -28,8 +27,8 @@ const COMMANDS_MAX: usize = 64;
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns the stream to the client. It ends with the client's stream or on shutdown.
-pub(crate) fn handle<B: MessageApi>(
-    server: ServerState<B>,
+pub(crate) fn handle(
+    server: ServerState,
     context: RequestContext,
     commands: Streaming<TelemetryCommand>,
 ) -> ReceiverStream<Result<TelemetryCommand, Status>> {
@@ -56,8 +55,8 @@ pub(crate) fn handle<B: MessageApi>(
     ReceiverStream::new(responses)
 }
 
-async fn listen<B: MessageApi>(
-    server: &ServerState<B>,
+async fn listen(
+    server: &ServerState,
     context: &RequestContext,
     mut commands: Streaming<TelemetryCommand>,
     sender: &Commands,
@@ -114,17 +113,13 @@ async fn listen<B: MessageApi>(
     }
 }
 
-fn error_command<B: MessageApi>(server: &ServerState<B>, rejection: &RequestError) -> TelemetryCommand {
+fn error_command(server: &ServerState, rejection: &RequestError) -> TelemetryCommand {
     server.metrics.count_response(rejection.code());
     TelemetryCommand { status: Some(rejection.status()), command: None }
 }
 
 /// Records a client's settings and returns the reply.
-fn describe<B: MessageApi>(
-    server: &ServerState<B>,
-    context: &RequestContext,
-    requested: Settings,
-) -> Result<Settings, RequestError> {
+fn describe(server: &ServerState, context: &RequestContext, requested: Settings) -> Result<Settings, RequestError> {
     let mut group = None;
     let (topics, is_fifo) = match &requested.pub_sub {
         Some(PubSub::Publishing(publishing)) => {
@@ -147,13 +142,13 @@ fn describe<B: MessageApi>(
             return Err(RequestError::new(Code::BadRequest, reason));
         }
     };
-    let config = group.as_ref().map(|group| server.broker.group_config(group)).unwrap_or_default();
+    let config = group.as_ref().map(|group| server.broker.metadata().group_config(group)).unwrap_or_default();
     server.clients.described(&context.client_id, &requested, topics, group)?;
     Ok(settings::negotiate(requested, is_fifo, &config))
 }
 
-fn is_fifo<B: MessageApi>(server: &ServerState<B>, group: Option<&GroupId>, topic: &str) -> bool {
-    let config = group.map(|group| server.broker.group_config(group)).unwrap_or_default();
-    let view = server.broker.topic(&TopicRef::Name(topic.to_owned()));
+fn is_fifo(server: &ServerState, group: Option<&GroupId>, topic: &str) -> bool {
+    let config = group.map(|group| server.broker.metadata().group_config(group)).unwrap_or_default();
+    let view = server.broker.metadata().topic(&TopicRef::Name(topic.to_owned()));
     view.is_ok_and(|view| settings::is_in_order(&config, &view))
 }

@@ -2,7 +2,6 @@
 //! from it too.
 
 use duolog_broker::BrokerError;
-use duolog_broker::api::messages::MessageApi;
 use duolog_broker::api::{OffsetCommits, PartitionOffset, TopicRef};
 use duolog_types::Offset;
 
@@ -14,13 +13,13 @@ use crate::grpc::routing::route::at_coordinator;
 use crate::grpc::server_state::ServerState;
 use crate::proto::{Code, UpdateOffsetRequest, UpdateOffsetResponse};
 
-pub(crate) async fn handle<B: MessageApi>(
-    server: ServerState<B>,
+pub(crate) async fn handle(
+    server: ServerState,
     context: RequestContext,
     request: UpdateOffsetRequest,
 ) -> Result<UpdateOffsetResponse, RequestError> {
     let group = names::group(request.group.as_ref())?;
-    let group = server.broker.member_group(&group, &context.client_id);
+    let group = server.broker.metadata().member_group(&group, &context.client_id);
     let queue = Queue::find(&server, request.message_queue.as_ref())?;
     if request.offset < 0 {
         let reason = format!("offset {}: expected 0 or greater", request.offset);
@@ -42,7 +41,7 @@ pub(crate) async fn handle<B: MessageApi>(
         }],
     };
     let here = || async {
-        let committed = server.broker.commit_offsets(commit()).await.pop();
+        let committed = server.broker.groups().commit_offsets(commit()).await.pop();
         committed.unwrap_or(Err(BrokerError::LeaderNotAvailable))?;
         Ok(UpdateOffsetResponse::default())
     };

@@ -7,7 +7,6 @@
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
-use duolog_broker::api::messages::MessageApi;
 use duolog_security::audit;
 use duolog_types::{AclOperation, AclResourceType, Principal, UserStatus};
 use tonic::codegen::http::HeaderMap;
@@ -36,12 +35,12 @@ pub(crate) struct Action {
 pub(crate) trait RequiredActions {
     /// # Errors
     /// A name or a handle is malformed.
-    fn needs<B: MessageApi>(&self, server: &ServerState<B>) -> Result<Vec<Action>, RequestError>;
+    fn needs(&self, server: &ServerState) -> Result<Vec<Action>, RequestError>;
 }
 
 /// Rejects a request that lacks a client id, a valid signature or a required permission.
-pub(crate) fn authorize_request<B: MessageApi>(
-    server: &ServerState<B>,
+pub(crate) fn authorize_request(
+    server: &ServerState,
     context: &RequestContext,
     request: &impl RequiredActions,
 ) -> Result<(), RequestError> {
@@ -51,8 +50,8 @@ pub(crate) fn authorize_request<B: MessageApi>(
 }
 
 /// Rejects a long-running request if its user or a permission was revoked while it waited.
-pub(crate) fn reauthorize_request<B: MessageApi>(
-    server: &ServerState<B>,
+pub(crate) fn reauthorize_request(
+    server: &ServerState,
     context: &RequestContext,
     request: &impl RequiredActions,
     began: Instant,
@@ -66,7 +65,7 @@ pub(crate) fn reauthorize_request<B: MessageApi>(
 
 /// Whether the headers authenticate the request, or its listener requires no signature. Also true while this node cannot
 /// check yet; the request is then rejected later with a retriable error. A valid signature ends the connection's probation.
-pub(crate) fn admit<B: MessageApi>(server: &ServerState<B>, peer: &Peer, headers: &HeaderMap) -> bool {
+pub(crate) fn admit(server: &ServerState, peer: &Peer, headers: &HeaderMap) -> bool {
     if !peer.requires_signature {
         return true;
     }
@@ -81,10 +80,7 @@ pub(crate) fn admit<B: MessageApi>(server: &ServerState<B>, peer: &Peer, headers
 }
 
 /// Validates the request's signature and its age. A failure goes to the audit log.
-pub(crate) fn authenticate<B: MessageApi>(
-    server: &ServerState<B>,
-    context: &RequestContext,
-) -> Result<(), RequestError> {
+pub(crate) fn authenticate(server: &ServerState, context: &RequestContext) -> Result<(), RequestError> {
     verify_recent_signature(server, context).inspect_err(|rejection| {
         if !rejection.is_transient() {
             let session = context.session();
@@ -96,10 +92,7 @@ pub(crate) fn authenticate<B: MessageApi>(
     })
 }
 
-fn verify_recent_signature<B: MessageApi>(
-    server: &ServerState<B>,
-    context: &RequestContext,
-) -> Result<(), RequestError> {
+fn verify_recent_signature(server: &ServerState, context: &RequestContext) -> Result<(), RequestError> {
     verify_signature(server, context)?;
     match context.date_time() {
         Some(date_time) if context.requires_signature => check_age(server, date_time),
@@ -108,10 +101,7 @@ fn verify_recent_signature<B: MessageApi>(
 }
 
 /// Validates the signature but not its age, for long-lived streams. Rejects a disabled user, also one with a certificate.
-pub(crate) fn verify_signature<B: MessageApi>(
-    server: &ServerState<B>,
-    context: &RequestContext,
-) -> Result<(), RequestError> {
+pub(crate) fn verify_signature(server: &ServerState, context: &RequestContext) -> Result<(), RequestError> {
     let reject = |message: String| Err(RequestError::new(Code::Unauthorized, message));
     let check_enabled = |name: &str, status| match status {
         Some(UserStatus::Disabled) => reject(format!("user {name:?} is disabled")),
@@ -119,7 +109,7 @@ pub(crate) fn verify_signature<B: MessageApi>(
     };
     if !context.requires_signature {
         let Principal::User(name) = &context.session().principal else { return Ok(()) };
-        return check_enabled(name, server.broker.user(name)?.map(|user| user.status));
+        return check_enabled(name, server.broker.authorizer().user(name)?.map(|user| user.status));
     }
     let Some(authorization) = context.authorization() else {
         return reject("the request is not signed: configure an access key and a secret in the client".to_owned());
@@ -131,7 +121,7 @@ pub(crate) fn verify_signature<B: MessageApi>(
         Ok(signature) => signature,
         Err(why) => return reject(format!("metadata authorization: {why}")),
     };
-    let user = server.broker.signer(signature.access_key)?;
+    let user = server.broker.authorizer().signer(signature.access_key)?;
     let secret = user.as_ref().map_or(NO_SECRET, |user| user.secret.reveal());
     if !signature.is_of(secret, date_time) || user.is_none() {
         return reject(format!("user {:?}: unknown user or wrong secret", signature.access_key));
@@ -139,7 +129,7 @@ pub(crate) fn verify_signature<B: MessageApi>(
     check_enabled(signature.access_key, user.map(|user| user.status))
 }
 
-fn check_age<B: MessageApi>(server: &ServerState<B>, date_time: &str) -> Result<(), RequestError> {
+fn check_age(server: &ServerState, date_time: &str) -> Result<(), RequestError> {
     let access = &server.config.access;
     let age_ms_max = i64::try_from(access.signature_age_ms_max).unwrap_or(i64::MAX);
     if age_ms_max == 0 {
@@ -156,12 +146,12 @@ fn check_age<B: MessageApi>(server: &ServerState<B>, date_time: &str) -> Result<
 }
 
 /// Rejects a request whose user lacks a required permission. Call it after [`authenticate`].
-pub(crate) fn authorize<B: MessageApi>(
-    server: &ServerState<B>,
+pub(crate) fn authorize(
+    server: &ServerState,
     context: &RequestContext,
     needs: impl FnOnce() -> Result<Vec<Action>, RequestError>,
 ) -> Result<(), RequestError> {
-    if !server.broker.enforces_acls() {
+    if !server.broker.authorizer().enforces_acls() {
         return Ok(());
     }
     let session = context.session();
@@ -170,7 +160,7 @@ pub(crate) fn authorize<B: MessageApi>(
             |operation| duolog_types::Action { operation, resource_type: need.resource_type, name: &need.name };
         let mut is_allowed = false;
         for operation in need.any_of {
-            is_allowed = is_allowed || server.broker.is_allowed(session, action(*operation))?;
+            is_allowed = is_allowed || server.broker.authorizer().is_allowed(session, action(*operation))?;
         }
         if !is_allowed {
             // One event suffices for the alternatives. None of them is administrative, so only denials are audited.

@@ -6,7 +6,6 @@
 
 use duolog_broker::BrokerError;
 use duolog_broker::api::TopicRef;
-use duolog_broker::api::messages::MessageApi;
 use duolog_types::{AclOperation, AclResourceType, TopicId};
 
 use crate::common::error_codes::RequestError;
@@ -48,12 +47,12 @@ fn if_named(named: Option<&Resource>) -> ActionsResult {
 
 /// Permission for a handle's topic. A deleted topic needs none: the handler rejects the request with a code that
 /// clients do not retry.
-fn topic_of<B: MessageApi>(
-    server: &ServerState<B>,
+fn topic_of(
+    server: &ServerState,
     any_of: &'static [AclOperation],
     id: TopicId,
 ) -> Result<Option<Action>, RequestError> {
-    match server.broker.topic(&TopicRef::Id(id)) {
+    match server.broker.metadata().topic(&TopicRef::Id(id)) {
         Ok(topic) => Ok(Some(Action { any_of, resource_type: AclResourceType::Topic, name: topic.name })),
         Err(BrokerError::UnknownTopicId(_)) => Ok(None),
         Err(error) => Err(error.into()),
@@ -66,8 +65,8 @@ fn queue(queue: Option<&MessageQueue>) -> Result<Action, RequestError> {
 
 /// Consumer permissions: the group, the named topic and the receipt handles' topics. Malformed handles are rejected
 /// later.
-fn consuming<'a, B: MessageApi>(
-    server: &ServerState<B>,
+fn consuming<'a>(
+    server: &ServerState,
     group: Option<&Resource>,
     named: Option<&Resource>,
     receipts: impl Iterator<Item = &'a str>,
@@ -87,7 +86,7 @@ fn consuming<'a, B: MessageApi>(
 }
 
 /// Permissions to end a transaction or recall a message.
-fn sent<B: MessageApi>(server: &ServerState<B>, named: Option<&Resource>, handle: &str) -> ActionsResult {
+fn sent(server: &ServerState, named: Option<&Resource>, handle: &str) -> ActionsResult {
     let mut needs = Vec::new();
     if named.is_some() {
         needs.push(topic(PUB, named)?);
@@ -104,7 +103,7 @@ macro_rules! guarded {
         const GUARDED: &[&str] = &[$(stringify!($request)),*];
         $(
         impl RequiredActions for $request {
-            fn needs<B: MessageApi>(&self, $server: &ServerState<B>) -> ActionsResult {
+            fn needs(&self, $server: &ServerState) -> ActionsResult {
                 let $self = self;
                 $needs
             }

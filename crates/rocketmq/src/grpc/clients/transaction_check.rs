@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use duolog_broker::api::TopicRef;
-use duolog_broker::api::messages::{Call, CallService, DeferredHandle, MessageApi, TransactionCheck};
+use duolog_broker::api::messages::{Call, CallService, DeferredHandle, TransactionCheck};
 use duolog_broker::api::properties::CHECK_TIMES;
 use duolog_types::{MessageType, NodeId};
 use futures_util::future::{BoxFuture, join_all};
@@ -41,15 +41,15 @@ struct RelayRequest {
     command: Option<TelemetryCommand>,
 }
 
-impl<B: MessageApi> Producers for ServerState<B> {
+impl Producers for ServerState {
     fn send_checks(&self, checks: Vec<TransactionCheck>) -> BoxFuture<'_, Vec<(DeferredHandle, u32)>> {
         Box::pin(send_all(self, checks))
     }
 }
 
 /// Relays other nodes' transaction checks to local producers until the front end stops.
-pub(crate) async fn relay<B: MessageApi>(server: ServerState<B>) {
-    let mut calls = server.broker.node_calls(CallService::RocketmqGrpc);
+pub(crate) async fn relay(server: ServerState) {
+    let mut calls = server.broker.replication().node_calls(CallService::RocketmqGrpc);
     while let Some(Some(Call { payload, reply, .. })) = server.stop.run_until_cancelled(calls.recv()).await {
         let is_reached = match RelayRequest::decode(payload) {
             Ok(RelayRequest { topic, command: None }) => {
@@ -66,7 +66,7 @@ pub(crate) async fn relay<B: MessageApi>(server: ServerState<B>) {
     }
 }
 
-async fn send_all<B: MessageApi>(server: &ServerState<B>, checks: Vec<TransactionCheck>) -> Vec<(DeferredHandle, u32)> {
+async fn send_all(server: &ServerState, checks: Vec<TransactionCheck>) -> Vec<(DeferredHandle, u32)> {
     let mut elsewhere: BTreeMap<String, Vec<NodeId>> = BTreeMap::new();
     let mut sent = Vec::new();
     for orphan in checks {
@@ -92,28 +92,28 @@ async fn send_all<B: MessageApi>(server: &ServerState<B>, checks: Vec<Transactio
 }
 
 /// Whether a producer may see the topic's half messages. Its permissions may have been revoked since it registered.
-fn is_authorized<B: MessageApi>(server: &ServerState<B>, context: &RequestContext, topic: &str) -> bool {
+fn is_authorized(server: &ServerState, context: &RequestContext, topic: &str) -> bool {
     let verified = verify_signature(server, context);
     verified.and_then(|()| authorize(server, context, || Ok(vec![permissions::publishing(topic)]))).is_ok()
 }
 
 /// Sends a check to a local producer, rotating with `turn`.
-fn check_locally<B: MessageApi>(server: &ServerState<B>, topic: &str, turn: u64, command: &TelemetryCommand) -> bool {
+fn check_locally(server: &ServerState, topic: &str, turn: u64, command: &TelemetryCommand) -> bool {
     let may = |context: &RequestContext| is_authorized(server, context, topic);
     server.clients.send_to_producer(topic, turn, command, may)
 }
 
 /// Returns the other reachable nodes to which a producer of the topic is connected.
-async fn nodes_with_producers<B: MessageApi>(server: &ServerState<B>, topic: &str) -> Vec<NodeId> {
-    let mut others: Vec<NodeId> = server.broker.cluster().nodes.iter().map(|node| node.id).collect();
-    others.retain(|node| *node != server.broker.node_id() && server.broker.is_reachable(*node));
+async fn nodes_with_producers(server: &ServerState, topic: &str) -> Vec<NodeId> {
+    let mut others: Vec<NodeId> = server.broker.metadata().cluster().nodes.iter().map(|node| node.id).collect();
+    others.retain(|node| *node != server.broker.node_id() && server.broker.metadata().is_reachable(*node));
     let queries: Vec<_> = others.iter().map(|node| relay_to(server, *node, relay_payload(topic, None))).collect();
     let found = join_all(queries).await;
     others.into_iter().zip(found).filter_map(|(node, has_producer)| has_producer.then_some(node)).collect()
 }
 
 /// Sends a check through another node, rotating with `turn`.
-async fn check_remotely<B: MessageApi>(server: &ServerState<B>, nodes: &[NodeId], turn: u64, payload: Bytes) -> bool {
+async fn check_remotely(server: &ServerState, nodes: &[NodeId], turn: u64, payload: Bytes) -> bool {
     let first = (turn as usize).checked_rem(nodes.len()).unwrap_or(0);
     for node in nodes[first..].iter().chain(&nodes[..first]) {
         if relay_to(server, *node, payload.clone()).await {
@@ -128,14 +128,15 @@ fn relay_payload(topic: &str, command: Option<TelemetryCommand>) -> Bytes {
 }
 
 /// Sends a [`RelayRequest`] to another node. Returns whether that node has a producer for it.
-async fn relay_to<B: MessageApi>(server: &ServerState<B>, node: NodeId, payload: Bytes) -> bool {
-    let response = timeout(RELAY_TIMEOUT, server.broker.call_node(node, CallService::RocketmqGrpc, payload)).await;
+async fn relay_to(server: &ServerState, node: NodeId, payload: Bytes) -> bool {
+    let response =
+        timeout(RELAY_TIMEOUT, server.broker.replication().call_node(node, CallService::RocketmqGrpc, payload)).await;
     matches!(response, Ok(Ok(bytes)) if bytes == REACHED)
 }
 
-fn check_command<B: MessageApi>(server: &ServerState<B>, orphan: &TransactionCheck) -> TelemetryCommand {
+fn check_command(server: &ServerState, orphan: &TransactionCheck) -> TelemetryCommand {
     let topic = Resource { resource_namespace: String::new(), name: orphan.topic.clone() };
-    let head = server.broker.topic_head(&TopicRef::Name(orphan.topic.clone()));
+    let head = server.broker.metadata().topic_head(&TopicRef::Name(orphan.topic.clone()));
     let is_fifo = head.is_ok_and(|head| head.message_type == MessageType::Fifo);
     let host = server.config.own_address.as_str();
     let mut message =

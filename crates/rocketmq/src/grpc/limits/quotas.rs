@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use duolog_broker::Quota;
-use duolog_broker::api::messages::MessageApi;
 use duolog_types::QuotaKind;
 use tokio::time::sleep;
 
@@ -21,11 +20,15 @@ const SEND_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Longest wait of a receive or pull, before its own long poll begins.
 const POLL_WAIT_MAX: Duration = Duration::from_secs(10);
 
-fn quota<B: MessageApi>(server: &ServerState<B>, context: &RequestContext, kind: QuotaKind) -> Option<Quota> {
+fn quota(server: &ServerState, context: &RequestContext, kind: QuotaKind) -> Option<Quota> {
     if context.is_forwarded {
         return None;
     }
-    server.broker.quota_limiter().quota(kind, context.session().principal.name(), || context.sent_client_id())
+    server
+        .broker
+        .metadata()
+        .quota_limiter()
+        .quota(kind, context.session().principal.name(), || context.sent_client_id())
 }
 
 /// Half of the time until the client's deadline, at most `limit`. The other half is left for the request itself.
@@ -37,13 +40,13 @@ fn wait_max(context: &RequestContext, limit: Duration) -> Duration {
 ///
 /// # Errors
 /// TOO_MANY_REQUESTS if the wait would be too long. The send is not counted then.
-pub(crate) async fn admit_send<B: MessageApi>(
-    server: &ServerState<B>,
+pub(crate) async fn admit_send(
+    server: &ServerState,
     context: &RequestContext,
     request: &impl prost::Message,
 ) -> Result<(), RequestError> {
     let Some(quota) = quota(server, context, QuotaKind::Produce) else { return Ok(()) };
-    let (limiter, bytes) = (server.broker.quota_limiter(), request.encoded_len());
+    let (limiter, bytes) = (server.broker.metadata().quota_limiter(), request.encoded_len());
     let wait = reserve_send(limiter, quota, bytes, wait_max(context, SEND_WAIT_MAX))
         .map_err(|reason| RequestError::new(Code::TooManyRequests, reason))?;
     if !wait.is_zero() {
@@ -53,18 +56,15 @@ pub(crate) async fn admit_send<B: MessageApi>(
 }
 
 /// Waits until the consumer is within its quota. Returns `false` if the poll must end without messages instead.
-pub(crate) async fn admit_poll<B: MessageApi>(server: &ServerState<B>, context: &RequestContext) -> bool {
+pub(crate) async fn admit_poll(server: &ServerState, context: &RequestContext) -> bool {
     let Some(quota) = quota(server, context, QuotaKind::Consume) else { return true };
-    wait_until_within(server.broker.quota_limiter(), quota, wait_max(context, POLL_WAIT_MAX), &server.stop).await
+    wait_until_within(server.broker.metadata().quota_limiter(), quota, wait_max(context, POLL_WAIT_MAX), &server.stop)
+        .await
 }
 
 /// Counts the messages of a receive or pull. `bytes` is called only if the consumer has a quota.
-pub(crate) fn charge_poll<B: MessageApi>(
-    server: &ServerState<B>,
-    context: &RequestContext,
-    bytes: impl FnOnce() -> usize,
-) {
+pub(crate) fn charge_poll(server: &ServerState, context: &RequestContext, bytes: impl FnOnce() -> usize) {
     if let Some(quota) = quota(server, context, QuotaKind::Consume) {
-        server.broker.quota_limiter().charge(quota, bytes());
+        server.broker.metadata().quota_limiter().charge(quota, bytes());
     }
 }

@@ -12,7 +12,6 @@ use std::collections::BTreeMap;
 use std::future::Future;
 
 use duolog_broker::BrokerError;
-use duolog_broker::api::messages::MessageApi;
 use duolog_broker::api::{PartitionView, TopicView};
 use duolog_types::{NodeId, TopicPartition};
 use futures_util::future::{join, join_all};
@@ -37,20 +36,20 @@ pub(crate) fn retries(context: &RequestContext, deadline: Instant) -> Backoff {
 }
 
 /// Returns a partition's leader.
-pub(crate) fn leader_of<B: MessageApi>(
-    server: &ServerState<B>,
+pub(crate) fn leader_of(
+    server: &ServerState,
     context: &RequestContext,
     partition: TopicPartition,
 ) -> Result<Leader, RequestError> {
     if context.is_forwarded {
         return Ok(Leader::Here);
     }
-    let leader = server.broker.leader(partition)?;
+    let leader = server.broker.metadata().leader(partition)?;
     leader.map(|node| node_of(server, node)).ok_or_else(|| BrokerError::LeaderNotAvailable.into())
 }
 
 /// Classifies a node as local or remote.
-pub(crate) fn node_of<B: MessageApi>(server: &ServerState<B>, node: NodeId) -> Leader {
+pub(crate) fn node_of(server: &ServerState, node: NodeId) -> Leader {
     if node == server.broker.node_id() { Leader::Here } else { Leader::There(node) }
 }
 
@@ -64,8 +63,8 @@ pub(crate) fn partition_view(topic: &TopicView, partition: u32) -> Result<&Parti
 
 /// Routes items to their partition leaders: `here` handles them locally and `there` forwards them. Both must return
 /// results in item order.
-pub(crate) async fn scatter<B, I, O, H, HF, T, TF>(
-    server: &ServerState<B>,
+pub(crate) async fn scatter<I, O, H, HF, T, TF>(
+    server: &ServerState,
     context: &RequestContext,
     deadline: Instant,
     items: &[(TopicPartition, I)],
@@ -73,7 +72,6 @@ pub(crate) async fn scatter<B, I, O, H, HF, T, TF>(
     there: T,
 ) -> Vec<Result<O, RequestError>>
 where
-    B: MessageApi,
     I: Clone + Send + Sync,
     O: Send,
     H: Fn(Vec<I>) -> HF + Send + Sync,
@@ -128,15 +126,14 @@ where
 }
 
 /// Runs `here` if this node leads the partition, and otherwise forwards the request.
-pub(crate) async fn at_leader<B, R, H, HF>(
-    server: &ServerState<B>,
+pub(crate) async fn at_leader<R, H, HF>(
+    server: &ServerState,
     context: &RequestContext,
     partition: TopicPartition,
     request: R,
     here: H,
 ) -> Result<R::Response, RequestError>
 where
-    B: MessageApi,
     R: Forward,
     H: Fn() -> HF + Send + Sync,
     HF: Future<Output = Result<R::Response, RequestError>> + Send,
@@ -145,35 +142,33 @@ where
 }
 
 /// Runs `here` if this node coordinates the group, and otherwise forwards the request.
-pub(crate) async fn at_coordinator<B, R, H, HF>(
-    server: &ServerState<B>,
+pub(crate) async fn at_coordinator<R, H, HF>(
+    server: &ServerState,
     context: &RequestContext,
     group: &str,
     request: R,
     here: H,
 ) -> Result<R::Response, RequestError>
 where
-    B: MessageApi,
     R: Forward,
     H: Fn() -> HF + Send + Sync,
     HF: Future<Output = Result<R::Response, RequestError>> + Send,
 {
     let coordinator = || match context.is_forwarded {
         true => Ok(Leader::Here),
-        false => Ok(node_of(server, server.broker.find_group_coordinator(group)?.id)),
+        false => Ok(node_of(server, server.broker.metadata().find_group_coordinator(group)?.id)),
     };
     at_node(server, context, coordinator, request, here).await
 }
 
-async fn at_node<B, R, H, HF>(
-    server: &ServerState<B>,
+async fn at_node<R, H, HF>(
+    server: &ServerState,
     context: &RequestContext,
     find: impl Fn() -> Result<Leader, RequestError>,
     request: R,
     here: H,
 ) -> Result<R::Response, RequestError>
 where
-    B: MessageApi,
     R: Forward,
     H: Fn() -> HF,
     HF: Future<Output = Result<R::Response, RequestError>>,

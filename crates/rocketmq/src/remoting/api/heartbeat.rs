@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use duolog_broker::api::queues::QueueApi;
 use duolog_types::AclOperation;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -148,7 +147,7 @@ pub(super) async fn check_subscription(server: &Server, request: &Request) -> Re
     }
     let subscription = request.command.json::<Body>()?.subscription_data;
     access::require_topic(server, request, AclOperation::Read, &subscription.topic)?;
-    match server.broker.check_filter(&subscription.filter()?) {
+    match subscription.filter()?.check() {
         Ok(()) => Ok(Command::success()),
         Err(error) => Err(RemotingError::new(codes::SUBSCRIPTION_PARSE_FAILED, error.to_string())),
     }

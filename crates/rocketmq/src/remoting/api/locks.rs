@@ -1,7 +1,7 @@
 //! The queue locks of orderly consumers. A request names queues of one broker.
 
 use duolog_broker::BrokerError;
-use duolog_broker::api::queues::{Queue, QueueApi, retry_topic};
+use duolog_broker::api::queues::{Queue, retry_topic};
 use duolog_record::group::GroupId;
 use duolog_types::{AclOperation, TopicPartition};
 use serde::Deserialize;
@@ -41,13 +41,13 @@ impl Locks {
         // A consumer locks its retry queues before it first pulls them.
         let retry_topic = retry_topic(&group);
         if mq_set.iter().any(|queue| queue.topic == retry_topic) {
-            server.broker.ensure_retry_topic(&group).await?;
+            server.broker.pop().ensure_retry_topic(&group).await?;
         }
         let mut queues = Vec::new();
         for MessageQueue { broker_name, queue_id, topic } in mq_set {
             access::require_consumer(server, request, &group, &topic)?;
             let broker_group = broker_group_of(&broker_name).unwrap_or(request.origin.broker_group);
-            match server.broker.queue(&topic, broker_group, queue_id.cast_unsigned()) {
+            match server.broker.metadata().queue(&topic, broker_group, queue_id.cast_unsigned()) {
                 Err(BrokerError::UnknownTopic(_) | BrokerError::UnknownPartition { .. }) => {}
                 queue => queues.push(queue?),
             }
@@ -66,13 +66,15 @@ pub(super) async fn lock(server: &Server, request: &Request) -> Result<Command> 
     let _order = request.before_later_releases().await;
     let locks = &Locks::of(server, request).await?;
     let response = |held: &[TopicPartition]| {
-        let queues = held.iter().filter_map(|partition| server.broker.queue_of(*partition));
+        let queues = held.iter().filter_map(|partition| server.broker.metadata().queue_of(*partition));
         let queues: Vec<MessageQueue> = queues.map(|queue| MessageQueue::from(&queue)).collect();
         Command::success().with_json(&json!({ "lockOKMQSet": queues }))
     };
     let Some(first) = locks.queues.first() else { return Ok(response(&[])) };
     let here = || async {
-        Ok(response(&server.broker.lock_queues(locks.group.clone(), locks.owner.clone(), locks.partitions()).await?))
+        Ok(response(
+            &server.broker.locks().lock_queues(locks.group.clone(), locks.owner.clone(), locks.partitions()).await?,
+        ))
     };
     at_leader(server, request, first.broker_group, here).await
 }
@@ -83,7 +85,7 @@ pub(super) async fn unlock(server: &Server, request: &Request) -> Result<Command
     let locks = &Locks::of(server, request).await?;
     let Some(first) = locks.queues.first() else { return Ok(Command::success()) };
     let here = || async {
-        server.broker.unlock_queues(locks.group.clone(), locks.owner.clone(), locks.partitions()).await?;
+        server.broker.locks().unlock_queues(locks.group.clone(), locks.owner.clone(), locks.partitions()).await?;
         Ok(Command::success())
     };
     at_leader(server, request, first.broker_group, here).await

@@ -3,8 +3,6 @@
 use std::collections::BTreeMap;
 
 use duolog_broker::BrokerError;
-use duolog_broker::api::BrokerApi;
-use duolog_broker::api::queues::QueueApi;
 use duolog_types::{AclOperation, BrokerGroupId, Protocol, limits};
 use serde_json::{Value, json};
 
@@ -32,9 +30,9 @@ const REFUSED_BROKER: &str = "unauthenticated";
 pub(super) async fn route(server: &Server, request: &Request) -> Result<Command> {
     let topic = request.command.text("topic")?;
     check_quorum(server)?;
-    let counts = match (queues_of_virtual_topic(server, topic), server.broker.queue_counts(topic)) {
+    let counts = match (queues_of_virtual_topic(server, topic), server.broker.metadata().queue_counts(topic)) {
         (Some(count), Err(BrokerError::UnknownTopic(_))) => {
-            server.broker.data_groups()?.into_iter().map(|group| (group, count)).collect()
+            server.broker.metadata().data_groups()?.into_iter().map(|group| (group, count)).collect()
         }
         (Some(_), counts) => counts?,
         (None, counts) => {
@@ -73,7 +71,7 @@ pub(in crate::remoting) fn refusal(
     if !is_template || error.code != codes::NO_PERMISSION {
         return error.into();
     }
-    let (nodes, own) = (server.broker.cluster().nodes, server.broker.node_id());
+    let (nodes, own) = (server.broker.metadata().cluster().nodes, server.broker.node_id());
     let node = nodes.iter().find(|node| node.id == own);
     let Some(endpoint) = node.and_then(|node| node.endpoint(Protocol::Remoting, &origin.session.listener)) else {
         return error.into();
@@ -85,8 +83,9 @@ pub(in crate::remoting) fn refusal(
 
 /// An isolated node would name itself for every broker, and draw its clients away from the leaders.
 fn check_quorum(server: &Server) -> Result<()> {
-    let (nodes, own) = (server.broker.cluster().nodes, server.broker.node_id());
-    let reachable = nodes.iter().filter(|node| node.id == own || server.broker.is_reachable(node.id)).count();
+    let (nodes, own) = (server.broker.metadata().cluster().nodes, server.broker.node_id());
+    let reachable =
+        nodes.iter().filter(|node| node.id == own || server.broker.metadata().is_reachable(node.id)).count();
     if 2 * reachable > nodes.len() {
         return Ok(());
     }
@@ -100,20 +99,20 @@ fn check_quorum(server: &Server) -> Result<()> {
 fn queues_of_virtual_topic(server: &Server, topic: &str) -> Option<u32> {
     let cluster = server.config.cluster_name.as_str();
     if topic == TEMPLATE_TOPIC {
-        return server.broker.auto_create_topics().then_some(TEMPLATE_QUEUES);
+        return server.broker.settings().auto_create_topics.then_some(TEMPLATE_QUEUES);
     }
     let is_of_cluster = topic.strip_suffix(REPLY_TOPIC_SUFFIX).unwrap_or(topic) == cluster;
     (is_of_cluster || topic.starts_with(limits::RETRY_TOPIC_PREFIX)).then_some(1)
 }
 
 pub(super) async fn cluster_info(server: &Server, request: &Request) -> Result<Command> {
-    let brokers = brokers(server, request, server.broker.data_groups()?)?;
+    let brokers = brokers(server, request, server.broker.metadata().data_groups()?)?;
     let clusters = BTreeMap::from([(&server.config.cluster_name, brokers.keys().collect::<Vec<_>>())]);
     Ok(Command::success().with_json(&json!({ "brokerAddrTable": brokers, "clusterAddrTable": clusters })))
 }
 
 pub(super) async fn topic_list(server: &Server, request: &Request) -> Result<Command> {
-    let mut topics = server.broker.topic_names();
+    let mut topics = server.broker.metadata().topic_names();
     topics.retain(|topic| access::is_topic_allowed(server, &request.origin.session, AclOperation::Describe, topic));
     Ok(Command::success().with_json(&json!({ "topicList": topics })))
 }
@@ -125,11 +124,15 @@ fn brokers(
     request: &Request,
     groups: impl IntoIterator<Item = BrokerGroupId>,
 ) -> Result<BTreeMap<String, Value>> {
-    let (nodes, listener) = (server.broker.cluster().nodes, &request.origin.session.listener);
+    let (nodes, listener) = (server.broker.metadata().cluster().nodes, &request.origin.session.listener);
     let endpoint = |id| nodes.iter().find(|node| node.id == id)?.endpoint(Protocol::Remoting, listener);
     let own = endpoint(server.broker.node_id());
     let broker = |group| {
-        let leader = server.broker.group_leader(group).filter(|leader| server.broker.is_reachable(*leader));
+        let leader = server
+            .broker
+            .metadata()
+            .group_leader(group)
+            .filter(|leader| server.broker.metadata().is_reachable(*leader));
         let endpoint = leader.and_then(endpoint).or(own).ok_or_else(|| {
             RemotingError::new(codes::SERVICE_NOT_AVAILABLE, "the cluster does not know this node's address yet")
         })?;

@@ -1,9 +1,8 @@
 //! The committed offsets of a consumer group, and the offsets of a queue.
 
 use duolog_broker::BrokerError;
-use duolog_broker::api::messages::MessageApi;
-use duolog_broker::api::queues::{Queue, QueueApi, retry_topic};
-use duolog_broker::api::{BrokerApi, EpochCheck, ItemResult, OffsetQuery, TopicRef};
+use duolog_broker::api::queues::{Queue, retry_topic};
+use duolog_broker::api::{EpochCheck, ItemResult, OffsetQuery, TopicRef};
 use duolog_record::group::GroupId;
 use duolog_types::{AclOperation, Offset, TimestampMs, TopicPartition};
 use serde::{Deserialize, Serialize};
@@ -27,7 +26,7 @@ pub(super) async fn consumed_queue(server: &Server, request: &Request) -> Result
     access::require_consumer(server, request, &group, topic)?;
     let queue = match request.queue(server) {
         Err(error) if error.code == codes::TOPIC_NOT_EXIST && topic == retry_topic(&group) => {
-            Box::pin(server.broker.ensure_retry_topic(&group)).await?;
+            Box::pin(server.broker.pop().ensure_retry_topic(&group)).await?;
             request.queue(server)?
         }
         queue => queue?,
@@ -55,7 +54,7 @@ async fn start_offset(server: &Server, group: &GroupId, queue: &Queue) -> Result
     }
     let is_young = (1..=YOUNG_QUEUE_MESSAGES_MAX).contains(&list(server, queue, Boundary::End).await?.0);
     // The queue may have been added to a topic that the group consumes.
-    let is_read = is_young || server.broker.missed_from(group.clone(), queue.partition).await?.is_some();
+    let is_read = is_young || server.broker.pop().missed_from(group, queue.partition).await?.is_some();
     Ok(is_read.then_some(Offset(0)))
 }
 
@@ -94,7 +93,7 @@ pub(super) async fn earliest_time(server: &Server, request: &Request) -> Result<
     let here = || async {
         let (topic, number) = (TopicRef::Id(queue.partition.topic), queue.partition.partition.cast_signed());
         let query = OffsetQuery::AtOrAfter(TimestampMs(0));
-        let first = server.broker.list_offset(topic, number, query, EpochCheck::default()).await?;
+        let first = server.broker.partitions().list_offset(topic, number, query, EpochCheck::default()).await?;
         Ok(Command::success().with("timestamp", first.timestamp.0))
     };
     at_leader(server, request, queue.broker_group, here).await
@@ -162,5 +161,5 @@ async fn at_or_after(server: &Server, partition: TopicPartition, time: Timestamp
 
 async fn find(server: &Server, partition: TopicPartition, query: OffsetQuery) -> Result<Offset, BrokerError> {
     let (topic, number) = (TopicRef::Id(partition.topic), partition.partition.cast_signed());
-    Ok(server.broker.list_offset(topic, number, query, EpochCheck::default()).await?.offset)
+    Ok(server.broker.partitions().list_offset(topic, number, query, EpochCheck::default()).await?.offset)
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use duolog_broker::BrokerError;
 use duolog_broker::api::TopicRef;
-use duolog_broker::api::messages::{MessageApi, Pull, Pulled};
+use duolog_broker::api::messages::{Pull, Pulled};
 use duolog_broker::api::queues::Queue;
 use duolog_record::Record;
 use duolog_record::group::GroupId;
@@ -159,7 +159,7 @@ async fn read(
         to = server.resets.next(group, queue.partition, offset) => {
             return Ok(response(codes::PULL_OFFSET_MOVED, to, (to, to)));
         }
-        pulled = server.broker.pull(pull) => pulled,
+        pulled = server.broker.pop().pull(pull) => pulled,
     };
     match pulled {
         Ok(pulled) => found(server, request, queue, offset, &pulled),

@@ -4,7 +4,7 @@ use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use duolog_broker::api::queues::{Queue, QueueApi};
+use duolog_broker::api::queues::Queue;
 use duolog_broker::api::search::{Search, Wanted};
 use duolog_record::Record;
 use duolog_types::{AclOperation, Offset, TimestampMs, TopicPartition};
@@ -38,7 +38,7 @@ static SEARCHES: Semaphore = Semaphore::const_new(4);
 pub(super) async fn query(server: &Server, request: &Request) -> Result<Command> {
     let (topic, broker_group) = (request.command.text("topic")?, request.broker_group());
     access::require_topic(server, request, AclOperation::Read, topic)?;
-    let mut queues = server.broker.queues(topic)?;
+    let mut queues = server.broker.metadata().queues(topic)?;
     queues.retain(|queue| queue.broker_group == broker_group);
     let search = search_of(&request.command, queues.iter().map(|queue| queue.partition).collect())?;
     admit(server, request).await?;
@@ -72,7 +72,7 @@ async fn find(server: &Server, request: &Request, queues: &[Queue], search: &Sea
     let Ok(_permit) = tokio::time::timeout(TIME_MAX, SEARCHES.acquire()).await else {
         return Err(RemotingError::new(codes::SYSTEM_BUSY, "too many queries are running: try again later"));
     };
-    let mut found = server.broker.search(search).await?;
+    let mut found = server.broker.pop().search(search).await?;
     if let (Wanted::Id(id), true) = (&search.wanted, found.records.is_empty()) {
         found.records.extend(find_derived(server, queues, id).await?);
     }
@@ -102,7 +102,7 @@ async fn find_derived(server: &Server, queues: &[Queue], id: &str) -> Result<Opt
         let first = offsets::list(server, queue, Boundary::First).await?;
         let end = offsets::list(server, queue, Boundary::End).await?;
         if let Some(offset) = offset_of_derived(queue.partition, first.0.max(end.0 - share)..end.0, id).await {
-            let record = server.broker.message_at(queue.partition, offset).await?;
+            let record = server.broker.pop().message_at(queue.partition, offset).await?;
             return Ok(record.map(|record| (queue.partition, record)));
         }
     }
@@ -128,7 +128,7 @@ pub(super) async fn view(server: &Server, request: &Request) -> Result<Command> 
         || RemotingError::new(codes::QUERY_NOT_FOUND, format!("no message has the commit-log offset {number}"));
     let (queue, offset) = match Position::decode(number).ok_or_else(unknown)? {
         Position::Visible { partition_number, offset } => {
-            (server.broker.queue_by_number(partition_number).ok_or_else(unknown)?, offset)
+            (server.broker.metadata().queue_by_number(partition_number).ok_or_else(unknown)?, offset)
         }
         // It names a log entry, which may hold several such messages.
         Position::Deferred { .. } => {
@@ -139,7 +139,7 @@ pub(super) async fn view(server: &Server, request: &Request) -> Result<Command> 
     access::require_topic(server, request, AclOperation::Read, &queue.topic)?;
     admit(server, request).await?;
     let here = || async {
-        let record = server.broker.message_at(queue.partition, offset).await?.ok_or_else(unknown)?;
+        let record = server.broker.pop().message_at(queue.partition, offset).await?.ok_or_else(unknown)?;
         Ok(Command::success().with_body(encode(request, [(&queue, &record)])))
     };
     let response = at_leader(server, request, queue.broker_group, here).await?;

@@ -9,8 +9,8 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE;
-use duolog_broker::api::messages::{DeferredHandle, MessageApi};
-use duolog_broker::api::queues::{Queue, QueueApi};
+use duolog_broker::api::messages::DeferredHandle;
+use duolog_broker::api::queues::Queue;
 use duolog_types::{AclOperation, TimestampMs};
 
 use crate::common::receipt_handle;
@@ -27,13 +27,13 @@ use crate::remoting::server_state::Server;
 pub(super) async fn recall(server: &Server, request: &Request) -> Result<Command> {
     let (handle, message_id) = read(request.command.text("recallHandle")?)
         .ok_or_else(|| RemotingError::invalid("invalid recall handle: use the one in the result of the send"))?;
-    let queue = server.broker.queue_of(handle.partition);
+    let queue = server.broker.metadata().queue_of(handle.partition);
     let queue =
         queue.ok_or_else(|| RemotingError::new(codes::TOPIC_NOT_EXIST, "the message's topic does not exist"))?;
     access::require_topic(server, request, AclOperation::Write, &queue.topic)?;
     let message_id = message_id.as_str();
     let here = || async {
-        server.broker.recall(handle).await?;
+        server.broker.deferred().recall(handle).await?;
         Ok(Command::success().with("msgId", message_id))
     };
     at_leader(server, request, queue.broker_group, here).await

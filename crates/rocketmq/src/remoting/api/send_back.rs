@@ -1,6 +1,6 @@
 //! A consumer's request to get a message again later. It names the message only by its commit-log offset.
 
-use duolog_broker::api::queues::{QueueApi, SendBack};
+use duolog_broker::api::queues::SendBack;
 
 use crate::common::convert::derived_id;
 use crate::remoting::access;
@@ -16,7 +16,7 @@ pub(super) async fn send_back(server: &Server, request: &Request) -> Result<Comm
     let number: i64 = command.field("offset")?;
     let unknown = || RemotingError::invalid(format!("no message has the commit-log offset {number}"));
     let Some(Position::Visible { partition_number, offset }) = Position::decode(number) else { return Err(unknown()) };
-    let queue = server.broker.queue_by_number(partition_number).ok_or_else(unknown)?;
+    let queue = server.broker.metadata().queue_by_number(partition_number).ok_or_else(unknown)?;
     access::require_consumer(server, request, &group, &queue.topic)?;
     let send_back = &SendBack {
         group,
@@ -27,7 +27,7 @@ pub(super) async fn send_back(server: &Server, request: &Request) -> Result<Comm
         retries_max: command.optional::<i32>("maxReconsumeTimes")?.and_then(|count| u32::try_from(count).ok()),
     };
     let here = || async {
-        server.broker.send_back(send_back.clone()).await?;
+        server.broker.pop().send_back(send_back.clone()).await?;
         Ok(Command::success())
     };
     at_leader(server, request, queue.broker_group, here).await

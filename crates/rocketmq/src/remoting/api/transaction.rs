@@ -6,9 +6,9 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use bytes::BytesMut;
-use duolog_broker::api::messages::{DeferredHandle, MessageApi, Resolution, TransactionCheck};
+use duolog_broker::api::messages::{DeferredHandle, Resolution, TransactionCheck};
 use duolog_broker::api::properties::CHECK_TIMES;
-use duolog_broker::api::queues::{Queue, QueueApi};
+use duolog_broker::api::queues::Queue;
 use duolog_types::AclOperation;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
@@ -45,11 +45,11 @@ pub(super) async fn end_transaction(server: &Server, request: &Request) -> Resul
     let number: i64 = command.field("commitLogOffset")?;
     let unknown = || RemotingError::invalid(format!("no half message has the commit-log offset {number}"));
     let Some(Position::Deferred { partition_number, index }) = Position::decode(number) else { return Err(unknown()) };
-    let queue = server.broker.queue_by_number(partition_number).ok_or_else(unknown)?;
+    let queue = server.broker.metadata().queue_by_number(partition_number).ok_or_else(unknown)?;
     access::require_topic(server, request, AclOperation::Write, &queue.topic)?;
     let handle = deferred_handle(queue.partition, index, command.field("tranStateTableOffset")?);
     let here = || async {
-        server.broker.end_transaction(handle, resolution).await?;
+        server.broker.deferred().end_transaction(handle, resolution).await?;
         Ok(Command::success())
     };
     at_leader(server, request, queue.broker_group, here).await
@@ -67,7 +67,7 @@ impl Producers for RemotingProducers {
 
 /// Returns the handle and the number of earlier checks, if the check reached a producer.
 async fn send_check(server: &Server, check: TransactionCheck) -> Option<(DeferredHandle, u32)> {
-    let call = SendCheck::new(&check, &server.broker.queue_of(check.handle.partition)?)?;
+    let call = SendCheck::new(&check, &server.broker.metadata().queue_of(check.handle.partition)?)?;
     if !nodes::call_until_accepted(server, call).await {
         tracing::debug!(topic = check.topic, checks = check.checks, "no producer for transaction check");
         return None;

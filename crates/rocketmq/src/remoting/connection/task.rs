@@ -20,7 +20,6 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use duolog_broker::api::BrokerApi;
 use duolog_broker::prometheus::Gauge;
 use duolog_broker::{MemoryPermit, MemoryPool};
 use duolog_frontend::config::ListenerConfig;
@@ -160,7 +159,7 @@ async fn open(
 
 /// The advertised address of a port. An offset id cannot hold a host name, so the socket's address replaces one.
 fn store_host(server: &Server, listener: &ListenerConfig, local: SocketAddr) -> SocketAddr {
-    let (nodes, own) = (server.broker.cluster().nodes, server.broker.node_id());
+    let (nodes, own) = (server.broker.metadata().cluster().nodes, server.broker.node_id());
     let advertised = nodes
         .iter()
         .find(|node| node.id == own)

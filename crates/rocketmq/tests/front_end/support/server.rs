@@ -2,12 +2,15 @@
 
 use std::sync::Arc;
 
+use duolog_broker::Settings;
 use duolog_frontend::config::{ListenerConfig, TlsMode};
 use duolog_frontend::listener::Port;
+use duolog_replication::ClusterOptions;
 use duolog_rocketmq::proto::messaging_service_client::MessagingServiceClient;
 use duolog_rocketmq::proto::{Message, Resource, SystemProperties};
-use duolog_rocketmq::{RocketmqConfig, RocketmqMetrics, RocketmqServer, check_transactions};
+use duolog_rocketmq::{Producers, RocketmqConfig, RocketmqMetrics, RocketmqServer, check_transactions};
 use duolog_security::tls::Acceptor;
+use duolog_test_broker::TestNode;
 use duolog_types::Protocol;
 use hyper_util::rt::TokioIo;
 use ring::hmac;
@@ -27,8 +30,6 @@ use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Request, Status};
-
-use super::FakeBroker;
 
 pub type Client = MessagingServiceClient<InterceptedService<Channel, Named>>;
 
@@ -92,36 +93,63 @@ impl Interceptor for Named {
     }
 }
 
-/// A front end on its own port.
+/// A broker and its front end. The front end runs on the test's thread, so it pauses while the test blocks.
 pub struct Node {
     /// The port of the first listener.
     pub port: u16,
     pub ports: Vec<u16>,
-    pub broker: FakeBroker,
+    pub broker: TestNode,
     pub metrics: Arc<RocketmqMetrics>,
+    pub producers: Arc<dyn Producers>,
     stop: oneshot::Sender<()>,
     task: JoinHandle<()>,
 }
 
 impl Node {
+    fn serve(broker: TestNode, config: RocketmqConfig, bound: Vec<Port>) -> Self {
+        let ports: Vec<u16> = bound.iter().map(|port| endpoint(port).port).collect();
+        let own_address = endpoint(&bound[0]).address();
+        let server = RocketmqServer::new(broker.broker.clone(), RocketmqConfig { own_address, ..config });
+        let (metrics, producers) = (server.metrics(), server.producers());
+        let checker = check_transactions(broker.broker.clone(), Some(server.producers()), None);
+        let (stop, stopped) = oneshot::channel::<()>();
+        let shutdown = Box::pin(async move { stopped.await.unwrap_or_default() });
+        let task = tokio::spawn(async move {
+            tokio::select! {
+                () = server.serve(bound, shutdown) => {}
+                () = checker => unreachable!("the checker never returns"),
+            }
+        });
+        Self { port: ports[0], ports, broker, metrics, producers, stop, task }
+    }
+
     pub async fn client(&self, id: &str) -> Client {
         plain(self.port, id).await
     }
 
-    pub async fn stop(self) {
+    /// The value of a series, named without `duolog_rocketmq_`; `None` if it does not exist yet.
+    pub fn metric(&self, series: &str) -> Option<u64> {
+        let (text, prefix) = (self.metrics.render(), format!("duolog_rocketmq_{series} "));
+        text.lines().find_map(|line| line.strip_prefix(prefix.as_str())).map(|value| value.parse().unwrap())
+    }
+
+    /// The number of requests of an RPC that have reached their handler.
+    pub fn requests(&self, call: &str) -> u64 {
+        self.metric(&format!("requests_total{{call=\"{call}\"}}")).unwrap_or(0)
+    }
+
+    /// Stops the front end, and returns the running broker.
+    pub async fn stop(self) -> TestNode {
         let _ = self.stop.send(());
         self.task.await.unwrap();
         assert_eq!(self.metrics.connections(), 0);
+        self.broker
     }
 }
 
-/// A front end for each of these nodes.
-pub async fn start(brokers: &[FakeBroker]) -> Vec<Node> {
-    start_with(brokers, RocketmqConfig { shutdown_grace_ms: 500, ..RocketmqConfig::default() }).await
-}
-
-pub async fn start_with(brokers: &[FakeBroker], config: RocketmqConfig) -> Vec<Node> {
-    start_on(brokers, config, &[ListenerConfig { requires_credentials: false, ..signed_listener() }]).await
+/// A config whose request timeout allows for a busy machine.
+pub fn config() -> RocketmqConfig {
+    RocketmqConfig { retry_ms: 30_000, shutdown_grace_ms: 500, ..RocketmqConfig::default() }
 }
 
 /// A default listener that requires signatures.
@@ -130,36 +158,59 @@ pub fn signed_listener() -> ListenerConfig {
     ListenerConfig { tls, requires_credentials: true, ..ListenerConfig::default() }
 }
 
-/// A front end with these listeners for each of these nodes.
-pub async fn start_on(brokers: &[FakeBroker], config: RocketmqConfig, listeners: &[ListenerConfig]) -> Vec<Node> {
-    let mut nodes = Vec::new();
-    for broker in brokers {
-        let (mut bound, mut endpoints) = (Vec::new(), Vec::new());
-        for listener in listeners {
-            let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
-            let (host, port) = ("127.0.0.1".to_owned(), socket.local_addr().unwrap().port());
-            let name = listener.name.to_string();
-            endpoints.push(duolog_types::Endpoint { protocol: Protocol::Rocketmq, listener: name, host, port });
-            bound.push(Port { socket, config: Arc::new(listener.clone()) });
-        }
-        let ports: Vec<u16> = endpoints.iter().map(|endpoint| endpoint.port).collect();
-        let own_address = endpoints[0].address();
-        broker.state.lock().endpoints.insert(broker.id, endpoints);
-        let server = RocketmqServer::new(broker.clone(), RocketmqConfig { own_address, ..config.clone() });
-        let (metrics, (stop, stopped)) = (server.metrics(), oneshot::channel::<()>());
-        let checker = check_transactions(broker.clone(), Some(server.producers()), None);
-        let task = tokio::spawn(async move {
-            let shutdown = async {
-                let _ = stopped.await;
-            };
-            tokio::select! {
-                () = server.serve(bound, shutdown) => {}
-                () = checker => unreachable!("the checker never returns"),
-            }
-        });
-        nodes.push(Node { port: ports[0], ports, broker: broker.clone(), metrics, stop, task });
+/// Starts a cluster in which node 0 leads every partition.
+pub async fn start<const N: usize>() -> [Node; N] {
+    start_with(config()).await
+}
+
+pub async fn start_with<const N: usize>(config: RocketmqConfig) -> [Node; N] {
+    start_on(config, &[ListenerConfig { requires_credentials: false, ..signed_listener() }], &|_, _| {}).await
+}
+
+/// Starts two nodes that each lead a data group.
+pub async fn start_two_leaders() -> [Node; 2] {
+    start_on(config(), &[ListenerConfig::default()], &|_, options| options.broker_groups = 3).await
+}
+
+/// Starts a node that never knows a leader.
+pub async fn start_isolated(config: RocketmqConfig) -> Node {
+    let bound = bind(&[ListenerConfig::default()]).await;
+    Node::serve(TestNode::isolated(&|_, _| {}), config, bound)
+}
+
+/// Starts a cluster whose nodes each have these listeners.
+pub async fn start_on<const N: usize>(
+    config: RocketmqConfig,
+    listeners: &[ListenerConfig],
+    configure: &dyn Fn(&mut Settings, &mut ClusterOptions),
+) -> [Node; N] {
+    let mut bound: Vec<Vec<Port>> = Vec::new();
+    for _ in 0..N {
+        bound.push(bind(listeners).await);
     }
-    nodes
+    let advertise = |settings: &mut Settings, options: &mut ClusterOptions| {
+        for (node, ports) in options.nodes.iter_mut().zip(&bound) {
+            node.endpoints.extend(ports.iter().map(endpoint));
+        }
+        configure(settings, options);
+    };
+    let brokers: [TestNode; N] =
+        if N == 1 { std::array::from_fn(|_| TestNode::start_with(&advertise)) } else { TestNode::cluster(&advertise) };
+    brokers.map(|broker| Node::serve(broker, config.clone(), bound.remove(0)))
+}
+
+async fn bind(listeners: &[ListenerConfig]) -> Vec<Port> {
+    let mut ports = Vec::new();
+    for listener in listeners {
+        let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        ports.push(Port { socket, config: Arc::new(listener.clone()) });
+    }
+    ports
+}
+
+fn endpoint(port: &Port) -> duolog_types::Endpoint {
+    let (listener, port) = (port.config.name.to_string(), port.socket.local_addr().unwrap().port());
+    duolog_types::Endpoint { protocol: Protocol::Rocketmq, listener, host: "127.0.0.1".to_owned(), port }
 }
 
 /// A client without TLS.

@@ -2,7 +2,6 @@
 
 use axum::response::NoContent;
 use duolog_admin_api::{AclList, AclQuery};
-use duolog_broker::AccessApi;
 use duolog_types::AclOperation::{Alter, Describe};
 use duolog_types::{Acl, AclFilter, AclPatternFilter};
 
@@ -28,8 +27,11 @@ async fn list(node: NodeHandles, Query(query): Query<AclQuery>) -> ApiResult<Jso
         (Some(pattern), false) => AclPatternFilter::Only(pattern),
         (Some(_), true) => return Err(ApiError::invalid("matching includes every pattern: omit pattern or matching")),
     };
-    let acls =
-        node.broker.acls(&AclFilter { resource_type, name, pattern, principal, host, operation, permission }).await;
+    let acls = node
+        .broker
+        .authorizer()
+        .acls(&AclFilter { resource_type, name, pattern, principal, host, operation, permission })
+        .await;
     Ok(Json(AclList { acls: acls.into_iter().map(Into::into).collect() }))
 }
 
@@ -38,7 +40,7 @@ async fn list(node: NodeHandles, Query(query): Query<AclQuery>) -> ApiResult<Jso
 async fn create(node: NodeHandles, caller: Caller, Json(list): Json<AclList>) -> ApiResult<NoContent> {
     let acls: Vec<Acl> = list.acls.into_iter().map(Into::into).collect();
     acls.iter().try_for_each(Acl::check).map_err(ApiError::invalid)?;
-    let results = node.broker.create_acls(acls.clone()).await;
+    let results = node.broker.controller().create_acls(acls.clone()).await;
     for (acl, _) in acls.iter().zip(&results).filter(|(_, result)| result.is_ok()) {
         caller.changed(format_args!("created the ACL {acl}"));
     }
@@ -58,7 +60,7 @@ async fn delete(node: NodeHandles, caller: Caller, Json(list): Json<AclList>) ->
         operation: Some(acl.operation),
         permission: Some(acl.permission),
     });
-    let results = node.broker.delete_acls(filters.collect()).await;
+    let results = node.broker.controller().delete_acls(filters.collect()).await;
     for acl in results.iter().flatten().flatten() {
         caller.changed(format_args!("deleted the ACL {acl}"));
     }

@@ -1,7 +1,6 @@
 //! Client quotas.
 
 use duolog_admin_api::{Quota, QuotaEntity, QuotaList, QuotaName, QuotaUpdate};
-use duolog_broker::api::QuotaApi;
 use duolog_types::AclOperation::{AlterConfigs, DescribeConfigs};
 use duolog_types::{self as types, QuotaChange, QuotaKind};
 
@@ -22,7 +21,7 @@ pub(super) fn add(routes: &mut Routes) {
 async fn list(node: NodeHandles) -> Json<QuotaList> {
     let name =
         |name: &types::QuotaName| name.name().map_or(QuotaName::Default, |name| QuotaName::Name(name.to_owned()));
-    let all = node.broker.client_quotas().await;
+    let all = node.broker.metadata().client_quotas().await;
     let quotas = all.iter().map(|(entity, rates)| Quota {
         entity: QuotaEntity { user: entity.user.as_ref().map(name), client_id: entity.client_id.as_ref().map(name) },
         produce_bytes_per_second: rates.get(&QuotaKind::Produce).copied(),
@@ -63,7 +62,7 @@ async fn alter(
     };
     let entity = types::QuotaEntity { user: entity.user.map(name), client_id: entity.client_id.map(name) };
     let change = entity.describe_changes(&changes);
-    node.broker.alter_client_quotas(entity, changes, false).await?;
+    node.broker.controller().alter_client_quotas(entity, changes, false).await?;
     caller.changed(change);
     Ok(list(node).await)
 }

@@ -4,7 +4,6 @@ use axum::extract::Extension;
 use axum::http::{HeaderMap, HeaderName, StatusCode, header};
 use axum::response::IntoResponse;
 use duolog_admin_api::{Identity, Login, LoginMethod, PREFIX};
-use duolog_broker::AccessApi;
 use duolog_types::{Principal, Session};
 
 use crate::http::access::{self, COOKIE, Caller};
@@ -71,8 +70,8 @@ fn identity(node: &NodeHandles, session: &Session, method: LoginMethod) -> Ident
     Identity {
         user: session.principal.name().to_owned(),
         method,
-        restricted: node.broker.is_restricted(session),
-        authorization_enabled: node.broker.enforces_acls(),
+        restricted: node.broker.authorizer().is_restricted(session),
+        authorization_enabled: node.broker.authorizer().enforces_acls(),
         cluster_name: node.broker.replication().identity().get().cluster_name,
         node_id: node.node_id.0,
         version: duolog_types::VERSION.to_owned(),

@@ -8,8 +8,8 @@ use duolog_admin_api::{
     DelayedMessage, DelayedMessages, HalfMessage, HalfMessageDetails, HalfMessageState, KafkaTransaction, ListQuery,
     Payload, Transactions,
 };
-use duolog_broker::api::messages::{DeferredHandle, MessageApi, Resolution};
-use duolog_broker::api::{TopicRef, TransactionApi, TransactionPhase, TransactionView};
+use duolog_broker::api::messages::{DeferredHandle, Resolution};
+use duolog_broker::api::{TopicRef, TransactionPhase, TransactionView};
 use duolog_broker::{BrokerError, Delayed, Transaction, TransactionState};
 use duolog_rocketmq::{parts_of, read_transaction_id, transaction_id};
 use duolog_types::AclOperation::{Alter, Describe, Read};
@@ -55,7 +55,7 @@ impl Selection {
     fn of(node: &NodeHandles, caller: &Caller, ListQuery { topic, limit }: ListQuery) -> ApiResult<Self> {
         if let Some(topic) = &topic {
             caller.authorize(Action::on_topic(Describe, topic))?;
-            node.broker.topic_head(&TopicRef::Name(topic.clone()))?;
+            node.broker.metadata().topic_head(&TopicRef::Name(topic.clone()))?;
         }
         Ok(Self { topic, limit: limit.unwrap_or(LIMIT_DEFAULT).min(LIMIT_MAX) as usize })
     }
@@ -135,7 +135,7 @@ impl Call for ListKafka {
     type Reply = Vec<KafkaTransaction>;
 
     async fn serve(self, node: NodeHandles) -> ApiResult<Self::Reply> {
-        let mut views = node.broker.list_txns().await?;
+        let mut views = node.broker.transactions().list_txns().await?;
         views.retain(|view| {
             matches!(view.phase, TransactionPhase::Ongoing | TransactionPhase::Prepare(_))
                 && self.0.topic.as_ref().is_none_or(|topic| view.partitions.iter().any(|(name, _)| name == topic))
@@ -163,7 +163,7 @@ fn kafka_row(view: TransactionView) -> KafkaTransaction {
 }
 
 fn coordinator(node: &NodeHandles, id: &TransactionalId) -> ApiResult<NodeId> {
-    Ok(node.broker.find_txn_coordinator(id)?.id)
+    Ok(node.broker.metadata().find_txn_coordinator(id)?.id)
 }
 
 fn kafka_error(id: &TransactionalId, error: BrokerError) -> ApiError {
@@ -186,7 +186,12 @@ impl Call for DescribeKafka {
     type Reply = KafkaTransaction;
 
     async fn serve(self, node: NodeHandles) -> ApiResult<Self::Reply> {
-        node.broker.describe_txn(self.0.clone()).await.map(kafka_row).map_err(|error| kafka_error(&self.0, error))
+        node.broker
+            .transactions()
+            .describe_txn(self.0.clone())
+            .await
+            .map(kafka_row)
+            .map_err(|error| kafka_error(&self.0, error))
     }
 }
 
@@ -213,7 +218,11 @@ impl Call for AbortKafka {
     type Reply = ();
 
     async fn serve(self, node: NodeHandles) -> ApiResult<()> {
-        node.broker.abort_transactional_id(self.0.clone()).await.map_err(|error| kafka_error(&self.0, error))
+        node.broker
+            .transactions()
+            .abort_transactional_id(self.0.clone())
+            .await
+            .map_err(|error| kafka_error(&self.0, error))
     }
 }
 
@@ -270,7 +279,7 @@ fn handle(id: &str) -> ApiResult<DeferredHandle> {
 }
 
 fn leader(node: &NodeHandles, id: &str) -> ApiResult<NodeId> {
-    Ok(node.broker.leader(handle(id)?.partition)?.ok_or(BrokerError::LeaderNotAvailable)?)
+    Ok(node.broker.metadata().leader(handle(id)?.partition)?.ok_or(BrokerError::LeaderNotAvailable)?)
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -327,7 +336,7 @@ impl Call for EndHalf {
 
     async fn serve(self, node: NodeHandles) -> ApiResult<()> {
         let resolution = if self.commits { Resolution::Commit } else { Resolution::Rollback };
-        Ok(node.broker.end_transaction(handle(&self.id)?, resolution).await?)
+        Ok(node.broker.deferred().end_transaction(handle(&self.id)?, resolution).await?)
     }
 }
 

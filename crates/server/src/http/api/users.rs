@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use axum::response::NoContent;
 use duolog_admin_api::{self as api, UserChange, UserList};
 use duolog_broker::UserEdit;
-use duolog_broker::api::AccessApi;
 use duolog_security::scram;
 use duolog_types::AclOperation::{Alter, Describe};
 use duolog_types::{Acl, AclFilter, User, UserStatus, UserType};
@@ -27,7 +26,7 @@ pub(super) fn add(routes: &mut Routes) {
 #[utoipa::path(get, path = "/users", responses((status = 200, body = UserList)))]
 async fn list(node: NodeHandles) -> Json<UserList> {
     let mut rules = BTreeMap::<String, usize>::new();
-    for acl in node.broker.acls(&AclFilter::default()).await {
+    for acl in node.broker.authorizer().acls(&AclFilter::default()).await {
         *rules.entry(acl.principal).or_default() += 1;
     }
     let row = |(name, user): (String, User)| {
@@ -87,7 +86,7 @@ async fn keep_a_super_user(node: &NodeHandles, name: &str) -> ApiResult<()> {
     let mut users = node.broker.controller().users().await;
     users.retain(|(_, user)| user.user_type == UserType::Super && user.status == UserStatus::Enabled);
     match &users[..] {
-        [(only, _)] if only == name && node.broker.enforces_acls() => Err(ApiError::conflict(format!(
+        [(only, _)] if only == name && node.broker.authorizer().enforces_acls() => Err(ApiError::conflict(format!(
             "user {name:?} is the only enabled super user; create another first: duolog user create NAME --type super"
         ))),
         _ => Ok(()),

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use duolog_broker::api::messages::{Consumer, DeliveredMessage, Filter, MessageApi, ReceiptHandle, Receive};
+use duolog_broker::api::messages::{Consumer, DeliveredMessage, Filter, ReceiptHandle, Receive};
 use duolog_broker::api::{GroupId, TopicRef};
 use duolog_checker::decisions;
 use duolog_checker::history::Value;
@@ -126,7 +126,7 @@ impl Member {
         };
         let (start_ms, call) = (clients.recorder.now_ms(), clients.number());
         let delivered =
-            clients.cluster.attempt(self.node, |broker| async move { broker.receive(request).await }).await?;
+            clients.cluster.attempt(self.node, |broker| async move { broker.pop().receive(request).await }).await?;
         let mut held = Vec::new();
         for DeliveredMessage { partition, record, attempt, receipt } in delivered {
             let (spot, value) = (spot(*topic, partition.partition, record.offset.0), value_of(&record));
@@ -179,7 +179,7 @@ impl Member {
         let (consumer, recorder, receipt) = (self.consumer.clone(), self.clients.recorder.clone(), held.receipt);
         let start_ms = recorder.now_ms();
         let response = self.clients.cluster.attempt(self.node, move |broker| async move {
-            broker.change_invisible(consumer, receipt, ms(invisible)).await
+            broker.pop().change_invisible(consumer, receipt, ms(invisible)).await
         });
         let response = response.await;
         let outcome = match &response {
@@ -211,7 +211,7 @@ impl Member {
             let response = self
                 .clients
                 .cluster
-                .attempt(self.node, |broker| async move { Ok(broker.acknowledge(consumer, receipts).await) });
+                .attempt(self.node, |broker| async move { Ok(broker.pop().acknowledge(consumer, receipts).await) });
             let response = response.await;
             let time_ms = recorder.now_ms();
             let mut open = Vec::new();

@@ -1,7 +1,7 @@
 //! The reader of a group's dead letters.
 
 use duolog_broker::api::messages::dead_letter_topic;
-use duolog_broker::api::{BrokerApi, GroupId, TopicRef};
+use duolog_broker::api::{GroupId, TopicRef};
 use duolog_checker::history::messages::{MessageEvent, MessagePosition};
 use duolog_checker::ledger::Obligation;
 use duolog_record::Record;
@@ -18,7 +18,7 @@ pub async fn follow(clients: Clients, topic: u16) {
     let mut node = 0;
     while clients.phase.get() != Phase::Over {
         let wanted = TopicRef::Name(name.clone());
-        let view = clients.cluster.attempt(node, |broker| async move { broker.topic(&wanted) }).await;
+        let view = clients.cluster.attempt(node, |broker| async move { broker.metadata().topic(&wanted) }).await;
         if let Ok(view) = view {
             positions.resize(view.partitions.len(), 0);
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use duolog_broker::api::messages::{DeferredHandle, Delivery, MessageApi};
+use duolog_broker::api::messages::{DeferredHandle, Delivery};
 use duolog_checker::decisions;
 use duolog_checker::history::Value;
 use duolog_checker::history::messages::{Form, MessageEvent, Outcome};
@@ -77,7 +77,8 @@ async fn recall(
     let mut is_first = true;
     for _ in 0..RECALLS_MAX {
         let start_ms = clients.recorder.now_ms();
-        let response = clients.cluster.attempt(node, move |broker| async move { broker.recall(handle).await }).await;
+        let response =
+            clients.cluster.attempt(node, move |broker| async move { broker.deferred().recall(handle).await }).await;
         let outcome = match response {
             Ok(()) => Outcome::Ok,
             // A message can be recalled only once, and an earlier attempt may have succeeded.

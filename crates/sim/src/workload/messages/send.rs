@@ -1,7 +1,9 @@
 //! One attempt to send one message.
 
+use std::time::Duration;
+
 use duolog_broker::api::TopicRef;
-use duolog_broker::api::messages::{Delivery, MessageApi, SendMessage, Sent, TAG_HEADER};
+use duolog_broker::api::messages::{Delivery, SendMessage, Sent, TAG_HEADER};
 use duolog_checker::history::Value;
 use duolog_checker::history::messages::{Form, MessageEvent, Outcome, tag};
 use duolog_record::{BatchBuilder, RecordHeader};
@@ -48,7 +50,9 @@ pub async fn send(clients: &Clients, node: &mut usize, letter: &Letter) -> Attem
     let start_ms = clients.recorder.now_ms();
     let response = clients
         .cluster
-        .attempt(*node, |broker| async move { broker.send_messages(vec![message], 2_000).await.swap_remove(0) })
+        .attempt(*node, |broker| async move {
+            broker.deferred().send_messages(vec![message], Duration::from_secs(2)).await.swap_remove(0)
+        })
         .await;
     let (outcome, offset) = match &response {
         Ok(sent) => (Outcome::Ok, sent.offset.map(|offset| offset.0)),

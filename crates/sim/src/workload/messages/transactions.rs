@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use duolog_broker::api::messages::{DeferredHandle, Delivery, MessageApi, Resolution, TransactionCheck};
+use duolog_broker::api::messages::{DeferredHandle, Delivery, Resolution, TransactionCheck};
 use duolog_checker::decisions;
 use duolog_checker::history::Value;
 use duolog_checker::history::messages::{End, Form, MessageEvent, Outcome};
@@ -66,7 +66,7 @@ async fn produce(clients: Clients, topic: u16, producer: u32, mut random: Random
 pub async fn answer(clients: Clients, mut random: Random) {
     while clients.phase.get() != Phase::Over {
         for node in 0..clients.cluster.nodes.len() {
-            let look = clients.cluster.attempt(node, |broker| async move { Ok(broker.due_checks().await) });
+            let look = clients.cluster.attempt(node, |broker| async move { Ok(broker.deferred().due_checks().await) });
             for orphan in look.await.unwrap_or_default() {
                 // The broker repeats the check later.
                 if clients.phase.get() == Phase::Load && random.one_in(DROP_ONE_IN) {
@@ -82,7 +82,7 @@ pub async fn answer(clients: Clients, mut random: Random) {
 async fn on_check(clients: Clients, node: usize, orphan: TransactionCheck) {
     let TransactionCheck { handle, topic: name, record, checks } = orphan;
     let checked = clients.cluster.attempt(node, move |broker| async move {
-        broker.record_checks(vec![(handle, checks)]).await;
+        broker.deferred().record_checks(&[(handle, checks)]).await;
         Ok(())
     });
     // A check that is not recorded is repeated.
@@ -98,8 +98,9 @@ async fn end_otherwise(clients: &Clients, node: usize, handle: DeferredHandle, (
         return;
     }
     let other = if end == End::Commit { Resolution::Rollback } else { Resolution::Commit };
-    let answer =
-        clients.cluster.attempt(node, move |broker| async move { broker.end_transaction(handle, other).await });
+    let answer = clients
+        .cluster
+        .attempt(node, move |broker| async move { broker.deferred().end_transaction(handle, other).await });
     if answer.await.is_ok() {
         clients.report(format!("the transaction of {value:?} was both committed and rolled back"));
     }
@@ -118,7 +119,7 @@ async fn finish(clients: &Clients, mut node: usize, open: Open) {
         let start_ms = clients.recorder.now_ms();
         let answer = clients
             .cluster
-            .attempt(node, move |broker| async move { broker.end_transaction(handle, resolution).await })
+            .attempt(node, move |broker| async move { broker.deferred().end_transaction(handle, resolution).await })
             .await;
         let outcome = match answer {
             Ok(()) => Outcome::Ok,

@@ -9,8 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use duolog_broker::api::{
-    Acks, BrokerApi, GroupId, ItemResult, OffsetCommits, PartitionOffset, ProducePartition, TopicRef, TransactionApi,
-    TransactionalProducer,
+    Acks, GroupId, ItemResult, OffsetCommits, PartitionOffset, ProducePartition, TopicRef, TransactionalProducer,
 };
 use duolog_broker::{Broker, BrokerError};
 use duolog_checker::history::PartitionKey;
@@ -136,12 +135,18 @@ impl Producer {
         let partitions = accounts.into_iter().map(|account| (self.topic(account), account.partition)).collect();
         let producer = self.named();
         let add = move |broker: Broker| async move {
-            broker.add_partitions_to_txn(producer, partitions).await.into_iter().collect::<ItemResult<()>>()
+            broker
+                .transactions()
+                .add_partitions_to_txn(producer, partitions)
+                .await
+                .into_iter()
+                .collect::<ItemResult<()>>()
         };
         self.session.send(Target::TransactionCoordinator, add).await?;
         if has_offset {
             let (producer, group) = (self.named(), self.session.group());
-            let add = move |broker: Broker| async move { broker.add_offsets_to_txn(producer, group).await };
+            let add =
+                move |broker: Broker| async move { broker.transactions().add_offsets_to_txn(producer, group).await };
             self.session.send(Target::TransactionCoordinator, add).await?;
         }
         Ok(())
@@ -162,9 +167,11 @@ impl Producer {
         let partition = ProducePartition { topic: self.topic(account), partition: account.partition, records };
         let (id, version) = (self.session.id(), self.version);
         let produce = move |broker: Broker| async move {
-            let mut results =
-                broker.produce_in_txn(id, version, vec![partition], Acks::All { timeout_ms: 2_000 }).await;
-            broker.confirm(results.remove(0)?).map(drop)
+            let mut results = broker
+                .transactions()
+                .produce_in_txn(id, version, vec![partition], Acks::All { timeout: Duration::from_secs(2) })
+                .await;
+            broker.partitions().confirm(results.remove(0)?).map(drop)
         };
         // A copy of an acknowledged batch is harmless in both versions.
         self.repeat_sometimes(Target::Account(account), produce.clone());
@@ -191,21 +198,23 @@ impl Producer {
         };
         let (producer, version) = (self.named(), self.version);
         let commit = move |broker: Broker| async move {
-            broker.commit_offsets_in_txn(producer, version, request).await.remove(0)
+            broker.transactions().commit_offsets_in_txn(producer, version, request).await.remove(0)
         };
         self.send_tracked(Target::GroupCoordinator, commit).await
     }
 
     pub async fn end(&self, outcome: TransactionOutcome) -> Result<ProducerIdentity, Failure> {
         let (producer, version) = (self.named(), self.version);
-        let end = move |broker: Broker| async move { broker.end_txn(producer, outcome, version).await };
+        let end = move |broker: Broker| async move { broker.transactions().end_txn(producer, outcome, version).await };
         self.send_tracked(Target::TransactionCoordinator, end).await
     }
 
     /// Aborts the transaction as an operator does.
     pub async fn force_abort(&self, account: PartitionKey) -> Result<(), Failure> {
         let (topic, identity) = (self.topic(account), self.identity);
-        let abort = move |broker: Broker| async move { broker.abort_txn(topic, account.partition, identity).await };
+        let abort = move |broker: Broker| async move {
+            broker.transactions().abort_txn(topic, account.partition, identity).await
+        };
         self.session.send(Target::Account(account), abort).await
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use duolog_broker::api::messages::{Consumer, Filter, MessageApi, Pull, Receive};
+use duolog_broker::api::messages::{Consumer, Filter, Pull, Receive};
 use duolog_broker::api::{Fetched, GroupId, TopicRef};
 use duolog_checker::history::PartitionKey;
 use duolog_checker::history::transactions::{Posting, Reader, TransactionEvent};
@@ -124,7 +124,7 @@ impl AccountReader {
             wait_ms_max: POLL_MS,
         };
         let pulled =
-            self.clients.cluster.attempt(self.node, |broker| async move { broker.pull(request).await }).await?;
+            self.clients.cluster.attempt(self.node, |broker| async move { broker.pop().pull(request).await }).await?;
         pulled.records.iter().for_each(|record| self.record(record));
         self.position = pulled.next_offset.0;
         Ok(())
@@ -147,7 +147,7 @@ impl AccountReader {
             wait_ms_max: POLL_MS,
         };
         let cluster = &self.clients.cluster;
-        let delivered = cluster.attempt(self.node, |broker| async move { broker.receive(request).await }).await?;
+        let delivered = cluster.attempt(self.node, |broker| async move { broker.pop().receive(request).await }).await?;
         delivered.iter().for_each(|message| self.record(&message.record));
         let receipts: Vec<_> = delivered.iter().map(|message| message.receipt).collect();
         if receipts.is_empty() {
@@ -156,7 +156,7 @@ impl AccountReader {
         }
         // A failed acknowledgement only causes a redelivery.
         cluster
-            .attempt(self.node, |broker| async move { Ok(broker.acknowledge(consumer, receipts).await) })
+            .attempt(self.node, |broker| async move { Ok(broker.pop().acknowledge(consumer, receipts).await) })
             .await
             .map(drop)
     }

@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
-use duolog_broker::api::{BrokerApi, TopicRef, TransactionApi, TransactionPhase};
+use duolog_broker::api::{TopicRef, TransactionPhase};
 use duolog_broker::{Broker, BrokerError};
 use duolog_checker::history::transactions::{Posting, TransactionEvent};
 use duolog_record::BatchBuilder;
@@ -186,7 +186,8 @@ impl Worker {
     /// InitProducerId. Each epoch that starts here chooses its transaction version.
     async fn start_epoch(&mut self) -> Option<Rc<Producer>> {
         let (id, timeout_ms, current) = (self.session.id(), self.timeout.as_millis() as i32, self.identity.take());
-        let init = move |broker: Broker| async move { broker.init_txn_producer(id, timeout_ms, current).await };
+        let init =
+            move |broker: Broker| async move { broker.transactions().init_txn_producer(id, timeout_ms, current).await };
         let identity = self.session.send(Target::TransactionCoordinator, init).await.ok()?;
         self.identity = Some(identity);
         // Version 2 rarely needs a new InitProducerId, so its producers live longer.
@@ -218,7 +219,7 @@ impl Worker {
         let wanted = vec![(TopicRef::Name(INPUT_TOPIC.to_owned()), self.session.worker as i32)];
         let group = self.session.group();
         let fetch = move |broker: Broker| async move {
-            let found = broker.fetch_offsets(group, Some(wanted)).await?.remove(0);
+            let found = broker.groups().fetch_offsets(group, Some(wanted)).await?.remove(0);
             // This error is retried at the same node.
             if found.is_unstable { Err(TransactionError::Concurrent.into()) } else { Ok(found.committed) }
         };
@@ -229,7 +230,7 @@ impl Worker {
     /// Whether the coordinator has completed the last transaction.
     async fn has_ended(&self) -> bool {
         let id = self.session.id();
-        let describe = move |broker: Broker| async move { broker.describe_txn(id).await };
+        let describe = move |broker: Broker| async move { broker.transactions().describe_txn(id).await };
         match self.session.send(Target::TransactionCoordinator, describe).await {
             Ok(view) => matches!(view.phase, TransactionPhase::Empty | TransactionPhase::Complete(_)),
             Err(failure) => matches!(failure, Failure::Final(BrokerError::Transaction(TransactionError::NotFound))),

@@ -7,9 +7,7 @@ use std::collections::BTreeMap;
 
 use duolog_broker::BrokerError;
 use duolog_broker::activity::Rates;
-use duolog_broker::api::messages::MessageApi;
-use duolog_broker::api::queues::QueueApi;
-use duolog_broker::api::{BrokerApi, TopicRef};
+use duolog_broker::api::TopicRef;
 use duolog_types::{AclOperation, BrokerGroupId};
 use serde_json::json;
 
@@ -41,7 +39,7 @@ pub(in crate::remoting) async fn runtime_info(server: &Server, request: &Request
 }
 
 async fn status(server: &Server, group: BrokerGroupId) -> Result<Command> {
-    let share = share_of(server, group, server.broker.data_groups()?)?;
+    let share = share_of(server, group, server.broker.metadata().data_groups()?)?;
     let samples = server.broker.activity_history(None);
     let rate =
         |of: fn(&Rates) -> f64| means(&samples.iter().map(|sample| of(&sample.rates) * share).collect::<Vec<f64>>());
@@ -80,7 +78,7 @@ fn means(samples: &[f64]) -> String {
 /// The part of this node's traffic in `groups` that one of them reports. The error is transient if this node does not
 /// lead that group.
 fn share_of(server: &Server, group: BrokerGroupId, mut groups: Vec<BrokerGroupId>) -> Result<f64> {
-    let is_led = |group: BrokerGroupId| server.broker.group_leader(group) == Some(server.broker.node_id());
+    let is_led = |group: BrokerGroupId| server.broker.metadata().group_leader(group) == Some(server.broker.node_id());
     if !is_led(group) {
         return Err(BrokerError::LeaderNotAvailable.into());
     }
@@ -101,8 +99,8 @@ pub(in crate::remoting) async fn statistic(server: &Server, request: &Request) -
 }
 
 async fn incoming_rate(server: &Server, topic: &str, group: BrokerGroupId) -> Result<Command> {
-    let id = server.broker.topic_head(&TopicRef::Name(topic.to_owned()))?.id;
-    let hosts = server.broker.queue_counts(topic)?.into_iter().map(|(host, _)| host).collect();
+    let id = server.broker.metadata().topic_head(&TopicRef::Name(topic.to_owned()))?.id;
+    let hosts = server.broker.metadata().queue_counts(topic)?.into_iter().map(|(host, _)| host).collect();
     let rate = server.broker.topic_activity().and_then(|topics| topics.get(&id).map(|topic| topic.rates.records_in));
     let rate = rate.unwrap_or(0.0) * share_of(server, group, hosts)?;
     // `mqadmin` reads all three objects.
@@ -116,9 +114,9 @@ pub(in crate::remoting) async fn config(server: &Server, request: &Request) -> R
         ("brokerClusterName", server.config.cluster_name.clone()),
         ("brokerName", broker_name(data_group(server, request)?)),
         ("brokerId", "0".to_owned()),
-        ("autoCreateTopicEnable", server.broker.auto_create_topics().to_string()),
+        ("autoCreateTopicEnable", server.broker.settings().auto_create_topics.to_string()),
     ];
-    let configs = server.broker.broker_configs().into_iter().map(|config| (config.name, config.value));
+    let configs = server.broker.settings().broker_configs.clone().into_iter().map(|config| (config.name, config.value));
     let text: String = identity.into_iter().chain(configs).map(|(key, value)| property(key, &value)).collect();
     Ok(Command::success().with_body(text))
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use duolog_broker::BrokerError;
-use duolog_broker::api::{BrokerApi, ConfigChange, ConfigEdit, GroupError};
+use duolog_broker::api::{ConfigChange, ConfigEdit, GroupError};
 use duolog_record::group::GroupId;
 use duolog_types::{AclOperation, ConsumptionOrder, GroupConfig, RetryPolicy};
 use serde::{Deserialize, Serialize};
@@ -119,8 +119,8 @@ pub(in crate::remoting) async fn update(server: &Server, request: &Request) -> R
     let group = group_named(&settings.group_name)?;
     access::require_group(server, request, AclOperation::AlterConfigs, &group)?;
     settings.check()?;
-    let changes = settings.changes(server.broker.group_config(&group).order());
-    server.broker.alter_group_config(group, ConfigEdit::Changes(changes), false).await?;
+    let changes = settings.changes(server.broker.metadata().group_config(&group).order());
+    server.broker.controller().alter_group_config(group, ConfigEdit::Changes(changes), false).await?;
     Ok(Command::success())
 }
 
@@ -128,7 +128,7 @@ pub(in crate::remoting) async fn update(server: &Server, request: &Request) -> R
 pub(in crate::remoting) async fn delete(server: &Server, request: &Request) -> Result<Command> {
     let (command, group) = (&request.command, request.group("groupName")?);
     access::require_group(server, request, AclOperation::Delete, &group)?;
-    let has_configs = !server.broker.group_config(&group).is_empty();
+    let has_configs = !server.broker.metadata().group_config(&group).is_empty();
     if has_configs {
         access::require_group(server, request, AclOperation::AlterConfigs, &group)?;
     }
@@ -138,7 +138,7 @@ pub(in crate::remoting) async fn delete(server: &Server, request: &Request) -> R
         call_coordinator(server, &group, DeleteGroup(group.clone())).await?;
     }
     if has_configs {
-        server.broker.alter_group_config(group, ConfigEdit::Replacement(Vec::new()), false).await?;
+        server.broker.controller().alter_group_config(group, ConfigEdit::Replacement(Vec::new()), false).await?;
     }
     Ok(Command::success())
 }
@@ -146,11 +146,13 @@ pub(in crate::remoting) async fn delete(server: &Server, request: &Request) -> R
 /// The groups with configs, committed offsets or members.
 pub(in crate::remoting) async fn all_configs(server: &Server, request: &Request) -> Result<Command> {
     let mut groups = find(server, None).await;
-    groups.extend(server.broker.configured_groups());
+    groups.extend(server.broker.metadata().configured_groups());
     let session = &request.origin.session;
     groups.retain(|group| access::is_group_allowed(server, session, AclOperation::DescribeConfigs, group));
-    let configs: BTreeMap<&str, Value> =
-        groups.iter().map(|group| (group.0.as_str(), describe(group, &server.broker.group_config(group)))).collect();
+    let configs: BTreeMap<&str, Value> = groups
+        .iter()
+        .map(|group| (group.0.as_str(), describe(group, &server.broker.metadata().group_config(group))))
+        .collect();
     Ok(Command::success().with("totalGroupNum", configs.len()).with_json(&json!({ "subscriptionGroupTable": configs })))
 }
 
@@ -202,7 +204,7 @@ impl NodeCall for FindGroups {
 
     async fn serve(self, server: &Server) -> Result<BTreeSet<GroupId>> {
         let mut groups = BTreeSet::new();
-        for listing in server.broker.list_groups().await? {
+        for listing in server.broker.groups().list_groups().await? {
             let is_wanted = match &self.topic {
                 Some(topic) => server.broker.group_progress(&listing.group)?.committed.contains_key(topic),
                 None => true,
@@ -234,7 +236,7 @@ impl NodeCall for DeleteGroup {
     }
 
     async fn serve(self, server: &Server) -> Result<()> {
-        match server.broker.delete_group(self.0.clone()).await {
+        match server.broker.groups().delete_group(self.0.clone()).await {
             Ok(()) | Err(BrokerError::Group(GroupError::GroupIdNotFound)) => Ok(()),
             Err(BrokerError::Group(GroupError::NonEmptyGroup)) => {
                 Err(RemotingError::invalid(format!("consumer group {} has Kafka members: stop them first", self.0)))

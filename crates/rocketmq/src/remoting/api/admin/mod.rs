@@ -12,7 +12,7 @@ pub(super) mod progress;
 pub(super) mod reset;
 pub(super) mod topics;
 
-use duolog_broker::api::queues::{Queue, QueueApi};
+use duolog_broker::api::queues::Queue;
 use duolog_types::BrokerGroupId;
 
 use crate::remoting::protocol::command::Command;
@@ -24,7 +24,7 @@ use crate::remoting::server_state::Server;
 /// The broker of a request that the name server's port cannot answer.
 fn data_group(server: &Server, request: &Request) -> Result<BrokerGroupId> {
     let group = request.broker_group();
-    if !server.broker.data_groups()?.contains(&group) {
+    if !server.broker.metadata().data_groups()?.contains(&group) {
         return Err(RemotingError::invalid(
             "this address is only a name server: use a broker's address, which `mqadmin clusterList` shows",
         ));
@@ -34,7 +34,7 @@ fn data_group(server: &Server, request: &Request) -> Result<BrokerGroupId> {
 
 /// The queues of a topic on one broker, by id.
 fn queues_in(server: &Server, topic: &str, group: BrokerGroupId) -> Result<Vec<Queue>> {
-    let mut queues = server.broker.queues(topic)?;
+    let mut queues = server.broker.metadata().queues(topic)?;
     queues.retain(|queue| queue.broker_group == group);
     Ok(queues)
 }

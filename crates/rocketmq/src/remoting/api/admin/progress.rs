@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use duolog_broker::api::messages::{Filter, MessageApi, Pull};
+use duolog_broker::api::messages::{Filter, Pull};
 use duolog_broker::api::queues::Queue;
-use duolog_broker::api::{BrokerApi, EpochCheck, OffsetQuery, TopicRef};
+use duolog_broker::api::{EpochCheck, OffsetQuery, TopicRef};
 use duolog_record::group::GroupId;
 use duolog_types::{AclOperation, BrokerGroupId, Offset, TopicId, TopicPartition};
 use serde_json::{Value, json};
@@ -33,7 +33,11 @@ async fn topic_table(server: &Server, topic: &str, broker_group: BrokerGroupId) 
         let first = offsets::list(server, &queue, Boundary::First).await?;
         let end = offsets::list(server, &queue, Boundary::End).await?;
         let (id, partition) = (TopicRef::Id(queue.partition.topic), queue.partition.partition.cast_signed());
-        let latest = server.broker.list_offset(id, partition, OffsetQuery::MaxTimestamp, EpochCheck::default()).await?;
+        let latest = server
+            .broker
+            .partitions()
+            .list_offset(id, partition, OffsetQuery::MaxTimestamp, EpochCheck::default())
+            .await?;
         let stats =
             json!({ "minOffset": first.0, "maxOffset": end.0, "lastUpdateTimestamp": latest.timestamp.0.max(0) });
         entries.push((MessageQueue::from(&queue), stats));
@@ -65,7 +69,7 @@ async fn group_table(
         consumer_offsets::fetch(server, group, None).await?.into_iter().collect();
     if topics.is_empty() {
         let ids: BTreeSet<TopicId> = committed.keys().map(|partition| partition.topic).collect();
-        topics.extend(ids.into_iter().filter_map(|id| server.broker.topic_name(id).ok()));
+        topics.extend(ids.into_iter().filter_map(|id| server.broker.metadata().topic_name(id).ok()));
         topics.retain(|topic| access::is_topic_allowed(server, &request.origin.session, AclOperation::Describe, topic));
     }
     let mut entries = Vec::new();
@@ -108,6 +112,6 @@ async fn time_before(server: &Server, queue: &Queue, next: Offset) -> Option<i64
         filter: Filter::All,
         wait_ms_max: 0,
     };
-    let record = server.broker.pull(pull).await.ok()?.records.pop()?;
+    let record = server.broker.pop().pull(pull).await.ok()?.records.pop()?;
     (record.offset < next).then_some(record.timestamp.0.max(0))
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use duolog_broker::api::queues::{Queue, QueueApi};
+use duolog_broker::api::queues::Queue;
 use duolog_record::group::GroupId;
 use duolog_types::{BrokerGroupId, Offset, TimestampMs, TopicPartition};
 
@@ -70,7 +70,7 @@ async fn apply(
     reset: Reset,
 ) -> Result<Command> {
     let queues = match reset.queue_id {
-        Some(id) => vec![server.broker.queue(topic, broker_group, id)?],
+        Some(id) => vec![server.broker.metadata().queue(topic, broker_group, id)?],
         None => queues_in(server, topic, broker_group)?,
     };
     let members = clients::members(server, group).await;

@@ -1,11 +1,10 @@
 //! Creating, growing, deleting and describing topics.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use duolog_broker::BrokerError;
-use duolog_broker::api::messages::MessageApi;
-use duolog_broker::api::queues::QueueApi;
-use duolog_broker::api::{AccessApi, BrokerApi, ConfigChange, ConfigEdit, NewPartitions, NewTopic, TopicRef};
+use duolog_broker::api::{ConfigChange, ConfigEdit, NewPartitions, NewTopic, TopicRef};
 use duolog_types::{AclOperation, Action, BrokerGroupId, MessageType, limits};
 use serde_json::{Value, json};
 
@@ -20,7 +19,7 @@ use crate::remoting::protocol::json::broker_name;
 use crate::remoting::request::Request;
 use crate::remoting::server_state::Server;
 
-const CHANGE_TIMEOUT_MS: i32 = 10_000;
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A delivered message has one signed byte for the length of its topic.
 const TOPIC_NAME_BYTES_MAX: usize = 127;
 const MESSAGE_TYPE: &str = "message.type";
@@ -91,9 +90,9 @@ fn type_name(message_type: MessageType) -> &'static str {
 pub(in crate::remoting) async fn update(server: &Server, request: &Request) -> Result<Command> {
     let topic = request.command.text("topic")?;
     names::check(topic, "topic", TOPIC_NAME_BYTES_MAX).map_err(RemotingError::invalid)?;
-    let wanted = Wanted::of(&request.command, server.broker.data_groups()?.len())?;
+    let wanted = Wanted::of(&request.command, server.broker.metadata().data_groups()?.len())?;
     let is_visible = access::is_topic_allowed(server, &request.origin.session, AclOperation::Describe, topic)
-        && server.broker.topic_head(&TopicRef::Name(topic.to_owned())).is_ok();
+        && server.broker.metadata().topic_head(&TopicRef::Name(topic.to_owned())).is_ok();
     if !is_visible {
         require_on_topic_or_cluster(server, request, AclOperation::Create, topic)?;
         let message_type = wanted.message_type.as_deref().unwrap_or(type_name(MessageType::Mixed));
@@ -104,7 +103,7 @@ pub(in crate::remoting) async fn update(server: &Server, request: &Request) -> R
             assignments: Vec::new(),
             configs: vec![(MESSAGE_TYPE.to_owned(), Some(message_type.to_owned()))],
         };
-        match server.broker.create_topics(vec![new], CHANGE_TIMEOUT_MS, false).await.pop() {
+        match server.broker.controller().create_topics(vec![new], CHANGE_TIMEOUT, false).await.pop() {
             Some(Ok(_)) => return Ok(Command::success()),
             Some(Err(BrokerError::TopicExists(_))) | None => {}
             Some(Err(error)) => return Err(error.into()),
@@ -117,7 +116,7 @@ pub(in crate::remoting) async fn update(server: &Server, request: &Request) -> R
 /// Changes what differs in an existing topic. A repeated request changes nothing, and needs no further permission.
 async fn change(server: &Server, request: &Request, topic: &str, wanted: Wanted) -> Result<()> {
     let name = TopicRef::Name(topic.to_owned());
-    let (head, partitions) = (server.broker.topic_head(&name)?, wanted.partitions);
+    let (head, partitions) = (server.broker.metadata().topic_head(&name)?, wanted.partitions);
     if head.partitions != partitions {
         access::require_topic(server, request, AclOperation::Alter, topic)?;
     }
@@ -130,14 +129,14 @@ async fn change(server: &Server, request: &Request, topic: &str, wanted: Wanted)
     if let Some(message_type) = wanted.message_type.filter(|wanted| wanted != type_name(head.message_type)) {
         access::require_topic(server, request, AclOperation::AlterConfigs, topic)?;
         let edit = ConfigEdit::Changes(vec![ConfigChange::Set(MESSAGE_TYPE.to_owned(), message_type)]);
-        server.broker.alter_topic_config(topic.to_owned(), edit, false).await?;
+        server.broker.controller().alter_topic_config(topic.to_owned(), edit, false).await?;
     }
     if head.partitions < partitions {
         let new = NewPartitions { topic: topic.to_owned(), count: partitions.cast_signed(), assignments: Vec::new() };
-        match server.broker.create_partitions(vec![new], CHANGE_TIMEOUT_MS, false).await.pop() {
+        match server.broker.controller().create_partitions(vec![new], CHANGE_TIMEOUT, false).await.pop() {
             // The same request to another broker was faster.
             Some(Err(BrokerError::InvalidPartitions(_)))
-                if server.broker.topic_head(&name)?.partitions == partitions => {}
+                if server.broker.metadata().topic_head(&name)?.partitions == partitions => {}
             Some(Err(error)) => return Err(error.into()),
             Some(Ok(())) | None => {}
         }
@@ -149,7 +148,7 @@ async fn change(server: &Server, request: &Request, topic: &str, wanted: Wanted)
 pub(in crate::remoting) async fn delete(server: &Server, request: &Request) -> Result<Command> {
     let topic = request.command.text("topic")?;
     require_on_topic_or_cluster(server, request, AclOperation::Delete, topic)?;
-    match server.broker.delete_topics(vec![TopicRef::Name(topic.to_owned())], CHANGE_TIMEOUT_MS).await.pop() {
+    match server.broker.controller().delete_topics(vec![TopicRef::Name(topic.to_owned())], CHANGE_TIMEOUT).await.pop() {
         Some(Ok(_) | Err(BrokerError::UnknownTopic(_))) | None => Ok(Command::success()),
         Some(Err(error)) => Err(error.into()),
     }
@@ -176,7 +175,7 @@ pub(in crate::remoting) async fn put_in_name_server(_: &Server, request: &Reques
 fn require_on_topic_or_cluster(server: &Server, request: &Request, operation: AclOperation, topic: &str) -> Result<()> {
     let session = &request.origin.session;
     if !access::is_topic_allowed(server, session, operation, topic)
-        && server.broker.is_allowed(session, Action::on_cluster(operation))?
+        && server.broker.authorizer().is_allowed(session, Action::on_cluster(operation))?
     {
         return access::require_cluster(server, request, operation);
     }
@@ -191,7 +190,7 @@ pub(in crate::remoting) async fn config(server: &Server, request: &Request) -> R
 }
 
 pub(in crate::remoting) async fn all_configs(server: &Server, request: &Request) -> Result<Command> {
-    let (group, mut topics) = (data_group(server, request)?, server.broker.topic_names());
+    let (group, mut topics) = (data_group(server, request)?, server.broker.metadata().topic_names());
     topics.retain(|topic| access::is_topic_allowed(server, &request.origin.session, AclOperation::Describe, topic));
     let configs: BTreeMap<&String, Value> =
         topics.iter().filter_map(|topic| Some((topic, config_in(server, topic, group).ok()?))).collect();
@@ -200,8 +199,9 @@ pub(in crate::remoting) async fn all_configs(server: &Server, request: &Request)
 
 /// A topic's `TopicConfig` on one broker.
 fn config_in(server: &Server, topic: &str, group: BrokerGroupId) -> Result<Value> {
-    let head = server.broker.topic_head(&TopicRef::Name(topic.to_owned()))?;
-    let Some((_, queues)) = server.broker.queue_counts(topic)?.into_iter().find(|(host, _)| *host == group) else {
+    let head = server.broker.metadata().topic_head(&TopicRef::Name(topic.to_owned()))?;
+    let Some((_, queues)) = server.broker.metadata().queue_counts(topic)?.into_iter().find(|(host, _)| *host == group)
+    else {
         let remark = format!("topic {topic} has no queues on {}", broker_name(group));
         return Err(RemotingError::new(codes::TOPIC_NOT_EXIST, remark));
     };

@@ -1,8 +1,8 @@
 //! The queues that the broker assigns to a consumer, and the group's request mode.
 
 use duolog_broker::BrokerError;
-use duolog_broker::api::queues::{QueueApi, retry_topic};
-use duolog_broker::api::{BrokerApi, ConfigChange, ConfigEdit};
+use duolog_broker::api::queues::retry_topic;
+use duolog_broker::api::{ConfigChange, ConfigEdit};
 use duolog_record::group::GroupId;
 use duolog_types::allocation::assigned;
 use duolog_types::{
@@ -46,14 +46,14 @@ pub(in crate::remoting) async fn query_assignment(server: &Server, request: &Req
         return Ok(response(Some(Vec::new()), Mode::Pull));
     }
     access::require_consumer(server, request, &group, topic)?;
-    let counts: Vec<(BrokerGroupId, u32)> = match server.broker.queue_counts(topic) {
+    let counts: Vec<(BrokerGroupId, u32)> = match server.broker.metadata().queue_counts(topic) {
         // The first pull creates it.
         Err(BrokerError::UnknownTopic(_)) if topic == retry_topic(&group) => {
-            server.broker.data_groups()?.into_iter().map(|broker_group| (broker_group, 1)).collect()
+            server.broker.metadata().data_groups()?.into_iter().map(|broker_group| (broker_group, 1)).collect()
         }
         counts => counts?,
     };
-    let mode = mode_of(&server.broker.group_config(&group), topic);
+    let mode = mode_of(&server.broker.metadata().group_config(&group), topic);
     let queues = match mode {
         Mode::Pop => Some(counts.iter().map(|(broker_group, _)| queue(topic, *broker_group, ANY_QUEUE)).collect()),
         Mode::Pull => {
@@ -131,7 +131,7 @@ pub(in crate::remoting) async fn set_request_mode(server: &Server, request: &Req
         Mode::Pop => "pop",
     };
     let change = ConfigChange::Set("consumption.request.mode".to_owned(), value.to_owned());
-    server.broker.alter_group_config(group.clone(), ConfigEdit::Changes(vec![change]), false).await?;
+    server.broker.controller().alter_group_config(group.clone(), ConfigEdit::Changes(vec![change]), false).await?;
     clients::announce_change(server, vec![group]);
     Ok(Command::success())
 }

@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use duolog_broker::BrokerError;
-use duolog_broker::api::messages::{Consumer, DeliveredMessage, MessageApi, Receive};
-use duolog_broker::api::queues::QueueApi;
-use duolog_broker::api::{BrokerApi, TopicRef};
+use duolog_broker::api::TopicRef;
+use duolog_broker::api::messages::{Consumer, DeliveredMessage, Receive};
 use duolog_types::{ConsumptionMode, ConsumptionOrder, GroupConfig};
 use tokio::time::Instant;
 
@@ -42,9 +41,10 @@ pub(in crate::remoting) async fn pop(server: &Server, request: &Request) -> Resu
     access::require_consumer(server, request, &group, topic)?;
     // A negative id means any queue.
     let id = u32::try_from(command.field::<i32>("queueId")?).ok();
-    let queue = server.broker.queue(topic, request.broker_group(), id.unwrap_or(0))?;
+    let queue = server.broker.metadata().queue(topic, request.broker_group(), id.unwrap_or(0))?;
     let place = (TopicRef::Id(queue.partition.topic), id.map(|_| queue.partition.partition.cast_signed()));
-    let receive = receive_of(command, consumer(request, group.clone()), place, &server.broker.group_config(&group))?;
+    let receive =
+        receive_of(command, consumer(request, group.clone()), place, &server.broker.metadata().group_config(&group))?;
     let hold = request.hold_left.unwrap_or(Duration::from_millis(receive.wait_ms_max));
     let until = Instant::now() + hold;
     if !quotas::admit_poll(server, request).await {
@@ -103,14 +103,14 @@ fn receive_of(
 /// Serves a pop at the leader. A pop for any queue also covers the other brokers that this node leads.
 async fn deliver(server: &Server, request: &Request, receive: &Receive, until: Instant) -> Result<Command> {
     let wait_ms_max = u64::try_from(until.saturating_duration_since(Instant::now()).as_millis()).unwrap_or(0);
-    let delivered = match server.broker.receive(Receive { wait_ms_max, ..receive.clone() }).await {
+    let delivered = match server.broker.pop().receive(Receive { wait_ms_max, ..receive.clone() }).await {
         Err(BrokerError::InvalidRequest(why)) => return Err(RemotingError::new(codes::SUBSCRIPTION_PARSE_FAILED, why)),
         delivered => delivered?,
     };
     let invisibility = Invisibility { since: now(), duration_ms: receive.invisible_ms };
     let (body, count) = encode_fitting(&delivered, |delivered, body| {
         // The topic may have been deleted meanwhile.
-        let Some(queue) = server.broker.queue_of(delivered.partition) else { return };
+        let Some(queue) = server.broker.metadata().queue_of(delivered.partition) else { return };
         let mut message = convert::to_message(&delivered.record, &queue, request.origin.store_host);
         // The retries of a dead letter do not count: the client discards a message with too many.
         message.reconsume_times = i32::try_from(delivered.attempt.saturating_sub(1)).unwrap_or(i32::MAX);
@@ -120,7 +120,7 @@ async fn deliver(server: &Server, request: &Request, receive: &Receive, until: I
     });
     // In reverse, so that no remaining message follows a released one.
     for excess in delivered[count..].iter().rev() {
-        if let Err(error) = server.broker.release_message(receive.consumer.clone(), excess.receipt).await {
+        if let Err(error) = server.broker.pop().release_message(receive.consumer.clone(), excess.receipt).await {
             let group = &receive.consumer.group;
             tracing::debug!(consumer_group = %group, %error, "failed to release an undelivered message");
             break;

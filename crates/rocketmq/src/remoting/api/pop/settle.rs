@@ -2,8 +2,7 @@
 //!
 //! The receipt alone decides the queue. The request's topic, broker name, queue id and offset are ignored.
 
-use duolog_broker::api::messages::{Consumer, MessageApi, ReceiptHandle};
-use duolog_broker::api::queues::QueueApi;
+use duolog_broker::api::messages::{Consumer, ReceiptHandle};
 use duolog_types::BrokerGroupId;
 
 use super::checkpoint::{self, Invisibility};
@@ -20,7 +19,7 @@ use crate::remoting::server_state::Server;
 pub(in crate::remoting) async fn acknowledge(server: &Server, request: &Request) -> Result<Command> {
     let (consumer, receipt, broker_group) = authorize(server, request)?;
     let here = || async {
-        for result in server.broker.acknowledge(consumer.clone(), vec![receipt]).await {
+        for result in server.broker.pop().acknowledge(consumer.clone(), vec![receipt]).await {
             result?;
         }
         Ok(Command::success())
@@ -36,9 +35,9 @@ pub(in crate::remoting) async fn change_invisible_time(server: &Server, request:
     let is_suspended = request.command.optional::<bool>("suspend")? == Some(true);
     let here = || async {
         if is_suspended {
-            server.broker.suspend(consumer.clone(), receipt, duration_ms).await?;
+            server.broker.pop().suspend(consumer.clone(), receipt, duration_ms).await?;
         } else {
-            server.broker.change_invisible(consumer.clone(), receipt, duration_ms).await?;
+            server.broker.pop().change_invisible(consumer.clone(), receipt, duration_ms).await?;
         }
         Ok(Invisibility { since: now(), duration_ms }.response(codes::SUCCESS))
     };
@@ -49,7 +48,7 @@ pub(in crate::remoting) async fn change_invisible_time(server: &Server, request:
 fn authorize(server: &Server, request: &Request) -> Result<(Consumer, ReceiptHandle, BrokerGroupId)> {
     let (group, receipt) = (request.group("consumerGroup")?, checkpoint::read(request.command.text("extraInfo")?)?);
     let unknown = || RemotingError::new(codes::TOPIC_NOT_EXIST, "the queue of the receipt does not exist");
-    let queue = server.broker.queue_of(receipt.partition).ok_or_else(unknown)?;
+    let queue = server.broker.metadata().queue_of(receipt.partition).ok_or_else(unknown)?;
     access::require_consumer(server, request, &group, &queue.topic)?;
     Ok((consumer(request, group), receipt, queue.broker_group))
 }

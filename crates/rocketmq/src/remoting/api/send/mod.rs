@@ -9,8 +9,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use duolog_broker::api::TopicRef;
-use duolog_broker::api::messages::{Delivery, MessageApi, SendMessage, Sent, TopicHead};
-use duolog_broker::api::queues::{Queue, QueueApi, Resend};
+use duolog_broker::api::messages::{Delivery, SendMessage, Sent, TopicHead};
+use duolog_broker::api::queues::{Queue, Resend};
 use duolog_record::group::GroupId;
 use duolog_types::{AclOperation, Offset, limits};
 use tokio::time::Instant;
@@ -33,7 +33,7 @@ use crate::remoting::{access, quotas};
 /// A client waits 3 s for all its attempts together. The rest lets it try another broker.
 const TIMEOUT: Duration = Duration::from_millis(2_500);
 /// A send that has waited for a leader still gets this time.
-const TIMEOUT_MS_MIN: i32 = 500;
+const TIMEOUT_MIN: Duration = Duration::from_millis(500);
 /// The delay level of a consumer's first retry.
 const FIRST_RETRY_LEVEL: u32 = 3;
 
@@ -66,9 +66,9 @@ async fn store(
     let Converted { batch, count, delivery } = convert(server, request, header, Some(queue.head))?;
     let (topic, partition) = (TopicRef::Id(queue.partition.topic), queue.partition.partition.cast_signed());
     let left = deadline.saturating_duration_since(Instant::now());
-    let timeout_ms = i32::try_from(left.as_millis()).unwrap_or(i32::MAX).max(TIMEOUT_MS_MIN);
+    let timeout = left.max(TIMEOUT_MIN);
     let mut results =
-        server.broker.send_messages(vec![SendMessage { topic, partition, batch, delivery }], timeout_ms).await;
+        server.broker.deferred().send_messages(vec![SendMessage { topic, partition, batch, delivery }], timeout).await;
     let sent = results.pop().expect("the broker returns a result per message")?;
     confirm_lease(&server.broker, &sent)?;
     server.metrics.sent_messages.inc_by(u64::from(count));
@@ -98,11 +98,11 @@ async fn resend(server: &Server, request: &Request, header: &SendHeader<'_>, gro
         retries_max: header.reconsume_times_max,
         deliver_at: if let Delivery::At(time) = delivery { Some(time) } else { None },
     };
-    let sent = server.broker.resend(resend).await?;
+    let sent = server.broker.pop().resend(resend).await?;
     confirm_lease(&server.broker, &sent)?;
     server.metrics.sent_messages.inc();
     let deleted = || RemotingError::new(codes::TOPIC_NOT_EXIST, "the topic was deleted during the send");
-    let queue = server.broker.queue_of(sent.partition).ok_or_else(deleted)?;
+    let queue = server.broker.metadata().queue_of(sent.partition).ok_or_else(deleted)?;
     Ok(acknowledgement(&queue, &sent, 1, request.origin.store_host))
 }
 

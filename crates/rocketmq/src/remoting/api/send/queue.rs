@@ -5,9 +5,11 @@
 //!
 //! Every choice depends only on the request and the catalog. So the leader repeats the choice of a forwarding node.
 
+use std::time::Duration;
+
 use duolog_broker::BrokerError;
-use duolog_broker::api::queues::{Queue, QueueApi};
-use duolog_broker::api::{BrokerApi, NewTopic};
+use duolog_broker::api::NewTopic;
+use duolog_broker::api::queues::Queue;
 use duolog_types::{AclOperation, BrokerGroupId, MessageType, TopicPartition, limits};
 
 use crate::remoting::access;
@@ -19,17 +21,19 @@ use crate::remoting::protocol::send_header::SendHeader;
 use crate::remoting::request::Request;
 use crate::remoting::server_state::Server;
 
-const CREATE_TIMEOUT_MS: i32 = 2_000;
+const CREATE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The queue of a send; `None` if this node does not know the topic or the queue.
 pub(super) fn find(server: &Server, request: &Request, header: &SendHeader<'_>) -> Result<Option<Queue>> {
     let group = request.broker_group();
     let found = match header.queue_id {
-        Some(id) => server.broker.queue(header.topic, group, id).map(Some),
+        Some(id) => server.broker.metadata().queue(header.topic, group, id).map(Some),
         // A client counts its requests, so they take turns.
-        None => {
-            server.broker.queues(header.topic).map(|all| any_of(all, group, request.command.opaque.cast_unsigned()))
-        }
+        None => server
+            .broker
+            .metadata()
+            .queues(header.topic)
+            .map(|all| any_of(all, group, request.command.opaque.cast_unsigned())),
     };
     match found {
         Ok(queue) => Ok(queue.map(|queue| by_priority(server, header, &queue).unwrap_or(queue))),
@@ -40,8 +44,8 @@ pub(super) fn find(server: &Server, request: &Request, header: &SendHeader<'_>) 
 
 /// The queue of a send for which [`find`] has none. Creates the topic if that is allowed.
 pub(super) async fn find_missing(server: &Server, request: &Request, header: &SendHeader<'_>) -> Result<Queue> {
-    let has_template = header.template == TEMPLATE_TOPIC && server.broker.auto_create_topics();
-    let topic = new_topic(header, server.broker.data_groups()?.len());
+    let has_template = header.template == TEMPLATE_TOPIC && server.broker.settings().auto_create_topics;
+    let topic = new_topic(header, server.broker.metadata().data_groups()?.len());
     // Validating the creation also updates this node's catalog, which may lag behind the producer's route.
     if !create(server, topic.clone(), true).await? {
         if !has_template || is_reserved(header.topic, &server.config.cluster_name) {
@@ -55,9 +59,9 @@ pub(super) async fn find_missing(server: &Server, request: &Request, header: &Se
     }
     let (group, id) = (request.broker_group(), header.queue_id.unwrap_or(0));
     // A producer that was refused may still have a route to the name server's port. Any queue would break its order.
-    let is_broker = server.broker.data_groups()?.contains(&group);
+    let is_broker = server.broker.metadata().data_groups()?.contains(&group);
     let is_of_template = has_template && is_broker && id < queues_per_broker(header);
-    let substitute = any_of(server.broker.queues(header.topic)?, group, id).filter(|_| is_of_template);
+    let substitute = any_of(server.broker.metadata().queues(header.topic)?, group, id).filter(|_| is_of_template);
     let queue = substitute.ok_or_else(|| {
         let (topic, broker) = (header.topic, broker_name(group));
         RemotingError::invalid(format!("topic {topic} has no queue {id} on {broker}: choose one from its route"))
@@ -72,7 +76,7 @@ fn by_priority(server: &Server, header: &SendHeader<'_>, queue: &Queue) -> Optio
     }
     let priority: u32 = find_property(header.properties, property::PRIORITY)?.parse().ok()?;
     let partition = priority.min(queue.head.partitions.saturating_sub(1));
-    server.broker.queue_of(TopicPartition { topic: queue.head.id, partition })
+    server.broker.metadata().queue_of(TopicPartition { topic: queue.head.id, partition })
 }
 
 /// One of a topic's queues, in this broker group if it has any.
@@ -119,7 +123,7 @@ fn require_create(server: &Server, request: &Request, topic: &str) -> Result<()>
 
 /// Returns whether the topic existed already. This node's catalog then has it.
 async fn create(server: &Server, topic: NewTopic, validate_only: bool) -> Result<bool> {
-    match server.broker.create_topics(vec![topic], CREATE_TIMEOUT_MS, validate_only).await.pop() {
+    match server.broker.controller().create_topics(vec![topic], CREATE_TIMEOUT, validate_only).await.pop() {
         Some(Err(BrokerError::TopicExists(_))) => Ok(true),
         Some(Err(error)) => Err(error.into()),
         Some(Ok(_)) | None => Ok(false),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use duolog_admin_api::{self as api, AlterConfigs, Config, Configs};
-use duolog_broker::api::{BrokerApi, ConfigChange, ConfigEdit, GroupId, TopicRef};
+use duolog_broker::api::{ConfigChange, ConfigEdit, GroupId, TopicRef};
 use duolog_types::{
     AclOperation, Action, ConfigSource, ConfigValue, ConsumptionMode, Durability, broker_config_name, topic_config_name,
 };
@@ -34,13 +34,15 @@ impl<'a> Owner<'a> {
 
     fn configs(self, context: &Context) -> ApiResult<Vec<Config>> {
         let (values, explicit) = match self {
-            Self::Topic(name) => {
-                (context.node.broker.topic_configs(&TopicRef::Name(name.to_owned()))?, api::ConfigSource::Topic)
-            }
-            Self::Group(name) => {
-                (context.node.broker.group_config(&GroupId(name.to_owned())).describe(), api::ConfigSource::Group)
-            }
-            Self::Defaults => (context.node.broker.topic_defaults(), api::ConfigSource::Cluster),
+            Self::Topic(name) => (
+                context.node.broker.controller().topic_configs(&TopicRef::Name(name.to_owned()))?,
+                api::ConfigSource::Topic,
+            ),
+            Self::Group(name) => (
+                context.node.broker.metadata().group_config(&GroupId(name.to_owned())).describe(),
+                api::ConfigSource::Group,
+            ),
+            Self::Defaults => (context.node.broker.metadata().topic_defaults(), api::ConfigSource::Cluster),
         };
         let config = |config: ConfigValue| Config {
             name: config.key.name.to_owned(),
@@ -82,15 +84,19 @@ pub(super) async fn alter(context: &Context, owner: Owner<'_>, request: AlterCon
     let set = set.into_iter().map(|(key, value)| ConfigChange::Set(name(key), value));
     let edit = ConfigEdit::Changes(set.chain(delete.into_iter().map(|key| ConfigChange::Delete(name(key)))).collect());
     match owner {
-        Owner::Topic(topic) => context.node.broker.alter_topic_config(topic.to_owned(), edit, false).await?,
-        Owner::Defaults => context.node.broker.alter_topic_defaults(edit, false).await?,
+        Owner::Topic(topic) => {
+            context.node.broker.controller().alter_topic_config(topic.to_owned(), edit, false).await?
+        }
+        Owner::Defaults => context.node.broker.controller().alter_topic_defaults(edit, false).await?,
         Owner::Group(group) => {
             let group = GroupId(group.to_owned());
             // A broadcasting group takes over every group named `group@…`, and its ACLs replace theirs.
-            if starts_broadcasting && context.node.broker.group_config(&group).mode() != ConsumptionMode::Broadcasting {
+            if starts_broadcasting
+                && context.node.broker.metadata().group_config(&group).mode() != ConsumptionMode::Broadcasting
+            {
                 context.caller.authorize(Action::on_cluster(AclOperation::AlterConfigs))?;
             }
-            context.node.broker.alter_group_config(group, edit, false).await?;
+            context.node.broker.controller().alter_group_config(group, edit, false).await?;
         }
     }
     let may_describe = context.caller.may(owner.action(AclOperation::DescribeConfigs));

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::{Buf, Bytes};
 use duolog_admin_api::{ErrorCode, GroupProtocol, Member};
 use duolog_broker::api::{
-    BrokerApi, ConsumerGroupDescription, GroupDescription, GroupError, GroupId, GroupStatus, ItemResult, OffsetCommits,
+    ConsumerGroupDescription, GroupDescription, GroupError, GroupId, GroupStatus, ItemResult, OffsetCommits,
     PartitionOffset, Phase, TopicRef,
 };
 use duolog_broker::{Broker, BrokerError, GroupProgress};
@@ -124,7 +124,7 @@ async fn list(broker: &Broker) -> ApiResult<Coordinated> {
     let served = broker.served_data_groups().into_iter().filter(|(_, is_served)| *is_served);
     let broker_groups = served.map(|(group, _)| group).collect();
     let mut groups = Vec::new();
-    for listing in broker.list_groups().await? {
+    for listing in broker.groups().list_groups().await? {
         if listing.status == GroupStatus::Classic(Phase::Empty) && listing.protocol_type.is_empty() {
             groups.push(GroupState::empty(listing.group.0).with_progress(broker)?);
         } else {
@@ -137,10 +137,10 @@ async fn list(broker: &Broker) -> ApiResult<Coordinated> {
 /// Returns `None` if the group has neither members nor offsets.
 async fn describe(broker: &Broker, id: String) -> ApiResult<Option<GroupState>> {
     let group = GroupId(id.clone());
-    let state = if let Some(described) = broker.describe_group(group.clone()).await? {
+    let state = if let Some(described) = broker.groups().describe_group(group.clone()).await? {
         Some(classic(id, described))
     } else {
-        broker.describe_consumer_group(group).await?.map(|described| consumer(broker, id, described))
+        broker.groups().describe_consumer_group(group).await?.map(|described| consumer(broker, id, described))
     };
     Ok(state.filter(|state| state.state != "Dead").map(|state| state.with_progress(broker)).transpose()?)
 }
@@ -169,7 +169,7 @@ fn consumer(broker: &Broker, id: String, group: ConsumerGroupDescription) -> Gro
     let members = group.members.into_iter().map(|member| {
         let mut assignment: BTreeMap<String, Vec<u32>> = BTreeMap::new();
         for at in member.assigned.keys() {
-            if let Ok(topic) = broker.topic_name(at.topic) {
+            if let Ok(topic) = broker.metadata().topic_name(at.topic) {
                 assignment.entry(topic).or_default().push(at.partition);
             }
         }
@@ -229,7 +229,7 @@ async fn commit(broker: &Broker, group: String, offsets: Vec<(String, u32, i64)>
         retention_ms: None,
         partitions: partitions.collect(),
     };
-    let results = broker.commit_offsets(request).await;
+    let results = broker.groups().commit_offsets(request).await;
     let is_partial = results.iter().any(Result::is_ok);
     match results.into_iter().find_map(Result::err) {
         None => Ok(()),
@@ -251,7 +251,7 @@ async fn commit(broker: &Broker, group: String, offsets: Vec<(String, u32, i64)>
 }
 
 async fn delete(broker: &Broker, group: String) -> ApiResult<()> {
-    broker.delete_group(GroupId(group.clone())).await.map_err(|cause| match cause {
+    broker.groups().delete_group(GroupId(group.clone())).await.map_err(|cause| match cause {
         BrokerError::Group(GroupError::GroupIdNotFound) => unknown_group(&group),
         BrokerError::Group(GroupError::NonEmptyGroup) => non_empty_group(&group),
         cause => cause.into(),

@@ -8,7 +8,7 @@ use duolog_admin_api::{
 };
 use duolog_broker::BrokerError;
 use duolog_broker::api::messages::dead_letter_topic;
-use duolog_broker::api::{BrokerApi, GroupId, TopicRef};
+use duolog_broker::api::{GroupId, TopicRef};
 use duolog_types::{AclOperation, Action, ConfigSource, NodeId};
 use futures_util::future::join;
 use tokio::time::sleep;
@@ -121,7 +121,7 @@ fn lag(committed: Option<i64>, high_watermark: Option<i64>) -> Option<u64> {
 
 /// The node that coordinates a group.
 pub(super) fn coordinator(context: &Context, group: &str) -> ApiResult<NodeId> {
-    Ok(context.node.broker.find_group_coordinator(group)?.id)
+    Ok(context.node.broker.metadata().find_group_coordinator(group)?.id)
 }
 
 pub(super) async fn describe(context: &Context, id: &str, page: &Page) -> ApiResult<GroupDetails> {
@@ -130,14 +130,14 @@ pub(super) async fn describe(context: &Context, id: &str, page: &Page) -> ApiRes
         join(context.node.call(node, DescribeGroup(id.to_owned())), remoting::members(context, id)).await;
     let state = state?;
     let group = GroupId(id.to_owned());
-    let config = context.node.broker.group_config(&group);
+    let config = context.node.broker.metadata().group_config(&group);
     if state.is_none() && members.is_empty() && config.is_empty() {
         return Err(unknown_group(id));
     }
     let mut state = state.unwrap_or_else(|| GroupState::empty(id.to_owned()));
     state.add_remoting(members);
     hide_topics(context, &mut state);
-    let letters = context.node.broker.topic(&TopicRef::Name(dead_letter_topic(&group))).ok();
+    let letters = context.node.broker.metadata().topic(&TopicRef::Name(dead_letter_topic(&group))).ok();
     let letters = letters.filter(|view| context.caller.may(Action::on_topic(AclOperation::Describe, &view.name)));
     let mut topics = topics_of(&state);
     topics.extend(letters.iter().map(|view| view.name.clone()));
@@ -190,7 +190,8 @@ pub(super) async fn delete(context: &Context, id: &str) -> ApiResult<()> {
 
 pub(super) async fn dead_letters(context: &Context, id: &str, query: &ReadQuery) -> ApiResult<Records> {
     let topic = dead_letter_topic(&GroupId(id.to_owned()));
-    if matches!(context.node.broker.topic(&TopicRef::Name(topic.clone())), Err(BrokerError::UnknownTopic(_))) {
+    if matches!(context.node.broker.metadata().topic(&TopicRef::Name(topic.clone())), Err(BrokerError::UnknownTopic(_)))
+    {
         context.caller.authorize(Action::on_topic(AclOperation::Read, &topic))?;
         // A client that tails must not spin.
         sleep(PAUSE.min(Duration::from_millis(query.wait_ms.unwrap_or(0).into()))).await;

@@ -11,7 +11,7 @@ use duolog_admin_api::{
 use duolog_broker::api::messages::{BORN_TIME_HEADER, FIFO_HEADER};
 use duolog_broker::api::properties::{ORIGIN_TOPIC_HEADER, RETRIES_HEADER};
 use duolog_broker::api::search::Wanted;
-use duolog_broker::api::{BrokerApi, TopicRef, TopicView};
+use duolog_broker::api::{TopicRef, TopicView};
 use duolog_broker::{BrokerError, PartitionRange};
 use duolog_record::{Record, RecordHeader};
 use duolog_types::limits::{DEAD_LETTER_TOPIC_PREFIX, TRACE_TOPIC};
@@ -106,7 +106,7 @@ pub(super) async fn trace(context: &Context, name: &str, partition: u32, offset:
     });
     let groups: Vec<GroupProgress> = groups.collect();
     let mut events: Vec<TraceEvent> = Vec::new();
-    match context.node.broker.topic(&TopicRef::Name(TRACE_TOPIC.to_owned())) {
+    match context.node.broker.metadata().topic(&TopicRef::Name(TRACE_TOPIC.to_owned())) {
         Err(BrokerError::UnknownTopic(_)) => {}
         Err(cause) => return Err(cause.into()),
         Ok(_) if !context.caller.may(Action::on_topic(AclOperation::Read, TRACE_TOPIC)) => {

@@ -23,7 +23,7 @@ use axum::extract::FromRequestParts;
 use axum::http::request;
 use duolog_admin_api::Page;
 use duolog_broker::Quota;
-use duolog_broker::api::{BrokerApi, ItemResult, QuotaApi, TopicRef, TopicView};
+use duolog_broker::api::{ItemResult, TopicRef, TopicView};
 use duolog_types::{AclOperation, Action, QuotaKind, TimestampMs};
 pub(super) use handlers::add;
 
@@ -32,7 +32,7 @@ use crate::http::error::{ApiError, ApiResult};
 use crate::http::{HttpState, NodeHandles, now_ms};
 
 /// How long the broker waits for a change to commit.
-const CHANGE_TIMEOUT_MS: i32 = 10_000;
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The wait of a long poll that no leader can serve.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -58,7 +58,7 @@ impl FromRequestParts<HttpState> for Context {
 /// A topic on which the client has a permission.
 fn topic(context: &Context, operation: AclOperation, name: &str) -> ApiResult<TopicView> {
     context.caller.authorize(Action::on_topic(operation, name))?;
-    Ok(context.node.broker.topic(&TopicRef::Name(name.to_owned()))?)
+    Ok(context.node.broker.metadata().topic(&TopicRef::Name(name.to_owned()))?)
 }
 
 /// Requires one of two permissions. A denial names `action`.
@@ -99,13 +99,13 @@ fn now() -> TimestampMs {
 }
 
 fn quota(context: &Context, kind: QuotaKind) -> Option<Quota> {
-    context.node.broker.quota_limiter().quota(kind, context.caller.session.principal.name(), || CLIENT_ID)
+    context.node.broker.metadata().quota_limiter().quota(kind, context.caller.session.principal.name(), || CLIENT_ID)
 }
 
 /// Counts bytes against the client's quota on this node, and waits until the client is within it.
 async fn throttle(context: &Context, kind: QuotaKind, bytes: usize) -> ApiResult<()> {
     let Some(quota) = quota(context, kind) else { return Ok(()) };
-    let limiter = context.node.broker.quota_limiter();
+    let limiter = context.node.broker.metadata().quota_limiter();
     let reserved = limiter.reserve(quota, bytes, THROTTLE_MAX);
     let (Ok(pause) | Err(pause)) = reserved;
     limiter.count_throttle(quota, pause);
@@ -120,6 +120,6 @@ async fn throttle(context: &Context, kind: QuotaKind, bytes: usize) -> ApiResult
 /// Counts bytes that were read. They delay the client's next read.
 fn charge(context: &Context, bytes: usize) {
     if let Some(quota) = quota(context, QuotaKind::Consume) {
-        context.node.broker.quota_limiter().charge(quota, bytes);
+        context.node.broker.metadata().quota_limiter().charge(quota, bytes);
     }
 }

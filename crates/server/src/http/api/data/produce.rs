@@ -11,7 +11,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use duolog_admin_api::{ErrorCode, NewRecord, Payload, Produced, RecordPosition};
-use duolog_broker::api::{Acks, BrokerApi, ProducePartition, TopicRef, TopicView};
+use duolog_broker::api::{Acks, ProducePartition, TopicRef, TopicView};
 use duolog_broker::{Broker, BrokerError};
 use duolog_record::{BatchBuilder, BuildError, Record, RecordHeader};
 use duolog_types::{AclOperation, NodeId, Offset, QuotaKind, TimestampMs, TopicId, partition_of_key};
@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::ranges::{no_leader, wait_for_partition};
-use super::{CHANGE_TIMEOUT_MS, Context, RETRY_INTERVAL, check_partition, now, throttle, topic};
+use super::{CHANGE_TIMEOUT, Context, RETRY_INTERVAL, check_partition, now, throttle, topic};
 use crate::http::NodeHandles;
 use crate::http::calls::Call;
 use crate::http::error::{ApiError, ApiResult};
@@ -133,7 +133,7 @@ async fn leaders(context: &Context, view: &TopicView, partitions: &[u32]) -> Api
     loop {
         let leader = |partition: &u32| {
             let leader = view.partitions[*partition as usize].leader;
-            leader.filter(|node| context.node.broker.is_reachable(*node)).ok_or(*partition)
+            leader.filter(|node| context.node.broker.metadata().is_reachable(*node)).ok_or(*partition)
         };
         let found: Result<Vec<NodeId>, u32> = partitions.iter().map(leader).collect();
         match found {
@@ -141,7 +141,7 @@ async fn leaders(context: &Context, view: &TopicView, partitions: &[u32]) -> Api
             Err(partition) if Instant::now() >= deadline => return Err(no_leader(&view.name, partition)),
             Err(_) => sleep(RETRY_INTERVAL).await,
         }
-        view = Cow::Owned(context.node.broker.topic(&TopicRef::Id(view.id))?);
+        view = Cow::Owned(context.node.broker.metadata().topic(&TopicRef::Id(view.id))?);
     }
 }
 
@@ -178,17 +178,18 @@ async fn append(broker: &Broker, topic: TopicId, batches: Vec<(u32, String)>) ->
             STANDARD.decode(batch).map_err(|cause| ApiError::invalid(format!("malformed batch: {cause}")))?.into();
         partitions.push(ProducePartition { topic: TopicRef::Id(topic), partition: partition.cast_signed(), records });
     }
-    let results = broker.produce(partitions, Acks::All { timeout_ms: CHANGE_TIMEOUT_MS }).await;
-    let outcomes = results.into_iter().map(|result| match result.and_then(|produced| broker.confirm(produced)) {
-        Ok(produced) => Ok(produced.base_offset.0),
-        Err(BrokerError::NotLeader { .. }) => {
-            Err((ErrorCode::TimedOut, "the leader changed, and the records may or may not be stored".to_owned()))
-        }
-        Err(cause) => {
-            let failure = ApiError::from(cause);
-            Err((failure.code, failure.message))
-        }
-    });
+    let results = broker.partitions().produce(partitions, Acks::All { timeout: CHANGE_TIMEOUT }).await;
+    let outcomes =
+        results.into_iter().map(|result| match result.and_then(|produced| broker.partitions().confirm(produced)) {
+            Ok(produced) => Ok(produced.base_offset.0),
+            Err(BrokerError::NotLeader { .. }) => {
+                Err((ErrorCode::TimedOut, "the leader changed, and the records may or may not be stored".to_owned()))
+            }
+            Err(cause) => {
+                let failure = ApiError::from(cause);
+                Err((failure.code, failure.message))
+            }
+        });
     Ok(outcomes.collect())
 }
 

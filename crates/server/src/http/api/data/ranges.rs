@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use duolog_admin_api::Rates;
-use duolog_broker::api::{BrokerApi, EpochCheck, OffsetQuery, TopicRef, TopicView};
+use duolog_broker::api::{EpochCheck, OffsetQuery, TopicRef, TopicView};
 use duolog_broker::{Broker, BrokerError, LedPartitions, PartitionRange};
 use duolog_types::{BrokerGroupId, NodeId};
 use serde::{Deserialize, Serialize};
@@ -23,7 +23,7 @@ pub(super) async fn wait_for_partition(broker: &Broker, topic: TopicRef, partiti
     let deadline = Instant::now() + CATALOG_LIMIT;
     loop {
         let number = partition.cast_signed();
-        match broker.list_offset(topic.clone(), number, OffsetQuery::Latest, EpochCheck::default()).await {
+        match broker.partitions().list_offset(topic.clone(), number, OffsetQuery::Latest, EpochCheck::default()).await {
             Err(
                 BrokerError::UnknownTopic(_)
                 | BrokerError::UnknownTopicId(_)
@@ -68,7 +68,7 @@ async fn node_ranges(broker: &Broker, topics: Option<Vec<String>>, is_exact: boo
                 records_out_per_second: activity.rates.records_out,
                 bytes_out_per_second: activity.rates.bytes_out,
             };
-            Some((broker.topic_name(*id).ok()?, rates))
+            Some((broker.metadata().topic_name(*id).ok()?, rates))
         });
         named.collect()
     });

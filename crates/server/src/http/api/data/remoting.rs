@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use duolog_admin_api::{ErrorCode, Member, OffsetChange, RemotingMember};
-use duolog_broker::api::messages::MessageApi;
-use duolog_broker::api::{BrokerApi, GroupId, TopicRef};
+use duolog_broker::api::{GroupId, TopicRef};
 use duolog_rocketmq::RemotingConsumer;
 use duolog_types::{Offset, Protocol, TopicPartition};
 use serde::{Deserialize, Serialize};
@@ -18,7 +17,7 @@ use crate::http::error::{ApiError, ApiResult};
 ///
 /// A consumer is connected to every node that leads one of its queues, so a node that does not respond is ignored.
 pub(super) async fn members_by_group(context: &Context, group: Option<&str>) -> BTreeMap<String, Vec<Member>> {
-    let nodes = context.node.broker.cluster().nodes;
+    let nodes = context.node.broker.metadata().cluster().nodes;
     if !nodes.iter().flat_map(|node| &node.endpoints).any(|endpoint| endpoint.protocol == Protocol::Remoting) {
         return BTreeMap::new();
     }
@@ -43,7 +42,7 @@ fn by_group(members: impl IntoIterator<Item = (String, Member)>) -> BTreeMap<Str
 pub(super) async fn seek(context: &Context, group: &str, changes: &[OffsetChange]) -> ApiResult<()> {
     let mut offsets = Vec::new();
     for change in changes {
-        let topic = context.node.broker.topic_head(&TopicRef::Name(change.topic.clone()))?.id;
+        let topic = context.node.broker.metadata().topic_head(&TopicRef::Name(change.topic.clone()))?.id;
         offsets.push((TopicPartition { topic, partition: change.partition }, Offset(change.new)));
     }
     let replies = context.node.call_all(SeekConsumers { group: group.to_owned(), offsets }).await.replies;

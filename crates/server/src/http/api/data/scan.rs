@@ -8,8 +8,7 @@ use bytes::Bytes;
 use duolog_admin_api as api;
 use duolog_broker::api::search::Wanted;
 use duolog_broker::api::{
-    AbortedTransaction, BrokerApi, EpochCheck, Fetch, FetchPartition, Fetched, ItemResult, NameSearch, OffsetQuery,
-    TopicRef,
+    AbortedTransaction, EpochCheck, Fetch, FetchPartition, Fetched, ItemResult, NameSearch, OffsetQuery, TopicRef,
 };
 use duolog_broker::{Broker, BrokerError};
 use duolog_record::{BatchError, BatchView, Record, RecordBatch};
@@ -187,7 +186,13 @@ async fn serve(broker: &Broker, request: ScanRequest) -> Scanned {
 impl Scan<'_> {
     async fn offset(&self, partition: u32, query: OffsetQuery) -> ItemResult<i64> {
         let topic = TopicRef::Id(self.topic);
-        Ok(self.broker.list_offset(topic, partition.cast_signed(), query, EpochCheck::default()).await?.offset.0)
+        Ok(self
+            .broker
+            .partitions()
+            .list_offset(topic, partition.cast_signed(), query, EpochCheck::default())
+            .await?
+            .offset
+            .0)
     }
 
     async fn resolve(&self, partition: u32, position: Position) -> ItemResult<i64> {
@@ -314,7 +319,7 @@ impl Scan<'_> {
             wait_ms_max: wait_ms.cast_signed(),
             isolation: self.isolation,
         };
-        let results = self.broker.fetch(fetch).await;
+        let results = self.broker.partitions().fetch(fetch).await;
         if wait_ms > 0 {
             self.deadline = Instant::now() + self.time_max;
         }

@@ -1,17 +1,17 @@
 //! Topics: listing, describing, creating, growing and deleting.
 
 use duolog_admin_api::{CreateTopic, CreatedTopic, Page, Partition, Topic, TopicDetails, TopicList};
-use duolog_broker::api::{BrokerApi, NewPartitions, NewTopic, PartitionView, TopicRef, TopicView};
+use duolog_broker::api::{NewPartitions, NewTopic, PartitionView, TopicRef, TopicView};
 use duolog_types::limits::{DEAD_LETTER_TOPIC_PREFIX, ROCKETMQ_NAME_CHARACTERS, TRACE_TOPIC};
 use duolog_types::{AclOperation, Action};
 
 use super::configs::{durability_of, with_durability};
 use super::ranges::Ranges;
-use super::{CHANGE_TIMEOUT_MS, Context, authorize_or, only, page_of, topic};
+use super::{CHANGE_TIMEOUT, Context, authorize_or, only, page_of, topic};
 use crate::http::error::{ApiError, ApiResult};
 
 pub(super) async fn list(context: &Context) -> TopicList {
-    let mut views = context.node.broker.topics().await;
+    let mut views = context.node.broker.metadata().topics().await;
     views.retain(|view| context.caller.may(Action::on_topic(AclOperation::Describe, &view.name)));
     let ranges = Ranges::gather(context, None, false).await;
     TopicList { topics: views.iter().map(|view| summary(view, &ranges)).collect(), warnings: ranges.warnings }
@@ -72,7 +72,7 @@ pub(super) async fn create(context: &Context, request: CreateTopic) -> ApiResult
     }
     let configs = configs.into_iter().map(|(key, value)| (key, Some(value))).collect();
     let new = NewTopic { name: name.clone(), partitions, replication_factor, assignments: Vec::new(), configs };
-    let created = only(context.node.broker.create_topics(vec![new], CHANGE_TIMEOUT_MS, false).await)?;
+    let created = only(context.node.broker.controller().create_topics(vec![new], CHANGE_TIMEOUT, false).await)?;
     Ok(CreatedTopic {
         name,
         id: created.id.to_string(),
@@ -90,10 +90,11 @@ pub(super) async fn grow(context: &Context, name: &str, count: i32) -> ApiResult
         )));
     }
     let new = NewPartitions { topic: name.to_owned(), count, assignments: Vec::new() };
-    only(context.node.broker.create_partitions(vec![new], CHANGE_TIMEOUT_MS, false).await)
+    only(context.node.broker.controller().create_partitions(vec![new], CHANGE_TIMEOUT, false).await)
 }
 
 pub(super) async fn delete(context: &Context, name: &str) -> ApiResult<()> {
     authorize_or(context, Action::on_topic(AclOperation::Delete, name), Action::on_cluster(AclOperation::Delete))?;
-    only(context.node.broker.delete_topics(vec![TopicRef::Name(name.to_owned())], CHANGE_TIMEOUT_MS).await).map(drop)
+    only(context.node.broker.controller().delete_topics(vec![TopicRef::Name(name.to_owned())], CHANGE_TIMEOUT).await)
+        .map(drop)
 }

@@ -1,0 +1,98 @@
+//! Requests that reach a node that is not their coordinator or leader. `apis.rs` has those of Produce and Fetch.
+
+use kafka_protocol::messages::delete_records_request::DeleteRecordsTopic;
+use kafka_protocol::messages::offset_delete_request::OffsetDeleteRequestTopic;
+use kafka_protocol::messages::*;
+
+use crate::groups::fetch;
+use crate::support::groups::{consumer_join, join, simple_commit, sync};
+use crate::support::names::{group, name, text};
+use crate::support::{TestNode, TestServer, three_nodes};
+
+const NOT_LEADER_OR_FOLLOWER: i16 = 6;
+const COORDINATOR_NOT_AVAILABLE: i16 = 15;
+const NOT_COORDINATOR: i16 = 16;
+
+#[tokio::test]
+async fn follower_names_the_coordinator_and_rejects_its_requests() {
+    let [node, _leader, _other] = three_nodes();
+    node.create_topic("t", 1, &[]);
+    let (server, mut client) = TestServer::with_client(node).await;
+    for version in 0..=3 {
+        let found = client.call(version, FindCoordinatorRequest::default().with_key(text("g"))).await;
+        assert_eq!((found.error_code, found.node_id, found.port), (0, BrokerId(1), 9192));
+        assert!(version == 0 || found.error_message.is_none());
+    }
+    // The errors for a key that is too long show that the key type selects the kind of coordinator.
+    let keys = vec![text("g"), text(&"g".repeat(32_768))];
+    for version in 4..=6 {
+        for (key_type, too_long) in [(0, 24), (1, 42)] {
+            let request = FindCoordinatorRequest::default().with_coordinator_keys(keys.clone());
+            let found = client.call(version, request.with_key_type(key_type)).await.coordinators;
+            assert_eq!((found[0].error_code, found[0].key.as_str(), found[0].node_id), (0, "g", BrokerId(1)));
+            assert_eq!((&found[0].error_message, found[1].error_code), (&None, too_long));
+        }
+    }
+    for version in 0..=9 {
+        let rejected = client.call(version, join(version, "g", "m")).await;
+        assert_eq!((rejected.error_code, rejected.generation_id), (NOT_COORDINATOR, -1));
+        assert_eq!((rejected.member_id.as_str(), rejected.leader.as_str()), ("m", ""));
+        assert_eq!(rejected.protocol_name.as_deref(), if version >= 7 { None } else { Some("") });
+
+        // Each API gets the nearest version that it has.
+        let g = || group("g");
+        let left = client.call(version.min(5), LeaveGroupRequest::default().with_group_id(g())).await;
+        let described = client.call(version.min(6), DescribeGroupsRequest::default().with_groups(vec![g()])).await;
+        let deleted = client.call(version.min(2), DeleteGroupsRequest::default().with_groups_names(vec![g()])).await;
+        let codes = [
+            left.error_code,
+            described.groups[0].error_code,
+            deleted.results[0].error_code,
+            client.call(version.min(5), sync(version, "g", "m", 1)).await.error_code,
+            client.call(version.min(4), HeartbeatRequest::default().with_group_id(g())).await.error_code,
+            client.call(version.min(1), consumer_join("g", "m")).await.error_code,
+            client.call(version.max(2), simple_commit("g", &["t"])).await.topics[0].partitions[0].error_code,
+        ];
+        assert_eq!(codes, [NOT_COORDINATOR; 7], "version {version}");
+        assert!(left.members.is_empty() && described.groups[0].group_state.is_empty());
+
+        let (code, offsets) = fetch(&mut client, version.max(1), "g", Some(&[("t", &[0])])).await;
+        match version {
+            ..=1 => assert_eq!((code, offsets[0].5, offsets[0].2), (0, NOT_COORDINATOR, -1)),
+            _ => assert_eq!((code, offsets), (NOT_COORDINATOR, Vec::new())),
+        }
+    }
+    let topic = OffsetDeleteRequestTopic::default().with_name(name("t")).with_partitions(vec![Default::default()]);
+    let rejected =
+        client.call(0, OffsetDeleteRequest::default().with_group_id(group("g")).with_topics(vec![topic])).await;
+    assert_eq!((rejected.error_code, rejected.topics.len()), (NOT_COORDINATOR, 0));
+    for version in 0..=2 {
+        let topic = DeleteRecordsTopic::default().with_name(name("t")).with_partitions(vec![Default::default()]);
+        let response = client.call(version, DeleteRecordsRequest::default().with_topics(vec![topic])).await;
+        let partition = &response.topics[0].partitions[0];
+        assert_eq!((partition.low_watermark, partition.error_code), (-1, NOT_LEADER_OR_FOLLOWER));
+    }
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn isolated_node_returns_errors_that_clients_retry() {
+    let (server, mut client) = TestServer::with_client(TestNode::isolated(&|_, _| {})).await;
+    for version in 0..=3 {
+        let lost = client.call(version, FindCoordinatorRequest::default().with_key(text("g"))).await;
+        assert_eq!((lost.error_code, lost.node_id), (COORDINATOR_NOT_AVAILABLE, BrokerId(-1)));
+        assert!(lost.error_message.is_some());
+    }
+    for version in 4..=6 {
+        let request = FindCoordinatorRequest::default().with_coordinator_keys(vec![text("g")]);
+        assert_eq!(client.call(version, request).await.coordinators[0].error_code, COORDINATOR_NOT_AVAILABLE);
+    }
+    for version in 1..=9 {
+        // The Java consumer fails on the code that the other APIs return.
+        let (code, offsets) = fetch(&mut client, version, "g", Some(&[("t", &[0])])).await;
+        assert_eq!(if version == 1 { offsets[0].5 } else { code }, NOT_COORDINATOR);
+    }
+    let marker = crate::transactions::write_marker(&mut client, &Default::default(), "t", false).await;
+    assert_eq!(marker, NOT_LEADER_OR_FOLLOWER);
+    server.stop().await;
+}

@@ -1,0 +1,76 @@
+//! The default configuration of a test node.
+
+use std::net::TcpListener;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use duolog_broker::Settings;
+use duolog_commit_log::{LogOptions, RealDisk};
+use duolog_replication::{CleanerOptions, ClusterOptions, NodeAddress, RaftTimes, ScrubOptions};
+use duolog_types::{Endpoint, NodeId, Protocol};
+
+/// Settings without authorization. Topics are created on first use, with four partitions.
+#[must_use]
+pub fn settings() -> Settings {
+    Settings {
+        num_partitions: 4,
+        auto_create_topics: true,
+        retention_check_interval_ms: 300_000,
+        compaction_check_interval_ms: 15_000,
+        compaction_bytes_per_second: 64 << 20,
+        offsets_retention_ms: 604_800_000,
+        offsets_retention_check_interval_ms: 600_000,
+        producer_id_expiration_ms: 86_400_000,
+        transaction_max_timeout_ms: 900_000,
+        transactional_id_expiration_ms: 604_800_000,
+        producer_id_expiration_check_interval_ms: 600_000,
+        consumer_offset_interval_ms: 50,
+        renew_max_ms: 10_800_000,
+        write_buffer_bytes: 8 << 20,
+        block_cache_bytes: 8 << 20,
+        group_initial_rebalance_delay_ms: 0,
+        broker_configs: Vec::new(),
+        authorization_enabled: false,
+        bootstrap_user: None,
+        secrets_key: None,
+    }
+}
+
+/// The options of a single node with one broker group.
+#[must_use]
+pub fn cluster_options(data_dir: &Path) -> ClusterOptions {
+    ClusterOptions {
+        cluster_name: "test".to_owned(),
+        node_id: NodeId(0),
+        data_dir: data_dir.to_owned(),
+        broker_groups: 1,
+        boot_id_path: "/proc/sys/kernel/random/boot_id".into(),
+        grpc_listen: ([127, 0, 0, 1], 0).into(),
+        tls: None,
+        backup_dir: None,
+        nodes: vec![address(0, 1)],
+        log: LogOptions { segment_size_bytes: 16 << 20, allocation_step_bytes: 1 << 20, ..LogOptions::default() },
+        disk: Arc::new(RealDisk),
+        disk_free_bytes_min: 1 << 20,
+        scrub: ScrubOptions::default(),
+        cleaner: CleanerOptions::default(),
+        // The lease must outlast the pauses of a busy machine.
+        times: RaftTimes { heartbeat_interval_ms: 100, election_timeout_min_ms: 4_000, election_timeout_max_ms: 5_000 },
+        drop_received_marks: false,
+    }
+}
+
+/// The addresses of a new cluster's nodes. The ports are below the ephemeral range, so no connection takes them.
+pub(crate) fn free_addresses(count: usize) -> Vec<NodeAddress> {
+    static NEXT: AtomicU32 = AtomicU32::new(0);
+    let next = || 2_000 + (std::process::id() % 70 * 100 + NEXT.fetch_add(1, Ordering::Relaxed)) % 7_000;
+    let ports = std::iter::repeat_with(|| next() as u16).filter(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok());
+    (0..).zip(ports).take(count).map(|(id, port)| address(id, port)).collect()
+}
+
+/// Node 2 advertises the Kafka address `node-2:9292`.
+fn address(id: u16, grpc_port: u16) -> NodeAddress {
+    let endpoints = vec![Endpoint::of_default(Protocol::Kafka, &format!("node-{id}"), 9_092 + 100 * id)];
+    NodeAddress { id: NodeId(id.into()), host: "127.0.0.1".to_owned(), grpc_port, endpoints }
+}

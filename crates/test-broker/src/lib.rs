@@ -1,0 +1,37 @@
+//! Real brokers in the process of a test, for the tests of the broker and the front ends, and for the fuzzers.
+//!
+//! Every function blocks until it is done, also in an async test, and panics on failure. Each node has its own runtime.
+
+mod config;
+mod data;
+mod disk;
+mod node;
+
+use std::time::{Duration, Instant};
+
+pub use config::{cluster_options, settings};
+pub use data::{batch, batch_at, topic_ref};
+pub use disk::TestDisk;
+pub use node::TestNode;
+
+/// A timeout that allows for a busy machine.
+pub const TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+/// Blocks until `condition` holds.
+pub fn until(what: &str, mut condition: impl FnMut() -> bool) {
+    let started_at = Instant::now();
+    while !condition() {
+        assert!(started_at.elapsed() < TIMEOUT, "timed out waiting until: {what}");
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+/// Waits until `condition` holds, and lets the caller's runtime run its other tasks meanwhile.
+pub async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
+    let started_at = Instant::now();
+    while !condition() {
+        assert!(started_at.elapsed() < TIMEOUT, "timed out waiting until: {what}");
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}

@@ -1,0 +1,137 @@
+//! The start and the stop of test nodes.
+
+use std::ops::Deref;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Instant;
+
+use duolog_broker::{Broker, Settings};
+use duolog_commit_log::{HookedDisk, RealDisk};
+use duolog_replication::ClusterOptions;
+use duolog_types::NodeId;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tempfile::TempDir;
+use tokio::runtime::{Builder, Runtime};
+
+use crate::config::{cluster_options, free_addresses, settings};
+use crate::{TIMEOUT, TestDisk, until};
+
+/// Changes the configuration of a node before its start.
+type Configure<'a> = &'a dyn Fn(&mut Settings, &mut ClusterOptions);
+
+/// A broker in a temporary directory. Dropping it kills the broker.
+pub struct TestNode {
+    pub broker: Broker,
+    pub disk: Arc<TestDisk>,
+    runtime: Option<Runtime>,
+    _dir: TempDir,
+}
+
+impl TestNode {
+    /// Starts a single node with [`settings`] and [`cluster_options`].
+    #[must_use]
+    pub fn start() -> Self {
+        Self::start_with(&|_, _| {})
+    }
+
+    /// Starts a single node, and waits until it serves clients.
+    pub fn start_with(configure: Configure<'_>) -> Self {
+        let node = Self::launch(configure);
+        node.wait_until_serving();
+        node
+    }
+
+    /// Starts a cluster, and waits until node `g % N` leads each broker group `g`. With one broker group, node 0 thus
+    /// leads every partition and coordinates every consumer group.
+    pub fn cluster<const N: usize>(configure: Configure<'_>) -> [Self; N] {
+        let addresses = free_addresses(N);
+        let nodes: [Self; N] = std::array::from_fn(|id| {
+            Self::launch(&|settings, options| {
+                (options.node_id, options.nodes) = (addresses[id].id, addresses.clone());
+                options.grpc_listen.set_port(addresses[id].grpc_port);
+                configure(settings, options);
+            })
+        });
+        let first = &nodes[0];
+        for group in first.replication().groups() {
+            let preferred = Some(NodeId(u64::from(group.id().0) % N as u64));
+            until("the preferred leader leads", || {
+                drop(first.run(first.replication().transfer_to_preferred(group.id(), Instant::now() + TIMEOUT)));
+                nodes.iter().all(|node| node.metadata().group_leader(group.id()) == preferred)
+            });
+        }
+        nodes.iter().for_each(Self::wait_until_serving);
+        nodes
+    }
+
+    /// Starts node 0 of a cluster whose other nodes never start. It knows no leader and no coordinator, and its topics,
+    /// users and ACLs never finish loading.
+    pub fn isolated(configure: Configure<'_>) -> Self {
+        Self::launch(&|settings, options| {
+            options.nodes = free_addresses(3);
+            configure(settings, options);
+        })
+    }
+
+    fn launch(configure: Configure<'_>) -> Self {
+        // A stopped node keeps its files open until the process exits.
+        let maximum = getrlimit(Resource::Nofile).maximum;
+        let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+        let (dir, disk) = (tempfile::tempdir().expect("a temporary directory"), Arc::new(TestDisk::default()));
+        let (mut settings, mut options) = (settings(), cluster_options(dir.path()));
+        options.disk = Arc::new(HookedDisk::new(Arc::new(RealDisk), disk.clone()));
+        configure(&mut settings, &mut options);
+        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
+        let broker = off_runtime(|| Broker::start(settings, options, runtime.handle())).expect("the broker starts");
+        Self { broker, disk, runtime: Some(runtime), _dir: dir }
+    }
+
+    fn wait_until_serving(&self) {
+        until("the node serves clients", || {
+            let mut groups = self.replication().groups();
+            self.is_ready()
+                && self.metadata().cluster().nodes.iter().all(|node| self.metadata().is_reachable(node.id))
+                && groups.all(|group| {
+                    let leadership = group.current_leadership();
+                    !leadership.is_self || group.lease_is_valid(leadership.term)
+                })
+        });
+        self.run(self.wait_until_loaded(TIMEOUT));
+    }
+
+    /// Runs a future on the node's runtime, and returns its output.
+    pub fn run<T: Send>(&self, future: impl Future<Output = T> + Send) -> T {
+        let mut output = None;
+        self.run_boxed(Box::pin(async { output = Some(future.await) }));
+        output.expect("the future has completed")
+    }
+
+    fn run_boxed(&self, future: Pin<Box<dyn Future<Output = ()> + Send + '_>>) {
+        off_runtime(|| self.runtime.as_ref().expect("the node runs").block_on(future));
+    }
+}
+
+impl Deref for TestNode {
+    type Target = Broker;
+
+    fn deref(&self) -> &Broker {
+        &self.broker
+    }
+}
+
+impl Drop for TestNode {
+    fn drop(&mut self) {
+        let failure = self.fatal().borrow().clone();
+        self.disk.release_flushes();
+        off_runtime(|| {
+            self.runtime = None;
+            duolog_replication::testing::kill(self.broker.replication());
+        });
+        assert!(failure.is_none() || std::thread::panicking(), "the node failed: {failure:?}");
+    }
+}
+
+/// Runs blocking code on another thread, because tokio rejects it on the thread of an async test.
+fn off_runtime<T: Send>(job: impl FnOnce() -> T + Send) -> T {
+    std::thread::scope(|scope| scope.spawn(job).join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
