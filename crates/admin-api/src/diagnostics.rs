@@ -13,6 +13,8 @@ pub struct Diagnostics {
     pub host: Host,
     /// The effective config as TOML, with defaults and environment overrides. Secrets are replaced by `(hidden)`.
     pub config: String,
+    /// This node's own view of each broker group and its replicas. The fields may change between versions.
+    pub broker_groups: serde_json::Value,
     /// The text of `/metrics`.
     pub metrics: String,
     /// The last MiB of the log since the node started, oldest line first. It has the levels from INFO up, and no audit events.

@@ -1,9 +1,10 @@
 //! Client-visible errors. Front ends map each variant to their own code.
 
 use duolog_types::{LeaderEpoch, NodeId};
+use serde::{Deserialize, Serialize};
 
-/// Why an operation on one item failed.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+/// Why an operation on one item failed. Calls between nodes encode a variant by its position, so new ones go last.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum BrokerError {
     /// No topic has this name.
     #[error("topic {0} does not exist")]
@@ -170,4 +171,7 @@ pub enum BrokerError {
     /// The disk failed or is full.
     #[error("storage: {0}")]
     Storage(String),
+    /// A call to the leader or the coordinator has no result.
+    #[error(transparent)]
+    Call(#[from] duolog_replication::CallError),
 }

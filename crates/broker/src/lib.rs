@@ -31,6 +31,9 @@ pub use controller::Controller;
 pub use controller::access::UserEdit;
 pub use deferred::DeferredService;
 pub use deferred::{Delayed, Transaction, TransactionState};
+pub use duolog_replication::{
+    Backoff, Call, CallError, CallOptions, CallResult, CallService, Calls, Gathered, Traffic,
+};
 pub use error::BrokerError;
 pub use group::GroupCoordinator;
 pub use locks::LockService;

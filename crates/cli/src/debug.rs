@@ -150,8 +150,10 @@ impl Bundle {
 
     async fn node(&mut self, id: u64) {
         match self.api.get::<Diagnostics>(&format!("/nodes/{id}/diagnostics")).await {
-            Ok(Diagnostics { node_id, version, now_ms, host, config, metrics, log }) => {
-                let node = json!({"node_id": node_id, "version": version, "now_ms": now_ms, "host": host});
+            Ok(Diagnostics { node_id, version, now_ms, host, config, broker_groups, metrics, log }) => {
+                let node = json!({
+                    "node_id": node_id, "version": version, "now_ms": now_ms, "host": host, "broker_groups": broker_groups,
+                });
                 self.add_json(format!("node-{id}/node.json"), &node);
                 let log = log.join("\n") + "\n";
                 for (name, text) in [("config.toml", config), ("metrics.txt", metrics), ("log.txt", log)] {

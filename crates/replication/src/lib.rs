@@ -25,7 +25,7 @@ mod transport;
 mod util;
 
 pub use admin::backup::restore;
-pub use cluster::calls::{Call, CallError, CallService};
+pub use cluster::calls::{Call, CallError, CallOptions, CallResult, CallService, Calls, Gathered};
 pub use cluster::{ClusterOptions, NodeAddress, StartError};
 pub use model::identity::{Identity, IdentityError, NodeFile};
 pub use model::power_loss_guard::PowerLossGuard;
@@ -40,7 +40,9 @@ pub use storage::log_store::AppendListener;
 pub use storage::scrub::{ScrubCounts, ScrubOptions};
 pub use storage::state_dir::{ReplicatedState, StateFactory, StateFiles};
 pub use transport::connector::{Connection, Incoming, Net};
+pub use transport::dialer::Traffic;
 pub use transport::tls::NodeTls;
+pub use util::backoff::Backoff;
 pub use util::blocking::blocking;
 pub use util::disk_space::{DiskSpace, DiskState};
 pub use util::files;

@@ -8,7 +8,6 @@ use tonic::client::Grpc;
 use tonic::{Code, Request};
 use tonic_prost::ProstCodec;
 
-use crate::admin::{self, AdminReply, AdminRequest};
 pub use crate::model::injected_bugs::InjectedBugs;
 use crate::node::cluster::Cluster;
 use crate::storage::snapshot::{self, Transfer};
@@ -21,16 +20,6 @@ use crate::transport::lane::Lane;
 /// threads exit when the node is dropped.
 pub fn kill(node: &Cluster) {
     node.take_runtimes().into_iter().for_each(|runtime| runtime.shutdown_timeout(Duration::from_secs(5)));
-}
-
-/// Sends an admin request to `node` in process.
-///
-/// # Errors
-/// The reply cannot be parsed.
-pub async fn admin(node: &Cluster, request: &AdminRequest) -> Result<AdminReply, String> {
-    let json = serde_json::to_string(request).map_err(|error| error.to_string())?;
-    let reply = admin::handle(&node.shared, None, &json).await.map_err(|status| status.message().to_owned())?;
-    serde_json::from_str(&reply).map_err(|error| error.to_string())
 }
 
 /// Calls a method of the inter-node port on loopback with an empty message. Returns the gRPC status code.
@@ -114,6 +103,7 @@ pub async fn pretend(
         call!(install_snapshot, tokio_stream::iter([chunk])),
         call!(replica_status, proto::ReplicaStatusRequest { group: group.0, with_flush: false }),
         call!(propose, propose),
+        call!(call_node, proto::CallRequest::default()),
     ])
 }
 

@@ -265,6 +265,7 @@ fn failure(error: BrokerError) -> Failure {
         | BrokerError::UnknownTopicId(_)
         | BrokerError::UnknownPartition { .. } => Failure::Rejected,
         BrokerError::RequestTimedOut(_)
+        | BrokerError::Call(_)
         | BrokerError::Storage(_)
         | BrokerError::NotCoordinator
         | BrokerError::CoordinatorNotAvailable

@@ -5,8 +5,9 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use duolog_replication::Member;
-use duolog_replication::admin::{AdminReply, AdminRequest, GroupStatus};
+use duolog_replication::admin::{AddLearner, AdminError, AdminService, ChangeVoters, FindMember, GroupStatus, Retire};
+use duolog_replication::{Call, CallError, CallResult};
+use duolog_types::{BrokerGroupId, NodeId};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::SimCluster;
@@ -74,64 +75,57 @@ impl Operator {
         }
     }
 
-    async fn send_request(&self, node: usize, request: AdminRequest) -> Result<AdminReply, String> {
-        let call = self.cluster.nodes[node].call(|broker| async move { broker.admin(request).await });
-        match timeout(CALL_TIMEOUT, call).await {
-            Ok(Some(response)) => response,
-            Ok(None) => Err("the node is down".to_owned()),
-            Err(_) => Err("request timed out".to_owned()),
-        }
+    async fn send_request<C: Call<Service = AdminService>>(&self, node: usize, request: C) -> CallResult<C> {
+        let id = NodeId(node as u64);
+        let call = self.cluster.nodes[node].call(|broker| async move { broker.calls().call(id, request).await });
+        timeout(CALL_TIMEOUT, call).await.ok().flatten().ok_or(CallError::NoResponse(id))?
     }
 
-    /// Tries the nodes in turn and returns the first response that `wanted` accepts.
-    async fn request_any<T>(
+    /// A broker group as one node sees it.
+    async fn group_at(&self, node: usize, id: u32) -> Option<GroupStatus> {
+        let call = self.cluster.nodes[node]
+            .call(|broker| async move { broker.replication().group_status(BrokerGroupId(id)).await });
+        timeout(CALL_TIMEOUT, call).await.ok()??
+    }
+
+    /// Tries the nodes in turn, and returns the first value that `select` finds in a response.
+    async fn request_any<C: Call<Service = AdminService> + Clone, T>(
         &self,
-        request: &AdminRequest,
-        wanted: impl Fn(AdminReply) -> Option<T>,
+        request: C,
+        select: impl Fn(C::Response) -> Option<T>,
     ) -> Result<T, String> {
-        let mut last = "no node was queried".to_owned();
+        let mut last = "no node has a result".to_owned();
         for node in 0..self.cluster.nodes.len() {
-            match self.send_request(node, request.clone()).await.map(|reply| (wanted(reply.clone()), reply)) {
-                Ok((Some(response), _)) => return Ok(response),
-                Ok((None, reply)) => last = format!("{reply:?}"),
-                Err(reason) => last = reason,
+            match self.send_request(node, request.clone()).await.map(&select) {
+                Ok(Some(value)) => return Ok(value),
+                Ok(None) => {}
+                Err(error) => last = error.to_string(),
             }
         }
-        Err(format!("{request:?}: {last}"))
+        Err(format!("{}: {last}", C::NAME))
     }
 
     /// The status of a broker group from the node with the newest term. A removed node knows no leader or a stale one.
     async fn group(&self, id: u32) -> Result<GroupStatus, String> {
         let mut known = Vec::new();
         for node in 0..self.cluster.nodes.len() {
-            if let Ok(AdminReply::Status(status)) = self.send_request(node, AdminRequest::Status).await {
-                known.extend(status.groups.into_iter().filter(|group| group.id == id && !group.replicas.is_empty()));
-            }
+            known.extend(self.group_at(node, id).await.filter(|group| !group.replicas.is_empty()));
         }
         let newest = known.into_iter().max_by_key(|group| (group.term, group.leader.is_some()));
         newest.ok_or_else(|| format!("no node knows broker group {id}"))
     }
 
-    async fn announced(&self, node: u32) -> Result<Member, String> {
-        let member = |reply| match reply {
-            AdminReply::Announced { member } => member,
-            _ => None,
-        };
-        self.request_any(&AdminRequest::Announced { node: u64::from(node) }, member).await
-    }
-
     /// Retries a request at the broker group's leader until it succeeds or is rejected.
-    async fn at_leader(&self, group: u32, request: &AdminRequest) -> Result<(), String> {
+    async fn at_leader(&self, group: u32, request: impl Call<Service = AdminService> + Clone) -> Result<(), String> {
         let end = Instant::now() + COMMAND_TIMEOUT;
         let mut last = "it has no leader".to_owned();
         while Instant::now() < end {
             let leader = self.group(group).await.map(|group| group.leader);
             match leader {
                 Ok(Some(leader)) => match self.send_request(leader as usize, request.clone()).await {
-                    Ok(AdminReply::Done { .. }) => return Ok(()),
-                    Ok(AdminReply::Failed { reason } | AdminReply::Unavailable { reason }) => return Err(reason),
-                    Ok(other) => last = format!("{other:?}"),
-                    Err(reason) => last = reason,
+                    Ok(_) => return Ok(()),
+                    Err(error @ (AdminError::NotLeader(_) | AdminError::Call(_))) => last = error.to_string(),
+                    Err(error) => return Err(error.to_string()),
                 },
                 Ok(None) => {}
                 Err(reason) => last = reason,
@@ -161,15 +155,15 @@ impl Operator {
     }
 
     async fn retire(&self, node: u32) -> Result<(), String> {
-        let is_done = |reply| matches!(reply, AdminReply::Done { .. }).then_some(());
-        self.request_any(&AdminRequest::Retire { node: u64::from(node) }, is_done).await
+        self.request_any(Retire(node_id(node)), |_| Some(())).await
     }
 
     async fn join(&self, node: u32) -> Result<(), String> {
-        let member = self.announced(node).await?;
+        let member = self.request_any(FindMember(node_id(node)), |member| member).await?;
         for broker_group in 0..BROKER_GROUPS {
-            let request = AdminRequest::AddLearner { broker_group, node: u64::from(node), member: member.clone() };
-            self.at_leader(broker_group, &request).await?;
+            let request =
+                AddLearner { broker_group: BrokerGroupId(broker_group), node: node_id(node), member: member.clone() };
+            self.at_leader(broker_group, request).await?;
         }
         for broker_group in 0..BROKER_GROUPS {
             self.catch_up(broker_group, node).await?;
@@ -180,8 +174,9 @@ impl Operator {
     /// Changes the system group last, because it defines cluster membership.
     async fn change(&self, add: Option<u32>, remove: Option<u32>) -> Result<(), String> {
         for broker_group in (1..BROKER_GROUPS).chain([0]) {
-            let (add, remove) = (add.map(u64::from), remove.map(u64::from));
-            self.at_leader(broker_group, &AdminRequest::ChangeVoters { broker_group, add, remove }).await?;
+            let (add, remove) = (add.map(node_id), remove.map(node_id));
+            self.at_leader(broker_group, ChangeVoters { broker_group: BrokerGroupId(broker_group), add, remove })
+                .await?;
         }
         Ok(())
     }
@@ -196,11 +191,8 @@ pub async fn voters(cluster: &SimCluster) -> Vec<Option<Vec<u32>>> {
         let mut known = None;
         while known.is_none() && Instant::now() < end {
             if let Ok(Some(leader)) = operator.group(id).await.map(|group| group.leader) {
-                known = operator
-                    .send_request(leader as usize, AdminRequest::Status)
-                    .await
-                    .ok()
-                    .and_then(|of| voters_of(&of, id));
+                let status = operator.group_at(leader as usize, id).await;
+                known = status.filter(|group| group.leader == Some(leader)).as_ref().map(voters_of);
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -209,12 +201,13 @@ pub async fn voters(cluster: &SimCluster) -> Vec<Option<Vec<u32>>> {
     voters
 }
 
-/// Accepts only the leader's own status.
-fn voters_of(reply: &AdminReply, id: u32) -> Option<Vec<u32>> {
-    let AdminReply::Status(status) = reply else { return None };
-    let group = status.groups.iter().find(|group| group.id == id && group.leader == Some(status.node_id))?;
+fn node_id(node: u32) -> NodeId {
+    NodeId(node.into())
+}
+
+fn voters_of(group: &GroupStatus) -> Vec<u32> {
     let mut voters: Vec<u32> =
         group.replicas.iter().filter(|replica| replica.voter).map(|replica| replica.node_id as u32).collect();
     voters.sort_unstable();
-    Some(voters)
+    voters
 }

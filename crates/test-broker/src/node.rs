@@ -3,11 +3,11 @@
 use std::ops::Deref;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Instant;
 
 use duolog_broker::{Broker, Settings};
 use duolog_commit_log::{HookedDisk, RealDisk};
 use duolog_replication::ClusterOptions;
+use duolog_replication::admin::TransferToPreferred;
 use duolog_types::NodeId;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tempfile::TempDir;
@@ -56,7 +56,7 @@ impl TestNode {
         for group in first.replication().groups() {
             let preferred = Some(NodeId(u64::from(group.id().0) % N as u64));
             until("the preferred leader leads", || {
-                drop(first.run(first.replication().transfer_to_preferred(group.id(), Instant::now() + TIMEOUT)));
+                drop(first.run(first.calls().call_leader_once(group.id(), TransferToPreferred(group.id()))));
                 nodes.iter().all(|node| node.metadata().group_leader(group.id()) == preferred)
             });
         }

@@ -12,7 +12,6 @@ use duolog_record::Record;
 use duolog_record::entry::Address;
 use duolog_record::group::GroupId;
 pub use duolog_record::{KEYS_HEADER, MESSAGE_ID_HEADER, TAG_HEADER};
-pub use duolog_replication::{Call, CallError, CallService};
 pub use duolog_types::DeliveryId;
 use duolog_types::{LogIndex, MessageType, Offset, Term, TimestampMs, TimestampType, TopicId, TopicPartition, limits};
 

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use duolog_replication::admin::TransferToPreferred;
 use duolog_types::{BrokerGroupId, LeaderEpoch, NodeId};
 use tokio::time::Instant;
 
@@ -100,12 +101,10 @@ async fn transfer_leadership(
     let preferred = preferred
         .ok_or_else(|| BrokerError::PreferredLeaderNotAvailable(format!("broker group {group} has no voters yet")))?;
     let replica = controller.replicas.get(group)?;
-    controller
-        .replicas
-        .cluster
-        .transfer_to_preferred(group, deadline.into_std())
-        .await
-        .map_err(BrokerError::PreferredLeaderNotAvailable)?;
+    let transfer = controller.replicas.cluster.calls().call_leader_once(group, TransferToPreferred(group));
+    if let Ok(Err(error)) = tokio::time::timeout_at(deadline, transfer).await {
+        return Err(BrokerError::PreferredLeaderNotAvailable(error.to_string()));
+    }
     let mut leadership = replica.group().leadership();
     let leads = leadership.wait_for(|now| now.leader == Some(preferred));
     match tokio::time::timeout_at(deadline, leads).await {

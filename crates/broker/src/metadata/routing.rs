@@ -41,13 +41,6 @@ impl MetadataCache {
         self.replicas.by_group.get(&group)?.leadership().leader
     }
 
-    /// Resolves once this node knows a leader of the broker group other than `leader`, or does not run that group.
-    pub async fn leader_replaced(&self, group: BrokerGroupId, leader: NodeId) {
-        let Some(replica) = self.replicas.by_group.get(&group) else { return };
-        let mut leadership = replica.group().leadership();
-        drop(leadership.wait_for(|now| now.leader.is_some_and(|node| node != leader)).await);
-    }
-
     /// The node that coordinates a consumer group.
     pub fn find_group_coordinator(&self, group_id: &str) -> ItemResult<NodeView> {
         self.coordinator_node(self.coordinating_group(group_id)?)

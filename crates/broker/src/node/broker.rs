@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_replication::ThreadSafe;
-use duolog_replication::admin::{AdminReply, AdminRequest};
 use duolog_types::{BrokerGroupId, NodeId};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -170,13 +169,10 @@ impl Broker {
         self.0.replicas.cluster.group(group).cloned()
     }
 
-    /// Handles an admin request without a connection. For the simulation.
-    ///
-    /// # Errors
-    /// The response cannot be decoded.
-    #[doc(hidden)]
-    pub async fn admin(&self, request: AdminRequest) -> Result<AdminReply, String> {
-        duolog_replication::testing::admin(&self.0.replicas.cluster, &request).await
+    /// The handle for calls between nodes.
+    #[must_use]
+    pub fn calls(&self) -> &duolog_replication::Calls {
+        self.0.replicas.cluster.calls()
     }
 
     /// Whether the power-loss guard keeps a local replica from voting. For the simulation.

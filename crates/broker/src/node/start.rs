@@ -187,20 +187,8 @@ impl Broker {
         if let Some(user) = settings.bootstrap_user.clone() {
             tasks.spawn("bootstrap-user", None, create_bootstrap_user(controller.clone(), user));
         }
-        let services = Arc::new(ThreadSafe::new(services));
-        // The services own the cluster, so a strong reference would keep both alive.
-        let weak = Arc::downgrade(&services);
-        services.replicas.cluster.set_authorizer(move |session, action, request| {
-            let broker = Self(weak.upgrade()?);
-            // Disabling its user revokes a certificate, also while authorization is off.
-            let user = broker.authorizer().user(session.principal.name()).ok()?;
-            if user.is_some_and(|user| user.status == duolog_types::UserStatus::Disabled) {
-                duolog_security::audit::decision(session, action, request, false);
-                return Some(false);
-            }
-            broker.authorizer().authorize(session, action, request).ok()
-        });
-        Self(services)
+        replicas.cluster.serve_calls();
+        Self(Arc::new(ThreadSafe::new(services)))
     }
 }
 
@@ -229,7 +217,7 @@ fn start_transactions(
         produce_order: ProduceOrder::default(),
     });
     let cluster = &service.replicas.cluster;
-    cluster.tasks().spawn("transaction-calls", None, transaction::calls::serve(service.clone(), cluster.calls()));
+    transaction::calls::register(&service);
     for (id, queue) in queues {
         cluster.tasks().spawn(
             "transaction-coordinator",

@@ -9,7 +9,7 @@ use duolog_types::{
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
-use super::calls::{self, CALL_TIMEOUT};
+use super::calls::{self, CALL_TIMEOUT, WriteMarkers};
 use super::shard::Shard;
 use super::{TransactionService, coordinator, markers};
 use crate::api::{EpochCheck, ItemResult, TopicRef, TransactionView, TransactionalProducer};
@@ -88,7 +88,8 @@ impl TransactionService {
             number: TransactionNumber(stored.last_marker.map_or(0, |marker| marker.number.0) + 1),
             outcome: TransactionOutcome::Abort,
         };
-        markers::append(self, location.group, marker, term.leader_epoch(), vec![location.partition]).await
+        let (group, partitions) = (location.group, vec![location.partition]);
+        markers::append(self, WriteMarkers { group, marker, coordinator_epoch: term.leader_epoch(), partitions }).await
     }
 
     /// Aborts the ongoing transaction of an id that this node coordinates, and fences its producer. It also succeeds if

@@ -7,12 +7,12 @@ use duolog_record::entry::MARKER_BATCH_BYTES;
 use duolog_state::command::{Command, TransactionCommand};
 use duolog_state::reader;
 use duolog_state::rows::{Participant, Participants};
-use duolog_types::{BrokerGroupId, FlushPolicy, LeaderEpoch, TopicPartition, TransactionMarker};
+use duolog_types::{FlushPolicy, LeaderEpoch, TransactionMarker};
 use futures_util::future::{join, join_all};
 use tokio::time::{Instant, sleep};
 
 use super::TransactionService;
-use super::calls::{self, CALL_TIMEOUT, Request};
+use super::calls::{CALL_TIMEOUT, WriteMarkers};
 use crate::api::ItemResult;
 use crate::clock::{POLL_INTERVAL, now};
 use crate::partition::produce::{submit, wait};
@@ -33,8 +33,8 @@ pub(super) async fn send(
         }
     }
     let to_partitions = partitions.into_iter().map(|(group, partitions)| async move {
-        let request = Request::WriteMarkers { marker, coordinator_epoch, partitions };
-        while calls::call(service, group, &request).await.is_err() {
+        let request = WriteMarkers { group, marker, coordinator_epoch, partitions };
+        while service.replicas.cluster.calls().call_leader(group, request.clone()).await.is_err() {
             sleep(POLL_INTERVAL).await;
         }
     });
@@ -50,13 +50,8 @@ pub(super) async fn send(
 
 /// Appends the marker to partitions of a broker group that this node leads, and returns once it is applied here. A
 /// partition of a deleted topic needs none. A full disk does not reject markers: they let consumers advance.
-pub(super) async fn append(
-    service: &TransactionService,
-    group: BrokerGroupId,
-    marker: TransactionMarker,
-    coordinator_epoch: LeaderEpoch,
-    partitions: Vec<TopicPartition>,
-) -> ItemResult<()> {
+pub(super) async fn append(service: &TransactionService, request: WriteMarkers) -> ItemResult<()> {
+    let WriteMarkers { group, marker, coordinator_epoch, partitions } = request;
     let (replica, catalog) = (service.replicas.get(group)?, service.metadata.catalog());
     let mut responses = Vec::new();
     for partition in partitions {

@@ -3,7 +3,7 @@
 use duolog_record::group::MemberId;
 
 /// A group error. The variants have Kafka's names.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize, thiserror::Error)]
 pub enum GroupError {
     /// This node does not lead the group's broker group (16; retriable).
     #[error("not the coordinator of the group")]
@@ -56,9 +56,9 @@ pub enum GroupError {
     /// The group's snapshot does not fit an entry (−1).
     #[error("the group metadata is too large")]
     UnknownServerError,
-    /// A ConsumerGroupHeartbeat breaks the stated rule (42).
+    /// A ConsumerGroupHeartbeat breaks the stated rule (42). Heartbeats are not forwarded, so the rule is not serialized.
     #[error("{0}")]
-    InvalidRequest(&'static str),
+    InvalidRequest(#[serde(skip)] &'static str),
     /// The member must give up its partitions and rejoin (110).
     #[error("the member epoch is fenced: give up all partitions and rejoin")]
     FencedMemberEpoch,

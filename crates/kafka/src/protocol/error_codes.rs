@@ -31,7 +31,7 @@ pub(crate) fn response_error(error: &BrokerError) -> ResponseError {
         BrokerError::InvalidReplicaAssignment(_) => ResponseError::InvalidReplicaAssignment,
         BrokerError::InvalidConfig(_) => ResponseError::InvalidConfig,
         BrokerError::InvalidRequest(_) => ResponseError::InvalidRequest,
-        BrokerError::RequestTimedOut(_) => ResponseError::RequestTimedOut,
+        BrokerError::RequestTimedOut(_) | BrokerError::Call(_) => ResponseError::RequestTimedOut,
         BrokerError::Group(error) => group_error(*error),
         BrokerError::Transaction(error) => transaction_error(*error),
         BrokerError::NotCoordinator => ResponseError::NotCoordinator,

@@ -1,168 +1,414 @@
-//! Requests with opaque payloads, to a service of a node or to the broker that leads a broker group.
+//! Typed calls between nodes (ADR 0042).
 //!
-//! Only the inter-node port accepts them, so clients cannot forge them. Nothing is stored or repeated. A request or a
-//! response may have up to [`crate::transport::codec::MESSAGE_BYTES_MAX`] bytes, and any number may be in flight.
+//! ```text
+//!  Calls::call ─▶ encode ─┬─ another node ─▶ inter-node port ─▶ call server ─┬─▶ registry ─▶ decode ─▶ Call::serve
+//!                         └─ this node ──────────────────────────────────────┘
+//! ```
+//!
+//! Only the inter-node port accepts calls, and the receiver trusts them. The caller therefore authorizes its client first.
+//! A request or a response may have up to [`MESSAGE_BYTES_MAX`] bytes. Only encoding and decoding are compiled per call.
 
-use std::collections::BTreeMap;
+use std::any::TypeId;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use duolog_types::{BrokerGroupId, NodeId};
-use parking_lot::Mutex;
-use tokio::sync::{mpsc, oneshot};
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, join_all};
+use parking_lot::RwLock;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Request, Status};
 
 use crate::cluster::Shared;
 use crate::transport::client;
-use crate::transport::codec::proto;
-use crate::transport::codec::proto::call_request::Target;
+use crate::transport::codec::{MESSAGE_BYTES_MAX, proto};
+use crate::transport::dialer::Traffic;
+use crate::util::backoff::Backoff;
+use crate::util::thread_safe::ThreadSafe;
 
-/// Capacity of each subscriber's queue. It holds the burst of forwarded requests after a leader change.
-const QUEUE_CAPACITY: usize = 8_192;
+/// The calls of one type that a node serves at the same time. It holds the burst of forwarded requests after a leader change.
+const IN_SERVICE_MAX: usize = 16_384;
+/// The same limit for long polls, which count separately.
+const LONG_POLLS_MAX: usize = 1 << 19;
+/// How long a call still waits for a replaced leader, which responds if it has transferred its leadership.
+const REPLACED_LEADER_WAIT: Duration = Duration::from_millis(200);
 
-/// The part of a node that serves a call.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum CallService {
-    /// The HTTP admin API.
-    Admin,
-    /// The front end for RocketMQ's gRPC protocol.
-    RocketmqGrpc,
-    /// The front end for RocketMQ's remoting protocol.
-    Remoting,
+/// A request that one node serves for another. [`Calls::register`] makes a node serve it.
+pub trait Call: Serialize + DeserializeOwned + Send + 'static {
+    /// `service.operation`, unique among all calls.
+    const NAME: &'static str;
+    /// Must be raised when the encoding of the request, the response or the error changes.
+    const VERSION: u32 = 1;
+    /// What serves it.
+    type Service: CallService;
+    /// The result of a successful call.
+    type Response: Serialize + DeserializeOwned + Send + 'static;
+
+    /// How this request is sent.
+    fn options(&self) -> CallOptions {
+        Self::Service::OPTIONS
+    }
+
+    /// Runs on the called node. It is cancelled when the caller stops waiting.
+    fn serve(self, service: &Self::Service) -> impl Future<Output = CallResult<Self>> + Send;
 }
 
-impl From<CallService> for Target {
-    fn from(service: CallService) -> Self {
-        match service {
-            CallService::Admin => Self::Admin,
-            CallService::RocketmqGrpc => Self::RocketmqGrpc,
-            CallService::Remoting => Self::Remoting,
+/// A part of a node that serves calls, and what its calls have in common.
+pub trait CallService: Send + Sync + 'static {
+    /// The default of [`Call::options`].
+    const OPTIONS: CallOptions = CallOptions::idempotent(Duration::from_secs(1));
+    /// How long a call is retried after transient errors. It spans a leader election.
+    const RETRY_TIME: Duration = Duration::from_secs(3);
+    /// The error of its calls.
+    type Error: From<CallError> + Display + Serialize + DeserializeOwned + Send + 'static;
+
+    /// Whether a call may be retried after this error. It must be false for [`CallError::OutcomeUnknown`].
+    fn is_transient(error: &Self::Error) -> bool;
+
+    /// Encodes a request or a result. The default is bincode, which supports neither `flatten` nor `untagged`.
+    fn encode<T: Serialize>(value: &T) -> Vec<u8> {
+        bincode::serde::encode_to_vec(value, bincode::config::standard()).expect("a call is plain data")
+    }
+
+    /// The inverse of [`Self::encode`]; `None` unless the bytes are exactly one value.
+    fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+        let config = bincode::config::standard().with_limit::<MESSAGE_BYTES_MAX>();
+        let (value, length) = bincode::serde::borrow_decode_from_slice(bytes, config).ok()?;
+        (length == bytes.len()).then_some(value)
+    }
+}
+
+/// The result of a call.
+pub type CallResult<C> = Result<<C as Call>::Response, ErrorOf<C>>;
+type ErrorOf<C> = <<C as Call>::Service as CallService>::Error;
+
+/// How a request is sent.
+#[derive(Debug, Clone, Copy)]
+pub struct CallOptions {
+    /// How long the caller waits for one attempt.
+    pub timeout: Duration,
+    /// Whether the request may be retried although it may have taken effect.
+    pub is_idempotent: bool,
+    /// The connection that carries it.
+    pub traffic: Traffic,
+}
+
+impl CallOptions {
+    /// For a request that may take effect more than once.
+    #[must_use]
+    pub const fn idempotent(timeout: Duration) -> Self {
+        Self { timeout, is_idempotent: true, traffic: Traffic::Metadata }
+    }
+
+    /// For a request that is retried only if it had no effect.
+    #[must_use]
+    pub const fn at_most_once(timeout: Duration) -> Self {
+        Self { is_idempotent: false, ..Self::idempotent(timeout) }
+    }
+
+    /// Selects another connection.
+    #[must_use]
+    pub const fn with_traffic(self, traffic: Traffic) -> Self {
+        Self { traffic, ..self }
+    }
+
+    fn no_response(self, node: NodeId) -> CallError {
+        if self.is_idempotent { CallError::NoResponse(node) } else { CallError::OutcomeUnknown(node) }
+    }
+
+    /// Classifies a failed RPC. `FailedPrecondition` and `Unimplemented` come only from a receiver that rejects the request.
+    fn error(self, node: NodeId, status: &Status) -> CallError {
+        match status.code() {
+            Code::Unimplemented => CallError::VersionMismatch(node),
+            Code::FailedPrecondition => CallError::NotSent(node),
+            _ if client::failed_to_connect(status) => CallError::NotSent(node),
+            _ => self.no_response(node),
         }
     }
 }
 
-/// Why a call has no response.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+/// Why a call has no result.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum CallError {
-    /// The request had no effect. The node is unknown, could not be connected to, or rejected the caller's identity; or
-    /// the service has no subscriber or a full queue.
-    #[error("the request did not reach the service")]
-    NotSent,
-    /// The request may have taken effect. The connection failed, or the service dropped the call.
-    #[error("the node did not respond; the request may have taken effect")]
-    NoResponse,
+    /// The request was not sent, because this node knows no leader.
+    #[error("broker group {0} has no leader at the moment")]
+    NoLeader(BrokerGroupId),
+    /// The request had no effect. The node is unknown or unreachable, rejected the caller's identity, does not serve the
+    /// call, or is overloaded.
+    #[error("node {0} did not respond")]
+    NotSent(NodeId),
+    /// An idempotent request may have taken effect.
+    #[error("node {0} did not respond")]
+    NoResponse(NodeId),
+    /// A request that is not idempotent may have taken effect.
+    #[error("node {0} did not respond; the request may have taken effect")]
+    OutcomeUnknown(NodeId),
+    /// The node has another [`Call::VERSION`], or the request or its result cannot be decoded.
+    #[error("node {0} runs a different Duolog version: finish the upgrade")]
+    VersionMismatch(NodeId),
 }
 
 impl CallError {
-    /// Classifies a failed RPC. `FailedPrecondition` comes only from a receiver that rejects the request.
-    fn from_status(status: &Status) -> Self {
-        let is_unsent = status.code() == Code::FailedPrecondition || client::failed_to_connect(status);
-        if is_unsent { Self::NotSent } else { Self::NoResponse }
-    }
-
-    /// The status that reports the error to the caller.
-    pub(crate) fn to_status(self) -> Status {
-        match self {
-            Self::NotSent => Status::failed_precondition(self.to_string()),
-            Self::NoResponse => Status::unavailable(self.to_string()),
-        }
+    /// Whether the call may be retried.
+    #[must_use]
+    pub fn is_transient(self) -> bool {
+        matches!(self, Self::NoLeader(_) | Self::NotSent(_) | Self::NoResponse(_))
     }
 }
 
-/// A request for this node. If it is for the leader of a broker group, the node may no longer be that leader.
+/// The responses of several nodes.
 #[derive(Debug)]
-pub struct Call {
-    /// The broker group; the system group for a request to a [`CallService`].
-    pub group: BrokerGroupId,
-    /// The request.
-    pub payload: Bytes,
-    /// Takes the response. Dropping it fails the call. It is closed when the caller stops waiting.
-    pub reply: oneshot::Sender<Bytes>,
+pub struct Gathered<T> {
+    /// The successful responses.
+    pub responses: BTreeMap<NodeId, T>,
+    /// Why the other nodes have none. Each warning names its node.
+    pub warnings: Vec<String>,
 }
 
-/// The queues of received calls, one per subscriber.
-#[derive(Default)]
-pub(crate) struct Calls(Mutex<BTreeMap<Target, mpsc::Sender<Call>>>);
+/// A node's handle for calls. Cheap to clone.
+///
+/// # Cancel safety
+/// Dropping the future of a call cancels it at the receiver. The request may still take effect.
+#[derive(Clone)]
+pub struct Calls(pub(crate) ThreadSafe<Arc<Shared>>);
 
 impl Calls {
-    pub(crate) fn subscribe(&self, target: Target) -> mpsc::Receiver<Call> {
-        let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
-        self.0.lock().insert(target, sender);
-        receiver
+    /// Makes this node serve a call, until its call server ends. A second registration replaces the first.
+    ///
+    /// # Panics
+    /// If another type of call has the same name.
+    pub fn register<C: Call>(&self, service: &Arc<C::Service>) {
+        let service = service.clone();
+        let serve = move |payload: &[u8]| {
+            let (call, service) = (C::Service::decode::<C>(payload)?, service.clone());
+            Some(async move { C::Service::encode(&call.serve(&service).await) }.boxed())
+        };
+        self.0.call_registry.insert(C::NAME, C::VERSION, TypeId::of::<C>(), Box::new(serve));
     }
 
-    /// Passes a request to its subscriber and returns the response.
-    pub(crate) async fn serve(&self, request: proto::CallRequest) -> Result<Bytes, CallError> {
-        let target = Target::try_from(request.target).map_err(|_| CallError::NotSent)?;
-        let sender = self.0.lock().get(&target).cloned().ok_or(CallError::NotSent)?;
-        let (reply, response) = oneshot::channel();
-        let call = Call { group: BrokerGroupId(request.group), payload: request.payload, reply };
-        sender.try_send(call).map_err(|_| CallError::NotSent)?;
-        response.await.map_err(|_| CallError::NoResponse)
+    /// Calls a member once. It may be this node.
+    pub fn call<C: Call>(&self, node: NodeId, call: C) -> BoxFuture<'_, CallResult<C>> {
+        let response = self.send(node, Envelope::new(&call));
+        Box::pin(async move { decode::<C>(node, response.await)? })
+    }
+
+    /// Calls the node that `locate` names, and retries after transient errors.
+    pub fn call_at<'a, C: Call>(
+        &'a self,
+        locate: impl Fn() -> Result<NodeId, ErrorOf<C>> + Send + Sync + 'a,
+        call: C,
+    ) -> BoxFuture<'a, CallResult<C>> {
+        let envelope = Envelope::new(&call);
+        retry::<C>(Box::new(move || locate().map(|node| (node, self.send(node, envelope.clone())))))
+    }
+
+    /// Calls the leader of a broker group, and retries after transient errors. An attempt ends when its leader is replaced.
+    pub fn call_leader<C: Call>(&self, group: BrokerGroupId, call: C) -> BoxFuture<'_, CallResult<C>> {
+        let envelope = Envelope::new(&call);
+        retry::<C>(Box::new(move || Ok(self.send_to_leader(group, envelope.clone())?)))
+    }
+
+    /// One attempt of [`Self::call_leader`], for a caller whose request changes between attempts.
+    pub fn call_leader_once<C: Call>(&self, group: BrokerGroupId, call: C) -> BoxFuture<'_, CallResult<C>> {
+        let attempt = self.send_to_leader(group, Envelope::new(&call));
+        Box::pin(async move {
+            let (node, response) = attempt?;
+            decode::<C>(node, response.await)?
+        })
+    }
+
+    /// Calls this node and all other members once, at the same time.
+    pub fn call_all<C: Call>(&self, call: C) -> BoxFuture<'_, Gathered<C::Response>> {
+        self.call_each(self.members(), call)
+    }
+
+    /// Calls each of these nodes once, at the same time.
+    pub fn call_each<C: Call>(&self, nodes: Vec<NodeId>, call: C) -> BoxFuture<'_, Gathered<C::Response>> {
+        let responses = self.send_to_each(&nodes, &Envelope::new(&call));
+        Box::pin(async move {
+            let mut gathered = Gathered { responses: BTreeMap::new(), warnings: Vec::new() };
+            for (node, response) in nodes.into_iter().zip(responses.await) {
+                match decode::<C>(node, response) {
+                    Ok(Ok(response)) => drop(gathered.responses.insert(node, response)),
+                    Ok(Err(error)) => gathered.warnings.push(format!("node {node}: {error}")),
+                    Err(error) => gathered.warnings.push(error.to_string()),
+                }
+            }
+            gathered
+        })
+    }
+
+    /// This node and the members of any broker group, in ascending order.
+    #[must_use]
+    pub fn members(&self) -> Vec<NodeId> {
+        let members = self.0.groups().flat_map(|group| group.members()).map(|view| view.node_id);
+        members.chain([self.0.node_id()]).collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
+    /// The leader of a broker group, as far as this node knows.
+    #[must_use]
+    pub fn leader(&self, group: BrokerGroupId) -> Option<NodeId> {
+        self.0.groups.get(&group)?.leadership().borrow().leader
+    }
+
+    fn send_to_each(&self, nodes: &[NodeId], envelope: &Envelope) -> BoxFuture<'_, Vec<EncodedResult>> {
+        join_all(nodes.iter().map(|node| self.send(*node, envelope.clone()))).boxed()
+    }
+
+    fn send_to_leader(&self, group: BrokerGroupId, envelope: Envelope) -> Result<Attempt<'_>, CallError> {
+        let node = self.leader(group).ok_or(CallError::NoLeader(group))?;
+        let (mut leadership, options) = (self.0.groups[&group].leadership(), envelope.options);
+        let replaced = async move {
+            drop(leadership.wait_for(|now| now.leader.is_some_and(|leader| leader != node)).await);
+            sleep(REPLACED_LEADER_WAIT).await;
+        };
+        let response = async move {
+            tokio::select! {
+                biased;
+                response = self.send(node, envelope) => response,
+                () = replaced => Err(options.no_response(node)),
+            }
+        };
+        Ok((node, response.boxed()))
+    }
+
+    fn send(&self, node: NodeId, Envelope { request, options }: Envelope) -> BoxFuture<'_, EncodedResult> {
+        let shared = &self.0;
+        let response = async move {
+            if node == shared.node_id() {
+                return shared.call_registry.serve(request).await;
+            }
+            let member = shared.known_member(node).ok_or_else(|| Status::failed_precondition("not a member"))?;
+            let mut request = Request::new(request);
+            // The receiver also ends the call if the cancellation cannot reach it.
+            request.set_timeout(options.timeout);
+            shared.identity.sign(&mut request, node, &member.incarnation);
+            let mut client = shared.dialer.connect_for(options.traffic, node, &member);
+            Ok(client.call_node(request).await?.into_inner().payload)
+        };
+        Box::pin(async move {
+            let response = timeout(options.timeout, response).await.map_err(|_| options.no_response(node))?;
+            response.map_err(|status| options.error(node, &status))
+        })
     }
 }
 
-/// See [`crate::Cluster::call`].
-pub(crate) async fn call(shared: &Shared, id: BrokerGroupId, payload: Bytes) -> Option<Bytes> {
-    let mut leadership = shared.group(id)?.leadership();
-    let current = *leadership.borrow_and_update();
-    let response = send(shared, current.leader?, Target::Leader, id, payload);
-    let replaced = async { drop(leadership.wait_for(|now| now.term != current.term).await) };
-    tokio::select! {
-        biased;
-        response = response => response.ok(),
-        () = replaced => None,
+/// An encoded request.
+#[derive(Clone)]
+struct Envelope {
+    request: proto::CallRequest,
+    options: CallOptions,
+}
+
+impl Envelope {
+    fn new<C: Call>(call: &C) -> Self {
+        let options = call.options();
+        let request = proto::CallRequest {
+            name: Bytes::from_static(C::NAME.as_bytes()),
+            version: C::VERSION,
+            payload: C::Service::encode(call).into(),
+            is_long_poll: options.traffic == Traffic::LongPolls,
+        };
+        Self { request, options }
     }
 }
 
-/// Sends a request to a member, which may be this node.
-pub(crate) async fn send(
-    shared: &Shared,
-    node: NodeId,
-    target: Target,
-    group: BrokerGroupId,
-    payload: Bytes,
-) -> Result<Bytes, CallError> {
-    let request = proto::CallRequest { target: target.into(), group: group.0, payload };
-    if node == shared.node_id() {
-        return shared.calls.serve(request).await;
+type EncodedResult = Result<Bytes, CallError>;
+/// The called node and its response.
+type Attempt<'a> = (NodeId, BoxFuture<'a, EncodedResult>);
+type StartAttempt<'a, E> = Box<dyn Fn() -> Result<Attempt<'a>, E> + Send + Sync + 'a>;
+
+fn decode<C: Call>(node: NodeId, response: EncodedResult) -> Result<CallResult<C>, CallError> {
+    C::Service::decode(&response?).ok_or(CallError::VersionMismatch(node))
+}
+
+fn retry<C: Call>(start: StartAttempt<'_, ErrorOf<C>>) -> BoxFuture<'_, CallResult<C>> {
+    Box::pin(async move {
+        let attempt = || async {
+            let (node, response) = start()?;
+            decode::<C>(node, response.await)?
+        };
+        Backoff::until(Instant::now() + C::Service::RETRY_TIME).retry(attempt, C::Service::is_transient).await
+    })
+}
+
+/// Decodes a request and serves it; `None` if it cannot be decoded.
+type Serve = Box<dyn Fn(&[u8]) -> Option<BoxFuture<'static, Vec<u8>>> + Send + Sync>;
+
+struct Handler {
+    call_type: TypeId,
+    version: u32,
+    serve: Serve,
+    in_service: Semaphore,
+    long_polls: Semaphore,
+}
+
+/// The calls that this node serves, by name.
+#[derive(Default)]
+pub(crate) struct CallRegistry(RwLock<BTreeMap<&'static [u8], Arc<Handler>>>);
+
+impl CallRegistry {
+    fn insert(&self, name: &'static str, version: u32, call_type: TypeId, serve: Serve) {
+        let (in_service, long_polls) = (Semaphore::new(IN_SERVICE_MAX), Semaphore::new(LONG_POLLS_MAX));
+        let handler = Arc::new(Handler { call_type, version, serve, in_service, long_polls });
+        let replaced = self.0.write().insert(name.as_bytes(), handler);
+        assert!(replaced.is_none_or(|replaced| replaced.call_type == call_type), "two calls are named {name}");
     }
-    let member = shared.known_member(node).ok_or(CallError::NotSent)?;
-    let mut client = match target {
-        // These requests are small and short.
-        Target::Leader => shared.dialer.connect(node, &member),
-        Target::Admin | Target::RocketmqGrpc | Target::Remoting => shared.dialer.connect_for(target, node, &member),
-    };
-    let mut request = Request::new(request);
-    shared.identity.sign(&mut request, node, &member.incarnation);
-    let reply = client.call_node(request).await.map_err(|status| CallError::from_status(&status))?;
-    Ok(reply.into_inner().payload)
+
+    /// Drops the handlers. Their services own the node, so it is not dropped before.
+    pub(crate) fn clear(&self) {
+        let handlers = std::mem::take(&mut *self.0.write());
+        drop(handlers);
+    }
+
+    /// Serves a request and returns its encoded result. After an error, the request had no effect.
+    pub(crate) async fn serve(&self, request: proto::CallRequest) -> Result<Bytes, Status> {
+        let handler = self.0.read().get(&*request.name).cloned();
+        let handler = handler.ok_or_else(|| Status::failed_precondition("this node does not serve the call"))?;
+        let limit = if request.is_long_poll { &handler.long_polls } else { &handler.in_service };
+        let _permit = limit.try_acquire().map_err(|_| Status::failed_precondition("too many calls are in service"))?;
+        let response = if request.version == handler.version { (handler.serve)(&request.payload) } else { None };
+        drop(request);
+        Ok(response.ok_or_else(|| Status::unimplemented("this node has another version of the call"))?.await.into())
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use futures_util::FutureExt;
-
     use super::*;
 
-    fn request(target: Target) -> proto::CallRequest {
-        proto::CallRequest { target: target.into(), ..Default::default() }
-    }
+    const NODE: NodeId = NodeId(1);
+    const OPTIONS: CallOptions = CallOptions::at_most_once(Duration::ZERO);
 
     #[test]
-    fn full_queue_rejects_only_its_own_calls() {
-        let calls = Calls::default();
-        let _queues = [calls.subscribe(Target::Remoting), calls.subscribe(Target::Admin)];
-        for _ in 0..QUEUE_CAPACITY {
-            assert_eq!(calls.serve(request(Target::Remoting)).now_or_never(), None);
+    fn full_handler_rejects_only_its_own_calls() {
+        let registry = CallRegistry::default();
+        for name in ["a", "b"] {
+            registry.insert(name, 0, TypeId::of::<()>(), Box::new(|_| Some(std::future::pending().boxed())));
         }
-        assert_eq!(calls.serve(request(Target::Remoting)).now_or_never(), Some(Err(CallError::NotSent)));
-        assert_eq!(calls.serve(request(Target::Admin)).now_or_never(), None);
+        let mut held = Vec::new();
+        let mut rejection = |name: &'static str, is_long_poll| {
+            held.push(
+                registry.serve(proto::CallRequest { name: name.into(), is_long_poll, ..Default::default() }).boxed(),
+            );
+            held.last_mut().unwrap().now_or_never().map(|result| OPTIONS.error(NODE, &result.unwrap_err()))
+        };
+        assert!((0..IN_SERVICE_MAX).all(|_| rejection("a", false).is_none()));
+        assert_eq!(rejection("a", false), Some(CallError::NotSent(NODE)));
+        assert_eq!((rejection("a", true), rejection("b", false)), (None, None));
     }
 
     #[tokio::test]
-    async fn refused_connection_is_not_sent() {
+    async fn only_a_failure_to_connect_is_not_sent() {
         let mut client = client::over(client::channel(|| client::dial("127.0.0.1".to_owned(), 1, None)));
-        let status = client.call_node(request(Target::Remoting)).await.unwrap_err();
-        assert_eq!(CallError::from_status(&status), CallError::NotSent, "{status:?}");
+        let status = client.call_node(proto::CallRequest::default()).await.unwrap_err();
+        assert_eq!(OPTIONS.error(NODE, &status), CallError::NotSent(NODE), "{status:?}");
+        assert_eq!(OPTIONS.error(NODE, &Status::unavailable("keep-alive timed out")), CallError::OutcomeUnknown(NODE));
     }
 }

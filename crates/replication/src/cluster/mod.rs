@@ -15,15 +15,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use duolog_commit_log::{Disk, LogOptions};
-use duolog_types::{Action, BrokerGroupId, Endpoint, LogIndex, NodeId, Session, Term};
+use duolog_types::{BrokerGroupId, Endpoint, LogIndex, NodeId, Term};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::cluster::calls::Calls;
+use crate::cluster::calls::CallRegistry;
 use crate::cluster::guard_release::PeerLogIds;
 use crate::model::drain::Drain;
 use crate::model::identity::{Identity, IdentityError};
@@ -36,6 +36,7 @@ use crate::raft::group::RaftGroup;
 use crate::storage::scrub::ScrubOptions;
 use crate::transport::client;
 use crate::transport::codec::{self, proto};
+use crate::transport::connector::Incoming;
 use crate::transport::dialer::{Address, Dialer};
 use crate::transport::hooks::Hooks;
 use crate::transport::tls::NodeTls;
@@ -76,7 +77,7 @@ pub struct ClusterOptions {
     pub boot_id_path: PathBuf,
     /// Listen address for inter-node RPCs.
     pub grpc_listen: SocketAddr,
-    /// Mutual TLS for inter-node RPCs. Without it, every caller has every permission.
+    /// Mutual TLS for inter-node RPCs. Without it, anyone who reaches the port can act as a node.
     pub tls: Option<NodeTls>,
     /// The directory below which backups may be written. Without it, backups are rejected.
     pub backup_dir: Option<PathBuf>,
@@ -140,13 +141,12 @@ pub enum StartError {
     },
 }
 
-/// Decides and audits a user's action, given the request's name. Returns `None` while it cannot decide.
-pub(crate) type Authorizer = Box<dyn Fn(&Session, Action<'_>, &str) -> Option<bool> + Send + Sync>;
-
 /// State shared by the node's background tasks and its gRPC service.
 pub(crate) struct Shared {
     pub(crate) identity: Arc<Identity>,
-    pub(crate) calls: Calls,
+    pub(crate) call_registry: CallRegistry,
+    /// The connections that carry calls, until the call server takes them.
+    pub(crate) call_connections: Mutex<Option<Incoming>>,
     pub(crate) guard: Arc<PowerLossGuard>,
     pub(crate) options: ClusterOptions,
     pub(crate) drop_received_marks: bool,
@@ -161,7 +161,6 @@ pub(crate) struct Shared {
     pub(crate) tls_mismatches: Mutex<BTreeMap<Address, String>>,
     /// The peers that have announced their shutdown and not returned since.
     pub(crate) stopping_peers: Mutex<BTreeSet<NodeId>>,
-    pub(crate) authorizer: OnceLock<Authorizer>,
     pub(crate) disk_space: watch::Receiver<DiskSpace>,
     pub(crate) tasks: Tasks,
 }

@@ -9,25 +9,24 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use duolog_types::{Action, BrokerGroupId, FlushPolicy, LogIndex, NodeId, Session, Term};
+use duolog_types::{BrokerGroupId, FlushPolicy, LogIndex, NodeId, Term};
 use futures_util::future::{BoxFuture, LocalBoxFuture, join_all};
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Handle, Runtime};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 
-use crate::admin::{self, AdminReply, AdminRequest, GroupStatus};
-use crate::cluster::calls::{self, Call, CallError, CallService};
+use crate::admin::{self, GroupStatus};
+use crate::cluster::calls::Calls;
 use crate::cluster::{ClusterOptions, Shared, StartError, context, leader_balancer, stop_notice};
 use crate::model::identity::Identity;
 use crate::model::power_loss_guard::PowerLossGuard;
 use crate::model::type_config::{CommandResponse, Member};
-use crate::node::start;
+use crate::node::{service, start};
 use crate::raft::group::{ProposeError, RaftGroup};
 use crate::raft::shards::Shards;
 use crate::storage::log_store::AppendListener;
 use crate::storage::state_dir::StateFactory;
 use crate::transport::codec;
-use crate::transport::codec::proto::call_request::Target;
 use crate::transport::hooks::Hooks;
 use crate::util::disk_space::{DiskSpace, DiskState};
 use crate::util::tasks::Tasks;
@@ -36,6 +35,7 @@ use crate::util::thread_safe::ThreadSafe;
 /// The replication layer of one node.
 pub struct Cluster {
     pub(crate) shared: ThreadSafe<Arc<Shared>>,
+    calls: Calls,
     /// The control runtime, and then those of the shards. Empty in a simulation, and after a stop.
     runtimes: Mutex<Vec<Runtime>>,
     _lock: File,
@@ -72,7 +72,8 @@ impl Cluster {
         let shards = Shards::on(runtimes.iter().map(|runtime| runtime.handle().clone()));
         let (shared, lock) = control.block_on(start::start(options, factory, tap, hooks, shards))?;
         runtimes.insert(0, control);
-        Ok(Self { shared: ThreadSafe::new(shared), runtimes: Mutex::new(runtimes), _lock: lock })
+        let shared = ThreadSafe::new(shared);
+        Ok(Self { calls: Calls(shared.clone()), shared, runtimes: Mutex::new(runtimes), _lock: lock })
     }
 
     /// Like [`Cluster::start`], but on the caller's runtime, for single-threaded simulations.
@@ -88,7 +89,8 @@ impl Cluster {
     ) -> LocalBoxFuture<'_, Result<Self, StartError>> {
         Box::pin(async {
             let (shared, lock) = start::start(options, factory, tap, hooks, Shards::on([Handle::current()])).await?;
-            Ok(Self { shared: ThreadSafe::new(shared), runtimes: Mutex::default(), _lock: lock })
+            let shared = ThreadSafe::new(shared);
+            Ok(Self { calls: Calls(shared.clone()), shared, runtimes: Mutex::default(), _lock: lock })
         })
     }
 
@@ -112,15 +114,6 @@ impl Cluster {
     #[must_use]
     pub fn guard(&self) -> &PowerLossGuard {
         &self.shared.guard
-    }
-
-    /// Installs the authorizer of users' admin requests. It gets the request's name, writes the audit log, and returns
-    /// `None` while it cannot decide. Until it is installed, users get a retriable error. A second call does nothing.
-    pub fn set_authorizer(
-        &self,
-        authorize: impl Fn(&Session, Action<'_>, &str) -> Option<bool> + Send + Sync + 'static,
-    ) {
-        self.shared.authorizer.get_or_init(|| Box::new(authorize));
     }
 
     /// Describes each peer whose TLS settings do not match this node's.
@@ -173,39 +166,19 @@ impl Cluster {
         Box::pin(self.shared.propose(group, command, flush, deadline))
     }
 
-    /// Sends one request to the broker that leads a broker group, which may be this node's. Returns `None` if there is
-    /// no leader, it fails to respond, or its term ends; the request may still take effect. There is no timeout.
-    pub fn call(&self, group: BrokerGroupId, payload: Bytes) -> BoxFuture<'_, Option<Bytes>> {
-        Box::pin(calls::call(&self.shared, group, payload))
-    }
-
-    /// Subscribes to the requests of [`Cluster::call`], replacing any earlier subscriber.
+    /// The handle for calls between nodes.
     #[must_use]
-    pub fn calls(&self) -> mpsc::Receiver<Call> {
-        self.shared.calls.subscribe(Target::Leader)
+    pub fn calls(&self) -> &Calls {
+        &self.calls
     }
 
-    /// Sends one request to a service of a member, and returns its response. Each may have up to 128 MiB. There is no
-    /// timeout. The caller's runtime drives the connection, which only calls to that service share.
+    /// Serves calls on the current runtime, until the node stops or that runtime is dropped.
     ///
-    /// # Errors
-    /// See [`CallError`].
-    ///
-    /// # Cancel safety
-    /// Dropping the future closes [`Call::reply`] at the receiver. The request may still take effect.
-    pub fn call_node(
-        &self,
-        node: NodeId,
-        service: CallService,
-        payload: Bytes,
-    ) -> BoxFuture<'_, Result<Bytes, CallError>> {
-        Box::pin(calls::send(&self.shared, node, service.into(), BrokerGroupId::SYSTEM, payload))
-    }
-
-    /// Subscribes to the requests of [`Cluster::call_node`] for a service, replacing any earlier subscriber.
-    #[must_use]
-    pub fn node_calls(&self, service: CallService) -> mpsc::Receiver<Call> {
-        self.shared.calls.subscribe(service.into())
+    /// # Panics
+    /// If it is called twice.
+    pub fn serve_calls(&self) {
+        admin::register(&self.calls);
+        service::spawn_call_server(&self.shared);
     }
 
     /// The members of any broker group. A node that waits to join knows none.
@@ -218,13 +191,6 @@ impl Cluster {
     #[must_use]
     pub fn own_member(&self) -> Member {
         self.shared.own_member()
-    }
-
-    /// Handles an admin request. The caller has authorized it.
-    pub fn admin(&self, request: AdminRequest) -> BoxFuture<'_, AdminReply> {
-        Box::pin(async move {
-            admin::dispatch(&self.shared, request).await.unwrap_or_else(|reason| AdminReply::Failed { reason })
-        })
     }
 
     /// Queries the leader of a broker group for its term and last log index. `None` unless a leader with a valid lease
@@ -270,34 +236,6 @@ impl Cluster {
     #[must_use]
     pub fn is_stopping(&self) -> bool {
         self.shared.drain.is_stopping()
-    }
-
-    /// Requests a transfer to the preferred leader from the group's current leader. Waits for it, with a timeout.
-    ///
-    /// # Errors
-    /// The reason why leadership was not transferred.
-    pub fn transfer_to_preferred(&self, group: BrokerGroupId, deadline: Instant) -> BoxFuture<'_, Result<(), String>> {
-        Box::pin(async move {
-            let replica = self.group(group).ok_or_else(|| format!("no broker group {group}"))?;
-            let leader = replica.leadership().borrow().leader;
-            let leader = leader.ok_or_else(|| format!("broker group {group} has no leader at the moment"))?;
-            if leader == self.shared.node_id() {
-                return leader_balancer::transfer_to_preferred(&self.shared, replica).await;
-            }
-            let members = replica.members();
-            let member = members.iter().find(|view| view.node_id == leader).map(|view| &view.member);
-            let member = member.ok_or_else(|| format!("node {leader} is not a member of broker group {group}"))?;
-            let request = AdminRequest::HandToPreferred { broker_group: group.0 };
-            let client = self.shared.dialer.connect(leader, member);
-            match admin::call_within(client, &member.to_string(), &request, deadline).await? {
-                AdminReply::Failed { reason } | AdminReply::Unavailable { reason } => Err(reason),
-                AdminReply::NotLeader { .. } => Err(format!("node {leader} no longer leads broker group {group}")),
-                AdminReply::Done { .. }
-                | AdminReply::Status(_)
-                | AdminReply::Announced { .. }
-                | AdminReply::Cleaners { .. } => Ok(()),
-            }
-        })
     }
 
     /// Queries every replica of a broker group for its status. `None` if this node has no such group.

@@ -18,13 +18,13 @@ use tonic::Status;
 use tonic::metadata::{AsciiMetadataKey, MetadataMap};
 
 use super::checks::{check_disk_space, find_group, verify_caller};
-use super::permissions;
 use crate::cluster::Shared;
 use crate::model::type_config::{RaftVote, TypeConfig};
 use crate::raft::group::RaftGroup;
 use crate::transport::codec::proto::lane_response::Kind;
 use crate::transport::codec::{self, proto};
 use crate::transport::connector::{Connection, Incoming};
+use crate::transport::dialer::CALLS_MAGIC;
 use crate::transport::lane::{Event, Lane, MAGIC};
 
 /// Maximum bytes of appends in flight per lane. Further requests wait in the connection.
@@ -55,14 +55,16 @@ impl From<Status> for End {
     }
 }
 
-/// Serves the lanes among the incoming connections, and returns the others.
-pub(super) fn divert(shared: Arc<Shared>, mut incoming: Incoming) -> Incoming {
-    let (sender, others) = mpsc::unbounded_channel();
+/// Serves the lanes among the incoming connections, and returns the others: those for Raft's RPCs, and those for calls.
+pub(super) fn divert(shared: Arc<Shared>, mut incoming: Incoming) -> [Incoming; 2] {
+    let (to_rpcs, rpcs) = mpsc::unbounded_channel();
+    let (to_calls, calls) = mpsc::unbounded_channel();
     shared.tasks.clone().spawn("inter-node-listener", None, async move {
         while let Some(accepted) = incoming.next().await {
             match accepted {
                 Ok(connection) => {
-                    let opening = timeout(OPENING_TIMEOUT, open(shared.clone(), connection, sender.clone()));
+                    let opening =
+                        timeout(OPENING_TIMEOUT, open(shared.clone(), connection, to_rpcs.clone(), to_calls.clone()));
                     shared.tasks.spawn("inter-node-connection", None, opening.map(drop));
                 }
                 Err(error) => {
@@ -72,29 +74,31 @@ pub(super) fn divert(shared: Arc<Shared>, mut incoming: Incoming) -> Incoming {
             }
         }
     });
-    UnboundedReceiverStream::new(others).map(Ok).boxed()
+    [rpcs, calls].map(|connections| UnboundedReceiverStream::new(connections).map(Ok).boxed())
 }
 
 async fn open(
     shared: Arc<Shared>,
     mut connection: Connection,
-    others: mpsc::UnboundedSender<Connection>,
+    to_rpcs: mpsc::UnboundedSender<Connection>,
+    to_calls: mpsc::UnboundedSender<Connection>,
 ) -> io::Result<()> {
     let mut start = [0; MAGIC.len()];
     connection.read_exact(&mut start).await?;
     if start != MAGIC {
-        let mut unread = start.to_vec();
+        let (server, mut unread) =
+            if start == CALLS_MAGIC { (to_calls, Vec::new()) } else { (to_rpcs, start.to_vec()) };
         // The HTTP/2 server has no timeout until it has the whole preface.
-        if HTTP2_PREFACE.starts_with(&start) {
+        if HTTP2_PREFACE.starts_with(&unread) {
+            let read_bytes = unread.len();
             unread.resize(HTTP2_PREFACE.len(), 0);
-            connection.read_exact(&mut unread[start.len()..]).await?;
+            connection.read_exact(&mut unread[read_bytes..]).await?;
         }
         connection.unread = unread;
         // The server stops only with the node.
-        let _ = others.send(connection);
+        let _ = server.send(connection);
         return Ok(());
     }
-    let session = connection.session.clone();
     let (mut lane, hello) = Lane::accept(connection).await?;
     let mut identity = MetadataMap::new();
     for header in &hello.identity {
@@ -103,8 +107,6 @@ async fn open(
         }
     }
     let admit = || {
-        // With TLS, every connection has a session.
-        session.map_or(Ok(()), |session| permissions::require_node(&session, "Lane"))?;
         verify_caller(&shared, &identity)?;
         // Reject the whole lane, because a leader backs off only after requests that all fail.
         if !hello.for_heartbeats {

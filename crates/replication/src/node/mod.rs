@@ -3,6 +3,5 @@
 mod checks;
 pub(crate) mod cluster;
 mod lanes;
-pub(crate) mod permissions;
 pub(crate) mod service;
 pub(crate) mod start;

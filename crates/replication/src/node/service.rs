@@ -4,6 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use futures_util::{Stream, StreamExt};
 use openraft::Snapshot;
 use openraft::raft::VoteRequest;
@@ -12,21 +13,18 @@ use tonic::{Request, Response, Status, Streaming};
 
 use duolog_types::{LogIndex, NodeId};
 
-use crate::cluster::calls::CallError;
 use crate::cluster::{Shared, StartError};
 use crate::model::identity::Caller;
 use crate::model::type_config::TypeConfig;
 use crate::model::watermarks::Mark;
-use crate::node::permissions::{self, Guarded};
 use crate::node::{checks, lanes};
 use crate::raft::group::{ProposeError, RaftGroup};
 use crate::storage::snapshot::{self, Scratch, SnapshotHandle};
 use crate::transport::codec::{self, proto};
+use crate::transport::connector::Incoming;
 use crate::transport::{connector, tls};
 use crate::util::blocking::blocking;
 
-/// Largest request from a user certificate.
-const USER_REQUEST_BYTES_MAX: usize = 64 << 10;
 /// Maximum requests per connection that the client reset before this node accepted them.
 const RESET_CALLS_MAX: usize = 10_000;
 /// Largest HTTP/2 frame that peers may send. Each frame is a write of its own. With its header, a frame of the default
@@ -75,8 +73,37 @@ pub(crate) async fn listen(shared: Arc<Shared>) -> Result<(), StartError> {
         (None, None) => connector::listen_tcp(address).await,
     };
     let incoming = incoming.map_err(|source| StartError::Listen { address, source })?;
-    let incoming = lanes::divert(shared.clone(), incoming);
-    let (tasks, has_tls) = (shared.tasks.clone(), shared.options.tls.is_some());
+    let [rpcs, calls] = lanes::divert(shared.clone(), incoming);
+    *shared.call_connections.lock() = Some(calls);
+    shared.tasks.spawn("grpc-server", None, serve(shared.clone(), rpcs));
+    Ok(())
+}
+
+/// Spawns the server for the connections that carry calls on the current runtime.
+pub(crate) fn spawn_call_server(shared: &Arc<Shared>) {
+    /// Clears the registry when the task ends or its runtime is dropped.
+    struct Registrations(Arc<Shared>);
+
+    impl Drop for Registrations {
+        fn drop(&mut self) {
+            self.0.call_registry.clear();
+        }
+    }
+
+    let incoming = shared.call_connections.lock().take().expect("a node has one call server");
+    let incoming = incoming.filter_map(async |accepted| {
+        let mut connection = accepted.ok()?;
+        connection.move_to_current_runtime().ok()?;
+        Some(Ok(connection))
+    });
+    let (server, registrations) = (serve(shared.clone(), incoming.boxed()), Registrations(shared.clone()));
+    shared.tasks.spawn("call-server", None, async move {
+        server.await;
+        drop(registrations);
+    });
+}
+
+fn serve(shared: Arc<Shared>, incoming: Incoming) -> BoxFuture<'static, ()> {
     let service = proto::cluster_server::ClusterServer::new(ClusterService(shared))
         .max_decoding_message_size(codec::MESSAGE_BYTES_MAX)
         .max_encoding_message_size(codec::MESSAGE_BYTES_MAX);
@@ -91,18 +118,13 @@ pub(crate) async fn listen(shared: Arc<Shared>) -> Result<(), StartError> {
         .max_frame_size(FRAME_BYTES_MAX)
         .initial_stream_window_size(8 << 20)
         .initial_connection_window_size(8 << 20)
-        .add_service(Guarded {
-            for_users: service.clone().max_decoding_message_size(USER_REQUEST_BYTES_MAX),
-            service,
-            has_tls,
-        })
+        .add_service(service)
         .serve_with_incoming(incoming);
-    tasks.spawn("grpc-server", None, async move {
+    Box::pin(async move {
         if let Err(error) = server.await {
             tracing::error!(%error, "inter-node gRPC server failed");
         }
-    });
-    Ok(())
+    })
 }
 
 #[tonic::async_trait]
@@ -234,7 +256,7 @@ impl proto::cluster_server::Cluster for ClusterService {
 
     async fn call_node(&self, request: Request<proto::CallRequest>) -> Result<Response<proto::CallReply>, Status> {
         self.verify(&request)?;
-        let payload = self.0.calls.serve(request.into_inner()).await.map_err(CallError::to_status)?;
+        let payload = self.0.call_registry.serve(request.into_inner()).await?;
         Ok(Response::new(proto::CallReply { payload }))
     }
 
@@ -280,11 +302,5 @@ impl proto::cluster_server::Cluster for ClusterService {
             format!("this node belongs to cluster {:?}, not to {:?}", known.cluster_name, request.cluster_name)
         };
         Ok(Response::new(proto::AdoptReply { rejection }))
-    }
-
-    async fn admin(&self, request: Request<proto::AdminRequest>) -> Result<Response<proto::AdminReply>, Status> {
-        let session = permissions::session(request.extensions());
-        let json = crate::admin::handle(&self.0, session, &request.get_ref().json).await?;
-        Ok(Response::new(proto::AdminReply { json }))
     }
 }

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Instant;
 
 use duolog_types::BrokerGroupId;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::cluster::calls::Calls;
+use crate::cluster::calls::CallRegistry;
 use crate::cluster::guard_release::{self, PeerLogIds};
 use crate::cluster::{ClusterOptions, Shared, StartError, context};
 use crate::cluster::{addresses, bootstrap, decommission, group_count, leader_balancer, member_cache};
@@ -93,7 +93,8 @@ pub(crate) async fn start(
         guard,
         drop_received_marks: options.drop_received_marks,
         hooks,
-        calls: Calls::default(),
+        call_registry: CallRegistry::default(),
+        call_connections: Mutex::default(),
         drain,
         groups,
         started: Instant::now(),
@@ -102,7 +103,6 @@ pub(crate) async fn start(
         dialer,
         stopping_peers: Mutex::default(),
         tls_mismatches: Mutex::default(),
-        authorizer: OnceLock::new(),
         disk_space,
         tasks: tasks.clone(),
         options,

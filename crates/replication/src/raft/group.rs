@@ -226,6 +226,7 @@ impl RaftGroup {
             sources: sources.clone(),
             dialer: options.dialer.clone(),
             heartbeat_lanes: options.shard.heartbeat_lanes.clone(),
+            tasks: options.tasks.clone(),
             purging: purging.clone(),
         });
         let scrubber = Scrubber::new(options.id, cell.clone(), peers.clone(), scrub.clone());

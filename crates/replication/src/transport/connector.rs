@@ -8,7 +8,6 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use duolog_security::tls::ServerStream;
-use duolog_types::Session;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
@@ -24,8 +23,6 @@ impl<S: Any + AsyncRead + AsyncWrite + Send + Sync + Unpin> Stream for S {}
 /// A connection between two nodes.
 pub struct Connection {
     stream: Box<dyn Stream>,
-    /// The holder of the certificate, if the connection was accepted with TLS.
-    pub(crate) session: Option<Session>,
     /// Bytes that were read to identify the protocol, and that the next read returns again.
     pub(crate) unread: Vec<u8>,
 }
@@ -34,7 +31,7 @@ impl Connection {
     /// Wraps a stream.
     #[must_use]
     pub fn new(stream: Box<dyn Stream>) -> Self {
-        Self { stream, session: None, unread: Vec::new() }
+        Self { stream, unread: Vec::new() }
     }
 
     /// Registers an accepted socket with the current runtime. Otherwise each of its events would first wake a thread of
@@ -73,11 +70,9 @@ pub(crate) async fn listen_tcp(address: SocketAddr) -> io::Result<Incoming> {
 }
 
 impl Connected for Connection {
-    type ConnectInfo = Option<Session>;
+    type ConnectInfo = ();
 
-    fn connect_info(&self) -> Option<Session> {
-        self.session.clone()
-    }
+    fn connect_info(&self) {}
 }
 
 impl AsyncRead for Connection {

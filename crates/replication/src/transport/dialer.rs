@@ -13,6 +13,7 @@ use duolog_security::tls::Connector;
 use duolog_types::NodeId;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use tokio::io::AsyncWriteExt;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout};
 use tonic::Request;
@@ -20,7 +21,6 @@ use tonic::Request;
 use crate::model::identity::NodeFile;
 use crate::model::type_config::Member;
 use crate::transport::client::{self, Client};
-use crate::transport::codec::proto::call_request::Target;
 use crate::transport::codec::{member_from_wire, proto};
 use crate::transport::connector::Connection;
 use crate::transport::hooks::Hooks;
@@ -34,6 +34,20 @@ const REUSE_TIME: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// How long a connected node may take to accept a lane.
 const LANE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The first bytes of a connection that carries calls. HTTP/2 follows.
+pub(crate) const CALLS_MAGIC: [u8; 4] = *b"DCL1";
+
+/// A class of calls. Each has its own connection to a node, so that it cannot delay the others.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Traffic {
+    /// Coordination and administration.
+    Metadata,
+    /// Requests that carry messages.
+    Messages,
+    /// Requests that wait for messages.
+    LongPolls,
+}
 
 /// A host and a gRPC port.
 pub(crate) type Address = (String, u16);
@@ -49,8 +63,8 @@ pub(crate) struct Dialer {
     /// The addresses of the other nodes in the config.
     pub(crate) configured: Vec<Address>,
     announced: Mutex<BTreeMap<NodeId, Member>>,
-    /// The connections for short requests have no target.
-    reusable: Mutex<BTreeMap<(Address, Option<Target>), Reusable>>,
+    /// The connections for short requests have no traffic class.
+    reusable: Mutex<BTreeMap<(Address, Option<Traffic>), Reusable>>,
 }
 
 struct Reusable {
@@ -143,20 +157,21 @@ impl Dialer {
         self.reuse(address, None)
     }
 
-    /// A client for a call to a service of a member. Such calls may be large and numerous, and must not delay votes and
-    /// probes. Each target therefore has its own connection, which the caller's runtime drives.
-    pub(crate) fn connect_for(&self, target: Target, node: NodeId, member: &Member) -> Client {
-        self.reuse(self.address(node, member), Some(target))
+    /// A client for a call to a member. Calls may be large and numerous, and must not delay votes and
+    /// probes. The caller's runtime drives their connection.
+    pub(crate) fn connect_for(&self, traffic: Traffic, node: NodeId, member: &Member) -> Client {
+        self.reuse(self.address(node, member), Some(traffic))
     }
 
-    fn reuse(&self, address: Address, target: Option<Target>) -> Client {
+    fn reuse(&self, address: Address, traffic: Option<Traffic>) -> Client {
         let mut reusable = self.reusable.lock();
         reusable.retain(|_, known| known.created.elapsed() < REUSE_TIME);
-        let open = || Reusable {
-            client: client::over(client::channel(with_retry_delay(self.dial(address.clone())))),
-            created: Instant::now(),
+        let open = || {
+            let dial = self.dial(address.clone());
+            let dial = move || if traffic.is_some() { with_calls_magic(dial()) } else { dial() };
+            Reusable { client: client::over(client::channel(with_retry_delay(dial))), created: Instant::now() }
         };
-        reusable.entry((address.clone(), target)).or_insert_with(open).client.clone()
+        reusable.entry((address.clone(), traffic)).or_insert_with(open).client.clone()
     }
 
     /// A client with a connection of its own.
@@ -200,6 +215,14 @@ impl Dialer {
         let found = tls::mismatch(host, port, self.tls.as_ref()).await?;
         Some(format!("{host}:{port} {found}; set [tls] on all nodes or on none, with the same CA and tls.node_name"))
     }
+}
+
+fn with_calls_magic(attempt: Attempt) -> Attempt {
+    Box::pin(async move {
+        let mut connection = attempt.await?;
+        connection.write_all(&CALLS_MAGIC).await?;
+        Ok(connection)
+    })
 }
 
 /// A channel makes one attempt per queued request, one after the other. With the delay, one failure ends all of them.
@@ -257,17 +280,22 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn calls_do_not_share_the_connection_of_short_requests() {
+    async fn short_requests_and_each_traffic_class_have_their_own_connection() {
         let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let grpc_port = silent.local_addr().unwrap().port();
         let member = Member { host: "127.0.0.1".to_owned(), grpc_port, ..Member::default() };
         let dialer = Dialer::new(Hooks::default(), None, Vec::new());
-        let for_calls = || dialer.connect_for(Target::Remoting, NodeId(1), &member);
-        let clients = [dialer.connect(NodeId(1), &member), for_calls(), for_calls()];
+        let for_calls = || dialer.connect_for(Traffic::Messages, NodeId(1), &member);
+        let clients = [
+            dialer.connect(NodeId(1), &member),
+            for_calls(),
+            for_calls(),
+            dialer.connect_for(Traffic::LongPolls, NodeId(1), &member),
+        ];
         let probes = clients.map(|client| client::probe(client, Default::default()));
         assert!(futures_util::future::join_all(probes).await.iter().all(Result::is_err));
         let silent = silent.into_std().unwrap();
-        assert_eq!(std::iter::from_fn(|| silent.accept().ok()).count(), 2);
+        assert_eq!(std::iter::from_fn(|| silent.accept().ok()).count(), 3);
     }
 
     /// Starts a server that answers every request as node 1, and returns that member.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use duolog_security::audit;
 use duolog_security::net::{connect_tcp, oldest_of_busiest};
 use duolog_security::tls::{Acceptor, AcceptorOptions, Connector, NodeFiles, TlsError};
-use duolog_types::Session;
+use duolog_types::Principal;
 use futures_util::StreamExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -43,13 +43,12 @@ impl NodeTls {
     /// # Errors
     /// A file is unusable, or the certificate is not a node certificate.
     pub fn new(files: &NodeFiles) -> Result<Self, TlsError> {
-        let options =
-            AcceptorOptions { http2: true, user_certificates: true, nodes: true, ..AcceptorOptions::default() };
+        let options = AcceptorOptions { http2: true, nodes: true, ..AcceptorOptions::default() };
         Ok(Self { acceptor: Acceptor::new(files, options)?, connector: Connector::for_node(files)? })
     }
 }
 
-/// Accepts the connections of nodes and of users with a certificate.
+/// Accepts the connections that present a node certificate, and closes all others.
 pub(crate) async fn listen(address: SocketAddr, acceptor: Acceptor) -> io::Result<Incoming> {
     let listener = TcpListener::bind(address).await?;
     let handshakes = Handshakes { listener, acceptor, tasks: JoinSet::new(), pending: VecDeque::new() };
@@ -99,10 +98,10 @@ impl Handshakes {
 async fn handshake(acceptor: Acceptor, tcp: TcpStream, peer: IpAddr) -> Option<Connection> {
     tcp.set_nodelay(true).ok()?;
     match timeout(HANDSHAKE_TIMEOUT, acceptor.accept(tcp)).await.ok()? {
-        Ok((stream, principal)) => {
-            let mut connection = Connection::new(Box::new(stream));
-            connection.session = Some(Session::new(principal?, peer, LISTENER.into()));
-            Some(connection)
+        Ok((stream, Some(Principal::Node))) => Some(Connection::new(Box::new(stream))),
+        Ok(_) => {
+            audit::login_failed(LISTENER, peer, "certificate", None, "the inter-node port requires a node certificate");
+            None
         }
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
             audit::login_failed(LISTENER, peer, "certificate", None, error);

@@ -1,5 +1,6 @@
 //! File and runtime helpers that know nothing about Raft.
 
+pub(crate) mod backoff;
 pub(crate) mod blocking;
 pub(crate) mod disk_space;
 pub mod files;

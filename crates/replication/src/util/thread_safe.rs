@@ -5,6 +5,7 @@ use std::ops::Deref;
 /// A value whose `Send` and `Sync` were proved once, by [`ThreadSafe::new`].
 ///
 /// The compiler otherwise repeats that proof, through all of openraft's types, for each future that holds the value.
+#[derive(Clone)]
 pub struct ThreadSafe<T>(T);
 
 impl<T: Send + Sync + 'static> ThreadSafe<T> {

@@ -2,20 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use duolog_replication::admin::{AdminReply, AdminRequest, call};
+use duolog_replication::admin::{AddLearner, AdminError, ChangeVoters, Drain, Retire};
 use duolog_replication::{Mark, Member, quorum_received_next};
-use duolog_types::{FlushPolicy, LogIndex};
+use duolog_types::{FlushPolicy, LogIndex, NodeId};
 
 use crate::common::disk::Door;
-use crate::common::nodes::{add_learner, admin_request, announced, body, change};
+use crate::common::nodes::{AdminResult, add_learner, admin_request, announced, body, change};
 use crate::common::{GROUP, Nodes, Settings};
 
 /// Requests a change and follows redirects to the leader. Returns the responding node and its reply.
-fn change_at_any_leader(nodes: &Nodes, first: u64, add: Option<u64>, remove: Option<u64>) -> (u64, AdminReply) {
+fn change_at_any_leader(nodes: &Nodes, first: u64, add: Option<u64>, remove: Option<u64>) -> (u64, AdminResult) {
     let mut requested = first;
     nodes.until("a leader answers", || match change(nodes, requested, add, remove) {
-        AdminReply::NotLeader { leader } => {
-            requested = leader.unwrap_or(requested);
+        Err(AdminError::NotLeader(leader)) => {
+            requested = leader.map_or(requested, |node| node.0);
             None
         }
         reply => Some((requested, reply)),
@@ -51,9 +51,9 @@ fn wiped_bootstrap_node_does_not_continue_alone() {
     nodes.start_node(1);
     nodes.write("before");
     nodes.start_node(2);
-    assert!(matches!(add_learner(&nodes, 1, 2), AdminReply::Done { .. }));
+    assert!(add_learner(&nodes, 1, 2).is_ok());
     nodes.until_everywhere("before");
-    nodes.until_true("it votes", || matches!(change(&nodes, 1, Some(2), None), AdminReply::Done { .. }));
+    nodes.until_true("it votes", || change(&nodes, 1, Some(2), None).is_ok());
     nodes.kill(1);
     nodes.empty(1);
     nodes.start_node(1);
@@ -67,10 +67,10 @@ fn told_to_stop(nodes: &Nodes, id: u64) -> String {
     nodes.until("it is told to stop", || fatal.borrow().clone())
 }
 
-fn said(reply: &AdminReply) -> &str {
+fn said(reply: &AdminResult) -> &str {
     match reply {
-        AdminReply::Done { lines } => &lines[0],
-        AdminReply::Failed { reason } | AdminReply::Unavailable { reason } => reason,
+        Ok(lines) => &lines[0],
+        Err(AdminError::Rejected(reason) | AdminError::Unavailable(reason)) => reason,
         other => panic!("{other:?}"),
     }
 }
@@ -85,8 +85,8 @@ fn wiped_node_is_replaced_by_new_node() {
     nodes.kill(3);
     nodes.start_node(4);
     assert_eq!(
-        admin_request(&nodes, 2, &AdminRequest::ChangeVoters { broker_group: 0, add: Some(4), remove: Some(3) }),
-        AdminReply::NotLeader { leader: Some(1) }
+        admin_request(&nodes, 2, &ChangeVoters { broker_group: GROUP, add: Some(NodeId(4)), remove: Some(NodeId(3)) }),
+        Err(AdminError::NotLeader(Some(NodeId(1))))
     );
     assert!(said(&change(&nodes, 1, Some(4), Some(3))).contains("must be a learner first"));
     assert!(said(&add_learner(&nodes, 1, 4)).contains("added as a learner"));
@@ -115,10 +115,10 @@ fn node_joins_only_with_current_data_directory() {
     // Its announcement is still cached, but the node now has another incarnation or is down.
     nodes.stop(4);
     nodes.empty(4);
-    let add = AdminRequest::AddLearner { broker_group: 0, node: 4, member: before.clone() };
+    let add = AddLearner { broker_group: GROUP, node: NodeId(4), member: before.clone() };
     let reply = admin_request(&nodes, 1, &add);
     assert!(
-        matches!(&reply, AdminReply::Unavailable { reason } if reason.contains("node 4 is unreachable")),
+        matches!(&reply, Err(AdminError::Unavailable(reason)) if reason.contains("node 4 is unreachable")),
         "{reply:?}"
     );
     nodes.start_node(4);
@@ -127,7 +127,7 @@ fn node_joins_only_with_current_data_directory() {
         (!said(&reply).contains("is unreachable")).then_some(reply)
     });
     assert!(
-        matches!(&reply, AdminReply::Failed { reason } if reason.contains("a different data directory")),
+        matches!(&reply, Err(AdminError::Rejected(reason)) if reason.contains("a different data directory")),
         "{reply:?}"
     );
     assert_eq!(nodes.group(1).members().len(), 3, "nothing was changed");
@@ -146,12 +146,12 @@ fn membership_change_is_complete_only_when_committed() {
         nodes.links.cut(1, voter);
         nodes.links.cut(voter, 1);
     }
-    let (address, first) = (nodes.address(1), AdminRequest::AddLearner { broker_group: 0, node: 4, member });
+    let (calls, first) = (nodes.node(1).calls().clone(), AddLearner { broker_group: GROUP, node: NodeId(4), member });
     let second = first.clone();
-    let waiting = nodes.runtime.spawn(async move { call(&address, None, &first).await });
+    let waiting = nodes.runtime.spawn(async move { calls.call(NodeId(1), first).await });
     nodes.until_true("the change is in the log", || nodes.group(1).members().len() == 4);
     let reply = admin_request(&nodes, 1, &second);
-    assert!(!matches!(reply, AdminReply::Done { .. }), "{reply:?}");
+    assert!(reply.is_err(), "{reply:?}");
     waiting.abort();
 }
 
@@ -172,10 +172,10 @@ fn voter_change_without_electable_quorum_is_rejected() {
 fn removed_node_detects_removal_and_never_rejoins() {
     let mut nodes = Nodes::led_by(1, Settings::patient());
     nodes.start_node(4);
-    add_learner(&nodes, 1, 4);
+    add_learner(&nodes, 1, 4).unwrap();
     nodes.until_everywhere("before");
     assert!(said(&change(&nodes, 1, Some(4), None)).contains("its voters are 1, 2, 3, 4"));
-    assert!(matches!(admin_request(&nodes, 2, &AdminRequest::Retire { node: 1 }), AdminReply::Done { .. }));
+    assert!(admin_request(&nodes, 2, &Retire(NodeId(1))).is_ok());
     // A leader does not remove itself. It transfers leadership, and its successor removes it.
     let (leader, removed) = change_at_any_leader(&nodes, 1, None, Some(1));
     assert_ne!(leader, 1);
@@ -192,7 +192,7 @@ fn removed_node_detects_removal_and_never_rejoins() {
     let reason = told_to_stop(&nodes, 1);
     assert!(reason.contains("node 1 was removed from the cluster"), "{reason}");
     let member = Member { host: "127.0.0.1".to_owned(), incarnation: "x".to_owned(), ..Member::default() };
-    let again = AdminRequest::AddLearner { broker_group: 0, node: 1, member };
+    let again = AddLearner { broker_group: GROUP, node: NodeId(1), member };
     let leader = nodes.others(1).into_iter().find(|id| nodes.group(*id).leadership().borrow().is_self).unwrap();
     assert!(said(&admin_request(&nodes, leader, &again)).contains("cannot be reused"));
 }
@@ -207,9 +207,9 @@ fn leader_transfers_before_interrupted_change_removes_it() {
     // The others receive the change, but it is not committed.
     let others = nodes.others(1);
     others.iter().for_each(|id| nodes.gate(*id).hold(Door::Flush));
-    let replace = AdminRequest::ChangeVoters { broker_group: 0, add: Some(4), remove: Some(2) };
-    let address = nodes.address(1);
-    let waiting = nodes.runtime.spawn(async move { call(&address, None, &replace).await });
+    let replace = ChangeVoters { broker_group: GROUP, add: Some(NodeId(4)), remove: Some(NodeId(2)) };
+    let calls = nodes.node(2).calls().clone();
+    let waiting = nodes.runtime.spawn(async move { calls.call(NodeId(1), replace).await });
     nodes.until_true("two sets of voters", || others.iter().all(|id| nodes.group(*id).voter_sets().len() == 2));
     nodes.kill(1);
     waiting.abort();
@@ -224,10 +224,10 @@ fn leader_transfers_before_interrupted_change_removes_it() {
 fn drained_node_leads_nothing_until_undrained() {
     let mut nodes = Nodes::start_with(Settings { broker_groups: 3, ..Settings::default() });
     nodes.until_led_by(&[1, 2, 3]);
-    nodes.until_true("it is drained", || match admin_request(&nodes, 2, &AdminRequest::Drain { on: true }) {
-        AdminReply::Done { lines } => lines[0].contains("node 2 is drained: it leads no broker groups"),
+    nodes.until_true("it is drained", || match admin_request(&nodes, 2, &Drain { on: true }) {
+        Ok(lines) => lines[0].contains("node 2 is drained: it leads no broker groups"),
         // The others timed out.
-        AdminReply::Failed { .. } => false,
+        Err(AdminError::Rejected(_)) => false,
         other => panic!("{other:?}"),
     });
     let leads = |nodes: &Nodes| nodes.node(2).groups().any(|group| group.leadership().borrow().is_self);
@@ -240,7 +240,7 @@ fn drained_node_leads_nothing_until_undrained() {
     nodes.start_node(1);
     nodes.start_node(3);
     nodes.until_led_by(&[1, 3, 3]);
-    assert!(matches!(admin_request(&nodes, 2, &AdminRequest::Drain { on: false }), AdminReply::Done { .. }));
+    assert!(admin_request(&nodes, 2, &Drain { on: false }).is_ok());
     nodes.until_led_by(&[1, 2, 3]);
 }
 

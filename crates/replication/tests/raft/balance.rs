@@ -3,7 +3,7 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use duolog_replication::admin::{AdminReply, AdminRequest};
+use duolog_replication::admin::{AdminError, Drain};
 use duolog_types::{BrokerGroupId, FlushPolicy, NodeId};
 
 use crate::common::disk::Door;
@@ -96,8 +96,8 @@ fn a_leader_stays_while_all_disks_are_too_slow_for_votes() {
     sleep(Duration::from_secs(8));
     nodes.write("after");
     // The same holds for a drained leader.
-    let rejected = admin_request(&nodes, 2, &AdminRequest::Drain { on: true });
-    assert!(matches!(&rejected, AdminReply::Failed { reason } if reason.contains("still leads")), "{rejected:?}");
+    let rejected = admin_request(&nodes, 2, &Drain { on: true });
+    assert!(matches!(&rejected, Err(AdminError::Rejected(reason)) if reason.contains("still leads")), "{rejected:?}");
     nodes.write("more");
     assert!(elections.lock().is_empty(), "{elections:?}");
 }

@@ -1,65 +1,135 @@
-//! Calls between nodes: the queue that gets them, what an error says about their effect, and their limits.
+//! Calls between nodes: where they run, what an error says about their effect, their retries and their limits.
 
-use bytes::Bytes;
-use duolog_replication::{CallError, CallService};
+use std::time::Duration;
+
+use duolog_replication::{Call, CallError, CallOptions, CallResult, CallService};
 use duolog_types::NodeId;
 use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use tokio::sync::{mpsc, oneshot};
 
 use crate::common::nodes::TIMEOUT;
-use crate::common::{Nodes, Settings};
+use crate::common::{GROUP, Nodes, Settings};
 
 /// More than the default limits of HTTP/2 libraries for open streams and for reset streams.
 const CONCURRENT_CALLS: usize = 2_000;
+const CALLED: NodeId = NodeId(2);
+
+/// Passes each call to the test.
+struct Inbox(mpsc::UnboundedSender<Received>);
+
+struct Received {
+    text: String,
+    thread: std::thread::Thread,
+    response: oneshot::Sender<String>,
+}
+
+impl CallService for Inbox {
+    const RETRY_TIME: Duration = TIMEOUT;
+    type Error = CallError;
+
+    fn is_transient(error: &CallError) -> bool {
+        error.is_transient()
+    }
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Text<const VERSION: u32> {
+    text: String,
+    is_idempotent: bool,
+}
+
+impl<const VERSION: u32> Call for Text<VERSION> {
+    const NAME: &'static str = "test.text";
+    const VERSION: u32 = VERSION;
+    type Service = Inbox;
+    type Response = String;
+
+    fn options(&self) -> CallOptions {
+        CallOptions { is_idempotent: self.is_idempotent, ..CallOptions::idempotent(TIMEOUT) }
+    }
+
+    async fn serve(self, inbox: &Inbox) -> CallResult<Self> {
+        let (response, text) = oneshot::channel();
+        assert!(inbox.0.send(Received { text: self.text, thread: std::thread::current(), response }).is_ok());
+        Ok(text.await.expect("the test responds"))
+    }
+}
 
 fn run<T>(nodes: &Nodes, test: impl Future<Output = T>) -> T {
     nodes.runtime.block_on(async { tokio::time::timeout(TIMEOUT, test).await.expect("the calls end") })
 }
 
-/// Three nodes that all know the members.
-fn start() -> Nodes {
-    Nodes::led_by(1, Settings::patient())
+fn register(nodes: &Nodes, id: u64) -> mpsc::UnboundedReceiver<Received> {
+    let (sender, calls) = mpsc::unbounded_channel();
+    nodes.node(id).calls().register::<Text<1>>(&Inbox(sender).into());
+    calls
 }
 
-async fn call(nodes: &Nodes, payload: Bytes) -> Result<Bytes, CallError> {
-    nodes.node(1).call_node(NodeId(2), CallService::Remoting, payload).await
+/// Three nodes that all know the members, and the calls that node 2 receives.
+fn start() -> (Nodes, mpsc::UnboundedReceiver<Received>) {
+    let nodes = Nodes::led_by(1, Settings::patient());
+    let calls = register(&nodes, CALLED.0);
+    (nodes, calls)
+}
+
+async fn call(nodes: &Nodes, text: &str) -> Result<String, CallError> {
+    nodes.node(1).calls().call(CALLED, Text::<1> { text: text.to_owned(), is_idempotent: false }).await
 }
 
 #[test]
-fn call_that_reaches_no_subscriber_is_not_sent() {
-    let nodes = start();
-    let _other_service = nodes.node(2).node_calls(CallService::Admin);
+fn call_without_a_matching_handler_has_no_effect() {
+    let (nodes, received) = start();
+    let calls = nodes.node(1).calls();
     run(&nodes, async {
-        let to_stranger = nodes.node(1).call_node(NodeId(9), CallService::Admin, Bytes::new()).await;
-        assert_eq!(to_stranger, Err(CallError::NotSent));
-        assert_eq!(call(&nodes, Bytes::new()).await, Err(CallError::NotSent));
-        drop(nodes.node(2).node_calls(CallService::Remoting));
-        assert_eq!(call(&nodes, Bytes::new()).await, Err(CallError::NotSent));
+        for node in [1, 3, 9].map(NodeId) {
+            assert_eq!(calls.call(node, Text::<1>::default()).await, Err(CallError::NotSent(node)));
+        }
+        assert_eq!(calls.call(CALLED, Text::<2>::default()).await, Err(CallError::VersionMismatch(CALLED)));
     });
+    assert!(received.is_empty());
 }
 
 #[test]
-fn received_call_without_a_reply_has_an_unknown_outcome() {
-    let nodes = start();
-    let mut calls = nodes.node(2).node_calls(CallService::Remoting);
+fn received_call_without_a_response_has_an_unknown_outcome() {
+    let (nodes, mut calls) = start();
     run(&nodes, async {
-        let (response, ()) = tokio::join!(call(&nodes, Bytes::new()), async { drop(calls.recv().await) });
-        assert_eq!(response, Err(CallError::NoResponse), "the service dropped the call");
+        let (response, ()) = tokio::join!(call(&nodes, ""), async { drop(calls.recv().await) });
+        assert_eq!(response, Err(CallError::OutcomeUnknown(CALLED)), "the handler panicked");
         let cut = async {
             let held = calls.recv().await;
             nodes.links.cut(1, 2);
             held
         };
-        let (response, _held) = tokio::join!(call(&nodes, Bytes::new()), cut);
-        assert_eq!(response, Err(CallError::NoResponse), "the connection failed");
+        let (response, _held) = tokio::join!(call(&nodes, ""), cut);
+        assert_eq!(response, Err(CallError::OutcomeUnknown(CALLED)), "the connection failed");
+    });
+}
+
+#[test]
+fn only_an_idempotent_call_is_retried_at_the_next_leader() {
+    let (nodes, mut at_new_leader) = start();
+    let mut at_old_leader = register(&nodes, 1);
+    let [once, idempotent] = [false, true].map(|is_idempotent| {
+        let calls = nodes.node(3).calls().clone();
+        nodes
+            .runtime
+            .spawn(async move { calls.call_leader(GROUP, Text::<1> { text: String::new(), is_idempotent }).await })
+    });
+    let _held = run(&nodes, async { [at_old_leader.recv().await, at_old_leader.recv().await] });
+    nodes.make_leader(CALLED.0);
+    run(&nodes, async {
+        assert_eq!(once.await.unwrap(), Err(CallError::OutcomeUnknown(NodeId(1))));
+        at_new_leader.recv().await.unwrap().response.send("again".to_owned()).unwrap();
+        assert_eq!(idempotent.await.unwrap().as_deref(), Ok("again"));
     });
 }
 
 #[test]
 fn cancelled_calls_are_closed_and_leave_the_others_intact() {
-    let nodes = start();
-    let mut calls = nodes.node(2).node_calls(CallService::Remoting);
+    let (nodes, mut calls) = start();
     run(&nodes, async {
-        let mut survivor = Box::pin(call(&nodes, Bytes::new()));
+        let mut survivor = Box::pin(call(&nodes, ""));
         let held = tokio::select! {
             response = &mut survivor => panic!("{response:?}"),
             held = calls.recv() => held.unwrap(),
@@ -71,25 +141,26 @@ fn cancelled_calls_are_closed_and_leave_the_others_intact() {
             }
         };
         tokio::select! {
-            _ = join_all((0..CONCURRENT_CALLS).map(|_| call(&nodes, Bytes::new()))) => panic!("the calls failed"),
+            _ = join_all((0..CONCURRENT_CALLS).map(|_| call(&nodes, ""))) => panic!("the calls failed"),
             () = receive_all => {}
         }
         for received in &mut cancelled {
-            received.reply.closed().await;
+            received.response.closed().await;
         }
-        held.reply.send(Bytes::from_static(b"late")).unwrap();
-        assert_eq!(survivor.await, Ok(Bytes::from_static(b"late")));
+        held.response.send("late".to_owned()).unwrap();
+        assert_eq!(survivor.await.as_deref(), Ok("late"));
     });
 }
 
 #[test]
-fn payloads_may_exceed_the_flow_control_window() {
-    let nodes = start();
-    let mut calls = nodes.node(2).node_calls(CallService::Remoting);
+fn payloads_may_exceed_the_flow_control_window_and_avoid_the_control_runtime() {
+    let (nodes, mut calls) = start();
     let respond = async {
         let received = calls.recv().await.unwrap();
-        assert!(received.reply.send(received.payload.repeat(2).into()).is_ok());
+        assert_ne!(received.thread.name(), Some("control"));
+        assert!(received.response.send(received.text.repeat(2)).is_ok());
     };
-    let (response, ()) = run(&nodes, async { tokio::join!(call(&nodes, vec![7; 17 << 20].into()), respond) });
-    assert_eq!(response.map(|payload| payload.len()), Ok(34 << 20));
+    let text = "7".repeat(17 << 20);
+    let (response, ()) = run(&nodes, async { tokio::join!(call(&nodes, &text), respond) });
+    assert_eq!(response.map(|text| text.len()), Ok(34 << 20));
 }

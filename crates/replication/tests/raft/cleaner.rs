@@ -1,12 +1,10 @@
 //! The log cleaner frees dead batches and keeps live ones, while replicas have different files.
 
 use duolog_commit_log::{Disk, SegmentInfo, SegmentRole};
-use duolog_replication::admin::{AdminReply, AdminRequest};
 use duolog_replication::{CleanerOptions, ScrubOptions};
 
 use crate::common::corruption::corrupt_entry;
 use crate::common::disk::Door;
-use crate::common::nodes::admin_request;
 use crate::common::{GROUP, Nodes, Settings};
 use crate::snapshot::{assert_no_holes, load, purge};
 
@@ -174,8 +172,8 @@ fn a_missing_pack_that_no_replica_can_replace_is_reported() {
     nodes.disk(1).process().remove(&pack.path).unwrap();
     nodes.start_node(1);
     nodes.until_true("reported", || nodes.clean(1).problem.is_some_and(|problem| problem.contains("are missing")));
-    let AdminReply::Status(status) = admin_request(&nodes, 1, &AdminRequest::Status) else { panic!("no status") };
-    let own = status.groups.iter().flat_map(|group| &group.replicas).filter(|replica| replica.node_id == 1);
+    let status = nodes.runtime.block_on(nodes.node(1).group_status(GROUP)).unwrap();
+    let own = status.replicas.iter().filter(|replica| replica.node_id == 1);
     let damage: Vec<_> = own.filter_map(|replica| replica.log_damage.as_deref()).collect();
     assert!(matches!(damage[..], [text] if text.contains("are missing")), "{damage:?}");
 }

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use duolog_replication::admin::{AdminReply, AdminRequest, call};
+use duolog_replication::admin::Recover;
 use duolog_replication::testing::{Ballot, request_vote};
 use duolog_types::{FlushPolicy, NodeId};
 
 use crate::common::disk::Door;
-use crate::common::nodes::body;
+use crate::common::nodes::{admin_request, body};
 use crate::common::{GROUP, Nodes, Settings};
 
 const LATER: FlushPolicy = FlushPolicy::WithinMs(1_000);
@@ -91,8 +91,8 @@ fn release_two_of_three(wait: Duration) {
     }
     std::thread::sleep(wait);
     for id in &back {
-        let reply = nodes.runtime.block_on(call(&nodes.address(*id), None, &AdminRequest::RecoverAcceptLoss)).unwrap();
-        assert!(matches!(reply, AdminReply::Done { .. }), "{reply:?}");
+        let reply = admin_request(&nodes, *id, &Recover { accept_loss: true });
+        assert!(reply.is_ok(), "{reply:?}");
         assert_eq!(nodes.node(*id).guard().guarded(), []);
     }
     assert!(back.contains(&nodes.leader()));

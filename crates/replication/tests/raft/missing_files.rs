@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use duolog_commit_log::{Disk, SegmentRole};
-use duolog_replication::admin::AdminRequest;
+use duolog_replication::admin::Backup;
 use duolog_replication::testing;
 use duolog_types::{FlushPolicy, LogIndex, NodeId};
 use tokio::time::timeout;
@@ -142,10 +142,10 @@ fn hole_does_not_spread_through_snapshot_or_backup() {
 
     let backup = |name: &str, with_uncommitted| {
         let path = nodes.data_dir(1).with_file_name(name);
-        format!("{:?}", admin_request(&nodes, 1, &AdminRequest::Backup { path, with_uncommitted }))
+        format!("{:?}", admin_request(&nodes, 1, &Backup { path, with_uncommitted }))
     };
     let rejected = backup("complete", false);
-    assert!(rejected.contains("Failed"), "{rejected}");
+    assert!(rejected.contains("Rejected"), "{rejected}");
     let salvaged = backup("salvaged", true);
     assert!(salvaged.contains("missing batches, starting at log index 0"), "{salvaged}");
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use duolog_commit_log::LogError;
-use duolog_replication::admin::{AdminReply, AdminRequest};
+use duolog_replication::admin::Backup;
 use duolog_replication::{RaftGroup, ScrubOptions, testing};
 use duolog_types::{FlushPolicy, LogIndex, NodeId};
 
@@ -266,6 +266,6 @@ fn last_node_is_backed_up_with_fully_purged_log() {
     // Stop the leader last, so that no other node is elected.
     [2, 1].into_iter().for_each(|id| nodes.kill(id));
     let path = nodes.data_dir(3).with_file_name("backup");
-    let reply = admin_request(&nodes, 3, &AdminRequest::Backup { path, with_uncommitted: true });
-    assert!(matches!(reply, AdminReply::Done { .. }), "{reply:?}");
+    let reply = admin_request(&nodes, 3, &Backup { path, with_uncommitted: true });
+    assert!(reply.is_ok(), "{reply:?}");
 }

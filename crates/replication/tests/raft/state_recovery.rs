@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use duolog_replication::ScrubOptions;
-use duolog_replication::admin::{AdminReply, AdminRequest};
-use duolog_types::{FlushPolicy, LogIndex};
+use duolog_replication::admin::Retire;
+use duolog_types::{FlushPolicy, LogIndex, NodeId};
 
 use crate::common::corruption as disk_corruption;
 use crate::common::nodes::{TIMEOUT, add_learner, admin_request, body, change};
@@ -216,9 +216,9 @@ fn nodes_with_a_new_one() -> Nodes {
     let mut nodes = nodes_with(&records(10));
     nodes.make_leader(1);
     nodes.start_node(4);
-    assert!(matches!(add_learner(&nodes, 1, 4), AdminReply::Done { .. }));
+    assert!(add_learner(&nodes, 1, 4).is_ok());
     nodes.until_everywhere("record 9");
-    nodes.until_true("replaced", || matches!(change(&nodes, 1, Some(4), Some(3)), AdminReply::Done { .. }));
+    nodes.until_true("replaced", || change(&nodes, 1, Some(4), Some(3)).is_ok());
     nodes.kill(3);
     purge(&nodes, 2);
     nodes
@@ -318,9 +318,9 @@ fn node_removed_while_down_exits() {
     nodes.make_leader(1);
     purge(&nodes, 3);
     nodes.kill(3);
-    assert!(matches!(admin_request(&nodes, 2, &AdminRequest::Retire { node: 3 }), AdminReply::Done { .. }));
+    assert!(admin_request(&nodes, 2, &Retire(NodeId(3))).is_ok());
     let reply = change(&nodes, 1, None, Some(3));
-    assert!(matches!(reply, AdminReply::Done { .. }), "{reply:?}");
+    assert!(reply.is_ok(), "{reply:?}");
     damage(&nodes, 3);
     let rejected = format!("{:?}", nodes.try_start(3).unwrap_err());
     assert!(rejected.contains("node 3 was removed from the cluster") && rejected.contains("add-node"), "{rejected}");

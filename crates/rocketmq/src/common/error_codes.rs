@@ -1,15 +1,18 @@
 //! Request errors, and the exhaustive mapping from broker errors to protocol codes.
 
-use duolog_broker::BrokerError;
+use duolog_broker::{BrokerError, CallError};
+use serde::{Deserialize, Serialize};
 
 use crate::proto::{Code, Status};
 
 /// The error of a request or of one of its entries.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub(crate) enum RequestError {
     /// Raised by the broker.
-    Broker(BrokerError),
+    #[error(transparent)]
+    Broker(#[from] BrokerError),
     /// Raised by this front end or by another node's.
+    #[error("{1}")]
     Own(Code, String),
 }
 
@@ -51,17 +54,13 @@ impl RequestError {
     }
 
     pub(crate) fn status(&self) -> Status {
-        let message = match self {
-            Self::Broker(error) => error.to_string(),
-            Self::Own(_, reason) => reason.clone(),
-        };
-        Status { code: self.code().into(), message }
+        Status { code: self.code().into(), message: self.to_string() }
     }
 }
 
-impl From<BrokerError> for RequestError {
-    fn from(error: BrokerError) -> Self {
-        Self::Broker(error)
+impl From<CallError> for RequestError {
+    fn from(error: CallError) -> Self {
+        Self::Broker(error.into())
     }
 }
 
@@ -112,6 +111,11 @@ fn code_of(error: &BrokerError) -> Code {
         | BrokerError::InvalidRequest(_)
         | BrokerError::Group(_) => Code::BadRequest,
         BrokerError::RequestTimedOut(_) => Code::MasterPersistenceTimeout,
+        BrokerError::Call(CallError::NoLeader(_) | CallError::NotSent(_) | CallError::NoResponse(_)) => {
+            Code::HaNotAvailable
+        }
+        BrokerError::Call(CallError::OutcomeUnknown(_)) => Code::ProxyTimeout,
+        BrokerError::Call(CallError::VersionMismatch(_)) => Code::InternalServerError,
         // Except for storage errors, requests of this front end cannot cause these.
         BrokerError::FencedLeaderEpoch { .. }
         | BrokerError::UnknownLeaderEpoch { .. }

@@ -1,6 +1,5 @@
 //! RocketMQ's rules for messages, handles and queues, independent of a connection.
 
-pub(crate) mod backoff;
 pub(crate) mod convert;
 pub(crate) mod describe;
 pub(crate) mod digest;

@@ -69,11 +69,12 @@ impl RocketmqServer {
     pub fn serve(&self, ports: Vec<Port>, shutdown: BoxFuture<'static, ()>) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let server = &self.state;
+            let service = Arc::new(server.clone());
+            server.broker.calls().register::<transaction_check::RelayCheck>(&service);
             let (begun, incoming) = mpsc::channel(BEGUN_MAX);
             let mut tasks = JoinSet::new();
             tasks.spawn(serve_http2(server.clone(), incoming));
             tasks.spawn(expire_clients(server.clone()));
-            tasks.spawn(transaction_check::relay(server.clone()));
             tasks.spawn(response_budget::run(server.responses.clone(), server.stop.clone()));
             let grace = Duration::from_millis(server.config.shutdown_grace_ms);
             let listener = Listener::new("RocketMQ", ports, server.config.connections_max, self.metrics());

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use duolog_broker::Broker;
+use duolog_broker::{Broker, CallService};
 use duolog_types::{DEFAULT_LISTENER, Protocol};
 use tokio_util::sync::CancellationToken;
 
+use crate::common::error_codes::RequestError;
 use crate::config::RocketmqConfig;
 use crate::grpc::clients::client_registry::Clients;
 use crate::grpc::limits::response_budget::{TIMEOUT, UnreadResponses};
@@ -65,6 +66,14 @@ impl Shared {
     /// Returns the next round-robin counter value.
     pub(crate) fn next_turn(&self) -> u32 {
         self.turn.fetch_add(1, Ordering::Relaxed)
+    }
+}
+
+impl CallService for ServerState {
+    type Error = RequestError;
+
+    fn is_transient(error: &RequestError) -> bool {
+        error.is_transient()
     }
 }
 

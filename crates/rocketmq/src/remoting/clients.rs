@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_broker::api::messages::ConnectionId;
+use duolog_broker::{Call, CallResult};
 use duolog_record::group::GroupId;
 use duolog_types::{Principal, Session};
 use parking_lot::Mutex;
@@ -15,11 +16,11 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::connection::Connection;
-use super::nodes::{self, NodeCall};
 use super::protocol::codes::{self, to_client};
 use super::protocol::command::{Command, Kind};
 use super::protocol::error::{RemotingError, Result};
 use super::protocol::json::Subscription;
+use super::routing::call_reachable;
 use super::server_state::Server;
 
 /// A client without a heartbeat for this long is removed (RocketMQ's `channelExpiredTimeout`).
@@ -127,8 +128,8 @@ impl Clients {
 
 /// The members of a consumer group on all nodes, by client id.
 pub(super) async fn members(server: &Server, group: &GroupId) -> Vec<Member> {
-    let replies = nodes::call_all(server, ListMembers(group.clone())).await;
-    let members = replies.into_iter().flat_map(|(_, members)| members);
+    let replies = call_reachable(server, ListMembers(group.clone())).await;
+    let members = replies.into_values().flatten();
     let by_id: BTreeMap<String, Member> = members.map(|member| (member.identity.client_id.clone(), member)).collect();
     by_id.into_values().collect()
 }
@@ -137,7 +138,7 @@ pub(super) async fn members(server: &Server, group: &GroupId) -> Vec<Member> {
 pub(super) fn announce_change(server: &Server, groups: Vec<GroupId>) {
     if !groups.is_empty() && !server.stop.is_cancelled() {
         let server = server.clone();
-        tokio::spawn(async move { drop(nodes::call_all(&server, MembersChanged(groups)).await) });
+        tokio::spawn(async move { drop(call_reachable(&server, MembersChanged(groups)).await) });
     }
 }
 
@@ -162,11 +163,12 @@ pub(super) async fn expire(server: Server) {
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct ListMembers(GroupId);
 
-impl NodeCall for ListMembers {
-    const NAME: &'static str = "list-members";
-    type Reply = Vec<Member>;
+impl Call for ListMembers {
+    const NAME: &'static str = "remoting.list_members";
+    type Service = Server;
+    type Response = Vec<Member>;
 
-    async fn serve(self, server: &Server) -> Result<Vec<Member>> {
+    async fn serve(self, server: &Server) -> CallResult<Self> {
         let mut clients = server.clients.matching(|client| client.consumer_groups.contains_key(&self.0));
         clients.dedup_by(|a, b| a.identity.client_id == b.identity.client_id);
         let member = |client: &Arc<Client>| Member {
@@ -181,11 +183,12 @@ impl NodeCall for ListMembers {
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct MembersChanged(Vec<GroupId>);
 
-impl NodeCall for MembersChanged {
-    const NAME: &'static str = "members-changed";
-    type Reply = ();
+impl Call for MembersChanged {
+    const NAME: &'static str = "remoting.members_changed";
+    type Service = Server;
+    type Response = ();
 
-    async fn serve(self, server: &Server) -> Result<()> {
+    async fn serve(self, server: &Server) -> CallResult<Self> {
         for group in self.0 {
             let notice =
                 Command::new(Kind::OneWay, to_client::NOTIFY_CONSUMER_IDS_CHANGED).with("consumerGroup", &group.0);
@@ -213,11 +216,12 @@ impl Unregister {
     }
 }
 
-impl NodeCall for Unregister {
-    const NAME: &'static str = "unregister";
-    type Reply = ();
+impl Call for Unregister {
+    const NAME: &'static str = "remoting.unregister";
+    type Service = Server;
+    type Response = ();
 
-    async fn serve(self, server: &Server) -> Result<()> {
+    async fn serve(self, server: &Server) -> CallResult<Self> {
         // The client has sent its last offsets without waiting for them. The next owner of its queues must find them.
         let commits = async {
             for client in server.clients.matching(|client| self.is_about(client)) {

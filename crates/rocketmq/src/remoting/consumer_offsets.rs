@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use duolog_broker::api::{OffsetCommits, PartitionOffset, TopicRef};
+use duolog_broker::{Call, CallOptions, CallResult};
 use duolog_record::group::GroupId;
 use duolog_types::{Offset, TopicPartition};
 use serde::{Deserialize, Serialize};
 
-use super::nodes::NodeCall;
 use super::protocol::error::Result;
-use super::routing::{LEADER_WAIT, call_coordinator};
-use super::server_state::Server;
+use super::routing::call_coordinator;
+use super::server_state::{LEADER_WAIT, Server};
 use crate::common::time::now;
 
 /// Clients commit every queue every five seconds. An unchanged offset is stored this often, so that it does not expire.
@@ -40,11 +40,12 @@ pub(super) struct FetchOffsets {
     partitions: Option<Vec<TopicPartition>>,
 }
 
-impl NodeCall for FetchOffsets {
-    const NAME: &'static str = "fetch-offsets";
-    type Reply = Vec<(TopicPartition, Offset)>;
+impl Call for FetchOffsets {
+    const NAME: &'static str = "remoting.fetch_offsets";
+    type Service = Server;
+    type Response = Vec<(TopicPartition, Offset)>;
 
-    async fn serve(self, server: &Server) -> Result<Self::Reply> {
+    async fn serve(self, server: &Server) -> CallResult<Self> {
         let partitions = self.partitions.map(|partitions| partitions.iter().map(wanted).collect());
         let found =
             server.broker.groups().fetch_offsets(self.group, partitions).await?.into_iter().filter_map(|found| {
@@ -61,15 +62,16 @@ pub(super) struct CommitOffsets {
     offsets: Vec<(TopicPartition, Offset)>,
 }
 
-impl NodeCall for CommitOffsets {
-    const NAME: &'static str = "commit-offsets";
-    type Reply = ();
+impl Call for CommitOffsets {
+    const NAME: &'static str = "remoting.commit_offsets";
+    type Service = Server;
+    type Response = ();
 
-    fn timeout(&self) -> Duration {
-        LEADER_WAIT
+    fn options(&self) -> CallOptions {
+        CallOptions::idempotent(LEADER_WAIT)
     }
 
-    async fn serve(self, server: &Server) -> Result<()> {
+    async fn serve(self, server: &Server) -> CallResult<Self> {
         let partitions = self.offsets.iter().map(|(partition, _)| wanted(partition)).collect();
         let stored = server.broker.groups().fetch_offsets(self.group.clone(), Some(partitions)).await?;
         let changed = self.offsets.iter().zip(stored).filter(|((_, offset), stored)| {

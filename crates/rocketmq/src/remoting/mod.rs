@@ -10,7 +10,6 @@ mod connection;
 mod consumer_offsets;
 pub(crate) mod consumers;
 mod convert;
-mod nodes;
 pub(crate) mod protocol;
 mod quotas;
 mod request;

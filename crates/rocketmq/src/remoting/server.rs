@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use super::api::transaction::RemotingProducers;
 use super::connection::task::{self, Budgets};
 use super::server_state::{Server, ServerState};
-use super::{clients, nodes};
+use super::{api, clients};
 use crate::common::transaction_checks::Producers;
 use crate::config::RemotingConfig;
 use crate::metrics::RemotingMetrics;
@@ -40,7 +40,7 @@ impl RemotingServer {
             resets: Default::default(),
             stop: CancellationToken::new(),
         };
-        Self { state: Arc::new(state), budgets }
+        Self { state: Server(Arc::new(state)), budgets }
     }
 
     /// Returns the metrics.
@@ -64,7 +64,7 @@ impl RemotingServer {
         Box::pin(async move {
             let server = &self.state;
             let mut tasks = JoinSet::new();
-            tasks.spawn(nodes::run(server.clone()));
+            api::register_calls(server);
             tasks.spawn(clients::expire(server.clone()));
             let serve_connection = |Accepted { stream, peer, config, permit }| {
                 let (server, budgets) = (server.clone(), self.budgets.clone());

@@ -1,18 +1,33 @@
 //! State shared by all connections and handlers.
 
+use std::ops::Deref;
 use std::sync::Arc;
+use std::time::Duration;
 
-use duolog_broker::Broker;
+use duolog_broker::{Broker, CallService};
 use tokio_util::sync::CancellationToken;
 
 use super::access::Signers;
 use super::api::pull::Resets;
 use super::clients::Clients;
+use super::protocol::error::RemotingError;
 use crate::config::RemotingConfig;
 use crate::metrics::RemotingMetrics;
 
+/// How long a request waits for a leader. Clients wait 3 s, and a synchronous send then still tries another broker.
+pub(super) const LEADER_WAIT: Duration = Duration::from_secs(2);
+
 /// Cheap to clone.
-pub(super) type Server = Arc<ServerState>;
+#[derive(Clone)]
+pub(super) struct Server(pub(super) Arc<ServerState>);
+
+impl Deref for Server {
+    type Target = ServerState;
+
+    fn deref(&self) -> &ServerState {
+        &self.0
+    }
+}
 
 pub(super) struct ServerState {
     pub(super) broker: Broker,
@@ -23,4 +38,13 @@ pub(super) struct ServerState {
     pub(super) resets: Resets,
     /// Cancelled on shutdown, which ends long polls.
     pub(super) stop: CancellationToken,
+}
+
+impl CallService for Server {
+    const RETRY_TIME: Duration = LEADER_WAIT;
+    type Error = RemotingError;
+
+    fn is_transient(error: &RemotingError) -> bool {
+        error.is_transient()
+    }
 }

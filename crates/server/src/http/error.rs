@@ -6,7 +6,8 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use duolog_admin_api::{Error, ErrorCode};
 use duolog_broker::api::GroupError;
-use duolog_broker::{BrokerError, UserError};
+use duolog_broker::{BrokerError, CallError, UserError};
+use duolog_replication::admin::AdminError;
 use duolog_types::TransactionError;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinError;
@@ -69,6 +70,27 @@ impl From<JoinError> for ApiError {
     }
 }
 
+impl From<CallError> for ApiError {
+    fn from(error: CallError) -> Self {
+        match error {
+            CallError::NoLeader(_) | CallError::NotSent(_) | CallError::NoResponse(_) => Self::unavailable(error),
+            CallError::OutcomeUnknown(_) => Self::new(ErrorCode::TimedOut, error),
+            CallError::VersionMismatch(_) => Self::internal(error),
+        }
+    }
+}
+
+impl From<AdminError> for ApiError {
+    fn from(error: AdminError) -> Self {
+        match error {
+            AdminError::NotLeader(_) | AdminError::Unavailable(_) => Self::unavailable(error),
+            AdminError::TimedOut(_) => Self::new(ErrorCode::TimedOut, error),
+            AdminError::Rejected(_) => Self::conflict(error),
+            AdminError::Call(error) => error.into(),
+        }
+    }
+}
+
 impl From<BrokerError> for ApiError {
     fn from(error: BrokerError) -> Self {
         use BrokerError as E;
@@ -111,6 +133,7 @@ impl From<BrokerError> for ApiError {
             | E::Transaction(_)
             | E::InvalidReceipt(_) => ErrorCode::Conflict,
             E::Unauthorized(_) => ErrorCode::Forbidden,
+            E::Call(error) => return Self::from(*error),
         };
         Self::new(code, error)
     }

@@ -1,11 +1,10 @@
 //! The HTTP port: the admin API, the console, probes and metrics. See `docs/reference/http.md`.
 //!
-//! A request passes [`cross_site`] and [`access`] before its handler in [`api`] runs. A handler uses [`calls`] for what only another
+//! A request passes [`cross_site`] and [`access`] before its handler in [`api`] runs. A handler uses [`Calls`] for what only another
 //! node knows.
 
 mod access;
 mod api;
-mod calls;
 mod console;
 mod cross_site;
 mod error;
@@ -16,18 +15,20 @@ mod routes;
 
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock};
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use axum::extract::FromRequestParts;
 use axum::http::request;
 use duolog_admin_api::ErrorCode;
-use duolog_broker::Broker;
+use duolog_broker::{Broker, CallOptions, CallService, Calls};
 use duolog_frontend::listener::Port;
 use duolog_rocketmq::RemotingConsumers;
 use duolog_security::login::Authenticator;
 use duolog_security::secrets::SecretsKey;
 use duolog_types::NodeId;
 use prometheus_client::registry::Registry;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use crate::config::NodeConfig;
 use crate::http::error::ApiError;
@@ -52,6 +53,7 @@ pub fn openapi() -> &'static str {
 #[derive(Clone)]
 struct NodeHandles {
     broker: Broker,
+    calls: Calls,
     /// `None` without a remoting listener.
     remoting: Option<RemotingConsumers>,
     config: Arc<NodeConfig>,
@@ -64,6 +66,28 @@ struct NodeHandles {
     has_public_metrics: bool,
     /// `auth.init_user`, until the catalog is known to have users.
     awaited_user: Arc<Mutex<Option<String>>>,
+}
+
+impl NodeHandles {
+    /// The options of a call that changes something.
+    const CHANGE: CallOptions = CallOptions::at_most_once(Duration::from_secs(15));
+}
+
+/// The calls carry the API's types, which only JSON can decode.
+impl CallService for NodeHandles {
+    type Error = ApiError;
+
+    fn is_transient(error: &ApiError) -> bool {
+        error.code == ErrorCode::Unavailable
+    }
+
+    fn encode<T: Serialize>(value: &T) -> Vec<u8> {
+        serde_json::to_vec(value).expect("a call is plain data")
+    }
+
+    fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+        serde_json::from_slice(bytes).ok()
+    }
 }
 
 /// State of the HTTP handlers. Empty until recovery completes.
@@ -83,6 +107,7 @@ impl HttpState {
         is_accepting: Arc<AtomicBool>,
     ) {
         let node = NodeHandles {
+            calls: broker.calls().clone(),
             broker,
             remoting,
             config: Arc::new(config.clone()),
@@ -95,7 +120,7 @@ impl HttpState {
             has_public_metrics: config.auth.public_metrics,
             awaited_user: Arc::new(Mutex::new(config.auth.init_user.clone())),
         };
-        routes().into_calls().start(&node);
+        routes().register_calls(&Arc::new(node.clone()));
         assert!(self.0.set(node).is_ok(), "a node recovers once");
     }
 

@@ -1,6 +1,7 @@
 //! The table of routes. A route cannot be added without a permission, and the OpenAPI document is generated from the same table.
 
 use std::fmt;
+use std::sync::Arc;
 
 use axum::extract::Request;
 use axum::handler::Handler;
@@ -9,6 +10,7 @@ use axum::response::Response;
 use axum::routing::{MethodRouter, any};
 use axum::{Router, middleware};
 use duolog_admin_api::{Error, ErrorCode, PREFIX};
+use duolog_broker::{Call, Calls};
 use duolog_types::AclOperation;
 use futures_util::future::BoxFuture;
 use utoipa::openapi::extensions::ExtensionsBuilder;
@@ -20,7 +22,7 @@ use utoipa::openapi::{
 };
 use utoipa_axum::router::UtoipaMethodRouter;
 
-use super::calls::{Call, Servers};
+use super::NodeHandles;
 use super::error::ApiError;
 use super::{HttpState, access};
 
@@ -86,7 +88,7 @@ pub(super) struct Routes {
     routes: Vec<(String, Permission, MethodRouter<HttpState>)>,
     paths: Paths,
     schemas: Vec<(String, RefOr<Schema>)>,
-    servers: Servers,
+    registrations: Vec<fn(&Calls, &Arc<NodeHandles>)>,
 }
 
 impl Routes {
@@ -123,12 +125,14 @@ impl Routes {
     }
 
     /// Lets this node serve a call.
-    pub(super) fn call<C: Call>(&mut self) {
-        self.servers.add::<C>();
+    pub(super) fn call<C: Call<Service = NodeHandles>>(&mut self) {
+        self.registrations.push(Calls::register::<C>);
     }
 
-    pub(super) fn into_calls(self) -> Servers {
-        self.servers
+    pub(super) fn register_calls(self, node: &Arc<NodeHandles>) {
+        for register in self.registrations {
+            register(&node.calls, node);
+        }
     }
 
     pub(super) fn into_router(self, stage: &HttpState) -> Router {

@@ -38,7 +38,7 @@ fn exchange(port: u16, tls: Option<&ClientFiles>, request: &[u8]) -> Vec<u8> {
 }
 
 /// The status and the whole response; status 0 if there is none. `login` is `NAME:PASSWORD` or empty.
-fn http_on(port: u16, tls: Option<&ClientFiles>, login: &str, request: &str, body: &str) -> (u16, String) {
+pub fn http_on(port: u16, tls: Option<&ClientFiles>, login: &str, request: &str, body: &str) -> (u16, String) {
     let header = if login.is_empty() {
         String::new()
     } else {
@@ -261,23 +261,24 @@ fn tls_listeners_accept_passwords_and_certificates() {
 
 #[test]
 fn disabled_user_may_not_administer_while_authorization_is_off() {
-    use duolog_replication::admin::{AdminRequest, call};
     let dir = tempfile::tempdir().unwrap();
     let ca = Authority::generate("test", 1).unwrap();
     let (authority, ca) = (Authority::open(&ca).unwrap(), ca.write(dir.path(), "ca").unwrap().chain);
     let own = authority.issue_node(NODE_NAME, &["127.0.0.1".to_owned()], 1).unwrap().write(dir.path(), "node").unwrap();
     let certificate = Some(authority.issue_user("ann", 1).unwrap().write(dir.path(), "ann").unwrap());
     let mut cluster = Cluster::down(Layout { nodes: 1, broker_groups: 1, tables: "" });
-    cluster
-        .node(0)
-        .configure(&format!("[tls]\ncertificate_path = {:?}\nkey_path = {:?}\nca_path = {ca:?}\n", own.chain, own.key));
+    let by_certificate = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    cluster.node(0).configure(&format!(
+        "[tls]\ncertificate_path = {:?}\nkey_path = {:?}\nca_path = {ca:?}\n[[listeners]]\nname = \"operators\"\n\
+         protocol = \"http\"\naddress = \"127.0.0.1:{by_certificate}\"\nauthentication = \"certificate\"\n",
+        own.chain, own.key
+    ));
     cluster.node_mut(0).start();
     let (node, ann) = (cluster.node(0), ClientFiles { ca: Some(ca), certificate, node_name: None });
-    let (runtime, tls) = (tokio::runtime::Runtime::new().unwrap(), Connector::for_client(&ann, true).unwrap());
-    let status = || runtime.block_on(call(&node.grpc_address(), Some(&tls), &AdminRequest::Status));
+    let status = || http_on(by_certificate, Some(&ann), "", "GET /api/v1/cluster", "").0;
     let http = |request, body| http_on(node.ports.http, Some(&ann), "", request, body).0;
-    wait_for("the node serves the user", LIMIT, || http("GET /health", "") == 200 && status().is_ok());
+    wait_for("the node serves the user", LIMIT, || http("GET /health", "") == 200 && status() == 200);
     let body = serde_json::json!({ "status": duolog_types::UserStatus::Disabled }).to_string();
     assert_eq!(http("POST /api/v1/users/ann", &body), 204);
-    wait_for("the user is refused", LIMIT, || status().is_err_and(|error| error.contains("lacks")));
+    wait_for("the user is refused", LIMIT, || status() == 401);
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use crate::common::{Cluster, Ending, Layout, duolog, never_within, produce_until, wait_for};
-use duolog_replication::admin::{self, AdminReply, AdminRequest};
+use crate::login::http_on;
 
 const LIMIT: Duration = Duration::from_secs(60);
 const TOPIC: &str = "load";
@@ -57,13 +57,10 @@ fn voters(cluster: &Cluster) -> Vec<u64> {
 
 /// What `remove-node` does in one broker group.
 fn leave(cluster: &Cluster, broker_group: u32, node: u64) {
-    let request = AdminRequest::ChangeVoters { broker_group, add: None, remove: Some(node) };
-    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    wait_for("the leader lets the node go", LIMIT, || {
-        (0..4).any(|node| {
-            let requested = runtime.block_on(admin::call(&cluster.node(node).grpc_address(), None, &request));
-            matches!(requested, Ok(AdminReply::Done { .. }))
-        })
+    let request = format!("POST /api/v1/broker-groups/{broker_group}/voters");
+    let body = serde_json::json!({ "remove": node }).to_string();
+    wait_for("the leader removes the node", LIMIT, || {
+        http_on(cluster.node(0).ports.http, None, "", &request, &body).0 == 200
     });
 }
 

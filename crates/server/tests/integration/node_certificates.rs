@@ -3,7 +3,6 @@
 use std::net::TcpStream;
 use std::time::Duration;
 
-use duolog_replication::admin::{self, AdminReply, AdminRequest};
 use duolog_replication::testing::{call_method, open_lane};
 use duolog_security::tls::{Authority, CertificateFiles, ClientFiles, Connector, NODE_NAME, NodeFiles};
 use tempfile::TempDir;
@@ -11,6 +10,7 @@ use tokio::runtime::Runtime;
 use tonic::Code;
 
 use crate::common::{Cluster, Layout, Node, wait_for};
+use crate::login::http_on;
 
 const LIMIT: Duration = Duration::from_secs(60);
 const LAYOUT: Layout = Layout { nodes: 3, broker_groups: 2, tables: "" };
@@ -46,18 +46,22 @@ impl Certificates {
     }
 }
 
-fn call(node: &Node, tls: Option<&Connector>, request: &AdminRequest) -> Result<AdminReply, String> {
-    Runtime::new().unwrap().block_on(admin::call(&node.grpc_address(), tls, request))
+/// Sends an HTTP request with the node certificate.
+fn administer(node: &Node, files: &NodeFiles, request: &str, body: &str) -> (u16, String) {
+    let (ca, certificate) = (Some(files.ca.clone()), Some(files.certificate.clone()));
+    let tls = ClientFiles { ca, certificate, node_name: Some(files.node_name.clone()) };
+    http_on(node.ports.http, Some(&tls), "", request, body)
 }
 
-fn has_replicated(node: &Node, tls: &Connector) -> bool {
-    let Ok(AdminReply::Status(status)) = call(node, Some(tls), &AdminRequest::Status) else { return false };
-    let mut groups = status.groups.iter();
-    groups.all(|group| group.replicas.iter().filter(|replica| replica.applied_next > 1).count() == 3)
+fn has_replicated(node: &Node, files: &NodeFiles) -> bool {
+    let (200, response) = administer(node, files, "GET /api/v1/cluster", "") else { return false };
+    let cluster: duolog_admin_api::Cluster = serde_json::from_str(response.split_once("\r\n\r\n").unwrap().1).unwrap();
+    let mut groups = cluster.broker_groups.iter();
+    groups.all(|group| group.replicas.iter().filter(|replica| replica.applied_index > Some(0)).count() == 3)
 }
 
 #[test]
-fn only_node_certificates_take_part_and_users_need_permissions() {
+fn only_node_certificates_take_part() {
     let (own, foreign) = (Certificates::new(), Certificates::new());
     let mut cluster = Cluster::down(LAYOUT);
     for (id, auth) in [(0, ACLS), (1, ""), (2, "")] {
@@ -65,15 +69,26 @@ fn only_node_certificates_take_part_and_users_need_permissions() {
         cluster.node_mut(id).start();
     }
     let (node, as_node) = (cluster.node(0), Connector::for_node(&own.node).unwrap());
-    wait_for("three nodes replicate", LIMIT, || has_replicated(node, &as_node));
+    wait_for("three nodes replicate", LIMIT, || has_replicated(node, &own.node));
 
     let as_user = own.client(Some(&own.user));
-    // This one requests the node name, as a node does.
+    // These two request the node name, as a node does.
+    let user_as_node = ClientFiles {
+        ca: Some(own.node.ca.clone()),
+        certificate: Some(own.user.clone()),
+        node_name: Some(NODE_NAME.to_owned()),
+    };
     let foreign_node = NodeFiles { ca: foreign.node.ca.with_extension("both"), ..foreign.node.clone() };
     let both = [&own, &foreign].map(|of| std::fs::read_to_string(&of.node.ca).unwrap());
     std::fs::write(&foreign_node.ca, both.concat()).unwrap();
-    let strangers =
-        [None, own.client(None), own.client(Some(&foreign.user)), Some(Connector::for_node(&foreign_node).unwrap())];
+    let strangers = [
+        None,
+        own.client(None),
+        as_user,
+        Some(Connector::for_client(&user_as_node, true).unwrap()),
+        own.client(Some(&foreign.user)),
+        Some(Connector::for_node(&foreign_node).unwrap()),
+    ];
     let runtime = Runtime::new().unwrap();
     let code = |tls: &Option<Connector>, method| runtime.block_on(call_method(node.ports.grpc, tls.clone(), method));
     let proto = include_str!("../../../replication/proto/cluster.proto");
@@ -81,34 +96,18 @@ fn only_node_certificates_take_part_and_users_need_permissions() {
         // The handlers accept the empty request, or miss its identity metadata.
         let handled = [Code::Ok, Code::FailedPrecondition];
         assert!(handled.contains(&code(&Some(as_node.clone()), method)), "{method}");
-        assert_eq!(
-            code(&as_user, method),
-            if method == "Admin" { Code::Ok } else { Code::PermissionDenied },
-            "{method}"
-        );
         assert!(strangers.iter().all(|stranger| !handled.contains(&code(stranger, method))), "{method}");
     }
     let rejection = |tls: &Option<Connector>| runtime.block_on(open_lane(node.ports.grpc, tls.clone())).unwrap();
     let identity_check = "request from cluster";
     assert!(rejection(&Some(as_node.clone())).contains(identity_check));
-    assert!(rejection(&as_user).contains("requires a node certificate"));
     assert!(strangers.iter().all(|stranger| !rejection(stranger).contains(identity_check)));
 
-    let undrain = AdminRequest::Drain { on: false };
-    for stranger in &strangers {
-        let error = call(node, stranger.as_ref(), &undrain).unwrap_err();
-        assert!(error.contains("requires") && error.contains("--tls-cert"), "{error}");
-    }
-    for (request, operation) in [(&AdminRequest::Status, "lacks DESCRIBE"), (&undrain, "lacks ALTER")] {
-        let is_denied = || call(node, as_user.as_ref(), request).is_err_and(|error| error.contains(operation));
-        wait_for("the user is denied", LIMIT, is_denied);
-        // Authorization is off on this node.
-        wait_for("the user is allowed", LIMIT, || call(cluster.node(1), as_user.as_ref(), request).is_ok());
-    }
     // Idle connections do not keep a node out.
     let _idle: Vec<_> = (0..100).map(|_| TcpStream::connect(node.grpc_address()).unwrap()).collect();
-    call(node, Some(&as_node), &undrain).unwrap();
-    for words in [&["login failed"][..], &["action denied", "ann", "Vote"], &["action allowed", "(node)", "Drain"]] {
+    assert_eq!(code(&Some(as_node), "Probe"), Code::Ok);
+    assert_eq!(administer(node, &own.node, "POST /api/v1/nodes/1/drain", r#"{"drained":false}"#).0, 200);
+    for words in [&["login failed", "requires a node certificate"][..], &["action allowed", "(node)", "drain"]] {
         let is_logged = || node.output().lines().any(|line| words.iter().all(|word| line.contains(word)));
         wait_for(&format!("the audit log has {words:?}"), LIMIT, is_logged);
     }

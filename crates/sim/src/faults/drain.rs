@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use duolog_replication::admin::{AdminReply, AdminRequest};
+use duolog_replication::admin::Drain;
 use tokio::time::{sleep, timeout};
 
 use super::World;
@@ -51,6 +51,6 @@ impl World {
 
 /// Returns whether the node confirmed the change.
 async fn set_drained(node: &SimNode, on: bool) -> bool {
-    let call = node.call(|broker| async move { broker.admin(AdminRequest::Drain { on }).await });
-    matches!(timeout(CALL_TIMEOUT, call).await, Ok(Some(Ok(AdminReply::Done { .. }))))
+    let call = node.call(|broker| async move { broker.calls().call(broker.node_id(), Drain { on }).await });
+    matches!(timeout(CALL_TIMEOUT, call).await, Ok(Some(Ok(_))))
 }

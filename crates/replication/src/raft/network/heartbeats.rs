@@ -12,6 +12,7 @@ use crate::model::type_config::TypeConfig;
 use crate::transport::codec::{self, proto};
 use crate::transport::dialer::Address;
 use crate::transport::lane::{Event, Lane};
+use crate::util::tasks::Tasks;
 
 /// A node's id, incarnation and address.
 type Target = (u64, String, Address);
@@ -32,7 +33,7 @@ pub(super) struct HeartbeatLane(mpsc::UnboundedSender<Heartbeat>);
 
 impl HeartbeatLanes {
     /// Returns the lane to a node. If there is none or it has failed, a task on the current runtime opens one.
-    pub(super) fn get<F>(&self, target: Target, open: impl FnOnce(Address) -> F) -> HeartbeatLane
+    pub(super) fn get<F>(&self, tasks: &Tasks, target: Target, open: impl FnOnce(Address) -> F) -> HeartbeatLane
     where
         F: Future<Output = io::Result<Lane>> + Send + 'static,
     {
@@ -43,7 +44,7 @@ impl HeartbeatLanes {
         }
         lanes.retain(|_, weak| if_open(weak).is_some());
         let (sender, queue) = mpsc::unbounded_channel();
-        tokio::spawn(run(open(target.2.clone()), queue));
+        tasks.spawn("heartbeat-lane", None, run(open(target.2.clone()), queue));
         lanes.insert(target, sender.downgrade());
         HeartbeatLane(sender)
     }

@@ -40,6 +40,7 @@ use crate::transport::client::Client;
 use crate::transport::codec::{self, proto};
 use crate::transport::dialer::{Address, Dialer};
 use crate::transport::lane::Lane;
+use crate::util::tasks::Tasks;
 
 /// Timeout of election RPCs.
 const CONTROL_TIMEOUT: Duration = Duration::from_millis(1_000);
@@ -56,6 +57,7 @@ pub(crate) struct GroupNetwork {
     pub(crate) sources: BatchSources,
     pub(crate) dialer: Arc<Dialer>,
     pub(crate) heartbeat_lanes: Arc<HeartbeatLanes>,
+    pub(crate) tasks: Tasks,
     /// The requested purge index. openraft defers a purge while it replicates from that range, so a stalled or slow
     /// follower is switched to a snapshot.
     pub(crate) purging: watch::Sender<u64>,
@@ -166,7 +168,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         _: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
         let target = (self.target, self.member.incarnation.clone(), self.address());
-        let lane = self.shared.heartbeat_lanes.get(target, |address| self.open_lane(address));
+        let lane = self.shared.heartbeat_lanes.get(&self.shared.tasks, target, |address| self.open_lane(address));
         let (term, sent_at) = (rpc.vote.leader_id.term, Instant::now());
         // The lane stays open while a peer holds it.
         let response = self.heartbeat_lane.insert(lane).send(self.shared.group, rpc).await.map_err(unreachable)?;

@@ -9,8 +9,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use duolog_commit_log::{LogOptions, SimDisk};
-use duolog_replication::admin::{AdminReply, AdminRequest, call};
+use duolog_replication::admin::{AddLearner, AdminError, ChangeVoters, FindMember};
 use duolog_replication::testing::{self, Hooks};
+use duolog_replication::{Call, CallResult};
 use duolog_replication::{
     CleanerOptions, CleanerStatus, Cluster, ClusterOptions, CommandResponse, Leadership, Member, NodeAddress, Proposal,
     ProposeError, RaftGroup, RaftTimes, ScrubOptions, StartError, TypeConfig, outcome,
@@ -84,6 +85,8 @@ impl Settings {
 
 struct Node {
     running: Option<Cluster>,
+    /// Runs the call server, as a broker's client runtime does.
+    call_runtime: Option<Runtime>,
     dir: PathBuf,
     port: u16,
     disk: SimDisk,
@@ -124,6 +127,10 @@ fn free_port() -> u16 {
     }
 }
 
+fn new_runtime() -> Runtime {
+    tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap()
+}
+
 /// A body that begins with a text.
 pub fn body(text: &str, bytes: usize) -> Bytes {
     let mut body = text.as_bytes().to_vec();
@@ -135,26 +142,30 @@ pub fn body(text: &str, bytes: usize) -> Bytes {
     body.into()
 }
 
-/// Sends an admin request.
-pub fn admin_request(nodes: &Nodes, id: u64, request: &AdminRequest) -> AdminReply {
-    nodes.runtime.block_on(call(&nodes.address(id), None, request)).unwrap()
+/// The result of an admin call that changes something.
+pub type AdminResult = Result<Vec<String>, AdminError>;
+
+/// Makes a node call itself.
+pub fn admin_request<C: Call + Clone>(nodes: &Nodes, id: u64, request: &C) -> CallResult<C> {
+    nodes.runtime.block_on(nodes.node(id).calls().call(NodeId(id), request.clone()))
 }
 
 /// Waits until a node has announced itself, and returns the announcement.
 pub fn announced(nodes: &Nodes, id: u64) -> Member {
-    nodes.until("the node announces itself", || match admin_request(nodes, 1, &AdminRequest::Announced { node: id }) {
-        AdminReply::Announced { member } => member,
-        other => panic!("{other:?}"),
-    })
+    nodes.until("the node announces itself", || admin_request(nodes, 1, &FindMember(NodeId(id))).unwrap())
 }
 
-pub fn add_learner(nodes: &Nodes, leader: u64, node: u64) -> AdminReply {
+pub fn add_learner(nodes: &Nodes, leader: u64, node: u64) -> AdminResult {
     let member = announced(nodes, node);
-    admin_request(nodes, leader, &AdminRequest::AddLearner { broker_group: 0, node, member })
+    admin_request(nodes, leader, &AddLearner { broker_group: GROUP, node: NodeId(node), member })
 }
 
-pub fn change(nodes: &Nodes, leader: u64, add: Option<u64>, remove: Option<u64>) -> AdminReply {
-    admin_request(nodes, leader, &AdminRequest::ChangeVoters { broker_group: 0, add, remove })
+pub fn change(nodes: &Nodes, leader: u64, add: Option<u64>, remove: Option<u64>) -> AdminResult {
+    admin_request(
+        nodes,
+        leader,
+        &ChangeVoters { broker_group: GROUP, add: add.map(NodeId), remove: remove.map(NodeId) },
+    )
 }
 
 impl Nodes {
@@ -181,7 +192,7 @@ impl Nodes {
     /// Three nodes with empty directories, to be started one by one.
     pub fn not_started(settings: Settings) -> Self {
         let root = tempfile::tempdir().unwrap();
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+        let runtime = new_runtime();
         let nodes: BTreeMap<u64, Node> = NODES
             .iter()
             .map(|id| {
@@ -189,6 +200,7 @@ impl Nodes {
                 std::fs::create_dir(&dir).unwrap();
                 let node = Node {
                     running: None,
+                    call_runtime: None,
                     dir,
                     port: free_port(),
                     disk: SimDisk::new(),
@@ -252,6 +264,10 @@ impl Nodes {
                 }
                 Err(error) => return Err(error),
                 Ok(running) => {
+                    let runtime = new_runtime();
+                    runtime.block_on(async { running.serve_calls() });
+                    self.node_mut(id).call_runtime = Some(runtime);
+
                     self.node_mut(id).running = Some(running);
                     return Ok(());
                 }
@@ -282,6 +298,7 @@ impl Nodes {
         let node = self.node_mut(id);
         let Some(running) = node.running.take() else { return };
         testing::kill(&running);
+        node.call_runtime = None;
         end(&node.disk);
         // I/O that was blocked at a gate now fails.
         node.gate.release(Door::Write);
@@ -292,6 +309,7 @@ impl Nodes {
     pub fn stop(&mut self, id: u64) {
         let node = self.node_mut(id);
         node.running.take().expect("it runs").stop().unwrap();
+        node.call_runtime = None;
         node.disk.kill();
     }
 

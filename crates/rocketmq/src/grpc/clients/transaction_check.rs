@@ -5,16 +5,16 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::time::Duration;
 
 use bytes::Bytes;
 use duolog_broker::api::TopicRef;
-use duolog_broker::api::messages::{Call, CallService, DeferredHandle, TransactionCheck};
+use duolog_broker::api::messages::{DeferredHandle, TransactionCheck};
 use duolog_broker::api::properties::CHECK_TIMES;
+use duolog_broker::{Call, CallResult};
 use duolog_types::{MessageType, NodeId};
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::BoxFuture;
 use prost::Message as _;
-use tokio::time::timeout;
+use serde::{Deserialize, Serialize};
 
 use crate::common::convert::{RecordLocation, to_message};
 use crate::common::receipt_handle;
@@ -26,43 +26,33 @@ use crate::grpc::server_state::ServerState;
 use crate::proto::telemetry_command::Command;
 use crate::proto::{RecoverOrphanedTransactionCommand, Resource, TelemetryCommand};
 
-/// How long another node may take to accept a connection and respond.
-const RELAY_TIMEOUT: Duration = Duration::from_secs(1);
-/// The response of a node that has a producer. The response of any other node is empty.
-const REACHED: &[u8] = &[1];
-
-/// A request to another node, for one of its producers of a topic.
-#[derive(prost::Message)]
-struct RelayRequest {
-    #[prost(string, tag = "1")]
+/// Sends a check to one of a node's producers of a topic. The response says whether the node has one.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct RelayCheck {
     topic: String,
-    /// `None` only queries whether such a producer is connected.
-    #[prost(message, optional, tag = "2")]
-    command: Option<TelemetryCommand>,
+    /// An encoded `TelemetryCommand`. `None` only queries whether such a producer is connected.
+    command: Option<Bytes>,
+}
+
+impl Call for RelayCheck {
+    const NAME: &'static str = "grpc.relay_check";
+    type Service = ServerState;
+    type Response = bool;
+
+    async fn serve(self, server: &ServerState) -> CallResult<Self> {
+        let Self { topic, command } = self;
+        Ok(match command.map(TelemetryCommand::decode) {
+            None => server.clients.has_producer(&topic, |context| is_authorized(server, context, &topic)),
+            Some(command) => {
+                command.is_ok_and(|command| check_locally(server, &topic, server.next_turn().into(), &command))
+            }
+        })
+    }
 }
 
 impl Producers for ServerState {
     fn send_checks(&self, checks: Vec<TransactionCheck>) -> BoxFuture<'_, Vec<(DeferredHandle, u32)>> {
         Box::pin(send_all(self, checks))
-    }
-}
-
-/// Relays other nodes' transaction checks to local producers until the front end stops.
-pub(crate) async fn relay(server: ServerState) {
-    let mut calls = server.broker.replication().node_calls(CallService::RocketmqGrpc);
-    while let Some(Some(Call { payload, reply, .. })) = server.stop.run_until_cancelled(calls.recv()).await {
-        let is_reached = match RelayRequest::decode(payload) {
-            Ok(RelayRequest { topic, command: None }) => {
-                server.clients.has_producer(&topic, |context| is_authorized(&server, context, &topic))
-            }
-            Ok(RelayRequest { topic, command: Some(command) }) => {
-                check_locally(&server, &topic, server.next_turn().into(), &command)
-            }
-            // Sent by a node with another version.
-            Err(_) => false,
-        };
-        // The other node may have timed out.
-        let _ = reply.send(if is_reached { Bytes::from_static(REACHED) } else { Bytes::new() });
     }
 }
 
@@ -81,7 +71,8 @@ async fn send_all(server: &ServerState, checks: Vec<TransactionCheck>) -> Vec<(D
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => new.insert(nodes_with_producers(server, &orphan.topic).await),
         };
-        if check_remotely(server, nodes, turn, relay_payload(&orphan.topic, Some(command))).await {
+        let relay = RelayCheck { topic: orphan.topic.clone(), command: Some(command.encode_to_vec().into()) };
+        if check_remotely(server, nodes, turn, relay).await {
             sent.push((orphan.handle, orphan.checks));
         } else {
             tracing::debug!(topic = orphan.topic, checks = orphan.checks, "no producer for transaction check");
@@ -105,33 +96,21 @@ fn check_locally(server: &ServerState, topic: &str, turn: u64, command: &Telemet
 
 /// Returns the other reachable nodes to which a producer of the topic is connected.
 async fn nodes_with_producers(server: &ServerState, topic: &str) -> Vec<NodeId> {
-    let mut others: Vec<NodeId> = server.broker.metadata().cluster().nodes.iter().map(|node| node.id).collect();
+    let mut others = server.broker.calls().members();
     others.retain(|node| *node != server.broker.node_id() && server.broker.metadata().is_reachable(*node));
-    let queries: Vec<_> = others.iter().map(|node| relay_to(server, *node, relay_payload(topic, None))).collect();
-    let found = join_all(queries).await;
-    others.into_iter().zip(found).filter_map(|(node, has_producer)| has_producer.then_some(node)).collect()
+    let gathered = server.broker.calls().call_each(others, RelayCheck { topic: topic.to_owned(), command: None }).await;
+    gathered.responses.into_iter().filter_map(|(node, has_producer)| has_producer.then_some(node)).collect()
 }
 
 /// Sends a check through another node, rotating with `turn`.
-async fn check_remotely(server: &ServerState, nodes: &[NodeId], turn: u64, payload: Bytes) -> bool {
+async fn check_remotely(server: &ServerState, nodes: &[NodeId], turn: u64, relay: RelayCheck) -> bool {
     let first = (turn as usize).checked_rem(nodes.len()).unwrap_or(0);
     for node in nodes[first..].iter().chain(&nodes[..first]) {
-        if relay_to(server, *node, payload.clone()).await {
+        if server.broker.calls().call(*node, relay.clone()).await == Ok(true) {
             return true;
         }
     }
     false
-}
-
-fn relay_payload(topic: &str, command: Option<TelemetryCommand>) -> Bytes {
-    RelayRequest { topic: topic.to_owned(), command }.encode_to_vec().into()
-}
-
-/// Sends a [`RelayRequest`] to another node. Returns whether that node has a producer for it.
-async fn relay_to(server: &ServerState, node: NodeId, payload: Bytes) -> bool {
-    let response =
-        timeout(RELAY_TIMEOUT, server.broker.replication().call_node(node, CallService::RocketmqGrpc, payload)).await;
-    matches!(response, Ok(Ok(bytes)) if bytes == REACHED)
 }
 
 fn check_command(server: &ServerState, orphan: &TransactionCheck) -> TelemetryCommand {

@@ -11,13 +11,12 @@
 use std::collections::BTreeMap;
 use std::future::Future;
 
-use duolog_broker::BrokerError;
 use duolog_broker::api::{PartitionView, TopicView};
+use duolog_broker::{Backoff, BrokerError};
 use duolog_types::{NodeId, TopicPartition};
 use futures_util::future::{join, join_all};
 use tokio::time::Instant;
 
-use crate::common::backoff::Backoff;
 use crate::common::error_codes::RequestError;
 use crate::grpc::request_context::RequestContext;
 use crate::grpc::routing::forward::Forward;

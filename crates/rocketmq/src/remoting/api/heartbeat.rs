@@ -7,14 +7,15 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+use crate::remoting::access;
 use crate::remoting::clients::{self, Client, Consumption, Identity, Unregister};
 use crate::remoting::protocol::codes;
 use crate::remoting::protocol::command::Command;
 use crate::remoting::protocol::error::{RemotingError, Result};
 use crate::remoting::protocol::json::Subscription;
 use crate::remoting::request::{Request, check_client_id, group_named};
+use crate::remoting::routing::call_reachable;
 use crate::remoting::server_state::Server;
-use crate::remoting::{access, nodes};
 
 /// The largest heartbeat. The node keeps its content for as long as the connection.
 const HEARTBEAT_BYTES_MAX: usize = 256 << 10;
@@ -121,7 +122,7 @@ pub(super) async fn unregister(server: &Server, request: &Request) -> Result<Com
     if let Some(group) = &consumer_group {
         access::require_group(server, request, AclOperation::Read, group)?;
     }
-    nodes::call_all(server, unregister).await;
+    call_reachable(server, unregister).await;
     clients::announce_change(server, Vec::from_iter(consumer_group));
     Ok(Command::success())
 }

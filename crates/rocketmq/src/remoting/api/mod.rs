@@ -16,16 +16,17 @@ mod send;
 mod send_back;
 pub(super) mod transaction;
 
-use bytes::Bytes;
+use std::sync::Arc;
+
+use duolog_broker::{Call, CallOptions, CallResult, Traffic};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
 
-use super::nodes::serve_as;
 use super::protocol::codes;
 use super::protocol::command::Command;
 use super::protocol::error::{RemotingError, Result};
 use super::request::Request;
-use super::server_state::Server;
+use super::server_state::{LEADER_WAIT, Server};
 use super::{clients, consumer_offsets, routing};
 
 /// The requests that may be held until there are messages: pull, lite pull and pop.
@@ -121,23 +122,38 @@ requests! {
     315 VIEW_BROKER_STATS_DATA => admin::brokers::statistic;
 }
 
-/// Serves an encoded call of another node; `None` if it is unknown.
-pub(super) fn serve_call<'a>(server: &'a Server, payload: &[u8]) -> Option<BoxFuture<'a, Bytes>> {
-    type Serve = for<'a> fn(&'a Server, &[u8]) -> Option<BoxFuture<'a, Bytes>>;
-    let calls: &[Serve] = &[
-        serve_as::<routing::Forwarded>,
-        serve_as::<clients::ListMembers>,
-        serve_as::<clients::MembersChanged>,
-        serve_as::<clients::Unregister>,
-        serve_as::<consumer_offsets::FetchOffsets>,
-        serve_as::<consumer_offsets::CommitOffsets>,
-        serve_as::<transaction::SendCheck>,
-        serve_as::<reply::PushReply>,
-        serve_as::<offsets::ListOffset>,
-        serve_as::<admin::groups::FindGroups>,
-        serve_as::<admin::groups::DeleteGroup>,
-        serve_as::<admin::connections::FindClients>,
-        serve_as::<admin::connections::AskConsumer>,
-    ];
-    calls.iter().find_map(|serve| serve(server, payload))
+/// Makes this node serve the calls of the remoting front ends.
+pub(super) fn register_calls(server: &Server) {
+    let (calls, server) = (server.broker.calls(), &Arc::new(server.clone()));
+    calls.register::<routing::Forwarded>(server);
+    calls.register::<clients::ListMembers>(server);
+    calls.register::<clients::MembersChanged>(server);
+    calls.register::<clients::Unregister>(server);
+    calls.register::<consumer_offsets::FetchOffsets>(server);
+    calls.register::<consumer_offsets::CommitOffsets>(server);
+    calls.register::<transaction::SendCheck>(server);
+    calls.register::<reply::PushReply>(server);
+    calls.register::<offsets::ListOffset>(server);
+    calls.register::<admin::groups::FindGroups>(server);
+    calls.register::<admin::groups::DeleteGroup>(server);
+    calls.register::<admin::connections::FindClients>(server);
+    calls.register::<admin::connections::AskConsumer>(server);
+}
+
+impl Call for routing::Forwarded {
+    const NAME: &'static str = "remoting.forward";
+    type Service = Server;
+    type Response = Command;
+
+    fn options(&self) -> CallOptions {
+        match self.hold {
+            Some(hold) => CallOptions::idempotent(hold + 2 * LEADER_WAIT).with_traffic(Traffic::LongPolls),
+            None => CallOptions::at_most_once(2 * LEADER_WAIT).with_traffic(Traffic::Messages),
+        }
+    }
+
+    async fn serve(self, server: &Server) -> CallResult<Self> {
+        let Self { command, origin, hold } = self;
+        handle(server, &Request { command, origin, connection: None, hold_left: hold }).await
+    }
 }

@@ -1,18 +1,17 @@
 //! The committed offsets of a consumer group, and the offsets of a queue.
 
-use duolog_broker::BrokerError;
 use duolog_broker::api::queues::{Queue, retry_topic};
 use duolog_broker::api::{EpochCheck, ItemResult, OffsetQuery, TopicRef};
+use duolog_broker::{BrokerError, Call, CallResult};
 use duolog_record::group::GroupId;
 use duolog_types::{AclOperation, Offset, TimestampMs, TopicPartition};
 use serde::{Deserialize, Serialize};
 
-use crate::remoting::nodes::NodeCall;
 use crate::remoting::protocol::codes;
 use crate::remoting::protocol::command::Command;
 use crate::remoting::protocol::error::{RemotingError, Result};
 use crate::remoting::request::Request;
-use crate::remoting::routing::{at_leader, call_leader};
+use crate::remoting::routing::at_leader;
 use crate::remoting::server_state::Server;
 use crate::remoting::{access, consumer_offsets};
 
@@ -128,17 +127,18 @@ pub(super) enum Boundary {
 
 /// Finds an offset at the queue's leader.
 pub(super) async fn list(server: &Server, queue: &Queue, boundary: Boundary) -> Result<Offset> {
-    call_leader(server, queue.broker_group, ListOffset(queue.partition, boundary)).await
+    server.broker.calls().call_leader(queue.broker_group, ListOffset(queue.partition, boundary)).await
 }
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct ListOffset(TopicPartition, Boundary);
 
-impl NodeCall for ListOffset {
-    const NAME: &'static str = "list-offset";
-    type Reply = Offset;
+impl Call for ListOffset {
+    const NAME: &'static str = "remoting.list_offset";
+    type Service = Server;
+    type Response = Offset;
 
-    async fn serve(self, server: &Server) -> Result<Offset> {
+    async fn serve(self, server: &Server) -> CallResult<Self> {
         let Self(partition, boundary) = self;
         Ok(match boundary {
             Boundary::First => find(server, partition, OffsetQuery::Earliest).await?,

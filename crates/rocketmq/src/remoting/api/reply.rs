@@ -3,19 +3,20 @@
 
 use std::time::Duration;
 
+use duolog_broker::{Call, CallOptions, CallResult};
 use duolog_types::{AclOperation, TimestampMs};
 use serde::{Deserialize, Serialize};
 
 use super::name_server::REPLY_TOPIC_SUFFIX;
 use crate::common::time::now;
 use crate::remoting::convert::reply_address;
-use crate::remoting::nodes::{self, NodeCall};
 use crate::remoting::protocol::codes::{self, to_client};
 use crate::remoting::protocol::command::{Command, Kind};
 use crate::remoting::protocol::error::{RemotingError, Result};
 use crate::remoting::protocol::message::{find_property, property, with_property};
 use crate::remoting::protocol::send_header::SendHeader;
 use crate::remoting::request::{Origin, Request};
+use crate::remoting::routing::call_until_accepted;
 use crate::remoting::server_state::Server;
 use crate::remoting::{access, quotas};
 
@@ -33,7 +34,7 @@ pub(super) async fn reply(server: &Server, request: &Request) -> Result<Command>
         RemotingError::new(codes::MESSAGE_ILLEGAL, remark)
     })?;
     let command = pushed(&header, &request.command, &request.origin, now());
-    if !nodes::call_until_accepted(server, PushReply { requester: requester.to_owned(), command }).await {
+    if !call_until_accepted(server, PushReply { requester: requester.to_owned(), command }).await {
         let remark = format!("the requester \"{requester:.200}\" is not connected, or did not confirm the reply");
         return Err(RemotingError::new(codes::SYSTEM_ERROR, remark));
     }
@@ -69,15 +70,16 @@ pub(super) struct PushReply {
     command: Command,
 }
 
-impl NodeCall for PushReply {
-    const NAME: &'static str = "push-reply";
-    type Reply = bool;
+impl Call for PushReply {
+    const NAME: &'static str = "remoting.push_reply";
+    type Service = Server;
+    type Response = bool;
 
-    fn timeout(&self) -> Duration {
-        PUSH_TIMEOUT
+    fn options(&self) -> CallOptions {
+        CallOptions::idempotent(PUSH_TIMEOUT)
     }
 
-    async fn serve(self, server: &Server) -> Result<bool> {
+    async fn serve(self, server: &Server) -> CallResult<Self> {
         let connections = server.clients.matching(|client| {
             let identity = &client.identity;
             // The first test spares most clients the allocation of the second.

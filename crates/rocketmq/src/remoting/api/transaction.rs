@@ -9,13 +9,13 @@ use bytes::BytesMut;
 use duolog_broker::api::messages::{DeferredHandle, Resolution, TransactionCheck};
 use duolog_broker::api::properties::CHECK_TIMES;
 use duolog_broker::api::queues::Queue;
+use duolog_broker::{Call, CallResult};
 use duolog_types::AclOperation;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use serde::{Deserialize, Serialize};
 
 use crate::common::transaction_checks::Producers;
-use crate::remoting::nodes::{self, NodeCall};
 use crate::remoting::protocol::codes::to_client;
 use crate::remoting::protocol::command::{Command, Kind};
 use crate::remoting::protocol::error::{RemotingError, Result};
@@ -23,7 +23,7 @@ use crate::remoting::protocol::json::broker_name;
 use crate::remoting::protocol::message::property;
 use crate::remoting::protocol::offset_id::{Position, deferred_handle, deferred_queue_offset};
 use crate::remoting::request::Request;
-use crate::remoting::routing::at_leader;
+use crate::remoting::routing::{at_leader, call_until_accepted};
 use crate::remoting::server_state::Server;
 use crate::remoting::{access, convert};
 
@@ -68,7 +68,7 @@ impl Producers for RemotingProducers {
 /// Returns the handle and the number of earlier checks, if the check reached a producer.
 async fn send_check(server: &Server, check: TransactionCheck) -> Option<(DeferredHandle, u32)> {
     let call = SendCheck::new(&check, &server.broker.metadata().queue_of(check.handle.partition)?)?;
-    if !nodes::call_until_accepted(server, call).await {
+    if !call_until_accepted(server, call).await {
         tracing::debug!(topic = check.topic, checks = check.checks, "no producer for transaction check");
         return None;
     }
@@ -114,12 +114,13 @@ impl SendCheck {
     }
 }
 
-impl NodeCall for SendCheck {
-    const NAME: &'static str = "send-check";
-    type Reply = bool;
+impl Call for SendCheck {
+    const NAME: &'static str = "remoting.send_check";
+    type Service = Server;
+    type Response = bool;
 
     /// A check contains the message, so only a producer that may write to the topic gets one.
-    async fn serve(self, server: &Server) -> Result<bool> {
+    async fn serve(self, server: &Server) -> CallResult<Self> {
         let mut producers = server.clients.matching(|client| client.producer_groups.contains(&self.producer_group));
         producers.retain(|client| {
             access::is_topic_allowed(server, &client.identity.session, AclOperation::Write, &self.topic)

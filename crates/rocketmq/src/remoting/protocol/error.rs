@@ -1,6 +1,6 @@
 //! Request errors, and the exhaustive mapping from broker errors to response codes.
 
-use duolog_broker::BrokerError;
+use duolog_broker::{BrokerError, CallError};
 use serde::{Deserialize, Serialize};
 
 use super::codes;
@@ -37,6 +37,12 @@ impl From<BrokerError> for RemotingError {
     }
 }
 
+impl From<CallError> for RemotingError {
+    fn from(error: CallError) -> Self {
+        BrokerError::Call(error).into()
+    }
+}
+
 /// A synchronous send is repeated at another broker after 1, 14, 16 and 17.
 fn code_of(error: &BrokerError) -> i32 {
     match error {
@@ -66,7 +72,9 @@ fn code_of(error: &BrokerError) -> i32 {
         | BrokerError::InvalidConfig(_)
         | BrokerError::InvalidRequest(_)
         | BrokerError::Group(_) => codes::INVALID_PARAMETER,
+        BrokerError::Call(error) if error.is_transient() => codes::SERVICE_NOT_AVAILABLE,
         BrokerError::RequestTimedOut(_)
+        | BrokerError::Call(_)
         | BrokerError::Storage(_)
         | BrokerError::FencedLeaderEpoch { .. }
         | BrokerError::UnknownLeaderEpoch { .. }

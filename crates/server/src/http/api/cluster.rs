@@ -8,6 +8,7 @@ use duolog_admin_api::{
     NodeActivity, Rates, Replica, Sample,
 };
 use duolog_broker::activity::{self, SAMPLE_INTERVAL};
+use duolog_broker::{Call, CallResult};
 use duolog_replication::admin::{GroupStatus, ReplicaStatus};
 use duolog_replication::{Member, RaftGroup};
 use duolog_types::AclOperation::Describe;
@@ -17,8 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::health;
 use crate::http::access::Caller;
-use crate::http::calls::Call;
-use crate::http::error::{ApiError, ApiResult};
+use crate::http::error::ApiError;
 use crate::http::extract::{Json, Query};
 use crate::http::routes::{Permission, Routes, route};
 use crate::http::{NodeHandles, now_ms};
@@ -64,10 +64,11 @@ struct NodeReport {
 }
 
 impl Call for Report {
-    const NAME: &'static str = "cluster.report";
-    type Reply = NodeReport;
+    const NAME: &'static str = "http.cluster_report";
+    type Service = NodeHandles;
+    type Response = NodeReport;
 
-    async fn serve(self, node: NodeHandles) -> ApiResult<NodeReport> {
+    async fn serve(self, node: &NodeHandles) -> CallResult<Self> {
         let replication = node.broker.replication();
         let space = replication.disk_space();
         let state = match space.state {
@@ -80,13 +81,13 @@ impl Call for Report {
             uptime_ms: u64::try_from(node.started.elapsed().as_millis()).unwrap_or(u64::MAX),
             disk: Disk { state, total_bytes: space.usage.total_bytes, free_bytes: space.usage.free_bytes },
             member: replication.own_member(),
-            led: local_view(&node, |group| group.leadership().borrow().is_self).await,
+            led: local_view(node, |group| group.leadership().borrow().is_self).await,
         })
     }
 }
 
 /// Queries the replicas of some broker groups, as this node knows them.
-async fn local_view(node: &NodeHandles, is_wanted: impl Fn(&RaftGroup) -> bool) -> Vec<GroupStatus> {
+pub(super) async fn local_view(node: &NodeHandles, is_wanted: impl Fn(&RaftGroup) -> bool) -> Vec<GroupStatus> {
     let replication = node.broker.replication();
     let ids: Vec<BrokerGroupId> =
         replication.groups().filter(|group| is_wanted(group)).map(|group| group.id()).collect();
@@ -96,7 +97,7 @@ async fn local_view(node: &NodeHandles, is_wanted: impl Fn(&RaftGroup) -> bool) 
 /// The nodes that respond, and each broker group as its newest leader sees it. This node's view may be stale, so it stands in only
 /// for a group without a leader.
 async fn survey(node: &NodeHandles) -> (BTreeMap<NodeId, NodeReport>, Vec<GroupStatus>) {
-    let mut reports = node.call_all(Report).await.replies;
+    let mut reports = node.calls.call_all(Report).await.responses;
     let mut led: Vec<GroupStatus> = reports.values_mut().flat_map(|report| std::mem::take(&mut report.led)).collect();
     led.sort_by_key(|group| group.term);
     let mut groups: BTreeMap<u32, GroupStatus> = led.into_iter().map(|group| (group.id, group)).collect();
@@ -196,10 +197,11 @@ struct History {
 }
 
 impl Call for History {
-    const NAME: &'static str = "cluster.history";
-    type Reply = Vec<Sample>;
+    const NAME: &'static str = "http.cluster_history";
+    type Service = NodeHandles;
+    type Response = Vec<Sample>;
 
-    async fn serve(self, node: NodeHandles) -> ApiResult<Vec<Sample>> {
+    async fn serve(self, node: &NodeHandles) -> CallResult<Self> {
         let mut samples: Vec<Sample> =
             node.broker.activity_history(self.since_ms.map(TimestampMs)).iter().map(sample).collect();
         // The client knows only the rounded times.
@@ -212,9 +214,9 @@ impl Call for History {
 /// Each node's throughput, latency and disk use in the last five minutes.
 #[utoipa::path(get, path = "/cluster/activity", params(ActivityQuery), responses((status = 200, body = Activity)))]
 async fn recent_activity(node: NodeHandles, Query(query): Query<ActivityQuery>) -> Json<Activity> {
-    let mut replies = node.call_all(History { since_ms: query.since_ms }).await.replies;
+    let mut responses = node.calls.call_all(History { since_ms: query.since_ms }).await.responses;
     let members = node.broker.replication().members().into_keys();
-    let nodes = members.map(|id| NodeActivity { node_id: id.0, samples: replies.remove(&id) }).collect();
+    let nodes = members.map(|id| NodeActivity { node_id: id.0, samples: responses.remove(&id) }).collect();
     Json(Activity { interval_ms: INTERVAL_MS.unsigned_abs(), nodes })
 }
 

@@ -4,12 +4,14 @@ use std::time::Duration;
 
 use duolog_admin_api::Diagnostics;
 use duolog_broker::prometheus;
+use duolog_broker::{Call, CallOptions, CallResult};
+use duolog_replication::admin::GroupStatus;
 use duolog_types::{AclOperation, NodeId};
 use serde::{Deserialize, Serialize};
 
+use super::cluster::local_view;
 use crate::diagnostics::host;
 use crate::diagnostics::recent_log::RECENT_LOG;
-use crate::http::calls::Call;
 use crate::http::error::{ApiError, ApiResult};
 use crate::http::extract::{Json, Path};
 use crate::http::routes::{Permission, Routes, route};
@@ -28,28 +30,31 @@ async fn describe(node: NodeHandles, Path(id): Path<u64>) -> ApiResult<Json<Diag
     if id != node.node_id && !node.broker.replication().members().contains_key(&id) {
         return Err(ApiError::not_found(format!("node {id} is not a member: `duolog cluster status` lists all")));
     }
-    node.call(id, Diagnose).await.map(Json)
+    node.calls.call(id, Diagnose).await.map(Json)
 }
 
 #[derive(Serialize, Deserialize)]
 struct Diagnose;
 
 impl Call for Diagnose {
-    const NAME: &'static str = "diagnostics";
-    type Reply = Diagnostics;
+    const NAME: &'static str = "http.diagnostics";
+    type Service = NodeHandles;
+    type Response = Diagnostics;
 
     /// The reply is large, and that of a slow node matters most.
-    fn timeout(&self) -> Duration {
-        Duration::from_secs(5)
+    fn options(&self) -> CallOptions {
+        CallOptions::idempotent(Duration::from_secs(5))
     }
 
-    async fn serve(self, node: NodeHandles) -> ApiResult<Diagnostics> {
+    async fn serve(self, node: &NodeHandles) -> CallResult<Self> {
+        let broker_groups = local_view(node, |_| true).await;
+        let node = node.clone();
         // Disk I/O must not block client tasks.
-        tokio::task::spawn_blocking(move || collect(&node)).await?
+        tokio::task::spawn_blocking(move || collect(&node, &broker_groups)).await?
     }
 }
 
-fn collect(node: &NodeHandles) -> ApiResult<Diagnostics> {
+fn collect(node: &NodeHandles, broker_groups: &[GroupStatus]) -> ApiResult<Diagnostics> {
     let config = &node.config;
     Ok(Diagnostics {
         node_id: node.node_id.0,
@@ -57,6 +62,7 @@ fn collect(node: &NodeHandles) -> ApiResult<Diagnostics> {
         now_ms: now_ms(),
         host: host::describe(&config.data_dir),
         config: config.redacted().map_err(|error| ApiError::internal(format!("cannot show the config: {error}")))?,
+        broker_groups: serde_json::to_value(broker_groups).map_err(ApiError::internal)?,
         metrics: prometheus::encode(&node.registry),
         log: RECENT_LOG.lines().into_iter().map(|line| config.redact_line(line)).collect(),
     })

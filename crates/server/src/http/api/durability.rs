@@ -6,14 +6,13 @@ use duolog_admin_api::{
     DurabilityMode, DurabilityReport, Exposure, Exposures, Guarantee, Latency, LeaderExposure, Rates, Survival,
     TopicDurability, TopicFilter,
 };
-use duolog_broker::BrokerError;
+use duolog_broker::{BrokerError, Call, CallResult};
 use duolog_types::AclOperation::Describe;
 use duolog_types::{AckPoint, Action, Durability, FlushMode, NodeId, ReplicationMode};
 use serde::{Deserialize, Serialize};
 
 use super::cluster::{latency, rates};
 use crate::http::access::Caller;
-use crate::http::calls::Call;
 use crate::http::error::ApiResult;
 use crate::http::extract::{Json, Query};
 use crate::http::routes::{Permission, Routes, route};
@@ -50,11 +49,13 @@ struct Part {
 }
 
 impl Call for Measure {
-    const NAME: &'static str = "durability.measure";
+    const NAME: &'static str = "http.durability_measure";
+    type Service = NodeHandles;
     /// By topic name.
-    type Reply = BTreeMap<String, Part>;
+    type Response = BTreeMap<String, Part>;
 
-    async fn serve(self, node: NodeHandles) -> ApiResult<Self::Reply> {
+    async fn serve(self, node: &NodeHandles) -> CallResult<Self> {
+        let node = node.clone();
         let activities = node.broker.topic_activity();
         let exposure = |duolog_broker::Exposure { records, bytes, age_ms }| Exposure { records, bytes, age_ms };
         // The first look at a partition in a term reads the state.
@@ -92,8 +93,8 @@ async fn report(
         }
     }
     known.retain(|topic| caller.sees(&topic.topic));
-    let gathered = node.call_all(Measure { topic }).await;
-    let topics: Vec<TopicDurability> = known.into_iter().map(|topic| row(topic, &gathered.replies)).collect();
+    let gathered = node.calls.call_all(Measure { topic }).await;
+    let topics: Vec<TopicDurability> = known.into_iter().map(|topic| row(topic, &gathered.responses)).collect();
     let mut warnings = gathered.warnings;
     if topics.iter().any(|topic| topic.partitions_unknown > 0) {
         warnings.push("some partitions have no leader with a quorum".to_owned());
@@ -102,9 +103,9 @@ async fn report(
     Ok(Json(DurabilityReport { now_ms: now_ms(), modes, topics, warnings }))
 }
 
-fn row(topic: duolog_broker::TopicDurability, replies: &BTreeMap<NodeId, BTreeMap<String, Part>>) -> TopicDurability {
+fn row(topic: duolog_broker::TopicDurability, responses: &BTreeMap<NodeId, BTreeMap<String, Part>>) -> TopicDurability {
     let parts: Vec<(NodeId, &Part)> =
-        replies.iter().filter_map(|(id, led)| Some((*id, led.get(&topic.topic)?))).collect();
+        responses.iter().filter_map(|(id, led)| Some((*id, led.get(&topic.topic)?))).collect();
     let (mut sum, mut lost_with) = (Exposures::default(), Vec::new());
     for (id, Part { exposure, .. }) in &parts {
         sum.leader_loss = sum.leader_loss.plus(exposure.leader_loss);

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use duolog_admin_api::{
-    AddLearner, Announcement, Backup, ChangeVoters, Cleaner, Cleaning, Drain, ErrorCode, NodeStateHashes, Outcome,
-    StateHash, StateHashQuery, StateHashes,
+    AddLearner, Announcement, Backup, ChangeVoters, Cleaner, Cleaning, Drain, NodeStateHashes, Outcome, StateHash,
+    StateHashQuery, StateHashes,
 };
-use duolog_replication::admin::{AdminReply, AdminRequest};
+use duolog_broker::{Call, CallOptions, CallResult};
+use duolog_replication::admin::{self, AdminService};
 use duolog_replication::{CleanerStatus, Member};
 use duolog_types::AclOperation::{Alter, Describe};
 use duolog_types::{BrokerGroupId, NodeId};
@@ -15,7 +16,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::http::NodeHandles;
 use crate::http::access::Caller;
-use crate::http::calls::Call;
 use crate::http::error::{ApiError, ApiResult};
 use crate::http::extract::{Json, Path, Query};
 use crate::http::routes::{Permission, Routes, route};
@@ -33,8 +33,6 @@ pub(super) fn add(routes: &mut Routes) {
     routes.api(Permission::Cluster(Alter), route!(change_voters));
     routes.api(Permission::Cluster(Describe), route!(state_hashes));
     routes.call::<Leaderships>();
-    routes.call::<FindMember>();
-    routes.call::<Administer>();
     routes.call::<HashStates>();
 }
 
@@ -44,59 +42,16 @@ pub(super) fn add(routes: &mut Routes) {
 struct Leaderships;
 
 impl Call for Leaderships {
-    const NAME: &'static str = "nodes.leaderships";
-    type Reply = Vec<(u32, u64)>;
+    const NAME: &'static str = "http.nodes_leaderships";
+    type Service = NodeHandles;
+    type Response = Vec<(u32, u64)>;
 
-    async fn serve(self, node: NodeHandles) -> ApiResult<Self::Reply> {
+    async fn serve(self, node: &NodeHandles) -> CallResult<Self> {
         let groups = node.broker.replication().groups().map(|group| (group.id(), *group.leadership().borrow()));
         Ok(groups
             .filter(|(_, leadership)| leadership.is_self)
             .map(|(id, leadership)| (id.0, leadership.term.0))
             .collect())
-    }
-}
-
-/// Asks a node for a member, or for a node that has announced itself.
-#[derive(Clone, Serialize, Deserialize)]
-struct FindMember(u64);
-
-impl Call for FindMember {
-    const NAME: &'static str = "nodes.find_member";
-    type Reply = Option<Member>;
-
-    async fn serve(self, node: NodeHandles) -> ApiResult<Self::Reply> {
-        Ok(match node.broker.replication().admin(AdminRequest::Announced { node: self.0 }).await {
-            AdminReply::Announced { member } => member,
-            _ => None,
-        })
-    }
-}
-
-#[derive(Serialize, Deserialize)]
-struct Administer(AdminRequest);
-
-impl Call for Administer {
-    const NAME: &'static str = "nodes.administer";
-    const CHANGES: bool = true;
-    type Reply = AdminReply;
-
-    fn timeout(&self) -> Duration {
-        // A backup copies all data.
-        Duration::from_secs(if matches!(self.0, AdminRequest::Backup { .. }) { 86_400 } else { 50 })
-    }
-
-    async fn serve(self, node: NodeHandles) -> ApiResult<AdminReply> {
-        let code = match self.0 {
-            AdminRequest::Clean => ErrorCode::Unavailable,
-            AdminRequest::Retire { .. } => ErrorCode::TimedOut,
-            _ => ErrorCode::Conflict,
-        };
-        match node.broker.replication().admin(self.0).await {
-            AdminReply::Failed { reason } => Err(ApiError::new(code, reason)),
-            AdminReply::Unavailable { reason } => Err(ApiError::unavailable(reason)),
-            AdminReply::NotLeader { .. } => Err(ApiError::unavailable("the leader has changed")),
-            reply => Ok(reply),
-        }
     }
 }
 
@@ -106,31 +61,24 @@ async fn reach(node: &NodeHandles, id: u64) -> ApiResult<NodeId> {
     if id != node.node_id && !node.broker.replication().members().contains_key(&id) {
         return Err(ApiError::not_found(format!("node {id} is not a member: `duolog cluster status` lists the nodes")));
     }
-    node.call(id, Leaderships).await.map(|_| id)
+    node.calls.call(id, Leaderships).await.map(|_| id)
 }
 
-async fn administer(node: &NodeHandles, id: u64, request: AdminRequest) -> ApiResult<AdminReply> {
-    node.call(reach(node, id).await?, Administer(request)).await
+async fn administer<C: Call<Service = AdminService>>(node: &NodeHandles, id: u64, call: C) -> ApiResult<C::Response> {
+    Ok(node.calls.call(reach(node, id).await?, call).await?)
 }
 
-/// Makes a change on a node, and writes its outcome to the audit log.
-async fn change(node: &NodeHandles, caller: &Caller, id: u64, request: AdminRequest) -> ApiResult<Json<Outcome>> {
-    let outcome = outcome(administer(node, id, request).await?)?;
-    if !outcome.0.lines.is_empty() {
-        caller.changed(format_args!("on node {id}: {}", outcome.0.lines.join("; ")));
+/// Writes the outcome of a change on a node to the audit log.
+fn audited(caller: &Caller, id: u64, lines: Vec<String>) -> Json<Outcome> {
+    if !lines.is_empty() {
+        caller.changed(format_args!("on node {id}: {}", lines.join("; ")));
     }
-    Ok(outcome)
+    Json(Outcome { lines })
 }
 
-fn outcome(reply: AdminReply) -> ApiResult<Json<Outcome>> {
-    let AdminReply::Done { lines } = reply else { return Err(unexpected()) };
-    Ok(Json(Outcome { lines }))
-}
-
-fn cleaners(reply: AdminReply) -> ApiResult<Json<Cleaning>> {
-    let AdminReply::Cleaners { groups } = reply else { return Err(unexpected()) };
-    let cleaner = |(broker_group, status): (u32, CleanerStatus)| Cleaner {
-        broker_group,
+fn cleaners(groups: Vec<(BrokerGroupId, CleanerStatus)>) -> Json<Cleaning> {
+    let cleaner = |(broker_group, status): (BrokerGroupId, CleanerStatus)| Cleaner {
+        broker_group: broker_group.0,
         file_bytes: status.file_bytes,
         live_bytes: status.is_measured.then_some(status.live_bytes),
         reclaimable_bytes: status.is_measured.then_some(status.reclaimable_bytes),
@@ -140,11 +88,7 @@ fn cleaners(reply: AdminReply) -> ApiResult<Json<Cleaning>> {
         completed: status.completed,
         problem: status.problem,
     };
-    Ok(Json(Cleaning { broker_groups: groups.into_iter().map(cleaner).collect() }))
-}
-
-fn unexpected() -> ApiError {
-    ApiError::internal("the node sent a reply of another kind")
+    Json(Cleaning { broker_groups: groups.into_iter().map(cleaner).collect() })
 }
 
 /// Starts or stops draining a node. A drained node leads a broker group only if no other node can.
@@ -155,19 +99,19 @@ async fn drain(
     Path(id): Path<u64>,
     Json(body): Json<Drain>,
 ) -> ApiResult<Json<Outcome>> {
-    change(&node, &caller, id, AdminRequest::Drain { on: body.drained }).await
+    Ok(audited(&caller, id, administer(&node, id, admin::Drain { on: body.drained }).await?))
 }
 
 /// The log cleaners of a node.
 #[utoipa::path(get, path = "/nodes/{node}/cleaning", responses((status = 200, body = Cleaning)))]
 async fn cleaning(node: NodeHandles, Path(id): Path<u64>) -> ApiResult<Json<Cleaning>> {
-    cleaners(administer(&node, id, AdminRequest::CleanerStatus).await?)
+    Ok(cleaners(administer(&node, id, admin::DescribeCleaners).await?))
 }
 
 /// Starts a full cleaning of a node's logs.
 #[utoipa::path(post, path = "/nodes/{node}/cleaning", responses((status = 200, body = Cleaning)))]
 async fn clean(node: NodeHandles, Path(id): Path<u64>) -> ApiResult<Json<Cleaning>> {
-    cleaners(administer(&node, id, AdminRequest::Clean).await?)
+    Ok(cleaners(administer(&node, id, admin::Clean).await?))
 }
 
 /// Writes a backup on a node. It needs no quorum.
@@ -179,24 +123,24 @@ async fn backup(
     Json(body): Json<Backup>,
 ) -> ApiResult<Json<Outcome>> {
     let _open = caller.keep_open();
-    let request = AdminRequest::Backup { path: body.path.into(), with_uncommitted: body.with_uncommitted };
-    change(&node, &caller, id, request).await
+    let request = admin::Backup { path: body.path.into(), with_uncommitted: body.with_uncommitted };
+    Ok(audited(&caller, id, administer(&node, id, request).await?))
 }
 
 /// What may be lost if a guarded node votes again. Empty if the node is not guarded.
 #[utoipa::path(get, path = "/nodes/{node}/recovery", responses((status = 200, body = Outcome)))]
 async fn preview_recovery(node: NodeHandles, Path(id): Path<u64>) -> ApiResult<Json<Outcome>> {
-    outcome(administer(&node, id, AdminRequest::RecoverPreview).await?)
+    Ok(Json(Outcome { lines: administer(&node, id, admin::Recover { accept_loss: false }).await? }))
 }
 
 /// Releases the power-loss guard of a node, and accepts the loss.
 #[utoipa::path(post, path = "/nodes/{node}/recovery", responses((status = 200, body = Outcome)))]
 async fn recover(node: NodeHandles, caller: Caller, Path(id): Path<u64>) -> ApiResult<Json<Outcome>> {
-    change(&node, &caller, id, AdminRequest::RecoverAcceptLoss).await
+    Ok(audited(&caller, id, administer(&node, id, admin::Recover { accept_loss: true }).await?))
 }
 
 async fn find_member(node: &NodeHandles, id: u64) -> ApiResult<Member> {
-    node.call_all(FindMember(id)).await.replies.into_values().flatten().next().ok_or_else(|| {
+    node.calls.call_all(admin::FindMember(NodeId(id))).await.responses.into_values().flatten().next().ok_or_else(|| {
         ApiError::not_found(format!(
             "node {id} is unknown to the cluster: start it first, with node_id = {id}, an empty data_dir, and itself and the other \
              nodes in [[nodes]]"
@@ -213,7 +157,7 @@ async fn announcement(node: NodeHandles, Path(id): Path<u64>) -> ApiResult<Json<
 /// Retires a node id, so that it is never reused. The node may be down.
 #[utoipa::path(post, path = "/nodes/{node}/retirement", responses((status = 200, body = Outcome)))]
 async fn retire(node: NodeHandles, caller: Caller, Path(id): Path<u64>) -> ApiResult<Json<Outcome>> {
-    change(&node, &caller, node.node_id.0, AdminRequest::Retire { node: id }).await
+    Ok(audited(&caller, node.node_id.0, administer(&node, node.node_id.0, admin::Retire(NodeId(id))).await?))
 }
 
 /// The newest leader of a broker group. All nodes are asked, because this node may have left the group.
@@ -223,8 +167,8 @@ async fn leader(node: &NodeHandles, group: u32) -> ApiResult<u64> {
             "there is no broker group {group}: `duolog cluster status` lists them"
         )));
     }
-    let replies = node.call_all(Leaderships).await.replies;
-    let claims = replies.iter().filter_map(|(id, led)| Some((led.iter().find(|(led, _)| *led == group)?.1, id.0)));
+    let responses = node.calls.call_all(Leaderships).await.responses;
+    let claims = responses.iter().filter_map(|(id, led)| Some((led.iter().find(|(led, _)| *led == group)?.1, id.0)));
     claims.max().map(|(_, id)| id).ok_or_else(|| ApiError::unavailable(format!("no node leads broker group {group}")))
 }
 
@@ -241,8 +185,13 @@ async fn add_learner(
     Path(broker_group): Path<u32>,
     Json(AddLearner { node_id }): Json<AddLearner>,
 ) -> ApiResult<Json<Outcome>> {
-    let request = AdminRequest::AddLearner { broker_group, node: node_id, member: find_member(&node, node_id).await? };
-    change(&node, &caller, leader(&node, broker_group).await?, request).await
+    let request = admin::AddLearner {
+        broker_group: BrokerGroupId(broker_group),
+        node: NodeId(node_id),
+        member: find_member(&node, node_id).await?,
+    };
+    let id = leader(&node, broker_group).await?;
+    Ok(audited(&caller, id, administer(&node, id, request).await?))
 }
 
 /// Changes the voters of a broker group. It can be repeated.
@@ -261,22 +210,29 @@ async fn change_voters(
     if add.is_none() && remove.is_none() {
         return Err(ApiError::invalid("the request changes nothing: set add, remove or both"));
     }
-    let request = AdminRequest::ChangeVoters { broker_group, add, remove };
-    change(&node, &caller, leader(&node, broker_group).await?, request).await
+    let request = admin::ChangeVoters {
+        broker_group: BrokerGroupId(broker_group),
+        add: add.map(NodeId),
+        remove: remove.map(NodeId),
+    };
+    let id = leader(&node, broker_group).await?;
+    Ok(audited(&caller, id, administer(&node, id, request).await?))
 }
 
 #[derive(Serialize, Deserialize)]
 struct HashStates;
 
 impl Call for HashStates {
-    const NAME: &'static str = "nodes.hash_states";
-    type Reply = Vec<StateHash>;
+    const NAME: &'static str = "http.nodes_hash_states";
+    type Service = NodeHandles;
+    type Response = Vec<StateHash>;
 
-    fn timeout(&self) -> Duration {
-        Duration::from_secs(600)
+    fn options(&self) -> CallOptions {
+        CallOptions::idempotent(Duration::from_secs(600))
     }
 
-    async fn serve(self, node: NodeHandles) -> ApiResult<Self::Reply> {
+    async fn serve(self, node: &NodeHandles) -> CallResult<Self> {
+        let node = node.clone();
         let hashes =
             tokio::task::spawn_blocking(move || node.broker.state_hashes()).await?.map_err(ApiError::internal)?;
         let row = |(group, applied, hash): (BrokerGroupId, u64, u64)| StateHash {
@@ -299,13 +255,13 @@ async fn state_hashes(
     let (ids, mut warnings): (Vec<NodeId>, _) = match query.node_id {
         Some(id) => (vec![reach(&node, id).await?], Vec::new()),
         None => {
-            let gathered = node.call_all(Leaderships).await;
-            (gathered.replies.into_keys().collect(), gathered.warnings)
+            let gathered = node.calls.call_all(Leaderships).await;
+            (gathered.responses.into_keys().collect(), gathered.warnings)
         }
     };
     let mut nodes = Vec::new();
-    let replies = join_all(ids.iter().map(|id| node.call(*id, HashStates))).await;
-    for (id, reply) in ids.iter().zip(replies) {
+    let responses = join_all(ids.iter().map(|id| node.calls.call(*id, HashStates))).await;
+    for (id, reply) in ids.iter().zip(responses) {
         match reply {
             Ok(broker_groups) => nodes.push(NodeStateHashes { node_id: id.0, broker_groups }),
             Err(error) => warnings.push(format!("failed to hash the state of node {id}: {error}")),

@@ -10,7 +10,7 @@ use duolog_admin_api::{
 };
 use duolog_broker::api::messages::{DeferredHandle, Resolution};
 use duolog_broker::api::{TopicRef, TransactionPhase, TransactionView};
-use duolog_broker::{BrokerError, Delayed, Transaction, TransactionState};
+use duolog_broker::{BrokerError, Call, CallOptions, CallResult, Delayed, Gathered, Transaction, TransactionState};
 use duolog_rocketmq::{parts_of, read_transaction_id, transaction_id};
 use duolog_types::AclOperation::{Alter, Describe, Read};
 use duolog_types::{AclResourceType, Action, NodeId, TransactionError, TransactionalId};
@@ -18,7 +18,6 @@ use serde::{Deserialize, Serialize};
 
 use super::health::named;
 use crate::http::access::Caller;
-use crate::http::calls::{Call, Gathered};
 use crate::http::error::{ApiError, ApiResult};
 use crate::http::extract::{Json, Name, Path, Query};
 use crate::http::routes::{Permission, Routes, route};
@@ -68,11 +67,11 @@ impl Selection {
     /// The first rows of all nodes that the caller may see, and whether there may be more.
     fn first<T, K: Ord>(
         &self,
-        replies: BTreeMap<NodeId, Vec<T>>,
+        responses: BTreeMap<NodeId, Vec<T>>,
         is_visible: impl Fn(&T) -> bool,
         order: impl Fn(&T) -> K,
     ) -> (Vec<T>, bool) {
-        let mut rows: Vec<T> = replies.into_values().flatten().collect();
+        let mut rows: Vec<T> = responses.into_values().flatten().collect();
         let is_truncated = rows.len() >= self.limit;
         rows.retain(is_visible);
         rows.sort_by_key(order);
@@ -84,7 +83,7 @@ impl Selection {
 /// Adds the broker groups whose rows no node could list.
 fn with_leaderless(node: &NodeHandles, mut warnings: Vec<String>) -> Vec<String> {
     let groups = node.broker.replication().groups().map(|group| group.id());
-    let leaderless: Vec<_> = groups.filter(|id| node.leader_of(*id).is_none()).collect();
+    let leaderless: Vec<_> = groups.filter(|id| node.calls.leader(*id).is_none()).collect();
     if !leaderless.is_empty() {
         warnings.push(format!("no node leads {}", named("broker group", &leaderless)));
     }
@@ -98,16 +97,18 @@ fn with_leaderless(node: &NodeHandles, mut warnings: Vec<String>) -> Vec<String>
 #[utoipa::path(get, path = "/transactions", params(ListQuery), responses((status = 200, body = Transactions)))]
 async fn list(node: NodeHandles, caller: Caller, Query(query): Query<ListQuery>) -> ApiResult<Json<Transactions>> {
     let selection = Selection::of(&node, &caller, query)?;
-    let (kafka, half) =
-        tokio::join!(node.call_all(ListKafka(selection.clone())), node.call_all(ListHalf(selection.clone())));
+    let (kafka, half) = tokio::join!(
+        node.calls.call_all(ListKafka(selection.clone())),
+        node.calls.call_all(ListHalf(selection.clone()))
+    );
     let warnings = with_leaderless(&node, [kafka.warnings, half.warnings].concat());
     let (mut kafka, has_more_kafka) =
-        selection.first(kafka.replies, |row| caller.may(describing(&row.id)), |row| row.started_ms);
+        selection.first(kafka.responses, |row| caller.may(describing(&row.id)), |row| row.started_ms);
     for row in &mut kafka {
         hide_names(&caller, row);
     }
     let order = |row: &HalfMessage| (row.state != HalfMessageState::Open, row.born_ms);
-    let (half_messages, has_more_half) = selection.first(half.replies, |row| caller.sees(&row.topic), order);
+    let (half_messages, has_more_half) = selection.first(half.responses, |row| caller.sees(&row.topic), order);
     Ok(Json(Transactions {
         now_ms: now_ms(),
         kafka,
@@ -131,10 +132,11 @@ fn describing(id: &str) -> Action<'_> {
 struct ListKafka(Selection);
 
 impl Call for ListKafka {
-    const NAME: &'static str = "transactions.list_kafka";
-    type Reply = Vec<KafkaTransaction>;
+    const NAME: &'static str = "http.transactions_list_kafka";
+    type Service = NodeHandles;
+    type Response = Vec<KafkaTransaction>;
 
-    async fn serve(self, node: NodeHandles) -> ApiResult<Self::Reply> {
+    async fn serve(self, node: &NodeHandles) -> CallResult<Self> {
         let mut views = node.broker.transactions().list_txns().await?;
         views.retain(|view| {
             matches!(view.phase, TransactionPhase::Ongoing | TransactionPhase::Prepare(_))
@@ -182,10 +184,11 @@ fn kafka_error(id: &TransactionalId, error: BrokerError) -> ApiError {
 struct DescribeKafka(TransactionalId);
 
 impl Call for DescribeKafka {
-    const NAME: &'static str = "transactions.describe_kafka";
-    type Reply = KafkaTransaction;
+    const NAME: &'static str = "http.transactions_describe_kafka";
+    type Service = NodeHandles;
+    type Response = KafkaTransaction;
 
-    async fn serve(self, node: NodeHandles) -> ApiResult<Self::Reply> {
+    async fn serve(self, node: &NodeHandles) -> CallResult<Self> {
         node.broker
             .transactions()
             .describe_txn(self.0.clone())
@@ -204,7 +207,7 @@ async fn describe_kafka(
 ) -> ApiResult<Json<KafkaTransaction>> {
     caller.authorize(describing(&id))?;
     let id = TransactionalId(id);
-    let mut row = node.call_at(|| coordinator(&node, &id), DescribeKafka(id.clone())).await?;
+    let mut row = node.calls.call_at(|| coordinator(&node, &id), DescribeKafka(id.clone())).await?;
     hide_names(&caller, &mut row);
     Ok(Json(row))
 }
@@ -213,11 +216,15 @@ async fn describe_kafka(
 struct AbortKafka(TransactionalId);
 
 impl Call for AbortKafka {
-    const NAME: &'static str = "transactions.abort_kafka";
-    const CHANGES: bool = true;
-    type Reply = ();
+    const NAME: &'static str = "http.transactions_abort_kafka";
+    type Service = NodeHandles;
+    type Response = ();
 
-    async fn serve(self, node: NodeHandles) -> ApiResult<()> {
+    fn options(&self) -> CallOptions {
+        NodeHandles::CHANGE
+    }
+
+    async fn serve(self, node: &NodeHandles) -> CallResult<Self> {
         node.broker
             .transactions()
             .abort_transactional_id(self.0.clone())
@@ -230,7 +237,7 @@ impl Call for AbortKafka {
 #[utoipa::path(post, path = "/transactions/kafka/{id}/abort", responses((status = 204)))]
 async fn abort_kafka(node: NodeHandles, caller: Caller, Path(Name(id)): Path<Name>) -> ApiResult<NoContent> {
     let id = TransactionalId(id);
-    node.call_at(|| coordinator(&node, &id), AbortKafka(id.clone())).await?;
+    node.calls.call_at(|| coordinator(&node, &id), AbortKafka(id.clone())).await?;
     caller.changed(format_args!("aborted the transaction of transactional id {}", id.0));
     Ok(NoContent)
 }
@@ -239,14 +246,16 @@ async fn abort_kafka(node: NodeHandles, caller: Caller, Path(Name(id)): Path<Nam
 struct ListHalf(Selection);
 
 impl Call for ListHalf {
-    const NAME: &'static str = "transactions.list_half";
-    type Reply = Vec<HalfMessage>;
+    const NAME: &'static str = "http.transactions_list_half";
+    type Service = NodeHandles;
+    type Response = Vec<HalfMessage>;
 
-    fn timeout(&self) -> Duration {
-        self.0.timeout()
+    fn options(&self) -> CallOptions {
+        CallOptions::idempotent(self.0.timeout())
     }
 
-    async fn serve(self, node: NodeHandles) -> ApiResult<Self::Reply> {
+    async fn serve(self, node: &NodeHandles) -> CallResult<Self> {
+        let node = node.clone();
         let read = move || node.broker.deferred().transactions(self.0.topic.as_deref(), self.0.limit, half_row);
         Ok(tokio::task::spawn_blocking(read).await??)
     }
@@ -286,10 +295,12 @@ fn leader(node: &NodeHandles, id: &str) -> ApiResult<NodeId> {
 struct DescribeHalf(String);
 
 impl Call for DescribeHalf {
-    const NAME: &'static str = "transactions.describe_half";
-    type Reply = HalfMessageDetails;
+    const NAME: &'static str = "http.transactions_describe_half";
+    type Service = NodeHandles;
+    type Response = HalfMessageDetails;
 
-    async fn serve(self, node: NodeHandles) -> ApiResult<Self::Reply> {
+    async fn serve(self, node: &NodeHandles) -> CallResult<Self> {
+        let node = node.clone();
         let handle = handle(&self.0)?;
         let found = tokio::task::spawn_blocking(move || node.broker.deferred().transaction(handle)).await??;
         let found = found.ok_or_else(|| {
@@ -318,7 +329,7 @@ async fn describe_half(
     caller: Caller,
     Path(Name(id)): Path<Name>,
 ) -> ApiResult<Json<HalfMessageDetails>> {
-    let details = node.call_at(|| leader(&node, &id), DescribeHalf(id.clone())).await?;
+    let details = node.calls.call_at(|| leader(&node, &id), DescribeHalf(id.clone())).await?;
     caller.authorize(Action::on_topic(Read, &details.half_message.topic))?;
     Ok(Json(details))
 }
@@ -330,18 +341,22 @@ struct EndHalf {
 }
 
 impl Call for EndHalf {
-    const NAME: &'static str = "transactions.end_half";
-    const CHANGES: bool = true;
-    type Reply = ();
+    const NAME: &'static str = "http.transactions_end_half";
+    type Service = NodeHandles;
+    type Response = ();
 
-    async fn serve(self, node: NodeHandles) -> ApiResult<()> {
+    fn options(&self) -> CallOptions {
+        NodeHandles::CHANGE
+    }
+
+    async fn serve(self, node: &NodeHandles) -> CallResult<Self> {
         let resolution = if self.commits { Resolution::Commit } else { Resolution::Rollback };
         Ok(node.broker.deferred().end_transaction(handle(&self.id)?, resolution).await?)
     }
 }
 
 async fn end(node: &NodeHandles, caller: &Caller, id: &str, commits: bool) -> ApiResult<NoContent> {
-    node.call_at(|| leader(node, id), EndHalf { id: id.to_owned(), commits }).await?;
+    node.calls.call_at(|| leader(node, id), EndHalf { id: id.to_owned(), commits }).await?;
     caller.changed(format_args!("{} transaction {id}", if commits { "committed" } else { "rolled back" }));
     Ok(NoContent)
 }
@@ -362,14 +377,16 @@ async fn roll_back(node: NodeHandles, caller: Caller, Path(Name(id)): Path<Name>
 struct ListDelayed(Selection);
 
 impl Call for ListDelayed {
-    const NAME: &'static str = "transactions.list_delayed";
-    type Reply = Vec<DelayedMessage>;
+    const NAME: &'static str = "http.transactions_list_delayed";
+    type Service = NodeHandles;
+    type Response = Vec<DelayedMessage>;
 
-    fn timeout(&self) -> Duration {
-        self.0.timeout()
+    fn options(&self) -> CallOptions {
+        CallOptions::idempotent(self.0.timeout())
     }
 
-    async fn serve(self, node: NodeHandles) -> ApiResult<Self::Reply> {
+    async fn serve(self, node: &NodeHandles) -> CallResult<Self> {
+        let node = node.clone();
         let read = move || node.broker.deferred().delayed(self.0.topic.as_deref(), self.0.limit, delayed_row);
         Ok(tokio::task::spawn_blocking(read).await??)
     }
@@ -397,8 +414,8 @@ async fn list_delayed(
     Query(query): Query<ListQuery>,
 ) -> ApiResult<Json<DelayedMessages>> {
     let selection = Selection::of(&node, &caller, query)?;
-    let Gathered { replies, warnings } = node.call_all(ListDelayed(selection.clone())).await;
+    let Gathered { responses, warnings } = node.calls.call_all(ListDelayed(selection.clone())).await;
     let is_visible = |row: &DelayedMessage| caller.may(Action::on_topic(Read, &row.topic));
-    let (messages, truncated) = selection.first(replies, is_visible, |row| row.deliver_at_ms);
+    let (messages, truncated) = selection.first(responses, is_visible, |row| row.deliver_at_ms);
     Ok(Json(DelayedMessages { now_ms: now_ms(), messages, truncated, warnings: with_leaderless(&node, warnings) }))
 }

@@ -10,8 +10,6 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
-use duolog_replication::admin::{self, AdminReply, AdminRequest};
-
 use super::client::Client;
 use super::wait_for_some;
 
@@ -189,13 +187,11 @@ impl Node {
         format!("127.0.0.1:{}", self.ports.http)
     }
 
-    /// This node's own view of its broker groups, from the inter-node port; `None` if it is unreachable.
+    /// This node's own view of its broker groups; `None` if it is unreachable.
     pub fn cluster_status(&self) -> Option<serde_json::Value> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-        match runtime.block_on(admin::call(&self.grpc_address(), None, &AdminRequest::Status)) {
-            Ok(AdminReply::Status(status)) => Some(serde_json::to_value(status).expect("plain data")),
-            _ => None,
-        }
+        let (_, body) = self.get(&format!("/api/v1/nodes/{}/diagnostics", self.id))?;
+        let diagnostics: duolog_admin_api::Diagnostics = serde_json::from_str(&body).ok()?;
+        Some(serde_json::json!({ "groups": diagnostics.broker_groups }))
     }
 }
 

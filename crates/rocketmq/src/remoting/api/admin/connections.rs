@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use duolog_broker::api::messages::Filter;
+use duolog_broker::{Call, CallOptions, CallResult};
 use duolog_record::group::GroupId;
 use duolog_types::AclOperation;
 use serde::{Deserialize, Serialize};
@@ -11,12 +12,12 @@ use serde_json::{Value, json};
 
 use crate::remoting::access;
 use crate::remoting::clients::{self, Client, Identity};
-use crate::remoting::nodes::{self, NodeCall};
 use crate::remoting::protocol::codes::{self, to_client};
 use crate::remoting::protocol::command::{Command, Kind};
 use crate::remoting::protocol::error::{RemotingError, Result};
 use crate::remoting::protocol::json::Subscription;
 use crate::remoting::request::Request;
+use crate::remoting::routing::call_reachable;
 use crate::remoting::server_state::Server;
 
 /// How long a consumer may take to describe itself.
@@ -78,12 +79,9 @@ fn connection(identity: &Identity) -> Value {
 pub(in crate::remoting) async fn producers(server: &Server, request: &Request) -> Result<Command> {
     access::require_cluster(server, request, AclOperation::Describe)?;
     let group = request.command.text("producerGroup")?;
-    let replies = nodes::call_all(server, FindClients::Producers(group.to_owned())).await;
-    let by_id: BTreeMap<&str, Value> = replies
-        .iter()
-        .flat_map(|(_, identities)| identities)
-        .map(|identity| (identity.client_id.as_str(), connection(identity)))
-        .collect();
+    let replies = call_reachable(server, FindClients::Producers(group.to_owned())).await;
+    let by_id: BTreeMap<&str, Value> =
+        replies.values().flatten().map(|identity| (identity.client_id.as_str(), connection(identity))).collect();
     if by_id.is_empty() {
         let remark = format!("producer group {group:.255} has no members: a producer joins with its first heartbeat");
         return Err(RemotingError::new(codes::SYSTEM_ERROR, remark));
@@ -102,11 +100,11 @@ pub(in crate::remoting) async fn running_info(server: &Server, request: &Request
         access::require_cluster(server, request, AclOperation::Describe)?;
     }
     let consumer = Consumer { group, client_id: command.text("clientId")?.to_owned() };
-    let replies = nodes::call_all(server, FindClients::Consumer(consumer.clone())).await;
+    let replies = call_reachable(server, FindClients::Consumer(consumer.clone())).await;
     let Some((node, _)) = replies.into_iter().find(|(_, identities)| !identities.is_empty()) else {
         return Err(consumer.offline());
     };
-    nodes::call(server, node, AskConsumer { consumer, with_stacks }).await
+    server.broker.calls().call(node, AskConsumer { consumer, with_stacks }).await
 }
 
 /// One member of a consumer group.
@@ -135,11 +133,12 @@ pub(in crate::remoting) enum FindClients {
     Consumer(Consumer),
 }
 
-impl NodeCall for FindClients {
-    const NAME: &'static str = "find-clients";
-    type Reply = Vec<Identity>;
+impl Call for FindClients {
+    const NAME: &'static str = "remoting.find_clients";
+    type Service = Server;
+    type Response = Vec<Identity>;
 
-    async fn serve(self, server: &Server) -> Result<Vec<Identity>> {
+    async fn serve(self, server: &Server) -> CallResult<Self> {
         let clients = server.clients.matching(|client| match &self {
             Self::Producers(group) => client.producer_groups.contains(group),
             Self::Consumer(consumer) => consumer.is(client),
@@ -155,15 +154,16 @@ pub(in crate::remoting) struct AskConsumer {
     with_stacks: bool,
 }
 
-impl NodeCall for AskConsumer {
-    const NAME: &'static str = "ask-consumer";
-    type Reply = Command;
+impl Call for AskConsumer {
+    const NAME: &'static str = "remoting.ask_consumer";
+    type Service = Server;
+    type Response = Command;
 
-    fn timeout(&self) -> Duration {
-        CLIENT_WAIT + Duration::from_secs(1)
+    fn options(&self) -> CallOptions {
+        CallOptions::idempotent(CLIENT_WAIT + Duration::from_secs(1))
     }
 
-    async fn serve(self, server: &Server) -> Result<Command> {
+    async fn serve(self, server: &Server) -> CallResult<Self> {
         let Self { consumer, with_stacks } = self;
         let client = server.clients.matching(|client| consumer.is(client)).pop().ok_or_else(|| consumer.offline())?;
         // The consumer gets a new request, so that it does not see the operator's signature.

@@ -3,20 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use duolog_broker::BrokerError;
 use duolog_broker::api::{ConfigChange, ConfigEdit, GroupError};
+use duolog_broker::{BrokerError, Call, CallOptions, CallResult};
 use duolog_record::group::GroupId;
 use duolog_types::{AclOperation, ConsumptionOrder, GroupConfig, RetryPolicy};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::remoting::access;
-use crate::remoting::nodes::{self, NodeCall};
 use crate::remoting::protocol::command::Command;
 use crate::remoting::protocol::error::{RemotingError, Result};
 use crate::remoting::request::{Request, group_named};
-use crate::remoting::routing::{LEADER_WAIT, call_coordinator};
-use crate::remoting::server_state::Server;
+use crate::remoting::routing::{call_coordinator, call_reachable};
+use crate::remoting::server_state::{LEADER_WAIT, Server};
 
 /// Tools send this when the operator gave no limit. It is not stored, because it would override the consumers' own.
 const RETRIES_DEFAULT: i64 = 16;
@@ -188,7 +187,7 @@ pub(in crate::remoting) async fn of_topic(server: &Server, request: &Request) ->
 }
 
 async fn find(server: &Server, topic: Option<String>) -> BTreeSet<GroupId> {
-    nodes::call_all(server, FindGroups { topic }).await.into_iter().flat_map(|(_, groups)| groups).collect()
+    call_reachable(server, FindGroups { topic }).await.into_values().flatten().collect()
 }
 
 /// Lists the groups that a node coordinates or has members of.
@@ -198,11 +197,12 @@ pub(in crate::remoting) struct FindGroups {
     topic: Option<String>,
 }
 
-impl NodeCall for FindGroups {
-    const NAME: &'static str = "find-groups";
-    type Reply = BTreeSet<GroupId>;
+impl Call for FindGroups {
+    const NAME: &'static str = "remoting.find_groups";
+    type Service = Server;
+    type Response = BTreeSet<GroupId>;
 
-    async fn serve(self, server: &Server) -> Result<BTreeSet<GroupId>> {
+    async fn serve(self, server: &Server) -> CallResult<Self> {
         let mut groups = BTreeSet::new();
         for listing in server.broker.groups().list_groups().await? {
             let is_wanted = match &self.topic {
@@ -227,15 +227,16 @@ impl NodeCall for FindGroups {
 #[derive(Clone, Serialize, Deserialize)]
 pub(in crate::remoting) struct DeleteGroup(GroupId);
 
-impl NodeCall for DeleteGroup {
-    const NAME: &'static str = "delete-group";
-    type Reply = ();
+impl Call for DeleteGroup {
+    const NAME: &'static str = "remoting.delete_group";
+    type Service = Server;
+    type Response = ();
 
-    fn timeout(&self) -> Duration {
-        LEADER_WAIT
+    fn options(&self) -> CallOptions {
+        CallOptions::idempotent(LEADER_WAIT)
     }
 
-    async fn serve(self, server: &Server) -> Result<()> {
+    async fn serve(self, server: &Server) -> CallResult<Self> {
         match server.broker.groups().delete_group(self.0.clone()).await {
             Ok(()) | Err(BrokerError::Group(GroupError::GroupIdNotFound)) => Ok(()),
             Err(BrokerError::Group(GroupError::NonEmptyGroup)) => {

@@ -8,12 +8,11 @@ use duolog_broker::api::{
     ConsumerGroupDescription, GroupDescription, GroupError, GroupId, GroupStatus, ItemResult, OffsetCommits,
     PartitionOffset, Phase, TopicRef,
 };
-use duolog_broker::{Broker, BrokerError, GroupProgress};
+use duolog_broker::{Broker, BrokerError, Call, CallOptions, CallResult, GroupProgress};
 use duolog_types::{BrokerGroupId, Offset};
 use serde::{Deserialize, Serialize};
 
 use crate::http::NodeHandles;
-use crate::http::calls::Call;
 use crate::http::error::{ApiError, ApiResult};
 
 /// The protocol type of Kafka's consumers. Groups of other types encode assignments differently.
@@ -24,10 +23,11 @@ const CONSUMER: &str = "consumer";
 pub(super) struct ListGroups;
 
 impl Call for ListGroups {
-    const NAME: &'static str = "list-groups";
-    type Reply = Coordinated;
+    const NAME: &'static str = "http.list_groups";
+    type Service = NodeHandles;
+    type Response = Coordinated;
 
-    async fn serve(self, node: NodeHandles) -> ApiResult<Self::Reply> {
+    async fn serve(self, node: &NodeHandles) -> CallResult<Self> {
         list(&node.broker).await
     }
 }
@@ -37,10 +37,11 @@ impl Call for ListGroups {
 pub(super) struct DescribeGroup(pub(super) String);
 
 impl Call for DescribeGroup {
-    const NAME: &'static str = "describe-group";
-    type Reply = Option<GroupState>;
+    const NAME: &'static str = "http.describe_group";
+    type Service = NodeHandles;
+    type Response = Option<GroupState>;
 
-    async fn serve(self, node: NodeHandles) -> ApiResult<Self::Reply> {
+    async fn serve(self, node: &NodeHandles) -> CallResult<Self> {
         describe(&node.broker, self.0).await
     }
 }
@@ -54,11 +55,15 @@ pub(super) struct CommitOffsets {
 }
 
 impl Call for CommitOffsets {
-    const NAME: &'static str = "commit-offsets";
-    const CHANGES: bool = true;
-    type Reply = ();
+    const NAME: &'static str = "http.commit_offsets";
+    type Service = NodeHandles;
+    type Response = ();
 
-    async fn serve(self, node: NodeHandles) -> ApiResult<Self::Reply> {
+    fn options(&self) -> CallOptions {
+        NodeHandles::CHANGE
+    }
+
+    async fn serve(self, node: &NodeHandles) -> CallResult<Self> {
         commit(&node.broker, self.group, self.offsets).await
     }
 }
@@ -68,11 +73,15 @@ impl Call for CommitOffsets {
 pub(super) struct DeleteGroup(pub(super) String);
 
 impl Call for DeleteGroup {
-    const NAME: &'static str = "delete-group";
-    const CHANGES: bool = true;
-    type Reply = ();
+    const NAME: &'static str = "http.delete_group";
+    type Service = NodeHandles;
+    type Response = ();
 
-    async fn serve(self, node: NodeHandles) -> ApiResult<Self::Reply> {
+    fn options(&self) -> CallOptions {
+        NodeHandles::CHANGE
+    }
+
+    async fn serve(self, node: &NodeHandles) -> CallResult<Self> {
         delete(&node.broker, self.0).await
     }
 }

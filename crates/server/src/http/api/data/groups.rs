@@ -27,8 +27,9 @@ pub(super) async fn visible(context: &Context) -> (Vec<(NodeId, GroupState)>, Ve
 
 async fn gather(context: &Context) -> (Vec<(NodeId, GroupState)>, Vec<String>) {
     let (mut states, mut served) = (BTreeMap::new(), BTreeSet::new());
-    let (gathered, members) = join(context.node.call_all(ListGroups), remoting::members_by_group(context, None)).await;
-    for (node, reply) in gathered.replies {
+    let (gathered, members) =
+        join(context.node.calls.call_all(ListGroups), remoting::members_by_group(context, None)).await;
+    for (node, reply) in gathered.responses {
         served.extend(reply.broker_groups);
         states.extend(reply.groups.into_iter().map(|state| (state.id.clone(), (node, state))));
     }
@@ -127,7 +128,7 @@ pub(super) fn coordinator(context: &Context, group: &str) -> ApiResult<NodeId> {
 pub(super) async fn describe(context: &Context, id: &str, page: &Page) -> ApiResult<GroupDetails> {
     let node = coordinator(context, id)?;
     let (state, members) =
-        join(context.node.call(node, DescribeGroup(id.to_owned())), remoting::members(context, id)).await;
+        join(context.node.calls.call(node, DescribeGroup(id.to_owned())), remoting::members(context, id)).await;
     let state = state?;
     let group = GroupId(id.to_owned());
     let config = context.node.broker.metadata().group_config(&group);
@@ -185,7 +186,7 @@ pub(super) async fn delete(context: &Context, id: &str) -> ApiResult<()> {
     if !remoting::members(context, id).await.is_empty() {
         return Err(non_empty_group(id));
     }
-    context.node.call_at(|| coordinator(context, id), DeleteGroup(id.to_owned())).await
+    context.node.calls.call_at(|| coordinator(context, id), DeleteGroup(id.to_owned())).await
 }
 
 pub(super) async fn dead_letters(context: &Context, id: &str, query: &ReadQuery) -> ApiResult<Records> {

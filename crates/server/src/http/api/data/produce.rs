@@ -12,7 +12,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use duolog_admin_api::{ErrorCode, NewRecord, Payload, Produced, RecordPosition};
 use duolog_broker::api::{Acks, ProducePartition, TopicRef, TopicView};
-use duolog_broker::{Broker, BrokerError};
+use duolog_broker::{Broker, BrokerError, Call, CallOptions, CallResult, Traffic};
 use duolog_record::{BatchBuilder, BuildError, Record, RecordHeader};
 use duolog_types::{AclOperation, NodeId, Offset, QuotaKind, TimestampMs, TopicId, partition_of_key};
 use futures_util::future::join_all;
@@ -22,7 +22,6 @@ use tokio::time::{Instant, sleep};
 use super::ranges::{no_leader, wait_for_partition};
 use super::{CHANGE_TIMEOUT, Context, RETRY_INTERVAL, check_partition, now, throttle, topic};
 use crate::http::NodeHandles;
-use crate::http::calls::Call;
 use crate::http::error::{ApiError, ApiResult};
 
 /// How long a request waits for a leader to be elected.
@@ -91,7 +90,7 @@ pub(super) async fn store(
     }
     let calls = by_leader.into_iter().map(|(leader, batches)| async move {
         let partitions: Vec<u32> = batches.iter().map(|(partition, _)| *partition).collect();
-        let reply = context.node.call(leader, Append { topic: view.id, batches }).await;
+        let reply = context.node.calls.call(leader, Append { topic: view.id, batches }).await;
         let results = reply.unwrap_or_else(|failure| vec![Err((failure.code, failure.message)); partitions.len()]);
         partitions.into_iter().zip(results)
     });
@@ -153,11 +152,15 @@ pub(super) struct Append {
 }
 
 impl Call for Append {
-    const NAME: &'static str = "append-batches";
-    const CHANGES: bool = true;
-    type Reply = Appended;
+    const NAME: &'static str = "http.append_batches";
+    type Service = NodeHandles;
+    type Response = Appended;
 
-    async fn serve(self, node: NodeHandles) -> ApiResult<Appended> {
+    fn options(&self) -> CallOptions {
+        NodeHandles::CHANGE.with_traffic(Traffic::Messages)
+    }
+
+    async fn serve(self, node: &NodeHandles) -> CallResult<Self> {
         append(&node.broker, self.topic, self.batches).await
     }
 }

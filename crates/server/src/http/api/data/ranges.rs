@@ -5,14 +5,13 @@ use std::time::Duration;
 
 use duolog_admin_api::Rates;
 use duolog_broker::api::{EpochCheck, OffsetQuery, TopicRef, TopicView};
-use duolog_broker::{Broker, BrokerError, LedPartitions, PartitionRange};
+use duolog_broker::{Broker, BrokerError, Call, CallResult, LedPartitions, PartitionRange};
 use duolog_types::{BrokerGroupId, NodeId};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::{Context, RETRY_INTERVAL};
 use crate::http::NodeHandles;
-use crate::http::calls::Call;
 use crate::http::error::{ApiError, ApiResult};
 
 /// How long a leader waits for a topic or a partition that the calling node already has.
@@ -43,10 +42,11 @@ pub(super) struct ListRanges {
 }
 
 impl Call for ListRanges {
-    const NAME: &'static str = "partition-ranges";
-    type Reply = NodeRanges;
+    const NAME: &'static str = "http.partition_ranges";
+    type Service = NodeHandles;
+    type Response = NodeRanges;
 
-    async fn serve(self, node: NodeHandles) -> ApiResult<NodeRanges> {
+    async fn serve(self, node: &NodeHandles) -> CallResult<Self> {
         Ok(node_ranges(&node.broker, self.topics, self.is_exact).await)
     }
 }
@@ -90,8 +90,8 @@ impl Ranges {
     /// Asks every node once, for the named topics or for all. [`Broker::led_partitions`] explains `is_exact`.
     pub(super) async fn gather(context: &Context, topics: Option<Vec<String>>, is_exact: bool) -> Self {
         let mut ranges = Self::default();
-        let gathered = context.node.call_all(ListRanges { topics, is_exact }).await;
-        for (node, reply) in gathered.replies {
+        let gathered = context.node.calls.call_all(ListRanges { topics, is_exact }).await;
+        for (node, reply) in gathered.responses {
             ranges.leaders.extend(reply.led.broker_groups.iter().map(|group| (*group, node)));
             ranges.rates.insert(node, reply.rates);
             for (topic, led) in reply.led.topics {

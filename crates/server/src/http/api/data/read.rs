@@ -56,7 +56,7 @@ impl Reader<'_> {
     }
 
     async fn ask(&self, leader: NodeId, request: ScanRequest) -> Scanned {
-        let scanned = self.context.node.call(leader, request).await.unwrap_or_else(|failure| {
+        let scanned = self.context.node.calls.call(leader, request).await.unwrap_or_else(|failure| {
             let warning = format!("the partitions that node {leader} leads were not read: {}", failure.message);
             Scanned { has_failed: true, warnings: vec![warning], ..Scanned::default() }
         });

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use duolog_admin_api::{ErrorCode, Member, OffsetChange, RemotingMember};
 use duolog_broker::api::{GroupId, TopicRef};
+use duolog_broker::{Call, CallResult};
 use duolog_rocketmq::RemotingConsumer;
 use duolog_types::{Offset, Protocol, TopicPartition};
 use serde::{Deserialize, Serialize};
 
 use super::Context;
 use crate::http::NodeHandles;
-use crate::http::calls::Call;
 use crate::http::error::{ApiError, ApiResult};
 
 /// The members of one group or of all, by group and client id.
@@ -21,8 +21,8 @@ pub(super) async fn members_by_group(context: &Context, group: Option<&str>) -> 
     if !nodes.iter().flat_map(|node| &node.endpoints).any(|endpoint| endpoint.protocol == Protocol::Remoting) {
         return BTreeMap::new();
     }
-    let replies = context.node.call_all(ListConsumers(group.map(str::to_owned))).await.replies;
-    by_group(replies.into_values().flatten())
+    let responses = context.node.calls.call_all(ListConsumers(group.map(str::to_owned))).await.responses;
+    by_group(responses.into_values().flatten())
 }
 
 /// The members of a group, by client id.
@@ -45,8 +45,8 @@ pub(super) async fn seek(context: &Context, group: &str, changes: &[OffsetChange
         let topic = context.node.broker.metadata().topic_head(&TopicRef::Name(change.topic.clone()))?.id;
         offsets.push((TopicPartition { topic, partition: change.partition }, Offset(change.new)));
     }
-    let replies = context.node.call_all(SeekConsumers { group: group.to_owned(), offsets }).await.replies;
-    if replies.into_values().sum::<usize>() < changes.len() {
+    let responses = context.node.calls.call_all(SeekConsumers { group: group.to_owned(), offsets }).await.responses;
+    if responses.into_values().sum::<usize>() < changes.len() {
         let message = "the offsets were committed, but a partition has no leader, so running consumers may overwrite \
                        them: check the offsets and repeat the reset";
         return Err(ApiError::new(ErrorCode::TimedOut, message));
@@ -59,12 +59,13 @@ pub(super) async fn seek(context: &Context, group: &str, changes: &[OffsetChange
 pub(super) struct ListConsumers(Option<String>);
 
 impl Call for ListConsumers {
-    const NAME: &'static str = "list-remoting-consumers";
+    const NAME: &'static str = "http.list_remoting_consumers";
+    type Service = NodeHandles;
     /// Each with its group.
-    type Reply = Vec<(String, Member)>;
+    type Response = Vec<(String, Member)>;
 
-    async fn serve(self, node: NodeHandles) -> ApiResult<Self::Reply> {
-        let consumers = node.remoting.map(|consumers| consumers.list(self.0.map(GroupId).as_ref()));
+    async fn serve(self, node: &NodeHandles) -> CallResult<Self> {
+        let consumers = node.remoting.as_ref().map(|consumers| consumers.list(self.0.map(GroupId).as_ref()));
         Ok(consumers.into_iter().flatten().map(member).collect())
     }
 }
@@ -90,12 +91,13 @@ pub(super) struct SeekConsumers {
 }
 
 impl Call for SeekConsumers {
-    const NAME: &'static str = "seek-remoting-consumers";
+    const NAME: &'static str = "http.seek_remoting_consumers";
+    type Service = NodeHandles;
     /// The number of those partitions.
-    type Reply = usize;
+    type Response = usize;
 
-    async fn serve(self, node: NodeHandles) -> ApiResult<usize> {
-        Ok(node.remoting.map_or(0, |consumers| consumers.seek(&GroupId(self.group), self.offsets)))
+    async fn serve(self, node: &NodeHandles) -> CallResult<Self> {
+        Ok(node.remoting.as_ref().map_or(0, |consumers| consumers.seek(&GroupId(self.group), self.offsets)))
     }
 }
 

@@ -67,7 +67,11 @@ pub(super) async fn reset(context: &Context, id: &str, request: ResetOffsets) ->
     }
     if request.execute {
         let offsets = offsets.iter().map(|change| (change.topic.clone(), change.partition, change.new)).collect();
-        context.node.call_at(|| coordinator(context, id), CommitOffsets { group: id.to_owned(), offsets }).await?;
+        context
+            .node
+            .calls
+            .call_at(|| coordinator(context, id), CommitOffsets { group: id.to_owned(), offsets })
+            .await?;
     }
     if request.execute && !running.is_empty() {
         remoting::seek(context, id, &offsets).await?;
@@ -77,7 +81,7 @@ pub(super) async fn reset(context: &Context, id: &str, request: ResetOffsets) ->
 
 /// The state of a group without Kafka members. A group that does not exist may get offsets before its first member joins.
 async fn memberless(context: &Context, id: &str) -> ApiResult<GroupState> {
-    let state = context.node.call_at(|| coordinator(context, id), DescribeGroup(id.to_owned())).await?;
+    let state = context.node.calls.call_at(|| coordinator(context, id), DescribeGroup(id.to_owned())).await?;
     let mut state = state.unwrap_or_else(|| GroupState::empty(id.to_owned()));
     if !state.members.is_empty() {
         let members =

@@ -10,7 +10,7 @@ use duolog_broker::api::search::Wanted;
 use duolog_broker::api::{
     AbortedTransaction, EpochCheck, Fetch, FetchPartition, Fetched, ItemResult, NameSearch, OffsetQuery, TopicRef,
 };
-use duolog_broker::{Broker, BrokerError};
+use duolog_broker::{Broker, BrokerError, Call, CallOptions, CallResult, Traffic};
 use duolog_record::{BatchError, BatchView, Record, RecordBatch};
 use duolog_types::{IsolationLevel, Offset, TimestampMs, TopicId};
 use serde::{Deserialize, Serialize};
@@ -21,8 +21,6 @@ use super::cursor::Position;
 use super::fields::{shown, weight};
 use super::ranges::wait_for_partition;
 use crate::http::NodeHandles;
-use crate::http::calls::Call;
-use crate::http::error::ApiResult;
 
 /// The stored bytes of one fetch, and the weight of the records in a reply. The first batch or record may exceed it.
 const BYTES_MAX: usize = 2 << 20;
@@ -51,15 +49,17 @@ pub(super) struct ScanRequest {
 }
 
 impl Call for ScanRequest {
-    const NAME: &'static str = "scan-records";
-    type Reply = Scanned;
+    const NAME: &'static str = "http.scan_records";
+    type Service = NodeHandles;
+    type Response = Scanned;
 
-    fn timeout(&self) -> Duration {
+    fn options(&self) -> CallOptions {
         let wait_ms = if let Goal::Read { wait_ms, .. } = self.goal { wait_ms } else { 0 };
-        Duration::from_millis(wait_ms.into()) + self.time_max + Duration::from_secs(1)
+        CallOptions::idempotent(Duration::from_millis(wait_ms.into()) + self.time_max + Duration::from_secs(1))
+            .with_traffic(Traffic::LongPolls)
     }
 
-    async fn serve(self, node: NodeHandles) -> ApiResult<Scanned> {
+    async fn serve(self, node: &NodeHandles) -> CallResult<Self> {
         if let Some(&(last, _)) = self.from.last() {
             // The scan reports an error for each partition.
             let _ = wait_for_partition(&node.broker, TopicRef::Id(self.topic), last).await;

@@ -1,6 +1,5 @@
 //! The pauses between the attempts of a request while there is no leader.
 
-use std::future::Future;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
@@ -9,18 +8,20 @@ const PAUSE_FIRST: Duration = Duration::from_millis(20);
 const PAUSE_LONGEST: Duration = Duration::from_millis(200);
 
 /// Exponential backoff up to a deadline.
-pub(crate) struct Backoff {
+pub struct Backoff {
     deadline: Instant,
     pause: Duration,
 }
 
 impl Backoff {
-    pub(crate) fn until(deadline: Instant) -> Self {
+    /// Allows attempts that start before `deadline`.
+    #[must_use]
+    pub fn until(deadline: Instant) -> Self {
         Self { deadline, pause: PAUSE_FIRST }
     }
 
     /// Waits before the next attempt. Returns `false` if the deadline allows none.
-    pub(crate) async fn wait(&mut self) -> bool {
+    pub async fn wait(&mut self) -> bool {
         if Instant::now() + self.pause >= self.deadline {
             return false;
         }
@@ -30,7 +31,7 @@ impl Backoff {
     }
 
     /// Repeats `attempt` while it fails with a transient error and the deadline allows. Returns the last result.
-    pub(crate) async fn retry<T, E, F: Future<Output = Result<T, E>>>(
+    pub async fn retry<T, E, F: Future<Output = Result<T, E>>>(
         mut self,
         attempt: impl Fn() -> F,
         is_transient: impl Fn(&E) -> bool,

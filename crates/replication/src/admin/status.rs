@@ -1,0 +1,84 @@
+//! The status of a broker group's replicas.
+
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::Shared;
+use crate::raft::group::{MemberView, RaftGroup};
+use crate::transport::codec;
+use crate::util::disk_space::DiskState;
+
+/// A broker group.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupStatus {
+    /// Its id.
+    pub id: u32,
+    /// Its term.
+    pub term: u64,
+    /// Its leader, if known.
+    pub leader: Option<u64>,
+    /// Its replicas.
+    pub replicas: Vec<ReplicaStatus>,
+}
+
+/// A replica of a broker group.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaStatus {
+    /// Its node.
+    pub node_id: u64,
+    /// Address for inter-node RPCs.
+    pub address: String,
+    /// Whether it votes.
+    pub voter: bool,
+    /// Whether it responded.
+    pub reachable: bool,
+    /// Whether the power-loss guard is active.
+    pub guarded: bool,
+    /// Whether the node is drained.
+    pub drained: bool,
+    /// State of its disk.
+    pub disk: DiskState,
+    /// Its last log index, if it responded.
+    pub last_index: Option<u64>,
+    /// Its last flushed log index.
+    pub flushed_index: Option<u64>,
+    /// Next log index that it will apply.
+    pub applied_next: u64,
+    /// Its [`crate::CleanerStatus::live_bytes`], if it responded and has measured them.
+    pub live_bytes: Option<u64>,
+    /// Its [`crate::CleanerStatus::reclaimable_bytes`], if it responded and has measured them.
+    pub reclaimable_bytes: Option<u64>,
+    /// Its [`RaftGroup::log_damage`]. Also `None` if it did not respond.
+    pub log_damage: Option<String>,
+}
+
+/// Queries the members of a broker group concurrently.
+pub(crate) async fn group_status(shared: &Shared, group: &RaftGroup) -> GroupStatus {
+    let leadership = *group.leadership().borrow();
+    let members = group.members();
+    let requested = members.iter().map(|view| replica_status(shared, group, view));
+    GroupStatus {
+        id: group.id().0,
+        term: leadership.term.0,
+        leader: leadership.leader.map(|id| id.0),
+        replicas: futures_util::future::join_all(requested).await,
+    }
+}
+
+async fn replica_status(shared: &Shared, group: &RaftGroup, view: &MemberView) -> ReplicaStatus {
+    let status = shared.query_status(group.id(), view.node_id, &view.member).await;
+    ReplicaStatus {
+        node_id: view.node_id.0,
+        address: view.member.to_string(),
+        voter: view.voter,
+        reachable: status.is_some(),
+        guarded: status.as_ref().is_some_and(|status| status.guarded),
+        drained: status.as_ref().is_some_and(|status| status.drained),
+        disk: status.as_ref().map_or(DiskState::Writable, |status| codec::disk_from_wire(status.disk())),
+        last_index: status.as_ref().and_then(|status| status.last).map(|id| id.index),
+        flushed_index: status.as_ref().and_then(|status| status.flushed).map(|id| id.index),
+        applied_next: status.as_ref().map_or(0, |status| status.applied_next),
+        live_bytes: status.as_ref().and_then(|status| status.live_bytes),
+        reclaimable_bytes: status.as_ref().and_then(|status| status.reclaimable_bytes),
+        log_damage: status.and_then(|status| status.log_damage),
+    }
+}
