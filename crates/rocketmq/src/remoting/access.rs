@@ -9,18 +9,14 @@
 //!
 //! The node that a client talks to authenticates each request. Every node that serves a request authorizes it.
 
-use std::collections::HashSet;
-
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use duolog_record::group::GroupId;
 use duolog_security::audit;
 use duolog_types::{AclOperation, Action, Principal, Session, UserStatus, limits};
-use parking_lot::Mutex;
 use ring::hmac;
 use subtle::ConstantTimeEq;
 
-use super::api;
 use super::protocol::codes;
 use super::protocol::command::Command;
 use super::protocol::error::{RemotingError, Result};
@@ -36,11 +32,6 @@ const SECURITY_TOKEN: &str = "SecurityToken";
 const VERSION_4_9_3: i32 = 399;
 /// `GET_ROUTEINFO_BY_TOPIC`.
 const ROUTE_REQUEST: i32 = 105;
-
-/// The users that have signed a request on this node. If such a user is unknown, it was deleted. Any other unknown user
-/// is named by a certificate.
-#[derive(Default)]
-pub(super) struct Signers(Mutex<HashSet<String>>);
 
 /// Authenticates a request. If it must be signed, its user becomes the principal of `origin`, and its credentials are
 /// removed. A failure goes to the audit log.
@@ -89,7 +80,7 @@ fn identify(server: &Server, session: &mut Session, command: &Command) -> Result
     }
     if session.principal.name() != name {
         session.principal = Principal::User(name.into());
-        server.signers.0.lock().insert(name.to_owned());
+        server.signers.lock().insert(name.to_owned());
     }
     Ok(())
 }
@@ -178,13 +169,13 @@ pub(super) fn is_group_allowed(server: &Server, session: &Session, operation: Ac
 }
 
 fn is_allowed(server: &Server, session: &Session, action: Action<'_>) -> bool {
-    check_user(server, session, |name| server.signers.0.lock().contains(name)).is_ok()
+    check_user(server, session, |name| server.signers.lock().contains(name)).is_ok()
         && server.broker.authorizer().is_allowed(session, action).unwrap_or(false)
 }
 
 fn require(server: &Server, request: &Request, action: Action<'_>) -> Result<()> {
     let session = &request.origin.session;
-    if server.broker.authorizer().authorize(session, action, api::name(request.command.code).unwrap_or_default())? {
+    if server.broker.authorizer().authorize(session, action, request.name)? {
         return Ok(());
     }
     Err(denied(format!("user {:?} at {} lacks {action}", session.principal.name(), session.host)))

@@ -37,6 +37,8 @@ pub(super) struct Origin {
 /// An authenticated request.
 #[derive(Clone)]
 pub(super) struct Request {
+    /// The name of its code, for the audit log.
+    pub(super) name: &'static str,
     pub(super) command: Command,
     pub(super) origin: Origin,
     /// `None` if another node forwarded the request.

@@ -1,16 +1,17 @@
 //! State shared by all connections and handlers.
 
+use std::collections::HashSet;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_broker::{Broker, CallService};
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use super::access::Signers;
-use super::api::pull::Resets;
 use super::clients::Clients;
 use super::protocol::error::RemotingError;
+use super::resets::Resets;
 use crate::config::RemotingConfig;
 use crate::metrics::RemotingMetrics;
 
@@ -33,7 +34,9 @@ pub(super) struct ServerState {
     pub(super) broker: Broker,
     pub(super) config: RemotingConfig,
     pub(super) metrics: Arc<RemotingMetrics>,
-    pub(super) signers: Signers,
+    /// The users that have signed a request on this node. If such a user is unknown, it was deleted. Any other unknown user
+    /// is named by a certificate.
+    pub(super) signers: Mutex<HashSet<String>>,
     pub(super) clients: Clients,
     pub(super) resets: Resets,
     /// Cancelled on shutdown, which ends long polls.

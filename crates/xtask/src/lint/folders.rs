@@ -1,11 +1,11 @@
-//! The layering inside a crate: each top-level file or folder imports only those before it in [`ORDER`].
+//! The layering inside a crate: each file or folder imports only those before it in [`ORDER`].
 
 use std::collections::BTreeSet;
 
 use super::sources::Source;
 
-/// A crate, and the top-level modules of its `src` from the lowest to the highest.
-const ORDER: [(&str, &str); 5] = [
+/// A crate or a folder of its `src`, and its modules from the lowest to the highest.
+const ORDER: &[(&str, &str)] = &[
     (
         "broker",
         "error memory_pool prometheus activity quota api config clock replica metadata controller partition group transaction deferred pop locks node",
@@ -16,6 +16,10 @@ const ORDER: [(&str, &str); 5] = [
         "config protocol metrics fetch_sessions throttle request_context response_budget server_state response_limits authorization handler api server",
     ),
     ("rocketmq", "proto config metrics common grpc remoting testing"),
+    (
+        "rocketmq/remoting",
+        "protocol convert connection clients resets server_state request access quotas routing members consumer_offsets api server consumers",
+    ),
     ("server", "config diagnostics http node commands"),
 ];
 
@@ -23,12 +27,20 @@ pub fn check(sources: &[Source]) -> Vec<String> {
     sources.iter().flat_map(problems).collect()
 }
 
-fn problems(Source { path, text }: &Source) -> Vec<String> {
+fn problems(source: &Source) -> Vec<String> {
+    ORDER.iter().flat_map(|(scope, order)| problems_in(scope, order, source)).collect()
+}
+
+fn problems_in(scope: &str, order: &str, Source { path, text }: &Source) -> Vec<String> {
+    let (directory, root) = match scope.split_once('/') {
+        Some((name, folder)) => (format!("crates/{name}/src/{folder}/"), format!("crate::{folder}::")),
+        None => (format!("crates/{scope}/src/"), "crate::".to_owned()),
+    };
     let path = path.to_string_lossy();
-    let parts: Vec<&str> = path.trim_end_matches(".rs").split('/').collect();
-    let ["crates", name, "src", own, below @ ..] = &parts[..] else { return Vec::new() };
-    let Some((_, order)) = ORDER.iter().find(|(known, _)| known == name) else { return Vec::new() };
-    if matches!(*own, "lib" | "main") {
+    let file = path.trim_end_matches(".rs").strip_prefix(&directory);
+    let parts: Vec<&str> = file.into_iter().flat_map(|file| file.split('/')).collect();
+    let [own, below @ ..] = &parts[..] else { return Vec::new() };
+    if matches!(*own, "lib" | "main" | "mod") {
         return Vec::new();
     }
     if !order.split(' ').any(|module| module == *own) {
@@ -37,8 +49,8 @@ fn problems(Source { path, text }: &Source) -> Vec<String> {
     let allowed: Vec<&str> = order.split(' ').take_while(|module| module != own).chain([*own]).collect();
     let code: Vec<&str> = text.lines().filter(|line| !line.trim_start().starts_with("//")).collect();
     let code = code.join("\n");
-    let mut imports = modules_after("crate::", &code);
-    // In the root file of a top-level module, `super` is the crate.
+    let mut imports = modules_after(&root, &code);
+    // In the root file of a module, `super` is the scope.
     if matches!(below, [] | ["mod"]) {
         imports.extend(modules_after("\nuse super::", &code));
     }
@@ -85,6 +97,16 @@ mod tests {
         ] {
             let source = Source { path: format!("crates/broker/src/{file}").into(), text: text.into() };
             assert_eq!(problems(&source).len(), expected, "{file}: {text}");
+        }
+    }
+
+    #[test]
+    fn a_folder_may_have_layers() {
+        for (text, expected) in
+            [("\nuse super::request;", 0), ("\nuse super::api;", 1), ("use crate::remoting::api;", 1)]
+        {
+            let source = Source { path: "crates/rocketmq/src/remoting/routing.rs".into(), text: text.into() };
+            assert_eq!(problems(&source).len(), expected, "{text}");
         }
     }
 }

@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::remoting::access;
-use crate::remoting::clients::{self, Client, Consumption, Identity, Unregister};
+use crate::remoting::clients::{Client, Consumption, Identity};
+use crate::remoting::members::{self, Unregister};
 use crate::remoting::protocol::codes;
 use crate::remoting::protocol::command::Command;
 use crate::remoting::protocol::error::{RemotingError, Result};
@@ -95,7 +96,7 @@ pub(super) async fn heartbeat(server: &Server, request: &Request) -> Result<Comm
         heard_at: Instant::now(),
         bytes,
     };
-    clients::announce_change(server, server.clients.register(client)?);
+    members::announce_change(server, server.clients.register(client)?);
     response
 }
 
@@ -123,7 +124,7 @@ pub(super) async fn unregister(server: &Server, request: &Request) -> Result<Com
         access::require_group(server, request, AclOperation::Read, group)?;
     }
     call_reachable(server, unregister).await;
-    clients::announce_change(server, Vec::from_iter(consumer_group));
+    members::announce_change(server, Vec::from_iter(consumer_group));
     Ok(Command::success())
 }
 
@@ -131,7 +132,7 @@ pub(super) async fn unregister(server: &Server, request: &Request) -> Result<Com
 pub(super) async fn consumer_list(server: &Server, request: &Request) -> Result<Command> {
     let group = request.group("consumerGroup")?;
     access::require_group(server, request, AclOperation::Describe, &group)?;
-    let members = clients::members(server, &group).await;
+    let members = members::list(server, &group).await;
     let ids: Vec<String> = members.into_iter().map(|member| member.identity.client_id).collect();
     if ids.is_empty() {
         return Err(RemotingError::new(codes::SYSTEM_ERROR, format!("consumer group {group} has no members")));

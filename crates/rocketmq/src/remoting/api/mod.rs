@@ -27,7 +27,7 @@ use super::protocol::command::Command;
 use super::protocol::error::{RemotingError, Result};
 use super::request::Request;
 use super::server_state::{LEADER_WAIT, Server};
-use super::{clients, consumer_offsets, routing};
+use super::{consumer_offsets, members, routing};
 
 /// The requests that may be held until there are messages: pull, lite pull and pop.
 pub(super) const LONG_POLLS: [i32; 3] = [11, 361, 200_050];
@@ -126,9 +126,9 @@ requests! {
 pub(super) fn register_calls(server: &Server) {
     let (calls, server) = (server.broker.calls(), &Arc::new(server.clone()));
     calls.register::<routing::Forwarded>(server);
-    calls.register::<clients::ListMembers>(server);
-    calls.register::<clients::MembersChanged>(server);
-    calls.register::<clients::Unregister>(server);
+    calls.register::<members::ListMembers>(server);
+    calls.register::<members::MembersChanged>(server);
+    calls.register::<members::Unregister>(server);
     calls.register::<consumer_offsets::FetchOffsets>(server);
     calls.register::<consumer_offsets::CommitOffsets>(server);
     calls.register::<transaction::SendCheck>(server);
@@ -154,6 +154,7 @@ impl Call for routing::Forwarded {
 
     async fn serve(self, server: &Server) -> CallResult<Self> {
         let Self { command, origin, hold } = self;
-        handle(server, &Request { command, origin, connection: None, hold_left: hold }).await
+        let name = name(command.code).unwrap_or_default();
+        handle(server, &Request { name, command, origin, connection: None, hold_left: hold }).await
     }
 }

@@ -3,8 +3,7 @@
 //! A pull may also carry an offset to commit. It is ignored, because each commit is replicated. Consumers commit every
 //! five seconds anyway, and before they give up a queue.
 
-use std::collections::hash_map::Entry;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -16,11 +15,10 @@ use duolog_record::Record;
 use duolog_record::group::GroupId;
 use duolog_types::{Offset, TopicPartition};
 use parking_lot::Mutex;
-use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::offsets::consumed_queue;
-use crate::remoting::clients::{self, Consumption};
+use crate::remoting::clients::Consumption;
 use crate::remoting::protocol::codec::BODY_BYTES_MAX;
 use crate::remoting::protocol::codes;
 use crate::remoting::protocol::command::Command;
@@ -29,7 +27,7 @@ use crate::remoting::protocol::json::{SQL92, Subscription, broker_name, filter_o
 use crate::remoting::request::Request;
 use crate::remoting::routing::poll_at_leader;
 use crate::remoting::server_state::Server;
-use crate::remoting::{access, consumer_offsets, convert, quotas};
+use crate::remoting::{access, consumer_offsets, convert, members, quotas};
 
 /// Bits of the field `sysFlag`.
 const MAY_HOLD: i32 = 2;
@@ -46,8 +44,6 @@ const DECOMPRESSED_BYTES_MAX: usize = 4 << 20;
 const OVERSIZED_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// What most messages need beside their body.
 const MESSAGE_OVERHEAD_BYTES: usize = 256;
-/// A reset that no consumer has seen is dropped after this time.
-const RESET_EXPIRATION: Duration = Duration::from_secs(120);
 
 pub(super) async fn pull(server: &Server, request: &Request) -> Result<Command> {
     let (group, queue) = consumed_queue(server, request).await?;
@@ -101,7 +97,7 @@ async fn find_subscription(server: &Server, request: &Request, group: &GroupId) 
         Some(known) => Ok(known),
         // Go names the type TAG in every pull.
         None if command.optional_text("expressionType") == Some(SQL92) || command.is_from_go() => {
-            let members = Box::pin(clients::members(server, group)).await;
+            let members = Box::pin(members::list(server, group)).await;
             members.iter().find_map(|member| current_subscription(command, &member.consumption)).ok_or_else(|| {
                 let remark =
                     format!("the filter for topic {topic} has not arrived yet: it comes with the next heartbeat");
@@ -228,59 +224,4 @@ fn response(code: i32, next: Offset, (first, end): (Offset, Offset)) -> Command 
         .with("minOffset", first.0)
         .with("maxOffset", end.0)
         .with("suggestWhichBrokerId", 0)
-}
-
-/// The offset resets that running consumers have not seen yet, on the leader of their queues.
-#[derive(Default)]
-pub(in crate::remoting) struct Resets {
-    pending: Mutex<HashMap<(TopicPartition, GroupId), (Offset, Instant)>>,
-    changed: Notify,
-}
-
-impl Resets {
-    /// Sends the group's held or next pull of each partition to an offset.
-    pub(in crate::remoting) fn insert(&self, group: &GroupId, offsets: &[(TopicPartition, Offset)]) {
-        let (mut pending, now) = (self.pending.lock(), Instant::now());
-        pending.retain(|_, (_, at)| now - *at < RESET_EXPIRATION);
-        pending.extend(offsets.iter().map(|(partition, offset)| ((*partition, group.clone()), (*offset, now))));
-        self.changed.notify_waiters();
-    }
-
-    /// Waits for a reset that moves a pull from `offset`. A reset ends when a pull arrives at its offset, because a
-    /// response may be lost or go to the queue's former owner.
-    async fn next(&self, group: &GroupId, partition: TopicPartition, offset: Offset) -> Offset {
-        let key = (partition, group.clone());
-        loop {
-            let changed = self.changed.notified();
-            if let Entry::Occupied(reset) = self.pending.lock().entry(key.clone()) {
-                let (to, at) = *reset.get();
-                if to != offset && at.elapsed() < RESET_EXPIRATION {
-                    return to;
-                }
-                reset.remove();
-            }
-            changed.await;
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use duolog_types::TopicId;
-    use futures_util::FutureExt;
-
-    use super::*;
-
-    #[tokio::test]
-    async fn reset_moves_the_pulls_of_its_group_until_one_arrives() {
-        let (resets, partition) = (Resets::default(), TopicPartition { topic: TopicId([1; 16]), partition: 0 });
-        let [group, other] = ["g", "h"].map(|name| GroupId(name.to_owned()));
-        let mut held = Box::pin(resets.next(&group, partition, Offset(9)));
-        assert_eq!((&mut held).now_or_never(), None);
-        resets.insert(&group, &[(partition, Offset(4))]);
-        assert_eq!(resets.next(&other, partition, Offset(9)).now_or_never(), None);
-        assert_eq!(held.now_or_never(), Some(Offset(4)));
-        let moved = [9, 4, 5].map(|offset| resets.next(&group, partition, Offset(offset)).now_or_never());
-        assert_eq!(moved, [Some(Offset(4)), None, None]);
-    }
 }

@@ -1,8 +1,6 @@
-//! A client connection. [`task`] serves its requests. Through a [`Connection`], any task sends requests to the client.
+//! A client connection. Through a [`Connection`], any task sends requests to the client.
 
 mod outbox;
-mod reader;
-pub(super) mod task;
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
@@ -21,7 +19,7 @@ use super::protocol::command::{Command, Kind};
 use super::protocol::error::{RemotingError, Result};
 
 /// Calls that wait for one client at the same time.
-const CALLS_MAX: usize = 1_024;
+pub(super) const CALLS_MAX: usize = 1_024;
 /// A response with a larger body is rejected while the client is far behind with reading.
 const SMALL_BODY_BYTES_MAX: usize = 4 << 10;
 
@@ -35,9 +33,9 @@ pub(super) struct Connection {
     pub(super) throttled_sends: tokio::sync::Mutex<()>,
     /// Whether each request must be signed. If not, the client is anonymous or has a certificate.
     pub(super) requires_signature: bool,
-    outbox: Mutex<Outbox>,
+    pub(super) outbox: Mutex<Outbox>,
     /// Wakes the connection's task when another task has added to the outbox.
-    writer: AtomicWaker,
+    pub(super) writer: AtomicWaker,
     /// The calls without a response, by `opaque`.
     calls: Mutex<HashMap<i32, oneshot::Sender<Command>>>,
     next_opaque: AtomicI32,
@@ -54,7 +52,7 @@ impl Drop for PendingCall<'_> {
 
 impl Connection {
     /// `unread_on_node` counts the unwritten bytes of all connections.
-    fn new(requires_signature: bool, unread_on_node: Gauge) -> Self {
+    pub(super) fn new(requires_signature: bool, unread_on_node: Gauge) -> Self {
         // The gRPC front end numbers its connections from 0.
         static NEXT_ID: AtomicU64 = AtomicU64::new(1 << 63);
         Self {
@@ -114,7 +112,7 @@ impl Connection {
 
     /// Queues a response, or an error in its place if it is too large. Returns the code that the client gets. It wakes
     /// nobody, because only the connection's task calls it.
-    fn respond(&self, opaque: i32, response: Command) -> i32 {
+    pub(super) fn respond(&self, opaque: i32, response: Command) -> i32 {
         let mut outbox = self.outbox.lock();
         let response = match response.body.len() {
             bytes if bytes > BODY_BYTES_MAX => {
@@ -132,7 +130,7 @@ impl Connection {
     }
 
     /// Passes a client's response to its caller, if that still waits.
-    fn complete(&self, response: Command) {
+    pub(super) fn complete(&self, response: Command) {
         let caller = self.calls.lock().remove(&response.opaque);
         if let Some(caller) = caller {
             drop(caller.send(response));
@@ -140,7 +138,7 @@ impl Connection {
     }
 
     /// Discards all output from now on, and fails the waiting calls.
-    fn close(&self) {
+    pub(super) fn close(&self) {
         self.outbox.lock().close();
         self.calls.lock().clear();
     }

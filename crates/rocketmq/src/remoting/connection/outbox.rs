@@ -25,9 +25,9 @@ const SLICES_MAX: usize = 64;
 /// The first allocation of a run of small frames.
 const TAIL_BYTES_MIN: usize = 1 << 10;
 
-pub(super) struct Outbox {
+pub(in crate::remoting) struct Outbox {
     /// The form of the client's last frame.
-    pub(super) form: HeaderForm,
+    pub(in crate::remoting) form: HeaderForm,
     pieces: VecDeque<Bytes>,
     /// The bytes after `pieces`.
     tail: Vec<u8>,
@@ -39,7 +39,7 @@ pub(super) struct Outbox {
 }
 
 impl Outbox {
-    pub(super) fn new(on_node: Gauge) -> Self {
+    pub(in crate::remoting) fn new(on_node: Gauge) -> Self {
         Self {
             form: HeaderForm::Json,
             pieces: VecDeque::new(),
@@ -51,16 +51,16 @@ impl Outbox {
         }
     }
 
-    pub(super) fn bytes(&self) -> usize {
+    pub(in crate::remoting) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    pub(super) fn is_full(&self) -> bool {
+    pub(in crate::remoting) fn is_full(&self) -> bool {
         self.bytes > BYTES_MAX || (self.bytes > BYTES_GUARANTEED && self.on_node.get() > NODE_BYTES_MAX)
     }
 
     /// Appends a frame. Returns `false` if the outbox is closed.
-    pub(super) fn push(&mut self, command: Command) -> bool {
+    pub(in crate::remoting) fn push(&mut self, command: Command) -> bool {
         if self.is_closed {
             return false;
         }
@@ -82,7 +82,7 @@ impl Outbox {
     }
 
     /// Writes and flushes everything.
-    pub(super) fn poll_write<W: AsyncWrite + Unpin>(
+    pub(in crate::remoting) fn poll_write<W: AsyncWrite + Unpin>(
         &mut self,
         cx: &mut Context<'_>,
         output: &mut W,
@@ -114,7 +114,7 @@ impl Outbox {
     }
 
     /// Discards all frames, also future ones.
-    pub(super) fn close(&mut self) {
+    pub(in crate::remoting) fn close(&mut self) {
         self.on_node.dec_by(self.bytes as u64);
         *self = Self { is_closed: true, ..Self::new(self.on_node.clone()) };
     }

@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::remoting::access;
-use crate::remoting::clients::{self, Client, Identity};
+use crate::remoting::clients::{Client, Identity};
+use crate::remoting::members;
 use crate::remoting::protocol::codes::{self, to_client};
 use crate::remoting::protocol::command::{Command, Kind};
 use crate::remoting::protocol::error::{RemotingError, Result};
@@ -26,7 +27,7 @@ const CLIENT_WAIT: Duration = Duration::from_secs(10);
 pub(in crate::remoting) async fn consumers(server: &Server, request: &Request) -> Result<Command> {
     let group = request.group("consumerGroup")?;
     access::require_group(server, request, AclOperation::Describe, &group)?;
-    let members = clients::members(server, &group).await;
+    let members = members::list(server, &group).await;
     let Some(first) = members.first() else {
         let remark = format!("consumer group {group} has no members that use the remoting protocol");
         return Err(RemotingError::new(codes::CONSUMER_NOT_ONLINE, remark));

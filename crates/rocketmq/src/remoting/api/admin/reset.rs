@@ -14,7 +14,7 @@ use crate::remoting::protocol::json::MessageQueue;
 use crate::remoting::request::Request;
 use crate::remoting::routing::at_leader;
 use crate::remoting::server_state::Server;
-use crate::remoting::{access, clients, consumer_offsets};
+use crate::remoting::{access, consumer_offsets, members};
 
 /// What a request asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,7 +73,7 @@ async fn apply(
         Some(id) => vec![server.broker.metadata().queue(topic, broker_group, id)?],
         None => queues_in(server, topic, broker_group)?,
     };
-    let members = clients::members(server, group).await;
+    let members = members::list(server, group).await;
     if members.iter().any(|member| member.consumption.is_broadcasting()) {
         return Err(RemotingError::invalid(format!(
             "consumer group {group} is broadcasting: each consumer keeps its offsets in a local file, so change them there"

@@ -16,7 +16,7 @@ use crate::remoting::protocol::error::{RemotingError, Result};
 use crate::remoting::protocol::json::{MessageQueue, broker_name};
 use crate::remoting::request::{Request, group_named};
 use crate::remoting::server_state::Server;
-use crate::remoting::{access, clients};
+use crate::remoting::{access, members};
 
 /// Any queue of a broker.
 const ANY_QUEUE: i32 = -1;
@@ -57,7 +57,7 @@ pub(in crate::remoting) async fn query_assignment(server: &Server, request: &Req
     let queues = match mode {
         Mode::Pop => Some(counts.iter().map(|(broker_group, _)| queue(topic, *broker_group, ANY_QUEUE)).collect()),
         Mode::Pull => {
-            let members = clients::members(server, &group).await;
+            let members = members::list(server, &group).await;
             let ids: Vec<String> = members.into_iter().map(|member| member.identity.client_id).collect();
             share(&query, &counts, &ids)
         }
@@ -132,7 +132,7 @@ pub(in crate::remoting) async fn set_request_mode(server: &Server, request: &Req
     };
     let change = ConfigChange::Set("consumption.request.mode".to_owned(), value.to_owned());
     server.broker.controller().alter_group_config(group.clone(), ConfigEdit::Changes(vec![change]), false).await?;
-    clients::announce_change(server, vec![group]);
+    members::announce_change(server, vec![group]);
     Ok(Command::success())
 }
 

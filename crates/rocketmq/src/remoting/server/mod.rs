@@ -1,5 +1,8 @@
 //! The remoting server: it serves the connections of all ports and owns the background tasks.
 
+mod connection_task;
+mod reader;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,10 +12,10 @@ use futures_util::future::BoxFuture;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use self::connection_task::Budgets;
 use super::api::transaction::RemotingProducers;
-use super::connection::task::{self, Budgets};
 use super::server_state::{Server, ServerState};
-use super::{api, clients};
+use super::{api, members};
 use crate::common::transaction_checks::Producers;
 use crate::config::RemotingConfig;
 use crate::metrics::RemotingMetrics;
@@ -34,7 +37,7 @@ impl RemotingServer {
         let state = ServerState {
             broker,
             config,
-            metrics: Arc::new(RemotingMetrics::new(task::metric_label)),
+            metrics: Arc::new(RemotingMetrics::new(connection_task::metric_label)),
             clients: Default::default(),
             signers: Default::default(),
             resets: Default::default(),
@@ -65,15 +68,16 @@ impl RemotingServer {
             let server = &self.state;
             let mut tasks = JoinSet::new();
             api::register_calls(server);
-            tasks.spawn(clients::expire(server.clone()));
+            tasks.spawn(members::expire(server.clone()));
             let serve_connection = |Accepted { stream, peer, config, permit }| {
                 let (server, budgets) = (server.clone(), self.budgets.clone());
                 async move {
-                    task::run(&server, &budgets, (stream, peer), &config, &permit.standing).await;
+                    connection_task::run(&server, &budgets, (stream, peer), &config, &permit.standing).await;
                     drop(permit);
                 }
             };
-            let listener = Listener::new(task::PROTOCOL, ports, server.config.connections_max, self.metrics());
+            let listener =
+                Listener::new(connection_task::PROTOCOL, ports, server.config.connections_max, self.metrics());
             // `join_all` resumes the panic of a task as soon as it occurs.
             tokio::join!(listener.serve(shutdown, &server.stop, SHUTDOWN_GRACE, serve_connection), tasks.join_all());
         })

@@ -37,17 +37,17 @@ use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 
 use super::reader::{Frame, ReadError, Reader};
-use super::{CALLS_MAX, Connection};
+use crate::remoting::connection::{CALLS_MAX, Connection};
 use crate::remoting::protocol::client_errors::is_withheld;
 use crate::remoting::protocol::codes;
 use crate::remoting::protocol::command::{Command, Kind};
 use crate::remoting::protocol::error::RemotingError;
 use crate::remoting::request::{Origin, Request};
 use crate::remoting::server_state::Server;
-use crate::remoting::{access, api, clients};
+use crate::remoting::{access, api, members};
 
 /// The protocol's name in the log.
-pub(in crate::remoting) const PROTOCOL: &str = "RocketMQ remoting";
+pub(super) const PROTOCOL: &str = "RocketMQ remoting";
 
 /// The time for the PROXY protocol header and TLS.
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
@@ -74,14 +74,14 @@ const FIELD_OVERHEAD_BYTES: usize = 100;
 
 /// The request memory that all connections share.
 #[derive(Clone)]
-pub(in crate::remoting) struct Budgets {
+pub(super) struct Budgets {
     clients: MemoryPool,
     /// A signature covers the body, so a client's first frame is read before it can be checked.
     strangers: MemoryPool,
 }
 
 impl Budgets {
-    pub(in crate::remoting) fn new(request_bytes: usize) -> Self {
+    pub(super) fn new(request_bytes: usize) -> Self {
         Self { clients: MemoryPool::new(request_bytes), strangers: MemoryPool::new(STRANGERS_BUDGET_BYTES) }
     }
 }
@@ -98,7 +98,7 @@ enum End {
 }
 
 /// Serves a connection until it ends or the front end stops, and then completes its requests.
-pub(in crate::remoting) async fn run(
+pub(super) async fn run(
     server: &Server,
     budgets: &Budgets,
     (socket, peer): (TcpStream, SocketAddr),
@@ -200,7 +200,7 @@ struct Task<'a, W> {
 impl<W> Drop for Task<'_, W> {
     fn drop(&mut self) {
         self.scope.connection.close();
-        clients::disconnected(self.scope.server, self.scope.connection.id);
+        members::disconnected(self.scope.server, self.scope.connection.id);
     }
 }
 
@@ -234,7 +234,7 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
             self.polls.clear();
             self.scope.connection.close();
             // The group rebalances at once. Dropping the task removes a client that a pending heartbeat adds again.
-            clients::disconnected(self.scope.server, self.scope.connection.id);
+            members::disconnected(self.scope.server, self.scope.connection.id);
         }
         poll_fn(|cx| {
             // A stalled write closes the outbox, and the requests continue.
@@ -303,8 +303,13 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
     /// The future of the request that was just read. `FuturesUnordered` first polls futures in the order of insertion.
     fn start(&self, command: Command, reserved: Reserved<'a>) -> BoxFuture<'a, usize> {
         let (server, connection, began) = (self.scope.server, self.scope.connection, self.heard_at);
-        let request =
-            Request { command, origin: self.origin.clone(), connection: Some(connection.clone()), hold_left: None };
+        let request = Request {
+            name: api::name(command.code).unwrap_or_default(),
+            command,
+            origin: self.origin.clone(),
+            connection: Some(connection.clone()),
+            hold_left: None,
+        };
         let serve = async move {
             let response = api::handle(server, &request).await.unwrap_or_else(Command::from);
             server.metrics.count_took(metric_index(request.command.code), began.elapsed());
@@ -461,7 +466,7 @@ fn metric_index(code: i32) -> usize {
 }
 
 /// The label of a [`metric_index`].
-pub(in crate::remoting) fn metric_label(index: usize) -> String {
+pub(super) fn metric_label(index: usize) -> String {
     const { assert!(api::CODES.len() < crate::metrics::REQUEST_SERIES_MAX) };
     api::CODES.get(index).and_then(|code| api::name(*code)).unwrap_or("UNSUPPORTED").to_owned()
 }
