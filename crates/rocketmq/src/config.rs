@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use duolog_security::tls::Connector;
-
 /// Settings of signatures and permission checks. The listener decides whether a signature is required.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AccessConfig {
@@ -33,8 +31,6 @@ impl Default for AccessConfig {
 pub struct RocketmqConfig {
     /// This node's address, which messages name as their store host.
     pub own_address: String,
-    /// Connects to other nodes with the node certificate. Without it, requests are forwarded in plaintext.
-    pub tls: Option<Connector>,
     /// Maximum open connections; further ones are closed immediately. Default 10,000.
     pub connections_max: usize,
     /// In-flight requests per connection; clients queue further ones. Default 2,048.
@@ -67,7 +63,6 @@ impl Default for RocketmqConfig {
     fn default() -> Self {
         Self {
             own_address: String::new(),
-            tls: None,
             connections_max: 10_000,
             streams_max: 2_048,
             message_bytes_max: 16 << 20,

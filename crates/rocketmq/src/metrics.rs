@@ -11,7 +11,7 @@ use crate::proto::Code;
 macro_rules! calls {
     ($($name:ident),* $(,)?) => {
         /// The protocol's RPCs.
-        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
         pub(crate) enum Call { $($name),* }
 
         const CALLS: &[Call] = &[$(Call::$name),*];

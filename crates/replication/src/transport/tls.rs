@@ -33,8 +33,7 @@ const TLS_ALERT: u8 = 0x15;
 #[derive(Debug, Clone)]
 pub struct NodeTls {
     pub(crate) acceptor: Acceptor,
-    /// Connects to other nodes.
-    pub connector: Connector,
+    pub(crate) connector: Connector,
 }
 
 impl NodeTls {

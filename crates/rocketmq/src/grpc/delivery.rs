@@ -88,7 +88,7 @@ impl Receiver {
         let runtime = tokio::runtime::Handle::try_current();
         let (false, Ok(runtime)) = (left.is_empty(), runtime) else { return };
         tracing::debug!(messages = left.len(), client_id = self.context.client_id, "releasing undelivered messages");
-        runtime.spawn(release_message(self.server.clone(), self.context.giving_back(), self.group.clone(), left));
+        runtime.spawn(release_message(self.server.clone(), self.context.as_release(), self.group.clone(), left));
     }
 }
 

@@ -13,10 +13,10 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use duolog_broker::api::messages::ConnectionId;
-use duolog_frontend::config::{ListenerConfig, TlsMode};
+use duolog_frontend::config::ListenerConfig;
 use duolog_frontend::handshake::{self, Established, Stream};
 use duolog_frontend::listener::{Accepted, ConnectionPermit};
-use duolog_types::{DEFAULT_LISTENER, Principal, Session};
+use duolog_types::{Principal, Session};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep, timeout};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
@@ -75,8 +75,6 @@ pub(crate) struct Peer {
     pub(crate) session: Session,
     /// Whether each request names and proves its own user.
     pub(crate) requires_signature: bool,
-    /// Whether the forwarding marker counts: the peer is a node, or it cannot be told from one because there is no TLS.
-    pub(crate) may_forward: bool,
     pub(crate) advertise_client_address: bool,
     /// Cancelled by the first valid signature.
     pub(crate) probation: CancellationToken,
@@ -85,12 +83,9 @@ pub(crate) struct Peer {
 impl Peer {
     /// `principal` is `None` if the listener requires signatures.
     pub(crate) fn new(address: SocketAddr, principal: Option<Principal>, listener: &ListenerConfig) -> Self {
-        let takes_plaintext_nodes =
-            &*listener.name == DEFAULT_LISTENER && !matches!(listener.tls, TlsMode::Required(_));
         Self {
             connection: ConnectionId(NEXT_ID.fetch_add(1, Ordering::Relaxed)),
             requires_signature: principal.is_none(),
-            may_forward: takes_plaintext_nodes || principal == Some(Principal::Node),
             session: Session::new(principal.unwrap_or(Principal::Anonymous), address.ip(), listener.name.clone()),
             advertise_client_address: listener.advertise_client_address,
             probation: CancellationToken::new(),

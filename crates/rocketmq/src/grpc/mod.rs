@@ -4,6 +4,7 @@ pub(crate) mod api;
 pub(crate) mod auth;
 pub(crate) mod clients;
 pub(crate) mod delivery;
+mod forwarded;
 pub(crate) mod handshake;
 pub(crate) mod limits;
 pub(crate) mod names;

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use duolog_broker::api::messages::ConnectionId;
 use duolog_types::{Principal, Session};
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
-use tonic::metadata::{KeyAndValueRef, MetadataMap, MetadataValue};
+use tonic::metadata::MetadataMap;
 
 use crate::common::error_codes::RequestError;
 use crate::common::signature::{DATE_TIME, Signature};
@@ -17,21 +18,8 @@ use crate::proto::Code;
 const CLIENT_ID: &str = "x-mq-client-id";
 /// Maximum id length. Clients build the id from a host name and a few numbers.
 const CLIENT_ID_BYTES_MAX: usize = 255;
-/// Prefix of client-supplied metadata.
-const CLIENT_PREFIX: &str = "x-mq-";
 const AUTHORIZATION: &str = "authorization";
 const TIMEOUT: &str = "grpc-timeout";
-/// Marks a forwarded request, which is never forwarded again.
-pub(crate) const FORWARDED: &str = "x-duolog-forwarded";
-/// Marks a forwarded request that releases a message its consumer never received.
-const NOT_TAKEN: &str = "x-duolog-not-taken";
-/// The client's session in a forwarded request. Only a peer with a node certificate is believed.
-const PRINCIPAL: &str = "x-duolog-principal-bin";
-const HOST: &str = "x-duolog-host-bin";
-const LISTENER: &str = "x-duolog-listener-bin";
-/// Values of [`PRINCIPAL`]. Any other is anonymous.
-const USER_PREFIX: &str = "User:";
-const NODE: &str = "Node";
 /// A response must be sent this long before the client's deadline.
 const MARGIN: Duration = Duration::from_millis(100);
 
@@ -48,11 +36,11 @@ pub(crate) struct RequestContext {
     /// Whether routes repeat the address that the client used.
     pub(crate) advertise_client_address: bool,
     session: Session,
-    /// Whether another node forwarded the request. Without TLS, a client of the default listener can claim that.
+    /// Whether another node forwarded the request. It is never forwarded again.
     pub(crate) is_forwarded: bool,
     /// Whether the request releases a message that its consumer never received.
     pub(crate) releases: bool,
-    /// The connection that carried the request.
+    /// The connection that carried the request; `None` if it was forwarded.
     pub(crate) connection: Option<ConnectionId>,
     /// The client's deadline, if it sent one.
     deadline: Option<Instant>,
@@ -62,11 +50,8 @@ pub(crate) struct RequestContext {
 impl RequestContext {
     pub(crate) fn new(peer: &Peer, metadata: MetadataMap) -> Self {
         let text = |name: &str| metadata.get(name).and_then(|value| value.to_str().ok());
-        let is_forwarded = peer.may_forward && metadata.contains_key(FORWARDED);
         let mut session = peer.session.clone();
-        if is_forwarded && session.principal == Principal::Node {
-            session = forwarded_session(&metadata);
-        } else if peer.requires_signature
+        if peer.requires_signature
             && let Some(Ok(signature)) = text(AUTHORIZATION).map(Signature::parse)
         {
             session.principal = Principal::User(signature.access_key.into());
@@ -85,8 +70,8 @@ impl RequestContext {
             requires_signature: peer.requires_signature,
             advertise_client_address: peer.advertise_client_address,
             session,
-            is_forwarded,
-            releases: is_forwarded && metadata.contains_key(NOT_TAKEN),
+            is_forwarded: false,
+            releases: false,
             connection: Some(peer.connection),
             deadline: text(TIMEOUT).and_then(timeout).and_then(|timeout| Instant::now().checked_add(timeout)),
             metadata,
@@ -108,12 +93,13 @@ impl RequestContext {
 
     /// Splits a gRPC request into context and message.
     pub(crate) fn of_request<R>(call: Call, request: tonic::Request<R>) -> (Self, R) {
-        let (metadata, extensions, body) = request.into_parts();
-        (Self { call: Some(call), ..Self::new(Peer::of(&extensions), metadata) }, body)
+        let (metadata, mut extensions, body) = request.into_parts();
+        // Only a forwarded request comes with a context. A client cannot set extensions.
+        let context = extensions.remove().unwrap_or_else(|| Self::new(Peer::of(&extensions), metadata));
+        (Self { call: Some(call), ..context }, body)
     }
 
-    /// The client's identity, which is only a claim until the request is authenticated. A request that was forwarded
-    /// without TLS has the address of the forwarding node.
+    /// The client's identity, which is only a claim until the request is authenticated.
     pub(crate) fn session(&self) -> &Session {
         &self.session
     }
@@ -140,6 +126,8 @@ impl RequestContext {
     /// Rejects a missing or oversized client id.
     pub(crate) fn check(&self) -> Result<(), RequestError> {
         match self.sent_client_id().len() {
+            // The first node has checked it.
+            _ if self.is_forwarded => Ok(()),
             0 => Err(RequestError::new(Code::ClientIdRequired, format!("the request has no metadata {CLIENT_ID}"))),
             1..=CLIENT_ID_BYTES_MAX => Ok(()),
             bytes => {
@@ -161,58 +149,38 @@ impl RequestContext {
     }
 
     /// The same context without a deadline, for releasing an undelivered message.
-    pub(crate) fn giving_back(&self) -> Self {
+    pub(crate) fn as_release(&self) -> Self {
         Self { deadline: None, releases: true, ..self.clone() }
     }
 
-    /// Metadata for forwarding the request.
-    pub(crate) fn forwarded(&self) -> MetadataMap {
-        let mut metadata = client_metadata(&self.metadata);
-        metadata.insert(FORWARDED, MetadataValue::from_static("1"));
-        if self.releases {
-            metadata.insert(NOT_TAKEN, MetadataValue::from_static("1"));
-        }
-        metadata
+    /// The client of an authenticated request, for forwarding.
+    pub(crate) fn origin(&self) -> Origin {
+        Origin { session: self.session.clone(), client_id: self.client_id.clone(), releases: self.releases }
     }
 
-    /// As [`RequestContext::forwarded`], for a node that will believe the session.
-    pub(crate) fn forwarded_with_session(&self) -> MetadataMap {
-        let mut metadata = self.forwarded();
-        let principal = match &self.session.principal {
-            Principal::Anonymous => String::new(),
-            Principal::User(name) => format!("{USER_PREFIX}{name}"),
-            Principal::Node => NODE.to_owned(),
-        };
-        for (key, text) in [(PRINCIPAL, &*principal), (HOST, &self.session.host), (LISTENER, &self.session.listener)] {
-            metadata.insert_bin(key, MetadataValue::from_bytes(text.as_bytes()));
+    /// The context of a request that another node has forwarded.
+    pub(crate) fn forwarded(Origin { session, client_id, releases }: Origin, timeout: Duration) -> Self {
+        Self {
+            client_id,
+            call: None,
+            requires_signature: false,
+            advertise_client_address: false,
+            session,
+            is_forwarded: true,
+            releases,
+            connection: None,
+            deadline: Instant::now().checked_add(timeout),
+            metadata: MetadataMap::new(),
         }
-        metadata
     }
 }
 
-fn forwarded_session(metadata: &MetadataMap) -> Session {
-    let text = |name: &str| {
-        let bytes = metadata.get_bin(name).and_then(|value| value.to_bytes().ok()).unwrap_or_default();
-        String::from_utf8_lossy(&bytes).into_owned()
-    };
-    let principal = match text(PRINCIPAL).as_str() {
-        NODE => Principal::Node,
-        other => other.strip_prefix(USER_PREFIX).map_or(Principal::Anonymous, |name| Principal::User(name.into())),
-    };
-    Session { principal, host: text(HOST).into(), listener: text(LISTENER).into() }
-}
-
-/// Copies the client-supplied metadata.
-fn client_metadata(metadata: &MetadataMap) -> MetadataMap {
-    let mut own = MetadataMap::new();
-    for entry in metadata.iter() {
-        if let KeyAndValueRef::Ascii(key, value) = entry
-            && (key.as_str().starts_with(CLIENT_PREFIX) || key.as_str() == AUTHORIZATION)
-        {
-            own.append(key, value.clone());
-        }
-    }
-    own
+/// The part of a [`RequestContext`] that is forwarded with the request.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Origin {
+    session: Session,
+    client_id: String,
+    releases: bool,
 }
 
 /// Parses a gRPC timeout: at most eight digits and a unit.
@@ -237,25 +205,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_node_is_believed_about_the_session() {
-        let listener = ListenerConfig { name: "outside".into(), ..ListenerConfig::default() };
-        let peer = |host: u8, principal| Peer::new(([10, 0, 0, host], 1).into(), Some(principal), &listener);
-        for principal in [Principal::Anonymous, Principal::User("Node".into()), Principal::User("zoë".into())] {
-            let origin = RequestContext::new(&peer(1, principal), MetadataMap::new());
-            let by_node = RequestContext::new(&peer(2, Principal::Node), origin.forwarded_with_session());
-            assert_eq!((by_node.session(), by_node.is_forwarded), (origin.session(), true));
-            let forger = peer(3, Principal::User("eve".into()));
-            let forged = RequestContext::new(&forger, origin.giving_back().forwarded_with_session());
-            assert_eq!((forged.session(), forged.is_forwarded, forged.releases), (&forger.session, false, false));
-            let without_tls = RequestContext::of(origin.forwarded_with_session());
-            assert_eq!(
-                (&without_tls.session.principal, &*without_tls.session.host),
-                (&Principal::Anonymous, "127.0.0.1")
-            );
-        }
-    }
-
-    #[test]
     fn earlier_client_deadline_wins() {
         let mut metadata = MetadataMap::new();
         metadata.insert(TIMEOUT, "2S".parse().unwrap());
@@ -269,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn forwarded_request_has_client_metadata_and_marker() {
+    fn forwarded_request_keeps_its_client() {
         let mut metadata = MetadataMap::new();
         for (key, value) in [("x-mq-client-id", "c@1"), ("x-mq-language", "JAVA"), ("grpc-timeout", "3S")] {
             metadata.insert(key, value.parse().unwrap());
@@ -277,16 +226,15 @@ mod tests {
         let context = RequestContext::of(metadata);
         assert_eq!((context.client_id.as_str(), context.is_forwarded, context.check()), ("c@1", false, Ok(())));
         assert_eq!(RequestContext::of(MetadataMap::new()).check().unwrap_err().code(), Code::ClientIdRequired);
-        let forwarded = context.forwarded();
-        assert_eq!(forwarded.get("x-mq-language").unwrap(), "JAVA");
-        assert!(!forwarded.contains_key("grpc-timeout"));
-        let there = RequestContext::of(forwarded);
-        assert!(there.is_forwarded && !there.releases);
-        assert!(RequestContext::of(context.giving_back().forwarded()).releases);
-        // The marker counts only on forwarded requests.
-        let mut own = MetadataMap::new();
-        own.insert(NOT_TAKEN, "1".parse().unwrap());
-        assert!(!RequestContext::of(own).releases);
+        for origin in [context.as_release(), context] {
+            let forwarded = RequestContext::forwarded(origin.origin(), Duration::from_secs(1));
+            assert_eq!(
+                (forwarded.is_forwarded, forwarded.check(), forwarded.releases),
+                (true, Ok(()), origin.releases)
+            );
+            assert!(forwarded.left().unwrap() <= Duration::from_secs(1));
+            assert_eq!((forwarded.session, forwarded.client_id), (origin.session, origin.client_id));
+        }
     }
 
     #[test]

@@ -20,6 +20,7 @@ use crate::grpc::clients::transaction_check;
 use crate::grpc::handshake::{self, Connection};
 use crate::grpc::limits::request_budget::{Budgeted, Budgets};
 use crate::grpc::limits::response_budget;
+use crate::grpc::routing::forward::Forwarded;
 use crate::grpc::server_state::ServerState;
 use crate::grpc::service::Service;
 use crate::metrics::RocketmqMetrics;
@@ -71,6 +72,7 @@ impl RocketmqServer {
             let server = &self.state;
             let service = Arc::new(server.clone());
             server.broker.calls().register::<transaction_check::RelayCheck>(&service);
+            server.broker.calls().register::<Forwarded>(&service);
             let (begun, incoming) = mpsc::channel(BEGUN_MAX);
             let mut tasks = JoinSet::new();
             tasks.spawn(serve_http2(server.clone(), incoming));

@@ -1,19 +1,17 @@
-//! State shared by all handlers: broker, config, metrics, clients and peers.
+//! State shared by all handlers: broker, config, metrics, clients and budgets.
 
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use duolog_broker::{Broker, CallService};
-use duolog_types::{DEFAULT_LISTENER, Protocol};
+use duolog_broker::{Broker, CallService, MemoryPool};
 use tokio_util::sync::CancellationToken;
 
 use crate::common::error_codes::RequestError;
 use crate::config::RocketmqConfig;
 use crate::grpc::clients::client_registry::Clients;
 use crate::grpc::limits::response_budget::{TIMEOUT, UnreadResponses};
-use crate::grpc::routing::forward::{NodeResolver, Peers};
 use crate::metrics::RocketmqMetrics;
 
 /// Shared by all connections; cheap to clone.
@@ -25,7 +23,8 @@ pub(crate) struct Shared {
     pub(crate) config: RocketmqConfig,
     pub(crate) metrics: Arc<RocketmqMetrics>,
     pub(crate) clients: Clients,
-    pub(crate) peers: Peers,
+    /// The memory of the requests that other nodes have forwarded.
+    pub(crate) forwarded_budget: MemoryPool,
     /// Responses that clients have not fully read yet.
     pub(crate) responses: Arc<UnreadResponses>,
     /// Cancelled on shutdown, which ends long polls and telemetry streams.
@@ -38,7 +37,7 @@ impl ServerState {
         let metrics = Arc::new(RocketmqMetrics::default());
         Self(Arc::new(Shared {
             clients: Clients::new(config.clients_max, Duration::from_millis(config.client_expiration_ms)),
-            peers: Peers::new(&config, lookup(broker.clone()), metrics.clone()),
+            forwarded_budget: MemoryPool::new(config.request_budget_bytes),
             responses: Arc::new(UnreadResponses::new(TIMEOUT)),
             stop: CancellationToken::new(),
             turn: AtomicU32::new(0),
@@ -47,14 +46,6 @@ impl ServerState {
             metrics,
         }))
     }
-}
-
-/// Looks up a member's default listener.
-fn lookup(broker: Broker) -> NodeResolver {
-    Box::new(move |id| {
-        let member = broker.metadata().cluster().nodes.into_iter().find(|node| node.id == id)?;
-        member.endpoint(Protocol::Rocketmq, DEFAULT_LISTENER).cloned()
-    })
 }
 
 impl Shared {

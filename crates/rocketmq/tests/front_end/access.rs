@@ -375,19 +375,12 @@ async fn only_a_connection_without_a_valid_signature_is_closed() {
 
 /// The default listener would demand a signature, and the ACL does not allow the forwarding node's address.
 #[tokio::test]
-async fn session_is_forwarded_over_mutual_tls() {
-    let dir = tempfile::tempdir().unwrap();
-    let ca = Authority::generate("test", 1).unwrap();
-    let certificate = Authority::open(&ca).unwrap().issue_node(NODE_NAME, &[], 1).unwrap();
-    let (ca, certificate) = (ca.write(dir.path(), "ca").unwrap().chain, certificate.write(dir.path(), "node").unwrap());
-    let files = NodeFiles { certificate, client_ca: ca.clone(), ca, node_name: NODE_NAME.to_owned() };
-    let acceptor = Acceptor::new(&files, AcceptorOptions { http2: true, nodes: true, ..Default::default() }).unwrap();
+async fn session_is_forwarded() {
     let listeners = [
-        ListenerConfig { tls: TlsMode::Required(acceptor), ..signed_listener() },
+        signed_listener(),
         ListenerConfig { name: "balanced".into(), proxy_protocol: true, ..ListenerConfig::default() },
     ];
-    let config = RocketmqConfig { tls: Some(Connector::for_node(&files).unwrap()), ..config() };
-    let nodes = start_on::<2>(config, &listeners, &|settings, _| settings.authorization_enabled = true).await;
+    let nodes = start_on::<2>(config(), &listeners, &|settings, _| settings.authorization_enabled = true).await;
     let write = allow(AclResourceType::Topic, PatternType::Literal, "t-1", AclOperation::Write);
     create_acl(&nodes[0], Acl { principal: Acl::principal_of("ANONYMOUS"), host: "192.0.2.7".to_owned(), ..write });
     create_topic(&nodes, "t-1", "NORMAL", &[0]);

@@ -23,7 +23,7 @@ use tonic::Code as GrpcCode;
 use tonic::codegen::{Service, http};
 use tonic::transport::{Channel, Endpoint};
 
-use crate::support::{Node, config, message, start_on};
+use crate::support::{Node, config, create_topic, message, start_on};
 
 const LIMIT: Duration = Duration::from_secs(20);
 
@@ -152,6 +152,17 @@ async fn requests_over_budget_wait_and_are_served() {
     assert_eq!(codes, vec![Code::Ok; 24]);
     assert_eq!(node.metrics.requests_bytes(), 0);
     node.stop().await;
+}
+
+#[tokio::test]
+async fn forwarded_request_does_not_wait_for_the_budget_of_clients() {
+    let config = RocketmqConfig { request_budget_bytes: 1 << 20, request_stall_ms_max: 120_000, ..config() };
+    let nodes = start_on::<2>(config, &[ListenerConfig::default()], &|_, _| {}).await;
+    create_topic(&nodes, "t", "NORMAL", &[0]);
+    let stalled = tokio::spawn(half_sent(nodes[0].port));
+    eventually("a client holds the leader's budget", || nodes[0].metrics.requests_bytes() > 500_000).await;
+    let sent = nodes[1].client("a").await.send_message(large()).await.unwrap().into_inner();
+    assert_eq!((sent.status.unwrap().code(), stalled.is_finished()), (Code::Ok, false));
 }
 
 #[tokio::test]

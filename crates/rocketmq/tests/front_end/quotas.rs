@@ -34,6 +34,16 @@ async fn forwarded_send_counts_once_and_a_long_wait_is_rejected() {
 }
 
 #[tokio::test]
+async fn client_cannot_escape_its_quota_by_marking_a_request_as_forwarded() {
+    let [node] = limited::<1>(QuotaKind::Produce).await;
+    let mut client = node.client("c@1").await;
+    assert_eq!(send(&mut client, "A").await, Code::Ok);
+    let mut forged = tonic::Request::new(SendMessageRequest { messages: vec![message("t", "B", 0)] });
+    forged.metadata_mut().insert("x-duolog-forwarded", "1".parse().unwrap());
+    assert_eq!(code(&client.send_message(forged).await.unwrap().into_inner().status), Code::TooManyRequests);
+}
+
+#[tokio::test]
 async fn consumer_over_its_quota_gets_an_empty_poll() {
     let nodes = limited::<1>(QuotaKind::Consume).await;
     let mut client = nodes[0].client("c@1").await;

@@ -20,7 +20,7 @@ pub struct Listen {
     /// IP address and port for Kafka clients, such as `0.0.0.0:9092`.
     #[serde(deserialize_with = "address")]
     pub kafka: SocketAddr,
-    /// IP address and port for RocketMQ 5 clients (gRPC), and for their requests that other nodes forward. Without
+    /// IP address and port for RocketMQ 5 clients (gRPC). Without
     /// `[tls]`, it accepts plaintext, and TLS with a self-signed certificate. If unset, RocketMQ 5 clients cannot connect.
     #[serde(default, deserialize_with = "some_address")]
     pub rocketmq: Option<SocketAddr>,
@@ -255,7 +255,7 @@ impl NodeConfig {
             (is_repeated, "name: expected a name that no other listener of the protocol has"),
             (
                 is_rocketmq && self.listen.rocketmq.is_none(),
-                "protocol = \"rocketmq\": expected listen.rocketmq as well, to which nodes forward requests",
+                "protocol = \"rocketmq\": expected listen.rocketmq as well",
             ),
             (
                 named.advertise_client_address && *protocol == Protocol::Remoting,
@@ -274,12 +274,6 @@ impl NodeConfig {
             (
                 authentication == Authentication::Certificate && !tls,
                 "authentication = \"certificate\": expected a listener with TLS",
-            ),
-            (
-                is_rocketmq
-                    && self.tls.files().is_none()
-                    && (authentication == Authentication::Credentials) != self.auth.authentication_enabled,
-                "authentication: expected that of listen.rocketmq, or [tls], because nodes forward a client's identity only over TLS",
             ),
             (
                 is_insecure && !named.allow_insecure,

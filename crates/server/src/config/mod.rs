@@ -80,7 +80,7 @@ pub struct Node {
     pub host: String,
     /// In each `[[nodes]]`: its port for Kafka clients.
     pub kafka_port: u16,
-    /// In each `[[nodes]]`: its port for RocketMQ clients and for requests forwarded by other nodes; 0 if it has none.
+    /// In each `[[nodes]]`: its port for RocketMQ clients; 0 if it has none.
     #[serde(default)]
     pub rocketmq_port: u16,
     /// In each `[[nodes]]`: its first port for RocketMQ's classic clients, as in `listen.remoting`; 0 if it has none.

@@ -23,7 +23,6 @@ use duolog_rocketmq::{
     AccessConfig, RemotingConfig, RemotingServer, RocketmqConfig, RocketmqServer, check_transactions,
 };
 use duolog_security::scram;
-use duolog_security::tls::Connector;
 use duolog_types::{NodeId, Protocol, User, UserType, VERSION, quick_build_notice};
 use prometheus_client::registry::Registry;
 use tokio::sync::watch;
@@ -68,7 +67,6 @@ pub fn run(loaded: Loaded) -> anyhow::Result<()> {
     let (kafka, rocketmq, http) = (bind(Protocol::Kafka)?, bind(Protocol::Rocketmq)?, bind(Protocol::Http)?);
     let remoting = bind(Protocol::Remoting)?;
     let options = cluster_options(&config)?;
-    let tls = options.tls.as_ref().map(|tls| tls.connector.clone());
     let stage = http::HttpState::default();
     let listener = runtime.block_on(async { http.listen() })?;
     let rocketmq_protocols = usize::from(!rocketmq.is_empty()) + usize::from(!remoting.is_empty());
@@ -79,7 +77,7 @@ pub fn run(loaded: Loaded) -> anyhow::Result<()> {
     let broker = Broker::start(settings(&config), options, runtime.handle()).map_err(start_error)?;
     early_exit.abort();
     let ports = ClientPorts { kafka, rocketmq, remoting };
-    let result = runtime.block_on(serve(&config, limits, broker.clone(), signals, (ports, tls), (&stage, http)));
+    let result = runtime.block_on(serve(&config, limits, broker.clone(), signals, ports, (&stage, http)));
     let result = match result {
         Ok(()) => broker.stop().context("failed to shut down cleanly").inspect(|()| tracing::info!("stopped cleanly")),
         // The node can no longer keep its guarantees: exit immediately, without flushing.
@@ -106,7 +104,7 @@ async fn serve(
     limits: ConnectionLimits,
     broker: Broker,
     mut signals: ShutdownSignals,
-    (ports, tls): (ClientPorts, Option<Connector>),
+    ports: ClientPorts,
     (stage, mut http): (&http::HttpState, JoinHandle<()>),
 ) -> anyhow::Result<()> {
     let (stop, stopped) = watch::channel(false);
@@ -120,7 +118,7 @@ async fn serve(
     };
     let kafka = KafkaServer::new(broker.clone(), kafka_config);
     let rocketmq =
-        (!ports.rocketmq.is_empty()).then(|| RocketmqServer::new(broker.clone(), rocketmq_config(config, limits, tls)));
+        (!ports.rocketmq.is_empty()).then(|| RocketmqServer::new(broker.clone(), rocketmq_config(config, limits)));
     let remoting =
         (!ports.remoting.is_empty()).then(|| RemotingServer::new(broker.clone(), remoting_config(config, limits)));
     let is_accepting = Arc::new(AtomicBool::new(false));
@@ -215,11 +213,10 @@ async fn serve(
     outcome.map(drop)
 }
 
-fn rocketmq_config(config: &NodeConfig, limits: ConnectionLimits, tls: Option<Connector>) -> RocketmqConfig {
+fn rocketmq_config(config: &NodeConfig, limits: ConnectionLimits) -> RocketmqConfig {
     let (own, auth) = (config.own_node(), &config.auth);
     RocketmqConfig {
         own_address: format!("{}:{}", own.host, own.rocketmq_port),
-        tls,
         connections_max: limits.rocketmq,
         access: AccessConfig {
             signature_age_ms_max: auth.signature_max_age_ms,

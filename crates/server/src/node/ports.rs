@@ -70,7 +70,7 @@ pub fn listener_config(config: &NodeConfig, listener: &ResolvedListener) -> Resu
     let options = AcceptorOptions {
         http2: is_rocketmq,
         user_certificates: listener.authentication == Authentication::Certificate,
-        nodes: (is_rocketmq || is_http) && listener.is_default(),
+        nodes: is_http && listener.is_default(),
         optional_node_certificate: is_http,
         certificate: listener.certificate.clone(),
     };

@@ -7,6 +7,7 @@ use crate::common::error_codes::{RequestError, ok, overall};
 use crate::common::receipt_handle;
 use crate::grpc::names;
 use crate::grpc::request_context::RequestContext;
+use crate::grpc::routing::forward;
 use crate::grpc::routing::route::scatter;
 use crate::grpc::server_state::ServerState;
 use crate::proto::{
@@ -69,7 +70,7 @@ async fn forward(
 ) -> Vec<Result<(), RequestError>> {
     let count = entries.len();
     let request = AckMessageRequest { group, topic, entries };
-    match server.peers.forward(node, context, request, deadline).await {
+    match forward::unary(server, node, context, request, deadline).await {
         Ok(response) if response.entries.len() == count => {
             response.entries.into_iter().map(|entry| result_of(entry.status)).collect()
         }

@@ -17,6 +17,7 @@ use crate::grpc::clients::settings::{POLL_MS, RECEIVE_BATCH_MAX};
 use crate::grpc::limits::quotas;
 use crate::grpc::names;
 use crate::grpc::request_context::RequestContext;
+use crate::grpc::routing::forward;
 use crate::grpc::routing::route::{Leader, leader_of, retries};
 use crate::grpc::server_state::ServerState;
 use crate::proto::pull_message_response::Content;
@@ -44,7 +45,7 @@ pub(crate) async fn handle(
             Ok(Leader::Here) => here(&server, &request, &queue, left).await,
             Ok(Leader::There(node)) => {
                 let deadline = Instant::now() + left + server.retry();
-                server.peers.pull(node, &context, request.clone(), deadline).await
+                forward::pull(&server, node, &context, request.clone(), deadline).await
             }
             Err(rejection) => Err(rejection),
         };

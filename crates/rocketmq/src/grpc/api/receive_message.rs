@@ -24,6 +24,7 @@ use crate::grpc::clients::settings::{self, POLL_MS, RECEIVE_BATCH_MAX};
 use crate::grpc::limits::quotas;
 use crate::grpc::names;
 use crate::grpc::request_context::RequestContext;
+use crate::grpc::routing::forward;
 use crate::grpc::routing::route::{Leader, node_of, retries};
 use crate::grpc::server_state::ServerState;
 use crate::proto::{Code, FilterExpression, FilterType, Message, ReceiveMessageRequest, Resource, Status};
@@ -98,7 +99,7 @@ pub(crate) async fn handle(
             Ok(Leader::Here) => here(&server, receive.clone(), left, &resource, is_fifo).await,
             Ok(Leader::There(node)) => {
                 let request = with_wait(&request, left);
-                server.peers.receive(node, &context, request, begun + left + server.retry()).await
+                forward::receive(&server, node, &context, request, begun + left + server.retry()).await
             }
             Err(rejection) => Err(rejection),
         };
@@ -136,7 +137,7 @@ async fn poll_all_leaders(
             Leader::There(node) => {
                 let mut request = with_wait(request, Duration::ZERO);
                 request.message_queue.get_or_insert_default().id = partition.unwrap_or(ANY_QUEUE);
-                server.peers.receive(node, context, request, Instant::now() + server.retry()).await
+                forward::receive(server, node, context, request, Instant::now() + server.retry()).await
             }
         };
         match found {
@@ -193,7 +194,7 @@ fn receive_of(
         filter: filter_of(request.filter_expression.as_ref())?,
         invisible_ms,
         auto_renew: request.auto_renew,
-        connection: context.connection.filter(|_| !context.is_forwarded),
+        connection: context.connection,
         attempt_id: attempt_id(request)?,
         attempts_max: settings::attempts_max(config, server.clients.attempts_max(&context.client_id)),
         wait_ms_max: 0,

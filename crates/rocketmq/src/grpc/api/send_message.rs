@@ -20,6 +20,7 @@ use crate::common::validator::{self, Kind};
 use crate::grpc::limits::quotas;
 use crate::grpc::names;
 use crate::grpc::request_context::RequestContext;
+use crate::grpc::routing::forward;
 use crate::grpc::routing::route::scatter;
 use crate::grpc::server_state::ServerState;
 use crate::proto::{Code, Message, SendMessageRequest, SendMessageResponse, SendResultEntry, Status, SystemProperties};
@@ -197,7 +198,7 @@ async fn forward(
     let count = messages.len();
     let messages = messages.into_iter().map(|ready| Arc::unwrap_or_clone(ready.message)).collect();
     let request = SendMessageRequest { messages };
-    match server.peers.forward(node, context, request, deadline).await {
+    match forward::unary(server, node, context, request, deadline).await {
         Ok(response) if response.entries.len() == count => response.entries.into_iter().map(stored_there).collect(),
         Ok(response) => vec![response.status; count].into_iter().map(|status| Err(rejection_of(status))).collect(),
         Err(rejection) => vec![rejection; count].into_iter().map(Err).collect(),

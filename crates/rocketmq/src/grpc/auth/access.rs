@@ -1,8 +1,7 @@
 //! Request authentication (signature) and authorization (ACLs).
 //!
-//! The listener decides whether a request needs a signature. Every node authorizes every request. Over mutual TLS, a
-//! forwarded request has the session that the first node established. Without TLS it carries the client's signature, which is
-//! checked again; the forwarding marker grants no permissions.
+//! The listener decides whether a request needs a signature. Every node authorizes every request. A forwarded request
+//! has the session that the first node authenticated.
 
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};

@@ -16,7 +16,7 @@
 //!   read.
 //! - The permit is released when the request ends or, on the Telemetry stream, when the message has been read.
 //! - Forwarded requests have a separate budget. A request keeps its permit while it waits for another node, so a shared
-//!   budget could deadlock two nodes. Without TLS the marker can be forged, and the second budget then applies.
+//!   budget could deadlock two nodes. They wait for it after they are read, within their first node's budget.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -34,11 +34,13 @@ use tonic::Status;
 use tonic::body::Body as TonicBody;
 use tonic::codegen::{BoxFuture, Service, http};
 
+use crate::common::error_codes::RequestError;
 use crate::config::RocketmqConfig;
 use crate::grpc::handshake::Peer;
 use crate::grpc::limits::request_limits::{MessageSchema, Scanner};
-use crate::grpc::request_context::FORWARDED;
+use crate::grpc::server_state::ServerState;
 use crate::metrics::RocketmqMetrics;
+use crate::proto::Code;
 
 /// gRPC message prefix: compression flag and length.
 const PREFIX_BYTES: usize = 5;
@@ -48,6 +50,7 @@ const UNADMITTED_BYTES_MAX: usize = 16 << 10;
 const STALLS_MAX: u32 = 24;
 /// Path suffix of the only client-streaming RPC.
 const STREAM_PATH_END: &str = "/Telemetry";
+const EXHAUSTED: &str = "the node's request memory budget is exhausted: send fewer or smaller requests";
 
 /// Checks whether the headers authenticate the request, if its listener requires that.
 type IsSigned = Arc<dyn Fn(&Peer, &http::HeaderMap) -> bool + Send + Sync>;
@@ -56,7 +59,6 @@ type IsSigned = Arc<dyn Fn(&Peer, &http::HeaderMap) -> bool + Send + Sync>;
 #[derive(Clone)]
 pub(crate) struct Budgets {
     clients: MemoryPool,
-    nodes: MemoryPool,
     message_bytes_max: usize,
     stall_max: Duration,
     metrics: Arc<RocketmqMetrics>,
@@ -71,7 +73,6 @@ impl Budgets {
     ) -> Self {
         Self {
             clients: MemoryPool::new(config.request_budget_bytes),
-            nodes: MemoryPool::new(config.request_budget_bytes),
             message_bytes_max: config.message_bytes_max,
             stall_max: Duration::from_millis(config.request_stall_ms_max),
             metrics,
@@ -102,15 +103,13 @@ where
 
     fn call(&mut self, request: http::Request<TonicBody>) -> Self::Future {
         let peer = Peer::of(request.extensions());
-        let is_forwarded = peer.may_forward && request.headers().contains_key(FORWARDED);
         let is_signed = (self.budgets.is_signed)(peer, request.headers());
         let path = request.uri().path();
         let (is_stream, shape) = (path.ends_with(STREAM_PATH_END), MessageSchema::of_path(path));
-        let permits = Arc::new(Permits { held: Mutex::default(), metrics: self.budgets.metrics.clone() });
-        let budget = if is_forwarded { &self.budgets.nodes } else { &self.budgets.clients };
+        let permits = Arc::new(Permits::new(&self.budgets.metrics));
         let request = request.map(|body| BudgetedBody {
             inner: body,
-            budget: budget.clone(),
+            budget: self.budgets.clients.clone(),
             metrics: self.budgets.metrics.clone(),
             permits: permits.clone(),
             messages: Messages::new(self.budgets.message_bytes_max, shape),
@@ -130,13 +129,29 @@ where
     }
 }
 
+/// Acquires the memory of a forwarded request.
+pub(crate) async fn admit_forwarded(server: &ServerState, bytes: usize) -> Result<Permits, RequestError> {
+    let wait_max = Duration::from_millis(server.config.request_stall_ms_max) / 2;
+    let Ok(permit) = timeout(wait_max, server.forwarded_budget.admit(bytes)).await else {
+        server.metrics.requests_crowded_out.inc();
+        return Err(RequestError::new(Code::TooManyRequests, EXHAUSTED));
+    };
+    let permits = Permits::new(&server.metrics);
+    permits.hold(permit, bytes);
+    Ok(permits)
+}
+
 /// The permits that a request holds.
-struct Permits {
+pub(crate) struct Permits {
     held: Mutex<Vec<(MemoryPermit, usize)>>,
     metrics: Arc<RocketmqMetrics>,
 }
 
 impl Permits {
+    fn new(metrics: &Arc<RocketmqMetrics>) -> Self {
+        Self { held: Mutex::default(), metrics: metrics.clone() }
+    }
+
     fn hold(&self, permit: MemoryPermit, bytes: usize) {
         self.metrics.requests_bytes.inc_by(bytes as u64);
         self.held.lock().push((permit, bytes));
@@ -251,8 +266,7 @@ impl<T> BudgetedBody<T> {
     ) -> Result<Frame<Bytes>, Status> {
         let Some(permit) = permit else {
             self.metrics.requests_crowded_out.inc();
-            let reason = "the node's request memory budget is exhausted: send fewer or smaller requests";
-            return Err(Status::resource_exhausted(reason));
+            return Err(Status::resource_exhausted(EXHAUSTED));
         };
         self.permits.hold(permit, bytes);
         Ok(frame)

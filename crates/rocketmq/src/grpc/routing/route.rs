@@ -19,8 +19,9 @@ use tokio::time::Instant;
 
 use crate::common::error_codes::RequestError;
 use crate::grpc::request_context::RequestContext;
-use crate::grpc::routing::forward::Forward;
+use crate::grpc::routing::forward::{self, Forward};
 use crate::grpc::server_state::ServerState;
+use crate::grpc::status::UnaryResponse;
 
 /// The node that handles a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -133,7 +134,7 @@ pub(crate) async fn at_leader<R, H, HF>(
     here: H,
 ) -> Result<R::Response, RequestError>
 where
-    R: Forward,
+    R: Forward<Response: UnaryResponse>,
     H: Fn() -> HF + Send + Sync,
     HF: Future<Output = Result<R::Response, RequestError>> + Send,
 {
@@ -149,7 +150,7 @@ pub(crate) async fn at_coordinator<R, H, HF>(
     here: H,
 ) -> Result<R::Response, RequestError>
 where
-    R: Forward,
+    R: Forward<Response: UnaryResponse>,
     H: Fn() -> HF + Send + Sync,
     HF: Future<Output = Result<R::Response, RequestError>> + Send,
 {
@@ -168,7 +169,7 @@ async fn at_node<R, H, HF>(
     here: H,
 ) -> Result<R::Response, RequestError>
 where
-    R: Forward,
+    R: Forward<Response: UnaryResponse>,
     H: Fn() -> HF,
     HF: Future<Output = Result<R::Response, RequestError>>,
 {
@@ -176,7 +177,7 @@ where
     let attempt = || async {
         match find()? {
             Leader::Here => here().await,
-            Leader::There(node) => server.peers.forward(node, context, request.clone(), deadline).await,
+            Leader::There(node) => forward::unary(server, node, context, request.clone(), deadline).await,
         }
     };
     retries(context, deadline).retry(attempt, RequestError::is_transient).await
