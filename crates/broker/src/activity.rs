@@ -49,7 +49,7 @@ pub struct TopicActivity {
 }
 
 /// Traffic per second.
-#[derive(Debug, Clone, Copy, PartialEq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Default, serde::Serialize, serde::Deserialize)]
 pub struct Rates {
     /// Records acknowledged per second.
     pub records_in: f64,

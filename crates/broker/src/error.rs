@@ -175,3 +175,18 @@ pub enum BrokerError {
     #[error(transparent)]
     Call(#[from] duolog_replication::CallError),
 }
+
+impl BrokerError {
+    /// Whether the leader or the coordinator is missing, not ready or another node. A call is then retried.
+    pub(crate) fn is_transient(&self) -> bool {
+        match self {
+            Self::NotLeader { .. }
+            | Self::LeaderNotAvailable
+            | Self::NotCoordinator
+            | Self::CoordinatorNotAvailable
+            | Self::CoordinatorLoading => true,
+            Self::Call(error) => error.is_transient(),
+            _ => false,
+        }
+    }
+}

@@ -9,6 +9,7 @@
 //! Requests are served only under a valid lease. A new leader parks them until it has applied all earlier terms.
 
 mod admin;
+mod calls;
 mod catalog;
 mod consumer;
 mod driver;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_replication::ThreadSafe;
+use duolog_replication::{CallService, Calls};
 use duolog_types::{BrokerGroupId, NodeId};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -11,6 +12,7 @@ use tokio::sync::watch;
 use crate::config::Settings;
 use crate::controller::Controller;
 use crate::deferred::DeferredService;
+use crate::error::BrokerError;
 use crate::group::GroupCoordinator;
 use crate::locks::LockService;
 use crate::metadata::authorizer::Authorizer;
@@ -37,7 +39,7 @@ pub(super) struct Services {
     pub(super) controller: Controller,
     pub(super) partitions: PartitionService,
     pub(super) groups: GroupCoordinator,
-    pub(super) stored_figures: Arc<super::overview::StoredFigures>,
+    pub(super) stored_figures: Arc<super::ranges::StoredFigures>,
     pub(super) transactions: Arc<TransactionService>,
     pub(super) deferred: DeferredService,
     pub(super) pop: PopService,
@@ -171,7 +173,7 @@ impl Broker {
 
     /// The handle for calls between nodes.
     #[must_use]
-    pub fn calls(&self) -> &duolog_replication::Calls {
+    pub fn calls(&self) -> &Calls {
         self.0.replicas.cluster.calls()
     }
 
@@ -186,5 +188,13 @@ impl Broker {
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.unready().is_empty()
+    }
+}
+
+impl CallService for Broker {
+    type Error = BrokerError;
+
+    fn is_transient(error: &BrokerError) -> bool {
+        error.is_transient()
     }
 }

@@ -2,7 +2,8 @@
 
 pub(crate) mod broker;
 pub(crate) mod exposure;
+pub(crate) mod group_overview;
 pub(crate) mod metrics;
-pub(crate) mod overview;
+pub(crate) mod ranges;
 mod sampler;
 pub(crate) mod start;

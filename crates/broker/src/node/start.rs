@@ -22,6 +22,9 @@ use crate::metadata::authorizer::Authorizer;
 use crate::metadata::cache::MetadataCache;
 use crate::metadata::{liveness, loader};
 use crate::node::broker::{Broker, Services};
+use crate::node::group_overview::{DescribeGroup, ListGroups};
+use crate::node::ranges::ListRanges;
+use crate::partition::boundary::FindBoundary;
 use crate::partition::{PartitionService, compaction, producer_expiry, retention};
 use crate::pop::trace::{self, Traces};
 use crate::pop::{self, PopQueues, PopService, Submitted};
@@ -187,8 +190,19 @@ impl Broker {
         if let Some(user) = settings.bootstrap_user.clone() {
             tasks.spawn("bootstrap-user", None, create_bootstrap_user(controller.clone(), user));
         }
-        replicas.cluster.serve_calls();
-        Self(Arc::new(ThreadSafe::new(services)))
+        let broker = Self(Arc::new(ThreadSafe::new(services)));
+        broker.serve_calls();
+        broker
+    }
+
+    fn serve_calls(&self) {
+        let (calls, broker) = (self.calls(), Arc::new(self.clone()));
+        calls.register::<ListRanges>(&broker);
+        calls.register::<ListGroups>(&broker);
+        calls.register::<DescribeGroup>(&broker);
+        calls.register::<FindBoundary>(&Arc::new(self.partitions().clone()));
+        self.groups().register_calls();
+        self.replication().serve_calls();
     }
 }
 

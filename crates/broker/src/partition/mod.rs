@@ -1,5 +1,6 @@
 //! The partition service: produce, fetch, offset lookups, retention and compaction.
 
+pub(crate) mod boundary;
 pub(crate) mod compaction;
 pub(crate) mod delete_records;
 pub(crate) mod describe;

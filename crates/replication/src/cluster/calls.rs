@@ -63,8 +63,8 @@ pub trait Call: Serialize + DeserializeOwned + Send + 'static {
 pub trait CallService: Send + Sync + 'static {
     /// The default of [`Call::options`].
     const OPTIONS: CallOptions = CallOptions::idempotent(Duration::from_secs(1));
-    /// How long a call is retried after transient errors. It spans a leader election.
-    const RETRY_TIME: Duration = Duration::from_secs(3);
+    /// How long a call is retried after transient errors. It spans an election, and ends before RocketMQ's clients time out.
+    const RETRY_TIME: Duration = Duration::from_secs(2);
     /// The error of its calls.
     type Error: From<CallError> + Display + Serialize + DeserializeOwned + Send + 'static;
 

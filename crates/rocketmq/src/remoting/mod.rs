@@ -7,7 +7,6 @@ mod access;
 mod api;
 mod clients;
 mod connection;
-mod consumer_offsets;
 pub(crate) mod consumers;
 mod convert;
 mod members;

@@ -1,4 +1,4 @@
-//! Routing to a leader or a coordinator, with retries while there is none.
+//! Routing of requests to a leader, with retries while there is none, and of calls to all nodes.
 //!
 //! Clients refresh their routes only every 30 s, so every node serves every request. A forwarded request is served
 //! locally or rejected, and the forwarding node retries it.
@@ -8,7 +8,6 @@ use std::future::Future;
 use std::time::Duration;
 
 use duolog_broker::{Backoff, BrokerError, Call};
-use duolog_record::group::GroupId;
 use duolog_types::{BrokerGroupId, NodeId};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -52,15 +51,6 @@ pub(super) async fn poll_at_leader<F: Future<Output = Result<Command>>>(
     };
     let is_transient = |error: &RemotingError| error.is_transient() && !server.stop.is_cancelled();
     Backoff::until(until + LEADER_WAIT).retry(attempt, is_transient).await
-}
-
-/// Calls the coordinator of a consumer group.
-pub(super) async fn call_coordinator<C: Call<Service = Server>>(
-    server: &Server,
-    group: &GroupId,
-    call: C,
-) -> Result<C::Response> {
-    server.broker.calls().call_at(|| Ok(server.broker.metadata().find_group_coordinator(&group.0)?.id), call).await
 }
 
 /// Calls all reachable nodes at the same time, including this one. Returns the successful responses.

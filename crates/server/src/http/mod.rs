@@ -75,6 +75,7 @@ impl NodeHandles {
 
 /// The calls carry the API's types, which only JSON can decode.
 impl CallService for NodeHandles {
+    const RETRY_TIME: Duration = Duration::from_secs(3);
     type Error = ApiError;
 
     fn is_transient(error: &ApiError) -> bool {

@@ -27,7 +27,7 @@ use super::protocol::command::Command;
 use super::protocol::error::{RemotingError, Result};
 use super::request::Request;
 use super::server_state::{LEADER_WAIT, Server};
-use super::{consumer_offsets, members, routing};
+use super::{members, routing};
 
 /// The requests that may be held until there are messages: pull, lite pull and pop.
 pub(super) const LONG_POLLS: [i32; 3] = [11, 361, 200_050];
@@ -129,13 +129,9 @@ pub(super) fn register_calls(server: &Server) {
     calls.register::<members::ListMembers>(server);
     calls.register::<members::MembersChanged>(server);
     calls.register::<members::Unregister>(server);
-    calls.register::<consumer_offsets::FetchOffsets>(server);
-    calls.register::<consumer_offsets::CommitOffsets>(server);
     calls.register::<transaction::SendCheck>(server);
     calls.register::<reply::PushReply>(server);
-    calls.register::<offsets::ListOffset>(server);
     calls.register::<admin::groups::FindGroups>(server);
-    calls.register::<admin::groups::DeleteGroup>(server);
     calls.register::<admin::connections::FindClients>(server);
     calls.register::<admin::connections::AskConsumer>(server);
 }

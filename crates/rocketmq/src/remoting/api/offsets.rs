@@ -1,19 +1,18 @@
 //! The committed offsets of a consumer group, and the offsets of a queue.
 
+use duolog_broker::Boundary;
 use duolog_broker::api::queues::{Queue, retry_topic};
-use duolog_broker::api::{EpochCheck, ItemResult, OffsetQuery, TopicRef};
-use duolog_broker::{BrokerError, Call, CallResult};
+use duolog_broker::api::{EpochCheck, OffsetQuery, TopicRef};
 use duolog_record::group::GroupId;
-use duolog_types::{AclOperation, Offset, TimestampMs, TopicPartition};
-use serde::{Deserialize, Serialize};
+use duolog_types::{AclOperation, Offset, TimestampMs};
 
+use crate::remoting::access;
 use crate::remoting::protocol::codes;
 use crate::remoting::protocol::command::Command;
 use crate::remoting::protocol::error::{RemotingError, Result};
 use crate::remoting::request::Request;
 use crate::remoting::routing::at_leader;
 use crate::remoting::server_state::Server;
-use crate::remoting::{access, consumer_offsets};
 
 /// A new group starts at offset 0 of a queue that has its first message and no more than this many. RocketMQ does so
 /// while the first message is in memory, so applications may start their producers before their consumers.
@@ -36,7 +35,7 @@ pub(super) async fn consumed_queue(server: &Server, request: &Request) -> Result
 pub(super) async fn query_consumer_offset(server: &Server, request: &Request) -> Result<Command> {
     let (group, queue) = consumed_queue(server, request).await?;
     let mut offset =
-        consumer_offsets::fetch(server, &group, Some(vec![queue.partition])).await?.pop().map(|(_, at)| at);
+        server.broker.groups().fetch_at_coordinator(&group, Some(vec![queue.partition])).await?.pop().map(|(_, at)| at);
     if offset.is_none() && request.command.optional("setZeroIfNotFound")? != Some(false) {
         offset = start_offset(server, &group, &queue).await?;
     }
@@ -48,10 +47,11 @@ pub(super) async fn query_consumer_offset(server: &Server, request: &Request) ->
 
 /// The offset for a group without a committed one. `None` lets the client apply its own start position.
 async fn start_offset(server: &Server, group: &GroupId, queue: &Queue) -> Result<Option<Offset>> {
-    if list(server, queue, Boundary::First).await? > Offset(0) {
+    if server.broker.partitions().boundary(queue, Boundary::First).await? > Offset(0) {
         return Ok(None);
     }
-    let is_young = (1..=YOUNG_QUEUE_MESSAGES_MAX).contains(&list(server, queue, Boundary::End).await?.0);
+    let is_young =
+        (1..=YOUNG_QUEUE_MESSAGES_MAX).contains(&server.broker.partitions().boundary(queue, Boundary::End).await?.0);
     // The queue may have been added to a topic that the group consumes.
     let is_read = is_young || server.broker.pop().missed_from(group, queue.partition).await?.is_some();
     Ok(is_read.then_some(Offset(0)))
@@ -65,7 +65,7 @@ pub(super) async fn update_consumer_offset(server: &Server, request: &Request) -
     if offset < 0 {
         return Err(RemotingError::invalid(format!("offset {offset}: expected 0 or greater")));
     }
-    consumer_offsets::commit(server, &group, vec![(queue.partition, Offset(offset))]).await?;
+    server.broker.groups().commit_at_coordinator(&group, vec![(queue.partition, Offset(offset))]).await?;
     Ok(Command::success())
 }
 
@@ -104,62 +104,10 @@ async fn queue_offset(server: &Server, request: &Request, boundary: Boundary) ->
     match request.queue(server) {
         // As in RocketMQ. A retry topic has a route before it exists.
         Err(error) if error.code == codes::TOPIC_NOT_EXIST => Ok(with_offset(Offset(0))),
-        queue => list(server, &queue?, boundary).await.map(with_offset),
+        queue => Ok(with_offset(server.broker.partitions().boundary(&queue?, boundary).await?)),
     }
 }
 
 fn with_offset(offset: Offset) -> Command {
     Command::success().with("offset", offset.0)
-}
-
-/// An offset of a queue.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(super) enum Boundary {
-    /// The first retained offset.
-    First,
-    /// The end, before any open Kafka transaction.
-    End,
-    /// The first message at or after a time, or else the end.
-    AtOrAfter(TimestampMs),
-    /// The last message at or before a time, or else the first offset.
-    AtOrBefore(TimestampMs),
-}
-
-/// Finds an offset at the queue's leader.
-pub(super) async fn list(server: &Server, queue: &Queue, boundary: Boundary) -> Result<Offset> {
-    server.broker.calls().call_leader(queue.broker_group, ListOffset(queue.partition, boundary)).await
-}
-
-#[derive(Clone, Serialize, Deserialize)]
-pub(super) struct ListOffset(TopicPartition, Boundary);
-
-impl Call for ListOffset {
-    const NAME: &'static str = "remoting.list_offset";
-    type Service = Server;
-    type Response = Offset;
-
-    async fn serve(self, server: &Server) -> CallResult<Self> {
-        let Self(partition, boundary) = self;
-        Ok(match boundary {
-            Boundary::First => find(server, partition, OffsetQuery::Earliest).await?,
-            Boundary::End => find(server, partition, OffsetQuery::LastStable).await?,
-            Boundary::AtOrAfter(time) => at_or_after(server, partition, time).await?,
-            Boundary::AtOrBefore(time) => {
-                let next = at_or_after(server, partition, TimestampMs(time.0.saturating_add(1))).await?;
-                Offset(next.0 - 1).max(find(server, partition, OffsetQuery::Earliest).await?)
-            }
-        })
-    }
-}
-
-async fn at_or_after(server: &Server, partition: TopicPartition, time: TimestampMs) -> ItemResult<Offset> {
-    // The end is read first, so that a message that arrives in between is not skipped.
-    let end = find(server, partition, OffsetQuery::LastStable).await?;
-    let found = find(server, partition, OffsetQuery::AtOrAfter(time.max(TimestampMs(0)))).await?;
-    Ok(if found.0 < 0 { end } else { found.min(end) })
-}
-
-async fn find(server: &Server, partition: TopicPartition, query: OffsetQuery) -> Result<Offset, BrokerError> {
-    let (topic, number) = (TopicRef::Id(partition.topic), partition.partition.cast_signed());
-    Ok(server.broker.partitions().list_offset(topic, number, query, EpochCheck::default()).await?.offset)
 }

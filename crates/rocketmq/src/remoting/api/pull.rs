@@ -27,7 +27,7 @@ use crate::remoting::protocol::json::{SQL92, Subscription, broker_name, filter_o
 use crate::remoting::request::Request;
 use crate::remoting::routing::poll_at_leader;
 use crate::remoting::server_state::Server;
-use crate::remoting::{access, consumer_offsets, convert, members, quotas};
+use crate::remoting::{access, convert, members, quotas};
 
 /// Bits of the field `sysFlag`.
 const MAY_HOLD: i32 = 2;
@@ -51,7 +51,7 @@ pub(super) async fn pull(server: &Server, request: &Request) -> Result<Command> 
     let offset = Offset(request.command.field("queueOffset")?);
     if offset < Offset(0) {
         // An orderly consumer of Java 4 does so after it failed to read its offset. It commits the one that it is sent to.
-        let committed = consumer_offsets::fetch(server, &group, Some(vec![queue.partition])).await?.pop();
+        let committed = server.broker.groups().fetch_at_coordinator(&group, Some(vec![queue.partition])).await?.pop();
         let to = committed.map_or(Offset(0), |(_, offset)| offset);
         return Ok(response(codes::PULL_OFFSET_MOVED, to, (to, to)));
     }

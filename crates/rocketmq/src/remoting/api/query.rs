@@ -4,13 +4,13 @@ use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use duolog_broker::Boundary;
 use duolog_broker::api::queues::Queue;
 use duolog_broker::api::search::{Search, Wanted};
 use duolog_record::Record;
 use duolog_types::{AclOperation, Offset, TimestampMs, TopicPartition};
 use tokio::sync::Semaphore;
 
-use super::offsets::{self, Boundary};
 use crate::common::convert::derived_id;
 use crate::common::time::now;
 use crate::remoting::protocol::codes;
@@ -99,8 +99,8 @@ async fn find_derived(server: &Server, queues: &[Queue], id: &str) -> Result<Opt
     }
     let share = DERIVED_IDS_MAX / i64::try_from(queues.len().max(1)).unwrap_or(i64::MAX);
     for queue in queues {
-        let first = offsets::list(server, queue, Boundary::First).await?;
-        let end = offsets::list(server, queue, Boundary::End).await?;
+        let first = server.broker.partitions().boundary(queue, Boundary::First).await?;
+        let end = server.broker.partitions().boundary(queue, Boundary::End).await?;
         if let Some(offset) = offset_of_derived(queue.partition, first.0.max(end.0 - share)..end.0, id).await {
             let record = server.broker.pop().message_at(queue.partition, offset).await?;
             return Ok(record.map(|record| (queue.partition, record)));

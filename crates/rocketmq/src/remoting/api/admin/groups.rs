@@ -1,10 +1,9 @@
 //! Configuring, deleting and listing consumer groups, which RocketMQ calls subscription groups.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use duolog_broker::api::{ConfigChange, ConfigEdit, GroupError};
-use duolog_broker::{BrokerError, Call, CallOptions, CallResult};
+use duolog_broker::{BrokerError, Call, CallResult};
 use duolog_record::group::GroupId;
 use duolog_types::{AclOperation, ConsumptionOrder, GroupConfig, RetryPolicy};
 use serde::{Deserialize, Serialize};
@@ -14,8 +13,8 @@ use crate::remoting::access;
 use crate::remoting::protocol::command::Command;
 use crate::remoting::protocol::error::{RemotingError, Result};
 use crate::remoting::request::{Request, group_named};
-use crate::remoting::routing::{call_coordinator, call_reachable};
-use crate::remoting::server_state::{LEADER_WAIT, Server};
+use crate::remoting::routing::call_reachable;
+use crate::remoting::server_state::Server;
 
 /// Tools send this when the operator gave no limit. It is not stored, because it would override the consumers' own.
 const RETRIES_DEFAULT: i64 = 16;
@@ -134,7 +133,15 @@ pub(in crate::remoting) async fn delete(server: &Server, request: &Request) -> R
     // Version 4 has another name for the field.
     let deletes_offsets = command.optional::<bool>("cleanOffset")?.or(command.optional("removeOffset")?);
     if deletes_offsets == Some(true) {
-        call_coordinator(server, &group, DeleteGroup(group.clone())).await?;
+        match server.broker.groups().delete_at_coordinator(&group).await {
+            Err(BrokerError::Group(GroupError::GroupIdNotFound)) => {}
+            Err(BrokerError::Group(GroupError::NonEmptyGroup)) => {
+                return Err(RemotingError::invalid(format!(
+                    "consumer group {group} has Kafka members: stop them first"
+                )));
+            }
+            result => result?,
+        }
     }
     if has_configs {
         server.broker.controller().alter_group_config(group, ConfigEdit::Replacement(Vec::new()), false).await?;
@@ -187,10 +194,13 @@ pub(in crate::remoting) async fn of_topic(server: &Server, request: &Request) ->
 }
 
 async fn find(server: &Server, topic: Option<String>) -> BTreeSet<GroupId> {
-    call_reachable(server, FindGroups { topic }).await.into_values().flatten().collect()
+    let connected = call_reachable(server, FindGroups { topic: topic.clone() }).await.into_values().flatten();
+    let (mut groups, _) = server.broker.group_overviews().await;
+    groups.retain(|group| topic.as_ref().is_none_or(|topic| group.progress.committed.contains_key(topic)));
+    groups.into_iter().map(|group| group.id).chain(connected).collect()
 }
 
-/// Lists the groups that a node coordinates or has members of.
+/// Lists the groups that a node has members of.
 #[derive(Clone, Serialize, Deserialize)]
 pub(in crate::remoting) struct FindGroups {
     /// `None` means groups of any topic.
@@ -204,13 +214,6 @@ impl Call for FindGroups {
 
     async fn serve(self, server: &Server) -> CallResult<Self> {
         let mut groups = BTreeSet::new();
-        for listing in server.broker.groups().list_groups().await? {
-            let is_wanted = match &self.topic {
-                Some(topic) => server.broker.group_progress(&listing.group)?.committed.contains_key(topic),
-                None => true,
-            };
-            groups.extend(is_wanted.then_some(listing.group));
-        }
         for client in server.clients.matching(|client| !client.consumer_groups.is_empty()) {
             for (group, consumption) in &client.consumer_groups {
                 let subscriptions = &consumption.subscriptions;
@@ -220,30 +223,6 @@ impl Call for FindGroups {
             }
         }
         Ok(groups)
-    }
-}
-
-/// Deletes a group and its committed offsets at its coordinator, if it exists.
-#[derive(Clone, Serialize, Deserialize)]
-pub(in crate::remoting) struct DeleteGroup(GroupId);
-
-impl Call for DeleteGroup {
-    const NAME: &'static str = "remoting.delete_group";
-    type Service = Server;
-    type Response = ();
-
-    fn options(&self) -> CallOptions {
-        CallOptions::idempotent(LEADER_WAIT)
-    }
-
-    async fn serve(self, server: &Server) -> CallResult<Self> {
-        match server.broker.groups().delete_group(self.0.clone()).await {
-            Ok(()) | Err(BrokerError::Group(GroupError::GroupIdNotFound)) => Ok(()),
-            Err(BrokerError::Group(GroupError::NonEmptyGroup)) => {
-                Err(RemotingError::invalid(format!("consumer group {} has Kafka members: stop them first", self.0)))
-            }
-            Err(error) => Err(error.into()),
-        }
     }
 }
 

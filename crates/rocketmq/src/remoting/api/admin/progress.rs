@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use duolog_broker::Boundary;
 use duolog_broker::api::messages::{Filter, Pull};
 use duolog_broker::api::queues::Queue;
 use duolog_broker::api::{EpochCheck, OffsetQuery, TopicRef};
@@ -10,7 +11,7 @@ use duolog_types::{AclOperation, BrokerGroupId, Offset, TopicId, TopicPartition}
 use serde_json::{Value, json};
 
 use super::{data_group, offset_table, queues_in};
-use crate::remoting::api::offsets::{self, Boundary};
+use crate::remoting::access;
 use crate::remoting::protocol::codes;
 use crate::remoting::protocol::command::Command;
 use crate::remoting::protocol::error::Result;
@@ -18,7 +19,6 @@ use crate::remoting::protocol::json::MessageQueue;
 use crate::remoting::request::Request;
 use crate::remoting::routing::at_leader;
 use crate::remoting::server_state::Server;
-use crate::remoting::{access, consumer_offsets};
 
 pub(in crate::remoting) async fn topic_stats(server: &Server, request: &Request) -> Result<Command> {
     let topic = request.command.text("topic")?;
@@ -30,8 +30,8 @@ pub(in crate::remoting) async fn topic_stats(server: &Server, request: &Request)
 async fn topic_table(server: &Server, topic: &str, broker_group: BrokerGroupId) -> Result<Command> {
     let mut entries = Vec::new();
     for queue in queues_in(server, topic, broker_group)? {
-        let first = offsets::list(server, &queue, Boundary::First).await?;
-        let end = offsets::list(server, &queue, Boundary::End).await?;
+        let first = server.broker.partitions().boundary(&queue, Boundary::First).await?;
+        let end = server.broker.partitions().boundary(&queue, Boundary::End).await?;
         let (id, partition) = (TopicRef::Id(queue.partition.topic), queue.partition.partition.cast_signed());
         let latest = server
             .broker
@@ -66,7 +66,7 @@ async fn group_table(
     broker_group: BrokerGroupId,
 ) -> Result<Command> {
     let committed: BTreeMap<TopicPartition, Offset> =
-        consumer_offsets::fetch(server, group, None).await?.into_iter().collect();
+        server.broker.groups().fetch_at_coordinator(group, None).await?.into_iter().collect();
     if topics.is_empty() {
         let ids: BTreeSet<TopicId> = committed.keys().map(|partition| partition.topic).collect();
         topics.extend(ids.into_iter().filter_map(|id| server.broker.metadata().topic_name(id).ok()));
@@ -91,9 +91,9 @@ async fn group_table(
 async fn progress(server: &Server, queue: &Queue, committed: Option<Offset>) -> Result<Value> {
     let consumed = match committed {
         Some(offset) => offset,
-        None => offsets::list(server, queue, Boundary::First).await?,
+        None => server.broker.partitions().boundary(queue, Boundary::First).await?,
     };
-    let end = offsets::list(server, queue, Boundary::End).await?;
+    let end = server.broker.partitions().boundary(queue, Boundary::End).await?;
     let time_ms = time_before(server, queue, consumed).await.unwrap_or(0);
     // Pulls are not tracked. `mqadmin` shows the distance between the two consumer offsets as messages in flight.
     Ok(

@@ -2,19 +2,19 @@
 
 use std::collections::BTreeMap;
 
+use duolog_broker::Boundary;
 use duolog_broker::api::queues::Queue;
 use duolog_record::group::GroupId;
 use duolog_types::{BrokerGroupId, Offset, TimestampMs, TopicPartition};
 
 use super::{data_group, offset_table, queues_in};
-use crate::remoting::api::offsets::{self, Boundary};
 use crate::remoting::protocol::command::Command;
 use crate::remoting::protocol::error::{RemotingError, Result};
 use crate::remoting::protocol::json::MessageQueue;
 use crate::remoting::request::Request;
 use crate::remoting::routing::at_leader;
 use crate::remoting::server_state::Server;
-use crate::remoting::{access, consumer_offsets, members};
+use crate::remoting::{access, members};
 
 /// What a request asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,7 +81,7 @@ async fn apply(
     }
     let partitions: Vec<TopicPartition> = queues.iter().map(|queue| queue.partition).collect();
     let committed: BTreeMap<TopicPartition, Offset> =
-        consumer_offsets::fetch(server, group, Some(partitions)).await?.into_iter().collect();
+        server.broker.groups().fetch_at_coordinator(group, Some(partitions)).await?.into_iter().collect();
     let (mut moved, mut entries) = (Vec::new(), Vec::new());
     for queue in &queues {
         let (old, target) = (committed.get(&queue.partition).copied(), resolve(server, queue, reset.target).await?);
@@ -92,7 +92,7 @@ async fn apply(
         }
         entries.push((MessageQueue::from(queue), new.0));
     }
-    consumer_offsets::commit(server, group, moved.clone()).await?;
+    server.broker.groups().commit_at_coordinator(group, moved.clone()).await?;
     if !members.is_empty() {
         server.resets.insert(group, &moved);
     }
@@ -101,11 +101,11 @@ async fn apply(
 
 async fn resolve(server: &Server, queue: &Queue, target: Target) -> Result<Offset> {
     match target {
-        Target::End => offsets::list(server, queue, Boundary::End).await,
-        Target::Time(time) => offsets::list(server, queue, Boundary::AtOrAfter(time)).await,
+        Target::End => Ok(server.broker.partitions().boundary(queue, Boundary::End).await?),
+        Target::Time(time) => Ok(server.broker.partitions().boundary(queue, Boundary::AtOrAfter(time)).await?),
         Target::Offset(offset) => {
-            let first = offsets::list(server, queue, Boundary::First).await?;
-            let end = offsets::list(server, queue, Boundary::End).await?;
+            let first = server.broker.partitions().boundary(queue, Boundary::First).await?;
+            let end = server.broker.partitions().boundary(queue, Boundary::End).await?;
             match (first..=end).contains(&offset) {
                 true => Ok(offset),
                 false => Err(RemotingError::invalid(format!("offset {offset}: expected {first} to {end}"))),

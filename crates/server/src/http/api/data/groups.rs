@@ -6,15 +6,14 @@ use std::time::Duration;
 use duolog_admin_api::{
     DeadLetters, Group, GroupDetails, GroupList, GroupOffset, GroupProtocol, Page, ReadQuery, Records,
 };
-use duolog_broker::BrokerError;
 use duolog_broker::api::messages::dead_letter_topic;
-use duolog_broker::api::{GroupId, TopicRef};
+use duolog_broker::api::{GroupError, GroupId, TopicRef};
+use duolog_broker::{BrokerError, Ranges};
 use duolog_types::{AclOperation, Action, ConfigSource, NodeId};
 use futures_util::future::join;
 use tokio::time::sleep;
 
-use super::coordinator::{DeleteGroup, DescribeGroup, GroupState, ListGroups, non_empty_group, unknown_group};
-use super::ranges::{Ranges, missing_leaders};
+use super::group_state::{GroupState, non_empty_group, unknown_group};
 use super::{Context, PAUSE, page_of, read, remoting};
 use crate::http::error::ApiResult;
 
@@ -26,22 +25,14 @@ pub(super) async fn visible(context: &Context) -> (Vec<(NodeId, GroupState)>, Ve
 }
 
 async fn gather(context: &Context) -> (Vec<(NodeId, GroupState)>, Vec<String>) {
-    let (mut states, mut served) = (BTreeMap::new(), BTreeSet::new());
-    let (gathered, members) =
-        join(context.node.calls.call_all(ListGroups), remoting::members_by_group(context, None)).await;
-    for (node, reply) in gathered.responses {
-        served.extend(reply.broker_groups);
-        states.extend(reply.groups.into_iter().map(|state| (state.id.clone(), (node, state))));
-    }
+    let ((groups, warnings), members) =
+        join(context.node.broker.group_overviews(), remoting::members_by_group(context, None)).await;
+    let mut states: BTreeMap<_, _> =
+        groups.into_iter().map(|group| (group.id.0.clone(), (group.coordinator, GroupState::from(group)))).collect();
     for (id, members) in members {
         // A group is unknown to its coordinator until it commits an offset.
         let Ok(node) = coordinator(context, &id) else { continue };
         states.entry(id.clone()).or_insert_with(|| (node, GroupState::empty(id))).1.add_remoting(members);
-    }
-    let mut warnings =
-        missing_leaders(context, |group| served.contains(group), "the consumer groups that it coordinates are missing");
-    if !warnings.is_empty() {
-        warnings.extend(gathered.warnings);
     }
     (states.into_values().collect(), warnings)
 }
@@ -81,7 +72,7 @@ pub(super) async fn list(context: &Context) -> GroupList {
     }
     let ranges = match topics.is_empty() {
         true => Ranges::default(),
-        false => Ranges::gather(context, Some(topics.into_iter().collect()), false).await,
+        false => context.node.broker.ranges(Some(topics.into_iter().collect()), false).await,
     };
     let groups = states.iter().map(|(node, state)| {
         let group = summary(*node, state, &ranges);
@@ -121,16 +112,15 @@ fn lag(committed: Option<i64>, high_watermark: Option<i64>) -> Option<u64> {
 }
 
 /// The node that coordinates a group.
-pub(super) fn coordinator(context: &Context, group: &str) -> ApiResult<NodeId> {
+fn coordinator(context: &Context, group: &str) -> ApiResult<NodeId> {
     Ok(context.node.broker.metadata().find_group_coordinator(group)?.id)
 }
 
 pub(super) async fn describe(context: &Context, id: &str, page: &Page) -> ApiResult<GroupDetails> {
     let node = coordinator(context, id)?;
-    let (state, members) =
-        join(context.node.calls.call(node, DescribeGroup(id.to_owned())), remoting::members(context, id)).await;
-    let state = state?;
     let group = GroupId(id.to_owned());
+    let (state, members) = join(context.node.broker.group_overview(&group), remoting::members(context, id)).await;
+    let state = state?.map(GroupState::from);
     let config = context.node.broker.metadata().group_config(&group);
     if state.is_none() && members.is_empty() && config.is_empty() {
         return Err(unknown_group(id));
@@ -142,7 +132,7 @@ pub(super) async fn describe(context: &Context, id: &str, page: &Page) -> ApiRes
     let letters = letters.filter(|view| context.caller.may(Action::on_topic(AclOperation::Describe, &view.name)));
     let mut topics = topics_of(&state);
     topics.extend(letters.iter().map(|view| view.name.clone()));
-    let ranges = Ranges::gather(context, Some(topics.into_iter().collect()), false).await;
+    let ranges = context.node.broker.ranges(Some(topics.into_iter().collect()), false).await;
     let (offsets, offsets_total) = offsets(&state, &ranges, page);
     let may_see_configs = context.caller.may(Action::on_group(AclOperation::DescribeConfigs, id));
     let configs =
@@ -186,7 +176,11 @@ pub(super) async fn delete(context: &Context, id: &str) -> ApiResult<()> {
     if !remoting::members(context, id).await.is_empty() {
         return Err(non_empty_group(id));
     }
-    context.node.calls.call_at(|| coordinator(context, id), DeleteGroup(id.to_owned())).await
+    context.node.broker.groups().delete_at_coordinator(&GroupId(id.to_owned())).await.map_err(|error| match error {
+        BrokerError::Group(GroupError::GroupIdNotFound) => unknown_group(id),
+        BrokerError::Group(GroupError::NonEmptyGroup) => non_empty_group(id),
+        error => error.into(),
+    })
 }
 
 pub(super) async fn dead_letters(context: &Context, id: &str, query: &ReadQuery) -> ApiResult<Records> {

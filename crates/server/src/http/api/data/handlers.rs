@@ -12,7 +12,7 @@ use duolog_types::AclOperation::{Delete, Describe, Read, Write};
 use duolog_types::Offset;
 
 use super::configs::{self, Owner};
-use super::{Context, coordinator, groups, messages, now, produce, ranges, read, remoting, reset, scan, topics};
+use super::{Context, groups, messages, now, produce, read, remoting, reset, scan, topics};
 use crate::http::error::ApiResult;
 use crate::http::extract::{Json, Name, Path, Query, RawBody};
 use crate::http::routes::Permission::{Group, InHandler, Topic};
@@ -47,13 +47,8 @@ pub(in crate::http::api) fn add(routes: &mut Routes) {
     );
     routes.api(InHandler("READ on the group and its topics; DESCRIBE for a preview"), route!(reset_offsets));
     routes.api(InHandler("READ on the dead-letter topic"), route!(read_dead_letters));
-    routes.call::<ranges::ListRanges>();
     routes.call::<scan::ScanRequest>();
     routes.call::<produce::Append>();
-    routes.call::<coordinator::ListGroups>();
-    routes.call::<coordinator::DescribeGroup>();
-    routes.call::<coordinator::CommitOffsets>();
-    routes.call::<coordinator::DeleteGroup>();
     routes.call::<remoting::ListConsumers>();
     routes.call::<remoting::SeekConsumers>();
 }

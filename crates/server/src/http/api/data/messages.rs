@@ -19,7 +19,7 @@ use duolog_types::{AclOperation, Action, QuotaKind, TimestampMs, partition_of_ke
 
 use super::cursor::Position;
 use super::fields::{ORIGIN_PREFIX, header, made_ms};
-use super::ranges::Ranges;
+use super::partitions::no_leader;
 use super::read::{LIMIT_MAX, Reader};
 use super::scan::{Goal, Scanned};
 use super::{Context, at_most, check_partition, groups, now, produce, throttle, topic};
@@ -80,8 +80,9 @@ async fn record_at(context: &Context, view: &TopicView, partition: u32, offset: 
     if found.has_failed {
         return Err(ApiError::unavailable(found.warnings.join("; ")));
     }
-    let ranges = Ranges::of_topics(context, std::slice::from_ref(view), true).await;
-    let reason = why_missing(&view.name, ranges.require(&view.name, partition)?, offset);
+    let ranges = context.node.broker.ranges_of(std::slice::from_ref(view), true).await;
+    let range = ranges.get(&view.name, partition).ok_or_else(|| no_leader(&view.name, partition))?;
+    let reason = why_missing(&view.name, range, offset);
     Err(ApiError::new(ErrorCode::NotFound, found.warnings.pop().unwrap_or(reason)))
 }
 

@@ -3,14 +3,14 @@
 //! Each operation needs the permissions of the matching Kafka request. A topic's permission is checked before its existence.
 
 mod configs;
-mod coordinator;
 mod cursor;
 mod fields;
+mod group_state;
 mod groups;
 mod handlers;
 mod messages;
+mod partitions;
 mod produce;
-mod ranges;
 mod read;
 mod remoting;
 mod reset;

@@ -19,7 +19,7 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
-use super::ranges::{no_leader, wait_for_partition};
+use super::partitions::{no_leader, wait_for_partition};
 use super::{CHANGE_TIMEOUT, Context, RETRY_INTERVAL, check_partition, now, throttle, topic};
 use crate::http::NodeHandles;
 use crate::http::error::{ApiError, ApiResult};

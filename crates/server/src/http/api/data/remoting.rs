@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use duolog_admin_api::{ErrorCode, Member, OffsetChange, RemotingMember};
-use duolog_broker::api::{GroupId, TopicRef};
+use duolog_admin_api::{ErrorCode, Member, RemotingMember};
+use duolog_broker::api::GroupId;
 use duolog_broker::{Call, CallResult};
 use duolog_rocketmq::RemotingConsumer;
 use duolog_types::{Offset, Protocol, TopicPartition};
@@ -39,14 +39,10 @@ fn by_group(members: impl IntoIterator<Item = (String, Member)>) -> BTreeMap<Str
 }
 
 /// Moves a group's running consumers to the offsets that were just committed.
-pub(super) async fn seek(context: &Context, group: &str, changes: &[OffsetChange]) -> ApiResult<()> {
-    let mut offsets = Vec::new();
-    for change in changes {
-        let topic = context.node.broker.metadata().topic_head(&TopicRef::Name(change.topic.clone()))?.id;
-        offsets.push((TopicPartition { topic, partition: change.partition }, Offset(change.new)));
-    }
+pub(super) async fn seek(context: &Context, group: &str, offsets: Vec<(TopicPartition, Offset)>) -> ApiResult<()> {
+    let count = offsets.len();
     let responses = context.node.calls.call_all(SeekConsumers { group: group.to_owned(), offsets }).await.responses;
-    if responses.into_values().sum::<usize>() < changes.len() {
+    if responses.into_values().sum::<usize>() < count {
         let message = "the offsets were committed, but a partition has no leader, so running consumers may overwrite \
                        them: check the offsets and repeat the reset";
         return Err(ApiError::new(ErrorCode::TimedOut, message));
@@ -105,7 +101,7 @@ impl Call for SeekConsumers {
 mod tests {
     use duolog_admin_api::GroupProtocol;
 
-    use super::super::coordinator::GroupState;
+    use super::super::group_state::GroupState;
     use super::*;
 
     fn connected(group: &str, client_id: &str) -> (String, Member) {

@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use duolog_admin_api::{ErrorCode, OffsetChange, OffsetReset, ResetOffsets, ResetTarget};
-use duolog_broker::api::TopicView;
-use duolog_types::{AclOperation, Action};
+use duolog_broker::api::{GroupError, GroupId, TopicView};
+use duolog_broker::{BrokerError, Ranges};
+use duolog_types::{AclOperation, Action, Offset, TopicPartition};
 
-use super::coordinator::{CommitOffsets, DescribeGroup, GroupState};
 use super::cursor::Position;
-use super::groups::{coordinator, hide_topics};
-use super::ranges::{Ranges, no_leader};
+use super::group_state::GroupState;
+use super::groups::hide_topics;
+use super::partitions::no_leader;
 use super::read::Reader;
 use super::scan::Goal;
 use super::{Context, check_partition, remoting, topic};
@@ -58,30 +59,41 @@ pub(super) async fn reset(context: &Context, id: &str, request: ResetOffsets) ->
         return Err(ApiError::invalid(format!("consumer group {id:?} has no committed offsets: specify a topic")));
     }
     let views = names.into_iter().map(|name| topic(context, operation, name)).collect::<Result<Vec<_>, _>>()?;
-    let ranges = Ranges::of_topics(context, &views, true).await;
-    let mut offsets: Vec<OffsetChange> = Vec::new();
+    let ranges = context.node.broker.ranges_of(&views, true).await;
+    let (mut offsets, mut commits) = (Vec::new(), Vec::new());
     for view in &views {
         let committed: BTreeMap<u32, i64> =
             state.progress.committed.get(&view.name).into_iter().flatten().copied().collect();
-        offsets.extend(changes(context, view, &request, &committed, &ranges).await?);
+        for change in changes(context, view, &request, &committed, &ranges).await? {
+            commits.push((TopicPartition { topic: view.id, partition: change.partition }, Offset(change.new)));
+            offsets.push(change);
+        }
     }
     if request.execute {
-        let offsets = offsets.iter().map(|change| (change.topic.clone(), change.partition, change.new)).collect();
-        context
-            .node
-            .calls
-            .call_at(|| coordinator(context, id), CommitOffsets { group: id.to_owned(), offsets })
-            .await?;
-    }
-    if request.execute && !running.is_empty() {
-        remoting::seek(context, id, &offsets).await?;
+        let reset = context.node.broker.groups().reset_at_coordinator(&GroupId(id.to_owned()), commits.clone());
+        reset.await.map_err(|error| reset_error(id, error))?;
+        if !running.is_empty() {
+            remoting::seek(context, id, commits).await?;
+        }
     }
     Ok(OffsetReset { executed: request.execute, offsets })
 }
 
+fn reset_error(group: &str, error: BrokerError) -> ApiError {
+    let error = match error {
+        BrokerError::Group(GroupError::UnknownMemberId | GroupError::RebalanceInProgress) => {
+            ApiError::conflict(format!("a member has joined consumer group {group:?}"))
+        }
+        error => error.into(),
+    };
+    let effect =
+        if error.code == ErrorCode::TimedOut { "offsets may have been changed" } else { "no offset was changed" };
+    ApiError::new(error.code, format!("{effect}: {error}"))
+}
+
 /// The state of a group without Kafka members. A group that does not exist may get offsets before its first member joins.
 async fn memberless(context: &Context, id: &str) -> ApiResult<GroupState> {
-    let state = context.node.calls.call_at(|| coordinator(context, id), DescribeGroup(id.to_owned())).await?;
+    let state = context.node.broker.group_overview(&GroupId(id.to_owned())).await?.map(GroupState::from);
     let mut state = state.unwrap_or_else(|| GroupState::empty(id.to_owned()));
     if !state.members.is_empty() {
         let members =
@@ -124,7 +136,8 @@ async fn changes(
         at_time = found.next;
     }
     let change = |partition: u32| -> ApiResult<OffsetChange> {
-        let (range, old) = (ranges.require(&view.name, partition)?, committed.get(&partition).copied());
+        let range = ranges.get(&view.name, partition).ok_or_else(|| no_leader(&view.name, partition))?;
+        let old = committed.get(&partition).copied();
         let at_time = at_time.get(&partition).copied();
         let known = PartitionOffsets { committed: old, earliest: range.start, latest: range.end, at_time };
         let new = new_offset(request.to, known).ok_or_else(|| {

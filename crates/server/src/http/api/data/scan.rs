@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use super::cursor::Position;
 use super::fields::{shown, weight};
-use super::ranges::wait_for_partition;
+use super::partitions::wait_for_partition;
 use crate::http::NodeHandles;
 
 /// The stored bytes of one fetch, and the weight of the records in a reply. The first batch or record may exceed it.

@@ -1,25 +1,25 @@
 //! Topics: listing, describing, creating, growing and deleting.
 
-use duolog_admin_api::{CreateTopic, CreatedTopic, Page, Partition, Topic, TopicDetails, TopicList};
+use duolog_admin_api::{CreateTopic, CreatedTopic, Page, Partition, Rates, Topic, TopicDetails, TopicList};
+use duolog_broker::Ranges;
 use duolog_broker::api::{NewPartitions, NewTopic, PartitionView, TopicRef, TopicView};
 use duolog_types::limits::{DEAD_LETTER_TOPIC_PREFIX, ROCKETMQ_NAME_CHARACTERS, TRACE_TOPIC};
 use duolog_types::{AclOperation, Action};
 
 use super::configs::{durability_of, with_durability};
-use super::ranges::Ranges;
 use super::{CHANGE_TIMEOUT, Context, authorize_or, only, page_of, topic};
 use crate::http::error::{ApiError, ApiResult};
 
 pub(super) async fn list(context: &Context) -> TopicList {
     let mut views = context.node.broker.metadata().topics().await;
     views.retain(|view| context.caller.may(Action::on_topic(AclOperation::Describe, &view.name)));
-    let ranges = Ranges::gather(context, None, false).await;
+    let ranges = context.node.broker.ranges(None, false).await;
     TopicList { topics: views.iter().map(|view| summary(view, &ranges)).collect(), warnings: ranges.warnings }
 }
 
 pub(super) async fn describe(context: &Context, name: &str, page: &Page) -> ApiResult<TopicDetails> {
     let view = topic(context, AclOperation::Describe, name)?;
-    let ranges = Ranges::of_topics(context, std::slice::from_ref(&view), false).await;
+    let ranges = context.node.broker.ranges_of(std::slice::from_ref(&view), false).await;
     let partition = |partition: &PartitionView| {
         let range = ranges.get(name, partition.partition);
         Partition {
@@ -56,7 +56,12 @@ fn summary(view: &TopicView, ranges: &Ranges) -> Topic {
         durability: view.config.durability().to_string(),
         retained_offsets: ranges.offsets(view),
         retained_bytes: ranges.sum(view, |range| range.bytes),
-        rates: ranges.rates(view),
+        rates: ranges.rates(view).map(|rates| Rates {
+            records_in_per_second: rates.records_in,
+            bytes_in_per_second: rates.bytes_in,
+            records_out_per_second: rates.records_out,
+            bytes_out_per_second: rates.bytes_out,
+        }),
         under_replicated_partitions,
         offline_partitions,
     }

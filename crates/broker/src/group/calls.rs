@@ -1,0 +1,187 @@
+//! The operations on a consumer group that any node offers. Each calls the group's coordinator, and retries while there is none.
+//!
+//! They act like a client outside the group. The coordinator rejects their changes while the group has Kafka members.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use duolog_record::group::GroupId;
+use duolog_replication::{Call, CallOptions, CallResult, CallService};
+use duolog_types::{Offset, TopicPartition};
+use futures_util::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+
+use crate::api::{ItemResult, OffsetCommits, PartitionOffset, TopicRef};
+use crate::clock::now;
+use crate::error::BrokerError;
+use crate::group::GroupCoordinator;
+
+/// Consumers commit every queue every five seconds. An unchanged offset is stored this often, so that it does not expire.
+const REFRESH_MS: u64 = 60_000;
+/// The options of an operator's change.
+const CHANGE: CallOptions = CallOptions::at_most_once(Duration::from_secs(15));
+
+type Offsets = Vec<(TopicPartition, Offset)>;
+
+impl GroupCoordinator {
+    /// The committed offsets of these partitions, or of all. Partitions without one are left out.
+    pub fn fetch_at_coordinator(
+        &self,
+        group: &GroupId,
+        partitions: Option<Vec<TopicPartition>>,
+    ) -> BoxFuture<'_, ItemResult<Offsets>> {
+        self.call_coordinator(group, FetchOffsets(group.clone(), partitions))
+    }
+
+    /// Commits a consumer's progress, and returns once it is replicated. It skips offsets that were committed recently.
+    pub fn commit_at_coordinator(&self, group: &GroupId, offsets: Offsets) -> BoxFuture<'_, ItemResult<()>> {
+        self.call_coordinator(group, CommitOffsets(group.clone(), offsets))
+    }
+
+    /// Commits an operator's offsets, at most once.
+    ///
+    /// # Errors
+    /// After `RequestTimedOut` and `CallError::OutcomeUnknown`, offsets may have changed. After other errors, none has.
+    pub fn reset_at_coordinator(&self, group: &GroupId, offsets: Offsets) -> BoxFuture<'_, ItemResult<()>> {
+        self.call_coordinator(group, ResetOffsets(group.clone(), offsets))
+    }
+
+    /// [`Self::delete_group`] on any node.
+    pub fn delete_at_coordinator(&self, group: &GroupId) -> BoxFuture<'_, ItemResult<()>> {
+        self.call_coordinator(group, DeleteGroup(group.clone()))
+    }
+
+    pub(crate) fn call_coordinator<C: Call<Service: CallService<Error = BrokerError>>>(
+        &self,
+        group: &GroupId,
+        call: C,
+    ) -> BoxFuture<'_, CallResult<C>> {
+        let group = group.clone();
+        self.replicas.cluster.calls().call_at(move || Ok(self.metadata.find_group_coordinator(&group.0)?.id), call)
+    }
+
+    pub(crate) fn register_calls(&self) {
+        let (calls, service) = (self.replicas.cluster.calls(), Arc::new(self.clone()));
+        calls.register::<FetchOffsets>(&service);
+        calls.register::<CommitOffsets>(&service);
+        calls.register::<ResetOffsets>(&service);
+        calls.register::<DeleteGroup>(&service);
+    }
+}
+
+impl CallService for GroupCoordinator {
+    type Error = BrokerError;
+
+    fn is_transient(error: &BrokerError) -> bool {
+        error.is_transient()
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct FetchOffsets(GroupId, Option<Vec<TopicPartition>>);
+
+impl Call for FetchOffsets {
+    const NAME: &'static str = "groups.fetch_offsets";
+    type Service = GroupCoordinator;
+    type Response = Offsets;
+
+    async fn serve(self, service: &GroupCoordinator) -> CallResult<Self> {
+        let partitions = self.1.map(|partitions| partitions.into_iter().map(by_id).collect());
+        let offsets = service.fetch_offsets(self.0, partitions).await?.into_iter().filter_map(|stored| {
+            let topic = service.metadata.topic_head(&stored.topic).ok()?.id;
+            Some((TopicPartition { topic, partition: stored.partition.cast_unsigned() }, stored.committed?.offset))
+        });
+        Ok(offsets.collect())
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct CommitOffsets(GroupId, Offsets);
+
+impl Call for CommitOffsets {
+    const NAME: &'static str = "groups.commit_offsets";
+    type Service = GroupCoordinator;
+    type Response = ();
+
+    fn options(&self) -> CallOptions {
+        CallOptions::idempotent(Duration::from_secs(2))
+    }
+
+    async fn serve(self, service: &GroupCoordinator) -> CallResult<Self> {
+        let Self(group, offsets) = self;
+        let partitions = offsets.iter().map(|(partition, _)| by_id(*partition)).collect();
+        let stored = service.fetch_offsets(group.clone(), Some(partitions)).await?;
+        let changed = offsets.into_iter().zip(stored).filter(|((_, offset), stored)| {
+            stored.committed.as_ref().is_none_or(|stored| {
+                stored.offset != *offset || stored.commit_timestamp.0.abs_diff(now().0) >= REFRESH_MS
+            })
+        });
+        let changed: Offsets = changed.map(|(offset, _)| offset).collect();
+        if changed.is_empty() {
+            return Ok(());
+        }
+        service.commit_offsets(commit_request(group, changed)).await.into_iter().collect()
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct ResetOffsets(GroupId, Offsets);
+
+impl Call for ResetOffsets {
+    const NAME: &'static str = "groups.reset_offsets";
+    type Service = GroupCoordinator;
+    type Response = ();
+
+    fn options(&self) -> CallOptions {
+        CHANGE
+    }
+
+    async fn serve(self, service: &GroupCoordinator) -> CallResult<Self> {
+        let results = service.commit_offsets(commit_request(self.0, self.1)).await;
+        let is_partial = results.iter().any(Result::is_ok);
+        match results.into_iter().collect::<ItemResult<()>>() {
+            // A deposed coordinator's proposal may still commit.
+            Err(error) if is_partial || error.is_transient() || matches!(error, BrokerError::Storage(_)) => {
+                Err(BrokerError::RequestTimedOut(error.to_string()))
+            }
+            result => result,
+        }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct DeleteGroup(GroupId);
+
+impl Call for DeleteGroup {
+    const NAME: &'static str = "groups.delete";
+    type Service = GroupCoordinator;
+    type Response = ();
+
+    fn options(&self) -> CallOptions {
+        CHANGE
+    }
+
+    async fn serve(self, service: &GroupCoordinator) -> CallResult<Self> {
+        service.delete_group(self.0).await
+    }
+}
+
+fn by_id(partition: TopicPartition) -> (TopicRef, i32) {
+    (TopicRef::Id(partition.topic), partition.partition.cast_signed())
+}
+
+fn commit_request(group: GroupId, offsets: Offsets) -> OffsetCommits {
+    let partitions = offsets.into_iter().map(|(partition, offset)| {
+        let (topic, partition) = by_id(partition);
+        PartitionOffset { topic, partition, offset, leader_epoch: None, metadata: String::new() }
+    });
+    OffsetCommits {
+        group,
+        member_id: None,
+        instance_id: None,
+        generation: -1,
+        supports_member_epochs: false,
+        retention_ms: None,
+        partitions: partitions.collect(),
+    }
+}

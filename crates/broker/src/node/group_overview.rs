@@ -1,0 +1,236 @@
+//! The members and the progress of consumer groups, gathered from their coordinators.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::{Buf, Bytes};
+use duolog_record::group::GroupId;
+use duolog_replication::{Call, CallResult};
+use duolog_state::reader;
+use duolog_types::{BrokerGroupId, NodeId};
+use futures_util::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+
+use crate::api::{ConsumerGroupDescription, GroupDescription, GroupStatus, ItemResult, Phase};
+use crate::node::broker::Broker;
+use crate::pop::committed::MARK;
+use crate::replica::storage;
+
+/// The protocol type of Kafka's consumers. Groups of other types encode assignments differently.
+const CONSUMER: &str = "consumer";
+
+/// A consumer group as its coordinator knows it.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct GroupOverview {
+    /// Its id.
+    pub id: GroupId,
+    /// The node that responded.
+    pub coordinator: NodeId,
+    /// `None` if it has only committed offsets.
+    pub protocol: Option<RebalanceProtocol>,
+    /// Kafka's name of its state.
+    pub state: String,
+    /// Its assignor.
+    pub strategy: Option<String>,
+    /// Its Kafka members.
+    pub members: Vec<MemberOverview>,
+    /// Its committed offsets.
+    pub progress: GroupProgress,
+}
+
+/// How Kafka members get their partitions.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub enum RebalanceProtocol {
+    /// JoinGroup and SyncGroup.
+    Classic,
+    /// KIP-848.
+    Consumer,
+}
+
+/// A Kafka member of a consumer group.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct MemberOverview {
+    /// Unique in the group.
+    pub member_id: String,
+    /// The `group.instance.id` of a static member.
+    pub instance_id: Option<String>,
+    /// Its `client.id`.
+    pub client_id: String,
+    /// Its address.
+    pub host: String,
+    /// Its partitions, by topic name.
+    pub assignment: BTreeMap<String, Vec<u32>>,
+}
+
+/// The committed offsets of a consumer group.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct GroupProgress {
+    /// Partition numbers and their offsets, by topic name.
+    pub committed: BTreeMap<String, Vec<(u32, i64)>>,
+    /// Whether a partition leader committed an offset for RocketMQ consumers.
+    pub is_rocketmq: bool,
+}
+
+impl Broker {
+    /// The consumer groups of all coordinators, and why some may be missing. A group whose coordinator changes may occur twice.
+    pub fn group_overviews(&self) -> BoxFuture<'_, (Vec<GroupOverview>, Vec<String>)> {
+        Box::pin(async move {
+            let gathered = self.calls().call_all(ListGroups).await;
+            let (mut served, mut groups) = (BTreeSet::new(), Vec::new());
+            for (broker_groups, coordinated) in gathered.responses.into_values() {
+                served.extend(broker_groups);
+                groups.extend(coordinated);
+            }
+            let effect = "the consumer groups that it coordinates are missing";
+            (groups, self.missing_leaders(|group| served.contains(group), effect, gathered.warnings))
+        })
+    }
+
+    /// A consumer group, from its coordinator; `None` if it has neither Kafka members nor offsets.
+    pub fn group_overview(&self, group: &GroupId) -> BoxFuture<'_, ItemResult<Option<GroupOverview>>> {
+        self.groups().call_coordinator(group, DescribeGroup(group.clone()))
+    }
+
+    /// The committed offsets of a consumer group in this node's replica, which is current on the coordinator. Unlike
+    /// OffsetFetch, it does not need the leaders of the partitions.
+    ///
+    /// # Errors
+    /// The catalog is not initialized, or the state cannot be read.
+    pub fn group_progress(&self, group: &GroupId) -> ItemResult<GroupProgress> {
+        let replica = self.0.replicas.get(self.0.metadata.coordinating_group(&group.0)?)?;
+        let catalog = self.0.metadata.catalog();
+        let mut progress = GroupProgress::default();
+        for (at, committed) in reader::committed_offsets(&*replica.tables(), group).map_err(storage)? {
+            let Some(topic) = catalog.by_id(at.topic) else { continue };
+            progress.is_rocketmq |= committed.metadata == MARK;
+            progress.committed.entry(topic.row.name.clone()).or_default().push((at.partition, committed.offset.0));
+        }
+        Ok(progress)
+    }
+}
+
+/// Returns the data groups that a node serves, and the consumer groups that it coordinates.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ListGroups;
+
+impl Call for ListGroups {
+    const NAME: &'static str = "groups.list";
+    type Service = Broker;
+    type Response = (Vec<BrokerGroupId>, Vec<GroupOverview>);
+
+    async fn serve(self, broker: &Broker) -> CallResult<Self> {
+        let served = broker.served_data_groups().into_iter().filter(|(_, is_served)| *is_served);
+        let broker_groups = served.map(|(group, _)| group).collect();
+        let mut groups = Vec::new();
+        for listing in broker.groups().list_groups().await? {
+            if listing.status == GroupStatus::Classic(Phase::Empty) && listing.protocol_type.is_empty() {
+                groups.push(without_members(broker, listing.group)?);
+            } else {
+                groups.extend(DescribeGroup(listing.group).serve(broker).await?);
+            }
+        }
+        Ok((broker_groups, groups))
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct DescribeGroup(GroupId);
+
+impl Call for DescribeGroup {
+    const NAME: &'static str = "groups.describe";
+    type Service = Broker;
+    type Response = Option<GroupOverview>;
+
+    async fn serve(self, broker: &Broker) -> CallResult<Self> {
+        let overview = if let Some(group) = broker.groups().describe_group(self.0.clone()).await? {
+            classic(without_members(broker, self.0)?, group)
+        } else if let Some(group) = broker.groups().describe_consumer_group(self.0.clone()).await? {
+            consumer(broker, without_members(broker, self.0)?, group)
+        } else {
+            return Ok(None);
+        };
+        Ok((overview.state != "Dead").then_some(overview))
+    }
+}
+
+fn without_members(broker: &Broker, id: GroupId) -> ItemResult<GroupOverview> {
+    let (coordinator, progress, state) = (broker.node_id(), broker.group_progress(&id)?, "Empty".to_owned());
+    Ok(GroupOverview { id, coordinator, protocol: None, state, strategy: None, members: Vec::new(), progress })
+}
+
+fn classic(empty: GroupOverview, group: GroupDescription) -> GroupOverview {
+    let is_consumer = group.protocol_type == CONSUMER;
+    let members = group.members.into_iter().map(|member| MemberOverview {
+        member_id: member.member_id.0,
+        instance_id: member.instance_id.map(|id| id.0),
+        client_id: member.client_id,
+        host: member.client_host,
+        assignment: assigned_partitions(member.assignment).filter(|_| is_consumer).unwrap_or_default(),
+    });
+    GroupOverview {
+        protocol: (!group.protocol_type.is_empty()).then_some(RebalanceProtocol::Classic),
+        // The variants have Kafka's names.
+        state: format!("{:?}", group.phase),
+        strategy: Some(group.protocol_name).filter(|name| !name.is_empty()),
+        members: members.collect(),
+        ..empty
+    }
+}
+
+fn consumer(broker: &Broker, empty: GroupOverview, group: ConsumerGroupDescription) -> GroupOverview {
+    let members = group.members.into_iter().map(|member| {
+        let mut assignment: BTreeMap<String, Vec<u32>> = BTreeMap::new();
+        for at in member.assigned.keys() {
+            if let Ok(topic) = broker.metadata().topic_name(at.topic) {
+                assignment.entry(topic).or_default().push(at.partition);
+            }
+        }
+        MemberOverview {
+            member_id: member.id.0,
+            instance_id: member.instance_id.map(|id| id.0),
+            client_id: member.client_id,
+            host: member.client_host,
+            assignment,
+        }
+    });
+    GroupOverview {
+        protocol: Some(RebalanceProtocol::Consumer),
+        state: format!("{:?}", group.phase),
+        strategy: Some(group.assignor.name().to_owned()),
+        members: members.collect(),
+        ..empty
+    }
+}
+
+/// Decodes an assignment of Kafka's `ConsumerProtocol`; `None` if it is malformed. Later versions only append fields. Clients
+/// write it, so no allocation is sized by a declared length.
+///
+/// ```text
+/// version i16 │ count i32 { topic: length i16, bytes │ count i32 { partition i32 } } │ …
+/// ```
+fn assigned_partitions(mut bytes: Bytes) -> Option<BTreeMap<String, Vec<u32>>> {
+    bytes.try_get_i16().ok()?;
+    let mut assigned = BTreeMap::new();
+    for _ in 0..bytes.try_get_i32().ok()? {
+        let length = usize::from(bytes.try_get_u16().ok()?);
+        let topic = std::str::from_utf8(bytes.get(..length)?).ok()?.to_owned();
+        bytes.advance(length);
+        let count = bytes.try_get_i32().ok()?;
+        let partitions: Option<Vec<u32>> = (0..count).map(|_| bytes.try_get_u32().ok()).collect();
+        assigned.insert(topic, partitions?);
+    }
+    Some(assigned)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn assignment_is_decoded_unless_truncated() {
+        let bytes = Bytes::from_static(&[0, 3, 0, 0, 0, 1, 0, 1, b't', 0, 0, 0, 2, 0, 0, 0, 4, 0, 0, 0, 7]);
+        assert_eq!(assigned_partitions(bytes.clone()), Some(BTreeMap::from([("t".to_owned(), vec![4, 7])])));
+        for length in 0..bytes.len() {
+            assert_eq!(assigned_partitions(bytes.slice(..length)), None, "{length}");
+        }
+    }
+}
