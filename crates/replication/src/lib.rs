@@ -9,12 +9,13 @@
 //! A node runs one [`RaftGroup`] replica per broker group, each on a shard thread. `docs/adr/0002-openraft.md` lists
 //! the invariants and their tests.
 //!
-//! Each folder imports only earlier ones: `util`, `model`, `transport`, `storage`, `raft`, `cluster`, `admin`, `node`,
-//! `testing`.
+//! Each folder imports only earlier ones: `util`, `model`, `transport`, `storage`, `raft`, `maintenance`, `cluster`,
+//! `admin`, `node`, `testing`.
 #![warn(missing_docs)]
 
 pub mod admin;
 mod cluster;
+mod maintenance;
 mod model;
 mod node;
 mod raft;
@@ -34,8 +35,8 @@ pub use model::type_config::{CommandResponse, Member, Proposal, TypeConfig};
 pub use model::watermarks::{Mark, Watermarks, quorum_received_next};
 pub use node::cluster::Cluster;
 pub use node::start::lock_data_dir;
-pub use raft::cleaner::{CleanerOptions, CleanerStatus};
 pub use raft::group::{Leadership, MemberView, ProposalResult, ProposeError, RaftGroup, outcome};
+pub use storage::cleaning::{CleanerOptions, CleanerStatus};
 pub use storage::log_store::AppendListener;
 pub use storage::scrub::{ScrubCounts, ScrubOptions};
 pub use storage::state_dir::{ReplicatedState, StateFactory, StateFiles};

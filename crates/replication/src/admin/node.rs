@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::admin::{AdminError, AdminService, backup};
 use crate::cluster::calls::{Call, CallOptions, CallResult};
 use crate::cluster::{Shared, guard_release, leader_balancer};
-use crate::raft::cleaner::CleanerStatus;
+use crate::storage::cleaning::CleanerStatus;
 use crate::util::disk_space::DiskState;
 
 /// Starts or stops draining. A drained node leads a broker group only if no other node can.

@@ -15,14 +15,16 @@ use crate::cluster::calls::CallRegistry;
 use crate::cluster::guard_release::{self, PeerLogIds};
 use crate::cluster::{ClusterOptions, Shared, StartError, context};
 use crate::cluster::{addresses, bootstrap, decommission, group_count, leader_balancer, member_cache};
+use crate::maintenance::scrubber::Scrubber;
+use crate::maintenance::{cleaner, holes};
 use crate::model::drain::Drain;
 use crate::model::identity::Identity;
 use crate::model::power_loss_guard::PowerLossGuard;
 use crate::node::service;
-use crate::raft::cleaner::{self, Cleaner};
 use crate::raft::group::{GroupOptions, RaftGroup};
+use crate::raft::heartbeat;
 use crate::raft::shards::Shards;
-use crate::raft::{heartbeat, log_recovery};
+use crate::storage::cleaning::Cleaner;
 use crate::storage::log_store::AppendListener;
 use crate::storage::scrub::ScrubOptions;
 use crate::storage::state_dir::StateFactory;
@@ -117,7 +119,7 @@ pub(crate) async fn start(
         let id = Some(group.id());
         tasks.spawn("log-failure-watcher", id, watch_failure(tasks.clone(), group.clone()));
         tasks.spawn("raft-core-watcher", id, watch_core(tasks.clone(), group.clone()));
-        tasks.spawn("log-recovery", id, log_recovery::fill_holes(group.clone()));
+        tasks.spawn("log-recovery", id, holes::fill(group.clone()));
         tasks.spawn("log-cleaner", id, cleaner::run(group.clone()));
     }
     service::listen(shared.clone()).await?;
@@ -168,8 +170,12 @@ async fn recover(
             cleaner: Cleaner::new(options.cleaner, disk_space.clone(), Arc::clone(&cleaning_turn)),
             shard: shards.of(id),
         };
+        let tasks = tasks.clone();
+        let spawn_scrubber = move |state, peers, scrub| {
+            tasks.spawn("log-scrubber", Some(id), Scrubber::new(id, state, peers, scrub).run());
+        };
         let opened = tokio::spawn(async move {
-            let group = RaftGroup::open(&dir, group_options).await;
+            let group = RaftGroup::open(&dir, group_options, spawn_scrubber).await;
             group.map_err(context(format!("failed to open broker group {id} in {}", dir.display())))
         });
         opening.push((id, opened));

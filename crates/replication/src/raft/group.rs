@@ -27,13 +27,12 @@ use crate::model::raft_times::RaftTimes;
 use crate::model::received_marks::ReceivedMarks;
 use crate::model::type_config::{CommandResponse, CommittedLeaderId, Member, Proposal, RaftVote, TypeConfig, term_of};
 use crate::model::watermarks::{Mark, Watermarks};
-use crate::raft::cleaner::{Cleaner, CleanerStatus};
 use crate::raft::network::{GroupNetwork, PeerFactory};
 use crate::raft::progress::ProgressTracker;
 use crate::raft::repair_source::Peers;
-use crate::raft::scrubber::Scrubber;
 use crate::raft::shards::Shard;
 use crate::raft::{heartbeat, log_recovery, state_recovery};
+use crate::storage::cleaning::{Cleaner, CleanerStatus};
 use crate::storage::copy::{BatchSources, LiveBatches};
 use crate::storage::log_store::{AppendListener, LogProgress, LogStore, ProgressObserver};
 use crate::storage::scrub::{Scrub, ScrubCounts, ScrubOptions};
@@ -200,8 +199,13 @@ pub(crate) fn check_raft_config(config: &Config) -> Result<(), String> {
 }
 
 impl RaftGroup {
-    /// Recovers the log and the state, and builds the Raft core without running it.
-    pub(crate) async fn open(dir: &Path, options: GroupOptions) -> io::Result<Arc<Self>> {
+    /// Recovers the log and the state, and builds the Raft core without running it. The core reads the log while it is
+    /// built and may need a repair, so `spawn_scrubber` is called before that.
+    pub(crate) async fn open(
+        dir: &Path,
+        options: GroupOptions,
+        spawn_scrubber: impl FnOnce(Arc<StateDir>, Arc<Peers>, Arc<Scrub>),
+    ) -> io::Result<Arc<Self>> {
         let scratch = dir.join("snapshot");
         snapshot::clean_scratch(&scratch)?;
         let (observer, progress) = ProgressObserver::new();
@@ -229,8 +233,7 @@ impl RaftGroup {
             tasks: options.tasks.clone(),
             purging: purging.clone(),
         });
-        let scrubber = Scrubber::new(options.id, cell.clone(), peers.clone(), scrub.clone());
-        options.tasks.spawn("log-scrubber", Some(options.id), scrubber.run());
+        spawn_scrubber(cell.clone(), peers.clone(), scrub.clone());
         let config = raft_config(&options.cluster_name, options.times, &options.hooks).map_err(io::Error::other)?;
         let state_machine = StateMachine::new(cell.clone(), progress.clone(), options.hooks.injected_bugs);
         options.tasks.spawn("state-flusher", Some(options.id), state_machine.flusher());

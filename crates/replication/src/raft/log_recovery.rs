@@ -2,28 +2,21 @@
 //!
 //! A chain gap is handled before Raft starts. Another replica confirms a committed log id past the gap, and that id becomes the purge mark.
 //! Raft then needs nothing before it; a state that is behind it is copied (`raft/state_recovery.rs`). What remains is a hole below the purge mark.
-//! Holes are filled in the background, because only consumers and snapshots read there.
+//! Holes are filled in the background (`maintenance/holes.rs`), because only consumers and snapshots read there.
 //!
 //! The vote always survives, and so does every acknowledged entry that may be committed above the new purge mark.
 
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
-use duolog_commit_log::{ChainGap, CommitLog, Hole, LogError, LogObserver, Recovered, Resume, has_segments};
+use duolog_commit_log::{ChainGap, CommitLog, LogError, LogObserver, Recovered, Resume, has_segments};
 use duolog_types::{LogIndex, NodeId, Term};
-use tokio::time::sleep;
 
 use crate::model::type_config::Member;
-use crate::raft::cleaner;
-use crate::raft::group::{GroupOptions, RaftGroup};
+use crate::raft::group::GroupOptions;
 use crate::raft::repair_source::{Peer, Sources};
 use crate::storage::log_store::decode_vote;
-use crate::util::blocking::blocking;
-
-/// Pause between two attempts to fill the holes.
-const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Opens the log of the replica in `dir`. With a chain gap it waits until another replica confirms where the log can resume.
 ///
@@ -91,68 +84,4 @@ async fn query_resume(gap: &ChainGap, options: &GroupOptions, node: (NodeId, &Me
         return Ok(Resume::Discard((Term(applied.term), LogIndex(applied.index))));
     }
     Err(format!("it has applied only up to log index {}", applied.index))
-}
-
-/// Copies the live batches that the log lacks from other replicas, and ends when none is missing.
-pub(crate) async fn fill_holes(group: Arc<RaftGroup>) {
-    // Until then, the state may not reflect the deletions by retention.
-    if !group.wait_caught_up().await {
-        return;
-    }
-    let broker_group = group.id();
-    let (mut is_first_attempt, mut is_failure_logged) = (true, false);
-    loop {
-        let holes = match needed_holes(&group).await {
-            Ok(holes) if holes.is_empty() => break,
-            Ok(holes) => holes,
-            Err(error) => return tracing::warn!(%broker_group, %error, "failed to check the log for missing files"),
-        };
-        *group.scrub.hole.lock() = holes.first().map(ToString::to_string);
-        let mut failures = Vec::new();
-        for hole in holes {
-            if is_first_attempt {
-                tracing::warn!(%broker_group, %hole, "a log file is missing; copying its entries from another node");
-            }
-            match cleaner::repair(&group, hole.range.start).await {
-                Ok(()) => tracing::info!(%broker_group, log_index = %hole.range.start, "restored missing log entries"),
-                Err(error) => failures.push((hole, error.to_string())),
-            }
-        }
-        is_first_attempt = false;
-        *group.cleaner.missing.lock() = failures.first().map(|(hole, reason)| format!("{hole}: {reason}"));
-        if failures.is_empty() {
-            continue;
-        }
-        if !std::mem::replace(&mut is_failure_logged, true) {
-            for (hole, reason) in failures {
-                tracing::error!(
-                    %broker_group, %hole, reason,
-                    "failed to restore missing log entries; their records are not served. If no other node has them, stop this node \
-                     and restore the files, or restore a backup (duolog restore)"
-                );
-            }
-        }
-        sleep(RETRY_INTERVAL).await;
-    }
-    *group.scrub.hole.lock() = None;
-    *group.cleaner.missing.lock() = None;
-    let log = group.log().clone();
-    if let Err(error) = blocking(move || log.remove_leftovers().map_err(io::Error::other)).await {
-        tracing::warn!(%broker_group, %error, "failed to delete unused log files");
-    }
-}
-
-/// The holes with a live batch. The cleaner leaves the others.
-async fn needed_holes(group: &RaftGroup) -> io::Result<Vec<Hole>> {
-    let (log, state) = (group.log().clone(), group.live_batches().state);
-    blocking(move || {
-        let mut needed = Vec::new();
-        for hole in log.holes().map_err(io::Error::other)? {
-            if !state.live_batches(hole.range.clone(), None, 1)?.is_empty() {
-                needed.push(hole);
-            }
-        }
-        Ok(needed)
-    })
-    .await
 }

@@ -1,5 +1,6 @@
 //! openraft's log storage, state machine and snapshots, on the commit log and the state directory.
 
+pub(crate) mod cleaning;
 pub(crate) mod copy;
 pub(crate) mod log_store;
 pub(crate) mod repair_queue;

@@ -1,4 +1,4 @@
-//! The handle through which readers report corrupt entries to the scrubber (`raft/scrubber.rs`).
+//! The handle through which readers report corrupt entries to the scrubber (`maintenance/scrubber.rs`).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -10,7 +10,7 @@ const ORDER: &[(&str, &str)] = &[
         "broker",
         "error memory_pool prometheus activity quota api config clock replica metadata controller partition group transaction deferred pop locks node",
     ),
-    ("replication", "util model transport storage raft cluster admin node testing"),
+    ("replication", "util model transport storage raft maintenance cluster admin node testing"),
     (
         "kafka",
         "config protocol metrics fetch_sessions throttle request_context response_budget server_state response_limits authorization handler api server",

@@ -26,7 +26,7 @@ use futures_util::{FutureExt, StreamExt};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::raft::cleaner;
+use crate::maintenance::cleaner;
 use crate::raft::repair_source::Peers;
 use crate::storage::repair_queue::Repairs;
 use crate::storage::scrub::{Scrub, Suspect};
