@@ -76,6 +76,7 @@ impl Lease {
 
     /// Records that this node leads `term` with these voters. A joint configuration has more than one set.
     pub(crate) fn lead(&self, term: u64, configurations: &[BTreeSet<u64>]) {
+        assert!(term > 0, "node {} leads without an election", self.own);
         let mut inner = self.inner.lock();
         if inner.enter(term) && inner.configurations != configurations {
             inner.configurations = configurations.to_vec();
@@ -85,6 +86,7 @@ impl Lease {
 
     /// Records that `node` confirmed the leader of `term` in response to a request sent at `sent_at`.
     pub(crate) fn confirmed(&self, term: u64, node: u64, sent_at: Instant, support: Support) {
+        assert_ne!(node, self.own, "the leader of term {term} replicates to itself");
         let mut inner = self.inner.lock();
         if inner.enter(term) {
             inner.following.note(node, sent_at);

@@ -1,10 +1,11 @@
 //! The four watermarks of a broker group on its leader.
 //!
 //! ```text
-//!   appended  ≥ received        written to the page cache: of the leader / of a quorum
-//!   appended  ≥ flushed         on the disk of the leader
-//!   received  ≥ committed       on the disks of a quorum
+//!   appended, flushed           written to the leader's page cache, and on its disk
+//!   received ≥ committed        written to the page caches of a quorum, and on their disks
 //! ```
+//!
+//! A quorum need not include the leader, so `received` and `committed` may be ahead of `appended`.
 //!
 //! Invariants:
 //! - Watermarks are monotonic within a term.
@@ -26,6 +27,30 @@ pub struct Watermarks {
     pub received_next: u64,
     /// Flushed by a quorum: Raft's commit index.
     pub committed_next: u64,
+}
+
+impl Watermarks {
+    /// Merges a new observation. Only the commit index is monotonic by itself: a membership change lowers `received`, and a
+    /// deposed leader's log may be truncated before it learns of the new term.
+    ///
+    /// # Panics
+    /// If an invariant is violated. Suppose that the commit index falls from 10 to 8 within a term. The producers of entries 8 and 9
+    /// have their acknowledgements, and consumers have read the records. Raft now holds that a new leader may overwrite them.
+    /// Taking the maximum would hide that until the records are gone. The panic stops this node while its log still has them.
+    pub(crate) fn advance(self, new: Self) -> Self {
+        assert!(new.term >= self.term, "the term decreased: {self:?} to {new:?}");
+        assert!(new.received_next >= new.committed_next, "an entry is committed but not received: {new:?}");
+        if new.term > self.term {
+            return new;
+        }
+        assert!(new.committed_next >= self.committed_next, "the commit index decreased: {self:?} to {new:?}");
+        Self {
+            appended_next: self.appended_next.max(new.appended_next),
+            flushed_next: self.flushed_next.max(new.flushed_next),
+            received_next: self.received_next.max(new.received_next),
+            ..new
+        }
+    }
 }
 
 /// A position in a log: term and index of its last entry.
@@ -115,6 +140,14 @@ mod tests {
             (2, Mark { term: 6, index: 9 }),
         ]);
         assert_eq!(quorum_received_next(&voters, &marks, 7), 0);
+    }
+
+    #[test]
+    #[should_panic(expected = "the commit index decreased")]
+    fn lower_commit_index_stops_the_node() {
+        let old = Watermarks { term: 7, appended_next: 12, flushed_next: 12, received_next: 12, committed_next: 10 };
+        assert_eq!(old.advance(Watermarks { appended_next: 0, flushed_next: 0, received_next: 10, ..old }), old);
+        old.advance(Watermarks { committed_next: 8, ..old });
     }
 
     #[test]

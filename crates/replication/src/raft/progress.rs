@@ -88,8 +88,11 @@ impl ProgressTracker {
         if let Some(own) = written {
             marks.insert(self.node_id.0, own);
         }
-        let committed_next =
-            if self.injected_bugs.acks() { next_in_term(written).max(committed_next) } else { committed_next };
+        let committed_next = if self.injected_bugs.acks() {
+            next_in_term(written).max(committed_next).max(self.watermarks.borrow().committed_next)
+        } else {
+            committed_next
+        };
         let new = Watermarks {
             term,
             appended_next: next_in_term(written),
@@ -98,21 +101,10 @@ impl ProgressTracker {
             committed_next,
         };
         self.watermarks.send_if_modified(|current| {
-            let next = if current.term == new.term { monotonic(*current, new) } else { new };
+            let next = current.advance(new);
             let modified = *current != next;
             *current = next;
             modified
         });
-    }
-}
-
-/// Keeps the watermarks monotonic within a term.
-fn monotonic(old: Watermarks, new: Watermarks) -> Watermarks {
-    Watermarks {
-        term: new.term,
-        appended_next: old.appended_next.max(new.appended_next),
-        flushed_next: old.flushed_next.max(new.flushed_next),
-        received_next: old.received_next.max(new.received_next),
-        committed_next: old.committed_next.max(new.committed_next),
     }
 }
