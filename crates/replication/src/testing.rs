@@ -1,5 +1,6 @@
 //! Entry points for tests and the simulation.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use duolog_security::tls::Connector;
@@ -8,6 +9,7 @@ use tonic::client::Grpc;
 use tonic::{Code, Request};
 use tonic_prost::ProstCodec;
 
+use crate::cluster::leader_balancer::STEADY_CHECKS;
 pub use crate::model::injected_bugs::InjectedBugs;
 use crate::node::cluster::Cluster;
 use crate::storage::snapshot::{self, Transfer};
@@ -20,6 +22,13 @@ use crate::transport::lane::Lane;
 /// threads exit when the node is dropped.
 pub fn kill(node: &Cluster) {
     node.take_runtimes().into_iter().for_each(|runtime| runtime.shutdown_timeout(Duration::from_secs(5)));
+}
+
+/// A condition that holds once the node's leader balancer has had enough complete rounds from now on to move a leader.
+pub fn balancer_has_decided(node: &Cluster) -> impl Fn() -> bool {
+    let rounds = || node.shared.balancer_rounds.load(Ordering::Relaxed);
+    let first = rounds();
+    move || rounds() > first + STEADY_CHECKS
 }
 
 /// Calls a method of the inter-node port on loopback with an empty message. Returns the gRPC status code.

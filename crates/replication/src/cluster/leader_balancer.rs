@@ -1,6 +1,7 @@
 //! Leader balancer. Each group has a preferred leader, and leadership returns to it once it has caught up.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use duolog_types::NodeId;
@@ -14,7 +15,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Maximum lag of a leadership transfer target, in entries.
 const LAG_ENTRIES_MAX: u64 = 1_000;
 /// Consecutive checks that must find the preferred leader ready. Keeps leadership away from a flapping node.
-const STEADY_CHECKS: u32 = 3;
+pub(crate) const STEADY_CHECKS: u32 = 3;
 /// Attempts of an admin command to find an electable voter.
 const ELECTABLE_CHECKS: u32 = 4;
 
@@ -35,6 +36,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
                 group.transfer_to_any(ready).await;
             }
         }
+        shared.balancer_rounds.fetch_add(1, Ordering::Relaxed);
     }
 }
 

@@ -16,6 +16,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
 use std::time::{Duration, Instant};
 
 use duolog_commit_log::{Disk, LogOptions};
@@ -152,6 +153,8 @@ pub(crate) struct Shared {
     pub(crate) drop_received_marks: bool,
     pub(crate) hooks: Hooks,
     pub(crate) drain: Drain,
+    /// The rounds in which the leader balancer has checked every broker group.
+    pub(crate) balancer_rounds: AtomicU32,
     pub(crate) groups: BTreeMap<BrokerGroupId, Arc<RaftGroup>>,
     pub(crate) started: Instant,
     pub(crate) had_data: bool,

@@ -98,6 +98,7 @@ pub(crate) async fn start(
         call_registry: CallRegistry::default(),
         call_connections: Mutex::default(),
         drain,
+        balancer_rounds: 0.into(),
         groups,
         started: Instant::now(),
         had_data,

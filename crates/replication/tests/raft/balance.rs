@@ -4,6 +4,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use duolog_replication::admin::{AdminError, Drain};
+use duolog_replication::testing::balancer_has_decided;
 use duolog_types::{BrokerGroupId, FlushPolicy, NodeId};
 
 use crate::common::disk::Door;
@@ -71,8 +72,7 @@ fn a_node_leads_nothing_before_it_has_caught_up_in_all_groups() {
     // Only the leader of the first group could tell it what is committed there.
     nodes.links.cut(1, 2);
     nodes.start_node(2);
-    // The balancer checks every two seconds and transfers leadership after three checks.
-    sleep(Duration::from_secs(8));
+    nodes.until_true("the balancer has decided", balancer_has_decided(nodes.node(3)));
     assert!(nodes.node(3).group(second).unwrap().leadership().borrow().is_self);
     nodes.links.repair_link(1, 2);
     nodes.until_led_by(&[1, 2, 3]);
@@ -92,8 +92,7 @@ fn a_leader_stays_while_all_disks_are_too_slow_for_votes() {
     let (nodes, flush_delay) = led_by_another();
     let elections = nodes.elections();
     nodes.running().into_iter().for_each(|id| nodes.disk(id).set_flush_delay(flush_delay));
-    // The balancer checks every two seconds and transfers leadership after three checks.
-    sleep(Duration::from_secs(8));
+    nodes.until_true("the balancer has decided", balancer_has_decided(nodes.node(2)));
     nodes.write("after");
     // The same holds for a drained leader.
     let rejected = admin_request(&nodes, 2, &Drain { on: true });
