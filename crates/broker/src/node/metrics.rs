@@ -43,7 +43,7 @@ const OF_GROUPS: &[OfGroup] = &[
         "broker_group_log_damaged",
         Gauge,
         "1 while a missing or corrupt part of the log is not repaired.",
-        |replica| u64::from(replica.group().log_damage().is_some()),
+        |replica| u64::from(replica.group().log_corruption().is_some()),
     ),
     OfGroup("broker_group_installed_snapshots", Counter, "Snapshots that were installed.", |replica| {
         replica.group().installed_snapshots()
@@ -52,7 +52,7 @@ const OF_GROUPS: &[OfGroup] = &[
         replica.group().scrub_counts().verified_bytes()
     }),
     OfGroup("broker_group_damaged_entries", Counter, "Log entries found corrupt.", |replica| {
-        replica.group().scrub_counts().damaged()
+        replica.group().scrub_counts().corrupt()
     }),
     OfGroup("broker_group_repaired_entries", Counter, "Corrupt log entries repaired.", |replica| {
         replica.group().scrub_counts().repaired()

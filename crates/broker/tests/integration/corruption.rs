@@ -44,5 +44,5 @@ fn unreadable_batch_fails_fetch_and_is_marked_suspect() {
         "{rejected:?}"
     );
 
-    until("looked for", || group.scrub_counts().damaged() == 1);
+    until("looked for", || group.scrub_counts().corrupt() == 1);
 }

@@ -157,10 +157,10 @@ pub(crate) async fn write(shared: &Arc<Shared>, dir: &Path, with_uncommitted: bo
         }
         checkpoints.push(checkpoint(system)?);
         let copy = |checkpoint| copy_state(checkpoint, &dir.join("groups"), with_uncommitted);
-        let begun = checkpoints.into_iter().map(copy).collect::<io::Result<Vec<_>>>()?;
+        let copies = checkpoints.into_iter().map(copy).collect::<io::Result<Vec<_>>>()?;
         let mut lines = Vec::new();
-        for begun in begun {
-            let (written, line) = runtime.block_on(write_packs(begun, with_uncommitted))?;
+        for copy in copies {
+            let (written, line) = runtime.block_on(write_packs(copy, with_uncommitted))?;
             lines.push(line);
             manifest.groups.push(written);
         }
@@ -257,7 +257,7 @@ fn checkpoint<'a>((group, copying): (&'a RaftGroup, MutexGuard<'a, ()>)) -> io::
 }
 
 /// A broker group whose state is in the backup.
-struct Begun<'a> {
+struct StateCopy<'a> {
     checkpointed: Checkpointed<'a>,
     dir: PathBuf,
     /// The backup's copy of the state.
@@ -268,23 +268,23 @@ fn copy_state<'a>(
     (checkpointed, scratch): (Checkpointed<'a>, Scratch),
     dir: &Path,
     with_uncommitted: bool,
-) -> io::Result<Begun<'a>> {
+) -> io::Result<StateCopy<'a>> {
     let group = checkpointed.group;
     let dir = dir.join(group.id().to_string());
     copy_flat(&scratch.0, &dir.join("state"))?;
     let end = group.log().last().filter(|_| with_uncommitted).map_or(0, |(_, index)| index.0 + 1);
     let state = group.cell.apply_to_copy(&dir.join("state"), end)?;
-    Ok(Begun { checkpointed, dir, state })
+    Ok(StateCopy { checkpointed, dir, state })
 }
 
 /// Returns the group's manifest and its line of the report. With `with_uncommitted` this may be the last replica, so a backup
 /// without the batches that are lost is better than none.
-async fn write_packs(begun: Begun<'_>, with_uncommitted: bool) -> io::Result<(GroupManifest, String)> {
-    let Checkpointed { group, applied, .. } = begun.checkpointed;
-    let (id, dir) = (group.id(), begun.dir.join(PACKS));
+async fn write_packs(copy: StateCopy<'_>, with_uncommitted: bool) -> io::Result<(GroupManifest, String)> {
+    let Checkpointed { group, applied, .. } = copy.checkpointed;
+    let (id, dir) = (group.id(), copy.dir.join(PACKS));
     let last =
-        begun.state.applied().ok_or_else(|| io::Error::other(format!("broker group {id} has applied nothing yet")))?;
-    let live = LiveBatches { state: begun.state.files(), sources: group.sources.clone() };
+        copy.state.applied().ok_or_else(|| io::Error::other(format!("broker group {id} has applied nothing yet")))?;
+    let live = LiveBatches { state: copy.state.files(), sources: group.sources.clone() };
     files::create_dir_all(&dir).map_err(named(&dir))?;
     let (mut packs, mut bytes, mut lost) = (0, 0, Vec::new());
     for mut rest in live.split_by_files(LogIndex(0)..LogIndex(last.index + 1)) {

@@ -47,8 +47,8 @@ pub struct ReplicaStatus {
     pub live_bytes: Option<u64>,
     /// Its [`crate::CleanerStatus::reclaimable_bytes`], if it responded and has measured them.
     pub reclaimable_bytes: Option<u64>,
-    /// Its [`RaftGroup::log_damage`]. Also `None` if it did not respond.
-    pub log_damage: Option<String>,
+    /// Its [`RaftGroup::log_corruption`]. Also `None` if it did not respond.
+    pub log_corruption: Option<String>,
 }
 
 /// Queries the members of a broker group concurrently.
@@ -79,6 +79,6 @@ async fn replica_status(shared: &Shared, group: &RaftGroup, view: &MemberView) -
         applied_next: status.as_ref().map_or(0, |status| status.applied_next),
         live_bytes: status.as_ref().and_then(|status| status.live_bytes),
         reclaimable_bytes: status.as_ref().and_then(|status| status.reclaimable_bytes),
-        log_damage: status.and_then(|status| status.log_damage),
+        log_corruption: status.and_then(|status| status.log_corruption),
     }
 }

@@ -181,18 +181,18 @@ fn unfinished(shared: &Shared) -> Result<Option<InitialMembers>, String> {
     if members.is_empty() {
         return Ok(None);
     }
-    let begun: Option<InitialMembers> =
+    let stored: Option<InitialMembers> =
         files::read_json(&initializing_file(shared)).map_err(|error| error.to_string())?;
     // Others may have joined meanwhile.
     let is_member =
         |(id, founder): (&u64, &Member)| members.get(id).is_some_and(|now| now.incarnation == founder.incarnation);
-    Ok(begun.filter(|founders| founders.iter().all(is_member)))
+    Ok(stored.filter(|founders| founders.iter().all(is_member)))
 }
 
 /// Initializes every uninitialized group.
 async fn initialize_groups(shared: &Shared, founders: &InitialMembers) -> Result<(), String> {
-    for (begun, group) in shared.groups().enumerate() {
-        if shared.hooks.groups_begun_max == Some(begun) {
+    for (initialized, group) in shared.groups().enumerate() {
+        if shared.hooks.initialized_groups_max == Some(initialized) {
             std::future::pending::<()>().await;
         }
         if is_empty(group) {

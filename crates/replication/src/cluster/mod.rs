@@ -259,7 +259,7 @@ impl Shared {
             purge_limit: leadership.is_self.then(|| group.purge_limit().0),
             live_bytes: cleaner.is_measured.then_some(cleaner.live_bytes),
             reclaimable_bytes: cleaner.is_measured.then_some(cleaner.reclaimable_bytes),
-            log_damage: group.log_damage(),
+            log_corruption: group.log_corruption(),
             stopping: self.drain.is_stopping(),
         }
     }

@@ -39,7 +39,7 @@ use crate::util::blocking::blocking;
 const CHUNK_BYTES: u64 = 256 << 10;
 const CHUNK_ENTRIES: usize = 256;
 
-/// Time between two attempts to repair an entry that no reader asks for.
+/// Time between two attempts to repair an entry that no reader needs.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Maximum concurrent searches on other nodes.
@@ -216,15 +216,15 @@ impl Scrubber {
     /// Checks a suspect and repairs it. Returns whether it is now intact or deleted. Logs only the first failure.
     async fn repair(&self, index: LogIndex, has_failed: bool) -> bool {
         let permit = self.searches.acquire().await;
-        let Some(damage) = self.check(index).await else {
+        let Some(corruption) = self.check(index).await else {
             self.scrub.corrupt.lock().remove(&index);
             return true;
         };
-        self.scrub.corrupt.lock().insert(index, damage.clone());
+        self.scrub.corrupt.lock().insert(index, corruption.clone());
         let (broker_group, log_index) = (self.group, index);
         if !has_failed {
-            self.scrub.counts.damaged.fetch_add(1, Ordering::Relaxed);
-            tracing::warn!(%broker_group, %log_index, damage, "found a corrupt log entry");
+            self.scrub.counts.corrupt.fetch_add(1, Ordering::Relaxed);
+            tracing::warn!(%broker_group, %log_index, corruption, "found a corrupt log entry");
         }
         let in_place = self.repair_in_place(index).await;
         drop(permit);
@@ -240,7 +240,7 @@ impl Scrubber {
                 tracing::info!(%broker_group, %log_index, "repaired a corrupt log entry");
             }
             Err(error) if !has_failed => tracing::error!(
-                %broker_group, %log_index, damage, %error,
+                %broker_group, %log_index, corruption, %error,
                 "failed to repair a corrupt log entry, which is not served. If the other replicas are intact, replace this node: \
                  duolog cluster replace"
             ),

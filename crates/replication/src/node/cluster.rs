@@ -49,9 +49,9 @@ impl Cluster {
     pub fn start(
         options: ClusterOptions,
         factory: Arc<dyn StateFactory>,
-        tap: &dyn Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
+        append_hook: &dyn Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
     ) -> Result<Self, StartError> {
-        Self::start_with(options, factory, tap, Hooks::default())
+        Self::start_with(options, factory, append_hook, Hooks::default())
     }
 
     /// As [`Cluster::start`], for the tests.
@@ -62,7 +62,7 @@ impl Cluster {
     pub fn start_with(
         options: ClusterOptions,
         factory: Arc<dyn StateFactory>,
-        tap: &dyn Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
+        append_hook: &dyn Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
         hooks: Hooks,
     ) -> Result<Self, StartError> {
         let failed = || context("failed to start the Raft threads");
@@ -70,7 +70,7 @@ impl Cluster {
         let control = control.map_err(failed())?;
         let mut runtimes = Shards::start_runtimes(options.broker_groups).map_err(failed())?;
         let shards = Shards::on(runtimes.iter().map(|runtime| runtime.handle().clone()));
-        let (shared, lock) = control.block_on(start::start(options, factory, tap, hooks, shards))?;
+        let (shared, lock) = control.block_on(start::start(options, factory, append_hook, hooks, shards))?;
         runtimes.insert(0, control);
         let shared = ThreadSafe::new(shared);
         Ok(Self { calls: Calls(shared.clone()), shared, runtimes: Mutex::new(runtimes), _lock: lock })
@@ -84,11 +84,12 @@ impl Cluster {
     pub fn join_here(
         options: ClusterOptions,
         factory: Arc<dyn StateFactory>,
-        tap: &dyn Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
+        append_hook: &dyn Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
         hooks: Hooks,
     ) -> LocalBoxFuture<'_, Result<Self, StartError>> {
         Box::pin(async {
-            let (shared, lock) = start::start(options, factory, tap, hooks, Shards::on([Handle::current()])).await?;
+            let (shared, lock) =
+                start::start(options, factory, append_hook, hooks, Shards::on([Handle::current()])).await?;
             let shared = ThreadSafe::new(shared);
             Ok(Self { calls: Calls(shared.clone()), shared, runtimes: Mutex::default(), _lock: lock })
         })

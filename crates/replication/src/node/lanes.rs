@@ -145,8 +145,8 @@ fn send(lane: &mut Lane, kind: Kind) {
     lane.send(&proto::LaneResponse { kind: Some(kind) }, &[]);
 }
 
-fn answer(shared: &Shared, response: &AppendEntriesResponse<TypeConfig>) -> proto::AppendAnswer {
-    proto::AppendAnswer { refuses_entries: check_disk_space(shared).is_err(), ..codec::response_to_wire(response) }
+fn reply(shared: &Shared, response: &AppendEntriesResponse<TypeConfig>) -> proto::AppendReply {
+    proto::AppendReply { rejects_entries: check_disk_space(shared).is_err(), ..codec::response_to_wire(response) }
 }
 
 /// Handles appends in order, and sends *received* marks as the log is written.
@@ -169,7 +169,7 @@ async fn serve_appends(shared: &Shared, group: &RaftGroup, lane: &mut Lane) -> R
             Some((response, bytes)) = in_flight.next() => {
                 in_flight_bytes -= bytes;
                 let response: Result<_, Status> = response;
-                send(lane, Kind::Answer(answer(shared, &response?)));
+                send(lane, Kind::Reply(reply(shared, &response?)));
             }
             event = lane.next(in_flight_bytes < IN_FLIGHT_BYTES_MAX) => {
                 let Event::Frame(proto::LaneRequest { append: Some(request) }, bodies) = event? else { continue };
@@ -206,9 +206,9 @@ async fn serve_heartbeats(shared: &Shared, identity: &MetadataMap, lane: &mut La
     loop {
         tokio::select! {
             biased;
-            Some(answer) = in_flight.next() => {
-                let answer: Result<_, Status> = answer;
-                send(lane, Kind::Answer(answer?));
+            Some(reply) = in_flight.next() => {
+                let reply: Result<_, Status> = reply;
+                send(lane, Kind::Reply(reply?));
                 // Let the other groups respond, so that one write carries all responses.
                 if !in_flight.is_empty() {
                     tokio::task::yield_now().await;
@@ -235,7 +235,7 @@ async fn heartbeat(
     group: Arc<RaftGroup>,
     id: u64,
     request: AppendEntriesRequest<TypeConfig>,
-) -> Result<proto::AppendAnswer, Status> {
+) -> Result<proto::AppendReply, Status> {
     let vote = request.vote;
     let response = tokio::select! {
         biased;
@@ -247,16 +247,16 @@ async fn heartbeat(
     }
     let written = group.progress.written.borrow().filter(|_| !shared.drop_received_marks);
     let received = written.map(|mark| proto::LogId { term: mark.term, index: mark.index });
-    Ok(proto::AppendAnswer { id, received, ..answer(shared, &response) })
+    Ok(proto::AppendReply { id, received, ..reply(shared, &response) })
 }
 
 /// Waits until the Raft core has processed all earlier messages. Returns whether it follows the leader of `vote`.
 async fn processed_under(group: &RaftGroup, vote: RaftVote) -> bool {
     let (sender, receiver) = oneshot::channel();
     // The core flushes a vote before it handles the next message.
-    let look = move |state: &openraft::RaftState<TypeConfig>| {
+    let inspect = move |state: &openraft::RaftState<TypeConfig>| {
         // The receiver is dropped if Raft's own response came first.
         let _ = sender.send(*state.vote_ref() == vote);
     };
-    group.raft.external_request(look).await.is_ok() && receiver.await.unwrap_or(false)
+    group.raft.external_request(inspect).await.is_ok() && receiver.await.unwrap_or(false)
 }

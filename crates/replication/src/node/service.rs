@@ -195,8 +195,8 @@ impl proto::cluster_server::Cluster for ClusterService {
         let group = self.group(group)?;
         let vote = group.current_vote();
         let committed = committed.map(|id| Mark { term: id.term, index: id.index });
-        let wanted = (entries_from, committed);
-        let chunks = snapshot::serve(group.cell.clone(), group.sources.clone(), group.id().0, vote, wanted)
+        let request = (entries_from, committed);
+        let chunks = snapshot::serve(group.cell.clone(), group.sources.clone(), group.id().0, vote, request)
             .await
             .map_err(|error| Status::unavailable(error.to_string()))?;
         Ok(Response::new(Box::pin(ReceiverStream::new(chunks))))

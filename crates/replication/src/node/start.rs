@@ -59,7 +59,7 @@ pub fn lock_data_dir(data_dir: &Path) -> Result<File, StartError> {
 pub(crate) async fn start(
     options: ClusterOptions,
     factory: Arc<dyn StateFactory>,
-    tap: &dyn Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
+    append_hook: &dyn Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
     hooks: Hooks,
     shards: Shards,
 ) -> Result<(Arc<Shared>, File), StartError> {
@@ -80,14 +80,14 @@ pub(crate) async fn start(
         data_dir: options.data_dir.clone(),
         free_bytes_min: options.disk_free_bytes_min,
     };
-    let space = watcher.look(DiskState::Writable).map_err(context("failed to check free disk space"))?;
+    let space = watcher.measure(DiskState::Writable).map_err(context("failed to check free disk space"))?;
     let (space_tx, disk_space) = watch::channel(space);
     let node = (identity.clone(), guard.clone(), disk_space.clone());
     let others = options.nodes.iter().filter(|node| node.id != options.node_id);
     let configured = others.map(|node| (node.host.clone(), node.grpc_port)).collect();
     let connector = options.tls.as_ref().map(|tls| tls.connector.clone());
     let dialer = Arc::new(Dialer::new(hooks.clone(), connector, configured));
-    let groups = recover(&options, &ids, node, factory, tap, (&hooks, &dialer, &shards), &tasks).await?;
+    let groups = recover(&options, &ids, node, factory, append_hook, (&hooks, &dialer, &shards), &tasks).await?;
     tasks.spawn("disk-space-watcher", None, watcher.run(space_tx));
     let had_data = groups.values().any(|group| group.log().vote().is_some() || group.log().last().is_some());
     let shared = Arc::new(Shared {
@@ -139,7 +139,7 @@ async fn recover(
     ids: &[BrokerGroupId],
     (identity, guard, disk_space): (Arc<Identity>, Arc<PowerLossGuard>, watch::Receiver<DiskSpace>),
     factory: Arc<dyn StateFactory>,
-    tap: &dyn Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
+    append_hook: &dyn Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
     (hooks, dialer, shards): (&Hooks, &Arc<Dialer>, &Shards),
     tasks: &Tasks,
 ) -> Result<BTreeMap<BrokerGroupId, Arc<RaftGroup>>, StartError> {
@@ -156,7 +156,7 @@ async fn recover(
             log: options.log.clone(),
             times: options.times,
             cluster_name: options.cluster_name.clone(),
-            tap: tap(id),
+            append_hook: append_hook(id),
             factory: factory.clone(),
             identity: identity.clone(),
             guard: guard.clone(),

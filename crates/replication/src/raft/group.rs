@@ -98,7 +98,7 @@ pub(crate) struct GroupOptions {
     pub(crate) log: LogOptions,
     pub(crate) times: RaftTimes,
     pub(crate) cluster_name: String,
-    pub(crate) tap: Arc<dyn AppendListener>,
+    pub(crate) append_hook: Arc<dyn AppendListener>,
     pub(crate) factory: Arc<dyn StateFactory>,
     pub(crate) identity: Arc<Identity>,
     pub(crate) guard: Arc<PowerLossGuard>,
@@ -237,7 +237,7 @@ impl RaftGroup {
         let config = raft_config(&options.cluster_name, options.times, &options.hooks).map_err(io::Error::other)?;
         let state_machine = StateMachine::new(cell.clone(), progress.clone(), options.hooks.injected_bugs);
         options.tasks.spawn("state-flusher", Some(options.id), state_machine.flusher());
-        let log_store = LogStore::new(log.clone(), observer, options.tap, options.guard.clone(), scrub.clone());
+        let log_store = LogStore::new(log.clone(), observer, options.append_hook, options.guard.clone(), scrub.clone());
         let shard = options.shard.runtime;
         // openraft spawns the task that applies entries on the runtime that builds it.
         let building = Raft::build(options.node_id.0, Arc::new(config), PeerFactory(network), log_store, state_machine);
@@ -336,8 +336,8 @@ impl RaftGroup {
 
     /// Describes a missing log file or a corrupt entry that is not repaired yet. Its records are not served.
     #[must_use]
-    pub fn log_damage(&self) -> Option<String> {
-        self.scrub.damage()
+    pub fn log_corruption(&self) -> Option<String> {
+        self.scrub.corruption()
     }
 
     /// The scrubber's options, with this group's share of the read rate.

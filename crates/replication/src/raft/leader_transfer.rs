@@ -56,8 +56,8 @@ impl RaftGroup {
             return Err(behind());
         }
         self.lease.begin_transfer(self.leadership.borrow().term.0);
-        let begun = self.raft.trigger().transfer_leader(to.0).await;
-        begun.map_err(|fatal| fatal.to_string())?;
+        let triggered = self.raft.trigger().transfer_leader(to.0).await;
+        triggered.map_err(|fatal| fatal.to_string())?;
         let mut leadership = self.leadership.clone();
         // The transfer cannot be cancelled now: the core rejects proposals until any other node is the leader.
         let _ = tokio::time::timeout(TRANSFER_TIMEOUT, leadership.wait_for(|now| !now.is_self)).await;

@@ -37,12 +37,12 @@ use crate::transport::codec::proto;
 /// The state cannot be opened, or it is corrupt and cannot be recovered.
 pub(crate) async fn open_state(dir: &Path, log: &CommitLog, options: &GroupOptions) -> io::Result<Arc<StateDir>> {
     let opened = StateDir::open(options.id, dir, log.clone(), options.factory.clone());
-    let damage = match opened.and_then(|cell| not_behind(log, cell)) {
-        Err(damage) if damage.kind() == io::ErrorKind::InvalidData => damage,
+    let corruption = match opened.and_then(|cell| not_behind(log, cell)) {
+        Err(corruption) if corruption.kind() == io::ErrorKind::InvalidData => corruption,
         opened => return opened,
     };
-    tracing::warn!(broker_group = %options.id, %damage, "replica state is corrupt; starting state recovery");
-    let intact = Rebuild { log, scratch_dir: &dir.join("snapshot"), options }.run(&damage).await?;
+    tracing::warn!(broker_group = %options.id, %corruption, "replica state is corrupt; starting state recovery");
+    let intact = Rebuild { log, scratch_dir: &dir.join("snapshot"), options }.run(&corruption).await?;
     StateDir::replace_corrupt(options.id, dir, log.clone(), options.factory.clone(), &intact)
 }
 

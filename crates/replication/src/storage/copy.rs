@@ -178,16 +178,16 @@ impl BatchReader<'_> {
     }
 
     async fn read_from_peers(&self, reads: &mut [LocalRead]) {
-        let mut wanted: Vec<&mut LocalRead> = reads.iter_mut().filter(|(_, read)| read.is_err()).collect();
-        let Some((first, _)) = wanted.first() else { return };
+        let mut unreadable: Vec<&mut LocalRead> = reads.iter_mut().filter(|(_, read)| read.is_err()).collect();
+        let Some((first, _)) = unreadable.first() else { return };
         let BatchSources { peers, scrub, .. } = &self.live.sources;
         if let Some(scrub) = scrub {
             scrub.suspect(first.location.index);
         }
-        let mut responses = peers.fetch(wanted.iter().map(|(batch, _)| batch.location).collect());
-        while wanted.iter().any(|(_, read)| read.is_err()) {
+        let mut responses = peers.fetch(unreadable.iter().map(|(batch, _)| batch.location).collect());
+        while unreadable.iter().any(|(_, read)| read.is_err()) {
             let Some(response) = responses.next().await else { return };
-            for ((batch, read), bytes) in wanted.iter_mut().map(|wanted| &mut **wanted).zip(response) {
+            for ((batch, read), bytes) in unreadable.iter_mut().map(|read| &mut **read).zip(response) {
                 if let Some(bytes) = bytes.and_then(|bytes| verified(&*self.live.state, batch, bytes).ok()) {
                     *read = Ok(bytes);
                 }

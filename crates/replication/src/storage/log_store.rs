@@ -98,7 +98,7 @@ impl LogObserver for ProgressObserver {
 pub(crate) struct LogStore {
     log: CommitLog,
     observer: Arc<ProgressObserver>,
-    tap: Arc<dyn AppendListener>,
+    append_hook: Arc<dyn AppendListener>,
     guard: Arc<PowerLossGuard>,
     scrub: Arc<Scrub>,
 }
@@ -107,11 +107,11 @@ impl LogStore {
     pub(crate) fn new(
         log: CommitLog,
         observer: Arc<ProgressObserver>,
-        tap: Arc<dyn AppendListener>,
+        append_hook: Arc<dyn AppendListener>,
         guard: Arc<PowerLossGuard>,
         scrub: Arc<Scrub>,
     ) -> Self {
-        Self { log, observer, tap, guard, scrub }
+        Self { log, observer, append_hook, guard, scrub }
     }
 
     /// The first corrupt entry in the range of one read.
@@ -303,8 +303,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         for entry in entries {
             let log_entry = to_log_entry(&entry);
             let kind = EntryKind::from_byte(log_entry.kind).expect("made by to_log_entry");
-            self.tap.entry_appended(log_entry.term, log_entry.index, kind, &log_entry.body);
-            let is_acked_unflushed = self.tap.is_acked_unflushed(kind, &log_entry.body);
+            self.append_hook.entry_appended(log_entry.term, log_entry.index, kind, &log_entry.body);
+            let is_acked_unflushed = self.append_hook.is_acked_unflushed(kind, &log_entry.body);
             if is_acked_unflushed || log_entry.flush != FlushPolicy::Now {
                 *self.observer.awaited.lock() = Some(Mark { term: log_entry.term.0, index: log_entry.index.0 });
             }
@@ -326,7 +326,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn truncate_after(&mut self, last_log_id: Option<RaftLogId>) -> Result<(), io::Error> {
         let index = last_log_id.map(|id| LogIndex(id.index));
-        self.tap.truncated_after(index);
+        self.append_hook.truncated_after(index);
         self.log.truncate_after(index).map_err(io_error)
     }
 

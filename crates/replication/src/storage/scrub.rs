@@ -54,7 +54,7 @@ pub(crate) struct Scrub {
     suspects: mpsc::UnboundedSender<Suspect>,
     pub(crate) queue: Mutex<Option<mpsc::UnboundedReceiver<Suspect>>>,
     pub(crate) counts: ScrubCounts,
-    /// The corrupt entries that are not repaired yet, with their damage.
+    /// The corrupt entries that are not repaired yet, with their corruption.
     pub(crate) corrupt: Mutex<BTreeMap<LogIndex, String>>,
     /// The first hole in the log whose live batches are not restored yet.
     pub(crate) hole: Mutex<Option<String>>,
@@ -64,7 +64,7 @@ pub(crate) struct Scrub {
 #[derive(Debug, Default)]
 pub struct ScrubCounts {
     pub(crate) verified_bytes: AtomicU64,
-    pub(crate) damaged: AtomicU64,
+    pub(crate) corrupt: AtomicU64,
     pub(crate) repaired: AtomicU64,
 }
 
@@ -75,8 +75,8 @@ impl ScrubCounts {
     }
 
     /// Corrupt entries found.
-    pub fn damaged(&self) -> u64 {
-        self.damaged.load(Ordering::Relaxed)
+    pub fn corrupt(&self) -> u64 {
+        self.corrupt.load(Ordering::Relaxed)
     }
 
     /// Entries repaired.
@@ -92,10 +92,11 @@ impl Scrub {
         Self { options, suspects, queue: Mutex::new(Some(queue)), counts, corrupt, hole }
     }
 
-    /// Describes the first damage that is not repaired yet.
-    pub(crate) fn damage(&self) -> Option<String> {
+    /// Describes the first corruption that is not repaired yet.
+    pub(crate) fn corruption(&self) -> Option<String> {
         let hole = self.hole.lock().clone();
-        let describe = |(index, damage): (&LogIndex, &String)| format!("log entry {index} is corrupt: {damage}");
+        let describe =
+            |(index, corruption): (&LogIndex, &String)| format!("log entry {index} is corrupt: {corruption}");
         hole.or_else(|| self.corrupt.lock().first_key_value().map(describe))
     }
 

@@ -515,13 +515,13 @@ mod tests {
 
     /// Blocks each write until the test has passed both barriers.
     struct Slow {
-        begun: Barrier,
+        started: Barrier,
         may_end: Barrier,
     }
 
     impl Slow {
         fn write(&self) -> Option<Mark> {
-            self.begun.wait();
+            self.started.wait();
             self.may_end.wait();
             Some(Mark { term: 1, index: 1 })
         }
@@ -544,7 +544,7 @@ mod tests {
 
     impl Opener {
         fn new() -> Self {
-            Self(Arc::new(Slow { begun: Barrier::new(2), may_end: Barrier::new(2) }))
+            Self(Arc::new(Slow { started: Barrier::new(2), may_end: Barrier::new(2) }))
         }
     }
 
@@ -608,7 +608,7 @@ mod tests {
         for write in writes {
             std::thread::scope(|scope| {
                 let writing = scope.spawn(|| write(&cell));
-                opener.0.begun.wait();
+                opener.0.started.wait();
                 let is_free = cell.inner.try_lock().is_some();
                 opener.0.may_end.wait();
                 assert!(writing.join().unwrap() && is_free);

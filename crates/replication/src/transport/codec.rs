@@ -138,23 +138,23 @@ pub(crate) fn append_from_wire(
     })
 }
 
-pub(crate) fn response_to_wire(response: &AppendEntriesResponse<TypeConfig>) -> proto::AppendAnswer {
-    use proto::append_answer::Outcome;
-    let reply = |outcome: Outcome| proto::AppendAnswer { outcome: outcome.into(), ..Default::default() };
+pub(crate) fn response_to_wire(response: &AppendEntriesResponse<TypeConfig>) -> proto::AppendReply {
+    use proto::append_reply::Outcome;
+    let reply = |outcome: Outcome| proto::AppendReply { outcome: outcome.into(), ..Default::default() };
     match response {
         AppendEntriesResponse::Success => reply(Outcome::Success),
         AppendEntriesResponse::PartialSuccess(matching) => {
-            proto::AppendAnswer { matching: matching.as_ref().map(log_id_to_wire), ..reply(Outcome::Partial) }
+            proto::AppendReply { matching: matching.as_ref().map(log_id_to_wire), ..reply(Outcome::Partial) }
         }
         AppendEntriesResponse::Conflict => reply(Outcome::Conflict),
         AppendEntriesResponse::HigherVote(vote) => {
-            proto::AppendAnswer { vote: Some(vote_to_wire(vote)), ..reply(Outcome::HigherVote) }
+            proto::AppendReply { vote: Some(vote_to_wire(vote)), ..reply(Outcome::HigherVote) }
         }
     }
 }
 
-pub(crate) fn response_from_wire(response: &proto::AppendAnswer) -> Result<AppendEntriesResponse<TypeConfig>, Status> {
-    use proto::append_answer::Outcome;
+pub(crate) fn response_from_wire(response: &proto::AppendReply) -> Result<AppendEntriesResponse<TypeConfig>, Status> {
+    use proto::append_reply::Outcome;
     Ok(match response.outcome() {
         Outcome::Success => AppendEntriesResponse::Success,
         Outcome::Partial => AppendEntriesResponse::PartialSuccess(response.matching.as_ref().map(log_id_from_wire)),

@@ -106,7 +106,7 @@ impl Dialer {
         }
     }
 
-    /// Whether another process with the id and the incarnation of `new` answers at the address of `old`.
+    /// Whether another process with the id and the incarnation of `new` responds at the address of `old`.
     pub(crate) async fn has_twin(&self, node: NodeId, new: &Member, old: &Member) -> bool {
         let is_elsewhere = |other: &Member| (&other.host, other.grpc_port) != (&new.host, new.grpc_port);
         if !is_elsewhere(old) {
@@ -298,7 +298,7 @@ mod tests {
         assert_eq!(std::iter::from_fn(|| silent.accept().ok()).count(), 3);
     }
 
-    /// Starts a server that answers every request as node 1, and returns that member.
+    /// Starts a server that responds to every request as node 1, and returns that member.
     async fn running_node() -> Member {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let grpc_port = listener.local_addr().unwrap().port();
@@ -306,12 +306,12 @@ mod tests {
         let reply = proto::ProbeReply { own: Some(member_to_wire(NodeId(1), member.clone())), ..Default::default() };
         let service = tower::service_fn(move |request: tonic::codegen::http::Request<tonic::body::Body>| {
             let reply = reply.clone();
-            let answer = tower::service_fn(move |_: tonic::Request<proto::ProbeRequest>| {
+            let handler = tower::service_fn(move |_: tonic::Request<proto::ProbeRequest>| {
                 std::future::ready(Ok::<_, tonic::Status>(tonic::Response::new(reply.clone())))
             });
             async move {
                 let mut grpc = tonic::server::Grpc::new(tonic_prost::ProstCodec::default());
-                Ok::<_, std::convert::Infallible>(grpc.unary(answer, request).await)
+                Ok::<_, std::convert::Infallible>(grpc.unary(handler, request).await)
             }
         });
         let incoming = tonic::transport::server::TcpIncoming::from(listener);

@@ -62,7 +62,7 @@ pub(crate) struct Watcher {
 
 impl Watcher {
     /// Checks the disk usage once.
-    pub(crate) fn look(&self, before: DiskState) -> std::io::Result<DiskSpace> {
+    pub(crate) fn measure(&self, before: DiskState) -> std::io::Result<DiskSpace> {
         let usage = self.disk.usage(&self.data_dir)?;
         Ok(DiskSpace { usage, state: next_state(before, usage.free_bytes, self.free_bytes_min) })
     }
@@ -74,7 +74,7 @@ impl Watcher {
         while !space.is_closed() {
             tick.tick().await;
             let before = space.borrow().state;
-            match self.look(before) {
+            match self.measure(before) {
                 Ok(now) => {
                     // Free space that hovers around a mark is logged once, until the node accepts records again.
                     if now.state > logged || (now.state == DiskState::Writable && logged != now.state) {

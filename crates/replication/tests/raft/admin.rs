@@ -13,7 +13,7 @@ use crate::common::{GROUP, Nodes, Settings};
 /// Requests a change and follows redirects to the leader. Returns the responding node and its reply.
 fn change_at_any_leader(nodes: &Nodes, first: u64, add: Option<u64>, remove: Option<u64>) -> (u64, AdminResult) {
     let mut requested = first;
-    nodes.until("a leader answers", || match change(nodes, requested, add, remove) {
+    nodes.until("a leader responds", || match change(nodes, requested, add, remove) {
         Err(AdminError::NotLeader(leader)) => {
             requested = leader.map_or(requested, |node| node.0);
             None
@@ -37,7 +37,7 @@ fn raft_must_14_wiped_node_is_rejected_under_old_identity() {
     // The leader does not replicate to it either; later writes commit without it.
     for number in 0..20 {
         let (index, response) = nodes.append(1, body(&format!("without it {number}"), 0), FlushPolicy::Now);
-        assert_eq!(nodes.answer(response).unwrap().0, index);
+        assert_eq!(nodes.outcome(response).unwrap().0, index);
     }
     let log = nodes.group(3).log().clone();
     assert_eq!((log.last(), log.vote()), (None, None), "nothing was taken from it and nothing given to it");
@@ -122,7 +122,7 @@ fn node_joins_only_with_current_data_directory() {
         "{reply:?}"
     );
     nodes.start_node(4);
-    let reply = nodes.until("it answers", || {
+    let reply = nodes.until("it responds", || {
         let reply = admin_request(&nodes, 1, &add);
         (!said(&reply).contains("is unreachable")).then_some(reply)
     });
@@ -273,7 +273,7 @@ fn raft_must_14_received_resets_each_term() {
         nodes.group(1).leadership().borrow().leader.is_some_and(|id| id.0 == new)
     });
     let (index, response) = nodes.append(new, body("after", 0), FlushPolicy::Now);
-    nodes.answer(response).unwrap();
+    nodes.outcome(response).unwrap();
     nodes.until_received(new, LogIndex(index.0 + 1));
     let watermarks = *nodes.group(new).watermarks().borrow();
     assert!(index < last, "the test is about a longer tail of an older term");

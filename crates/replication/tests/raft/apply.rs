@@ -35,7 +35,7 @@ fn raft_must_09_apply_waits_for_the_local_flush() {
     assert!(applied.borrow().map(|mark| mark.index) <= flushed);
     nodes.gate(leader).release(Door::Flush);
     for response in responses {
-        nodes.answer(response).unwrap();
+        nodes.outcome(response).unwrap();
     }
     assert!(applied.borrow().is_some_and(|mark| mark.index >= last.0));
 }

@@ -22,9 +22,9 @@ fn planned_shutdown_transfers_leadership_without_guard() {
         seen_by_another.wait_for(|now| now.term.0 > term && now.leader.is_some()).await.expect("it runs");
         Instant::now()
     });
-    let begun = Instant::now();
+    let started_at = Instant::now();
     nodes.stop(leader);
-    let took = nodes.runtime.block_on(elected).unwrap().duration_since(begun);
+    let took = nodes.runtime.block_on(elected).unwrap().duration_since(started_at);
     // Leadership was transferred without an election timeout.
     let times = Settings::patient().times;
     let earliest = Duration::from_millis(times.election_timeout_max_ms + times.election_timeout_min_ms);

@@ -174,6 +174,6 @@ fn a_missing_pack_that_no_replica_can_replace_is_reported() {
     nodes.until_true("reported", || nodes.clean(1).problem.is_some_and(|problem| problem.contains("are missing")));
     let status = nodes.runtime.block_on(nodes.node(1).group_status(GROUP)).unwrap();
     let own = status.replicas.iter().filter(|replica| replica.node_id == 1);
-    let damage: Vec<_> = own.filter_map(|replica| replica.log_damage.as_deref()).collect();
-    assert!(matches!(damage[..], [text] if text.contains("are missing")), "{damage:?}");
+    let corruption: Vec<_> = own.filter_map(|replica| replica.log_corruption.as_deref()).collect();
+    assert!(matches!(corruption[..], [text] if text.contains("are missing")), "{corruption:?}");
 }

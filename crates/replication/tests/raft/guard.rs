@@ -22,7 +22,7 @@ fn acknowledge_on_two_of_three(nodes: &Nodes) -> (u64, u64, u64) {
     nodes.write_everywhere("before");
     nodes.links.cut(leader, without);
     nodes.gate(holder).hold(Door::Flush);
-    let (index, _answer) = nodes.append(leader, body("acknowledged", BODY_BYTES), LATER);
+    let (index, _response) = nodes.append(leader, body("acknowledged", BODY_BYTES), LATER);
     nodes.until_received(leader, duolog_types::LogIndex(index.0 + 1));
     (leader, holder, without)
 }
@@ -75,7 +75,7 @@ fn force_released_nodes_elect_leader() {
 fn release_two_of_three(wait: Duration) {
     let mut nodes = Nodes::start();
     let leader = nodes.leader();
-    let (index, _answer) = nodes.append(leader, body("exposes", 0), LATER);
+    let (index, _response) = nodes.append(leader, body("exposes", 0), LATER);
     nodes.until_true("written by all", || {
         nodes.running().iter().all(|id| nodes.group(*id).log().written().is_some_and(|(_, i)| i >= index))
     });
@@ -104,7 +104,7 @@ fn a_guarded_node_is_released_under_load() {
     let mut nodes = Nodes::start();
     nodes.make_leader(1);
     let leader = nodes.leader();
-    let (index, _answer) = nodes.append(leader, body("exposes", 0), LATER);
+    let (index, _response) = nodes.append(leader, body("exposes", 0), LATER);
     nodes.until_received(leader, duolog_types::LogIndex(index.0 + 1));
     let follower = nodes.others(leader)[1];
     nodes.until_true("written by all", || nodes.group(follower).log().written().is_some_and(|(_, i)| i >= index));

@@ -20,7 +20,7 @@ fn kill_a_leader_without_its_log(nodes: &mut Nodes) -> (u64, u64, u64) {
     let term = nodes.term(leader);
     nodes.write_everywhere("before");
     nodes.gate(leader).hold(Door::Write);
-    let (index, _answer) = nodes.append(leader, body("kept", 0), FlushPolicy::Now);
+    let (index, _response) = nodes.append(leader, body("kept", 0), FlushPolicy::Now);
     let watermarks = nodes.group(leader).watermarks();
     nodes.until_true("committed by the followers", || watermarks.borrow().committed_next > index.0);
     assert!(
@@ -45,7 +45,7 @@ fn raft_must_01_with_leader_restore_replicas_diverge() {
     });
     let (again, response) = nodes.append(leader, body("overwritten", 0), FlushPolicy::Now);
     assert_eq!(again.0, index, "the place of the committed entry is given away again");
-    nodes.answer(response).expect("acknowledged, too");
+    nodes.outcome(response).expect("acknowledged, too");
     let at = |id: u64| nodes.recorder(id).seen(GROUP).into_iter().find(|seen| (seen.term, seen.index) == (term, index));
     let texts = nodes.until("applied everywhere", || {
         nodes.running().into_iter().map(|id| at(id).map(|seen| seen.text)).collect::<Option<Vec<_>>>()

@@ -31,17 +31,17 @@ fn raft_must_10_on_loss_of_leadership_waiting_proposals_are_unknown() {
     nodes.until_true("the lease ends", || !lease.lease_is_valid(Term(nodes.term(old))));
     // The isolated leader rejects further proposals and appends none.
     let last = nodes.group(old).log().last();
-    let rejected = nodes.answer(nodes.propose(old, body("refused", 0), FlushPolicy::Now)).unwrap_err();
+    let rejected = nodes.outcome(nodes.propose(old, body("rejected", 0), FlushPolicy::Now)).unwrap_err();
     assert_eq!(rejected, ProposeError::NotLeader { leader: None }, "lease expired: retry");
     assert_eq!(nodes.group(old).log().last(), last);
     let write = nodes.node(new).propose(GROUP, body("after", 0), FlushPolicy::Now, Instant::now() + TIMEOUT);
     nodes.runtime.block_on(write).expect("LeaseExpired of a new leader is retried");
     nodes.links.rejoin(old);
     for response in waiting {
-        match nodes.answer(response) {
+        match nodes.outcome(response) {
             // The others may have committed an appended entry, so it must never be reported as rejected.
             Err(ProposeError::Unknown(_)) => {}
-            other => panic!("an appended proposal was answered {other:?}"),
+            other => panic!("an appended proposal got the response {other:?}"),
         }
     }
     nodes.until_everywhere("after");
@@ -100,12 +100,12 @@ fn raft_must_12_proposal_of_stale_term_is_rejected() {
     let last = group.log().last();
     for wrong in [ended, Term(term.0 + 1)] {
         let response = nodes.runtime.block_on(group.propose_as(wrong, proposal("wrong"))).unwrap();
-        let rejected = nodes.answer(response).unwrap_err();
+        let rejected = nodes.outcome(response).unwrap_err();
         assert!(matches!(rejected, ProposeError::NotLeader { .. }), "{wrong}: {rejected:?}");
         assert_eq!(group.log().last(), last, "it is not appended");
     }
     let response = nodes.runtime.block_on(group.propose_as(term, proposal("right"))).unwrap();
-    nodes.answer(response).unwrap();
+    nodes.outcome(response).unwrap();
     nodes.until_everywhere("right");
     assert_eq!(nodes.recorder(1).texts(GROUP), ["before", "right"]);
 }

@@ -22,7 +22,7 @@ fn nodes_with_segments() -> Nodes {
     nodes.make_leader(1);
     for number in 0..60 {
         let response = nodes.propose(1, body(&format!("record {number}"), RECORD_BYTES), FlushPolicy::Now);
-        nodes.answer(response).unwrap();
+        nodes.outcome(response).unwrap();
     }
     nodes.until_everywhere("record 59");
     nodes

@@ -60,7 +60,7 @@ fn raft_must_02_nothing_commits_before_a_quorum_has_flushed_it() {
     assert_eq!(nodes.group(leader).watermarks().borrow().committed_next, committed);
     nodes.gate(followers[0]).release(Door::Flush);
     for response in responses {
-        nodes.answer(response).unwrap();
+        nodes.outcome(response).unwrap();
     }
 }
 
@@ -143,7 +143,7 @@ fn raft_must_02_votes_appends_and_truncations_keep_their_order() {
         }
         for response in responses {
             // Rejected while a transfer is in progress.
-            let _ = nodes.answer(response);
+            let _ = nodes.outcome(response);
         }
     }
     assert!(forks > 50);

@@ -8,7 +8,7 @@ use duolog_commit_log::SegmentRole;
 use duolog_replication::ScrubOptions;
 use duolog_types::LogIndex;
 
-use crate::common::corruption::{corrupt_entry, damage, sealed_segment};
+use crate::common::corruption::{corrupt, corrupt_entry, sealed_segment};
 use crate::common::{GROUP, Nodes, Settings};
 use crate::snapshot::load;
 
@@ -33,18 +33,18 @@ fn scrubber_repairs_corrupt_entries() {
     let nodes = loaded(ScrubOptions { bytes_per_second: 1 << 30, interval_ms: 20 });
     for id in [1, 2] {
         let path = sealed_segment(&nodes, id);
-        let whole = damage(&nodes, id, &path);
+        let whole = corrupt(&nodes, id, &path);
         nodes.until_true("the file is as it was", || nodes.disk(id).file(&path) == whole);
         let group = nodes.group(id);
         nodes.until_true("it is counted", || group.scrub_counts().repaired() == 2);
-        assert_eq!(group.scrub_counts().damaged(), 2);
+        assert_eq!(group.scrub_counts().corrupt(), 2);
         assert!(group.scrub_counts().verified_bytes() > RECORD_BYTES as u64);
     }
     nodes.write_everywhere("service goes on");
 }
 
 /// Node 3 stopped before the load. Node 1 is also stopped and has two corrupt entries. Returns the original file.
-fn two_down_and_one_damaged() -> (Nodes, PathBuf, Vec<u8>) {
+fn two_down_and_one_corrupt() -> (Nodes, PathBuf, Vec<u8>) {
     let mut nodes = Nodes::led_by(1, settings(ScrubOptions { bytes_per_second: 0, interval_ms: 0 }));
     nodes.kill(3);
     load(&nodes, 1, "record", RECORDS);
@@ -54,14 +54,14 @@ fn two_down_and_one_damaged() -> (Nodes, PathBuf, Vec<u8>) {
     let path = sealed_segment(&nodes, 1);
     nodes.kill(1);
     nodes.recorder(1).undo_flushes(GROUP);
-    let whole = damage(&nodes, 1, &path);
+    let whole = corrupt(&nodes, 1, &path);
     (nodes, path, whole)
 }
 
 /// A read error is fatal to openraft, so Raft's reader waits for the repair.
 #[test]
 fn node_repairs_entries_for_apply_and_replication() {
-    let (mut nodes, path, whole) = two_down_and_one_damaged();
+    let (mut nodes, path, whole) = two_down_and_one_corrupt();
     // Its state is behind its log, so it reapplies the entries.
     nodes.start_node(1);
     nodes.until_everywhere("flushed");
@@ -77,16 +77,16 @@ fn node_repairs_entries_for_apply_and_replication() {
 
 #[test]
 fn repair_waits_until_peer_with_entry_is_reachable() {
-    let (mut nodes, path, whole) = two_down_and_one_damaged();
+    let (mut nodes, path, whole) = two_down_and_one_corrupt();
     nodes.links.cut(1, 2);
     let links = nodes.links.clone();
-    let mended = spawn(move || {
+    let repaired = spawn(move || {
         // Long enough for a search, which is rejected immediately.
         sleep(Duration::from_millis(500));
         links.repair_link(1, 2);
     });
     nodes.start_node(1);
-    mended.join().unwrap();
+    repaired.join().unwrap();
     nodes.until_everywhere("flushed");
     assert!(nodes.disk(1).file(&path) == whole);
     assert_eq!(*nodes.node(1).fatal().borrow(), None);
@@ -98,15 +98,15 @@ fn unrepairable_entry_is_unchanged_and_reported() {
     nodes.kill(2);
     nodes.kill(3);
     let path = sealed_segment(&nodes, 1);
-    damage(&nodes, 1, &path);
+    corrupt(&nodes, 1, &path);
     let corrupt = nodes.disk(1).file(&path);
     let group = nodes.group(1);
-    nodes.until_true("it is counted", || group.scrub_counts().damaged() == 2);
+    nodes.until_true("it is counted", || group.scrub_counts().corrupt() == 2);
     let verified = group.scrub_counts().verified_bytes();
     nodes.until_true("two more passes", || {
         group.scrub_counts().verified_bytes() > verified + 3 * RECORDS * RECORD_BYTES as u64
     });
-    assert_eq!((group.scrub_counts().damaged(), group.scrub_counts().repaired()), (2, 0), "reported once");
+    assert_eq!((group.scrub_counts().corrupt(), group.scrub_counts().repaired()), (2, 0), "reported once");
     assert!(nodes.disk(1).file(&path) == corrupt, "nothing was truncated");
     // The other nodes restart, and the entry is repaired.
     nodes.start_node(2);
@@ -130,7 +130,7 @@ fn unrepairable_entry_does_not_block_other_repairs() {
     nodes.until_true("the other one is whole", || group.scrub_counts().repaired() == 1);
     assert!(group.log().verify_stored(index("record 20")).is_ok());
     assert!(group.log().verify_stored(index("record 10")).is_err());
-    assert_eq!(group.scrub_counts().damaged(), 2, "reported once");
+    assert_eq!(group.scrub_counts().corrupt(), 2, "reported once");
 }
 
 #[test]
@@ -141,9 +141,9 @@ fn read_error_does_not_abort_scrub() {
     // Two records share the page, so neither can be repaired.
     nodes.disk(1).break_page(&first.path, 20_480);
     let later = sealed_segment(&nodes, 1);
-    let whole = damage(&nodes, 1, &later);
+    let whole = corrupt(&nodes, 1, &later);
     nodes.until_true("later records are repaired", || nodes.disk(1).file(&later) == whole);
     let group = nodes.group(1);
-    nodes.until_true("it is counted", || group.scrub_counts().damaged() > 2);
+    nodes.until_true("it is counted", || group.scrub_counts().corrupt() > 2);
     nodes.write_everywhere("service goes on");
 }

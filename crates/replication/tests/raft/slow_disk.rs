@@ -32,11 +32,11 @@ fn raft_must_11_received_marks_come_before_the_flush_and_are_not_limited_in_numb
         rounds += 1;
     }
     assert_eq!(nodes.group(leader).watermarks().borrow().committed_next, committed, "no follower has flushed");
-    assert!(elections.lock().is_empty(), "heartbeats are answered before the flush: {elections:?}");
+    assert!(elections.lock().is_empty(), "heartbeats are acknowledged before the flush: {elections:?}");
     nodes.until_true("the lease", || nodes.group(leader).lease_is_valid(duolog_types::Term(term)));
     nodes.others(leader).iter().for_each(|id| nodes.gate(*id).release(Door::Flush));
     for response in responses {
-        nodes.answer(response).unwrap();
+        nodes.outcome(response).unwrap();
     }
 }
 
@@ -46,7 +46,7 @@ fn a_follower_with_a_stalled_disk_still_reports_what_it_has_received() {
     nodes.write_everywhere("before");
     nodes.gate(2).hold(Door::Flush);
     let (index, response) = nodes.append(1, body(ACKED_WHEN_COMMITTED, 100), FlushPolicy::Now);
-    nodes.answer(response).unwrap();
+    nodes.outcome(response).unwrap();
     let group = nodes.group(1);
     let by_all = group.received_by(3, duolog_types::Term(nodes.term(1)), index);
     let is_received = nodes.runtime.block_on(async { tokio::time::timeout(TIMEOUT, by_all).await });
@@ -114,8 +114,8 @@ fn raft_must_11_no_election_while_every_flush_takes_300_ms() {
     });
     let count = responses.len();
     for response in responses {
-        let response = nodes.answer(response);
-        assert!(response.is_ok(), "no proposal is refused: {response:?} {elections:?}");
+        let response = nodes.outcome(response);
+        assert!(response.is_ok(), "no proposal is rejected: {response:?} {elections:?}");
     }
     assert!(elections.lock().is_empty(), "no election: {elections:?}");
     assert!(latencies_ms.iter().all(|(reached, _)| *reached));

@@ -7,7 +7,7 @@ use duolog_replication::admin::Backup;
 use duolog_replication::{RaftGroup, ScrubOptions, testing};
 use duolog_types::{FlushPolicy, LogIndex, NodeId};
 
-use crate::common::corruption::{damage, sealed_segment};
+use crate::common::corruption::{corrupt, sealed_segment};
 use crate::common::disk::Door;
 use crate::common::nodes::{admin_request, body};
 use crate::common::{GROUP, Nodes, Settings};
@@ -19,12 +19,12 @@ pub fn load(nodes: &Nodes, leader: u64, name: &str, count: u64) -> LogIndex {
     let responses: Vec<_> = (0..count)
         .map(|number| nodes.propose(leader, body(&format!("{name} {number}"), RECORD_BYTES), FlushPolicy::WithinMs(20)))
         .collect();
-    let applied = responses.into_iter().map(|response| nodes.answer(response).unwrap().0);
+    let applied = responses.into_iter().map(|response| nodes.outcome(response).unwrap().0);
     applied.max().expect("at least one record")
 }
 
-fn release(nodes: &Nodes, group: &RaftGroup, wanted: u64) {
-    nodes.runtime.block_on(group.purge_below(LogIndex(wanted).min(group.purge_limit()))).unwrap();
+fn release(nodes: &Nodes, group: &RaftGroup, index: u64) {
+    nodes.runtime.block_on(group.purge_below(LogIndex(index).min(group.purge_limit()))).unwrap();
 }
 
 /// Requests a purge of everything up to `last` until it has happened.
@@ -55,7 +55,7 @@ fn raft_must_06_a_purge_is_a_mark_and_deletes_nothing() {
     let group = nodes.group(1);
     let segments = group.log().segments();
     assert!(segments.len() >= 3, "{segments:?}");
-    assert_eq!(group.log().purged(), None, "no snapshot and no purge unless asked for");
+    assert_eq!(group.log().purged(), None, "no snapshot and no purge unless requested");
     nodes.until_true("the slowest voter has it", || {
         release(&nodes, &group, last.0 + 1);
         group.log().purged().is_some_and(|(_, index)| index == last)
@@ -90,7 +90,7 @@ fn raft_must_06_the_mark_stays_below_the_slowest_voter() {
     nodes.until_everywhere("after");
     assert_eq!(nodes.group(3).installed_snapshots(), 0);
     // The purge never exceeds the requested index, even when all replicas have caught up.
-    nodes.until_true("purged as wanted", || {
+    nodes.until_true("purged as requested", || {
         release(&nodes, &group, 10);
         group.log().purged().is_some_and(|(_, index)| index.0 == 9)
     });
@@ -173,7 +173,7 @@ fn raft_must_07_sender_corruption_is_repaired_during_transfer() {
         Settings { scrub: ScrubOptions { bytes_per_second: 0, interval_ms: 0 }, ..Settings::small_segments() };
     let (mut nodes, _) = nodes_that_need_a_snapshot(settings, [2, 1]);
     let path = sealed_segment(&nodes, 1);
-    damage(&nodes, 1, &path);
+    corrupt(&nodes, 1, &path);
     nodes.start_node(3);
     let receiver = nodes.group(3);
     nodes.until_true("a snapshot", || receiver.installed_snapshots() > 0);
@@ -189,14 +189,14 @@ fn raft_must_07_interrupted_snapshot_leaves_no_holes() {
         Settings { scrub: ScrubOptions { bytes_per_second: 0, interval_ms: 0 }, ..Settings::small_segments() };
     let (mut nodes, _) = nodes_that_need_a_snapshot(settings, [2, 1]);
     let path = sealed_segment(&nodes, 1);
-    damage(&nodes, 1, &path);
+    corrupt(&nodes, 1, &path);
     // No node has the corrupt entries now.
     nodes.kill(2);
     nodes.start_node(3);
     let (sender, receiver) = (nodes.group(1), nodes.group(3));
     nodes.until_true("attempts that broke off", || nodes.recorder(1).checkpoints(GROUP) > 2);
     assert_eq!(receiver.installed_snapshots(), 0);
-    assert_eq!((sender.scrub_counts().damaged(), sender.scrub_counts().repaired()), (1, 0), "up to the first");
+    assert_eq!((sender.scrub_counts().corrupt(), sender.scrub_counts().repaired()), (1, 0), "up to the first");
     nodes.start_node(2);
     nodes.write_everywhere("after");
     assert_no_holes(&nodes, 3);

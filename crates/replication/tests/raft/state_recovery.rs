@@ -19,7 +19,7 @@ fn state_dir(nodes: &Nodes, id: u64) -> PathBuf {
 }
 
 /// Corrupts the state of a stopped node.
-fn damage(nodes: &Nodes, id: u64) {
+fn corrupt(nodes: &Nodes, id: u64) {
     let state = state_dir(nodes, id);
     let current = std::fs::read_to_string(state.join("CURRENT")).unwrap();
     let dir = state.join(current.trim());
@@ -52,7 +52,7 @@ fn records(number: u32) -> Vec<String> {
 fn fill(nodes: &Nodes, texts: &[String]) {
     for text in texts {
         let response = nodes.propose(1, body(text, 4 << 10), FlushPolicy::Now);
-        nodes.answer(response).unwrap();
+        nodes.outcome(response).unwrap();
     }
 }
 
@@ -66,7 +66,7 @@ fn corrupt_state_is_replaced_by_current_peer_state() {
     let old = nodes.others(nodes.leader())[0];
     nodes.kill(old);
     nodes.write("meanwhile");
-    damage(&nodes, old);
+    corrupt(&nodes, old);
     nodes.start_node(old);
     assert!(nodes.recorder(old).opened_with(GROUP) > 0, "nothing was copied");
     nodes.write_everywhere("after");
@@ -93,7 +93,7 @@ fn uncommitted_entries_are_truncated_first() {
     nodes.successor_of(old);
     nodes.kill(old);
     nodes.write("instead");
-    damage(&nodes, old);
+    corrupt(&nodes, old);
     nodes.links.rejoin(old);
     nodes.start_node(old);
     nodes.until_everywhere("instead");
@@ -112,7 +112,7 @@ fn uncommitted_entries_are_truncated_although_peer_advanced() {
     nodes.links.isolate(3);
     let (lost, _) = nodes.append(3, body("lost", 0), FlushPolicy::Now);
     nodes.kill(3);
-    damage(&nodes, 3);
+    corrupt(&nodes, 3);
     nodes.links.rejoin(3);
     let (links, handle) = (nodes.links.clone(), nodes.runtime.handle().clone());
     let peers = [nodes.group(1), nodes.group(2)];
@@ -157,8 +157,8 @@ fn peer_corruption_is_not_copied() {
     nodes.until_everywhere("record 79");
     // The first node to be queried.
     let path = disk_corruption::sealed_segment(&nodes, 1);
-    disk_corruption::damage(&nodes, 1, &path);
-    damage(&nodes, 3);
+    disk_corruption::corrupt(&nodes, 1, &path);
+    corrupt(&nodes, 3);
     nodes.start_node(3);
     assert!(nodes.recorder(3).opened_with(GROUP) > 0, "nothing was copied");
     nodes.until_true("repaired", || nodes.has_live_batches(1));
@@ -172,7 +172,7 @@ fn log_beyond_peers_applied_index_is_kept() {
     let texts = records(50);
     let mut nodes = nodes_with(&texts);
     kill_all(&mut nodes);
-    damage(&nodes, 2);
+    corrupt(&nodes, 2);
     // The node cannot recover alone, and the others have only their durable state.
     for id in [1, 3] {
         nodes.start_node(id);
@@ -187,7 +187,7 @@ fn log_beyond_peers_applied_index_is_kept() {
 fn state_is_rebuilt_from_log_without_peer() {
     let mut nodes = nodes_with(&["before"]);
     kill_all(&mut nodes);
-    damage(&nodes, 2);
+    corrupt(&nodes, 2);
     for id in [1, 2] {
         nodes.start_node(id);
     }
@@ -203,7 +203,7 @@ fn lagging_peer_state_catches_up_to_local_purge_mark() {
     nodes.make_leader(1);
     purge(&nodes, 2);
     kill_all(&mut nodes);
-    damage(&nodes, 2);
+    corrupt(&nodes, 2);
     for id in [1, 2] {
         nodes.start_node(id);
     }
@@ -266,7 +266,7 @@ fn state_is_copied_when_peers_packed_all_shared_entries() {
     nodes.append_all(3, (0..5).map(|number| format!("lost {number}")));
     nodes.successor_of(3);
     nodes.kill(3);
-    damage(&nodes, 3);
+    corrupt(&nodes, 3);
     nodes.links.rejoin(3);
     let texts: Vec<String> = std::iter::once("before".to_owned()).chain(records(10)).collect();
     texts[1..].iter().for_each(|text| nodes.write_everywhere(text));
@@ -288,7 +288,7 @@ fn state_is_copied_from_last_known_members() {
         std::fs::read_to_string(&written).is_ok_and(|members| members.contains("\"4\"") && !members.contains("\"3\""))
     });
     [1, 2].into_iter().for_each(|id| nodes.kill(id));
-    damage(&nodes, 2);
+    corrupt(&nodes, 2);
     nodes.start_node(2);
     assert_goes_on(&nodes);
 }
@@ -301,7 +301,7 @@ fn a_state_is_copied_from_a_node_that_joined_later() {
     std::fs::remove_file(nodes.data_dir(2).join("members.json")).unwrap_or_default();
     [1, 2].into_iter().for_each(|id| nodes.kill(id));
     // The first node rebuilds its state from its log, but cannot commit anything.
-    [1, 2].into_iter().for_each(|id| damage(&nodes, id));
+    [1, 2].into_iter().for_each(|id| corrupt(&nodes, id));
     nodes.links.cut(1, 4);
     nodes.links.cut(4, 1);
     nodes.start_node(1);
@@ -321,7 +321,7 @@ fn node_removed_while_down_exits() {
     assert!(admin_request(&nodes, 2, &Retire(NodeId(3))).is_ok());
     let reply = change(&nodes, 1, None, Some(3));
     assert!(reply.is_ok(), "{reply:?}");
-    damage(&nodes, 3);
+    corrupt(&nodes, 3);
     let rejected = format!("{:?}", nodes.try_start(3).unwrap_err());
     assert!(rejected.contains("node 3 was removed from the cluster") && rejected.contains("add-node"), "{rejected}");
 }

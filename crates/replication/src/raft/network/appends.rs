@@ -231,8 +231,8 @@ impl<S: Stream<Item = Request> + Unpin> Session<S> {
         &mut self,
         kind: proto::lane_response::Kind,
     ) -> Result<Option<StreamAppendResult<TypeConfig>>, RPCError<TypeConfig>> {
-        let answer = match kind {
-            proto::lane_response::Kind::Answer(answer) => answer,
+        let reply = match kind {
+            proto::lane_response::Kind::Reply(reply) => reply,
             proto::lane_response::Kind::Rejection(reason) => return Err(unreachable(reason)),
             proto::lane_response::Kind::Received(id) => {
                 self.shared.marks.update(self.target, Mark { term: id.term, index: id.index });
@@ -241,7 +241,7 @@ impl<S: Stream<Item = Request> + Unpin> Session<S> {
         };
         let Sent { prev, last, term, at } =
             self.in_flight.pop_front().ok_or_else(|| network_error("response without a matching request"))?;
-        let response = self.shared.decode_response(self.target, &answer, term, at)?;
+        let response = self.shared.decode_response(self.target, &reply, term, at)?;
         let is_success = matches!(response, AppendEntriesResponse::Success);
         let result = response.into_stream_result(prev, last);
         if let Ok(Some(flushed)) = &result {

@@ -16,7 +16,7 @@ use crate::util::tasks::Tasks;
 
 /// A node's id, incarnation and address.
 type Target = (u64, String, Address);
-type Reply = oneshot::Sender<Result<proto::AppendAnswer, String>>;
+type Reply = oneshot::Sender<Result<proto::AppendReply, String>>;
 
 struct Heartbeat {
     group: u32,
@@ -56,7 +56,7 @@ impl HeartbeatLane {
         &self,
         group: u32,
         request: AppendEntriesRequest<TypeConfig>,
-    ) -> Result<proto::AppendAnswer, String> {
+    ) -> Result<proto::AppendReply, String> {
         let (reply, response) = oneshot::channel();
         // A failed send drops `reply`.
         let _ = self.0.send(Heartbeat { group, request, reply });
@@ -103,9 +103,9 @@ async fn serve(
             event = lane.next::<proto::LaneResponse>(true) => {
                 let Event::Frame(proto::LaneResponse { kind: Some(kind) }, _) = event? else { continue };
                 match kind {
-                    proto::lane_response::Kind::Answer(answer) => {
-                        if let Some(reply) = in_flight.remove(&answer.id) {
-                            let _ = reply.send(Ok(answer));
+                    proto::lane_response::Kind::Reply(response) => {
+                        if let Some(reply) = in_flight.remove(&response.id) {
+                            let _ = reply.send(Ok(response));
                         }
                     }
                     proto::lane_response::Kind::Rejection(reason) => return Err(io::Error::other(reason)),

@@ -68,13 +68,13 @@ impl GroupNetwork {
     fn decode_response(
         &self,
         node: u64,
-        reply: &proto::AppendAnswer,
+        reply: &proto::AppendReply,
         term: u64,
         sent_at: Instant,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
         let response = codec::response_from_wire(reply).map_err(|status| rpc_error(&status))?;
         assert!(sent_at <= Instant::now(), "the lease of term {term} would start in the future, at {sent_at:?}");
-        let support = if reply.refuses_entries { Support::Follows } else { Support::TakesEntries };
+        let support = if reply.rejects_entries { Support::Follows } else { Support::TakesEntries };
         match response {
             AppendEntriesResponse::Success
             | AppendEntriesResponse::PartialSuccess(_)

@@ -13,7 +13,7 @@ pub fn sealed_segment(nodes: &Nodes, id: u64) -> PathBuf {
 }
 
 /// Flips bits of two middle entries: in a body, and in a header's index. Returns the original file.
-pub fn damage(nodes: &Nodes, id: u64, path: &Path) -> Vec<u8> {
+pub fn corrupt(nodes: &Nodes, id: u64, path: &Path) -> Vec<u8> {
     /// The type of an entry, in byte 9. Marks and votes are stored between entries.
     const ENTRY: u8 = 2;
     let whole = nodes.disk(id).file(path);

@@ -365,10 +365,10 @@ impl Nodes {
     }
 
     /// Polls until the closure returns a value.
-    pub fn until<T>(&self, what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+    pub fn until<T>(&self, what: &str, mut check: impl FnMut() -> Option<T>) -> T {
         let deadline = Instant::now() + TIMEOUT;
         loop {
-            if let Some(found) = look() {
+            if let Some(found) = check() {
                 return found;
             }
             assert!(Instant::now() < deadline, "timed out waiting for: {what}\n{}", self.describe());
@@ -376,8 +376,8 @@ impl Nodes {
         }
     }
 
-    pub fn until_true(&self, what: &str, mut look: impl FnMut() -> bool) {
-        self.until(what, || look().then_some(()));
+    pub fn until_true(&self, what: &str, mut check: impl FnMut() -> bool) {
+        self.until(what, || check().then_some(()));
     }
 
     fn describe(&self) -> String {
@@ -483,9 +483,9 @@ impl Nodes {
         (last, responses)
     }
 
-    pub fn answer(&self, response: ProposalReceiver) -> Result<(LogIndex, CommandResponse), ProposeError> {
+    pub fn outcome(&self, response: ProposalReceiver) -> Result<(LogIndex, CommandResponse), ProposeError> {
         let response = self.runtime.block_on(async { tokio::time::timeout(TIMEOUT, response).await });
-        outcome(response.expect("a response in time").expect("the core answers"))
+        outcome(response.expect("a response in time").expect("the core responds"))
     }
 
     /// Proposes at the current leader, and waits until it has applied the entry.

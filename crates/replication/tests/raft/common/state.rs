@@ -154,9 +154,9 @@ struct State {
 }
 
 impl State {
-    fn with<T>(&self, look: impl FnOnce(&mut File) -> T) -> T {
+    fn with<T>(&self, inspect: impl FnOnce(&mut File) -> T) -> T {
         let mut all = self.recorder.0.lock();
-        look(&mut all.get_mut(&self.group).expect("inserted by open").file)
+        inspect(&mut all.get_mut(&self.group).expect("inserted by open").file)
     }
 }
 

@@ -176,7 +176,7 @@ fn findings(group: &GroupStatus) -> Vec<Finding> {
             let (is_follower, is_full) = (group.leader != Some(replica.node_id), replica.disk == DiskState::Exhausted);
             findings.push(Finding::Disk { is_follower, node: node(), is_full });
         }
-        if let Some(damage) = replica.log_damage.clone() {
+        if let Some(damage) = replica.log_corruption.clone() {
             findings.push(Finding::Damaged { node: node(), damage });
         }
     }
@@ -202,7 +202,7 @@ mod tests {
             applied_next: 50_001,
             live_bytes: None,
             reclaimable_bytes: None,
-            log_damage: None,
+            log_corruption: None,
         };
         let mut group = GroupStatus { id, term: 3, leader: Some(0), replicas: (0..3).map(replica).collect() };
         change(&mut group);
@@ -251,7 +251,7 @@ mod tests {
         check(&at(49_000), Healthy, &[]);
         check(&at(20_000), Degraded, &["node 2 (h2) has not caught up: it is 30000 entries behind"]);
         check(&[group(0, |group| group.replicas[1].guarded = true)], Degraded, &["node 1 (h1) is guarded"]);
-        let damaged = group(0, |group| group.replicas[1].log_damage = Some("a file is missing".into()));
+        let damaged = group(0, |group| group.replicas[1].log_corruption = Some("a file is missing".into()));
         check(&[damaged], Degraded, &["the log of broker group 0 on node 1 (h1) is damaged: a file is missing"]);
         let learner = group(0, |group| (group.replicas[2].voter, group.replicas[2].reachable) = (false, false));
         check(&[learner], Healthy, &[]);
