@@ -3,7 +3,8 @@
 //! - `produce`, `consume`, `bench`: over the Kafka protocol, as any other client, with the client in `client`;
 //! - `topic`, `group`, `message`, `transaction`, `user`, `acl`, `quota`, `durability`, `cluster`, `debug`: over the admin API;
 //! - `verify`: on the files of a stopped node, or over the admin API;
-//! - `cert`, `profile`: on local files.
+//! - `cert`, `profile`: on local files;
+//! - `dev`: on local processes.
 //!
 //! `connection` finds the cluster for all of them.
 //!
@@ -22,6 +23,7 @@ mod cluster;
 mod connection;
 mod consume;
 mod debug;
+mod dev;
 mod durability;
 mod exit;
 mod group;
@@ -45,6 +47,7 @@ pub use cluster::ClusterCommand;
 pub use connection::check_ready;
 pub use consume::ConsumeCommand;
 pub use debug::DebugCommand;
+pub use dev::DevCommand;
 pub use durability::DurabilityCommand;
 pub use exit::Exit;
 pub use group::GroupCommand;

@@ -14,8 +14,8 @@ use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 use duolog_cli::{
-    AclCommand, BenchCommand, CertCommand, ClusterCommand, ConsumeCommand, DebugCommand, DurabilityCommand, Exit,
-    GroupCommand, MessageCommand, Out, OutputClosed, ProduceCommand, ProfileCommand, QuotaCommand, TopicCommand,
+    AclCommand, BenchCommand, CertCommand, ClusterCommand, ConsumeCommand, DebugCommand, DevCommand, DurabilityCommand,
+    Exit, GroupCommand, MessageCommand, Out, OutputClosed, ProduceCommand, ProfileCommand, QuotaCommand, TopicCommand,
     TransactionCommand, UserCommand, VerifyCommand,
 };
 use duolog_types::{VERSION, quick_build_notice};
@@ -27,6 +27,7 @@ use duolog_types::{VERSION, quick_build_notice};
     version = VERSION_TEXT.as_str(),
     about,
     after_help = "Examples:
+  duolog dev
   duolog start --config node.toml
   duolog topic create payments --durability sync/async
   seq 1 1000 | duolog produce payments
@@ -56,6 +57,8 @@ Environment variables override the keys in the file: see docs/reference/config.m
         #[arg(long)]
         config: Option<PathBuf>,
     },
+    /// Runs a cluster on this machine, for development and tests: status, kill, restart, stop.
+    Dev(DevCommand),
     /// Checks that the node on this machine serves clients.
     Ready(commands::ready::ReadyCommand),
     /// Topics: create, list, describe, alter, delete.
@@ -154,6 +157,7 @@ fn run(command: Command) -> anyhow::Result<Exit> {
             let loaded = config::Loaded::read(config.as_deref()).map_err(config::Invalid)?;
             node::run(loaded).map(|()| Exit::Success)
         }
+        Command::Dev(command) => command.run(),
         Command::Ready(command) => command.run(),
         Command::Topic(command) => command.run(),
         Command::Produce(command) => command.run(),

@@ -15,6 +15,7 @@ mod common;
 mod corrupt_state;
 mod corruption;
 mod debug_bundle;
+mod dev;
 mod full_disk;
 mod guard;
 mod health_log;

@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 use crate::build::metadata::{Metadata, Package};
 
 /// Crate, and the crates directly below it (without the `duolog-` prefix).
-const BELOW: [(&str, &[&str]); 23] = [
+const BELOW: &[(&str, &[&str])] = &[
     ("types", &[]),
     ("record", &["types"]),
     ("state", &["record"]),
@@ -31,7 +31,8 @@ const BELOW: [(&str, &[&str]); 23] = [
     ("kafka", &["broker", "frontend"]),
     ("rocketmq", &["broker", "frontend"]),
     ("admin-api", &["types"]),
-    ("cli", &["record", "replication", "admin-api"]),
+    ("local-cluster", &[]),
+    ("cli", &["record", "replication", "admin-api", "local-cluster"]),
     ("console", &[]),
     ("server", &["kafka", "rocketmq", "cli", "console"]),
     ("checker", &["types"]),

@@ -1,0 +1,56 @@
+//! The text that `duolog dev` prints for people.
+
+use duolog_local_cluster::{ClusterStatus, SUPER_USER};
+
+use crate::output::{Table, or_dash};
+
+/// One topic per durability mode: replication, then flush.
+pub(super) const EXAMPLE_TOPICS: [&str; 4] = ["sync-sync", "sync-async", "async-sync", "async-async"];
+
+pub(super) fn addresses(status: &ClusterStatus) -> String {
+    let mut table = Table::new(&["NODE", "STATE", ">PID", "KAFKA", "ROCKETMQ", "HTTP"]);
+    for node in &status.nodes {
+        let state = format!("{:?}", node.state).to_lowercase();
+        let (kafka, rocketmq) = (node.kafka.to_string(), node.rocketmq.to_string());
+        table.row(vec![node.id.to_string(), state, or_dash(node.pid), kafka, rocketmq, node.url.clone()]);
+    }
+    let mut text = format!(
+        "{table}
+console: {}
+namesrvAddr of classic RocketMQ clients: {}
+data and logs: {}",
+        or_dash(status.nodes.first().map(|node| &node.url)),
+        status.name_servers,
+        status.data_dir.display()
+    );
+    if let Some(dir) = &status.security_dir {
+        text += &format!(
+            "
+
+every port requires TLS and a login; the files of the super user {SUPER_USER} are in {}:
+  client.env          source it, and `duolog` commands log in
+  client.properties   --command-config of Kafka's tools
+  kcat.conf           -F of kcat
+  ca.crt, password    for the console, other Kafka clients and curl
+  secret              the secret key of RocketMQ clients",
+            dir.display()
+        );
+    }
+    text
+}
+
+pub(super) fn examples(status: &ClusterStatus, dir_option: &str) -> String {
+    let login = status.security_dir.as_ref().map(|dir| format!(" -F {}/kcat.conf", dir.display())).unwrap_or_default();
+    let (bootstrap, node) = (&status.bootstrap_servers, status.nodes.len() / 2);
+    format!(
+        "topics (replication-flush): {}
+
+try:
+  seq 1 1000 | kcat{login} -P -b {bootstrap} -t sync-sync
+  kcat{login} -b {bootstrap} -G my-group sync-sync
+  duolog cluster status -b {bootstrap}
+  duolog dev kill {node}{dir_option}
+  duolog dev restart {node}{dir_option}",
+        EXAMPLE_TOPICS.join(" ")
+    )
+}

@@ -1,0 +1,98 @@
+//! The content of a local node's `node.toml`.
+
+use std::fs;
+
+use anyhow::{Context, Result};
+use serde_json::{Value, json};
+
+use crate::node::Node;
+use crate::ports::{Ports, address};
+
+/// A tree of config keys. The node validates it when it starts.
+#[derive(Clone)]
+pub struct Config(Value);
+
+impl Config {
+    /// The config of `node`. `members` has the advertised ports of the nodes that it knows, including its own.
+    pub fn new(cluster_name: &str, node: &Node, members: &[(u64, Ports)]) -> Self {
+        let member = |(id, ports): &(u64, Ports)| {
+            json!({
+                "id": id,
+                "host": "127.0.0.1",
+                "kafka_port": ports.kafka,
+                "rocketmq_port": ports.rocketmq,
+                "remoting_port": ports.remoting,
+                "http_port": ports.http,
+                "grpc_port": ports.grpc,
+            })
+        };
+        Self(json!({
+            "cluster_name": cluster_name,
+            "node_id": node.id,
+            "data_dir": node.data(),
+            "backup_dir": node.path("backups"),
+            "listen": {
+                "kafka": address(node.ports.kafka),
+                "rocketmq": address(node.ports.rocketmq),
+                "remoting": address(node.ports.remoting),
+                "http": address(node.ports.http),
+                "grpc": address(node.ports.grpc),
+            },
+            "nodes": members.iter().map(member).collect::<Vec<_>>(),
+        }))
+    }
+
+    /// Applies a merge patch (RFC 7396): tables are merged, `null` removes a key, and other values replace it.
+    pub fn merge(&mut self, patch: Value) {
+        merge(&mut self.0, patch);
+    }
+
+    /// Merges the keys of a TOML document.
+    pub fn merge_toml(&mut self, text: &str) -> Result<()> {
+        let patch = toml::from_str(text).map_err(|error: toml::de::Error| {
+            // The library's own text quotes the line, which may hold a secret.
+            let start = error.span().map_or(0, |span| span.start);
+            let line = text.bytes().take(start).filter(|byte| *byte == b'\n').count() + 1;
+            anyhow::anyhow!("line {line}: {}", error.message())
+        })?;
+        self.merge(patch);
+        Ok(())
+    }
+
+    /// Writes the node's file. It takes effect at the next start.
+    pub fn write(&self, node: &Node) -> Result<()> {
+        let path = node.config();
+        fs::write(&path, toml::to_string(&self.0)?).with_context(|| format!("cannot write {}", path.display()))
+    }
+}
+
+fn merge(target: &mut Value, patch: Value) {
+    match (target, patch) {
+        (Value::Object(table), Value::Object(patch)) => {
+            for (key, value) in patch {
+                merge(table.entry(key).or_insert(Value::Null), value);
+            }
+            table.retain(|_, value| !value.is_null());
+        }
+        (target, patch) => *target = patch,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_patch_adds_replaces_and_removes_keys() {
+        let mut config = Config(json!({"a": 1, "table": {"kept": 1, "removed": 2}}));
+        config.merge(json!({"table": {"removed": null}}));
+        config.merge_toml("a = 2\n[table]\nadded = 3\n[[list]]\nb = 4").unwrap();
+        assert_eq!(config.0, json!({"a": 2, "table": {"kept": 1, "added": 3}, "list": [{"b": 4}]}));
+    }
+
+    #[test]
+    fn a_syntax_error_does_not_quote_the_line() {
+        let error = Config(json!({})).merge_toml("[auth]\npassword = hunter2").unwrap_err().to_string();
+        assert!(error.starts_with("line 2: ") && !error.contains("hunter2"), "{error}");
+    }
+}

@@ -1,0 +1,147 @@
+//! `duolog dev`, as a script uses it.
+
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Output, Stdio};
+use std::time::Duration;
+
+use duolog_local_cluster::NodeState::{Exited, Ready, Stopped};
+use duolog_local_cluster::{ClusterStatus, NodeState, PortBlock, SecurityFiles, address};
+use rustix::process::{Pid, Signal, kill_process};
+
+use crate::common::{command, duolog, wait_for};
+
+const LIMIT: Duration = Duration::from_secs(60);
+
+/// The directory of a cluster, which is stopped on drop.
+struct Dev(PathBuf);
+
+impl Dev {
+    fn run(&self, arguments: &str) -> Output {
+        let mut command = command();
+        command.arg("dev").args(arguments.split(' ')).args(["--output", "json", "--data-dir"]).arg(&self.0);
+        command.output().unwrap()
+    }
+
+    fn succeeds(&self, arguments: &str) -> ClusterStatus {
+        let output = self.run(arguments);
+        assert!(output.status.success(), "{arguments}: {output:?}");
+        serde_json::from_slice(&output.stdout).unwrap()
+    }
+
+    fn fails(&self, arguments: &str, message: &str) {
+        let output = self.run(arguments);
+        assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains(message), "{output:?}");
+    }
+
+    fn states(&self) -> Vec<NodeState> {
+        let output = self.run("status");
+        let status: ClusterStatus = serde_json::from_slice(&output.stdout).unwrap();
+        assert_eq!(output.status.success(), status.nodes.iter().all(|node| node.state == Ready));
+        status.nodes.iter().map(|node| node.state).collect()
+    }
+}
+
+impl Drop for Dev {
+    fn drop(&mut self) {
+        self.run("stop");
+    }
+}
+
+/// Starts a temporary cluster of one node below `parent`.
+fn start_in_foreground(parent: &Path, options: &[&str]) -> (Child, Dev, ClusterStatus) {
+    let mut command = command();
+    command.args(["dev", "--nodes", "1", "--temporary", "--free-ports", "--output", "json"]).args(options);
+    let mut child = command.env("TMPDIR", parent).stdout(Stdio::piped()).spawn().unwrap();
+    let mut values = serde_json::Deserializer::from_reader(child.stdout.as_mut().unwrap()).into_iter();
+    let status: ClusterStatus = values.next().unwrap().unwrap();
+    (child, Dev(status.data_dir.clone()), status)
+}
+
+fn signal(pid: u32, signal: Signal) {
+    kill_process(Pid::from_raw(pid.cast_signed()).unwrap(), signal).unwrap();
+}
+
+/// Waits until no process has an argument below `dir`.
+fn wait_for_no_process(dir: &Path) {
+    wait_for("all processes exit", LIMIT, || {
+        let processes = std::fs::read_dir("/proc").unwrap().flatten();
+        let mut command_lines = processes.flat_map(|entry| std::fs::read_to_string(entry.path().join("cmdline")));
+        !command_lines.any(|line| line.contains(dir.to_str().unwrap()))
+    });
+}
+
+fn has_example_topics(status: &ClusterStatus) -> bool {
+    let output = duolog(&["topic", "list", "-b", &status.bootstrap_servers]);
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8_lossy(&output.stdout).contains("async-sync")
+}
+
+#[test]
+fn detached_cluster_restarts_nodes_and_keeps_its_data() {
+    let parent = tempfile::tempdir().unwrap();
+    // Longer than the path of a socket may be.
+    let dev = Dev(parent.path().join("x".repeat(120)));
+    let first = dev.succeeds("--detach --free-ports --example-topics");
+    dev.succeeds("kill 1");
+    signal(first.nodes[2].pid.unwrap(), Signal::KILL);
+    wait_for("both nodes are down", LIMIT, || dev.states()[1..] == [Stopped, Exited]);
+    assert!(dev.succeeds("restart 1").nodes[1].pid.is_some());
+    assert_eq!(dev.succeeds("--detach --free-ports").nodes[0].pid, first.nodes[0].pid);
+    wait_for("all nodes are ready", LIMIT, || dev.states() == [Ready; 3]);
+
+    dev.fails("kill 3", "there is no node 3");
+    dev.fails("--detach --free-ports --secure", "dev --nodes 3 --free-ports`: use the same");
+    dev.fails("--detach --free-ports --fresh", "stop it first");
+    dev.succeeds("stop");
+    wait_for_no_process(&dev.0);
+    dev.fails("status", "no cluster is running");
+    assert!(dev.run("stop").status.success());
+
+    dev.fails("--detach --free-ports --nodes 1", "holds a cluster with --nodes 3");
+    assert!(has_example_topics(&dev.succeeds("--detach --free-ports")));
+    dev.succeeds("stop");
+    assert!(!has_example_topics(&dev.succeeds("--detach --free-ports --nodes 1 --fresh")));
+}
+
+#[test]
+fn sigkill_of_the_command_also_kills_a_restarted_node() {
+    let parent = tempfile::tempdir().unwrap();
+    let (mut child, dev, first) = start_in_foreground(parent.path(), &[]);
+    assert_ne!(dev.succeeds("restart 0").nodes[0].pid, first.nodes[0].pid);
+    child.kill().unwrap();
+    child.wait().unwrap();
+    wait_for_no_process(&dev.0);
+    dev.fails("status", "no cluster is running");
+}
+
+#[test]
+fn secure_temporary_cluster_needs_a_login_and_is_deleted_after_ctrl_c() {
+    let parent = tempfile::tempdir().unwrap();
+    let (mut child, dev, status) = start_in_foreground(parent.path(), &["--secure", "--example-topics"]);
+    let security = SecurityFiles { dir: status.security_dir.unwrap() };
+    let mut describe = command();
+    describe.args(["topic", "describe", "sync-sync", "-b", &status.nodes[0].url]);
+    assert!(!describe.arg("--tls-ca").arg(security.dir.join("ca.crt")).output().unwrap().status.success());
+    assert!(describe.envs(security.client_environment().unwrap()).output().unwrap().status.success());
+    signal(child.id(), Signal::INT);
+    assert!(child.wait().unwrap().success());
+    assert!(!dev.0.exists());
+    wait_for_no_process(&dev.0);
+}
+
+#[test]
+fn failed_start_names_the_cause_and_leaves_no_process() {
+    let parent = tempfile::tempdir().unwrap();
+    let (dev, block) = (Dev(parent.path().to_owned()), PortBlock::reserve().unwrap());
+    let port = block.ports().kafka;
+    let _listener = TcpListener::bind(address(port)).unwrap();
+    dev.fails(&format!("--detach --base-port {port}"), &format!("node 0 cannot listen on port {port}"));
+
+    for (id, text) in ["", "", "[log]\nmisspelled = 1"].iter().enumerate() {
+        std::fs::write(dev.0.join(format!("{id}.toml")), text).unwrap();
+    }
+    let arguments = format!("--detach --free-ports --config {}/{{node}}.toml", dev.0.display());
+    dev.fails(&arguments, "unknown field `log.misspelled`");
+    wait_for_no_process(&dev.0);
+}
