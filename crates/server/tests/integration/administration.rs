@@ -137,12 +137,12 @@ fn grow(client: &mut Client, validate_only: bool) -> i16 {
 /// Simulation seed 34002519: stale metadata from before a topic was recreated must not cause rejections.
 #[test]
 fn lagging_node_changes_topics_using_latest_catalog() {
-    let cluster = cluster(3, "");
+    let mut cluster = cluster(3, "");
     let (mut client, mut late) = (cluster.node(0).client(), cluster.node(2).client());
     client.create_topic("t", &[]);
     assert_eq!(grow(&mut client, false), 0);
     wait_for("node 2 knows it", LIMIT, || grow(&mut late, false) == ResponseError::InvalidPartitions.code());
-    cluster.node(2).pause();
+    cluster.node_mut(2).pause();
     let state = DeleteTopicState::default().with_name(Some(name("t")));
     let request = DeleteTopicsRequest::default().with_topics(vec![state]).with_timeout_ms(20_000);
     assert_eq!(client.call(6, &request).expect("a response to DeleteTopics").responses[0].error_code, 0);
@@ -151,7 +151,7 @@ fn lagging_node_changes_topics_using_latest_catalog() {
         let growing = scope.spawn(|| grow(&mut late, false));
         // Ensures that the node sees this request first.
         std::thread::sleep(Duration::from_millis(200));
-        cluster.node(2).resume();
+        cluster.node_mut(2).resume();
         assert_eq!(growing.join().expect("no panic"), 0);
     });
 }

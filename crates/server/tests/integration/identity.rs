@@ -138,7 +138,7 @@ fn directory_of_another_node_is_rejected() {
     let mut cluster = Cluster::start(ONE);
     assert!(cluster.node_mut(0).terminate().success());
     edit_config(&cluster, 0, "node_id = 0", "node_id = 5");
-    edit_config(&cluster, 0, "[[nodes]]\nid = 0", "[[nodes]]\nid = 5");
+    edit_config(&cluster, 0, "\nid = 0", "\nid = 5");
     is_rejected(&mut cluster, 0, &["belongs to node 0, but this is node 5", "check node_id and data_dir"]);
 }
 

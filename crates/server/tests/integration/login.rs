@@ -225,7 +225,7 @@ fn tls_listeners_accept_passwords_and_certificates() {
     let client =
         |certificate: Option<CertificateFiles>| ClientFiles { ca: Some(ca.clone()), certificate, node_name: None };
     let mut cluster = Cluster::down(Layout { nodes: 1, broker_groups: 1, tables: "" });
-    let (ports, named) = (cluster.node(0).ports, crate::common::free_ports().http);
+    let (ports, named) = (cluster.node(0).ports, cluster.node(0).spare_port());
     cluster.node(0).configure(&format!(
         "{TABLES}public_metrics = true\n[tls]\ncertificate_path = {:?}\nkey_path = {:?}\nca_path = {ca:?}\n[[listeners]]\n\
          name = \"operators\"\nprotocol = \"http\"\naddress = \"127.0.0.1:{named}\"\nauthentication = \"certificate\"\n",

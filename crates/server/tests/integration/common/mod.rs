@@ -12,7 +12,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 pub use client::{Client, Produced, batch, text, topic_name};
-pub use cluster::{Cluster, Layout, free_ports};
+pub use cluster::{Cluster, Layout};
 pub use load::{Ending, produce_until};
 pub use node::{Node, command, duolog};
 
