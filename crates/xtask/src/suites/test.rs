@@ -18,11 +18,11 @@ use crate::console;
 /// How many tests run at once, per processor.
 const TESTS_PER_PROCESSOR: usize = 2;
 /// The slowest packages. They start first, so that the others overlap with them.
-const SLOWEST: [&str; 6] = ["server", "replication", "broker", "state-store", "chaos-tests", "coordinator"];
+const SLOWEST: [&str; 6] = ["server", "replication", "broker", "state-store", "runner", "coordinator"];
 
 #[derive(Args)]
 pub struct Options {
-    /// Test only the package in this directory: `broker`, `kafka`, `chaos-tests`. May be repeated.
+    /// Test only the package in this directory: `broker`, `kafka`, `runner`. May be repeated.
     #[arg(short, long)]
     package: Vec<String>,
     /// Passed on to every test binary: parts of test names, `--nocapture`, `--exact`.
@@ -40,7 +40,7 @@ pub fn run(options: &Options) -> Result<()> {
     let selection = selection(&options.package)?;
     build::prepare()?;
     console::bundle()?;
-    if options.package.iter().any(|dir| dir == "chaos-tests") {
+    if options.package.iter().any(|dir| dir == "runner") {
         // Its tests start the server, which cargo builds only for the server's own tests.
         build::compile(build::SERVER, build::Profile::Quick)?;
     }

@@ -11,7 +11,7 @@ use duolog_checker::history::History;
 use super::{ReportNotes, besides, describe, guarantee, longest_no_ack_ms, shown, transactions, violations_of};
 use series::Timeline;
 
-const THEME: &str = include_str!("../../../../crates/console/web/src/theme.css");
+const THEME: &str = include_str!("../../../../../crates/console/web/src/theme.css");
 const LAYOUT: &str = include_str!("report.css");
 
 pub fn page(history: &History, findings: &Findings, remarks: &ReportNotes) -> String {
