@@ -16,7 +16,6 @@
 pub mod client;
 pub mod cluster;
 pub mod faults;
-pub mod http;
 pub mod load;
 pub mod net;
 pub mod observe;

@@ -12,7 +12,6 @@ use serde::Deserialize;
 
 use crate::client;
 use crate::cluster::Node;
-use crate::http;
 use crate::workload::{Shared, Stop};
 
 const EVERY: Duration = Duration::from_millis(500);
@@ -82,7 +81,7 @@ pub fn follow_watermarks(shared: &Shared, stop: &Stop) -> Result<()> {
 /// Reads a node's metrics once. Records nothing if the node is unreachable or lacks the metric.
 pub fn read_metrics(shared: &Shared, node: &Node) {
     let start_ms = shared.recorder.now_ms();
-    let Ok(page) = http::get(node.ports.http, "/metrics", PAGE_LIMIT) else { return };
+    let Ok(page) = node.local.get("/metrics", PAGE_LIMIT) else { return };
     let time_ms = shared.recorder.now_ms();
     let source = WatermarkSource::Node { node: node.id, incarnation: node.incarnation };
     for (name, partition, offset) in high_watermarks(&page.body) {
@@ -102,7 +101,7 @@ pub struct Scrubbed {
 
 /// Sums the counters of all broker groups. Returns zeros if the node is unreachable.
 pub fn scrubbed(node: &Node) -> Scrubbed {
-    let Ok(page) = http::get(node.ports.http, "/metrics", PAGE_LIMIT) else { return Scrubbed::default() };
+    let Ok(page) = node.local.get("/metrics", PAGE_LIMIT) else { return Scrubbed::default() };
     let total = |metric: &str| {
         let lines = page.body.lines().filter_map(|line| line.strip_prefix(metric)?.strip_prefix('{')?.split_once('}'));
         lines.filter_map(|(_, value)| value.trim().parse::<u64>().ok()).sum()
@@ -170,7 +169,9 @@ pub fn compare_replicas(shared: &Shared, nodes: &[Node], limit: Duration) -> Res
 
 fn state_of(node: &Node) -> Result<(u32, StateHashes), String> {
     let path = format!("/api/v1/cluster/state-hashes?node_id={}", node.id);
-    let page = http::get(node.ports.http, &path, STATE_HASH_LIMIT)
+    let page = node
+        .local
+        .get(&path, STATE_HASH_LIMIT)
         .map_err(|error| format!("node {} did not report its state hash: {error}", node.id))?;
     if page.status != 200 {
         return Err(format!("node {} returned {} for GET {path}", node.id, page.status));

@@ -130,7 +130,7 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
         remarks.notes.push(format!("replicas were not compared: {why}"));
     }
     cluster.notice_exits(&shared.recorder)?;
-    for node in cluster.stop(STOP_LIMIT)? {
+    for node in cluster.stop(STOP_LIMIT) {
         remarks
             .notes
             .push(format!("node {node} did not stop within {} s of SIGTERM and was killed", STOP_LIMIT.as_secs()));

@@ -14,6 +14,7 @@ use duolog_checker::history::{History, Run};
 use duolog_checker::recorder::Recorder;
 use rdkafka::admin::{AdminClient, AdminOptions};
 use rdkafka::client::DefaultClientContext;
+use signal_hook::consts::SIGINT;
 
 use crate::client;
 use crate::load::Load;
@@ -77,8 +78,11 @@ fn under_load(settings: &Settings, shared: &Arc<Shared>, progress: &dyn Fn(&str)
     let producers = run::start_producers(shared, settings.records_per_second);
     let load_begin_ms = shared.recorder.now_ms();
     let end = Instant::now() + settings.duration;
-    interrupt::listen();
-    while Instant::now() < end && !interrupt::is_wanted() {
+    // The first Ctrl-C sets the flag, and the second terminates the program.
+    let is_interrupted = Arc::new(AtomicBool::new(false));
+    signal_hook::flag::register_conditional_default(SIGINT, Arc::clone(&is_interrupted))?;
+    signal_hook::flag::register(SIGINT, Arc::clone(&is_interrupted))?;
+    while Instant::now() < end && !is_interrupted.load(Ordering::Relaxed) {
         sleep(Duration::from_millis(50));
     }
     let load_end_ms = shared.recorder.now_ms();
@@ -122,29 +126,4 @@ fn remove(shared: &Shared, with_groups: bool) -> Result<()> {
         }
         Ok(())
     })
-}
-
-/// The first Ctrl-C sets a flag; the second terminates the program.
-mod interrupt {
-    use super::{AtomicBool, Ordering};
-
-    static WANTED: AtomicBool = AtomicBool::new(false);
-
-    extern "C" fn note(_: libc::c_int) {
-        WANTED.store(true, Ordering::Relaxed);
-    }
-
-    pub fn listen() {
-        // SAFETY: the handler only sets a flag. SA_RESETHAND restores the default for the second Ctrl-C.
-        unsafe {
-            let mut action: libc::sigaction = std::mem::zeroed();
-            action.sa_sigaction = note as extern "C" fn(libc::c_int) as usize;
-            action.sa_flags = libc::SA_RESETHAND;
-            libc::sigaction(libc::SIGINT, &action, std::ptr::null_mut());
-        }
-    }
-
-    pub fn is_wanted() -> bool {
-        WANTED.load(Ordering::Relaxed)
-    }
 }

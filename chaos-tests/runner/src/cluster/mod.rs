@@ -1,35 +1,29 @@
-//! A cluster of real `duolog` processes on loopback: configuration, startup, signals, logs and relays.
+//! The cluster under test: local nodes, their relays and the operator's commands.
 //!
 //! Invariant: only this module stops a process. Any other exit is recorded as a violation, and the node is restarted.
-//! The nodes die with the runner (PR_SET_PDEATHSIG), so an interrupted run leaves no processes behind.
 
 mod config;
 mod guest;
 mod node;
 mod segments;
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use duolog_checker::history::Event;
 use duolog_checker::recorder::{Recorder, wait_until};
+use duolog_local_cluster::{self as local, PortBlock, SecurityFiles, address_list};
 
-use crate::http;
-use crate::net::{Network, Route};
-use crate::power::{self, Lost};
+use crate::net::Network;
 use crate::preload::{self, Control};
-use config::{Files, Ports, certificates_dir, free_ports, node_toml};
 
 pub use config::{DISK_FREE_BYTES_MIN, Plan, SCRUB_BYTES_PER_SECOND};
 pub use guest::{Guest, Step};
 pub use node::Node;
-
-/// The simulated free space of a disk that is not full.
-const MUCH_FREE_BYTES: u64 = 100 << 30;
 
 pub struct Cluster {
     /// The binary under test. It also runs the operator's commands.
@@ -43,7 +37,9 @@ pub struct Cluster {
     guest: Option<Guest>,
     /// Nodes that have left the cluster.
     former: Vec<Node>,
-    guest_ports: Ports,
+    /// The ports of each network slot.
+    port_blocks: Vec<PortBlock>,
+    security: Option<SecurityFiles>,
 }
 
 impl Cluster {
@@ -60,28 +56,26 @@ impl Cluster {
         // Nodes see their files under canonical paths.
         let dir = &dir.canonicalize().with_context(|| format!("cannot find {}", dir.display()))?;
         let preload = plan.preload.then(|| preload::write_library(dir)).transpose()?;
-        if plan.tls {
-            create_certificates(binary, dir)?;
-        }
-        // The last ports are for the guest.
-        let mut ports = free_ports(node_count + 1)?;
-        let network = plan.relays.then(|| relays(&ports, plan)).transpose()?;
-        let guest_ports = ports.pop().expect("one more than there are nodes");
-        let known: Vec<(u32, Ports)> = (0..).zip(ports).collect();
-        let first = older.unwrap_or(binary);
-        let nodes = known.iter().map(|(id, _)| make_node(*id, &known, first, dir, plan)).collect::<Result<_>>()?;
+        let security = plan.tls.then(|| SecurityFiles::create(binary, dir.join("security"))).transpose()?;
+        // The last slot is for the guest.
+        let port_blocks = (0..=node_count).map(|_| PortBlock::reserve()).collect::<Result<Vec<_>>>()?;
+        let routes: Vec<_> = (0..).zip(&port_blocks).flat_map(|(slot, block)| plan.routes(slot, block)).collect();
+        let network = plan.relays.then(|| Network::start(node_count + 1, &routes)).transpose()?;
         let mut cluster = Cluster {
             binary: binary.to_path_buf(),
             preload,
-            nodes,
+            nodes: Vec::new(),
             network,
             dir: dir.clone(),
             plan,
             guest: None,
             former: Vec::new(),
-            guest_ports,
+            port_blocks,
+            security,
         };
+        let ids = Vec::from_iter(0..node_count);
         for id in 0..node_count {
+            cluster.nodes.push(cluster.create_node(older.unwrap_or(binary), &ids, id)?);
             cluster.spawn(id)?;
         }
         Ok(cluster)
@@ -98,29 +92,28 @@ impl Cluster {
     }
 
     pub fn bootstrap(&self) -> String {
-        let hosts: Vec<String> = self.nodes.iter().map(|node| format!("127.0.0.1:{}", node.ports.kafka)).collect();
-        hosts.join(",")
+        address_list(self.nodes.iter().map(|node| node.local.ports.kafka), ",")
     }
 
     fn operator(&self) -> Operator {
         let hosts: Vec<String> =
-            self.nodes.iter().map(|node| format!("http://127.0.0.1:{}", node.ports.http)).collect();
+            self.nodes.iter().map(|node| format!("http://127.0.0.1:{}", node.local.ports.http)).collect();
         Operator { binary: self.binary.clone(), addresses: hosts.join(","), log: self.dir.join("operator.log") }
     }
 
     pub fn rocketmq_ports(&self) -> Vec<u16> {
-        self.nodes.iter().map(|node| node.ports.rocketmq).collect()
+        self.nodes.iter().map(|node| node.local.ports.rocketmq).collect()
     }
 
     /// The nodes' first ports for the remoting protocol.
     pub fn remoting_ports(&self) -> Vec<u16> {
-        self.nodes.iter().map(|node| node.ports.remoting).collect()
+        self.nodes.iter().map(|node| node.local.ports.remoting).collect()
     }
 
     /// The broker group of each partition of a topic. Waits up to `limit` for node 0 to know the topic.
     pub fn broker_groups_of(&self, topic: &str, limit: Duration) -> Result<Vec<u16>> {
         let ask = || -> Option<Vec<u16>> {
-            let page = http::get(self.nodes[0].ports.http, &format!("/api/v1/topics/{topic}"), limit).ok()?;
+            let page = self.nodes[0].local.get(&format!("/api/v1/topics/{topic}"), limit).ok()?;
             let details: serde_json::Value = serde_json::from_str(&page.body).ok()?;
             let partitions = details["partitions"].as_array()?.iter();
             partitions.map(|partition| u16::try_from(partition["broker_group"].as_u64()?).ok()).collect()
@@ -135,12 +128,7 @@ impl Cluster {
 
     /// The `namesrvAddr` of RocketMQ's classic clients.
     pub fn name_servers(&self) -> String {
-        let hosts: Vec<String> = self.nodes.iter().map(|node| format!("127.0.0.1:{}", node.ports.remoting)).collect();
-        hosts.join(";")
-    }
-
-    pub fn kill(&mut self, node: u32) -> Result<()> {
-        self.node(node).kill()
+        address_list(self.remoting_ports(), ";")
     }
 
     pub fn restart(&mut self, node: u32) -> Result<()> {
@@ -149,49 +137,32 @@ impl Cluster {
     }
 
     pub fn runs_older(&self, node: u32) -> bool {
-        self.nodes[node as usize].binary != self.binary
+        self.nodes[node as usize].local.binary != self.binary
     }
 
     /// Restarts a stopped node with the newer binary, permanently.
     pub fn upgrade(&mut self, node: u32) -> Result<()> {
-        self.node(node).binary = self.binary.clone();
+        self.node(node).local.binary = self.binary.clone();
         self.restart(node)
-    }
-
-    pub fn pause(&mut self, node: u32) -> Result<()> {
-        self.node(node).pause()
-    }
-
-    pub fn resume(&mut self, node: u32) -> Result<()> {
-        self.node(node).resume()
     }
 
     /// Sends SIGTERM and returns whether the node exited within `limit`. A failure status is recorded as an unexpected
     /// exit.
-    pub fn stop_one(&mut self, id: u32, limit: Duration, recorder: &Recorder) -> Result<bool> {
-        let node = self.node(id);
-        node.terminate()?;
-        let Some(ended) = node.wait_end(limit) else { return Ok(false) };
-        if let Some(status) = ended.filter(|status| !status.success()) {
+    pub fn stop_one(&mut self, id: u32, limit: Duration, recorder: &Recorder) -> bool {
+        let node = &mut self.node(id).local;
+        node.request_stop();
+        let Some(status) = node.wait_exit(limit) else { return !node.has_started() };
+        if !status.success() {
             let status = format!("{status} after SIGTERM");
             recorder.record(Event::NodeExited { time_ms: recorder.now_ms(), node: id, status });
         }
-        Ok(true)
-    }
-
-    /// Sets the node's simulated free disk space. `None` means plenty.
-    pub fn set_free_bytes(&mut self, node: u32, free_bytes: Option<u64>) -> Result<()> {
-        let file = &self.node(node).files.free_bytes;
-        // Rename into place, so that the node never reads a partial number.
-        let new = file.with_extension("new");
-        write(&new, &free_bytes.unwrap_or(MUCH_FREE_BYTES).to_string())?;
-        Ok(fs::rename(&new, file)?)
+        true
     }
 
     /// Records unexpected exits and restarts those nodes.
     pub fn notice_exits(&mut self, recorder: &Recorder) -> Result<()> {
         for id in 0..self.nodes.len() as u32 {
-            if let Some(status) = self.node(id).take_exit()? {
+            if let Some(status) = self.node(id).local.poll_exit() {
                 let time_ms = recorder.now_ms();
                 recorder.record(Event::NodeExited { time_ms, node: id, status: status.to_string() });
                 self.restart(id)?;
@@ -206,24 +177,7 @@ impl Cluster {
 
     /// Waits until all nodes are healthy. Fails early if a process exits.
     pub fn wait_healthy(&mut self, limit: Duration) -> Result<()> {
-        let mut ended = None;
-        let healthy = wait_until(limit, || {
-            for node in &mut self.nodes {
-                if let Ok(Some(status)) = node.take_exit() {
-                    ended = Some((node.id, node.files.log.clone(), status));
-                }
-            }
-            ended.is_some() || self.unhealthy().is_empty()
-        });
-        if let Some((id, log, status)) = ended {
-            bail!("node {id} exited during startup ({status}); last lines of {}:\n{}", log.display(), tail(&log, 20));
-        }
-        ensure!(
-            healthy,
-            "nodes {} did not return 200 for /health within {} s",
-            duolog_checker::text::list(&self.unhealthy(), ""),
-            limit.as_secs()
-        );
+        local::wait_ready(limit, || Ok(self.nodes.iter_mut().map(|node| node.local.status()).collect()))?;
         if self.preload.is_some() && !self.nodes.iter().all(|node| node.control.is_alive()) {
             bail!(
                 "{} did not load the preloaded library: expected a dynamically linked binary for this machine; omit \
@@ -245,7 +199,7 @@ impl Cluster {
     pub fn make_broadcasting(&self, group: &str) -> Result<()> {
         let mut command = self.operator().duolog(&["group", "alter", group]);
         command.args(["--config", "consumption.mode=broadcasting", "--config", "consumption.start=first"]);
-        let output = command.stdin(Stdio::null()).output().context("cannot run duolog group alter")?;
+        let output = command.output().context("cannot run duolog group alter")?;
         let reason = String::from_utf8_lossy(&output.stderr);
         ensure!(output.status.success(), "cannot set group {group} to broadcasting: {reason}");
         Ok(())
@@ -259,35 +213,19 @@ impl Cluster {
 
     /// The node's sealed segments, archives and packs, and their sizes in bytes.
     pub fn sealed_files(&self, node: u32) -> Result<Vec<(PathBuf, u64)>> {
-        segments::sealed(&self.nodes[node as usize].files.data)
+        segments::sealed(&self.nodes[node as usize].local.data())
     }
 
     pub fn control(&self, node: u32) -> &Control {
         &self.nodes[node as usize].control
     }
 
-    /// Simulates a power loss on a stopped node's data. `is_new_boot` also changes the boot id.
-    pub fn cut_power(&mut self, id: u32, seed: u64, is_new_boot: bool) -> Result<Lost> {
-        let node = self.node(id);
-        ensure!(node.process().is_none(), "node {id} is running");
-        let lost = power::cut(&node.files.data, &node.files.shadow, seed)?;
-        if is_new_boot {
-            write(&node.files.boot_id, &format!("boot-{seed}-{}", node.incarnation))?;
-        }
-        Ok(lost)
-    }
-
-    /// Waits up to `limit` for the node to exit, and returns whether it did.
-    pub fn wait_end(&mut self, id: u32, limit: Duration) -> bool {
-        self.node(id).wait_end(limit).is_some()
-    }
-
     /// Resumes paused nodes and restarts stopped nodes.
     pub fn resume_all(&mut self) -> Result<()> {
         for id in 0..self.nodes.len() as u32 {
             let node = self.node(id);
-            if node.is_paused() {
-                node.resume()?;
+            if node.local.is_paused() {
+                node.local.resume();
             } else if !node.is_running() {
                 self.restart(id)?;
             }
@@ -296,18 +234,9 @@ impl Cluster {
     }
 
     /// Sends SIGTERM to all nodes, then SIGKILL after `limit`. Returns the nodes that were killed.
-    pub fn stop(&mut self, limit: Duration) -> Result<Vec<u32>> {
-        let mut killed = Vec::new();
-        let guest = self.guest.iter().map(|guest| &guest.node);
-        self.nodes.iter().chain(guest).try_for_each(Node::terminate)?;
-        let end = Instant::now() + limit;
-        for node in self.nodes.iter_mut().chain(self.guest.iter_mut().map(|guest| &mut guest.node)) {
-            if node.wait_end(end.saturating_duration_since(Instant::now())).is_none() {
-                killed.push(node.id);
-            }
-            node.kill()?;
-        }
-        Ok(killed)
+    pub fn stop(&mut self, limit: Duration) -> Vec<u64> {
+        let guest = self.guest.iter_mut().map(|guest| &mut guest.node);
+        local::stop_all(self.nodes.iter_mut().chain(guest).map(|node| &mut node.local), limit)
     }
 
     /// Returns the ERROR lines of the nodes' logs as (node, line). Records panics as violations.
@@ -315,7 +244,7 @@ impl Cluster {
         let mut errors = Vec::new();
         let guest = self.guest.iter().map(|guest| &guest.node);
         for node in self.nodes.iter().chain(guest).chain(&self.former) {
-            for line in BufReader::new(File::open(&node.files.log)?).split(b'\n') {
+            for line in BufReader::new(File::open(node.local.log())?).split(b'\n') {
                 let line = String::from_utf8_lossy(&line?).into_owned();
                 if line.contains("panicked at") {
                     recorder.record(Event::NodePanicked { node: node.id, line });
@@ -327,15 +256,29 @@ impl Cluster {
         Ok(errors)
     }
 
-    fn node(&mut self, id: u32) -> &mut Node {
+    pub fn node(&mut self, id: u32) -> &mut Node {
         &mut self.nodes[id as usize]
+    }
+
+    /// Writes the files of the node in a network slot. `ids` has the node id of each slot that it knows.
+    fn create_node(&self, binary: &Path, ids: &[u32], slot: u32) -> Result<Node> {
+        let (id, block) = (ids[slot as usize], &self.port_blocks[slot as usize]);
+        let node = local::Node::create(binary, &self.dir, id.into(), block.ports())?;
+        let ports = self.port_blocks.iter().map(|block| self.plan.advertised_ports(block));
+        let members: Vec<_> = ids.iter().map(|id| u64::from(*id)).zip(ports).collect();
+        let mut config = self.plan.config(&node, &members);
+        if let Some(security) = &self.security {
+            self.plan.add_tls(&mut config, block, security);
+        }
+        config.write(&node)?;
+        Node::new(node)
     }
 
     fn spawn(&mut self, id: u32) -> Result<()> {
         let node = &mut self.nodes[id as usize];
         node.spawn(self.preload.as_deref())?;
         if let Some(network) = &self.network {
-            network.set_process(id, node.process());
+            network.set_process(id, node.local.pid());
         }
         Ok(())
     }
@@ -358,9 +301,8 @@ impl Cluster {
     /// Starts a node with a new id, which waits to be added.
     pub fn invite(&mut self) -> Result<u32> {
         let id = (self.nodes.len() + self.former.len()) as u32;
-        let mut known: Vec<(u32, Ports)> = self.nodes.iter().map(|node| (node.id, node.ports)).collect();
-        known.push((id, self.guest_ports));
-        self.guest = Some(Guest::new(make_node(id, &known, &self.binary, &self.dir, self.plan)?));
+        let ids: Vec<u32> = self.nodes.iter().map(|node| node.id).chain([id]).collect();
+        self.guest = Some(Guest::new(self.create_node(&self.binary, &ids, self.guest_slot())?));
         self.spawn_guest()?;
         Ok(id)
     }
@@ -373,15 +315,15 @@ impl Cluster {
     }
 
     /// Waits up to `limit` for the removed guest to exit, and returns whether it did.
-    pub fn wait_guest_exit(&mut self, limit: Duration) -> Result<bool> {
-        let Some(mut guest) = self.guest.take() else { return Ok(true) };
-        let has_ended = guest.node.wait_end(limit).is_some();
-        guest.node.kill()?;
+    pub fn wait_guest_exit(&mut self, limit: Duration) -> bool {
+        let Some(mut guest) = self.guest.take() else { return true };
+        let has_exited = guest.node.local.wait_exit(limit).is_some();
+        guest.node.local.kill();
         self.former.push(guest.node);
         if let Some(network) = &self.network {
             network.set_process(self.guest_slot(), None);
         }
-        Ok(has_ended)
+        has_exited
     }
 
     fn spawn_guest(&mut self) -> Result<()> {
@@ -389,7 +331,7 @@ impl Cluster {
         let Some(guest) = &mut self.guest else { return Ok(()) };
         guest.node.spawn(self.preload.as_deref())?;
         if let Some(network) = &self.network {
-            network.set_process(slot, guest.node.process());
+            network.set_process(slot, guest.node.local.pid());
         }
         Ok(())
     }
@@ -397,7 +339,7 @@ impl Cluster {
     /// Records an unexpected exit of the guest and restarts it.
     fn notice_guest_exit(&mut self, recorder: &Recorder) -> Result<()> {
         let Some(guest) = self.guest.as_mut().filter(|guest| !guest.may_end()) else { return Ok(()) };
-        if let Some(status) = guest.node.take_exit()? {
+        if let Some(status) = guest.node.local.poll_exit() {
             let (time_ms, node) = (recorder.now_ms(), guest.id());
             recorder.record(Event::NodeExited { time_ms, node, status: status.to_string() });
             self.spawn_guest()?;
@@ -417,11 +359,8 @@ struct Operator {
 impl Operator {
     /// Builds a `duolog` command. The user's profile and client variables do not apply.
     fn duolog(&self, args: &[&str]) -> Command {
-        let mut command = Command::new(&self.binary);
-        for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("DUOLOG_CLIENT_")) {
-            command.env_remove(name);
-        }
-        command.args(args).args(["--profile", "none", "-b", &self.addresses]);
+        let mut command = local::client_command(&self.binary);
+        command.args(args).args(["-b", &self.addresses]);
         command
     }
 
@@ -430,57 +369,7 @@ impl Operator {
         let log = File::options().create(true).append(true).open(&self.log);
         let log = log.with_context(|| format!("cannot write {}", self.log.display()))?;
         let mut command = self.duolog(&[&["cluster"], args].concat());
-        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+        command.stdout(log.try_clone()?).stderr(log);
         Ok(command)
     }
-}
-
-fn create_certificates(binary: &Path, dir: &Path) -> Result<()> {
-    for args in [&["ca"][..], &["node", "node", "--host", "127.0.0.1"]] {
-        let output = Command::new(binary).arg("cert").args(args).arg("--dir").arg(certificates_dir(dir)).output()?;
-        ensure!(output.status.success(), "duolog cert failed: {}", String::from_utf8_lossy(&output.stderr));
-    }
-    Ok(())
-}
-
-fn make_node(id: u32, known: &[(u32, Ports)], binary: &Path, dir: &Path, plan: Plan) -> Result<Node> {
-    let files = Files::new(dir, id);
-    let text = node_toml(id, known, &files, plan)?;
-    write(&files.config, &text)?;
-    write(&files.boot_id, "boot-0")?;
-    write(&files.free_bytes, &MUCH_FREE_BYTES.to_string())?;
-    let control = Control::create(&files.control)?;
-    let (_, ports) = *known.iter().find(|(known, _)| *known == id).expect("a node knows itself");
-    Ok(Node::new(id, binary.to_path_buf(), ports, files, control))
-}
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        for node in self.nodes.iter_mut().chain(self.guest.iter_mut().map(|guest| &mut guest.node)) {
-            // Ignore the error and kill the other processes.
-            let _ = node.kill();
-        }
-    }
-}
-
-/// Starts a relay for each port that other nodes connect to. This includes the RocketMQ port, because requests are
-/// forwarded to the leader.
-fn relays(ports: &[Ports], plan: Plan) -> Result<Network> {
-    let routes = (0..).zip(ports).flat_map(|(node, ports)| {
-        [(ports.grpc_relay, ports.grpc), (ports.rocketmq_relay, ports.defaults(plan)[1])]
-            .map(|(relay_port, target_port)| Route { node, relay_port, target_port })
-    });
-    Network::start(ports.len() as u32, &routes.collect::<Vec<_>>())
-}
-
-fn write(file: &Path, text: &str) -> Result<()> {
-    fs::write(file, text).with_context(|| format!("cannot write {}", file.display()))
-}
-
-/// The last lines of a text file, or nothing.
-pub fn tail(file: &Path, line_count: usize) -> String {
-    let text = fs::read(file).unwrap_or_default();
-    let text = String::from_utf8_lossy(&text);
-    let lines: Vec<&str> = text.lines().collect();
-    lines[lines.len().saturating_sub(line_count)..].join("\n")
 }

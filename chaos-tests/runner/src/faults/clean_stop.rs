@@ -41,9 +41,9 @@ pub fn upgrade_one(context: &mut FaultContext) -> Result<()> {
 
 fn stop(context: &mut FaultContext, node: u32, detail: &str) -> Result<()> {
     context.begin(node, Fault::Stop, detail);
-    if !context.cluster.stop_one(node, STOP_LIMIT, &context.shared.recorder)? {
+    if !context.cluster.stop_one(node, STOP_LIMIT, &context.shared.recorder) {
         context.begin(node, Fault::Kill, "did not exit after SIGTERM");
-        context.cluster.kill(node)?;
+        context.cluster.node(node).local.kill();
     }
     Ok(())
 }

@@ -150,7 +150,7 @@ impl<'a> FaultContext<'a> {
     /// Discards part of a stopped node's unflushed data and restarts it later. `is_new_boot` also changes the boot id.
     pub fn lose_unflushed(&mut self, node: u32, is_new_boot: bool) -> Result<()> {
         let seed = self.random.random();
-        let lost = self.cluster.cut_power(node, seed, is_new_boot)?;
+        let lost = self.cluster.node(node).cut_power(seed, is_new_boot)?;
         self.note(&format!("node {node} lost {} pages and {} directory entries", lost.pages, lost.names));
         self.wait_random(DOWN_MS)?;
         self.cluster.restart(node)?;

@@ -44,11 +44,11 @@ pub fn failing(context: &mut FaultContext) -> Result<()> {
     };
     context.begin(node, Fault::FailingDisk, detail);
     set(context.cluster.control(node), true)?;
-    let has_ended = context.cluster.wait_end(node, FAILS_LIMIT);
+    let has_ended = context.cluster.node(node).local.wait_exit(FAILS_LIMIT).is_some();
     set(context.cluster.control(node), false)?;
     if !has_ended {
         context.not_ended(node, &format!("{detail}, but it is still running"));
-        context.cluster.kill(node)?;
+        context.cluster.node(node).local.kill();
     }
     context.lose_unflushed(node, false)
 }
@@ -60,9 +60,9 @@ pub fn full(context: &mut FaultContext) -> Result<()> {
     let free_bytes = if context.chance(1, 2) { DISK_FREE_BYTES_MIN * 3 / 4 } else { DISK_FREE_BYTES_MIN / 4 };
     let detail = format!("{free_bytes} bytes free, {DISK_FREE_BYTES_MIN} required");
     context.begin(node, Fault::FullDisk, &detail);
-    context.cluster.set_free_bytes(node, Some(free_bytes))?;
+    context.cluster.node(node).set_free_bytes(Some(free_bytes))?;
     context.wait_random(FULL_MS)?;
-    context.cluster.set_free_bytes(node, None)?;
+    context.cluster.node(node).set_free_bytes(None)?;
     context.end(node);
     Ok(())
 }

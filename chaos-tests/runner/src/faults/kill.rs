@@ -35,7 +35,7 @@ pub fn power(context: &mut FaultContext) -> Result<()> {
     }
     let node = context.victim();
     context.begin(node, Fault::PowerLoss, "");
-    context.cluster.kill(node)?;
+    context.cluster.node(node).local.kill();
     context.lose_unflushed(node, true)
 }
 
@@ -51,7 +51,7 @@ pub fn storm(context: &mut FaultContext) -> Result<()> {
 fn kill(context: &mut FaultContext, victims: &[u32], detail: &str) -> Result<()> {
     for node in victims {
         context.begin(*node, Fault::Kill, detail);
-        context.cluster.kill(*node)?;
+        context.cluster.node(*node).local.kill();
     }
     context.wait_random(DOWN_MS)?;
     for node in victims {

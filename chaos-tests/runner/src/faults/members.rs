@@ -62,7 +62,7 @@ fn poll(context: &mut FaultContext) -> Result<bool> {
         }
         Step::Joined => {}
         Step::Left => {
-            if !context.cluster.wait_guest_exit(END_LIMIT)? {
+            if !context.cluster.wait_guest_exit(END_LIMIT) {
                 context.not_ended(node, "it was removed from the cluster but is still running");
             }
         }

@@ -13,9 +13,9 @@ const PAUSE_MS: Range<u64> = 500..2_500;
 pub fn pause(context: &mut FaultContext) -> Result<()> {
     let node = context.victim();
     context.begin(node, Fault::Pause, "");
-    context.cluster.pause(node)?;
+    context.cluster.node(node).local.pause();
     context.wait_random(PAUSE_MS)?;
-    context.cluster.resume(node)?;
+    context.cluster.node(node).local.resume();
     context.end(node);
     Ok(())
 }

@@ -25,7 +25,7 @@ pub fn transfer(context: &mut FaultContext) -> Result<()> {
     let node = context.victim();
     clean_stop::one(context, node)?;
     context.wait_healthy_within(READY_LIMIT, Instant::now() + READY_LIMIT)?;
-    let ports: Vec<u16> = context.cluster.nodes().iter().map(|node| node.ports.kafka).collect();
+    let ports: Vec<u16> = context.cluster.nodes().iter().map(|node| node.local.ports.kafka).collect();
     context.begin(node, Fault::Transfer, "ElectLeaders");
     for _ in 0..TIMES {
         // Leadership may not move: a node may be lagging, or an election may be in progress.

@@ -139,10 +139,10 @@ fn recover(binary: &Path, node: u32, http_port: u16) -> String {
 fn lose_all_power(cluster: &mut Cluster, seed: u64) {
     println!("seed {seed}");
     for node in 0..NODES {
-        cluster.kill(node).expect("it is killed");
+        cluster.node(node).local.kill();
     }
     for node in 0..NODES {
-        let lost = cluster.cut_power(node, seed.wrapping_add(node.into()), true).expect("a cut");
+        let lost = cluster.node(node).cut_power(seed.wrapping_add(node.into()), true).expect("a cut");
         println!("node {node} lost {} pages and {} directory entries", lost.pages, lost.names);
         assert!(lost.pages > 0, "nothing was lost, so the test proves nothing");
     }
@@ -160,12 +160,13 @@ fn all_but_one_return(cluster: &mut Cluster, binary: &Path) {
     for node in &returned {
         cluster.restart(*node).expect("it starts");
     }
-    let listens = |node: &u32| TcpStream::connect(("127.0.0.1", cluster.nodes()[*node as usize].ports.grpc)).is_ok();
+    let listens =
+        |node: &u32| TcpStream::connect(("127.0.0.1", cluster.nodes()[*node as usize].local.ports.grpc)).is_ok();
     assert!(wait_until(START_LIMIT, || returned.iter().all(listens)), "the returned nodes are not listening");
     thread::sleep(NO_LEADER_WAIT);
     assert_eq!(cluster.unhealthy(), [0, 1, 2], "the possible loss has not been accepted yet");
     for node in &returned {
-        let text = recover(binary, *node, cluster.nodes()[*node as usize].ports.http);
+        let text = recover(binary, *node, cluster.nodes()[*node as usize].local.ports.http);
         assert!(text.contains("the node votes again"), "{text}");
     }
     assert!(wait_until(START_LIMIT, || cluster.unhealthy() == [GONE]), "unhealthy: {:?}", cluster.unhealthy());
@@ -218,7 +219,7 @@ fn flushed_data_survives_cluster_power_loss() {
             check(topic, guaranteed, &read(&bootstrap, topic));
         }
     }
-    cluster.stop(START_LIMIT).expect("it stops");
+    cluster.stop(START_LIMIT);
     std::fs::remove_dir_all(dir).expect("the directory");
 }
 

@@ -37,7 +37,7 @@ const BELOW: &[(&str, &[&str])] = &[
     ("server", &["kafka", "rocketmq", "cli", "console"]),
     ("checker", &["types"]),
     ("sim", &["broker", "checker"]),
-    ("chaos", &["rocketmq", "checker"]),
+    ("chaos", &["rocketmq", "checker", "local-cluster"]),
     ("chaos-preload", &[]),
     ("fuzz", &["kafka", "rocketmq"]),
     ("features", &["server", "chaos"]),
