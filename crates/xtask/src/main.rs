@@ -1,16 +1,11 @@
 //! `cargo xtask`: development commands.
 
-mod bench;
 mod build;
 mod console;
 mod dist;
 mod docs;
-mod http;
 mod lint;
 mod local;
-mod node_config;
-mod process;
-mod secure;
 mod suites;
 
 use std::process::ExitCode;
@@ -18,7 +13,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::{Parser, Subcommand};
 
-use crate::suites::{chaos, conformance, deploy_check, fuzz, sim, soak, test};
+use crate::suites::{bench, chaos, conformance, deploy_check, fuzz, sim, soak, test};
 
 #[derive(Parser)]
 #[command(name = "cargo xtask", about = "Duolog's development commands")]
@@ -32,7 +27,7 @@ enum Command {
     /// Build Duolog and run a local cluster. Data is kept between runs.
     Up(local::UpOptions),
     /// Stop the cluster that `up` started.
-    Down(local::DownOptions),
+    Down(local::DirectoryArgs),
     /// Build the optimized programs and print their paths.
     Build,
     /// Measure how long `up`, `test` and `.ci/run` take, and which crates cost most.

@@ -7,6 +7,7 @@ pub mod times;
 pub mod tools;
 
 use std::ffi::OsStr;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Mutex;
@@ -41,16 +42,14 @@ pub fn target_dir() -> PathBuf {
 
 /// `duolog` in the user's cache directory.
 pub fn cache_dir() -> Result<PathBuf> {
-    Ok(user_dir("XDG_CACHE_HOME", ".cache")?.join("duolog"))
+    let dir = env::var_os("XDG_CACHE_HOME").filter(|dir| !dir.is_empty()).map(PathBuf::from);
+    let dir = dir.or_else(|| Some(env::home_dir()?.join(".cache")));
+    Ok(dir.context("neither XDG_CACHE_HOME nor HOME is set")?.join("duolog"))
 }
 
-/// A directory of the XDG base directory specification.
-pub fn user_dir(variable: &str, below_home: &str) -> Result<PathBuf> {
-    if let Some(dir) = env::var_os(variable).filter(|dir| !dir.is_empty()) {
-        return Ok(dir.into());
-    }
-    let home = env::var_os("HOME").with_context(|| format!("neither {variable} nor HOME is set"))?;
-    Ok(Path::new(&home).join(below_home))
+/// Replaces xtask with the program, which then receives its signals. Returns only on failure.
+pub fn exec(command: &mut Command) -> Result<()> {
+    Err(command.exec()).with_context(|| format!("cannot run {}", command.get_program().display()))
 }
 
 /// Prepares the machine for a build.

@@ -38,6 +38,7 @@ const BELOW: &[(&str, &[&str])] = &[
     ("checker", &["types"]),
     ("sim", &["broker", "checker"]),
     ("chaos", &["rocketmq", "checker", "local-cluster"]),
+    ("bench", &["local-cluster"]),
     ("chaos-preload", &[]),
     ("fuzz", &["kafka", "rocketmq"]),
     ("features", &["server", "chaos"]),

@@ -1,5 +1,6 @@
 //! The commands that run tests, one file per suite.
 
+pub mod bench;
 pub mod chaos;
 pub mod conformance;
 pub mod deploy_check;

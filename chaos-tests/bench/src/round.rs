@@ -10,6 +10,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use duolog_local_cluster::SecurityFiles;
 
 use super::Lab;
 use super::duolog::Duolog;
@@ -18,7 +19,6 @@ use super::measure::{Sample, fdatasync_ms};
 use super::report::{BASELINE, DUOLOG, PEER, Report};
 use super::script::Script;
 use super::side::Side;
-use crate::secure::SecureFiles;
 
 /// A peer is warm when its JIT compilers use less than this during a pass over the cases, in percent of a core.
 const WARM_JIT_CPU_PERCENT: f64 = 5.0;
@@ -68,7 +68,7 @@ pub fn sides(
     against: Against,
     script: &Script,
     nodes: u16,
-    secure: Option<&SecureFiles>,
+    secure: Option<&SecurityFiles>,
 ) -> Vec<(&'static str, Side)> {
     let duolog = |name, binary| (name, Side::Duolog(Duolog::new(binary, &lab.dir, nodes).secured_by(secure)));
     let mut sides = Vec::new();

@@ -12,17 +12,17 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use rustix::process::Signal;
 
-use super::super::duolog::Durability;
-use super::super::figures::Figures;
-use super::super::report::Report;
-use super::super::round::{self, Against, Bench};
-use super::super::script::Script;
-use super::super::side::Side;
-use super::super::{Lab, page_cache};
 use super::cases::LATENCY_RECORDS_PER_SECOND;
 use super::go;
 use super::side::{KafkaFlush, Topic};
 use super::tools::Tools;
+use crate::duolog::Durability;
+use crate::figures::Figures;
+use crate::report::Report;
+use crate::round::{self, Against, Bench};
+use crate::script::Script;
+use crate::side::Side;
+use crate::{Lab, page_cache};
 
 const RECORD_BYTES: u64 = 1_024;
 /// The topic that is written in small batches, and read by the catch-up cases.

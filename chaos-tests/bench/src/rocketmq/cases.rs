@@ -1,8 +1,8 @@
 //! The RocketMQ benchmark cases. Unless the name says otherwise, Duolog uses `sync/sync` and RocketMQ asynchronous flush.
 
-use super::super::duolog::Durability;
-use super::super::round::Against;
 use super::side::{Client, Flush, MessageType, Topic};
+use crate::duolog::Durability;
+use crate::round::Against;
 
 /// The load that a case puts on a running cluster.
 #[derive(Clone, Copy)]

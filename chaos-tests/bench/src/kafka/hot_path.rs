@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 
-use super::super::duolog::{Duolog, Metrics};
-use super::super::figures::Figures;
-use super::super::load::LoadProcess;
-use super::super::side::Side;
-use super::super::table::RATE;
-use super::super::{Lab, counts, page_cache};
+use crate::duolog::{Duolog, Metrics};
+use crate::figures::Figures;
+use crate::load::LoadProcess;
+use crate::side::Side;
+use crate::table::RATE;
+use crate::{Lab, counts, page_cache};
 
 /// The arguments of the program for a load.
 pub type Load = &'static str;

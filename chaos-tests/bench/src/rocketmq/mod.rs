@@ -18,8 +18,7 @@ use super::load::LoadProcess;
 use super::report::Report;
 use super::round::{self, Against, Bench};
 use super::script::Script;
-use super::side::Side;
-use crate::process;
+use super::side::{Side, send_signal};
 use cases::{Case, Load, Suite};
 use side::{Client, PROXY_PORT};
 
@@ -126,7 +125,7 @@ impl Bench for RocketMqBench<'_> {
         let Some(leader) = leader else { return tool.measure(&brokers) };
         tool.await_start()?;
         sleep(KILL_AFTER);
-        process::signal(leader, Signal::KILL)?;
+        send_signal(leader, Signal::KILL)?;
         tool.await_result()
     }
 }

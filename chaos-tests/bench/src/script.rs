@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 
-use crate::build;
+use crate::chaos_tests_dir;
 
 #[derive(Clone)]
 pub struct Script {
@@ -17,7 +17,7 @@ pub struct Script {
 impl Script {
     /// Downloads the broker if necessary. The script reports a missing Java or Maven.
     pub fn install(name: &str) -> Result<Script> {
-        let path = build::root().join(format!("chaos-tests/conformance/peers/{name}/{name}.sh"));
+        let path = chaos_tests_dir().join(format!("conformance/peers/{name}/{name}.sh"));
         let script = Script { path, environment: Vec::new() };
         script.call_unread(&["install"])?;
         Ok(script)

@@ -6,13 +6,9 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use rustix::process::Signal;
+use duolog_local_cluster::{Config, Node, Ports, READY_LIMIT, SecurityFiles, address_list, client_command, wait_ready};
+use parking_lot::Mutex;
 
-use crate::process::{self, NodeFiles};
-use crate::secure::{self, SecureFiles};
-use crate::{http, local, node_config};
-
-const STOP_LIMIT: Duration = Duration::from_secs(60);
 /// A new cluster spreads its leaders within this time.
 const BALANCE_LIMIT: Duration = Duration::from_secs(20);
 const METRICS_LIMIT: Duration = Duration::from_secs(10);
@@ -37,32 +33,36 @@ pub struct Duolog {
     binary: PathBuf,
     dir: PathBuf,
     node_count: u16,
-    secure: Option<SecureFiles>,
+    secure: Option<SecurityFiles>,
+    /// Empty while the cluster is stopped.
+    nodes: Mutex<Vec<Node>>,
 }
 
 impl Duolog {
     pub fn new(binary: &Path, dir: &Path, node_count: u16) -> Duolog {
-        Duolog { binary: binary.to_owned(), dir: dir.join("duolog"), node_count, secure: None }
+        Duolog { binary: binary.to_owned(), dir: dir.join("duolog"), node_count, secure: None, nodes: Mutex::default() }
     }
 
-    pub fn secured_by(self, secure: Option<&SecureFiles>) -> Duolog {
+    pub fn secured_by(self, secure: Option<&SecurityFiles>) -> Duolog {
         Duolog { secure: secure.cloned(), ..self }
     }
 
     /// Starts an empty cluster and waits until every node is a leader.
     pub fn start(&self) -> Result<()> {
-        let nodes = self.nodes();
-        process::stop(&nodes, STOP_LIMIT)?;
-        let taken = (0..self.node_count).find(|id| http::is_healthy(node_config::http_port(*id)));
-        ensure!(taken.is_none(), "another Duolog is running on this machine: stop it first (cargo xtask down)");
-        if self.dir.exists() {
-            fs::remove_dir_all(&self.dir).with_context(|| format!("cannot delete {}", self.dir.display()))?;
+        self.stop()?;
+        self.ports().try_for_each(Ports::check_free)?;
+        let members: Vec<(u64, Ports)> = (0..).zip(self.ports()).collect();
+        for (id, ports) in &members {
+            let mut node = Node::create(&self.binary, &self.dir, *id, *ports)?;
+            let mut config = Config::new("local", &node, &members);
+            if let Some(secure) = &self.secure {
+                config.merge(secure.config()?);
+            }
+            config.write(&node)?;
+            node.start()?;
+            self.nodes.lock().push(node);
         }
-        for (id, node) in (0..).zip(&nodes) {
-            node_config::write(node, id, self.node_count, self.secure.as_ref())?;
-            node.start(&self.binary)?;
-        }
-        local::wait_ready(&self.binary, &nodes)?;
+        self.wait_ready()?;
         if self.secure.is_some() {
             // The metrics of a secured node need TLS and a login.
             sleep(BALANCE_LIMIT);
@@ -78,26 +78,26 @@ impl Duolog {
 
     /// Deletes the data, so the nodes need no clean shutdown.
     pub fn stop(&self) -> Result<()> {
-        self.pids().into_iter().try_for_each(|pid| process::signal(pid, Signal::KILL))?;
-        process::stop(&self.nodes(), STOP_LIMIT)?;
-        Ok(fs::remove_dir_all(&self.dir)?)
+        self.nodes.lock().clear();
+        if self.dir.exists() {
+            fs::remove_dir_all(&self.dir).with_context(|| format!("cannot delete {}", self.dir.display()))?;
+        }
+        Ok(())
     }
 
     /// The bootstrap servers for Kafka clients.
     pub fn bootstrap(&self) -> String {
-        node_config::bootstrap(self.node_count)
+        address_list(self.ports().map(|ports| ports.kafka), ",")
     }
 
     /// The endpoints for RocketMQ clients.
     pub fn endpoints(&self) -> String {
-        let nodes: Vec<String> =
-            (0..self.node_count).map(|id| format!("127.0.0.1:{}", node_config::rocketmq_port(id))).collect();
-        nodes.join(";")
+        address_list(self.ports().map(|ports| ports.rocketmq), ";")
     }
 
     /// The `namesrvAddr` for RocketMQ's classic clients.
     pub fn name_servers(&self) -> String {
-        node_config::name_servers(self.node_count)
+        address_list(self.ports().map(|ports| ports.remoting), ";")
     }
 
     pub fn create_topic(&self, name: &str, partitions: u32, durability: Durability, configs: &[&str]) -> Result<()> {
@@ -120,23 +120,27 @@ impl Duolog {
     }
 
     pub fn pids(&self) -> Vec<u32> {
-        self.nodes().iter().filter_map(NodeFiles::pid).collect()
+        self.nodes.lock().iter_mut().filter_map(running_pid).collect()
     }
 
     pub fn pid(&self, node: u32) -> Result<u32> {
-        let pid = self.nodes().get(node as usize).and_then(NodeFiles::pid);
+        let pid = self.nodes.lock().get_mut(node as usize).and_then(running_pid);
         pid.with_context(|| format!("node {node} is not running"))
     }
 
     /// The ports on which the nodes talk to each other.
     pub fn node_ports(&self) -> impl Iterator<Item = u16> {
-        (0..self.node_count).map(node_config::grpc_port)
+        self.ports().map(|ports| ports.grpc)
     }
 
     /// Reads the metrics of all nodes.
     pub fn metrics(&self) -> Result<Metrics> {
-        let texts = (0..self.node_count).map(|id| http::get(node_config::http_port(id), "/metrics", METRICS_LIMIT));
-        Ok(Metrics(texts.collect::<Result<_>>()?))
+        let read = |node: &Node| {
+            let response = node.get("/metrics", METRICS_LIMIT)?;
+            ensure!(response.status == 200, "GET /metrics returned {}", response.status);
+            Ok(response.body)
+        };
+        Ok(Metrics(self.nodes.lock().iter().map(read).collect::<Result<_>>()?))
     }
 
     /// The directory with the files of all nodes.
@@ -146,13 +150,15 @@ impl Duolog {
 
     /// Starts a node that has exited, and does not wait until it is ready.
     pub fn launch(&self, node: u32) -> Result<()> {
-        process::reap();
-        self.nodes()[node as usize].start(&self.binary).map(drop)
+        let node = &mut self.nodes.lock()[node as usize];
+        // The exit may not have been noticed yet.
+        node.kill();
+        node.start()
     }
 
     pub fn restart(&self, node: u32) -> Result<()> {
         self.launch(node)?;
-        local::wait_ready(&self.binary, &self.nodes())
+        self.wait_ready()
     }
 
     /// Seals and packs the logs of all nodes, and waits until that is done.
@@ -160,8 +166,12 @@ impl Duolog {
         self.command(&["cluster", "clean", "--wait", "-b", &self.bootstrap()]).map(drop)
     }
 
-    fn nodes(&self) -> Vec<NodeFiles> {
-        local::nodes_in(&self.dir, self.node_count)
+    fn ports(&self) -> impl Iterator<Item = Ports> {
+        (0..self.node_count).map(Ports::default_of)
+    }
+
+    fn wait_ready(&self) -> Result<()> {
+        wait_ready(READY_LIMIT, || Ok(self.nodes.lock().iter_mut().map(Node::status).collect()))
     }
 
     /// Runs `duolog topic …` and returns its output.
@@ -172,12 +182,18 @@ impl Duolog {
 
     /// Runs `duolog …` and returns its output.
     fn command(&self, arguments: &[&str]) -> Result<String> {
-        let output = secure::client_command(&self.binary, self.secure.as_ref())?.args(arguments).output();
+        let login = self.secure.as_ref().map(SecurityFiles::client_environment).transpose()?;
+        let output = client_command(&self.binary).envs(login.into_iter().flatten()).args(arguments).output();
         let output = output.with_context(|| format!("cannot run {}", self.binary.display()))?;
         let errors = String::from_utf8_lossy(&output.stderr);
         ensure!(output.status.success(), "duolog {} failed: {errors}", arguments.join(" "));
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
+}
+
+fn running_pid(node: &mut Node) -> Option<u32> {
+    node.poll_exit();
+    node.pid()
 }
 
 /// The Prometheus text of each node.

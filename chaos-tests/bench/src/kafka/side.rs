@@ -5,10 +5,9 @@ use std::path::PathBuf;
 use anyhow::{Context, Result};
 use rustix::process::Signal;
 
-use super::super::duolog::Durability;
-use super::super::side::Side;
 use super::tools::Tools;
-use crate::process;
+use crate::duolog::Durability;
+use crate::side::{Side, send_signal};
 
 /// When Kafka flushes; acks=all and `min.insync.replicas=2` (with three nodes) in both cases.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -80,7 +79,7 @@ impl Side {
             }
             Side::Duolog(cluster) => cluster.pid(node)?,
         };
-        process::signal(pid, signal)
+        send_signal(pid, signal)
     }
 
     /// Starts a node that has exited, and does not wait until it serves.

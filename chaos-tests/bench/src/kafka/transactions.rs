@@ -6,8 +6,8 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 
-use super::super::figures::Figures;
 use super::go;
+use crate::figures::Figures;
 
 /// The partitions that the program writes to.
 pub const PARTITIONS: u32 = 4;

@@ -5,9 +5,9 @@ use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
 
-use super::super::duolog::Durability;
-use super::super::script::Script;
-use super::super::side::Side;
+use crate::duolog::Durability;
+use crate::script::Script;
+use crate::side::Side;
 
 /// RocketMQ's proxy accepts plaintext and TLS on this port.
 pub const PROXY_PORT: u16 = 28_081;

@@ -5,11 +5,11 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::build;
+use crate::chaos_tests_dir;
 
 /// Builds `name`.go into `dir` and returns the path of the program.
 pub fn build(name: &str, dir: &Path) -> Result<PathBuf> {
-    let (path, tests) = (dir.join(name), build::root().join("chaos-tests"));
+    let (path, tests) = (dir.join(name), chaos_tests_dir());
     let mut go = Command::new("go");
     go.current_dir(tests.join("clients/franz")).args(["build", "-o"]).arg(&path);
     go.arg(tests.join(format!("conformance/peers/kafka/{name}.go")));

@@ -13,6 +13,7 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use anyhow::{Context, Result};
+use duolog_local_cluster::SecurityFiles;
 
 use super::figures::Figures;
 use super::report::Report;
@@ -20,7 +21,6 @@ use super::round::{self, Against, Bench};
 use super::script::Script;
 use super::side::Side;
 use super::{Lab, page_cache};
-use crate::secure::SecureFiles;
 use cases::{Case, END_TO_END_RECORDS, LATENCY_RECORDS_PER_SECOND, LATENCY_SECONDS, Suite, ToolLoad};
 use hot_path::HotPath;
 use payload::Payload;
@@ -52,13 +52,12 @@ pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
         if cases.is_empty() {
             continue;
         }
-        let secure = is_secure.then(|| SecureFiles { dir: lab.dir.join("security") });
+        let secure = is_secure.then(|| SecurityFiles::create(&lab.server, lab.dir.join("security"))).transpose()?;
         let mut script = script.clone();
         if against == Against::WarmPeer {
             script = script.with("KAFKA_EXTRA", PAUSABLE);
         }
         if let Some(secure) = &secure {
-            secure.ensure(&lab.server)?;
             script = script.with("KAFKA_SECURITY", &secure.dir);
         }
         let tools = Tools::new(script.clone(), &lab.dir)?;

@@ -1,5 +1,5 @@
-//! `bench`: measures Duolog, an earlier Duolog binary and a peer (Kafka or RocketMQ) in turns, with the peer's clients.
-//! Only the ratios are meaningful. `docs/internals/benchmarks.md` describes the method.
+//! The benchmark driver. It measures Duolog, an earlier Duolog binary and a peer (Kafka or RocketMQ) in turns, with the
+//! peer's clients. Only the ratios are meaningful. `docs/internals/benchmarks.md` describes the method.
 
 mod counts;
 mod duolog;
@@ -17,18 +17,20 @@ mod side;
 mod table;
 
 use std::fs::{self, File};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use clap::{Args, ValueEnum, value_parser};
+use clap::{Parser, ValueEnum, value_parser};
+use duolog_local_cluster::user_dir;
 
-use crate::build::{self, Profile};
 use report::Report;
 use script::Script;
 
-#[derive(Args)]
-pub struct Options {
+/// Benchmarks Duolog against Apache Kafka and Apache RocketMQ on this machine.
+#[derive(Parser)]
+#[command(bin_name = "cargo xtask bench")]
+struct Options {
     /// Run only the cases that use this broker's protocol. Default: both, in sequence.
     #[arg(long)]
     peer: Option<Peer>,
@@ -116,8 +118,13 @@ fn select(names: Vec<String>, selectors: &[String]) -> Result<Vec<String>> {
     Ok(selected)
 }
 
-pub fn run(options: &Options) -> Result<()> {
-    let dir = build::cache_dir()?.join("bench");
+fn chaos_tests_dir() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("this crate is in chaos-tests")
+}
+
+fn main() -> Result<()> {
+    let options = &Options::parse();
+    let dir = user_dir("XDG_CACHE_HOME", ".cache")?.join("bench");
     let mut report = match &options.results {
         Some(path) if options.no_run || path.exists() => Report::open(path.clone())?,
         Some(path) => Report::new(path.clone()),
@@ -140,12 +147,9 @@ fn measure(options: &Options, dir: PathBuf, report: &mut Report) -> Result<()> {
     let peers = peers.into_iter().filter(|peer| peer.case_names().iter().any(|name| cases.contains(name)));
     // Install first, so that a missing dependency fails early.
     let peers: Vec<(Peer, Script)> = peers.map(|peer| Ok((peer, peer.install()?))).collect::<Result<_>>()?;
-    let server = match &options.binary {
-        Some(server) => std::path::absolute(server)?,
-        None => build::binary(build::SERVER, Profile::Release)?,
-    };
+    let server = std::path::absolute(options.binary.as_ref().context("--binary is missing: use `cargo xtask bench`")?)?;
     fs::create_dir_all(&dir)?;
-    // A run first stops the processes that an interrupted one has left in this directory.
+    // A run first stops the peers that an interrupted one has left in this directory.
     let lock = File::create(dir.join("lock"))?;
     lock.try_lock().context("another benchmark is running on this machine: wait for its end")?;
     let lab = Lab {

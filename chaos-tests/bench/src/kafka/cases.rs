@@ -1,11 +1,11 @@
 //! The Kafka benchmark cases.
 
-use super::super::duolog::Durability;
-use super::super::round::Against;
 use super::hot_path::{CALLS_1, CALLS_64, Case as HotPath, IDLE, STREAM_1K, STREAM_100B};
 use super::payload::Payload;
 use super::side::{KafkaFlush, Topic};
 use super::transactions::{self, TransactionLoad};
+use crate::duolog::Durability;
+use crate::round::Against;
 
 /// Records per second of the latency cases.
 pub const LATENCY_RECORDS_PER_SECOND: u32 = 3_000;

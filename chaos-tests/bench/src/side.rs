@@ -1,11 +1,11 @@
 //! The cluster on one side of a comparison.
 
-use anyhow::Result;
-use rustix::process::Signal;
+use anyhow::{Context, Result};
+use rustix::io::Errno;
+use rustix::process::{Pid, Signal, kill_process};
 
 use super::duolog::Duolog;
 use super::script::Script;
-use crate::process;
 
 /// Duolog or a reference broker.
 pub enum Side {
@@ -32,12 +32,12 @@ impl Side {
 
     /// Suspends all server processes.
     pub fn pause(&self) -> Result<()> {
-        self.pids()?.into_iter().try_for_each(|pid| process::signal(pid, Signal::STOP))
+        self.pids()?.into_iter().try_for_each(|pid| send_signal(pid, Signal::STOP))
     }
 
     /// Continues after `pause`, and waits until a peer reports a complete cluster.
     pub fn resume(&self) -> Result<()> {
-        self.pids()?.into_iter().try_for_each(|pid| process::signal(pid, Signal::CONT))?;
+        self.pids()?.into_iter().try_for_each(|pid| send_signal(pid, Signal::CONT))?;
         match self {
             Side::Peer { script, .. } => script.call_unread(&["settle"]),
             Side::Duolog(_) => Ok(()),
@@ -50,5 +50,14 @@ impl Side {
             Side::Peer { script, .. } => Ok(script.pids()?.into_iter().map(|(_, pid)| pid).collect()),
             Side::Duolog(cluster) => Ok(cluster.pids()),
         }
+    }
+}
+
+pub fn send_signal(pid: u32, signal: Signal) -> Result<()> {
+    let process = Pid::from_raw(i32::try_from(pid)?).context("0 is not a process id")?;
+    match kill_process(process, signal) {
+        // The process may have exited since the lookup.
+        Err(Errno::SRCH) => Ok(()),
+        result => result.with_context(|| format!("cannot signal process {pid}")),
     }
 }

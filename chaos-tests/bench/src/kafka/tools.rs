@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 
-use super::super::figures::Figures;
-use super::super::script::Script;
 use super::payload::{self, Payload};
+use crate::figures::Figures;
+use crate::script::Script;
 
 const PACKAGE: &str = "org.apache.kafka.tools";
 
