@@ -1,75 +1,57 @@
-# A cluster on loopback, sourced by run.sh, run-rocketmq.sh and ../conformance/run.sh. Only processes that were started here are ended,
-# by their id.
+# Shell functions around `duolog dev`, for the run*.sh scripts and ../conformance/run.sh.
 #
-# Wants: $binary, $work. start_cluster sets $bootstrap and $endpoints, and exports $REMOTING, the namesrvAddr of classic
-# RocketMQ clients. With TLS, set $http_scheme to https.
+# Requires: $binary, $work. Optional: $extra_toml, the name of a function that prints further config tables for a node.
+# start_cluster sets $bootstrap and $endpoints, and exports $REMOTING, the namesrvAddr of classic RocketMQ clients.
 
-# Node i listens on port_base + 100 i for Kafka, one port higher for HTTP, two for gRPC, three for RocketMQ.
-# Its remoting ports, one per broker group, start 60 higher.
 port_base=${DUOLOG_CLIENTS_PORT_BASE:-19600}
 # The user's saved profiles do not apply to `duolog` commands.
 export DUOLOG_CLIENT_PROFILE=none
 start_limit_s=60
-stop_limit_s=30
 
 node_ids=(0 1 2)
-node_pids=()
+cluster_pid=
 
+# The ports of `duolog dev --base-port`.
 kafka_port() { echo $((port_base + 100 * $1)); }
 http_port() { echo $((port_base + 100 * $1 + 1)); }
-grpc_port() { echo $((port_base + 100 * $1 + 2)); }
 rocketmq_port() { echo $((port_base + 100 * $1 + 3)); }
-remoting_port() { echo $((port_base + 100 * $1 + 60)); }
 
-# addresses_of PORT_FUNCTION SEPARATOR
-addresses_of() {
+dev() { "$binary" dev "$@" --data-dir "$work"; }
+start_node() { dev restart "$1" --no-wait > /dev/null; }
+kill_node() { dev kill "$1" > /dev/null; }
+all_healthy() { dev status > /dev/null; }
+cluster_field() { sed -n "s/^  \"$1\": \"\(.*\)\",$/\1/p" "$work/cluster.json"; }
+
+start_cluster() {
   local node
-  for node in "${node_ids[@]}"; do echo "127.0.0.1:$("$1" "$node")"; done | paste -sd "$2"
-}
-
-node_toml() {
-  cat <<EOF
-cluster_name = "clients"
-node_id = $1
-data_dir = "$work/node-$1"
-[listen]
-kafka = "127.0.0.1:$(kafka_port "$1")"
-http = "127.0.0.1:$(http_port "$1")"
-grpc = "127.0.0.1:$(grpc_port "$1")"
-rocketmq = "127.0.0.1:$(rocketmq_port "$1")"
-remoting = "127.0.0.1:$(remoting_port "$1")"
-EOF
-  local peer
-  for peer in "${node_ids[@]}"; do
-    cat <<EOF
-[[nodes]]
-id = $peer
-host = "127.0.0.1"
-kafka_port = $(kafka_port "$peer")
-http_port = $(http_port "$peer")
-grpc_port = $(grpc_port "$peer")
-rocketmq_port = $(rocketmq_port "$peer")
-remoting_port = $(remoting_port "$peer")
-EOF
+  for node in "${node_ids[@]}"; do "${extra_toml:-true}" "$node" > "$work/extra-$node.toml"; done
+  : > "$work/cluster.json"
+  # The cluster stops even if this script is killed.
+  setpriv --pdeathsig TERM "$binary" dev --data-dir "$work" --nodes ${#node_ids[@]} --base-port "$port_base" \
+    --config "$work/extra-{node}.toml" --output json > "$work/cluster.json" 2> "$work/dev.log" &
+  cluster_pid=$!
+  until [ -s "$work/cluster.json" ]; do
+    if has_ended $cluster_pid; then
+      cat "$work/dev.log" >&2
+      return 1
+    fi
+    sleep 0.2
   done
-  # extra_toml names a function that prints further tables for a node.
-  [ -z "${extra_toml:-}" ] || "$extra_toml" "$1"
+  bootstrap=$(cluster_field bootstrap_servers)
+  endpoints=$(cluster_field rocketmq_endpoints)
+  REMOTING=$(cluster_field name_servers)
+  export REMOTING
 }
 
-# The kernel ends the node with this script, whatever ends the script.
-start_node() {
-  setsid setpriv --pdeathsig KILL "$binary" start --config "$work/node-$1.toml" >> "$work/node-$1.log" 2>&1 &
-  node_pids[$1]=$!
+stop_cluster() {
+  [ -n "$cluster_pid" ] || return 0
+  kill "$cluster_pid" 2> /dev/null
+  wait "$cluster_pid"
+  cluster_pid=
 }
 
-kill_node() {
-  kill -9 "${node_pids[$1]}"
-  wait "${node_pids[$1]}" 2> /dev/null
-  node_pids[$1]=
-}
-
-# kill_nodes SECONDS EVERY_S DOWN_S COMMAND…: kills a random node every few seconds and starts it again, but never a second one while
-# another is down or recovering; runs the command all the time; counts in kills.
+# kill_nodes SECONDS EVERY_S DOWN_S COMMAND…: kills and restarts a random node every few seconds, but only while all nodes are
+# healthy. Runs the command in between. Sets $kills.
 kill_nodes() {
   local end=$((SECONDS + $1)) every_s=$2 down_s=$3 next_kill=$((SECONDS + $2)) node
   shift 3
@@ -88,49 +70,11 @@ kill_nodes() {
   done
 }
 
-is_healthy() { curl -sf -m 1 -o /dev/null "${http_scheme:-http}://127.0.0.1:$(http_port "$1")/health"; }
-
-all_healthy() {
-  local node
-  for node in "${node_ids[@]}"; do is_healthy $node || return 1; done
-}
-
-start_cluster() {
-  local node
-  bootstrap=$(addresses_of kafka_port ,)
-  endpoints=$(addresses_of rocketmq_port ';')
-  REMOTING=$(addresses_of remoting_port ';')
-  export REMOTING
-  for node in "${node_ids[@]}"; do
-    node_toml $node > "$work/node-$node.toml"
-    start_node $node
-  done
-  wait_until $start_limit_s all_healthy && return
-  echo "the nodes are not healthy after $start_limit_s s; the end of their logs:" >&2
-  tail -n 5 "$work"/node-?.log >&2
-  return 1
-}
-
-# SIGTERM, and SIGKILL for a node that takes longer than the limit.
-stop_cluster() {
-  local node pid
-  for pid in "${node_pids[@]}"; do [ -n "$pid" ] && kill "$pid" 2> /dev/null; done
-  for node in "${!node_pids[@]}"; do
-    pid=${node_pids[node]}
-    [ -n "$pid" ] || continue
-    wait_until $stop_limit_s has_ended "$pid" || kill -9 "$pid"
-    wait "$pid" 2> /dev/null
-  done
-  node_pids=()
-}
-
-# Panics, and nodes that ended by themselves, make the whole run fail.
+# Prints the panics and the nodes that are down. Either fails the run.
 node_problems() {
-  local node
-  for node in "${!node_pids[@]}"; do
-    has_ended "${node_pids[node]}" && echo "node $node ended by itself: $work/node-$node.log"
-  done
-  grep -H "panicked at" "$work"/node-?.log
+  ! has_ended "$cluster_pid" || echo "duolog dev exited unexpectedly: $work/dev.log"
+  dev status --output json | grep '"pid": null' | sed "s|.*|a node exited unexpectedly: $work/dev.log|"
+  grep -H "panicked at" "$work"/node-?/duolog.log
 }
 
 has_ended() { ! kill -0 "$1" 2> /dev/null; }

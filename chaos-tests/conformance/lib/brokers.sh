@@ -34,10 +34,13 @@ all_nodes_lead() {
 
 # A panic, or a node that has exited, fails the part.
 stop_duolog() {
-  ((${#node_pids[@]} > 0)) || return 0
+  local dir
+  [ -n "$cluster_pid" ] || return 0
   node_problems >> "$work/node-problems"
   stop_cluster
-  rm -rf "$work"/node-?
+  # The logs are kept. The next cluster of the part may have another size.
+  for dir in "$work"/node-?; do cat "$dir/duolog.log" >> "$dir.log"; done
+  rm -rf "$work"/node-? "$work/node-count"
 }
 
 # start_kafka PROPERTIES…: sets $kafka. A Kafka that already runs with these properties is kept.

@@ -187,7 +187,7 @@ run_disk() {
   local -x DUOLOG_BROKER_RETENTION_CHECK_INTERVAL_MS=2000 DUOLOG_LOG_CLEANER_INTERVAL_MS=2000
   mapfile -t node_ids < <(seq 0 $((node_count - 1)))
   start_cluster || exit 2
-  "$python" "$conformance/disk/driver.py" --bootstrap "$bootstrap" --data-dirs "$work"/node-? ${1:+--test "$1"} "${part_options[@]}" \
+  "$python" "$conformance/disk/driver.py" --bootstrap "$bootstrap" --data-dirs "$work"/node-?/data ${1:+--test "$1"} "${part_options[@]}" \
     > "$work/out"
 }
 

@@ -130,7 +130,7 @@ def mqadmin(version):
     suite = run("admin", keys.KEYS, clients.HERE.parent / "suites/Mqadmin.java", name_server)
     (home / "log").write_text(suite.stderr)
     assert suite.returncode == 0 and "PASS" in suite.stdout and "FAIL" not in suite.stdout, f"see {home}/log: {suite.stdout}"
-    delete = ["org.apache.rocketmq.tools.command.MQAdminStartup", "deleteTopic", "-n", name_server, "-c", "clients", "-t", "app-orders"]
+    delete = ["org.apache.rocketmq.tools.command.MQAdminStartup", "deleteTopic", "-n", name_server, "-c", "local", "-t", "app-orders"]
     for directory, reason in {keys.WRONG: WRONG_SECRET, keys.KEYS: 'lacks DELETE on topic "app-orders"'}.items():
         printed = run("app", directory, *delete).stderr
         assert reason in printed, f"deleteTopic does not print {reason}: {printed}"
@@ -328,7 +328,7 @@ def no_secret_is_stored():
     for path in [*Path().glob("node-?/**/*"), *Path().glob("backups/**/*"), *Path().glob("node-?.log"), *Path().glob("audit-?.log")]:
         with contextlib.suppress(FileNotFoundError, IsADirectoryError):
             content = path.read_bytes().rstrip(b"\0")
-            has_user_name |= path.parts[0] == "node-0" and b"groupless" in content
+            has_user_name |= path.parts[:2] == ("node-0", "data") and b"groupless" in content
             for source, secret in secrets.items():
                 forms = (secret, secret.hex().encode(), base64.b64encode(secret)[:-4])
                 assert not any(form in content for form in forms), f"{path} contains {source.name}"
