@@ -1,8 +1,7 @@
 //! The commands of `duolog` that talk to a running cluster.
 //!
 //! - `produce`, `consume`, `bench`: over the Kafka protocol, as any other client, with the client in `client`;
-//! - `topic`, `group`, `message`, `transaction`, `user`, `acl`, `quota`, `durability`, `cluster`, `debug`: over the admin API;
-//! - `verify`: on the files of a stopped node, or over the admin API;
+//! - `topic`, `group`, `message`, `transaction`, `user`, `acl`, `quota`, `durability`, `cluster`, `debug`, `verify`: over the admin API;
 //! - `cert`, `profile`: on local files;
 //! - `dev`: on local processes.
 //!
@@ -52,11 +51,11 @@ pub use durability::DurabilityCommand;
 pub use exit::Exit;
 pub use group::GroupCommand;
 pub use message::MessageCommand;
-pub use output::{Out, OutputClosed, OutputFormat, Table};
+pub use output::{Out, OutputClosed, OutputFormat, Table, or_dash};
 pub use produce::ProduceCommand;
 pub use profile::ProfileCommand;
 pub use quota::QuotaCommand;
 pub use topic::TopicCommand;
 pub use transaction::TransactionCommand;
 pub use user::UserCommand;
-pub use verify::VerifyCommand;
+pub use verify::ReplicaComparison;

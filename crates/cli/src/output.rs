@@ -180,7 +180,7 @@ pub(crate) fn or_unknown(value: Option<impl ToString>) -> String {
 }
 
 /// A number, or `-` where there is none.
-pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
+pub fn or_dash(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 

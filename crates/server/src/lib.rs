@@ -16,7 +16,7 @@ use clap_complete::Shell;
 use duolog_cli::{
     AclCommand, BenchCommand, CertCommand, ClusterCommand, ConsumeCommand, DebugCommand, DevCommand, DurabilityCommand,
     Exit, GroupCommand, MessageCommand, Out, OutputClosed, ProduceCommand, ProfileCommand, QuotaCommand, TopicCommand,
-    TransactionCommand, UserCommand, VerifyCommand,
+    TransactionCommand, UserCommand,
 };
 use duolog_types::{VERSION, quick_build_notice};
 
@@ -100,7 +100,7 @@ Environment variables override the keys in the file: see docs/reference/config.m
     /// Creates a new cluster from a backup.
     Restore(commands::restore::RestoreCommand),
     /// Verifies a stopped node's data directory, or compares the replicas of a running cluster.
-    Verify(VerifyCommand),
+    Verify(commands::verify::VerifyCommand),
     /// Measures produce throughput and latency, with the four durability modes side by side.
     Bench(BenchCommand),
     /// Troubleshooting: bundle.

@@ -4,3 +4,4 @@ pub(crate) mod chaos;
 pub(crate) mod config;
 pub(crate) mod ready;
 pub(crate) mod restore;
+pub(crate) mod verify;

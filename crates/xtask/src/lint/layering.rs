@@ -1,16 +1,7 @@
-//! Which crate may use which: the arrows of the layout, and the sole owners of the big dependencies.
+//! The layering of the crates, and the sole owners of the large dependencies. `docs/internals/architecture.md` has the diagram.
 //!
-//! ```text
-//! types ← record ← {state, commit-log}     state ← {coordinator, state-store}
-//! {commit-log, state-store} ← replication  {coordinator, replication} ← broker ← {kafka, rocketmq} ← server
-//! types ← admin-api                        {kafka, rocketmq} ← fuzz
-//! {record, replication, admin-api} ← cli ← server      console ← server
-//! frontend ← {kafka, rocketmq}             {rocketmq, checker} ← chaos
-//! types ← security ← {replication, frontend}           {broker, checker} ← sim
-//! types ← checker                          {server, chaos} ← features
-//! ```
-//! A crate may use everything below it, not only the next one. A crate that the table does not know is refused, so that
-//! a new one is placed on purpose. The rules hold for tests and build scripts too.
+//! A crate may use everything below it, at any depth. An unknown crate is rejected, so that a new one gets its layer on
+//! purpose. The rules also apply to tests and build scripts.
 
 use std::collections::BTreeSet;
 
@@ -32,7 +23,7 @@ const BELOW: &[(&str, &[&str])] = &[
     ("rocketmq", &["broker", "frontend"]),
     ("admin-api", &["types"]),
     ("local-cluster", &[]),
-    ("cli", &["record", "replication", "admin-api", "local-cluster"]),
+    ("cli", &["record", "security", "admin-api", "local-cluster"]),
     ("console", &[]),
     ("server", &["kafka", "rocketmq", "cli", "console"]),
     ("checker", &["types"]),
@@ -130,6 +121,7 @@ mod tests {
             ("duolog-rocketmq", "duolog-kafka"),
             ("duolog-broker", "kafka-protocol"),
             ("duolog-cli", "duolog-broker"),
+            ("duolog-cli", "duolog-replication"),
             ("duolog-kafka", "duolog-cli"),
             ("duolog-broker", "duolog-kafka"),
             ("duolog-broker", "duolog-rocketmq"),

@@ -1,9 +1,11 @@
-//! Offline verification of a data directory: every log record and the state stores.
+//! `duolog verify`: every log record and the state stores of a stopped node, or the replicas of a running cluster.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, bail, ensure};
+use clap::Args;
+use duolog_cli::{Exit, Out, OutputArgs, ReplicaComparison, Table, or_dash};
 use duolog_commit_log::{FileReport, Finding, Hole, LogError, RealDisk, find_holes, has_segments, inspect};
 use duolog_replication::{NodeFile, StartError, files, lock_data_dir};
 use duolog_state::reader;
@@ -11,14 +13,46 @@ use duolog_state_store::{RocksReader, StoreBudget};
 use duolog_types::LogIndex;
 use serde::Serialize;
 
-use crate::output::{Out, Table, or_dash};
-
 /// A small cache, because each block is read once.
 const CACHE_BYTES: usize = 8 << 20;
 
+/// The options.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  duolog verify --data-dir /var/lib/duolog           # every byte of a stopped node; read-only
+  duolog verify                                      # the states of all replicas of a running cluster
+  duolog verify -b 10.0.0.1:8090 --output json
+
+Exit code 0: no problems. 1: corrupt or missing files, or replicas that differ; the output has the details.
+A running node verifies its own log continuously: see log.scrub_bytes_per_second in docs/reference/config.md.")]
+pub struct VerifyCommand {
+    /// Verify the log records and the state in this data directory of a stopped node. Default: compare the states
+    /// of all replicas of the running cluster.
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
+    #[command(flatten)]
+    output: OutputArgs,
+    #[command(flatten)]
+    replicas: ReplicaComparison,
+}
+
+impl VerifyCommand {
+    /// Problems in the data are not errors: they are printed, and the exit code is 1.
+    pub fn run(self) -> anyhow::Result<Exit> {
+        let Some(dir) = &self.data_dir else { return self.replicas.run(self.output) };
+        let (mut out, report) = (Out::default(), verify(dir)?);
+        if self.output.is_json() {
+            out.json(&report)?;
+        } else {
+            show(&mut out, &report)?;
+        }
+        Ok(if report.is_whole { Exit::Success } else { Exit::Degraded })
+    }
+}
+
 #[derive(Debug, Serialize)]
-pub(super) struct DataReport {
-    pub(super) is_whole: bool,
+struct DataReport {
+    is_whole: bool,
     cluster: String,
     node_id: u64,
     groups: Vec<GroupReport>,
@@ -54,7 +88,7 @@ struct LogFile {
 
 /// # Errors
 /// The directory is not a data directory, is in use, or cannot be read.
-pub(super) fn verify(dir: &Path) -> anyhow::Result<DataReport> {
+fn verify(dir: &Path) -> anyhow::Result<DataReport> {
     ensure!(dir.is_dir(), "--data-dir {}: expected the data_dir of a node's config, found no directory", dir.display());
     let node: Option<NodeFile> = files::read_json(&dir.join("node.json"))?;
     let node = node.with_context(|| {
@@ -63,7 +97,7 @@ pub(super) fn verify(dir: &Path) -> anyhow::Result<DataReport> {
     let _lock = lock_data_dir(dir).map_err(|error| match error {
         StartError::InUse(dir) => anyhow!(
             "--data-dir {}: the directory is in use by another process; stop the node, or compare running replicas \
-             with --http",
+             without --data-dir",
             dir.display()
         ),
         other => other.into(),
@@ -148,7 +182,7 @@ fn state_of(dir: &Path) -> anyhow::Result<(State, RocksReader)> {
 
 /// # Errors
 /// Standard output is closed.
-pub(super) fn show(out: &mut Out, report: &DataReport) -> anyhow::Result<()> {
+fn show(out: &mut Out, report: &DataReport) -> anyhow::Result<()> {
     out.line(&format!("node {} of cluster {}", report.node_id, report.cluster))?;
     let mut table = Table::new(&["GROUP", "FILES", ">ENTRIES", ">LAST", ">BYTES", ">APPLIED", "STATE HASH", "VERDICT"]);
     for group in &report.groups {

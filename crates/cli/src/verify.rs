@@ -4,11 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::ensure;
+use clap::Args;
 use duolog_admin_api::{Cluster, StateHash, StateHashes};
 use serde::Serialize;
 
-use crate::connection::{Api, Retry};
+use crate::arguments::OutputArgs;
+use crate::connection::{Api, ConnectionArgs, Retry};
+use crate::exit::Exit;
 use crate::output::{Out, Table};
+use crate::run;
 
 /// Under load, replicas are rarely at the same index in any one poll.
 const POLLS: usize = 20;
@@ -16,9 +20,33 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A node reads its entire state to hash it: about one second per million rows.
 const HASH_LIMIT: Duration = Duration::from_secs(600);
 
+/// The part of `duolog verify` that needs a running cluster.
+#[derive(Debug, Args)]
+pub struct ReplicaComparison {
+    #[command(flatten)]
+    connection: ConnectionArgs,
+}
+
+impl ReplicaComparison {
+    /// Compares the replicas and prints the result.
+    ///
+    /// # Errors
+    /// The comparison could not run. Replicas that differ are not an error: the exit code is 1.
+    pub fn run(self, output: OutputArgs) -> anyhow::Result<Exit> {
+        let report = run::block_on(async { compare(&self.connection.api().await?).await })?;
+        let mut out = Out::default();
+        if output.is_json() {
+            out.json(&report)?;
+        } else {
+            show(&mut out, &report)?;
+        }
+        Ok(if report.are_equal { Exit::Success } else { Exit::Degraded })
+    }
+}
+
 #[derive(Debug, Serialize)]
-pub(super) struct ReplicasReport {
-    pub(super) are_equal: bool,
+struct ReplicasReport {
+    are_equal: bool,
     /// Nodes that were compared.
     nodes: BTreeSet<u64>,
     /// The errors of the other nodes.
@@ -42,7 +70,7 @@ type HashesByGroup = BTreeMap<u32, BTreeMap<u64, BTreeMap<u64, String>>>;
 
 /// # Errors
 /// No node is reachable, or the reachable nodes know no members.
-pub(super) async fn compare(api: &Api) -> anyhow::Result<ReplicasReport> {
+async fn compare(api: &Api) -> anyhow::Result<ReplicasReport> {
     let cluster: Cluster = api.get("/cluster").await?;
     ensure!(
         !cluster.nodes.is_empty(),
@@ -94,7 +122,7 @@ fn group_reports(seen: &HashesByGroup, members: usize) -> Vec<GroupReport> {
 
 /// # Errors
 /// Standard output is closed.
-pub(super) fn show(out: &mut Out, report: &ReplicasReport) -> anyhow::Result<()> {
+fn show(out: &mut Out, report: &ReplicasReport) -> anyhow::Result<()> {
     let mut table = Table::new(&["GROUP", ">APPLIED", "NODES", "STATE HASH", "VERDICT"]);
     for group in &report.groups {
         let nodes: Vec<String> = group.hashes.keys().map(ToString::to_string).collect();
