@@ -1,6 +1,6 @@
 //! The commands of `duolog` that talk to a running cluster.
 //!
-//! - `produce`, `consume`, `bench`: over the Kafka protocol, as any other client, with the client in `client`;
+//! - `produce`, `consume`, `bench`: over the Kafka protocol, as any other client, with `duolog-kafka-client`;
 //! - `topic`, `group`, `message`, `transaction`, `user`, `acl`, `quota`, `durability`, `cluster`, `debug`, `verify`: over the admin API;
 //! - `cert`, `profile`: on local files;
 //! - `dev`: on local processes.
@@ -17,7 +17,6 @@ mod acl;
 mod arguments;
 mod bench;
 mod cert;
-mod client;
 mod cluster;
 mod connection;
 mod consume;

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
+use duolog_kafka_client::Client;
 use duolog_record::{BatchBuilder, Compression, RecordBatch, RecordHeader};
 use duolog_types::{ProducerEpoch, ProducerId, partition_of_key};
 use futures_util::future::join_all;
@@ -18,7 +19,6 @@ use serde_json::json;
 use tokio::sync::mpsc;
 
 use crate::arguments::{OutputArgs, TopicArgs};
-use crate::client::Client;
 use crate::connection::ConnectionArgs;
 use crate::exit::Exit;
 use crate::output::count;

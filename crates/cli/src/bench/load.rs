@@ -6,13 +6,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use duolog_kafka_client::Client;
 use duolog_record::{BatchBuilder, RecordBatch};
 use futures_util::future::try_join_all;
 use hdrhistogram::Histogram;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::client::Client;
 use crate::time::now;
 
 /// The pause of a producer after an error.

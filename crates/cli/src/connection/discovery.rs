@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use duolog_admin_api::{Addresses, Error, ErrorCode, PREFIX};
+use duolog_kafka_client::{Client, ClientError, is_kafka_port};
 use duolog_security::tls::{ClientFiles, Connector};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -10,7 +11,6 @@ use futures_util::stream::FuturesUnordered;
 use super::address::Seed;
 use super::api::{self, Api, is_outage};
 use super::{Address, Security};
-use crate::client::{Client, ClientError, is_kafka_port};
 
 /// If a node has not responded within this time, the next address is tried as well.
 const STAGGER: Duration = Duration::from_secs(1);
@@ -50,11 +50,12 @@ async fn ask(Seed { address, scheme }: &Seed, security: &Security, limit: Durati
         Some(_) => false,
         None => match is_kafka_port(address, security, limit).await {
             Ok(is_kafka) => is_kafka,
-            Err(error) => return Err(unless_tls(address, security, error.into()).await),
+            Err(error) => return Err(unless_tls(address, security, api_error(error)).await),
         },
     };
     if is_kafka {
-        let (kafka, http) = Client::new(vec![address.clone()], security.clone(), limit).addresses().await?;
+        let (kafka, http) =
+            Client::new(vec![address.clone()], security.clone(), limit).addresses().await.map_err(api_error)?;
         return Ok(Nodes { http, kafka: with_seed(kafka) });
     }
     let path = format!("{PREFIX}/addresses");
@@ -92,13 +93,11 @@ async fn has_tls(address: &Address) -> bool {
     tokio::time::timeout(STAGGER, handshake).await == Ok(Some(true))
 }
 
-impl From<ClientError> for Error {
-    fn from(error: ClientError) -> Self {
-        let code = match error {
-            _ if error.is_retriable() => ErrorCode::Unavailable,
-            ClientError::Login { .. } => ErrorCode::Unauthenticated,
-            _ => ErrorCode::InvalidRequest,
-        };
-        Self { code, message: error.to_string() }
-    }
+fn api_error(error: ClientError) -> Error {
+    let code = match error {
+        _ if error.is_retriable() => ErrorCode::Unavailable,
+        ClientError::Login { .. } => ErrorCode::Unauthenticated,
+        _ => ErrorCode::InvalidRequest,
+    };
+    Error { code, message: error.to_string() }
 }

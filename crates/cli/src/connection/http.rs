@@ -5,14 +5,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
+use duolog_kafka_client::{Address, Login, Security};
 use duolog_security::tls::{ClientFiles, Connector};
 use http_body_util::{BodyExt, Limited};
 use hyper::{Method, Request, header};
 use hyper_util::rt::TokioIo;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
-
-use super::{Address, Login, Security};
 
 /// After this time for connecting, another node is tried.
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);

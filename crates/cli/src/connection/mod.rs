@@ -2,14 +2,13 @@
 //!
 //! - `settings.rs`, `profiles.rs`: the address and the credentials, from flags, the environment and a saved profile;
 //! - `discovery.rs`: the other nodes;
-//! - `api.rs`: the client of the admin API, over `http.rs`. The Kafka client is in `crate::client`.
+//! - `api.rs`: the client of the admin API, over `http.rs`. The Kafka client is `duolog-kafka-client`.
 
 mod address;
 mod api;
 mod discovery;
 mod http;
 mod profiles;
-mod security;
 mod settings;
 
 use std::collections::BTreeSet;
@@ -18,22 +17,20 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, ensure};
 use clap::Args;
 use duolog_admin_api::ErrorCode;
+use duolog_kafka_client::{Address, Client, ClientError, Security};
 use kafka_protocol::ResponseError;
 
-use crate::client::{Client, ClientError};
 use crate::output::list;
 use address::Seed;
 use discovery::Nodes;
 use settings::HEADING;
 
-pub use address::Address;
 pub(crate) use api::{Api, Retry, is_outage};
 pub use http::check_ready;
 pub(crate) use profiles::{Discovered, NO_PROFILE, Profile, Profiles};
-pub(crate) use security::{Login, Security, Stream};
 pub(crate) use settings::Settings;
 
-/// The ports of `cargo xtask up`. Those of its first node are the usual ones of any node.
+/// The ports of `duolog dev`. Those of its first node are the usual ones of any node.
 const LOCAL_HTTP: &str = "127.0.0.1:8090,127.0.0.1:8190,127.0.0.1:8290";
 const LOCAL_KAFKA: &str = "127.0.0.1:9092,127.0.0.1:9192,127.0.0.1:9292";
 /// The time for finding out from Kafka's metadata why a request failed.

@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use anyhow::{Context, ensure};
 use clap::Args;
+use duolog_kafka_client::{Login, Security};
 use duolog_security::sasl::Mechanism;
 use duolog_security::tls::{CertificateFiles, ClientFiles, Connector, NODE_NAME};
 use serde::{Deserialize, Serialize};
 
 use super::address::{Scheme, Seed, seeds};
-use super::security::{Login, Security};
 
 pub(super) const HEADING: &str = "Connection";
 
@@ -19,7 +19,7 @@ pub(super) const HEADING: &str = "Connection";
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Settings {
     /// The HTTP or Kafka address of any node: HOST:PORT, HOST (port 9092) or a URL, or several with commas. The other nodes are
-    /// discovered. Default: the profile's, or else the local cluster of `cargo xtask up`.
+    /// discovered. Default: the profile's, or else the local cluster of `duolog dev`.
     #[arg(
         short = 'b', long, help_heading = HEADING,
         visible_aliases = ["bootstrap", "brokers"],

@@ -12,12 +12,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
 use bytes::Bytes;
+use duolog_kafka_client::{Client, ClientError, Joined, MemberState, OffsetSpec, OffsetToCommit};
 use kafka_protocol::ResponseError;
 
 use super::printer::Printer;
 use super::reader::Reader;
 use super::{assignor, known, protocol};
-use crate::client::{Client, ClientError, Joined, MemberState, OffsetSpec, OffsetToCommit};
 use crate::run;
 
 /// Longer than a fetch round with an unresponsive leader, during which no heartbeat is sent.

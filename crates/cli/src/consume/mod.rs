@@ -15,17 +15,15 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, bail, ensure};
 use clap::{Args, ValueEnum};
+use duolog_kafka_client::{Client, IsolationLevel, OffsetSpec};
 
 use crate::arguments::TopicArgs;
-use crate::client::{Client, IsolationLevel, OffsetSpec};
 use crate::connection::ConnectionArgs;
 use crate::exit::Exit;
 use crate::{run, time};
 use format::Format;
 use printer::Printer;
 use reader::Reader;
-
-pub(crate) use protocol::STRATEGY;
 
 /// Consumes a topic's records.
 #[derive(Debug, Args)]

@@ -12,9 +12,6 @@ use std::collections::BTreeMap;
 use anyhow::{Context, ensure};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-/// The only assignment strategy that this client implements.
-pub(crate) const STRATEGY: &str = "range";
-
 const VERSION: i16 = 0;
 const NO_USER_DATA: i32 = -1;
 

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use duolog_kafka_client::{
+    Client, ClientError, FETCH_PARTITION_BYTES_MAX, FetchFrom, FetchedBatch, FetchedPartition, OffsetSpec,
+};
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
 
 use super::printer::Printer;
-use crate::client::{
-    Client, ClientError, FETCH_PARTITION_BYTES_MAX, FetchFrom, FetchedBatch, FetchedPartition, OffsetSpec,
-};
 
 /// How long a leader waits for records. With several leaders, an available record may be delayed this long by the
 /// others.

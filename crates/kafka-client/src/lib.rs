@@ -10,6 +10,7 @@
 //!
 //! Deliberately absent: pipelining (one request per connection at a time), fetch sessions, older record formats.
 
+mod address;
 mod configs;
 mod connection;
 mod error;
@@ -17,6 +18,7 @@ mod groups;
 mod metadata;
 mod offsets;
 mod records;
+mod security;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,17 +28,17 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::protocol::{Request, StrBytes};
 use parking_lot::Mutex;
 
-pub use crate::connection::Address;
-use crate::connection::Security;
 use connection::Connection;
 
-pub(crate) use connection::is_kafka_port;
+pub use address::Address;
+pub use connection::is_kafka_port;
 pub use error::ClientError;
 pub use groups::{Joined, MemberState, OffsetToCommit};
 pub use metadata::TopicInfo;
 pub use offsets::OffsetSpec;
-pub(crate) use records::FETCH_PARTITION_BYTES_MAX;
+pub use records::FETCH_PARTITION_BYTES_MAX;
 pub use records::{FetchFrom, FetchedBatch, FetchedPartition};
+pub use security::{Login, Security, Stream};
 
 const BACKOFF: Duration = Duration::from_millis(100);
 const ATTEMPT_MIN: Duration = Duration::from_secs(1);
@@ -88,7 +90,7 @@ type Slot = tokio::sync::Mutex<Option<Connection>>;
 impl Client {
     /// Creates a client, which connects on first use.
     #[must_use]
-    pub(crate) fn new(bootstrap: Vec<Address>, security: Security, timeout: Duration) -> Self {
+    pub fn new(bootstrap: Vec<Address>, security: Security, timeout: Duration) -> Self {
         Self {
             bootstrap,
             security,

@@ -17,6 +17,9 @@ use kafka_protocol::protocol::Request;
 
 use super::{Api, Client, ClientError, api, check, text};
 
+/// The only assignment strategy that the command line implements.
+const STRATEGY: &str = "range";
+
 const FIND_COORDINATOR: Api = api("FindCoordinator", 1, 3);
 const JOIN_GROUP: Api = api("JoinGroup", 5, 5);
 const SYNC_GROUP: Api = api("SyncGroup", 3, 3);
@@ -132,9 +135,8 @@ impl Client {
     ) -> Result<Joined, ClientError> {
         loop {
             let request = |_version: i16| {
-                let protocol = JoinGroupRequestProtocol::default()
-                    .with_name(text(crate::consume::STRATEGY))
-                    .with_metadata(subscription.clone());
+                let protocol =
+                    JoinGroupRequestProtocol::default().with_name(text(STRATEGY)).with_metadata(subscription.clone());
                 JoinGroupRequest::default()
                     .with_group_id(GroupId(text(group)))
                     .with_session_timeout_ms(milliseconds(session_timeout))

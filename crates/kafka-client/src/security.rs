@@ -12,19 +12,19 @@ use super::Address;
 
 /// How a command connects to the Kafka and HTTP ports. The default is plaintext without a login.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Security {
-    pub(crate) tls: Option<Connector>,
+pub struct Security {
+    pub tls: Option<Connector>,
     /// The name that the node's certificate must have. Default: the host of the address.
-    pub(crate) server_name: Option<String>,
-    pub(crate) login: Option<Login>,
+    pub server_name: Option<String>,
+    pub login: Option<Login>,
 }
 
 /// A user and its password.
 #[derive(Clone)]
-pub(crate) struct Login {
-    pub(crate) user: String,
-    pub(crate) password: String,
-    pub(crate) mechanism: Mechanism,
+pub struct Login {
+    pub user: String,
+    pub password: String,
+    pub mechanism: Mechanism,
 }
 
 impl std::fmt::Debug for Login {
@@ -34,12 +34,12 @@ impl std::fmt::Debug for Login {
 }
 
 /// A plaintext or TLS stream. TLS buffers writes until they are flushed.
-pub(crate) type Stream = Either<TcpStream, Box<ClientStream<TcpStream>>>;
+pub type Stream = Either<TcpStream, Box<ClientStream<TcpStream>>>;
 
 impl Security {
     /// Connects. The TLS handshake has no timeout. An error of the kind `InvalidData` is a failed handshake, which a
     /// retry cannot fix.
-    pub(crate) async fn connect(&self, address: &Address) -> io::Result<Stream> {
+    pub async fn connect(&self, address: &Address) -> io::Result<Stream> {
         let tcp = connect_tcp(&address.host, address.port).await?;
         let Some(tls) = &self.tls else { return Ok(Either::Left(tcp)) };
         let stream = tls.connect(self.server_name.as_ref().unwrap_or(&address.host), tcp).await.map_err(|error| {

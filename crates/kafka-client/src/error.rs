@@ -91,13 +91,13 @@ pub enum ClientError {
 
 impl ClientError {
     /// Builds the error for a Kafka error code; `message` is the node's error message.
-    pub(crate) fn rejected(what: impl Into<String>, code: ResponseError, message: Option<&str>) -> Self {
+    pub fn rejected(what: impl Into<String>, code: ResponseError, message: Option<&str>) -> Self {
         let message = message.filter(|message| !message.is_empty()).unwrap_or_else(|| meaning(code)).to_owned();
         Self::Rejected { what: what.into(), code, message }
     }
 
     /// Whether a retry, possibly at another node, can succeed.
-    pub(crate) fn is_retriable(&self) -> bool {
+    pub fn is_retriable(&self) -> bool {
         match self {
             Self::Connect { .. } | Self::Disconnected { .. } | Self::TimedOut { .. } | Self::NoLeader { .. } => true,
             Self::HttpPort { .. } | Self::Login { .. } | Self::NotOffered { .. } | Self::Request { .. } => false,
@@ -106,12 +106,12 @@ impl ClientError {
     }
 
     /// Whether a node, a leader or a quorum may be missing.
-    pub(crate) fn is_outage(&self) -> bool {
+    pub fn is_outage(&self) -> bool {
         self.is_retriable() && self.code() != Some(ResponseError::UnknownTopicOrPartition)
     }
 
     /// Kafka's code, if there is one.
-    pub(crate) fn code(&self) -> Option<ResponseError> {
+    pub fn code(&self) -> Option<ResponseError> {
         match self {
             Self::Rejected { code, .. } => Some(*code),
             _ => None,

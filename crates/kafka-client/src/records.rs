@@ -21,7 +21,7 @@ const INIT_PRODUCER_ID: Api = api("InitProducerId", 0, 4);
 const ACKS_ALL: i16 = -1;
 const FETCH_BYTES_MAX: i32 = 16 << 20;
 /// The per-partition limit for sequential reads.
-pub(crate) const FETCH_PARTITION_BYTES_MAX: i32 = 2 << 20;
+pub const FETCH_PARTITION_BYTES_MAX: i32 = 2 << 20;
 
 /// A batch that was acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -13,7 +13,7 @@ use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, Str
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::{Address, Api, ClientError, text};
-use crate::connection::{Login, Security, Stream};
+use crate::security::{Login, Security, Stream};
 
 /// A response that declares a larger size is invalid.
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
@@ -35,11 +35,7 @@ pub(super) struct Connection {
 ///
 /// # Errors
 /// The port is unreachable, or speaks neither protocol.
-pub(crate) async fn is_kafka_port(
-    address: &Address,
-    security: &Security,
-    limit: Duration,
-) -> Result<bool, ClientError> {
+pub async fn is_kafka_port(address: &Address, security: &Security, limit: Duration) -> Result<bool, ClientError> {
     match Connection::connect(address, security, limit).await {
         Ok(_) => Ok(true),
         Err(ClientError::HttpPort { .. }) => Ok(false),
