@@ -27,13 +27,9 @@ fn next_index(machine: &Machine<RocksTables>) -> usize {
     machine.applied().map_or(0, |applied| applied.index.0 as usize + 1)
 }
 
-/// The child process, which prints one line per run forever. It does nothing unless the test below starts it.
-#[test]
-fn child() {
-    let Ok(directory) = std::env::var(DIRECTORY) else {
-        return;
-    };
-    let mut machine = open(Path::new(&directory));
+/// The child process, which prints one line per run forever.
+fn run_child(directory: &Path) -> ! {
+    let mut machine = open(directory);
     let mut log = SampleLog::new(SEED).skip(next_index(&machine));
     loop {
         let run: Vec<AppliedEntry> = log.by_ref().take(5).collect();
@@ -45,14 +41,14 @@ fn child() {
 /// Lets a child apply `runs` runs more, then kills it.
 fn kill_after(directory: &Path, runs: usize) {
     let mut child = Command::new(std::env::current_exe().unwrap())
-        .args(["kill::child", "--exact", "--nocapture"])
+        .args(["kill::a_kill_leaves_the_state_of_one_applied_index", "--exact", "--nocapture"])
         .env(DIRECTORY, directory)
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
     let lines = BufReader::new(child.stdout.take().unwrap()).lines();
-    let applied = lines.map_while(Result::ok).filter(|line| line.contains("applied")).take(runs).count();
+    let applied = lines.map_while(Result::ok).filter(|line| line.contains("applied ")).take(runs).count();
     child.kill().unwrap();
     child.wait().unwrap();
     assert_eq!(applied, runs, "the child exited early");
@@ -60,6 +56,10 @@ fn kill_after(directory: &Path, runs: usize) {
 
 #[test]
 fn a_kill_leaves_the_state_of_one_applied_index() {
+    // The child is this test in another process.
+    if let Some(directory) = std::env::var_os(DIRECTORY) {
+        run_child(Path::new(&directory));
+    }
     let directory = TempDir::new().unwrap();
     let (mut positions, mut log) = (Vec::new(), SampleLog::new(SEED));
     let mut replay = Machine::open(MemoryTables::new()).unwrap();
