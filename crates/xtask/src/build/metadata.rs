@@ -18,9 +18,6 @@ pub struct Package {
     pub id: String,
     pub name: String,
     pub manifest_path: PathBuf,
-    pub license: Option<String>,
-    /// None: a path, that is, our own.
-    pub source: Option<String>,
     pub dependencies: Vec<Dependency>,
 }
 
@@ -51,7 +48,7 @@ impl Package {
 
 /// The members and their dependencies. Downloads those that are missing.
 pub fn load() -> Result<Metadata> {
-    query(&["--features", build::SIM_FEATURE])
+    query(&[])
 }
 
 /// The members only.

@@ -31,6 +31,29 @@ pub const NPM: Tool = Tool { name: "npm", packages: ["npm"; 3], is_installed: ||
 pub const PATCHELF: Tool =
     Tool { name: "patchelf", packages: ["patchelf"; 3], is_installed: || is_on_path("patchelf") };
 
+/// Installs a package of conda-forge into `prefix`, if micromamba is installed. Returns whether the package is there.
+///
+/// After an interruption, micromamba reuses the files that it has downloaded.
+pub fn download(package: &str, version: &str, prefix: &Path) -> Result<bool> {
+    let marker = prefix.join(".complete");
+    if marker.exists() || !is_on_path("micromamba") {
+        return Ok(marker.exists());
+    }
+    eprintln!("downloading {package} {version} from conda-forge into {}", prefix.display());
+    if prefix.exists() {
+        fs::remove_dir_all(prefix).with_context(|| format!("cannot delete the incomplete {}", prefix.display()))?;
+    }
+    let mut command = Command::new("micromamba");
+    command.args(["create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge", "--prefix"]);
+    let status = command.arg(prefix).arg(format!("{package}={version}")).stdin(Stdio::null()).status()?;
+    if status.success() {
+        fs::write(marker, "")?;
+    } else {
+        eprintln!("micromamba failed ({status})");
+    }
+    Ok(status.success())
+}
+
 /// Installs the missing tools with apt-get: on a terminal after a confirmation, and otherwise only as root.
 ///
 /// # Errors

@@ -1,9 +1,6 @@
 //! `lint`: the usual tools, and the project's own rules as code.
-//!
-//! Deliberately not installed here: cargo-deny compiles for many minutes. The rules that matter (who may use what,
-//! licences, sources) are checked by [`layering`] and [`dependencies`] in any case; where cargo-deny is installed it runs too.
 
-mod dependencies;
+mod deny;
 mod features;
 mod folders;
 mod layering;
@@ -18,10 +15,10 @@ use crate::{console, docs};
 /// Runs the checks that compile nothing first.
 pub fn run() -> Result<()> {
     step("format", || build::cargo(&["fmt", "--all", "--check"]))?;
-    let (metadata, sources) = (metadata::load()?, sources::load()?);
+    let (metadata, sources) = (metadata::load_members()?, sources::load()?);
     step("layering", || report(layering::check(&metadata)))?;
     step("folders", || report(folders::check(&sources)))?;
-    step("dependencies", || report(dependencies::check(&metadata)))?;
+    step("dependencies", deny::check)?;
     step("features", || report(features::check()?))?;
     step("source files", || report(sources::check(&sources)))?;
     step("tests that the docs name", || {
@@ -42,12 +39,6 @@ pub fn run() -> Result<()> {
             "warnings",
         ])
     })?;
-    if has_cargo_deny() {
-        // The advisories need a database from the network.
-        step("cargo deny", || build::cargo(&["deny", "check", "bans", "licenses", "sources"]))?;
-    } else {
-        eprintln!("lint: cargo-deny is not installed (cargo install cargo-deny --locked): its part is left out");
-    }
     step("generated docs", docs::check)
 }
 
@@ -61,8 +52,4 @@ fn report(problems: Vec<String>) -> Result<()> {
         return Ok(());
     }
     bail!("\n  {}", problems.join("\n  "))
-}
-
-fn has_cargo_deny() -> bool {
-    build::cargo_command(&["deny", "--version"]).output().is_ok_and(|output| output.status.success())
 }

@@ -5,15 +5,11 @@
 mod compile;
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 use std::{env, fs};
 
 use anyhow::{Context, Result};
 
 use crate::build::{self, tools};
-
-/// The file that marks a complete download.
-const COMPLETE: &str = ".complete";
 
 /// Where system packages put the library.
 const SYSTEM_DIRS: [&str; 5] =
@@ -65,10 +61,7 @@ fn library_dir() -> Result<PathBuf> {
     let (prefix, compiled) =
         (cache.join(format!("rocksdb-{version}")), cache.join(format!("rocksdb-{version}-compiled")));
     let is_compiled = compiled.join(compile::LIBRARY).exists();
-    if !prefix.join(COMPLETE).exists() && !is_compiled && tools::is_on_path("micromamba") {
-        download(version, &prefix)?;
-    }
-    if prefix.join(COMPLETE).exists() {
+    if !is_compiled && tools::download("rocksdb", version, &prefix)? {
         return Ok(prefix.join("lib"));
     }
     if !is_compiled {
@@ -87,23 +80,6 @@ fn lock(cache: &Path) -> Result<fs::File> {
         file.lock()?;
     }
     Ok(file)
-}
-
-/// Installs conda-forge's library. After an interruption, micromamba reuses the packages that it has downloaded.
-fn download(version: &str, prefix: &Path) -> Result<()> {
-    eprintln!("downloading RocksDB {version} from conda-forge into {}", prefix.display());
-    if prefix.exists() {
-        fs::remove_dir_all(prefix).with_context(|| format!("cannot delete the incomplete {}", prefix.display()))?;
-    }
-    let mut command = Command::new("micromamba");
-    command.args(["create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge", "--prefix"]);
-    let status = command.arg(prefix).arg(format!("rocksdb={version}")).stdin(Stdio::null()).status()?;
-    if status.success() {
-        fs::write(prefix.join(COMPLETE), "")?;
-    } else {
-        eprintln!("micromamba failed ({status})");
-    }
-    Ok(())
 }
 
 /// librocksdb-sys carries the version of RocksDB as build metadata: `0.19.0+11.8.1`.
