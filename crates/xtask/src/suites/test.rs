@@ -5,6 +5,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 use std::{env, thread};
 
@@ -17,6 +18,10 @@ use crate::console;
 
 /// How many tests run at once, per processor.
 const TESTS_PER_PROCESSOR: usize = 2;
+/// The time limit of a test binary. Its output names the tests that have run for more than a minute.
+const BINARY_LIMIT: &str = "20m";
+/// The exit code of `timeout` when the limit has passed.
+const TIMED_OUT: i32 = 124;
 /// The slowest packages. They start first, so that the others overlap with them.
 const SLOWEST: [&str; 6] = ["server", "replication", "broker", "state-store", "runner", "coordinator"];
 
@@ -50,7 +55,11 @@ pub fn run(options: &Options) -> Result<()> {
     // The tests of one package are mostly in one binary, which then gets all threads.
     let threads =
         thread::available_parallelism()?.get() * if options.package.len() == 1 { TESTS_PER_PROCESSOR } else { 1 };
-    let errors = build::in_parallel(&binaries, TESTS_PER_PROCESSOR, |binary| binary.run(&options.rest, threads));
+    let (passed, started_at) = (AtomicUsize::new(0), Instant::now());
+    let errors =
+        build::in_parallel(&binaries, TESTS_PER_PROCESSOR, |binary| binary.run(&options.rest, threads, &passed));
+    let (passed, seconds) = (passed.into_inner(), started_at.elapsed().as_secs());
+    println!("{passed} tests passed in {seconds} s; {} of {} test binaries failed", errors.len(), binaries.len());
     let failed: Vec<_> = errors.iter().map(|error| format!("{error:#}")).collect();
     ensure!(failed.is_empty(), "tests failed:\n  {}", failed.join("\n  "));
     Ok(())
@@ -95,23 +104,29 @@ impl TestBinary {
         self.package_dir.file_name().and_then(|name| name.to_str()).unwrap_or_default()
     }
 
-    /// Runs the binary. Prints one line on success, and all output on failure or with `--nocapture`.
-    fn run(&self, arguments: &[String], threads: usize) -> Result<()> {
+    /// Runs the binary and adds its passed tests to `total`. Prints one line on success, and all output on failure or
+    /// with `--nocapture`.
+    fn run(&self, arguments: &[String], threads: usize, total: &AtomicUsize) -> Result<()> {
         let (name, begin) = (format!("{} ({})", self.package(), self.target), Instant::now());
-        let mut command = Command::new(&self.executable);
+        let mut command = Command::new("timeout");
+        command.args(["--foreground", "--kill-after=10s", BINARY_LIMIT]).arg(&self.executable);
         command.args(arguments).current_dir(&self.package_dir).stdin(Stdio::null());
         command.env("RUST_TEST_THREADS", env::var("RUST_TEST_THREADS").unwrap_or_else(|_| threads.to_string()));
         let output = command.output().with_context(|| format!("cannot run {}", self.executable.display()))?;
         let stdout = String::from_utf8_lossy(&output.stdout);
-        let passed =
-            stdout.lines().rfind(|line| line.starts_with("test result: ok. ")).and_then(|line| line.split(' ').nth(3));
+        let summary = stdout.lines().rfind(|line| line.starts_with("test result: "));
+        let passed = summary.and_then(|line| line.split(' ').nth(3)?.parse::<usize>().ok());
+        total.fetch_add(passed.unwrap_or(0), Ordering::Relaxed);
         match passed {
             Some(count) if output.status.success() && !arguments.iter().any(|argument| argument == "--nocapture") => {
                 println!("{name}: {count} passed in {:.1} s", begin.elapsed().as_secs_f64());
             }
             _ => println!("--- {name}\n{stdout}{}", String::from_utf8_lossy(&output.stderr)),
         }
-        ensure!(output.status.success(), "{name}: {}", output.status);
+        ensure!(output.status.code() != Some(TIMED_OUT), "{name}: exceeded the time limit of {BINARY_LIMIT}");
+        let failed = stdout.lines().filter_map(|line| line.strip_prefix("test ")?.strip_suffix(" ... FAILED"));
+        let failed: String = failed.flat_map(|test| ["\n    ", test]).collect();
+        ensure!(output.status.success(), "{name}: {}{failed}", output.status);
         Ok(())
     }
 }
