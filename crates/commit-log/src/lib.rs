@@ -28,7 +28,9 @@ mod table;
 mod tail;
 mod write;
 
-pub use disk::{Disk, DiskFile, DiskHook, DiskUsage, HookedDisk, RealDisk, SimDisk};
+#[cfg(feature = "test-util")]
+pub use disk::SimDisk;
+pub use disk::{Disk, DiskFile, DiskHook, DiskUsage, HookedDisk, RealDisk};
 pub use entry::{BODY_BYTES_MAX, LogEntry, LogId, VOTE_BYTES_MAX};
 pub use error::LogError;
 pub use files::pack::{PackScan, PackSize, PackWriter, WrittenPack};

@@ -16,6 +16,7 @@
 mod apply;
 pub mod codec;
 pub mod command;
+#[cfg(feature = "test-util")]
 pub mod conformance;
 mod error;
 mod event;

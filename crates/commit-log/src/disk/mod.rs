@@ -2,6 +2,7 @@
 
 mod hooked;
 mod real;
+#[cfg(feature = "test-util")]
 mod sim;
 
 use std::io::{self, IoSlice};
@@ -11,6 +12,7 @@ use std::sync::Arc;
 
 pub use hooked::{DiskHook, HookedDisk};
 pub use real::RealDisk;
+#[cfg(feature = "test-util")]
 pub use sim::SimDisk;
 
 /// A file system. Only synced data is guaranteed to survive a power loss: a file's bytes and length after

@@ -324,7 +324,7 @@ mod tests {
         for (name, value, expected) in [
             ("DUOLOG_NODE_ID", "one", "DUOLOG_NODE_ID=\"one\": expected a non-negative integer"),
             ("DUOLOG_NODE_ID", "-1", "expected a non-negative integer"),
-            ("DUOLOG_TESTING_SKIP_FLUSH", "yes", "expected true or false"),
+            ("DUOLOG_LISTEN_ALLOW_INSECURE", "yes", "expected true or false"),
             ("DUOLOG_LISTEN_GRPC", "nowhere", "DUOLOG_LISTEN_GRPC=\"nowhere\": "),
             ("DUOLOG_LOGGING_FORMAT", "xml", "DUOLOG_LOGGING_FORMAT=\"xml\": unknown variant `xml`"),
             ("DUOLOG_NODES_0_KAFKA_PORT", "70000", "DUOLOG_NODES_0_KAFKA_PORT=\"70000\": "),

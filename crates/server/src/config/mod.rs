@@ -223,12 +223,12 @@ pub enum LogFormat {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Testing {
-    /// Test only: every fdatasync of the commit log takes this much longer, in milliseconds.
+    /// Test only, and not in a release: every fdatasync of the commit log takes this much longer, in milliseconds.
+    #[cfg(feature = "test-util")]
     pub flush_delay_ms: u64,
-    /// Test only: this node acknowledges entries to leaders only after flushing them.
+    /// Test only, and not in a release: this node acknowledges entries to leaders only after flushing them.
+    #[cfg(feature = "test-util")]
     pub drop_received_marks: bool,
-    /// Test only: fdatasync does nothing. A power loss will lose acknowledged records.
-    pub skip_flush: bool,
     /// Test only: a file with a number that overrides the disk's free bytes.
     pub disk_free_bytes_path: Option<PathBuf>,
 }

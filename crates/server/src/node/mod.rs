@@ -394,6 +394,9 @@ fn cluster_options(config: &NodeConfig) -> Result<ClusterOptions, config::Invali
             election_timeout_min_ms: config.raft.election_timeout_min_ms,
             election_timeout_max_ms: config.raft.election_timeout_max_ms,
         },
+        #[cfg(feature = "test-util")]
         drop_received_marks: config.testing.drop_received_marks,
+        #[cfg(not(feature = "test-util"))]
+        drop_received_marks: false,
     })
 }

@@ -100,7 +100,7 @@ pub type Row = (Vec<u8>, Vec<u8>);
 
 /// Reads of one state. Keys are ordered as bytes.
 ///
-/// Every implementation MUST pass [`crate::conformance::check`].
+/// Every implementation MUST pass `conformance::check`.
 pub trait TableReader: Send + Sync {
     /// The value of a key.
     ///

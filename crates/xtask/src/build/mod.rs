@@ -23,6 +23,8 @@ pub const SERVER: &str = "duolog";
 pub const CHAOS_RUNNER: &str = "duolog-chaos";
 /// The package whose selection gives all quick builds the same features.
 pub const FEATURES_PACKAGE: &str = "duolog-features";
+/// The selection of a release. Other packages would enable the feature `test-util`.
+pub const RELEASE_PACKAGES: [&str; 2] = ["--package=duolog-server", "--package=duolog-chaos"];
 pub const SIM: &str = "duolog-sim";
 pub const SIM_FEATURE: &str = "duolog-sim/simulation";
 /// Unoptimized seeds take longer than the optimization. A separate profile would compile the macros and build scripts again.
@@ -139,13 +141,13 @@ pub fn binary(name: &str, profile: Profile) -> Result<PathBuf> {
 
 /// The last step of [`binary`].
 pub fn compile(name: &str, profile: Profile) -> Result<PathBuf> {
-    let options: &[&str] = match profile {
-        Profile::Quick => &[],
-        Profile::Release => &["--profile", "release", "--exclude", FEATURES_PACKAGE],
-        Profile::Dist => &["--profile", "dist", "--exclude", FEATURES_PACKAGE],
+    let (profile_name, packages): (_, &[&str]) = match profile {
+        Profile::Quick => ("dev", &["--workspace"]),
+        Profile::Release => ("release", &RELEASE_PACKAGES),
+        Profile::Dist => ("dist", &RELEASE_PACKAGES),
     };
     let sim_options: &[&str] = if name == SIM { &SIM_OPTIONS } else { &[] };
-    cargo(&[&["build", "--workspace", "--bin", name], options, sim_options].concat())?;
+    cargo(&[&["build", "--profile", profile_name, "--bin", name], packages, sim_options].concat())?;
     Ok(profile.dir().join(name))
 }
 

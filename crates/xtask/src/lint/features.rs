@@ -1,4 +1,5 @@
 //! The cargo features of the quick build: they are equal for every selection, and lack those of the simulation.
+//! A release also lacks `test-util`.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +14,14 @@ pub fn check() -> Result<Vec<String>> {
     let tree = |selection: &[&str]| {
         build::cargo_output(&[&["tree", "--quiet", "--prefix=none", "--format={p}|{f}"], selection].concat())
     };
-    Ok(compare(&tree(&["--workspace"])?, &tree(&["--package", build::FEATURES_PACKAGE])?))
+    let mut problems = compare(&tree(&["--workspace"])?, &tree(&["--package", build::FEATURES_PACKAGE])?);
+    problems.extend(test_code(&tree(&[&["--edges=no-dev"], &build::RELEASE_PACKAGES[..]].concat())?));
+    Ok(problems)
+}
+
+fn test_code(release: &str) -> Vec<String> {
+    let packages = parse(release).into_iter().filter(|(_, features)| features.contains("test-util"));
+    packages.map(|(package, _)| format!("a release enables test-util of {package}: use a dev-dependency")).collect()
 }
 
 fn compare(workspace: &str, shared: &str) -> Vec<String> {
@@ -38,6 +46,11 @@ fn parse(tree: &str) -> BTreeSet<(&str, &str)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn test_code_in_a_release_is_found() {
+        assert_eq!(test_code("tokio v1|rt\nduolog-state v1 (/x)|test-util").len(), 1);
+    }
 
     #[test]
     fn differing_and_leaked_features_are_found() {

@@ -67,7 +67,11 @@ fn check_crate(package: &Package) -> Vec<String> {
         let dependency_name = dependency.name.as_str();
         let mut reject =
             |why: &str| problems.push(format!("{} must not depend on {dependency_name}: {why}", package.name));
-        if dependency_name.starts_with("duolog-") && !allowed.contains(short(dependency_name)) {
+        // A crate depends on itself to enable `test-util` for its own tests.
+        if dependency_name.starts_with("duolog-")
+            && dependency_name != package.name
+            && !allowed.contains(short(dependency_name))
+        {
             reject("it is not below it");
         }
         if PURE.contains(&name) && dependency.kind.is_none() && IMPURE_DEPENDENCIES.contains(&dependency_name) {
