@@ -96,7 +96,7 @@ struct Lab {
 
 impl Lab {
     /// Keeps the selected ones among named cases.
-    fn wanted<C>(&self, mut cases: Vec<(String, C)>) -> Vec<(String, C)> {
+    fn selected<C>(&self, mut cases: Vec<(String, C)>) -> Vec<(String, C)> {
         cases.retain(|(name, _)| self.cases.contains(name));
         cases
     }

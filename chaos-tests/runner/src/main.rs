@@ -227,8 +227,8 @@ fn binary(options: &Options) -> Result<PathBuf> {
 fn chosen(options: &Options) -> Result<Vec<Kind>> {
     let mut kinds = if options.faults.is_empty() { Kind::all().collect() } else { options.faults.clone() };
     if options.nodes == 1 {
-        let asked_in_vain = options.faults.iter().find(|kind| kind.needs_peers());
-        if let Some(kind) = asked_in_vain {
+        let unsupported = options.faults.iter().find(|kind| kind.needs_peers());
+        if let Some(kind) = unsupported {
             bail!("--faults {}: expected at least 3 nodes, found --nodes 1", kind.name());
         }
         kinds.retain(|kind| !kind.needs_peers());

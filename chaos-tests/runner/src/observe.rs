@@ -66,7 +66,7 @@ pub fn follow_leaders(shared: &Shared, leaders: &Leaders, stop: &Stop) -> Result
 pub fn follow_watermarks(shared: &Shared, stop: &Stop) -> Result<()> {
     let consumer: BaseConsumer = client::reader(&shared.bootstrap).create()?;
     repeat(stop, shared.load.interval(EVERY), || {
-        for place in shared.places().take_while(|_| !stop.is_wanted()) {
+        for place in shared.partition_keys().take_while(|_| !stop.is_requested()) {
             let start_ms = shared.recorder.now_ms();
             let response = consumer.fetch_watermarks(shared.name(place.topic), place.partition, PAGE_LIMIT);
             if let Ok((_, offset)) = response {
@@ -95,7 +95,7 @@ pub fn read_metrics(shared: &Shared, node: &Node) {
 /// The scrubber's counters since the node started.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Scrubbed {
-    pub damaged: u64,
+    pub corrupt: u64,
     pub repaired: u64,
 }
 
@@ -106,7 +106,7 @@ pub fn scrubbed(node: &Node) -> Scrubbed {
         let lines = page.body.lines().filter_map(|line| line.strip_prefix(metric)?.strip_prefix('{')?.split_once('}'));
         lines.filter_map(|(_, value)| value.trim().parse::<u64>().ok()).sum()
     };
-    Scrubbed { damaged: total(CORRUPT_METRIC), repaired: total(REPAIRED_METRIC) }
+    Scrubbed { corrupt: total(CORRUPT_METRIC), repaired: total(REPAIRED_METRIC) }
 }
 
 /// (topic, partition, high watermark) of each line of the metric.
@@ -192,7 +192,7 @@ fn is_level(responses: &[(u32, StateHashes)]) -> bool {
 }
 
 fn repeat(stop: &Stop, interval: Duration, mut step: impl FnMut()) {
-    while !stop.is_wanted() {
+    while !stop.is_requested() {
         step();
         sleep(interval);
     }

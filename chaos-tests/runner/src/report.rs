@@ -178,8 +178,8 @@ fn guarantee(replication: Sync) -> &'static str {
 
 fn describe(history: &History, violation: &Violation) -> String {
     let topic = violation.topic.and_then(|topic| history.topics.get(usize::from(topic)));
-    let place = topic.map_or(String::new(), |topic| format!("topic {} ", topic.name));
-    format!("{}: {place}{}", violation.property, violation.text)
+    let prefix = topic.map_or(String::new(), |topic| format!("topic {} ", topic.name));
+    format!("{}: {prefix}{}", violation.property, violation.text)
 }
 
 fn shown(findings: &Findings) -> impl Iterator<Item = &Violation> {

@@ -222,9 +222,9 @@ pub fn start_readers(shared: &Arc<Shared>) -> Result<Threads> {
             let (of_member, id) = (Arc::clone(shared), next_reader());
             threads.spawn(format!("member {id}"), move |stop| group::run_member(&of_member, topic, id, stop));
         }
-        let of_asker = Arc::clone(shared);
+        let of_observer = Arc::clone(shared);
         threads.spawn(format!("offset observer of {topic}"), move |stop| {
-            group::run_offset_observer(&of_asker, topic, stop)
+            group::run_offset_observer(&of_observer, topic, stop)
         });
     }
     Ok(threads)

@@ -16,7 +16,7 @@ pub struct OutputArgs {
 }
 
 impl OutputArgs {
-    /// Whether JSON is wanted.
+    /// Whether JSON is requested.
     #[must_use]
     pub fn is_json(self) -> bool {
         self.output == OutputFormat::Json

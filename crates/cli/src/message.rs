@@ -136,12 +136,12 @@ impl SearchArgs {
 
     /// The error for an empty result, with the query and a likely reason.
     fn not_found(&self, found: &SearchResult) -> anyhow::Error {
-        let (what, wanted) = match (&self.id, &self.key) {
+        let (what, search_term) = match (&self.id, &self.key) {
             (Some(id), _) => ("id", id.as_str()),
             (None, key) => ("key", key.as_deref().unwrap_or_default()),
         };
         if !found.warnings.is_empty() {
-            return anyhow!("the search is incomplete, and found no message with the {what} {wanted:?}");
+            return anyhow!("the search is incomplete, and found no message with the {what} {search_term:?}");
         }
         let reason = match (found.since_ms, &self.id) {
             _ if self.since.is_some() || self.until.is_some() => {
@@ -159,7 +159,7 @@ impl SearchArgs {
             (None, None) => "keys must match exactly and are case-sensitive".to_owned(),
         };
         let searched = count(found.searched_records, "record");
-        anyhow!("topic {:?} has no message with the {what} {wanted:?} ({searched} searched); {reason}", self.topic)
+        anyhow!("topic {:?} has no message with the {what} {search_term:?} ({searched} searched); {reason}", self.topic)
     }
 }
 
@@ -255,7 +255,7 @@ async fn resend(command: ResendCommand) -> anyhow::Result<()> {
     let ResendCommand { connection, output, topic, partition, offset, to } = command;
     let path = format!("{}/resend", record_path(&topic, partition, offset));
     let sent: Resent = connection.api().await?.post(&path, &Resend { to }).await?;
-    let place = sent.offset.map_or("delayed".to_owned(), |offset| format!("offset {offset}"));
-    let line = format!("sent to topic {}, partition {}, {place}", sent.topic, sent.partition);
+    let position = sent.offset.map_or("delayed".to_owned(), |offset| format!("offset {offset}"));
+    let line = format!("sent to topic {}, partition {}, {position}", sent.topic, sent.partition);
     output.print(&sent, &format!("{line}; the message at offset {offset} of {topic} is unchanged"))
 }

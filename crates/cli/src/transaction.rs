@@ -105,7 +105,7 @@ enum Kind<'a, R> {
 }
 
 /// The transaction that an id names.
-enum Found {
+enum AnyTransaction {
     Kafka(KafkaTransaction),
     Half(Box<HalfMessageDetails>),
 }
@@ -156,16 +156,16 @@ fn half_table(messages: &[HalfMessage]) -> Table {
 }
 
 /// Looks up a transactional id, and then a half message. Each kind works while the other is unavailable.
-async fn find(api: &Api, id: &str) -> anyhow::Result<Found> {
+async fn find(api: &Api, id: &str) -> anyhow::Result<AnyTransaction> {
     let of_kafka = format!("/transactions/kafka/{}", segment(id));
     let first = match api.with(api.limit(), Retry::Never).get(&of_kafka).await {
-        Ok(transaction) => return Ok(Found::Kafka(transaction)),
+        Ok(transaction) => return Ok(AnyTransaction::Kafka(transaction)),
         Err(error) => error,
     };
     match api.get(&format!("/transactions/half/{}", segment(id))).await {
-        Ok(details) => Ok(Found::Half(details)),
+        Ok(details) => Ok(AnyTransaction::Half(details)),
         Err(error) if error.code != ErrorCode::InvalidRequest => Err(error.into()),
-        Err(_) if is_outage(&first) => Ok(Found::Kafka(api.get(&of_kafka).await?)),
+        Err(_) if is_outage(&first) => Ok(AnyTransaction::Kafka(api.get(&of_kafka).await?)),
         Err(_) if first.code == ErrorCode::NotFound => bail!(
             "{id:?} is not a known transactional id, nor the id of a half message; `duolog transaction list` shows them"
         ),
@@ -176,10 +176,10 @@ async fn find(api: &Api, id: &str) -> anyhow::Result<Found> {
 async fn describe(command: DescribeCommand) -> anyhow::Result<()> {
     let mut out = Out::default();
     match (find(&command.connection.api().await?, &command.id).await?, command.output.output) {
-        (Found::Kafka(transaction), OutputFormat::Json) => out.json(&Kind::<()>::Kafka(&transaction)),
-        (Found::Kafka(transaction), OutputFormat::Table) => out.table(&kafka_details(&transaction)),
-        (Found::Half(details), OutputFormat::Json) => out.json(&Kind::Rocketmq(&*details)),
-        (Found::Half(details), OutputFormat::Table) => {
+        (AnyTransaction::Kafka(transaction), OutputFormat::Json) => out.json(&Kind::<()>::Kafka(&transaction)),
+        (AnyTransaction::Kafka(transaction), OutputFormat::Table) => out.table(&kafka_details(&transaction)),
+        (AnyTransaction::Half(details), OutputFormat::Json) => out.json(&Kind::Rocketmq(&*details)),
+        (AnyTransaction::Half(details), OutputFormat::Table) => {
             out.table(&half_details(&details))?;
             details.value.as_ref().map_or(Ok(()), |body| out.line(&shown(body)))
         }
@@ -228,9 +228,11 @@ async fn end(command: EndCommand, verb: &str, done: &str) -> anyhow::Result<()> 
     let mut requests = Vec::new();
     for id in ids {
         let (kind, action) = match find(&api, id).await? {
-            Found::Kafka(_) if is_commit => bail!("{id:?} is a Kafka transactional id: only its producer can commit"),
-            Found::Kafka(_) => ("kafka", "abort"),
-            Found::Half(_) => ("half", if is_commit { "commit" } else { "rollback" }),
+            AnyTransaction::Kafka(_) if is_commit => {
+                bail!("{id:?} is a Kafka transactional id: only its producer can commit")
+            }
+            AnyTransaction::Kafka(_) => ("kafka", "abort"),
+            AnyTransaction::Half(_) => ("half", if is_commit { "commit" } else { "rollback" }),
         };
         requests.push((id, format!("/transactions/{kind}/{}/{action}", segment(id))));
     }

@@ -91,9 +91,9 @@ impl Client {
         let request = |_version| {
             let mut topics: BTreeMap<&str, Vec<ListOffsetsPartition>> = BTreeMap::new();
             for (topic, partition) in &partitions {
-                let wanted =
+                let entry =
                     ListOffsetsPartition::default().with_partition_index(*partition).with_current_leader_epoch(-1);
-                topics.entry(topic).or_default().push(wanted.with_timestamp(query.timestamp()));
+                topics.entry(topic).or_default().push(entry.with_timestamp(query.timestamp()));
             }
             let topics = topics.into_iter().map(|(name, partitions)| {
                 ListOffsetsTopic::default().with_name(TopicName(text(name))).with_partitions(partitions)

@@ -48,7 +48,7 @@ pub fn install() -> Result<Script> {
 pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
     let program = go::build("load", &lab.dir)?;
     for Suite { against, nodes, is_secure, cases } in cases::suites() {
-        let cases = lab.wanted(cases);
+        let cases = lab.selected(cases);
         if cases.is_empty() {
             continue;
         }

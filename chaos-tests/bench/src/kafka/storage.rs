@@ -72,7 +72,7 @@ pub fn case_names() -> impl Iterator<Item = String> {
 
 pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
     for (nodes, against, cases) in SUITES {
-        let cases = lab.wanted(cases.iter().map(|&(name, case)| (name.to_owned(), case)).collect());
+        let cases = lab.selected(cases.iter().map(|&(name, case)| (name.to_owned(), case)).collect());
         if cases.is_empty() {
             continue;
         }

@@ -44,7 +44,7 @@ pub fn install() -> Result<Script> {
 
 pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
     for Suite { against, client, nodes, flush, cases } in cases::suites() {
-        let cases = lab.wanted(cases);
+        let cases = lab.selected(cases);
         if cases.is_empty() {
             continue;
         }

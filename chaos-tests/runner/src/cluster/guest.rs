@@ -14,7 +14,7 @@ use super::{Node, Operator};
 
 pub struct Guest {
     pub(super) node: Node,
-    standing: Standing,
+    membership: Membership,
     command: Option<Running>,
 }
 
@@ -22,7 +22,7 @@ pub struct Guest {
 struct Running(Child);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Standing {
+enum Membership {
     Joining,
     Member,
     Leaving,
@@ -33,16 +33,16 @@ enum Standing {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
     /// A command is running.
-    Waits,
+    Pending,
     /// A command failed and was retried.
-    Again,
+    Retried,
     Joined,
     Left,
 }
 
 impl Guest {
     pub(super) fn new(node: Node) -> Guest {
-        Guest { node, standing: Standing::Joining, command: None }
+        Guest { node, membership: Membership::Joining, command: None }
     }
 
     pub fn id(&self) -> u32 {
@@ -50,43 +50,44 @@ impl Guest {
     }
 
     pub fn is_member(&self) -> bool {
-        self.standing == Standing::Member
+        self.membership == Membership::Member
     }
 
     /// Whether the process may exit because the node was removed or is being removed.
-    pub(super) fn may_end(&self) -> bool {
-        matches!(self.standing, Standing::Leaving | Standing::Gone)
+    pub(super) fn may_exit(&self) -> bool {
+        matches!(self.membership, Membership::Leaving | Membership::Gone)
     }
 
     /// Starts the removal of the guest.
     pub fn request_exit(&mut self) {
-        self.standing = Standing::Leaving;
+        self.membership = Membership::Leaving;
     }
 
     /// Polls the running command, or starts it.
     pub(super) fn step(&mut self, operator: &Operator) -> Result<Step> {
-        let verb = match self.standing {
-            Standing::Joining => "add-node",
-            Standing::Leaving => "remove-node",
-            Standing::Member => return Ok(Step::Joined),
-            Standing::Gone => return Ok(Step::Left),
+        let verb = match self.membership {
+            Membership::Joining => "add-node",
+            Membership::Leaving => "remove-node",
+            Membership::Member => return Ok(Step::Joined),
+            Membership::Gone => return Ok(Step::Left),
         };
-        let ended = match &mut self.command {
+        let exit = match &mut self.command {
             Some(Running(command)) => match command.try_wait()? {
-                None => return Ok(Step::Waits),
+                None => return Ok(Step::Pending),
                 Some(status) => Some(status),
             },
             None => None,
         };
         self.command = None;
-        if ended.is_some_and(|status| status.success()) {
-            self.standing = if self.standing == Standing::Joining { Standing::Member } else { Standing::Gone };
+        if exit.is_some_and(|status| status.success()) {
+            self.membership =
+                if self.membership == Membership::Joining { Membership::Member } else { Membership::Gone };
             return self.step(operator);
         }
         let mut command = operator.command(&[verb, "--id", &self.node.id.to_string()])?;
         let command = command.spawn().with_context(|| format!("cannot run duolog cluster {verb}"))?;
         self.command = Some(Running(command));
-        Ok(if ended.is_some() { Step::Again } else { Step::Waits })
+        Ok(if exit.is_some() { Step::Retried } else { Step::Pending })
     }
 }
 

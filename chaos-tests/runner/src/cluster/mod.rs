@@ -112,7 +112,7 @@ impl Cluster {
 
     /// The broker group of each partition of a topic. Waits up to `limit` for node 0 to know the topic.
     pub fn broker_groups_of(&self, topic: &str, limit: Duration) -> Result<Vec<u16>> {
-        let ask = || -> Option<Vec<u16>> {
+        let describe = || -> Option<Vec<u16>> {
             let page = self.nodes[0].local.get(&format!("/api/v1/topics/{topic}"), limit).ok()?;
             let details: serde_json::Value = serde_json::from_str(&page.body).ok()?;
             let partitions = details["partitions"].as_array()?.iter();
@@ -120,7 +120,7 @@ impl Cluster {
         };
         let mut groups = None;
         wait_until(limit, || {
-            groups = ask();
+            groups = describe();
             groups.is_some()
         });
         groups.with_context(|| format!("node 0 did not describe topic {topic}"))
@@ -189,7 +189,7 @@ impl Cluster {
     }
 
     /// Whether `duolog cluster health` reports all replicas reachable and none held by the power-loss guard.
-    pub fn is_whole(&self) -> bool {
+    pub fn is_fully_replicated(&self) -> bool {
         self.operator()
             .command(&["health"])
             .is_ok_and(|mut command| command.status().is_ok_and(|status| status.success()))
@@ -338,7 +338,7 @@ impl Cluster {
 
     /// Records an unexpected exit of the guest and restarts it.
     fn notice_guest_exit(&mut self, recorder: &Recorder) -> Result<()> {
-        let Some(guest) = self.guest.as_mut().filter(|guest| !guest.may_end()) else { return Ok(()) };
+        let Some(guest) = self.guest.as_mut().filter(|guest| !guest.may_exit()) else { return Ok(()) };
         if let Some(status) = guest.node.local.poll_exit() {
             let (time_ms, node) = (recorder.now_ms(), guest.id());
             recorder.record(Event::NodeExited { time_ms, node, status: status.to_string() });

@@ -85,10 +85,10 @@ impl<'a> FaultContext<'a> {
 
     /// Two in three times the leader of a random partition, else any node.
     pub fn victim(&mut self) -> u32 {
-        let places: Vec<_> = self.shared.places().collect();
-        let place = places[self.random.random_range(0..places.len())];
+        let partition_keys: Vec<_> = self.shared.partition_keys().collect();
+        let partition = partition_keys[self.random.random_range(0..partition_keys.len())];
         let any = self.random.random_range(self.nodes());
-        let leader = self.leaders.of(place).filter(|leader| *leader < self.node_count());
+        let leader = self.leaders.of(partition).filter(|leader| *leader < self.node_count());
         match leader {
             Some(leader) if self.chance(2, 3) => leader,
             _ => any,
@@ -138,7 +138,7 @@ impl<'a> FaultContext<'a> {
     /// Returns false on timeout.
     pub fn wait_until_loaded(&mut self) -> Result<bool> {
         let end = Instant::now() + LONG_HEALTH_TIMEOUT;
-        while !self.cluster.is_whole() {
+        while !self.cluster.is_fully_replicated() {
             if Instant::now() >= end {
                 return Ok(false);
             }

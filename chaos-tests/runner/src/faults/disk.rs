@@ -44,9 +44,9 @@ pub fn failing(context: &mut FaultContext) -> Result<()> {
     };
     context.begin(node, Fault::FailingDisk, detail);
     set(context.cluster.control(node), true)?;
-    let has_ended = context.cluster.node(node).local.wait_exit(FAILS_LIMIT).is_some();
+    let has_exited = context.cluster.node(node).local.wait_exit(FAILS_LIMIT).is_some();
     set(context.cluster.control(node), false)?;
-    if !has_ended {
+    if !has_exited {
         context.not_ended(node, &format!("{detail}, but it is still running"));
         context.cluster.node(node).local.kill();
     }

@@ -62,7 +62,7 @@ fn wait_repaired(
         if path.metadata().ok().map(|found| found.ino()) != Some(file.metadata()?.ino()) {
             return Ok(());
         }
-        let is_seen = now.damaged > before.damaged;
+        let is_seen = now.corrupt > before.corrupt;
         if begin.elapsed() < if is_seen { LIMIT } else { unseen_limit.min(LIMIT) } {
             context.wait(POLL_INTERVAL)?;
             continue;

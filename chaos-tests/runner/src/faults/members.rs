@@ -35,7 +35,7 @@ pub fn tend(context: &mut FaultContext) -> Result<bool> {
     if context.cluster.guest().is_some_and(|guest| !guest.is_member()) { poll(context) } else { Ok(false) }
 }
 
-/// Waits after the faults for the change in progress to complete.
+/// Pending after the faults for the change in progress to complete.
 pub fn finish(context: &mut FaultContext) -> Result<()> {
     let end = Instant::now() + LIMIT;
     while let Some(node) = context.cluster.guest().filter(|guest| !guest.is_member()).map(|guest| guest.id()) {
@@ -55,8 +55,8 @@ pub fn finish(context: &mut FaultContext) -> Result<()> {
 fn poll(context: &mut FaultContext) -> Result<bool> {
     let Some((node, step)) = context.cluster.guest_step()? else { return Ok(false) };
     match step {
-        Step::Waits => return Ok(false),
-        Step::Again => {
+        Step::Pending => return Ok(false),
+        Step::Retried => {
             context.note(&format!("the membership change of node {node} failed; retrying"));
             return Ok(false);
         }

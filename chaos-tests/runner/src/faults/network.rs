@@ -40,8 +40,8 @@ pub fn one_way(context: &mut FaultContext) -> Result<()> {
 pub fn ring(context: &mut FaultContext) -> Result<()> {
     let nodes = context.shuffled_slots();
     let next = |node: u32| {
-        let place = nodes.iter().position(|other| *other == node).expect("one of the nodes");
-        nodes[(place + 1) % nodes.len()]
+        let index = nodes.iter().position(|other| *other == node).expect("one of the nodes");
+        nodes[(index + 1) % nodes.len()]
     };
     let links = ordered_pairs(context).into_iter().filter(|(from, to)| next(*from) != *to).collect::<Vec<_>>();
     cut(

@@ -21,8 +21,8 @@ pub fn owner(client_port: u16, relay_port: u16, processes: impl Iterator<Item = 
     // Without `tcp_diag`, fall back to `/proc/net/tcp`, which is slow to read.
     let found = inode_from_netlink(client_port, relay_port).or_else(|_| inode_from_proc(client_port, relay_port));
     let Ok(Some(inode)) = found else { return Owner::Gone };
-    let wanted = format!("socket:[{inode}]");
-    let owner = processes.filter(|process| *process != 0).find(|process| has_open(*process, &wanted));
+    let link_target = format!("socket:[{inode}]");
+    let owner = processes.filter(|process| *process != 0).find(|process| has_open(*process, &link_target));
     owner.map_or(Owner::Other, Owner::Process)
 }
 
@@ -95,9 +95,9 @@ fn inode_from_proc(client_port: u16, relay_port: u16) -> Result<Option<u32>> {
     Ok(inode)
 }
 
-fn has_open(process: u32, wanted: &str) -> bool {
+fn has_open(process: u32, link_target: &str) -> bool {
     let Ok(open) = fs::read_dir(format!("/proc/{process}/fd")) else { return false };
-    open.flatten().any(|entry| fs::read_link(entry.path()).is_ok_and(|to| to.as_os_str() == wanted))
+    open.flatten().any(|entry| fs::read_link(entry.path()).is_ok_and(|to| to.as_os_str() == link_target))
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ const SILENCE_LIMIT: Duration = Duration::from_secs(20);
 pub fn run(shared: &Shared, topic: u16) -> Result<()> {
     let consumer: BaseConsumer = client::reader(&shared.bootstrap).create()?;
     let mut bounds = BTreeMap::new();
-    for place in shared.places_of(topic) {
+    for place in shared.partition_keys_of(topic) {
         bounds.insert(place, watermarks(&consumer, shared, place)?);
     }
     let mut next: BTreeMap<PartitionKey, i64> =

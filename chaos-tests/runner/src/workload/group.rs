@@ -32,7 +32,7 @@ pub fn run_member(shared: &Arc<Shared>, topic: u16, reader: u32, stop: &Stop) ->
     consumer.subscribe(&[shared.name(topic)])?;
     let mut positions = BTreeMap::new();
     let mut commit_at = Instant::now() + shared.load.interval(COMMIT_EVERY);
-    while !stop.is_wanted() {
+    while !stop.is_requested() {
         // The client retries errors such as timeouts or an unavailable coordinator.
         if let Some(Ok(message)) = consumer.poll(POLL) {
             let place = PartitionKey { topic, partition: message.partition() };
@@ -67,13 +67,13 @@ fn commit(
     if positions.is_empty() || consumer.context().is_committing() {
         return Ok(());
     }
-    let mut wanted = TopicPartitionList::new();
+    let mut partition_list = TopicPartitionList::new();
     for (place, offset) in &*positions {
-        wanted.add_partition_offset(shared.name(place.topic), place.partition, Offset::Offset(*offset))?;
+        partition_list.add_partition_offset(shared.name(place.topic), place.partition, Offset::Offset(*offset))?;
     }
     consumer.context().begin(std::mem::take(positions));
     let committing = Arc::clone(consumer);
-    spawn(move || committing.context().end(committing.commit(&wanted, CommitMode::Sync)));
+    spawn(move || committing.context().end(committing.commit(&partition_list, CommitMode::Sync)));
     Ok(())
 }
 
@@ -90,10 +90,10 @@ fn finish_commit(consumer: &BaseConsumer<Assignments>) {
 pub fn run_offset_observer(shared: &Shared, topic: u16, stop: &Stop) -> Result<()> {
     let consumer: BaseConsumer =
         client::reader(&shared.bootstrap).set("group.id", group_name(shared, topic)).create()?;
-    while !stop.is_wanted() {
+    while !stop.is_requested() {
         let _ = send_request(&consumer, shared, topic);
         let next_at = Instant::now() + shared.load.interval(QUERY_EVERY);
-        while !stop.is_wanted() && Instant::now() < next_at {
+        while !stop.is_requested() && Instant::now() < next_at {
             sleep(POLL);
         }
     }
@@ -108,12 +108,12 @@ pub fn query_once(shared: &Shared, topic: u16) -> Result<()> {
 }
 
 fn send_request(consumer: &BaseConsumer, shared: &Shared, topic: u16) -> KafkaResult<()> {
-    let mut wanted = TopicPartitionList::new();
-    for place in shared.places_of(topic) {
-        wanted.add_partition(shared.name(topic), place.partition);
+    let mut partition_list = TopicPartitionList::new();
+    for place in shared.partition_keys_of(topic) {
+        partition_list.add_partition(shared.name(topic), place.partition);
     }
     let start_ms = shared.recorder.now_ms();
-    let response = consumer.committed_offsets(wanted, client::REQUEST_TIMEOUT)?;
+    let response = consumer.committed_offsets(partition_list, client::REQUEST_TIMEOUT)?;
     let time_ms = shared.recorder.now_ms();
     for element in response.elements() {
         if element.error().is_ok() {

@@ -39,11 +39,11 @@ impl Shared {
         &self.topics[usize::from(topic)].name
     }
 
-    pub fn places(&self) -> impl Iterator<Item = PartitionKey> + '_ {
-        (0..self.topics.len() as u16).flat_map(|topic| self.places_of(topic))
+    pub fn partition_keys(&self) -> impl Iterator<Item = PartitionKey> + '_ {
+        (0..self.topics.len() as u16).flat_map(|topic| self.partition_keys_of(topic))
     }
 
-    pub fn places_of(&self, topic: u16) -> impl Iterator<Item = PartitionKey> + use<> {
+    pub fn partition_keys_of(&self, topic: u16) -> impl Iterator<Item = PartitionKey> + use<> {
         let count = self.topics[usize::from(topic)].partition_count;
         (0..count).map(move |partition| PartitionKey { topic, partition })
     }
@@ -58,7 +58,7 @@ impl Stop {
         self.0.store(true, Ordering::Relaxed);
     }
 
-    pub fn is_wanted(&self) -> bool {
+    pub fn is_requested(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
 }

@@ -29,18 +29,18 @@ pub fn run(shared: &Arc<Shared>, topic: u16, producer_id: u32) -> Result<()> {
         shared.recorder.look(from, |events| events.iter().filter_map(pick).collect::<BTreeSet<_>>().len())
     };
     let acked = || {
-        let places = count(&|event| match event {
+        let covered_count = count(&|event| match event {
             Event::Acked { place, value, .. } if is_mine(value) => Some(*place),
             _ => None,
         });
-        places == partition_count
+        covered_count == partition_count
     };
     let seen = || {
-        let places = count(&|event| match event {
+        let covered_count = count(&|event| match event {
             Event::Seen { place, value, .. } if is_mine(value) => Some(*place),
             _ => None,
         });
-        places == partition_count
+        covered_count == partition_count
     };
     wait_until(LIMIT, || acked() && seen());
     let waited_ms = begin.elapsed().as_millis() as u64;

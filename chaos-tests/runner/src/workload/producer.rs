@@ -38,7 +38,7 @@ pub fn run(shared: &Arc<Shared>, settings: &Settings, stop: &Stop) -> Result<()>
     let pause = Duration::from_secs(1) * burst / records_per_second;
     let mut next_at = Instant::now() + pause * (producer % 2) / 2;
     let mut sequence = 0;
-    while !stop.is_wanted() {
+    while !stop.is_requested() {
         if let Some((_, error)) = kafka.client().fatal_error() {
             let time_ms = shared.recorder.now_ms();
             shared.recorder.record(Event::ProducerDied { time_ms, topic, producer, error });

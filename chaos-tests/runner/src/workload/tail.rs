@@ -17,9 +17,9 @@ const POLL: Duration = Duration::from_millis(100);
 
 pub fn run(shared: &Shared, topic: u16, reader: u32, stop: &Stop) -> Result<()> {
     let consumer: BaseConsumer = client::reader(&shared.bootstrap).create()?;
-    let mut next: BTreeMap<PartitionKey, i64> = shared.places_of(topic).map(|place| (place, 0)).collect();
+    let mut next: BTreeMap<PartitionKey, i64> = shared.partition_keys_of(topic).map(|place| (place, 0)).collect();
     assign(&consumer, shared, &next)?;
-    while !stop.is_wanted() {
+    while !stop.is_requested() {
         match consumer.poll(POLL) {
             None => {}
             Some(Ok(message)) => {
@@ -65,9 +65,9 @@ fn lost_position(
 }
 
 pub fn assign(consumer: &BaseConsumer, shared: &Shared, next: &BTreeMap<PartitionKey, i64>) -> Result<()> {
-    let mut wanted = TopicPartitionList::new();
+    let mut partition_list = TopicPartitionList::new();
     for (place, offset) in next {
-        wanted.add_partition_offset(shared.name(place.topic), place.partition, Offset::Offset(*offset))?;
+        partition_list.add_partition_offset(shared.name(place.topic), place.partition, Offset::Offset(*offset))?;
     }
-    Ok(consumer.assign(&wanted)?)
+    Ok(consumer.assign(&partition_list)?)
 }

@@ -40,11 +40,11 @@ pub fn of_modes(only: &[String], has_group: bool) -> Vec<Topic> {
 pub fn create(bootstrap: &str, topics: &[Topic], names: ConfigNames, message_topics: &[MessageTopic]) -> Result<()> {
     let admin: AdminClient<DefaultClientContext> = client::base(bootstrap).create()?;
     let of_kafka = topics.iter().map(|topic| new_topic(topic, names));
-    let wanted: Vec<NewTopic> = of_kafka.chain(message_topics.iter().map(new_message_topic)).collect();
+    let new_topics: Vec<NewTopic> = of_kafka.chain(message_topics.iter().map(new_message_topic)).collect();
     let options = AdminOptions::new().request_timeout(Some(CREATE_LIMIT)).operation_timeout(Some(CREATE_LIMIT));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let created = runtime
-        .block_on(async { tokio::time::timeout(2 * CREATE_LIMIT, admin.create_topics(&wanted, &options)).await })
+        .block_on(async { tokio::time::timeout(2 * CREATE_LIMIT, admin.create_topics(&new_topics, &options)).await })
         .context("CreateTopics timed out")??;
     for result in created {
         result.map_err(|(topic, error)| anyhow!("cannot create topic {topic}: {error}"))?;

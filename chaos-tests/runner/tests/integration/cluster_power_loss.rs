@@ -101,16 +101,16 @@ fn load(bootstrap: &str, topic: &str, first: u64, stop: &AtomicBool, ready: &Ato
 fn read(bootstrap: &str, topic: &Topic) -> BTreeMap<i32, Vec<(u64, i64)>> {
     let consumer: BaseConsumer = client::reader(bootstrap).create().expect("a consumer");
     let mut ends = BTreeMap::new();
-    let mut wanted = TopicPartitionList::new();
+    let mut partition_list = TopicPartitionList::new();
     for partition in 0..topic.partition_count {
-        let told = wait_until(READ_LIMIT, || {
+        let has_offset = wait_until(READ_LIMIT, || {
             let marks = consumer.fetch_watermarks(&topic.name, partition, client::REQUEST_TIMEOUT);
             marks.is_ok_and(|(_, end)| ends.insert(partition, end).is_none())
         });
-        assert!(told, "cannot query the end offset of {} {partition}", topic.name);
-        wanted.add_partition_offset(&topic.name, partition, Offset::Beginning).expect("an offset");
+        assert!(has_offset, "cannot query the end offset of {} {partition}", topic.name);
+        partition_list.add_partition_offset(&topic.name, partition, Offset::Beginning).expect("an offset");
     }
-    consumer.assign(&wanted).expect("an assignment");
+    consumer.assign(&partition_list).expect("an assignment");
     let mut found: BTreeMap<i32, Vec<(u64, i64)>> = ends.keys().map(|partition| (*partition, Vec::new())).collect();
     let read_all = wait_until(READ_LIMIT, || {
         while let Some(Ok(message)) = consumer.poll(Duration::from_millis(100)) {

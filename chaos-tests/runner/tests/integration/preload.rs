@@ -157,16 +157,16 @@ fn power_loss_keeps_flushed_data_and_may_drop_unflushed_writes() {
 fn injects_io_errors_slow_flushes_and_clock_skew() {
     let sandbox = Sandbox::new();
     assert!(!sandbox.run("fail").success(), "no fault is set yet, so the flush succeeds");
-    sandbox.control.set_flush_fails(true).expect("asked");
+    sandbox.control.set_flush_fails(true).expect("the control file");
     assert!(sandbox.run("fail").success());
-    sandbox.control.set_flush_fails(false).expect("asked");
+    sandbox.control.set_flush_fails(false).expect("the control file");
     assert!(!sandbox.run("full").success(), "the disk is not full yet");
-    sandbox.control.set_no_space(true).expect("asked");
+    sandbox.control.set_no_space(true).expect("the control file");
     assert!(sandbox.run("full").success());
-    sandbox.control.set_no_space(false).expect("asked");
-    sandbox.control.set_flush_delay(Duration::from_millis(200)).expect("asked");
+    sandbox.control.set_no_space(false).expect("the control file");
+    sandbox.control.set_flush_delay(Duration::from_millis(200)).expect("the control file");
     assert!(sandbox.run("slow").success());
-    sandbox.control.set_flush_delay(Duration::ZERO).expect("asked");
-    sandbox.control.set_clock_offset_ms(3_600_000).expect("asked");
+    sandbox.control.set_flush_delay(Duration::ZERO).expect("the control file");
+    sandbox.control.set_clock_offset_ms(3_600_000).expect("the control file");
     assert!(sandbox.run("clock").success());
 }

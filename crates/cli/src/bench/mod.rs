@@ -136,8 +136,8 @@ impl BenchCommand {
         temporary: &mut Vec<String>,
         measurements: &mut Vec<Measurement>,
     ) -> anyhow::Result<()> {
-        let is_wanted = |mode: &Durability| self.durability.is_empty() || self.durability.contains(mode);
-        let modes: Vec<Durability> = Durability::ALL.into_iter().filter(is_wanted).collect();
+        let is_selected = |mode: &Durability| self.durability.is_empty() || self.durability.contains(mode);
+        let modes: Vec<Durability> = Durability::ALL.into_iter().filter(is_selected).collect();
         let runs = if self.topic.is_some() { 1 } else { modes.len() };
         let bytes_max = bytes_max / runs as u64;
         ensure!(

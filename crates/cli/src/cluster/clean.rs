@@ -16,7 +16,7 @@ use crate::output::{Out, Table, or_unknown, size};
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a node that has begun to clean may be unreachable, for example during a restart.
+/// How long a node that has started to clean may be unreachable, for example during a restart.
 const UNREACHABLE_LIMIT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Args)]
@@ -45,7 +45,7 @@ type Cleaners = BTreeMap<u32, Cleaner>;
 struct Cleaning {
     node_id: u64,
     /// The reply to the request; empty until the node has accepted it.
-    begun: Cleaners,
+    initial: Cleaners,
     latest: Cleaners,
     /// Bytes freed before the node restarted.
     freed_earlier: u64,
@@ -69,7 +69,7 @@ pub async fn run(command: CleanCommand) -> anyhow::Result<()> {
     let (api, cluster) = command.common.connect().await?;
     member(&cluster, command.id.unwrap_or(cluster.node_id))?;
     let api = api.with(REQUEST_TIMEOUT, Retry::Never);
-    let ids = cluster.nodes.iter().map(|node| node.id).filter(|id| command.id.is_none_or(|wanted| wanted == *id));
+    let ids = cluster.nodes.iter().map(|node| node.id).filter(|id| command.id.is_none_or(|selected| selected == *id));
     let mut nodes: Vec<Cleaning> = ids.map(Cleaning::new).collect();
     let is_json = command.common.output.is_json();
     let (mut out, mut printed_at) = (Out::default(), Instant::now());
@@ -115,14 +115,14 @@ fn table(rows: &[Row]) -> Table {
 
 impl Cleaning {
     fn new(node_id: u64) -> Self {
-        let (begun, latest) = Default::default();
-        Self { node_id, begun, latest, freed_earlier: 0, reached_at: Instant::now(), error: None }
+        let (initial, latest) = Default::default();
+        Self { node_id, initial, latest, freed_earlier: 0, reached_at: Instant::now(), error: None }
     }
 
     async fn poll(&mut self, api: &Api) {
         match self.update(api).await {
             Ok(()) => self.reached_at = Instant::now(),
-            Err(_) if !self.begun.is_empty() && self.reached_at.elapsed() < UNREACHABLE_LIMIT => {}
+            Err(_) if !self.initial.is_empty() && self.reached_at.elapsed() < UNREACHABLE_LIMIT => {}
             Err(error) => self.error = Some(format!("{error:#}")),
         }
     }
@@ -133,26 +133,28 @@ impl Cleaning {
         let by_group = |cleaning: duolog_admin_api::Cleaning| -> Cleaners {
             cleaning.broker_groups.into_iter().map(|cleaner| (cleaner.broker_group, cleaner)).collect()
         };
-        if !self.begun.is_empty() {
+        if !self.initial.is_empty() {
             let latest = by_group(api.get(&path).await?);
             if self.has_reached(&latest, |status| status.requested) {
                 self.latest = latest;
                 return Ok(());
             }
         }
-        let begun = by_group(api.post(&path, &()).await?);
+        let initial = by_group(api.post(&path, &()).await?);
         self.freed_earlier = self.freed_bytes();
-        (self.begun, self.latest) = (begun.clone(), begun);
+        (self.initial, self.latest) = (initial.clone(), initial);
         Ok(())
     }
 
     /// Whether `number` has reached that of the request in every broker group.
     fn has_reached(&self, cleaners: &Cleaners, number: fn(&Cleaner) -> u64) -> bool {
-        self.begun.iter().all(|(id, begun)| cleaners.get(id).is_some_and(|status| number(status) >= begun.requested))
+        self.initial
+            .iter()
+            .all(|(id, initial)| cleaners.get(id).is_some_and(|status| number(status) >= initial.requested))
     }
 
     fn is_done(&self) -> bool {
-        !self.begun.is_empty() && self.has_reached(&self.latest, |status| status.completed)
+        !self.initial.is_empty() && self.has_reached(&self.latest, |status| status.completed)
     }
 
     fn is_running(&self) -> bool {
@@ -160,7 +162,7 @@ impl Cleaning {
     }
 
     fn freed_bytes(&self) -> u64 {
-        let [before, now] = [&self.begun, &self.latest].map(|cleaners| total(cleaners, |status| status.freed_bytes));
+        let [before, now] = [&self.initial, &self.latest].map(|cleaners| total(cleaners, |status| status.freed_bytes));
         self.freed_earlier + now.saturating_sub(before)
     }
 

@@ -31,7 +31,7 @@ pub(super) struct Nodes {
 pub(super) async fn discover(seeds: &[Seed], security: &Security, limit: Duration) -> Result<Nodes, Error> {
     let (mut waiting, mut running, mut reasons) = (seeds.iter(), FuturesUnordered::new(), Vec::new());
     loop {
-        running.extend(waiting.next().map(|seed| ask(seed, security, limit.min(LIMIT))));
+        running.extend(waiting.next().map(|seed| query_seed(seed, security, limit.min(LIMIT))));
         match tokio::time::timeout(STAGGER, running.next()).await {
             Ok(Some(Err(error))) if is_outage(&error) => reasons.push(error.message),
             Ok(Some(result)) => return result,
@@ -41,7 +41,7 @@ pub(super) async fn discover(seeds: &[Seed], security: &Security, limit: Duratio
     }
 }
 
-async fn ask(Seed { address, scheme }: &Seed, security: &Security, limit: Duration) -> Result<Nodes, Error> {
+async fn query_seed(Seed { address, scheme }: &Seed, security: &Security, limit: Duration) -> Result<Nodes, Error> {
     // The given address may be a tunnel or a load balancer, where the advertised ones are unreachable.
     let with_seed = |others: Vec<Address>| {
         [address.clone()].into_iter().chain(others.into_iter().filter(|other| other != address)).collect()

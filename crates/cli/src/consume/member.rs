@@ -44,7 +44,7 @@ struct Member<'a> {
 }
 
 /// How a generation ended for this member.
-enum Ended {
+enum GenerationEnd {
     Done,
     Rebalance,
 }
@@ -77,8 +77,8 @@ impl Member<'_> {
     async fn run(&mut self, printer: &mut Printer) -> anyhow::Result<()> {
         while !printer.is_done() {
             match self.generation(printer).await {
-                Ok(Ended::Done) => break,
-                Ok(Ended::Rebalance) => self.failing_since = None,
+                Ok(GenerationEnd::Done) => break,
+                Ok(GenerationEnd::Rebalance) => self.failing_since = None,
                 Err(error) => {
                     let is_retriable =
                         error.downcast_ref::<ClientError>().is_some_and(|error| self.may_join_again(error));
@@ -106,7 +106,7 @@ impl Member<'_> {
     }
 
     /// Runs one generation.
-    async fn generation(&mut self, printer: &mut Printer) -> anyhow::Result<Ended> {
+    async fn generation(&mut self, printer: &mut Printer) -> anyhow::Result<GenerationEnd> {
         (self.printed, self.committed) = (BTreeMap::new(), BTreeMap::new());
         let subscription = protocol::subscription(&[self.topic]);
         let session_timeout = self.client.timeout().clamp(SESSION_TIMEOUT_MIN, SESSION_TIMEOUT_MAX);
@@ -140,7 +140,7 @@ impl Member<'_> {
                 match self.client.heartbeat(self.group, &self.state).await {
                     Err(error) if error.code() == Some(ResponseError::RebalanceInProgress) => {
                         self.commit().await?;
-                        return Ok(Ended::Rebalance);
+                        return Ok(GenerationEnd::Rebalance);
                     }
                     other => other?,
                 }
@@ -149,7 +149,7 @@ impl Member<'_> {
                 }
             }
         }
-        Ok(Ended::Done)
+        Ok(GenerationEnd::Done)
     }
 
     /// Computes the assignments of all members. Runs on the group leader.

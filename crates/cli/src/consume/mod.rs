@@ -84,7 +84,7 @@ pub struct ConsumeCommand {
 /// The value of `--offset`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Start {
-    Found(OffsetSpec),
+    Lookup(OffsetSpec),
     At(i64),
     BeforeEnd(i64),
 }
@@ -94,11 +94,11 @@ impl std::str::FromStr for Start {
 
     fn from_str(text: &str) -> anyhow::Result<Self> {
         if let Some(time) = text.strip_prefix('@').or_else(|| text.strip_prefix("s@")) {
-            return Ok(Self::Found(OffsetSpec::AtOrAfter(time::parse_ms(time)?)));
+            return Ok(Self::Lookup(OffsetSpec::AtOrAfter(time::parse_ms(time)?)));
         }
         Ok(match (text, text.parse::<i64>()) {
-            ("start" | "beginning" | "earliest", _) => Self::Found(OffsetSpec::Earliest),
-            ("end" | "latest", _) => Self::Found(OffsetSpec::Latest),
+            ("start" | "beginning" | "earliest", _) => Self::Lookup(OffsetSpec::Earliest),
+            ("end" | "latest", _) => Self::Lookup(OffsetSpec::Latest),
             (_, Ok(number)) if text.starts_with('-') => Self::BeforeEnd(number.saturating_neg()),
             (_, Ok(number)) => Self::At(number),
             _ => bail!("expected an offset, -N, start, end or @TIME"),
@@ -133,10 +133,10 @@ async fn consume(command: ConsumeCommand) -> anyhow::Result<Exit> {
         }
         RecordOutput::Json => Format::Json,
     };
-    let from_beginning = command.from_beginning || command.offset == Some(Start::Found(OffsetSpec::Earliest));
+    let from_beginning = command.from_beginning || command.offset == Some(Start::Lookup(OffsetSpec::Earliest));
     ensure!(
         command.group.is_none()
-            || matches!(command.offset, None | Some(Start::Found(OffsetSpec::Earliest | OffsetSpec::Latest))),
+            || matches!(command.offset, None | Some(Start::Lookup(OffsetSpec::Earliest | OffsetSpec::Latest))),
         "with --group, --offset must be start or end; `duolog group seek` moves the committed offsets"
     );
     let topic = command.topic.name();
@@ -164,12 +164,12 @@ async fn consume(command: ConsumeCommand) -> anyhow::Result<Exit> {
 async fn alone(client: &Client, command: &ConsumeCommand, printer: &mut Printer) -> anyhow::Result<()> {
     let topic = command.topic.name();
     let latest = known(client.offsets(topic, OffsetSpec::Latest).await?);
-    let wanted = wanted_partitions(topic, &latest, &command.partitions)?;
+    let selected = select_partitions(topic, &latest, &command.partitions)?;
     let end_of = |partition: i32| latest.get(&partition).copied().unwrap_or(0);
     let default = if command.from_beginning { OffsetSpec::Earliest } else { OffsetSpec::Latest };
-    let mut positions = match command.offset.unwrap_or(Start::Found(default)) {
-        Start::Found(OffsetSpec::Latest) => latest.clone(),
-        Start::Found(requested) => {
+    let mut positions = match command.offset.unwrap_or(Start::Lookup(default)) {
+        Start::Lookup(OffsetSpec::Latest) => latest.clone(),
+        Start::Lookup(requested) => {
             let found = client.offsets(topic, requested).await?.into_iter();
             found.map(|(partition, offset)| (partition, offset.unwrap_or_else(|| end_of(partition)))).collect()
         }
@@ -179,10 +179,10 @@ async fn alone(client: &Client, command: &ConsumeCommand, printer: &mut Printer)
         }
         Start::At(offset) => {
             let earliest = known(client.offsets(topic, OffsetSpec::Earliest).await?);
-            check_offset(offset, &wanted, &earliest, &latest)?
+            check_offset(offset, &selected, &earliest, &latest)?
         }
     };
-    positions.retain(|partition, _| wanted.contains(partition));
+    positions.retain(|partition, _| selected.contains(partition));
     let ends = if command.until_end { Some(latest) } else { None };
     let mut reader = Reader::new(client, topic, positions);
     loop {
@@ -200,7 +200,7 @@ fn known(found: BTreeMap<i32, Option<i64>>) -> BTreeMap<i32, i64> {
     found.into_iter().map(|(partition, offset)| (partition, offset.unwrap_or(0))).collect()
 }
 
-fn wanted_partitions(topic: &str, known: &BTreeMap<i32, i64>, requested: &[i32]) -> anyhow::Result<Vec<i32>> {
+fn select_partitions(topic: &str, known: &BTreeMap<i32, i64>, requested: &[i32]) -> anyhow::Result<Vec<i32>> {
     if requested.is_empty() {
         return Ok(known.keys().copied().collect());
     }
@@ -212,10 +212,10 @@ fn wanted_partitions(topic: &str, known: &BTreeMap<i32, i64>, requested: &[i32])
     Ok(requested.to_vec())
 }
 
-/// Checks that `offset` is within each wanted partition, and returns the start positions.
+/// Checks that `offset` is within each selected partition, and returns the start positions.
 fn check_offset(
     offset: i64,
-    wanted: &[i32],
+    selected: &[i32],
     earliest: &BTreeMap<i32, i64>,
     latest: &BTreeMap<i32, i64>,
 ) -> anyhow::Result<BTreeMap<i32, i64>> {
@@ -227,7 +227,7 @@ fn check_offset(
         );
         Ok((*partition, offset))
     };
-    wanted.iter().map(checked).collect()
+    selected.iter().map(checked).collect()
 }
 
 #[cfg(test)]
@@ -247,9 +247,9 @@ mod tests {
     #[test]
     fn partitions_must_exist() {
         let known = BTreeMap::from([(0, 0), (1, 0)]);
-        assert_eq!(wanted_partitions("t", &known, &[]).unwrap(), [0, 1]);
-        assert_eq!(wanted_partitions("t", &known, &[1]).unwrap(), [1]);
-        let error = wanted_partitions("t", &known, &[2]).unwrap_err().to_string();
+        assert_eq!(select_partitions("t", &known, &[]).unwrap(), [0, 1]);
+        assert_eq!(select_partitions("t", &known, &[1]).unwrap(), [1]);
+        let error = select_partitions("t", &known, &[2]).unwrap_err().to_string();
         assert!(error.contains("partitions 0 to 1"), "{error}");
     }
 }

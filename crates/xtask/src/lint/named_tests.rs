@@ -13,12 +13,12 @@ pub fn check(sources: &[Source], lessons: &str) -> Vec<String> {
     let tests: BTreeSet<&str> = sources.iter().flat_map(|source| tests(&source.text)).collect();
     let musts = (1..=MUST_COUNT).map(|number| format!("raft_must_{number:02}_…"));
     let named = lessons.split('`').skip(1).step_by(2).filter(|word| word.matches('_').count() >= UNDERSCORES_MIN);
-    let wanted: BTreeSet<String> = musts.chain(named.map(str::to_owned)).collect();
-    wanted.into_iter().filter(|name| !is_there(&tests, name)).map(|name| format!("no test {name}")).collect()
+    let required: BTreeSet<String> = musts.chain(named.map(str::to_owned)).collect();
+    required.into_iter().filter(|name| !exists(&tests, name)).map(|name| format!("no test {name}")).collect()
 }
 
 /// `…` at its end stands for any more of a name.
-fn is_there(tests: &BTreeSet<&str>, name: &str) -> bool {
+fn exists(tests: &BTreeSet<&str>, name: &str) -> bool {
     match name.strip_suffix('…') {
         Some(begin) => tests.iter().any(|test| test.starts_with(begin)),
         None => tests.contains(name),

@@ -90,7 +90,7 @@ fn search(binary: &Path, directory: &Path, seconds: u32) -> Result<String> {
     }
     let log_path = directory.join("log");
     let log = File::create(&log_path).with_context(|| format!("cannot write {}", log_path.display()))?;
-    let begun = SystemTime::now();
+    let started_at = SystemTime::now();
     let mut command = Command::new(binary);
     command.env(SEEDS_VARIABLE, &seeds).stdout(log.try_clone()?).stderr(log);
     command.arg(format!("-max_total_time={seconds}")).arg(format!("-max_len={INPUT_BYTES_MAX}"));
@@ -104,7 +104,7 @@ fn search(binary: &Path, directory: &Path, seconds: u32) -> Result<String> {
     let text = String::from_utf8_lossy(&fs::read(&log_path)?).into_owned();
     if !status.success() {
         let why = reason(&text);
-        let found = match newest_since(&crashes, begun)? {
+        let found = match newest_since(&crashes, started_at)? {
             Some(input) => format!("input: {0}\n  replay: {1} {0}", input.display(), binary.display()),
             None => "no input was saved".to_owned(),
         };
@@ -133,12 +133,12 @@ fn reason(log: &str) -> String {
     ends.into_iter().find_map(find).unwrap_or_default()
 }
 
-fn newest_since(dir: &Path, begun: SystemTime) -> Result<Option<PathBuf>> {
+fn newest_since(dir: &Path, started_at: SystemTime) -> Result<Option<PathBuf>> {
     let mut newest = None;
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
         let changed = path.metadata()?.modified()?;
-        if changed >= begun && newest.as_ref().is_none_or(|(latest, _)| changed > *latest) {
+        if changed >= started_at && newest.as_ref().is_none_or(|(latest, _)| changed > *latest) {
             newest = Some((changed, path));
         }
     }

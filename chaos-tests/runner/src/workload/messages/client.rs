@@ -168,8 +168,9 @@ async fn follow(id: &str, port: u16, settings: &Settings, checks: Option<&CheckS
     request.metadata_mut().insert("x-mq-client-id", id.parse().expect("ids are plain text"));
     let opened = tokio::time::timeout(CALL_LIMIT, stub.telemetry(request)).await;
     let mut from_node = opened.ok()?.ok()?.into_inner();
-    while let Ok(Some(told)) = from_node.message().await {
-        if let (Some(Command::RecoverOrphanedTransactionCommand(check_request)), Some(checks)) = (told.command, checks)
+    while let Ok(Some(telemetry)) = from_node.message().await {
+        if let (Some(Command::RecoverOrphanedTransactionCommand(check_request)), Some(checks)) =
+            (telemetry.command, checks)
         {
             checks.send(check_request).ok()?;
         }

@@ -50,21 +50,21 @@ pub fn value(message: &Message) -> Value {
     let value = Value::of_payload(&message.body);
     let Value::Sent { .. } = value else { return value };
     let system = message.system_properties.clone().unwrap_or_default();
-    let is_whole = system.message_id == id(value)
+    let is_intact = system.message_id == id(value)
         && system.tag == Some(tag(value))
         && system.keys == [key(value)]
         && message.user_properties.get(PROPERTY) == Some(&sequence(value).to_string());
-    if is_whole { value } else { foreign(&message.body) }
+    if is_intact { value } else { foreign(&message.body) }
 }
 
 /// The value of a record that Kafka read, or of a pulled message. `header` gives the bytes of a header or a property.
 pub fn value_of_record<'a>(payload: &[u8], header: impl Fn(&str) -> Option<&'a [u8]>) -> Value {
     let value = Value::of_payload(payload);
     let Value::Sent { .. } = value else { return value };
-    let is_whole = header("UNIQ_KEY") == Some(id(value).as_bytes())
+    let is_intact = header("UNIQ_KEY") == Some(id(value).as_bytes())
         && header("TAGS") == Some(tag(value).as_bytes())
         && header(PROPERTY) == Some(sequence(value).to_string().as_bytes());
-    if is_whole { value } else { foreign(payload) }
+    if is_intact { value } else { foreign(payload) }
 }
 
 pub fn kind_of(kind: Kind) -> MessageType {

@@ -122,7 +122,7 @@ impl Consumer {
                 id: queue,
                 ..MessageQueue::default()
             }),
-            filter_expression: Some(wanted(of_topic.kind)),
+            filter_expression: Some(filter_expression(of_topic.kind)),
             batch_size: BATCH,
             invisible_duration: Some(codec::duration(invisible)),
             auto_renew: false,
@@ -165,12 +165,12 @@ impl Consumer {
             let time_ms = context.now_ms();
             let mut open = Vec::new();
             for (at, held) in held.into_iter().enumerate() {
-                let answered = match &response {
+                let attempt_outcome = match &response {
                     Ok(response) => outcome(status(response, at)),
                     Err(failure) => Outcome::Open(failure.to_string()),
                 };
-                let is_known = !matches!(answered, Outcome::Open(_));
-                let outcome = if is_tried_once { answered } else { perhaps_done(answered) };
+                let is_known = !matches!(attempt_outcome, Outcome::Open(_));
+                let outcome = if is_tried_once { attempt_outcome } else { perhaps_done(attempt_outcome) };
                 if is_known && !matches!(outcome, Outcome::Rejected(_)) {
                     context.ledger.pay(role.debt(), held.value);
                 }
@@ -271,7 +271,7 @@ pub fn everything() -> FilterExpression {
     FilterExpression { r#type: FilterType::Tag.into(), expression: "*".to_string() }
 }
 
-fn wanted(kind: Kind) -> FilterExpression {
+fn filter_expression(kind: Kind) -> FilterExpression {
     match kind {
         Kind::Filtered => FilterExpression { r#type: FilterType::Tag.into(), expression: WANTED_TAG.to_string() },
         _ => everything(),
@@ -279,7 +279,10 @@ fn wanted(kind: Kind) -> FilterExpression {
 }
 
 fn settings(topic: &MessageTopic, group: &str, is_push: bool) -> Settings {
-    let entry = SubscriptionEntry { topic: Some(codec::resource(&topic.name)), expression: Some(wanted(topic.kind)) };
+    let entry = SubscriptionEntry {
+        topic: Some(codec::resource(&topic.name)),
+        expression: Some(filter_expression(topic.kind)),
+    };
     let subscription =
         Subscription { group: Some(codec::resource(group)), subscriptions: vec![entry], ..Subscription::default() };
     let mut settings = Settings { pub_sub: Some(PubSub::Subscription(subscription)), ..Settings::default() };

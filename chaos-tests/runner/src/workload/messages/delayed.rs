@@ -34,12 +34,12 @@ struct Recall {
 }
 
 pub fn spawn(context: &Arc<Context>, topic: u16, producers: &mut JoinSet<()>) {
-    let (recalls, wanted) = mpsc::unbounded_channel();
+    let (recalls, requests) = mpsc::unbounded_channel();
     for i in 0..PRODUCERS_PER_TOPIC {
         let producer = 40_000 + u32::from(topic) * PRODUCERS_PER_TOPIC + i;
         producers.spawn(produce(Arc::clone(context), topic, producer, recalls.clone()));
     }
-    producers.spawn(recall_all(Arc::clone(context), topic, wanted));
+    producers.spawn(recall_all(Arc::clone(context), topic, requests));
 }
 
 async fn produce(context: Arc<Context>, topic: u16, producer: u32, recalls: mpsc::UnboundedSender<Recall>) {
@@ -72,21 +72,21 @@ async fn produce(context: Arc<Context>, topic: u16, producer: u32, recalls: mpsc
 }
 
 /// Runs until the producers have stopped and no recall is pending.
-async fn recall_all(context: Arc<Context>, topic: u16, mut wanted: mpsc::UnboundedReceiver<Recall>) {
+async fn recall_all(context: Arc<Context>, topic: u16, mut requests: mpsc::UnboundedReceiver<Recall>) {
     let mut client = Client::new(format!("recaller-{topic}"), &context.ports, usize::from(topic) + 1);
     let mut waiting: Vec<Recall> = Vec::new();
     loop {
         let next = waiting.iter().map(|recall| recall.at).min();
         let until = next.unwrap_or_else(|| Instant::now() + PAUSE);
         tokio::select! {
-            more = wanted.recv(), if !wanted.is_closed() || !wanted.is_empty() => waiting.extend(more),
+            more = requests.recv(), if !requests.is_closed() || !requests.is_empty() => waiting.extend(more),
             () = tokio::time::sleep_until(until.into()) => {}
         }
         let now = Instant::now();
         for due in waiting.extract_if(.., |recall| recall.at <= now).collect::<Vec<_>>() {
             recall(&context, &mut client, topic, due).await;
         }
-        if waiting.is_empty() && wanted.is_closed() && wanted.is_empty() {
+        if waiting.is_empty() && requests.is_closed() && requests.is_empty() {
             return;
         }
     }
@@ -102,7 +102,7 @@ async fn recall(context: &Context, client: &mut Client, topic: u16, Recall { han
         let start_ms = context.now_ms();
         let response =
             client.call(request, CALL_LIMIT, |mut stub, request| async move { stub.recall_message(request).await });
-        let answered = match response.await {
+        let attempt_outcome = match response.await {
             Ok(response) => outcome(response.status.as_ref()),
             Err(Failure::Lost(error)) => Outcome::Open(error),
             Err(Failure::NotSent) => {
@@ -110,9 +110,9 @@ async fn recall(context: &Context, client: &mut Client, topic: u16, Recall { han
                 continue;
             }
         };
-        let is_known = !matches!(answered, Outcome::Open(_));
+        let is_known = !matches!(attempt_outcome, Outcome::Open(_));
         // A message can be recalled only once.
-        let outcome = if is_first { answered } else { perhaps_done(answered) };
+        let outcome = if is_first { attempt_outcome } else { perhaps_done(attempt_outcome) };
         if !matches!(outcome, Outcome::Rejected(_)) {
             context.ledger.pay(Obligation::Message, value);
         }

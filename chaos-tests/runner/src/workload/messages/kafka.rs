@@ -25,7 +25,7 @@ pub fn follow(shared: &Shared, topic: u16, stop: &Stop) -> Result<()> {
     let consumer: BaseConsumer = client::reader(&shared.bootstrap).create()?;
     let starts: BTreeMap<i32, i64> = (0..of_topic.partition_count).map(|partition| (partition, 0)).collect();
     assign(&consumer, &of_topic.name, &starts)?;
-    while !stop.is_wanted() {
+    while !stop.is_requested() {
         // The client retries errors such as timeouts or an unavailable broker.
         if let Some(Ok(message)) = consumer.poll(POLL) {
             let spot = MessagePosition { topic, partition: message.partition(), offset: message.offset() };
@@ -84,11 +84,11 @@ fn read_all(
 }
 
 fn assign(consumer: &BaseConsumer, topic: &str, next: &BTreeMap<i32, i64>) -> Result<()> {
-    let mut wanted = TopicPartitionList::new();
+    let mut partition_list = TopicPartitionList::new();
     for (partition, offset) in next {
-        wanted.add_partition_offset(topic, *partition, Offset::Offset(*offset))?;
+        partition_list.add_partition_offset(topic, *partition, Offset::Offset(*offset))?;
     }
-    Ok(consumer.assign(&wanted)?)
+    Ok(consumer.assign(&partition_list)?)
 }
 
 fn value(message: &BorrowedMessage<'_>) -> Value {

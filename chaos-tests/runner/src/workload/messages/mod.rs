@@ -185,7 +185,12 @@ async fn run(context: Arc<Context>, producers_ended: std::sync::mpsc::Sender<()>
     }
     let requested = Arc::new(tokio::sync::Mutex::new(requested));
     for number in 0..CHECK_RESPONDERS {
-        others.spawn(transactions::answer(Arc::clone(&context), number, checks.clone(), Arc::clone(&requested)));
+        others.spawn(transactions::respond_to_checks(
+            Arc::clone(&context),
+            number,
+            checks.clone(),
+            Arc::clone(&requested),
+        ));
     }
     drop(checks);
     while producers.join_next().await.is_some() {}

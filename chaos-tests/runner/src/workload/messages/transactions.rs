@@ -83,7 +83,7 @@ async fn one(context: &Context, client: &mut Client, topic: u16, value: Value) {
 }
 
 /// Responds to transaction checks until the run is over, as one of several producers.
-pub async fn answer(
+pub async fn respond_to_checks(
     context: Arc<Context>,
     number: usize,
     checks: CheckSender,
@@ -91,7 +91,7 @@ pub async fn answer(
 ) {
     let topics = || (0..).zip(&context.shared.message_topics).filter(|(_, topic)| topic.kind == Kind::Transaction);
     let names: Vec<&str> = topics().map(|(_, topic)| topic.name.as_str()).collect();
-    let mut client = Client::new(format!("answerer-{number}"), &context.ports, number);
+    let mut client = Client::new(format!("checker-{number}"), &context.ports, number);
     client.describe(&settings(&names), Some(&checks));
     let mut phase = context.phase.clone();
     loop {
@@ -133,10 +133,10 @@ async fn finish(context: &Context, client: &mut Client, open: Open) {
             TransactionSource::SourceClient
         });
         let start_ms = context.now_ms();
-        let answer =
+        let response =
             client.call(request, CALL_LIMIT, |mut stub, request| async move { stub.end_transaction(request).await });
-        let outcome = match answer.await {
-            Ok(answer) => outcome(answer.status.as_ref()),
+        let outcome = match response.await {
+            Ok(response) => outcome(response.status.as_ref()),
             Err(Failure::Lost(error)) => Outcome::Open(error),
             Err(Failure::NotSent) => {
                 tokio::time::sleep(PAUSE).await;

@@ -67,7 +67,7 @@ impl Transactions {
 /// Workers identify an input by its offset, so a failed send does no harm.
 fn produce_input(shared: &Shared, stop: &Stop) -> Result<()> {
     let producer: ThreadedProducer<DefaultProducerContext> = client::producer(&shared.bootstrap).create()?;
-    while !stop.is_wanted() {
+    while !stop.is_requested() {
         for partition in 0..WORKERS as i32 {
             let _ = producer.send(BaseRecord::<(), _>::to(INPUT_TOPIC).partition(partition).payload("transfer"));
         }

@@ -25,8 +25,8 @@ const SILENCE_LIMIT: Duration = Duration::from_secs(20);
 /// Follows all accounts from their start.
 pub fn follow(shared: &Shared, stop: &Stop) -> Result<()> {
     let consumer = consumer(shared, "read_committed")?;
-    assign(&consumer, shared, shared.places())?;
-    while !stop.is_wanted() {
+    assign(&consumer, shared, shared.partition_keys())?;
+    while !stop.is_requested() {
         if let Some(Ok(message)) = consumer.poll(POLL) {
             record_read(shared, Reader::Fetch, &message);
         }
@@ -37,8 +37,8 @@ pub fn follow(shared: &Shared, stop: &Stop) -> Result<()> {
 /// Queries the last stable offset of one account after another.
 pub fn observe(shared: &Shared, stop: &Stop) -> Result<()> {
     let consumer = consumer(shared, "read_committed")?;
-    let accounts: Vec<_> = shared.places().collect();
-    for &account in accounts.iter().cycle().take_while(|_| !stop.is_wanted()) {
+    let accounts: Vec<_> = shared.partition_keys().collect();
+    for &account in accounts.iter().cycle().take_while(|_| !stop.is_requested()) {
         if let Some(offset) = end(&consumer, shared, account) {
             record(shared, TransactionEvent::StableOffset { time_ms: shared.recorder.now_ms(), account, offset });
         }
@@ -54,7 +54,7 @@ pub fn read_back(shared: &Shared) -> Result<()> {
     let ends = |account| Some((end(&committed, shared, account)?, end(&uncommitted, shared, account)?));
     let mut found = Vec::new();
     wait_until(STABLE_LIMIT, || {
-        found = shared.places().map(|account| (account, ends(account))).collect();
+        found = shared.partition_keys().map(|account| (account, ends(account))).collect();
         found.iter().all(|(_, ends)| ends.is_some_and(|(stable, high_watermark)| stable >= high_watermark))
     });
     let mut complete = BTreeSet::new();
@@ -72,9 +72,9 @@ pub fn read_back(shared: &Shared) -> Result<()> {
 /// Returns the accounts that were read to their last stable offset.
 fn read_topic(shared: &Shared, topic: u16) -> Result<BTreeSet<PartitionKey>> {
     let consumer = consumer(shared, "read_committed")?;
-    assign(&consumer, shared, shared.places_of(topic))?;
+    assign(&consumer, shared, shared.partition_keys_of(topic))?;
     let (mut complete, mut received_at) = (BTreeSet::new(), Instant::now());
-    while complete.len() < shared.places_of(topic).count() && received_at.elapsed() < SILENCE_LIMIT {
+    while complete.len() < shared.partition_keys_of(topic).count() && received_at.elapsed() < SILENCE_LIMIT {
         match consumer.poll(POLL) {
             Some(Ok(message)) => {
                 record_read(shared, Reader::Final, &message);
@@ -95,11 +95,15 @@ fn consumer(shared: &Shared, isolation: &str) -> Result<BaseConsumer> {
 }
 
 fn assign(consumer: &BaseConsumer, shared: &Shared, accounts: impl Iterator<Item = PartitionKey>) -> Result<()> {
-    let mut wanted = TopicPartitionList::new();
+    let mut partition_list = TopicPartitionList::new();
     for account in accounts {
-        wanted.add_partition_offset(&account_topic(shared, account.topic), account.partition, Offset::Offset(0))?;
+        partition_list.add_partition_offset(
+            &account_topic(shared, account.topic),
+            account.partition,
+            Offset::Offset(0),
+        )?;
     }
-    Ok(consumer.assign(&wanted)?)
+    Ok(consumer.assign(&partition_list)?)
 }
 
 /// The last stable offset or the high watermark, depending on the consumer's isolation level.

@@ -58,7 +58,7 @@ pub fn run(shared: &Shared, number: u32, stop: &Stop) -> Result<()> {
     consumer.assign(&input(number, Offset::Offset(0))?)?;
     let mut worker = Worker { shared, number, consumer, producer: None, input_end: 0, next_transaction: number.into() };
     let mut random = SplitMix64(number.into());
-    while !stop.is_wanted() {
+    while !stop.is_requested() {
         let ending = match random.next_u64() % 100 {
             0 => Ending::Timeout,
             1..4 => Ending::Zombie,
@@ -92,7 +92,7 @@ impl Worker<'_> {
         let (shared, transaction) = (self.shared, self.next_transaction);
         self.next_transaction += u64::from(WORKERS);
         let now_ms = || shared.recorder.now_ms();
-        let accounts: Vec<_> = shared.places().collect();
+        let accounts: Vec<_> = shared.partition_keys().collect();
         let postings = Posting::of_transaction(transaction, self.number, inputs.clone(), &accounts);
         record(shared, TransactionEvent::Began { time_ms: now_ms(), transaction, postings: postings.clone() });
         producer.begin_transaction().ok()?;

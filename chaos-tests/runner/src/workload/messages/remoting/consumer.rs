@@ -68,7 +68,7 @@ impl Consumer {
             // A lock request that timed out may be granted after its turn. It would block the queue for a minute.
             if let Some(former) = self.former_ids.pop_front() {
                 self.former_ids.push_back(former);
-                self.call_until_answered(self.lock_request(UNLOCK_BATCH_MQ, former)).await?;
+                self.call_until_response(self.lock_request(UNLOCK_BATCH_MQ, former)).await?;
             }
             sleep(INTERVAL).await;
         }
@@ -81,7 +81,7 @@ impl Consumer {
         }
         self.lock(id).await?;
         self.record(RemotingEvent::Unlocking { time_ms: self.context.now_ms(), place: self.queue.place, client: id });
-        self.call_until_answered(self.lock_request(UNLOCK_BATCH_MQ, id)).await?;
+        self.call_until_response(self.lock_request(UNLOCK_BATCH_MQ, id)).await?;
         self.former_ids.make_contiguous().sort_unstable_by(|a, b| b.cmp(a));
         self.former_ids.push_front(id);
         self.former_ids.truncate(FORMER_IDS_MAX);
@@ -90,7 +90,7 @@ impl Consumer {
 
     /// Returns whether the lock was granted.
     async fn lock(&mut self, client: u64) -> Option<bool> {
-        let (start_ms, response) = self.call_until_answered(self.lock_request(LOCK_BATCH_MQ, client)).await?;
+        let (start_ms, response) = self.call_until_response(self.lock_request(LOCK_BATCH_MQ, client)).await?;
         let is_granted = response.json()["lockOKMQSet"].as_array().is_some_and(|queues| !queues.is_empty());
         let (time_ms, place) = (self.context.now_ms(), self.queue.place);
         self.record(RemotingEvent::Locked { start_ms, time_ms, place, client, is_granted });
@@ -100,7 +100,7 @@ impl Consumer {
     /// Returns the offset to pull from.
     async fn resume(&mut self) -> Option<i64> {
         let request = self.offset_request(QUERY_CONSUMER_OFFSET).with("setZeroIfNotFound", false);
-        let (start_ms, response) = self.call_until_answered(request).await?;
+        let (start_ms, response) = self.call_until_response(request).await?;
         let offset = (response.code == SUCCESS).then(|| number(&response, "offset"));
         let (time_ms, reader, place) = (self.context.now_ms(), self.reader, self.queue.place);
         self.record(RemotingEvent::Resumed { start_ms, time_ms, reader, place, offset });
@@ -112,7 +112,7 @@ impl Consumer {
         let PartitionKey { topic, partition } = self.queue.place;
         let of_topic = self.context.topic(topic);
         let request = pull_request(&of_topic.group, &of_topic.name, offset).with("queueId", self.queue.id);
-        let (_, response) = self.call_until_answered(request).await?;
+        let (_, response) = self.call_until_response(request).await?;
         let time_ms = self.context.now_ms();
         for message in response.messages() {
             let (spot, value) =
@@ -159,7 +159,7 @@ impl Consumer {
     }
 
     /// Returns the start of the successful attempt, and its response.
-    async fn call_until_answered(&mut self, request: Frame) -> Option<(u64, Frame)> {
+    async fn call_until_response(&mut self, request: Frame) -> Option<(u64, Frame)> {
         loop {
             let start_ms = self.context.now_ms();
             if let Ok(response) = self.call(&request).await? {
