@@ -6,6 +6,7 @@
 //! - [`BatchBuilder`]: building a batch;
 //! - [`RecordBatch::retain`]: removing records, for compaction;
 //! - [`BodyCodec`]: decompressing the body of a RocketMQ message;
+//! - [`consumer_protocol`]: the subscriptions and assignments of Kafka's classic consumers;
 //! - [`entry`]: the body of a log entry of kind "batches";
 //! - [`group`], [`consumer_group`]: the records of consumer groups and committed offsets.
 //!
@@ -17,6 +18,7 @@ mod body;
 mod builder;
 mod compaction;
 pub mod consumer_group;
+pub mod consumer_protocol;
 mod encoding;
 pub mod entry;
 mod error;

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 pub(super) fn range(
     subscriptions: &BTreeMap<String, Vec<String>>,
     partition_counts: &BTreeMap<String, usize>,
-) -> BTreeMap<String, BTreeMap<String, Vec<i32>>> {
-    let mut assigned: BTreeMap<String, BTreeMap<String, Vec<i32>>> =
+) -> BTreeMap<String, BTreeMap<String, Vec<u32>>> {
+    let mut assigned: BTreeMap<String, BTreeMap<String, Vec<u32>>> =
         subscriptions.keys().map(|member| (member.clone(), BTreeMap::new())).collect();
     for (topic, partition_count) in partition_counts {
         let members: Vec<&String> =
@@ -22,7 +22,7 @@ pub(super) fn range(
         let mut next = 0;
         for (i, member) in members.into_iter().enumerate() {
             let end = next + share + usize::from(i < rest);
-            let partitions: Vec<i32> = (next..end).filter_map(|partition| i32::try_from(partition).ok()).collect();
+            let partitions: Vec<u32> = (next..end).filter_map(|partition| u32::try_from(partition).ok()).collect();
             next = end;
             if !partitions.is_empty()
                 && let Some(topics) = assigned.get_mut(member)
@@ -44,7 +44,7 @@ mod tests {
             .map(|(member, topics)| ((*member).to_owned(), topics.iter().map(|t| (*t).to_owned()).collect()))
             .collect();
         let counts = topics.iter().map(|(topic, count)| ((*topic).to_owned(), *count)).collect();
-        let shown = |(member, topics): (String, BTreeMap<String, Vec<i32>>)| {
+        let shown = |(member, topics): (String, BTreeMap<String, Vec<u32>>)| {
             let topics: Vec<String> = topics.into_iter().map(|(topic, p)| format!("{topic}{p:?}")).collect();
             format!("{member}: {}", topics.join(" "))
         };

@@ -10,14 +10,15 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use anyhow::anyhow;
+use anyhow::{Context, anyhow};
 use bytes::Bytes;
 use duolog_kafka_client::{Client, ClientError, Joined, MemberState, OffsetSpec, OffsetToCommit};
+use duolog_record::consumer_protocol::{decode_assignment, decode_topics, encode_assignment, encode_subscription};
 use kafka_protocol::ResponseError;
 
 use super::printer::Printer;
 use super::reader::Reader;
-use super::{assignor, known, protocol};
+use super::{assignor, known};
 use crate::run;
 
 /// Longer than a fetch round with an unresponsive leader, during which no heartbeat is sent.
@@ -108,13 +109,16 @@ impl Member<'_> {
     /// Runs one generation.
     async fn generation(&mut self, printer: &mut Printer) -> anyhow::Result<GenerationEnd> {
         (self.printed, self.committed) = (BTreeMap::new(), BTreeMap::new());
-        let subscription = protocol::subscription(&[self.topic]);
+        let subscription = encode_subscription(&[self.topic]);
         let session_timeout = self.client.timeout().clamp(SESSION_TIMEOUT_MIN, SESSION_TIMEOUT_MAX);
         let joined =
             self.client.join(self.group, &mut self.state, &subscription, session_timeout, REBALANCE_TIMEOUT).await?;
         let assignments = if joined.leads { self.assign(&joined).await? } else { Vec::new() };
         let assignment = self.client.sync(self.group, &self.state, &assignments, REBALANCE_TIMEOUT).await?;
-        let partitions = protocol::assigned_partitions(assignment)?.remove(self.topic).unwrap_or_default();
+        let mut partitions = Vec::new();
+        let on_partition =
+            |topic: &str, partition: u32| partitions.extend((topic == self.topic).then_some(partition.cast_signed()));
+        decode_assignment(&assignment, on_partition).context("the group's leader sent a malformed assignment")?;
         let committed = self.client.committed(self.group).await?;
         let positions = self.positions(&partitions, &committed).await?;
         self.printed.clone_from(&positions);
@@ -157,14 +161,14 @@ impl Member<'_> {
         let mut subscriptions = BTreeMap::new();
         for (member, metadata) in &joined.members {
             // A member with a malformed subscription gets no partitions, so that the others can proceed.
-            subscriptions.insert(member.clone(), protocol::subscribed_topics(metadata.clone()).unwrap_or_default());
+            subscriptions.insert(member.clone(), Vec::from_iter(decode_topics(metadata).unwrap_or_default()));
         }
         let mut counts = BTreeMap::new();
         for topic in self.client.all_topics().await? {
             counts.insert(topic.name, topic.partitions.len());
         }
         let assigned = assignor::range(&subscriptions, &counts);
-        Ok(assigned.into_iter().map(|(member, topics)| (member, protocol::assignment(&topics))).collect())
+        Ok(assigned.into_iter().map(|(member, topics)| (member, encode_assignment(&topics))).collect())
     }
 
     async fn positions(

@@ -2,13 +2,12 @@
 //!
 //! - `format.rs`: record formats; `printer.rs`: output and the record limit;
 //! - `reader.rs`: fetching from all leaders;
-//! - `member.rs`: membership of a consumer group; `protocol.rs` and `assignor.rs`: its messages and the range strategy.
+//! - `member.rs`: membership of a consumer group; `assignor.rs`: the range strategy.
 
 mod assignor;
 mod format;
 mod member;
 mod printer;
-mod protocol;
 mod reader;
 
 use std::collections::BTreeMap;

@@ -1,18 +1,10 @@
-//! Kafka's embedded consumer protocol: the subscriptions and assignments of classic members of type `consumer`.
-//!
-//! ```text
-//! subscription   version i16 │ topics [string] │ user data bytes │ 1+: owned partitions │ 2+: generation i32 │ 3+: rack string
-//! assignment     version i16 │ partitions │ user data bytes
-//! partitions     [topic string, [partition i32]]
-//! ```
-//!
-//! Numbers are big endian. Arrays and bytes start with an i32 length, strings with an i16 length; −1 means null. Later
-//! versions only append fields.
+//! The subscriptions and assignments of classic members of type `consumer`, with the topic ids of the catalog.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::Bytes;
 use duolog_record::consumer_group::Partitions;
+use duolog_record::consumer_protocol::{self, Subscription};
 use duolog_types::{TopicId, TopicPartition};
 
 use super::catalog::Catalog;
@@ -29,30 +21,19 @@ pub(super) struct MemberSubscription {
     pub rack: Option<String>,
 }
 
-/// The topics of a subscription; `None` if the bytes are malformed.
-pub(super) fn topics(metadata: &[u8]) -> Option<BTreeSet<String>> {
-    Reader(metadata.get(2..)?).topics()
-}
-
 /// Reads a subscription; `None` if the bytes are malformed. Owned partitions of unknown topics are omitted.
 pub(super) fn subscription(metadata: &[u8], catalog: &Catalog) -> Option<MemberSubscription> {
-    let mut reader = Reader(metadata);
-    let version = reader.0.try_get_i16().ok()?;
-    let topics = reader.topics()?;
-    reader.bytes()?;
-    let owned = if version >= 1 { reader.partitions(catalog)? } else { Partitions::new() };
-    let rack = if version >= 3 { reader.int().and_then(|_generation| reader.string())? } else { "" };
-    Some(MemberSubscription { topics, owned, rack: (!rack.is_empty()).then(|| rack.to_owned()) })
+    let mut owned = Partitions::new();
+    let Subscription { topics, rack } =
+        consumer_protocol::decode_subscription(metadata, insert_known(&mut owned, catalog))?;
+    Some(MemberSubscription { topics, owned, rack })
 }
 
 /// Reads an assignment. Returns `None` if it is malformed, or has user data, which only its assignor understands.
 pub(super) fn assignment(bytes: &[u8], catalog: &Catalog) -> Option<Partitions> {
-    if bytes.is_empty() {
-        return Some(Partitions::new());
-    }
-    let mut reader = Reader(bytes.get(2..)?);
-    let partitions = reader.partitions(catalog)?;
-    reader.bytes()?.is_empty().then_some(partitions)
+    let mut partitions = Partitions::new();
+    let user_data = consumer_protocol::decode_assignment(bytes, insert_known(&mut partitions, catalog))?;
+    user_data.is_empty().then_some(partitions)
 }
 
 /// Writes an assignment of version 0, which has the same fields as all later ones. Deleted topics are omitted.
@@ -64,55 +45,12 @@ pub(super) fn encode_assignment<'a>(
     for (name, at) in partitions.filter_map(|at| Some((*names.get(&at.topic)?, at))) {
         topics.entry(name).or_default().push(at.partition);
     }
-    let count = |length: usize| i32::try_from(length).expect("the catalog is limited");
-    let mut bytes = vec![0, 0];
-    bytes.put_i32(count(topics.len()));
-    for (name, numbers) in topics {
-        bytes.put_i16(i16::try_from(name.len()).expect("topic names are short"));
-        bytes.put_slice(name.as_bytes());
-        bytes.put_i32(count(numbers.len()));
-        bytes.extend(numbers.into_iter().flat_map(u32::to_be_bytes));
-    }
-    bytes.put_i32(-1);
-    bytes.into()
+    consumer_protocol::encode_assignment(&topics)
 }
 
-/// The unread bytes. Null reads as empty.
-struct Reader<'a>(&'a [u8]);
-
-impl<'a> Reader<'a> {
-    fn int(&mut self) -> Option<i32> {
-        self.0.try_get_i32().ok()
-    }
-
-    fn take(&mut self, length: i32) -> Option<&'a [u8]> {
-        self.0.split_off(..usize::try_from(length).unwrap_or(0))
-    }
-
-    fn bytes(&mut self) -> Option<&'a [u8]> {
-        let length = self.int()?;
-        self.take(length)
-    }
-
-    fn string(&mut self) -> Option<&'a str> {
-        let length = self.0.try_get_i16().ok()?;
-        str::from_utf8(self.take(length.into())?).ok()
-    }
-
-    fn topics(&mut self) -> Option<BTreeSet<String>> {
-        (0..self.int()?).map(|_| self.string().map(str::to_owned)).collect()
-    }
-
-    fn partitions(&mut self, catalog: &Catalog) -> Option<Partitions> {
-        let mut partitions = Partitions::new();
-        for _ in 0..self.int()? {
-            let topic = catalog.topics.get(self.string()?);
-            for _ in 0..self.int()? {
-                let partition = u32::try_from(self.int()?).ok()?;
-                partitions.extend(topic.map(|topic| TopicPartition { topic: topic.id, partition }));
-            }
-        }
-        Some(partitions)
+fn insert_known(partitions: &mut Partitions, catalog: &Catalog) -> impl FnMut(&str, u32) {
+    |name, partition| {
+        partitions.extend(catalog.topics.get(name).map(|topic| TopicPartition { topic: topic.id, partition }))
     }
 }
 
@@ -126,17 +64,6 @@ mod tests {
     fn catalog() -> Catalog {
         let topic = CatalogTopic { id: OWNED.topic, partitions: Vec::new() };
         Catalog { topics: [("a".to_owned(), topic)].into(), ..Catalog::default() }
-    }
-
-    #[test]
-    fn parses_topics_and_returns_none_if_malformed() {
-        let bytes = b"\0\x03\0\0\0\x02\0\x01a\0\x02bc and more";
-        assert_eq!(topics(bytes), Some(["a", "bc"].map(str::to_owned).into()));
-        assert_eq!(topics(b"\0\0\0\0\0\0"), Some(BTreeSet::new()));
-        for end in 0..13 {
-            assert_eq!(topics(&bytes[..end]), None, "{end} bytes");
-        }
-        assert_eq!(topics(b"\0\0\x7f\xff\xff\xff\0\x01a"), None);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 mod batches;
 mod common;
 mod compaction;
+mod consumer_protocol;
 mod deferred_entries;
 mod entries;
 mod group_records;

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use duolog_record::consumer_protocol::decode_topics;
+
 use super::group::ClassicGroup;
-use crate::groups::embedded::{CONSUMER, topics};
+use crate::groups::embedded::CONSUMER;
 use crate::groups::group::Subscription;
 
 impl ClassicGroup {
@@ -17,7 +19,7 @@ impl ClassicGroup {
             return Subscription::Topics(BTreeSet::new());
         }
         let Some(protocol) = &self.protocol_name else { return Subscription::Unknown };
-        let of_members = self.members.values().map(|member| topics(&member.metadata(protocol)));
+        let of_members = self.members.values().map(|member| decode_topics(&member.metadata(protocol)));
         let all: Option<Vec<_>> = of_members.collect();
         all.map_or(Subscription::Unknown, |all| Subscription::Topics(all.into_iter().flatten().collect()))
     }
