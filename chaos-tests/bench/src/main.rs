@@ -18,6 +18,7 @@ mod table;
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
+use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -122,8 +123,13 @@ fn chaos_tests_dir() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("this crate is in chaos-tests")
 }
 
-fn main() -> Result<()> {
-    let options = &Options::parse();
+fn main() -> ExitCode {
+    let Err(error) = run(&Options::parse()) else { return ExitCode::SUCCESS };
+    eprintln!("bench: {error:#}");
+    ExitCode::FAILURE
+}
+
+fn run(options: &Options) -> Result<()> {
     let dir = user_dir("XDG_CACHE_HOME", ".cache")?.join("bench");
     let mut report = match &options.results {
         Some(path) if options.no_run || path.exists() => Report::open(path.clone())?,
