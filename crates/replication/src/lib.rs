@@ -19,7 +19,7 @@ mod model;
 mod node;
 mod raft;
 mod storage;
-#[doc(hidden)]
+#[cfg(feature = "test-util")]
 pub mod testing;
 mod transport;
 mod util;

@@ -11,6 +11,7 @@ use duolog_coordinator::groups::{
 };
 use duolog_record::group::{GroupId, MemberId};
 use duolog_replication::ThreadSafe;
+#[cfg(feature = "test-util")]
 use duolog_replication::admin::{AdminReply, AdminRequest};
 use duolog_types::GroupConfig as ConsumerGroupConfig;
 use duolog_types::{BrokerGroupId, ConfigValue, LeaderEpoch, NodeId, Offset, TopicId};
@@ -118,13 +119,13 @@ impl Broker {
     ///
     /// # Errors
     /// A flush failed.
-    #[doc(hidden)]
+    #[cfg(feature = "test-util")]
     pub async fn stop_here(&self) -> std::io::Result<()> {
         self.0.replicas.cluster.stop_here().await
     }
 
     /// A local replica. The simulation uses it to move leaders.
-    #[doc(hidden)]
+    #[cfg(feature = "test-util")]
     #[must_use]
     pub fn replica(&self, group: BrokerGroupId) -> Option<Arc<duolog_replication::RaftGroup>> {
         self.0.replicas.cluster.group(group).cloned()
@@ -134,13 +135,13 @@ impl Broker {
     ///
     /// # Errors
     /// The response cannot be decoded.
-    #[doc(hidden)]
+    #[cfg(feature = "test-util")]
     pub async fn admin(&self, request: AdminRequest) -> Result<AdminReply, String> {
         duolog_replication::testing::admin(&self.0.replicas.cluster, &request).await
     }
 
     /// Whether the power-loss guard keeps a local replica from voting. For the simulation.
-    #[doc(hidden)]
+    #[cfg(feature = "test-util")]
     #[must_use]
     pub fn is_guarded(&self) -> bool {
         !self.0.replicas.cluster.guard().guarded().is_empty()

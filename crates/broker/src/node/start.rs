@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_coordinator::groups::GroupConfig;
+#[cfg(feature = "test-util")]
 use duolog_replication::testing::Hooks;
 use duolog_replication::{AppendListener, Cluster, ClusterOptions, StartError, StateFactory, ThreadSafe};
 use duolog_state_store::StoreBudget;
@@ -100,7 +101,7 @@ impl Broker {
     ///
     /// # Errors
     /// See [`StartError`].
-    #[doc(hidden)]
+    #[cfg(feature = "test-util")]
     pub async fn join_here(
         settings: Settings,
         options: ClusterOptions,

@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use duolog_types::{Action, BrokerGroupId, FlushPolicy, LogIndex, NodeId, Session, Term};
-use futures_util::future::{BoxFuture, LocalBoxFuture, join_all};
+use futures_util::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
-use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{mpsc, watch};
 
 use crate::admin::{self, AdminReply, AdminRequest, GroupStatus};
@@ -79,15 +79,16 @@ impl Cluster {
     ///
     /// # Errors
     /// See [`StartError`].
-    #[doc(hidden)]
+    #[cfg(feature = "test-util")]
     pub fn join_here(
         options: ClusterOptions,
         factory: Arc<dyn StateFactory>,
         tap: &dyn Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
         hooks: Hooks,
-    ) -> LocalBoxFuture<'_, Result<Self, StartError>> {
+    ) -> futures_util::future::LocalBoxFuture<'_, Result<Self, StartError>> {
         Box::pin(async {
-            let (shared, lock) = start::start(options, factory, tap, hooks, Shards::on([Handle::current()])).await?;
+            let (shared, lock) =
+                start::start(options, factory, tap, hooks, Shards::on([tokio::runtime::Handle::current()])).await?;
             Ok(Self { shared: ThreadSafe::new(shared), runtimes: Mutex::default(), _lock: lock })
         })
     }
