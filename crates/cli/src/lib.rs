@@ -1,9 +1,9 @@
 //! The commands of `duolog` that talk to a running cluster.
 //!
-//! - `produce`, `consume`, `bench`: over the Kafka protocol, as any other client, with the client in `client`;
-//! - `topic`, `group`, `message`, `transaction`, `user`, `acl`, `quota`, `durability`, `cluster`, `debug`: over the admin API;
-//! - `verify`: on the files of a stopped node, or over the admin API;
-//! - `cert`, `profile`: on local files.
+//! - `produce`, `consume`, `bench`: over the Kafka protocol, as any other client, with `duolog-kafka-client`;
+//! - `topic`, `group`, `message`, `transaction`, `user`, `acl`, `quota`, `durability`, `cluster`, `debug`, `verify`: over the admin API;
+//! - `cert`, `profile`: on local files;
+//! - `dev`: on local processes.
 //!
 //! `connection` finds the cluster for all of them.
 //!
@@ -17,11 +17,11 @@ mod acl;
 mod arguments;
 mod bench;
 mod cert;
-mod client;
 mod cluster;
 mod connection;
 mod consume;
 mod debug;
+mod dev;
 mod durability;
 mod exit;
 mod group;
@@ -45,15 +45,16 @@ pub use cluster::ClusterCommand;
 pub use connection::check_ready;
 pub use consume::ConsumeCommand;
 pub use debug::DebugCommand;
+pub use dev::DevCommand;
 pub use durability::DurabilityCommand;
 pub use exit::Exit;
 pub use group::GroupCommand;
 pub use message::MessageCommand;
-pub use output::{Out, OutputClosed, OutputFormat, Table};
+pub use output::{Out, OutputClosed, OutputFormat, Table, or_dash};
 pub use produce::ProduceCommand;
 pub use profile::ProfileCommand;
 pub use quota::QuotaCommand;
 pub use topic::TopicCommand;
 pub use transaction::TransactionCommand;
 pub use user::UserCommand;
-pub use verify::VerifyCommand;
+pub use verify::ReplicaComparison;

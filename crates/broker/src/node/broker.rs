@@ -159,13 +159,13 @@ impl Broker {
     ///
     /// # Errors
     /// A flush failed.
-    #[doc(hidden)]
+    #[cfg(feature = "test-util")]
     pub async fn stop_here(&self) -> std::io::Result<()> {
         self.0.replicas.cluster.stop_here().await
     }
 
     /// A local replica. The simulation uses it to move leaders.
-    #[doc(hidden)]
+    #[cfg(feature = "test-util")]
     #[must_use]
     pub fn replica(&self, group: BrokerGroupId) -> Option<Arc<duolog_replication::RaftGroup>> {
         self.0.replicas.cluster.group(group).cloned()
@@ -178,7 +178,7 @@ impl Broker {
     }
 
     /// Whether the power-loss guard keeps a local replica from voting. For the simulation.
-    #[doc(hidden)]
+    #[cfg(feature = "test-util")]
     #[must_use]
     pub fn is_guarded(&self) -> bool {
         !self.0.replicas.cluster.guard().guarded().is_empty()

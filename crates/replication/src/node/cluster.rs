@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use duolog_types::{BrokerGroupId, FlushPolicy, LogIndex, NodeId, Term};
-use futures_util::future::{BoxFuture, LocalBoxFuture, join_all};
+use futures_util::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
-use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 
 use crate::admin::{self, GroupStatus};
@@ -80,16 +80,17 @@ impl Cluster {
     ///
     /// # Errors
     /// See [`StartError`].
-    #[doc(hidden)]
+    #[cfg(feature = "test-util")]
     pub fn join_here(
         options: ClusterOptions,
         factory: Arc<dyn StateFactory>,
         append_hook: &dyn Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
         hooks: Hooks,
-    ) -> LocalBoxFuture<'_, Result<Self, StartError>> {
+    ) -> futures_util::future::LocalBoxFuture<'_, Result<Self, StartError>> {
         Box::pin(async {
             let (shared, lock) =
-                start::start(options, factory, append_hook, hooks, Shards::on([Handle::current()])).await?;
+                start::start(options, factory, append_hook, hooks, Shards::on([tokio::runtime::Handle::current()]))
+                    .await?;
             let shared = ThreadSafe::new(shared);
             Ok(Self { calls: Calls(shared.clone()), shared, runtimes: Mutex::default(), _lock: lock })
         })

@@ -7,6 +7,7 @@ pub mod times;
 pub mod tools;
 
 use std::ffi::OsStr;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Mutex;
@@ -22,6 +23,8 @@ pub const SERVER: &str = "duolog";
 pub const CHAOS_RUNNER: &str = "duolog-chaos";
 /// The package whose selection gives all quick builds the same features.
 pub const FEATURES_PACKAGE: &str = "duolog-features";
+/// The selection of a release. Other packages would enable the feature `test-util`.
+pub const RELEASE_PACKAGES: [&str; 2] = ["--package=duolog-server", "--package=duolog-chaos"];
 pub const SIM: &str = "duolog-sim";
 pub const SIM_FEATURE: &str = "duolog-sim/simulation";
 /// Unoptimized seeds take longer than the optimization. A separate profile would compile the macros and build scripts again.
@@ -41,16 +44,14 @@ pub fn target_dir() -> PathBuf {
 
 /// `duolog` in the user's cache directory.
 pub fn cache_dir() -> Result<PathBuf> {
-    Ok(user_dir("XDG_CACHE_HOME", ".cache")?.join("duolog"))
+    let dir = env::var_os("XDG_CACHE_HOME").filter(|dir| !dir.is_empty()).map(PathBuf::from);
+    let dir = dir.or_else(|| Some(env::home_dir()?.join(".cache")));
+    Ok(dir.context("neither XDG_CACHE_HOME nor HOME is set")?.join("duolog"))
 }
 
-/// A directory of the XDG base directory specification.
-pub fn user_dir(variable: &str, below_home: &str) -> Result<PathBuf> {
-    if let Some(dir) = env::var_os(variable).filter(|dir| !dir.is_empty()) {
-        return Ok(dir.into());
-    }
-    let home = env::var_os("HOME").with_context(|| format!("neither {variable} nor HOME is set"))?;
-    Ok(Path::new(&home).join(below_home))
+/// Replaces xtask with the program, which then receives its signals. Returns only on failure.
+pub fn exec(command: &mut Command) -> Result<()> {
+    Err(command.exec()).with_context(|| format!("cannot run {}", command.get_program().display()))
 }
 
 /// Prepares the machine for a build.
@@ -140,13 +141,13 @@ pub fn binary(name: &str, profile: Profile) -> Result<PathBuf> {
 
 /// The last step of [`binary`].
 pub fn compile(name: &str, profile: Profile) -> Result<PathBuf> {
-    let options: &[&str] = match profile {
-        Profile::Quick => &[],
-        Profile::Release => &["--profile", "release", "--exclude", FEATURES_PACKAGE],
-        Profile::Dist => &["--profile", "dist", "--exclude", FEATURES_PACKAGE],
+    let (profile_name, packages): (_, &[&str]) = match profile {
+        Profile::Quick => ("dev", &["--workspace"]),
+        Profile::Release => ("release", &RELEASE_PACKAGES),
+        Profile::Dist => ("dist", &RELEASE_PACKAGES),
     };
     let sim_options: &[&str] = if name == SIM { &SIM_OPTIONS } else { &[] };
-    cargo(&[&["build", "--workspace", "--bin", name], options, sim_options].concat())?;
+    cargo(&[&["build", "--profile", profile_name, "--bin", name], packages, sim_options].concat())?;
     Ok(profile.dir().join(name))
 }
 

@@ -1,24 +1,14 @@
-//! Which crate may use which: the arrows of the layout, and the sole owners of the big dependencies.
+//! The layering of the crates, and the sole owners of the large dependencies. `docs/internals/architecture.md` has the diagram.
 //!
-//! ```text
-//! types ← record ← {state, commit-log}     state ← {coordinator, state-store}
-//! {commit-log, state-store} ← replication  {coordinator, replication} ← broker ← {kafka, rocketmq} ← server
-//! types ← admin-api                        {kafka, rocketmq} ← fuzz
-//! {record, replication, admin-api} ← cli ← server      console ← server
-//! frontend ← {kafka, rocketmq}             {rocketmq, checker} ← chaos
-//! types ← security ← {replication, frontend}           {broker, checker} ← sim
-//! types ← checker                          {server, chaos} ← features
-//! ```
-//! A crate may use everything below it, not only the next one. A crate that the table does not know is refused, so that
-//! a new one is placed on purpose. The rules hold for tests and build scripts too, except that the tests of the
-//! broker and of the crates above it may use `test-broker`.
+//! A crate may use everything below it, at any depth. An unknown crate is rejected, so that a new one gets its layer on
+//! purpose. The rules also apply to tests and build scripts. From `broker` upwards, tests may use `test-broker`.
 
 use std::collections::BTreeSet;
 
 use crate::build::metadata::{Metadata, Package};
 
 /// Crate, and the crates directly below it (without the `duolog-` prefix).
-const BELOW: [(&str, &[&str]); 24] = [
+const BELOW: &[(&str, &[&str])] = &[
     ("types", &[]),
     ("record", &["types"]),
     ("state", &["record"]),
@@ -33,12 +23,15 @@ const BELOW: [(&str, &[&str]); 24] = [
     ("kafka", &["broker", "frontend"]),
     ("rocketmq", &["broker", "frontend"]),
     ("admin-api", &["types"]),
-    ("cli", &["record", "replication", "admin-api"]),
+    ("local-cluster", &[]),
+    ("kafka-client", &["record", "security"]),
+    ("cli", &["kafka-client", "admin-api", "local-cluster"]),
     ("console", &[]),
     ("server", &["kafka", "rocketmq", "cli", "console"]),
     ("checker", &["types"]),
     ("sim", &["broker", "checker"]),
-    ("chaos", &["rocketmq", "checker"]),
+    ("chaos", &["rocketmq", "checker", "local-cluster"]),
+    ("bench", &["local-cluster"]),
     ("chaos-preload", &[]),
     ("fuzz", &["kafka", "rocketmq", "test-broker"]),
     ("features", &["server", "chaos"]),
@@ -78,7 +71,12 @@ fn check_crate(package: &Package) -> Vec<String> {
         let is_fixture = dependency_name == "duolog-test-broker"
             && dependency.kind.as_deref() == Some("dev")
             && (name == "broker" || allowed.contains("broker"));
-        if dependency_name.starts_with("duolog-") && !is_fixture && !allowed.contains(short(dependency_name)) {
+        // A crate depends on itself to enable `test-util` for its own tests.
+        if dependency_name.starts_with("duolog-")
+            && dependency_name != package.name
+            && !is_fixture
+            && !allowed.contains(short(dependency_name))
+        {
             reject("it is not below it");
         }
         if PURE.contains(&name) && dependency.kind.is_none() && IMPURE_DEPENDENCIES.contains(&dependency_name) {
@@ -133,6 +131,7 @@ mod tests {
             ("duolog-rocketmq", "duolog-kafka"),
             ("duolog-broker", "kafka-protocol"),
             ("duolog-cli", "duolog-broker"),
+            ("duolog-cli", "duolog-replication"),
             ("duolog-kafka", "duolog-cli"),
             ("duolog-broker", "duolog-kafka"),
             ("duolog-broker", "duolog-rocketmq"),

@@ -1,0 +1,234 @@
+//! The Duolog cluster under benchmark: its local nodes and its topics.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use duolog_local_cluster::{Config, Node, Ports, READY_LIMIT, SecurityFiles, address_list, client_command, wait_ready};
+use parking_lot::Mutex;
+
+/// A new cluster spreads its leaders within this time.
+const BALANCE_LIMIT: Duration = Duration::from_secs(20);
+const METRICS_LIMIT: Duration = Duration::from_secs(10);
+
+/// The durability of a topic.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Durability {
+    SyncSync,
+    SyncAsync,
+}
+
+impl Durability {
+    pub fn name(self) -> &'static str {
+        match self {
+            Durability::SyncSync => "sync-sync",
+            Durability::SyncAsync => "sync-async",
+        }
+    }
+}
+
+pub struct Duolog {
+    binary: PathBuf,
+    dir: PathBuf,
+    node_count: u16,
+    secure: Option<SecurityFiles>,
+    /// Empty while the cluster is stopped.
+    nodes: Mutex<Vec<Node>>,
+}
+
+impl Duolog {
+    pub fn new(binary: &Path, dir: &Path, node_count: u16) -> Duolog {
+        Duolog { binary: binary.to_owned(), dir: dir.join("duolog"), node_count, secure: None, nodes: Mutex::default() }
+    }
+
+    pub fn secured_by(self, secure: Option<&SecurityFiles>) -> Duolog {
+        Duolog { secure: secure.cloned(), ..self }
+    }
+
+    /// Starts an empty cluster and waits until every node is a leader.
+    pub fn start(&self) -> Result<()> {
+        self.stop()?;
+        self.ports().try_for_each(Ports::check_free)?;
+        let members: Vec<(u64, Ports)> = (0..).zip(self.ports()).collect();
+        for (id, ports) in &members {
+            let mut node = Node::create(&self.binary, &self.dir, *id, *ports)?;
+            let mut config = Config::new("local", &node, &members);
+            if let Some(secure) = &self.secure {
+                config.merge(secure.config()?);
+            }
+            config.write(&node)?;
+            node.start()?;
+            self.nodes.lock().push(node);
+        }
+        self.wait_ready()?;
+        if self.secure.is_some() {
+            // The metrics of a secured node need TLS and a login.
+            sleep(BALANCE_LIMIT);
+            return Ok(());
+        }
+        let begin = Instant::now();
+        while !self.metrics()?.is_positive_on_every_node("duolog_broker_group_leader") {
+            ensure!(begin.elapsed() < BALANCE_LIMIT, "a node leads nothing after {} s", BALANCE_LIMIT.as_secs());
+            sleep(Duration::from_millis(100));
+        }
+        Ok(())
+    }
+
+    /// Deletes the data, so the nodes need no clean shutdown.
+    pub fn stop(&self) -> Result<()> {
+        self.nodes.lock().clear();
+        if self.dir.exists() {
+            fs::remove_dir_all(&self.dir).with_context(|| format!("cannot delete {}", self.dir.display()))?;
+        }
+        Ok(())
+    }
+
+    /// The bootstrap servers for Kafka clients.
+    pub fn bootstrap(&self) -> String {
+        address_list(self.ports().map(|ports| ports.kafka), ",")
+    }
+
+    /// The endpoints for RocketMQ clients.
+    pub fn endpoints(&self) -> String {
+        address_list(self.ports().map(|ports| ports.rocketmq), ";")
+    }
+
+    /// The `namesrvAddr` for RocketMQ's classic clients.
+    pub fn name_servers(&self) -> String {
+        address_list(self.ports().map(|ports| ports.remoting), ";")
+    }
+
+    pub fn create_topic(&self, name: &str, partitions: u32, durability: Durability, configs: &[&str]) -> Result<()> {
+        let (partitions, durability) = (partitions.to_string(), durability.name().replace('-', "/"));
+        let fixed = ["create", name, "--partitions", &partitions, "--durability", &durability];
+        let configs: Vec<&str> = configs.iter().flat_map(|config| ["--config", config]).collect();
+        self.topic_command(&[&fixed[..], &configs].concat()).map(drop)
+    }
+
+    pub fn delete_topic(&self, name: &str) -> Result<()> {
+        self.topic_command(&["delete", name, "--yes"]).map(drop)
+    }
+
+    /// Node id of the leader of partition 0.
+    pub fn leader(&self, topic: &str) -> Result<u32> {
+        let text = self.topic_command(&["describe", topic, "--output", "json"])?;
+        let description: serde_json::Value = serde_json::from_str(&text)?;
+        let leader = description["partitions"][0]["leader"].as_u64();
+        Ok(leader.with_context(|| format!("no leader in {text}"))?.try_into()?)
+    }
+
+    pub fn pids(&self) -> Vec<u32> {
+        self.nodes.lock().iter_mut().filter_map(running_pid).collect()
+    }
+
+    pub fn pid(&self, node: u32) -> Result<u32> {
+        let pid = self.nodes.lock().get_mut(node as usize).and_then(running_pid);
+        pid.with_context(|| format!("node {node} is not running"))
+    }
+
+    /// The ports on which the nodes talk to each other.
+    pub fn node_ports(&self) -> impl Iterator<Item = u16> {
+        self.ports().map(|ports| ports.grpc)
+    }
+
+    /// Reads the metrics of all nodes.
+    pub fn metrics(&self) -> Result<Metrics> {
+        let read = |node: &Node| {
+            let response = node.get("/metrics", METRICS_LIMIT)?;
+            ensure!(response.status == 200, "GET /metrics returned {}", response.status);
+            Ok(response.body)
+        };
+        Ok(Metrics(self.nodes.lock().iter().map(read).collect::<Result<_>>()?))
+    }
+
+    /// The directory with the files of all nodes.
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    /// Starts a node that has exited, and does not wait until it is ready.
+    pub fn launch(&self, node: u32) -> Result<()> {
+        let node = &mut self.nodes.lock()[node as usize];
+        // The exit may not have been noticed yet.
+        node.kill();
+        node.start()
+    }
+
+    pub fn restart(&self, node: u32) -> Result<()> {
+        self.launch(node)?;
+        self.wait_ready()
+    }
+
+    /// Seals and packs the logs of all nodes, and waits until that is done.
+    pub fn clean(&self) -> Result<()> {
+        self.command(&["cluster", "clean", "--wait", "-b", &self.bootstrap()]).map(drop)
+    }
+
+    fn ports(&self) -> impl Iterator<Item = Ports> {
+        (0..self.node_count).map(Ports::default_of)
+    }
+
+    fn wait_ready(&self) -> Result<()> {
+        wait_ready(READY_LIMIT, || Ok(self.nodes.lock().iter_mut().map(Node::status).collect()))
+    }
+
+    /// Runs `duolog topic …` and returns its output.
+    fn topic_command(&self, arguments: &[&str]) -> Result<String> {
+        let (verb, rest) = arguments.split_first().context("the subcommand is missing")?;
+        self.command(&[&["topic", verb, "--bootstrap", &self.bootstrap()], rest].concat())
+    }
+
+    /// Runs `duolog …` and returns its output.
+    fn command(&self, arguments: &[&str]) -> Result<String> {
+        let login = self.secure.as_ref().map(SecurityFiles::client_environment).transpose()?;
+        let output = client_command(&self.binary).envs(login.into_iter().flatten()).args(arguments).output();
+        let output = output.with_context(|| format!("cannot run {}", self.binary.display()))?;
+        let errors = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.success(), "duolog {} failed: {errors}", arguments.join(" "));
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    }
+}
+
+fn running_pid(node: &mut Node) -> Option<u32> {
+    node.poll_exit();
+    node.pid()
+}
+
+/// The Prometheus text of each node.
+pub struct Metrics(Vec<String>);
+
+impl Metrics {
+    /// The sum over all nodes and series; None if there is no series.
+    pub fn sum(&self, name: &str) -> Option<f64> {
+        self.0.iter().flat_map(|text| values(text, name)).reduce(|sum, value| sum + value)
+    }
+
+    fn is_positive_on_every_node(&self, name: &str) -> bool {
+        self.0.iter().all(|text| values(text, name).any(|value| value > 0.0))
+    }
+
+    /// The sum over the series of a value that every node replicates.
+    pub fn mean_of_nodes(&self, name: &str) -> Option<f64> {
+        Some(self.sum(name)? / self.0.len() as f64)
+    }
+}
+
+/// The values of a metric's series in the text of one node.
+fn values(text: &str, name: &str) -> impl Iterator<Item = f64> {
+    let series = text.lines().filter_map(move |line| line.strip_prefix(name));
+    series.filter(|rest| rest.starts_with([' ', '{'])).filter_map(|rest| rest.rsplit(' ').next()?.parse().ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Metrics;
+
+    #[test]
+    fn a_metric_is_summed_by_its_whole_name() {
+        let metrics = Metrics(vec!["# HELP a 7\na{x=\"1 2\"} 3\na_total 50\n".to_owned(), "a 5\n".to_owned()]);
+        assert_eq!((metrics.sum("a"), metrics.mean_of_nodes("a"), metrics.sum("b")), (Some(8.0), Some(4.0), None));
+        assert!(metrics.is_positive_on_every_node("a") && !metrics.is_positive_on_every_node("a_total"));
+    }
+}

@@ -1,0 +1,139 @@
+//! The Kafka benchmark cases.
+
+use super::hot_path::{CALLS_1, CALLS_64, Case as HotPath, IDLE, STREAM_1K, STREAM_100B};
+use super::payload::Payload;
+use super::side::{KafkaFlush, Topic};
+use super::transactions::{self, TransactionLoad};
+use crate::duolog::Durability;
+use crate::round::Against;
+
+/// Records per second of the latency cases.
+pub const LATENCY_RECORDS_PER_SECOND: u32 = 3_000;
+pub const LATENCY_SECONDS: u32 = 20;
+/// Records of an end-to-end case, one at a time.
+pub const END_TO_END_RECORDS: u32 = 4_000;
+
+/// The load that a case puts on a running cluster.
+#[derive(Clone, Copy)]
+pub enum Case {
+    /// From `load.go`, which creates its own topic.
+    HotPath(HotPath),
+    /// From one of Kafka's Java tools.
+    Tool(ToolLoad, Payload, Topic),
+    /// From `transaction_load.go`.
+    Transactions(TransactionLoad),
+}
+
+#[derive(Clone, Copy)]
+pub enum ToolLoad {
+    /// Produces at the maximum rate.
+    Produce,
+    /// Fills a topic, then measures its consumer.
+    Consume,
+    /// Produces at a fixed rate.
+    Latency,
+    /// One record at a time, from produce to consume.
+    EndToEnd,
+}
+
+/// Cases that run in sequence on one cluster.
+pub struct Suite {
+    pub against: Against,
+    pub nodes: u16,
+    /// Whether clients use TLS and SCRAM, and nodes mutual TLS.
+    pub is_secure: bool,
+    pub cases: Vec<(String, Case)>,
+}
+
+pub const TRANSACTION_TOPIC: Topic = Topic { partitions: transactions::PARTITIONS, ..TOPIC };
+const TOPIC: Topic = Topic { partitions: 8, durability: Durability::SyncSync, kafka_flush: KafkaFlush::Os };
+const KIB: Payload = Payload::Random { bytes: 1_024 };
+const SIZES: [(&str, Payload); 2] = [("1k", KIB), ("100b", Payload::Random { bytes: 100 })];
+
+pub fn suites() -> Vec<Suite> {
+    use Against::{Baseline, FreshPeer, Nothing, WarmPeer};
+    let hot_path = |against, cases: &[(&str, HotPath)]| {
+        suite(against, cases.iter().map(|&(name, case)| (name, Case::HotPath(case))))
+    };
+    // The streams are last, because the brokers delete their data in the background.
+    let table = [
+        ("idle", HotPath::Load(IDLE)),
+        ("calls-1", HotPath::Load(CALLS_1)),
+        ("calls-64", HotPath::Load(CALLS_64)),
+        ("stream-100b", HotPath::Stream(STREAM_100B)),
+        ("stream-1k", HotPath::Stream(STREAM_1K)),
+    ];
+    let transactions = [
+        ("txn-throughput", Case::Transactions(TransactionLoad::Throughput)),
+        ("txn-commit-to-consumer", Case::Transactions(TransactionLoad::Latency)),
+    ];
+    let secure = [("tls-scram-1k-sync-sync", Case::Tool(ToolLoad::Produce, KIB, TOPIC))];
+    vec![
+        hot_path(WarmPeer, &table),
+        hot_path(
+            Baseline,
+            &[
+                ("counts-calls-1", HotPath::Counts(CALLS_1)),
+                ("counts-calls-64", HotPath::Counts(CALLS_64)),
+                ("mixed", HotPath::Load("-producers 64 mixed")),
+            ],
+        ),
+        hot_path(Baseline, &[("partitions-calls-64", HotPath::Partitions("-producers 64 spread"))]),
+        hot_path(Baseline, &[("partitions-stream", HotPath::Partitions("-producers 16 -batch 256 spread"))]),
+        hot_path(Baseline, &[("connections", HotPath::Connections)]),
+        hot_path(Baseline, &[("memory", HotPath::Memory)]),
+        hot_path(Baseline, &[("leader-kill", HotPath::LeaderKill)]),
+        hot_path(FreshPeer, &[("leader-kill-versus-kafka", HotPath::LeaderKill)]),
+        hot_path(Nothing, &[("elections", HotPath::Elections)]),
+        suite(WarmPeer, java_tools()),
+        Suite { is_secure: true, ..suite(WarmPeer, secure) },
+        suite(WarmPeer, transactions),
+        suite(FreshPeer, [("txn-coordinator-kill", Case::Transactions(TransactionLoad::CoordinatorKill))]),
+        Suite { nodes: 1, ..suite(WarmPeer, one_node()) },
+    ]
+}
+
+/// Three nodes without TLS.
+fn suite(against: Against, cases: impl IntoIterator<Item = (impl Into<String>, Case)>) -> Suite {
+    let cases = cases.into_iter().map(|(name, case)| (name.into(), case)).collect();
+    Suite { against, nodes: 3, is_secure: false, cases }
+}
+
+fn java_tools() -> Vec<(String, Case)> {
+    use ToolLoad::{Consume, EndToEnd, Latency, Produce};
+    let mut cases = Vec::new();
+    let mut add = |name: &str, load, payload, topic: Topic| {
+        cases.push((format!("{name}-{}", topic.durability.name()), Case::Tool(load, payload, topic)));
+    };
+    let sync_async = Topic { durability: Durability::SyncAsync, ..TOPIC };
+    for (size, payload) in SIZES {
+        add(&format!("consume-{size}"), Consume, payload, TOPIC);
+        add(&format!("produce-{size}"), Produce, payload, sync_async);
+    }
+    for topic in [TOPIC, sync_async] {
+        add("produce-1k-1-partition", Produce, KIB, Topic { partitions: 1, ..topic });
+        add("latency-1k", Latency, KIB, topic);
+        add("end-to-end-1k", EndToEnd, KIB, Topic { partitions: 1, ..topic });
+    }
+    // A flush for every batch is Kafka's closest match for sync/sync.
+    let flushed = Topic { kafka_flush: KafkaFlush::EveryMessage, ..TOPIC };
+    add("produce-1k-kafka-flushes", Produce, KIB, flushed);
+    add("latency-1k-kafka-flushes", Latency, KIB, flushed);
+    add("end-to-end-1k-kafka-flushes", EndToEnd, KIB, Topic { partitions: 1, ..flushed });
+    cases
+}
+
+fn one_node() -> Vec<(String, Case)> {
+    let produce = |payload, durability| Case::Tool(ToolLoad::Produce, payload, Topic { durability, ..TOPIC });
+    let mut cases = Vec::new();
+    for durability in [Durability::SyncSync, Durability::SyncAsync] {
+        for (size, payload) in SIZES {
+            cases.push((format!("one-node-produce-{size}-{}", durability.name()), produce(payload, durability)));
+        }
+    }
+    // These measure the cost of batch validation. One node with async flush minimizes other costs.
+    for codec in ["none", "lz4", "zstd"] {
+        cases.push((format!("codec-{codec}"), produce(Payload::Compressible { codec }, Durability::SyncAsync)));
+    }
+    cases
+}

@@ -1,0 +1,162 @@
+//! The cases that use Kafka's protocol, with franz-go programs and Kafka's own load tools.
+
+mod cases;
+mod go;
+mod hot_path;
+mod payload;
+mod side;
+mod storage;
+mod tools;
+mod transactions;
+
+use std::path::Path;
+use std::time::SystemTime;
+
+use anyhow::{Context, Result};
+use duolog_local_cluster::SecurityFiles;
+
+use super::figures::Figures;
+use super::report::Report;
+use super::round::{self, Against, Bench};
+use super::script::Script;
+use super::side::Side;
+use super::{Lab, page_cache};
+use cases::{Case, END_TO_END_RECORDS, LATENCY_RECORDS_PER_SECOND, LATENCY_SECONDS, Suite, ToolLoad};
+use hot_path::HotPath;
+use payload::Payload;
+use side::Topic;
+use tools::Tools;
+use transactions::{LoadProgram, TransactionLoad};
+
+/// The properties of a Kafka that is paused between its turns. It must not take a pause for a failure, and must delete a
+/// topic's files before the pause.
+const PAUSABLE: &str = "broker.session.timeout.ms=3600000
+controller.quorum.fetch.timeout.ms=3600000
+replica.lag.time.max.ms=3600000
+log.segment.delete.delay.ms=100";
+
+pub fn case_names() -> Vec<String> {
+    let cases = cases::suites().into_iter().flat_map(|suite| suite.cases);
+    cases.map(|(name, _)| name).chain(storage::case_names()).collect()
+}
+
+/// Returns the script for a cluster with a name and ports of its own.
+pub fn install() -> Result<Script> {
+    Ok(Script::install("kafka")?.with("KAFKA_CLUSTER", "bench").with("KAFKA_BASE_PORT", "28192"))
+}
+
+pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
+    let program = go::build("load", &lab.dir)?;
+    for Suite { against, nodes, is_secure, cases } in cases::suites() {
+        let cases = lab.selected(cases);
+        if cases.is_empty() {
+            continue;
+        }
+        let secure = is_secure.then(|| SecurityFiles::create(&lab.server, lab.dir.join("security"))).transpose()?;
+        let mut script = script.clone();
+        if against == Against::WarmPeer {
+            script = script.with("KAFKA_EXTRA", PAUSABLE);
+        }
+        if let Some(secure) = &secure {
+            script = script.with("KAFKA_SECURITY", &secure.dir);
+        }
+        let tools = Tools::new(script.clone(), &lab.dir)?;
+        let sides = round::sides(lab, against, &script, nodes, secure.as_ref());
+        let prepare = |side| Ok(KafkaBench { side, lab, tools: &tools, program: &program });
+        round::compare(lab, against, &sides, &cases, report, prepare)?;
+    }
+    storage::run(script, lab, report)
+}
+
+/// One side in one round.
+struct KafkaBench<'a> {
+    side: &'a Side,
+    lab: &'a Lab,
+    tools: &'a Tools,
+    /// Built from `load.go`.
+    program: &'a Path,
+}
+
+impl Bench for KafkaBench<'_> {
+    type Case = Case;
+
+    fn side(&self) -> &Side {
+        self.side
+    }
+
+    fn measure(&self, case: &Case) -> Result<Figures> {
+        match *case {
+            Case::HotPath(case) => self.hot_path().measure(case),
+            Case::Tool(load, payload, topic) => self.with_topic(&topic, |topic| self.tool(load, payload, topic)),
+            Case::Transactions(load) => {
+                self.with_topic(&cases::TRANSACTION_TOPIC, |topic| self.transactions(load, topic))
+            }
+        }
+    }
+
+    fn warm(&self, case: &Case) -> Result<()> {
+        match *case {
+            Case::HotPath(case) => self.hot_path().warm(case),
+            _ => self.measure(case).map(drop),
+        }
+    }
+}
+
+impl KafkaBench<'_> {
+    fn hot_path(&self) -> HotPath<'_> {
+        HotPath { side: self.side, lab: self.lab, program: self.program }
+    }
+
+    fn tool(&self, load: ToolLoad, payload: Payload, topic: &str) -> Result<Figures> {
+        let bootstrap = self.side.bootstrap()?;
+        let produce = |records: u64, rate| {
+            let warm_up = records / 4;
+            Ok((warm_up + records, self.tools.produce(&bootstrap, topic, records, warm_up, payload, rate)?))
+        };
+        // Three replicas of the load and of the tool's warm-up.
+        page_cache::touch_free_memory(&self.lab.dir, 4 * self.lab.load_bytes)?;
+        let records = self.lab.load_bytes / payload.record_bytes();
+        match load {
+            ToolLoad::Produce => self.sampled(|| produce(records, None)),
+            ToolLoad::Consume => {
+                let (records, _) = produce(records, None)?;
+                self.sampled(|| Ok((records, self.tools.consume(&bootstrap, topic, records)?)))
+            }
+            ToolLoad::Latency => {
+                let records = u64::from(LATENCY_RECORDS_PER_SECOND * LATENCY_SECONDS);
+                self.sampled(|| produce(records, Some(LATENCY_RECORDS_PER_SECOND)))
+            }
+            ToolLoad::EndToEnd => {
+                let records = u64::from(END_TO_END_RECORDS);
+                self.sampled(|| {
+                    Ok((records, self.tools.end_to_end(&bootstrap, topic, records, payload.record_bytes())?))
+                })
+            }
+        }
+    }
+
+    /// A transaction counts as one record.
+    fn transactions(&self, load: TransactionLoad, topic: &str) -> Result<Figures> {
+        let (program, bootstrap) = (LoadProgram::build(&self.lab.dir)?, self.side.bootstrap()?);
+        let mut killed = None;
+        let mut run = || {
+            let figures = program.run(load, &bootstrap, topic, |node| self.side.kill(*killed.insert(node)))?;
+            Ok((figures.require("transactions")? as u64, figures))
+        };
+        if load != TransactionLoad::CoordinatorKill {
+            return self.sampled(run);
+        }
+        let (_, figures) = run()?;
+        self.side.restart(killed.context("the load program ended before the kill")?)?;
+        Ok(figures)
+    }
+
+    /// Creates a topic, passes its name to `load`, and deletes it.
+    fn with_topic(&self, topic: &Topic, load: impl FnOnce(&str) -> Result<Figures>) -> Result<Figures> {
+        let name = format!("bench-{}", SystemTime::UNIX_EPOCH.elapsed()?.as_nanos());
+        self.side.create_topic(self.tools, &name, topic)?;
+        let figures = load(&name)?;
+        self.tools.topics(&self.side.bootstrap()?, &["--delete", "--topic", &name])?;
+        Ok(figures)
+    }
+}

@@ -1,0 +1,227 @@
+//! The benchmark driver. It measures Duolog, an earlier Duolog binary and a peer (Kafka or RocketMQ) in turns, with the
+//! peer's clients. Only the ratios are meaningful. `docs/internals/benchmarks.md` describes the method.
+
+mod counts;
+mod duolog;
+mod figures;
+mod kafka;
+mod load;
+mod measure;
+mod page_cache;
+mod plot;
+mod report;
+mod rocketmq;
+mod round;
+mod script;
+mod side;
+mod table;
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use clap::{Parser, ValueEnum, value_parser};
+use duolog_local_cluster::user_dir;
+
+use report::Report;
+use script::Script;
+
+/// Benchmarks Duolog against Apache Kafka and Apache RocketMQ on this machine.
+#[derive(Parser)]
+#[command(bin_name = "cargo xtask bench")]
+struct Options {
+    /// Run only the cases that use this broker's protocol. Default: both, in sequence.
+    #[arg(long)]
+    peer: Option<Peer>,
+    /// Run the case of this name, or else the cases whose name contains this text. Takes a comma-separated list.
+    /// Default: the table of docs/internals/benchmarks.md.
+    #[arg(long = "case", value_name = "NAME", value_delimiter = ',')]
+    cases: Vec<String>,
+    /// The Duolog binary to measure. Default: build one.
+    #[arg(long, value_name = "FILE")]
+    binary: Option<PathBuf>,
+    /// A second Duolog binary to compare with, such as that of an earlier commit.
+    #[arg(long, value_name = "FILE")]
+    baseline: Option<PathBuf>,
+    /// The JSON file of the results. Its cases are kept unless they are measured again. Default: a new file in the cache.
+    #[arg(long, value_name = "FILE")]
+    results: Option<PathBuf>,
+    /// Write the plot of the table to this SVG file.
+    #[arg(long, value_name = "FILE")]
+    plot: Option<PathBuf>,
+    /// Measure nothing: print and plot the file of --results.
+    #[arg(long, requires = "results")]
+    no_run: bool,
+    /// Measured runs per side and case.
+    #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..))]
+    rounds: u32,
+    /// The duration of a measurement, in seconds.
+    #[arg(long, default_value_t = 4, value_parser = value_parser!(u32).range(1..))]
+    seconds: u32,
+    /// The warm-up of a peer starts no further pass over the cases after this many seconds.
+    #[arg(long, default_value_t = 150)]
+    warm_up_seconds: u64,
+    /// The duration of the case `elections`, in minutes.
+    #[arg(long, default_value_t = 10, value_parser = value_parser!(u32).range(1..))]
+    minutes: u32,
+    /// The payload of a run of Kafka's Java tools, and of a topic of `latency-beside-cleaner`, in MiB.
+    #[arg(long, default_value_t = 400)]
+    load_mib: u64,
+    /// What the node of the case `restart` retains, in GiB.
+    #[arg(long, default_value_t = 20)]
+    retained_gib: u64,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Peer {
+    Kafka,
+    Rocketmq,
+}
+
+/// What all comparisons share.
+struct Lab {
+    server: PathBuf,
+    baseline: Option<PathBuf>,
+    dir: PathBuf,
+    rounds: u32,
+    seconds: u32,
+    warm_up_limit: Duration,
+    minutes: u32,
+    load_bytes: u64,
+    retained_bytes: u64,
+    /// The names of the selected cases.
+    cases: Vec<String>,
+}
+
+impl Lab {
+    /// Keeps the selected ones among named cases.
+    fn selected<C>(&self, mut cases: Vec<(String, C)>) -> Vec<(String, C)> {
+        cases.retain(|(name, _)| self.cases.contains(name));
+        cases
+    }
+}
+
+/// Returns the cases among `names` that the values of `--case` select; those of the table without a value.
+fn select(names: Vec<String>, selectors: &[String]) -> Result<Vec<String>> {
+    if selectors.is_empty() {
+        return Ok(names.into_iter().filter(|name| table::ROWS.iter().any(|row| row.case == name)).collect());
+    }
+    let mut selected = Vec::new();
+    for selector in selectors {
+        let is_name = names.contains(selector);
+        let before = selected.len();
+        selected
+            .extend(names.iter().filter(|name| *name == selector || (!is_name && name.contains(selector))).cloned());
+        ensure!(selected.len() > before, "there is no case {selector}; available cases: {}", names.join(", "));
+    }
+    Ok(selected)
+}
+
+fn chaos_tests_dir() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("this crate is in chaos-tests")
+}
+
+fn main() -> ExitCode {
+    let Err(error) = run(&Options::parse()) else { return ExitCode::SUCCESS };
+    eprintln!("bench: {error:#}");
+    ExitCode::FAILURE
+}
+
+fn run(options: &Options) -> Result<()> {
+    let dir = user_dir("XDG_CACHE_HOME", ".cache")?.join("bench");
+    let mut report = match &options.results {
+        Some(path) if options.no_run || path.exists() => Report::open(path.clone())?,
+        Some(path) => Report::new(path.clone()),
+        None => Report::new(dir.join("results.json")),
+    };
+    if !options.no_run {
+        measure(options, dir, &mut report)?;
+    }
+    report.print();
+    table::print(&report);
+    if let Some(path) = &options.plot {
+        fs::write(path, plot::draw(&report)?).with_context(|| format!("cannot write {}", path.display()))?;
+    }
+    Ok(())
+}
+
+fn measure(options: &Options, dir: PathBuf, report: &mut Report) -> Result<()> {
+    let peers = options.peer.map_or(vec![Peer::Kafka, Peer::Rocketmq], |peer| vec![peer]);
+    let cases = select(peers.iter().flat_map(|peer| peer.case_names()).collect(), &options.cases)?;
+    let peers = peers.into_iter().filter(|peer| peer.case_names().iter().any(|name| cases.contains(name)));
+    // Install first, so that a missing dependency fails early.
+    let peers: Vec<(Peer, Script)> = peers.map(|peer| Ok((peer, peer.install()?))).collect::<Result<_>>()?;
+    let server = std::path::absolute(options.binary.as_ref().context("--binary is missing: use `cargo xtask bench`")?)?;
+    fs::create_dir_all(&dir)?;
+    // A run first stops the peers that an interrupted one has left in this directory.
+    let lock = File::create(dir.join("lock"))?;
+    lock.try_lock().context("another benchmark is running on this machine: wait for its end")?;
+    let lab = Lab {
+        server,
+        baseline: options.baseline.as_ref().map(std::path::absolute).transpose()?,
+        dir,
+        rounds: options.rounds,
+        seconds: options.seconds,
+        warm_up_limit: Duration::from_secs(options.warm_up_seconds),
+        minutes: options.minutes,
+        load_bytes: options.load_mib << 20,
+        retained_bytes: options.retained_gib << 30,
+        cases,
+    };
+    for binary in lab.baseline.iter().chain([&lab.server]) {
+        ensure!(binary.is_file(), "there is no Duolog binary at {}", binary.display());
+    }
+    for (peer, script) in &peers {
+        peer.run(script, &lab, report).with_context(|| format!("in the cases of {}", peer.name()))?;
+    }
+    Ok(())
+}
+
+impl Peer {
+    fn name(self) -> &'static str {
+        match self {
+            Peer::Kafka => "Kafka",
+            Peer::Rocketmq => "RocketMQ",
+        }
+    }
+
+    fn case_names(self) -> Vec<String> {
+        match self {
+            Peer::Kafka => kafka::case_names(),
+            Peer::Rocketmq => rocketmq::case_names(),
+        }
+    }
+
+    fn install(self) -> Result<Script> {
+        match self {
+            Peer::Kafka => kafka::install(),
+            Peer::Rocketmq => rocketmq::install(),
+        }
+    }
+
+    fn run(self, script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
+        match self {
+            Peer::Kafka => kafka::run(script, lab, report),
+            Peer::Rocketmq => rocketmq::run(script, lab, report),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn names_are_unique_and_the_default_is_the_table() -> Result<()> {
+        let names = [kafka::case_names(), rocketmq::case_names()].concat();
+        assert_eq!(names.iter().collect::<BTreeSet<_>>().len(), names.len());
+        let default: BTreeSet<String> = select(names.clone(), &[])?.into_iter().collect();
+        assert_eq!(default, table::ROWS.iter().map(|row| row.case.to_owned()).collect());
+        assert_eq!(select(names, &["idle".into(), "counts".into()])?, ["idle", "counts-calls-1", "counts-calls-64"]);
+        Ok(())
+    }
+}

@@ -1,0 +1,108 @@
+//! The ports and the config keys of a chaos run.
+
+use std::time::Duration;
+
+use duolog_local_cluster::{self as local, Config, PortBlock, Ports, SecurityFiles, address};
+use serde_json::json;
+
+use super::node::{BOOT_ID_FILE, FREE_BYTES_FILE};
+use crate::load::Load;
+use crate::net::Route;
+
+/// Small, so that a short run fills several.
+const SEGMENT_SIZE_BYTES: u64 = 4 << 20;
+
+/// So that segments are archived and packed during the faults. Some stay sealed long enough for a bit flip to be found.
+const CLEANER_INTERVAL: Duration = Duration::from_millis(500);
+const PACK_AFTER_MS: u64 = 5_000;
+
+/// So that a flipped bit is found within seconds.
+const SCRUB_INTERVAL: Duration = Duration::from_secs(1);
+pub const SCRUB_BYTES_PER_SECOND: u64 = 32 << 20;
+
+const BROKER_GROUPS: u32 = 4;
+/// Fewer groups send fewer heartbeats, and their partitions share more log entries.
+const BROKER_GROUPS_LIGHT: u32 = 3;
+
+/// The free space below which a node is read-only, in runs that simulate full disks.
+pub const DISK_FREE_BYTES_MIN: u64 = 1 << 30;
+
+/// The fault injection mechanisms that a run needs.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Plan {
+    /// Scales the intervals of the cleaner and the scrubber, whose passes cost more as the log grows.
+    pub load: Load,
+    /// Nodes connect to each other through relays.
+    pub relays: bool,
+    /// The runner simulates free disk space.
+    pub disk_space: bool,
+    /// Nodes run with the preloaded library.
+    pub preload: bool,
+    /// Nodes use mutual TLS.
+    pub tls: bool,
+}
+
+impl Plan {
+    /// The ports of `[listen]`. With TLS they are spare ones, and the runner's clients use named plaintext listeners.
+    fn listen_ports(self, block: &PortBlock) -> Ports {
+        let [kafka, rocketmq, http, ..] = block.spare();
+        if self.tls { Ports { kafka, rocketmq, http, remoting: 0, ..block.ports() } } else { block.ports() }
+    }
+
+    /// The ports of `[[nodes]]`. The RocketMQ port has a relay too, because requests are forwarded to the leader.
+    pub(super) fn advertised_ports(self, block: &PortBlock) -> Ports {
+        let ([.., grpc, rocketmq], listen) = (block.spare(), self.listen_ports(block));
+        if self.relays { Ports { grpc, rocketmq, ..listen } } else { listen }
+    }
+
+    /// The relays of the node in this network slot.
+    pub(super) fn routes(self, node: u32, block: &PortBlock) -> [Route; 2] {
+        let (relay, target) = (self.advertised_ports(block), self.listen_ports(block));
+        [(relay.grpc, target.grpc), (relay.rocketmq, target.rocketmq)].map(|(relay_port, target_port)| Route {
+            node,
+            relay_port,
+            target_port,
+        })
+    }
+
+    /// The config of a node without TLS. `members` has the advertised ports of the nodes that it knows.
+    pub(super) fn config(self, node: &local::Node, members: &[(u64, Ports)]) -> Config {
+        let mut config = Config::new("chaos", node, members);
+        config.merge(json!({
+            "broker_groups": if self.load == Load::Light { BROKER_GROUPS_LIGHT } else { BROKER_GROUPS },
+            "boot_id_path": node.path(BOOT_ID_FILE),
+            "log": {
+                "segment_size_bytes": SEGMENT_SIZE_BYTES,
+                "cleaner_interval_ms": self.load.interval(CLEANER_INTERVAL).as_millis(),
+                "pack_after_ms": PACK_AFTER_MS,
+                "scrub_interval_ms": self.load.interval(SCRUB_INTERVAL).as_millis(),
+                "scrub_bytes_per_second": SCRUB_BYTES_PER_SECOND,
+            },
+        }));
+        if self.disk_space {
+            config.merge(json!({
+                "log": { "disk_free_bytes_min": DISK_FREE_BYTES_MIN },
+                "testing": { "disk_free_bytes_path": node.path(FREE_BYTES_FILE) },
+            }));
+        }
+        config
+    }
+
+    pub(super) fn add_tls(self, config: &mut Config, block: &PortBlock, security: &SecurityFiles) {
+        let (plain, tls) = (block.ports(), self.listen_ports(block));
+        let listeners =
+            [("kafka", plain.kafka), ("rocketmq", plain.rocketmq), ("remoting", plain.remoting), ("http", plain.http)];
+        let listener =
+            |(protocol, port)| json!({ "name": "plain", "protocol": protocol, "address": address(port), "tls": false });
+        config.merge(json!({
+            "tls": security.tls(),
+            "listen": {
+                "kafka": address(tls.kafka),
+                "rocketmq": address(tls.rocketmq),
+                "remoting": null,
+                "http": address(tls.http),
+            },
+            "listeners": listeners.map(listener),
+        }));
+    }
+}

@@ -1,0 +1,179 @@
+//! A RocketMQ client. It fails over to the next node on an error and keeps a telemetry stream to each node.
+
+use std::time::Duration;
+
+use duolog_checker::history::messages::Outcome;
+use duolog_rocketmq::proto::messaging_service_client::MessagingServiceClient;
+use duolog_rocketmq::proto::telemetry_command::Command;
+use duolog_rocketmq::proto::{Code, RecoverOrphanedTransactionCommand, Settings, Status, TelemetryCommand};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Request, Response};
+
+pub type Stub = MessagingServiceClient<Channel>;
+
+/// The channel for transaction checks.
+pub type CheckSender = mpsc::UnboundedSender<RecoverOrphanedTransactionCommand>;
+
+const CONNECT_LIMIT: Duration = Duration::from_secs(1);
+/// The broker waits up to three seconds for a leader before it responds.
+pub const CALL_LIMIT: Duration = Duration::from_secs(4);
+/// The backoff before reopening a stream or retrying a request.
+pub const PAUSE: Duration = Duration::from_millis(200);
+
+pub struct Client {
+    id: String,
+    nodes: Vec<Node>,
+    /// The index of the node in use.
+    current: usize,
+    /// The telemetry streams. Dropped with the client.
+    streams: JoinSet<()>,
+}
+
+struct Node {
+    port: u16,
+    stub: Option<Stub>,
+}
+
+/// A request without a response.
+#[derive(Debug)]
+pub enum Failure {
+    /// No node accepted the request.
+    NotSent,
+    /// The request may have taken effect.
+    Lost(String),
+}
+
+impl Failure {
+    pub fn of(status: &tonic::Status) -> Failure {
+        Failure::Lost(format!("gRPC status {}: {}", i32::from(status.code()), status.message()))
+    }
+}
+
+impl std::fmt::Display for Failure {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Failure::NotSent => "no node accepted the connection",
+            Failure::Lost(reason) => reason,
+        })
+    }
+}
+
+impl Client {
+    /// `first` selects the node to use first.
+    pub fn new(id: String, ports: &[u16], first: usize) -> Client {
+        let nodes = ports.iter().map(|port| Node { port: *port, stub: None }).collect();
+        Client { id, nodes, current: first % ports.len(), streams: JoinSet::new() }
+    }
+
+    /// Sends the settings to each node, and resends them after a reconnect.
+    pub fn describe(&mut self, settings: &Settings, checks: Option<&CheckSender>) {
+        for node in &self.nodes {
+            let (id, port, settings, checks) = (self.id.clone(), node.port, settings.clone(), checks.cloned());
+            self.streams.spawn(async move {
+                loop {
+                    // The stream breaks when the node is killed. Reopen it.
+                    let _ = follow(&id, port, &settings, checks.as_ref()).await;
+                    tokio::time::sleep(PAUSE).await;
+                }
+            });
+        }
+    }
+
+    /// Sends one request to one node.
+    ///
+    /// # Errors
+    /// No response arrived. The next attempt uses the next node.
+    pub async fn call<R, A, F>(
+        &mut self,
+        request: R,
+        limit: Duration,
+        call: impl FnOnce(Stub, Request<R>) -> F,
+    ) -> Result<A, Failure>
+    where
+        F: Future<Output = Result<Response<A>, tonic::Status>>,
+    {
+        let Some(stub) = self.stub().await else {
+            self.turn();
+            return Err(Failure::NotSent);
+        };
+        let request = named(&self.id, request, limit);
+        let failure = match tokio::time::timeout(limit, call(stub, request)).await {
+            Ok(Ok(response)) => return Ok(response.into_inner()),
+            Ok(Err(status)) => Failure::of(&status),
+            Err(_) => Failure::Lost(format!("no response in {} ms", limit.as_millis())),
+        };
+        self.nodes[self.current].stub = None;
+        self.turn();
+        Err(failure)
+    }
+
+    /// Switches to the next node.
+    pub fn turn(&mut self) {
+        self.current = (self.current + 1) % self.nodes.len();
+    }
+
+    async fn stub(&mut self) -> Option<Stub> {
+        let node = &mut self.nodes[self.current];
+        if node.stub.is_none() {
+            node.stub = connect(node.port).await;
+        }
+        node.stub.clone()
+    }
+}
+
+/// Converts the status of a response or of one of its entries.
+pub fn outcome(status: Option<&Status>) -> Outcome {
+    let unknown = Status::default();
+    let status = status.unwrap_or(&unknown);
+    let text = format!("{}: {}", status.code().as_str_name(), status.message);
+    match status.code() {
+        Code::Ok => Outcome::Ok,
+        Code::RequestTimeout | Code::TooManyRequests => Outcome::Open(text),
+        code if (40_000..50_000).contains(&i32::from(code)) => Outcome::Rejected(text),
+        _ => Outcome::Open(text),
+    }
+}
+
+/// Treats a rejection as an unknown outcome, because an earlier attempt may have consumed the handle.
+pub fn perhaps_done(outcome: Outcome) -> Outcome {
+    match outcome {
+        Outcome::Rejected(text) => Outcome::Open(text),
+        other => other,
+    }
+}
+
+async fn connect(port: u16) -> Option<Stub> {
+    let endpoint = Endpoint::from_shared(format!("http://127.0.0.1:{port}")).expect("an address of loopback");
+    let channel = endpoint.connect_timeout(CONNECT_LIMIT).tcp_nodelay(true).connect().await.ok()?;
+    Some(MessagingServiceClient::new(channel))
+}
+
+fn named<R>(id: &str, request: R, limit: Duration) -> Request<R> {
+    let mut request = Request::new(request);
+    request.metadata_mut().insert("x-mq-client-id", id.parse().expect("ids are plain text"));
+    request.set_timeout(limit);
+    request
+}
+
+/// Runs one telemetry stream until it closes.
+async fn follow(id: &str, port: u16, settings: &Settings, checks: Option<&CheckSender>) -> Option<()> {
+    let mut stub = connect(port).await?;
+    let (to_node, commands) = mpsc::channel(4);
+    let command = TelemetryCommand { status: None, command: Some(Command::Settings(settings.clone())) };
+    to_node.send(command).await.ok()?;
+    let mut request = Request::new(ReceiverStream::new(commands));
+    request.metadata_mut().insert("x-mq-client-id", id.parse().expect("ids are plain text"));
+    let opened = tokio::time::timeout(CALL_LIMIT, stub.telemetry(request)).await;
+    let mut from_node = opened.ok()?.ok()?.into_inner();
+    while let Ok(Some(telemetry)) = from_node.message().await {
+        if let (Some(Command::RecoverOrphanedTransactionCommand(check_request)), Some(checks)) =
+            (telemetry.command, checks)
+        {
+            checks.send(check_request).ok()?;
+        }
+    }
+    Some(())
+}

@@ -1,0 +1,100 @@
+//! The clients of a run. Each Kafka topic has two idempotent producers, a tail reader and optionally a group of two
+//! members. The RocketMQ clients are in [`messages`], and the transactional Kafka clients in [`transactions`].
+//!
+//! Each Kafka client is a thread that runs until stopped and writes its events to the recorder.
+
+mod batches;
+pub mod final_read;
+pub mod group;
+pub mod messages;
+pub mod probe;
+pub mod producer;
+pub mod tail;
+pub mod topics;
+pub mod transactions;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::JoinHandle;
+
+use anyhow::{Result, anyhow};
+use duolog_checker::history::messages::MessageTopic;
+use duolog_checker::history::{PartitionKey, Topic};
+use duolog_checker::recorder::Recorder;
+
+use crate::load::Load;
+
+/// State shared by all clients.
+pub struct Shared {
+    pub bootstrap: String,
+    pub topics: Vec<Topic>,
+    /// The topics of RocketMQ clients, if any.
+    pub message_topics: Vec<MessageTopic>,
+    pub load: Load,
+    pub recorder: Recorder,
+}
+
+impl Shared {
+    pub fn name(&self, topic: u16) -> &str {
+        &self.topics[usize::from(topic)].name
+    }
+
+    pub fn partition_keys(&self) -> impl Iterator<Item = PartitionKey> + '_ {
+        (0..self.topics.len() as u16).flat_map(|topic| self.partition_keys_of(topic))
+    }
+
+    pub fn partition_keys_of(&self, topic: u16) -> impl Iterator<Item = PartitionKey> + use<> {
+        let count = self.topics[usize::from(topic)].partition_count;
+        (0..count).map(move |partition| PartitionKey { topic, partition })
+    }
+}
+
+/// A stop signal for threads.
+#[derive(Clone, Default)]
+pub struct Stop(Arc<AtomicBool>);
+
+impl Stop {
+    pub fn now(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+
+    pub fn is_requested(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+/// Lowers the priority of this thread and its children. librdkafka's threads spin while they cannot send, which would
+/// starve elections on few cores.
+fn lower_priority() {
+    const NICE: libc::c_int = 10;
+    // SAFETY: a plain system call; 0 is the calling thread. Lowering the priority needs no privileges.
+    unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, NICE) };
+}
+
+/// A set of threads with a common stop signal.
+#[derive(Default)]
+pub struct Threads {
+    pub stop: Stop,
+    handles: Vec<(String, JoinHandle<Result<()>>)>,
+}
+
+impl Threads {
+    pub fn spawn(&mut self, name: String, work: impl FnOnce(&Stop) -> Result<()> + Send + 'static) {
+        let stop = self.stop.clone();
+        let handle = std::thread::spawn(move || {
+            lower_priority();
+            work(&stop)
+        });
+        self.handles.push((name, handle));
+    }
+
+    /// Stops and joins all threads. Each thread bounds its own waits.
+    pub fn join(self) -> Result<()> {
+        self.stop.now();
+        for (name, handle) in self.handles {
+            let ended = handle.join().map_err(|_| anyhow!("{name} panicked"))?;
+            ended.map_err(|error| error.context(name))?;
+        }
+        Ok(())
+    }
+}

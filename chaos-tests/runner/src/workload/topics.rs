@@ -1,0 +1,86 @@
+//! Creates one topic per durability mode, and the RocketMQ topics, through the Kafka admin API.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow};
+use duolog_checker::history::messages::{Kind, MessageTopic};
+use duolog_checker::history::{Sync, Topic};
+use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
+use rdkafka::client::DefaultClientContext;
+
+use crate::client;
+
+pub const PARTITION_COUNT: i32 = 4;
+
+const CREATE_LIMIT: Duration = Duration::from_secs(30);
+
+/// The topic configs that select the mode. Both sets are supported.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ConfigNames {
+    /// `duolog.replication` and `duolog.flush`.
+    Duolog,
+    /// `min.insync.replicas` and `flush.messages` wherever they can select the mode.
+    Kafka,
+}
+
+/// The four modes, or those among them that `only` names.
+pub fn of_modes(only: &[String], has_group: bool) -> Vec<Topic> {
+    let mut topics = Vec::new();
+    for replication in [Sync::Sync, Sync::Async] {
+        for flush in [Sync::Sync, Sync::Async] {
+            let name = format!("chaos-{}-{}", replication.as_str(), flush.as_str());
+            if only.is_empty() || only.iter().any(|only| name.ends_with(&format!("chaos-{only}"))) {
+                topics.push(Topic { name, replication, flush, partition_count: PARTITION_COUNT, has_group });
+            }
+        }
+    }
+    topics
+}
+
+pub fn create(bootstrap: &str, topics: &[Topic], names: ConfigNames, message_topics: &[MessageTopic]) -> Result<()> {
+    let admin: AdminClient<DefaultClientContext> = client::base(bootstrap).create()?;
+    let of_kafka = topics.iter().map(|topic| new_topic(topic, names));
+    let new_topics: Vec<NewTopic> = of_kafka.chain(message_topics.iter().map(new_message_topic)).collect();
+    let options = AdminOptions::new().request_timeout(Some(CREATE_LIMIT)).operation_timeout(Some(CREATE_LIMIT));
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let created = runtime
+        .block_on(async { tokio::time::timeout(2 * CREATE_LIMIT, admin.create_topics(&new_topics, &options)).await })
+        .context("CreateTopics timed out")??;
+    for result in created {
+        result.map_err(|(topic, error)| anyhow!("cannot create topic {topic}: {error}"))?;
+    }
+    Ok(())
+}
+
+fn new_topic(topic: &Topic, names: ConfigNames) -> NewTopic<'_> {
+    let new = NewTopic::new(&topic.name, topic.partition_count, TopicReplication::Fixed(-1));
+    match names {
+        ConfigNames::Duolog => {
+            new.set("duolog.replication", topic.replication.as_str()).set("duolog.flush", topic.flush.as_str())
+        }
+        ConfigNames::Kafka => {
+            // No Kafka config makes the replication of a batch with acks=all asynchronous.
+            let (key, value) = if topic.replication == Sync::Sync {
+                ("min.insync.replicas", "1")
+            } else {
+                ("duolog.replication", "async")
+            };
+            let flush_messages = if topic.flush == Sync::Sync { "1" } else { "1000000" };
+            new.set(key, value).set("flush.messages", flush_messages)
+        }
+    }
+}
+
+fn new_message_topic(topic: &MessageTopic) -> NewTopic<'_> {
+    let message_type = match topic.kind {
+        Kind::Normal | Kind::Letters | Kind::Filtered => "NORMAL",
+        Kind::Fifo => "FIFO",
+        Kind::Delay => "DELAY",
+        Kind::Transaction => "TRANSACTION",
+        Kind::Remoting => "MIXED",
+    };
+    NewTopic::new(&topic.name, topic.partition_count, TopicReplication::Fixed(-1))
+        .set("message.type", message_type)
+        .set("duolog.replication", topic.replication.as_str())
+        .set("duolog.flush", topic.flush.as_str())
+}

@@ -1,0 +1,253 @@
+//! Goal: after a simultaneous power loss of all machines under load, a topic with synchronous flush has every
+//! acknowledged record, in order and at its offset. Asynchronous flush loses only the most recent records. If all
+//! machines return, they recover automatically. If one does not, the others wait for `duolog cluster recover
+//! --accept-loss`.
+//!
+//! Method: real processes and the chaos runner's power loss, which randomly keeps or loses each unflushed page and
+//! directory entry. Needs the `duolog` binary of the same build, which `cargo xtask test` provides.
+
+use std::collections::BTreeMap;
+use std::net::TcpStream;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::mpsc::{self, Sender};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use duolog_chaos::client;
+use duolog_chaos::cluster::{Cluster, Plan};
+use duolog_chaos::workload::topics::{self, ConfigNames};
+use duolog_checker::history::{Sync, Topic};
+use duolog_checker::recorder::wait_until;
+use rdkafka::ClientContext;
+use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::message::Message;
+use rdkafka::producer::{BaseRecord, DeliveryResult, Producer, ProducerContext, ThreadedProducer};
+use rdkafka::{Offset, TopicPartitionList};
+
+const NODES: u32 = 3;
+/// The machine that does not return from the second loss.
+const GONE: u32 = 2;
+const LOAD: Duration = Duration::from_secs(6);
+/// The minimum for a meaningful test.
+const ACKS_MIN: usize = 100;
+/// The interval between records of a topic.
+const PAUSE: Duration = Duration::from_millis(2);
+/// A record acknowledged this long before the loss is flushed. Entries wait for `flush.ms` (default 0.1 s) and then for
+/// the disk.
+const FLUSHED_AFTER: Duration = Duration::from_secs(4);
+const START_LIMIT: Duration = Duration::from_secs(60);
+/// Several election timeouts. A group without a leader after this time will not elect one.
+const NO_LEADER_WAIT: Duration = Duration::from_secs(5);
+/// The maximum delay of a delivery report within the client.
+const LATE_REPORT: Duration = Duration::from_secs(2);
+const READ_LIMIT: Duration = Duration::from_secs(30);
+
+/// An acknowledged record: its number in the topic, its position and the time.
+struct Ack {
+    number: u64,
+    partition: i32,
+    offset: i64,
+    at: Instant,
+}
+
+/// A producer context that forwards acknowledgements to a channel.
+struct Acks(Sender<Ack>);
+
+impl ClientContext for Acks {}
+
+impl ProducerContext for Acks {
+    type DeliveryOpaque = Box<u64>;
+
+    fn delivery(&self, result: &DeliveryResult<'_>, number: Box<u64>) {
+        if let Ok(message) = result {
+            let ack =
+                Ack { number: *number, partition: message.partition(), offset: message.offset(), at: Instant::now() };
+            // The receiver is gone if the test has failed.
+            let _ = self.0.send(ack);
+        }
+    }
+}
+
+/// Sends numbers to a topic until stopped, and returns the acknowledgements.
+fn load(bootstrap: &str, topic: &str, first: u64, stop: &AtomicBool, ready: &AtomicUsize) -> Vec<Ack> {
+    let (sender, acks) = mpsc::channel();
+    let mut config = client::producer(bootstrap);
+    config.set("message.timeout.ms", "5000");
+    let producer: ThreadedProducer<Acks> = config.create_with_context(Acks(sender)).expect("a producer");
+    let (mut number, mut received) = (first, Vec::new());
+    while !stop.load(Ordering::Relaxed) {
+        let before = received.len();
+        received.extend(acks.try_iter());
+        if before <= ACKS_MIN && received.len() > ACKS_MIN {
+            ready.fetch_add(1, Ordering::Relaxed);
+        }
+        let payload = number.to_string();
+        let record = BaseRecord::<(), str, Box<u64>>::with_opaque_to(topic, Box::new(number)).payload(&payload);
+        number += 1;
+        // The queue fills up while the nodes are down.
+        let _ = producer.send(record);
+        thread::sleep(PAUSE);
+    }
+    producer.purge(rdkafka::producer::PurgeConfig::default().queue().inflight());
+    let _ = producer.flush(Duration::from_secs(1));
+    drop(producer);
+    received.into_iter().chain(acks).collect()
+}
+
+/// The records of a topic as (number, offset), by partition.
+fn read(bootstrap: &str, topic: &Topic) -> BTreeMap<i32, Vec<(u64, i64)>> {
+    let consumer: BaseConsumer = client::reader(bootstrap).create().expect("a consumer");
+    let mut ends = BTreeMap::new();
+    let mut partition_list = TopicPartitionList::new();
+    for partition in 0..topic.partition_count {
+        let has_offset = wait_until(READ_LIMIT, || {
+            let marks = consumer.fetch_watermarks(&topic.name, partition, client::REQUEST_TIMEOUT);
+            marks.is_ok_and(|(_, end)| ends.insert(partition, end).is_none())
+        });
+        assert!(has_offset, "cannot query the end offset of {} {partition}", topic.name);
+        partition_list.add_partition_offset(&topic.name, partition, Offset::Beginning).expect("an offset");
+    }
+    consumer.assign(&partition_list).expect("an assignment");
+    let mut found: BTreeMap<i32, Vec<(u64, i64)>> = ends.keys().map(|partition| (*partition, Vec::new())).collect();
+    let read_all = wait_until(READ_LIMIT, || {
+        while let Some(Ok(message)) = consumer.poll(Duration::from_millis(100)) {
+            let payload = std::str::from_utf8(message.payload().expect("a payload")).expect("text");
+            let number = payload.parse().expect("a number");
+            found.get_mut(&message.partition()).expect("a partition").push((number, message.offset()));
+        }
+        ends.iter().all(|(partition, end)| found[partition].last().map_or(0, |(_, offset)| offset + 1) >= *end)
+    });
+    assert!(read_all, "{} cannot be read to its ends {ends:?}", topic.name);
+    found
+}
+
+/// Runs `duolog cluster recover --accept-loss` and returns its output.
+fn recover(binary: &Path, node: u32, http_port: u16) -> String {
+    let mut command = Command::new(binary);
+    command.args(["cluster", "recover", "--accept-loss", "--yes", "--id", &node.to_string()]);
+    command.args(["--profile", "none", "-b", &format!("127.0.0.1:{http_port}")]);
+    let output = command.stdin(Stdio::null()).output().expect("duolog runs");
+    let text = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    assert!(output.status.success(), "{text}");
+    text
+}
+
+/// Cuts the power of all machines at once.
+fn lose_all_power(cluster: &mut Cluster, seed: u64) {
+    println!("seed {seed}");
+    for node in 0..NODES {
+        cluster.node(node).local.kill();
+    }
+    for node in 0..NODES {
+        let lost = cluster.node(node).cut_power(seed.wrapping_add(node.into()), true).expect("a cut");
+        println!("node {node} lost {} pages and {} directory entries", lost.pages, lost.names);
+        assert!(lost.pages > 0, "nothing was lost, so the test proves nothing");
+    }
+}
+
+fn all_return(cluster: &mut Cluster, _: &Path) {
+    for node in 0..NODES {
+        cluster.restart(node).expect("it starts");
+    }
+    cluster.wait_healthy(START_LIMIT).expect("all nodes recover automatically");
+}
+
+fn all_but_one_return(cluster: &mut Cluster, binary: &Path) {
+    let returned: Vec<u32> = (0..NODES).filter(|node| *node != GONE).collect();
+    for node in &returned {
+        cluster.restart(*node).expect("it starts");
+    }
+    let listens =
+        |node: &u32| TcpStream::connect(("127.0.0.1", cluster.nodes()[*node as usize].local.ports.grpc)).is_ok();
+    assert!(wait_until(START_LIMIT, || returned.iter().all(listens)), "the returned nodes are not listening");
+    thread::sleep(NO_LEADER_WAIT);
+    assert_eq!(cluster.unhealthy(), [0, 1, 2], "the possible loss has not been accepted yet");
+    for node in &returned {
+        let text = recover(binary, *node, cluster.nodes()[*node as usize].local.ports.http);
+        assert!(text.contains("the node votes again"), "{text}");
+    }
+    assert!(wait_until(START_LIMIT, || cluster.unhealthy() == [GONE]), "unhealthy: {:?}", cluster.unhealthy());
+}
+
+#[test]
+fn flushed_data_survives_cluster_power_loss() {
+    let binary = Path::new(env!("CARGO_BIN_EXE_duolog-chaos")).with_file_name("duolog");
+    // A failed test leaves the directory.
+    let dir = tempfile::tempdir().expect("a directory").keep();
+    println!("data and logs: {}", dir.display());
+    let plan = Plan { preload: true, ..Plan::default() };
+    let mut cluster = Cluster::start(&binary, None, &dir, NODES, plan).expect("a cluster");
+    cluster.wait_healthy(START_LIMIT).expect("it is healthy");
+    let bootstrap = cluster.bootstrap();
+    let modes = topics::of_modes(&[], false);
+    topics::create(&bootstrap, &modes, ConfigNames::Duolog, &[]).expect("topics");
+    // The records that every later read must find.
+    let mut guaranteed: Vec<Vec<Ack>> = modes.iter().map(|_| Vec::new()).collect();
+    let returns: [fn(&mut Cluster, &Path); 2] = [all_return, all_but_one_return];
+    for (loss, returns) in (0..).zip(returns) {
+        let (stop, ready) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
+        let loads: Vec<_> = modes
+            .iter()
+            .map(|topic| {
+                let (bootstrap, name, stop, ready) =
+                    (bootstrap.clone(), topic.name.clone(), stop.clone(), ready.clone());
+                thread::spawn(move || load(&bootstrap, &name, loss << 32, &stop, &ready))
+            })
+            .collect();
+        // On a slow machine the first acknowledgements take a while.
+        wait_until(START_LIMIT, || ready.load(Ordering::Relaxed) == modes.len());
+        thread::sleep(LOAD);
+        let lost_at = Instant::now();
+        lose_all_power(&mut cluster, rand::random());
+        let off_at = Instant::now();
+        stop.store(true, Ordering::Relaxed);
+        let loads: Vec<Vec<Ack>> = loads.into_iter().map(|load| load.join().expect("the load ends")).collect();
+        returns(&mut cluster, &binary);
+        for ((topic, acks), guaranteed) in modes.iter().zip(loads).zip(&mut guaranteed) {
+            assert!(acks.len() > ACKS_MIN, "only {} acknowledgements of {}", acks.len(), topic.name);
+            assert!(acks.iter().all(|ack| ack.at < off_at + LATE_REPORT), "{}: acknowledged without power", topic.name);
+            // Without synchronous replication, the latest records may be only on the machine that does not return.
+            let is_kept =
+                topic.flush == Sync::Sync && (topic.replication == Sync::Sync || cluster.unhealthy().is_empty());
+            let is_certain = |ack: &Ack| is_kept || ack.at + FLUSHED_AFTER < lost_at;
+            guaranteed.extend(acks.into_iter().filter(is_certain));
+        }
+        for (topic, guaranteed) in modes.iter().zip(&guaranteed) {
+            check(topic, guaranteed, &read(&bootstrap, topic));
+        }
+    }
+    cluster.stop(START_LIMIT);
+    std::fs::remove_dir_all(dir).expect("the directory");
+}
+
+/// Checks that each guaranteed record is stored once at its acknowledged offset, and that each partition is in order.
+fn check(topic: &Topic, guaranteed: &[Ack], found: &BTreeMap<i32, Vec<(u64, i64)>>) {
+    for (partition, records) in found {
+        assert!(records.windows(2).all(|pair| pair[0].0 < pair[1].0), "{} {partition}: not in order", topic.name);
+    }
+    let at: BTreeMap<(i32, i64), u64> = found
+        .iter()
+        .flat_map(|(partition, records)| records.iter().map(|(number, offset)| ((*partition, *offset), *number)))
+        .collect();
+    // librdkafka reports no offset for a batch whose success it infers from that of a later batch.
+    let is_stored = |ack: &Ack| match ack.offset {
+        ..0 => found[&ack.partition].iter().any(|(number, _)| *number == ack.number),
+        offset => at.get(&(ack.partition, offset)) == Some(&ack.number),
+    };
+    let missing: Vec<_> = guaranteed
+        .iter()
+        .filter(|ack| !is_stored(ack))
+        .map(|ack| (ack.number, ack.partition, ack.offset, at.get(&(ack.partition, ack.offset))))
+        .collect();
+    println!("{}: {} guaranteed, {} found", topic.name, guaranteed.len(), at.len());
+    assert!(
+        missing.is_empty(),
+        "{}: {} records are lost, starting with: {:?}",
+        topic.name,
+        missing.len(),
+        &missing[..missing.len().min(5)]
+    );
+}

@@ -1,0 +1,232 @@
+//! One connection to a node: ApiVersions and the login first, then one request at a time.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use duolog_security::sasl::ClientExchange;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::{
+    ApiVersionsRequest, RequestHeader, ResponseHeader, SaslAuthenticateRequest, SaslHandshakeRequest,
+};
+use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use super::{Address, Api, ClientError, text};
+use crate::security::{Login, Security, Stream};
+
+/// A response that declares a larger size is invalid.
+const RESPONSE_BYTES_MAX: usize = 256 << 20;
+const API_VERSIONS_VERSION: i16 = 0;
+const SASL_VERSION: i16 = 1;
+const CLIENT_ID: &str = "duolog-cli";
+
+#[derive(Debug)]
+pub(super) struct Connection {
+    address: Address,
+    stream: Stream,
+    next_correlation_id: i32,
+    /// Lowest and highest version that the node supports, by API key.
+    offered: BTreeMap<i16, (i16, i16)>,
+}
+
+/// Tells a Kafka port from an HTTP port, without sending credentials. An HTTP port answers a Kafka request with an
+/// error status, whereas a Kafka port would close the connection of an HTTP request and log a warning.
+///
+/// # Errors
+/// The port is unreachable, or speaks neither protocol.
+pub async fn is_kafka_port(address: &Address, security: &Security, limit: Duration) -> Result<bool, ClientError> {
+    match Connection::connect(address, security, limit).await {
+        Ok(_) => Ok(true),
+        Err(ClientError::HttpPort { .. }) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+/// Explains a closed connection. A listener that requires a login closes it at the first request, without a reason. Only
+/// such a listener accepts a SASL handshake or lists mechanisms.
+pub(super) async fn check_no_login_is_required(
+    address: &Address,
+    security: &Security,
+    limit: Duration,
+) -> Result<(), ClientError> {
+    let Ok(mut connection) = Connection::connect(address, security, limit).await else { return Ok(()) };
+    let request = SaslHandshakeRequest::default().with_mechanism(text("SCRAM-SHA-256"));
+    match connection.exchange("SaslHandshake", SASL_VERSION, &request, limit).await {
+        Ok(response) if response.error_code != ResponseError::IllegalSaslState.code() => {
+            let reason = "the node requires a login; set --username and --password".to_owned();
+            Err(ClientError::Login { address: address.clone(), reason })
+        }
+        _ => Ok(()),
+    }
+}
+
+impl Connection {
+    pub(super) async fn open(address: &Address, security: &Security, limit: Duration) -> Result<Self, ClientError> {
+        let mut connection = Self::connect(address, security, limit).await?;
+        if let Some(login) = &security.login {
+            connection.log_in(login, limit).await?;
+        }
+        Ok(connection)
+    }
+
+    /// Connects and exchanges ApiVersions.
+    async fn connect(address: &Address, security: &Security, limit: Duration) -> Result<Self, ClientError> {
+        let failed = |reason: String| ClientError::Connect { address: address.clone(), reason };
+        let connecting = tokio::time::timeout(limit, security.connect(address));
+        let stream = match connecting.await {
+            Ok(Ok(stream)) => stream,
+            Ok(Err(error)) if error.kind() == std::io::ErrorKind::InvalidData => {
+                return Err(ClientError::Login { address: address.clone(), reason: error.to_string() });
+            }
+            Ok(Err(error)) => return Err(failed(error.to_string())),
+            Err(_) => return Err(failed(format!("timed out after {} ms", limit.as_millis()))),
+        };
+        let mut connection =
+            Self { address: address.clone(), stream, next_correlation_id: 0, offered: BTreeMap::new() };
+        let request = ApiVersionsRequest::default();
+        let response = connection.exchange("ApiVersions", API_VERSIONS_VERSION, &request, limit).await;
+        let response = response.map_err(|error| match error {
+            // With TLS 1.3, a node rejects a client's certificate after the handshake.
+            ClientError::Disconnected { reason, .. } if reason.contains("fatal alert") => ClientError::Login {
+                address: address.clone(),
+                reason: format!("{reason}; check --tls-cert and --tls-key"),
+            },
+            ClientError::Disconnected { reason, .. } => failed(format!("{reason}; is this an HTTP or a Kafka port?")),
+            other => other,
+        })?;
+        connection.offered =
+            response.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version))).collect();
+        Ok(connection)
+    }
+
+    async fn log_in(
+        &mut self,
+        Login { user, password, mechanism }: &Login,
+        limit: Duration,
+    ) -> Result<(), ClientError> {
+        let address = self.address.clone();
+        let failed = |reason: String| ClientError::Login { address: address.clone(), reason };
+        let request = SaslHandshakeRequest::default().with_mechanism(text(&mechanism.to_string()));
+        let response = self.exchange("SaslHandshake", SASL_VERSION, &request, limit).await?;
+        match ResponseError::try_from_code(response.error_code) {
+            None => {}
+            // The listener needs no login.
+            Some(ResponseError::IllegalSaslState) => return Ok(()),
+            Some(code) => {
+                let offered: Vec<&str> = response.mechanisms.iter().map(StrBytes::as_str).collect();
+                return Err(failed(format!(
+                    "--sasl-mechanism {mechanism}: expected one of {} ({code})",
+                    offered.join(", ")
+                )));
+            }
+        }
+        let mut exchange =
+            ClientExchange::new(*mechanism, user, password).map_err(|error| failed(error.to_string()))?;
+        let mut challenge = None::<Bytes>;
+        while let Some(token) = exchange.step(challenge.as_deref()).map_err(|error| failed(error.to_string()))? {
+            let request = SaslAuthenticateRequest::default().with_auth_bytes(token.into());
+            let response = self.exchange("SaslAuthenticate", SASL_VERSION, &request, limit).await?;
+            if let Some(code) = ResponseError::try_from_code(response.error_code) {
+                let message = response.error_message.map_or_else(|| code.to_string(), |message| message.to_string());
+                return Err(failed(format!("user {user:?}: {message}")));
+            }
+            challenge = Some(response.auth_bytes);
+        }
+        Ok(())
+    }
+
+    /// The highest version that both sides support.
+    pub(super) fn version<R: Request>(&self, api: Api) -> Result<i16, ClientError> {
+        let (min, max) = (R::VERSIONS.min.max(api.version_min), R::VERSIONS.max.min(api.version_max_inclusive));
+        let not_offered = |found| ClientError::NotOffered { address: self.address.clone(), api: api.name, found };
+        let (low, high) = *self.offered.get(&R::KEY).ok_or_else(|| not_offered(String::new()))?;
+        let version = max.min(high);
+        if version < min.max(low) {
+            return Err(not_offered(format!(" in versions {min} to {max}, only {low} to {high}")));
+        }
+        Ok(version)
+    }
+
+    /// Sends a request and reads its response. The connection must not be reused after an error or a cancellation.
+    pub(super) async fn exchange<R: Request>(
+        &mut self,
+        api: &'static str,
+        version: i16,
+        request: &R,
+        limit: Duration,
+    ) -> Result<R::Response, ClientError> {
+        let frame = self.frame(version, request).map_err(|reason| ClientError::Request {
+            address: self.address.clone(),
+            api,
+            reason,
+        })?;
+        let id = self.next_correlation_id;
+        self.next_correlation_id = id.wrapping_add(1);
+        let result = tokio::time::timeout(limit, self.round_trip::<R>(id, version, &frame)).await;
+        let address = || self.address.clone();
+        match result {
+            Ok(Ok(response)) => Ok(response),
+            Ok(Err(Failure::Http)) => Err(ClientError::HttpPort { address: address() }),
+            Ok(Err(Failure::Other(reason))) => Err(ClientError::Disconnected { address: address(), api, reason }),
+            Err(_) => Err(ClientError::TimedOut { address: address(), api, limit_ms: limit.as_millis() }),
+        }
+    }
+
+    fn frame<R: Request>(&self, version: i16, request: &R) -> Result<BytesMut, String> {
+        let header = RequestHeader::default()
+            .with_request_api_key(R::KEY)
+            .with_request_api_version(version)
+            .with_correlation_id(self.next_correlation_id)
+            .with_client_id(Some(StrBytes::from_static_str(CLIENT_ID)));
+        let mut frame = BytesMut::new();
+        frame.put_u32(0);
+        header.encode(&mut frame, R::header_version(version)).map_err(|error| error.to_string())?;
+        request.encode(&mut frame, version).map_err(|error| error.to_string())?;
+        let length = u32::try_from(frame.len() - 4).map_err(|_| "the request exceeds 4 GiB".to_owned())?;
+        frame[..4].copy_from_slice(&length.to_be_bytes());
+        Ok(frame)
+    }
+
+    async fn round_trip<R: Request>(&mut self, id: i32, version: i16, frame: &[u8]) -> Result<R::Response, Failure> {
+        let io = |error: std::io::Error| Failure::Other(format!("connection closed ({error})"));
+        self.stream.write_all(frame).await.map_err(io)?;
+        self.stream.flush().await.map_err(io)?;
+        let length = self.stream.read_u32().await.map_err(io)?;
+        if length.to_be_bytes() == *b"HTTP" {
+            return Err(Failure::Http);
+        }
+        let length = length as usize;
+        if length > RESPONSE_BYTES_MAX {
+            let reason = format!("response size of {length} bytes exceeds the limit of {RESPONSE_BYTES_MAX}");
+            return Err(Failure::Other(reason));
+        }
+        // Allocate as bytes arrive, not from the declared length.
+        let mut response = Vec::new();
+        let read = (&mut self.stream).take(length as u64).read_to_end(&mut response).await.map_err(io)?;
+        if read < length {
+            return Err(Failure::Other(format!("connection closed after {read} of {length} bytes")));
+        }
+        decode::<R>(id, version, response.into()).map_err(Failure::Other)
+    }
+}
+
+/// What arrived instead of a Kafka response.
+enum Failure {
+    Http,
+    Other(String),
+}
+
+fn decode<R: Request>(id: i32, version: i16, mut reply: Bytes) -> Result<R::Response, String> {
+    let wrong = |error: &dyn std::fmt::Display| format!("malformed response: {error}");
+    let header_version = R::Response::header_version(version);
+    let header = ResponseHeader::decode(&mut reply, header_version).map_err(|error| wrong(&error))?;
+    if header.correlation_id != id {
+        return Err(format!("expected correlation id {id}, found {}", header.correlation_id));
+    }
+    let response = R::Response::decode(&mut reply, version).map_err(|error| wrong(&error))?;
+    if reply.has_remaining() {
+        return Err(wrong(&format!("{} trailing bytes", reply.remaining())));
+    }
+    Ok(response)
+}
