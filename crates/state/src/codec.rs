@@ -1,4 +1,4 @@
-//! The encoding of table values and command bodies. No other module uses bincode.
+//! The encoding of table values and command bodies. No other module of this crate uses bincode.
 //!
 //! ```text
 //! byte 0      version of the type
