@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # kafka-console-producer and kafka-console-consumer: `produce BOOTSTRAP TOPIC COUNT RATE` or `consume BOOTSTRAP TOPIC GROUP`.
 #
-# The producer does not say what is acknowledged, only what is not. So all is acknowledged when it logs no error, else nothing
-# counts as acknowledged; there are no times. Its default of three retries within 300 ms is less than an election takes. The
-# number is also the key, which spreads a low rate over all partitions.
+# The producer reports only failures, so acknowledgements have no timestamps. If it logs no error, all records count as acknowledged.
+# Otherwise none do. Its default of three retries within 300 ms is shorter than an election.
+# Each record's number is also its key, which spreads a low rate over all partitions.
 set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/../lib/numbers.sh"
 

@@ -58,7 +58,7 @@ func produce(seeds kgo.Opt, topic string, count, rate int) {
 
 func consume(seeds kgo.Opt, topic, group string) {
 	stop, _ := signal.NotifyContext(context.Background(), syscall.SIGTERM)
-	// Only what is written is committed.
+	// Offsets are committed only after their records are written to the file.
 	client, err := kgo.NewClient(seeds, logger, kgo.ConsumeTopics(topic), kgo.ConsumerGroup(group), kgo.DisableAutoCommit(),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	check(err)

@@ -61,7 +61,7 @@ public class Client {
                 try {
                     main.join();
                 } catch (InterruptedException e) {
-                    // The process ends anyway.
+                    // The process is exiting anyway.
                 }
             }));
             consumer.subscribe(List.of(topic));
@@ -69,7 +69,7 @@ public class Client {
                 for (var record : consumer.poll(Duration.ofMillis(200))) {
                     file.println(record.value() + " " + record.partition() + " " + record.offset());
                 }
-                // Only what is written is committed.
+                // Offsets are committed only after their records are written to the file.
                 try {
                     consumer.commitSync();
                 } catch (WakeupException e) {

@@ -10,8 +10,8 @@ async function produce(count, rate) {
   await producer.connect();
   const file = fs.openSync("acked", "w");
   let ackedCount = 0;
-  // One number per send(): when only some leaders of a larger one fail, kafkajs 2.2.4 tries again with other partitions, skips
-  // the leaders that have responded, and reports all records as sent, although some are not (its issue 1303).
+  // Each send() has one record. If only some leaders of a larger send fail, kafkajs 2.2.4 retries with other partitions and skips
+  // the leaders that have responded. It then reports unsent records as sent (kafkajs issue 1303).
   const send = async (number) => {
     try {
       await producer.send({ topic, messages: [{ value: String(number) }] });

@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
 # kcat: `produce BOOTSTRAP TOPIC COUNT RATE` or `consume BOOTSTRAP TOPIC GROUP`.
 #
-# With -vv kcat reports each acknowledgement, but not of which record. So all is acknowledged when as many were reported as
-# sent, else nothing counts as acknowledged; the k-th report gives the number k its time.
-# It ends when it has no connection at all. So it keeps one to each node, and comes back to one that was killed before the next one is; by
-# default it would not come back to a node that leads nothing of the topic. It counts nodes that it was never connected to, so a consumer
-# may end all the same; then it is started again, as its user would have to do.
+# With -vv, kcat reports each acknowledgement without identifying the record. If the count matches, all records count as acknowledged.
+# Otherwise none do. Record k gets the timestamp of the k-th report.
+#
+# kcat exits when all its connections are down. The producer therefore connects to every node, and reconnects to a restarted node before
+# the next kill. By default it would not reconnect to a node that leads no partition of the topic.
+# A consumer may still exit, because kcat also counts nodes that it never connected to. This script then restarts it.
 set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/../lib/numbers.sh"
 

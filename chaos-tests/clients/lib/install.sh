@@ -1,8 +1,11 @@
 # Installs clients at the versions of their manifests, sourced by run.sh, run-rocketmq.sh and ../conformance/run.sh.
 #
-# Wants: $here, $cache. Gives install_client NAME, which sets `version`, `command` (an array to which a verb and its arguments are
-# added), `stores_once` (whether the producer is idempotent by default) and `kinds` (of consumers of RocketMQ), or says in a sentence what is
-# missing.
+# Requires: $here, $cache.
+# Defines: install_client NAME, which reports a missing prerequisite or sets these variables:
+#   version      the client's version
+#   command      an array to which the caller appends a subcommand and its arguments
+#   stores_once  whether the producer is idempotent by default
+#   kinds        the client's RocketMQ consumer types
 
 all_clients=(kafka-console kafka-verifiable kcat confluent-kafka aiokafka franz-go kafkajs java)
 all_rocketmq_clients=(rocketmq-java rocketmq-go rocketmq-python rocketmq-node rocketmq-rust)
@@ -51,9 +54,9 @@ install_client() {
   esac
 }
 
-# Each takes the directory of the manifest, which is also that in the cache.
+# Each installer takes the manifest's directory. The cache uses the same relative path.
 #
-# The jars of a pom.xml, with what they need.
+# Installs the jars of a pom.xml and their dependencies.
 install_maven() {
   version=$(sed -n 's:.*<client.version>\(.*\)</client.version>.*:\1:p' "$here/$1/pom.xml")
   needs javac "a JDK, version 17 or newer," && needs mvn "Maven" || return
@@ -74,14 +77,14 @@ install_python() {
     set_current "$1" "$here/$1/requirements.txt"
 }
 
-# install_go DIRECTORY MODULE: Go itself knows what is up to date; the module's name ends with MODULE.
+# install_go DIRECTORY MODULE: Go does its own caching. The module's name ends with MODULE.
 install_go() {
   version=$(sed -n "s:.*$2 v\\([^ ]*\\)\$:\\1:p" "$here/$1/go.mod")
   needs go "Go" && mkdir -p "$cache/$1" && (cd "$here/$1" &&
     GOMODCACHE=$cache/go/mod GOCACHE=$cache/go/build GOFLAGS="-modcacherw ${GOFLAGS:-}" go build -o "$cache/$1/client" .)
 }
 
-# install_cargo DIRECTORY CRATE: cargo itself knows what is up to date.
+# install_cargo DIRECTORY CRATE: cargo does its own caching.
 install_cargo() {
   version=$(sed -n "s/^$2 = \"\(.*\)\"\$/\1/p" "$here/$1/Cargo.toml")
   needs cargo "Rust" && cargo build -q --release --locked --manifest-path "$here/$1/Cargo.toml" --target-dir "$cache/$1"
@@ -97,7 +100,7 @@ install_npm() {
 
 needs() { command -v "$1" > /dev/null || { echo "$2 is not installed: there is no \`$1\` on the PATH." >&2 && false; }; }
 
-# What was installed from this very manifest is kept.
+# An installation is reused while its manifest is unchanged.
 is_current() { cmp -s "$2" "$cache/$1/.manifest"; }
 set_current() { cp "$2" "$cache/$1/.manifest"; }
 fresh() { rm -rf "${cache:?}/$1" && mkdir -p "$cache/$1"; }

@@ -1,4 +1,4 @@
-# numbers COUNT RATE: 0, 1, … a line each, RATE a second, for programs that read what they produce.
+# numbers COUNT RATE: prints 0, 1, … at RATE lines per second, for producers that read standard input.
 numbers() {
   local begin=${EPOCHREALTIME//[.,]/} next=0 due
   while ((next < $1)); do

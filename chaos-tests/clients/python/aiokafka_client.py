@@ -29,7 +29,7 @@ async def produce(bootstrap, topic, count, rate):
             for number in range(count):
                 await asyncio.sleep(begin + number / rate - time.monotonic())
                 sends.create_task(send(number))
-            # The group waits for its tasks before the producer is closed.
+            # The task group waits for its tasks before the producer is closed.
     print("acknowledged", acked_count)
 
 
@@ -50,7 +50,7 @@ async def consume(bootstrap, topic, group):
                 for partition, messages in batches.items():
                     for message in messages:
                         print(message.value.decode(), partition.partition, message.offset, file=file)
-                # Only what is written is committed.
+                # Offsets are committed only after their records are written to the file.
                 if batches:
                     await commit(consumer)
 

@@ -48,7 +48,7 @@ def consume(bootstrap, topic, group):
         stopping = True
 
     signal.signal(signal.SIGTERM, stop)
-    # Only what is written is committed, also before partitions go to another member.
+    # Offsets are committed only after their records are written to the file. This also holds in a rebalance.
     consumer.subscribe([topic], on_revoke=lambda *_: commit(consumer))
     commit_at = time.monotonic() + COMMIT_EVERY_S
     with open("read", "a", buffering=1) as file:

@@ -1,4 +1,4 @@
-// A producer and a consumer on RocketMQ's classic Go client, with its defaults. The verbs and their output are in ../README.md.
+// A producer and a consumer on RocketMQ's classic Go client, with its defaults. The subcommands and their output are in ../README.md.
 package main
 
 import (
@@ -27,7 +27,7 @@ func main() {
 	default:
 		check(fmt.Errorf("wrong arguments: %v", os.Args[1:]))
 	}
-	// A transactional producer must stay for its checks.
+	// A transactional producer must keep running to receive transaction checks.
 	sigterm := make(chan os.Signal, 1)
 	signal.Notify(sigterm, syscall.SIGTERM)
 	<-sigterm

@@ -8,7 +8,7 @@ import (
 	"github.com/apache/rocketmq-client-go/v2/primitive"
 )
 
-// Starts a push consumer. That of the type retry fails the first delivery of every message.
+// Starts a push consumer. With the type `retry`, it fails the first delivery of every message.
 func receive(nameServers primitive.NamesrvAddr, kind string) {
 	client, err := rocketmq.NewPushConsumer(consumer.WithNameServer(nameServers), consumer.WithGroupName("go-"+kind),
 		consumer.WithConsumerOrder(kind == "orderly"))

@@ -14,14 +14,14 @@ import (
 
 const (
 	batchSize = 4
-	// The client compresses bodies from this size on.
+	// The client compresses bodies of at least this size.
 	compressedBodyBytes = 4096
 	retryPause          = 50 * time.Millisecond
 )
 
 type sendFunc func(messages []*primitive.Message) (*primitive.SendResult, error)
 
-// Sends synchronously, and repeats a request until it is acknowledged.
+// Sends synchronously, and retries a request until it is acknowledged.
 func send(nameServers primitive.NamesrvAddr, kind string, count, rate int) {
 	sendOnce, perRequest := startProducer(nameServers, kind), 1
 	if kind == "batch" {

@@ -13,7 +13,7 @@ import org.springframework.messaging.MessagingException;
 import org.springframework.messaging.support.MessageBuilder;
 import org.springframework.stereotype.Component;
 
-/** One thread per message type. Each sends synchronously, and repeats a message until it is acknowledged. */
+/** One thread per message type. Each sends synchronously, and retries a message until it is acknowledged. */
 @Component
 public class Senders implements CommandLineRunner {
     private static final int DELAY_SECONDS = 5;

@@ -1,4 +1,4 @@
-// The Go client of RocketMQ 5. The verbs and what they print are in ../README.md.
+// The Go client of RocketMQ 5. The subcommands and their output are in ../README.md.
 package main
 
 import (

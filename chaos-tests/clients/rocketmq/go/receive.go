@@ -14,7 +14,7 @@ import (
 // A simple consumer's request polls one queue of one topic, and waits if it is empty.
 const loops = 4
 
-// The verb receive.
+// The `receive` subcommand.
 func receive(options map[string]string) {
 	topics := map[string]*rmq.FilterExpression{}
 	for _, topic := range strings.Split(options["topic"], ",") {

@@ -14,7 +14,7 @@ import (
 
 var plans = []string{"commit", "rollback", "check-commit", "check-rollback"}
 
-// The verb send: every message is sent until it is acknowledged.
+// The `send` subcommand. It retries each message until it is acknowledged.
 func send(options map[string]string) {
 	kind := options["type"]
 	count, err := strconv.Atoi(options["count"])

@@ -7,7 +7,7 @@ import org.apache.rocketmq.client.apis.ClientConfiguration;
 import org.apache.rocketmq.client.apis.ClientServiceProvider;
 import org.apache.rocketmq.client.apis.message.MessageView;
 
-/** rocketmq-client-java. The verbs and what they print are in ../README.md. */
+/** rocketmq-client-java. The subcommands and their output are in ../README.md. */
 public class Client {
     static final ClientServiceProvider PROVIDER = ClientServiceProvider.loadService();
 
@@ -43,7 +43,7 @@ public class Client {
         System.out.println(line);
     }
 
-    /** Closes on SIGTERM, until which the caller waits. */
+    /** Blocks until SIGTERM, and then closes the client. */
     static void closeWhenAsked(AutoCloseable client) throws InterruptedException {
         Runtime.getRuntime().addShutdownHook(new Thread(() -> {
             try {

@@ -20,7 +20,7 @@ import org.apache.rocketmq.client.apis.producer.SendReceipt;
 import org.apache.rocketmq.client.apis.producer.Transaction;
 import org.apache.rocketmq.client.apis.producer.TransactionResolution;
 
-/** The verb {@code probe}: what the client sees of good and bad calls, a line each. */
+/** The {@code probe} subcommand. It makes valid and invalid calls, and prints one line for each result. */
 class Probe {
     interface Case {
         Object run() throws Exception;
@@ -118,7 +118,7 @@ class Probe {
         });
     }
 
-    /** The greater number goes first, whichever was sent first. */
+    /** The higher priority is delivered first, regardless of the send order. */
     void priorities() {
         probe("send PRIORITY to a NORMAL topic", () -> send("normal", b -> b.setPriority(1) != null, bytes("x")));
         probe("send NORMAL to a PRIORITY topic", () -> send("priority", b -> true, bytes("x")));
@@ -156,7 +156,7 @@ class Probe {
         }
     }
 
-    /** Which of the messages 0 to 5 the filter lets through. */
+    /** Reports which of the messages 0 to 5 match the filter. */
     Object filtered(String group, FilterExpression filter) throws Exception {
         String run = "f" + System.nanoTime() + "-";
         try (SimpleConsumer consumer = consumer(group, "normal", filter)) {
@@ -314,7 +314,7 @@ class Probe {
         SimpleConsumer consumer = Client.PROVIDER.newSimpleConsumerBuilder().setClientConfiguration(Client.configuration(options))
                 .setConsumerGroup(prefix + "-" + group).setAwaitDuration(Duration.ofSeconds(5))
                 .setSubscriptionExpressions(Map.of(prefix + "-" + topic, filter)).build();
-        // A new group begins at the end of the topic, once it has received.
+        // A new group's first receive sets its offset to the end of the topic.
         if (begun.add(group)) {
             takeFor(consumer, 2);
         }
@@ -325,7 +325,7 @@ class Probe {
         Object run(SimpleConsumer consumer, MessageView message) throws Exception;
     }
 
-    /** Sends a message and hands it over as received, invisible for 10 s. */
+    /** Sends a message and receives it with an invisible time of 10 s. */
     Object withOne(String group, WithOne body) throws Exception {
         String text = group + "-" + System.nanoTime();
         try (SimpleConsumer consumer = consumer(group, "normal", FilterExpression.SUB_ALL)) {
@@ -334,7 +334,7 @@ class Probe {
         }
     }
 
-    /** Receives until there are so many that match, and acknowledges the others. */
+    /** Receives the given number of matching messages, and acknowledges the others. */
     static List<MessageView> take(SimpleConsumer consumer, int count, Predicate<MessageView> matches) throws Exception {
         List<MessageView> got = new ArrayList<>();
         long end = inS(30);

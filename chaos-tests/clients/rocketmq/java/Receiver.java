@@ -7,7 +7,7 @@ import org.apache.rocketmq.client.apis.consumer.FilterExpression;
 import org.apache.rocketmq.client.apis.consumer.SimpleConsumer;
 import org.apache.rocketmq.client.apis.message.MessageView;
 
-/** The verb {@code receive}. */
+/** The {@code receive} subcommand. */
 class Receiver {
     /** A request polls one queue of one topic, and waits if it is empty. */
     static final int LOOPS = 4;

@@ -11,7 +11,7 @@ import org.apache.rocketmq.client.apis.producer.SendReceipt;
 import org.apache.rocketmq.client.apis.producer.Transaction;
 import org.apache.rocketmq.client.apis.producer.TransactionResolution;
 
-/** The verb {@code send}: every message is sent until it is acknowledged. */
+/** The {@code send} subcommand. It retries each message until it is acknowledged. */
 class Sender {
     static final String[] PLANS = {"commit", "rollback", "check-commit", "check-rollback"};
 
@@ -111,7 +111,7 @@ class Sender {
         String plan = PLANS[Integer.parseInt(id.substring(id.indexOf('-') + 1)) % PLANS.length];
         boolean commit = plan.endsWith("commit");
         // Simulates a lookup. After a quick result the library ends the transaction on the thread that delivered the check, and
-        // waits there; its pool has one thread per core, and when all of them wait no response is processed.
+        // blocks there. Its pool has one thread per core. When all threads block, no response is processed.
         sleepUntil(System.currentTimeMillis() + 20);
         Client.print("decided", id, System.currentTimeMillis(), commit ? "commit" : "rollback", "check");
         return commit ? TransactionResolution.COMMIT : TransactionResolution.ROLLBACK;

@@ -1,4 +1,4 @@
-// rocketmq-client-nodejs. The verbs and what they print are in ../README.md.
+// rocketmq-client-nodejs. The subcommands and their output are in ../README.md.
 const verbs = { send: require("./send.js"), receive: require("./receive.js") };
 
 const [verb, ...words] = process.argv.slice(2);

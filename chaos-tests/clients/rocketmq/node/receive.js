@@ -1,4 +1,4 @@
-// The verb receive.
+// The `receive` subcommand.
 const { ConsumeResult, PushConsumer, SimpleConsumer } = require("rocketmq-client-nodejs");
 
 // A simple consumer's request polls one queue of one topic, and waits if it is empty.
@@ -28,8 +28,8 @@ async function receive(options, sigterm) {
   await consumer.shutdown();
 }
 
-// The library begins to wait for the server's settings only after it has the routes of all topics; when the settings come before, it
-// waits for the next ones, five minutes later. Then another consumer takes its place.
+// The library waits for the server's settings only after it has the routes of all topics. If the settings arrive earlier, it
+// waits five minutes for the next ones. A new consumer replaces one that stalls in this way.
 async function started(make) {
   for (;;) {
     const consumer = make();

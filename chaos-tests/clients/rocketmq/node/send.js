@@ -1,4 +1,4 @@
-// The verb send: every message is sent until it is acknowledged.
+// The `send` subcommand. It retries each message until it is acknowledged.
 const { Producer } = require("rocketmq-client-nodejs");
 const { TransactionResolution } = require("rocketmq-client-nodejs/proto/apache/rocketmq/v2/definition_pb");
 

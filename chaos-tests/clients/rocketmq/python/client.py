@@ -1,4 +1,4 @@
-"""rocketmq-python-client. The verbs and what they print are in ../README.md."""
+"""rocketmq-python-client. The subcommands and their output are in ../README.md."""
 
 import signal
 import sys
@@ -8,7 +8,7 @@ import probe
 import receive
 import send
 
-VERBS = {"send": send.run, "receive": receive.run, "probe": probe.run}
+SUBCOMMANDS = {"send": send.run, "receive": receive.run, "probe": probe.run}
 
 
 def main():
@@ -16,7 +16,7 @@ def main():
     options = {name.removeprefix("--"): value for name, value in zip(words, words)}
     sigterm = threading.Event()
     signal.signal(signal.SIGTERM, lambda *_: sigterm.set())
-    VERBS[sys.argv[1]](options, sigterm)
+    SUBCOMMANDS[sys.argv[1]](options, sigterm)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""What every verb prints."""
+"""Output helpers for all subcommands."""
 
 import sys
 import time

@@ -1,4 +1,4 @@
-"""The verb probe: what the client sees of good and bad calls, a line each."""
+"""The `probe` subcommand. It makes valid and invalid calls, and prints one line for each result."""
 
 import re
 import time
@@ -158,7 +158,7 @@ class Probe:
         return SimpleConsumer(self.configuration, f"{self.prefix}-{group}", topics, await_duration=5)
 
     def with_one(self, group, case):
-        """Hands a message over as received, invisible for 10 s."""
+        """Provides a received message with an invisible time of 10 s."""
         with Receiving(self.consumer(group, "normal")) as consumer:
             receipt = self.send("normal")
             case(consumer, consumer.take(lambda message: message.message_id == receipt.message_id))
@@ -174,9 +174,9 @@ class Receiving:
 
     def __enter__(self):
         self.consumer.startup()
-        # The real RocketMQ fails when it does not know the client's settings yet.
+        # Apache RocketMQ fails the request until it has the client's settings.
         time.sleep(3)
-        # A new group begins at the end of the topic, once it has received.
+        # A new group's first receive sets its offset to the end of the topic.
         self.receive(2)
         return self
 

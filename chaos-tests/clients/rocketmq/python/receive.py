@@ -1,4 +1,4 @@
-"""The verb receive."""
+"""The `receive` subcommand."""
 
 import threading
 import time

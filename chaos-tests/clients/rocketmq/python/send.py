@@ -1,4 +1,4 @@
-"""The verb send: every message is sent until it is acknowledged."""
+"""The `send` subcommand. It retries each message until it is acknowledged."""
 
 import threading
 import time
@@ -29,7 +29,7 @@ def run(options, sigterm):
     def lane(first):
         for number in range(first, count, lane_count):
             time.sleep(max(0, begin + number / rate - time.monotonic()))
-            # Unchanged on a retry: a send without a response may have been stored. The library takes seconds.
+            # Unchanged on a retry: a send without a response may have been stored. The unit is seconds.
             due_s = int(time.time()) + 3 + number % 5
             send_until_acknowledged(producer, options["topic"], options["type"], number, lane_count, due_s)
 
