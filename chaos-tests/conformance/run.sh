@@ -2,7 +2,7 @@
 # Runs the client suites, the cases and the differential test against Duolog, or suites and cases against the real brokers.
 # `cargo xtask conformance` builds Duolog and calls this script. See docs/internals/conformance.md.
 #
-# Exit code 0: every result is as expected. 1: one is not. 2: the run could not be done.
+# Exit codes: 0 if all results are as expected, 1 if any is not, 2 if the tests could not run.
 set -uo pipefail
 conformance=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 here=$(dirname "$conformance")/clients
@@ -49,7 +49,7 @@ for tool in curl setsid setpriv timeout; do needs $tool $tool || exit 2; done
 mkdir -p "$cache"
 export PYTHONDONTWRITEBYTECODE=1
 
-# Before the first test: what is missing should be known at once.
+# All parts are installed first, so that a missing prerequisite fails the run early.
 for selection in "${selected[@]}"; do
   part=${selection%%/*}
   [[ " ${all_parts[*]} " == *" $part "* ]] || cannot "there is no part $part; there are: ${all_parts[*]}"

@@ -24,7 +24,7 @@ def own_configs(difference):
 
 
 def codes(difference, api):
-    """Returns Kafka's and Duolog's error code if these are what differs in a response of `api`."""
+    """Returns Kafka's and Duolog's error code if the difference is an error code of `api`."""
     mismatch = difference.mismatch
     return (mismatch.kafka, mismatch.duolog) if difference.api == api and mismatch.path.endswith("error_code") else None
 
@@ -138,7 +138,7 @@ def unknown_transactional_id(difference):
 
 
 def sasl_order(difference):
-    """Both brokers refuse, and close the connection."""
+    """Both brokers reject the request, and close the connection."""
     cases = ("ApiVersions after the handshake", "only a handshake", "half of SCRAM", "a request during the renewal")
     mismatch = difference.mismatch
     if difference.case in cases:

@@ -1,4 +1,4 @@
-"""Record batches (magic 2). The encoder can set every field by itself, so it also writes batches that contradict themselves.
+"""Record batches (magic 2). The encoder can set every field independently, so it can write inconsistent batches.
 
 Format: https://kafka.apache.org/documentation/#recordbatch
 """
@@ -82,7 +82,7 @@ class Record:
 
 @dataclass
 class Batch:
-    """A valid batch, unless a field says otherwise. None means "as the records imply"."""
+    """A batch that is valid by default. A field that is None is derived from the records."""
 
     records: list
     codec: str = "none"
@@ -167,7 +167,7 @@ def decode_batch(data):
         records = [decode_record(reader, base_offset, base_timestamp) for _ in range(count)]
     except Exception as error:  # Each codec has error types of its own.
         return {"base_offset": base_offset, "unreadable": str(error)}
-    if attributes & CONTROL:  # A marker's value is a version and the coordinator epoch, which each broker counts in its own way.
+    if attributes & CONTROL:  # A marker's value is a version and the coordinator epoch, which each broker counts differently.
         records = [record | {"value": record["value"] and record["value"][:2] + bytes(len(record["value"][2:]))} for record in records]
     if attributes & LOG_APPEND_TIME:
         records = [record | {"timestamp": max_timestamp} for record in records]
@@ -179,7 +179,7 @@ def decode_batch(data):
 
 
 def decode(data):
-    """Returns the batches of a fetch response as a consumer sees them. A cut-off last batch is dropped, as consumers do."""
+    """Returns the batches of a fetch response as a consumer sees them. A truncated last batch is dropped, as consumers do."""
     batches, position = [], 0
     while position + PREFIX.size <= len(data):
         end = position + 12 + PREFIX.unpack_from(data, position)[1]

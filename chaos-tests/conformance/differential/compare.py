@@ -5,11 +5,11 @@ from kafka import errors
 
 import batches
 
-# Texts for people, back-pressure, and where the brokers listen.
+# Human-readable messages, throttle times and broker addresses.
 NOT_COMPARED = {
     "error_message", "batch_index_error_message", "documentation", "throttle_time_ms", "node_endpoints", "host", "port",
 }
-# Clients do not read these beside an error code.
+# Clients ignore these fields after an error.
 NOT_COMPARED_AFTER_ERROR = {"aborted_transactions", "authorized_operations", "topic_authorized_operations", "log_start_offset"}
 # The items of a list are matched by the first of these fields that they have, because their order has no meaning.
 IDENTITIES = (
@@ -22,7 +22,7 @@ ABSENT = "<absent>"
 
 @dataclass
 class Mismatch:
-    """One field that differs. `path` is like "topics.partitions.error_code"; that of a config ends with its name and field."""
+    """One field that differs. `path` is like "topics.partitions.error_code"; a config's path ends with its name and field."""
 
     path: str
     kafka: object

@@ -1,7 +1,7 @@
 """The differential test: sends the same seeded requests to Kafka and to Duolog, and compares the responses.
 
 Both must be single nodes without an initial rebalance delay. See docs/internals/conformance.md.
-Exit code 0: every difference is an accepted one. 1: there are others. 2: the test could not run.
+Exit codes: 0 if all differences are accepted, 1 if any is not, 2 if the test could not run.
 """
 import argparse
 import re
@@ -92,7 +92,7 @@ def main():
     # Scenarios share no state, and most of their time is waiting.
     with ThreadPoolExecutor(1 if arguments.trace else len(SCENARIOS)) as pool:
         runs = [(addresses, seed, name, arguments.trace) for seed in seeds for name in names]
-        for session in pool.map(lambda run: run_scenario(*run), runs):  # An exception cancels the runs that have not begun.
+        for session in pool.map(lambda run: run_scenario(*run), runs):  # An exception cancels the runs that have not started.
             request_count += session.request_count
             for difference in session.differences:
                 if reason := accepted.reason_for(difference):

@@ -12,7 +12,7 @@ from values import DUOLOG, KAFKA, SIDES, Clock, Symbol
 CONCURRENT_TRANSACTIONS = 51
 GROUP_RESOURCE = 32
 BARRIER_CONFIG = "consumer.session.timeout.ms"
-BARRIER_MIN = 45_000  # The lowest value that Kafka takes for it.
+BARRIER_MIN = 45_000  # The lowest value that Kafka accepts.
 
 
 class Diverged(Exception):
@@ -21,7 +21,7 @@ class Diverged(Exception):
 
 @dataclass
 class Exchange:
-    """A request and both responses. `case` says in a few words what is special about the request."""
+    """A request and both responses. `case` briefly describes the request."""
 
     api: str
     version: int
@@ -62,7 +62,7 @@ def has_error(value, code):
 
 
 class Session:
-    """What a scenario works with.
+    """The context of one scenario.
 
     A scenario takes every choice from `random` or from Kafka's responses, so the seed determines its requests.
     """
@@ -86,12 +86,12 @@ class Session:
         return self.groups[-1]
 
     def symbol(self, label, values):
-        """Returns a symbol for `values` by side. From now on responses are compared with the symbol in their place."""
+        """Returns a symbol for `values` by side. Later comparisons replace these values with the symbol."""
         self.symbols.append(Symbol(label, values))
         return self.symbols[-1]
 
     def connect(self, name="main"):
-        """Returns a connection by side. A request that blocks needs one of its own."""
+        """Returns a connection by side. A blocking request needs a separate connection."""
         if name not in self.connections:
             self.connections[name] = {side: wire.Connection(side, self.addresses[side]) for side in SIDES}
         return self.connections[name]
@@ -111,7 +111,7 @@ class Session:
         return exchange
 
     def check(self, exchange, is_write, keep=lambda response: response):
-        """Records the differences in what `keep` leaves of the responses. Raises Diverged if a write had different results."""
+        """Filters the responses with `keep` and records their differences. Raises Diverged if a write had different results."""
         request = compare.normalize(exchange.request, self.labeller(KAFKA))
         responses = {side: compare.normalize(keep(exchange.responses[side]), self.labeller(side)) for side in SIDES}
         found = compare.mismatches(responses[KAFKA], responses[DUOLOG])
@@ -127,7 +127,7 @@ class Session:
         return exchange.kafka
 
     def exchange(self, api, version, case, **fields):
-        """Sends a request and receives both responses. A side gets it again while it responds with CONCURRENT_TRANSACTIONS."""
+        """Sends a request and receives both responses. Each side retries on CONCURRENT_TRANSACTIONS."""
         exchange = self.receive(self.send(api, version, case, **fields))
         for side, connection in exchange.connections.items():
 
@@ -159,7 +159,7 @@ class Session:
         return {side: self.connect()[side].call(api, version, **fields) for side in SIDES}
 
     def episode(self):
-        """A part of a scenario on state of its own. The scenario goes on if it diverges."""
+        """A part of a scenario with independent state. The scenario continues if this part diverges."""
         return contextlib.suppress(Diverged)
 
     def labeller(self, side):
@@ -186,7 +186,7 @@ class Session:
     def await_metadata(self):
         """Waits until Kafka's broker has applied every change that its controller has acknowledged.
 
-        The broker applies changes in order, so a later change of a config serves as a barrier. It takes two: the broker shows
+        The broker applies changes in order, so a later change of a config serves as a barrier. Two are needed: the broker shows
         a batch of changes before it has applied all of them.
         """
         kafka = self.connect()[KAFKA]

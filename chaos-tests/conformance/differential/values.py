@@ -25,7 +25,7 @@ class Symbol:
 
 
 def resolve(value, side):
-    """Returns what `side` is sent for `value`."""
+    """Returns `value` with its symbols resolved for `side`."""
     return value.on(side) if hasattr(value, "on") else value
 
 

@@ -1,4 +1,4 @@
-"""Checks that the disk use of Duolog's nodes follows what is retained. The tests run in turn on one new cluster."""
+"""Checks that the disk use of Duolog's nodes tracks the retained data. The tests run in turn on one new cluster."""
 import argparse
 import os
 import sys
@@ -20,7 +20,7 @@ PARTITIONS = 6
 VALUE = os.urandom(16 << 10)
 RECORDS_PER_MIB = MIB // len(VALUE)
 STEADY_MIB_PER_S, STEADY_RETENTION_MS, SAMPLE_INTERVAL_S = 5, 10_000, 10
-# Files die before the cleaner can rewrite them, so the limit may be exceeded briefly.
+# Files expire before the cleaner can rewrite them, so the limit may be exceeded briefly.
 SAMPLES_OVER_LIMIT_MAX = 2
 
 parser = argparse.ArgumentParser(description=__doc__)
@@ -43,7 +43,7 @@ def log(line):
 
 
 def disk_use(data_dir):
-    """Returns the allocated MiB of a node: all, and those of its active segments."""
+    """Returns the allocated MiB of a node: in total, and in its active segments."""
     total = active = 0
     for directory, _, names in os.walk(data_dir):
         newest_segment = max((name for name in names if name.endswith(".segment")), default=None)
@@ -97,7 +97,7 @@ def empty_node():
 
 
 def frees_bulk(name, retention_ms, remove):
-    """Writes a large topic with 12 records of another topic in between. `remove` returns once the large topic's records are due to go."""
+    """Writes a large topic with 12 records of another topic in between. `remove` returns once the large topic's records are deletable."""
     bulk, kept = create(f"{name}-bulk", retention_ms), create(f"{name}-kept", -1)
     for number in range(12):
         send(kept, 1, number)
@@ -121,7 +121,7 @@ def delete_records(topic):
 
 
 def steady_load():
-    """Outside its active segments a node may take twice the live bytes, and what an empty node takes."""
+    """Outside its active segments, a node may use twice the live bytes plus the size of an empty node."""
     short, kept = create("steady-short", STEADY_RETENTION_MS), create("steady-kept", -1)
     begin, seconds, samples_over = time.monotonic(), round(options.minutes * 60), 0
     for second in range(1, seconds + 1):
@@ -153,6 +153,6 @@ for name, test in TESTS.items():
         try:
             test()
             print(f"PASS {name}", flush=True)
-        except Exception as error:  # The other tests go on.
+        except Exception as error:  # The other tests continue.
             traceback.print_exc()
             print(f"FAIL {name}\n# {error}", flush=True)

@@ -1,7 +1,7 @@
-"""Runs the exactly-once applications, all at once: driver.py BOOTSTRAP JAVA_CLASS_PATH FRANZ_LOOP [TEST].
+"""Runs the exactly-once applications concurrently: driver.py BOOTSTRAP JAVA_CLASS_PATH FRANZ_LOOP [TEST].
 
 An application takes BOOTSTRAP INPUT OUTPUT GROUP TRANSACTIONAL_ID. It copies each record in upper case, and prints a line for each
-event: "committed", "aborted", "stalled" or "fenced". An order is a file in its directory, which it obeys in an open transaction:
+event: "committed", "aborted", "stalled" or "fenced". In an open transaction, it checks its directory for these control files:
 
     abort   remove the file and abort
     stall   do nothing while the file exists, then try to commit
@@ -26,7 +26,7 @@ JAVA = ["java", "-Xmx192m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp"
 
 
 class Application:
-    """A process. Its directory has its events in `out` and its log in `log`."""
+    """An application process. Its directory has its events in `out` and its log in `log`."""
 
     def __init__(self, command, directory):
         self.directory, self.may_exit = directory, False
@@ -88,7 +88,7 @@ class Test:
 
 
 def survive_faults(command, test):
-    """Three processes follow each other. The first is killed in a transaction. The second is frozen in one, and wakes up too late."""
+    """Runs three processes in sequence. The first is killed in a transaction. The second is paused in one, and resumes too late."""
     first = test.start(command)
     test.await_delivery("after the start")
     test.abort(first)
@@ -123,7 +123,7 @@ def migrate(test):
 
     def await_group(kind, when):
         def is_of_kind():
-            # A long-lived librdkafka admin client may keep asking the previous coordinator.
+            # A long-lived librdkafka admin client may keep querying the previous coordinator.
             admin = AdminClient(pipeline.config)
             group = admin.describe_consumer_groups([pipeline.group], request_timeout=10)[pipeline.group].result()
             if (seen := f"a {group.type.name} group of {len(group.members)} members") not in described[-1:]:
@@ -166,7 +166,7 @@ def run(name):
             TESTS[name](test)
         test.log(f"{test.pipeline.sent} records were delivered exactly once")
         return f"PASS {name}"
-    except Exception as error:  # The other tests go on.
+    except Exception as error:  # The other tests continue.
         traceback.print_exc()
         return f"FAIL {name}\n# {error}"
     finally:

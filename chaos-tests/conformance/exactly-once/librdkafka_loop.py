@@ -24,7 +24,7 @@ def retry(call, *arguments):
 
 
 def poll():
-    """Fills `records` with what has arrived."""
+    """Polls the consumer into `records`."""
     records.clear()
     while len(records) < 500 and (record := consumer.poll(0 if records else 0.2)) is not None:
         if record.error():

@@ -1,4 +1,4 @@
-"""An input topic that is fed all the time, an output topic that is read all the time, and the check of the output."""
+"""The test pipeline: a continuous producer of the input topic, a continuous consumer of the output topic, and the output check."""
 import threading
 import time
 import uuid
@@ -20,7 +20,7 @@ class Failure(Exception):
 
 
 def flaws(records, count):
-    """Returns what is wrong with `records`, which are (partition, value), as the output for the inputs 0 to `count` - 1."""
+    """Returns the errors in `records`, which are (partition, value), as the output for the inputs 0 to `count` - 1."""
     numbers = {f"RECORD-{number}": number for number in range(count)}
     seen = Counter(value for _, value in records)
     last, reordered = {}, []
@@ -76,8 +76,8 @@ class Pipeline:
         return True
 
     def ends(self, topic, isolation):
-        wanted = {TopicPartition(topic, index): OffsetSpec.latest() for index in range(PARTITIONS)}
-        found = self.admin.list_offsets(wanted, isolation_level=isolation, request_timeout=10)
+        offset_specs = {TopicPartition(topic, index): OffsetSpec.latest() for index in range(PARTITIONS)}
+        found = self.admin.list_offsets(offset_specs, isolation_level=isolation, request_timeout=10)
         return {partition.partition: end.result().offset for partition, end in found.items()}
 
     def feed(self):
@@ -98,7 +98,7 @@ class Pipeline:
         return consumer
 
     def wait_until(self, what, condition):
-        """A request that fails is repeated, because nodes are being killed."""
+        """Retries failed requests, because nodes are being killed."""
         deadline, cause = time.monotonic() + WAIT_LIMIT_S, ""
         while time.monotonic() < deadline:
             try:
@@ -115,10 +115,10 @@ class Pipeline:
         raise Failure(f"waited {WAIT_LIMIT_S} s in vain for {what}{cause}")
 
     def await_delivery(self, when):
-        """Waits until a read_committed reader has the output for all inputs so far, and for one more in every partition if any follows."""
+        """Waits until a read_committed consumer has all output so far. While the input runs, it awaits one more record per partition."""
         count = self.sent + PARTITIONS * (not self.is_ending.is_set())
-        wanted = {f"RECORD-{number}" for number in range(count)}
-        self.wait_until(f"the delivery of {count} records {when}", lambda: wanted <= {value for _, value in self.delivered})
+        expected_values = {f"RECORD-{number}" for number in range(count)}
+        self.wait_until(f"the delivery of {count} records {when}", lambda: expected_values <= {value for _, value in self.delivered})
 
     def read_output(self, isolation):
         consumer, records, at_end = self.reader(isolation), [], set()
@@ -144,7 +144,7 @@ class Pipeline:
             self.ends(self.output, IsolationLevel.READ_COMMITTED) == self.ends(self.output, IsolationLevel.READ_UNCOMMITTED))
 
     def finish(self):
-        """Ends the input. Checks the output as the reader saw it meanwhile, and as a new reader sees it."""
+        """Stops the input. Checks the output that the running consumer read, and the output that a new consumer reads."""
         self.is_ending.set()
         self.feeder.join()
         self.await_delivery("at the end")
@@ -155,7 +155,7 @@ class Pipeline:
 
 
 def read(consumer, records):
-    """Adds what has arrived to `records`. Returns the partitions whose end was reached."""
+    """Adds the polled records to `records`. Returns the partitions whose end was reached."""
     at_end = set()
     while (record := consumer.poll(0)) is not None:
         if not record.error():

@@ -29,7 +29,7 @@ public class Exchange {
     static String nameServer, kafka;
     static ClientConfiguration grpc;
 
-    /** A message in terms that all clients have. The tag may be null. The property "name" identifies it. */
+    /** A client-independent message. The tag may be null. The property "name" identifies it. */
     record Content(ByteBuffer body, Set<String> keys, String tag, Map<String, String> properties) {
         Content {
             properties = new TreeMap<>(properties);
@@ -53,7 +53,7 @@ public class Exchange {
         List<Seen> poll() throws Exception;
     }
 
-    /** Binary and non-ASCII content, nothing but a body, and a body that the classic client compresses. */
+    /** Binary and non-ASCII content, a message with only a body, and a body that the classic client compresses. */
     static List<Content> samples(String sender) {
         byte[] binary = new byte[256], large = new byte[500_000];
         for (int i = 0; i < binary.length; i++) binary[i] = (byte) i;
@@ -162,7 +162,7 @@ public class Exchange {
         if (!good) throw new AssertionError(what);
     }
 
-    /** Returns what arrives within a minute, by name. */
+    /** Returns the messages that arrive within a minute, by name. */
     static Map<String, Seen> receive(Receiver receiver, int count) throws Exception {
         Map<String, Seen> received = new HashMap<>();
         for (long end = System.currentTimeMillis() + 60_000; received.size() < count && System.currentTimeMillis() < end; )

@@ -2,7 +2,7 @@
 # Creates the topics and groups of a RocketMQ test on the broker under test. Tests find this script in $PROVISION.
 #
 # Each argument is one of:
-#   "topic NAME TYPE QUEUES"   creates a topic; a topic that exists grows to so many queues
+#   "topic NAME TYPE QUEUES"   creates a topic; an existing topic grows to QUEUES queues
 #   "group NAME"               creates a consumer group
 #   "group NAME fifo"          creates an ordered group
 #   "group NAME last"          creates a group that starts at the end of a topic, as RocketMQ's groups do

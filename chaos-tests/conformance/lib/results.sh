@@ -8,7 +8,7 @@ expected_patterns() {
   done < "$conformance/expected-failures.txt"
 }
 
-# check_results PART [TEST]: prints what is unexpected and a summary. Fails if anything is unexpected.
+# check_results PART [TEST]: prints the unexpected results and a summary. Fails if any result is unexpected.
 check_results() {
   local verdict name pattern patterns is_expected passed=0 expected=0 skipped=0 problems=()
   local -A is_used=()

@@ -1,9 +1,9 @@
-# What the scripts of both peers share. Wants: $run, the directory of the cluster.
+# Helpers for kafka.sh and rocketmq.sh. Requires: $run, the cluster's directory.
 
 peers_dir=${PEERS_DIR:-${XDG_CACHE_HOME:-$HOME/.cache}/broker-peers}
 start_limit_s=300
 stop_limit_s=60
-# For short-lived tools: starts with half the CPU time.
+# JVM options for short-lived tools. They halve the CPU time of startup.
 quick_jvm=-XX:TieredStopAtLevel=1
 
 die() {
@@ -14,7 +14,7 @@ die() {
 # Prints the comment at the head of the script.
 usage() { sed -n '2,/^[^#]/s/^# \{0,1\}//p' "$0"; }
 
-# fetch POM DIRECTORY MAVEN_OPTIONS…: the jars of a pom.xml with their dependencies, unless they are there.
+# fetch POM DIRECTORY MAVEN_OPTIONS…: downloads the jars of a pom.xml and their dependencies, unless they are cached.
 fetch() {
   [ ! -e "$2/.complete" ] || return 0
   command -v javac > /dev/null || die "a JDK, version 17 or newer, is not installed: there is no \`javac\` on the PATH"
@@ -27,7 +27,7 @@ fetch() {
 
 is_listening() { (exec 3<> "/dev/tcp/127.0.0.1/$1") 2> /dev/null; }
 
-# launch NAME JAVA_ARGUMENTS…: a JVM in a session of its own, in the directory $run/NAME.
+# launch NAME JAVA_ARGUMENTS…: starts a JVM in a new session, in the directory $run/NAME.
 launch() {
   local dir=$run/$1
   (cd "$dir" && exec setsid java "-Dpeer.dir=$dir" "${@:2}" >> out.log 2>&1 < /dev/null) &
@@ -58,7 +58,7 @@ wait_until() {
   done
 }
 
-# listens NAME PORT: ends the script if the process has exited.
+# listens NAME PORT: aborts the script if the process has exited.
 listens() {
   pid_of "$1" > /dev/null || die "$1 has exited; the end of $run/$1/out.log:"$'\n'"$(tail -n 20 "$run/$1/out.log")"
   is_listening "$2"

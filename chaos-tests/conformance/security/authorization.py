@@ -1,7 +1,7 @@
-"""What users with different ACLs get from every API.
+"""Authorization scenarios: users with different ACLs call every API.
 
 A user's ACLs cover the names that begin with `mine`. Each request also names resources that begin with `other`, and missing ones of
-both kinds. At the end the super user compares the state, which shows a request that was denied and yet carried out.
+both kinds. At the end the super user compares the state, which detects a denied request that took effect.
 """
 import functools
 import itertools
@@ -21,11 +21,11 @@ GRANTS = {
     **{f"ALL on {name}": [(Operation.ALL, kind)] for name, kind in TYPES.items()},
     **{f"ALL but on {name}": [(Operation.ALL, other) for other in TYPES.values() if other != kind] for name, kind in TYPES.items()},
 }
-# These need no permission, and logins.py sends them.
+# These APIs need no permission, and logins.py sends them.
 SASL_APIS = {"SaslHandshake", "SaslAuthenticate"}
-# Where the brokers differ for a super user too. The other differential scenarios compare most of these.
+# Fields in which the brokers differ for a super user too. The other differential scenarios compare most of these.
 OWN_VALUES = {"cluster_id", "leader_epoch", "transaction_start_time_ms", "coordinator_epoch", "heartbeat_interval_ms"}
-# Of these only their presence is compared.
+# Only the presence of these fields is compared.
 OWN_LISTS = {"configs", "members"}
 TOPIC_CONFIG, BROKER_CONFIG, GROUP_CONFIG = 2, 4, 32
 WAIT = {"timeout_ms": log.TIMEOUT_MS}
@@ -46,8 +46,8 @@ def only(*names):
     """Returns a function that keeps the error codes of a response, and the named fields."""
     def keep(value):
         if isinstance(value, dict):
-            wanted = ("error_code", "connection", *names)
-            return {name: keep(item) for name, item in value.items() if name in wanted}
+            kept_fields = ("error_code", "connection", *names)
+            return {name: keep(item) for name, item in value.items() if name in kept_fields}
         return [keep(item) for item in value] if isinstance(value, list) else value
 
     return keep
@@ -68,7 +68,7 @@ def grant(session, user, grants, prefix):
 
 
 class Trial:
-    """One user and the resources that it tries. A topic, a group and a transactional id share each name."""
+    """One user and the resources that it accesses. A topic, a group and a transactional id share each name."""
 
     def __init__(self, session, role):
         self.session, self.role, self.user = session, role, session.new_user("user")
@@ -126,7 +126,7 @@ class Trial:
     def topics(self, field, partitions, key="name", names=None):
         return [{key: name, field: partitions} for name in names or self.names]
 
-    def ask(self, api, case="mixed", versions=None, keep=None, **fields):
+    def send(self, api, case="mixed", versions=None, keep=None, **fields):
         """Sends a request as the user: in `versions`, or in the oldest and the newest that both brokers have."""
         request = wire.schema(api + "Request")
         ranges = [served[request.API_KEY] for served in self.served.values()]
@@ -141,64 +141,64 @@ class Trial:
 
     def read_topics(self):
         flags = {"allow_auto_topic_creation": False, "include_topic_authorized_operations": True, "include_cluster_authorized_operations": True}
-        self.ask("Metadata", versions=[4, 8, 13], topics=[{"name": name} for name in self.names], **flags)
-        self.ask("Metadata", "by id", [12], topics=[{"name": None, "topic_id": self.ids[name]} for name in self.names], **flags)
-        self.ask("Metadata", "all", [1, 13], topics=None, **flags)
-        self.ask("DescribeTopicPartitions", topics=[{"name": name} for name in self.names], response_partition_limit=2000, cursor=None)
-        self.ask("DescribeTopicPartitions", "all", topics=[], response_partition_limit=2000, cursor=None)
+        self.send("Metadata", versions=[4, 8, 13], topics=[{"name": name} for name in self.names], **flags)
+        self.send("Metadata", "by id", [12], topics=[{"name": None, "topic_id": self.ids[name]} for name in self.names], **flags)
+        self.send("Metadata", "all", [1, 13], topics=None, **flags)
+        self.send("DescribeTopicPartitions", topics=[{"name": name} for name in self.names], response_partition_limit=2000, cursor=None)
+        self.send("DescribeTopicPartitions", "all", topics=[], response_partition_limit=2000, cursor=None)
         partition = {"partition": 0, "fetch_offset": 0, "partition_max_bytes": 1000}
         topics = [{"topic": name, "topic_id": self.ids[name], "partitions": [partition]} for name in self.names]
-        self.ask("Fetch", versions=[4, 12, 18], max_wait_ms=0, min_bytes=0, topics=topics, forgotten_topics_data=[])
-        self.ask("ListOffsets", replica_id=-1, topics=self.topics("partitions", [{"partition_index": 0, "timestamp": log.LATEST}]), **WAIT)
-        self.ask("OffsetForLeaderEpoch", keep=only("topics", "topic", "partitions"), replica_id=-1,
-                 topics=self.topics("partitions", [{"partition": 0, "leader_epoch": 0}], "topic"))
-        self.ask("DescribeProducers", topics=self.topics("partition_indexes", [0]))
+        self.send("Fetch", versions=[4, 12, 18], max_wait_ms=0, min_bytes=0, topics=topics, forgotten_topics_data=[])
+        self.send("ListOffsets", replica_id=-1, topics=self.topics("partitions", [{"partition_index": 0, "timestamp": log.LATEST}]), **WAIT)
+        self.send("OffsetForLeaderEpoch", keep=only("topics", "topic", "partitions"), replica_id=-1,
+                  topics=self.topics("partitions", [{"partition": 0, "leader_epoch": 0}], "topic"))
+        self.send("DescribeProducers", topics=self.topics("partition_indexes", [0]))
 
     def use_groups(self):
         for kind in (0, 1):
-            self.ask("FindCoordinator", f"type {kind}", [6], key_type=kind, coordinator_keys=self.names)
+            self.send("FindCoordinator", f"type {kind}", [6], key_type=kind, coordinator_keys=self.names)
             for name in self.existing:
-                self.ask("FindCoordinator", f"type {kind}, {name}", [3], key=name, key_type=kind)
-        self.ask("ListGroups", states_filter=[], types_filter=[])
-        self.ask("DescribeGroups", versions=[0, 5, 6], groups=self.names, include_authorized_operations=True)
-        self.ask("ConsumerGroupDescribe", group_ids=[*self.modern, *self.missing], include_authorized_operations=True)
+                self.send("FindCoordinator", f"type {kind}, {name}", [3], key=name, key_type=kind)
+        self.send("ListGroups", states_filter=[], types_filter=[])
+        self.send("DescribeGroups", versions=[0, 5, 6], groups=self.names, include_authorized_operations=True)
+        self.send("ConsumerGroupDescribe", group_ids=[*self.modern, *self.missing], include_authorized_operations=True)
         for case, topics in {"mixed": self.topics("partition_indexes", [0]), "all topics": None}.items():
-            self.ask("OffsetFetch", case, [9], groups=[{"group_id": group, "member_id": None, "topics": topics} for group in self.names])
+            self.send("OffsetFetch", case, [9], groups=[{"group_id": group, "member_id": None, "topics": topics} for group in self.names])
             for group in self.names:
-                self.ask("OffsetFetch", f"{case}, {group}", [1, 7] if topics else [2], group_id=group, topics=topics)
+                self.send("OffsetFetch", f"{case}, {group}", [1, 7] if topics else [2], group_id=group, topics=topics)
         for group in self.names:
             member = {"group_id": group, "member_id": "stranger"}
-            self.ask("JoinGroup", group, **member, session_timeout_ms=30_000, rebalance_timeout_ms=30_000, protocol_type="consumer",
-                     protocols=[{"name": "range", "metadata": b""}])
-            self.ask("SyncGroup", group, **member, generation_id=1, protocol_type="consumer", protocol_name="range", assignments=[])
-            self.ask("Heartbeat", group, **member, generation_id=1)
-            self.ask("LeaveGroup", group, keep=only("members"), **member, members=[{"member_id": "stranger"}])
-            self.ask("OffsetDelete", group, group_id=group, topics=self.topics("partitions", [{"partition_index": 0}]))
+            self.send("JoinGroup", group, **member, session_timeout_ms=30_000, rebalance_timeout_ms=30_000, protocol_type="consumer",
+                      protocols=[{"name": "range", "metadata": b""}])
+            self.send("SyncGroup", group, **member, generation_id=1, protocol_type="consumer", protocol_name="range", assignments=[])
+            self.send("Heartbeat", group, **member, generation_id=1)
+            self.send("LeaveGroup", group, keep=only("members"), **member, members=[{"member_id": "stranger"}])
+            self.send("OffsetDelete", group, group_id=group, topics=self.topics("partitions", [{"partition_index": 0}]))
         for group in self.existing:
-            self.ask("OffsetCommit", group, group_id=group, topics=self.offsets(self.names, 2))
+            self.send("OffsetCommit", group, group_id=group, topics=self.offsets(self.names, 2))
         for group, topics in itertools.product(self.modern, ([self.mine], self.existing, self.missing[:1], self.missing[1:])):
-            self.ask("ConsumerGroupHeartbeat", f"{group} subscribes to {topics}", [1], only(), **self.joining(group, topics))
+            self.send("ConsumerGroupHeartbeat", f"{group} subscribes to {topics}", [1], only(), **self.joining(group, topics))
 
     def use_transactions(self):
         for name, producer in self.producers.items():
             ids = {"transactional_id": name} | producer
             for topics in (self.names, [self.mine]):
                 fields = ids | {"topics": self.topics("partitions", [0], names=topics)}
-                self.ask("AddPartitionsToTxn", f"{name}, {len(topics)} topics", [0, 3], **{f"v3_and_below_{key}": fields[key] for key in fields})
-            self.ask("Produce", f"transaction {name}", [9], only("responses", "name", "partition_responses"), transactional_id=name, acks=-1,
-                     **WAIT, topic_data=self.records(self.names, flags=0x10, base_sequence=0, **producer))
+                self.send("AddPartitionsToTxn", f"{name}, {len(topics)} topics", [0, 3], **{f"v3_and_below_{key}": fields[key] for key in fields})
+            self.send("Produce", f"transaction {name}", [9], only("responses", "name", "partition_responses"), transactional_id=name, acks=-1,
+                      **WAIT, topic_data=self.records(self.names, flags=0x10, base_sequence=0, **producer))
             for group in self.existing:
-                self.ask("AddOffsetsToTxn", f"{name}, group {group}", **ids, group_id=group)
-                self.ask("TxnOffsetCommit", f"{name}, group {group}", [0, 3], **ids, group_id=group, topics=self.offsets(self.names, 3))
-        self.ask("ListTransactions", state_filters=[], producer_id_filters=[])
-        self.ask("DescribeTransactions", transactional_ids=self.names)
+                self.send("AddOffsetsToTxn", f"{name}, group {group}", **ids, group_id=group)
+                self.send("TxnOffsetCommit", f"{name}, group {group}", [0, 3], **ids, group_id=group, topics=self.offsets(self.names, 3))
+        self.send("ListTransactions", state_filters=[], producer_id_filters=[])
+        self.send("DescribeTransactions", transactional_ids=self.names)
         for name, producer in self.producers.items():
-            self.ask("EndTxn", name, [0, 4], transactional_id=name, **producer, committed=False)
+            self.send("EndTxn", name, [0, 4], transactional_id=name, **producer, committed=False)
         self.session.wait_until("the markers", self.has_no_open_transaction)
         marker = {"producer_id": 10**9, "producer_epoch": 0, "transaction_result": False, "coordinator_epoch": 0}
-        self.ask("WriteTxnMarkers", markers=[marker | {"topics": self.topics("partition_indexes", [0], names=self.missing)}])
+        self.send("WriteTxnMarkers", markers=[marker | {"topics": self.topics("partition_indexes", [0], names=self.missing)}])
         for name in (None, *self.existing):
-            self.ask("InitProducerId", str(name), keep=only(), transactional_id=name, transaction_timeout_ms=60_000)
+            self.send("InitProducerId", str(name), keep=only(), transactional_id=name, transaction_timeout_ms=60_000)
 
     def has_no_open_transaction(self):
         responses = self.session.query("DescribeTransactions", 0, transactional_ids=self.existing).values()
@@ -208,8 +208,8 @@ class Trial:
         for kind in (TOPIC_CONFIG, GROUP_CONFIG, BROKER_CONFIG):
             names = ["0"] if kind == BROKER_CONFIG else self.names
             resources = [{"resource_type": kind, "resource_name": name, "configuration_keys": None} for name in names]
-            self.ask("DescribeConfigs", f"type {kind}", resources=resources)
-        self.ask("ListConfigResources", versions=[1], resource_types=[TOPIC_CONFIG])
+            self.send("DescribeConfigs", f"type {kind}", resources=resources)
+        self.send("ListConfigResources", versions=[1], resource_types=[TOPIC_CONFIG])
         # The cluster's value is invalid, so that it never reaches other scenarios.
         changes = {TOPIC_CONFIG: ("retention.ms", "1000000000"), GROUP_CONFIG: ("consumer.session.timeout.ms", "50000"),
                    BROKER_CONFIG: ("log.retention.ms", "text")}
@@ -217,45 +217,45 @@ class Trial:
             for kind, (config, value) in changes.items():
                 resources = [{"resource_type": kind, "resource_name": name, "configs": [{"name": config, "value": value} | extra]}
                              for name in ([""] if kind == BROKER_CONFIG else self.names)]
-                self.ask(api, f"type {kind}", resources=resources)
+                self.send(api, f"type {kind}", resources=resources)
 
     def use_cluster(self):
-        self.ask("ApiVersions", keep=only(), **self.software)
-        self.ask("DescribeCluster", include_cluster_authorized_operations=True)
-        self.ask("DescribeQuorum", keep=only(), topics=[{"topic_name": "__cluster_metadata", "partitions": [{"partition_index": 0}]}])
-        self.ask("DescribeLogDirs", keep=only("results", "topics", "name"), topics=self.topics("partitions", [0], "topic", self.existing))
-        self.ask("ElectLeaders", topic_partitions=self.topics("partitions", [0], "topic"), **WAIT)
-        self.ask("AlterPartitionReassignments", topics=self.topics("partitions", [{"partition_index": 0, "replicas": [0]}]), **WAIT)
-        self.ask("ListPartitionReassignments", topics=None, **WAIT)
+        self.send("ApiVersions", keep=only(), **self.software)
+        self.send("DescribeCluster", include_cluster_authorized_operations=True)
+        self.send("DescribeQuorum", keep=only(), topics=[{"topic_name": "__cluster_metadata", "partitions": [{"partition_index": 0}]}])
+        self.send("DescribeLogDirs", keep=only("results", "topics", "name"), topics=self.topics("partitions", [0], "topic", self.existing))
+        self.send("ElectLeaders", topic_partitions=self.topics("partitions", [0], "topic"), **WAIT)
+        self.send("AlterPartitionReassignments", topics=self.topics("partitions", [{"partition_index": 0, "replicas": [0]}]), **WAIT)
+        self.send("ListPartitionReassignments", topics=None, **WAIT)
         name = self.session.prefix + "third"
-        self.ask("DescribeAcls", **raw.acl_filter(self.user, self.mine) | {"resource_type_filter": TOPIC})
-        self.ask("CreateAcls", creations=[raw.acl(name, Operation.READ, TOPIC, topic) for topic in self.existing])
-        self.ask("DeleteAcls", filters=[raw.acl_filter(name, self.mine)])
-        self.ask("DescribeUserScramCredentials", keep=without_items_after_error, users=[{"name": self.user}, {"name": name}])
-        self.ask("AlterUserScramCredentials", deletions=[{"name": name + "-missing", "mechanism": 1}], upsertions=[raw.credential(name, name)])
-        self.ask("DescribeClientQuotas", components=[{"entity_type": "user", "match_type": 0, "match": name}])
-        self.ask("AlterClientQuotas", entries=[raw.quota({"user": name}, producer_byte_rate=1000)])
+        self.send("DescribeAcls", **raw.acl_filter(self.user, self.mine) | {"resource_type_filter": TOPIC})
+        self.send("CreateAcls", creations=[raw.acl(name, Operation.READ, TOPIC, topic) for topic in self.existing])
+        self.send("DeleteAcls", filters=[raw.acl_filter(name, self.mine)])
+        self.send("DescribeUserScramCredentials", keep=without_items_after_error, users=[{"name": self.user}, {"name": name}])
+        self.send("AlterUserScramCredentials", deletions=[{"name": name + "-missing", "mechanism": 1}], upsertions=[raw.credential(name, name)])
+        self.send("DescribeClientQuotas", components=[{"entity_type": "user", "match_type": 0, "match": name}])
+        self.send("AlterClientQuotas", entries=[raw.quota({"user": name}, producer_byte_rate=1000)])
 
     def change_topics(self):
-        self.ask("Produce", versions=[3, 12, 13], acks=-1, topic_data=self.records(self.names), **WAIT)
-        self.ask("DeleteRecords", topics=self.topics("partitions", [{"partition_index": 0, "offset": 1}]), **WAIT)
-        self.ask("CreatePartitions", topics=[{"name": name, "count": 2, "assignments": None} for name in self.names], **WAIT)
+        self.send("Produce", versions=[3, 12, 13], acks=-1, topic_data=self.records(self.names), **WAIT)
+        self.send("DeleteRecords", topics=self.topics("partitions", [{"partition_index": 0, "offset": 1}]), **WAIT)
+        self.send("CreatePartitions", topics=[{"name": name, "count": 2, "assignments": None} for name in self.names], **WAIT)
         for version in (2, 7):
             new = [self.session.topic_name(f"{name}-new-{version}") for name in ("mine", "other")]
-            self.ask("CreateTopics", versions=[version], keep=only("topics", "name", "num_partitions", "topic_config_error_code"),
-                     topics=[log.new_topic(name) for name in self.existing + new], **WAIT)
+            self.send("CreateTopics", versions=[version], keep=only("topics", "name", "num_partitions", "topic_config_error_code"),
+                      topics=[log.new_topic(name) for name in self.existing + new], **WAIT)
         self.compare_state()
-        self.ask("DeleteGroups", groups_names=self.names)
-        self.ask("DeleteTopics", "by id", [6], topics=[{"name": None, "topic_id": self.ids[name]} for name in self.names], **WAIT)
-        self.ask("DeleteTopics", "by name", [1, 6], only("responses", "name"), topic_names=self.missing + new,
-                 topics=[{"name": name} for name in self.missing + new], **WAIT)
+        self.send("DeleteGroups", groups_names=self.names)
+        self.send("DeleteTopics", "by id", [6], topics=[{"name": None, "topic_id": self.ids[name]} for name in self.names], **WAIT)
+        self.send("DeleteTopics", "by name", [1, 6], only("responses", "name"), topic_names=self.missing + new,
+                  topics=[{"name": name} for name in self.missing + new], **WAIT)
         self.compare_state()
 
         def is_denied(response):
             return {"topics": [{"name": topic["name"], "is_denied": topic["error_code"] == 29} for topic in response["topics"]]}
 
         automatic = [{"name": self.session.topic_name(f"{name}-automatic")} for name in ("mine", "other")]
-        self.ask("Metadata", "creating", [12], is_denied, topics=automatic, allow_auto_topic_creation=True)
+        self.send("Metadata", "creating", [12], is_denied, topics=automatic, allow_auto_topic_creation=True)
 
     def compare_state(self):
         self.session.await_metadata()

@@ -68,7 +68,7 @@ def classic_java(version, attempt):
 
 
 class Java:
-    """One JVM for all attempts. It ends with this process."""
+    """One JVM for all attempts. It exits with this process."""
 
     def __init__(self, class_path):
         tokens = ",".join(path.as_uri() for path in keys.KEYS.rglob("*.token"))

@@ -15,13 +15,13 @@ from subjects.log import new_topic
 # Ports above a node's first one; see brokers.sh.
 HTTP, GRPC, ROCKETMQ, OUTSIDE, BALANCED, BALANCED_ROCKETMQ = 1, 2, 3, 5, 7, 9
 REMOTING, PLAINTEXT_REMOTING, MUTUAL_REMOTING = 60, 70, 80
-# The client address that the relays state. The ACLs of the user `remote` name only this host.
+# The client address that the relays report. The ACLs of the user `remote` name only this host.
 REMOTE_HOST = "192.0.2.7"
 QUOTA_BYTES_PER_S = 20_000
 
 
 def eventually(check, limit_s=30):
-    """Repeats a function until its assertions hold, and returns its result. A change takes a moment to reach every node."""
+    """Retries a function until its assertions hold, and returns its result. A change takes a moment to reach every node."""
     deadline = time.monotonic() + limit_s
     while True:
         try:
@@ -39,7 +39,7 @@ def error_codes(value):
 
 
 class Relay:
-    """Passes connections from the port above `target` to `target`. `proxy_version` is that of the PROXY protocol, if any."""
+    """Forwards connections from the port above `target` to `target`. `proxy_version` is that of the PROXY protocol, if any."""
 
     def __init__(self, target, proxy_version=None):
         host, port = target.rsplit(":", 1)

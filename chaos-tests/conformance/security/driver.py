@@ -26,7 +26,7 @@ from values import now_ms
 
 KAFKA_SH = clients.HERE.parent / "peers/kafka/kafka.sh"
 MECHANISMS = ("PLAIN", *raw.SCRAM, "OAUTHBEARER", "certificate")
-# What the clients say, each in its own words.
+# Patterns for the error messages of the clients.
 OK = "^ok$"
 # kafka-python often sees only that the broker has closed the connection.
 NO_BOOTSTRAP = "|Bootstrap connection to .* failed"
@@ -37,10 +37,10 @@ BAD_CERTIFICATE = "SslAuthenticationException|alert|remote error: tls" + NO_BOOT
 TOPIC_DENIED = "TopicAuthorization|TOPIC_AUTHORIZATION_FAILED|Topic authorization failed"
 # KafkaJS reports a denied FindCoordinator as a missing coordinator.
 GROUP_DENIED = "GroupAuthorization|GROUP_AUTHORIZATION_FAILED|Group authorization failed|KafkaJSGroupCoordinatorNotFound"
-# An idempotent producer asks for its id first, which takes WRITE on some topic.
+# An idempotent producer first requests its id, which requires WRITE on some topic.
 WRITE_DENIED = TOPIC_DENIED + "|ClusterAuthorization|CLUSTER_AUTHORIZATION_FAILED"
-# RocketMQ's clients hide the reason for some refusals, so the tests take it from the audit log.
-REFUSED = "Unauthorized|Forbidden|failed to fetch topic|Failed to fetch topics"
+# RocketMQ's clients hide the reason for some rejections, so the tests take it from the audit log.
+REJECTED = "Unauthorized|Forbidden|failed to fetch topic|Failed to fetch topics"
 WRONG_SECRET = "unknown user or wrong secret"
 
 
@@ -79,8 +79,8 @@ def kafka_client(client, mechanism):
     expect(OK, client, "app", mechanism)
     expect(WRITE_DENIED, client, "stranger", mechanism)
     expect(GROUP_DENIED, client, "groupless", mechanism)
-    refusal = {"certificate": BAD_CERTIFICATE, "OAUTHBEARER": BAD_TOKEN}.get(mechanism, BAD_LOGIN)
-    expect(refusal, client, "app", mechanism, secret=secret_of("app", mechanism, keys.WRONG))
+    rejection = {"certificate": BAD_CERTIFICATE, "OAUTHBEARER": BAD_TOKEN}.get(mechanism, BAD_LOGIN)
+    expect(rejection, client, "app", mechanism, secret=secret_of("app", mechanism, keys.WRONG))
 
 
 def rocketmq_client(client):
@@ -88,10 +88,10 @@ def rocketmq_client(client):
     signed(OK, user="app")
     for user, resource_type in {"stranger": "topic", "groupless": "group", "remote": "topic"}.items():
         with audited(message="action denied", user=user, resource_type=resource_type):
-            signed(REFUSED, user=user)
+            signed(REJECTED, user=user)
     for secret in (keys.signing_secret("app", keys.WRONG), keys.password("app")):
         with audited(message="login failed", user="app"):
-            signed(REFUSED, user="app", secret=secret)
+            signed(REJECTED, user="app", secret=secret)
     # These routes name only the relay. The topic has one partition, so two of the nodes forward, with the client's user and host.
     for relay in relays[BALANCED_ROCKETMQ]:
         signed(OK, user="remote", address=relay.address)
@@ -116,7 +116,7 @@ def classic_certificate(client):
 
 
 def mqadmin(version):
-    """The super user passes the whole suite. Others are told why they are refused."""
+    """The super user passes the whole suite. Other users are rejected with a reason."""
     name_server = cluster.addresses(REMOTING)[0]
 
     def run(user, directory, *arguments):
@@ -151,7 +151,7 @@ def java_quotas():
 
 
 def tool(name, *arguments, user="admin"):
-    """Runs one of Kafka's tools and returns all that it prints."""
+    """Runs one of Kafka's tools and returns its output."""
     config = Path(f"{uuid.uuid4().hex}.properties")
     config.write_text(
         f"security.protocol=SASL_SSL\nssl.truststore.type=PEM\nssl.truststore.location={keys.CA}\nsasl.mechanism=PLAIN\n"
@@ -170,7 +170,7 @@ def shows(text, name, *arguments, user="admin"):
 
 
 def tools_users_and_acls():
-    """A user that only Kafka's tools have made works, and stops working."""
+    """A user that is managed only with Kafka's tools gains and loses access."""
     password = keys.password("app")
     entity = ["--entity-type", "users", "--entity-name", "newcomer"]
     rules = ["--allow-principal", "User:newcomer", "--producer", "--consumer", "--topic", "app-orders", "--group", "*"]
@@ -259,11 +259,11 @@ def refused_on_kafka():
     }
     for (api, version), fields in requests.items():
         for node in cluster.nodes:
-            ways = {"plaintext": wire.Connection("", node), "TLS": raw.Connection("", node),
+            transports = {"plaintext": wire.Connection("", node), "TLS": raw.Connection("", node),
                     "TLS without a certificate": raw.Connection("", raw.above(node, raw.MUTUAL))}
-            for way, connection in ways.items():
+            for transport, connection in transports.items():
                 response = connection.call(api, version, **fields)
-                assert response == {"connection": "closed"}, f"{api} over {way}: {response}"
+                assert response == {"connection": "closed"}, f"{api} over {transport}: {response}"
     assert cluster.call("DescribeAcls", 1, **raw.acl_filter("intruder"))["resources"] == []
 
     def first_write():
@@ -284,9 +284,9 @@ def refused_backups():
     def holding(certificate):
         return ["--tls-ca", keys.CA, "--tls-cert", f"{certificate}.crt", "--tls-key", f"{certificate}.key"]
 
-    refused = [(inside, [], None), (inside, ["--tls-ca", keys.CA], None), (inside, holding(keys.WRONG / "app"), None),
+    rejected = [(inside, [], None), (inside, ["--tls-ca", keys.CA], None), (inside, holding(keys.WRONG / "app"), None),
                (inside, [], "app"), (outside, [], "admin")]
-    for directory, options, user in refused:
+    for directory, options, user in rejected:
         done = backup(directory, *options, user=user)
         assert done.returncode == 1 and not directory.exists(), done
     done = backup(inside, user="admin")
@@ -349,7 +349,7 @@ def named(*tests):
 
 
 def tests():
-    """Returns the tests that may overlap, and those that follow them in turn."""
+    """Returns the concurrent tests, and the sequential tests that follow them."""
     overlapping = named(java_reauthentication, tools_users_and_acls, tools_quotas, tools_cluster_defaults, java_quotas, java_transaction,
                         refused_on_kafka)
     kafka_clients = {

@@ -1,6 +1,6 @@
 """Certificates, passwords and tokens, as files in the directory `keys`. `keys.py [DUOLOG_BINARY]` creates them.
 
-With a binary the certificates are those of `duolog cert`, otherwise those of openssl. Each credential has a wrong twin in `keys/wrong`.
+With a binary, `duolog cert` creates the certificates. Otherwise openssl does. `keys/wrong` has an invalid version of each credential.
 """
 import base64
 import json

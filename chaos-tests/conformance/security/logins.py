@@ -12,7 +12,7 @@ numbers = itertools.count()
 
 
 def summary(response):
-    """Challenges are random, and a session's remaining life is a time."""
+    """Challenges are random, and the remaining session lifetime depends on the clock."""
     kept = {name: response[name] for name in ("connection", "error_code") if name in response}
     kept |= {name: bool(response[name]) for name in ("auth_bytes", "session_lifetime_ms") if name in response}
     topics = [{"error_code": topic["error_code"]} for topic in response.get("topics", [])]

@@ -14,7 +14,7 @@ DENY, ALLOW = 2, 3
 Operation = IntEnum(
     "Operation", "ALL READ WRITE CREATE DELETE ALTER DESCRIBE CLUSTER_ACTION DESCRIBE_CONFIGS ALTER_CONFIGS IDEMPOTENT_WRITE", start=2)
 SCRAM = {"SCRAM-SHA-256": 1, "SCRAM-SHA-512": 2}
-# The listener for client certificates is so many ports above the one for SASL.
+# The port offset from the SASL listener to the listener for client certificates.
 MUTUAL = 4
 
 

@@ -29,7 +29,7 @@ class SecureSession(Session):
         return user
 
     def change(self, api, version, case, **fields):
-        """As `write`, and waits until the change is in force."""
+        """As `write`, and waits until the change takes effect."""
         response = self.write(api, version, case, **fields)
         self.await_metadata()
         return response

@@ -89,7 +89,7 @@ def run(test, rest_port):
     test.wait_until("the deletion of a connector", lambda: is_deleted("deleted"))
     test.wait_until("the compaction of the offsets", lambda: has_gaps(STORES["offset"]), meanwhile=append)
     await_copy(0)
-    # On Kafka, this write also ends the active segment of the config topic.
+    # On Kafka, this write also rolls the active segment of the config topic.
     configure("source", source | {"batch.size": "200"})
     test.wait_until("the compaction of the configs", lambda: has_gaps(STORES["config"]))
 

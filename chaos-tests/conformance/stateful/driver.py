@@ -1,4 +1,4 @@
-"""Runs the applications that keep state in compacted topics, all at once: driver.py BOOTSTRAP SOURCE_KAFKA JAVA_CLASS_PATH REST_PORT [TEST]."""
+"""Runs, in parallel, applications that keep state in compacted topics: driver.py BOOTSTRAP SOURCE_KAFKA JAVA_CLASS_PATH REST_PORT [TEST]."""
 import sys
 import traceback
 from concurrent.futures import ThreadPoolExecutor
@@ -22,7 +22,7 @@ def run(name):
     try:
         TESTS[name](test)
         return f"PASS {name}"
-    except Exception as error:  # The other tests go on.
+    except Exception as error:  # The other tests continue.
         traceback.print_exc()
         return f"FAIL {name}\n# {error}"
     finally:

@@ -1,4 +1,4 @@
-"""What the tests share: one Java process at a time, waits that repeat failed requests, and access to a cluster."""
+"""Test helpers: one Java process at a time, waits that retry failed requests, and access to a cluster."""
 import subprocess
 import sys
 import time
@@ -57,7 +57,7 @@ class Test:
         print(f"{time.monotonic() - self.started:5.1f} s {self.name}: {step}", file=sys.stderr, flush=True)
 
     def wait_until(self, what, condition, meanwhile=lambda: None):
-        """Returns the first true result. A request that fails is repeated, because nodes are being killed."""
+        """Returns the first true result. Retries failed requests, because nodes are being killed."""
         deadline, cause = time.monotonic() + WAIT_LIMIT_S, ""
         while time.monotonic() < deadline:
             try:
@@ -81,7 +81,7 @@ class Cluster:
         self.producer = Producer(self.config | {"enable.idempotence": True})
 
     def partitions(self, topic):
-        """Asks for all topics, because a request for one topic may create it."""
+        """Requests all topics, because a request for one topic may create it."""
         found = self.admin.list_topics(timeout=REQUEST_LIMIT_S).topics.get(topic)
         return sorted(found.partitions) if found else []
 
@@ -128,7 +128,7 @@ class Cluster:
         """Returns the group's offset for each partition; a negative one if it has none."""
         consumer = self.consumer(group)
         try:
-            wanted = [TopicPartition(topic, index) for index in self.partitions(topic)]
-            return [partition.offset for partition in consumer.committed(wanted, REQUEST_LIMIT_S)] if wanted else []
+            requested = [TopicPartition(topic, index) for index in self.partitions(topic)]
+            return [partition.offset for partition in consumer.committed(requested, REQUEST_LIMIT_S)] if requested else []
         finally:
             consumer.close()

@@ -17,7 +17,7 @@ REPLICATION_FACTORS = ["replication.factor"] + [f"{topic}.replication.factor" fo
 
 
 def contents(records):
-    """Returns the records without their offsets, by partition. MirrorMaker copies at least once, so repetitions are left out."""
+    """Returns the records without their offsets, by partition. MirrorMaker copies at least once, so duplicates are dropped."""
     fields = [(record.partition(), record.key(), record.value(), record.timestamp(), tuple(record.headers() or ())) for record in records]
     return sorted(dict.fromkeys(fields), key=lambda record: record[0])
 
@@ -36,8 +36,8 @@ def topic_config(cluster, topic, name):
     return cluster.admin.describe_configs([resource], request_timeout=REQUEST_LIMIT_S)[resource].result()[name].value
 
 
-def consume(test, cluster, wanted, config):
-    """Consumes in the group until the values `wanted` have come. Returns the open consumer and all values that came."""
+def consume(test, cluster, expected, config):
+    """Consumes in the group until the `expected` values arrive. Returns the open consumer and all received values."""
     consumer, values = cluster.consumer(GROUP, config), set()
     consumer.subscribe([ORDERS])
 
@@ -46,9 +46,9 @@ def consume(test, cluster, wanted, config):
             if record.error():
                 raise KafkaException(record.error())
             values.add(record.value())
-        return wanted <= values
+        return expected <= values
 
-    test.wait_until(f"{len(wanted)} records in the group on {cluster.bootstrap}", has_all)
+    test.wait_until(f"{len(expected)} records in the group on {cluster.bootstrap}", has_all)
     return consumer, values
 
 
@@ -93,7 +93,7 @@ def run(test, source_bootstrap):
     source.admin.incremental_alter_configs([resource])[resource].result()
     test.wait_until("the copy of a changed config", lambda: topic_config(target, ORDERS, "retention.ms") == change.value, meanwhile=send_orders)
 
-    # The group stops on Kafka while the producer goes on.
+    # The group stops on Kafka while the producer continues.
     consumer, consumed = consume(test, source, set(sent[DELETED * PARTITIONS:]), {"auto.offset.reset": "earliest"})
     consumer.commit(asynchronous=False)
     consumer.close()
@@ -101,7 +101,7 @@ def run(test, source_bootstrap):
     half = (BACKLOG - DELETED) // 2
     test.wait_until("the group's translated offsets", lambda: min(target.committed(GROUP, ORDERS), default=0) > half, meanwhile=send_orders)
 
-    # A translated offset that is too high makes this wait in vain.
+    # This wait times out if a translated offset is too high.
     consumer, resumed = consume(test, target, set(sent[DELETED * PARTITIONS:]) - consumed, {})
     consumer.close()
     if len(repeated := resumed & consumed) > len(consumed) / 2:

@@ -9,7 +9,7 @@ from harness import EAGER_COMPACTION, Failure, expect
 
 INPUT, OUTPUT, CHANGELOG = "word-count-lines", "word-count-totals", "word-count-counts-changelog"
 WORDS = [f"word-{index}" for index in range(200)]
-# Only these are sent while the test waits, so the counts of the others are in the compacted part alone.
+# Only these words are sent while the test waits, so the counts of the others are in the compacted part alone.
 FREQUENT_WORDS = WORDS[:20]
 
 
@@ -50,7 +50,7 @@ def run(test):
     test.wait_until("the compaction of the changelog", lambda: len(WORDS) <= len(cluster.read(CHANGELOG)) < counts.total() / 5,
                     meanwhile=lambda: send(2, FREQUENT_WORDS))
 
-    # The kill comes while these are being counted.
+    # The application is killed while it counts these words.
     send(100, FREQUENT_WORDS)
     test.kill()
     send(200, WORDS)

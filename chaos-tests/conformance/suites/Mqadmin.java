@@ -45,7 +45,7 @@ public class Mqadmin {
 
     static class Skip extends RuntimeException {}
 
-    /** What a command printed, with single spaces between the columns. */
+    /** A command's output, with single spaces between the columns. */
     record Output(String command, List<String> lines) {
         Output(String command, String text) {
             this(command, text.lines().map(line -> line.trim().replaceAll("\\s+", " ")).toList());
@@ -187,7 +187,7 @@ public class Mqadmin {
             consumer.setNamesrvAddr(nameServer);
             consumer.setInstanceName(group);
             consumer.setConsumeFromWhere(ConsumeFromWhere.CONSUME_FROM_FIRST_OFFSET);
-            // RocketMQ refuses pulls until the heartbeat that follows a rebalance.
+            // RocketMQ rejects pulls until the heartbeat that follows a rebalance.
             consumer.setHeartbeatBrokerInterval(3000);
             consumer.subscribe(topic, "tag || other");
             consumer.registerMessageListener((MessageListenerConcurrently) (messages, context) -> {

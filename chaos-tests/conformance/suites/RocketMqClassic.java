@@ -81,7 +81,7 @@ public class RocketMqClassic {
         throw new AssertionError(what.get() + (last == null ? "" : ": " + last));
     }
 
-    /** What a listener was given. */
+    /** The messages that a listener received. */
     static class Inbox {
         final List<MessageExt> all = new CopyOnWriteArrayList<>();
         final List<Long> times = new CopyOnWriteArrayList<>();
@@ -160,7 +160,7 @@ public class RocketMqClassic {
             c.setConsumeFromWhere(ConsumeFromWhere.CONSUME_FROM_FIRST_OFFSET);
             c.setConsumeThreadMin(2);
             c.setConsumeThreadMax(2);
-            // The client may skip the heartbeat that follows a rebalance, and RocketMQ then refuses
+            // The client may skip the heartbeat that follows a rebalance, and RocketMQ then rejects
             // its pulls until the next one (30 s by default).
             c.setHeartbeatBrokerInterval(3000);
             setUp.on(c);
@@ -295,7 +295,7 @@ public class RocketMqClassic {
 
     static Map<String, Scenario> scenarios() {
         Map<String, Scenario> all = new LinkedHashMap<>();
-        // The slow ones come first, so that they overlap with the rest.
+        // The slow tests come first, so that they overlap with the rest.
         all.put("transaction_check_back", c -> {
             Inbox in = c.inbox();
             Set<String> asked = ConcurrentHashMap.newKeySet();
@@ -474,8 +474,8 @@ public class RocketMqClassic {
             int n = c.queues.size();
             var a = c.push(c.group, inA, x -> {});
             await(30, () -> c.held(a).size() == n, () -> "alone it has " + c.held(a));
-            // Members rebalance by themselves every 20 s: to be faster than that they need
-            // the broker's notice.
+            // Members rebalance every 20 s. A faster rebalance requires the broker's
+            // notification.
             var b = c.push(c.group, inB, x -> {});
             await(10, () -> c.held(a).size() == n / 2, () -> "it keeps " + c.held(a));
             c.awaitSplit(a, b, 10);
@@ -615,7 +615,7 @@ public class RocketMqClassic {
             }
             c.producer.send(c.message("none"), c.queues.get(0));
             c.inbox(x -> x.subscribe(c.topic, "A || C || Aa")).exactly(List.of("A", "C", "Aa"), 30);
-            c.awaitCommitted(6); // the offset passes what was filtered out
+            c.awaitCommitted(6); // the offset advances past the filtered messages
         });
         all.put("filter_by_sql92", c -> {
             Inbox in = c.inbox(x -> x.subscribe(

@@ -250,7 +250,7 @@ public class RocketMqGrpc {
             return message;
         }
 
-        /** Receives and acknowledges until there are so many messages or the time is over. */
+        /** Receives and acknowledges the given number of messages, or fewer after the timeout. */
         List<MessageView> take(int count, int seconds) throws Exception {
             List<MessageView> received = new ArrayList<>();
             consumer();
@@ -338,7 +338,7 @@ public class RocketMqGrpc {
         check(seen.contains(part), "expected an error with \"" + part + "\", seen " + seen);
     }
 
-    /** Returns when the condition holds or the time is over. */
+    /** Returns when the condition holds or the timeout expires. */
     static void await(Callable<Boolean> condition, int seconds) throws Exception {
         for (long endMs = now() + seconds * 1000L; !condition.call() && now() < endMs; ) {
             Thread.sleep(100);

@@ -22,7 +22,7 @@ fail() {
   return 1
 }
 
-# prints REGEX COMMAND…: the command succeeds and prints a match. `lacks` wants no match; `rejects` a failure with a match.
+# prints REGEX COMMAND…: the command succeeds and prints a match. `lacks` expects no match. `rejects` expects a failure with a match.
 prints() { "${@:2}" > out && { grep -aqE -- "$1" out || fail "$2 $3 does not print /$1/"; }; }
 lacks() { "${@:2}" > out && { ! grep -aqE -- "$1" out || fail "$2 $3 still prints /$1/"; }; }
 rejects() { ! "${@:2}" > out 2>&1 && grep -aqE -- "$1" out || fail "$2 $3 does not fail with /$1/"; }

@@ -19,7 +19,7 @@ async function until(condition, seconds) {
   return condition();
 }
 
-// KafkaJS does not retry if a broker has not heard of the new topic yet, so this function does the waiting.
+// KafkaJS does not retry if a broker lacks the new topic's metadata, so this function waits for it.
 async function create(topic, numPartitions) {
   await admin.createTopics({ waitForLeaders: false, topics: [{ topic, numPartitions, replicationFactor: 1 }] });
   assert(await until(async () => (await admin.listTopics()).includes(topic), 20), 'the topic is not listed');
@@ -37,7 +37,7 @@ async function produce(topic, messages, producerOptions = {}, sendOptions = {}) 
   await producer.disconnect();
 }
 
-// Returns a running consumer, in the group of the topic's name unless the options say otherwise. It adds messages to `received`.
+// Returns a running consumer that adds messages to `received`. Its group id defaults to the topic name.
 async function subscribe(topic, received, consumerOptions = {}, runOptions = {}) {
   const consumer = await connected(kafka.consumer({ groupId: topic, ...consumerOptions }));
   await consumer.subscribe({ topic, fromBeginning: true });
@@ -45,7 +45,7 @@ async function subscribe(topic, received, consumerOptions = {}, runOptions = {})
   return consumer;
 }
 
-// Returns `count` messages and any that follow at once, or those that have come in time.
+// Returns `count` messages and any that follow at once, or those that arrive before the timeout.
 async function consume(topic, count, consumerOptions = {}) {
   const received = [];
   const consumer = await subscribe(topic, received, consumerOptions);
@@ -65,7 +65,7 @@ async function listTopicsAs(mechanism, username, password) {
   await client.disconnect();
 }
 
-// Each is given a topic name of its own.
+// Each test gets a unique topic name.
 const tests = {
   async admin_create_list_delete(topic) {
     const partitionCount = async () => (await admin.fetchTopicMetadata({ topics: [topic] })).topics[0].partitions.length;
@@ -210,7 +210,7 @@ const tests = {
     assert(await until(() => received.length === 25, 20), 'nothing has come after the seek');
     assert.equal(received[20].offset, '15');
     consumer.pause([{ topic }]);
-    await sleep(6000); // The fetch that is in flight ends.
+    await sleep(6000); // Waits for the fetch in flight to complete.
     await produce(topic, numbered(3));
     await sleep(3000);
     assert.equal(received.length, 25);
@@ -249,7 +249,7 @@ async function runAll(names) {
   }
 }
 
-// Clients that a failed test has left behind must not end the run.
+// Clients that a failed test has left behind must not abort the run.
 process.on('unhandledRejection', (error) => console.error(error));
 const names = Object.keys(tests).filter((name) => only.length === 0 || only.includes(name));
 Promise.all([runAll(names), runAll(names), runAll(names)]).then(() => process.exit(0));

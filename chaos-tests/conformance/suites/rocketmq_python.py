@@ -24,7 +24,7 @@ def test(message_type="NORMAL"):
 
 
 def take(consumer, count, seconds, ack=True, invisible_s=30):
-    """Receives until there are so many messages or the time is over."""
+    """Receives the given number of messages, or fewer after the timeout."""
     received, deadline = [], time.time() + seconds
     while len(received) < count and time.time() < deadline:
         for one in consumer.receive(16, invisible_s) or []:

@@ -1,5 +1,5 @@
 // The retention time of OffsetCommit (up to version 4) replaces the broker's. kafka-go sends ReaderConfig.RetentionTime there.
-// A group that asks for 30 days still has its offset when that of another group has expired. After kafka-go #393 and redpanda #2904.
+// A group that requests 30 days keeps its offset after another group's offset has expired. Based on kafka-go #393 and redpanda #2904.
 package main
 
 import (

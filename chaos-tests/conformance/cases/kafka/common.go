@@ -1,4 +1,4 @@
-// What the Kafka cases in Go share. Each takes HOST:PORT, uses kafka-go, and is built from its own file and this one.
+// Helpers for the Kafka cases in Go. Each case takes HOST:PORT, uses kafka-go, and is built from its own file and this one.
 package main
 
 import (

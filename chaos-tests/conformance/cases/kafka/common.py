@@ -1,4 +1,4 @@
-"""What the Kafka cases in Python share. Each takes HOST:PORT, and uses confluent-kafka unless it says otherwise."""
+"""Helpers for the Kafka cases in Python. Each case takes HOST:PORT, and uses confluent-kafka unless noted otherwise."""
 import sys
 import time
 import uuid
@@ -36,7 +36,7 @@ def consumer():
 
 
 def read(client, count):
-    """Returns so many records, or those that have come within 30 s."""
+    """Returns the requested number of records, or those that arrive within 30 s."""
     records, deadline = [], time.time() + 30
     while len(records) < count and time.time() < deadline:
         records += [record for record in client.consume(count - len(records), 0.3) if not record.error()]

@@ -60,7 +60,7 @@ producer = Producer(CONFIG)
 
 
 def is_compacted():
-    """Kafka ends its active segment and removes tombstones only after a write."""
+    """Kafka rolls its active segment and removes tombstones only after a write."""
     for topic in TOPICS:
         producer.produce(topic, "", f"filler-{time.time()}", partition=0)
     producer.flush(60)

@@ -1,6 +1,6 @@
 """Once a record is acknowledged with acks=all, the end offset is beyond it, also with min.insync.replicas=1.
 
-Programs that write and then read up to the end rely on that. After librdkafka #2734.
+Programs that write and then read up to the end rely on that. Based on librdkafka #2734.
 """
 from confluent_kafka import Producer, TopicPartition
 

@@ -1,5 +1,5 @@
-// Look-ups by time, retention and the limit for future timestamps go by the records' timestamps, not by the batch header.
-// kafka-go's Conn writes the last record's timestamp into the header. After redpanda #25200 and #27529, and kafkajs #187.
+// Look-ups by time, retention and the limit for future timestamps use the records' timestamps, not the batch header.
+// kafka-go's Conn writes the last record's timestamp into the header. Based on redpanda #25200 and #27529, and kafkajs #187.
 package main
 
 import (
@@ -27,7 +27,7 @@ func main() {
 	_, err := conn.WriteMessages(at(now.Add(2*day), now)...)
 	check("a record of two days ahead is rejected", true, err != nil)
 
-	// Three records of today and one straggler, in a topic that keeps a week. Another topic shows that retention has run.
+	// The topic retains a week, and has three current records and an old one. Another topic shows that retention has run.
 	_, conn = create("straggler", "604800000")
 	_, old := create("old", "604800000")
 	must(conn.WriteMessages(at(now, now, now, now.Add(-8*day))...))

@@ -1,6 +1,6 @@
 """A topic with default configs on a healthy cluster is not under its min.insync.replicas, also with one node.
 
-Monitors compare the two numbers. After kafka-health-check #11 and cruise-control #1621.
+Monitors compare the two numbers. Based on kafka-health-check #11 and cruise-control #1621.
 """
 from confluent_kafka.admin import ConfigResource
 

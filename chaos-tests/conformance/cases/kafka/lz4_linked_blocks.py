@@ -1,6 +1,6 @@
 """A batch in an LZ4 frame of linked blocks, the LZ4 library's default, is rejected: Java clients cannot decompress it.
 
-The producer is kafka-python. After pykafka #914 and kafka-python #1476.
+The producer is kafka-python. Based on pykafka #914 and kafka-python #1476.
 """
 import lz4.frame
 from kafka import KafkaProducer

@@ -1,6 +1,6 @@
 """Records without a timestamp (-1, as copied from an old log) expire after retention.ms like all others.
 
-kafka-python sends them. After redpanda #9820 and #1702.
+kafka-python sends them. Based on redpanda #9820 and #1702.
 """
 from confluent_kafka import TopicPartition
 from kafka import KafkaProducer

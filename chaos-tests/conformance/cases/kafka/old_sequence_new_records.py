@@ -1,7 +1,7 @@
 """A sequence older than the last five batches gets OUT_OF_ORDER_SEQUENCE_NUMBER (45).
 
 A producer whose sequence has fallen back sends new records under such numbers. DUPLICATE_SEQUENCE_NUMBER (46) would tell it that they
-are stored. The requests are written by hand. After KAFKA-15591 and kafkajs #598.
+are stored. The requests are written by hand. Based on KAFKA-15591 and kafkajs #598.
 """
 import socket
 import struct

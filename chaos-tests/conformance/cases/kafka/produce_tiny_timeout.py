@@ -1,6 +1,6 @@
 """The time-out of a produce request bounds only the wait for other replicas. With acks=1 and acks=0 it has no effect.
 
-After kafka_ex #352, no-kafka #70 and redpanda #203.
+Based on kafka_ex #352, no-kafka #70 and redpanda #203.
 """
 from common import check, create, finish, log_end, send, wait_until
 

@@ -1,7 +1,7 @@
 """A committed offset beyond the log end is returned as it is, so the consumer resets by auto.offset.reset.
 
 A topic is recreated under a live consumer, which then commits its position in the old topic. The group's next consumer must read all of
-the new topic. After confluent-kafka-dotnet #1291.
+the new topic. Based on confluent-kafka-dotnet #1291.
 """
 import time
 

@@ -1,4 +1,4 @@
-"""Retention by size never takes a partition below retention.bytes. After redpanda #9526."""
+"""Retention by size never takes a partition below retention.bytes. Based on redpanda #9526."""
 import time
 
 from common import check, create, finish, log_start, send, wait_until

@@ -13,7 +13,7 @@ port = ENDPOINT.rsplit(":", 1)[1]
 
 
 def start_relay(greeting):
-    """Returns the relay's address, and a list with the sizes of what it has passed on."""
+    """Returns the relay's address, and a list with the sizes of the forwarded chunks."""
     # RocketMQ detects the header on its only port. Duolog has a listener for each case.
     host, port = os.environ.get("PROXY_PROTOCOL_ENDPOINT" if greeting else "RELAY_ENDPOINT", ENDPOINT).rsplit(":", 1)
     listener, sizes = socket.create_server(("127.0.0.1", 0)), []

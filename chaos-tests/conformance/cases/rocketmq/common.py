@@ -1,4 +1,4 @@
-"""What the RocketMQ programs in Python share. Each takes the gRPC endpoint, and uses rocketmq-python-client."""
+"""Helpers for the RocketMQ programs in Python. Each program takes the gRPC endpoint, and uses rocketmq-python-client."""
 import os
 import subprocess
 import sys

@@ -1,4 +1,4 @@
-"""A topic with default configs takes bodies up to the 4 MiB that the server announces to its producers."""
+"""A topic with default configs accepts bodies up to the 4 MiB that the server announces to its producers."""
 from common import NAME, check, drain, finish, message, outcome, provision, start_consumer, start_producer
 
 

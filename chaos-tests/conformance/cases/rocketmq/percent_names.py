@@ -1,4 +1,4 @@
-"""A group's name may have a percent sign, as the namespaces of RocketMQ 4 have left behind."""
+"""A group name may contain a percent sign, as the namespaced names of RocketMQ 4 do."""
 from common import NAME, check, drain, finish, message, outcome, provision, start_consumer, start_producer
 
 GROUP = f"shop%{NAME}"

@@ -88,11 +88,11 @@ def validate_values(session):
     log.discover(session, topic)
     for name, (ordinary, unusual) in CONFIGS.items():
         value = random.choice(ordinary + unusual)
-        case, way = f"{name}={value}", random.randrange(4)
-        if way == 0:
+        case, variant = f"{name}={value}", random.randrange(4)
+        if variant == 0:
             session.read("CreateTopics", random.randint(2, 4), case, topics=[log.new_topic(absent, configs={name: value})],
                          timeout_ms=log.TIMEOUT_MS, validate_only=True)
-        elif way == 1:
+        elif variant == 1:
             replace_all(session, topic, [(name, value)], case, validate_only=True)
         else:
             alter_incrementally(session, topic, [(name, SET, value)], case, validate_only=True)
@@ -146,16 +146,16 @@ def alter_and_describe(session):
     ]))
     touched = [name]
     for _ in range(5):
-        (name, value), way = ordinary(), random.choice(["set", "set", "set", "delete", "list", "replace"])
+        (name, value), variant = ordinary(), random.choice(["set", "set", "set", "delete", "list", "replace"])
         operation, case = SET, f"{name}={value}"
-        if way == "delete":
+        if variant == "delete":
             name, operation, value = random.choice(touched), DELETE, None
             case = f"deleting {name}"
-        elif way == "list":
+        elif variant == "list":
             name, operation = random.choice(sorted(LISTS)), random.choice([APPEND, SUBTRACT])
             value = LISTS[name]
             case = f"{'appending' if operation == APPEND else 'subtracting'} {name}={value}"
-        if way == "replace":
+        if variant == "replace":
             is_changed = replace_all(session, topic, [(name, value)], case, validate_only=False)
         else:
             is_changed = alter_incrementally(session, topic, [(name, operation, value)], case, validate_only=False)

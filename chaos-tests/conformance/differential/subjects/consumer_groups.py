@@ -1,4 +1,4 @@
-"""The consumer protocol (KIP-848): up to three members join, reconcile and leave, with wrong requests in every state.
+"""The consumer protocol (KIP-848): up to three members join, reconcile and leave, with invalid requests in every state.
 
 The members choose `range`, whose result follows from their ids. Kafka's `uniform` depends on hash order. The target
 assignment is computed without delay, so that no response depends on time.

@@ -1,4 +1,4 @@
-"""The classic group protocol: rebalances of up to three members, with wrong requests in every state.
+"""The classic group protocol: rebalances of up to three members, with invalid requests in every state.
 
 Kafka picks the leader's successor and breaks ties between protocols by hash order. The scenario avoids both situations.
 """
@@ -24,7 +24,7 @@ class Member:
 
 
 def await_coordinator(session):
-    """Waits until the brokers give out producer ids and have loaded their group coordinators."""
+    """Waits until the brokers allocate producer ids and have loaded their group coordinators."""
     groups = [f"warm-up-{number}" for number in range(200)]  # Enough to reach every partition of __consumer_offsets.
     for side, connection in session.connect().items():
 
@@ -161,7 +161,7 @@ class Group:
     def sync(self, case):
         leader, *followers = self.members
         assigned = [member for member in self.members if self.random.random() < 0.9]
-        # An assignment of the consumer protocol without partitions; its user data tells the members apart.
+        # An assignment of the consumer protocol without partitions; its user data identifies the member.
         assignments = [{"member_id": member.id, "assignment": struct.pack(">hii", 0, 0, 2) + self.random.randbytes(2)} for member in assigned]
         exchanges = [self.send_sync(member, case) for member in followers] + [self.send_sync(leader, case, assignments)]
         for exchange in exchanges:
@@ -243,7 +243,7 @@ class Group:
         self.session.write("LeaveGroup", self.random.randint(0, 5), f"{case}, {state}", group_id=group, member_id="stranger", members=[item])
 
     def inspect(self, state):
-        # A member whose first join is still open has no symbol yet.
+        # A member whose first join is still pending has no symbol yet.
         if all(isinstance(member.id, Symbol) for member in self.members):
             offsets.inspect_group(self.session, self.id, case=state)
 

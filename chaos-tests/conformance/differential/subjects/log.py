@@ -43,9 +43,9 @@ def discover(session, name):
 
         def is_served():
             found[side] = connection.call("Metadata", 12, topics=[{"name": name}], allow_auto_topic_creation=False)["topics"][0]
-            wanted = [{"partition_index": item["partition_index"], "timestamp": LATEST} for item in found[side]["partitions"]]
-            ends = wanted and connection.call("ListOffsets", 1, topics=[{"name": name, "partitions": wanted}])
-            return wanted and all(item["error_code"] == 0 for item in ends["topics"][0]["partitions"])
+            queries = [{"partition_index": item["partition_index"], "timestamp": LATEST} for item in found[side]["partitions"]]
+            ends = queries and connection.call("ListOffsets", 1, topics=[{"name": name, "partitions": queries}])
+            return queries and all(item["error_code"] == 0 for item in ends["topics"][0]["partitions"])
 
         session.wait_until(f"the creation of a topic on {side}", is_served)
     topic_id = session.symbol(f"topic id {len(session.symbols)}", {side: found[side]["topic_id"] for side in SIDES})

@@ -33,7 +33,7 @@ def produce_idempotently(session):
 
 
 def init_producer_id(session, earlier):
-    """Returns the new id, or None after an error. An id that was given out before keeps its old label, and so differs."""
+    """Returns the new id, or None after an error. An id that was allocated before keeps its old label, and so differs."""
     random = session.random
     known = next((producer_id for producer_id in earlier if producer_id is not None), 0)
     case, fields = random.choice([

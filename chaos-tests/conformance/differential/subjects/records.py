@@ -8,7 +8,7 @@ from values import HOUR_MS, SIDES, Symbol
 
 from . import log
 
-# Settings that change what happens to a batch.
+# Topic configs that affect how a batch is handled.
 TOPIC_CONFIGS = [
     {}, {}, {},
     {"message.timestamp.type": "LogAppendTime"},
@@ -74,7 +74,7 @@ def with_count(change):
     return in_header(count=lambda batch: len(batch.records) + change, last_offset_delta=lambda batch: len(batch.records) + change - 1)
 
 
-# Each changes a valid batch of at least two records. Kafka accepts some of the results.
+# Each flaw changes a valid batch of at least two records. Kafka accepts some of the results.
 FLAWS = {
     "wrong CRC": in_header(crc_error=1),
     "no records": in_header(records=[]),

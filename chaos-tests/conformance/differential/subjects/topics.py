@@ -114,7 +114,7 @@ class Topic:
             self.partitions += log.discover(self.session, self.name)[count:]
 
     def describe(self):
-        # Kafka creates topics on first use in the background, so that is never allowed here. Before version 4 it always is.
+        # Auto-creation is off, because Kafka performs it asynchronously. Versions before 4 cannot turn it off.
         version = self.random.randint(1 if self.partitions else 4, 13)
         case, version, topics = self.random.choice([
             *[("by name", version, [{"name": self.name}])] * 3,
@@ -139,7 +139,7 @@ class Topic:
 
 
 def without_node_ids(response):
-    """Returns the topics of a Metadata response, with whether there is a leader and how many replicas in place of node ids."""
+    """Returns the topics of a Metadata response. A has-leader flag and replica counts replace the node ids."""
 
     def partition(item):
         counts = {name: len(item[name]) for name in ("replica_nodes", "isr_nodes")}

@@ -1,4 +1,4 @@
-"""Transactions of version 1 (KIP-98) and version 2 (KIP-890), and what readers see of them.
+"""Transactions of version 1 (KIP-98) and version 2 (KIP-890), and their visibility to consumers.
 
 Two producers share two partitions and a group. Markers are written after EndTxn has returned, so each step waits for them.
 """

@@ -1,16 +1,16 @@
 import java.io.File;
 import java.util.concurrent.locks.LockSupport;
 
-/** The driver's orders to an application. See driver.py. */
+/** The control files through which driver.py directs an application. */
 final class Orders {
     private Orders() {}
 
-    /** Returns whether the order was given, and removes it. */
+    /** Deletes a control file, and returns whether it existed. */
     static boolean take(String order) {
         return new File(order).delete();
     }
 
-    /** Blocks while the order "stall" is in force. Returns whether it was. */
+    /** Blocks while the control file "stall" exists. Returns whether it existed. */
     static boolean stall() {
         File order = new File("stall");
         if (!order.exists()) {

@@ -2,16 +2,16 @@
 # Runs Apache Kafka on loopback, and Kafka's own tools against any broker.
 #
 #   kafka.sh install              fetches the broker and the tools with Maven
-#   kafka.sh start 1|3            starts an empty cluster of so many nodes and waits until all of them serve
+#   kafka.sh start 1|3            starts an empty cluster of 1 or 3 nodes and waits until all of them serve
 #   kafka.sh settle               waits until all running nodes are registered
 #   kafka.sh stop                 stops it and deletes its data
 #   kafka.sh bootstrap            prints its bootstrap servers
 #   kafka.sh pids                 prints "node-ID PID" for each running node
-#   kafka.sh start-node ID        starts a node again that was killed
+#   kafka.sh start-node ID        restarts a killed node
 #   kafka.sh launch-node ID       the same, without waiting until it serves
 #   kafka.sh directory            prints the directory of the cluster's data
 #   kafka.sh tool CLASS ARGS…     runs an administration tool, such as org.apache.kafka.tools.TopicCommand
-#   kafka.sh load CLASS ARGS…     runs a tool whose speed matters
+#   kafka.sh load CLASS ARGS…     runs a tool for a benchmark
 #
 #   PEERS_DIR         where jars and data are kept; default ~/.cache/broker-peers
 #   KAFKA_CLUSTER     the cluster's name; clusters of different names and ports can run side by side

@@ -34,7 +34,7 @@ import (
 
 const (
 	leadIn = time.Second
-	// The defaults of franz-go would hide a fail-over of less than some seconds.
+	// The defaults of franz-go would hide a fail-over of less than a few seconds.
 	backoff = 50 * time.Millisecond
 	// A load that takes this much longer than planned has stalled.
 	overtime = 2 * time.Minute
@@ -229,7 +229,7 @@ func seal(batch []byte) []byte {
 	return batch
 }
 
-// Each connection has had one request answered, like that of a real client.
+// Each connection has completed one request, like that of a real client.
 func idle() {
 	request := kmsg.NewRequestFormatter().AppendRequest(nil, kmsg.NewPtrApiVersionsRequest(), 1)
 	for index := range *connectionCount {

@@ -33,7 +33,7 @@ const (
 	partitionCount = 4
 	recordCount    = 10
 	recordBytes    = 1024
-	// The Java client's retry.backoff.ms. The defaults of franz-go would hide a fail-over of less than some seconds.
+	// The Java client's retry.backoff.ms. The defaults of franz-go would hide a fail-over of less than a few seconds.
 	backoff = 100 * time.Millisecond
 	// A load that takes this much longer than planned has stalled.
 	overtime = 2 * time.Minute

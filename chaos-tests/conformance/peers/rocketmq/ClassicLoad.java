@@ -24,7 +24,7 @@ import org.apache.rocketmq.remoting.exception.RemotingException;
  * The endpoints are name servers, separated by semicolons. For `push` the topic must be empty. Its consumer group has the same name.
  */
 public final class ClassicLoad extends LoadRun {
-    /** A consumer is several times as fast as a producer, so its backlog takes this many times the measurement to send. */
+    /** The time to send the backlog, as a multiple of the measurement. A consumer is several times as fast as a producer. */
     private static final int FILL_FACTOR = 4;
 
     public static void main(String[] arguments) {
@@ -82,7 +82,7 @@ public final class ClassicLoad extends LoadRun {
         DefaultMQPushConsumer consumer = new DefaultMQPushConsumer(topic);
         consumer.setNamesrvAddr(settings.get("endpoints"));
         consumer.setConsumeFromWhere(ConsumeFromWhere.CONSUME_FROM_FIRST_OFFSET);
-        // The client may skip the heartbeat that follows a rebalance. RocketMQ then refuses its pulls until the next one.
+        // The client may skip the heartbeat that follows a rebalance. RocketMQ then rejects its pulls until the next one.
         consumer.setHeartbeatBrokerInterval(3_000);
         consumer.subscribe(topic, "*");
         consumer.registerMessageListener((MessageListenerConcurrently) (messages, context) -> {

@@ -34,7 +34,7 @@ abstract class LoadRun {
 
     abstract LoadSender sender() throws Exception;
 
-    /** Runs the loads of the standard input, and ends the process. */
+    /** Runs the loads of the standard input, and exits. */
     static void serve(Supplier<LoadRun> runs) {
         int status = 0;
         try (BufferedReader input = new BufferedReader(new InputStreamReader(System.in))) {

@@ -2,7 +2,7 @@
 # Runs Apache RocketMQ on loopback, and programs on its Java clients against any broker.
 #
 #   rocketmq.sh install            fetches the servers and the clients with Maven, and compiles the programs in this directory
-#   rocketmq.sh start 1|3          starts an empty cluster of so many brokers; three replicate under a controller
+#   rocketmq.sh start 1|3          starts an empty cluster of 1 or 3 brokers; three replicate under a controller
 #   rocketmq.sh settle             waits until all replicas are in sync
 #   rocketmq.sh stop               stops it and deletes its data
 #   rocketmq.sh pids               prints "NAME PID" for each running process
@@ -19,7 +19,7 @@
 #   ROCKETMQ_NAME_SERVER   HOST:PORT for `setup` on a cluster that this script has not started
 # For `start`:
 #   ROCKETMQ_FLUSH         ASYNC_FLUSH (default) or SYNC_FLUSH
-#   ROCKETMQ_PROXY         local (in the broker's process; default with one broker), cluster (a process of its own) or none
+#   ROCKETMQ_PROXY         local (in the broker's process; default with one broker), cluster (a separate process) or none
 #   ROCKETMQ_HEAP          of each broker and of the proxy; default 1g
 #   ROCKETMQ_EXTRA         more broker properties, one per line
 set -euo pipefail
@@ -84,7 +84,7 @@ controllerStorePath=$run/name-server/controller
 EOF
 }
 
-# broker_properties INDEX BROKER_COUNT. Three brokers acknowledge what every replica in sync has.
+# broker_properties INDEX BROKER_COUNT. With three brokers, an acknowledgement waits for all in-sync replicas.
 broker_properties() {
   cat << EOF
 brokerClusterName=DefaultCluster

@@ -40,7 +40,7 @@ public class ClassicAttempt {
         producer.start();
         var sent = producer.send(new Message(topic, name.getBytes()));
 
-        // A push consumer only logs a refusal.
+        // A push consumer only logs a rejection.
         var puller = new DefaultMQPullConsumer(name, signer);
         puller.start();
         puller.pull(sent.getMessageQueue(), "*", sent.getQueueOffset(), 1);

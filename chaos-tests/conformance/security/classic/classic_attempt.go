@@ -69,7 +69,7 @@ func attempt(nameServers []string, key primitive.Credentials, topic, name string
 	}
 }
 
-// A push consumer only logs a refusal. This logger makes one that names the group the outcome.
+// A push consumer only logs a rejection. If the rejection names the group, this logger reports it as the outcome.
 type refusals struct{ group string }
 
 func (r refusals) Warning(message string, fields map[string]any) {

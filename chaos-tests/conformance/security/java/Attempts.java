@@ -6,7 +6,7 @@ import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.net.Socket;
 
-/** Prints a port, and runs an attempt of clients.py for each connection to it. Ends when its standard input does. */
+/** Prints a port, and runs an attempt of clients.py for each connection to it. Exits when standard input closes. */
 public class Attempts {
     record Attempt(String address, String mechanism, String user, String secret, String topic, String name, String ca) {}
 

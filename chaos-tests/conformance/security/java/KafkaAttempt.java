@@ -17,7 +17,7 @@ import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
-/** What Kafka's Java client attempts. Each action returns "ok" or what went otherwise. */
+/** An attempt with Kafka's Java client. Each action returns "ok" or a description of the failure. */
 class KafkaAttempt {
     static final String SECURITY = "org.apache.kafka.common.security.";
     static final Duration POLL = Duration.ofMillis(200);

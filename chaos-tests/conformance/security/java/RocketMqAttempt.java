@@ -7,7 +7,7 @@ import org.apache.rocketmq.client.apis.ClientServiceProvider;
 import org.apache.rocketmq.client.apis.StaticSessionCredentialsProvider;
 import org.apache.rocketmq.client.apis.consumer.FilterExpression;
 
-/** What RocketMQ's Java client attempts. That client does not verify the server's certificate. */
+/** An attempt with RocketMQ's Java client. That client does not verify the server's certificate. */
 class RocketMqAttempt {
     static final ClientServiceProvider CLIENTS = ClientServiceProvider.loadService();
 
