@@ -18,7 +18,7 @@ from sandbox import Engine, Image, prepare_outside
 from tools import Failure
 from ways import Compose, Helm, Systemd
 
-# The part, a variant's name, its way and its procedures.
+# Each entry has the part, the variant's name, the deployment and the procedures.
 CLUSTERS = [
     ("systemd", "systemd", Systemd, ["restart", "crash", "replace", "restore"]),
     ("compose", "compose", Compose, ["restart", "replace", "restore"]),
@@ -30,9 +30,9 @@ STATIC = {"files": files.check, "monitoring": monitoring.check}
 PARTS = [*STATIC, "systemd", "compose", "helm"]
 
 
-def run_cluster(binary, way, procedures, directory):
+def run_cluster(binary, deployment, procedures, directory):
     with contextlib.closing(Engine(directory, Image(directory, binary))) as engine:
-        cluster.check(way(engine), procedures)
+        cluster.check(deployment(engine), procedures)
 
 
 def passes(name, check):
@@ -68,9 +68,9 @@ def main():
         signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
         os.umask(0o022)
         prepare_outside()
-    for part, name, way, procedures in CLUSTERS:
+    for part, name, deployment, procedures in CLUSTERS:
         if part in parts:
-            checks.append((name, partial(run_cluster, options.binary, way, procedures)))
+            checks.append((name, partial(run_cluster, options.binary, deployment, procedures)))
     results = [passes(name, check) for name, check in checks]
     print(f"{results.count(True)} passed, {results.count(False)} failed")
     return 0 if all(results) else 1

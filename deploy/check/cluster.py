@@ -1,4 +1,4 @@
-"""Runs a way's cluster through the procedures of its page, while librdkafka produces from outside."""
+"""Runs the documented procedures of a deployment on its cluster, while librdkafka produces from outside."""
 
 import itertools
 import logging
@@ -24,27 +24,27 @@ RESTORED = "/var/backups/duolog/restored"
 
 
 class Cluster:
-    def __init__(self, way):
-        self.way, self.engine = way, way.engine
+    def __init__(self, deployment):
+        self.deployment, self.engine = deployment, deployment.engine
         self.nodes, self.ids = {}, [0, 1, 2]
         self.acknowledged = set()
         self.logger = logging.Logger("librdkafka")
-        self.logger.addHandler(logging.FileHandler(way.directory / "client.log"))
+        self.logger.addHandler(logging.FileHandler(deployment.directory / "client.log"))
 
     def client(self, **more):
         return {
-            "bootstrap.servers": ",".join(f"{host}:{port}" for host, port in self.way.addresses("kafka")),
+            "bootstrap.servers": ",".join(f"{host}:{port}" for host, port in self.deployment.addresses("kafka")),
             "security.protocol": "SASL_SSL",
-            "ssl.ca.location": str(self.way.ca),
+            "ssl.ca.location": str(self.deployment.ca),
             "sasl.mechanism": "SCRAM-SHA-512",
             "sasl.username": "admin",
-            "sasl.password": self.way.password,
+            "sasl.password": self.deployment.password,
             "reconnect.backoff.max.ms": 500,
             "logger": self.logger,
         } | {name.replace("_", "."): value for name, value in more.items()}
 
     def start(self, ordinal):
-        self.nodes[ordinal] = self.engine.start(self.way.spec(ordinal))
+        self.nodes[ordinal] = self.engine.start(self.deployment.spec(ordinal))
         return self.nodes[ordinal]
 
     def stop(self, ordinal):
@@ -53,7 +53,7 @@ class Cluster:
         expect(code == 0 and "stopped cleanly" in node.log.read_text(), f"no clean stop (exit code {code}): {node.log}")
 
     def administer(self, *arguments):
-        return succeeded(self.way.administer(self.nodes[1], *arguments))
+        return succeeded(self.deployment.administer(self.nodes[1], *arguments))
 
     def await_node(self, node, problem):
         def described():
@@ -68,9 +68,9 @@ class Cluster:
 
     def await_health(self):
         for node in self.nodes.values():
-            self.await_node(node, lambda: self.way.unready(node))
-        wait_while(lambda: failure(self.way.administer(self.nodes[1], "health")))
-        expected = dict(zip(self.ids, self.way.addresses("kafka")))
+            self.await_node(node, lambda: self.deployment.unready(node))
+        wait_while(lambda: failure(self.deployment.administer(self.nodes[1], "health")))
+        expected = dict(zip(self.ids, self.deployment.addresses("kafka")))
 
         def difference():
             admin = AdminClient(self.client())
@@ -82,7 +82,7 @@ class Cluster:
     def deploy(self):
         for ordinal in [0, 1]:
             self.await_log(self.start(ordinal), "waiting to form or join a cluster")
-        expect(self.way.unready(self.nodes[0]), "a node without a cluster is ready")
+        expect(self.deployment.unready(self.nodes[0]), "a node without a cluster is ready")
         self.start(2)
         self.await_health()
         for node in self.nodes.values():
@@ -91,19 +91,19 @@ class Cluster:
         admin.create_topics([NewTopic(TOPIC, PARTITIONS)])[TOPIC].result(60)
 
     def connect(self):
-        context = ssl.create_default_context(cafile=self.way.ca)
-        remoting = [(host, port + group) for host, port in self.way.addresses("remoting") for group in range(BROKER_GROUPS)]
-        for host, port in self.way.addresses("rocketmq") + remoting:
+        context = ssl.create_default_context(cafile=self.deployment.ca)
+        remoting = [(host, port + group) for host, port in self.deployment.addresses("remoting") for group in range(BROKER_GROUPS)]
+        for host, port in self.deployment.addresses("rocketmq") + remoting:
             context.wrap_socket(socket.create_connection((host, port), 10), server_hostname=host).close()
-        host, port = self.way.addresses("kafka")[0]
+        host, port = self.deployment.addresses("kafka")[0]
         kafka = f"{host}:{port}"
         commands = [(["consume", TOPIC, "--until-end", "-b", kafka], "")]
-        for host, port in self.way.addresses("http")[:1]:
+        for host, port in self.deployment.addresses("http")[:1]:
             commands += [(["topic", "list", "-b", kafka], TOPIC), (["durability", "-b", f"{host}:{port}"], TOPIC)]
         for command, expected in commands:
-            command = [self.engine.image.binary, *command, "--profile", "none", "--timeout", "10", "--tls-ca", self.way.ca]
+            command = [self.engine.image.binary, *command, "--profile", "none", "--timeout", "10", "--tls-ca", self.deployment.ca]
             expect(attempt(*command).returncode != 0, f"{command} needs no credentials")
-            output = run(*command, "--username", "admin", "--password", self.way.password)
+            output = run(*command, "--username", "admin", "--password", self.deployment.password)
             expect(expected in output and "unreachable" not in output, f"{command}: {output}")
         if "DUOLOG_CLIENT_USERNAME" in self.nodes[0].spec.environment:
             expect(TOPIC in self.nodes[0].run("duolog", "topic", "list"), "the command line in a container fails")
@@ -153,7 +153,7 @@ class Cluster:
         expect(sorted(values) == sorted(self.acknowledged), f"read {len(values)} of {len(self.acknowledged)} records")
 
     def restart(self):
-        """The next node's stop needs the restarted one for a quorum."""
+        """The restarted node is needed for a quorum when the next node stops."""
         for ordinal in [2, 1, 0]:
             self.stop(ordinal)
             self.start(ordinal)
@@ -172,33 +172,33 @@ class Cluster:
     def replace(self):
         """Node 0 is the one that could start a second cluster on an empty volume."""
         self.stop(0)
-        shutil.rmtree(self.way.data(0))
+        shutil.rmtree(self.deployment.data(0))
         node = self.start(0)
         self.await_log(node, "different data directory")
         node.process.wait(60)
         self.engine.remove(node)
-        shutil.rmtree(self.way.data(0))
+        shutil.rmtree(self.deployment.data(0))
         self.ids[0] = 10
-        self.way.set_id(0, 10)
+        self.deployment.set_id(0, 10)
         self.await_log(self.start(0), "not a member yet")
         self.administer("replace", "--old", "0", "--new", "10")
         self.await_health()
 
     def scale(self):
-        self.way.set_replicas(4)
+        self.deployment.set_replicas(4)
         self.await_log(self.start(3), "not a member yet")
         self.administer("add-node", "--id", "3")
         self.ids.append(3)
         self.await_health()
         self.administer("remove-node", "--id", "3")
         self.ids.pop()
-        self.way.set_replicas(3)
+        self.deployment.set_replicas(3)
         self.engine.remove(self.nodes.pop(3))
         self.await_health()
 
     def restore(self):
         self.administer("backup", "--to", BACKUP)
-        specs = [self.way.spec(ordinal) for ordinal in range(3)]
+        specs = [self.deployment.spec(ordinal) for ordinal in range(3)]
         for ordinal in range(3):
             self.stop(ordinal)
         options = specs[1].command[2:]
@@ -217,9 +217,9 @@ def outside_path(spec, path):
     return directory / Path(path).relative_to(target)
 
 
-def check(way, procedures):
+def check(deployment, procedures):
     """Deploys the cluster, and runs the named methods of `Cluster`."""
-    cluster = Cluster(way)
+    cluster = Cluster(deployment)
     cluster.deploy()
     for name in ["connect", *procedures]:
         procedure = getattr(cluster, name)

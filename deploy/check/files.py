@@ -6,7 +6,7 @@ import kubernetes_validate
 from cloudcoil.models.cert_manager.v1 import Certificate, Issuer
 from cloudcoil.models.prometheus_operator.v1 import PrometheusRule, ServiceMonitor
 
-from tools import DEPLOY, attempt, compose_config, compose_project, expect, helm, helm_objects, refused, run, succeeded
+from tools import DEPLOY, attempt, compose_config, compose_project, expect, helm, helm_objects, expect_failure, run, succeeded
 
 # The oldest version that the chart allows, and the newest.
 KUBERNETES_VERSIONS = ["1.28", "1.37"]
@@ -86,9 +86,9 @@ def check_unit(directory):
 
 def check_compose(directory):
     project = compose_project(directory)
-    refused(compose_config(project), "run ./setup.sh")
+    expect_failure(compose_config(project), "run ./setup.sh")
     run(project / "setup.sh")
-    refused(attempt(project / "setup.sh"), "exists")
+    expect_failure(attempt(project / "setup.sh"), "exists")
     expect((project / ".env").stat().st_mode & 0o077 == 0, "other users can read .env")
     services = json.loads(succeeded(compose_config(project)))["services"].values()
     addresses = {port["host_ip"] for service in services for port in service.get("ports", [])}
@@ -101,7 +101,7 @@ def check_chart():
         for found in helm_objects(values):
             validate(found)
     for values, reason in INVALID_VALUES:
-        refused(helm("template", values), reason)
+        expect_failure(helm("template", values), reason)
 
     def pod(values):
         return next(found for found in helm_objects(values) if found["kind"] == "StatefulSet")["spec"]["template"]

@@ -6,7 +6,7 @@ cache=${XDG_CACHE_HOME:-$HOME/.cache}/duolog/deploy-check
 
 fail() { echo "$1" >&2 && exit 1; }
 
-# What was installed from this very manifest is kept.
+# An installation is reused while its manifest is unchanged.
 is_current() { cmp -s "$here/$2" "$cache/$1/.manifest"; }
 
 missing=()

@@ -24,7 +24,7 @@ SUBNET = "198.18.0"
 
 @dataclass
 class Spec:
-    """What an orchestrator tells its container engine."""
+    """The container specification that an orchestrator passes to its engine."""
 
     hostname: str
     command: list
@@ -46,18 +46,18 @@ class Image:
         self.binary, self.root, self.environment = binary, directory / "image", {}
         self._install(binary)
         text = (DEPLOY / "Dockerfile").read_text().replace("\\\n", " ")
-        for verb, rest in re.findall(r"^([A-Z]+) (.*)", text[text.rindex("\nFROM ") :], re.MULTILINE):
-            if verb == "RUN":
+        for instruction, rest in re.findall(r"^([A-Z]+) (.*)", text[text.rindex("\nFROM ") :], re.MULTILINE):
+            if instruction == "RUN":
                 run("bwrap", *self.file_system("--bind"), "sh", "-c", rest)
-            elif verb == "ENV":
+            elif instruction == "ENV":
                 self.environment |= dict(pair.split("=", 1) for pair in shlex.split(rest))
-            elif verb == "USER":
+            elif instruction == "USER":
                 self.user = rest
-            elif verb == "ENTRYPOINT":
+            elif instruction == "ENTRYPOINT":
                 self.entry_point = json.loads(rest)
-            elif verb == "CMD":
+            elif instruction == "CMD":
                 self.arguments = json.loads(rest)
-            elif verb == "HEALTHCHECK":
+            elif instruction == "HEALTHCHECK":
                 self.health_check = json.loads(rest.split(" CMD ")[1])
 
     def _install(self, binary):

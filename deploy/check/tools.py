@@ -1,4 +1,4 @@
-"""Runs the real tools, and returns what they render."""
+"""Wrappers that run the deployment tools and return their output."""
 
 import json
 import shutil
@@ -38,7 +38,7 @@ def run(*command, **options):
     return succeeded(attempt(*command, **options))
 
 
-def refused(result, reason):
+def expect_failure(result, reason):
     expect(result.returncode != 0 and reason in result.stderr, f"expected an error with {reason!r}: {result.stderr}")
 
 
@@ -55,10 +55,10 @@ def wait_while(problem, seconds=120):
         time.sleep(0.3)
 
 
-def helm(verb, values):
-    name = ["duolog"] if verb == "template" else ["--strict"]
+def helm(subcommand, values):
+    name = ["duolog"] if subcommand == "template" else ["--strict"]
     options = ["--namespace", "streams", "--values", "-"]
-    return attempt("helm", verb, *name, CHART, *options, input=json.dumps(REQUIRED_VALUES | values))
+    return attempt("helm", subcommand, *name, CHART, *options, input=json.dumps(REQUIRED_VALUES | values))
 
 
 def helm_objects(values):

@@ -1,6 +1,6 @@
-"""The ways to deploy. Each does what its page tells the operator to do, and what its orchestrator does with the files.
+"""The deployment methods. Each class performs the operator's documented steps, and emulates the orchestrator.
 
-A way has `ca`, `password`, `spec(ordinal)`, `data(ordinal)`, `addresses(protocol)` by ordinal, `set_id(ordinal, id)` and
+A deployment has `ca`, `password`, `spec(ordinal)`, `data(ordinal)`, `addresses(protocol)` by ordinal, `set_id(ordinal, id)` and
 `unready(container)`, which returns the reason why the health check fails, if it does.
 """
 
@@ -18,7 +18,7 @@ from sandbox import Spec
 from tools import DEPLOY, attempt, compose_config, compose_project, expect, failure, helm_objects, run, succeeded
 
 
-class Way:
+class Deployment:
     def __init__(self, engine):
         self.engine, self.image, self.directory = engine, engine.image, engine.directory
 
@@ -49,7 +49,7 @@ def install(directory, owner, group, mode, files=(), file_mode=0):
     return directory
 
 
-class Systemd(Way):
+class Systemd(Deployment):
     def __init__(self, engine):
         super().__init__(engine)
         engine.names_are_public = True
@@ -91,12 +91,12 @@ class Systemd(Way):
         self.config = self.config.replace(f"\nid = {ordinal}\n", f"\nid = {node_id}\n")
 
     def administer(self, container, *arguments):
-        """From the operator's machine."""
+        """Runs the command on the operator's machine."""
         options = ["--profile=none", f"--tls-ca={self.ca}", "--username=admin", f"--password={self.password}"]
         return attempt(self.image.binary, "cluster", *arguments, "-b", f"{container.spec.dns_name}:8090", *options)
 
 
-class Compose(Way):
+class Compose(Deployment):
     def __init__(self, engine):
         super().__init__(engine)
         self.project = compose_project(self.directory)
@@ -143,7 +143,7 @@ class Compose(Way):
         self.render()
 
 
-class Helm(Way):
+class Helm(Deployment):
     """cert-manager is not run: `duolog cert` issues the certificate that the chart requests."""
 
     def __init__(self, engine, service_type):
@@ -177,7 +177,7 @@ class Helm(Way):
         [self.container] = self.pod["containers"]
         self.ports = {port["name"]: port["containerPort"] for port in self.container["ports"]}
         headless = self.find("Service", self.set["serviceName"])["spec"]
-        # The sandbox assumes these three.
+        # The sandbox assumes these three settings.
         expect(self.set["podManagementPolicy"] == "Parallel", "the first pod would wait for the others forever")
         expect(headless["publishNotReadyAddresses"], "the pods could not resolve each other before they are ready")
         expect(not self.pod["enableServiceLinks"], "Kubernetes would add DUOLOG_ variables")

@@ -21,7 +21,7 @@ spec:
   commonName: {{ $name }} CA
   secretName: {{ $name }}-ca
   duration: 87600h
-  # A new key would end the trust between the nodes, and that of all clients.
+  # A new key would break the trust between the nodes, and that of all clients.
   privateKey: { algorithm: ECDSA, size: 256, encoding: PKCS8, rotationPolicy: Never }
   issuerRef: { kind: Issuer, name: {{ $name }}-self-signed }
 ---
