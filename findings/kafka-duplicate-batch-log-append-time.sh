@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Kafka 4.4.0: when an idempotent producer's batch arrives a second time, the response carries the batch's greatest timestamp as
-# its log append time, although the topic uses CreateTime. The first response has -1 there. So a retry changes what the
-# producer is told about its records. Output seen, for records with the timestamps 1000 and 2000:
+# its log append time, although the topic uses CreateTime. The first response has -1 there. So a retry changes the timestamps
+# that the producer reports. Output seen, for records with the timestamps 1000 and 2000:
 #   offset 0, log append time -1
 #   offset 0, log append time 2000
 # Needs Java 17, Maven and Python.

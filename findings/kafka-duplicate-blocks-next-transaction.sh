@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Kafka 4.4.0, transaction version 1: a late duplicate blocks the next transaction. If a transaction's first Produce to a
-# partition repeats the last batch of the previous transaction, Kafka answers it as a duplicate, as it should. But it then rejects
+# partition repeats the last batch of the previous transaction, Kafka treats it as a duplicate, as it should. But it then rejects
 # the batch with the next sequence number with 45 (OUT_OF_ORDER_SEQUENCE_NUMBER). Output seen:
 #   first transaction, sequence 0: error 0, offset 0
 #   second transaction, sequence 1: error 0, offset 2

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Kafka 4.4.0: a fenced producer can abort the transaction of its successor. It sends InitProducerId with its producer id and
-# its stale epoch, as a client does to recover from an error. The final answer is 90 (PRODUCER_FENCED), as it should be. But by
+# its stale epoch, as a client does to recover from an error. The final response is 90 (PRODUCER_FENCED), as it should be. But by
 # then Kafka has aborted the successor's ongoing transaction and raised the epoch, so the successor is fenced too. Output seen:
 #   before: Ongoing, epoch 1
 #   InitProducerId with epoch 0: error 90

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# kafka-python 3.0.13 with Kafka 4.4.0: a wrong SASL password raises no authentication error. The client logs in again and again
+# kafka-python 3.0.13 with Kafka 4.4.0: a wrong SASL password raises no authentication error. The client retries the login
 # until bootstrap_timeout_ms (30 s by default) has passed, and then raises a time-out. Output seen:
 #   right password: connected
 #   wrong password: KafkaTimeoutError

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # openraft 0.10.0-alpha.37: a leader postpones a purge of entries that are in flight to a follower. If the node loses its leadership
-# before that follower answers, the purge stays undone. Requesting the same purge again returns Ok and does nothing, because it counts
+# before that follower responds, the purge does not run. Requesting the same purge again returns Ok and does nothing, because it counts
 # as scheduled. A newer snapshot resumes it. Three nodes run in one process, and each wait is a minute of simulated time.
 # The output seen is $expected below. Needs Rust.
 set -euo pipefail
@@ -115,7 +115,7 @@ impl RaftStateMachine<C> for Store {
     async fn install_snapshot(&mut self, _: &SnapshotMetaOf<C>, _: ()) -> Io<()> { unreachable!("no node falls that far behind") }
 }
 
-/// Reaches one node of the cluster.
+/// A connection to one node of the cluster.
 #[derive(Clone, Default)]
 struct Link {
     nodes: Arc<Mutex<BTreeMap<u64, Raft<C, Store>>>>,
@@ -174,7 +174,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         let node = link.node();
         node.initialize(BTreeSet::from([1, 2, 3])).await?;
         sleep(minute).await;
-        // Node 2 commits the entry, which is on its way to node 3 for 300 ms.
+        // Node 2 commits the entry, which is in flight to node 3 for 300 ms.
         let index = node.client_write("entry".to_owned()).await?.log_id.index;
         node.trigger().snapshot().await?;
         sleep(moment).await;

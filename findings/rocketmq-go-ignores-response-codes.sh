@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # rocketmq-client-go 2.1.2: the push consumer does not read the code of two responses, so an error does more harm than a timeout.
 # - CONSUMER_SEND_MSG_BACK (request 36): an error counts as a success. The consumer commits past the message that its listener
-#   wanted again, although the broker stored no retry. After a timeout, the consumer keeps the message and delivers it again.
-# - GET_CONSUMER_LIST_BY_GROUP (request 38): an error counts as an empty group, and the consumer gives up its queues until a later
+#   failed, although the broker stored no retry. After a timeout, the consumer keeps the message and delivers it again.
+# - GET_CONSUMER_LIST_BY_GROUP (request 38): an error counts as an empty group, and the consumer releases its queues until a later
 #   rebalance succeeds. After a timeout, it keeps them.
 # The scripted broker has one queue with one message. The output seen is $expected below. Needs Go.
 set -euo pipefail
@@ -41,7 +41,7 @@ type header struct {
 
 var (
 	order               = binary.BigEndian
-	failing             = must(strconv.Atoi(os.Args[1])) // The request that gets the answer below.
+	failing             = must(strconv.Atoi(os.Args[1])) // The request that gets the response below.
 	answer              = os.Args[2]
 	clientID, committed atomic.Value
 	pulls, deliveries   atomic.Int32
@@ -70,7 +70,7 @@ func message() []byte {
 	return stored
 }
 
-// Plays the name server and the broker.
+// Simulates the name server and the broker.
 func serve(connection net.Conn) {
 	for size := uint32(0); binary.Read(connection, order, &size) == nil; {
 		frame := make([]byte, size)
@@ -108,7 +108,7 @@ func serve(connection net.Conn) {
 			} else {
 				response.Code = 19
 			}
-			if pulls.Add(1) == 5 && failing == 38 { // A one-way notice that starts a rebalance.
+			if pulls.Add(1) == 5 && failing == 38 { // A one-way notification that starts a rebalance.
 				send(connection, header{Code: 40, Flag: 2, ExtFields: map[string]string{"consumerGroup": "billing"}}, nil)
 			}
 		}

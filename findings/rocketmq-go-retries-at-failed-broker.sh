@@ -30,7 +30,7 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-// Plays the name server and the broker "up".
+// Simulates the name server and the broker "up".
 func serve(connection net.Conn, closedPort net.Addr) {
 	order := binary.BigEndian
 	for size := uint32(0); binary.Read(connection, order, &size) == nil; {

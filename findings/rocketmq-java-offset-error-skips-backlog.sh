@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# rocketmq-client 4.9.8 (Java) takes an error response to QUERY_CONSUMER_OFFSET (request 14) for a group without an offset, whatever
+# rocketmq-client 4.9.8 (Java) treats an error response to QUERY_CONSUMER_OFFSET (request 14) as a missing offset, whatever
 # the code. With the default settings, a push consumer then starts at the end of the queue and commits that offset, so one transient
-# error skips the backlog. Version 5.5.0 asks again. The scripted broker has a queue that ends at 100 and a group at offset 40. It
-# answers the first query with the code shown, and later queries with the offset.
+# error skips the backlog. Version 5.5.0 retries. The scripted broker has a queue that ends at 100 and a group at offset 40. It
+# responds to the first query with the code shown, and to later queries with the offset.
 # The output seen is $expected below. Needs Java 17 and Maven.
 set -euo pipefail
 dir=$(mktemp -d)

@@ -2,8 +2,8 @@
 # rocketmq-filter 5.5.0: the "SQL92" filter departs from SQL for ordinary conditions.
 # - The literal's type decides how a property is read. "price > 3" does not match price=3.50, and "id > 5" does not match
 #   id=2147483648: the evaluation throws, and the broker counts that as no match.
-# - The literal 0.0 is refused, because the parser compares it with Double.MIN_VALUE, which is positive.
-# - Text behind a complete condition is ignored. "color LIKE 'r%'" is accepted and read as "color", which matches nothing.
+# - The literal 0.0 is rejected, because the parser compares it with Double.MIN_VALUE, which is positive.
+# - Text after a complete condition is ignored. "color LIKE 'r%'" is accepted and read as "color", which matches nothing.
 # The output seen is $expected below. Needs Java 17 and Maven.
 set -euo pipefail
 dir=$(mktemp -d); trap 'rm -rf "$dir"' EXIT; cd "$dir"
