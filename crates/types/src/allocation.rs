@@ -64,8 +64,8 @@ pub fn nearby(rooms: &[Option<usize>], consumers: &[Option<usize>], own: usize) 
     };
     let (near, others) = (queues(&in_room), queues(&|room| !has_consumer(room)));
     let neighbours = consumers.iter().filter(|room| in_room(room)).count().max(1);
-    let place = consumers[..own].iter().filter(|room| in_room(room)).count();
-    let near = &near[part(near.len(), neighbours, place)];
+    let index_in_room = consumers[..own].iter().filter(|room| in_room(room)).count();
+    let near = &near[part(near.len(), neighbours, index_in_room)];
     let far = &others[part(others.len(), consumers.len(), own)];
     near.iter().chain(far).copied().collect()
 }
@@ -75,16 +75,16 @@ struct Ring(Vec<(u64, usize)>);
 
 impl Ring {
     fn new(consumers: &[&str]) -> Self {
-        let place = |own: usize, number: u32| (hash(consumers[own].as_bytes(), u64::from(number)), own);
+        let point = |own: usize, number: u32| (hash(consumers[own].as_bytes(), u64::from(number)), own);
         let mut ring: Vec<_> =
-            (0..consumers.len()).flat_map(|own| (0..VIRTUAL_NODES).map(move |number| place(own, number))).collect();
+            (0..consumers.len()).flat_map(|own| (0..VIRTUAL_NODES).map(move |number| point(own, number))).collect();
         ring.sort_unstable();
         Self(ring)
     }
 
     fn owner(&self, queue: usize) -> usize {
         let at = (hash(b"queue", queue as u64), 0);
-        let next = self.0.partition_point(|place| *place < at);
+        let next = self.0.partition_point(|point| *point < at);
         self.0[next % self.0.len()].1
     }
 }

@@ -10,7 +10,7 @@ const ENTITIES_MAX: usize = 10_000;
 /// Longest user name or client id of an entity, in bytes.
 const NAME_BYTES_MAX: usize = 255;
 
-/// What a quota limits.
+/// The rate that a quota limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum QuotaKind {
     /// Bytes per second that a node accepts.

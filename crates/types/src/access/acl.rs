@@ -250,8 +250,8 @@ impl AclFilter {
     /// Whether the filter matches the ACL.
     #[must_use]
     pub fn finds(&self, acl: &Acl) -> bool {
-        fn field_matches<T: PartialEq>(wanted: Option<&T>, found: &T) -> bool {
-            wanted.is_none_or(|wanted| wanted == found)
+        fn field_matches<T: PartialEq>(expected: Option<&T>, found: &T) -> bool {
+            expected.is_none_or(|expected| expected == found)
         }
         let has_name = match self.pattern {
             AclPatternFilter::Any => field_matches(self.name.as_ref(), &acl.name),

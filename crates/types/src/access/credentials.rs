@@ -42,7 +42,7 @@ impl ScramMechanism {
     }
 }
 
-/// What a server keeps of a password (RFC 5802). `Debug` shows only the iterations.
+/// The verifier that a server stores for a password (RFC 5802). `Debug` shows only the iterations.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScramVerifier {
     /// Iterations of PBKDF2.

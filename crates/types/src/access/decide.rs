@@ -59,18 +59,18 @@ fn is_same_host(named: &str, host: &str) -> bool {
         || (named.contains(':') && named.parse::<IpAddr>().is_ok_and(|ip| host.parse() == Ok(ip.to_canonical())))
 }
 
-fn denies(denied: AclOperation, wanted: AclOperation) -> bool {
-    denied == wanted || denied == AclOperation::All
+fn denies(denied: AclOperation, requested: AclOperation) -> bool {
+    denied == requested || denied == AclOperation::All
 }
 
-fn allows(allowed: AclOperation, wanted: AclOperation) -> bool {
+fn allows(allowed: AclOperation, requested: AclOperation) -> bool {
     use AclOperation::{Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
-    let implies = match wanted {
+    let implies = match requested {
         Describe => matches!(allowed, Read | Write | Delete | Alter),
         DescribeConfigs => allowed == AlterConfigs,
         _ => false,
     };
-    implies || denies(allowed, wanted)
+    implies || denies(allowed, requested)
 }
 
 #[cfg(test)]
@@ -96,7 +96,7 @@ mod tests {
     #[test]
     fn authorization_matches_kafka() {
         // Columns: the ACLs; the operation that ann requests on topic orders from 10.0.0.1; whether it is allowed.
-        for (rules, wanted, expected) in [
+        for (rules, requested, expected) in [
             (&[][..], "read", false),
             (&["ALLOW ann * read = orders"], "read", true),
             (&["ALLOW ann * read = orders"], "write", false),
@@ -126,8 +126,8 @@ mod tests {
         ] {
             let acls: Vec<Acl> = rules.iter().map(|text| rule(text)).collect();
             let session = Session::new(Principal::User("ann".into()), [10, 0, 0, 1].into(), "default".into());
-            let action = Action::on_topic(wanted.parse().unwrap(), "orders");
-            assert_eq!(is_allowed(&acls, &session, action), expected, "{rules:?} {wanted}");
+            let action = Action::on_topic(requested.parse().unwrap(), "orders");
+            assert_eq!(is_allowed(&acls, &session, action), expected, "{rules:?} {requested}");
             let group = Action::on_group(action.operation, "orders");
             assert!(!is_allowed(&acls, &session, group), "a topic ACL must not apply to groups");
         }
