@@ -12,7 +12,7 @@ use crate::encoding::header::{ATTRIBUTES_AT, COMPRESSION_MASK, LENGTH_AT, LENGTH
 use crate::patch::patch_timestamp;
 use crate::{BATCH_HEADER_BYTES, BatchError, RecordBatch};
 
-/// What compaction needs to know of a record.
+/// The fields of a record that compaction uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KeyedRecord<'a> {
     /// Its offset.

@@ -71,13 +71,13 @@ pub struct ConsumerMember {
     pub previous_epoch: i32,
     /// Its partitions, each with the member epoch in which it got the partition.
     pub assigned: BTreeMap<TopicPartition, i32>,
-    /// The partitions that it must give up and still owns, with the same epochs.
+    /// The partitions that it must revoke and still owns, with the same epochs.
     pub revoking: BTreeMap<TopicPartition, i32>,
     /// Its part of the target assignment.
     pub target: Partitions,
 }
 
-/// What a classic member sent in its JoinGroup.
+/// The fields of a classic member's JoinGroup request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClassicProtocols {
     /// The member is removed after this long without a heartbeat.

@@ -52,10 +52,10 @@ impl TagFilter {
         Self(1 << (hash & 63) | 1 << (hash >> 32 & 63))
     }
 
-    /// Whether the tag may be present. `wanted` is the filter of one tag.
+    /// Whether the tag may be present. `query` is the filter of one tag.
     #[must_use]
-    pub fn may_hold(self, wanted: Self) -> bool {
-        self.0 & wanted.0 == wanted.0
+    pub fn may_hold(self, query: Self) -> bool {
+        self.0 & query.0 == query.0
     }
 }
 
@@ -72,10 +72,10 @@ impl NameFilter {
         Self([0, 16, 32, 48].into_iter().fold(0, |bits, shift| bits | 1 << (hash >> shift & 63)))
     }
 
-    /// Whether the name may be present. `wanted` is the filter of one name.
+    /// Whether the name may be present. `query` is the filter of one name.
     #[must_use]
-    pub fn may_hold(self, wanted: Self) -> bool {
-        self.0 & wanted.0 == wanted.0
+    pub fn may_hold(self, query: Self) -> bool {
+        self.0 & query.0 == query.0
     }
 }
 

@@ -106,10 +106,10 @@ impl RecordBatch {
             (&mut body).take(RECORD_HEAD_BYTES_MAX).read_to_end(&mut bytes).map_err(|error| codec.failure(&error))?;
             let delta = offset_delta(&bytes[head_start..]);
             let delta = delta.ok_or(BatchError::Record { index, what: "invalid offset delta" })?;
-            let is_wanted = view.base_offset().0.saturating_add(i64::from(delta)) >= from.0;
-            if !is_wanted || found > record_bytes_max {
+            let is_in_range = view.base_offset().0.saturating_add(i64::from(delta)) >= from.0;
+            if !is_in_range || found > record_bytes_max {
                 io::copy(&mut body, &mut io::sink()).map_err(|error| codec.failure(&error))?;
-                return if is_wanted {
+                return if is_in_range {
                     Err(BatchError::RecordTooLarge { index: delta, found, limit: record_bytes_max })
                 } else {
                     Ok(None)

@@ -17,17 +17,17 @@ proptest! {
     #[test]
     fn remaining_records_and_header_are_unchanged(
         codec in prop::sample::select(&Compression::ALL[..]),
-        wanted in prop::collection::vec((any::<bool>(), 0_i64..1_000), 1..20), from in 100_i64..120,
+        inputs in prop::collection::vec((any::<bool>(), 0_i64..1_000), 1..20), from in 100_i64..120,
     ) {
         let builder = BatchBuilder::new().compression(codec).base_offset(Offset(100)).leader_epoch(LeaderEpoch(4));
         let mut builder = builder.producer(ProducerId(7), ProducerEpoch(2), 30).transactional();
-        for (_, time) in &wanted {
+        for (_, time) in &inputs {
             let (value, headers) = (time.to_string(), [RecordHeader::text("name", "text")]);
             let value = (time % 3 != 0).then_some(value.as_bytes());
             builder.push_with_headers(TimestampMs(*time), Some(b"key"), value, &headers).unwrap();
         }
         let batch = builder.build().unwrap();
-        let is_kept = |offset: Offset| wanted[offset.0 as usize - 100].0;
+        let is_kept = |offset: Offset| inputs[offset.0 as usize - 100].0;
         let expected: Vec<_> = records(&batch).into_iter().filter(|record| is_kept(record.offset)).collect();
         let part = match batch.retain(LIMIT, |record| is_kept(record.offset)).unwrap() {
             Retained::All => batch.clone(),
