@@ -1,5 +1,5 @@
 //! The state machine of a transactional id (ADR 0031). Apply runs it, and the coordinator runs it on a copy of the
-//! row to answer requests that change nothing. The results follow Kafka 4.4.0.
+//! row to respond to requests that change nothing. The results follow Kafka 4.4.0.
 //!
 //! ```text
 //!          Init             Add              End, Abort, Init            written

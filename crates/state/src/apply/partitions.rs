@@ -30,7 +30,7 @@ fn upsert_topic(
     context: &mut Context<'_>,
     topic_id: TopicId,
     catalog_version: u64,
-    wanted: &[u32],
+    requested: &[u32],
     config: TopicConfig,
 ) -> Result<Response, StateError> {
     let mut partitions = match reader::hosted_topic(&context.tables, topic_id)? {
@@ -41,7 +41,7 @@ fn upsert_topic(
         Some(TopicRow::Live { partitions, .. }) => partitions.into_iter().collect::<BTreeSet<_>>(),
         None => BTreeSet::new(),
     };
-    for &partition in wanted {
+    for &partition in requested {
         if partitions.insert(partition) {
             let partition = TopicPartition { topic: topic_id, partition };
             context.put(TableId::Topics, keys::topic_partition(partition), &PartitionRow::default());
@@ -111,7 +111,7 @@ fn advance_log_start(context: &mut Context<'_>, tp: TopicPartition, offset: Offs
         let last = if kept.is_some() { kept } else { reader::last_batch(&context.tables, tp)? };
         context.released.extend(last.map(|last| first.row.sequenced_at()..=last.row.sequenced_at()));
     }
-    // Positions tell the sizes only of batches that compaction has not reached.
+    // Positions determine the sizes only of batches that compaction has not reached.
     let gaps_end = row.gaps_end.clamp(first_before, first_kept);
     let position = |offset| {
         let batch = reader::scan_batches(&context.tables, tp, offset, 1)?.pop();

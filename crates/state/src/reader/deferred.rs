@@ -37,20 +37,20 @@ pub fn deferred(
         .transpose()
 }
 
-/// The deferred messages of a topic whose row matches `is_wanted`, by partition and address.
+/// The deferred messages of a topic whose row matches `predicate`, by partition and address.
 ///
 /// # Errors
 /// See [`super::applied`].
 pub fn deferred_of_topic(
     tables: &dyn TableReader,
     topic: TopicId,
-    mut is_wanted: impl FnMut(&DeferredRow) -> bool,
+    mut predicate: impl FnMut(&DeferredRow) -> bool,
 ) -> Result<Vec<(TopicPartition, Address, DeferredRow)>, StateError> {
     let mut found = Vec::new();
     let end = keys::topic_end(topic);
     for_each(tables, TableId::DeferredMessages, topic.0.to_vec(), Some(&end), |key, value| {
         let row = codec::decode::<DeferredRow>(value)?;
-        if is_wanted(&row) {
+        if predicate(&row) {
             let (tp, address) = keys::split_deferred(key)?;
             found.push((tp, address, row));
         }

@@ -23,7 +23,7 @@ pub struct StoredBatch {
     pub location: BatchLocation,
     /// Its base offset; `NO_OFFSET` for a deferred message, also after it became visible.
     pub base_offset: Offset,
-    /// Its leader epoch; `None` where the row does not know it.
+    /// Its leader epoch; `None` if the row does not store it.
     pub leader_epoch: Option<LeaderEpoch>,
 }
 

@@ -105,17 +105,17 @@ fn row_before(tables: &dyn TableReader, tp: TopicPartition, key: &[u8]) -> Resul
     tables.last(TableId::TimeIndex, &keys::partition(tp), key)?.map(|(_, value)| codec::decode(&value)).transpose()
 }
 
-/// The first batch from the one that holds `from` that is `wanted`.
+/// The first batch that matches `predicate`, starting at the batch that contains `from`.
 fn first_batch(
     tables: &dyn TableReader,
     tp: TopicPartition,
     from: Offset,
-    mut wanted: impl FnMut(&Batch) -> bool,
+    mut predicate: impl FnMut(&Batch) -> bool,
 ) -> Result<Option<Batch>, StateError> {
     let mut next = from;
     loop {
         let page = scan_batches(tables, tp, next, PAGE_ROWS)?;
-        if let Some(found) = page.iter().find(|batch| wanted(batch)) {
+        if let Some(found) = page.iter().find(|batch| predicate(batch)) {
             return Ok(Some(*found));
         }
         match page.last() {

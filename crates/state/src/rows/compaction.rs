@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::versioned;
 
-/// What the completed passes of compaction have achieved in a partition.
+/// The result of a partition's completed compaction passes.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct CompactionRow {
     /// No record below this offset is superseded by another one below it.

@@ -63,7 +63,7 @@ impl TransactionPhase {
 /// Participants of a transaction, each with the broker group that stores it.
 pub type Participants = BTreeSet<(BrokerGroupId, Participant)>;
 
-/// A place that a transaction writes to.
+/// A resource that a transaction writes to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Participant {
     /// The records of a partition.

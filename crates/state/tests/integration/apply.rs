@@ -127,9 +127,9 @@ fn check_deferred(tables: &dyn TableReader, sample: &SampleLog) {
     for ((tp, address), row) in &found {
         let DeferredState::Visible { offset, .. } = row.state else { continue };
         let batch = reader::find_batch(tables, *tp, offset).unwrap().expect("its row in the consume queue");
-        let place = (batch.row.index, batch.row.slot, batch.row.start, batch.row.size_bytes);
+        let location = (batch.row.index, batch.row.slot, batch.row.start, batch.row.size_bytes);
         assert!(batch.row.is_reference());
-        assert_eq!(place, (address.index, address.slot, row.start, row.size_bytes), "{tp} at {offset}");
+        assert_eq!(location, (address.index, address.slot, row.start, row.size_bytes), "{tp} at {offset}");
         references += 1;
     }
     assert_eq!(tables.scan(TableId::References, b"", None, 10_000).unwrap().len(), references);
