@@ -1,4 +1,4 @@
-//! What the coordinator knows of the cluster: topics, their ACLs, group configs and the hosts of partitions.
+//! The coordinator's view of the cluster: topics, their ACLs, group configs and the hosts of partitions.
 
 use std::collections::BTreeMap;
 

@@ -59,7 +59,7 @@ pub enum GroupError {
     /// A ConsumerGroupHeartbeat breaks the stated rule (42).
     #[error("{0}")]
     InvalidRequest(&'static str),
-    /// The member must give up its partitions and rejoin (110).
+    /// The member must release its partitions and rejoin (110).
     #[error("the member epoch is fenced: give up all partitions and rejoin")]
     FencedMemberEpoch,
     /// The static member that has the instance id has not left (111).

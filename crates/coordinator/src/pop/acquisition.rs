@@ -184,9 +184,9 @@ impl PopQueue {
         acquisition: &mut Acquisition,
         offset: Offset,
         order: Option<u64>,
-        is_wanted: bool,
+        matches_filter: bool,
     ) -> Offer {
-        if !is_wanted {
+        if !matches_filter {
             self.cursor = Offset(offset.0 + 1);
             return Offer::Done;
         }

@@ -6,9 +6,9 @@
 //! bytes in flight. It is a pure state machine: the broker's driver feeds it events and executes its [`Output`]s.
 //!
 //! ```text
-//!            start                 barrier_applied              proposal_refused
+//!            start                 barrier_applied              proposal_rejected
 //!  Stopped ─────────▶ Opening(run) ───────────────▶ Running ─────────────────────┐
-//!     ▲                 ▲   │ barrier_refused          │                         │
+//!     ▲                 ▲   │ barrier_rejected         │                         │
 //!     │ stop            │   ▼                          │ the rest of the run is  │
 //!     └── from all      └ Closed ◀── reopen            │ rejected, run + 1       │
 //!                       └────────────────────────────────────────────────────────┘

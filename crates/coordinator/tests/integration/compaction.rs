@@ -103,7 +103,7 @@ impl Log {
         rows.iter().map(|row| self.read(row)).collect()
     }
 
-    /// What a `read_committed` consumer gets, by offset.
+    /// The records that a `read_committed` consumer reads, by offset.
     fn committed(&self) -> Vec<(i64, Pair)> {
         let (end, mut found) = (self.stable_end(), Vec::new());
         let aborted = reader::aborted_transactions(self.machine.tables(), TP, Offset(0)..end).unwrap();

@@ -58,7 +58,7 @@ enum Step {
 
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
-        8 => (0_u64..4, prop::bool::weighted(0.8)).prop_map(|(group, wanted)| Step::Append(group, wanted)),
+        8 => (0_u64..4, prop::bool::weighted(0.8)).prop_map(|(group, is_match)| Step::Append(group, is_match)),
         6 => (1_usize..6, 0_i64..200, prop::option::of(0_u8..2), prop::option::weighted(0.3, 0_usize..4))
             .prop_map(|(count, invisible_ms, renewer, readable)| Step::Receive { count, invisible_ms, renewer, readable }),
         6 => (0_usize..64).prop_map(Step::Acknowledge),
@@ -158,8 +158,8 @@ impl World {
         }
         while !is_too_much && taking.has_capacity() {
             let cursor = self.queue.cursor();
-            let Some((order, is_wanted)) = self.log.get(cursor.0 as usize).copied() else { break };
-            if self.queue.offer(&mut taking, cursor, order, is_wanted) == Offer::Full {
+            let Some((order, is_match)) = self.log.get(cursor.0 as usize).copied() else { break };
+            if self.queue.offer(&mut taking, cursor, order, is_match) == Offer::Full {
                 break;
             }
         }
@@ -209,9 +209,9 @@ impl World {
     /// Every earlier message of its group is settled, or delivered right before it.
     fn check_order(&self, offset: Offset, before: &[Offset]) {
         let Some(order) = self.log[offset.0 as usize].0 else { return };
-        for (earlier, (other, is_wanted)) in (0..offset.0).map(Offset).zip(&self.log) {
+        for (earlier, (other, is_match)) in (0..offset.0).map(Offset).zip(&self.log) {
             let is_done = self.acknowledged.contains(&earlier) || before.contains(&earlier);
-            assert!(*other != Some(order) || !is_wanted || is_done, "{offset} was delivered before {earlier}");
+            assert!(*other != Some(order) || !is_match || is_done, "{offset} was delivered before {earlier}");
         }
     }
 
@@ -230,7 +230,7 @@ impl World {
 
     fn run(&mut self, step: Step) {
         match step {
-            Step::Append(group, is_wanted) => self.log.push(((group > 0).then_some(group), is_wanted)),
+            Step::Append(group, is_match) => self.log.push(((group > 0).then_some(group), is_match)),
             Step::Receive { count, invisible_ms, renewer, readable } => {
                 self.readable = readable.unwrap_or(usize::MAX);
                 self.receive(count, invisible_ms, renewer);
@@ -363,8 +363,8 @@ impl World {
                 break;
             }
         }
-        let wanted = (0..).map(Offset).zip(&self.log).filter(|(_, (_, is_wanted))| *is_wanted);
-        for (offset, _) in wanted {
+        let matching = (0..).map(Offset).zip(&self.log).filter(|(_, (_, is_match))| *is_match);
+        for (offset, _) in matching {
             assert!(self.acknowledged.contains(&offset), "{offset} was lost");
         }
         assert!(self.queue.deliveries().is_empty());

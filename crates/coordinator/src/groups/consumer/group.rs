@@ -47,7 +47,7 @@ impl Deadlines {
     }
 }
 
-/// What the next update must contain.
+/// The changes that the next update must contain.
 #[derive(Debug)]
 enum Unproposed {
     /// The header if it differs from this one, and these members.

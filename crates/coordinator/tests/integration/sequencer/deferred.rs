@@ -111,7 +111,7 @@ fn handle_of_lost_entry_does_not_resolve_its_replacement() {
     cluster.deliver(true);
     cluster.deliver(true);
     let lost = cluster.handle(lost).expect("it was appended");
-    // Both are lost; the new run's barrier takes the first one's place.
+    // Both are lost; the new run's barrier replaces the first one.
     cluster.fail_over(0);
     cluster.run_until_idle();
     let other = half(&mut cluster);
