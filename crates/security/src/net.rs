@@ -1,4 +1,4 @@
-//! What precedes TLS on every port: connecting, and making room for a new connection.
+//! The layer below TLS on every port: connecting, and making room for a new connection.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;

@@ -26,10 +26,10 @@ use token::TokenValidator;
 
 /// The longest SASL message or `Authorization` header.
 pub const CREDENTIALS_BYTES_MAX: usize = 32 << 10;
-/// A failed login is answered after this time (Kafka's `connection.failed.authentication.delay.ms`).
+/// The delay of the response to a failed login (Kafka's `connection.failed.authentication.delay.ms`).
 pub const FAILURE_DELAY: Duration = Duration::from_millis(100);
 
-/// Looks up a user in the catalog. An error says why the catalog cannot answer now.
+/// Looks up a user in the catalog. An error describes why the catalog is unavailable.
 pub type Users<'a> = &'a (dyn Fn(&str) -> Result<Option<User>, String> + Sync);
 
 /// A successful login.
@@ -51,7 +51,7 @@ pub enum LoginError {
     Rejected {
         /// The name that the client claimed.
         user: Option<String>,
-        /// For the audit log only: it tells whether the user exists.
+        /// For the audit log only: it reveals whether the user exists.
         reason: String,
     },
     /// The credentials cannot be checked now. The client should retry.
@@ -150,7 +150,7 @@ impl Authenticator {
         let mut is_correct = {
             let mut verified = self.verified.lock();
             let matches = verified.get(name).is_some_and(|last| last.as_ref().ct_eq(digest.as_ref()).into());
-            // A quick answer shows that a guess is right, so only one guess gets this shortcut.
+            // A quick response reveals that a guess is right, so only one guess gets this shortcut.
             if !matches {
                 verified.remove(name);
             }
@@ -242,9 +242,9 @@ mod tests {
         let (server, users) = (Authenticator::default(), |_: &str| Ok(Some(user.clone())));
         server.check_password("ann", "the-password", &users).await.unwrap();
         server.hashing.forget_permits(usize::MAX);
-        for (password, is_answered) in [("the-password", true), ("wrong", false), ("the-password", false)] {
-            let answer = timeout(Duration::ZERO, server.check_password("ann", password, &users)).await;
-            assert_eq!(answer.is_ok(), is_answered, "{password}");
+        for (password, is_immediate) in [("the-password", true), ("wrong", false), ("the-password", false)] {
+            let response = timeout(Duration::ZERO, server.check_password("ann", password, &users)).await;
+            assert_eq!(response.is_ok(), is_immediate, "{password}");
         }
     }
 }

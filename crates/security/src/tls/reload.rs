@@ -21,7 +21,7 @@ pub(super) struct Reloading<T> {
 
 struct Loaded<T> {
     checked_at: Instant,
-    /// What the files held when `value` was built; `None` for an unreadable file.
+    /// The contents of the files when `value` was built; `None` for an unreadable file.
     contents: Vec<Option<Vec<u8>>>,
     /// The content of the last failure, which is logged once.
     failed: Option<Vec<Option<Vec<u8>>>>,
