@@ -1,4 +1,4 @@
-//! What a workload does with a message. Each decision derives from the message's value, so all clients agree on it.
+//! A workload's decisions about a message. Each derives from the message's value, so all clients agree on it.
 
 use duolog_types::fnv1a;
 

@@ -30,8 +30,8 @@ pub fn check(view: &View, findings: &mut Findings) {
     let are_short = run.faults.iter().all(|name| SHORT_FAULTS.contains(&name.as_str()));
     let every_ms = if are_short { SHORT_FAULT_EVERY_MS } else { FAULT_EVERY_MS };
     // On a slow machine a fault lasts longer and delays the next one.
-    let wanted = load_ms.div_ceil(every_ms).min(FAULTS_MIN).max(quiet_ms(view).div_ceil(every_ms));
-    if !run.without_faults && (all.len() as u64) < wanted {
+    let required_faults = load_ms.div_ceil(every_ms).min(FAULTS_MIN).max(quiet_ms(view).div_ceil(every_ms));
+    if !run.without_faults && (all.len() as u64) < required_faults {
         findings.inconclusive.push(format!("only {} faults in {} s", all.len(), load_ms / 1_000));
     }
     for topic in 0..view.history.topics.len() {

@@ -30,7 +30,7 @@ pub struct TransactionCounts {
     pub read: u64,
 }
 
-/// What a producer knows of its transaction.
+/// The state of a transaction, as its producer observed it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
     Open,
@@ -153,7 +153,7 @@ impl<'a> View<'a> {
     }
 
     fn counts(&self) -> TransactionCounts {
-        let count = |wanted| self.transactions.values().filter(|(state, _)| *state == wanted).count() as u64;
+        let count = |target| self.transactions.values().filter(|(state, _)| *state == target).count() as u64;
         let followers = self.reads.iter().filter(|((reader, _), _)| *reader != Reader::Final);
         TransactionCounts {
             began: self.transactions.len() as u64,

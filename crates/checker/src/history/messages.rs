@@ -97,7 +97,7 @@ pub enum End {
     RollBack,
 }
 
-/// The outcome of a request, as its client knows it.
+/// The outcome of a request, as its client observed it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
@@ -163,7 +163,7 @@ pub enum MessageEvent {
     FinalEnd { topic: u16, partition: i32, high_watermark: i64, read_all: bool },
     /// A record in the group's dead-letter topic, with its reported `origin`.
     DeadLetter { origin: MessagePosition, value: Value },
-    /// The drain phase after the faults ended after `waited_ms`, with `owed` items outstanding.
+    /// The drain phase, which follows the faults, finished after `waited_ms` with `owed` items outstanding.
     Drained { waited_ms: u64, owed: u64 },
     /// An event of a remoting consumer. The JSON object has a `step` field next to `message`.
     Remoting(RemotingEvent),

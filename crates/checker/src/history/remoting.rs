@@ -13,7 +13,7 @@ use super::{PartitionKey, Value};
 pub enum RemotingEvent {
     /// The response to a request of `client` to take or renew a queue lock.
     Locked { start_ms: u64, time_ms: u64, place: PartitionKey, client: u64, is_granted: bool },
-    /// `client` is about to unlock the queue. It never asks for a lock again.
+    /// `client` is about to unlock the queue. It never requests a lock again.
     Unlocking { time_ms: u64, place: PartitionKey, client: u64 },
     /// A consumer read the committed offset, and pulls from there. `None`: there is none, and it pulls from 0.
     Resumed { start_ms: u64, time_ms: u64, reader: u32, place: PartitionKey, offset: Option<i64> },

@@ -107,12 +107,12 @@ fn check_delivery(
     findings: &mut Findings,
     kept: &[Stored],
     delivery: Delivery,
-    before_in_answer: &[MessagePosition],
+    before_in_response: &[MessagePosition],
 ) {
     let Some(at) = kept.iter().position(|kept| kept.spot == delivery.spot) else { return };
     if kept[at].earlier_start_ms > delivery.time_ms {
         let comes_again =
-            |earlier: &&Stored| earlier.start_ms > delivery.time_ms && !before_in_answer.contains(&earlier.spot);
+            |earlier: &&Stored| earlier.start_ms > delivery.time_ms && !before_in_response.contains(&earlier.spot);
         if let Some(earlier) = kept[..at].iter().find(comes_again) {
             let text = format!(
                 "{} was redelivered after {}, which follows it, was delivered at {} ms",
@@ -126,7 +126,7 @@ fn check_delivery(
     }
     let blocking = kept[..at]
         .iter()
-        .find(|earlier| earlier.acked_at_ms > delivery.time_ms && !before_in_answer.contains(&earlier.spot));
+        .find(|earlier| earlier.acked_at_ms > delivery.time_ms && !before_in_response.contains(&earlier.spot));
     if let Some(earlier) = blocking {
         let text = format!(
             "{} was delivered at {} ms, though {} at offset {} was neither acknowledged nor before it in the response",

@@ -47,8 +47,8 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
             }
         }
         if view.whole.contains(&sends.topic) {
-            let transactions = |is_wanted: fn(&Outcome) -> bool| {
-                let commits = ends.iter().filter(|ended| ended.end == End::Commit && is_wanted(ended.outcome));
+            let transactions = |predicate: fn(&Outcome) -> bool| {
+                let commits = ends.iter().filter(|ended| ended.end == End::Commit && predicate(ended.outcome));
                 commits.map(|ended| ended.transaction).collect::<BTreeSet<_>>().len()
             };
             let least = transactions(|outcome| *outcome == Outcome::Ok);
