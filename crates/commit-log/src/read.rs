@@ -157,9 +157,9 @@ impl CommitLog {
         let Some((first, last)) = indexes().min().zip(indexes().max()) else { return };
         let files = self.shared().cold.read().overlapping(&(first..LogIndex(last.0.saturating_add(1))));
         for file in files {
-            let is_wanted =
+            let is_candidate =
                 |number: &usize| !is_found(&reads[*number]) && file.range.contains(&locations[*number].index);
-            let mut numbers: Vec<usize> = (0..locations.len()).filter(is_wanted).collect();
+            let mut numbers: Vec<usize> = (0..locations.len()).filter(is_candidate).collect();
             if numbers.is_empty() {
                 continue;
             }

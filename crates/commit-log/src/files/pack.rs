@@ -358,9 +358,9 @@ impl Pack {
     /// Reads batches and checks their CRCs, so that a corrupt copy does not hide another one. Ascending locations in adjacent blocks take one read.
     pub(crate) fn read(&self, locations: &[BatchLocation]) -> Vec<BatchRead> {
         let block_of = |key: Key| self.blocks.partition_point(|(first, _)| *first <= key).saturating_sub(1);
-        let wanted: Vec<(usize, Key)> = locations.iter().map(key_of).map(|key| (block_of(key), key)).collect();
-        let mut reads = Vec::with_capacity(wanted.len());
-        for run in wanted.chunk_by(|before, next| before.1 < next.1 && next.0 <= before.0 + 1) {
+        let lookups: Vec<(usize, Key)> = locations.iter().map(key_of).map(|key| (block_of(key), key)).collect();
+        let mut reads = Vec::with_capacity(lookups.len());
+        for run in lookups.chunk_by(|before, next| before.1 < next.1 && next.0 <= before.0 + 1) {
             let begin = self.position(run[0].0);
             let bytes = self.read_bytes(begin..self.position(run[run.len() - 1].0 + 1));
             for in_block in run.chunk_by(|before, next| before.0 == next.0) {

@@ -258,8 +258,8 @@ impl<'a> Window<'a> {
     /// `length` bytes, all within the file.
     fn bytes(&mut self, at: u64, length: u64) -> Result<&[u8], LogError> {
         if at < self.start || at + length > self.start + self.buffer.len() as u64 {
-            let wanted = length.max(WINDOW_BYTES).min(self.len - at);
-            self.buffer.resize(usize::try_from(wanted).expect("a record fits memory"), 0);
+            let read_bytes = length.max(WINDOW_BYTES).min(self.len - at);
+            self.buffer.resize(usize::try_from(read_bytes).expect("a record fits memory"), 0);
             self.file.read_exact_at(&mut self.buffer, at).map_err(|e| LogError::io("read", self.path, e))?;
             self.start = at;
         }

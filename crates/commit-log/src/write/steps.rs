@@ -53,8 +53,8 @@ impl LogSteps {
     #[must_use]
     pub fn begin_flush(&self) -> Step {
         match flusher::step(&self.0.shared) {
-            Ok(begun) => {
-                *self.0.flushing.lock() = Some(begun);
+            Ok(flush) => {
+                *self.0.flushing.lock() = Some(flush);
                 Step::Done
             }
             Err(step) => step,
@@ -63,9 +63,9 @@ impl LogSteps {
 
     /// Completes the flush in flight, if any.
     pub fn end_flush(&self) {
-        let begun = self.0.flushing.lock().take();
-        if let Some(begun) = begun {
-            flusher::finish_step(&self.0.shared, begun);
+        let flush = self.0.flushing.lock().take();
+        if let Some(flush) = flush {
+            flusher::finish_step(&self.0.shared, flush);
         }
     }
 

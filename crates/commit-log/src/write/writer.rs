@@ -402,9 +402,9 @@ impl Writer {
     fn allocate_ahead(&mut self, bytes: u64) -> Result<(), LogError> {
         let (ahead_bytes, step) = self.allocation();
         let needed = self.active.end_bytes + bytes;
-        let wanted = needed + ahead_bytes;
+        let target_bytes = needed + ahead_bytes;
         let mut space = None;
-        while self.active.allocated_bytes < wanted {
+        while self.active.allocated_bytes < target_bytes {
             match self.active.file.allocate(self.active.allocated_bytes, step) {
                 Ok(()) => self.active.allocated_bytes += step,
                 Err(error) => {
@@ -460,11 +460,11 @@ impl Writer {
         let file = shared.disk.create(&path).map_err(|e| LogError::io("create", &path, e))?;
         let (ahead_bytes, step) = self.allocation();
         let allocated_bytes = (header_bytes + ahead_bytes).next_multiple_of(step);
-        let begun = file
+        let init_result = file
             .allocate(0, allocated_bytes)
             .and_then(|()| file.write_all_at(&slices(&encoded), 0))
             .map_err(|e| LogError::io("allocate", &path, e));
-        if let Err(error) = begun {
+        if let Err(error) = init_result {
             if error.is_no_space() {
                 shared.disk.remove(&path).map_err(|e| LogError::io("remove", &path, e))?;
             }

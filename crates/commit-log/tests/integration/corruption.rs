@@ -71,14 +71,14 @@ fn a_flipped_byte_is_corruption_below_the_flushed_position_and_a_torn_tail_above
     let (mut corrupt, mut torn) = (0, 0);
     for at in (0..bytes.len()).step_by(3) {
         let disk = original.fork();
-        let mut damaged = bytes.clone();
-        damaged[at] ^= 0x40;
-        disk.set_file(&path, &damaged);
+        let mut corrupted = bytes.clone();
+        corrupted[at] ^= 0x40;
+        disk.set_file(&path, &corrupted);
         match open_with(&disk, small()) {
             Err(LogError::Corrupt { file, .. }) => {
                 assert!(at < flushed, "byte {at} was never flushed");
                 assert_eq!(file, path);
-                assert_eq!(disk.file(&path), damaged, "nothing is changed");
+                assert_eq!(disk.file(&path), corrupted, "nothing is changed");
                 corrupt += 1;
             }
             Err(LogError::UnsupportedVersion { .. }) => assert!(at < 64),
