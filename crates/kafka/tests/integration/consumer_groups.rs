@@ -1,5 +1,6 @@
 //! The APIs of KIP-848 in every version.
 
+use duolog_broker::api::{ConfigEdit, GroupId};
 use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kafka_protocol::messages::{ConsumerGroupDescribeRequest, OffsetFetchRequest};
@@ -7,6 +8,16 @@ use kafka_protocol::messages::{ConsumerGroupDescribeRequest, OffsetFetchRequest}
 use crate::support::groups::{consumer_join, stable_group};
 use crate::support::names::{group, text, uuid};
 use crate::support::{TestNode, TestServer};
+
+/// A node with topic "t", whose groups get a new target assignment as soon as a member joins.
+fn assigning_node() -> TestNode {
+    let node = TestNode::start().with_topic("t", 2);
+    for id in ["g", "h", "modern"] {
+        let edit = ConfigEdit::Replacement(vec![("consumer.assignment.interval.ms".into(), "0".into())]);
+        node.run(node.controller().alter_group_config(GroupId(id.into()), edit, false)).unwrap();
+    }
+    node
+}
 
 #[tokio::test]
 async fn only_version_0_gets_a_member_id() {
@@ -19,7 +30,7 @@ async fn only_version_0_gets_a_member_id() {
 /// A member advances to the next epoch only when it reports that it has revoked a partition.
 #[tokio::test]
 async fn heartbeat_carries_assigned_and_owned_partitions() {
-    let (server, mut client) = TestServer::with_client(TestNode::start().with_topic("t", 2)).await;
+    let (server, mut client) = TestServer::with_client(assigning_node()).await;
     let topic = uuid(&server.node, "t");
     for (version, id) in [(0, "g"), (1, "h")] {
         let joined = client.call(version, consumer_join(id, "a")).await;
@@ -39,7 +50,7 @@ async fn heartbeat_carries_assigned_and_owned_partitions() {
 
 #[tokio::test]
 async fn describe_names_the_topics_of_both_assignments() {
-    let (server, mut client) = TestServer::with_client(TestNode::start().with_topic("t", 2)).await;
+    let (server, mut client) = TestServer::with_client(assigning_node()).await;
     stable_group(&mut client, "g").await;
     for member in ["a", "b"] {
         client.call(1, consumer_join("modern", member)).await;

@@ -296,7 +296,8 @@ async fn committed_offsets_are_fetched_in_every_version() {
         assert_eq!((code, &found[..]), (0, &expected[..]), "version {version}");
         assert_eq!(fetch(&mut client, version, "g", Some(&[])).await, (0, Vec::new()));
         if version >= 2 {
-            let all = fetch(&mut client, version, "g", None).await;
+            let mut all = fetch(&mut client, version, "g", None).await;
+            all.1.sort();
             assert_eq!(all, (0, vec![at("t", 0, 9, epoch, "mine"), at("u", 1, 9, epoch, "")]));
         }
     }

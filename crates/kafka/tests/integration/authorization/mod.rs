@@ -54,10 +54,12 @@ fn grant_only(node: &TestNode, permissions: &[(AclResourceType, AclOperation)]) 
     }
 }
 
-/// Creates the groups `g` and `modern`, and the transaction `open` with a partition of each of `topics`.
+/// Creates the groups `g`, `unused` and `modern`, and the transaction `open` with a partition of each of `topics`.
 async fn populate(node: &TestNode, client: &mut Client, topics: &[&str]) -> Producer {
     grant_only(node, &[(Topic, Read), (Topic, Write), (Group, Read), (TransactionalId, Write)]);
-    client.call(9, simple_commit("g", &["t"])).await;
+    for id in ["g", "unused"] {
+        client.call(9, simple_commit(id, &["t"])).await;
+    }
     client.call(1, consumer_join("modern", "m")).await;
     let producer = Producer::new(client, "open").await;
     client.call(3, producer.add_partitions(topics, &[0])).await;
@@ -342,7 +344,7 @@ async fn listings_omit_what_the_client_may_not_describe() {
     let groups = client.call(5, ListGroupsRequest::default()).await.groups;
     assert_eq!(groups.iter().map(|group| group.group_id.as_str()).collect::<Vec<_>>(), ["g"]);
     broker.grant(USER, Cluster, Acl::CLUSTER_NAME, Describe);
-    assert_eq!(client.call(5, ListGroupsRequest::default()).await.groups.len(), 2);
+    assert_eq!(client.call(5, ListGroupsRequest::default()).await.groups.len(), 3);
     let request = DescribeTransactionsRequest::default().with_transactional_ids(vec![id("open")]);
     let states = client.call(0, request).await.transaction_states;
     assert_eq!(states[0].topics.iter().map(|topic| topic.topic.as_str()).collect::<Vec<_>>(), ["t"]);

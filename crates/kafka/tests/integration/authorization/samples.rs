@@ -136,7 +136,7 @@ pub async fn send(client: &mut Client, broker: &TestNode, producer: &Producer, a
             IncrementalAlterConfigsRequest::default().with_resources(vec![resource.with_resource_name(t.0)])
         },
         DescribeLogDirs => DescribeLogDirsRequest::default(),
-        DeleteGroups => DeleteGroupsRequest::default().with_groups_names(vec![g]),
+        DeleteGroups => DeleteGroupsRequest::default().with_groups_names(vec![group("unused")]),
         CreatePartitions => {
             let topic = create_partitions_request::CreatePartitionsTopic::default().with_name(t).with_count(2);
             CreatePartitionsRequest::default().with_topics(vec![topic.with_assignments(None)])
