@@ -22,7 +22,7 @@ pub enum BrokerError {
     },
     /// This node is not the partition's leader. Also returned to pending requests when a term ends; their outcome is
     /// unknown, and the client should retry.
-    #[error("this node does not lead the partition; leader: {leader:?}, epoch: {epoch:?}")]
+    #[error("this node does not lead the partition; the leader is {}", .leader.map_or("unknown".to_owned(), |id| format!("node {id}")))]
     NotLeader {
         /// The leader, if known.
         leader: Option<NodeId>,

@@ -75,7 +75,7 @@ impl PartitionService {
 /// not be rejected by another.
 ///
 /// # Errors
-/// As [`Self::produce`].
+/// As [`PartitionService::produce`].
 pub(crate) async fn produce_own(
     service: &PartitionService,
     wanted: ProducePartition,
