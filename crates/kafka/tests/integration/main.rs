@@ -1,4 +1,4 @@
-//! The Kafka front end over a fake broker.
+//! The Kafka front end over real brokers in this process.
 
 mod administration;
 mod apis;
