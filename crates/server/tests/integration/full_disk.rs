@@ -88,21 +88,20 @@ fn cleaning_makes_a_read_only_node_writable_again() {
         assert_eq!(produce(&cluster, value), 0);
         assert_eq!(cluster.produce(BULKY, &"v".repeat(300_000)).error_code, 0);
     }
-    // From here on, only the log's size determines the free space.
+    // The free space is fixed at first, because the cleaner may still shrink the log.
+    set_free_bytes(&cluster, 0, 3 << 20);
+    wait_for("the node is read-only", LIMIT, || says(&cluster, 0, "duolog_node_read_only 1"));
     let disk_bytes = node.log_bytes() + (3 << 20);
-    let wait_until_it_says = |line: &str| {
-        wait_for(line, LIMIT, || {
-            set_free_bytes(&cluster, 0, disk_bytes.saturating_sub(node.log_bytes()));
-            says(&cluster, 0, line)
-        });
-    };
-    wait_until_it_says("duolog_node_read_only 1");
     assert_eq!(produce(&cluster, "refused"), STORAGE_ERROR);
 
     let bootstrap = format!("127.0.0.1:{}", node.ports.kafka);
     let altered = duolog(&["topic", "alter", BULKY, "--config", "retention.ms=1", "--bootstrap", &bootstrap]);
     assert!(altered.status.success(), "{altered:?}");
-    wait_until_it_says("duolog_node_read_only 0");
+    wait_for("the read-only node deletes expired records", LIMIT, || node.log_bytes() < 20 * 300_000);
+    wait_for("the node is writable", LIMIT, || {
+        set_free_bytes(&cluster, 0, disk_bytes.saturating_sub(node.log_bytes()));
+        says(&cluster, 0, "duolog_node_read_only 0")
+    });
     assert_eq!(produce(&cluster, "after"), 0);
     kept.push("after".to_owned());
     assert_eq!(cluster.fetch_all(TOPIC), kept);
