@@ -1,12 +1,11 @@
 //! The default configuration of a test node.
 
-use std::net::TcpListener;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
 
 use duolog_broker::Settings;
 use duolog_commit_log::{LogOptions, RealDisk};
+use duolog_local_cluster::PortBlock;
 use duolog_replication::{CleanerOptions, ClusterOptions, NodeAddress, RaftTimes, ScrubOptions};
 use duolog_types::{Endpoint, NodeId, Protocol};
 
@@ -61,12 +60,10 @@ pub fn cluster_options(data_dir: &Path) -> ClusterOptions {
     }
 }
 
-/// The addresses of a new cluster's nodes. The ports are below the ephemeral range, so no connection takes them.
-pub(crate) fn free_addresses(count: usize) -> Vec<NodeAddress> {
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    let next = || 2_000 + (std::process::id() % 70 * 100 + NEXT.fetch_add(1, Ordering::Relaxed)) % 7_000;
-    let ports = std::iter::repeat_with(|| next() as u16).filter(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok());
-    (0..).zip(ports).take(count).map(|(id, port)| address(id, port)).collect()
+/// The addresses of up to six nodes, and the reservation of their ports.
+pub(crate) fn free_addresses(count: usize) -> (Vec<NodeAddress>, Arc<PortBlock>) {
+    let ports = PortBlock::reserve().expect("free ports");
+    ((0..).zip(&ports.spare()[..count]).map(|(id, port)| address(id, *port)).collect(), Arc::new(ports))
 }
 
 /// Node 2 advertises the Kafka address `node-2:9292`.

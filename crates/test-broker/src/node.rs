@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use duolog_broker::{Broker, Settings};
 use duolog_commit_log::{HookedDisk, RealDisk};
+use duolog_local_cluster::PortBlock;
 use duolog_replication::ClusterOptions;
 use duolog_replication::admin::TransferToPreferred;
 use duolog_types::NodeId;
@@ -25,6 +26,7 @@ pub struct TestNode {
     pub disk: Arc<TestDisk>,
     runtime: Option<Runtime>,
     _dir: TempDir,
+    _ports: Option<Arc<PortBlock>>,
 }
 
 impl TestNode {
@@ -36,7 +38,7 @@ impl TestNode {
 
     /// Starts a single node, and waits until it serves clients.
     pub fn start_with(configure: Configure<'_>) -> Self {
-        let node = Self::launch(configure);
+        let node = Self::launch(None, configure);
         node.wait_until_serving();
         node
     }
@@ -44,9 +46,9 @@ impl TestNode {
     /// Starts a cluster, and waits until node `g % N` leads each broker group `g`. With one broker group, node 0 thus
     /// leads every partition and coordinates every consumer group.
     pub fn cluster<const N: usize>(configure: Configure<'_>) -> [Self; N] {
-        let addresses = free_addresses(N);
+        let (addresses, ports) = free_addresses(N);
         let nodes: [Self; N] = std::array::from_fn(|id| {
-            Self::launch(&|settings, options| {
+            Self::launch(Some(ports.clone()), &|settings, options| {
                 (options.node_id, options.nodes) = (addresses[id].id, addresses.clone());
                 options.grpc_listen.set_port(addresses[id].grpc_port);
                 configure(settings, options);
@@ -67,13 +69,14 @@ impl TestNode {
     /// Starts node 0 of a cluster whose other nodes never start. It knows no leader and no coordinator, and its topics,
     /// users and ACLs never finish loading.
     pub fn isolated(configure: Configure<'_>) -> Self {
-        Self::launch(&|settings, options| {
-            options.nodes = free_addresses(3);
+        let (addresses, ports) = free_addresses(3);
+        Self::launch(Some(ports), &|settings, options| {
+            options.nodes.clone_from(&addresses);
             configure(settings, options);
         })
     }
 
-    fn launch(configure: Configure<'_>) -> Self {
+    fn launch(ports: Option<Arc<PortBlock>>, configure: Configure<'_>) -> Self {
         // A stopped node keeps its files open until the process exits.
         let maximum = getrlimit(Resource::Nofile).maximum;
         let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
@@ -83,7 +86,7 @@ impl TestNode {
         configure(&mut settings, &mut options);
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
         let broker = off_runtime(|| Broker::start(settings, options, runtime.handle())).expect("the broker starts");
-        Self { broker, disk, runtime: Some(runtime), _dir: dir }
+        Self { broker, disk, runtime: Some(runtime), _dir: dir, _ports: ports }
     }
 
     fn wait_until_serving(&self) {

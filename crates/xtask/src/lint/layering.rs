@@ -18,7 +18,7 @@ const BELOW: &[(&str, &[&str])] = &[
     ("security", &["types"]),
     ("replication", &["commit-log", "state-store", "security"]),
     ("broker", &["coordinator", "replication"]),
-    ("test-broker", &["broker"]),
+    ("test-broker", &["broker", "local-cluster"]),
     ("frontend", &["security"]),
     ("kafka", &["broker", "frontend"]),
     ("rocketmq", &["broker", "frontend"]),
