@@ -13,6 +13,7 @@ mod config;
 mod controller;
 mod deferred;
 mod error;
+mod filter;
 mod group;
 mod locks;
 mod memory_pool;

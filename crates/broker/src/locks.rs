@@ -25,13 +25,11 @@ use duolog_types::{BrokerGroupId, Term, TopicPartition};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use crate::api::{EpochCheck, ItemResult, TopicRef};
+use crate::api::ItemResult;
 use crate::clock::POLL_INTERVAL;
 use crate::error::BrokerError;
-use crate::metadata::cache::MetadataCache;
-use crate::partition::fetch::serve;
+use crate::partition::PartitionService;
 use crate::replica::Replica;
-use crate::replica::manager::ReplicaManager;
 
 /// Maximum queued requests of a broker group, and maximum requests of a round.
 const REQUESTS_MAX: usize = 1_024;
@@ -60,21 +58,21 @@ struct Request {
 
 /// The service for queue locks.
 pub struct LockService {
-    replicas: Arc<ReplicaManager>,
-    metadata: Arc<MetadataCache>,
+    partitions: PartitionService,
     requests: BTreeMap<BrokerGroupId, mpsc::Sender<Request>>,
 }
 
 impl LockService {
     /// Starts the task of each broker group.
-    pub(crate) fn start(replicas: Arc<ReplicaManager>, metadata: Arc<MetadataCache>) -> Self {
+    pub(crate) fn start(partitions: PartitionService) -> Self {
+        let replicas = &partitions.replicas;
         let mut requests = BTreeMap::new();
         for replica in replicas.all() {
             let (sender, receiver) = mpsc::channel(REQUESTS_MAX);
             replicas.cluster.tasks().spawn("queue-locks", Some(replica.id()), run(replica.clone(), receiver));
             requests.insert(replica.id(), sender);
         }
-        Self { replicas, metadata, requests }
+        Self { partitions, requests }
     }
 
     /// Locks queues for a consumer, or renews its locks. Returns those that it holds now. Queues that this node does
@@ -126,7 +124,7 @@ impl LockService {
             };
             match timeout_at(deadline, decided).await {
                 Ok(Some(partitions)) => granted.extend(partitions),
-                Ok(None) => return Err(self.replicas.get(broker_group)?.not_leader()),
+                Ok(None) => return Err(self.partitions.replicas.get(broker_group)?.not_leader()),
                 Err(_) => {
                     return Err(BrokerError::RequestTimedOut("the queue locks are not replicated yet".to_owned()));
                 }
@@ -144,14 +142,12 @@ impl LockService {
         partitions.dedup();
         let mut served = BTreeMap::<BrokerGroupId, Vec<TopicPartition>>::new();
         for partition in partitions {
-            let location = match self.metadata.locate(&TopicRef::Id(partition.topic), partition.partition.cast_signed())
-            {
+            let reader = match self.partitions.reader_by_id(partition) {
                 Err(BrokerError::UnknownTopicId(_) | BrokerError::UnknownPartition { .. }) => continue,
-                location => location?,
+                reader => reader?,
             };
-            let replica = self.replicas.get(location.group)?;
-            serve(&location, &replica, EpochCheck::default()).await?;
-            served.entry(location.group).or_default().push(partition);
+            reader.check_leader().await?;
+            served.entry(reader.replica.id()).or_default().push(partition);
         }
         Ok(served)
     }
@@ -251,7 +247,7 @@ impl Leader {
         if !std::mem::replace(&mut self.has_logged_limit, true) {
             tracing::warn!(broker_group = %self.replica.id(), %partition, consumer_group = %group,
                 partition_limit = LOCKS_PER_PARTITION_MAX, broker_group_limit = LOCKS_MAX,
-                "refused a queue lock because a limit is reached; stop unused orderly consumer groups");
+                "rejected a queue lock because a limit is reached; stop unused orderly consumer groups");
         }
     }
 

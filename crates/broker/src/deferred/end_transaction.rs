@@ -9,8 +9,8 @@ use duolog_types::{LogIndex, TimestampMs};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
+use crate::api::ItemResult;
 use crate::api::messages::{DeferredHandle, Resolution};
-use crate::api::{ItemResult, TopicRef};
 use crate::clock::now;
 use crate::deferred::DeferredService;
 use crate::error::BrokerError;
@@ -83,8 +83,7 @@ pub(super) async fn end_deferred(
 
 /// Looks up the handle's partition in the catalog.
 pub(super) fn locate(service: &DeferredService, handle: &DeferredHandle) -> ItemResult<PartitionLocation> {
-    let number = i32::try_from(handle.partition.partition).map_err(|_| no_such_message())?;
-    service.metadata.locate(&TopicRef::Id(handle.partition.topic), number).map_err(|error| match error {
+    service.metadata.locate_by_id(handle.partition).map_err(|error| match error {
         // Its messages were deleted with it.
         BrokerError::UnknownTopicId(_) | BrokerError::UnknownPartition { .. } => no_such_message(),
         other => other,

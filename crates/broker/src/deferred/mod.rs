@@ -20,7 +20,7 @@ mod transaction_check;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use duolog_record::{Record, RecordBatch};
+use duolog_record::Record;
 use duolog_state::reader::StoredBatch;
 use duolog_state::rows::DeferredRow;
 use duolog_types::BrokerGroupId;
@@ -30,13 +30,13 @@ use crate::api::messages::DeferredHandle;
 use crate::metadata::cache::MetadataCache;
 use crate::partition::PartitionService;
 use crate::replica::manager::ReplicaManager;
-use crate::replica::read::{self, WantedBatch};
+use crate::replica::read::{self, BatchRef};
 use crate::replica::{Replica, storage};
 
 pub(crate) use cleanup::clean_up;
 pub(crate) use delivery::deliver;
 pub use describe::{Delayed, Transaction, TransactionState};
-pub(crate) use send::send_one;
+pub(crate) use send::{Origin, send_one};
 pub(crate) use timers::Timers;
 
 /// Maximum decompressed size of a record.
@@ -59,8 +59,8 @@ impl DeferredService {
 
 /// The record of a deferred batch.
 fn record(replica: &Replica, handle: DeferredHandle, row: &DeferredRow) -> ItemResult<Record> {
-    let batch = WantedBatch { stored: StoredBatch::of_deferred(handle.partition, handle.index, row), placed_at: None };
-    let batch = RecordBatch::parse(read::read(replica, batch)?).map_err(storage)?;
+    let batch = BatchRef { stored: StoredBatch::of_deferred(handle.partition, handle.index, row), delivered_as: None };
+    let batch = read::read(replica, batch)?;
     let first = batch.records(RECORD_BYTES_MAX).map_err(storage)?.next();
     first.ok_or_else(|| storage("a half or delayed message has no record"))?.map_err(storage)
 }

@@ -16,10 +16,19 @@ use crate::clock::now;
 use crate::deferred::DeferredService;
 use crate::error::BrokerError;
 use crate::partition::PartitionService;
-use crate::partition::produce::{ExtraReplicas, Origin, effective_durability, submit_batch, validate_batch, wait};
+use crate::partition::produce::{ExtraReplicas, effective_durability, submit_batch, validate_batch, wait};
 use crate::partition::split_delayed::{Part, delayed};
 use crate::partition::validator::rocketmq_rules;
 use crate::replica::Sequenced;
+
+/// The source of a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// A client. The topic's size and timestamp limits apply.
+    Producer,
+    /// The broker itself. A record that one topic accepted must not be rejected by another topic's limits.
+    Broker,
+}
 
 impl DeferredService {
     /// Stores messages; each is acknowledged at its topic's ack point. Results in order.

@@ -57,7 +57,11 @@ impl GroupCoordinator {
         call: C,
     ) -> BoxFuture<'_, CallResult<C>> {
         let group = group.clone();
-        self.replicas.cluster.calls().call_at(move || Ok(self.metadata.find_group_coordinator(&group.0)?.id), call)
+        let coordinator = move || {
+            let broker_group = self.metadata.coordinating_group(&group.0)?;
+            self.metadata.group_leader(broker_group).ok_or(BrokerError::CoordinatorNotAvailable)
+        };
+        self.replicas.cluster.calls().call_at(coordinator, call)
     }
 
     pub(crate) fn register_calls(&self) {

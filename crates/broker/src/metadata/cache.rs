@@ -6,8 +6,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use duolog_state::reader;
-use duolog_types::NodeId;
-use duolog_types::{BrokerGroupId, TopicId};
+use duolog_types::{BrokerGroupId, NodeId, TopicId, TopicPartition};
 use parking_lot::RwLock;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -73,6 +72,11 @@ impl MetadataCache {
             return location.ok_or(BrokerError::LeaderNotAvailable);
         }
         Ok(location)
+    }
+
+    /// As [`Self::locate`], by topic id.
+    pub(crate) fn locate_by_id(&self, partition: TopicPartition) -> ItemResult<PartitionLocation> {
+        self.locate(&TopicRef::Id(partition.topic), partition.partition.cast_signed())
     }
 
     pub(crate) fn publish_catalog(&self, catalog: MetadataImage) {
@@ -171,52 +175,31 @@ impl MetadataCache {
 
     /// The data groups, once the catalog is initialized.
     pub(crate) async fn wait_data_groups(&self, deadline: Instant) -> ItemResult<Vec<BrokerGroupId>> {
-        let mut changed = self.subscribe_catalog();
-        loop {
-            changed.mark_unchanged();
-            let catalog = self.catalog();
-            if catalog.initialized {
-                return Ok(catalog.data_groups.clone());
-            }
-            tokio::time::timeout_at(deadline, changed.changed())
-                .await
-                .map_err(|_| BrokerError::RequestTimedOut("the cluster is not ready yet".to_owned()))?
-                .map_err(|_| BrokerError::LeaderNotAvailable)?;
-        }
+        let initialized = self.wait_for(&|catalog| catalog.initialized, deadline).await;
+        initialized.map_err(|_| BrokerError::RequestTimedOut("the cluster is not ready yet".to_owned()))?;
+        self.data_groups()
     }
 
     /// Waits until this node's catalog has a version.
     pub(crate) async fn wait_catalog(&self, version: u64, deadline: Instant) -> ItemResult<()> {
-        let mut changed = self.subscribe_catalog();
-        let reached = changed.wait_for(|known| *known >= version);
-        tokio::time::timeout_at(deadline, reached)
-            .await
-            .map_err(|_| BrokerError::RequestTimedOut("this node's catalog is behind".to_owned()))?
-            .map(|_| ())
-            .map_err(|_| BrokerError::LeaderNotAvailable)
+        self.wait_for(&|catalog| catalog.version >= version, deadline).await
     }
 
     /// Waits until a topic appears in, or disappears from, the local catalog.
     pub(crate) async fn wait_topic(&self, id: TopicId, should_exist: bool, deadline: Instant) -> ItemResult<()> {
-        let mut changed = self.subscribe_catalog();
-        let known = changed.wait_for(|_| self.catalog().by_id(id).is_some() == should_exist);
-        let behind = || BrokerError::RequestTimedOut("this node's catalog is behind".to_owned());
-        tokio::time::timeout_at(deadline, known).await.map_err(|_| behind())?.map_err(|_| behind())?;
-        Ok(())
+        self.wait_for(&|catalog| catalog.by_id(id).is_some() == should_exist, deadline).await
     }
 
     /// Waits until this node's catalog has a topic at a version.
     pub(crate) async fn wait_topic_version(&self, id: TopicId, version: u64, deadline: Instant) -> ItemResult<()> {
+        self.wait_for(&|catalog| catalog.by_id(id).is_none_or(|topic| topic.row.version >= version), deadline).await
+    }
+
+    async fn wait_for(&self, condition: &(dyn Fn(&MetadataImage) -> bool + Sync), deadline: Instant) -> ItemResult<()> {
         let mut changed = self.subscribe_catalog();
-        loop {
-            changed.mark_unchanged();
-            if self.catalog().by_id(id).is_none_or(|topic| topic.row.version >= version) {
-                return Ok(());
-            }
-            tokio::time::timeout_at(deadline, changed.changed())
-                .await
-                .map_err(|_| BrokerError::RequestTimedOut("this node's catalog is behind".to_owned()))?
-                .map_err(|_| BrokerError::LeaderNotAvailable)?;
+        match tokio::time::timeout_at(deadline, changed.wait_for(|_| condition(&self.catalog()))).await {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(_)) | Err(_) => Err(BrokerError::RequestTimedOut("this node's catalog is behind".to_owned())),
         }
     }
 }

@@ -4,7 +4,7 @@ use duolog_coordinator::groups::GroupError;
 use duolog_record::group::GroupId;
 use duolog_types::{BrokerGroupId, NodeId, TopicId, TopicPartition, TransactionalId, fnv1a};
 
-use crate::api::{ItemResult, NodeView, TopicRef};
+use crate::api::{ItemResult, NodeView};
 use crate::error::BrokerError;
 use crate::metadata::cache::MetadataCache;
 use crate::metadata::consumers;
@@ -19,9 +19,7 @@ impl MetadataCache {
     /// # Errors
     /// `UnknownTopicId` or `UnknownPartition`.
     pub fn leader(&self, partition: TopicPartition) -> ItemResult<Option<NodeId>> {
-        let number = i32::try_from(partition.partition).unwrap_or(i32::MAX);
-        let location = self.locate(&TopicRef::Id(partition.topic), number)?;
-        Ok(self.replicas.get(location.group).ok().and_then(|replica| replica.leadership().leader))
+        Ok(self.group_leader(self.locate_by_id(partition)?.group))
     }
 
     /// Picks, round-robin, a partition of the topic that this node leads; `None` if it leads none.
@@ -56,7 +54,7 @@ impl MetadataCache {
 
     /// The leader of a coordinator's broker group.
     fn coordinator_node(&self, group: BrokerGroupId) -> ItemResult<NodeView> {
-        let leader = self.replicas.get(group)?.leadership().leader.ok_or(BrokerError::CoordinatorNotAvailable)?;
+        let leader = self.group_leader(group).ok_or(BrokerError::CoordinatorNotAvailable)?;
         let nodes = self.cluster().nodes;
         nodes.into_iter().find(|node| node.id == leader).ok_or(BrokerError::CoordinatorNotAvailable)
     }

@@ -73,9 +73,9 @@ impl Parts {
         Arc::new(Factory { store, sink })
     }
 
-    fn taps(&self) -> impl Fn(BrokerGroupId) -> Arc<dyn AppendListener> + use<> {
-        let taps = self.by_group.clone();
-        move |id| Arc::new(AppendHook(taps.get(&id).expect("a replica per group").clone()))
+    fn append_hooks(&self) -> impl Fn(BrokerGroupId) -> Arc<dyn AppendListener> + use<> {
+        let replicas = self.by_group.clone();
+        move |id| Arc::new(AppendHook(replicas.get(&id).expect("a replica per group").clone()))
     }
 }
 
@@ -92,7 +92,7 @@ impl Broker {
     ) -> Result<Self, StartError> {
         let parts = Parts::new(&options);
         let store = RocksStore(StoreBudget::new(settings.write_buffer_bytes, settings.block_cache_bytes));
-        let cluster = Cluster::start(options, parts.factory(store), &parts.taps())?;
+        let cluster = Cluster::start(options, parts.factory(store), &parts.append_hooks())?;
         let broker = Self::assemble(settings, parts, cluster, handle);
         let _runtime = handle.enter();
         broker.start_sampler();
@@ -112,7 +112,7 @@ impl Broker {
         hooks: Hooks,
     ) -> Result<Self, StartError> {
         let parts = Parts::new(&options);
-        let cluster = Cluster::join_here(options, parts.factory(store), &parts.taps(), hooks).await?;
+        let cluster = Cluster::join_here(options, parts.factory(store), &parts.append_hooks(), hooks).await?;
         Ok(Self::assemble(settings, parts, cluster, &tokio::runtime::Handle::current()))
     }
 
@@ -157,7 +157,7 @@ impl Broker {
             traces: Arc::new(traces),
             settings: settings.clone(),
         };
-        let locks = LockService::start(replicas.clone(), metadata.clone());
+        let locks = LockService::start(partitions.clone());
         let services = Services {
             authorizer: Authorizer { settings: settings.clone(), metadata: metadata.clone() },
             settings,

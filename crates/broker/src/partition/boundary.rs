@@ -6,7 +6,7 @@ use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
 use crate::api::queues::Queue;
-use crate::api::{EpochCheck, ItemResult, OffsetQuery, TopicRef};
+use crate::api::{ItemResult, OffsetQuery};
 use crate::error::BrokerError;
 use crate::partition::PartitionService;
 
@@ -47,27 +47,16 @@ impl Call for FindBoundary {
     type Response = Offset;
 
     async fn serve(self, service: &PartitionService) -> CallResult<Self> {
-        let Self(partition, boundary) = self;
-        match boundary {
-            Boundary::First => find(service, partition, OffsetQuery::Earliest).await,
-            Boundary::End => find(service, partition, OffsetQuery::LastStable).await,
-            Boundary::AtOrAfter(time) => at_or_after(service, partition, time).await,
+        let reader = service.reader_by_id(self.0)?;
+        let at_or_after = |time: i64| reader.stable_offset(OffsetQuery::AtOrAfter(TimestampMs(time.max(0))));
+        match self.1 {
+            Boundary::First => reader.stable_offset(OffsetQuery::Earliest).await,
+            Boundary::End => reader.stable_offset(OffsetQuery::LastStable).await,
+            Boundary::AtOrAfter(time) => at_or_after(time.0).await,
             Boundary::AtOrBefore(time) => {
-                let next = at_or_after(service, partition, TimestampMs(time.0.saturating_add(1))).await?;
-                Ok(Offset(next.0 - 1).max(find(service, partition, OffsetQuery::Earliest).await?))
+                let next = at_or_after(time.0.saturating_add(1)).await?;
+                Ok(Offset(next.0 - 1).max(reader.log_start()?))
             }
         }
     }
-}
-
-async fn at_or_after(service: &PartitionService, partition: TopicPartition, time: TimestampMs) -> ItemResult<Offset> {
-    // The end is read first, so that a message that arrives in between is not skipped.
-    let end = find(service, partition, OffsetQuery::LastStable).await?;
-    let offset = find(service, partition, OffsetQuery::AtOrAfter(time.max(TimestampMs(0)))).await?;
-    Ok(if offset.0 < 0 { end } else { offset.min(end) })
-}
-
-async fn find(service: &PartitionService, partition: TopicPartition, query: OffsetQuery) -> ItemResult<Offset> {
-    let (topic, number) = (TopicRef::Id(partition.topic), partition.partition.cast_signed());
-    Ok(service.list_offset(topic, number, query, EpochCheck::default()).await?.offset)
 }

@@ -18,9 +18,8 @@ use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::clock::now;
 use crate::error::BrokerError;
-use crate::partition::fetch::of_queue;
 use crate::replica::manager::ReplicaManager;
-use crate::replica::{Replica, disk_read, read, storage};
+use crate::replica::{Replica, disk_read, read};
 
 /// The size of the key map. It holds 1.25 million keys.
 const KEY_MAP_BYTES: usize = 32 << 20;
@@ -94,7 +93,7 @@ async fn compact(
     let Some(plan) = plan.filter(|_| has_space()) else { return Ok(()) };
     let mut compaction = Compaction::new(plan, term, KEY_MAP_BYTES, RandomState::new());
     let read = |batch: &reader::Batch| -> Result<RecordBatch, Stopped> {
-        Ok(RecordBatch::parse(read::read(replica, of_queue(partition, batch))?).map_err(storage)?)
+        Ok(read::read(replica, read::BatchRef::of_row(partition, batch))?)
     };
     let counts = replica.compaction_counts();
     while has_space() && replica.served_term(Instant::now()).await? == term {

@@ -3,14 +3,12 @@
 use std::time::Duration;
 
 use duolog_replication::ProposeError;
-use duolog_state::{Response, reader};
+use duolog_state::Response;
 use duolog_types::Offset;
 
-use crate::api::{EpochCheck, ItemResult, TopicRef};
+use crate::api::{ItemResult, TopicRef};
 use crate::error::BrokerError;
-use crate::partition::fetch::serve;
 use crate::partition::{PartitionService, log_start};
-use crate::replica::storage;
 
 impl PartitionService {
     /// Deletes a partition's records before an offset; `None` means the high watermark. Returns the committed log start
@@ -25,30 +23,27 @@ impl PartitionService {
         before: Option<Offset>,
         timeout: Duration,
     ) -> ItemResult<Offset> {
-        let location = self.metadata.locate(&topic, partition)?;
-        let replica = self.replicas.get(location.group)?;
-        serve(&location, &replica, EpochCheck::default()).await?;
-        let (name, config) = (&location.topic.row.name, &location.topic.row.config);
+        let reader = self.reader(&topic, partition)?;
+        let high_watermark = reader.check_leader().await?.high_watermark;
+        let (name, config) = (&reader.topic.row.name, &reader.topic.row.config);
         if config.compacts() && !config.deletes() {
             return Err(BrokerError::PolicyViolation(format!(
                 "records of topic {name} cannot be deleted by offset: set its cleanup.policy to compact,delete"
             )));
         }
-        let partition = location.partition;
-        let (high_watermark, _) = replica.ends(partition)?.ok_or(BrokerError::LeaderNotAvailable)?;
         let offset = before.unwrap_or(high_watermark);
         if !(Offset(0)..=high_watermark).contains(&offset) {
-            let start = reader::log_start(&*replica.tables(), partition).map_err(storage)?.0;
+            let start = reader.log_start()?.0;
             return Err(BrokerError::OffsetOutOfRange { found: offset.0, start, end_inclusive: high_watermark.0 });
         }
         // All records below the high watermark precede this command in the log, so apply does not clamp the offset.
-        let advanced = log_start::advance(&replica, partition, offset, log_start::LATE_MAX);
+        let advanced = log_start::advance(&reader.replica, reader.partition, offset, log_start::LATE_MAX);
         let timeout = timeout.max(crate::clock::TIMEOUT_MIN);
         match tokio::time::timeout(timeout, advanced).await {
             Ok(Ok(Response::LogStart { offset })) => Ok(offset),
-            Ok(Ok(Response::NoSuchTopic)) => Err(BrokerError::UnknownTopic(location.topic.row.name.clone())),
+            Ok(Ok(Response::NoSuchTopic)) => Err(BrokerError::UnknownTopic(reader.topic.row.name.clone())),
             Ok(Ok(other)) => Err(BrokerError::Storage(format!("unexpected response from the broker group: {other:?}"))),
-            Ok(Err(ProposeError::NotLeader { .. })) => Err(replica.not_leader()),
+            Ok(Err(ProposeError::NotLeader { .. })) => Err(reader.replica.not_leader()),
             Ok(Err(ProposeError::Unknown(reason))) => Err(BrokerError::RequestTimedOut(reason)),
             Err(_) => Err(BrokerError::RequestTimedOut("the deletion is incomplete: retry the request".to_owned())),
         }

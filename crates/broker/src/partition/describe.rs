@@ -4,9 +4,8 @@ use duolog_state::reader;
 use duolog_state::rows::ProducerRow;
 use duolog_types::{TimestampMs, TopicPartition};
 
-use crate::api::{EpochCheck, ItemResult, LogDirView, PartitionSize, ProducerView, TopicRef};
+use crate::api::{ItemResult, LogDirView, PartitionSize, ProducerView, TopicRef};
 use crate::partition::PartitionService;
-use crate::partition::fetch::serve;
 use crate::replica::storage;
 
 impl PartitionService {
@@ -38,10 +37,9 @@ impl PartitionService {
 
     /// Idempotent producers of a partition that this node leads, by id.
     pub async fn producers(&self, topic: TopicRef, partition: i32) -> ItemResult<Vec<ProducerView>> {
-        let location = self.metadata.locate(&topic, partition)?;
-        let replica = self.replicas.get(location.group)?;
-        serve(&location, &replica, EpochCheck::default()).await?;
-        let rows = reader::producers(&*replica.tables(), location.partition).map_err(storage)?;
+        let reader = self.reader(&topic, partition)?;
+        reader.check_leader().await?;
+        let rows = reader::producers(&*reader.replica.tables(), reader.partition).map_err(storage)?;
         let view = |(id, row): (_, ProducerRow)| ProducerView {
             id,
             epoch: row.epoch,

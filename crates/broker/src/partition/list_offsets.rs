@@ -1,20 +1,19 @@
 //! ListOffsets and OffsetForLeaderEpoch.
 
-use bytes::Bytes;
 use duolog_record::{NameSearch, RecordBatch, first_record_at_or_after, max_timestamp_record};
 use duolog_state::reader;
-use duolog_types::{LeaderEpoch, Offset, Term, TimestampMs, TopicPartition};
+use duolog_types::{LeaderEpoch, Offset, Term, TimestampMs};
 use futures_util::future::BoxFuture;
+use tokio::time::Instant;
 
 use crate::api::{EpochCheck, EpochEnd, FoundOffset, ItemResult, OffsetQuery, TopicRef};
-use crate::error::BrokerError;
 use crate::partition::PartitionService;
-use crate::partition::fetch::{Served, Timed, queue_batch, serve, tail_batch, visible_tail};
+use crate::partition::reader::{LeaderOffsets, PartitionReader};
 use crate::replica::leader_log::TailBatch;
-use crate::replica::{Replica, disk_read, storage};
+use crate::replica::read::{self, BatchRef};
+use crate::replica::{PARK_MAX, disk_read, storage};
 
-/// Consume queue rows per page, and pages per request, of a search by name. The client continues with another request.
-const SEARCHED_ROWS: usize = 1_024;
+/// Consume queue pages per request of a search by name. The client continues with another request.
 const SEARCHED_PAGES_MAX: usize = 16;
 
 const NOT_FOUND: FoundOffset = FoundOffset { offset: Offset(-1), timestamp: TimestampMs(-1), leader_epoch: None };
@@ -29,45 +28,21 @@ impl PartitionService {
         epoch: EpochCheck,
     ) -> BoxFuture<'_, ItemResult<FoundOffset>> {
         Box::pin(async move {
-            let location = self.metadata.locate(&topic, partition)?;
-            let replica = self.replicas.get(location.group)?;
-            let Served { term, last_stable_offset, high_watermark, .. } = serve(&location, &replica, epoch).await?;
-            let tp = location.partition;
-            let tables = replica.tables();
-            let epoch_at = |offset: Offset| -> ItemResult<Option<LeaderEpoch>> {
-                // Unapplied records were appended in this term.
-                if reader::log_end(&*tables, tp).map_err(storage)?.is_none_or(|applied| offset >= applied) {
-                    return Ok(Some(term.leader_epoch()));
-                }
-                Ok(Some(reader::epoch_of(&*tables, tp, offset).map_err(storage)?.unwrap_or(term.leader_epoch())))
+            let reader = self.reader(&topic, partition)?;
+            let offsets = reader.check_leader_epoch(epoch, Instant::now() + PARK_MAX).await?;
+            let Some((offset, timestamp)) = reader.lookup(query, offsets).await? else { return Ok(NOT_FOUND) };
+            let tables = reader.replica.tables();
+            // Unapplied records were appended in this term.
+            let is_current = matches!(query, OffsetQuery::Latest | OffsetQuery::LastStable)
+                || reader::log_end(&*tables, reader.partition)
+                    .map_err(storage)?
+                    .is_none_or(|applied| offset >= applied);
+            let stored = if is_current {
+                None
+            } else {
+                reader::epoch_of(&*tables, reader.partition, offset).map_err(storage)?
             };
-            let response = |found: Option<Stamp>| {
-                found.map_or(Ok(NOT_FOUND), |(offset, timestamp)| {
-                    Ok(FoundOffset { offset, timestamp, leader_epoch: epoch_at(offset)? })
-                })
-            };
-            match query {
-                OffsetQuery::Earliest => {
-                    let start = reader::log_start(&*tables, tp).map_err(storage)?;
-                    Ok(FoundOffset { offset: start, timestamp: TimestampMs(-1), leader_epoch: epoch_at(start)? })
-                }
-                OffsetQuery::Latest => Ok(FoundOffset {
-                    offset: high_watermark,
-                    timestamp: TimestampMs(-1),
-                    leader_epoch: Some(term.leader_epoch()),
-                }),
-                OffsetQuery::LastStable => Ok(FoundOffset {
-                    offset: last_stable_offset.max(reader::log_start(&*tables, tp).map_err(storage)?),
-                    timestamp: TimestampMs(-1),
-                    leader_epoch: Some(term.leader_epoch()),
-                }),
-                OffsetQuery::AtOrAfter(time) => disk_read::cold(|| response(at_or_after(&replica, tp, time)?)).await,
-                OffsetQuery::MayHold(search) => {
-                    let offset = disk_read::cold(|| may_hold(&replica, tp, high_watermark, search)).await?;
-                    Ok(FoundOffset { offset, timestamp: TimestampMs(-1), leader_epoch: epoch_at(offset)? })
-                }
-                OffsetQuery::MaxTimestamp => disk_read::cold(|| response(greatest(&replica, tp)?)).await,
-            }
+            Ok(FoundOffset { offset, timestamp, leader_epoch: stored.or(Some(offsets.term.leader_epoch())) })
         })
     }
 
@@ -79,18 +54,23 @@ impl PartitionService {
         leader_epoch: LeaderEpoch,
         epoch: EpochCheck,
     ) -> ItemResult<Option<EpochEnd>> {
-        let location = self.metadata.locate(&topic, partition)?;
-        let replica = self.replicas.get(location.group)?;
-        let Served { term, high_watermark, .. } = serve(&location, &replica, epoch).await?;
-        let current = reader::CurrentEpoch { epoch: term.leader_epoch(), log_end: high_watermark };
-        let end =
-            reader::epoch_end_offset(&*replica.tables(), location.partition, leader_epoch, current).map_err(storage)?;
-        Ok(end.map(|end| EpochEnd { epoch: end.epoch, end_offset: end.end_offset }))
+        let reader = self.reader(&topic, partition)?;
+        let offsets = reader.check_leader_epoch(epoch, Instant::now() + PARK_MAX).await?;
+        reader.epoch_end(leader_epoch, offsets.term, offsets.high_watermark)
     }
 }
 
 /// An offset and its timestamp.
-pub(crate) type Stamp = (Offset, TimestampMs);
+type Stamp = (Offset, TimestampMs);
+
+/// A batch, for lookups by timestamp.
+enum TimedBatch {
+    /// A batch whose records carry their timestamps.
+    Records(RecordBatch),
+    /// A deferred message, timed by when it became visible. Otherwise retention would delete a message that was delayed
+    /// for longer than the retention time.
+    Reference(Offset, TimestampMs),
+}
 
 /// A snapshot of the visible tail and the high watermark. Take it before reading the consume queue, which then covers
 /// anything applied in between.
@@ -100,75 +80,106 @@ struct Tail {
     high_watermark: Offset,
 }
 
-impl Tail {
-    fn take(replica: &Replica, tp: TopicPartition) -> ItemResult<Self> {
-        let (term, batches) = visible_tail(replica, tp, Offset(0), usize::MAX)?;
-        let (high_watermark, _) = replica.ends(tp)?.ok_or(BrokerError::LeaderNotAvailable)?;
-        Ok(Self { term, batches, high_watermark })
+impl PartitionReader {
+    /// The end of a leader epoch in a log that ends at `log_end` in `term`.
+    pub(super) fn epoch_end(&self, epoch: LeaderEpoch, term: Term, log_end: Offset) -> ItemResult<Option<EpochEnd>> {
+        let current = reader::CurrentEpoch { epoch: term.leader_epoch(), log_end };
+        let end = reader::epoch_end_offset(&*self.replica.tables(), self.partition, epoch, current).map_err(storage)?;
+        Ok(end.map(|end| EpochEnd { epoch: end.epoch, end_offset: end.end_offset }))
     }
 
-    fn from(&self, replica: &Replica, tp: TopicPartition, from: Offset) -> impl Iterator<Item = ItemResult<Timed>> {
-        let wanted = self.batches.iter().filter(move |batch| batch.end_offset > from);
-        wanted.map(move |batch| tail_batch(replica, tp, self.term, batch))
+    /// Finds an offset for a consumer that reads committed. Without a match before the last stable offset, it returns that.
+    pub(super) async fn stable_offset(&self, query: OffsetQuery) -> ItemResult<Offset> {
+        // The end is read first, so that a message that arrives during the lookup is not skipped.
+        let offsets = self.check_leader().await?;
+        let stamp = self.lookup(query, offsets).await?;
+        let end = offsets.last_stable_offset.max(self.log_start()?);
+        Ok(stamp.map_or(end, |(offset, _)| offset.min(end)))
     }
-}
 
-/// The first retained, visible record at or after a timestamp.
-fn at_or_after(replica: &Replica, tp: TopicPartition, time: TimestampMs) -> ItemResult<Option<Stamp>> {
-    search_time(replica, tp, time, &Tail::take(replica, tp)?)
-}
+    async fn lookup(&self, query: OffsetQuery, offsets: LeaderOffsets) -> ItemResult<Option<Stamp>> {
+        let offset = match query {
+            OffsetQuery::Earliest => self.log_start()?,
+            OffsetQuery::Latest => offsets.high_watermark,
+            OffsetQuery::LastStable => offsets.last_stable_offset.max(self.log_start()?),
+            OffsetQuery::MayHold(search) => disk_read::cold(|| self.may_hold(offsets.high_watermark, search)).await?,
+            OffsetQuery::AtOrAfter(time) => return disk_read::cold(|| self.at_or_after(time, &self.tail()?)).await,
+            OffsetQuery::MaxTimestamp => return disk_read::cold(|| self.greatest(&self.tail()?)).await,
+        };
+        Ok(Some((offset, TimestampMs(-1))))
+    }
 
-/// Like `at_or_after`, for applied records before `end`. Works on any replica.
-pub(crate) fn applied_at_or_after(
-    replica: &Replica,
-    tp: TopicPartition,
-    time: TimestampMs,
-    end: Offset,
-) -> ItemResult<Option<Offset>> {
-    let tail = Tail { term: replica.leadership().term, batches: Vec::new(), high_watermark: end };
-    Ok(search_time(replica, tp, time, &tail)?.map(|(offset, _)| offset))
-}
+    /// The first applied record before `end` that is at or after a timestamp. Works on any replica.
+    pub(crate) fn applied_at_or_after(&self, time: TimestampMs, end: Offset) -> ItemResult<Option<Offset>> {
+        let tail = Tail { term: self.replica.leadership().term, batches: Vec::new(), high_watermark: end };
+        Ok(self.at_or_after(time, &tail)?.map(|(offset, _)| offset))
+    }
 
-fn search_time(replica: &Replica, tp: TopicPartition, time: TimestampMs, tail: &Tail) -> ItemResult<Option<Stamp>> {
-    let tables = replica.tables();
-    let mut from = reader::log_start(&*tables, tp).map_err(storage)?;
-    while let Some(batch) = reader::find_batch_by_time(&*tables, tp, from, time).map_err(storage)?
-        && batch.end_offset() <= tail.high_watermark
-    {
-        let found = first_in(queue_batch(replica, tp, &batch)?, from, time)?;
-        if found.is_some() {
-            return Ok(found);
+    /// The first retained, visible record at or after a timestamp.
+    fn at_or_after(&self, time: TimestampMs, tail: &Tail) -> ItemResult<Option<Stamp>> {
+        let (tables, mut from) = (self.replica.tables(), self.log_start()?);
+        while let Some(batch) = reader::find_batch_by_time(&*tables, self.partition, from, time).map_err(storage)?
+            && batch.end_offset() <= tail.high_watermark
+        {
+            if let Some(stamp) = first_in(self.row_batch(&batch)?, from, time)? {
+                return Ok(Some(stamp));
+            }
+            // The matching record is before the log start.
+            from = batch.end_offset();
         }
-        // The matching record is before the log start.
-        from = batch.end_offset();
-    }
-    for batch in tail.from(replica, tp, from) {
-        if let Some(found) = first_in(batch?, from, time)? {
-            return Ok(Some(found));
+        for batch in self.tail_batches(tail, from) {
+            if let Some(stamp) = first_in(batch?, from, time)? {
+                return Ok(Some(stamp));
+            }
         }
+        Ok(None)
     }
-    Ok(None)
-}
 
-/// The first retained, visible record with the greatest timestamp.
-fn greatest(replica: &Replica, tp: TopicPartition) -> ItemResult<Option<Stamp>> {
-    let tail = Tail::take(replica, tp)?;
-    let tables = replica.tables();
-    let start = reader::log_start(&*tables, tp).map_err(storage)?;
-    let (mut found, mut from) = (None, start);
-    // If the log start splits a batch, its row still covers deleted records.
-    let cut = reader::find_batch(&*tables, tp, start).map_err(storage)?.filter(|batch| batch.base_offset < start);
-    if let Some(batch) = cut.filter(|batch| batch.end_offset() <= tail.high_watermark) {
-        found = greatest_in(queue_batch(replica, tp, &batch)?, start)?;
-        from = batch.end_offset();
+    /// The first retained, visible record with the greatest timestamp.
+    fn greatest(&self, tail: &Tail) -> ItemResult<Option<Stamp>> {
+        let (tables, start, end) = (self.replica.tables(), self.log_start()?, tail.high_watermark);
+        let (mut greatest, mut from) = (None, start);
+        // If the log start splits a batch, its row still covers deleted records.
+        let first = reader::find_batch(&*tables, self.partition, start).map_err(storage)?;
+        if let Some(batch) = first.filter(|batch| batch.base_offset < start && batch.end_offset() <= end) {
+            greatest = greatest_in(self.row_batch(&batch)?, start)?;
+            from = batch.end_offset();
+        }
+        if let Some(batch) = reader::max_timestamp_batch(&*tables, self.partition, from, end).map_err(storage)? {
+            greatest = later(greatest, greatest_in(self.row_batch(&batch)?, start)?);
+        }
+        for batch in self.tail_batches(tail, start) {
+            greatest = later(greatest, greatest_in(batch?, start)?);
+        }
+        Ok(greatest)
     }
-    if let Some(batch) = reader::max_timestamp_batch(&*tables, tp, from, tail.high_watermark).map_err(storage)? {
-        found = later(found, greatest_in(queue_batch(replica, tp, &batch)?, start)?);
+
+    /// Skips batches whose consume queue filter excludes the name, without reading them. Stops at unapplied batches.
+    fn may_hold(&self, high_watermark: Offset, NameSearch { from, name }: NameSearch) -> ItemResult<Offset> {
+        let offsets = from.max(self.log_start()?)..high_watermark;
+        self.skip_batches(offsets, SEARCHED_PAGES_MAX, &|batch| batch.row.filter.names.may_hold(name))
     }
-    for batch in tail.from(replica, tp, start) {
-        found = later(found, greatest_in(batch?, start)?);
+
+    fn tail(&self) -> ItemResult<Tail> {
+        let (term, batches) = self.visible_tail(Offset(0), usize::MAX)?;
+        Ok(Tail { term, batches, high_watermark: self.leader_offsets(term)?.high_watermark })
     }
-    Ok(found)
+
+    fn tail_batches(&self, tail: &Tail, from: Offset) -> impl Iterator<Item = ItemResult<TimedBatch>> {
+        tail.batches.iter().filter(move |batch| batch.end_offset > from).map(|batch| match batch.reference {
+            Some(reference) => Ok(TimedBatch::Reference(batch.base_offset, reference.at)),
+            None => {
+                read::read(&self.replica, BatchRef::of_tail(self.partition, tail.term, batch)).map(TimedBatch::Records)
+            }
+        })
+    }
+
+    fn row_batch(&self, batch: &reader::Batch) -> ItemResult<TimedBatch> {
+        if batch.row.is_reference() {
+            return Ok(TimedBatch::Reference(batch.base_offset, batch.row.max_timestamp));
+        }
+        read::read(&self.replica, BatchRef::of_row(self.partition, batch)).map(TimedBatch::Records)
+    }
 }
 
 /// The stamp with the greater timestamp; the first on a tie.
@@ -179,45 +190,16 @@ fn later(known: Option<Stamp>, found: Option<Stamp>) -> Option<Stamp> {
     }
 }
 
-/// Skips batches whose consume queue filter excludes the name, without reading them. Stops at unapplied batches.
-fn may_hold(
-    replica: &Replica,
-    tp: TopicPartition,
-    high_watermark: Offset,
-    NameSearch { from, name }: NameSearch,
-) -> ItemResult<Offset> {
-    let tables = replica.tables();
-    let mut reached = from.max(reader::log_start(&*tables, tp).map_err(storage)?);
-    for _ in 0..SEARCHED_PAGES_MAX {
-        let page = reader::scan_batches(&*tables, tp, reached, SEARCHED_ROWS).map_err(storage)?;
-        let is_last = page.len() < SEARCHED_ROWS;
-        for batch in page {
-            if batch.end_offset() > high_watermark || batch.row.filter.names.may_hold(name) {
-                return Ok(reached);
-            }
-            reached = reached.max(batch.end_offset());
-        }
-        if is_last {
-            break;
-        }
-    }
-    Ok(reached)
-}
-
-fn parsed(bytes: Bytes) -> ItemResult<RecordBatch> {
-    RecordBatch::parse(bytes).map_err(storage)
-}
-
-fn first_in(batch: Timed, from: Offset, time: TimestampMs) -> ItemResult<Option<Stamp>> {
+fn first_in(batch: TimedBatch, from: Offset, time: TimestampMs) -> ItemResult<Option<Stamp>> {
     match batch {
-        Timed::Batch(bytes) => first_record_at_or_after(&parsed(bytes)?, from, time).map_err(storage),
-        Timed::Reference(offset, at) => Ok((offset >= from && at >= time).then_some((offset, at))),
+        TimedBatch::Records(batch) => first_record_at_or_after(&batch, from, time).map_err(storage),
+        TimedBatch::Reference(offset, at) => Ok((offset >= from && at >= time).then_some((offset, at))),
     }
 }
 
-fn greatest_in(batch: Timed, from: Offset) -> ItemResult<Option<Stamp>> {
+fn greatest_in(batch: TimedBatch, from: Offset) -> ItemResult<Option<Stamp>> {
     match batch {
-        Timed::Batch(bytes) => max_timestamp_record(&parsed(bytes)?, from).map_err(storage),
-        Timed::Reference(offset, at) => Ok((offset >= from).then_some((offset, at))),
+        TimedBatch::Records(batch) => max_timestamp_record(&batch, from).map_err(storage),
+        TimedBatch::Reference(offset, at) => Ok((offset >= from).then_some((offset, at))),
     }
 }

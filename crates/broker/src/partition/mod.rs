@@ -1,15 +1,19 @@
-//! The partition service: produce, fetch, offset lookups, retention and compaction.
+//! The partition service: produce, fetch, pull, search, offset lookups, retention and compaction.
 
 pub(crate) mod boundary;
 pub(crate) mod compaction;
 pub(crate) mod delete_records;
 pub(crate) mod describe;
-pub(crate) mod fetch;
+mod fetch;
 pub(crate) mod list_offsets;
 pub(crate) mod log_start;
 pub(crate) mod produce;
 pub(crate) mod producer_expiry;
+mod pull;
+pub(crate) mod reader;
+pub(crate) mod records;
 pub(crate) mod retention;
+mod search;
 pub(crate) mod split_delayed;
 pub(crate) mod validator;
 

@@ -38,10 +38,11 @@ impl PartitionService {
     /// need [`crate::TransactionService::produce_in_txn`].
     pub async fn produce(&self, partitions: Vec<ProducePartition>, acks: Acks) -> Vec<ItemResult<Produced>> {
         let began = Instant::now();
+        let submit = |request| ValidBatch::new(self, request)?.submit(self, acks, None);
         let partitions = match <[ProducePartition; 1]>::try_from(partitions) {
             // The usual request needs none of the allocations below.
-            Ok([wanted]) => {
-                let result = match begin(self, wanted, acks, Origin::Producer) {
+            Ok([request]) => {
+                let result = match submit(request) {
                     Ok(pending) => pending.finish(self, began).await,
                     Err(error) => Err(error),
                 };
@@ -51,9 +52,8 @@ impl PartitionService {
         };
         // Submit in the first poll, so that pipelined batches keep their order even while a leader opens its run.
         // `join_all` may yield before it has polled every future once.
-        let begun: Vec<_> =
-            partitions.into_iter().map(|partition| begin(self, partition, acks, Origin::Producer)).collect();
-        join_all(begun.into_iter().map(|begun| async move { begun?.finish(self, began).await })).await
+        let pending: Vec<_> = partitions.into_iter().map(submit).collect();
+        join_all(pending.into_iter().map(|pending| async move { pending?.finish(self, began).await })).await
     }
 
     /// Revalidates a result of [`Self::produce`]. Call it just before writing the response: while the response was
@@ -69,28 +69,6 @@ impl PartitionService {
             Some(_) | None => Ok(produced),
         }
     }
-}
-
-/// Produces an internal batch, visible at once. The topic's limits do not apply: a record that one topic accepted must
-/// not be rejected by another.
-///
-/// # Errors
-/// As [`PartitionService::produce`].
-pub(crate) async fn produce_own(
-    service: &PartitionService,
-    wanted: ProducePartition,
-    timeout: Duration,
-) -> ItemResult<Produced> {
-    begin(service, wanted, Acks::All { timeout }, Origin::Broker)?.finish(service, Instant::now()).await
-}
-
-/// The source of a batch.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Origin {
-    /// A client. The topic's size and timestamp limits apply, and records may be delayed.
-    Producer,
-    /// The broker itself.
-    Broker,
 }
 
 /// A partition's batch that was submitted to the sequencer.
@@ -116,23 +94,12 @@ pub(crate) struct ValidBatch {
     split: Option<Vec<Part>>,
 }
 
-fn begin(service: &PartitionService, wanted: ProducePartition, acks: Acks, origin: Origin) -> ItemResult<PendingBatch> {
-    ValidBatch::new(service, wanted, origin)?.submit(service, acks, None)
-}
-
 impl ValidBatch {
-    pub(crate) fn new(service: &PartitionService, wanted: ProducePartition, origin: Origin) -> ItemResult<Self> {
-        let location = service.metadata.locate(&wanted.topic, wanted.partition)?;
+    pub(crate) fn new(service: &PartitionService, request: ProducePartition) -> ItemResult<Self> {
+        let location = service.metadata.locate(&request.topic, request.partition)?;
         let (replica, config, arrival) = (service.replicas.get(location.group)?, &location.topic.row.config, now());
-        let rules = match origin {
-            Origin::Producer => kafka_rules(config, arrival),
-            Origin::Broker => ValidationRules::default(),
-        };
-        let batch = validate_batch(service, &replica, wanted.records, &rules)?;
-        let split = match origin {
-            Origin::Producer => split(&batch, config, arrival)?,
-            Origin::Broker => None,
-        };
+        let batch = validate_batch(service, &replica, request.records, &kafka_rules(config, arrival))?;
+        let split = split(&batch, config, arrival)?;
         if batch.view().is_transactional() {
             let invalid = |reason: &str| Err(BrokerError::InvalidRecord(reason.to_owned()));
             if batch.view().producer_id() < ProducerId(0) {

@@ -11,11 +11,10 @@ use tokio::time::Instant;
 
 use super::queues::{Queue, QueueHandle};
 use super::trace::TraceKind;
-use super::{after, bad_receipt, locate, start_position};
+use super::{after, bad_receipt, start_position};
+use crate::api::ItemResult;
 use crate::api::messages::{Consumer, ReceiptHandle};
-use crate::api::{EpochCheck, ItemResult};
 use crate::clock::now;
-use crate::partition::fetch::serve;
 use crate::pop::PopService;
 use crate::replica::{PARK_MAX, Replica};
 
@@ -38,20 +37,20 @@ impl PopService {
             by_partition.entry(receipt.partition).or_default().push(at);
         }
         let mut results = vec![Ok(()); receipts.len()];
-        for (partition, locations) in by_partition {
-            let wanted: Vec<ReceiptHandle> = locations.iter().map(|at| receipts[*at]).collect();
-            match acknowledge_partition(self, group, partition, &wanted).await {
-                Ok(good) => {
-                    for (at, is_good) in locations.into_iter().zip(good) {
-                        results[at] = if is_good { Ok(()) } else { Err(bad_receipt()) };
+        for (partition, indexes) in by_partition {
+            let of_partition: Vec<ReceiptHandle> = indexes.iter().map(|at| receipts[*at]).collect();
+            match acknowledge_partition(self, group, partition, &of_partition).await {
+                Ok(validity) => {
+                    for (at, is_valid) in indexes.into_iter().zip(validity) {
+                        results[at] = if is_valid { Ok(()) } else { Err(bad_receipt()) };
                     }
                 }
-                Err(error) => locations.into_iter().for_each(|at| results[at] = Err(error.clone())),
+                Err(error) => indexes.into_iter().for_each(|at| results[at] = Err(error.clone())),
             }
         }
         for (receipt, _) in receipts.iter().zip(&results).filter(|(_, result)| result.is_ok()) {
             let kind = || TraceKind::Acknowledged { client_id: consumer.client_id.clone() };
-            self.trace(&consumer.group, (receipt.partition, receipt.offset), kind);
+            self.trace(&consumer.group, *receipt, kind);
         }
         results
     }
@@ -143,14 +142,14 @@ pub(super) async fn acknowledge_partition(
     let receipts: Vec<_> = receipts.iter().map(|receipt| (receipt.delivery, receipt.offset)).collect();
     let mut queue = handle.lock().await;
     let has_orders = queue.pop.has_orders();
-    let (mut good, update) = queue.pop.acknowledge(&receipts);
-    let acknowledged = receipts.iter().zip(&good).filter(|(_, is_good)| **is_good);
+    let (mut validity, update) = queue.pop.acknowledge(&receipts);
+    let acknowledged = receipts.iter().zip(&validity).filter(|(_, is_valid)| **is_valid);
     service.queues(&replica).record_acked(&queue, acknowledged.map(|(receipt, _)| *receipt));
-    for (is_good, receipt) in good.iter_mut().zip(&receipts) {
-        *is_good = *is_good || service.queues(&replica).was_acked(*receipt);
+    for (is_valid, receipt) in validity.iter_mut().zip(&receipts) {
+        *is_valid = *is_valid || service.queues(&replica).was_acked(*receipt);
     }
-    if !good.contains(&true) {
-        return Ok(good);
+    if !validity.contains(&true) {
+        return Ok(validity);
     }
     // The update of a repeated acknowledgement is empty. It waits for the first acknowledgement, which may still be in flight.
     let applied = service.queues(&replica).submit(&queue, update);
@@ -160,7 +159,7 @@ pub(super) async fn acknowledge_partition(
         // Later messages may have waited for it.
         replica.purgatory().wake_one(partition, group);
     }
-    Ok(good)
+    Ok(validity)
 }
 
 /// Makes a message invisible with `change`. A retry of the original request no longer gets its response.
@@ -240,9 +239,8 @@ pub(super) struct LedQueue {
 }
 
 pub(super) async fn led(service: &PopService, group: &GroupId, partition: TopicPartition) -> ItemResult<LedQueue> {
-    let (located, replica) = locate(service, partition)?;
-    let served = serve(&located, &replica, EpochCheck::default()).await?;
-    let handle =
-        start_position::queue(service, &replica, &served, (group, &located), Instant::now() + PARK_MAX).await?;
-    Ok(LedQueue { replica, handle })
+    let reader = service.partitions.reader_by_id(partition)?;
+    let term = reader.check_leader().await?.term;
+    let handle = start_position::queue(service, &reader, term, group, Instant::now() + PARK_MAX).await?;
+    Ok(LedQueue { replica: reader.replica, handle })
 }

@@ -8,20 +8,19 @@ use duolog_record::{BatchBuilder, BuildError, Record, RecordHeader};
 use duolog_types::{BrokerGroupId, TimestampMs, limits};
 
 use super::ack::{LedQueue, acknowledge_partition, led};
-use super::records::read;
-use super::{bad_receipt, locate};
-use crate::api::messages::{BORN_TIME_HEADER, Consumer, ReceiptHandle, dead_letter_topic};
+use super::bad_receipt;
+use crate::api::messages::{BORN_TIME_HEADER, Consumer, Delivery, ReceiptHandle, SendMessage, dead_letter_topic};
 use crate::api::properties::ORIGIN_TOPIC_HEADER;
-use crate::api::{ItemResult, ProducePartition, TopicRef};
+use crate::api::{ItemResult, TopicRef};
 use crate::clock::now;
 use crate::controller::internal_topics::{self, ensure_colocated_partition};
+use crate::deferred::{Origin, send_one};
 use crate::error::BrokerError;
 use crate::metadata::consumers;
-use crate::metadata::image::{MetadataImage, PartitionLocation};
-use crate::partition::produce::produce_own;
+use crate::metadata::image::MetadataImage;
+use crate::partition::reader::PartitionReader;
 use crate::pop::PopService;
 use crate::pop::trace::TraceKind;
-use crate::replica::disk_read;
 
 /// Maximum dead-letter topics, and maximum retry topics. Every node keeps them in memory, and any reader of a topic can
 /// invent new groups.
@@ -34,13 +33,13 @@ impl PopService {
     /// `InvalidReceipt`.
     pub async fn dead_letter(&self, consumer: Consumer, receipt: ReceiptHandle) -> ItemResult<()> {
         let group = &self.metadata.group_of(&consumer);
-        let LedQueue { replica, handle } = led(self, group, receipt.partition).await?;
+        let LedQueue { handle, .. } = led(self, group, receipt.partition).await?;
         if !handle.lock().await.pop.is_out(receipt.delivery, receipt.offset) {
             return Err(bad_receipt());
         }
-        let (high_watermark, _) = replica.ends(receipt.partition)?.ok_or(BrokerError::LeaderNotAvailable)?;
-        let read = || read::at(&replica, receipt.partition, receipt.offset, high_watermark);
-        match disk_read::from_offset(&replica, receipt.partition, receipt.offset, read).await? {
+        let reader = self.partitions.reader_by_id(receipt.partition)?;
+        let high_watermark = reader.check_leader().await?.high_watermark;
+        match reader.run(receipt.offset, || reader.record_at(receipt.offset, high_watermark)).await? {
             Some(record) => move_to_dead_letters(self, group, receipt, record).await,
             // Retention or compaction has deleted the record.
             None => acknowledge_partition(self, group, receipt.partition, &[receipt]).await.map(drop),
@@ -65,14 +64,14 @@ async fn move_to_dead_letters(
     receipt: ReceiptHandle,
     mut record: Record,
 ) -> ItemResult<()> {
-    let (origin, _) = locate(service, receipt.partition)?;
+    let origin = service.partitions.reader_by_id(receipt.partition)?;
     let (name, _) = consumers::configured(&service.metadata.catalog(), group);
-    let (topic, partition) = ensure_partition(service, &name, origin.group).await?;
+    let (topic, partition) = ensure_partition(service, &name, origin.replica.id()).await?;
     add_origin(&mut record, &origin);
-    let produce = ProducePartition { topic, partition, records: copy(record, now())? };
-    produce_own(&service.partitions, produce, internal_topics::TIMEOUT).await?;
+    let message = SendMessage { topic, partition, batch: copy(record, now())?, delivery: Delivery::Now };
+    send_one(&service.partitions, message, Origin::Broker, internal_topics::TIMEOUT).await?;
     acknowledge_partition(service, group, receipt.partition, &[receipt]).await?;
-    service.trace(&name, (receipt.partition, receipt.offset), || TraceKind::DeadLetter);
+    service.trace(&name, receipt, || TraceKind::DeadLetter);
     Ok(())
 }
 
@@ -106,8 +105,8 @@ pub(super) fn check_capacity(catalog: &MetadataImage, topic: &str, prefix: &str)
     Err(BrokerError::InvalidRequest(message))
 }
 
-/// Adds headers with the place that a record was read from.
-pub(super) fn add_origin(record: &mut Record, origin: &PartitionLocation) {
+/// Adds headers with the topic, partition and offset that a record was read from.
+pub(super) fn add_origin(record: &mut Record, origin: &PartitionReader) {
     record.headers.push(RecordHeader::text(ORIGIN_TOPIC_HEADER, origin.topic.row.name.as_str()));
     record.headers.push(RecordHeader::text("DLQ_ORIGIN_PARTITION", origin.partition.partition.to_string()));
     record.headers.push(RecordHeader::text("DLQ_ORIGIN_OFFSET", record.offset.to_string()));

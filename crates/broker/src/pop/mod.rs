@@ -10,10 +10,9 @@
 //!
 //! This file holds the service. Each other file imports only those listed before it:
 //!
-//! 1. Reading and filtering: `records`.
-//! 2. State: `acked`, `committed`, `queues`, `proposer`, `start_position`.
-//! 3. Outcomes of a delivery: `trace`, `ack`, `dead_letters`, `retries`, `undelivered`.
-//! 4. Consumption: `pull`, `search`, `receive`, `offset_sync`.
+//! 1. State: `acked`, `committed`, `queues`, `proposer`, `start_position`.
+//! 2. Outcomes of a delivery: `trace`, `ack`, `dead_letters`, `retries`, `undelivered`.
+//! 3. Consumption: `receive`, `offset_sync`.
 
 mod ack;
 mod acked;
@@ -21,12 +20,9 @@ pub(crate) mod committed;
 mod dead_letters;
 mod offset_sync;
 mod proposer;
-mod pull;
 mod queues;
 mod receive;
-mod records;
 pub(crate) mod retries;
-mod search;
 mod start_position;
 pub(crate) mod trace;
 mod undelivered;
@@ -35,15 +31,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use duolog_types::BrokerGroupId;
-use duolog_types::{TimestampMs, TopicPartition};
+use duolog_types::TimestampMs;
 
-use crate::api::{ItemResult, TopicRef};
 use crate::clock::now;
 use crate::config::Settings;
 use crate::controller::Controller;
 use crate::error::BrokerError;
 use crate::metadata::cache::MetadataCache;
-use crate::metadata::image::PartitionLocation;
 use crate::partition::PartitionService;
 use crate::replica::Replica;
 use crate::replica::manager::ReplicaManager;
@@ -68,14 +62,6 @@ impl PopService {
     fn queues(&self, replica: &Replica) -> &PopQueues {
         &self.queues[&replica.id()]
     }
-}
-
-/// Looks up a receipt's partition.
-fn locate(service: &PopService, partition: TopicPartition) -> ItemResult<(PartitionLocation, Arc<Replica>)> {
-    let number = i32::try_from(partition.partition).unwrap_or(i32::MAX);
-    let located = service.metadata.locate(&TopicRef::Id(partition.topic), number)?;
-    let replica = service.replicas.get(located.group)?;
-    Ok((located, replica))
 }
 
 fn after(ms: u64) -> TimestampMs {

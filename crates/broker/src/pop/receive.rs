@@ -6,31 +6,29 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use duolog_coordinator::pop::{Acquisition, Offer, QUEUE_ORDER, Taken};
+use duolog_coordinator::pop::{Acquisition, Offer, QUEUE_ORDER, Taken, order_of};
 use duolog_record::Record;
 use duolog_record::group::GroupId;
-use duolog_state::reader;
-use duolog_types::{ConsumptionOrder, DeliveryId, MessageType, Offset, TimestampMs, TopicPartition};
-use tokio::sync::{Notify, oneshot};
+use duolog_types::{ConsumptionOrder, DeliveryId, MessageType, Offset, TimestampMs, TopicConfig, TopicPartition};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::queues::{Queue, QueueHandle};
-use super::records::filter::Compiled;
-use super::records::read::{self, DECOMPRESSED_BYTES_MAX, READ_BYTES, SCAN_BYTES_MAX};
 use super::trace::TraceKind;
 use super::undelivered::Undelivered;
-use super::{after, dead_letters, locate, start_position};
+use super::{after, dead_letters, start_position};
 use crate::activity::Volume;
+use crate::api::ItemResult;
 use crate::api::messages::{DeliveredMessage, ReceiptHandle, Receive};
-use crate::api::{EpochCheck, ItemResult};
+use crate::api::properties::message_group;
 use crate::clock::now;
 use crate::error::BrokerError;
+use crate::filter::CompiledFilter;
 use crate::metadata::consumers;
-use crate::metadata::image::PartitionLocation;
-use crate::partition::fetch::serve;
+use crate::partition::reader::{LeaderOffsets, LongPoll, PartitionReader};
+use crate::partition::records::{self, DECOMPRESSED_BYTES_MAX, RecordScan};
 use crate::pop::PopService;
-use crate::replica::purgatory::Registration;
-use crate::replica::{PARK_MAX, Replica, disk_read, storage};
+use crate::replica::{PARK_MAX, Replica};
 
 /// Maximum messages per response.
 const COUNT_MAX: usize = 1_024;
@@ -39,13 +37,12 @@ const COUNT_MAX: usize = 1_024;
 const DELIVERIES_MAX: usize = 1_000_000;
 /// Retry delay for a message that is unreadable or moving to the dead-letter topic.
 const RETRY_MS: u64 = 10_000;
-/// Longest sleep between polls, which bounds the cost of a missed wakeup.
+/// Longest sleep between polls. No wakeup reports a step of the clock, or records in a partition that this node began to lead
+/// during the poll.
 const SLEEP_MAX: Duration = Duration::from_secs(5);
 
 /// The starting position of the next request, so that no partition is always last.
 static TURN: AtomicUsize = AtomicUsize::new(0);
-
-type Location = (PartitionLocation, Arc<Replica>);
 
 impl PopService {
     /// Delivers messages and makes them invisible to the group's other consumers. Empty on timeout.
@@ -53,18 +50,17 @@ impl PopService {
     /// # Errors
     /// `InvalidRequest` for a filter that cannot be parsed.
     pub async fn receive(&self, request: Receive) -> ItemResult<Vec<DeliveredMessage>> {
-        let filter = Compiled::new(&request.filter)?;
+        let filter = CompiledFilter::new(&request.filter)?;
         let group = self.metadata.group_of(&request.consumer);
         let (_, config) = consumers::configured(&self.metadata.catalog(), &group);
         let consumer = PopRequest { group: &group, order: config.order(), request: &request, filter: &filter };
-        let deadline = Instant::now() + Duration::from_millis(request.wait_ms_max);
-        let poll = Arc::new(Notify::new());
-        let mut registrations: Vec<Registration> = Vec::new();
+        let mut poll = LongPoll::new(Duration::from_millis(request.wait_ms_max), Some(&group));
         let mut undelivered = Undelivered::new(self, &group);
+        let mut attempt_id = request.attempt_id.as_deref();
         loop {
-            let mut locations = poll_order(locations(self, &request)?);
-            if registrations.is_empty() {
-                retried_first(self, &mut locations, &group, &request);
+            let mut readers = poll_order(led_partitions(self, &request)?);
+            if let Some(attempt_id) = attempt_id.take() {
+                retried_first(self, &mut readers, &group, attempt_id);
             }
             let mut popped = PopResult {
                 delivered: Vec::new(),
@@ -75,9 +71,9 @@ impl PopService {
                 parked_until: Instant::now() + PARK_MAX,
             };
             let mut failed = Vec::new();
-            for location in &locations {
+            for reader in &readers {
                 // An unreadable partition does not block the others.
-                failed.extend(pop_partition(self, location, &consumer, &mut popped, &mut undelivered).await.err());
+                failed.extend(pop_partition(self, reader, &consumer, &mut popped, &mut undelivered).await.err());
                 if popped.is_full(&request) {
                     // A delivery that fails leaves room for the remaining partitions.
                     popped.wait_for_commits(self, &group, &mut failed).await;
@@ -88,40 +84,27 @@ impl PopService {
             }
             popped.wait_for_commits(self, &group, &mut failed).await;
             if popped.delivered.is_empty()
-                && (failed.len() == locations.len() || Instant::now() >= deadline)
+                && (failed.len() == readers.len() || poll.has_expired())
                 && let Some(error) = failed.pop()
             {
                 return Err(error);
             }
-            if !popped.delivered.is_empty() || Instant::now() >= deadline {
+            if !popped.delivered.is_empty() || poll.has_expired() {
                 undelivered.disarm();
                 // All partitions belong to one topic.
-                if let Some((located, _)) = locations.first() {
+                if let Some(reader) = readers.first() {
                     let volumes = popped.delivered.iter().map(|message| Volume::of_record(&message.record));
-                    self.partitions.counters.count_consumed(&located.topic.counters, volumes);
+                    self.partitions.counters.count_consumed(&reader.topic.counters, volumes);
                 }
                 for message in &popped.delivered {
                     let (consumer, attempt) = (&request.consumer, message.attempt);
                     let kind = || TraceKind::Delivered { client_id: consumer.client_id.clone(), attempt };
-                    self.trace(&consumer.group, (message.partition, message.record.offset), kind);
+                    self.trace(&consumer.group, message.receipt, kind);
                 }
                 return Ok(popped.delivered);
             }
-            if registrations.is_empty() {
-                registrations = locations
-                    .iter()
-                    .map(|(located, replica)| replica.purgatory().register_member(located.partition, &group, &poll))
-                    .collect();
-                continue;
-            }
-            if popped.has_more {
-                tokio::task::yield_now().await;
-                continue;
-            }
-            let sleep = popped.next_due.map_or(SLEEP_MAX, |due| until(due).min(SLEEP_MAX));
-            let wake_at = deadline.min(Instant::now() + sleep);
-            // The loop handles both a wakeup and a timeout.
-            let _ = tokio::time::timeout_at(wake_at, poll.notified()).await;
+            let until_due = popped.next_due.map_or(SLEEP_MAX, |due| until(due).min(SLEEP_MAX));
+            poll.wait(&readers, Some(if popped.has_more { Duration::ZERO } else { until_due })).await;
         }
     }
 }
@@ -135,42 +118,37 @@ fn count_max(request: &Receive) -> usize {
 }
 
 /// The partitions of the request that this node leads.
-fn locations(service: &PopService, request: &Receive) -> ItemResult<Vec<Location>> {
-    if let Some(partition) = request.partition {
-        let located = service.metadata.locate(&request.topic, partition)?;
-        let replica = service.replicas.get(located.group)?;
-        return Ok(vec![(located, replica)]);
+fn led_partitions(service: &PopService, request: &Receive) -> ItemResult<Vec<PartitionReader>> {
+    let first = service.partitions.reader(&request.topic, request.partition.unwrap_or(0))?;
+    if request.partition.is_some() {
+        return Ok(vec![first]);
     }
-    let first = service.metadata.locate(&request.topic, 0)?;
-    let mut led = Vec::new();
-    for number in 0..first.topic.row.partitions.len() {
-        let number = u32::try_from(number).unwrap_or(u32::MAX);
-        let location = locate(service, TopicPartition { topic: first.topic.id, partition: number })?;
-        if location.1.leadership().is_self {
-            led.push(location);
-        }
+    let mut readers = Vec::new();
+    for (partition, _) in (0..).zip(&first.topic.row.partitions) {
+        readers.push(service.partitions.reader_by_id(TopicPartition { topic: first.topic.id, partition })?);
     }
-    if led.is_empty() { Err(service.replicas.get(first.group)?.not_leader()) } else { Ok(led) }
+    readers.retain(|reader| reader.replica.leadership().is_self);
+    if readers.is_empty() { Err(first.replica.not_leader()) } else { Ok(readers) }
 }
 
 /// The poll order: highest priority first for priority topics, otherwise round-robin.
-fn poll_order(mut locations: Vec<Location>) -> Vec<Location> {
-    match locations.first().map(|(located, _)| located.topic.row.config.message_type()) {
-        Some(MessageType::Priority) => locations.sort_by_key(|(located, _)| Reverse(located.partition)),
+fn poll_order(mut readers: Vec<PartitionReader>) -> Vec<PartitionReader> {
+    match readers.first().map(|reader| reader.topic.row.config.message_type()) {
+        Some(MessageType::Priority) => readers.sort_by_key(|reader| Reverse(reader.partition)),
         _ => {
-            let turn = TURN.fetch_add(1, Ordering::Relaxed) % locations.len().max(1);
-            locations.rotate_left(turn);
+            let turn = TURN.fetch_add(1, Ordering::Relaxed) % readers.len().max(1);
+            readers.rotate_left(turn);
         }
     }
-    locations
+    readers
 }
 
 /// Moves the partitions of a lost response to the front: if others filled this response, no retry would fetch them. A
 /// locked queue has just been polled.
-fn retried_first(service: &PopService, locations: &mut [Location], group: &GroupId, request: &Receive) {
-    let Some(attempt_id) = request.attempt_id.as_deref().filter(|_| locations.len() > 1) else { return };
-    locations.sort_by_key(|(located, replica)| {
-        let queue = service.queues(replica).find(replica.leadership().term, group, located.partition);
+fn retried_first(service: &PopService, readers: &mut [PartitionReader], group: &GroupId, attempt_id: &str) {
+    // The key is cached, because another request may lock a queue during the sort.
+    readers.sort_by_cached_key(|PartitionReader { replica, partition, .. }| {
+        let queue = service.queues(replica).find(replica.leadership().term, group, *partition);
         let has_delivery =
             |queue: QueueHandle| queue.try_lock().is_ok_and(|queue| queue.delivery_of_attempt(attempt_id).is_some());
         !queue.is_some_and(has_delivery)
@@ -183,7 +161,7 @@ struct PopRequest<'a> {
     group: &'a GroupId,
     order: ConsumptionOrder,
     request: &'a Receive,
-    filter: &'a Compiled,
+    filter: &'a CompiledFilter,
 }
 
 /// The result of polling all partitions.
@@ -239,34 +217,33 @@ impl PopResult {
 /// Acquires messages of one partition and proposes their delivery.
 async fn pop_partition(
     service: &PopService,
-    (located, replica): &Location,
+    reader: &PartitionReader,
     pop_request: &PopRequest<'_>,
     popped: &mut PopResult,
     undelivered: &mut Undelivered<'_>,
 ) -> ItemResult<()> {
     let PopRequest { group, request, .. } = *pop_request;
-    let served = serve(located, replica, EpochCheck::default()).await?;
-    let partition = located.partition;
-    let handle = start_position::queue(service, replica, &served, (group, located), popped.parked_until).await?;
+    let (replica, partition) = (&reader.replica, reader.partition);
+    let term = reader.check_leader().await?.term;
+    let handle = start_position::queue(service, reader, term, group, popped.parked_until).await?;
     let mut queue = handle.lock().await;
     queue.is_used = true;
     // Read under the lock: the previous holder may have acquired and released messages that are newer than this poll.
-    let (high_watermark, _) = replica.ends(partition)?.ok_or_else(|| replica.not_leader())?;
-    let stable_end = replica.last_stable_offset(partition, high_watermark)?;
+    let LeaderOffsets { high_watermark, last_stable_offset: stable_end, .. } = reader.leader_offsets(term)?;
     if let Some(again) = previous_delivery(&queue, request) {
         let first = queue.pop.delivery(again).iter().map(|message| message.offset).min().unwrap_or(stable_end);
-        let read = || read_again(replica, &queue, partition, stable_end, again);
+        let read = || read_again(reader, &queue, stable_end, again);
         // Unreadable messages wait out their invisible time, or this consumer would retry forever.
-        let messages = disk_read::from_offset(replica, partition, first, read).await.unwrap_or_default();
+        let messages = reader.run(first, read).await.unwrap_or_default();
         if let Some((delivery, messages)) = messages {
             let update = queue.pop.resend(again, delivery, after(request.invisible_ms));
-            delivery_of_attempt(&mut queue, delivery, request);
+            record_connection(&mut queue, delivery, request);
             queue.remove_attempt(again);
             queue.remember(request.attempt_id.clone().unwrap_or_default(), delivery);
             let applied = service.queues(replica).submit(&queue, update);
             drop(queue);
             undelivered.extend_again(messages.iter().map(|message| message.receipt), request.invisible_ms);
-            popped.held_bytes += messages.iter().map(|message| read::size_bytes(&message.record)).sum::<usize>();
+            popped.held_bytes += messages.iter().map(|message| records::size_bytes(&message.record)).sum::<usize>();
             let (replica, exhausted) = (replica.clone(), Vec::new());
             popped.proposed.push(ProposedDelivery { replica, applied, messages, exhausted });
             return Ok(());
@@ -279,29 +256,22 @@ async fn pop_partition(
         popped.next_due = popped.next_due.into_iter().chain(queue.pop.next_due(now)).min();
         return Ok(());
     }
-    let log_start = reader::log_start(&*replica.tables(), partition).map_err(storage)?;
-    let mut found = Found::new();
+    let log_start = reader.log_start()?;
     // Nothing may await between `take` and `submit`: a cancelled request would lose the acquired messages.
     let acquire = || {
-        let mut acquisition = queue.pop.take(now, capacity, request.attempts_max.max(1));
-        read_due(
-            (located, replica),
-            pop_request,
-            &mut queue,
-            (&mut acquisition, &mut found),
-            (log_start, stable_end, popped),
-        );
+        let acquisition = queue.pop.take(now, capacity, request.attempts_max.max(1));
+        let mut scan =
+            QueueScan { reader, request: pop_request, popped, stable_end, acquisition, records: HashMap::new() };
+        scan.read_due(&mut queue, log_start);
         queue.pop.skip_to(log_start);
         // Deliver the readable records; report the error only if there are none.
-        let error =
-            fill((located, replica), pop_request, &mut queue, (&mut acquisition, &mut found), (stable_end, popped))
-                .err();
-        (acquisition, error)
+        let error = scan.read_new(&mut queue).err();
+        (scan.acquisition, scan.records, error)
     };
-    let (acquisition, error) = disk_read::from_offset(replica, partition, first, acquire).await;
+    let (acquisition, mut records, error) = reader.run(first, acquire).await;
     popped.has_more |= popped.held_bytes >= DECOMPRESSED_BYTES_MAX;
     let is_full = !acquisition.has_capacity() || popped.held_bytes >= DECOMPRESSED_BYTES_MAX;
-    let taken: Vec<Taken> = acquisition.taken().filter(|taken| found.contains_key(&taken.offset)).collect();
+    let taken: Vec<Taken> = acquisition.taken().filter(|taken| records.contains_key(&taken.offset)).collect();
     let exhausted: Vec<Offset> = acquisition.exhausted().collect();
     let [delivery, aside, released] = rand::random::<[u128; 3]>().map(DeliveryId);
     let renewer = request.auto_renew.then(|| request.consumer.client_id.clone());
@@ -314,7 +284,7 @@ async fn pop_partition(
     if let Some(attempt_id) = request.attempt_id.clone().filter(|_| !taken.is_empty()) {
         queue.remember(attempt_id, delivery);
     }
-    delivery_of_attempt(&mut queue, delivery, request);
+    record_connection(&mut queue, delivery, request);
     let applied = service.queues(replica).submit(&queue, update);
     drop(queue);
     if is_full {
@@ -324,10 +294,10 @@ async fn pop_partition(
     undelivered.extend(taken.iter().map(|taken| ReceiptHandle { partition, offset: taken.offset, delivery }));
     let exhausted = exhausted
         .into_iter()
-        .filter_map(|offset| Some((ReceiptHandle { partition, offset, delivery: aside }, found.remove(&offset)?)))
+        .filter_map(|offset| Some((ReceiptHandle { partition, offset, delivery: aside }, records.remove(&offset)?)))
         .collect();
     let messages = taken.into_iter().filter_map(|taken| {
-        let record = found.remove(&taken.offset)?;
+        let record = records.remove(&taken.offset)?;
         let receipt = ReceiptHandle { partition, offset: taken.offset, delivery };
         Some(DeliveredMessage { partition, record, attempt: taken.attempt, receipt })
     });
@@ -336,103 +306,113 @@ async fn pop_partition(
     Ok(())
 }
 
-fn delivery_of_attempt(queue: &mut Queue, delivery: DeliveryId, request: &Receive) {
+fn record_connection(queue: &mut Queue, delivery: DeliveryId, request: &Receive) {
     if let Some(connection) = request.connection {
         queue.pop.delivered_over(delivery, connection);
     }
 }
 
-type Found = HashMap<Offset, Record>;
+/// The reads that fill one delivery.
+struct QueueScan<'a> {
+    reader: &'a PartitionReader,
+    request: &'a PopRequest<'a>,
+    popped: &'a mut PopResult,
+    stable_end: Offset,
+    acquisition: Acquisition,
+    /// The records of the acquired messages.
+    records: HashMap<Offset, Record>,
+}
 
-/// Reads the records of the acquired messages that are due again.
-fn read_due(
-    (located, replica): (&PartitionLocation, &Replica),
-    pop_request: &PopRequest<'_>,
-    queue: &mut Queue,
-    (acquisition, found): (&mut Acquisition, &mut Found),
-    (log_start, stable_end, popped): (Offset, Offset, &mut PopResult),
-) {
-    // In order, so that any excess stays behind the delivered messages.
-    let due_again: Vec<Offset> = acquisition.exhausted().chain(acquisition.taken().map(|taken| taken.offset)).collect();
-    for offset in due_again {
-        if offset < log_start {
-            // The record was deleted, although its batch may still exist.
-            queue.pop.drop_taken(acquisition, offset);
-            popped.has_more = true;
-            continue;
-        }
-        if popped.held_bytes >= DECOMPRESSED_BYTES_MAX {
-            acquisition.release_message(offset);
-            continue;
-        }
-        match read::at(replica, located.partition, offset, stable_end) {
-            Ok(Some(record)) if pop_request.filter.wants(&located.topic.row.config, &record) => {
-                popped.held_bytes += read::size_bytes(&record);
-                found.insert(offset, record);
-            }
-            // The record was deleted, or the filter has changed since its delivery.
-            Ok(_) => {
+impl QueueScan<'_> {
+    /// Reads the records of the acquired messages that are due again.
+    fn read_due(&mut self, queue: &mut Queue, log_start: Offset) {
+        let Self { reader, request, popped, acquisition, records, .. } = self;
+        // In order, so that any excess stays behind the delivered messages.
+        let due_again: Vec<Offset> =
+            acquisition.exhausted().chain(acquisition.taken().map(|taken| taken.offset)).collect();
+        for offset in due_again {
+            if offset < log_start {
+                // The record was deleted, although its batch may still exist.
                 queue.pop.drop_taken(acquisition, offset);
                 popped.has_more = true;
+                continue;
             }
-            // It may be repaired from another node.
-            Err(_) => {
-                acquisition.miss(offset);
-                popped.has_more = true;
+            if popped.held_bytes >= DECOMPRESSED_BYTES_MAX {
+                acquisition.release_message(offset);
+                continue;
+            }
+            match reader.record_at(offset, self.stable_end) {
+                Ok(Some(record)) if request.filter.matches(&reader.topic.row.config, &record) => {
+                    popped.held_bytes += records::size_bytes(&record);
+                    records.insert(offset, record);
+                }
+                // The record was deleted, or the filter has changed since its delivery.
+                Ok(_) => {
+                    queue.pop.drop_taken(acquisition, offset);
+                    popped.has_more = true;
+                }
+                // It may be repaired from another node.
+                Err(_) => {
+                    acquisition.miss(offset);
+                    popped.has_more = true;
+                }
             }
         }
+    }
+
+    /// Offers records from the cursor until the delivery is full. Sets `has_more` if a byte limit stops the scan.
+    fn read_new(&mut self, queue: &mut Queue) -> ItemResult<()> {
+        let Self { reader, request, popped, acquisition, records, .. } = self;
+        if queue.pop.deliveries().len() >= DELIVERIES_MAX {
+            // Redeliveries free capacity.
+            return Ok(());
+        }
+        if request.order == ConsumptionOrder::Fifo && queue.pop.waits(acquisition, Some(QUEUE_ORDER)) {
+            // Every record would only be held.
+            return Ok(());
+        }
+        let mut scan = RecordScan::new(reader, request.filter, self.stable_end);
+        scan.batch_records = queue.batch_records;
+        while acquisition.has_capacity() && queue.pop.cursor() < self.stable_end {
+            if !scan.has_budget(popped.held_bytes) {
+                popped.has_more = true;
+                return Ok(());
+            }
+            let from = queue.pop.cursor();
+            let (reached, page) = scan.read(from, acquisition.room())?;
+            queue.batch_records = scan.batch_records;
+            queue.pop.skip_to(reached);
+            for record in page {
+                let (offset, is_match) = (record.offset, request.filter.matches(&reader.topic.row.config, &record));
+                let order = ordering_key(&reader.topic.row.config, request.order, &record);
+                if queue.pop.offer(acquisition, offset, order, is_match) == Offer::Full {
+                    return Ok(());
+                }
+                if is_match {
+                    popped.held_bytes += records::size_bytes(&record);
+                    records.insert(offset, record);
+                }
+            }
+            if queue.pop.cursor() == from {
+                // The remaining range is deleted or has no records.
+                break;
+            }
+        }
+        Ok(())
     }
 }
 
-/// Offers records from the cursor until the delivery is full. Sets `has_more` if a byte limit stops the scan.
-fn fill(
-    (located, replica): (&PartitionLocation, &Replica),
-    pop_request: &PopRequest<'_>,
-    queue: &mut Queue,
-    (acquisition, found): (&mut Acquisition, &mut Found),
-    (stable_end, popped): (Offset, &mut PopResult),
-) -> ItemResult<()> {
-    let mut scanned = 0;
-    if queue.pop.deliveries().len() >= DELIVERIES_MAX {
-        // Redeliveries free capacity.
-        return Ok(());
+/// The ordering key of a record; `None` if it is unordered.
+fn ordering_key(config: &TopicConfig, order: ConsumptionOrder, record: &Record) -> Option<u64> {
+    match order {
+        ConsumptionOrder::Fifo => Some(QUEUE_ORDER),
+        ConsumptionOrder::Concurrent => None,
+        ConsumptionOrder::Topic => match config.message_type() {
+            MessageType::Fifo => Some(message_group(record, true).map_or(QUEUE_ORDER, order_of)),
+            MessageType::Mixed => message_group(record, false).map(order_of),
+            MessageType::Normal | MessageType::Delay | MessageType::Transaction | MessageType::Priority => None,
+        },
     }
-    if pop_request.order == ConsumptionOrder::Fifo && queue.pop.waits(acquisition, Some(QUEUE_ORDER)) {
-        // Every record would only be held.
-        return Ok(());
-    }
-    while acquisition.has_capacity() && queue.pop.cursor() < stable_end {
-        if scanned >= SCAN_BYTES_MAX || popped.held_bytes >= DECOMPRESSED_BYTES_MAX {
-            popped.has_more = true;
-            return Ok(());
-        }
-        let from = queue.pop.cursor();
-        let wanted = (pop_request.filter, acquisition.room());
-        if scanned > 0 {
-            // The expected number of batches was not enough.
-            queue.batch_records = 1;
-        }
-        let (reached, records) =
-            read::wanted(replica, located.partition, (from, stable_end), wanted, &mut queue.batch_records)?;
-        scanned += READ_BYTES + records.len() * pop_request.filter.cost_bytes();
-        queue.pop.skip_to(reached);
-        for record in records {
-            let (offset, is_wanted) = (record.offset, pop_request.filter.wants(&located.topic.row.config, &record));
-            let order = read::order(&located.topic.row.config, pop_request.order, &record);
-            if queue.pop.offer(acquisition, offset, order, is_wanted) == Offer::Full {
-                return Ok(());
-            }
-            if is_wanted {
-                popped.held_bytes += read::size_bytes(&record);
-                found.insert(offset, record);
-            }
-        }
-        if queue.pop.cursor() == from {
-            // The remaining range is deleted or has no records.
-            break;
-        }
-    }
-    Ok(())
 }
 
 /// The delivery returned for the same attempt id, if it is still in flight and next in order.
@@ -444,16 +424,15 @@ fn previous_delivery(queue: &Queue, request: &Receive) -> Option<DeliveryId> {
 /// Rereads the messages of a lost response under a new delivery id. The old receipts must become invalid, because
 /// detecting the loss releases their messages. `None` if all were deleted.
 fn read_again(
-    replica: &Replica,
+    reader: &PartitionReader,
     queue: &Queue,
-    partition: TopicPartition,
     stable_end: Offset,
     before: DeliveryId,
 ) -> ItemResult<Option<(DeliveryId, Vec<DeliveredMessage>)>> {
-    let delivery = DeliveryId(rand::random());
+    let (delivery, partition) = (DeliveryId(rand::random()), reader.partition);
     let mut again = Vec::new();
     for message in queue.pop.delivery(before) {
-        if let Some(record) = read::at(replica, partition, message.offset, stable_end)? {
+        if let Some(record) = reader.record_at(message.offset, stable_end)? {
             let receipt = ReceiptHandle { partition, offset: message.offset, delivery };
             again.push(DeliveredMessage { partition, record, attempt: message.attempts, receipt });
         }

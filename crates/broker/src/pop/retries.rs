@@ -8,21 +8,18 @@ use duolog_record::{Record, RecordHeader};
 use duolog_state::reader;
 use duolog_types::{BrokerGroupId, TimestampMs, limits};
 
-use super::records::read;
-use super::{dead_letters, locate};
+use super::dead_letters;
 use crate::api::messages::{DELIVER_AT_HEADER, Delivery, MESSAGE_ID_HEADER, STORE_TIME_HEADER, SendMessage, Sent};
 use crate::api::properties::{KIND_HEADER, ORIGIN_TOPIC_HEADER, PRODUCER_GROUP_HEADER, RETRIES_HEADER, text};
 use crate::api::queues::{Resend, SendBack, delay_of_level_ms, retry_topic};
-use crate::api::{EpochCheck, ItemResult, TopicRef};
+use crate::api::{ItemResult, TopicRef};
 use crate::clock::{deadline, now};
 use crate::controller::internal_topics::{TIMEOUT, ensure_colocated_partition};
 use crate::controller::topics::wait_hosted;
-use crate::deferred::send_one;
+use crate::deferred::{Origin, send_one};
 use crate::error::BrokerError;
-use crate::partition::fetch::serve;
-use crate::partition::produce::Origin;
 use crate::pop::PopService;
-use crate::replica::{disk_read, storage};
+use crate::replica::storage;
 
 /// RocketMQ's `retryMaxTimes`.
 const RETRIES_MAX_DEFAULT: u32 = 16;
@@ -62,25 +59,19 @@ impl PopService {
     /// then keeps its own copy.
     pub async fn send_back(&self, request: SendBack) -> ItemResult<()> {
         let SendBack { group, partition, offset, message_id, delay_level, retries_max } = request;
-        let (origin, replica) = locate(self, partition)?;
-        let stable_end = serve(&origin, &replica, EpochCheck::default()).await?.last_stable_offset;
-        let log_start = replica.log_start(partition)?;
-        let missing =
-            || BrokerError::OffsetOutOfRange { found: offset.0, start: log_start.0, end_inclusive: stable_end.0 };
-        if !(log_start..stable_end).contains(&offset) {
-            return Err(missing());
-        }
-        let read = || read::at(&replica, partition, offset, stable_end);
-        // Compaction may have deleted the record.
-        let mut record = disk_read::from_offset(&replica, partition, offset, read).await?.ok_or_else(missing)?;
+        let origin = self.partitions.reader_by_id(partition)?;
+        let Some(mut record) = self.partitions.message_at(partition, offset).await? else {
+            let (start, end) = (origin.log_start()?, origin.check_leader().await?.last_stable_offset);
+            return Err(BrokerError::OffsetOutOfRange { found: offset.0, start: start.0, end_inclusive: end.0 });
+        };
         if text(&record, ORIGIN_TOPIC_HEADER).is_none() {
             dead_letters::add_origin(&mut record, &origin);
         }
         let retries = count_retry(&mut record, message_id);
         let delay_ms = delay_ms(retries, limit(self, &group, retries_max), delay_level);
         let (topic, partition) = match delay_ms {
-            Some(_) => ensure_partition(self, &group, origin.group).await?,
-            None => dead_letters::ensure_partition(self, &group, origin.group).await?,
+            Some(_) => ensure_partition(self, &group, origin.replica.id()).await?,
+            None => dead_letters::ensure_partition(self, &group, origin.replica.id()).await?,
         };
         let now = now();
         let delivery = delay_ms.map_or(Delivery::Now, |delay_ms| Delivery::At(TimestampMs(now.0 + delay_ms)));

@@ -5,53 +5,52 @@
 //! later and is read from its first offset.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use duolog_coordinator::pop::{PopQueue, PopUpdate};
 use duolog_record::group::GroupId;
 use duolog_state::command::{Command, GroupCommand, Progress};
 use duolog_state::reader;
-use duolog_types::{BrokerGroupId, ConsumptionStart, FlushPolicy, Offset, TopicId, TopicPartition};
+use duolog_types::{BrokerGroupId, ConsumptionStart, FlushPolicy, Offset, Term, TopicId, TopicPartition};
 use futures_util::future::try_join_all;
 use tokio::time::Instant;
 
 use super::committed::{PublishedOffset, committed, has_members, is_foreign, own_commit};
-use super::locate;
 use super::queues::QueueHandle;
 use crate::api::ItemResult;
 use crate::clock::now;
 use crate::error::BrokerError;
 use crate::group::resume_offset;
 use crate::metadata::consumers;
-use crate::metadata::image::{PartitionLocation, Topic};
-use crate::partition::fetch::Served;
-use crate::partition::list_offsets;
+use crate::metadata::image::Topic;
+use crate::partition::reader::PartitionReader;
 use crate::pop::PopService;
-use crate::replica::{PARK_MAX, Replica, disk_read, storage};
+use crate::replica::{PARK_MAX, disk_read, storage};
 
 /// The queue of a group in a partition that this node serves.
 pub(super) async fn queue(
     service: &PopService,
-    replica: &Replica,
-    served: &Served,
-    (group, located): (&GroupId, &PartitionLocation),
+    reader: &PartitionReader,
+    term: Term,
+    group: &GroupId,
     deadline: Instant,
 ) -> ItemResult<QueueHandle> {
-    if let Some(queue) = service.queues(replica).find(served.term, group, located.partition) {
+    if let Some(queue) = service.queues(&reader.replica).find(term, group, reader.partition) {
         return Ok(queue);
     }
     // Boxed, because this large future would otherwise be part of every request.
-    Box::pin(open(service, replica, served, (group, located), deadline)).await
+    Box::pin(open(service, reader, term, group, deadline)).await
 }
 
 /// Decides the start position if the group has none, and loads the queue.
 async fn open(
     service: &PopService,
-    replica: &Replica,
-    served: &Served,
-    (group, located): (&GroupId, &PartitionLocation),
+    reader: &PartitionReader,
+    term: Term,
+    group: &GroupId,
     deadline: Instant,
 ) -> ItemResult<QueueHandle> {
-    let partition = located.partition;
+    let (replica, partition) = (&reader.replica, reader.partition);
     if reader::pop_cursor(&*replica.tables(), partition, group).map_err(storage)?.is_none() {
         // The group starts at its committed offset. A lagging replica would pick another offset and publish it.
         let coordinator = service.metadata.coordinating_group(&group.0)?;
@@ -61,13 +60,13 @@ async fn open(
             && committed(service, group, partition)?.is_none()
             && !has_offsets(service, group, partition.topic)?
         {
-            begin_topic(service, group, &located.topic, config.start(), deadline).await?;
+            begin_topic(service, group, &reader.topic, config.start(), deadline).await?;
             // Any node may have committed the start offsets; read them from the local replica.
             catch_up(service, coordinator, deadline).await?;
         }
     }
-    let load = || load(service, replica, group, partition);
-    disk_read::cold(|| service.queues(replica).queue(replica, served.term, group, partition, load)).await
+    let load = || load(service, reader, group);
+    disk_read::cold(|| service.queues(replica).queue(replica, term, group, partition, load)).await
 }
 
 impl PopService {
@@ -80,9 +79,9 @@ impl PopService {
         if !has_offsets(self, group, partition.topic)? {
             return Ok(None);
         }
-        let (located, replica) = locate(self, partition)?;
-        catch_up(self, located.group, Instant::now() + PARK_MAX).await?;
-        reader::log_start(&*replica.tables(), partition).map(Some).map_err(storage)
+        let reader = self.partitions.reader_by_id(partition)?;
+        catch_up(self, reader.replica.id(), Instant::now() + PARK_MAX).await?;
+        reader.log_start().map(Some)
     }
 }
 
@@ -102,7 +101,7 @@ fn has_offsets(service: &PopService, group: &GroupId, topic: TopicId) -> ItemRes
 async fn begin_topic(
     service: &PopService,
     group: &GroupId,
-    topic: &Topic,
+    topic: &Arc<Topic>,
     start: ConsumptionStart,
     deadline: Instant,
 ) -> ItemResult<()> {
@@ -119,7 +118,8 @@ async fn begin_topic(
         if reader::pop_cursor(&*replica.tables(), partition, group).map_err(storage)?.is_some() {
             return Ok(());
         }
-        let offset = disk_read::cold(|| start_offset(&replica, partition, start)).await?;
+        let reader = PartitionReader { topic: topic.clone(), partition, replica };
+        let offset = disk_read::cold(|| start_offset(&reader, start)).await?;
         progress.push(Progress { partition, seen: None, now: own_commit(offset, now()) });
     }
     // A no-op if another node was faster.
@@ -133,17 +133,15 @@ async fn begin_topic(
 
 /// Uses the applied state of the local replica, which need not be the leader. A start at the end precedes open Kafka
 /// transactions, so that the group gets all their records.
-fn start_offset(replica: &Replica, partition: TopicPartition, start: ConsumptionStart) -> ItemResult<Offset> {
+fn start_offset(reader: &PartitionReader, start: ConsumptionStart) -> ItemResult<Offset> {
+    let (replica, partition, log_start) = (&reader.replica, reader.partition, reader.log_start()?);
     let end = reader::log_end(&*replica.tables(), partition).map_err(storage)?.unwrap_or_default();
-    let log_start = reader::log_start(&*replica.tables(), partition).map_err(storage)?;
     let open = reader::open_transactions(&*replica.tables(), partition).map_err(storage)?;
     let stable_end = open.first().map_or(end, |transaction| transaction.first_offset.clamp(log_start.min(end), end));
     match start {
         ConsumptionStart::First => Ok(log_start),
         ConsumptionStart::Last => Ok(stable_end),
-        ConsumptionStart::At(time) => {
-            Ok(list_offsets::applied_at_or_after(replica, partition, time, end)?.unwrap_or(stable_end))
-        }
+        ConsumptionStart::At(time) => Ok(reader.applied_at_or_after(time, end)?.unwrap_or(stable_end)),
     }
 }
 
@@ -151,17 +149,17 @@ fn start_offset(replica: &Replica, partition: TopicPartition, start: Consumption
 /// an external commit.
 fn load(
     service: &PopService,
-    replica: &Replica,
+    reader: &PartitionReader,
     group: &GroupId,
-    partition: TopicPartition,
 ) -> ItemResult<(PopQueue, PublishedOffset, Option<PopUpdate>)> {
+    let (replica, partition) = (&reader.replica, reader.partition);
     let state = reader::pop_state(&*replica.tables(), partition, group).map_err(storage)?;
     let committed = committed(service, group, partition)?;
     let queue = |start, state| PopQueue::load(group.clone(), partition, start, state);
     let Some(cursor) = state.cursor else {
         let start = match &committed {
             Some(committed) => resume_offset(replica, partition, committed)?,
-            None => start_offset(replica, partition, ConsumptionStart::First)?,
+            None => reader.log_start()?,
         };
         let mut queue = queue(start, state);
         let begin = queue.touch(now());

@@ -18,6 +18,7 @@ use duolog_types::limits::{TRACE_TOPIC, TRACE_TOPIC_CONFIGS};
 use duolog_types::{BrokerGroupId, Offset, TimestampMs, TopicPartition};
 use tokio::sync::mpsc;
 
+use crate::api::messages::ReceiptHandle;
 use crate::api::{Acks, ItemResult, ProducePartition, TopicRef};
 use crate::clock::now;
 use crate::controller::internal_topics::{TIMEOUT, ensure_colocated_partition};
@@ -47,7 +48,7 @@ pub(crate) struct Event {
     partition: TopicPartition,
     offset: Offset,
     group: GroupId,
-    fate: TraceKind,
+    kind: TraceKind,
     at: TimestampMs,
 }
 
@@ -76,13 +77,13 @@ impl PopService {
     pub(crate) fn trace(
         &self,
         group: &GroupId,
-        (partition, offset): (TopicPartition, Offset),
-        fate: impl FnOnce() -> TraceKind,
+        ReceiptHandle { partition, offset, .. }: ReceiptHandle,
+        kind: impl FnOnce() -> TraceKind,
     ) {
-        let is_wanted =
+        let is_traced =
             self.metadata.catalog().by_id(partition.topic).is_some_and(|topic| topic.row.config.is_traced());
-        if is_wanted {
-            self.traces.enqueue(Event { partition, offset, group: group.clone(), fate: fate(), at: now() });
+        if is_traced {
+            self.traces.enqueue(Event { partition, offset, group: group.clone(), kind: kind(), at: now() });
         }
     }
 }
@@ -93,9 +94,8 @@ pub(crate) async fn run(service: PopService, mut queue: mpsc::Receiver<Event>) {
     while queue.recv_many(&mut events, EVENTS_MAX).await > 0 {
         let mut by_group: BTreeMap<BrokerGroupId, Vec<(String, Event)>> = BTreeMap::new();
         for event in events.drain(..) {
-            let number = i32::try_from(event.partition.partition).unwrap_or(i32::MAX);
             // Drop the events of deleted topics.
-            if let Ok(location) = service.metadata.locate(&TopicRef::Id(event.partition.topic), number) {
+            if let Ok(location) = service.metadata.locate_by_id(event.partition) {
                 by_group.entry(location.group).or_default().push((location.topic.row.name.clone(), event));
             }
         }
@@ -131,7 +131,7 @@ async fn write(service: &PopService, group: BrokerGroupId, events: &[(String, Ev
 fn batch(events: &[(String, Event)]) -> Result<Bytes, BuildError> {
     let mut builder = BatchBuilder::new();
     for (topic, event) in events {
-        let (name, client_id, attempt) = match &event.fate {
+        let (name, client_id, attempt) = match &event.kind {
             TraceKind::Delivered { client_id, attempt } => ("delivered", Some(client_id), Some(attempt)),
             TraceKind::Acknowledged { client_id } => ("acknowledged", Some(client_id), None),
             TraceKind::DeadLetter => ("dead-letter", None, None),

@@ -1,6 +1,6 @@
 //! The long polls of a broker group, indexed by partition so that an entry does not wake every idle consumer.
 //!
-//! A poll registers before it reads, so a change between its read and its wait still wakes it.
+//! A poll reads again after it registers, so a change between its read and its wait still wakes it.
 //!
 //! Members of a pop group compete for messages, so only one is woken. No wakeup is lost, because a poll that ends wakes
 //! the next.
@@ -43,22 +43,13 @@ pub(crate) struct Registration {
 }
 
 impl FetchPurgatory {
-    /// Notifies `poll` whenever one of the partitions changes. Only one task may wait on `poll`.
-    pub(crate) fn register(&self, partitions: Vec<TopicPartition>, poll: &Arc<Notify>) -> Registration {
-        self.add(partitions, None, poll)
-    }
-
-    /// Registers a member of a pop group. Each change notifies one member.
-    pub(crate) fn register_member(
+    /// Notifies `poll` whenever one of the partitions changes. With a `group`, each change notifies one of its members.
+    pub(crate) fn register(
         &self,
-        partition: TopicPartition,
-        group: &GroupId,
+        partitions: Vec<TopicPartition>,
+        group: Option<GroupId>,
         poll: &Arc<Notify>,
     ) -> Registration {
-        self.add(vec![partition], Some(group.clone()), poll)
-    }
-
-    fn add(&self, partitions: Vec<TopicPartition>, group: Option<GroupId>, poll: &Arc<Notify>) -> Registration {
         let mut waiting = self.0.lock();
         let id = waiting.next_id;
         waiting.next_id += 1;
@@ -161,8 +152,8 @@ mod tests {
     fn poll_is_woken_only_by_its_partitions_until_dropped() {
         let purgatory = FetchPurgatory::default();
         let (first, second) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
-        let registration = purgatory.register(vec![partition(0), partition(1)], &first);
-        let _other = purgatory.register(vec![partition(1)], &second);
+        let registration = purgatory.register(vec![partition(0), partition(1)], None, &first);
+        let _other = purgatory.register(vec![partition(1)], None, &second);
         purgatory.wake(&[partition(0)]);
         assert_eq!((is_woken(&first), is_woken(&second)), (true, false));
         purgatory.wake(&[partition(1), partition(1)]);
@@ -180,9 +171,11 @@ mod tests {
         let purgatory = FetchPurgatory::default();
         let polls: Vec<Arc<Notify>> = (0..4).map(|_| Arc::default()).collect();
         let group = |name: &str| GroupId(name.to_owned());
-        let mut members: Vec<Option<Registration>> =
-            polls[..3].iter().map(|poll| Some(purgatory.register_member(partition(0), &group("g"), poll))).collect();
-        let _other = purgatory.register_member(partition(0), &group("h"), &polls[3]);
+        let mut members: Vec<Option<Registration>> = polls[..3]
+            .iter()
+            .map(|poll| Some(purgatory.register(vec![partition(0)], Some(group("g")), poll)))
+            .collect();
+        let _other = purgatory.register(vec![partition(0)], Some(group("h")), &polls[3]);
         let woken = || polls.iter().map(|poll| is_woken(poll)).collect::<Vec<bool>>();
         purgatory.wake(&[partition(0)]);
         assert_eq!(woken(), [true, false, false, true]);

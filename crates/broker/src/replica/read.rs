@@ -3,44 +3,68 @@
 use bytes::Bytes;
 use duolog_commit_log::BatchRead;
 use duolog_record::RecordBatch;
+use duolog_record::entry::NO_OFFSET;
 use duolog_record::patch::{body_after_header, patched_header};
-use duolog_state::reader::StoredBatch;
-use duolog_types::{LeaderEpoch, Offset};
+use duolog_state::reader::{Batch, StoredBatch};
+use duolog_types::{BatchLocation, LeaderEpoch, Offset, Term, TopicPartition};
 
 use crate::api::ItemResult;
 use crate::error::BrokerError;
+use crate::replica::leader_log::TailBatch;
 use crate::replica::{Replica, storage};
 
 /// A batch to read.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct WantedBatch {
+pub(crate) struct BatchRef {
     pub(crate) stored: StoredBatch,
     /// For a delivered deferred batch, the base offset and the leader epoch that are patched in on read.
-    pub(crate) placed_at: Option<(Offset, LeaderEpoch)>,
+    pub(crate) delivered_as: Option<(Offset, LeaderEpoch)>,
 }
 
-impl WantedBatch {
+impl BatchRef {
+    /// A batch of the leader's tail in `term`.
+    pub(crate) fn of_tail(partition: TopicPartition, term: Term, batch: &TailBatch) -> Self {
+        let location = BatchLocation {
+            partition,
+            index: batch.stored_in(),
+            start: batch.start,
+            size_bytes: batch.end - batch.start,
+        };
+        let (base_offset, leader_epoch) = (batch.base_offset, term.leader_epoch());
+        let stored = match batch.reference {
+            Some(_) => StoredBatch { location, base_offset: NO_OFFSET, leader_epoch: None },
+            None => StoredBatch { location, base_offset, leader_epoch: Some(leader_epoch) },
+        };
+        Self { stored, delivered_as: batch.reference.map(|_| (base_offset, leader_epoch)) }
+    }
+
+    /// A batch of the consume queue.
+    pub(crate) fn of_row(partition: TopicPartition, batch: &Batch) -> Self {
+        let delivered_as = batch.row.is_reference().then(|| (batch.base_offset, batch.row.term.leader_epoch()));
+        Self { stored: StoredBatch::of_row(partition, batch), delivered_as }
+    }
+
     pub(crate) fn size_bytes(&self) -> usize {
         self.stored.location.size_bytes as usize
     }
 }
 
-/// The bytes of one batch; see [`read_all`].
-pub(crate) fn read(replica: &Replica, batch: WantedBatch) -> ItemResult<Bytes> {
-    read_all(replica, &[batch]).next().expect("one result per batch")
+/// One batch; see [`read_all`].
+pub(crate) fn read(replica: &Replica, batch: BatchRef) -> ItemResult<RecordBatch> {
+    RecordBatch::parse(read_all(replica, &[batch]).next().expect("one result per batch")?).map_err(storage)
 }
 
 /// The bytes of each batch, or `Storage` if it is unreadable or corrupt. Reads from the tail cache are zero-copy, except for
 /// deferred batches.
-pub(crate) fn read_all(replica: &Replica, batches: &[WantedBatch]) -> impl Iterator<Item = ItemResult<Bytes>> {
+pub(crate) fn read_all(replica: &Replica, batches: &[BatchRef]) -> impl Iterator<Item = ItemResult<Bytes>> {
     let locations: Vec<_> = batches.iter().map(|batch| batch.stored.location).collect();
     let reads = replica.group().log().read_batches(&locations);
     batches.iter().zip(reads).map(|(batch, read)| {
-        // The scrubber checks a report before it repairs anything. A batch that has died since its row was read is no damage.
+        // The scrubber checks a report before it repairs anything. A batch that was deleted since its row was read is not corrupt.
         let stored = verify(replica, &batch.stored, read)
             .inspect_err(|_| replica.group().suspect(batch.stored.location.index))?;
-        Ok(match batch.placed_at {
-            Some((base_offset, leader_epoch)) => placed(&stored, base_offset, leader_epoch),
+        Ok(match batch.delivered_as {
+            Some((base_offset, leader_epoch)) => with_offset(&stored, base_offset, leader_epoch),
             None => stored.into_bytes(),
         })
     })
@@ -66,7 +90,7 @@ fn verify(replica: &Replica, batch: &StoredBatch, read: BatchRead) -> ItemResult
 }
 
 /// Patches the offset and epoch into a deferred batch. These are small, so the result is one copied buffer.
-fn placed(batch: &RecordBatch, base_offset: Offset, leader_epoch: LeaderEpoch) -> Bytes {
+fn with_offset(batch: &RecordBatch, base_offset: Offset, leader_epoch: LeaderEpoch) -> Bytes {
     let header = patched_header(batch, base_offset, leader_epoch);
     [&header[..], &body_after_header(batch)].concat().into()
 }
@@ -74,8 +98,7 @@ fn placed(batch: &RecordBatch, base_offset: Offset, leader_epoch: LeaderEpoch) -
 #[cfg(test)]
 mod tests {
     use duolog_record::BatchBuilder;
-    use duolog_record::entry::NO_OFFSET;
-    use duolog_types::{BatchLocation, LogIndex, TimestampMs, TopicId, TopicPartition};
+    use duolog_types::{LogIndex, TimestampMs, TopicId};
 
     use super::*;
 
@@ -83,7 +106,7 @@ mod tests {
     fn every_corrupt_byte_is_detected() {
         let mut builder = BatchBuilder::new();
         builder.push(TimestampMs(1), Some(b"key"), Some(b"value")).unwrap();
-        let good = placed(&builder.build().unwrap(), Offset(7), LeaderEpoch(4));
+        let good = with_offset(&builder.build().unwrap(), Offset(7), LeaderEpoch(4));
         let partition = TopicPartition { topic: TopicId([1; 16]), partition: 0 };
         let location = BatchLocation { partition, index: LogIndex(1), start: 0, size_bytes: 0 };
         let stored = StoredBatch { location, base_offset: Offset(7), leader_epoch: Some(LeaderEpoch(4)) };
@@ -100,7 +123,7 @@ mod tests {
         let mut builder = BatchBuilder::new().base_offset(NO_OFFSET);
         builder.push(TimestampMs(1), None, Some(b"value")).unwrap();
         let stored = builder.build().unwrap();
-        let batch = RecordBatch::parse(placed(&stored, Offset(70), LeaderEpoch(4))).unwrap();
+        let batch = RecordBatch::parse(with_offset(&stored, Offset(70), LeaderEpoch(4))).unwrap();
         batch.check_crc().unwrap();
         assert_eq!((batch.view().base_offset(), batch.view().leader_epoch()), (Offset(70), LeaderEpoch(4)));
         assert_eq!(batch.record_bytes(), stored.record_bytes());

@@ -12,9 +12,9 @@ use tokio::time::Instant;
 use super::calls::{self, CALL_TIMEOUT, WriteMarkers};
 use super::shard::Shard;
 use super::{TransactionService, coordinator, markers};
-use crate::api::{EpochCheck, ItemResult, TopicRef, TransactionView, TransactionalProducer};
+use crate::api::{ItemResult, TopicRef, TransactionView, TransactionalProducer};
 use crate::error::BrokerError;
-use crate::partition::fetch::serve;
+use crate::partition::reader::PartitionReader;
 use crate::replica::{disk_read, storage};
 
 impl TransactionService {
@@ -49,13 +49,13 @@ impl TransactionService {
     /// # Errors
     /// `InvalidProducerEpoch`; `TransactionError::InvalidState` if its commit is already decided.
     pub async fn abort_txn(&self, topic: TopicRef, partition: i32, producer: ProducerIdentity) -> ItemResult<()> {
-        let location = self.metadata.locate(&topic, partition)?;
-        let replica = self.replicas.get(location.group)?;
-        let term = serve(&location, &replica, EpochCheck::default()).await?.term;
+        let reader = self.partitions.reader(&topic, partition)?;
+        let term = reader.check_leader().await?.term;
+        let PartitionReader { replica, partition, .. } = reader;
         let deadline = Instant::now() + CALL_TIMEOUT;
         // An acknowledged batch may not be applied yet.
         self.replicas.catch_up(&replica, deadline).await.ok_or_else(|| replica.not_leader())?;
-        let stored = reader::producer(&*replica.tables(), location.partition, producer.id).map_err(storage)?;
+        let stored = reader::producer(&*replica.tables(), partition, producer.id).map_err(storage)?;
         let Some(stored) = stored else { return Ok(()) };
         if producer.epoch < stored.epoch {
             return Err(BrokerError::InvalidProducerEpoch { found: producer.epoch.0, current: stored.epoch.0 });
@@ -64,7 +64,7 @@ impl TransactionService {
             return Ok(());
         }
         // The request does not name the transactional id, so the local replicas of all coordinators are searched.
-        let participant = (location.group, Participant::Partition(location.partition));
+        let participant = (replica.id(), Participant::Partition(partition));
         let is_wanted = |row: &TransactionRow| {
             row.marker().map_or(row.producer, |marker| marker.producer).id == producer.id
                 && row.participants.contains(&participant)
@@ -76,7 +76,7 @@ impl TransactionService {
                 return calls::update(self, id, TransactionAction::Abort(row.number)).await.map(drop);
             }
         }
-        let current = reader::producer(&*replica.tables(), location.partition, producer.id).map_err(storage)?;
+        let current = reader::producer(&*replica.tables(), partition, producer.id).map_err(storage)?;
         if current.is_none_or(|current| current.transaction_start != stored.transaction_start) {
             // It has ended in the meantime.
             return Ok(());
@@ -88,7 +88,7 @@ impl TransactionService {
             number: TransactionNumber(stored.last_marker.map_or(0, |marker| marker.number.0) + 1),
             outcome: TransactionOutcome::Abort,
         };
-        let (group, partitions) = (location.group, vec![location.partition]);
+        let (group, partitions) = (replica.id(), vec![partition]);
         markers::append(self, WriteMarkers { group, marker, coordinator_epoch: term.leader_epoch(), partitions }).await
     }
 

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::{TransactionService, calls};
 use crate::api::{Acks, ItemResult, OffsetCommits, PartitionOffset, ProducePartition, Produced, TransactionalProducer};
 use crate::group;
-use crate::partition::produce::{Origin, ValidBatch};
+use crate::partition::produce::ValidBatch;
 
 /// Keeps the pipelined requests of each transactional id in order while one of them waits for the coordinator.
 #[derive(Default)]
@@ -63,7 +63,7 @@ impl TransactionService {
     ) -> Vec<ItemResult<Produced>> {
         let turn = self.produce_order.turn(&id).await;
         let validate = |wanted| {
-            let valid = ValidBatch::new(&self.partitions, wanted, Origin::Producer)?;
+            let valid = ValidBatch::new(&self.partitions, wanted)?;
             Ok((producer_of(&valid).filter(|producer| !is_open(&valid, *producer)), valid))
         };
         // Each batch comes with its producer if it must join.

@@ -91,7 +91,7 @@ fn readers_pass_over_gaps_in_every_codec() {
         let at = |time| OffsetQuery::AtOrAfter(TimestampMs(time));
         let queries = [OffsetQuery::Earliest, at(0), at(13), at(22), OffsetQuery::MaxTimestamp, OffsetQuery::Latest];
         assert_eq!(queries.map(|query| offset(&node, query)), [0, 2, 5, -1, 6, 7]);
-        let pulled = node.runtime.block_on(node.broker.pop().pull(pull_request(Offset(4)))).unwrap();
+        let pulled = node.runtime.block_on(node.broker.partitions().pull(pull_request(Offset(4)))).unwrap();
         assert_eq!((pulled.records.len(), pulled.next_offset), (2, Offset(7)));
         assert_eq!(values(&node.receive(16, HOUR_MS)), ["c2", "b3", "a5", "d6"]);
     }

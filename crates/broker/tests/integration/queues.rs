@@ -34,7 +34,7 @@ fn pull(node: &Node, queue: &Queue, offset: i64, bytes_max: usize) -> Pulled {
         filter: Filter::All,
         wait_ms_max: 30_000,
     };
-    node.runtime.block_on(node.broker.pop().pull(pull)).unwrap()
+    node.runtime.block_on(node.broker.partitions().pull(pull)).unwrap()
 }
 
 fn lock(node: &Node, owner: &str, partitions: &[TopicPartition]) -> Vec<TopicPartition> {

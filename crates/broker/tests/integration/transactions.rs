@@ -209,7 +209,7 @@ fn rocketmq_consumers_read_committed() {
     second.write(&node, "committed", 1);
     node.produce_to_first_partition(batch_at(TimestampMs(1), b"plain"));
     second.end(&node, Commit);
-    let pull = || node.runtime.block_on(node.broker.pop().pull(pull_request(Offset(0)))).unwrap();
+    let pull = || node.runtime.block_on(node.broker.partitions().pull(pull_request(Offset(0)))).unwrap();
     let receive = || {
         node.receive_with(|request| (request.partition, request.consumer.group.0) = (Some(0), "pop".to_owned()))
             .unwrap()

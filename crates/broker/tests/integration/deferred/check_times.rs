@@ -27,7 +27,7 @@ fn committed_message_carries_transaction_check_count() {
     let matching = |condition: &str| {
         let filter = Filter::Sql(format!("{CHECK_TIMES} {condition}"));
         let pull = Pull { filter, ..pull_request(Offset(0)) };
-        let records = node.runtime.block_on(node.broker.pop().pull(pull)).unwrap().records;
+        let records = node.runtime.block_on(node.broker.partitions().pull(pull)).unwrap().records;
         records.iter().map(|record| record.offset.0).collect::<Vec<_>>()
     };
     until("each has its count", || ["IS NULL", "= 2", "= 1"].map(matching) == [[0], [1], [2]]);

@@ -29,7 +29,7 @@ fn search(node: &Node, change: impl FnOnce(&mut Search)) -> (String, bool) {
         time_max: TIMEOUT,
     };
     change(&mut search);
-    let found = node.runtime.block_on(node.broker.pop().search(&search)).unwrap();
+    let found = node.runtime.block_on(node.broker.partitions().search(&search)).unwrap();
     (found.records.iter().map(|(_, record)| value(record)).collect(), found.is_late)
 }
 
@@ -63,7 +63,9 @@ fn search_finds_the_newest_matches_within_its_limits() {
 fn only_an_offset_in_the_partition_has_a_message() {
     let node = Node::with_topic(&[]);
     node.send_each(&["a", "b"]);
-    let at = |offset| node.runtime.block_on(node.broker.pop().message_at(partition(&node, 0), Offset(offset))).unwrap();
+    let at = |offset| {
+        node.runtime.block_on(node.broker.partitions().message_at(partition(&node, 0), Offset(offset))).unwrap()
+    };
     let values = [-1, 0, 1, 2].map(|offset| at(offset).as_ref().map(value).unwrap_or_default());
     assert_eq!(values, ["", "a", "b", ""]);
 }

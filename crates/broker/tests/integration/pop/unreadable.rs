@@ -51,7 +51,7 @@ fn pull_skips_undecompressable_batch() {
     node.produce_to_first_partition(unreadable());
     node.send("a", None, &[]);
     node.produce_to_first_partition(unreadable());
-    let pull = |offset| node.runtime.block_on(node.broker.pop().pull(pull_request(offset))).unwrap();
+    let pull = |offset| node.runtime.block_on(node.broker.partitions().pull(pull_request(offset))).unwrap();
     let first = pull(Offset(0));
     assert_eq!(first.records.iter().map(|record| record.offset).collect::<Vec<_>>(), [Offset(1)]);
     let rest = pull(Offset(2));

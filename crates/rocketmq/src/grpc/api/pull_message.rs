@@ -74,7 +74,7 @@ async fn here(
         wait_ms_max: u64::try_from(wait.as_millis()).unwrap_or(POLL_MS),
     };
     let pulled = tokio::select! {
-        pulled = server.broker.pop().pull(pull) => pulled,
+        pulled = server.broker.partitions().pull(pull) => pulled,
         () = server.stop.cancelled() => Err(BrokerError::LeaderNotAvailable),
     };
     let pulled = pulled.map_err(|error| match error {

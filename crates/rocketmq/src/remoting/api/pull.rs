@@ -155,7 +155,7 @@ async fn read(
         to = server.resets.next(group, queue.partition, offset) => {
             return Ok(response(codes::PULL_OFFSET_MOVED, to, (to, to)));
         }
-        pulled = server.broker.pop().pull(pull) => pulled,
+        pulled = server.broker.partitions().pull(pull) => pulled,
     };
     match pulled {
         Ok(pulled) => found(server, request, queue, offset, &pulled),

@@ -72,7 +72,7 @@ async fn find(server: &Server, request: &Request, queues: &[Queue], search: &Sea
     let Ok(_permit) = tokio::time::timeout(TIME_MAX, SEARCHES.acquire()).await else {
         return Err(RemotingError::new(codes::SYSTEM_BUSY, "too many queries are running: try again later"));
     };
-    let mut found = server.broker.pop().search(search).await?;
+    let mut found = server.broker.partitions().search(search).await?;
     if let (Wanted::Id(id), true) = (&search.wanted, found.records.is_empty()) {
         found.records.extend(find_derived(server, queues, id).await?);
     }
@@ -102,7 +102,7 @@ async fn find_derived(server: &Server, queues: &[Queue], id: &str) -> Result<Opt
         let first = server.broker.partitions().boundary(queue, Boundary::First).await?;
         let end = server.broker.partitions().boundary(queue, Boundary::End).await?;
         if let Some(offset) = offset_of_derived(queue.partition, first.0.max(end.0 - share)..end.0, id).await {
-            let record = server.broker.pop().message_at(queue.partition, offset).await?;
+            let record = server.broker.partitions().message_at(queue.partition, offset).await?;
             return Ok(record.map(|record| (queue.partition, record)));
         }
     }
@@ -139,7 +139,7 @@ pub(super) async fn view(server: &Server, request: &Request) -> Result<Command> 
     access::require_topic(server, request, AclOperation::Read, &queue.topic)?;
     admit(server, request).await?;
     let here = || async {
-        let record = server.broker.pop().message_at(queue.partition, offset).await?.ok_or_else(unknown)?;
+        let record = server.broker.partitions().message_at(queue.partition, offset).await?.ok_or_else(unknown)?;
         Ok(Command::success().with_body(encode(request, [(&queue, &record)])))
     };
     let response = at_leader(server, request, queue.broker_group, here).await?;

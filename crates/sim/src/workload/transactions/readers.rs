@@ -124,7 +124,7 @@ impl AccountReader {
             wait_ms_max: POLL_MS,
         };
         let pulled =
-            self.clients.cluster.attempt(self.node, |broker| async move { broker.pop().pull(request).await }).await?;
+            self.clients.cluster.attempt(self.node, |broker| async move { broker.partitions().pull(request).await }).await?;
         pulled.records.iter().for_each(|record| self.record(record));
         self.position = pulled.next_offset.0;
         Ok(())

@@ -112,6 +112,6 @@ async fn time_before(server: &Server, queue: &Queue, next: Offset) -> Option<i64
         filter: Filter::All,
         wait_ms_max: 0,
     };
-    let record = server.broker.pop().pull(pull).await.ok()?.records.pop()?;
+    let record = server.broker.partitions().pull(pull).await.ok()?.records.pop()?;
     (record.offset < next).then_some(record.timestamp.0.max(0))
 }

@@ -1,11 +1,13 @@
 //! Tag and SQL92 message filters.
 
+mod sql;
+
 use std::collections::HashSet;
 
 use duolog_record::{Record, TagFilter};
 use duolog_types::{MessageType, TopicConfig};
 
-use super::sql::Condition;
+use self::sql::Condition;
 use crate::api::messages::{Filter, TAG_HEADER};
 use crate::api::{ItemResult, properties};
 use crate::error::BrokerError;
@@ -21,20 +23,20 @@ impl Filter {
     /// # Errors
     /// `InvalidRequest`.
     pub fn check(&self) -> ItemResult<()> {
-        Compiled::new(self).map(drop)
+        CompiledFilter::new(self).map(drop)
     }
 }
 
 /// A validated filter.
-pub(in crate::pop) enum Compiled {
+pub(crate) enum CompiledFilter {
     All,
     /// The tags, and their distinct Bloom filters: there are at most 2,080 of those.
     Tags(HashSet<String>, Vec<TagFilter>),
     Sql(Condition),
 }
 
-impl Compiled {
-    pub(in crate::pop) fn new(filter: &Filter) -> ItemResult<Self> {
+impl CompiledFilter {
+    pub(crate) fn new(filter: &Filter) -> ItemResult<Self> {
         let rejected = |message| Err(BrokerError::InvalidRequest(message));
         match filter {
             Filter::All => Ok(Self::All),
@@ -58,7 +60,7 @@ impl Compiled {
     }
 
     /// Whether a batch with these tags may contain a match.
-    pub(in crate::pop) fn may_want(&self, tags: TagFilter) -> bool {
+    pub(crate) fn may_match(&self, tags: TagFilter) -> bool {
         match self {
             Self::All | Self::Sql(_) => true,
             Self::Tags(_, blooms) => blooms.iter().any(|bloom| tags.may_hold(*bloom)),
@@ -66,7 +68,7 @@ impl Compiled {
     }
 
     /// Whether a record of a topic with this config matches.
-    pub(in crate::pop) fn wants(&self, topic: &TopicConfig, record: &Record) -> bool {
+    pub(crate) fn matches(&self, topic: &TopicConfig, record: &Record) -> bool {
         match self {
             Self::All => true,
             Self::Tags(tags, _) => properties::text(record, TAG_HEADER).is_some_and(|tag| tags.contains(tag)),
@@ -78,7 +80,7 @@ impl Compiled {
     }
 
     /// What testing one record costs, counted like bytes that are read. A scan with a long condition yields to other tasks sooner.
-    pub(in crate::pop) fn cost_bytes(&self) -> usize {
+    pub(crate) fn cost_bytes(&self) -> usize {
         match self {
             Self::All | Self::Tags(..) => 0,
             Self::Sql(condition) => condition.steps(),
@@ -97,8 +99,8 @@ mod tests {
         for (largest, too_large) in
             [(tags(TAGS_MAX), tags(TAGS_MAX + 1)), (condition(CONDITION_BYTES_MAX), condition(CONDITION_BYTES_MAX + 1))]
         {
-            assert!(Compiled::new(&largest).is_ok());
-            assert!(matches!(Compiled::new(&too_large), Err(BrokerError::InvalidRequest(_))));
+            assert!(CompiledFilter::new(&largest).is_ok());
+            assert!(matches!(CompiledFilter::new(&too_large), Err(BrokerError::InvalidRequest(_))));
         }
     }
 }

@@ -7,37 +7,33 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use duolog_record::{NameSearch, Record};
-use duolog_state::reader;
 use duolog_types::{Offset, TimestampMs, TopicPartition};
 use tokio::time::Instant;
 
-use super::locate;
-use super::records::filter::Compiled;
-use super::records::read;
 use crate::api::search::{Search, Searched, Wanted};
-use crate::api::{EpochCheck, ItemResult, OffsetQuery, TopicRef};
-use crate::partition::fetch::serve;
-use crate::pop::PopService;
-use crate::replica::{disk_read, storage};
+use crate::api::{ItemResult, OffsetQuery};
+use crate::filter::CompiledFilter;
+use crate::partition::PartitionService;
+use crate::partition::reader::PartitionReader;
+use crate::partition::records::{self, RecordScan};
 
 /// The offsets in the first window.
 const FIRST_WINDOW: i64 = 1_024;
 /// Records per read where the consume queue's filters exclude nothing.
 const UNFILTERED_RECORDS: usize = 256;
 
-impl PopService {
+impl PartitionService {
     /// The message at an offset; `None` if there is none.
     ///
     /// # Errors
     /// As [`Self::search`].
     pub async fn message_at(&self, partition: TopicPartition, offset: Offset) -> ItemResult<Option<Record>> {
-        let (located, replica) = locate(self, partition)?;
-        let stable_end = serve(&located, &replica, EpochCheck::default()).await?.last_stable_offset;
-        let log_start = reader::log_start(&*replica.tables(), partition).map_err(storage)?;
-        if !(log_start..stable_end).contains(&offset) {
+        let reader = self.reader_by_id(partition)?;
+        let stable_end = reader.check_leader().await?.last_stable_offset;
+        if !(reader.log_start()?..stable_end).contains(&offset) {
             return Ok(None);
         }
-        disk_read::from_offset(&replica, partition, offset, || read::at(&replica, partition, offset, stable_end)).await
+        reader.run(offset, || reader.record_at(offset, stable_end)).await
     }
 
     /// Finds messages by id or key. It works backwards from the ends of all partitions in turn, until it has enough.
@@ -51,7 +47,7 @@ impl PopService {
             if Instant::now() >= deadline {
                 return Ok(Searched { records: Vec::new(), is_late: true });
             }
-            for range in ranges(self, search, *partition).await? {
+            for range in ranges(&self.reader_by_id(*partition)?, search).await? {
                 unread.push((*partition, range));
             }
         }
@@ -60,7 +56,7 @@ impl PopService {
             for (partition, range) in &mut unread {
                 let window = Offset(range.end.0.saturating_sub(size)).max(range.start)..range.end;
                 range.end = window.start;
-                if !scan(self, search, (*partition, window), deadline, &mut matches).await? {
+                if !scan(&self.reader_by_id(*partition)?, search, window, deadline, &mut matches).await? {
                     return Ok(matches.into_searched(true));
                 }
             }
@@ -73,40 +69,38 @@ impl PopService {
 
 /// The offsets to search: those before the first record that is too new, and the rest. The rest can have matches,
 /// because timestamps may decrease.
-async fn ranges(service: &PopService, search: &Search, partition: TopicPartition) -> ItemResult<[Range<Offset>; 2]> {
-    let end = find(service, partition, OffsetQuery::LastStable).await?;
+async fn ranges(reader: &PartitionReader, search: &Search) -> ItemResult<[Range<Offset>; 2]> {
+    let end = reader.stable_offset(OffsetQuery::LastStable).await?;
     let Some(times) = &search.times else {
-        return Ok([find(service, partition, OffsetQuery::Earliest).await?.min(end)..end, end..end]);
+        return Ok([reader.stable_offset(OffsetQuery::Earliest).await?.min(end)..end, end..end]);
     };
-    let or_end = |found: Offset| if found.0 < 0 { end } else { found.min(end) };
-    let first = or_end(find(service, partition, OffsetQuery::AtOrAfter(*times.start())).await?);
+    let first = reader.stable_offset(OffsetQuery::AtOrAfter(*times.start())).await?.min(end);
     let too_new = OffsetQuery::AtOrAfter(TimestampMs(times.end().0.saturating_add(1)));
-    let split = or_end(find(service, partition, too_new).await?).max(first);
+    let split = reader.stable_offset(too_new).await?.clamp(first, end);
     Ok([first..split, split..end])
 }
 
 /// Adds the matches in a window. Returns false if the time ran out.
 async fn scan(
-    service: &PopService,
+    reader: &PartitionReader,
     search: &Search,
-    (partition, window): (TopicPartition, Range<Offset>),
+    window: Range<Offset>,
     deadline: Instant,
     matches: &mut Matches,
 ) -> ItemResult<bool> {
-    let (located, replica) = locate(service, partition)?;
-    let stable_end = serve(&located, &replica, EpochCheck::default()).await?.last_stable_offset;
+    let stable_end = reader.check_leader().await?.last_stable_offset;
     let (mut from, name) = (window.start, search.wanted.filter());
     while from < window.end {
         if Instant::now() >= deadline {
             return Ok(false);
         }
-        let candidate = find(service, partition, OffsetQuery::MayHold(NameSearch { from, name })).await?;
+        let candidate = reader.stable_offset(OffsetQuery::MayHold(NameSearch { from, name })).await?;
         if candidate >= window.end {
             break;
         }
         let capacity = if candidate > from { 1 } else { UNFILTERED_RECORDS };
-        let read = || read::wanted(&replica, partition, (candidate, stable_end), (&Compiled::All, capacity), &mut 1);
-        let (reached, records) = disk_read::from_offset(&replica, partition, candidate, read).await?;
+        let read = || RecordScan::new(reader, &CompiledFilter::All, stable_end).read(candidate, capacity);
+        let (reached, records) = reader.run(candidate, read).await?;
         from = records.last().map_or(reached, |last| Offset(last.offset.0 + 1));
         if from <= candidate {
             // The remaining range is deleted or has no records.
@@ -115,17 +109,12 @@ async fn scan(
         for record in records {
             let is_in_time = search.times.as_ref().is_none_or(|times| times.contains(&record.timestamp));
             if record.offset < window.end && is_in_time && search.wanted.is(&record) {
-                matches.insert(search, partition, record);
+                matches.insert(search, reader.partition, record);
             }
         }
         tokio::task::yield_now().await;
     }
     Ok(true)
-}
-
-async fn find(service: &PopService, partition: TopicPartition, query: OffsetQuery) -> ItemResult<Offset> {
-    let (topic, number) = (TopicRef::Id(partition.topic), partition.partition.cast_signed());
-    Ok(service.partitions.list_offset(topic, number, query, EpochCheck::default()).await?.offset)
 }
 
 /// The newest matches that fit the limits of a search.
@@ -138,12 +127,12 @@ struct Matches {
 
 impl Matches {
     fn insert(&mut self, search: &Search, partition: TopicPartition, record: Record) {
-        self.size_bytes += read::size_bytes(&record);
+        self.size_bytes += records::size_bytes(&record);
         self.records.insert((record.timestamp, partition, record.offset), record);
         while (self.records.len() > search.count_max || (self.size_bytes > search.bytes_max && self.records.len() > 1))
             && let Some((_, oldest)) = self.records.pop_first()
         {
-            self.size_bytes -= read::size_bytes(&oldest);
+            self.size_bytes -= records::size_bytes(&oldest);
             self.has_dropped = true;
         }
     }

@@ -1,0 +1,310 @@
+//! The partition reader: the leader check, the range check, the batch read and the long poll of all consumers.
+//!
+//! It reads the leader's tail first, then the consume queue and the segments. [`super::records`] decodes its batches.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use duolog_record::BatchView;
+use duolog_record::group::GroupId;
+use duolog_state::reader;
+use duolog_types::{Offset, Term, TopicPartition};
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
+
+use crate::api::{AbortedTransaction, EpochCheck, ItemResult, TopicRef};
+use crate::error::BrokerError;
+use crate::metadata::image::{PartitionLocation, Topic};
+use crate::partition::PartitionService;
+use crate::replica::leader_log::TailBatch;
+use crate::replica::purgatory::Registration;
+use crate::replica::read::{self, BatchRef};
+use crate::replica::{PARK_MAX, Replica, disk_read, storage};
+
+/// Rows of the consume queue that are read before the size of the batches is known.
+pub(super) const FIRST_ROWS: usize = 64;
+/// Rows per page of a scan that reads only the consume queue.
+const PAGE_ROWS: usize = 1_024;
+
+/// A partition and this node's replica of it. Call [`Self::check_leader`] before each read for a client.
+pub(crate) struct PartitionReader {
+    pub(crate) topic: Arc<Topic>,
+    pub(crate) partition: TopicPartition,
+    pub(crate) replica: Arc<Replica>,
+}
+
+/// The end offsets of a partition at its leader: `last_stable_offset <= high_watermark <= log_end`.
+#[derive(Clone, Copy)]
+pub(crate) struct LeaderOffsets {
+    pub(crate) term: Term,
+    /// See [`Replica::last_stable_offset`].
+    pub(crate) last_stable_offset: Offset,
+    pub(crate) high_watermark: Offset,
+    pub(crate) log_end: Offset,
+}
+
+/// The limits of a read.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct ReadLimits {
+    pub(super) bytes_max: usize,
+    pub(super) batches_max: usize,
+    /// Whether the first batch is read however large it is.
+    pub(super) at_least_one: bool,
+}
+
+/// The result of a read.
+#[derive(Debug, Default)]
+pub(super) struct Batches {
+    pub(super) records: Vec<Bytes>,
+    /// Whether the limits ended the read.
+    pub(super) is_truncated: bool,
+}
+
+impl PartitionService {
+    pub(crate) fn reader(&self, topic: &TopicRef, partition: i32) -> ItemResult<PartitionReader> {
+        let PartitionLocation { topic, partition, group, .. } = self.metadata.locate(topic, partition)?;
+        Ok(PartitionReader { topic, partition, replica: self.replicas.get(group)? })
+    }
+
+    pub(crate) fn reader_by_id(&self, partition: TopicPartition) -> ItemResult<PartitionReader> {
+        self.reader(&TopicRef::Id(partition.topic), partition.partition.cast_signed())
+    }
+}
+
+impl PartitionReader {
+    /// Checks that this node leads the partition under a valid lease. It waits briefly for a new leader's barrier.
+    pub(crate) async fn check_leader(&self) -> ItemResult<LeaderOffsets> {
+        self.check_leader_epoch(EpochCheck::default(), Instant::now() + PARK_MAX).await
+    }
+
+    /// As [`Self::check_leader`], and checks the client's leader epoch.
+    pub(super) async fn check_leader_epoch(&self, epoch: EpochCheck, deadline: Instant) -> ItemResult<LeaderOffsets> {
+        let term = self.replica.served_term(deadline).await?;
+        if !self.replica.group().lease_is_valid(term) {
+            return Err(BrokerError::NotLeader { leader: None, epoch: None });
+        }
+        let current = term.leader_epoch();
+        match epoch.current_leader_epoch {
+            Some(found) if found < current => Err(BrokerError::FencedLeaderEpoch { found, current }),
+            Some(found) if found > current => Err(BrokerError::UnknownLeaderEpoch { found, current }),
+            _ => self.leader_offsets(term),
+        }
+    }
+
+    /// The current offsets, for a caller that has checked the leader of `term`.
+    pub(crate) fn leader_offsets(&self, term: Term) -> ItemResult<LeaderOffsets> {
+        // The catalog has the partition, but the hosting group may not have applied it yet.
+        let (high_watermark, log_end) = self.replica.ends(self.partition)?.ok_or(BrokerError::LeaderNotAvailable)?;
+        let last_stable_offset = self.replica.last_stable_offset(self.partition, high_watermark)?;
+        Ok(LeaderOffsets { term, last_stable_offset, high_watermark, log_end })
+    }
+
+    /// The log start offset in the tables. Unlike [`Replica::log_start`], it never lags the deletion of rows.
+    pub(crate) fn log_start(&self) -> ItemResult<Offset> {
+        reader::log_start(&*self.replica.tables(), self.partition).map_err(storage)
+    }
+
+    /// Checks that a consumer may be positioned at `offset`. Returns the log start offset. The error names the
+    /// high watermark, because clients reset to it.
+    pub(super) fn check_range(
+        &self,
+        offset: Offset,
+        end_inclusive: Offset,
+        high_watermark: Offset,
+    ) -> ItemResult<Offset> {
+        let log_start = self.log_start()?;
+        if (log_start..=end_inclusive).contains(&offset) {
+            return Ok(log_start);
+        }
+        Err(BrokerError::OffsetOutOfRange { found: offset.0, start: log_start.0, end_inclusive: high_watermark.0 })
+    }
+
+    /// Runs `read`, which reads from `offset` on: inline if those batches are in memory, otherwise as
+    /// [`disk_read::cold`], whose cancel safety it has.
+    pub(crate) async fn run<T>(&self, offset: Offset, read: impl FnOnce() -> T) -> T {
+        if self.is_in_memory(offset) { read() } else { disk_read::cold(read).await }
+    }
+
+    fn is_in_memory(&self, offset: Offset) -> bool {
+        let oldest = {
+            let leader = self.replica.leader().lock();
+            let Some(log) = leader.as_ref() else { return false };
+            if log.ends(self.partition).is_some_and(|(high_watermark, _)| offset >= high_watermark) {
+                return true;
+            }
+            log.oldest_entry_from(self.partition, offset)
+        };
+        // The tail cache evicts in log order, so it also holds all later entries.
+        oldest.is_some_and(|index| self.replica.group().log().is_cached(index))
+    }
+
+    /// Reads from the batch that holds the first offset. The range ends at the high watermark at most.
+    pub(super) fn read_batches(&self, offsets: Range<Offset>, limits: ReadLimits) -> ItemResult<Batches> {
+        let mut read = Batches::default();
+        let (mut next, mut total) = (offsets.start, 0_usize);
+        while next < offsets.end && read.records.len() < limits.batches_max {
+            let batches_max = limits.batches_max - read.records.len();
+            // The more rows a page has, the fewer seeks and reads it takes.
+            let rows = match total.checked_div(read.records.len()) {
+                Some(batch_bytes) => limits.bytes_max.saturating_sub(total) / batch_bytes.max(1) + 1,
+                None => FIRST_ROWS,
+            };
+            let (batches, end) = match self.next_batches(next..offsets.end, batches_max, rows) {
+                Ok(page) => page,
+                Err(_) if !read.records.is_empty() => return Ok(read),
+                Err(error) => return Err(error),
+            };
+            let mut count = 0;
+            for batch in &batches {
+                let is_required = limits.at_least_one && read.records.is_empty() && count == 0;
+                read.is_truncated = !is_required && total + batch.size_bytes() > limits.bytes_max;
+                if read.is_truncated {
+                    break;
+                }
+                (count, total) = (count + 1, total + batch.size_bytes());
+            }
+            for bytes in read::read_all(&self.replica, &batches[..count]) {
+                match bytes {
+                    Ok(bytes) => read.records.push(bytes),
+                    // Serve the batches before a corrupt one. The next fetch starts at it and fails.
+                    Err(_) if !read.records.is_empty() => return Ok(Batches { is_truncated: false, ..read }),
+                    Err(error) => return Err(error),
+                }
+            }
+            if read.is_truncated || end <= next {
+                return Ok(read);
+            }
+            next = end;
+        }
+        read.is_truncated = next < offsets.end;
+        Ok(read)
+    }
+
+    /// Returns some of the next batches and their end offset. Checks the tail first: it evicts only applied batches, so
+    /// anything it lacks is in the consume queue.
+    fn next_batches(
+        &self,
+        offsets: Range<Offset>,
+        batches_max: usize,
+        rows_max: usize,
+    ) -> ItemResult<(Vec<BatchRef>, Offset)> {
+        let (offset, partition) = (offsets.start, self.partition);
+        let (term, mut tail) = self.visible_tail(offset, batches_max)?;
+        tail.retain(|batch| batch.end_offset <= offsets.end);
+        if tail.first().is_some_and(|batch| batch.base_offset <= offset) {
+            let end = tail.last().map_or(offset, |batch| batch.end_offset);
+            return Ok((tail.iter().map(|batch| BatchRef::of_tail(partition, term, batch)).collect(), end));
+        }
+        let mut rows = reader::scan_batches(&*self.replica.tables(), partition, offset, batches_max.min(rows_max))
+            .map_err(storage)?;
+        rows.retain(|batch| batch.end_offset() <= offsets.end);
+        let end = rows.last().map_or(offset, reader::Batch::end_offset);
+        Ok((rows.iter().map(|batch| BatchRef::of_row(partition, batch)).collect(), end))
+    }
+
+    /// The first offset of a batch that may match, or the offset reached after `pages_max` pages of the consume queue.
+    /// It reads no batch, and stops at the first unapplied one.
+    pub(super) fn skip_batches(
+        &self,
+        offsets: Range<Offset>,
+        pages_max: usize,
+        may_match: &dyn Fn(&reader::Batch) -> bool,
+    ) -> ItemResult<Offset> {
+        let (tables, mut reached) = (self.replica.tables(), offsets.start);
+        for _ in 0..pages_max {
+            let page = reader::scan_batches(&*tables, self.partition, reached, PAGE_ROWS).map_err(storage)?;
+            for batch in &page {
+                if batch.end_offset() > offsets.end || may_match(batch) {
+                    return Ok(reached);
+                }
+                reached = reached.max(batch.end_offset());
+            }
+            if page.len() < PAGE_ROWS {
+                break;
+            }
+        }
+        Ok(reached)
+    }
+
+    /// The visible batches of the tail, and its term.
+    pub(super) fn visible_tail(&self, offset: Offset, batches_max: usize) -> ItemResult<(Term, Vec<TailBatch>)> {
+        let leader = self.replica.leader().lock();
+        let log = leader.as_ref().ok_or_else(|| self.replica.not_leader())?;
+        Ok((log.term(), log.visible_from(self.partition, offset, batches_max)))
+    }
+
+    /// The aborted transactions among batches that were read from `offset` on, below the last stable offset. The state is
+    /// read only if a batch is transactional.
+    pub(super) fn aborted_in(&self, offset: Offset, batches: &[Bytes]) -> ItemResult<Vec<AbortedTransaction>> {
+        let views = batches.iter().filter_map(|batch| BatchView::parse(batch).ok()).filter(BatchView::is_transactional);
+        let Some(last) = views.clone().next_back() else { return Ok(Vec::new()) };
+        let (tables, partition) = (self.replica.tables(), self.partition);
+        let end = last.base_offset().plus(i64::from(last.last_offset_delta()) + 1);
+        let aborted = reader::aborted_transactions(&*tables, partition, offset..end).map_err(storage)?;
+        // Compaction deletes an aborted transaction after its batches. So the list is complete if the batches still exist.
+        let gaps_end =
+            reader::partition_row(&*tables, partition).map_err(storage)?.map_or(Offset(0), |row| row.gaps_end);
+        for base_offset in views.filter(|view| !view.is_control()).map(|view| view.base_offset()) {
+            if base_offset < gaps_end
+                && reader::find_batch(&*tables, partition, base_offset).map_err(storage)?.is_none()
+            {
+                return Err(storage(format!("offset {base_offset} of {partition} was deleted during the read: retry")));
+            }
+        }
+        Ok(aborted)
+    }
+}
+
+/// The wait between two reads of a fetch, a pull or a receive.
+pub(crate) struct LongPoll<'a> {
+    deadline: Instant,
+    group: Option<&'a GroupId>,
+    /// `None` until the first wait, which most requests never reach.
+    registered: Option<(Arc<Notify>, Vec<Registration>)>,
+}
+
+impl<'a> LongPoll<'a> {
+    /// Starts a poll. The polls of one `group` compete for messages.
+    pub(crate) fn new(wait_max: Duration, group: Option<&'a GroupId>) -> Self {
+        Self { deadline: Instant::now() + wait_max, group, registered: None }
+    }
+
+    pub(crate) fn has_expired(&self) -> bool {
+        Instant::now() >= self.deadline
+    }
+
+    /// Returns when the caller should read again: after a change of a partition, after `pause_max`, or at the deadline.
+    ///
+    /// The first call only registers the partitions, because records may have arrived since the caller's read.
+    pub(crate) async fn wait<'r>(
+        &mut self,
+        readers: impl IntoIterator<Item = &'r PartitionReader>,
+        pause_max: Option<Duration>,
+    ) {
+        match (&self.registered, pause_max) {
+            (None, _) => self.register(readers),
+            (Some(_), Some(Duration::ZERO)) => tokio::task::yield_now().await,
+            (Some((wakeup, _)), _) => {
+                let until = pause_max.map_or(self.deadline, |pause| self.deadline.min(Instant::now() + pause));
+                // The caller reads again after a timeout too.
+                let _ = timeout_at(until, wakeup.notified()).await;
+            }
+        }
+    }
+
+    fn register<'r>(&mut self, readers: impl IntoIterator<Item = &'r PartitionReader>) {
+        let mut by_broker_group = BTreeMap::new();
+        for PartitionReader { replica, partition, .. } in readers {
+            by_broker_group.entry(replica.id()).or_insert_with(|| (replica, Vec::new())).1.push(*partition);
+        }
+        let wakeup = Arc::new(Notify::new());
+        let registrations = by_broker_group
+            .into_values()
+            .map(|(replica, partitions)| replica.purgatory().register(partitions, self.group.cloned(), &wakeup))
+            .collect();
+        self.registered = Some((wakeup, registrations));
+    }
+}
