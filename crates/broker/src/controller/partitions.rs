@@ -41,7 +41,7 @@ impl Controller {
 
 async fn create_one(
     controller: &Controller,
-    wanted: NewPartitions,
+    request: NewPartitions,
     deadline: Instant,
     validate_only: bool,
 ) -> ItemResult<()> {
@@ -51,17 +51,17 @@ async fn create_one(
         let catalog = controller.metadata.catalog();
         let topic = controller
             .metadata
-            .retriable_if_loading(&catalog, catalog.find(&TopicRef::Name(wanted.topic.clone())))?
+            .retriable_if_loading(&catalog, catalog.find(&TopicRef::Name(request.topic.clone())))?
             .clone();
         // The command was applied, but its response was lost.
         if proposed.as_ref() == Some(&topic.row.partitions) {
             return wait_hosted(controller, topic.id, topic.row.version, deadline).await;
         }
         // The rejection implies that the partitions exist, so wait for them.
-        if usize::try_from(wanted.count) == Ok(topic.row.partitions.len()) {
+        if usize::try_from(request.count) == Ok(topic.row.partitions.len()) {
             wait_hosted(controller, topic.id, topic.row.version, deadline).await?;
         }
-        let partitions = grown(&topic, &wanted, &groups)?;
+        let partitions = grown(&topic, &request, &groups)?;
         if validate_only {
             return Ok(());
         }
@@ -76,7 +76,7 @@ async fn create_one(
             Response::VersionConflict { found, .. } => {
                 controller.metadata.wait_topic_version(topic.id, found, deadline).await?
             }
-            Response::NoSuchTopic | Response::TopicDeleted => return Err(BrokerError::UnknownTopic(wanted.topic)),
+            Response::NoSuchTopic | Response::TopicDeleted => return Err(BrokerError::UnknownTopic(request.topic)),
             Response::Invalid(reason) => return Err(BrokerError::InvalidPartitions(reason)),
             other => return Err(BrokerError::Storage(format!("unexpected response from the catalog: {other:?}"))),
         }
@@ -84,31 +84,31 @@ async fn create_one(
 }
 
 /// All partitions after the change. New ones follow the manual assignment, or continue the round-robin of CreateTopics.
-fn grown(topic: &Topic, wanted: &NewPartitions, groups: &[Voters]) -> ItemResult<Vec<BrokerGroupId>> {
+fn grown(topic: &Topic, request: &NewPartitions, groups: &[Voters]) -> ItemResult<Vec<BrokerGroupId>> {
     let (name, old, max) = (&topic.row.name, topic.row.partitions.len(), limits::PARTITIONS_PER_TOPIC_MAX);
     let rejected = |reason: String| Err(BrokerError::InvalidPartitions(reason));
-    let count = match u32::try_from(wanted.count) {
+    let count = match u32::try_from(request.count) {
         Ok(count) if count as usize == old => return rejected(format!("topic {name} has {old} partitions already")),
         Ok(count) if count as usize > old && count <= max => count,
         Ok(count) if count > max => return rejected(format!("a topic has at most {max} partitions, found {count}")),
         Ok(_) | Err(_) => {
             return rejected(format!(
                 "topic {name} has {old} partitions; the new count must be greater, found {}",
-                wanted.count
+                request.count
             ));
         }
     };
     let mut partitions = topic.row.partitions.clone();
-    if wanted.assignments.is_empty() {
+    if request.assignments.is_empty() {
         let groups: Vec<BrokerGroupId> = groups.iter().map(|(group, _)| *group).collect();
         partitions.extend_from_slice(&place_partitions(name, count, &groups)[old..]);
-    } else if wanted.assignments.len() == count as usize - old {
-        partitions.extend(placement::assigned(&wanted.assignments, old, groups)?);
+    } else if request.assignments.len() == count as usize - old {
+        partitions.extend(placement::assigned(&request.assignments, old, groups)?);
     } else {
         return Err(BrokerError::InvalidReplicaAssignment(format!(
             "topic {name}: expected {} replica lists, one per new partition, found {}",
             count as usize - old,
-            wanted.assignments.len()
+            request.assignments.len()
         )));
     }
     Ok(partitions)
@@ -132,8 +132,8 @@ mod tests {
             version: 1,
         };
         let assignments = assignments.iter().map(|list| list.to_vec()).collect();
-        let wanted = NewPartitions { topic: "t".to_owned(), count, assignments };
-        let all = grown(&Topic::new(TopicId([1; 16]), row, std::sync::Arc::default()), &wanted, &groups)?;
+        let request = NewPartitions { topic: "t".to_owned(), count, assignments };
+        let all = grown(&Topic::new(TopicId([1; 16]), row, std::sync::Arc::default()), &request, &groups)?;
         Ok(all.into_iter().map(|group| group.0).collect())
     }
 

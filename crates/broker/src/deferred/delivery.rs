@@ -94,16 +94,16 @@ impl Task {
         if self.term.is_none() {
             return Duration::ZERO;
         }
-        let begun = Instant::now();
-        if begun < self.quiet_until {
-            return self.quiet_until - begun;
+        let started_at = Instant::now();
+        if started_at < self.quiet_until {
+            return self.quiet_until - started_at;
         }
         self.service.timers(&self.replica).wake_up();
         let before = self.submitted.len();
         match self.submit_due() {
             Ok(next) => {
                 if self.submitted.len() > before {
-                    self.quiet_until = begun + LINGER;
+                    self.quiet_until = started_at + LINGER;
                 }
                 self.service.timers(&self.replica).fall_asleep(next);
                 if next == TimestampMs(i64::MAX) {

@@ -87,11 +87,11 @@ impl DeferredService {
         limit: usize,
         show: impl Fn(&Transaction) -> T,
     ) -> ItemResult<Vec<T>> {
-        let wanted = self.topic_id(topic)?;
+        let topic_id = self.topic_id(topic)?;
         let mut shown = Vec::new();
         for replica in self.replicas.all().filter(|replica| replica.subscribe_serving().borrow().is_some()) {
             let remaining = limit - shown.len();
-            let locations = match wanted {
+            let locations = match topic_id {
                 Some(topic) => waiting_of(replica, topic, remaining)?,
                 None => waiting(replica, remaining)?,
             };
@@ -112,10 +112,10 @@ impl DeferredService {
     /// # Errors
     /// `UnknownTopic`; `Storage`.
     pub fn delayed<T>(&self, topic: Option<&str>, limit: usize, show: impl Fn(Delayed) -> T) -> ItemResult<Vec<T>> {
-        let wanted = self.topic_id(topic)?;
+        let topic_id = self.topic_id(topic)?;
         let mut due = Vec::new();
         for replica in self.replicas.all().filter(|replica| replica.subscribe_serving().borrow().is_some()) {
-            due.extend(next_due(replica, wanted, limit)?.into_iter().map(|timer| (replica, timer)));
+            due.extend(next_due(replica, topic_id, limit)?.into_iter().map(|timer| (replica, timer)));
         }
         due.sort_by_key(|(_, timer)| timer.time);
         let (catalog, mut shown) = (self.metadata.catalog(), Vec::new());
@@ -178,12 +178,12 @@ fn waiting(replica: &Replica, limit: usize) -> ItemResult<Vec<(TopicPartition, A
 /// Like `waiting`, for one topic, by partition.
 fn waiting_of(replica: &Replica, topic: TopicId, limit: usize) -> ItemResult<Vec<(TopicPartition, Address)>> {
     let mut left = limit;
-    let is_wanted = |row: &DeferredRow| {
-        let is_wanted = left > 0 && TransactionState::of(&row.state).is_some();
-        left -= usize::from(is_wanted);
-        is_wanted
+    let is_selected = |row: &DeferredRow| {
+        let is_selected = left > 0 && TransactionState::of(&row.state).is_some();
+        left -= usize::from(is_selected);
+        is_selected
     };
-    let rows = reader::deferred_of_topic(&*replica.tables(), topic, is_wanted).map_err(storage)?;
+    let rows = reader::deferred_of_topic(&*replica.tables(), topic, is_selected).map_err(storage)?;
     Ok(rows.into_iter().map(|(partition, address, _)| (partition, address)).collect())
 }
 
@@ -197,13 +197,13 @@ fn next_due(replica: &Replica, topic: Option<TopicId>, limit: usize) -> ItemResu
         _ => None,
     };
     let mut earliest = BinaryHeap::new();
-    let is_wanted = |row: &DeferredRow| {
+    let is_selected = |row: &DeferredRow| {
         due_at(row).is_some_and(|time| {
             earliest.push(time);
             earliest.len() <= limit || earliest.pop() != Some(time)
         })
     };
-    let rows = reader::deferred_of_topic(&*replica.tables(), topic, is_wanted).map_err(storage)?;
+    let rows = reader::deferred_of_topic(&*replica.tables(), topic, is_selected).map_err(storage)?;
     Ok(rows
         .iter()
         .filter_map(|(partition, address, row)| {

@@ -45,8 +45,8 @@ pub(crate) async fn send_one(
     origin: Origin,
     timeout: Duration,
 ) -> ItemResult<Sent> {
-    let began = Instant::now();
-    let deadline = began + timeout.max(Duration::from_millis(1));
+    let started_at = Instant::now();
+    let deadline = started_at + timeout.max(Duration::from_millis(1));
     let location = service.metadata.locate(&message.topic, message.partition)?;
     let replica = service.replicas.get(location.group)?;
     let deferred = deferred(message.delivery, now())?;
@@ -62,7 +62,7 @@ pub(crate) async fn send_one(
     let Sequenced { base_offset, lease, entry, deferred_slot, .. } = wait(&replica, response, deadline).await?;
     extra_replicas.wait(&replica, entry, deadline).await?;
     let (durability, _) = effective_durability(&location, acks, false);
-    service.counters.count_produced(&location.topic.counters, volume, durability, began.elapsed());
+    service.counters.count_produced(&location.topic.counters, volume, durability, started_at.elapsed());
     let partition = location.partition;
     let handle = entry.zip(deferred_slot).map(|((term, index), slot)| DeferredHandle { partition, index, term, slot });
     let offset = handle.is_none().then_some(base_offset);

@@ -54,11 +54,14 @@ impl GroupCoordinator {
         partitions: Vec<(TopicRef, i32)>,
     ) -> ItemResult<Vec<ItemResult<()>>> {
         let coordinator = coordinator(self, &group)?;
-        let located: Vec<ItemResult<TopicPartition>> =
+        let locations: Vec<ItemResult<TopicPartition>> =
             partitions.iter().map(|(topic, number)| Ok(locate(self, topic, *number)?.partition)).collect();
         let catalog = self.metadata.catalog();
-        let named: BTreeMap<TopicPartition, String> =
-            located.iter().flatten().filter_map(|at| Some((*at, catalog.by_id(at.topic)?.row.name.clone()))).collect();
+        let named: BTreeMap<TopicPartition, String> = locations
+            .iter()
+            .flatten()
+            .filter_map(|at| Some((*at, catalog.by_id(at.topic)?.row.name.clone())))
+            .collect();
         let request =
             OffsetDeleteRequest { group, partitions: named.into_iter().map(|(at, name)| (name, at)).collect() };
         let results = match coordinator.send_event(|reply_to| Event::DeleteOffsets { reply_to, request }).await? {
@@ -71,6 +74,6 @@ impl GroupCoordinator {
             let unknown = || BrokerError::UnknownTopicId(location.topic);
             Ok((*results.get(&location).ok_or_else(unknown)?)?)
         };
-        Ok(located.into_iter().map(result_of).collect())
+        Ok(locations.into_iter().map(result_of).collect())
     }
 }

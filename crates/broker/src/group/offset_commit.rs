@@ -33,10 +33,10 @@ pub(crate) async fn commit(
     if let Err(error) = check_coordinator(service, &request.group).await {
         return vec![Err(error); request.partitions.len()];
     }
-    let located: Vec<ItemResult<PartitionLocation>> =
-        request.partitions.iter().map(|wanted| locate(service, &wanted.topic, wanted.partition)).collect();
-    let response = commit_located(service, request, transaction, &located).await;
-    located
+    let locations: Vec<ItemResult<PartitionLocation>> =
+        request.partitions.iter().map(|commit| locate(service, &commit.topic, commit.partition)).collect();
+    let response = commit_known(service, request, transaction, &locations).await;
+    locations
         .into_iter()
         .map(|location| {
             let location = location?.partition;
@@ -52,11 +52,11 @@ async fn is_epoch_stale(
     coordinator: &Coordinator,
     group: &GroupId,
     location: &PartitionLocation,
-    wanted: &PartitionOffset,
+    commit: &PartitionOffset,
     deadline: Instant,
 ) -> bool {
-    let (Some(epoch), Ok(hosting)) = (wanted.leader_epoch, service.replicas.get(location.group)) else { return false };
-    if offset_truncation::is_epoch_stale(&*hosting.tables(), location.partition, wanted.offset, epoch).unwrap_or(false)
+    let (Some(epoch), Ok(hosting)) = (commit.leader_epoch, service.replicas.get(location.group)) else { return false };
+    if offset_truncation::is_epoch_stale(&*hosting.tables(), location.partition, commit.offset, epoch).unwrap_or(false)
     {
         return true;
     }
@@ -64,7 +64,7 @@ async fn is_epoch_stale(
     // log. Telling it from an offset not yet applied here takes a round trip, so only a group's first commits are
     // checked.
     let is_beyond_end =
-        || reader::log_end(&*hosting.tables(), location.partition).is_ok_and(|end| end < Some(wanted.offset));
+        || reader::log_end(&*hosting.tables(), location.partition).is_ok_and(|end| end < Some(commit.offset));
     let previous =
         || reader::committed_offset(&*coordinator.replica.tables(), group, location.partition).ok().flatten();
     if !is_beyond_end() || previous().is_some_and(|previous| !previous.is_epoch_stale) {
@@ -76,20 +76,20 @@ async fn is_epoch_stale(
 
 type Results = BTreeMap<TopicPartition, ItemResult<()>>;
 
-async fn commit_located(
+async fn commit_known(
     service: &GroupCoordinator,
     request: OffsetCommits,
     transaction: Option<(ProducerId, TransactionNumber)>,
-    located: &[ItemResult<PartitionLocation>],
+    locations: &[ItemResult<PartitionLocation>],
 ) -> ItemResult<Results> {
     let coordinator = coordinator(service, &request.group)?;
     let deadline = Instant::now() + PARK_MAX;
     let mut commits = BTreeMap::new();
-    for (location, wanted) in located.iter().zip(request.partitions) {
+    for (location, commit) in locations.iter().zip(request.partitions) {
         let Ok(location) = location else { continue };
-        let is_epoch_stale = is_epoch_stale(service, &coordinator, &request.group, location, &wanted, deadline).await;
+        let is_epoch_stale = is_epoch_stale(service, &coordinator, &request.group, location, &commit, deadline).await;
         let partition = location.partition;
-        let (offset, leader_epoch, metadata) = (wanted.offset, wanted.leader_epoch, wanted.metadata);
+        let (offset, leader_epoch, metadata) = (commit.offset, commit.leader_epoch, commit.metadata);
         // The last commit of a partition wins.
         commits.insert(partition, PartitionCommit { partition, offset, leader_epoch, is_epoch_stale, metadata });
     }

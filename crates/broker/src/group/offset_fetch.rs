@@ -12,7 +12,7 @@ use crate::group::GroupCoordinator;
 use crate::replica::storage;
 
 /// A committed offset, and the broker group that holds its partition.
-pub(super) struct Found {
+pub(super) struct HostedOffset {
     pub(super) partition: TopicPartition,
     pub(super) host: BrokerGroupId,
     pub(super) committed: CommittedOffset,
@@ -40,15 +40,15 @@ impl GroupCoordinator {
     pub fn fetch_offsets(
         &self,
         group: GroupId,
-        wanted: Option<Vec<(TopicRef, i32)>>,
+        requested: Option<Vec<(TopicRef, i32)>>,
     ) -> BoxFuture<'_, ItemResult<Vec<GroupOffset>>> {
         Box::pin(async move {
             let coordinator = coordinator(self, &group)?;
             let term = coordinator.serving().await?;
             let tables = coordinator.replica.tables();
-            let all = wanted.is_none();
-            let wanted = match wanted {
-                Some(wanted) => wanted,
+            let all = requested.is_none();
+            let requested = match requested {
+                Some(requested) => requested,
                 None => reader::committed_offsets(&*tables, &group)
                     .map_err(storage)?
                     .into_keys()
@@ -60,10 +60,10 @@ impl GroupCoordinator {
                     })
                     .collect(),
             };
-            let mut responses = Vec::with_capacity(wanted.len());
+            let mut responses = Vec::with_capacity(requested.len());
             let mut found = Vec::new();
             let mut is_short = false;
-            for (topic, partition) in wanted {
+            for (topic, partition) in requested {
                 let location = match locate(self, &topic, partition) {
                     Ok(location) => location,
                     Err(BrokerError::CoordinatorLoading) => return Err(BrokerError::CoordinatorLoading),
@@ -83,7 +83,7 @@ impl GroupCoordinator {
                     !reader::pending_offsets(&*tables, &group, location.partition).map_err(storage)?.is_empty();
                 let committed = reader::committed_offset(&*tables, &group, location.partition).map_err(storage)?;
                 let index = committed.map(|committed| {
-                    found.push(Found { partition: location.partition, host: location.group, committed });
+                    found.push(HostedOffset { partition: location.partition, host: location.group, committed });
                     found.len() - 1
                 });
                 let topic = if all { TopicRef::Name(location.topic.row.name.clone()) } else { topic };

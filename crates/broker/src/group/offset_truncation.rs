@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::Coordinator;
-use super::offset_fetch::Found;
+use super::offset_fetch::HostedOffset;
 use crate::api::ItemResult;
 use crate::error::BrokerError;
 use crate::group::GroupCoordinator;
@@ -65,10 +65,10 @@ pub(super) async fn check(
     coordinator: &Coordinator,
     term: Term,
     group: &GroupId,
-    found: &mut [Found],
+    found: &mut [HostedOffset],
 ) -> ItemResult<()> {
     let deadline = Instant::now() + PARK_MAX;
-    let mut by_host: BTreeMap<BrokerGroupId, Vec<&mut Found>> = BTreeMap::new();
+    let mut by_host: BTreeMap<BrokerGroupId, Vec<&mut HostedOffset>> = BTreeMap::new();
     for offset in found {
         let hosting = service.replicas.get(offset.host)?;
         let partition_term = hosting.leadership().term;

@@ -134,8 +134,8 @@ fn is_allowed(catalog: &MetadataImage, session: &Session, action: Action<'_>) ->
 /// The parts of a sorted list that may apply to a resource: its literal name, the wildcard, and all prefixes.
 fn candidates<'a>(acls: &'a [Acl], action: Action<'_>) -> [&'a [Acl]; 3] {
     let with_pattern = |pattern: PatternType| {
-        let wanted = (action.resource_type, pattern);
-        equal_range(acls, |acl| (acl.resource_type, acl.pattern).cmp(&wanted))
+        let key = (action.resource_type, pattern);
+        equal_range(acls, |acl| (acl.resource_type, acl.pattern).cmp(&key))
     };
     let literals = with_pattern(PatternType::Literal);
     [

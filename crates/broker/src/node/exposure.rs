@@ -94,9 +94,9 @@ impl Broker {
         self.exposure_in(topic, |_| true)
     }
 
-    fn exposure_in(&self, topic: &Topic, is_wanted: impl Fn(BrokerGroupId) -> bool) -> LedExposure {
+    fn exposure_in(&self, topic: &Topic, is_selected: impl Fn(BrokerGroupId) -> bool) -> LedExposure {
         let mut led = LedExposure::default();
-        for (group, number) in topic.row.partitions.iter().zip(0_u32..).filter(|(group, _)| is_wanted(**group)) {
+        for (group, number) in topic.row.partitions.iter().zip(0_u32..).filter(|(group, _)| is_selected(**group)) {
             let Ok(replica) = self.0.replicas.get(*group) else { continue };
             let partition = TopicPartition { topic: topic.id, partition: number };
             if !matches!(replica.ends(partition), Ok(Some(_))) {

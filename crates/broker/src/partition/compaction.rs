@@ -97,7 +97,7 @@ async fn compact(
     };
     let counts = replica.compaction_counts();
     while has_space() && replica.served_term(Instant::now()).await? == term {
-        let began = Instant::now();
+        let started_at = Instant::now();
         let step = disk_read::cold(|| compaction.step(&*replica.tables(), now(), read)).await?;
         counts.read_bytes.fetch_add(step.read_bytes, Ordering::Relaxed);
         counts.skipped_batches.fetch_add(step.skipped_batches, Ordering::Relaxed);
@@ -107,8 +107,10 @@ async fn compact(
             counts.removed_bytes.fetch_add(step.removed_bytes, Ordering::Relaxed);
             counts.passes.fetch_add(u64::from(completes_pass), Ordering::Relaxed);
         }
-        tokio::time::sleep_until(began + Duration::from_secs_f64(step.read_bytes as f64 / bytes_per_second as f64))
-            .await;
+        tokio::time::sleep_until(
+            started_at + Duration::from_secs_f64(step.read_bytes as f64 / bytes_per_second as f64),
+        )
+        .await;
         if step.is_last {
             break;
         }

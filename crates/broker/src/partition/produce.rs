@@ -37,13 +37,13 @@ impl PartitionService {
     /// Produces; each partition is acknowledged at its topic's ack point. Results in order. Transactional batches
     /// need [`crate::TransactionService::produce_in_txn`].
     pub async fn produce(&self, partitions: Vec<ProducePartition>, acks: Acks) -> Vec<ItemResult<Produced>> {
-        let began = Instant::now();
+        let started_at = Instant::now();
         let submit = |request| ValidBatch::new(self, request)?.submit(self, acks, None);
         let partitions = match <[ProducePartition; 1]>::try_from(partitions) {
             // The usual request needs none of the allocations below.
             Ok([request]) => {
                 let result = match submit(request) {
-                    Ok(pending) => pending.finish(self, began).await,
+                    Ok(pending) => pending.finish(self, started_at).await,
                     Err(error) => Err(error),
                 };
                 return vec![result];
@@ -53,7 +53,7 @@ impl PartitionService {
         // Submit in the first poll, so that pipelined batches keep their order even while a leader opens its run.
         // `join_all` may yield before it has polled every future once.
         let pending: Vec<_> = partitions.into_iter().map(submit).collect();
-        join_all(pending.into_iter().map(|pending| async move { pending?.finish(self, began).await })).await
+        join_all(pending.into_iter().map(|pending| async move { pending?.finish(self, started_at).await })).await
     }
 
     /// Revalidates a result of [`Self::produce`]. Call it just before writing the response: while the response was
@@ -155,9 +155,9 @@ impl ValidBatch {
 }
 
 impl PendingBatch {
-    /// Waits for the ack point. `began` is the start of the request's timeout.
-    pub(crate) async fn finish(self, service: &PartitionService, began: Instant) -> ItemResult<Produced> {
-        let deadline = began + self.timeout;
+    /// Waits for the ack point. `started_at` is the start of the request's timeout.
+    pub(crate) async fn finish(self, service: &PartitionService, started_at: Instant) -> ItemResult<Produced> {
+        let deadline = started_at + self.timeout;
         // Records with different delivery times have no common offset. Clients count up from the base offset (only
         // Java's understands −1), so it is low enough that all results stay negative.
         let no_offset = Offset(-i64::try_from(self.responses.len()).unwrap_or(i64::MAX));
@@ -170,7 +170,7 @@ impl PendingBatch {
             let lease = lease.or(kept.and_then(|produced| produced.lease));
             kept = Some(Produced { base_offset, log_append_time, log_start_offset: self.log_start, lease });
         }
-        service.counters.count_produced(&self.topic.counters, self.volume, self.durability, began.elapsed());
+        service.counters.count_produced(&self.topic.counters, self.volume, self.durability, started_at.elapsed());
         Ok(kept.expect("a valid batch has a record"))
     }
 }

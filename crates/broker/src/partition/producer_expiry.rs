@@ -112,10 +112,10 @@ mod tests {
             [(partition, producers.iter().map(producer).collect())].into()
         };
         let before = idle(&[(1, 10, 0), (2, 20, 0), (4, NO_OFFSET.0, 6)]);
-        let forgotten = |now: &Idle| commands(now, &before);
+        let expired = |now: &Idle| commands(now, &before);
         let seen = vec![(ProducerId(1), Offset(10))];
         let expire = Command::Partitions(PartitionCommand::ExpireProducers { partition, seen });
-        assert_eq!(forgotten(&idle(&[(1, 10, 0), (2, 21, 0), (3, 30, 0), (4, NO_OFFSET.0, 7)])), [expire]);
+        assert_eq!(expired(&idle(&[(1, 10, 0), (2, 21, 0), (3, 30, 0), (4, NO_OFFSET.0, 7)])), [expire]);
         assert_eq!(commands(&before, &Idle::new()), []);
     }
 

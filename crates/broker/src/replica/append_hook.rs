@@ -95,8 +95,8 @@ impl AppendHook {
                 );
                 SequencerEvent::Appended(header, index)
             }
-            Ok(Verdict::Rejected(refusal)) => {
-                tracing::warn!(broker_group = %self.0.id(), log_index = %index, ?refusal, "skipped a log entry");
+            Ok(Verdict::Rejected(reason)) => {
+                tracing::warn!(broker_group = %self.0.id(), log_index = %index, ?reason, "skipped a log entry");
                 SequencerEvent::Skipped(header)
             }
             Err(error) => {

@@ -50,7 +50,7 @@ struct Queue {
     items: VecDeque<QueuedItem>,
     bytes: usize,
     /// The points that queued requests may wait for.
-    wanted: AckPoints,
+    requested: AckPoints,
     held: AckPoints,
     /// This many queued items start a round even if they are held.
     items_expected: Option<usize>,
@@ -64,7 +64,7 @@ impl Queue {
     fn is_due(&self) -> bool {
         self.bytes >= ROUND_BYTES
             || self.items_expected.is_some_and(|count| self.items.len() >= count)
-            || self.wanted.iter().zip(self.held).any(|(is_wanted, is_held)| *is_wanted && !is_held)
+            || self.requested.iter().zip(self.held).any(|(is_requested, is_held)| *is_requested && !is_held)
     }
 }
 
@@ -98,7 +98,7 @@ impl Inbox {
         }
         let was_due = queue.is_due();
         queue.bytes += bytes;
-        queue.wanted[position(ack_point)] = true;
+        queue.requested[position(ack_point)] = true;
         queue.items.push_back(QueuedItem { item, ack_point, reply, bytes });
         let is_news = !was_due && queue.is_due();
         drop(queue);
@@ -137,7 +137,7 @@ impl Inbox {
         let item = queue.items.pop_front()?;
         queue.bytes -= item.bytes;
         if queue.items.is_empty() {
-            queue.wanted = AckPoints::default();
+            queue.requested = AckPoints::default();
         }
         Some(item)
     }
@@ -180,12 +180,12 @@ mod tests {
     #[test]
     fn only_requests_for_a_held_point_wait() {
         for held in Durability::ALL {
-            for wanted in Durability::ALL {
+            for requested in Durability::ALL {
                 let inbox = Inbox::default();
                 assert!(!inbox.hold(only(held.ack_point())));
-                submit(&inbox, wanted, 1);
+                submit(&inbox, requested, 1);
                 let is_woken = inbox.changed().now_or_never().is_some();
-                assert_eq!((is_woken, inbox.hold(only(held.ack_point()))), (held != wanted, held != wanted));
+                assert_eq!((is_woken, inbox.hold(only(held.ack_point()))), (held != requested, held != requested));
                 assert!(inbox.hold(AckPoints::default()));
                 inbox.take_item().unwrap();
                 assert!(!inbox.hold(AckPoints::default()));

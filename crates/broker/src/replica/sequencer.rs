@@ -87,7 +87,7 @@ struct Task {
 }
 
 struct Round {
-    began: Instant,
+    started_at: Instant,
     hold_until: Instant,
     /// Whether it is acknowledged, and the next round waits for its producers. See [`SLOW_ROUND`].
     awaits_producers: bool,
@@ -177,8 +177,8 @@ impl Task {
             if is_empty {
                 return false;
             }
-            let began = Instant::now();
-            self.round = Some(Round { began, hold_until: began + HOLD_MAX, awaits_producers: false });
+            let started_at = Instant::now();
+            self.round = Some(Round { started_at, hold_until: started_at + HOLD_MAX, awaits_producers: false });
         }
     }
 
@@ -194,7 +194,7 @@ impl Task {
     /// Notes that `count` producers are about to learn that their batches are committed. See [`SLOW_ROUND`].
     fn await_producers(&mut self, count: usize) {
         let Some(round) = self.round.as_mut().filter(|round| count > 1 && !round.awaits_producers) else { return };
-        let took = round.began.elapsed();
+        let took = round.started_at.elapsed();
         if took >= SLOW_ROUND {
             round.awaits_producers = true;
             round.hold_until = round.hold_until.min(Instant::now() + took / 2);

@@ -65,13 +65,13 @@ impl TransactionService {
         }
         // The request does not name the transactional id, so the local replicas of all coordinators are searched.
         let participant = (replica.id(), Participant::Partition(partition));
-        let is_wanted = |row: &TransactionRow| {
+        let is_match = |row: &TransactionRow| {
             row.marker().map_or(row.producer, |marker| marker.producer).id == producer.id
                 && row.participants.contains(&participant)
         };
         for shard in self.shards.values().filter(|shard| self.replicas.is_data_group(shard.replica.id())) {
             self.replicas.catch_up(&shard.replica, deadline).await.ok_or(BrokerError::CoordinatorNotAvailable)?;
-            if let Some((id, row)) = rows(shard).await?.into_iter().find(|(_, row)| is_wanted(row)) {
+            if let Some((id, row)) = rows(shard).await?.into_iter().find(|(_, row)| is_match(row)) {
                 tracing::info!(transactional_id = %id, "aborting a transaction at an operator's request");
                 return calls::update(self, id, TransactionAction::Abort(row.number)).await.map(drop);
             }

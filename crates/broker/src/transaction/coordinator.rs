@@ -93,16 +93,19 @@ impl TransactionService {
             let location = group::locate(&self.groups, topic, *number)?;
             Ok((location.group, Participant::Partition(location.partition)))
         };
-        let located: Vec<ItemResult<_>> = partitions.iter().map(locate).collect();
-        if located.iter().any(Result::is_err) {
-            return located.into_iter().map(|found| found.and(Err(TransactionError::NotAttempted.into()))).collect();
+        let participants: Vec<ItemResult<_>> = partitions.iter().map(locate).collect();
+        if participants.iter().any(Result::is_err) {
+            return participants
+                .into_iter()
+                .map(|found| found.and(Err(TransactionError::NotAttempted.into())))
+                .collect();
         }
-        if located.is_empty() {
+        if participants.is_empty() {
             return Vec::new();
         }
         let action = TransactionAction::Add {
             producer: producer.identity,
-            participants: located.into_iter().flatten().collect(),
+            participants: participants.into_iter().flatten().collect(),
         };
         vec![update(self, producer.id, action).await.map(drop); partitions.len()]
     }

@@ -22,7 +22,7 @@ use crate::partition::produce::ValidBatch;
 #[derive(Default)]
 pub(crate) struct ProduceOrder(Mutex<HashMap<TransactionalId, Arc<tokio::sync::Mutex<()>>>>);
 
-/// A request's place in the queue of its transactional id.
+/// A request's position in the queue of its transactional id.
 struct Turn<'a> {
     order: &'a ProduceOrder,
     id: &'a TransactionalId,
@@ -30,11 +30,11 @@ struct Turn<'a> {
 }
 
 impl ProduceOrder {
-    /// Takes a place in the first poll, and waits for the earlier requests.
+    /// Takes a position in the first poll, and waits for the earlier requests.
     async fn turn<'a>(&'a self, id: &'a TransactionalId) -> Turn<'a> {
         let mut turn = Turn { order: self, id, guard: None };
         let queue = self.0.lock().entry(id.clone()).or_default().clone();
-        // A task that has used up its budget would otherwise yield before it has a place.
+        // A task that has used up its budget would otherwise yield before it has a position.
         turn.guard = Some(tokio::task::coop::unconstrained(queue.lock_owned()).await);
         turn
     }
@@ -62,8 +62,8 @@ impl TransactionService {
         acks: Acks,
     ) -> Vec<ItemResult<Produced>> {
         let turn = self.produce_order.turn(&id).await;
-        let validate = |wanted| {
-            let valid = ValidBatch::new(&self.partitions, wanted)?;
+        let validate = |partition| {
+            let valid = ValidBatch::new(&self.partitions, partition)?;
             Ok((producer_of(&valid).filter(|producer| !is_open(&valid, *producer)), valid))
         };
         // Each batch comes with its producer if it must join.
@@ -78,7 +78,7 @@ impl TransactionService {
             let producer = TransactionalProducer { id: id.clone(), identity };
             joined = Some((identity, join(self, producer, version, participants).await));
         }
-        let began = Instant::now();
+        let started_at = Instant::now();
         let submit = |batch: ItemResult<(Option<ProducerIdentity>, ValidBatch)>| {
             let (joining, valid) = batch?;
             let number = match (joining, &joined) {
@@ -91,7 +91,8 @@ impl TransactionService {
         };
         let pending: Vec<_> = batches.into_iter().map(submit).collect();
         drop(turn);
-        join_all(pending.into_iter().map(|pending| async move { pending?.finish(&self.partitions, began).await })).await
+        join_all(pending.into_iter().map(|pending| async move { pending?.finish(&self.partitions, started_at).await }))
+            .await
     }
 
     /// Like [`crate::GroupCoordinator::commit_offsets`], but the offsets take effect only if the transaction commits. It goes
@@ -106,11 +107,12 @@ impl TransactionService {
         request: OffsetCommits,
     ) -> Vec<ItemResult<()>> {
         // As in Kafka, a request without a known partition does not begin a transaction.
-        let locate = |wanted: &PartitionOffset| group::locate(&self.groups, &wanted.topic, wanted.partition).map(drop);
-        let located: Vec<_> = request.partitions.iter().map(locate).collect();
+        let locate =
+            |partition: &PartitionOffset| group::locate(&self.groups, &partition.topic, partition.partition).map(drop);
+        let lookups: Vec<_> = request.partitions.iter().map(locate).collect();
         let producer_id = producer.identity.id;
         let joined = match group::check_coordinator(&self.groups, &request.group).await {
-            Ok(_) if located.iter().all(Result::is_err) => return located,
+            Ok(_) if lookups.iter().all(Result::is_err) => return lookups,
             Ok(host) => {
                 join(self, producer, version, [(host, Participant::Offsets(request.group.clone()))].into()).await
             }

@@ -36,11 +36,11 @@ fn holds(bytes: &[u8], value: &[u8]) -> bool {
 
 /// Produces on a worker of the runtime, as a connection does.
 fn produce(node: &Node, value: &[u8]) {
-    let wanted = ProducePartition { topic: topic(), partition: 0, records: batch_at(TimestampMs(1), value) };
+    let request = ProducePartition { topic: topic(), partition: 0, records: batch_at(TimestampMs(1), value) };
     let broker = node.broker.clone();
     let task = node
         .runtime
-        .spawn(async move { broker.partitions().produce(vec![wanted], Acks::All { timeout: TIMEOUT }).await });
+        .spawn(async move { broker.partitions().produce(vec![request], Acks::All { timeout: TIMEOUT }).await });
     until("the produce request completes", || task.is_finished());
     node.runtime.block_on(task).unwrap().remove(0).unwrap();
 }

@@ -34,9 +34,11 @@ fn keyed(mut builder: BatchBuilder, first_time: i64, records: &[(&str, Option<&s
 }
 
 fn produce(node: &Node, records: Bytes) -> Result<i64, BrokerError> {
-    let wanted = ProducePartition { topic: topic(), partition: 0, records };
-    let produced =
-        node.runtime.block_on(node.broker.partitions().produce(vec![wanted], Acks::All { timeout: TIMEOUT })).remove(0);
+    let request = ProducePartition { topic: topic(), partition: 0, records };
+    let produced = node
+        .runtime
+        .block_on(node.broker.partitions().produce(vec![request], Acks::All { timeout: TIMEOUT }))
+        .remove(0);
     produced.map(|produced| produced.base_offset.0)
 }
 

@@ -33,10 +33,10 @@ fn unreadable_batch_fails_fetch_and_is_marked_suspect() {
     // In the middle of the value.
     disk.break_page(path, position as u64 + 10_000);
     let fetch = fetch_request(0, 0, 1 << 20, 1_000);
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let rejected = node.runtime.block_on(node.broker.partitions().fetch(fetch)).remove(0).unwrap_err();
     assert!(
-        begun.elapsed() >= Duration::from_secs(1),
+        started_at.elapsed() >= Duration::from_secs(1),
         "it may be repaired meanwhile, and the Java consumer does not back off"
     );
     assert!(

@@ -20,8 +20,8 @@ fn batch(producer: usize) -> Bytes {
 }
 
 async fn one(node: &Node, producer: usize) {
-    let wanted = ProducePartition { topic: topic(), partition: 0, records: batch(producer) };
-    let produced = node.broker.partitions().produce(vec![wanted], Acks::All { timeout: TIMEOUT }).await;
+    let request = ProducePartition { topic: topic(), partition: 0, records: batch(producer) };
+    let produced = node.broker.partitions().produce(vec![request], Acks::All { timeout: TIMEOUT }).await;
     assert!(produced[0].is_ok(), "{produced:?}");
 }
 

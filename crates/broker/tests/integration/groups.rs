@@ -106,11 +106,11 @@ impl Node {
     }
 
     /// Offset and metadata per partition that has a committed offset.
-    fn committed_offsets(&self, group: &str, wanted: Option<&[(&str, i32)]>) -> Vec<(String, i32, i64, String)> {
+    fn committed_offsets(&self, group: &str, request: Option<&[(&str, i32)]>) -> Vec<(String, i32, i64, String)> {
         let named = |(topic, partition): &(&str, i32)| (TopicRef::Name((*topic).to_owned()), *partition);
-        let wanted = wanted.map(|wanted| wanted.iter().map(named).collect());
+        let request = request.map(|request| request.iter().map(named).collect());
         let found =
-            self.runtime.block_on(self.broker.groups().fetch_offsets(GroupId(group.to_owned()), wanted)).unwrap();
+            self.runtime.block_on(self.broker.groups().fetch_offsets(GroupId(group.to_owned()), request)).unwrap();
         let committed = found.into_iter().filter_map(|found| {
             let TopicRef::Name(name) = found.topic else { panic!("offsets come by name") };
             found.committed.map(|committed| (name, found.partition, committed.offset.0, committed.metadata))
@@ -124,9 +124,9 @@ impl Node {
             batch.push(TimestampMs(-1), None, Some(b"value")).unwrap();
         }
         let records = batch.build().unwrap().into_bytes();
-        let wanted = ProducePartition { topic: TopicRef::Name(topic.to_owned()), partition, records };
+        let request = ProducePartition { topic: TopicRef::Name(topic.to_owned()), partition, records };
         let produced =
-            self.runtime.block_on(self.broker.partitions().produce(vec![wanted], Acks::All { timeout: TIMEOUT }));
+            self.runtime.block_on(self.broker.partitions().produce(vec![request], Acks::All { timeout: TIMEOUT }));
         assert!(produced[0].is_ok(), "{produced:?}");
     }
 
@@ -283,8 +283,8 @@ fn coordinator_with_stale_metadata_never_reports_missing_offset() {
             group.propose_as(term, proposal).await.unwrap().await.unwrap().unwrap();
         });
     }
-    for wanted in [None, Some(vec![(TopicRef::Name("t".to_owned()), 100)])] {
-        let found = node.runtime.block_on(node.broker.groups().fetch_offsets(GroupId("g".to_owned()), wanted));
+    for request in [None, Some(vec![(TopicRef::Name("t".to_owned()), 100)])] {
+        let found = node.runtime.block_on(node.broker.groups().fetch_offsets(GroupId("g".to_owned()), request));
         assert_eq!(found, Err(BrokerError::CoordinatorLoading));
     }
 }

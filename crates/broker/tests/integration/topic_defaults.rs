@@ -14,10 +14,10 @@ fn set(node: &Node, key: &str, value: &str, validate_only: bool) -> Result<(), B
 /// Whether a topic accepts a record of 2,000 bytes.
 fn accepts(node: &Node, topic: &str) -> bool {
     let records = batch_at(TimestampMs(1), &[7; 2_000]);
-    let wanted = ProducePartition { topic: TopicRef::Name(topic.to_owned()), partition: 0, records };
+    let request = ProducePartition { topic: TopicRef::Name(topic.to_owned()), partition: 0, records };
     match node
         .runtime
-        .block_on(node.broker.partitions().produce(vec![wanted], Acks::All { timeout: TIMEOUT }))
+        .block_on(node.broker.partitions().produce(vec![request], Acks::All { timeout: TIMEOUT }))
         .remove(0)
     {
         Ok(_) => true,

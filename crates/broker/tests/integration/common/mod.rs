@@ -70,9 +70,9 @@ impl Node {
         let times = RaftTimes { heartbeat_interval_ms: 50, election_timeout_min_ms: 250, election_timeout_max_ms: 400 };
         let options = ClusterOptions { broker_groups: 3, times, ..cluster_options(dir.path()) };
         let broker = start(settings, options, &runtime);
-        let begun = Instant::now();
+        let started_at = Instant::now();
         while !broker.is_ready() {
-            assert!(begun.elapsed() < TIMEOUT, "the node is not ready");
+            assert!(started_at.elapsed() < TIMEOUT, "the node is not ready");
             runtime.block_on(async { tokio::time::sleep(Duration::from_millis(5)).await });
         }
         Self { broker, runtime, dir: Arc::new(dir) }
@@ -91,9 +91,9 @@ impl Node {
 
     /// Produces to partition 0 of topic "t".
     pub fn produce_to_first_partition(&self, records: Bytes) {
-        let wanted = ProducePartition { topic: topic(), partition: 0, records };
+        let request = ProducePartition { topic: topic(), partition: 0, records };
         let produced =
-            self.runtime.block_on(self.broker.partitions().produce(vec![wanted], Acks::All { timeout: TIMEOUT }));
+            self.runtime.block_on(self.broker.partitions().produce(vec![request], Acks::All { timeout: TIMEOUT }));
         assert!(produced[0].is_ok(), "{produced:?}");
     }
 

@@ -26,8 +26,10 @@ fn records(base_sequence: i32, records: &[(&str, Option<i64>)]) -> Bytes {
 }
 
 fn produce(node: &Node, records: &Bytes) -> ItemResult<Produced> {
-    let wanted = ProducePartition { topic: topic(), partition: 0, records: records.clone() };
-    node.runtime.block_on(node.broker.partitions().produce(vec![wanted], Acks::All { timeout: TIMEOUT })).swap_remove(0)
+    let request = ProducePartition { topic: topic(), partition: 0, records: records.clone() };
+    node.runtime
+        .block_on(node.broker.partitions().produce(vec![request], Acks::All { timeout: TIMEOUT }))
+        .swap_remove(0)
 }
 
 fn values(node: &Node, count: usize) -> Vec<String> {

@@ -137,12 +137,12 @@ fn wait_applied(node: &Node, half: DeferredHandle) {
 #[test]
 fn producer_is_checked_once_per_scan() {
     let node = Node::start_with_topic(&[]);
-    let handle = node.hide("asked", Delivery::OnCommit { check_at: now() });
+    let handle = node.hide("checked", Delivery::OnCommit { check_at: now() });
     node.half("not due");
     wait_applied(&node, handle);
     let orphans = node.due_checks();
     let found: Vec<_> = orphans.iter().map(|orphan| (orphan.handle, orphan.checks, value(&orphan.record))).collect();
-    assert_eq!(found, [(handle, 0, "asked".to_owned())]);
+    assert_eq!(found, [(handle, 0, "checked".to_owned())]);
     assert_eq!(orphans[0].topic, TOPIC);
     assert!(node.due_checks().is_empty(), "it is checked again later");
     assert_eq!(node.checks(handle), 0, "a check counts only if it reached a producer");

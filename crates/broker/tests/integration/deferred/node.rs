@@ -149,13 +149,13 @@ impl Node {
 
     /// Waits until the given number of records is visible.
     pub fn wait_seen(&self, count: usize) -> Vec<(i64, String)> {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         loop {
             let seen = self.seen();
             if seen.len() >= count {
                 return seen;
             }
-            assert!(begun.elapsed() < TIMEOUT, "{seen:?}");
+            assert!(started_at.elapsed() < TIMEOUT, "{seen:?}");
             self.fetch(seen.len() as i64, 1_000);
         }
     }

@@ -33,9 +33,9 @@ impl Node {
 
     /// A group's committed offset in partition 0.
     pub fn committed(&self, group: &str) -> Option<Offset> {
-        let wanted = Some(vec![(topic(), 0)]);
+        let request = Some(vec![(topic(), 0)]);
         let offsets =
-            self.runtime.block_on(self.broker.groups().fetch_offsets(GroupId(group.to_owned()), wanted)).unwrap();
+            self.runtime.block_on(self.broker.groups().fetch_offsets(GroupId(group.to_owned()), request)).unwrap();
         offsets[0].committed.as_ref().map(|committed| committed.offset)
     }
 

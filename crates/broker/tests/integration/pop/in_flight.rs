@@ -21,7 +21,7 @@ const CONSUMERS: usize = 64;
 const BYTES_EACH_MAX: u64 = 160;
 const MEASURED_FROM: usize = 1_000_000;
 
-fn wanted() -> usize {
+fn message_count() -> usize {
     let requested = std::env::var("DUOLOG_IN_FLIGHT").map(|count| count.parse().expect("a number of messages"));
     requested.unwrap_or(16_000_usize).next_multiple_of(BATCH_RECORDS * PARTITIONS as usize)
 }
@@ -29,27 +29,31 @@ fn wanted() -> usize {
 /// In-flight messages survive a restart, use little memory, and can be acknowledged.
 #[test]
 fn in_flight_messages_are_compact_and_survive_restart() {
-    let count = wanted();
+    let count = message_count();
     let node = Node::start();
     node.create_topic_of("t", PARTITIONS, &[]);
     produce(&node, count);
     let before = resident_bytes();
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let last = receive_all(&node, count);
     let grown = resident_bytes().saturating_sub(before);
-    println!("{count} received in {:?}; memory grew by {grown} bytes, {} each", begun.elapsed(), grown / count as u64);
+    println!(
+        "{count} received in {:?}; memory grew by {grown} bytes, {} each",
+        started_at.elapsed(),
+        grown / count as u64
+    );
     assert!(count < MEASURED_FROM || grown / (count as u64) < BYTES_EACH_MAX, "{grown} bytes for {count} messages");
     assert!(node.receive(1, 1_000).is_empty(), "everything is in flight");
     let dir = node.stop();
 
-    let mut begun = Instant::now();
+    let mut started_at = Instant::now();
     let node = Node::start_with(|_, options| {
         copy_dir(dir.path(), &options.data_dir);
         // The copy is not part of the start.
-        begun = Instant::now();
+        started_at = Instant::now();
     });
     assert!(node.receive(1, 1_000).is_empty(), "everything is still in flight");
-    println!("polled again {:?} after the start", begun.elapsed());
+    println!("polled again {:?} after the start", started_at.elapsed());
     node.acknowledge(last.receipt).unwrap();
 }
 

@@ -33,13 +33,13 @@ fn message_is_invisible_until_timeout_or_ack_across_restart() {
     assert_eq!((values(&short), short[0].attempt), (vec!["b"], 1));
 
     let node = node.restart();
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let again = node.receive_with(|request| request.wait_ms_max = 5_000).unwrap();
     // c was never delivered; b is redelivered once its invisible time ends, which may be only now.
     assert!(values(&again).contains(&"c"), "{again:?}");
     let mut seen = values(&again).len();
     while seen < 2 {
-        assert!(begun.elapsed() < TIMEOUT);
+        assert!(started_at.elapsed() < TIMEOUT);
         let late = node.receive_with(|request| request.wait_ms_max = 5_000).unwrap();
         assert!(late.iter().all(|message| (message.record.value.as_deref(), message.attempt) == (Some(b"b"), 2)));
         seen += late.len();
@@ -220,10 +220,10 @@ fn message_group_blocks_only_its_own_messages() {
 fn message_over_max_attempts_is_dead_lettered() {
     let node = Node::with_topic(&[]);
     node.send("poison", Some("key"), &[("colour", "red")]);
-    node.send("refused", None, &[]);
+    node.send("rejected", None, &[]);
     let rejected = {
         let both = node.receive(2, 1);
-        assert_eq!(values(&both), ["poison", "refused"]);
+        assert_eq!(values(&both), ["poison", "rejected"]);
         std::thread::sleep(Duration::from_millis(5));
         node.receive(2, HOUR_MS)
     };
@@ -232,13 +232,13 @@ fn message_over_max_attempts_is_dead_lettered() {
     let receipt = rejected[0].receipt;
     node.runtime.block_on(node.broker.pop().change_invisible(consumer(), receipt, 0)).unwrap();
     assert!(node.receive_with(|request| request.attempts_max = 2).unwrap().is_empty());
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let letters = loop {
         let letters = node.receive_with(|request| request.topic = TopicRef::Name("%DLQ%g".to_owned())).unwrap();
-        if !letters.is_empty() && values(&letters) != ["refused"] {
+        if !letters.is_empty() && values(&letters) != ["rejected"] {
             break letters;
         }
-        assert!(begun.elapsed() < TIMEOUT, "no dead letter");
+        assert!(started_at.elapsed() < TIMEOUT, "no dead letter");
         std::thread::sleep(Duration::from_millis(10));
     };
     let poison = letters.iter().find(|letter| letter.record.value.as_deref() == Some(b"poison")).unwrap();

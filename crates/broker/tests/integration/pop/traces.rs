@@ -17,10 +17,10 @@ fn words(trace: &DeliveredMessage) -> (String, Vec<(String, String)>) {
 
 /// Waits for the given number of further traces.
 fn next(node: &Node, count: usize) -> Vec<String> {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let mut found = Vec::new();
     while found.len() < count {
-        assert!(begun.elapsed() < TIMEOUT, "{found:?}");
+        assert!(started_at.elapsed() < TIMEOUT, "{found:?}");
         let more = node.receive_with(|request| {
             request.topic = TopicRef::Name("RMQ_SYS_TRACE_TOPIC".to_owned());
             request.consumer.group = GroupId("auditor".to_owned());
