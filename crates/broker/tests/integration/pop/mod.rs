@@ -12,11 +12,13 @@ mod unreadable;
 
 use std::time::{Duration, Instant};
 
-use crate::common::{Node, TIMEOUT, fetch_request};
+use crate::common::{Node, TIMEOUT, fetch_request, until};
 use duolog_broker::BrokerError;
-use duolog_broker::api::messages::{ConnectionId, Receive};
+use duolog_broker::api::messages::{ConnectionId, DeliveredMessage, Receive};
 use duolog_broker::api::{GroupId, OffsetQuery, TopicRef};
+use duolog_record::BatchBuilder;
 use duolog_types::TimestampMs;
+use futures_util::FutureExt;
 use node::{HOUR_MS, consumer, request, topic, values};
 
 fn is_bad_receipt(result: Result<(), BrokerError>) -> bool {
@@ -55,24 +57,48 @@ fn message_is_invisible_until_timeout_or_ack_across_restart() {
     assert_eq!(values(&other), ["a", "b", "c"]);
 }
 
+/// Starts a receive of one message, and returns a function that waits for its result. Nothing drives the timers of its
+/// runtime, so only a wakeup ends its long poll.
+fn park_receive(node: &Node) -> impl FnOnce() -> Vec<DeliveredMessage> {
+    // Once the group's queues are loaded, the first poll runs until it is parked.
+    assert!(node.receive(1, HOUR_MS).is_empty());
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+    let mut receive = Box::pin(node.broker.pop().receive(Receive { count_max: 1, wait_ms_max: HOUR_MS, ..request() }));
+    let mut poll = move || {
+        let _context = runtime.enter();
+        receive.as_mut().now_or_never()
+    };
+    assert!(poll().is_none());
+    move || {
+        let mut result = None;
+        until("the receive is woken", || {
+            result = poll();
+            result.is_some()
+        });
+        result.unwrap().unwrap()
+    }
+}
+
+/// A node whose offset sync, which also wakes consumers, does not run during the test.
+fn node_without_offset_sync() -> Node {
+    let node = Node::start_with(|settings, _| settings.consumer_offset_interval_ms = HOUR_MS);
+    node.create_topic_of("t", 1, &[]);
+    node
+}
+
 #[test]
 fn long_poll_receives_new_and_released_messages() {
-    let node = Node::with_topic(&[]);
-    std::thread::scope(|scope| {
-        let waiting = scope.spawn(|| node.receive_with(|request| request.wait_ms_max = 30_000).unwrap());
-        std::thread::sleep(Duration::from_millis(100));
-        node.send("a", None, &[]);
-        let got = waiting.join().unwrap();
-        assert_eq!(values(&got), ["a"]);
-        let waiting = scope.spawn(|| node.receive_with(|request| request.wait_ms_max = 30_000).unwrap());
-        std::thread::sleep(Duration::from_millis(100));
-        let released = node.broker.pop().change_invisible(consumer(), got[0].receipt, 0);
-        let receipt = node.runtime.block_on(released).unwrap();
-        let again = waiting.join().unwrap();
-        assert_eq!((values(&again), again[0].attempt), (vec!["a"], 2));
-        assert!(is_bad_receipt(node.acknowledge(receipt)));
-        node.acknowledge(again[0].receipt).unwrap();
-    });
+    let node = node_without_offset_sync();
+    let finish = park_receive(&node);
+    node.send("a", None, &[]);
+    let first = finish();
+    assert_eq!(values(&first), ["a"]);
+    let finish = park_receive(&node);
+    let receipt = node.runtime.block_on(node.broker.pop().change_invisible(consumer(), first[0].receipt, 0)).unwrap();
+    let again = finish();
+    assert_eq!((values(&again), again[0].attempt), (vec!["a"], 2));
+    assert!(is_bad_receipt(node.acknowledge(receipt)));
+    node.acknowledge(again[0].receipt).unwrap();
 }
 
 /// As with `suspend` in RocketMQ 5.5.0.
@@ -133,18 +159,19 @@ fn live_consumer_keeps_its_messages() {
     node.send("a", None, &[]);
     let over = |connection: u64| {
         move |request: &mut Receive| {
-            (request.auto_renew, request.invisible_ms) = (true, 200);
+            (request.auto_renew, request.invisible_ms, request.wait_ms_max) = (true, 200, 30_000);
             request.connection = Some(ConnectionId(connection));
         }
     };
     let lost = node.receive_with(over(1)).unwrap();
     node.runtime.block_on(node.broker.pop().renew("c", ConnectionId(2)));
-    std::thread::sleep(Duration::from_millis(300));
     let kept = node.receive_with(over(2)).unwrap();
     assert_eq!((values(&kept), kept[0].attempt), (vec!["a"], 2), "nothing came over the first connection since");
     node.runtime.block_on(node.broker.pop().renew("c", ConnectionId(2)));
-    std::thread::sleep(Duration::from_millis(300));
-    assert!(node.receive(1, 1).is_empty());
+    assert!(
+        node.receive_with(|request| request.wait_ms_max = 300).unwrap().is_empty(),
+        "it outlasts its invisible time"
+    );
     assert!(is_bad_receipt(node.acknowledge(lost[0].receipt)));
     node.acknowledge(kept[0].receipt).unwrap();
 }
@@ -157,14 +184,14 @@ fn messages_of_terminated_consumer_are_redelivered_soon() {
         |request: &mut Receive| (request.auto_renew, request.invisible_ms, request.count_max) = (true, HOUR_MS, 1);
     let kept = node.receive_with(|request| (request.invisible_ms, request.count_max) = (HOUR_MS, 1)).unwrap();
     let lost = node.receive_with(renewed).unwrap();
-    std::thread::scope(|scope| {
-        let waiting = scope.spawn(|| node.receive_with(|request| request.wait_ms_max = 30_000).unwrap());
-        std::thread::sleep(Duration::from_millis(100));
-        node.runtime.block_on(node.broker.pop().release("another"));
-        node.runtime.block_on(node.broker.pop().release("c"));
-        let again = waiting.join().unwrap();
-        assert_eq!((values(&again), again[0].attempt), (values(&lost), 2));
+    let again = node.runtime.block_on(async {
+        let mut receive = Box::pin(node.broker.pop().receive(Receive { wait_ms_max: 30_000, ..request() }));
+        assert!(receive.as_mut().now_or_never().is_none());
+        node.broker.pop().release("another").await;
+        node.broker.pop().release("c").await;
+        receive.await.unwrap()
     });
+    assert_eq!((values(&again), again[0].attempt), (values(&lost), 2));
     // A receive without renewal sets its own invisible time.
     node.acknowledge(kept[0].receipt).unwrap();
     assert!(is_bad_receipt(node.acknowledge(lost[0].receipt)));
@@ -173,22 +200,16 @@ fn messages_of_terminated_consumer_are_redelivered_soon() {
 /// A message wakes one waiting consumer, which wakes the next if more messages remain.
 #[test]
 fn waiting_consumers_share_new_messages() {
-    const CONSUMERS: usize = 8;
-    let node = Node::with_topic(&[]);
-    let waits = |request: &mut Receive| (request.count_max, request.wait_ms_max) = (1, 30_000);
-    std::thread::scope(|scope| {
-        let waiting: Vec<_> = (0..CONSUMERS).map(|_| scope.spawn(|| node.receive_with(waits).unwrap())).collect();
-        std::thread::sleep(Duration::from_millis(200));
-        for number in 0..CONSUMERS {
-            node.send(&number.to_string(), None, &[]);
-        }
-        let mut got: Vec<String> = waiting
-            .into_iter()
-            .flat_map(|got| values(&got.join().unwrap()).into_iter().map(str::to_owned).collect::<Vec<_>>())
-            .collect();
-        got.sort();
-        assert_eq!(got, (0..CONSUMERS).map(|number| number.to_string()).collect::<Vec<_>>());
-    });
+    let (node, sent) = (node_without_offset_sync(), ["a", "b", "c", "d", "e", "f", "g", "h"]);
+    let consumers = sent.map(|_| park_receive(&node));
+    // One batch causes one wakeup.
+    let mut builder = BatchBuilder::new();
+    for value in sent {
+        builder.push(TimestampMs(1), None, Some(value.as_bytes())).unwrap();
+    }
+    node.produce_to_first_partition(builder.build().unwrap().into_bytes());
+    let received: Vec<_> = consumers.into_iter().flat_map(|finish| finish()).collect();
+    assert_eq!(values(&received), sent);
 }
 
 #[test]
@@ -222,9 +243,8 @@ fn message_over_max_attempts_is_dead_lettered() {
     node.send("poison", Some("key"), &[("colour", "red")]);
     node.send("rejected", None, &[]);
     let rejected = {
-        let both = node.receive(2, 1);
+        let both = node.receive(2, 0);
         assert_eq!(values(&both), ["poison", "rejected"]);
-        std::thread::sleep(Duration::from_millis(5));
         node.receive(2, HOUR_MS)
     };
     node.runtime.block_on(node.broker.pop().dead_letter(consumer(), rejected[1].receipt)).unwrap();
