@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use duolog_record::group::GroupId;
 use duolog_state::Response;
-use duolog_state::command::{CatalogCommand, Command};
-use duolog_types::{BrokerGroupId, FlushPolicy, limits};
+use duolog_state::command::CatalogCommand;
+use duolog_types::limits;
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::api::{ConfigEdit, ItemResult};
-use crate::controller::{Controller, configs};
+use crate::controller::{Controller, configs, unexpected};
 use crate::error::BrokerError;
 use crate::metadata::image::MetadataImage;
 use crate::metadata::routing::GROUP_ID_BYTES_MAX;
@@ -40,9 +40,8 @@ impl Controller {
                 if validate_only {
                     return Ok(());
                 }
-                let command =
-                    Command::Catalog(CatalogCommand::PutGroupConfig { group: group.clone(), config, expected_version });
-                match self.replicas.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await? {
+                let command = CatalogCommand::PutGroupConfig { group: group.clone(), config, expected_version };
+                match self.propose(command, deadline).await? {
                     Response::GroupConfigChanged { version } => {
                         return self.metadata.wait_catalog(version, deadline).await;
                     }
@@ -50,9 +49,7 @@ impl Controller {
                     Response::VersionConflict { .. } => {
                         self.metadata.wait_catalog(catalog.version + 1, deadline).await?
                     }
-                    other => {
-                        return Err(BrokerError::Storage(format!("unexpected response from the catalog: {other:?}")));
-                    }
+                    other => return Err(unexpected(&other)),
                 }
             }
         })

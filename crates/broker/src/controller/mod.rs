@@ -15,6 +15,13 @@ pub(crate) mod topics;
 
 use std::sync::Arc;
 
+use duolog_state::Response;
+use duolog_state::command::{CatalogCommand, Command};
+use duolog_types::{BrokerGroupId, FlushPolicy};
+use tokio::time::Instant;
+
+use crate::api::ItemResult;
+use crate::error::BrokerError;
 use crate::metadata::cache::MetadataCache;
 use crate::replica::manager::ReplicaManager;
 
@@ -26,4 +33,15 @@ pub struct Controller {
     /// Partitions of a topic that is created without a count.
     pub(crate) default_partitions: u32,
     pub(crate) producer_ids: Arc<producer_ids::ProducerIds>,
+}
+
+impl Controller {
+    /// Proposes a change to the catalog's leader. This node may apply it later.
+    async fn propose(&self, command: CatalogCommand, deadline: Instant) -> ItemResult<Response> {
+        self.replicas.propose(BrokerGroupId::SYSTEM, &Command::Catalog(command), FlushPolicy::Now, deadline).await
+    }
+}
+
+fn unexpected(response: &Response) -> BrokerError {
+    BrokerError::Storage(format!("unexpected response from the catalog: {response:?}"))
 }

@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use duolog_state::Response;
-use duolog_state::command::{CatalogCommand, Command};
-use duolog_types::{BrokerGroupId, FlushPolicy, limits};
+use duolog_state::command::CatalogCommand;
+use duolog_types::{BrokerGroupId, limits};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::api::{ItemResult, NewPartitions, TopicRef};
 use crate::clock::deadline;
-use crate::controller::Controller;
 use crate::controller::placement::{self, Voters};
 use crate::controller::topics::{place_partitions, wait_hosted};
+use crate::controller::{Controller, unexpected};
 use crate::error::BrokerError;
 use crate::metadata::image::Topic;
 
@@ -65,20 +65,20 @@ async fn create_one(
         if validate_only {
             return Ok(());
         }
-        let command = Command::Catalog(CatalogCommand::AddPartitions {
+        let command = CatalogCommand::AddPartitions {
             id: topic.id,
             added: partitions[topic.row.partitions.len()..].to_vec(),
             expected_version: topic.row.version,
-        });
+        };
         proposed = Some(partitions);
-        match controller.replicas.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await? {
+        match controller.propose(command, deadline).await? {
             Response::TopicChanged { version } => return wait_hosted(controller, topic.id, version, deadline).await,
             Response::VersionConflict { found, .. } => {
                 controller.metadata.wait_topic_version(topic.id, found, deadline).await?
             }
             Response::NoSuchTopic | Response::TopicDeleted => return Err(BrokerError::UnknownTopic(request.topic)),
             Response::Invalid(reason) => return Err(BrokerError::InvalidPartitions(reason)),
-            other => return Err(BrokerError::Storage(format!("unexpected response from the catalog: {other:?}"))),
+            other => return Err(unexpected(&other)),
         }
     }
 }

@@ -3,15 +3,14 @@
 use std::time::Duration;
 
 use duolog_state::Response;
-use duolog_state::command::{CatalogCommand, Command};
-use duolog_types::{BrokerGroupId, FlushPolicy, ProducerEpoch, ProducerId};
+use duolog_state::command::CatalogCommand;
+use duolog_types::{ProducerEpoch, ProducerId};
 use futures_util::future::BoxFuture;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::api::{ItemResult, ProducerIdentity};
-use crate::controller::Controller;
-use crate::error::BrokerError;
+use crate::controller::{Controller, unexpected};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -24,10 +23,10 @@ impl ProducerIds {
         let deadline = Instant::now() + TIMEOUT;
         let mut left = self.0.lock().await;
         if left.is_empty() {
-            let command = Command::Catalog(CatalogCommand::AllocateProducerIds { node: controller.replicas.node_id });
-            match controller.replicas.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await? {
+            let command = CatalogCommand::AllocateProducerIds { node: controller.replicas.node_id };
+            match controller.propose(command, deadline).await? {
                 Response::ProducerIds { first, count } => *left = first.0..first.0 + count,
-                other => return Err(BrokerError::Storage(format!("unexpected response from the catalog: {other:?}"))),
+                other => return Err(unexpected(&other)),
             }
         }
         Ok(ProducerId(left.next().expect("a block is not empty")))

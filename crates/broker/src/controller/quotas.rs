@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use duolog_state::Response;
-use duolog_state::command::{CatalogCommand, Command};
-use duolog_types::{BrokerGroupId, FlushPolicy, QuotaChange, QuotaEntity};
+use duolog_state::command::CatalogCommand;
+use duolog_types::{QuotaChange, QuotaEntity};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::api::ItemResult;
-use crate::controller::Controller;
+use crate::controller::{Controller, unexpected};
 use crate::error::BrokerError;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -32,11 +32,11 @@ impl Controller {
                 return Ok(());
             }
             let deadline = Instant::now() + TIMEOUT;
-            let command = Command::Catalog(CatalogCommand::AlterQuotas { entity, changes });
-            match self.replicas.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await? {
+            let command = CatalogCommand::AlterQuotas { entity, changes };
+            match self.propose(command, deadline).await? {
                 Response::AccessChanged { version } => self.metadata.wait_catalog(version, deadline).await,
                 Response::Invalid(reason) => Err(BrokerError::InvalidRequest(reason)),
-                other => Err(BrokerError::Storage(format!("unexpected response from the catalog: {other:?}"))),
+                other => Err(unexpected(&other)),
             }
         })
     }

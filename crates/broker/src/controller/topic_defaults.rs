@@ -6,14 +6,14 @@
 use std::time::Duration;
 
 use duolog_state::Response;
-use duolog_state::command::{CatalogCommand, Command};
-use duolog_types::{BrokerGroupId, FlushPolicy, broker_config_name, topic_config_name};
+use duolog_state::command::CatalogCommand;
+use duolog_types::{broker_config_name, topic_config_name};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::api::{ConfigChange, ConfigEdit, ItemResult};
 use crate::controller::topics::wait_hosted;
-use crate::controller::{Controller, configs};
+use crate::controller::{Controller, configs, unexpected};
 use crate::error::BrokerError;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -41,14 +41,12 @@ impl Controller {
                     return Ok(());
                 }
                 let expected_version = catalog.topic_defaults.version;
-                let command = Command::Catalog(CatalogCommand::PutTopicDefaults { defaults, expected_version });
-                match self.replicas.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await? {
+                let command = CatalogCommand::PutTopicDefaults { defaults, expected_version };
+                match self.propose(command, deadline).await? {
                     Response::TopicChanged { version } => break version,
                     Response::VersionConflict { found, .. } => self.metadata.wait_catalog(found, deadline).await?,
                     Response::Invalid(reason) => return Err(BrokerError::InvalidConfig(reason)),
-                    other => {
-                        return Err(BrokerError::Storage(format!("unexpected response from the catalog: {other:?}")));
-                    }
+                    other => return Err(unexpected(&other)),
                 }
             };
             self.metadata.wait_catalog(version, deadline).await?;

@@ -3,16 +3,16 @@
 
 use std::time::Duration;
 
-use duolog_state::command::{CatalogCommand, Command};
+use duolog_state::command::CatalogCommand;
 use duolog_state::rows::TopicRow;
 use duolog_state::{Response, reader};
-use duolog_types::{BrokerGroupId, ConfigValue, FlushPolicy, TopicConfig, TopicId, limits};
+use duolog_types::{BrokerGroupId, ConfigValue, TopicConfig, TopicId, limits};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::api::{ConfigEdit, CreatedTopic, ItemResult, NewTopic, TopicRef, TopicView};
 use crate::clock::{deadline, now};
-use crate::controller::{Controller, configs, placement};
+use crate::controller::{Controller, configs, placement, unexpected};
 use crate::error::BrokerError;
 use crate::metadata::describe;
 use crate::metadata::routing::slot_of;
@@ -184,12 +184,9 @@ impl Controller {
                 if validate_only {
                     return Ok(());
                 }
-                let command = Command::Catalog(CatalogCommand::AlterTopicConfig {
-                    id: topic.id,
-                    config,
-                    expected_version: topic.row.version,
-                });
-                match self.replicas.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await? {
+                let command =
+                    CatalogCommand::AlterTopicConfig { id: topic.id, config, expected_version: topic.row.version };
+                match self.propose(command, deadline).await? {
                     Response::TopicChanged { version } => return wait_hosted(self, topic.id, version, deadline).await,
                     Response::Unchanged | Response::Ok => return Ok(()),
                     Response::VersionConflict { found, .. } => {
@@ -197,9 +194,7 @@ impl Controller {
                     }
                     Response::NoSuchTopic | Response::TopicDeleted => return Err(BrokerError::UnknownTopic(name)),
                     Response::Invalid(reason) => return Err(BrokerError::InvalidConfig(reason)),
-                    other => {
-                        return Err(BrokerError::Storage(format!("unexpected response from the catalog: {other:?}")));
-                    }
+                    other => return Err(unexpected(&other)),
                 }
             }
         })
@@ -233,14 +228,14 @@ async fn create_one(
     if validate_only {
         return Ok(created(id));
     }
-    let command = Command::Catalog(CatalogCommand::CreateTopic {
+    let command = CatalogCommand::CreateTopic {
         name: topic.name.clone(),
         id,
         partitions,
         config: topic.config.clone(),
         timestamp: now(),
-    });
-    match controller.replicas.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await? {
+    };
+    match controller.propose(command, deadline).await? {
         Response::TopicCreated { id, version } => {
             wait_hosted(controller, id, version, deadline).await?;
             Ok(created(id))
@@ -254,7 +249,7 @@ async fn create_one(
         }
         Response::ClusterNotInitialized => Err(BrokerError::RequestTimedOut("the cluster is not ready yet".to_owned())),
         Response::Invalid(reason) => Err(BrokerError::InvalidRequest(reason)),
-        other => Err(BrokerError::Storage(format!("unexpected response from the catalog: {other:?}"))),
+        other => Err(unexpected(&other)),
     }
 }
 
@@ -312,9 +307,8 @@ async fn delete_one(controller: &Controller, topic: &TopicRef, deadline: Instant
     let catalog = controller.metadata.catalog();
     let found = controller.metadata.retriable_if_loading(&catalog, catalog.find(topic))?.clone();
     let view = describe::topic_view(&controller.metadata, &found);
-    let command = Command::Catalog(CatalogCommand::DeleteTopic { id: found.id });
-    let version = match controller.replicas.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await?
-    {
+    let command = CatalogCommand::DeleteTopic { id: found.id };
+    let version = match controller.propose(command, deadline).await? {
         Response::TopicChanged { version } => version,
         // Deleted by this request, whose first response was lost, or by another one.
         Response::TopicDeleted => {
@@ -328,7 +322,7 @@ async fn delete_one(controller: &Controller, topic: &TopicRef, deadline: Instant
             deleted.map_or(0, |row| row.version)
         }
         Response::NoSuchTopic => return Err(BrokerError::UnknownTopic(found.row.name.clone())),
-        other => return Err(BrokerError::Storage(format!("unexpected response from the catalog: {other:?}"))),
+        other => return Err(unexpected(&other)),
     };
     wait_hosted(controller, found.id, version, deadline).await?;
     Ok(view)

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use duolog_state::Response;
-use duolog_state::command::{CatalogCommand, Command};
-use duolog_types::{Acl, AclFilter, BrokerGroupId, FlushPolicy, limits};
+use duolog_state::command::CatalogCommand;
+use duolog_types::{Acl, AclFilter, limits};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::api::ItemResult;
-use crate::controller::Controller;
+use crate::controller::{Controller, unexpected};
 use crate::error::BrokerError;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -62,11 +62,11 @@ async fn change(
     let deadline = Instant::now() + TIMEOUT;
     let mut version = 0;
     for some in acls.chunks(limits::ACLS_PER_COMMAND_MAX) {
-        let command = Command::Catalog(command(some.to_vec()));
-        match controller.replicas.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await? {
+        let command = command(some.to_vec());
+        match controller.propose(command, deadline).await? {
             Response::AccessChanged { version: now } => version = now,
             Response::Invalid(reason) => return Err(BrokerError::InvalidRequest(reason)),
-            other => return Err(BrokerError::Storage(format!("unexpected response from the catalog: {other:?}"))),
+            other => return Err(unexpected(&other)),
         }
     }
     controller.metadata.wait_catalog(version, deadline).await

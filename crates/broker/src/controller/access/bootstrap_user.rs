@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use duolog_state::Response;
-use duolog_state::command::{CatalogCommand, Command};
-use duolog_types::{BrokerGroupId, FlushPolicy};
+use duolog_state::command::CatalogCommand;
 use tokio::time::{Instant, sleep};
 
 use crate::config::BootstrapUser;
@@ -15,14 +14,14 @@ const PAUSE: Duration = Duration::from_millis(500);
 
 /// Creates the user once the catalog is ready, unless users exist. Every node tries; the first one wins.
 pub(crate) async fn create(controller: Controller, first: BootstrapUser) {
-    let command = Command::Catalog(CatalogCommand::InitUser { name: first.name.clone(), user: first.user });
+    let command = CatalogCommand::InitUser { name: first.name.clone(), user: first.user };
     loop {
         if controller.metadata.unready().is_empty() {
             if controller.metadata.catalog().users().next().is_some() {
                 return;
             }
             let deadline = Instant::now() + TIMEOUT;
-            match controller.replicas.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await {
+            match controller.propose(command.clone(), deadline).await {
                 Ok(Response::AccessChanged { .. }) => {
                     tracing::info!(user = first.name, "created the first super user");
                     return;

@@ -4,15 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use duolog_state::Response;
-use duolog_state::command::{CatalogCommand, Command};
-use duolog_types::{
-    BrokerGroupId, EncryptedSecret, FlushPolicy, ScramMechanism, ScramVerifier, User, UserStatus, UserType,
-};
+use duolog_state::command::CatalogCommand;
+use duolog_types::{EncryptedSecret, ScramMechanism, ScramVerifier, User, UserStatus, UserType};
 use tokio::time::Instant;
 
 use crate::api::{UserError, VerifierChanges};
-use crate::controller::Controller;
-use crate::error::BrokerError;
+use crate::controller::{Controller, unexpected};
 use crate::metadata::image::MetadataImage;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -145,8 +142,7 @@ impl Controller {
             CatalogCommand::DeleteUser { name } => name.clone(),
             _ => String::new(),
         };
-        let command = Command::Catalog(command);
-        match self.replicas.propose(BrokerGroupId::SYSTEM, &command, FlushPolicy::Now, deadline).await? {
+        match self.propose(command, deadline).await? {
             Response::AccessChanged { version } => {
                 self.metadata.wait_catalog(version, deadline).await?;
                 Ok(Changed::Done)
@@ -154,7 +150,7 @@ impl Controller {
             Response::VersionConflict { found, .. } => Ok(Changed::Conflict { found }),
             Response::NoSuchUser => Err(UserError::Unknown(name)),
             Response::Invalid(reason) => Err(UserError::Invalid(reason)),
-            other => Err(BrokerError::Storage(format!("unexpected response from the catalog: {other:?}")).into()),
+            other => Err(unexpected(&other).into()),
         }
     }
 }
