@@ -23,12 +23,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use duolog_coordinator::groups::{
-    Event, GroupConfig, GroupError, GroupMachine, HeartbeatRequest, JoinReply, JoinRequest, LeaveRequest, ReplyBody,
-    RequestId, SyncReply, SyncRequest,
+    Event, GroupConfig, GroupMachine, HeartbeatRequest, JoinReply, JoinRequest, LeaveRequest, ReplyBody, RequestId,
+    SyncReply, SyncRequest,
 };
 use duolog_record::group::GroupId;
 use duolog_types::BrokerGroupId;
-use duolog_types::Term;
 use tokio::sync::{mpsc, oneshot};
 
 pub(crate) use offset_commit::commit;
@@ -42,7 +41,6 @@ use crate::error::BrokerError;
 use crate::memory_pool::MemoryPermit;
 use crate::metadata::cache::MetadataCache;
 use crate::metadata::image::PartitionLocation;
-use crate::metadata::routing::GROUP_ID_BYTES_MAX;
 use crate::replica::Replica;
 use crate::replica::manager::ReplicaManager;
 
@@ -84,13 +82,8 @@ impl Coordinator {
         self.truncated_offsets.load(Ordering::Relaxed)
     }
 
-    /// The term in which this node coordinates now.
-    async fn serving(&self) -> ItemResult<Term> {
-        self.replica.coordinator_term().await
-    }
-
     async fn send_event(&self, event: impl FnOnce(RequestId) -> Event + Send + 'static) -> ItemResult<ReplyBody> {
-        self.serving().await?;
+        self.replica.coordinator_term().await?;
         let (reply, response) = oneshot::channel();
         let request = GroupRequest::Submit { event: Box::new(event), reply };
         self.requests.send(request).await.map_err(|_| BrokerError::NotCoordinator)?;
@@ -102,7 +95,7 @@ impl Coordinator {
         &self,
         inspect: impl FnOnce(&GroupMachine) -> T + Send + 'static,
     ) -> ItemResult<T> {
-        self.serving().await?;
+        self.replica.coordinator_term().await?;
         let (reply, response) = oneshot::channel();
         self.step(move |machine| {
             // Dropping the sender makes the caller return `NotCoordinator`.
@@ -121,9 +114,6 @@ impl Coordinator {
 
 /// The coordinator of a consumer group, on whichever node.
 fn coordinator(service: &GroupCoordinator, group: &GroupId) -> ItemResult<Arc<Coordinator>> {
-    if group.0.len() > GROUP_ID_BYTES_MAX {
-        return Err(GroupError::InvalidGroupId.into());
-    }
     service
         .shards
         .get(&service.metadata.coordinating_group(&group.0)?)
@@ -134,7 +124,7 @@ fn coordinator(service: &GroupCoordinator, group: &GroupId) -> ItemResult<Arc<Co
 /// Fails unless this node coordinates the group. Returns the group's broker group.
 pub(crate) async fn check_coordinator(service: &GroupCoordinator, group: &GroupId) -> ItemResult<BrokerGroupId> {
     let coordinator = coordinator(service, group)?;
-    coordinator.serving().await?;
+    coordinator.replica.coordinator_term().await?;
     Ok(coordinator.replica.id())
 }
 

@@ -44,7 +44,7 @@ impl GroupCoordinator {
     ) -> BoxFuture<'_, ItemResult<Vec<GroupOffset>>> {
         Box::pin(async move {
             let coordinator = coordinator(self, &group)?;
-            let term = coordinator.serving().await?;
+            let term = coordinator.replica.coordinator_term().await?;
             let tables = coordinator.replica.tables();
             let all = requested.is_none();
             let requested = match requested {
@@ -52,12 +52,7 @@ impl GroupCoordinator {
                 None => reader::committed_offsets(&*tables, &group)
                     .map_err(storage)?
                     .into_keys()
-                    .map(|at| {
-                        (
-                            TopicRef::Id(at.topic),
-                            i32::try_from(at.partition).expect("topics have few enough partitions"),
-                        )
-                    })
+                    .map(|at| (TopicRef::Id(at.topic), at.partition.cast_signed()))
                     .collect(),
             };
             let mut responses = Vec::with_capacity(requested.len());
