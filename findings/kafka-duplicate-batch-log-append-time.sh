@@ -6,7 +6,7 @@
 #   offset 0, log append time 2000
 # Needs Java 17, Maven and Python.
 set -euo pipefail
-kafka=$(cd "$(dirname "$0")" && pwd)/../chaos-tests/conformance/peers/kafka/kafka.sh
+kafka=$(cd "$(dirname "$0")" && pwd)/../chaos-tests/peers/kafka/kafka.sh
 dir=$(mktemp -d)
 export PEERS_DIR=$dir KAFKA_BASE_PORT=${KAFKA_BASE_PORT:-19592}
 trap '"$kafka" stop > /dev/null; rm -rf "$dir"' EXIT

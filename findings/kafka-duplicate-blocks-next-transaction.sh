@@ -8,7 +8,7 @@
 #   third transaction, sequence 2: error 45, offset -1
 # Needs Java 17, Maven and Python. PEERS_DIR may name a directory that keeps Kafka's jars between runs.
 set -euo pipefail
-kafka=$(cd "$(dirname "$0")" && pwd)/../chaos-tests/conformance/peers/kafka/kafka.sh
+kafka=$(cd "$(dirname "$0")" && pwd)/../chaos-tests/peers/kafka/kafka.sh
 dir=$(mktemp -d)
 export PEERS_DIR=${PEERS_DIR:-$dir} KAFKA_CLUSTER=finding-$$ KAFKA_BASE_PORT=${KAFKA_BASE_PORT:-19592}
 trap '"$kafka" stop > /dev/null; rm -rf "$dir"' EXIT

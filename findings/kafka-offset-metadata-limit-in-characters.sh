@@ -5,7 +5,7 @@
 #   4100 characters, 4100 bytes: OFFSET_METADATA_TOO_LARGE
 # Needs Java 17, Maven and Python.
 set -euo pipefail
-kafka=$(cd "$(dirname "$0")" && pwd)/../chaos-tests/conformance/peers/kafka/kafka.sh
+kafka=$(cd "$(dirname "$0")" && pwd)/../chaos-tests/peers/kafka/kafka.sh
 dir=$(mktemp -d)
 export PEERS_DIR=$dir KAFKA_BASE_PORT=${KAFKA_BASE_PORT:-19592}
 trap '"$kafka" stop > /dev/null; rm -rf "$dir"' EXIT

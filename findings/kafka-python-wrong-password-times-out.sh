@@ -5,7 +5,7 @@
 #   wrong password: KafkaTimeoutError
 # Needs Java 17, Maven and Python.
 set -euo pipefail
-kafka=$(cd "$(dirname "$0")" && pwd)/../chaos-tests/conformance/peers/kafka/kafka.sh
+kafka=$(cd "$(dirname "$0")" && pwd)/../chaos-tests/peers/kafka/kafka.sh
 dir=$(mktemp -d)
 port=${KAFKA_BASE_PORT:-19692}
 export PEERS_DIR=$dir KAFKA_BASE_PORT=$port

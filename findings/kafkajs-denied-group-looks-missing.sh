@@ -5,7 +5,7 @@
 #   denied: KafkaJSGroupCoordinatorNotFound: Failed to find group coordinator
 # Needs Java 17, Maven and Node.js.
 set -euo pipefail
-kafka=$(cd "$(dirname "$0")" && pwd)/../chaos-tests/conformance/peers/kafka/kafka.sh
+kafka=$(cd "$(dirname "$0")" && pwd)/../chaos-tests/peers/kafka/kafka.sh
 dir=$(mktemp -d)
 export PEERS_DIR=$dir KAFKA_BASE_PORT=${KAFKA_BASE_PORT:-19792}
 trap '"$kafka" stop > /dev/null; rm -rf "$dir"' EXIT

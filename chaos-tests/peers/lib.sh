@@ -53,7 +53,7 @@ pids() {
 wait_until() {
   local end=$((SECONDS + start_limit_s))
   until "${@:2}"; do
-    ((SECONDS < end)) || die "waited $start_limit_s s in vain for $1"
+    ((SECONDS < end)) || die "timed out after $start_limit_s s waiting for $1"
     sleep 0.2
   done
 }

@@ -1,4 +1,4 @@
-//! The script that installs, runs and loads a reference broker: `chaos-tests/conformance/peers/NAME/NAME.sh`.
+//! The script that installs, runs and loads a reference broker: `chaos-tests/peers/NAME/NAME.sh`.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -17,7 +17,7 @@ pub struct Script {
 impl Script {
     /// Downloads the broker if necessary. The script reports a missing Java or Maven.
     pub fn install(name: &str) -> Result<Script> {
-        let path = chaos_tests_dir().join(format!("conformance/peers/{name}/{name}.sh"));
+        let path = chaos_tests_dir().join(format!("peers/{name}/{name}.sh"));
         let script = Script { path, environment: Vec::new() };
         script.call_unread(&["install"])?;
         Ok(script)

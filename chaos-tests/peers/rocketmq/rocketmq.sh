@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs Apache RocketMQ on loopback, and programs on its Java clients against any broker.
 #
-#   rocketmq.sh install            fetches the servers and the clients with Maven, and compiles the programs in this directory
+#   rocketmq.sh install            fetches the servers and the clients with Maven, and compiles Setup.java and bench/load/rocketmq
 #   rocketmq.sh start 1|3          starts an empty cluster of 1 or 3 brokers; three replicate under a controller
 #   rocketmq.sh settle             waits until all replicas are in sync
 #   rocketmq.sh stop               stops it and deletes its data
@@ -33,7 +33,8 @@ root=$peers_dir/rocketmq
 server_libs=$root/libs/server-$server_version
 grpc_libs=$root/libs/grpc-$grpc_client_version
 classic_4_libs=$root/libs/tools-$classic_4_version
-classes=$root/classes/$(cat "$here"/*.java | cksum | tr ' ' -)
+loads=$here/../../bench/load/rocketmq
+classes=$root/classes/$(cat "$here"/*.java "$loads"/*.java | cksum | tr ' ' -)
 run=$root/clusters/${ROCKETMQ_CLUSTER:-default}
 
 grpc_port=${ROCKETMQ_BASE_PORT:-18081}
@@ -55,8 +56,8 @@ install() {
   fetch "$here/pom.xml" "$grpc_libs" -P grpc "-Drocketmq.version=$grpc_client_version"
   fetch "$here/pom.xml" "$classic_4_libs" -P tools "-Drocketmq.version=$classic_4_version"
   [ ! -e "$classes/.complete" ] || return 0
-  javac -proc:none -cp "$server_libs/*" -d "$classes" "$here"/{Setup,ClassicLoad,LoadRun,LoadSender}.java
-  javac -proc:none -cp "$grpc_libs/*" -d "$classes" "$here"/{Load,LoadRun,LoadSender}.java
+  javac -proc:none -cp "$server_libs/*" -d "$classes" "$here/Setup.java" "$loads"/{ClassicLoad,LoadRun,LoadSender}.java
+  javac -proc:none -cp "$grpc_libs/*" -d "$classes" "$loads"/{Load,LoadRun,LoadSender}.java
   touch "$classes/.complete"
 }
 

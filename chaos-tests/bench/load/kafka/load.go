@@ -1,4 +1,4 @@
-// The Kafka load of `cargo xtask bench`: load [FLAGS] LOAD. It is built with the module chaos-tests/clients/franz.
+// The Kafka load of `cargo xtask bench`: load [FLAGS] LOAD. It is built with chaos-tests/go.mod.
 //
 // It creates a topic, starts the load, and prints "measuring leader=NODE" after a second; NODE leads partition 0. After -seconds it
 // prints "RESULT NAME=VALUE …". When standard input is closed, it deletes the topic and exits. The loads are:

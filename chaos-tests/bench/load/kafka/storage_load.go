@@ -1,5 +1,5 @@
 // The load of the storage cases of `cargo xtask bench`: storage_load LOAD BOOTSTRAP TOPICS PARTITIONS COUNT.
-// It is built with the module chaos-tests/clients/franz.
+// It is built with chaos-tests/go.mod.
 //
 // Records have 1 KiB. PARTITIONS is a range, FIRST:END. Each result is a line "NAME VALUE". The loads are:
 //

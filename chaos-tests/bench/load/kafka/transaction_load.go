@@ -1,5 +1,5 @@
 // The transactional load of `cargo xtask bench`: transaction_load LOAD BOOTSTRAP TOPIC SECONDS.
-// It is built with the module chaos-tests/clients/franz, and needs transaction version 2.
+// It is built with chaos-tests/go.mod, and needs transaction version 2.
 //
 // A transaction has 10 records of 1 KiB over the topic's 4 partitions, and an offset commit. Each result is a line "NAME VALUE".
 // The loads are:

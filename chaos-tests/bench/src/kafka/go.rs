@@ -1,4 +1,4 @@
-//! Builds the load programs in `chaos-tests/conformance/peers/kafka`, which use franz-go.
+//! Builds the load programs in `chaos-tests/bench/load/kafka`, which use franz-go.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -11,8 +11,8 @@ use crate::chaos_tests_dir;
 pub fn build(name: &str, dir: &Path) -> Result<PathBuf> {
     let (path, tests) = (dir.join(name), chaos_tests_dir());
     let mut go = Command::new("go");
-    go.current_dir(tests.join("clients/franz")).args(["build", "-o"]).arg(&path);
-    go.arg(tests.join(format!("conformance/peers/kafka/{name}.go")));
+    go.current_dir(&tests).args(["build", "-o"]).arg(&path);
+    go.arg(tests.join(format!("bench/load/kafka/{name}.go")));
     let status = go.status().context("the Kafka cases need Go: cannot run `go`")?;
     ensure!(status.success(), "cannot build {name}.go ({status})");
     Ok(path)

@@ -1,4 +1,4 @@
-//! The cases whose load is `chaos-tests/conformance/peers/kafka/load.go`.
+//! The cases whose load is `chaos-tests/bench/load/kafka/load.go`.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,5 +1,5 @@
 //! The storage cases: reads from a cold cache, produce latency beside such reads and beside the cleaner, and restarts.
-//! Their load is `chaos-tests/conformance/peers/kafka/storage_load.go`.
+//! Their load is `chaos-tests/bench/load/kafka/storage_load.go`.
 
 use std::io::{BufRead, BufReader};
 use std::net::TcpStream;

@@ -1,4 +1,4 @@
-//! Builds and runs the transactional load program, `chaos-tests/conformance/peers/kafka/transaction_load.go`.
+//! Builds and runs the transactional load program, `chaos-tests/bench/load/kafka/transaction_load.go`.
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! The cases that use RocketMQ's protocols. Their loads are in `chaos-tests/conformance/peers/rocketmq`: `Load.java` on
+//! The cases that use RocketMQ's protocols. Their loads are in `chaos-tests/bench/load/rocketmq`: `Load.java` on
 //! the gRPC client, and `ClassicLoad.java` on the classic client. One JVM serves all sides of a comparison, so the
 //! client is equally warm for each.
 
