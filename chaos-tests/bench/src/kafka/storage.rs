@@ -240,7 +240,7 @@ fn figure(line: &str, name: &str) -> Result<f64> {
 fn wait_until(what: &str, condition: impl Fn() -> Result<bool>) -> Result<()> {
     let begin = Instant::now();
     while !condition()? {
-        ensure!(begin.elapsed() < RESTART_LIMIT, "waited {} s in vain for {what}", RESTART_LIMIT.as_secs());
+        ensure!(begin.elapsed() < RESTART_LIMIT, "timed out after {} s waiting for {what}", RESTART_LIMIT.as_secs());
         sleep(Duration::from_millis(20));
     }
     Ok(())
