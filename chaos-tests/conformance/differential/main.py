@@ -1,37 +1,21 @@
 """The differential test: sends the same seeded requests to Kafka and to Duolog, and compares the responses.
 
-Both must be single nodes without an initial rebalance delay. See docs/internals/conformance.md.
-Exit codes: 0 if all differences are accepted, 1 if any is not, 2 if the test could not run.
+See docs/internals/conformance.md.
 """
-import argparse
 import re
-import sys
-import time
 from collections import Counter, defaultdict
 from concurrent.futures import ThreadPoolExecutor
 
 import accepted
 from compare import show
+from harness import brokers, options
+from harness.results import Failure, record
 from session import Session
 from subjects import SCENARIOS, await_coordinator
 from values import DUOLOG, KAFKA, SIDES
 
 CONFIG = re.compile(r"\[(.*)\]")
 CASES_SHOWN = 40
-
-
-def parse_arguments():
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--kafka", required=True, metavar="HOST:PORT")
-    parser.add_argument("--duolog", required=True, metavar="HOST:PORT")
-    parser.add_argument("--seed", type=int, help="the first seed; default 1")
-    parser.add_argument("--seeds", type=int, help="how many seeds; default 1 with --seed, else 20")
-    parser.add_argument("--scenario", action="append", choices=SCENARIOS, help="only this scenario; may be repeated")
-    parser.add_argument("--trace", action="store_true", help="print every request and response")
-    arguments = parser.parse_args()
-    arguments.seeds = arguments.seeds or (20 if arguments.seed is None else 1)
-    arguments.seed = 1 if arguments.seed is None else arguments.seed
-    return arguments
 
 
 def run_scenario(addresses, seed, name, trace):
@@ -80,36 +64,37 @@ def print_kind(kind, differences):
         print(f"  {side + ':':9} {show(values[side], example.mismatch.path)}" + f"  in {whole}" * (len(whole) <= 400))
 
 
-def main():
-    arguments = parse_arguments()
-    if problem := accepted.compare_with_docs():
-        print(problem, file=sys.stderr)
-        return 2
-    addresses, started = {KAFKA: arguments.kafka, DUOLOG: arguments.duolog}, time.monotonic()
-    await_coordinator(Session(addresses, 0, "start", trace=False))
-    seeds, names = range(arguments.seed, arguments.seed + arguments.seeds), arguments.scenario or SCENARIOS
+def check(sessions):
+    """Prints the differences of finished sessions. Fails unless all of them are accepted."""
     kinds, reasons, request_count = defaultdict(list), Counter(), 0
-    # Scenarios share no state, and most of their time is waiting.
-    with ThreadPoolExecutor(1 if arguments.trace else len(SCENARIOS)) as pool:
-        runs = [(addresses, seed, name, arguments.trace) for seed in seeds for name in names]
-        for session in pool.map(lambda run: run_scenario(*run), runs):  # An exception cancels the runs that have not started.
-            request_count += session.request_count
-            for difference in session.differences:
-                if reason := accepted.reason_for(difference):
-                    reasons[reason] += 1
-                else:
-                    kinds[kind_of(difference)].append(difference)
+    for session in sessions:
+        request_count += session.request_count
+        for difference in session.differences:
+            if reason := accepted.reason_for(difference):
+                reasons[reason] += 1
+            else:
+                kinds[kind_of(difference)].append(difference)
     for kind in sorted(kinds):
         print_kind(kind, kinds[kind])
-    print("\naccepted differences: " + ", ".join(f"{name} {reasons[name]}" for name in accepted.RULES))
-    print(f"seeds {seeds[0]} to {seeds[-1]}, {request_count} requests, {time.monotonic() - started:.0f} s: "
-          f"{len(kinds)} kinds of differences that are not accepted")
-    return 1 if kinds else 0
+    print(f"{request_count} requests; accepted differences:", ", ".join(f"{name} {count}" for name, count in reasons.items()) or "none")
+    if kinds:
+        raise Failure("; ".join(sorted(kinds)))
+
+
+def main():
+    if problem := accepted.compare_with_docs():
+        raise Failure(problem)
+    if not (names := [name for name in SCENARIOS if options.test in (None, name)]):
+        raise Failure(f"the scenarios are {', '.join(SCENARIOS)}")
+    first, count = (1, options.seeds or 20) if options.seed is None else (options.seed, options.seeds or 1)
+    addresses = {KAFKA: brokers.kafka().bootstrap, DUOLOG: brokers.Duolog(1, broker_group_initial_rebalance_delay_ms=0).bootstrap}
+    await_coordinator(Session(addresses, 0, "start", trace=False))
+    # Scenarios share no state, and most of their time is waiting.
+    with ThreadPoolExecutor(1 if options.trace else len(SCENARIOS)) as pool:
+        runs = [(addresses, seed, name, options.trace) for seed in range(first, first + count) for name in names]
+        check(pool.map(lambda run: run_scenario(*run), runs))  # An exception cancels the runs that have not started.
+    record("PASS seeds")
 
 
 if __name__ == "__main__":
-    try:
-        sys.exit(main())
-    except OSError as error:
-        print(f"the differential test cannot go on: {error}", file=sys.stderr)
-        sys.exit(2)
+    main()

@@ -1,14 +1,16 @@
-"""Checks that the disk use of Duolog's nodes tracks the retained data. The tests run in turn on one new cluster."""
-import argparse
+"""The part disk: the disk use of Duolog's nodes must track the retained data. The tests run in turn on one new cluster."""
 import os
-import sys
 import time
-import traceback
 from contextlib import suppress
 from pathlib import Path
 
-from confluent_kafka import OFFSET_BEGINNING, OFFSET_END, Consumer, Producer, TopicPartition
-from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
+from confluent_kafka import OFFSET_END, TopicPartition
+from confluent_kafka.admin import OffsetSpec
+
+from harness import brokers, options
+from harness.kafka_client import KafkaClient
+from harness.results import Failure, run_tests
+from harness.scenario import Scenario
 
 MIB = 1 << 20
 EMPTY_NODE_MIB = 64
@@ -23,23 +25,10 @@ STEADY_MIB_PER_S, STEADY_RETENTION_MS, SAMPLE_INTERVAL_S = 5, 10_000, 10
 # Files expire before the cleaner can rewrite them, so the limit may be exceeded briefly.
 SAMPLES_OVER_LIMIT_MAX = 2
 
-parser = argparse.ArgumentParser(description=__doc__)
-parser.add_argument("--bootstrap", required=True)
-parser.add_argument("--data-dirs", required=True, nargs="+", type=Path)
-parser.add_argument("--test", help="run only this test")
-parser.add_argument("--minutes", type=float, default=10, help="the duration of steady_load")
-options = parser.parse_args()
-CONFIG = {"bootstrap.servers": options.bootstrap, "log_level": 2}
-admin = AdminClient(CONFIG)
-producer = Producer(CONFIG | {"enable.idempotence": True})
-
-
-class Failure(Exception):
-    pass
-
-
-def log(line):
-    print(line, file=sys.stderr, flush=True)
+# Only the two check intervals differ from the defaults.
+duolog = brokers.Duolog(log_segment_size_bytes=None, broker_retention_check_interval_ms=2000, log_cleaner_interval_ms=2000)
+data_dirs = list(Path().glob("node-?/data"))
+client = KafkaClient(Scenario("disk"), duolog.bootstrap)
 
 
 def disk_use(data_dir):
@@ -56,42 +45,31 @@ def disk_use(data_dir):
 
 
 def largest_use():
-    return max(disk_use(data_dir)[0] for data_dir in options.data_dirs)
+    return max(disk_use(data_dir)[0] for data_dir in data_dirs)
 
 
 def create(topic, retention_ms):
-    admin.create_topics([NewTopic(topic, PARTITIONS, config={"retention.ms": str(retention_ms)})])[topic].result(60)
+    client.create(topic, PARTITIONS, {"retention.ms": str(retention_ms)})
     return topic
 
 
 def send(topic, count, first=0):
-    errors = []
-    for number in range(first, first + count):
-        producer.produce(topic, VALUE, str(number), number % PARTITIONS, on_delivery=lambda error, _: error and errors.append(error))
-    if producer.flush(120) or errors:
-        raise Failure(f"a record was not written to {topic}: {errors[:1] or 'no acknowledgement'}")
+    client.send(topic, ({"value": VALUE, "key": str(number), "partition": number % PARTITIONS} for number in range(first, first + count)))
 
 
 def retained_mib(topic):
-    def total(spec):
-        found = admin.list_offsets({TopicPartition(topic, index): spec for index in range(PARTITIONS)})
-        return sum(offset.result(60).offset for offset in found.values())
-
-    return (total(OffsetSpec.latest()) - total(OffsetSpec.earliest())) / RECORDS_PER_MIB
+    end, start = (sum(client.offsets(topic, spec).values()) for spec in (OffsetSpec.latest(), OffsetSpec.earliest()))
+    return (end - start) / RECORDS_PER_MIB
 
 
 def check_intact(topic, count):
-    consumer = Consumer(CONFIG | {"group.id": topic, "enable.auto.commit": False})
-    consumer.assign([TopicPartition(topic, index, OFFSET_BEGINNING) for index in range(PARTITIONS)])
-    records = consumer.consume(count, 60)
-    consumer.close()
-    intact = {int(record.key()) for record in records if not record.error() and record.value() == VALUE}
-    if intact != set(range(count)):
-        raise Failure(f"only {len(intact)} of the {count} records of {topic} can be read")
+    intact = sorted(int(record.key()) for record in client.read(topic) if record.value() == VALUE)
+    if intact != list(range(count)):
+        raise Failure(f"expected records 0 to {count - 1} in {topic}, found {len(intact)} intact ones")
 
 
 def empty_node():
-    log(f"empty_node: {(used := largest_use()):.0f} MiB")
+    print(f"empty_node: {(used := largest_use()):.0f} MiB")
     if used > EMPTY_NODE_MIB:
         raise Failure(f"an empty node takes {used:.0f} MiB; the limit is {EMPTY_NODE_MIB}")
 
@@ -111,19 +89,19 @@ def frees_bulk(name, retention_ms, remove):
         if time.monotonic() - begin > FREEING_LIMIT_S:
             raise Failure(f"a node takes {used:.0f} MiB after {FREEING_LIMIT_S} s; the limit is {FREED_NODE_MIB}")
         time.sleep(0.5)
-    log(f"{name}: {written:.0f} MiB after the writes, {used:.0f} MiB {time.monotonic() - begin:.0f} s after the records were due to go")
+    print(f"{name}: {written:.0f} MiB after the writes, {used:.0f} MiB {time.monotonic() - begin:.0f} s after the records became deletable")
     check_intact(kept, 12)
 
 
 def delete_records(topic):
-    for deletion in admin.delete_records([TopicPartition(topic, index, OFFSET_END) for index in range(PARTITIONS)]).values():
+    for deletion in client.admin.delete_records([TopicPartition(topic, index, OFFSET_END) for index in range(PARTITIONS)]).values():
         deletion.result(60)
 
 
 def steady_load():
     """Outside its active segments, a node may use twice the live bytes plus the size of an empty node."""
     short, kept = create("steady-short", STEADY_RETENTION_MS), create("steady-kept", -1)
-    begin, seconds, samples_over = time.monotonic(), round(options.minutes * 60), 0
+    begin, seconds, samples_over = time.monotonic(), options.duration or 600, 0
     for second in range(1, seconds + 1):
         send(short, STEADY_MIB_PER_S * RECORDS_PER_MIB)
         send(kept, PARTITIONS, (second - 1) * PARTITIONS)
@@ -131,10 +109,10 @@ def steady_load():
         if second % SAMPLE_INTERVAL_S:
             continue
         live = retained_mib(short) + retained_mib(kept)
-        total, active = max(map(disk_use, options.data_dirs), key=lambda use: use[0] - use[1])
+        total, active = max(map(disk_use, data_dirs), key=lambda use: use[0] - use[1])
         limit = 2 * live + active + EMPTY_NODE_MIB
-        log(f"steady_load: {time.monotonic() - begin:4.0f} s, written {second * STEADY_MIB_PER_S:5} MiB, live {live:4.0f}, "
-            f"on disk {total:4.0f}, in active segments {active:4.0f}, limit {limit:4.0f}")
+        print(f"steady_load: {time.monotonic() - begin:4.0f} s, written {second * STEADY_MIB_PER_S:5} MiB, live {live:4.0f}, "
+              f"on disk {total:4.0f}, in active segments {active:4.0f}, limit {limit:4.0f}")
         samples_over = samples_over + 1 if total > limit else 0
         if samples_over > SAMPLES_OVER_LIMIT_MAX:
             raise Failure(f"a node was over the limit in {samples_over} samples in a row; it takes {total:.0f} MiB for {live:.0f} live MiB")
@@ -144,15 +122,8 @@ def steady_load():
 TESTS = {
     "empty_node": empty_node,
     "retention": lambda: frees_bulk("retention", 5000, lambda _: time.sleep(5)),
-    "topic_deletion": lambda: frees_bulk("topic_deletion", -1, lambda topic: admin.delete_topics([topic])[topic].result(60)),
+    "topic_deletion": lambda: frees_bulk("topic_deletion", -1, lambda topic: client.admin.delete_topics([topic])[topic].result(60)),
     "delete_records": lambda: frees_bulk("delete_records", -1, delete_records),
     "steady_load": steady_load,
 }
-for name, test in TESTS.items():
-    if options.test in (None, name):
-        try:
-            test()
-            print(f"PASS {name}", flush=True)
-        except Exception as error:  # The other tests continue.
-            traceback.print_exc()
-            print(f"FAIL {name}\n# {error}", flush=True)
+run_tests(TESTS, lambda name: TESTS[name]())

@@ -6,7 +6,6 @@ import functools
 import os
 import socket
 import subprocess
-import sys
 import time
 from pathlib import Path
 from typing import NamedTuple
@@ -14,9 +13,8 @@ from typing import NamedTuple
 import confluent_kafka
 
 import keys
+from harness import ROCKETMQ_SH, ROOT, install
 
-HERE = Path(__file__).resolve().parent
-ROCKETMQ_SH = HERE.parent / "peers/rocketmq/rocketmq.sh"
 LIMIT_S = 60
 
 
@@ -34,25 +32,14 @@ class Attempt(NamedTuple):
     name: str
 
 
-def program(command, attempt, **variables):
-    done = subprocess.run([*command, *attempt, keys.CA], env=os.environ | variables, stdout=subprocess.PIPE, text=True, timeout=2 * LIMIT_S)
+def program(command, attempt):
+    done = subprocess.run([*command, *attempt, keys.CA], stdout=subprocess.PIPE, text=True, timeout=2 * LIMIT_S)
     return done.stdout.strip() or f"exit code {done.returncode}"
 
 
-def go(binary, attempt):
-    return program([binary], attempt)
-
-
-def kafka_python(attempt):
-    return program([sys.executable, HERE / "kafka_python_attempt.py"], attempt)
-
-
-def kafkajs(modules, attempt):
-    return program(["node", HERE / "kafkajs_attempt.js"], attempt, NODE_PATH=modules, KAFKAJS_NO_PARTITIONER_WARNING="1")
-
-
-def rocketmq_python(python, attempt):
-    return program([python, HERE / "rocketmq_attempt.py"], attempt, HOME=os.getcwd(), GRPC_DEFAULT_SSL_ROOTS_FILE_PATH=keys.CA)
+def rocketmq_python(attempt):
+    variables = [f"HOME={os.getcwd()}", f"GRPC_DEFAULT_SSL_ROOTS_FILE_PATH={keys.CA}"]
+    return program(["env", *variables, *install.python("security/rocketmq_attempt.py")], attempt)
 
 
 def classic_jvm(version):
@@ -64,17 +51,17 @@ def classic_jvm(version):
 def classic_java(version, attempt):
     certificate = [f"-Dtls.client.certPath={attempt.secret}.crt", f"-Dtls.client.keyPath={attempt.secret}.key"]
     options = certificate if attempt.mechanism == "certificate" else []
-    return program([*classic_jvm(version), *options, HERE / "classic/ClassicAttempt.java"], attempt)
+    return program([*classic_jvm(version), *options, ROOT / "security/classic/ClassicAttempt.java"], attempt)
 
 
 class Java:
     """One JVM for all attempts. It exits with this process."""
 
-    def __init__(self, class_path):
+    def __init__(self):
         tokens = ",".join(path.as_uri() for path in keys.KEYS.rglob("*.token"))
-        options = ["-Xmx512m", "-XX:TieredStopAtLevel=1", "-Duser.home=.", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
-                   f"-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={tokens}"]
-        self.process = subprocess.Popen(["java", *options, "-cp", class_path, "Attempts"], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        command = [*install.java("clients", "security/java/*.java", heap_mib=512), "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
+                   f"-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={tokens}", "Attempts"]
+        self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         self.port = int(self.process.stdout.readline())
 
     def action(self, name):

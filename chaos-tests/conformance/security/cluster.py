@@ -5,31 +5,17 @@ import socket
 import struct
 import subprocess
 import threading
-import time
 
 import keys
 import raw
+from harness.waits import eventually
 from raw import GROUP, PREFIXED, TOPIC, TRANSACTIONAL_ID, Operation
+from secure_brokers import HTTP
 from subjects.log import new_topic
 
-# Ports above a node's first one; see brokers.sh.
-HTTP, GRPC, ROCKETMQ, OUTSIDE, BALANCED, BALANCED_ROCKETMQ = 1, 2, 3, 5, 7, 9
-REMOTING, PLAINTEXT_REMOTING, MUTUAL_REMOTING = 60, 70, 80
 # The client address that the relays report. The ACLs of the user `remote` name only this host.
 REMOTE_HOST = "192.0.2.7"
 QUOTA_BYTES_PER_S = 20_000
-
-
-def eventually(check, limit_s=30):
-    """Retries a function until its assertions hold, and returns its result. A change takes a moment to reach every node."""
-    deadline = time.monotonic() + limit_s
-    while True:
-        try:
-            return check()
-        except AssertionError:
-            if time.monotonic() > deadline:
-                raise
-            time.sleep(0.3)
 
 
 def error_codes(value):

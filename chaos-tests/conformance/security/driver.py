@@ -1,5 +1,4 @@
-"""Real clients and tools against a secured cluster. Prints a result for each test. See docs/internals/conformance.md."""
-import argparse
+"""The part security: real clients and tools against a secured cluster. See docs/internals/conformance.md."""
 import base64
 import contextlib
 import functools
@@ -9,9 +8,7 @@ import re
 import ssl
 import subprocess
 import sys
-import traceback
 import uuid
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import clients
@@ -19,12 +16,17 @@ import keys
 import raw
 import wire
 from batches import Batch, Record
-from cluster import (BALANCED, BALANCED_ROCKETMQ, GRPC, HTTP, MUTUAL_REMOTING, OUTSIDE, PLAINTEXT_REMOTING, REMOTE_HOST, REMOTING, ROCKETMQ,
-                     Cluster, Relay, error_codes, eventually)
+from cluster import REMOTE_HOST, Cluster, Relay, error_codes
+from harness import KAFKA_SH, ROCKETMQ_SH, ROOT, install, options
+from harness.results import run_tests
+from harness.waits import eventually
+from secure_brokers import (BALANCED, BALANCED_ROCKETMQ, GRPC, HTTP, MUTUAL_REMOTING, OUTSIDE, PLAINTEXT_REMOTING, REMOTING, ROCKETMQ,
+                            start_duolog, start_kafka)
 from subjects.log import new_topic
 from values import now_ms
 
-KAFKA_SH = clients.HERE.parent / "peers/kafka/kafka.sh"
+# Clients must renew their SASL sessions during a test.
+SESSION_MS = 12_000
 MECHANISMS = ("PLAIN", *raw.SCRAM, "OAUTHBEARER", "certificate")
 # Patterns for the error messages of the clients.
 OK = "^ok$"
@@ -127,7 +129,7 @@ def mqadmin(version):
 
     home = Path(f"mqadmin-{version}")
     (home / "conf").mkdir(parents=True)
-    suite = run("admin", keys.KEYS, clients.HERE.parent / "suites/Mqadmin.java", name_server)
+    suite = run("admin", keys.KEYS, ROOT / "suites/Mqadmin.java", name_server)
     (home / "log").write_text(suite.stderr)
     assert suite.returncode == 0 and "PASS" in suite.stdout and "FAIL" not in suite.stdout, f"see {home}/log: {suite.stdout}"
     delete = ["org.apache.rocketmq.tools.command.MQAdminStartup", "deleteTopic", "-n", name_server, "-c", "local", "-t", "app-orders"]
@@ -240,9 +242,9 @@ def refused_on_http():
             http_status("GET", "/api/v1/users"), http_status("GET", "/metrics"), http_status("GET", "/health")]
     assert seen == [401, 401, 403, 401, 401, 200], seen
     address = ["-b", cluster.addresses(HTTP)[0]]
-    for options in ([], ["--tls-ca", keys.CA]):
-        done = cluster.duolog("user", "create", "intruder", "--type", "super", "--new-password", keys.password("app"), *address, *options)
-        assert done.returncode == 1, f"with {options}: exit code {done.returncode}: {done.stderr}"
+    for flags in ([], ["--tls-ca", keys.CA]):
+        done = cluster.duolog("user", "create", "intruder", "--type", "super", "--new-password", keys.password("app"), *address, *flags)
+        assert done.returncode == 1, f"with {flags}: exit code {done.returncode}: {done.stderr}"
     listed = cluster.duolog("user", "list", *address, user="admin")
     assert "groupless" in listed.stdout and "intruder" not in listed.stdout, listed
 
@@ -278,16 +280,16 @@ def refused_on_kafka():
 def refused_backups():
     inside, outside = Path("backups/one").resolve(), Path("elsewhere").resolve()
 
-    def backup(directory, *options, user=None):
-        return cluster.duolog("cluster", "backup", "-b", cluster.addresses(HTTP)[0], "--to", directory, *options, user=user)
+    def backup(directory, *flags, user=None):
+        return cluster.duolog("cluster", "backup", "-b", cluster.addresses(HTTP)[0], "--to", directory, *flags, user=user)
 
     def holding(certificate):
         return ["--tls-ca", keys.CA, "--tls-cert", f"{certificate}.crt", "--tls-key", f"{certificate}.key"]
 
     rejected = [(inside, [], None), (inside, ["--tls-ca", keys.CA], None), (inside, holding(keys.WRONG / "app"), None),
                (inside, [], "app"), (outside, [], "admin")]
-    for directory, options, user in rejected:
-        done = backup(directory, *options, user=user)
+    for directory, flags, user in rejected:
+        done = backup(directory, *flags, user=user)
         assert done.returncode == 1 and not directory.exists(), done
     done = backup(inside, user="admin")
     assert done.returncode == 0 and (inside / "backup.json").exists(), done
@@ -325,7 +327,7 @@ def no_secret_is_stored():
     """Searches the data directories, backups, logs and audit logs for each secret as text, in hexadecimal and in base 64."""
     secrets = {path: path.read_bytes() for suffix in ("password", "secret", "token") for path in keys.KEYS.rglob(f"*.{suffix}")}
     has_user_name = False
-    for path in [*Path().glob("node-?/**/*"), *Path().glob("backups/**/*"), *Path().glob("node-?.log"), *Path().glob("audit-?.log")]:
+    for path in [*Path().glob("node-?/**/*"), *Path().glob("backups/**/*"), *Path().glob("audit-?.log")]:
         with contextlib.suppress(FileNotFoundError, IsADirectoryError):
             content = path.read_bytes().rstrip(b"\0")
             has_user_name |= path.parts[:2] == ("node-0", "data") and b"groupless" in content
@@ -333,15 +335,6 @@ def no_secret_is_stored():
                 forms = (secret, secret.hex().encode(), base64.b64encode(secret)[:-4])
                 assert not any(form in content for form in forms), f"{path} contains {source.name}"
     assert has_user_name, "the search does not even find a user's name"
-
-
-def report(name, test):
-    try:
-        test()
-        print(f"PASS {name}\n", end="", flush=True)
-    except Exception as error:
-        traceback.print_exc()
-        print(f"FAIL {name}\n# {' '.join((str(error) or repr(error)).split())}\n", end="", flush=True)
 
 
 def named(*tests):
@@ -353,8 +346,10 @@ def tests():
     overlapping = named(java_reauthentication, tools_users_and_acls, tools_quotas, tools_cluster_defaults, java_quotas, java_transaction,
                         refused_on_kafka)
     kafka_clients = {
-        "java": java.action("kafka"), "librdkafka": clients.librdkafka, "kafka_python": clients.kafka_python,
-        "franz_go": functools.partial(clients.go, options.franz_go), "kafkajs": functools.partial(clients.kafkajs, options.node_modules),
+        "java": java.action("kafka"), "librdkafka": clients.librdkafka,
+        "kafka_python": functools.partial(clients.program, install.python("security/kafka_python_attempt.py")),
+        "franz_go": functools.partial(clients.program, install.go("security/franz_attempt.go")),
+        "kafkajs": functools.partial(clients.program, install.node("security/kafkajs_attempt.js")),
     }
     for mechanism in MECHANISMS:
         for name, client in kafka_clients.items():
@@ -364,12 +359,12 @@ def tests():
     # RocketMQ's clients have a fixed time-out of 3 s when they start.
     in_turn = {
         "rocketmq_java": lambda: rocketmq_client(java.action("rocketmq")),
-        "rocketmq_python": lambda: rocketmq_client(functools.partial(clients.rocketmq_python, options.rocketmq_python)),
+        "rocketmq_python": lambda: rocketmq_client(clients.rocketmq_python),
     }
     classic_clients = {
         "classic_java": (functools.partial(clients.classic_java, "classic"), REMOTING),
         "classic_java_4": (functools.partial(clients.classic_java, "classic-4"), REMOTING),
-        "classic_go": (functools.partial(clients.go, options.classic_go), PLAINTEXT_REMOTING),
+        "classic_go": (functools.partial(clients.program, install.go("security/classic/classic_attempt.go")), PLAINTEXT_REMOTING),
     }
     for name, (client, ports) in classic_clients.items():
         in_turn[f"{name}_acls"] = functools.partial(classic_acls, client, ports)
@@ -381,20 +376,17 @@ def tests():
             in_turn | named(refused_backups, certificate_reload, audit_log, no_secret_is_stored))
 
 
-parser = argparse.ArgumentParser(description=__doc__)
-for required in ("--bootstrap", "--class-path", "--franz-go", "--node-modules", "--rocketmq-python", "--classic-go"):
-    parser.add_argument(required, required=True)
-parser.add_argument("--binary", help="Duolog's; without it the broker is Apache Kafka")
-parser.add_argument("test", nargs="?")
-options = parser.parse_args()
-java = clients.Java(options.class_path)
-cluster = Cluster(options.bootstrap.split(","), options.binary)
+install.peer(KAFKA_SH)
+install.peer(ROCKETMQ_SH)
+keys.create_all(options.binary)
+java = clients.Java()
+if options.peer:
+    cluster = Cluster(start_kafka(f"listener.name.sasl_ssl.connections.max.reauth.ms={SESSION_MS}"), None)
+else:
+    cluster = Cluster(start_duolog(3, auth_reauthentication_ms=SESSION_MS), options.binary)
 relays = cluster.binary and {
     ports: [Relay(address, None if ports == OUTSIDE else 1 + index % 2) for index, address in enumerate(cluster.addresses(ports))]
     for ports in (OUTSIDE, BALANCED, BALANCED_ROCKETMQ)
 }
 for group, thread_count in zip(tests(), (4, 1)):
-    with ThreadPoolExecutor(thread_count) as pool:
-        for item in group.items():
-            if options.test in (None, item[0]):
-                pool.submit(report, *item)
+    run_tests(group, lambda name: group[name](), thread_count)

@@ -1,4 +1,4 @@
-"""Certificates, passwords and tokens, as files in the directory `keys`. `keys.py [DUOLOG_BINARY]` creates them.
+"""Certificates, passwords and tokens, as files in the directory `keys`.
 
 With a binary, `duolog cert` creates the certificates. Otherwise openssl does. `keys/wrong` has an invalid version of each credential.
 """
@@ -6,7 +6,6 @@ import base64
 import json
 import secrets
 import subprocess
-import sys
 import time
 from pathlib import Path
 
@@ -66,7 +65,7 @@ def create(binary, directory, users):
         (directory / f"{user}.token").write_text(token(user, directory))
 
 
-def main(binary=None):
+def create_all(binary):
     create(binary, KEYS, USERS)
     create(binary, WRONG, ["app"])
     for node in range(3):
@@ -75,7 +74,3 @@ def main(binary=None):
     modulus = run("openssl", "rsa", "-in", KEYS / "issuer.pem", "-noout", "-modulus").decode().partition("=")[2]
     key = {"kty": "RSA", "use": "sig", "alg": "RS256", "kid": "one", "n": encoded(bytes.fromhex(modulus)), "e": "AQAB"}
     (KEYS / "jwks.json").write_text(json.dumps({"keys": [key]}))
-
-
-if __name__ == "__main__":
-    main(*sys.argv[1:])

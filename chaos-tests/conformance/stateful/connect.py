@@ -6,17 +6,19 @@ import json
 from urllib.error import HTTPError
 from urllib.request import ProxyHandler, Request, build_opener
 
-from harness import EAGER_COMPACTION, REQUEST_LIMIT_S, expect
+from application import EAGER_COMPACTION, expect
+from harness.brokers import CONNECT, address
+from harness.kafka_client import REQUEST_LIMIT_S
 
 TOPIC = "connect-lines"
 STORES = {"config": "connect-configs", "offset": "connect-offsets", "status": "connect-status"}
 
 
-def worker_properties(bootstrap, rest_port):
+def worker_properties(bootstrap):
     properties = {
         "bootstrap.servers": bootstrap,
         "group.id": "connect-workers",
-        "listeners": f"http://127.0.0.1:{rest_port}",
+        "listeners": f"http://{address(CONNECT)}",
         "key.converter": "org.apache.kafka.connect.storage.StringConverter",
         "value.converter": "org.apache.kafka.connect.storage.StringConverter",
         "plugin.discovery": "service_load",
@@ -33,13 +35,13 @@ def worker_properties(bootstrap, rest_port):
     return properties
 
 
-def run(test, rest_port):
-    cluster, source_file, sink_file, lines = test.cluster, test.root / "source.txt", test.root / "sink.txt", []
+def run(test):
+    cluster, source_file, sink_file, lines = test.cluster, test.directory / "source.txt", test.directory / "sink.txt", []
     source = {"connector.class": "FileStreamSource", "file": str(source_file), "topic": TOPIC}
     sink = {"connector.class": "FileStreamSink", "file": str(sink_file), "topics": TOPIC}
 
     def rest(method, path, body=None):
-        request = Request(f"http://127.0.0.1:{rest_port}/connectors{path}", body and json.dumps(body).encode(),
+        request = Request(f"http://{address(CONNECT)}/connectors{path}", body and json.dumps(body).encode(),
                           {"Content-Type": "application/json"}, method=method)
         with build_opener(ProxyHandler({})).open(request, timeout=REQUEST_LIMIT_S) as response:
             return json.loads(response.read() or "null")
@@ -78,11 +80,11 @@ def run(test, rest_port):
         test.wait_until("the sink's last offset", lambda: cluster.committed("connect-sink", TOPIC) == [len(lines)])
 
     def start_worker():
-        test.start("org.apache.kafka.connect.cli.ConnectDistributed", worker_properties(cluster.bootstrap, rest_port))
+        return test.start_application("org.apache.kafka.connect.cli.ConnectDistributed", worker_properties(cluster.bootstrap))
 
     cluster.create(TOPIC, 1)
     append(1000)
-    start_worker()
+    worker = start_worker()
     configure("deleted", sink | {"file": "/dev/null"})
     configure("source", source | {"batch.size": "100"})
     configure("sink", sink)
@@ -93,7 +95,7 @@ def run(test, rest_port):
     configure("source", source | {"batch.size": "200"})
     test.wait_until("the compaction of the configs", lambda: has_gaps(STORES["config"]))
 
-    test.kill()
+    worker.kill()
     copied = len(lines)
     sink_file.unlink()
     append(1000)

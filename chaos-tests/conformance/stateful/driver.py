@@ -1,34 +1,22 @@
-"""Runs, in parallel, applications that keep state in compacted topics: driver.py BOOTSTRAP SOURCE_KAFKA JAVA_CLASS_PATH REST_PORT [TEST]."""
-import sys
-import traceback
-from concurrent.futures import ThreadPoolExecutor
-from functools import partial
-
+"""The part stateful: applications that keep their state in compacted topics run concurrently, while nodes are killed."""
 import connect
 import mirror_maker
 import word_count
-from harness import Test
+from application import Test
+from harness import brokers, install, options
+from harness.results import run_tests
 
-bootstrap, source_kafka, class_path, rest_port, *only = sys.argv[1:]
-TESTS = {
-    "connect": partial(connect.run, rest_port=rest_port),
-    "word_count": word_count.run,
-    "mirror_maker": partial(mirror_maker.run, source_bootstrap=source_kafka),
-}
+TESTS = {"connect": connect.run, "word_count": word_count.run, "mirror_maker": mirror_maker.run}
 
 
 def run(name):
-    test = Test(name, bootstrap, class_path)
-    try:
+    with Test(name, broker.bootstrap, java) as test:
         TESTS[name](test)
-        return f"PASS {name}"
-    except Exception as error:  # The other tests continue.
-        traceback.print_exc()
-        return f"FAIL {name}\n# {error}"
-    finally:
-        test.kill()
 
 
-with ThreadPoolExecutor(len(TESTS)) as pool:
-    for result in pool.map(run, [name for name in TESTS if not only or name in only]):
-        print(result, flush=True)
+java = install.java("connect", "stateful/java/*.java")
+broker = brokers.kafka("log.cleaner.backoff.ms=1000") if options.peer else brokers.Duolog(3, broker_compaction_check_interval_ms=1000)
+if options.test in (None, "mirror_maker"):
+    brokers.start_peer(brokers.SOURCE_KAFKA)
+with broker.killing_nodes():
+    run_tests(TESTS, run, threads=len(TESTS))

@@ -5,7 +5,10 @@ from pathlib import Path
 from confluent_kafka import KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
 
-from harness import REQUEST_LIMIT_S, WAIT_LIMIT_S, Cluster, Failure, expect
+from application import WAIT_LIMIT_S, expect
+from harness.brokers import SOURCE_KAFKA, address
+from harness.kafka_client import REQUEST_LIMIT_S, KafkaClient
+from harness.results import Failure
 
 GUIDE = Path(__file__).parents[3] / "docs/operations/migration.md"
 ORDERS, CUSTOMERS, GROUP = "orders", "customers", "billing"
@@ -52,8 +55,8 @@ def consume(test, cluster, expected, config):
     return consumer, values
 
 
-def run(test, source_bootstrap):
-    source, target, sent = Cluster(test, source_bootstrap), test.cluster, []
+def run(test):
+    source, target, sent = KafkaClient(test, address(SOURCE_KAFKA)), test.cluster, []
 
     def send_orders(per_partition=2):
         numbers = range(len(sent), len(sent) + per_partition * PARTITIONS)
@@ -83,7 +86,7 @@ def run(test, source_bootstrap):
     properties["duolog.plugin.discovery"] = "service_load"
     if "," not in target.bootstrap:
         properties |= dict.fromkeys(REPLICATION_FACTORS, 1)
-    test.start("org.apache.kafka.connect.mirror.MirrorMaker", properties, re.search(r"```properties\n(.*?)```", GUIDE.read_text(), re.S)[1])
+    test.start_application("org.apache.kafka.connect.mirror.MirrorMaker", properties, re.search(r"```properties\n(.*?)```", GUIDE.read_text(), re.S)[1])
     await_copy(ORDERS)
     await_copy(CUSTOMERS)
     expect("the copy's cleanup.policy", "compact", test.wait_until("a copied config", lambda: topic_config(target, CUSTOMERS, "cleanup.policy")))

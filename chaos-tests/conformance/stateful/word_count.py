@@ -5,7 +5,8 @@ The application has no cache, so each word of the input makes one record in the 
 import random
 from collections import Counter, defaultdict
 
-from harness import EAGER_COMPACTION, Failure, expect
+from application import EAGER_COMPACTION, expect
+from harness.results import Failure
 
 INPUT, OUTPUT, CHANGELOG = "word-count-lines", "word-count-totals", "word-count-counts-changelog"
 WORDS = [f"word-{index}" for index in range(200)]
@@ -45,18 +46,18 @@ def run(test):
     cluster.create(INPUT, 2)
     cluster.create(OUTPUT, 2)
     send(1000, WORDS)
-    test.start("WordCount", properties)
+    application = test.start_application("WordCount", properties)
     await_counts()
     test.wait_until("the compaction of the changelog", lambda: len(WORDS) <= len(cluster.read(CHANGELOG)) < counts.total() / 5,
                     meanwhile=lambda: send(2, FREQUENT_WORDS))
 
     # The application is killed while it counts these words.
     send(100, FREQUENT_WORDS)
-    test.kill()
+    application.kill()
     send(200, WORDS)
-    test.start("WordCount", properties)
+    application = test.start_application("WordCount", properties)
     await_counts()
-    restored = sum(map(int, (test.directory / "out").read_text().split()))
+    restored = sum(map(int, (application.directory / "out").read_text().split()))
     if restored < len(WORDS):
-        raise Failure(f"the application in {test.directory} restored only {restored} records")
+        raise Failure(f"the application in {application.directory} restored only {restored} records")
     test.log(f"{restored} records were restored")

@@ -3,7 +3,7 @@
 #
 # Each function test_NAME is a test. It runs with `set -e`, in a directory of its own, and $name is a name for its topic and group.
 set -uo pipefail
-kafka_sh=$(cd "$(dirname "${BASH_SOURCE[0]}")/../peers/kafka" && pwd)/kafka.sh
+kafka_sh=$(cd "$(dirname "${BASH_SOURCE[0]}")/../../peers/kafka" && pwd)/kafka.sh
 bootstrap=$1
 
 # tool CLASS ARGUMENTS…: a class below org.apache.kafka.tools.

@@ -6,11 +6,13 @@ import uuid
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
 
+from harness.case import check, finish
+from harness.waits import pause_until
+
 ADDRESS = sys.argv[1]
 RUN = uuid.uuid4().hex[:8]
 CONFIG = {"bootstrap.servers": ADDRESS, "log_level": 2}
 admin = AdminClient(CONFIG)
-failures = []
 
 
 def create(name, config=None):
@@ -54,19 +56,3 @@ def log_start(topic):
 
 def log_end(topic):
     return list_offset(topic, OffsetSpec.latest())
-
-
-def wait_until(condition, seconds):
-    deadline = time.time() + seconds
-    while not condition() and time.time() < deadline:
-        time.sleep(1)
-
-
-def check(what, expected, seen):
-    print("ok   " if expected == seen else "WRONG", f"{what}: expected {expected}, seen {seen}")
-    if expected != seen:
-        failures.append(what)
-
-
-def finish():
-    sys.exit(1 if failures else 0)

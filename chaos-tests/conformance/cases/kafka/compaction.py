@@ -67,7 +67,7 @@ def is_compacted():
     return all(len(survivors(topic)) <= len(expected[topic]) for topic in TOPICS)
 
 
-wait_until(is_compacted, 180)
+pause_until(is_compacted, 180)
 for topic in TOPICS:
     seen = survivors(topic)
     check(f"records missing from {topic}", [], [record[:2] for record in expected[topic] if record not in seen])

@@ -1,10 +1,12 @@
 """Helpers for the RocketMQ programs in Python. Each program takes the gRPC endpoint, and uses rocketmq-python-client."""
 import os
-import subprocess
 import sys
 import time
 import uuid
 from unittest import mock
+
+from harness.case import check, finish
+from harness.provision import provision
 
 # The client opens a log file below the home directory when it is imported.
 with mock.patch.dict(os.environ, HOME=os.getcwd()):
@@ -14,12 +16,6 @@ ENDPOINT = sys.argv[1]
 # The name of the case's topic and group in this run.
 NAME = "case-" + uuid.uuid4().hex[:8]
 CONFIG = ClientConfiguration(ENDPOINT, Credentials(), request_timeout=10)
-failures = []
-
-
-def provision(*lines):
-    """Creates topics and groups; see lib/provision.sh."""
-    subprocess.run([os.environ["PROVISION"], *lines], check=True)
 
 
 def started(client):
@@ -66,13 +62,3 @@ def outcome(action):
         return action()
     except Exception as error:
         return f"error {str(error)[:150]}"
-
-
-def check(what, expected, seen):
-    print("ok   " if seen == expected else "WRONG", f"{what}: expected {expected}, seen {seen}", flush=True)
-    if seen != expected:
-        failures.append(what)
-
-
-def finish():
-    os._exit(1 if failures else 0)  # The client's threads would keep the process alive.

@@ -1,5 +1,4 @@
 // An empty tag or key is accepted. A wrapper around the Go client sends them if it always calls SetTag and SetKeys.
-// This file is built with the module of clients/rocketmq/go.
 package main
 
 import (

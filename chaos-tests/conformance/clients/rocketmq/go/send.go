@@ -97,7 +97,7 @@ func sendInTransaction(producer rmq.Producer, message *rmq.Message, id, plan str
 		return nil
 	}
 	if err != nil {
-		fmt.Fprintf(os.Stderr, "%s is left to the check-back: %v\n", id, err)
+		fmt.Fprintf(os.Stderr, "%s is left to the transaction check: %v\n", id, err)
 	} else {
 		print("decided", id, nowMs(), plan, "client")
 	}

@@ -102,7 +102,7 @@ class Sender {
                 Client.print("decided", id, System.currentTimeMillis(), "rollback client");
             }
         } catch (ClientException | RuntimeException e) {
-            System.err.println(id + " is left to the check-back: " + e);
+            System.err.println(id + " is left to the transaction check: " + e);
         }
     }
 

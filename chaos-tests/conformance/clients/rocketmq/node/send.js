@@ -72,7 +72,7 @@ async function sendInTransaction(producer, message, id, plan) {
     else return;
     console.log("decided", id, Date.now(), plan, "client");
   } catch (error) {
-    console.error(`${id} is left to the check-back: ${error}`);
+    console.error(`${id} is left to the transaction check: ${error}`);
   }
 }
 

@@ -81,4 +81,4 @@ def send_in_transaction(producer, message, id, plan):
             return
         out("decided", id, now_ms(), plan, "client")
     except Exception as error:
-        err(f"{id} is left to the check-back: {error!r}")
+        err(f"{id} is left to the transaction check: {error!r}")

@@ -1,4 +1,4 @@
-//! rocketmq, the Rust client. The verbs and what they print are in ../README.md.
+//! rocketmq, the Rust client. The subcommands and their output are in ../README.md.
 
 mod receive;
 mod send;

@@ -103,7 +103,7 @@ async fn send_in_transaction(
     };
     match ended {
         Ok(()) => println!("decided {id} {} {plan} client", now_ms()),
-        Err(error) => eprintln!("{id} is left to the check-back: {error}"),
+        Err(error) => eprintln!("{id} is left to the transaction check: {error}"),
     }
     Ok(())
 }

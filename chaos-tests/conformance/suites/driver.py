@@ -1,0 +1,70 @@
+"""The parts that are one program each. The program prints its own results."""
+import subprocess
+
+from harness import KAFKA_SH, ROCKETMQ_SH, ROOT, brokers, install, options
+from harness.brokers import KAFKA, KAFKA_SASL, address, listener
+from harness.results import run_suite
+
+SUITES = ROOT / "suites"
+
+
+def start_for_kafka_clients():
+    """Returns the broker and its SASL address. The users are admin (PLAIN) and scram (SCRAM), with the passwords USER-secret."""
+    if not options.peer:
+        duolog = brokers.Duolog(tables=lambda node: listener("sasl", "kafka", address(4, node), authentication="credentials"))
+        for user in ("admin", "scram"):
+            duolog.run("user", "create", user, "--new-password", f"{user}-secret")
+        return duolog, address(4)
+    listeners = f"PLAINTEXT://{address(KAFKA)},SASL_PLAINTEXT://{address(KAFKA_SASL)}"
+    sasl, module = "listener.name.sasl_plaintext", "org.apache.kafka.common.security"
+    kafka = brokers.kafka(
+        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users=User:ANONYMOUS",
+        f"listeners={listeners},CONTROLLER://{address(KAFKA + 1)}", f"advertised.listeners={listeners}",
+        "sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512",
+        f'{sasl}.plain.sasl.jaas.config={module}.plain.PlainLoginModule required user_admin="admin-secret";',
+        *(f"{sasl}.scram-sha-{bits}.sasl.jaas.config={module}.scram.ScramLoginModule required;" for bits in (256, 512)))
+    for bits in () if options.kafka else (256, 512):
+        subprocess.check_output([KAFKA_SH, "tool", "kafka.admin.ConfigCommand", "--bootstrap-server", kafka.bootstrap, "--alter", "--entity-type",
+                                 "users", "--entity-name", "scram", "--add-config", f"SCRAM-SHA-{bits}=[password=scram-secret]"])
+    return kafka, address(KAFKA_SASL)
+
+
+def run_grpc(*command):
+    run_suite(*command, brokers.for_rocketmq_clients().nodes[0]["rocketmq"])
+
+
+def run_classic(client, program, header_format="JSON"):
+    """Duolog has three nodes, so that requests cross nodes."""
+    java = install.peer(ROCKETMQ_SH, client, f"-Drocketmq.serialize.type={header_format}")
+    run_suite(*java, SUITES / program, brokers.for_rocketmq_clients(3).name_servers)
+
+
+match options.part:
+    case "kafka-python":
+        broker, _ = start_for_kafka_clients()
+        run_suite(*install.python("suites/kafka_python.py"), install.python_source("kafka-python"), broker.nodes[0]["kafka"])
+    case "kafkajs":
+        broker, sasl_address = start_for_kafka_clients()
+        run_suite(*install.node("suites/kafkajs.js"), broker.bootstrap, sasl_address)
+    case "kafka-tools":
+        install.peer(KAFKA_SH)
+        broker, _ = start_for_kafka_clients()
+        run_suite(SUITES / "kafka-tools.sh", broker.bootstrap)
+    case "rocketmq-java":
+        run_grpc(*install.peer(ROCKETMQ_SH, "grpc"), "-XX:TieredStopAtLevel=1", SUITES / "RocketMqGrpc.java")
+    case "rocketmq-python":
+        run_grpc(*install.python("suites/rocketmq_python.py"))
+    case "rocketmq-classic":
+        run_classic("classic", "RocketMqClassic.java")
+    case "rocketmq-classic-4":
+        run_classic("classic-4", "RocketMqClassic.java")
+    case "rocketmq-classic-binary":
+        # The request code of version 5's pop does not fit into a binary header.
+        run_classic("classic-4", "RocketMqClassic.java", "ROCKETMQ")
+    case "mqadmin":
+        run_classic("classic", "Mqadmin.java")
+    case "mqadmin-4":
+        run_classic("classic-4", "Mqadmin.java")
+    case "exchange":
+        java, broker = install.java("clients,classic", "suites/Exchange.java", heap_mib=512), brokers.for_rocketmq_clients(3)
+        run_suite(*java, "Exchange", broker.name_servers, broker.nodes[0]["rocketmq"], broker.bootstrap)
