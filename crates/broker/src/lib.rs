@@ -15,7 +15,6 @@ mod deferred;
 mod error;
 mod group;
 mod locks;
-mod memory_pool;
 mod metadata;
 mod node;
 mod partition;
@@ -37,7 +36,6 @@ pub use duolog_replication::{
 pub use error::BrokerError;
 pub use group::GroupCoordinator;
 pub use locks::LockService;
-pub use memory_pool::{MemoryPermit, MemoryPool};
 pub use metadata::authorizer::Authorizer;
 pub use metadata::cache::MetadataCache;
 pub use node::broker::Broker;

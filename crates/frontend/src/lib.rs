@@ -4,4 +4,5 @@
 pub mod config;
 pub mod handshake;
 pub mod listener;
+pub mod memory_pool;
 pub mod proxy_protocol;

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use duolog_broker::{MemoryPermit, Quota, QuotaLimiter};
+use duolog_broker::{Quota, QuotaLimiter};
+use duolog_frontend::memory_pool::MemoryPermit;
 use duolog_types::{QuotaKind, Session};
 
 use crate::protocol::frame::Frame;

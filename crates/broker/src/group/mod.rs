@@ -29,6 +29,7 @@ use duolog_coordinator::groups::{
 use duolog_record::group::GroupId;
 use duolog_types::BrokerGroupId;
 use duolog_types::Term;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::sync::{mpsc, oneshot};
 
 pub(crate) use offset_commit::commit;
@@ -39,7 +40,6 @@ use self::driver::GroupRequest;
 use self::offset_truncation::CheckedOffsets;
 use crate::api::{ItemResult, JoinError, TopicRef};
 use crate::error::BrokerError;
-use crate::memory_pool::MemoryPermit;
 use crate::metadata::cache::MetadataCache;
 use crate::metadata::image::PartitionLocation;
 use crate::metadata::routing::GROUP_ID_BYTES_MAX;
@@ -149,7 +149,11 @@ pub(crate) fn locate(service: &GroupCoordinator, topic: &TopicRef, partition: i3
 impl GroupCoordinator {
     /// Joins a classic group. The broker chooses the request's `uuid`. Returns when the next generation begins, which
     /// may take minutes, so the memory permit `permit` is released once the coordinator accepts the request.
-    pub async fn join_group(&self, request: JoinRequest, permit: Option<MemoryPermit>) -> Result<JoinReply, JoinError> {
+    pub async fn join_group(
+        &self,
+        request: JoinRequest,
+        permit: Option<OwnedSemaphorePermit>,
+    ) -> Result<JoinReply, JoinError> {
         let member_id = request.member_id.clone();
         let rejected = |error| JoinError { error, member_id };
         let coordinator = match coordinator(self, &request.group) {
@@ -174,7 +178,11 @@ impl GroupCoordinator {
     ///
     /// # Errors
     /// `Group`, `NotCoordinator`, `CoordinatorLoading`, `CoordinatorNotAvailable`, like all group requests.
-    pub async fn sync_group(&self, request: SyncRequest, permit: Option<MemoryPermit>) -> ItemResult<SyncReply> {
+    pub async fn sync_group(
+        &self,
+        request: SyncRequest,
+        permit: Option<OwnedSemaphorePermit>,
+    ) -> ItemResult<SyncReply> {
         let coordinator = coordinator(self, &request.group)?;
         let event = |reply_to| {
             drop(permit);

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use crate::common::{Node, TIMEOUT, until};
 use bytes::Bytes;
+use duolog_broker::BrokerError;
 use duolog_broker::api::{
     Acks, ConfigEdit, GroupError, GroupId, HeartbeatRequest, JoinReply, JoinRequest, LeaveRequest, LeavingMember,
     MemberId, MemberProtocol, OffsetCommits, PartitionOffset, ProducePartition, SyncRequest, TopicRef,
 };
-use duolog_broker::{BrokerError, MemoryPool};
 use duolog_record::BatchBuilder;
 use duolog_record::group::{CommittedOffset, OffsetCommit};
 use duolog_replication::Proposal;
@@ -200,12 +200,12 @@ fn waiting_join_releases_memory_permit() {
     let node = Node::start();
     let joined = node.join("g");
     node.sync("g", &joined, b"mine");
-    let budget = MemoryPool::new(1_000);
-    let share = node.runtime.block_on(budget.admit(700));
+    let budget = std::sync::Arc::new(tokio::sync::Semaphore::new(1));
+    let share = node.runtime.block_on(budget.clone().acquire_owned()).unwrap();
     let broker = node.broker.clone();
     // The existing member has not rejoined yet.
     let waits = node.runtime.spawn(async move { broker.groups().join_group(join_of("g"), Some(share)).await });
-    let admitted = node.runtime.block_on(async { tokio::time::timeout(TIMEOUT, budget.admit(700)).await });
+    let admitted = node.runtime.block_on(async { tokio::time::timeout(TIMEOUT, budget.acquire()).await });
     assert!(admitted.is_ok(), "the permit is still held");
     assert!(!waits.is_finished());
 }

@@ -19,8 +19,8 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use duolog_broker::{MemoryPermit, MemoryPool};
 use duolog_frontend::handshake::{TLS_HANDSHAKE, UNEXPECTED_TLS};
+use duolog_frontend::memory_pool::{MemoryPermit, MemoryPool};
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 use tokio::time::timeout;
 

@@ -27,10 +27,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use duolog_broker::MemoryPool;
 use duolog_frontend::config::ListenerConfig;
 use duolog_frontend::handshake::{Established, HandshakeError, Stream, establish, log_refusal};
 use duolog_frontend::listener::Standing;
+use duolog_frontend::memory_pool::MemoryPool;
 use futures_util::poll;
 use kafka_protocol::messages::ApiKey;
 use tokio::io::{AsyncRead, AsyncWrite};

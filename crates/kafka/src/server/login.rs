@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use duolog_broker::MemoryPool;
 use duolog_frontend::handshake::{Stream, log_refusal};
+use duolog_frontend::memory_pool::MemoryPool;
 use duolog_security::audit;
 use duolog_security::login::{CREDENTIALS_BYTES_MAX, FAILURE_DELAY, Login, LoginError};
 use duolog_security::sasl::{Mechanism, ServerExchange, Step};

@@ -8,8 +8,9 @@ mod response_queue;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_broker::{Broker, MemoryPool};
+use duolog_broker::Broker;
 use duolog_frontend::listener::{Accepted, ConnectionObserver, Listener, Port};
+use duolog_frontend::memory_pool::MemoryPool;
 use futures_util::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 

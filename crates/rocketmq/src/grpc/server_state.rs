@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use duolog_broker::{Broker, CallService, MemoryPool};
+use duolog_broker::{Broker, CallService};
+use duolog_frontend::memory_pool::MemoryPool;
 use tokio_util::sync::CancellationToken;
 
 use crate::common::error_codes::RequestError;

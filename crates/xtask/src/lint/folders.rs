@@ -8,7 +8,7 @@ use super::sources::Source;
 const ORDER: &[(&str, &str)] = &[
     (
         "broker",
-        "error memory_pool prometheus activity quota api config clock replica metadata controller partition group transaction deferred pop locks node",
+        "error prometheus activity quota api config clock replica metadata controller partition group transaction deferred pop locks node",
     ),
     ("replication", "util model transport storage raft maintenance cluster admin node testing"),
     (

@@ -25,7 +25,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use duolog_broker::{MemoryPermit, MemoryPool};
+use duolog_frontend::memory_pool::{MemoryPermit, MemoryPool};
 use futures_util::FutureExt;
 use http_body::{Body, Frame};
 use parking_lot::Mutex;

@@ -21,10 +21,10 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use duolog_broker::prometheus::Gauge;
-use duolog_broker::{MemoryPermit, MemoryPool};
 use duolog_frontend::config::ListenerConfig;
 use duolog_frontend::handshake::{Established, HandshakeError, Stream, establish, log_refusal};
 use duolog_frontend::listener::Standing;
+use duolog_frontend::memory_pool::{MemoryPermit, MemoryPool};
 use duolog_types::{Principal, Protocol, Session};
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;

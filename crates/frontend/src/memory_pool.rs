@@ -17,8 +17,7 @@ pub struct MemoryPool {
 }
 
 /// A request's memory permit; released on drop.
-#[derive(Debug)]
-pub struct MemoryPermit(#[allow(dead_code, reason = "held for its drop")] OwnedSemaphorePermit);
+pub type MemoryPermit = OwnedSemaphorePermit;
 
 impl MemoryPool {
     /// Creates a pool of `bytes`.
@@ -38,7 +37,7 @@ impl MemoryPool {
     /// Nothing is held when the future is dropped; its place in the queue is lost.
     pub async fn admit(&self, request_bytes: usize) -> MemoryPermit {
         let permit_bytes = u32::try_from(request_bytes).unwrap_or(u32::MAX).min(self.permit_bytes_max);
-        MemoryPermit(self.free.clone().acquire_many_owned(permit_bytes).await.expect("the semaphore is never closed"))
+        self.free.clone().acquire_many_owned(permit_bytes).await.expect("the semaphore is never closed")
     }
 }
 
@@ -56,7 +55,7 @@ mod tests {
         let mut second = Box::pin(budget.admit(1_000_000));
         assert!((&mut second).now_or_never().is_none(), "two oversized requests at once");
         drop(oversized);
-        second.await;
+        drop(second.await);
         drop(parked);
         assert_eq!(budget.free.available_permits(), 1_000);
     }
