@@ -5,4 +5,5 @@ pub mod config;
 pub mod handshake;
 pub mod listener;
 pub mod memory_pool;
+pub mod metrics;
 pub mod proxy_protocol;

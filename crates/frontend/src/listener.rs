@@ -17,21 +17,10 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use crate::config::{ListenerConfig, TlsMode};
 use crate::handshake::log_refusal;
+use crate::metrics::ConnectionMetrics;
 
 /// Backoff after a failed accept, so that running out of file descriptors does not cause a busy loop.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
-
-/// Receives the connection events of a listener, for a protocol's metrics.
-pub trait ConnectionObserver: Send + Sync {
-    /// A connection was accepted.
-    fn opened(&self) {}
-    /// An accepted connection was closed.
-    fn closed(&self) {}
-    /// A new connection is closed at the limit, or a connection is evicted for it.
-    fn rejected(&self) {}
-}
-
-impl ConnectionObserver for () {}
 
 /// A listening socket with its settings.
 pub struct Port {
@@ -53,7 +42,7 @@ pub struct Listener {
     protocol: &'static str,
     ports: Vec<Port>,
     connections_max: usize,
-    observer: Arc<dyn ConnectionObserver>,
+    metrics: Arc<ConnectionMetrics>,
     /// Has one token per open connection.
     open: TaskTracker,
     abort: CancellationToken,
@@ -102,7 +91,7 @@ pub struct ConnectionPermit {
     pub standing: Standing,
     id: u64,
     slots: Slots,
-    observer: Arc<dyn ConnectionObserver>,
+    metrics: Arc<ConnectionMetrics>,
     abort: CancellationToken,
     _token: TaskTrackerToken,
     /// Dropped after the token.
@@ -119,7 +108,7 @@ impl ConnectionPermit {
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         self.slots.lock().remove(&self.id);
-        self.observer.closed();
+        self.metrics.open.dec();
     }
 }
 
@@ -129,13 +118,13 @@ impl Listener {
         protocol: &'static str,
         ports: Vec<Port>,
         connections_max: usize,
-        observer: Arc<dyn ConnectionObserver>,
+        metrics: Arc<ConnectionMetrics>,
     ) -> Self {
         Self {
             protocol,
             ports,
             connections_max,
-            observer,
+            metrics,
             open: TaskTracker::new(),
             abort: CancellationToken::new(),
             slots: Slots::default(),
@@ -158,7 +147,7 @@ impl Listener {
                 Ok((stream, peer)) => {
                     let config = self.ports[index].config.clone();
                     if self.open.len() >= self.connections_max {
-                        self.observer.rejected();
+                        self.metrics.rejected.inc();
                         if !self.evict() {
                             let reason = format!("connection limit reached ({})", self.connections_max);
                             log_refusal(self.protocol, &config.name, peer, &reason);
@@ -190,7 +179,8 @@ impl Listener {
     }
 
     fn permit(&mut self, address: IpAddr, config: &ListenerConfig) -> ConnectionPermit {
-        self.observer.opened();
+        self.metrics.open.inc();
+        self.metrics.accepted.inc();
         self.next_id += 1;
         let (id, standing) = (self.next_id, Standing::default());
         let (abort, closed) = (self.abort.child_token(), CancellationToken::new());
@@ -198,12 +188,12 @@ impl Listener {
             let slot = Slot { address, standing: standing.clone(), abort: abort.clone(), closed: closed.clone() };
             self.slots.lock().insert(id, slot);
         }
-        let (slots, observer) = (self.slots.clone(), self.observer.clone());
+        let (slots, metrics) = (self.slots.clone(), self.metrics.clone());
         ConnectionPermit {
             standing,
             id,
             slots,
-            observer,
+            metrics,
             abort,
             _token: self.open.token(),
             _closed: closed.drop_guard(),
@@ -256,7 +246,7 @@ mod tests {
             let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let address = socket.local_addr().unwrap();
             let config = Arc::new(ListenerConfig { requires_credentials, ..ListenerConfig::default() });
-            let mut listener = Listener::new("test", vec![Port { socket, config }], 2, Arc::new(()));
+            let mut listener = Listener::new("test", vec![Port { socket, config }], 2, Arc::default());
             let mut open = Vec::new();
             for index in 0..2 {
                 let client = TcpStream::connect(address).await.unwrap();

@@ -1,8 +1,10 @@
 //! Metrics of the Kafka front end. See `docs/reference/metrics.md`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_broker::prometheus::{Gauge, Histogram, Indexed, encode};
+use duolog_frontend::metrics::ConnectionMetrics;
 use kafka_protocol::ResponseError;
 use kafka_protocol::error::ParseResponseErrorCode;
 use prometheus_client::metrics::counter::Counter;
@@ -22,10 +24,7 @@ pub struct KafkaMetrics {
     errors: Indexed<Counter, ERROR_CODES>,
     pub(crate) received_bytes: Counter,
     pub(crate) sent_bytes: Counter,
-    pub(crate) connections: Gauge,
-    pub(crate) connections_accepted: Counter,
-    pub(crate) connections_refused: Counter,
-    pub(crate) connections_broken: Counter,
+    pub(crate) connections: Arc<ConnectionMetrics>,
     pub(crate) logins: Counter,
     pub(crate) logins_failed: Counter,
     pub(crate) sessions_ended: Counter,
@@ -52,7 +51,7 @@ impl KafkaMetrics {
     /// Number of open connections.
     #[must_use]
     pub fn connections(&self) -> u64 {
-        self.connections.get()
+        self.connections.open.get()
     }
 
     /// Registers all metrics. APIs and codes that never occurred have no series.
@@ -63,18 +62,7 @@ impl KafkaMetrics {
         registry.register("errors", "Returned errors, by Kafka error code", self.errors.labelled("code", code_name));
         registry.register("received_bytes", "Bytes of request frames", self.received_bytes.clone());
         registry.register("sent_bytes", "Bytes of responses", self.sent_bytes.clone());
-        registry.register("connections", "Open connections", self.connections.clone());
-        registry.register("connections_accepted", "Accepted connections", self.connections_accepted.clone());
-        registry.register(
-            "connections_refused",
-            "Connections rejected or evicted at the limit",
-            self.connections_refused.clone(),
-        );
-        registry.register(
-            "connections_broken",
-            "Connections closed by a client error",
-            self.connections_broken.clone(),
-        );
+        self.connections.register(registry);
         registry.register("logins", "Successful SASL logins, including re-authentications", self.logins.clone());
         registry.register("logins_failed", "Failed SASL logins", self.logins_failed.clone());
         registry.register("sessions_ended", "Connections closed by expiry or revocation", self.sessions_ended.clone());

@@ -1,8 +1,10 @@
 //! Metrics of the RocketMQ front ends. See `docs/reference/metrics.md`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_broker::prometheus::{Gauge, Histogram, Indexed, encode};
+use duolog_frontend::metrics::ConnectionMetrics;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
 
@@ -73,10 +75,7 @@ pub struct RocketmqMetrics {
     pub(crate) forwarded: Counter,
     pub(crate) checks: Counter,
     pub(crate) clients: Gauge,
-    pub(crate) connections: Gauge,
-    pub(crate) connections_accepted: Counter,
-    pub(crate) connections_refused: Counter,
-    pub(crate) connections_broken: Counter,
+    pub(crate) connections: Arc<ConnectionMetrics>,
     pub(crate) requests_bytes: Gauge,
     pub(crate) requests_stalled: Counter,
     pub(crate) requests_crowded_out: Counter,
@@ -105,7 +104,7 @@ impl RocketmqMetrics {
     /// Number of open connections.
     #[must_use]
     pub fn connections(&self) -> u64 {
-        self.connections.get()
+        self.connections.open.get()
     }
 
     /// Number of requests forwarded to the leader.
@@ -127,14 +126,7 @@ impl RocketmqMetrics {
         registry.register("forwarded_requests", "Requests forwarded to the leader", self.forwarded.clone());
         registry.register("transaction_checks", "Transaction checks sent to producers", self.checks.clone());
         registry.register("clients", "Registered clients", self.clients.clone());
-        registry.register("connections", "Open connections", self.connections.clone());
-        registry.register("connections_accepted", "Accepted connections", self.connections_accepted.clone());
-        registry.register(
-            "connections_refused",
-            "Connections rejected or evicted at the limit",
-            self.connections_refused.clone(),
-        );
-        registry.register("connections_broken", "Connections with a failed handshake", self.connections_broken.clone());
+        self.connections.register(registry);
         registry.register("requests_bytes", "Bytes of in-flight requests", self.requests_bytes.clone());
         registry.register("requests_stalled", "Requests aborted because they stalled", self.requests_stalled.clone());
         registry.register("requests_crowded_out", "Requests rejected for memory", self.requests_crowded_out.clone());
@@ -168,10 +160,7 @@ pub struct RemotingMetrics {
     pub(crate) checks: Counter,
     pub(crate) received_bytes: Counter,
     pub(crate) sent_bytes: Counter,
-    pub(crate) connections: Gauge,
-    pub(crate) connections_accepted: Counter,
-    pub(crate) connections_refused: Counter,
-    pub(crate) connections_broken: Counter,
+    pub(crate) connections: Arc<ConnectionMetrics>,
     pub(crate) requests_bytes: Gauge,
     /// The node's limit on long polls applies to this value.
     pub(crate) polls_bytes: Gauge,
@@ -192,10 +181,7 @@ impl RemotingMetrics {
             checks: Counter::default(),
             received_bytes: Counter::default(),
             sent_bytes: Counter::default(),
-            connections: Gauge::default(),
-            connections_accepted: Counter::default(),
-            connections_refused: Counter::default(),
-            connections_broken: Counter::default(),
+            connections: Arc::default(),
             requests_bytes: Gauge::default(),
             polls_bytes: Gauge::default(),
             unread_bytes: Gauge::default(),
@@ -228,6 +214,7 @@ impl RemotingMetrics {
             self.took.labelled("request", request),
         );
         registry.register("responses", "Results of requests, by code", self.responses.labelled("code", code));
+        self.connections.register(registry);
         for (name, help, counter) in [
             ("sent_messages", "Messages stored by this node", &self.sent_messages),
             ("delivered_messages", "Messages delivered by this node", &self.delivered_messages),
@@ -235,14 +222,10 @@ impl RemotingMetrics {
             ("transaction_checks", "Transaction checks sent to producers", &self.checks),
             ("received_bytes", "Bytes of frames read from clients", &self.received_bytes),
             ("sent_bytes", "Bytes of frames written to clients", &self.sent_bytes),
-            ("connections_accepted", "Accepted connections", &self.connections_accepted),
-            ("connections_refused", "Connections rejected or evicted at the limit", &self.connections_refused),
-            ("connections_broken", "Connections closed for an error", &self.connections_broken),
         ] {
             registry.register(name, help, counter.clone());
         }
         for (name, help, gauge) in [
-            ("connections", "Open connections", &self.connections),
             ("requests_bytes", "Memory of in-flight requests, without long polls", &self.requests_bytes),
             ("polls_bytes", "Memory of in-flight pulls and pops", &self.polls_bytes),
             ("unread_bytes", "Bytes of frames that wait for a client to read", &self.unread_bytes),

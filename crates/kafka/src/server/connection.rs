@@ -141,7 +141,7 @@ async fn open(
     listener: &ListenerConfig,
 ) -> Option<(Stream, SocketAddr, Gate)> {
     let refuse = |peer, reason: &dyn std::fmt::Display| {
-        server.metrics.connections_broken.inc();
+        server.metrics.connections.broken.inc();
         log_refusal("Kafka", &listener.name, peer, reason);
     };
     let mut client = peer;
@@ -334,11 +334,11 @@ fn log_end(server: &ServerState, listener: &str, peer: SocketAddr, error: &Conne
             tracing::debug!(%peer, %error, "client disconnected");
         }
         ConnectionError::Frame(FrameError::Tls) => {
-            server.metrics.connections_broken.inc();
+            server.metrics.connections.broken.inc();
             log_refusal("Kafka", listener, peer, error);
         }
         error => {
-            server.metrics.connections_broken.inc();
+            server.metrics.connections.broken.inc();
             tracing::warn!(%peer, %error, "connection closed");
         }
     }

@@ -304,7 +304,7 @@ impl Gate {
         if let Refusal::Frame(FrameError::Socket(_) | FrameError::HalfFrame) = refusal {
             return tracing::debug!(peer = %self.address, "client disconnected before it authenticated");
         }
-        server.metrics.connections_broken.inc();
+        server.metrics.connections.broken.inc();
         log_refusal("Kafka", &self.peer.session.listener, self.address, refusal);
     }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_broker::Broker;
-use duolog_frontend::listener::{Accepted, ConnectionObserver, Listener, Port};
+use duolog_frontend::listener::{Accepted, Listener, Port};
 use duolog_frontend::memory_pool::MemoryPool;
 use futures_util::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
@@ -52,23 +52,9 @@ impl KafkaServer {
                     drop(permit);
                 }
             };
-            let listener = Listener::new("Kafka", ports, config.connections_max, self.metrics());
+            let listener =
+                Listener::new("Kafka", ports, config.connections_max, self.state.metrics.connections.clone());
             listener.serve(shutdown, &stop, grace, serve_connection).await;
         })
-    }
-}
-
-impl ConnectionObserver for KafkaMetrics {
-    fn opened(&self) {
-        self.connections.inc();
-        self.connections_accepted.inc();
-    }
-
-    fn closed(&self) {
-        self.connections.dec();
-    }
-
-    fn rejected(&self) {
-        self.connections_refused.inc();
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use duolog_broker::Broker;
 use duolog_frontend::handshake::log_refusal;
-use duolog_frontend::listener::{Accepted, ConnectionObserver, Listener, Port};
+use duolog_frontend::listener::{Accepted, Listener, Port};
 use futures_util::future::BoxFuture;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -79,26 +79,12 @@ impl RocketmqServer {
             tasks.spawn(expire_clients(server.clone()));
             tasks.spawn(response_budget::run(server.responses.clone(), server.stop.clone()));
             let grace = Duration::from_millis(server.config.shutdown_grace_ms);
-            let listener = Listener::new("RocketMQ", ports, server.config.connections_max, self.metrics());
+            let listener =
+                Listener::new("RocketMQ", ports, server.config.connections_max, self.state.metrics.connections.clone());
             let begin = |accepted| begin_connection(server.clone(), accepted, begun.clone());
             // `join_all` resumes the panic of a task as soon as it occurs.
             tokio::join!(listener.serve(shutdown, &server.stop, grace, begin), tasks.join_all());
         })
-    }
-}
-
-impl ConnectionObserver for RocketmqMetrics {
-    fn opened(&self) {
-        self.connections.inc();
-        self.connections_accepted.inc();
-    }
-
-    fn closed(&self) {
-        self.connections.dec();
-    }
-
-    fn rejected(&self) {
-        self.connections_refused.inc();
     }
 }
 
@@ -121,7 +107,7 @@ async fn begin_connection(server: ServerState, accepted: Accepted, begun: mpsc::
             Ok(connection) => drop(begun.send(Ok(connection)).await),
             Err(error) if error.is_silent() => {}
             Err(error) => {
-                server.metrics.connections_broken.inc();
+                server.metrics.connections.broken.inc();
                 log_refusal("RocketMQ", &listener, peer, &error);
             }
         }

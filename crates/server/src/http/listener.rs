@@ -48,7 +48,7 @@ pub struct Connection {
 
 /// Serves each connection in its own task, until the future is dropped.
 pub async fn serve(ports: Vec<Port>, connections_max: usize, router: Router) {
-    let listener = Listener::new("HTTP", ports, connections_max, Arc::new(()));
+    let listener = Listener::new("HTTP", ports, connections_max, Arc::default());
     let serve_one = |accepted| serve_connection(accepted, router.clone());
     listener.serve(std::future::pending(), &CancellationToken::new(), Duration::ZERO, serve_one).await;
 }

@@ -152,7 +152,7 @@ async fn open(
             return None;
         }
     };
-    server.metrics.connections_broken.inc();
+    server.metrics.connections.broken.inc();
     log_refusal(PROTOCOL, &listener.name, peer, &reason);
     None
 }
@@ -419,7 +419,7 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
         match end {
             End::Read(ReadError::Disconnected(_)) | End::Idle => tracing::debug!(%peer, %end, "connection closed"),
             End::Read(ReadError::Frame(_) | ReadError::Stalled) | End::WriteStalled => {
-                self.scope.server.metrics.connections_broken.inc();
+                self.scope.server.metrics.connections.broken.inc();
                 log_refusal(PROTOCOL, &self.origin.session.listener, peer, end);
             }
         }

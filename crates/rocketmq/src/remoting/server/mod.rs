@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_broker::Broker;
-use duolog_frontend::listener::{Accepted, ConnectionObserver, Listener, Port};
+use duolog_frontend::listener::{Accepted, Listener, Port};
 use futures_util::future::BoxFuture;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -76,25 +76,14 @@ impl RemotingServer {
                     drop(permit);
                 }
             };
-            let listener =
-                Listener::new(connection_task::PROTOCOL, ports, server.config.connections_max, self.metrics());
+            let listener = Listener::new(
+                connection_task::PROTOCOL,
+                ports,
+                server.config.connections_max,
+                self.state.metrics.connections.clone(),
+            );
             // `join_all` resumes the panic of a task as soon as it occurs.
             tokio::join!(listener.serve(shutdown, &server.stop, SHUTDOWN_GRACE, serve_connection), tasks.join_all());
         })
-    }
-}
-
-impl ConnectionObserver for RemotingMetrics {
-    fn opened(&self) {
-        self.connections.inc();
-        self.connections_accepted.inc();
-    }
-
-    fn closed(&self) {
-        self.connections.dec();
-    }
-
-    fn rejected(&self) {
-        self.connections_refused.inc();
     }
 }
