@@ -5,9 +5,12 @@
 //! quarters of the pool. An oversized request thus runs alongside small ones only, and long polls that hold small
 //! permits (RocketMQ's receive) cannot starve it.
 
+use std::borrow::Borrow;
 use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::metrics::Gauge;
 
 /// A front end's memory pool. Permits are granted in FIFO order.
 #[derive(Debug, Clone)]
@@ -36,8 +39,44 @@ impl MemoryPool {
     /// # Cancel safety
     /// Nothing is held when the future is dropped; its place in the queue is lost.
     pub async fn admit(&self, request_bytes: usize) -> MemoryPermit {
-        let permit_bytes = u32::try_from(request_bytes).unwrap_or(u32::MAX).min(self.permit_bytes_max);
-        self.free.clone().acquire_many_owned(permit_bytes).await.expect("the semaphore is never closed")
+        let permit = self.free.clone().acquire_many_owned(self.permit_bytes(request_bytes));
+        permit.await.expect("the semaphore is never closed")
+    }
+
+    /// As [`Self::admit`], but returns `None` instead of waiting.
+    #[must_use]
+    pub fn try_admit(&self, request_bytes: usize) -> Option<MemoryPermit> {
+        self.free.clone().try_acquire_many_owned(self.permit_bytes(request_bytes)).ok()
+    }
+
+    fn permit_bytes(&self, request_bytes: usize) -> u32 {
+        u32::try_from(request_bytes).unwrap_or(u32::MAX).min(self.permit_bytes_max)
+    }
+}
+
+/// The memory of a request or a response. Until it is dropped, it holds its permit and counts in a gauge.
+pub struct Reservation<G: Borrow<Gauge> = Gauge> {
+    gauge: G,
+    bytes: usize,
+    _permit: Option<OwnedSemaphorePermit>,
+}
+
+impl<G: Borrow<Gauge>> Reservation<G> {
+    /// Adds `bytes` to an owned or a borrowed gauge.
+    pub fn new(gauge: G, bytes: usize, permit: Option<OwnedSemaphorePermit>) -> Self {
+        gauge.borrow().inc_by(bytes as u64);
+        Self { gauge, bytes, _permit: permit }
+    }
+
+    /// Ends the reservation, and returns its size in bytes.
+    pub fn release(self) -> usize {
+        self.bytes
+    }
+}
+
+impl<G: Borrow<Gauge>> Drop for Reservation<G> {
+    fn drop(&mut self) {
+        self.gauge.borrow().dec_by(self.bytes as u64);
     }
 }
 

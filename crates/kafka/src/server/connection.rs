@@ -35,6 +35,7 @@ use futures_util::poll;
 use kafka_protocol::messages::ApiKey;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::unconstrained;
 use tokio::time::{Sleep, sleep, timeout};
 use tokio_util::either::Either;
@@ -47,7 +48,7 @@ use crate::protocol::frame::{Frame, FrameError, FrameReader};
 use crate::protocol::header::RequestHeader;
 use crate::protocol::response::{CloseReason, Response};
 use crate::request_context::Peer;
-use crate::response_budget::{ResponseSlot, ResponseSlotGuard};
+use crate::response_budget::ResponseSlot;
 use crate::server::login::{Gate, Reply};
 use crate::server::registry::{self, Pending};
 use crate::server::response_queue::{Computed, ResponseQueue, Slot, WriteError};
@@ -218,7 +219,7 @@ async fn read_requests<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
         if gate.intercepts(server, &frame.bytes)? {
             let reply = Box::pin(gate.sasl_request(server, &frame.bytes));
             let Reply(response, close) = responses.write_during(reply).await??;
-            responses.push(Slot::Ready(Ok(Computed { response, place: None })));
+            responses.push(Slot::Ready(Ok(Computed { response, reservation: None })));
             close.map_or(Ok(()), Err)?;
             continue;
         }
@@ -272,7 +273,7 @@ async fn begin(
     let taken = if pauses_reading { Some(response_slot.take().await) } else { None };
     let waits = taken.is_none() && (class.is_large() || class == OrderingClass::LongPoll);
     let response_slot = response_slot.clone();
-    let place = async move { if waits { Some(response_slot.take().await) } else { taken } };
+    let slot = async move { if waits { Some(response_slot.take().await) } else { taken } };
     let response = registry::dispatch(server, peer, header, api, frame)?;
     let response = timed(server.metrics.clone(), api.key as usize, response);
     let before = if class.waits_for_commits() { commits.in_flight.clone() } else { Vec::new() };
@@ -295,7 +296,7 @@ async fn begin(
             response = response => response,
         }
     };
-    let mut response = Box::pin(compute(server.clone(), response, place));
+    let mut response = Box::pin(compute(server.clone(), response, slot));
     // Bypass tokio's cooperative budget, so that the first poll takes the request's place in every queue.
     Ok(match poll!(unconstrained(&mut response)) {
         Poll::Ready(response) => Slot::Ready(response),
@@ -315,14 +316,12 @@ async fn timed(metrics: Arc<KafkaMetrics>, api: usize, response: Pending) -> Res
 async fn compute(
     server: ServerState,
     response: impl Future<Output = Result<Response, CloseReason>>,
-    place: impl Future<Output = Option<ResponseSlotGuard>>,
+    slot: impl Future<Output = Option<OwnedSemaphorePermit>>,
 ) -> Result<Computed, CloseReason> {
-    let mut place = place.await;
+    let slot = slot.await;
     let response = response.await?;
-    if let (Some(place), Response::Frame(pieces)) = (&mut place, &response) {
-        place.holds(&server.unwritten, pieces.bytes());
-    }
-    Ok(Computed { response, place })
+    let bytes = if let Response::Frame(pieces) = &response { pieces.bytes() } else { 0 };
+    Ok(Computed { response, reservation: slot.map(|slot| server.unwritten.reserve(slot, bytes)) })
 }
 
 fn log_end(server: &ServerState, listener: &str, peer: SocketAddr, error: &ConnectionError) {

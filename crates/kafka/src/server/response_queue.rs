@@ -11,6 +11,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
+use duolog_frontend::memory_pool::Reservation;
 use kafka_protocol::messages::ApiKey;
 use tokio::io::AsyncWrite;
 use tokio::task::{JoinHandle, unconstrained};
@@ -19,7 +20,6 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::config::KafkaConfig;
 use crate::metrics::KafkaMetrics;
 use crate::protocol::response::{CloseReason, Pieces, Response, StallTimer};
-use crate::response_budget::ResponseSlotGuard;
 use crate::server::registry::Pending;
 
 /// The unwritten responses of a connection, in request order. After an error it is empty.
@@ -43,7 +43,7 @@ pub(super) enum Slot {
 /// A response. For long-poll and large APIs it also holds the connection's response slot.
 pub(super) struct Computed {
     pub(super) response: Response,
-    pub(super) place: Option<ResponseSlotGuard>,
+    pub(super) reservation: Option<Reservation>,
 }
 
 /// Consecutive responses that are written together.
@@ -51,7 +51,7 @@ struct Writing {
     pieces: Pieces,
     response_count: usize,
     stall: StallTimer,
-    _place: Option<ResponseSlotGuard>,
+    _reservation: Option<Reservation>,
 }
 
 /// Reason why no further response is written.
@@ -170,12 +170,12 @@ impl<'a, W: AsyncWrite + Unpin> ResponseQueue<'a, W> {
 
     /// Starts to write a response, together with the complete frames that follow it. A [`Response::Late`] never
     /// follows, because it must be built after the earlier responses are written.
-    fn begin_writing(&mut self, Computed { response, place }: Computed) -> Result<(), CloseReason> {
+    fn begin_writing(&mut self, Computed { response, reservation }: Computed) -> Result<(), CloseReason> {
         let Some(mut pieces) = response.now()? else { return Ok(()) };
         let mut response_count = 1;
         while let Some(slot) = self.slots.pop_front() {
             match slot {
-                Slot::Ready(Ok(Computed { response: Response::Frame(next), place: None })) => pieces.append(next),
+                Slot::Ready(Ok(Computed { response: Response::Frame(next), reservation: None })) => pieces.append(next),
                 other => {
                     self.slots.push_front(other);
                     break;
@@ -185,7 +185,7 @@ impl<'a, W: AsyncWrite + Unpin> ResponseQueue<'a, W> {
         }
         self.metrics.sent_bytes.inc_by(pieces.bytes() as u64);
         let stall = StallTimer::new(self.config.write_timeout_ms);
-        self.writing = Some(Writing { pieces, response_count, stall, _place: place });
+        self.writing = Some(Writing { pieces, response_count, stall, _reservation: reservation });
         Ok(())
     }
 }
@@ -196,7 +196,7 @@ impl Slot {
         let Self::Produce { response, began } = self else { return };
         let Poll::Ready(result) = response.as_mut().poll(cx) else { return };
         metrics.count_took(ApiKey::Produce as usize, began.elapsed());
-        *self = Self::Ready(result.map(|response| Computed { response, place: None }));
+        *self = Self::Ready(result.map(|response| Computed { response, reservation: None }));
     }
 
     /// Makes the slot ready if it is a task that has ended.

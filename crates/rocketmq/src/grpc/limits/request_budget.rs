@@ -25,8 +25,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use duolog_frontend::memory_pool::{MemoryPermit, MemoryPool};
-use futures_util::FutureExt;
+use duolog_frontend::memory_pool::{MemoryPermit, MemoryPool, Reservation};
 use http_body::{Body, Frame};
 use parking_lot::Mutex;
 use tokio::time::{Instant, Sleep, sleep_until, timeout};
@@ -106,12 +105,12 @@ where
         let is_signed = (self.budgets.is_signed)(peer, request.headers());
         let path = request.uri().path();
         let (is_stream, shape) = (path.ends_with(STREAM_PATH_END), MessageSchema::of_path(path));
-        let permits = Arc::new(Permits::new(&self.budgets.metrics));
+        let reservations = Arc::new(Mutex::new(Vec::new()));
         let request = request.map(|body| BudgetedBody {
             inner: body,
             budget: self.budgets.clients.clone(),
             metrics: self.budgets.metrics.clone(),
-            permits: permits.clone(),
+            reservations: reservations.clone(),
             messages: Messages::new(self.budgets.message_bytes_max, shape),
             is_stream,
             is_signed,
@@ -123,52 +122,20 @@ where
         let response = self.service.call(request);
         Box::pin(async move {
             let response = response.await;
-            permits.release();
+            reservations.lock().clear();
             response
         })
     }
 }
 
 /// Acquires the memory of a forwarded request.
-pub(crate) async fn admit_forwarded(server: &ServerState, bytes: usize) -> Result<Permits, RequestError> {
+pub(crate) async fn admit_forwarded(server: &ServerState, bytes: usize) -> Result<Reservation, RequestError> {
     let wait_max = Duration::from_millis(server.config.request_stall_ms_max) / 2;
     let Ok(permit) = timeout(wait_max, server.forwarded_budget.admit(bytes)).await else {
         server.metrics.requests_crowded_out.inc();
         return Err(RequestError::new(Code::TooManyRequests, EXHAUSTED));
     };
-    let permits = Permits::new(&server.metrics);
-    permits.hold(permit, bytes);
-    Ok(permits)
-}
-
-/// The permits that a request holds.
-pub(crate) struct Permits {
-    held: Mutex<Vec<(MemoryPermit, usize)>>,
-    metrics: Arc<RocketmqMetrics>,
-}
-
-impl Permits {
-    fn new(metrics: &Arc<RocketmqMetrics>) -> Self {
-        Self { held: Mutex::default(), metrics: metrics.clone() }
-    }
-
-    fn hold(&self, permit: MemoryPermit, bytes: usize) {
-        self.metrics.requests_bytes.inc_by(bytes as u64);
-        self.held.lock().push((permit, bytes));
-    }
-
-    fn release(&self) {
-        for (permit, bytes) in self.held.lock().drain(..) {
-            self.metrics.requests_bytes.dec_by(bytes as u64);
-            drop(permit);
-        }
-    }
-}
-
-impl Drop for Permits {
-    fn drop(&mut self) {
-        self.release();
-    }
+    Ok(Reservation::new(server.metrics.requests_bytes.clone(), bytes, Some(permit)))
 }
 
 /// Resolves to `None` if the wait for a permit times out.
@@ -179,7 +146,7 @@ pub(crate) struct BudgetedBody<T> {
     inner: T,
     budget: MemoryPool,
     metrics: Arc<RocketmqMetrics>,
-    permits: Arc<Permits>,
+    reservations: Arc<Mutex<Vec<Reservation>>>,
     messages: Messages,
     is_stream: bool,
     is_signed: bool,
@@ -208,7 +175,7 @@ where
         }
         // Being polled again means that the previous message has been consumed.
         if this.is_stream && this.messages.is_between() {
-            this.permits.release();
+            this.reservations.lock().clear();
             this.began = Instant::now();
         }
         // Enough was read to reject the request.
@@ -237,9 +204,8 @@ where
         if bytes == 0 {
             return Poll::Ready(Some(Ok(frame)));
         }
-        if let Some(permit) = this.budget.admit(bytes).now_or_never() {
-            this.permits.hold(permit, bytes);
-            return Poll::Ready(Some(Ok(frame)));
+        if let Some(permit) = this.budget.try_admit(bytes) {
+            return Poll::Ready(Some(this.admitted(Some(permit), bytes, frame)));
         }
         let (budget, wait_max) = (this.budget.clone(), this.stall_max / 2);
         let mut admitting: PermitFuture = Box::pin(async move { timeout(wait_max, budget.admit(bytes)).await.ok() });
@@ -268,7 +234,7 @@ impl<T> BudgetedBody<T> {
             self.metrics.requests_crowded_out.inc();
             return Err(Status::resource_exhausted(EXHAUSTED));
         };
-        self.permits.hold(permit, bytes);
+        self.reservations.lock().push(Reservation::new(self.metrics.requests_bytes.clone(), bytes, Some(permit)));
         Ok(frame)
     }
 

@@ -24,7 +24,7 @@ use duolog_broker::prometheus::Gauge;
 use duolog_frontend::config::ListenerConfig;
 use duolog_frontend::handshake::{Established, HandshakeError, Stream, establish, log_refusal};
 use duolog_frontend::listener::Standing;
-use duolog_frontend::memory_pool::{MemoryPermit, MemoryPool};
+use duolog_frontend::memory_pool::{MemoryPool, Reservation};
 use duolog_types::{Principal, Protocol, Session};
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -283,7 +283,7 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
                 self.advance_during(admit).await?
             }
         };
-        let request = self.start(command, Reserved::new(&server.metrics.requests_bytes, bytes, Some(permit)));
+        let request = self.start(command, Reservation::new(&server.metrics.requests_bytes, bytes, Some(permit)));
         self.requests.push(request);
         Ok(())
     }
@@ -296,12 +296,12 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
             return;
         }
         self.poll_bytes += bytes;
-        let poll = self.start(command, Reserved::new(&server.metrics.polls_bytes, bytes, None));
+        let poll = self.start(command, Reservation::new(&server.metrics.polls_bytes, bytes, None));
         self.polls.push(poll);
     }
 
     /// The future of the request that was just read. `FuturesUnordered` first polls futures in the order of insertion.
-    fn start(&self, command: Command, reserved: Reserved<'a>) -> BoxFuture<'a, usize> {
+    fn start(&self, command: Command, reservation: Reservation<&'a Gauge>) -> BoxFuture<'a, usize> {
         let (server, connection, began) = (self.scope.server, self.scope.connection, self.heard_at);
         let request = Request {
             name: api::name(command.code).unwrap_or_default(),
@@ -314,7 +314,7 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
             let response = api::handle(server, &request).await.unwrap_or_else(Command::from);
             server.metrics.count_took(metric_index(request.command.code), began.elapsed());
             respond(server, connection, &request.command, response);
-            reserved.release()
+            reservation.release()
         };
         // Once tokio's cooperative budget is used up, a channel returns Pending without taking a send. A later send
         // could then overtake it.
@@ -423,31 +423,6 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
                 log_refusal(PROTOCOL, &self.origin.session.listener, peer, end);
             }
         }
-    }
-}
-
-/// The memory of a request in flight.
-struct Reserved<'a> {
-    gauge: &'a Gauge,
-    bytes: usize,
-    _permit: Option<MemoryPermit>,
-}
-
-impl<'a> Reserved<'a> {
-    fn new(gauge: &'a Gauge, bytes: usize, permit: Option<MemoryPermit>) -> Self {
-        gauge.inc_by(bytes as u64);
-        Self { gauge, bytes, _permit: permit }
-    }
-
-    /// Returns the bytes that it counted.
-    fn release(self) -> usize {
-        self.bytes
-    }
-}
-
-impl Drop for Reserved<'_> {
-    fn drop(&mut self) {
-        self.gauge.dec_by(self.bytes as u64);
     }
 }
 
