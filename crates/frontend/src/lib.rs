@@ -2,6 +2,7 @@
 #![warn(missing_docs)]
 
 pub mod config;
+pub mod frame_reader;
 pub mod handshake;
 pub mod listener;
 pub mod memory_pool;

@@ -54,7 +54,7 @@ impl RequestContext {
         let end = (10 + length).min(frame.bytes.len());
         let client_id = frame.bytes.slice(end.min(10)..end);
         let Peer { address, session, is_java, throttle } = peer.clone();
-        Self { header, body_bytes, session, address, is_java, throttle, client_id, permit: Some(frame.admission) }
+        Self { header, body_bytes, session, address, is_java, throttle, client_id, permit: Some(frame.permit) }
     }
 
     /// Takes the memory permit and clears the client id, which references the frame. A handler that can wait long drops

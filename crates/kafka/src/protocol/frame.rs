@@ -7,21 +7,16 @@
 //! └────────┴──────────────────────┘
 //! ```
 //!
-//! A frame acquires its memory permit only after its first bytes arrive, or all of them if it is small. A client that
-//! announces a large frame and sends nothing therefore blocks no other client.
-//!
 //! Each frame has its own allocation. Everything decoded from it is a slice of that allocation.
 
 use std::io;
-use std::mem::{self, MaybeUninit};
-use std::pin::Pin;
-use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
+use duolog_frontend::frame_reader::{FrameReader, ReadError};
 use duolog_frontend::handshake::{TLS_HANDSHAKE, UNEXPECTED_TLS};
 use duolog_frontend::memory_pool::{MemoryPermit, MemoryPool};
-use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::timeout;
 
 /// Size of the shortest header: API key, version, correlation id.
@@ -31,12 +26,8 @@ pub(crate) const HEAD_BYTES_MIN: usize = 8;
 const LENGTH_BYTES: usize = 4;
 /// Read size for small frames.
 const READ_AHEAD_BYTES: usize = 8 << 10;
-/// Bytes read before a frame acquires its permit. This bounds a connection's memory outside the budget.
-const UNADMITTED_BYTES_MAX: usize = 32 << 10;
 /// Largest frame that is allocated in full before it acquires its permit.
 const RESERVED_BYTES_MAX: usize = 1 << 20;
-/// A frame that holds a permit fails after this long without data.
-const STALL_MAX: Duration = Duration::from_secs(5);
 
 /// A complete frame and its memory permit.
 #[derive(Debug)]
@@ -44,7 +35,7 @@ pub(crate) struct Frame {
     /// Header and body, without the length.
     pub(crate) bytes: Bytes,
     /// Held until the response is built, or until a waiting request no longer needs its frame.
-    pub(crate) admission: MemoryPermit,
+    pub(crate) permit: MemoryPermit,
 }
 
 /// Frame read errors.
@@ -64,116 +55,43 @@ pub(crate) enum FrameError {
     /// The length is the start of a TLS handshake.
     #[error("{UNEXPECTED_TLS}")]
     Tls,
-    /// The client disconnected mid-frame.
-    #[error("connection closed mid-frame")]
-    HalfFrame,
-    /// The frame stalled while holding a permit that other requests may need.
-    #[error("frame stalled: no data for {} s", STALL_MAX.as_secs())]
-    Stalled,
-    /// The frame did not arrive in time.
-    #[error("frame incomplete after {0} ms")]
-    TimedOut(u64),
-    /// The socket failed.
-    #[error("socket: {0}")]
-    Socket(#[from] io::Error),
+    #[error(transparent)]
+    Read(#[from] ReadError),
 }
 
-/// A buffered reader of frames. It holds a buffer only while bytes are unread, so an idle connection has none.
-pub(crate) struct FrameReader<R> {
-    socket: R,
-    /// Bytes that were read ahead; empty once all are consumed.
-    ahead: Vec<u8>,
-    consumed: usize,
-}
-
-impl<R: AsyncRead + Unpin> FrameReader<R> {
-    pub(crate) fn new(socket: R) -> Self {
-        Self { socket, ahead: Vec::new(), consumed: 0 }
-    }
-
-    /// Waits for an unread byte; `false` when the client has closed the connection. Nothing is consumed.
-    pub(crate) fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<bool>> {
-        if self.ahead.is_empty() {
-            let mut space = [const { MaybeUninit::<u8>::uninit() }; READ_AHEAD_BYTES];
-            let mut buffer = ReadBuf::uninit(&mut space);
-            ready!(Pin::new(&mut self.socket).poll_read(cx, &mut buffer))?;
-            self.ahead = buffer.filled().to_vec();
-        }
-        Poll::Ready(Ok(!self.ahead.is_empty()))
-    }
-
-    /// Reads a frame whose first byte has arrived.
-    pub(crate) async fn read_frame(
-        &mut self,
-        budget: &MemoryPool,
-        frame_bytes_max: usize,
-        timeout_ms: u64,
-    ) -> Result<Frame, FrameError> {
-        let Some(bytes) = self.take_complete(frame_bytes_max) else {
-            // Boxed, so that its timers are not part of every connection.
-            return Box::pin(read_incomplete(self, budget, frame_bytes_max, timeout_ms)).await;
-        };
-        let admission = budget.admit(bytes.len()).await;
-        Ok(Frame { bytes, admission })
-    }
-
-    /// Takes the next frame if its length is valid and all of it was read ahead.
-    fn take_complete(&mut self, frame_bytes_max: usize) -> Option<Bytes> {
-        let (length, rest) = self.ahead[self.consumed..].split_first_chunk::<LENGTH_BYTES>()?;
-        let frame_bytes = checked_length(i32::from_be_bytes(*length), HEAD_BYTES_MIN, frame_bytes_max).ok()?;
-        if self.consumed == 0 && rest.len() == frame_bytes {
-            let mut bytes = Bytes::from(mem::take(&mut self.ahead));
-            bytes.advance(LENGTH_BYTES);
-            return Some(bytes);
-        }
-        let bytes = Bytes::copy_from_slice(rest.get(..frame_bytes)?);
-        self.consume(LENGTH_BYTES + frame_bytes);
-        Some(bytes)
-    }
-
-    fn consume(&mut self, count: usize) {
-        self.consumed += count;
-        if self.consumed == self.ahead.len() {
-            (self.ahead, self.consumed) = (Vec::new(), 0);
-        }
+impl From<io::Error> for FrameError {
+    fn from(error: io::Error) -> Self {
+        Self::Read(error.into())
     }
 }
 
-impl<R: AsyncRead + Unpin> AsyncRead for FrameReader<R> {
-    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, out: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let this = self.get_mut();
-        if this.ahead.is_empty() && out.remaining() >= READ_AHEAD_BYTES {
-            return Pin::new(&mut this.socket).poll_read(cx, out);
-        }
-        ready!(this.poll_fill(cx))?;
-        let count = out.remaining().min(this.ahead.len() - this.consumed);
-        out.put_slice(&this.ahead[this.consumed..this.consumed + count]);
-        this.consume(count);
-        Poll::Ready(Ok(()))
-    }
-}
+pub(crate) type Reader<R> = FrameReader<R, READ_AHEAD_BYTES>;
 
-/// Reads a frame that may have to wait for the client.
-async fn read_incomplete<R: AsyncRead + Unpin>(
-    reader: &mut R,
+/// Reads a frame whose first byte has arrived.
+pub(crate) async fn read_frame<R: AsyncRead + Unpin>(
+    reader: &mut Reader<R>,
     budget: &MemoryPool,
-    frame_bytes_max: usize,
-    timeout_ms: u64,
+    bytes_max: usize,
+    time_max: Duration,
 ) -> Result<Frame, FrameError> {
-    let limit = Duration::from_millis(timeout_ms);
-    let length =
-        timeout(limit, reader.read_i32()).await.map_err(|_| FrameError::TimedOut(timeout_ms))?.map_err(half_frame)?;
-    let frame_bytes = checked_length(length, HEAD_BYTES_MIN, frame_bytes_max)?;
-    // Reserved but unfilled capacity costs no memory, and a typical frame is never copied.
-    let mut body = BytesMut::with_capacity(if frame_bytes <= RESERVED_BYTES_MAX { frame_bytes } else { 0 });
-    timeout(limit, fill(reader, &mut body, frame_bytes.min(UNADMITTED_BYTES_MAX), 2 * limit))
-        .await
-        .map_err(|_| FrameError::TimedOut(timeout_ms))??;
-    let admission = budget.admit(frame_bytes).await;
-    timeout(limit, fill(reader, &mut body, frame_bytes, STALL_MAX))
-        .await
-        .map_err(|_| FrameError::TimedOut(timeout_ms))??;
-    Ok(Frame { bytes: body.freeze(), admission })
+    if let Some(prefix) = reader.unread().first_chunk() {
+        let length = checked_length(i32::from_be_bytes(*prefix), HEAD_BYTES_MIN, bytes_max)?;
+        if let Some(bytes) = reader.take_frame(LENGTH_BYTES, length) {
+            return Ok(Frame { bytes, permit: budget.admit(length).await });
+        }
+    }
+    // Boxed, so that its timers are not part of every connection.
+    Box::pin(async move {
+        let timed_out = |_| ReadError::TimedOut(time_max);
+        let length = timeout(time_max, reader.read_i32()).await.map_err(timed_out)??;
+        let length = checked_length(length, HEAD_BYTES_MIN, bytes_max)?;
+        // Reserved but unfilled capacity costs no memory, and a typical frame is never copied.
+        let mut frame = BytesMut::with_capacity(if length <= RESERVED_BYTES_MAX { length } else { 0 });
+        timeout(time_max, reader.read_head(&mut frame, length)).await.map_err(timed_out)??;
+        let permit = reader.read_rest(&mut frame, length, budget, time_max).await?;
+        Ok(Frame { bytes: frame.freeze(), permit })
+    })
+    .await
 }
 
 /// Validates the length of a frame.
@@ -186,29 +104,6 @@ pub(crate) fn checked_length(length: i32, bytes_min: usize, bytes_max: usize) ->
     }
 }
 
-/// Reads until `body` holds `bytes` bytes. Fails if no data arrives for `stall_max`.
-async fn fill<R: AsyncRead + Unpin>(
-    reader: &mut R,
-    body: &mut BytesMut,
-    bytes: usize,
-    stall_max: Duration,
-) -> Result<(), FrameError> {
-    body.reserve(bytes.saturating_sub(body.len()));
-    while body.len() < bytes {
-        let missing = bytes - body.len();
-        let mut spare = (&mut *body).limit(missing);
-        let read = timeout(stall_max, reader.read_buf(&mut spare)).await.map_err(|_| FrameError::Stalled)?;
-        if read.map_err(half_frame)? == 0 {
-            return Err(FrameError::HalfFrame);
-        }
-    }
-    Ok(())
-}
-
-fn half_frame(error: io::Error) -> FrameError {
-    if error.kind() == io::ErrorKind::UnexpectedEof { FrameError::HalfFrame } else { FrameError::Socket(error) }
-}
-
 #[cfg(test)]
 mod tests {
     use std::future::poll_fn;
@@ -216,9 +111,12 @@ mod tests {
     use super::*;
 
     async fn read(bytes: &[u8]) -> Result<Bytes, String> {
-        let mut reader = FrameReader::new(bytes);
+        let mut reader = Reader::new(bytes);
         assert!(poll_fn(|cx| reader.poll_fill(cx)).await.unwrap());
-        reader.read_frame(&MemoryPool::new(1_000), 20, 1_000).await.map(|f| f.bytes).map_err(|e| e.to_string())
+        read_frame(&mut reader, &MemoryPool::new(1_000), 20, Duration::from_secs(1))
+            .await
+            .map(|f| f.bytes)
+            .map_err(|e| e.to_string())
     }
 
     #[tokio::test]
@@ -232,13 +130,15 @@ mod tests {
         }
         for cut in 0..130 {
             let (first, second) = stream.split_at(cut);
-            let mut reader = FrameReader::new(AsyncReadExt::chain(first, second));
+            let mut reader = Reader::new(AsyncReadExt::chain(first, second));
             for expected in &frames {
                 assert!(poll_fn(|cx| reader.poll_fill(cx)).await.unwrap());
-                let frame = reader.read_frame(&MemoryPool::new(1_000), usize::MAX, 60_000).await.unwrap();
+                let frame = read_frame(&mut reader, &MemoryPool::new(1_000), usize::MAX, Duration::from_secs(60))
+                    .await
+                    .unwrap();
                 assert!(frame.bytes[..] == expected[..], "frame of {} bytes, cut at {cut}", expected.len());
             }
-            assert_eq!(reader.ahead.capacity(), 0, "an idle reader holds a buffer");
+            assert_eq!(reader.capacity(), 0, "an idle reader holds a buffer");
             assert!(!poll_fn(|cx| reader.poll_fill(cx)).await.unwrap());
         }
     }

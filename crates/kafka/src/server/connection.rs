@@ -28,6 +28,7 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use duolog_frontend::config::ListenerConfig;
+use duolog_frontend::frame_reader::ReadError;
 use duolog_frontend::handshake::{Established, HandshakeError, Stream, establish, log_refusal};
 use duolog_frontend::listener::Standing;
 use duolog_frontend::memory_pool::MemoryPool;
@@ -44,7 +45,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::metrics::KafkaMetrics;
 use crate::protocol::api::{OrderingClass, SupportedApi};
-use crate::protocol::frame::{Frame, FrameError, FrameReader};
+use crate::protocol::frame::{Frame, FrameError, Reader, read_frame};
 use crate::protocol::header::RequestHeader;
 use crate::protocol::response::{CloseReason, Response};
 use crate::request_context::Peer;
@@ -176,7 +177,7 @@ async fn serve(
     let read = tokio::select! {
         biased;
         () = stop.cancelled() => None,
-        read = read_requests(server, budget, gate, FrameReader::new(input), &mut responses, commits) => Some(read),
+        read = read_requests(server, budget, gate, Reader::new(input), &mut responses, commits) => Some(read),
     };
     match read {
         None => responses.finish().await.map_err(ConnectionError::Write),
@@ -195,12 +196,13 @@ async fn read_requests<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
     server: &ServerState,
     budget: &MemoryPool,
     mut gate: Gate,
-    mut reader: FrameReader<R>,
+    mut reader: Reader<R>,
     responses: &mut ResponseQueue<'_, W>,
     mut commits: Commits,
 ) -> Result<(), ConnectionError> {
     let response_slot = ResponseSlot::new();
     let idle_max = Duration::from_millis(server.config.idle_timeout_ms);
+    let frame_time_max = Duration::from_millis(server.config.frame_timeout_ms);
     let mut idle = pin!(sleep(idle_max));
     loop {
         // Backpressure: a client that does not read its responses blocks here.
@@ -211,7 +213,7 @@ async fn read_requests<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
         let frame = {
             let read = pin!(async {
                 gate.peer.throttle.wait().await;
-                reader.read_frame(budget, server.config.frame_bytes_max, server.config.frame_timeout_ms).await
+                read_frame(&mut reader, budget, server.config.frame_bytes_max, frame_time_max).await
             });
             responses.write_during(read).await??
         };
@@ -237,7 +239,7 @@ async fn read_requests<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
 
 /// Waits for the first byte of a request. Returns `false` on end of stream or idle timeout.
 async fn next_request<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
-    reader: &mut FrameReader<R>,
+    reader: &mut Reader<R>,
     responses: &mut ResponseQueue<'_, W>,
     mut idle: Pin<&mut Sleep>,
     idle_max: Duration,
@@ -251,7 +253,7 @@ async fn next_request<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
         });
         let arrival = responses.write_during(arrival).await?;
         match arrival {
-            Some(begins) => return begins.map_err(|error| FrameError::Socket(error).into()),
+            Some(begins) => return begins.map_err(|error| FrameError::Read(ReadError::Socket(error)).into()),
             None if responses.is_empty() => return Ok(false),
             // Not idle: the client is waiting for a response.
             None => {}
@@ -327,7 +329,8 @@ async fn compute(
 fn log_end(server: &ServerState, listener: &str, peer: SocketAddr, error: &ConnectionError) {
     match error {
         // Client disconnects are routine.
-        ConnectionError::Frame(FrameError::Socket(error)) | ConnectionError::Write(WriteError::Socket(error))
+        ConnectionError::Frame(FrameError::Read(ReadError::Socket(error)))
+        | ConnectionError::Write(WriteError::Socket(error))
             if error.kind() != io::ErrorKind::TimedOut =>
         {
             tracing::debug!(%peer, %error, "client disconnected");

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
+use duolog_frontend::frame_reader::ReadError;
 use duolog_frontend::handshake::{Stream, log_refusal};
 use duolog_frontend::memory_pool::MemoryPool;
 use duolog_security::audit;
@@ -110,7 +111,7 @@ impl Gate {
             let Reply(response, close) = self.before_login(server, bytes).await?;
             if let Some(pieces) = response.now()? {
                 server.metrics.sent_bytes.inc_by(pieces.bytes() as u64);
-                pieces.write_to(stream, server.config.write_timeout_ms).await.map_err(FrameError::Socket)?;
+                pieces.write_to(stream, server.config.write_timeout_ms).await.map_err(FrameError::from)?;
             }
             close.map_or(Ok(()), Err)?;
         }
@@ -126,7 +127,7 @@ impl Gate {
         if api.key != ApiKey::ApiVersions || !matches!(self.state, State::Handshake) {
             return self.sasl_request(server, &bytes).await;
         }
-        let frame = Frame { bytes, admission: MemoryPool::new(0).admit(0).await };
+        let frame = Frame { bytes, permit: MemoryPool::new(0).admit(0).await };
         Ok(Reply(registry::dispatch(server, &self.peer, header, api, frame)?.await?, None))
     }
 
@@ -301,7 +302,7 @@ impl Gate {
 
     /// Logs why the first login did not complete.
     pub(super) fn log_refusal(&self, server: &ServerState, refusal: &Refusal) {
-        if let Refusal::Frame(FrameError::Socket(_) | FrameError::HalfFrame) = refusal {
+        if let Refusal::Frame(FrameError::Read(ReadError::Socket(_) | ReadError::HalfFrame)) = refusal {
             return tracing::debug!(peer = %self.address, "client disconnected before it authenticated");
         }
         server.metrics.connections.broken.inc();
@@ -320,5 +321,5 @@ async fn read_small_frame(stream: &mut Stream) -> Result<Bytes, FrameError> {
     let length = frame::checked_length(stream.read_i32().await?, 0, FRAME_BYTES_MAX)?;
     let mut bytes = Vec::with_capacity(length.min(1_024));
     stream.take(length as u64).read_to_end(&mut bytes).await?;
-    if bytes.len() == length { Ok(bytes.into()) } else { Err(FrameError::HalfFrame) }
+    if bytes.len() == length { Ok(bytes.into()) } else { Err(ReadError::HalfFrame.into()) }
 }

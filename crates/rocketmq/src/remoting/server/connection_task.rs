@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use duolog_broker::prometheus::Gauge;
 use duolog_frontend::config::ListenerConfig;
+use duolog_frontend::frame_reader::ReadError;
 use duolog_frontend::handshake::{Established, HandshakeError, Stream, establish, log_refusal};
 use duolog_frontend::listener::Standing;
 use duolog_frontend::memory_pool::{MemoryPool, Reservation};
@@ -36,7 +37,7 @@ use tokio::time::{Instant, Sleep, sleep, timeout};
 use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 
-use super::reader::{Frame, ReadError, Reader};
+use super::reader::{Frame, InputError, Reader, read_frame};
 use crate::remoting::connection::{CALLS_MAX, Connection};
 use crate::remoting::protocol::client_errors::is_withheld;
 use crate::remoting::protocol::codes;
@@ -90,7 +91,7 @@ impl Budgets {
 #[derive(Debug, thiserror::Error)]
 enum End {
     #[error(transparent)]
-    Read(#[from] ReadError),
+    Input(#[from] InputError),
     #[error("no request for {} s", IDLE_TIME_MAX.as_secs())]
     Idle,
     #[error("the client read no response for {} s", WRITE_STALL_MAX.as_secs())]
@@ -223,7 +224,7 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
     async fn serve<R: AsyncRead + Unpin>(mut self, mut reader: Reader<R>, stop: &CancellationToken) {
         let reading = async {
             loop {
-                if let Err(end) = self.read_frame(&mut reader).await {
+                if let Err(end) = self.read_request(&mut reader).await {
                     break end;
                 }
             }
@@ -245,12 +246,12 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
     }
 
     /// Reads a frame, and starts its request.
-    async fn read_frame<R: AsyncRead + Unpin>(&mut self, reader: &mut Reader<R>) -> Result<(), End> {
+    async fn read_request<R: AsyncRead + Unpin>(&mut self, reader: &mut Reader<R>) -> Result<(), End> {
         let Scope { server, budgets, connection, standing } = self.scope;
         poll_fn(|cx| self.poll_room(cx)).await?;
         let budget = if self.is_stranger { &budgets.strangers } else { &budgets.clients };
         let Frame { mut command, form, bytes, permit } = {
-            let read = pin!(reader.read(budget));
+            let read = pin!(read_frame(reader, budget));
             self.advance_during(read).await??
         };
         server.metrics.received_bytes.inc_by(bytes as u64);
@@ -417,8 +418,11 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
     fn log(&self, end: &End) {
         let peer = self.origin.client;
         match end {
-            End::Read(ReadError::Disconnected(_)) | End::Idle => tracing::debug!(%peer, %end, "connection closed"),
-            End::Read(ReadError::Frame(_) | ReadError::Stalled) | End::WriteStalled => {
+            End::Input(InputError::Read(ReadError::HalfFrame)) => tracing::debug!(%peer, "client disconnected"),
+            End::Input(InputError::Read(ReadError::Socket(_))) | End::Idle => {
+                tracing::debug!(%peer, %end, "connection closed")
+            }
+            End::Input(_) | End::WriteStalled => {
                 self.scope.server.metrics.connections.broken.inc();
                 log_refusal(PROTOCOL, &self.origin.session.listener, peer, end);
             }
