@@ -1,4 +1,4 @@
-//! What the Kafka, RocketMQ and HTTP listeners share. Framing and error codes stay with each protocol.
+//! What the Kafka, RocketMQ and HTTP listeners share. Codecs and error codes stay with each protocol.
 #![warn(missing_docs)]
 
 pub mod config;
@@ -7,4 +7,6 @@ pub mod handshake;
 pub mod listener;
 pub mod memory_pool;
 pub mod metrics;
+pub mod pipeline;
 pub mod proxy_protocol;
+pub mod write_buffer;

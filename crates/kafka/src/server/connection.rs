@@ -32,6 +32,7 @@ use duolog_frontend::frame_reader::ReadError;
 use duolog_frontend::handshake::{Established, HandshakeError, Stream, establish, log_refusal};
 use duolog_frontend::listener::Standing;
 use duolog_frontend::memory_pool::MemoryPool;
+use duolog_frontend::pipeline::{advance_during, advance_until};
 use futures_util::poll;
 use kafka_protocol::messages::ApiKey;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -180,12 +181,12 @@ async fn serve(
         read = read_requests(server, budget, gate, Reader::new(input), &mut responses, commits) => Some(read),
     };
     match read {
-        None => responses.finish().await.map_err(ConnectionError::Write),
+        None => advance_until(&mut responses, ResponseQueue::is_empty).await.map_err(ConnectionError::Write),
         // The client disconnected or was idle too long. Pending responses are dropped.
         Some(Ok(())) => Ok(()),
         Some(Err(error)) => {
             // Still write the responses to earlier requests that finish soon.
-            let _ = timeout(DRAIN_AFTER_ERROR, responses.finish()).await;
+            let _ = timeout(DRAIN_AFTER_ERROR, advance_until(&mut responses, ResponseQueue::is_empty)).await;
             Err(error)
         }
     }
@@ -206,7 +207,7 @@ async fn read_requests<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
     let mut idle = pin!(sleep(idle_max));
     loop {
         // Backpressure: a client that does not read its responses blocks here.
-        responses.make_room().await?;
+        advance_until(responses, ResponseQueue::has_room).await?;
         if !next_request(&mut reader, responses, idle.as_mut(), idle_max).await? {
             return Ok(());
         }
@@ -215,12 +216,12 @@ async fn read_requests<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
                 gate.peer.throttle.wait().await;
                 read_frame(&mut reader, budget, server.config.frame_bytes_max, frame_time_max).await
             });
-            responses.write_during(read).await??
+            advance_during(responses, read).await??
         };
         server.metrics.received_bytes.inc_by(4 + frame.bytes.len() as u64);
         if gate.intercepts(server, &frame.bytes)? {
             let reply = Box::pin(gate.sasl_request(server, &frame.bytes));
-            let Reply(response, close) = responses.write_during(reply).await??;
+            let Reply(response, close) = advance_during(responses, reply).await??;
             responses.push(Slot::Ready(Ok(Computed { response, reservation: None })));
             close.map_or(Ok(()), Err)?;
             continue;
@@ -231,7 +232,7 @@ async fn read_requests<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
             responses.push_produce(response).await;
         } else {
             let begun = pin!(begin(server, &gate.peer, (&response_slot, &mut commits), header, api, frame));
-            let slot = responses.write_during(begun).await??;
+            let slot = advance_during(responses, begun).await??;
             responses.push(slot);
         }
     }
@@ -251,7 +252,7 @@ async fn next_request<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
             Poll::Ready(begins) => Poll::Ready(Some(begins)),
             Poll::Pending => idle.as_mut().poll(cx).map(|()| None),
         });
-        let arrival = responses.write_during(arrival).await?;
+        let arrival = advance_during(responses, arrival).await?;
         match arrival {
             Some(begins) => return begins.map_err(|error| FrameError::Read(ReadError::Socket(error)).into()),
             None if responses.is_empty() => return Ok(false),

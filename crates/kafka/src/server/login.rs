@@ -7,6 +7,7 @@
 //! Until its first login a connection handles one small frame at a time, and takes nothing from the shared memory pool.
 
 use std::fmt::Display;
+use std::future::poll_fn;
 use std::mem;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use bytes::{Bytes, BytesMut};
 use duolog_frontend::frame_reader::ReadError;
 use duolog_frontend::handshake::{Stream, log_refusal};
 use duolog_frontend::memory_pool::MemoryPool;
+use duolog_frontend::write_buffer::WriteBuffer;
 use duolog_security::audit;
 use duolog_security::login::{CREDENTIALS_BYTES_MAX, FAILURE_DELAY, Login, LoginError};
 use duolog_security::sasl::{Mechanism, ServerExchange, Step};
@@ -111,7 +113,10 @@ impl Gate {
             let Reply(response, close) = self.before_login(server, bytes).await?;
             if let Some(pieces) = response.now()? {
                 server.metrics.sent_bytes.inc_by(pieces.bytes() as u64);
-                pieces.write_to(stream, server.config.write_timeout_ms).await.map_err(FrameError::from)?;
+                let mut buffer = WriteBuffer::default();
+                buffer.extend(pieces.0);
+                let stall_max = Duration::from_millis(server.config.write_timeout_ms);
+                poll_fn(|cx| buffer.poll_write(cx, stream, stall_max)).await.map_err(FrameError::from)?;
             }
             close.map_or(Ok(()), Err)?;
         }

@@ -1,6 +1,6 @@
 //! The responses of a connection, from the start of their requests until they are written.
 //!
-//! The queue has no task. It advances only inside its async methods, so a connection must do all its waiting in them.
+//! The queue has no task. It advances as the connection's [`Pipeline`].
 //! Each step polls every pending produce. A produce therefore completes, and releases its memory permit, even while an
 //! earlier response or the socket blocks.
 
@@ -9,9 +9,11 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use duolog_frontend::memory_pool::Reservation;
+use duolog_frontend::pipeline::Pipeline;
+use duolog_frontend::write_buffer::WriteBuffer;
 use kafka_protocol::messages::ApiKey;
 use tokio::io::AsyncWrite;
 use tokio::task::{JoinHandle, unconstrained};
@@ -19,7 +21,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::config::KafkaConfig;
 use crate::metrics::KafkaMetrics;
-use crate::protocol::response::{CloseReason, Pieces, Response, StallTimer};
+use crate::protocol::response::{CloseReason, Response};
 use crate::server::registry::Pending;
 
 /// The unwritten responses of a connection, in request order. After an error it is empty.
@@ -27,7 +29,8 @@ pub(super) struct ResponseQueue<'a, W> {
     config: &'a KafkaConfig,
     metrics: &'a KafkaMetrics,
     output: W,
-    /// The responses before `slots`.
+    buffer: WriteBuffer,
+    /// The responses in `buffer`, which precede `slots`.
     writing: Option<Writing>,
     slots: VecDeque<Slot>,
 }
@@ -48,9 +51,7 @@ pub(super) struct Computed {
 
 /// Consecutive responses that are written together.
 struct Writing {
-    pieces: Pieces,
     response_count: usize,
-    stall: StallTimer,
     _reservation: Option<Reservation>,
 }
 
@@ -65,7 +66,7 @@ pub(super) enum WriteError {
 
 impl<'a, W: AsyncWrite + Unpin> ResponseQueue<'a, W> {
     pub(super) fn new(config: &'a KafkaConfig, metrics: &'a KafkaMetrics, output: W) -> Self {
-        Self { config, metrics, output, writing: None, slots: VecDeque::new() }
+        Self { config, metrics, output, buffer: WriteBuffer::default(), writing: None, slots: VecDeque::new() }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -89,71 +90,17 @@ impl<'a, W: AsyncWrite + Unpin> ResponseQueue<'a, W> {
         self.push(slot);
     }
 
-    /// Writes responses until `future` resolves.
-    ///
-    /// # Cancel safety
-    /// The queue keeps its progress.
-    pub(super) async fn write_during<F: Future + Unpin>(&mut self, mut future: F) -> Result<F::Output, WriteError> {
-        let mut has_waited = false;
-        poll_fn(|cx| -> Poll<Result<F::Output, WriteError>> {
-            // The queue goes first after a wake-up, so that a busy reader cannot starve it. Otherwise it goes last, so
-            // that a burst of requests does not poll it once per request.
-            if has_waited {
-                self.advance(cx)?;
-            }
-            if let Poll::Ready(output) = Pin::new(&mut future).poll(cx) {
-                return Poll::Ready(Ok(output));
-            }
-            if !has_waited {
-                has_waited = true;
-                self.advance(cx)?;
-            }
-            Poll::Pending
-        })
-        .await
-    }
-
-    /// Writes responses until the queue has room for another.
-    pub(super) async fn make_room(&mut self) -> Result<(), WriteError> {
-        poll_fn(|cx| -> Poll<Result<(), WriteError>> {
-            if self.is_full() {
-                self.advance(cx)?;
-            }
-            if self.is_full() { Poll::Pending } else { Poll::Ready(Ok(())) }
-        })
-        .await
-    }
-
-    /// Writes all responses.
-    pub(super) async fn finish(&mut self) -> Result<(), WriteError> {
-        poll_fn(|cx| -> Poll<Result<(), WriteError>> {
-            self.advance(cx)?;
-            if self.is_empty() { Poll::Ready(Ok(())) } else { Poll::Pending }
-        })
-        .await
-    }
-
     /// The limit applies to the responses behind the first.
-    fn is_full(&self) -> bool {
+    pub(super) fn has_room(&self) -> bool {
         let writing = self.writing.as_ref().map_or(0, |writing| writing.response_count);
-        writing + self.slots.len() > self.config.pending_responses_max.max(1)
-    }
-
-    /// Makes all progress that is possible now. The task is woken when more is possible.
-    fn advance(&mut self, cx: &mut Context<'_>) -> Result<(), WriteError> {
-        for slot in &mut self.slots {
-            slot.poll_produce(cx, self.metrics);
-        }
-        let Poll::Ready(Err(error)) = self.poll_write(cx) else { return Ok(()) };
-        self.writing = None;
-        self.slots.clear();
-        Err(error)
+        writing + self.slots.len() <= self.config.pending_responses_max.max(1)
     }
 
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), WriteError>> {
         loop {
-            if let Some(writing) = &mut self.writing {
-                ready!(writing.pieces.poll_write_to(cx, &mut self.output, &mut writing.stall))?;
+            if self.writing.is_some() {
+                let stall_max = Duration::from_millis(self.config.write_timeout_ms);
+                ready!(self.buffer.poll_write(cx, &mut self.output, stall_max))?;
                 self.writing = None;
             }
             let Some(mut slot) = self.slots.pop_front() else { return Poll::Ready(Ok(())) };
@@ -171,11 +118,14 @@ impl<'a, W: AsyncWrite + Unpin> ResponseQueue<'a, W> {
     /// Starts to write a response, together with the complete frames that follow it. A [`Response::Late`] never
     /// follows, because it must be built after the earlier responses are written.
     fn begin_writing(&mut self, Computed { response, reservation }: Computed) -> Result<(), CloseReason> {
-        let Some(mut pieces) = response.now()? else { return Ok(()) };
+        let Some(pieces) = response.now()? else { return Ok(()) };
+        self.buffer.extend(pieces.0);
         let mut response_count = 1;
         while let Some(slot) = self.slots.pop_front() {
             match slot {
-                Slot::Ready(Ok(Computed { response: Response::Frame(next), reservation: None })) => pieces.append(next),
+                Slot::Ready(Ok(Computed { response: Response::Frame(next), reservation: None })) => {
+                    self.buffer.extend(next.0)
+                }
                 other => {
                     self.slots.push_front(other);
                     break;
@@ -183,10 +133,24 @@ impl<'a, W: AsyncWrite + Unpin> ResponseQueue<'a, W> {
             }
             response_count += 1;
         }
-        self.metrics.sent_bytes.inc_by(pieces.bytes() as u64);
-        let stall = StallTimer::new(self.config.write_timeout_ms);
-        self.writing = Some(Writing { pieces, response_count, stall, _reservation: reservation });
+        self.metrics.sent_bytes.inc_by(self.buffer.bytes() as u64);
+        self.writing = Some(Writing { response_count, _reservation: reservation });
         Ok(())
+    }
+}
+
+impl<W: AsyncWrite + Unpin> Pipeline for ResponseQueue<'_, W> {
+    type Error = WriteError;
+
+    fn advance(&mut self, cx: &mut Context<'_>) -> Result<(), WriteError> {
+        for slot in &mut self.slots {
+            slot.poll_produce(cx, self.metrics);
+        }
+        let Poll::Ready(Err(error)) = self.poll_write(cx) else { return Ok(()) };
+        self.writing = None;
+        self.buffer = WriteBuffer::default();
+        self.slots.clear();
+        Err(error)
     }
 }
 

@@ -1,13 +1,11 @@
-//! The frames that a connection has yet to write. All that are ready go out in one system call.
+//! The frames that a connection has yet to write, and the limits on their size.
 
-use std::collections::VecDeque;
-use std::io::{self, IoSlice};
-use std::mem;
-use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::io;
+use std::task::{Context, Poll};
+use std::time::Duration;
 
-use bytes::{Buf, Bytes};
 use duolog_broker::prometheus::Gauge;
+use duolog_frontend::write_buffer::WriteBuffer;
 use tokio::io::AsyncWrite;
 
 use crate::remoting::protocol::codec::{self, HeaderForm};
@@ -20,43 +18,28 @@ const NODE_BYTES_MAX: u64 = 256 << 20;
 const BYTES_GUARANTEED: usize = 256 << 10;
 /// A larger body is written from its own buffer.
 const COPIED_BYTES_MAX: usize = 4 << 10;
-/// Buffers per system call.
-const SLICES_MAX: usize = 64;
-/// The first allocation of a run of small frames.
-const TAIL_BYTES_MIN: usize = 1 << 10;
 
 pub(in crate::remoting) struct Outbox {
     /// The form of the client's last frame.
     pub(in crate::remoting) form: HeaderForm,
-    pieces: VecDeque<Bytes>,
-    /// The bytes after `pieces`.
-    tail: Vec<u8>,
-    /// The size of `pieces` and `tail`. It is part of `on_node`.
-    bytes: usize,
+    /// Its size is part of `on_node`.
+    buffer: WriteBuffer,
     on_node: Gauge,
-    needs_flush: bool,
     is_closed: bool,
 }
 
 impl Outbox {
     pub(in crate::remoting) fn new(on_node: Gauge) -> Self {
-        Self {
-            form: HeaderForm::Json,
-            pieces: VecDeque::new(),
-            tail: Vec::new(),
-            bytes: 0,
-            on_node,
-            needs_flush: false,
-            is_closed: false,
-        }
+        Self { form: HeaderForm::Json, buffer: WriteBuffer::default(), on_node, is_closed: false }
     }
 
     pub(in crate::remoting) fn bytes(&self) -> usize {
-        self.bytes
+        self.buffer.bytes()
     }
 
     pub(in crate::remoting) fn is_full(&self) -> bool {
-        self.bytes > BYTES_MAX || (self.bytes > BYTES_GUARANTEED && self.on_node.get() > NODE_BYTES_MAX)
+        self.buffer.bytes() > BYTES_MAX
+            || (self.buffer.bytes() > BYTES_GUARANTEED && self.on_node.get() > NODE_BYTES_MAX)
     }
 
     /// Appends a frame. Returns `false` if the outbox is closed.
@@ -64,21 +47,19 @@ impl Outbox {
         if self.is_closed {
             return false;
         }
-        if self.tail.is_empty() {
-            self.tail.reserve(TAIL_BYTES_MIN);
-        }
-        let start = self.tail.len();
-        codec::encode_head(&command, self.form, &mut self.tail);
-        let bytes = self.tail.len() - start + command.body.len();
-        self.bytes += bytes;
-        self.on_node.inc_by(bytes as u64);
+        let before = self.buffer.bytes();
+        self.buffer.append_with(|tail| codec::encode_head(&command, self.form, tail));
         if command.body.len() <= COPIED_BYTES_MAX {
-            self.tail.extend_from_slice(&command.body);
+            self.buffer.append_with(|tail| tail.extend_from_slice(&command.body));
         } else {
-            self.seal_tail();
-            self.pieces.push_back(command.body);
+            self.buffer.extend([command.body]);
         }
+        self.on_node.inc_by((self.buffer.bytes() - before) as u64);
         true
+    }
+
+    pub(in crate::remoting) fn is_blocked(&self) -> bool {
+        self.buffer.is_blocked()
     }
 
     /// Writes and flushes everything.
@@ -86,58 +67,20 @@ impl Outbox {
         &mut self,
         cx: &mut Context<'_>,
         output: &mut W,
+        stall_max: Duration,
     ) -> Poll<io::Result<()>> {
-        while self.bytes > 0 {
-            // While the socket is blocked, small frames keep sharing the tail.
-            if self.pieces.is_empty() {
-                self.seal_tail();
-            }
-            let mut slices = [IoSlice::new(&[]); SLICES_MAX];
-            let count = self.pieces.len().min(SLICES_MAX - 1);
-            for (slice, piece) in slices.iter_mut().zip(&self.pieces).take(count) {
-                *slice = IoSlice::new(piece);
-            }
-            let with_tail = count == self.pieces.len() && !self.tail.is_empty();
-            slices[count] = IoSlice::new(&self.tail);
-            let slices = &slices[..count + usize::from(with_tail)];
-            let written = ready!(Pin::new(&mut *output).poll_write_vectored(cx, slices))?;
-            if written == 0 {
-                return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
-            }
-            self.consume(written);
+        let before = self.buffer.bytes();
+        let result = self.buffer.poll_write(cx, output, stall_max);
+        if self.buffer.bytes() < before {
+            self.on_node.dec_by((before - self.buffer.bytes()) as u64);
         }
-        if self.needs_flush {
-            ready!(Pin::new(output).poll_flush(cx))?;
-            self.needs_flush = false;
-        }
-        Poll::Ready(Ok(()))
+        result
     }
 
     /// Discards all frames, also future ones.
     pub(in crate::remoting) fn close(&mut self) {
-        self.on_node.dec_by(self.bytes as u64);
+        self.on_node.dec_by(self.buffer.bytes() as u64);
         *self = Self { is_closed: true, ..Self::new(self.on_node.clone()) };
-    }
-
-    fn seal_tail(&mut self) {
-        self.pieces.push_back(mem::take(&mut self.tail).into());
-    }
-
-    fn consume(&mut self, mut written: usize) {
-        self.needs_flush = true;
-        self.bytes -= written;
-        self.on_node.dec_by(written as u64);
-        while written > 0 {
-            if self.pieces.is_empty() {
-                self.seal_tail();
-            }
-            let count = written.min(self.pieces[0].len());
-            self.pieces[0].advance(count);
-            if self.pieces[0].is_empty() {
-                self.pieces.pop_front();
-            }
-            written -= count;
-        }
     }
 }
 
@@ -145,6 +88,7 @@ impl Outbox {
 mod tests {
     use std::future::poll_fn;
 
+    use duolog_frontend::write_buffer::SLICES_MAX;
     use tokio::io::AsyncReadExt;
 
     use super::*;
@@ -164,7 +108,7 @@ mod tests {
             assert_eq!(unread.get(), expected.len() as u64);
             let (mut output, mut input) = tokio::io::duplex(pipe_bytes);
             let mut received = vec![0; expected.len()];
-            let write = poll_fn(|cx| outbox.poll_write(cx, &mut output));
+            let write = poll_fn(|cx| outbox.poll_write(cx, &mut output, Duration::from_secs(60)));
             tokio::try_join!(write, input.read_exact(&mut received)).unwrap();
             assert!(received == expected, "pipe of {pipe_bytes} bytes");
             assert_eq!(unread.get(), 0);

@@ -14,6 +14,7 @@
 //! - When the connection ends, long polls are dropped and all other requests complete.
 
 use std::future::poll_fn;
+use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -26,6 +27,7 @@ use duolog_frontend::frame_reader::ReadError;
 use duolog_frontend::handshake::{Established, HandshakeError, Stream, establish, log_refusal};
 use duolog_frontend::listener::Standing;
 use duolog_frontend::memory_pool::{MemoryPool, Reservation};
+use duolog_frontend::pipeline::{Pipeline, advance_during, advance_until};
 use duolog_types::{Principal, Protocol, Session};
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -193,8 +195,6 @@ struct Task<'a, W> {
     /// When the last request passed authentication.
     heard_at: Instant,
     idle: Pin<Box<Sleep>>,
-    /// Set while the socket blocks a write.
-    write_stall: Option<Pin<Box<Sleep>>>,
 }
 
 /// Also runs when the task is aborted.
@@ -217,7 +217,6 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
             poll_bytes: 0,
             heard_at: Instant::now(),
             idle: Box::pin(sleep(IDLE_TIME_MAX)),
-            write_stall: None,
         }
     }
 
@@ -240,7 +239,8 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
         poll_fn(|cx| {
             // A stalled write closes the outbox, and the requests continue.
             let _ = self.advance(cx);
-            if self.is_busy() || self.write_stall.is_some() { Poll::Pending } else { Poll::Ready(()) }
+            let is_blocked = self.scope.connection.outbox.lock().is_blocked();
+            if self.is_busy() || is_blocked { Poll::Pending } else { Poll::Ready(()) }
         })
         .await;
     }
@@ -248,11 +248,11 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
     /// Reads a frame, and starts its request.
     async fn read_request<R: AsyncRead + Unpin>(&mut self, reader: &mut Reader<R>) -> Result<(), End> {
         let Scope { server, budgets, connection, standing } = self.scope;
-        poll_fn(|cx| self.poll_room(cx)).await?;
+        advance_until(self, Self::has_room).await?;
         let budget = if self.is_stranger { &budgets.strangers } else { &budgets.clients };
         let Frame { mut command, form, bytes, permit } = {
             let read = pin!(read_frame(reader, budget));
-            self.advance_during(read).await??
+            advance_during(self, read).await??
         };
         server.metrics.received_bytes.inc_by(bytes as u64);
         connection.outbox.lock().form = form;
@@ -281,7 +281,7 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
             None => {
                 let budget = if self.is_stranger { &budgets.strangers } else { &budgets.clients };
                 let admit = pin!(budget.admit(bytes));
-                self.advance_during(admit).await?
+                advance_during(self, admit).await?
             }
         };
         let request = self.start(command, Reservation::new(&server.metrics.requests_bytes, bytes, Some(permit)));
@@ -332,87 +332,19 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
         self.requests.len() < REQUESTS_MAX && outbox.bytes() <= bytes_max && !outbox.is_full()
     }
 
-    /// Advances until another frame may be read.
-    fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), End>> {
-        if self.has_room() {
-            return Poll::Ready(Ok(()));
-        }
-        self.advance(cx)?;
-        if self.has_room() { Poll::Ready(Ok(())) } else { Poll::Pending }
-    }
-
-    /// Advances until `future` resolves.
-    async fn advance_during<F: Future + Unpin>(&mut self, mut future: F) -> Result<F::Output, End> {
-        let mut has_waited = false;
-        poll_fn(|cx| -> Poll<Result<F::Output, End>> {
-            // Requests go first after a wake-up, so that a busy reader cannot starve them. Otherwise they go last, so
-            // that a burst of requests causes one write.
-            if has_waited {
-                self.advance(cx)?;
-            }
-            if let Poll::Ready(output) = future.poll_unpin(cx) {
-                return Poll::Ready(Ok(output));
-            }
-            if !has_waited {
-                has_waited = true;
-                self.advance(cx)?;
-            }
-            self.poll_idle(cx).map(|()| Err(End::Idle))
-        })
-        .await
-    }
-
-    /// Makes all progress that is possible now. The task is woken when more is possible.
-    fn advance(&mut self, cx: &mut Context<'_>) -> Result<(), End> {
-        while let Poll::Ready(Some(_)) = self.requests.poll_next_unpin(cx) {}
-        while let Poll::Ready(Some(bytes)) = self.polls.poll_next_unpin(cx) {
-            self.poll_bytes -= bytes;
-        }
-        self.write(cx)
-    }
-
     fn write(&mut self, cx: &mut Context<'_>) -> Result<(), End> {
         let Scope { server, connection, .. } = self.scope;
         connection.writer.register(cx.waker());
         let mut outbox = connection.outbox.lock();
         let before = outbox.bytes();
-        let result = outbox.poll_write(cx, &mut self.output);
+        let result = outbox.poll_write(cx, &mut self.output, WRITE_STALL_MAX);
         if outbox.bytes() < before {
             server.metrics.sent_bytes.inc_by((before - outbox.bytes()) as u64);
-            self.write_stall = None;
         }
-        let result = match result {
-            Poll::Ready(Ok(())) => Ok(()),
-            // Reading continues to the end of the stream, which may still hold one-way requests.
-            Poll::Ready(Err(_)) => {
-                outbox.close();
-                Ok(())
-            }
-            Poll::Pending => {
-                let stall = self.write_stall.get_or_insert_with(|| Box::pin(sleep(WRITE_STALL_MAX)));
-                if stall.poll_unpin(cx).is_pending() {
-                    return Ok(());
-                }
-                outbox.close();
-                Err(End::WriteStalled)
-            }
-        };
-        self.write_stall = None;
-        result
-    }
-
-    /// The timer is moved only when it fires, so that a request does not touch it.
-    fn poll_idle(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        while self.idle.poll_unpin(cx).is_ready() {
-            let now = Instant::now();
-            let left = IDLE_TIME_MAX.saturating_sub(now - self.heard_at);
-            match (left.is_zero(), self.is_busy()) {
-                (true, false) => return Poll::Ready(()),
-                (true, true) => self.idle.as_mut().reset(now + IDLE_TIME_MAX),
-                (false, _) => self.idle.as_mut().reset(now + left),
-            }
-        }
-        Poll::Pending
+        let Poll::Ready(Err(error)) = result else { return Ok(()) };
+        outbox.close();
+        // After a socket error, reading continues to the end of the stream, which may still hold one-way requests.
+        if error.kind() == io::ErrorKind::TimedOut { Err(End::WriteStalled) } else { Ok(()) }
     }
 
     fn log(&self, end: &End) {
@@ -427,6 +359,32 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
                 log_refusal(PROTOCOL, &self.origin.session.listener, peer, end);
             }
         }
+    }
+}
+
+impl<W: AsyncWrite + Unpin> Pipeline for Task<'_, W> {
+    type Error = End;
+
+    fn advance(&mut self, cx: &mut Context<'_>) -> Result<(), End> {
+        while let Poll::Ready(Some(_)) = self.requests.poll_next_unpin(cx) {}
+        while let Poll::Ready(Some(bytes)) = self.polls.poll_next_unpin(cx) {
+            self.poll_bytes -= bytes;
+        }
+        self.write(cx)
+    }
+
+    /// The timer is moved only when it fires, so that a request does not touch it.
+    fn poll_idle(&mut self, cx: &mut Context<'_>) -> Poll<End> {
+        while self.idle.poll_unpin(cx).is_ready() {
+            let now = Instant::now();
+            let left = IDLE_TIME_MAX.saturating_sub(now - self.heard_at);
+            match (left.is_zero(), self.is_busy()) {
+                (true, false) => return Poll::Ready(End::Idle),
+                (true, true) => self.idle.as_mut().reset(now + IDLE_TIME_MAX),
+                (false, _) => self.idle.as_mut().reset(now + left),
+            }
+        }
+        Poll::Pending
     }
 }
 

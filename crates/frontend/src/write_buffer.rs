@@ -1,0 +1,138 @@
+//! The bytes that a Kafka or remoting connection has yet to write. All that are ready go out in one system call.
+
+use std::collections::VecDeque;
+use std::io::{self, IoSlice};
+use std::mem;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::{Buf, Bytes};
+use tokio::io::AsyncWrite;
+use tokio::time::{Sleep, sleep};
+
+/// Buffers per system call.
+pub const SLICES_MAX: usize = 64;
+
+/// The first allocation of a run of small frames.
+const TAIL_BYTES_MIN: usize = 1 << 10;
+
+/// A queue of buffers for vectored writes. Its owner limits its size.
+#[derive(Default)]
+pub struct WriteBuffer {
+    pieces: VecDeque<Bytes>,
+    /// The bytes after `pieces`.
+    tail: Vec<u8>,
+    /// The size of `pieces` and `tail`.
+    bytes: usize,
+    needs_flush: bool,
+    /// Set while the socket blocks a write.
+    stall: Option<Pin<Box<Sleep>>>,
+}
+
+impl WriteBuffer {
+    /// The number of unwritten bytes.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Whether the last write waits for the socket.
+    #[must_use]
+    pub fn is_blocked(&self) -> bool {
+        self.stall.is_some()
+    }
+
+    /// Appends buffers without copying them.
+    pub fn extend(&mut self, pieces: impl IntoIterator<Item = Bytes>) {
+        if !self.tail.is_empty() {
+            self.seal_tail();
+        }
+        for piece in pieces.into_iter().filter(|piece| !piece.is_empty()) {
+            self.bytes += piece.len();
+            self.pieces.push_back(piece);
+        }
+    }
+
+    /// Lets `encode` append to a buffer that consecutive small frames share.
+    pub fn append_with(&mut self, encode: impl FnOnce(&mut Vec<u8>)) {
+        if self.tail.is_empty() {
+            self.tail.reserve(TAIL_BYTES_MIN);
+        }
+        let start = self.tail.len();
+        encode(&mut self.tail);
+        self.bytes += self.tail.len() - start;
+    }
+
+    /// Writes and flushes everything. TLS packs the buffers of one write into as few records as possible.
+    ///
+    /// # Errors
+    /// Socket errors; `TimedOut` if the client reads nothing for `stall_max`.
+    pub fn poll_write<W: AsyncWrite + Unpin>(
+        &mut self,
+        cx: &mut Context<'_>,
+        output: &mut W,
+        stall_max: Duration,
+    ) -> Poll<io::Result<()>> {
+        let result = self.poll_drain(cx, Pin::new(output));
+        if result.is_ready() {
+            self.stall = None;
+            return result;
+        }
+        let stall = self.stall.get_or_insert_with(|| Box::pin(sleep(stall_max)));
+        stall.as_mut().poll(cx).map(|()| Err(io::ErrorKind::TimedOut.into()))
+    }
+
+    fn poll_drain<W: AsyncWrite>(&mut self, cx: &mut Context<'_>, mut output: Pin<&mut W>) -> Poll<io::Result<()>> {
+        while self.bytes > 0 {
+            // While the socket is blocked, small frames keep sharing the tail.
+            if self.pieces.is_empty() {
+                self.seal_tail();
+            }
+            match ready!(self.poll_write_once(cx, output.as_mut()))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                written => self.consume(written),
+            }
+        }
+        if self.needs_flush {
+            ready!(output.poll_flush(cx))?;
+            self.needs_flush = false;
+            self.pieces.shrink_to(SLICES_MAX);
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_write_once<W: AsyncWrite>(&self, cx: &mut Context<'_>, output: Pin<&mut W>) -> Poll<io::Result<usize>> {
+        let count = SLICES_MAX.min(self.pieces.len() + usize::from(!self.tail.is_empty()));
+        if count == 1 {
+            return output.poll_write(cx, &self.pieces[0]);
+        }
+        // The slice after the last piece is the tail.
+        let mut slices = [IoSlice::new(&self.tail); SLICES_MAX];
+        for (slice, piece) in slices.iter_mut().zip(&self.pieces) {
+            *slice = IoSlice::new(piece);
+        }
+        output.poll_write_vectored(cx, &slices[..count])
+    }
+
+    fn seal_tail(&mut self) {
+        self.pieces.push_back(mem::take(&mut self.tail).into());
+    }
+
+    fn consume(&mut self, mut written: usize) {
+        self.needs_flush = true;
+        self.bytes -= written;
+        self.stall = None;
+        while written > 0 {
+            if self.pieces.is_empty() {
+                self.seal_tail();
+            }
+            let count = written.min(self.pieces[0].len());
+            self.pieces[0].advance(count);
+            if self.pieces[0].is_empty() {
+                self.pieces.pop_front();
+            }
+            written -= count;
+        }
+    }
+}
