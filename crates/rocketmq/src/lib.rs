@@ -10,10 +10,10 @@
 //! Each module imports only those above it:
 //!
 //! - [`proto`]: the generated protocol types. [`config`]: settings. [`metrics`]: counters.
-//! - `common`: RocketMQ's rules for messages, receipt handles, signatures, queue allocation and error codes.
+//! - `common`: the rules that both protocols share: names, receipt handles, quotas and transaction checks.
 //! - `grpc`: [`RocketmqServer`], the handshake and the service. Its folders are `api` (one file per RPC), `auth`
-//!   (signatures and ACLs), `clients` (registry, settings, transaction checks), `limits` (request and response memory)
-//!   and `routing` (forwarding to the leader).
+//!   (signatures and ACLs), `clients` (registry, settings), `limits` (request and response memory),
+//!   `protocol` (validation, conversion and error codes) and `routing` (forwarding to the leader).
 //! - `remoting`: [`RemotingServer`], the name server and the brokers of the classic clients. Its folders are `protocol`
 //!   (wire formats), `connection` (reading, writing and their limits) and `api` (one file per family of requests).
 //! - [`testing`]: a client's frames of the remoting protocol.
@@ -30,9 +30,9 @@ pub mod metrics;
 pub mod proto;
 pub mod testing;
 
-pub use common::describe::{MessageParts, parts_of, read_transaction_id, transaction_id};
 pub use common::transaction_checks::{Producers, check_transactions};
 pub use config::{AccessConfig, RemotingConfig, RocketmqConfig};
+pub use grpc::protocol::describe::{MessageParts, parts_of, read_transaction_id, transaction_id};
 pub use grpc::server::RocketmqServer;
 pub use metrics::{RemotingMetrics, RocketmqMetrics};
 pub use remoting::consumers::{RemotingConsumer, RemotingConsumers};

@@ -13,15 +13,17 @@ use bytes::{Buf, BufMut};
 use duolog_broker::api::messages::{DeferredHandle, DeliveryId, ReceiptHandle};
 use duolog_types::{LogIndex, Offset, Term, TopicId, TopicPartition};
 
-use crate::common::error_codes::RequestError;
-use crate::proto::Code;
-
 const RECEIPT: u8 = b'R';
 const RECEIPT_BYTES: usize = 1 + 20 + 8 + 16;
 const DEFERRED: u8 = b'H';
 const DEFERRED_BYTES_MIN: usize = 1 + 20 + 8 + 4 + 8;
 /// Longer handles are rejected without decoding.
 const TEXT_BYTES_MAX: usize = 1_024;
+
+/// The error for a malformed handle. It has the start of the text.
+#[derive(Debug, thiserror::Error)]
+#[error("{0:?} is not a valid handle")]
+pub(crate) struct InvalidHandle(String);
 
 pub(crate) fn write_receipt(receipt: &ReceiptHandle) -> String {
     let mut bytes = Vec::with_capacity(RECEIPT_BYTES);
@@ -32,7 +34,7 @@ pub(crate) fn write_receipt(receipt: &ReceiptHandle) -> String {
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
-pub(crate) fn read_receipt(text: &str) -> Result<ReceiptHandle, RequestError> {
+pub(crate) fn read_receipt(text: &str) -> Result<ReceiptHandle, InvalidHandle> {
     let bytes = decode(text).filter(|bytes| bytes.len() == RECEIPT_BYTES && bytes[0] == RECEIPT);
     let bytes = bytes.ok_or_else(|| invalid_handle(text))?;
     let mut rest = &bytes[1..];
@@ -52,7 +54,7 @@ pub(crate) fn write_hidden(handle: &DeferredHandle, message_id: &str) -> String 
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
-pub(crate) fn read_hidden(text: &str) -> Result<(DeferredHandle, String), RequestError> {
+pub(crate) fn read_hidden(text: &str) -> Result<(DeferredHandle, String), InvalidHandle> {
     let bytes = decode(text).filter(|bytes| bytes.len() >= DEFERRED_BYTES_MIN && bytes[0] == DEFERRED);
     let bytes = bytes.ok_or_else(|| invalid_handle(text))?;
     let mut rest = &bytes[1..];
@@ -70,9 +72,8 @@ fn decode(text: &str) -> Option<Vec<u8>> {
     URL_SAFE_NO_PAD.decode(text).ok()
 }
 
-fn invalid_handle(text: &str) -> RequestError {
-    let shown: String = text.chars().take(80).collect();
-    RequestError::new(Code::InvalidReceiptHandle, format!("{shown:?} is not a valid handle"))
+fn invalid_handle(text: &str) -> InvalidHandle {
+    InvalidHandle(text.chars().take(80).collect())
 }
 
 fn put_partition(bytes: &mut Vec<u8>, partition: TopicPartition) {
@@ -117,10 +118,10 @@ mod tests {
         let hidden =
             write_hidden(&DeferredHandle { partition: PARTITION, index: LogIndex(1), slot: 0, term: Term(1) }, "");
         for bad in ["", "nonsense", &receipt[1..], &receipt[..20], &format!("{receipt}AA"), hidden.as_str()] {
-            assert_eq!(read_receipt(bad).unwrap_err().code(), Code::InvalidReceiptHandle, "{bad}");
+            assert!(read_receipt(bad).is_err(), "{bad}");
         }
         for bad in ["", "nonsense", &hidden[..30], receipt.as_str(), &"A".repeat(2_000)] {
-            assert_eq!(read_hidden(bad).unwrap_err().code(), Code::InvalidReceiptHandle, "{bad}");
+            assert!(read_hidden(bad).is_err(), "{bad}");
         }
     }
 }

@@ -9,9 +9,10 @@ use std::task::{Context, Poll};
 use prost::Message as _;
 use tokio_stream::Stream;
 
-use crate::common::time::{now, to_duration, to_timestamp};
+use crate::common::message::now;
 use crate::grpc::api::change_invisible_duration;
 use crate::grpc::limits::response_budget::UnreadItems;
+use crate::grpc::protocol::time::{to_duration, to_timestamp};
 use crate::grpc::request_context::RequestContext;
 use crate::grpc::server_state::ServerState;
 use crate::proto::receive_message_response::Content;

@@ -6,8 +6,8 @@ use prost::Message;
 use tokio_stream::{Stream, StreamExt};
 use tonic::{Request, Response, Status};
 
-use crate::common::error_codes::RequestError;
 use crate::grpc::limits::request_budget::admit_forwarded;
+use crate::grpc::protocol::error_codes::RequestError;
 use crate::grpc::request_context::RequestContext;
 use crate::grpc::routing::forward::Forwarded;
 use crate::grpc::server_state::ServerState;

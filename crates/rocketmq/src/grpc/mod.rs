@@ -8,6 +8,7 @@ mod forwarded;
 pub(crate) mod handshake;
 pub(crate) mod limits;
 pub(crate) mod names;
+pub(crate) mod protocol;
 pub(crate) mod request_context;
 pub(crate) mod routing;
 pub mod server;

@@ -4,8 +4,8 @@ use duolog_broker::api::messages::Consumer;
 use duolog_record::group::GroupId;
 use duolog_types::limits;
 
-use crate::common::error_codes::RequestError;
 use crate::common::names;
+use crate::grpc::protocol::error_codes::RequestError;
 use crate::grpc::request_context::RequestContext;
 use crate::proto::{Code, Resource};
 

@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
 
-use crate::common::error_codes::RequestError;
-use crate::common::signature::{DATE_TIME, Signature};
 use crate::grpc::handshake::Peer;
+use crate::grpc::protocol::error_codes::RequestError;
+use crate::grpc::protocol::signature::{DATE_TIME, Signature};
 use crate::metrics::Call;
 use crate::proto::Code;
 

@@ -9,10 +9,10 @@ use duolog_broker::{Broker, CallService};
 use duolog_frontend::memory_pool::MemoryPool;
 use tokio_util::sync::CancellationToken;
 
-use crate::common::error_codes::RequestError;
 use crate::config::RocketmqConfig;
 use crate::grpc::clients::client_registry::Clients;
 use crate::grpc::limits::response_budget::{TIMEOUT, UnreadResponses};
+use crate::grpc::protocol::error_codes::RequestError;
 use crate::metrics::RocketmqMetrics;
 
 /// Shared by all connections; cheap to clone.

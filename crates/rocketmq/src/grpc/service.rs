@@ -7,12 +7,12 @@ use std::time::Instant;
 use tokio_stream::{Stream, iter};
 use tonic::{Request, Response, Status, Streaming, async_trait};
 
-use crate::common::error_codes::{RequestError, ok};
 use crate::grpc::api;
 use crate::grpc::auth::access::{RequiredActions, authorize_request, reauthorize_request};
 use crate::grpc::delivery::Delivery;
 use crate::grpc::limits::quotas;
 use crate::grpc::limits::response_budget::UnreadItems;
+use crate::grpc::protocol::error_codes::{RequestError, ok};
 use crate::grpc::request_context::RequestContext;
 use crate::grpc::server_state::ServerState;
 use crate::grpc::status::UnaryResponse;

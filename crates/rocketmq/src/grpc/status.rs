@@ -1,6 +1,6 @@
 //! The status field that all unary responses share.
 
-use crate::common::error_codes::RequestError;
+use crate::grpc::protocol::error_codes::RequestError;
 use crate::proto::{self, Code, Status};
 
 /// A response with a top-level status.

@@ -22,7 +22,7 @@ use super::protocol::command::Command;
 use super::protocol::error::{RemotingError, Result};
 use super::request::{Origin, Request};
 use super::server_state::Server;
-use crate::common::signature::NO_SECRET;
+use crate::common::NO_SECRET;
 
 const ACCESS_KEY: &str = "AccessKey";
 const SIGNATURE: &str = "Signature";

@@ -3,9 +3,9 @@
 use duolog_broker::api::messages::ReceiptHandle;
 use duolog_types::NodeId;
 
-use crate::common::error_codes::{RequestError, ok, overall};
 use crate::common::receipt_handle;
 use crate::grpc::names;
+use crate::grpc::protocol::error_codes::{RequestError, ok, overall};
 use crate::grpc::request_context::RequestContext;
 use crate::grpc::routing::forward;
 use crate::grpc::routing::route::scatter;
@@ -31,7 +31,7 @@ pub(crate) async fn handle(
                 items.push((receipt.partition, (receipt, place)));
                 places.push(place);
             }
-            Err(rejection) => statuses[place] = Some(rejection.status()),
+            Err(error) => statuses[place] = Some(RequestError::from(error).status()),
         }
     }
     let deadline = context.deadline(server.retry());

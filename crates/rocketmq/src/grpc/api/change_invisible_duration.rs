@@ -3,10 +3,10 @@
 use duolog_types::RetryPolicy;
 
 use super::invisible_ms;
-use crate::common::error_codes::RequestError;
 use crate::common::receipt_handle;
-use crate::common::time::to_duration;
 use crate::grpc::names;
+use crate::grpc::protocol::error_codes::RequestError;
+use crate::grpc::protocol::time::to_duration;
 use crate::grpc::request_context::RequestContext;
 use crate::grpc::routing::route::at_leader;
 use crate::grpc::server_state::ServerState;

@@ -1,8 +1,8 @@
 //! ForwardMessageToDeadLetterQueue: a consumer moves a message to the dead-letter topic.
 
-use crate::common::error_codes::RequestError;
 use crate::common::receipt_handle;
 use crate::grpc::names;
+use crate::grpc::protocol::error_codes::RequestError;
 use crate::grpc::request_context::RequestContext;
 use crate::grpc::routing::route::at_leader;
 use crate::grpc::server_state::ServerState;

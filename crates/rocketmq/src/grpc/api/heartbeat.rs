@@ -1,6 +1,6 @@
 //! Heartbeat: keeps a client registered and its auto-renewed messages invisible.
 
-use crate::common::error_codes::RequestError;
+use crate::grpc::protocol::error_codes::RequestError;
 use crate::grpc::request_context::RequestContext;
 use crate::grpc::server_state::ServerState;
 use crate::proto::{HeartbeatRequest, HeartbeatResponse};

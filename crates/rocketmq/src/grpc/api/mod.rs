@@ -18,8 +18,8 @@ pub(crate) mod send_message;
 pub(crate) mod telemetry;
 pub(crate) mod update_offset;
 
-use crate::common::error_codes::RequestError;
 use crate::common::pop::INVISIBLE_MS_MAX;
+use crate::grpc::protocol::error_codes::RequestError;
 use crate::proto::Code;
 
 /// Error for the lite topic RPCs.
@@ -29,7 +29,7 @@ pub(crate) fn not_implemented(call: &str) -> RequestError {
 
 /// Validates an invisible duration and returns it in milliseconds.
 fn invisible_ms(duration: Option<&prost_types::Duration>, ms_min: u64) -> Result<u64, RequestError> {
-    let ms = duration.and_then(crate::common::time::from_duration);
+    let ms = duration.and_then(crate::grpc::protocol::time::from_duration);
     ms.filter(|ms| (ms_min..=INVISIBLE_MS_MAX).contains(ms)).ok_or_else(|| {
         let found = duration.map_or("none".to_owned(), |found| format!("{} s and {} ns", found.seconds, found.nanos));
         RequestError::new(

@@ -1,7 +1,7 @@
 //! NotifyClientTermination: a client shuts down. Its auto-renewed messages become visible soon, the others when their
 //! invisible duration ends.
 
-use crate::common::error_codes::RequestError;
+use crate::grpc::protocol::error_codes::RequestError;
 use crate::grpc::request_context::RequestContext;
 use crate::grpc::server_state::ServerState;
 use crate::proto::{NotifyClientTerminationRequest, NotifyClientTerminationResponse};

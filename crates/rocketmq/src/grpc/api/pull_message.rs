@@ -10,12 +10,12 @@ use tokio::time::Instant;
 
 use super::queue::Queue;
 use super::receive_message::{filter_of, nothing};
-use crate::common::convert::{RecordLocation, to_message};
-use crate::common::error_codes::{RequestError, ok};
-use crate::common::time::from_duration;
 use crate::grpc::clients::settings::{POLL_MS, RECEIVE_BATCH_MAX};
 use crate::grpc::limits::quotas;
 use crate::grpc::names;
+use crate::grpc::protocol::convert::{RecordLocation, to_message};
+use crate::grpc::protocol::error_codes::{RequestError, ok};
+use crate::grpc::protocol::time::from_duration;
 use crate::grpc::request_context::RequestContext;
 use crate::grpc::routing::forward;
 use crate::grpc::routing::route::{Leader, leader_of, retries};

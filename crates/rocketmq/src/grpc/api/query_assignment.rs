@@ -9,9 +9,9 @@ use duolog_types::allocation::{assigned, nearby};
 use duolog_types::{AssignmentStrategy, MachineRooms};
 
 use super::query_route::queue_of;
-use crate::common::error_codes::RequestError;
 use crate::grpc::clients::settings;
 use crate::grpc::names;
+use crate::grpc::protocol::error_codes::RequestError;
 use crate::grpc::request_context::RequestContext;
 use crate::grpc::routing::addresses::Addresses;
 use crate::grpc::server_state::ServerState;

@@ -5,8 +5,8 @@
 use duolog_broker::api::{EpochCheck, OffsetQuery, TopicRef};
 
 use super::queue::Queue;
-use crate::common::error_codes::RequestError;
-use crate::common::time::from_timestamp;
+use crate::grpc::protocol::error_codes::RequestError;
+use crate::grpc::protocol::time::from_timestamp;
 use crate::grpc::request_context::RequestContext;
 use crate::grpc::routing::route::at_leader;
 use crate::grpc::server_state::ServerState;

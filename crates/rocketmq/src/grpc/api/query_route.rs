@@ -4,9 +4,9 @@
 use duolog_broker::api::{PartitionView, TopicRef, TopicView};
 use duolog_types::NodeId;
 
-use crate::common::error_codes::RequestError;
-use crate::common::validator::accepted;
 use crate::grpc::names;
+use crate::grpc::protocol::error_codes::RequestError;
+use crate::grpc::protocol::validator::accepted;
 use crate::grpc::request_context::RequestContext;
 use crate::grpc::routing::addresses::Addresses;
 use crate::grpc::server_state::ServerState;

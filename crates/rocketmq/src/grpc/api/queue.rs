@@ -3,8 +3,8 @@
 use duolog_broker::api::{TopicRef, TopicView};
 use duolog_types::TopicPartition;
 
-use crate::common::error_codes::RequestError;
 use crate::grpc::names;
+use crate::grpc::protocol::error_codes::RequestError;
 use crate::grpc::routing::route::partition_view;
 use crate::grpc::server_state::ServerState;
 use crate::proto::{Code, MessageQueue};

@@ -1,7 +1,7 @@
 //! RecallMessage: cancels a delayed message.
 
-use crate::common::error_codes::RequestError;
 use crate::common::receipt_handle;
+use crate::grpc::protocol::error_codes::RequestError;
 use crate::grpc::request_context::RequestContext;
 use crate::grpc::routing::route::at_leader;
 use crate::grpc::server_state::ServerState;

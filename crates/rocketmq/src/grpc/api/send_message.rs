@@ -10,15 +10,16 @@ use duolog_types::limits::DELAY_MS_MAX;
 use duolog_types::{NodeId, TimestampMs, TimestampType, TopicPartition, partition_of_message_group};
 use tokio::time::Instant;
 
-use crate::common::convert::{Stamp, to_batch};
-use crate::common::error_codes::{RequestError, ok, overall};
-use crate::common::normalize::normalize;
+use crate::common::message::now;
 use crate::common::receipt_handle;
 use crate::common::sending::{confirm_lease, on_commit};
-use crate::common::time::{from_duration, from_timestamp, now};
-use crate::common::validator::{self, Kind};
 use crate::grpc::limits::quotas;
 use crate::grpc::names;
+use crate::grpc::protocol::convert::{Stamp, to_batch};
+use crate::grpc::protocol::error_codes::{RequestError, ok, overall};
+use crate::grpc::protocol::normalize::normalize;
+use crate::grpc::protocol::time::{from_duration, from_timestamp};
+use crate::grpc::protocol::validator::{self, Kind};
 use crate::grpc::request_context::RequestContext;
 use crate::grpc::routing::forward;
 use crate::grpc::routing::route::scatter;
@@ -249,7 +250,7 @@ fn confirm(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::common::time::{to_duration, to_timestamp};
+    use crate::grpc::protocol::time::{to_duration, to_timestamp};
 
     #[test]
     fn message_group_overrides_producers_partition() {

@@ -10,11 +10,11 @@ use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-use crate::common::error_codes::{RequestError, ok};
 use crate::grpc::auth::access::{RequiredActions, authenticate, authorize, verify_signature};
 use crate::grpc::clients::client_registry::Commands;
 use crate::grpc::clients::settings;
 use crate::grpc::names;
+use crate::grpc::protocol::error_codes::{RequestError, ok};
 use crate::grpc::request_context::RequestContext;
 use crate::grpc::server_state::ServerState;
 use crate::proto::settings::PubSub;

@@ -6,8 +6,8 @@ use duolog_broker::api::{OffsetCommits, PartitionOffset, TopicRef};
 use duolog_types::Offset;
 
 use super::queue::Queue;
-use crate::common::error_codes::RequestError;
 use crate::grpc::names;
+use crate::grpc::protocol::error_codes::RequestError;
 use crate::grpc::request_context::RequestContext;
 use crate::grpc::routing::route::at_coordinator;
 use crate::grpc::server_state::ServerState;

@@ -11,10 +11,11 @@ use duolog_types::{AclOperation, AclResourceType, Principal, UserStatus};
 use tonic::codegen::http::HeaderMap;
 use tonic::metadata::MetadataMap;
 
-use crate::common::error_codes::RequestError;
-use crate::common::signature::{DATE_TIME, NO_SECRET, Signature, SignedAt};
-use crate::common::time::now;
+use crate::common::NO_SECRET;
+use crate::common::message::now;
 use crate::grpc::handshake::Peer;
+use crate::grpc::protocol::error_codes::RequestError;
+use crate::grpc::protocol::signature::{DATE_TIME, Signature, SignedAt};
 use crate::grpc::request_context::RequestContext;
 use crate::grpc::server_state::ServerState;
 use crate::proto::Code;

@@ -8,10 +8,10 @@ use duolog_broker::BrokerError;
 use duolog_broker::api::TopicRef;
 use duolog_types::{AclOperation, AclResourceType, TopicId};
 
-use crate::common::error_codes::RequestError;
 use crate::common::receipt_handle;
 use crate::grpc::auth::access::{Action, RequiredActions};
 use crate::grpc::names;
+use crate::grpc::protocol::error_codes::RequestError;
 use crate::grpc::server_state::ServerState;
 use crate::proto::settings::PubSub;
 use crate::proto::{

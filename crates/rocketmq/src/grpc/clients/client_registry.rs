@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc::Sender;
 use tokio::time::Instant;
 
-use crate::common::error_codes::RequestError;
+use crate::grpc::protocol::error_codes::RequestError;
 use crate::grpc::request_context::RequestContext;
 use crate::proto::settings::PubSub;
 use crate::proto::{ClientType, Code, Settings, TelemetryCommand};

@@ -3,8 +3,8 @@
 use duolog_broker::api::TopicView;
 use duolog_types::{ConsumptionOrder, GroupConfig, MessageType};
 
-use crate::common::time::to_duration;
-use crate::common::validator::BODY_BYTES_MAX;
+use crate::common::message::BODY_BYTES_MAX;
+use crate::grpc::protocol::time::to_duration;
 use crate::proto::retry_policy::Strategy;
 use crate::proto::settings::PubSub;
 use crate::proto::{CustomizedBackoff, ExponentialBackoff, Language, Metric, RetryPolicy, Settings};

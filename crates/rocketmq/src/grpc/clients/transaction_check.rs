@@ -16,11 +16,11 @@ use futures_util::future::BoxFuture;
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
 
-use crate::common::convert::{RecordLocation, to_message};
 use crate::common::receipt_handle;
 use crate::common::transaction_checks::Producers;
 use crate::grpc::auth::access::{authorize, verify_signature};
 use crate::grpc::auth::permissions;
+use crate::grpc::protocol::convert::{RecordLocation, to_message};
 use crate::grpc::request_context::RequestContext;
 use crate::grpc::server_state::ServerState;
 use crate::proto::telemetry_command::Command;

@@ -9,8 +9,8 @@ use duolog_broker::Quota;
 use duolog_types::QuotaKind;
 use tokio::time::sleep;
 
-use crate::common::error_codes::RequestError;
 use crate::common::quotas::{reserve_send, wait_until_within};
+use crate::grpc::protocol::error_codes::RequestError;
 use crate::grpc::request_context::RequestContext;
 use crate::grpc::server_state::ServerState;
 use crate::proto::Code;

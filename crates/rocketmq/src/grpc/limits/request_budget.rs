@@ -33,10 +33,10 @@ use tonic::Status;
 use tonic::body::Body as TonicBody;
 use tonic::codegen::{BoxFuture, Service, http};
 
-use crate::common::error_codes::RequestError;
 use crate::config::RocketmqConfig;
 use crate::grpc::handshake::Peer;
 use crate::grpc::limits::request_limits::{MessageSchema, Scanner};
+use crate::grpc::protocol::error_codes::RequestError;
 use crate::grpc::server_state::ServerState;
 use crate::metrics::RocketmqMetrics;
 use crate::proto::Code;

@@ -9,7 +9,7 @@ use prost::Message as _;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::common::error_codes::RequestError;
+use crate::grpc::protocol::error_codes::RequestError;
 use crate::grpc::request_context::{Origin, RequestContext};
 use crate::grpc::server_state::ServerState;
 use crate::grpc::status::UnaryResponse;

@@ -17,7 +17,7 @@ use duolog_types::{NodeId, TopicPartition};
 use futures_util::future::{join, join_all};
 use tokio::time::Instant;
 
-use crate::common::error_codes::RequestError;
+use crate::grpc::protocol::error_codes::RequestError;
 use crate::grpc::request_context::RequestContext;
 use crate::grpc::routing::forward::{self, Forward};
 use crate::grpc::server_state::ServerState;

@@ -11,8 +11,7 @@ use duolog_record::Record;
 use duolog_types::{AclOperation, Offset, TimestampMs, TopicPartition};
 use tokio::sync::Semaphore;
 
-use crate::common::convert::derived_id;
-use crate::common::time::now;
+use crate::common::message::{derived_id, now};
 use crate::remoting::protocol::codes;
 use crate::remoting::protocol::command::Command;
 use crate::remoting::protocol::error::{RemotingError, Result};

@@ -8,7 +8,7 @@ use duolog_types::{AclOperation, TimestampMs};
 use serde::{Deserialize, Serialize};
 
 use super::name_server::REPLY_TOPIC_SUFFIX;
-use crate::common::time::now;
+use crate::common::message::now;
 use crate::remoting::convert::reply_address;
 use crate::remoting::protocol::codes::{self, to_client};
 use crate::remoting::protocol::command::{Command, Kind};

@@ -2,7 +2,7 @@
 
 use duolog_broker::api::queues::SendBack;
 
-use crate::common::convert::derived_id;
+use crate::common::message::derived_id;
 use crate::remoting::access;
 use crate::remoting::protocol::command::Command;
 use crate::remoting::protocol::error::{RemotingError, Result};

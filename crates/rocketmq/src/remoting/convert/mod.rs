@@ -1,6 +1,6 @@
 //! Conversion between the messages of classic clients and records.
 //!
-//! A message becomes the same record as that of a gRPC producer ([`crate::common::convert`]), so all three kinds of client
+//! A message becomes the same record as that of a gRPC producer ([`crate::grpc::protocol::convert`]), so all three kinds of client
 //! read it. System properties without a header of their own are stored like user properties.
 
 mod to_message;

@@ -14,9 +14,9 @@ use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 
 use super::{Arrival, Converted, to_batch, to_message};
-use crate::common::convert as grpc;
-use crate::common::validator::Kind;
+use crate::grpc::protocol::convert as grpc;
 use crate::proto;
+use crate::proto::MessageType as Kind;
 use crate::remoting::protocol::codes;
 use crate::remoting::protocol::error::Result;
 use crate::remoting::protocol::message::tests::encode_batch;
@@ -234,7 +234,7 @@ fn batch_has_a_record_per_message_and_no_delay() {
     assert_eq!((converted.count, converted.delivery), (3, Delivery::Now));
     let messages: Vec<Message> = records(converted.batch).iter().map(received).collect();
     assert_eq!(messages.iter().map(|message| message.flag).collect::<Vec<_>>(), [1, 2, 3]);
-    let derived = |offset| grpc::derived_id(queue(MessageType::Mixed).partition, Offset(offset));
+    let derived = |offset| crate::common::message::derived_id(queue(MessageType::Mixed).partition, Offset(offset));
     let expected = ["A".to_owned(), derived(1), derived(2)].map(|id| format!("UNIQ_KEY={id}"));
     assert_eq!(messages.iter().map(shown).collect::<Vec<_>>(), expected);
 

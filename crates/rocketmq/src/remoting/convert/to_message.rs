@@ -21,9 +21,9 @@ use duolog_broker::api::queues::Queue;
 use duolog_record::{BodyCodec, Record};
 use duolog_types::{MessageType, limits};
 
-use crate::common::convert::derived_id;
-use crate::common::validator::{BODY_BYTES_MAX, Kind};
+use crate::common::message::{BODY_BYTES_MAX, derived_id};
 use crate::proto::Encoding;
+use crate::proto::MessageType as Kind;
 use crate::remoting::protocol::message::{Message, TOPIC_BYTES_MAX, is_representable, property};
 use crate::remoting::protocol::offset_id::Position;
 

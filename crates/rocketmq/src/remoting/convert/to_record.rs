@@ -17,7 +17,7 @@ use duolog_record::{BatchBuilder, Compression};
 use duolog_types::{MessageType, Principal, Session, TimestampMs, TimestampType};
 
 use crate::common::sending::{on_commit, record_timestamp};
-use crate::common::validator::Kind;
+use crate::proto::MessageType as Kind;
 use crate::remoting::protocol::codes;
 use crate::remoting::protocol::error::{RemotingError, Result};
 use crate::remoting::protocol::message::{PROPERTIES_BYTES_MAX, SentMessage, decode_batch, properties_of, property};

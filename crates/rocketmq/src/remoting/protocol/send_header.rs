@@ -8,7 +8,7 @@ use super::codes;
 use super::command::Command;
 use super::error::{RemotingError, Result};
 use super::message::PROPERTIES_BYTES_MAX;
-use crate::common::validator::BODY_BYTES_MAX;
+use crate::common::message::BODY_BYTES_MAX;
 
 /// SEND_MESSAGE and SEND_REPLY_MESSAGE.
 const CODES_WITH_LONG_NAMES: [i32; 2] = [10, 324];

@@ -14,8 +14,8 @@ use tokio::time::Instant;
 
 use super::checkpoint::{self, Invisibility};
 use super::{consumer, invisible_ms};
+use crate::common::message::now;
 use crate::common::pop::ATTEMPT_ID_BYTES_MAX;
-use crate::common::time::now;
 use crate::remoting::protocol::codes;
 use crate::remoting::protocol::command::Command;
 use crate::remoting::protocol::error::{RemotingError, Result};

@@ -7,7 +7,7 @@ use duolog_types::BrokerGroupId;
 
 use super::checkpoint::{self, Invisibility};
 use super::{consumer, invisible_ms};
-use crate::common::time::now;
+use crate::common::message::now;
 use crate::remoting::access;
 use crate::remoting::protocol::codes;
 use crate::remoting::protocol::command::Command;

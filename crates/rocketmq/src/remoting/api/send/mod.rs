@@ -16,8 +16,8 @@ use duolog_types::{AclOperation, Offset, limits};
 use tokio::time::Instant;
 
 use super::recall;
+use crate::common::message::now;
 use crate::common::sending::confirm_lease;
-use crate::common::time::now;
 use crate::remoting::convert::{Arrival, Converted, to_batch};
 use crate::remoting::protocol::codes;
 use crate::remoting::protocol::command::Command;

@@ -18,8 +18,6 @@ use ring::hmac;
 const ALGORITHM: &str = "MQv2-HMAC-SHA1";
 /// The only signed header.
 pub(crate) const DATE_TIME: &str = "x-mq-date-time";
-/// Dummy secret for unknown users, so that rejecting them takes the same time.
-pub(crate) const NO_SECRET: &str = "no user has this secret: it has blanks";
 const SHA1_BYTES: usize = 20;
 const MINUTE_MS: i64 = 60_000;
 /// UTC offsets are multiples of this step.

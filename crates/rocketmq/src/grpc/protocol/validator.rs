@@ -5,12 +5,11 @@ use std::sync::LazyLock;
 
 use duolog_types::MessageType;
 
-use crate::common::digest;
-use crate::common::error_codes::RequestError;
+use crate::common::message::BODY_BYTES_MAX;
+use crate::grpc::protocol::digest;
+use crate::grpc::protocol::error_codes::RequestError;
 use crate::proto::{self, Code, Message, SystemProperties};
 
-/// Maximum body size, as announced in client settings.
-pub(crate) const BODY_BYTES_MAX: usize = 4 << 20;
 /// Maximum total size of a message's user property names and values.
 const PROPERTIES_BYTES_MAX: usize = 16 << 10;
 const PROPERTIES_MAX: usize = 128;

@@ -3,6 +3,7 @@
 use duolog_broker::{BrokerError, CallError};
 use serde::{Deserialize, Serialize};
 
+use crate::common::receipt_handle::InvalidHandle;
 use crate::proto::{Code, Status};
 
 /// The error of a request or of one of its entries.
@@ -61,6 +62,12 @@ impl RequestError {
 impl From<CallError> for RequestError {
     fn from(error: CallError) -> Self {
         Self::Broker(error.into())
+    }
+}
+
+impl From<InvalidHandle> for RequestError {
+    fn from(error: InvalidHandle) -> Self {
+        Self::new(Code::InvalidReceiptHandle, error.to_string())
     }
 }
 
@@ -129,6 +136,12 @@ fn code_of(error: &BrokerError) -> Code {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::common::receipt_handle::read_receipt;
+
+    #[test]
+    fn malformed_handle_is_an_invalid_receipt() {
+        assert_eq!(RequestError::from(read_receipt("nonsense").unwrap_err()).code(), Code::InvalidReceiptHandle);
+    }
 
     #[test]
     fn errors_map_to_status_codes() {

@@ -4,7 +4,7 @@ use md5::Md5;
 use sha1::Sha1;
 use sha1::digest::Digest as _;
 
-use crate::common::error_codes::RequestError;
+use crate::grpc::protocol::error_codes::RequestError;
 use crate::proto::{Code, Digest, DigestType};
 
 /// Digest of a delivered body: MD5 in upper-case hexadecimal, as clients expect.
@@ -42,15 +42,6 @@ fn same(name: &'static str, given: &str, digest: &[u8]) -> (&'static str, bool, 
     (name, found.eq_ignore_ascii_case(given), found)
 }
 
-/// The MD5 of several pieces in upper-case hexadecimal: 32 digits.
-pub(crate) fn md5_hex(pieces: &[&[u8]]) -> String {
-    let mut md5 = Md5::new();
-    for piece in pieces {
-        md5.update(piece);
-    }
-    hex::encode_upper(md5.finalize())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -62,7 +53,6 @@ mod tests {
     #[test]
     fn a_delivered_digest_is_md5_in_upper_case() {
         assert_eq!(of(b"hello"), digest(DigestType::Md5, "5D41402ABC4B2A76B9719D911017C592"));
-        assert_eq!(md5_hex(&[b"he", b"llo"]), "5D41402ABC4B2A76B9719D911017C592");
     }
 
     #[test]

@@ -5,8 +5,8 @@ use duolog_record::{Record, RecordBatch, RecordHeader};
 use duolog_types::{Offset, TimestampMs, TopicId, TopicPartition};
 
 use super::*;
-use crate::common::time::to_timestamp;
-use crate::common::validator::Kind;
+use crate::grpc::protocol::time::to_timestamp;
+use crate::grpc::protocol::validator::Kind;
 use crate::proto::{DigestType, Encoding, Message, Resource, SystemProperties};
 
 const PARTITION: TopicPartition = TopicPartition { topic: TopicId([9; 16]), partition: 2 };

@@ -4,7 +4,7 @@
 
 use duolog_broker::api::properties::{CHECK_IMMUNITY, SHARDING_KEY, TRACE_CONTEXT};
 
-use crate::common::validator::Kind;
+use crate::grpc::protocol::validator::Kind;
 use crate::proto::Message;
 
 /// `caller_host` is the sender's address. Idempotent, so a forwarded message does not change again.
@@ -32,7 +32,7 @@ pub(crate) fn normalize(message: &mut Message, caller_host: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::common::time::to_duration;
+    use crate::grpc::protocol::time::to_duration;
     use crate::proto::SystemProperties;
 
     fn normalized(system: SystemProperties, properties: &[(&str, &str)]) -> (SystemProperties, Vec<(String, String)>) {

@@ -1,18 +1,10 @@
 //! Conversions of protobuf timestamps and durations.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use duolog_types::TimestampMs;
 use prost_types::{Duration, Timestamp};
 
 const NANOS_PER_MS: i32 = 1_000_000;
 const MS_PER_S: i64 = 1_000;
-
-/// This node's wall clock.
-pub(crate) fn now() -> TimestampMs {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    TimestampMs(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
-}
 
 /// Truncates to milliseconds and saturates out-of-range values.
 pub(crate) fn from_timestamp(time: &Timestamp) -> TimestampMs {

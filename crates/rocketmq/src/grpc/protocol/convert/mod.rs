@@ -9,7 +9,7 @@
 mod to_message;
 mod to_record;
 
-pub(crate) use to_message::{RecordLocation, derived_id, to_message};
+pub(crate) use to_message::{RecordLocation, to_message};
 pub(crate) use to_record::{Stamp, to_batch};
 
 #[cfg(test)]

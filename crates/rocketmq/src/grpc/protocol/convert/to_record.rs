@@ -12,10 +12,10 @@ use duolog_broker::api::properties::{
 use duolog_record::BatchBuilder;
 use duolog_types::TimestampMs;
 
-use crate::common::error_codes::RequestError;
 use crate::common::sending::record_timestamp;
-use crate::common::time::from_timestamp;
-use crate::common::validator::Kind;
+use crate::grpc::protocol::error_codes::RequestError;
+use crate::grpc::protocol::time::from_timestamp;
+use crate::grpc::protocol::validator::Kind;
 use crate::proto::{Code, Encoding, Message, SystemProperties};
 
 /// Enough for the reserved headers of most messages and a few properties.

@@ -6,9 +6,9 @@ use duolog_broker::api::messages::DeferredHandle;
 use duolog_record::Record;
 use duolog_types::TopicPartition;
 
-use crate::common::convert::{RecordLocation, to_message};
 use crate::common::receipt_handle;
-use crate::common::time::from_timestamp;
+use crate::grpc::protocol::convert::{RecordLocation, to_message};
+use crate::grpc::protocol::time::from_timestamp;
 use crate::proto::Resource;
 
 /// A message's RocketMQ attributes.

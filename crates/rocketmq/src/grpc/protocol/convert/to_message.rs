@@ -17,11 +17,12 @@ use duolog_broker::api::properties::{
     STORE_HOST_HEADER, TRACE_CONTEXT, TRACE_HEADER, TRANSACTION_ID, message_group, property_of,
 };
 use duolog_record::Record;
-use duolog_types::{Offset, TimestampMs, TopicPartition};
+use duolog_types::{TimestampMs, TopicPartition};
 
-use crate::common::digest;
-use crate::common::time::to_timestamp;
-use crate::common::validator::Kind;
+use crate::common::message::derived_id;
+use crate::grpc::protocol::digest;
+use crate::grpc::protocol::time::to_timestamp;
+use crate::grpc::protocol::validator::Kind;
 use crate::proto::{DeadLetterQueue, Encoding, Message, Resource, SystemProperties};
 
 /// A record's location.
@@ -127,10 +128,4 @@ impl<'a> Headers<'a> {
 
 fn text_of(bytes: &[u8]) -> Option<String> {
     std::str::from_utf8(bytes).ok().map(str::to_owned)
-}
-
-/// Derives an id for a record without one: "01", like client ids, plus 32 hex digits.
-pub(crate) fn derived_id(partition: TopicPartition, offset: Offset) -> String {
-    let pieces = [&partition.topic.0[..], &partition.partition.to_be_bytes(), &offset.0.to_be_bytes()];
-    format!("01{}", digest::md5_hex(&pieces))
 }
