@@ -1,6 +1,7 @@
 //! The request memory budget. Large requests wait for each other, and a partly sent one blocks others only briefly. A
 //! request with too many elements is rejected before decoding.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -163,6 +164,36 @@ async fn forwarded_request_does_not_wait_for_the_budget_of_clients() {
     eventually("a client holds the leader's budget", || nodes[0].metrics.requests_bytes() > 500_000).await;
     let sent = nodes[1].client("a").await.send_message(large()).await.unwrap().into_inner();
     assert_eq!((sent.status.unwrap().code(), stalled.is_finished()), (Code::Ok, false));
+}
+
+#[tokio::test]
+async fn forwarded_request_takes_the_leaders_budget_before_it_is_read() {
+    let config = RocketmqConfig { request_budget_bytes: 1 << 20, request_stall_ms_max: 6_000, ..config() };
+    let port = Cell::new(0);
+    let nodes =
+        start_on::<2>(config, &[ListenerConfig::default()], &|_, options| port.set(options.nodes[0].grpc_port)).await;
+    create_topic(&nodes, "t", "NORMAL", &[0]);
+    let address = format!("http://127.0.0.1:{}", port.get());
+    let body = Frames { left: VecDeque::from([framed(&[0; 1_000], 600_000)]), ends: false };
+    let request = http::Request::post(format!("{address}/duolog.cluster.v1.Cluster/CallNode"))
+        .header("duolog-call", "grpc.forward")
+        .header("duolog-call-bytes", 600_000)
+        .body(tonic::body::Body::new(body));
+    let mut channel = Endpoint::from_shared(address).unwrap().connect().await.unwrap();
+    std::future::poll_fn(|cx| channel.poll_ready(cx)).await.unwrap();
+    let incomplete = channel.call(request.unwrap());
+    eventually("the incomplete call holds the budget", || nodes[0].metrics.requests_bytes() == 600_000).await;
+
+    let mut client = nodes[1].client("a").await;
+    let sent = client.send_message(large()).await.unwrap().into_inner();
+    assert_eq!((sent.status.unwrap().code(), nodes[0].requests("SendMessage")), (Code::TooManyRequests, 0));
+
+    let rejections = nodes[0].metric("requests_crowded_out_total");
+    let sending = tokio::spawn(async move { client.send_message(large()).await.unwrap().into_inner() });
+    eventually("the next send waits", || nodes[0].metric("requests_crowded_out_total") > rejections).await;
+    drop((incomplete, channel));
+    assert_eq!(sending.await.unwrap().status.unwrap().code(), Code::Ok);
+    assert_eq!((nodes[0].broker.log_end("t", 0), nodes[0].metrics.requests_bytes()), (1, 0));
 }
 
 #[tokio::test]

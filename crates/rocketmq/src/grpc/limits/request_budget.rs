@@ -16,7 +16,7 @@
 //!   read.
 //! - The permit is released when the request ends or, on the Telemetry stream, when the message has been read.
 //! - Forwarded requests have a separate budget. A request keeps its permit while it waits for another node, so a shared
-//!   budget could deadlock two nodes. They wait for it after they are read, within their first node's budget.
+//!   budget could deadlock two nodes. The leader admits them before it reads them, and they wait at their first node.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -36,10 +36,7 @@ use tonic::codegen::{BoxFuture, Service, http};
 use crate::config::RocketmqConfig;
 use crate::grpc::handshake::Peer;
 use crate::grpc::limits::request_limits::{MessageSchema, Scanner};
-use crate::grpc::protocol::error_codes::RequestError;
-use crate::grpc::server_state::ServerState;
 use crate::metrics::RocketmqMetrics;
-use crate::proto::Code;
 
 /// gRPC message prefix: compression flag and length.
 const PREFIX_BYTES: usize = 5;
@@ -49,7 +46,7 @@ const UNADMITTED_BYTES_MAX: usize = 16 << 10;
 const STALLS_MAX: u32 = 24;
 /// Path suffix of the only client-streaming RPC.
 const STREAM_PATH_END: &str = "/Telemetry";
-const EXHAUSTED: &str = "the node's request memory budget is exhausted: send fewer or smaller requests";
+pub(crate) const EXHAUSTED: &str = "the node's request memory budget is exhausted: send fewer or smaller requests";
 
 /// Checks whether the headers authenticate the request, if its listener requires that.
 type IsSigned = Arc<dyn Fn(&Peer, &http::HeaderMap) -> bool + Send + Sync>;
@@ -126,16 +123,6 @@ where
             response
         })
     }
-}
-
-/// Acquires the memory of a forwarded request.
-pub(crate) async fn admit_forwarded(server: &ServerState, bytes: usize) -> Result<Reservation, RequestError> {
-    let wait_max = Duration::from_millis(server.config.request_stall_ms_max) / 2;
-    let Ok(permit) = timeout(wait_max, server.forwarded_budget.admit(bytes)).await else {
-        server.metrics.requests_crowded_out.inc();
-        return Err(RequestError::new(Code::TooManyRequests, EXHAUSTED));
-    };
-    Ok(Reservation::new(server.metrics.requests_bytes.clone(), bytes, Some(permit)))
 }
 
 /// Resolves to `None` if the wait for a permit times out.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use duolog_broker::CallError;
+use duolog_broker::{Backoff, CallError};
 use duolog_types::NodeId;
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
@@ -132,10 +132,15 @@ async fn call<R: Forward>(
     deadline: Instant,
 ) -> Result<Vec<R::Response>, RequestError> {
     server.metrics.forwarded.inc();
-    let timeout = deadline.saturating_duration_since(Instant::now()).max(TIMEOUT_MIN);
-    let forwarded =
-        Forwarded { rpc: R::RPC, origin: context.origin(), timeout, request: request.encode_to_vec().into() };
-    let items = server.broker.calls().call(node, forwarded).await?;
+    let attempt = || {
+        let timeout = deadline.saturating_duration_since(Instant::now()).max(TIMEOUT_MIN);
+        let request = request.encode_to_vec().into();
+        server.broker.calls().call(node, Forwarded { rpc: R::RPC, origin: context.origin(), timeout, request })
+    };
+    // The request waits for the leader's memory as long as it would for this node's.
+    let wait_end = deadline.min(Instant::now() + Duration::from_millis(server.config.request_stall_ms_max) / 2);
+    let lacks_memory = |error: &RequestError| error.code() == Code::TooManyRequests;
+    let items = Backoff::until(wait_end).retry(attempt, lacks_memory).await?;
     items
         .into_iter()
         .map(|item| R::Response::decode(item).map_err(|_| CallError::VersionMismatch(node).into()))
