@@ -17,8 +17,6 @@ use duolog_state::Command;
 use duolog_state::run::RunBarrier;
 use duolog_types::{Durability, LeaderEpoch, Offset, Term, TimestampMs, TopicId, TopicPartition};
 
-pub use crate::batch_seeds::seeds;
-
 pub(crate) const PRODUCED: u8 = 0;
 pub(crate) const ENTRY: u8 = 1;
 pub(crate) const COMMAND: u8 = 2;

@@ -11,7 +11,7 @@
 //! - [`recovery`]: recovery of a commit log with corrupt files.
 
 pub mod batch;
-mod batch_seeds;
+pub mod batch_seeds;
 pub mod frame;
 mod frame_seeds;
 pub mod login;

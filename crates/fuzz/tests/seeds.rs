@@ -1,11 +1,11 @@
 //! Runs the fuzz targets on their seeds and regression inputs, without libFuzzer.
 
-use duolog_fuzz::{batch, frame, login, recovery, remoting};
+use duolog_fuzz::{batch, batch_seeds, frame, login, recovery, remoting};
 use duolog_kafka::supported_apis;
 
 #[test]
 fn batches() {
-    for (name, input) in batch::seeds() {
+    for (name, input) in batch_seeds::seeds() {
         println!("{name}");
         batch::run(&input);
     }

@@ -16,13 +16,13 @@ use tonic::transport::Server;
 use crate::common::transaction_checks::Producers;
 use crate::config::RocketmqConfig;
 use crate::grpc::auth::access::admit;
-use crate::grpc::clients::transaction_check;
 use crate::grpc::handshake::{self, Connection};
 use crate::grpc::limits::request_budget::{Budgeted, Budgets};
 use crate::grpc::limits::response_budget;
 use crate::grpc::routing::forward::Forwarded;
 use crate::grpc::server_state::ServerState;
 use crate::grpc::service::Service;
+use crate::grpc::transaction_check;
 use crate::metrics::RocketmqMetrics;
 use crate::proto::messaging_service_server::MessagingServiceServer;
 

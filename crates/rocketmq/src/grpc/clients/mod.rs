@@ -1,5 +1,4 @@
-//! The connected clients: their registry, their settings and the transaction checks sent to them.
+//! The connected clients: their registry and their settings.
 
 pub(crate) mod client_registry;
 pub(crate) mod settings;
-pub(crate) mod transaction_check;

@@ -3,6 +3,8 @@
 //! A handler authorizes its request. A forwarded request passes through the same handler again.
 
 mod admin;
+#[cfg(test)]
+mod fixtures;
 mod heartbeat;
 mod locks;
 pub(super) mod name_server;

@@ -58,7 +58,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::remoting::api::send::tests::queue_at;
+    use crate::remoting::api::fixtures::queue_at;
 
     proptest! {
         #[test]

@@ -142,7 +142,7 @@ mod tests {
     use duolog_types::{BrokerGroupId, LogIndex, Offset, Term, TimestampMs};
 
     use super::*;
-    use crate::remoting::api::send::tests::queue_at;
+    use crate::remoting::api::fixtures::queue_at;
 
     #[test]
     fn check_has_what_the_producer_needs_to_end_the_transaction() {

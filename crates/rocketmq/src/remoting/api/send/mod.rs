@@ -147,20 +147,13 @@ fn acknowledgement(queue: &Queue, sent: &Sent, count: u32, host: SocketAddr) -> 
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+mod tests {
     use duolog_broker::api::messages::DeferredHandle;
-    use duolog_types::{BrokerGroupId, LogIndex, MessageType, Term, TimestampType, TopicId, TopicPartition};
+    use duolog_types::{BrokerGroupId, LogIndex, Term};
 
     use super::*;
+    use crate::remoting::api::fixtures::queue_at;
     use crate::remoting::protocol::offset_id::deferred_handle;
-
-    /// A queue of the topic `t`, with partition number 1.
-    pub(in crate::remoting::api) fn queue_at(group: BrokerGroupId, id: u32) -> Queue {
-        let (message_type, timestamp_type) = (MessageType::Mixed, TimestampType::CreateTime);
-        let head = TopicHead { id: TopicId([1; 16]), partitions: 8, message_type, timestamp_type };
-        let partition = TopicPartition { topic: head.id, partition: 5 };
-        Queue { topic: "t".into(), head, broker_group: group, id, partition, number: 1 }
-    }
 
     #[test]
     fn batch_gets_an_offset_id_per_message() {

@@ -135,7 +135,7 @@ mod tests {
     use duolog_types::TopicConfig;
 
     use super::*;
-    use crate::remoting::api::send::tests::queue_at;
+    use crate::remoting::api::fixtures::queue_at;
 
     #[test]
     fn substitute_is_on_the_same_broker_if_possible() {
