@@ -139,6 +139,27 @@ async fn push_consumer_gets_failed_message_after_backoff() {
 }
 
 #[tokio::test]
+async fn follower_serves_offsets() {
+    let (_nodes, mut client) = cluster("t", "NORMAL", &[0, 0]).await;
+    assert_eq!(send(&mut client, vec![message("t", "01A", 0)]).await, [Code::Ok]);
+    let queue = |id| Some(MessageQueue { topic: resource("t"), id, ..MessageQueue::default() });
+    let get = async |client: &mut Client, id| {
+        let response = client
+            .get_offset(GetOffsetRequest { group: resource("g"), message_queue: queue(id) })
+            .await
+            .unwrap()
+            .into_inner();
+        (code(&response.status), response.offset)
+    };
+    assert_eq!(get(&mut client, 0).await.0, Code::OffsetNotFound);
+    let mut query = QueryOffsetRequest { message_queue: queue(0), ..QueryOffsetRequest::default() };
+    query.set_query_offset_policy(QueryOffsetPolicy::End);
+    let offset = client.query_offset(query).await.unwrap().into_inner().offset;
+    client.update_offset(UpdateOffsetRequest { group: resource("g"), message_queue: queue(0), offset }).await.unwrap();
+    assert_eq!([get(&mut client, 1).await, get(&mut client, 0).await], [(Code::Ok, 0), (Code::Ok, 1)]);
+}
+
+#[tokio::test]
 async fn failover_only_delays_request() {
     let ([leader, follower], mut client) = cluster("t", "NORMAL", &[0]).await;
     let broker = leader.stop().await;
