@@ -10,7 +10,7 @@ use crate::telemetry::due_check;
 use duolog_rocketmq::proto::*;
 use duolog_rocketmq::{RocketmqConfig, transaction_id};
 use duolog_test_broker::eventually;
-use duolog_types::partition_of_message_group;
+use duolog_types::{TopicPartition, partition_of_message_group};
 
 async fn send(client: &mut Client, messages: Vec<Message>) -> Vec<Code> {
     let sent = client.send_message(SendMessageRequest { messages }).await.unwrap().into_inner();
@@ -182,6 +182,25 @@ async fn request_without_leader_ends_before_deadline() {
     let recalled = client.recall_message(RecallMessageRequest { topic: resource("t"), recall_handle }).await;
     assert_eq!(code(&recalled.unwrap().into_inner().status), Code::HaNotAvailable);
     assert!((100..10_000).contains(&started_at.elapsed().as_millis()), "{:?}", started_at.elapsed());
+}
+
+#[tokio::test]
+async fn request_for_known_topic_without_leader_is_retried_until_deadline() {
+    let nodes = start_with::<2>(RocketmqConfig { retry_ms: 600, ..config() }).await;
+    create_topic(&nodes, "t", "NORMAL", &[0]);
+    let [leader, follower] = nodes;
+    drop(leader.stop().await);
+    let partition = TopicPartition { topic: follower.broker.topic_id("t"), partition: 0 };
+    eventually("the partition has no leader", || follower.broker.metadata().leader(partition) == Ok(None)).await;
+    let mut client = follower.client("c@1").await;
+    let started_at = Instant::now();
+    assert_eq!(send(&mut client, vec![message("t", "01A", 0)]).await, [Code::HaNotAvailable]);
+    let send_time = started_at.elapsed();
+    assert_eq!(receive(&mut client, "t", -1, "node-0").await.0, Code::HaNotAvailable);
+    for time in [send_time, started_at.elapsed() - send_time] {
+        assert!((300..10_000).contains(&time.as_millis()), "{time:?}");
+    }
+    assert_eq!(follower.metrics.forwarded(), 0);
 }
 
 #[tokio::test]

@@ -255,6 +255,7 @@ async fn check_goes_only_to_the_protocol_of_its_producer() {
 async fn queues_stay_in_the_machine_room_of_their_node() {
     let nodes = start_on::<2>(config(), &[ListenerConfig::default()], &|_, options| {
         options.broker_groups = 3;
+        options.nodes[0].host = "localhost".to_owned();
         options.nodes[1].host = "127.0.0.2".to_owned();
         if options.node_id == NodeId(1) {
             options.grpc_listen.set_ip(std::net::Ipv4Addr::new(127, 0, 0, 2).into());
@@ -263,7 +264,8 @@ async fn queues_stay_in_the_machine_room_of_their_node() {
     .await;
     create_topic(&nodes, "n", "NORMAL", &[0, 0, 1]);
     let [node, _other] = nodes;
-    let rooms = ("assignment.rooms", "here=127.0.0.1/32; there=127.0.0.2/32");
+    // Node 1 is in no room. Without its host name, node 0 would be in none either, and all queues would be averaged.
+    let rooms = ("assignment.rooms", "near=127.0.0.1/32,localhost; far=10.0.0.0/8");
     configure_group(&node.broker, &[("assignment.strategy", "machine-room"), rooms]);
     let mut streams = Vec::new();
     let mut queues = Vec::new();
@@ -279,7 +281,7 @@ async fn queues_stay_in_the_machine_room_of_their_node() {
         let ids = response.assignments.into_iter().map(|assignment| assignment.message_queue.unwrap().id);
         queues.push(ids.collect::<Vec<_>>());
     }
-    // Both are in node 0's room and share its queues. They also share node 1's, whose room has no consumer. Averaging
+    // Both are in node 0's room and share its queues. They also share node 1's, which has no nearby consumer. Averaging
     // gives the first 0 and 1.
     assert_eq!(queues, [vec![0, 2], vec![1]]);
     node.stop().await;
