@@ -5,7 +5,7 @@ mod samples;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use duolog_broker::api::TopicRef;
+use duolog_broker::api::{GroupId, TopicRef};
 use duolog_kafka::{Permissions, SupportedApi, supported_apis};
 use duolog_types::AclOperation::{
     Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs, IdempotentWrite, Read, Write,
@@ -21,7 +21,7 @@ use kafka_protocol::messages::{
 };
 use uuid::Uuid;
 
-use crate::support::groups::{consumer_join, simple_commit};
+use crate::support::groups::{consumer_join, simple_commit, stable_group};
 use crate::support::names::{name, text};
 use crate::support::transactions::{Producer, id};
 use crate::support::{Client, TestNode, TestServer, eventually};
@@ -67,6 +67,15 @@ async fn populate(node: &TestNode, client: &mut Client, topics: &[&str]) -> Prod
     producer
 }
 
+/// The size of the logs, and what the coordinators keep in memory: groups, their members and transactions.
+fn state(node: &TestNode) -> String {
+    let groups = node.run(node.groups().list_groups()).unwrap();
+    let classic = node.run(node.groups().describe_group(GroupId("classic".to_owned()))).unwrap().unwrap();
+    let modern = node.run(node.groups().describe_consumer_group(GroupId("modern".to_owned()))).unwrap().unwrap();
+    let transactions = node.run(node.transactions().list_txns()).unwrap();
+    format!("{} entries, {groups:?}, {classic:?}, {modern:?}, {transactions:?}", node.log_entries())
+}
+
 /// The codes of all errors in a response's debug format. A withheld part of a success is no error.
 fn error_codes(response: &str) -> Vec<i16> {
     let response = response.replace("topic_config_error_code", "");
@@ -104,11 +113,13 @@ fn is_rejected(api: ApiKey, response: &str, resource_type: AclResourceType) -> b
 #[tokio::test]
 async fn every_api_needs_exactly_the_permissions_that_it_names() {
     let (node, server, mut client) = start(&[]).await;
+    grant_only(&node, &[(Group, Read)]);
+    stable_group(&mut client, "classic").await;
     let producer = populate(&node, &mut client, &["secret"]).await;
     let mut send = async |api: &SupportedApi| {
         samples::send(&mut client, &node, &producer, api.key, api.version_max_inclusive).await
     };
-    let log_entries = node.log_entries();
+    let before = state(&node);
     for api in supported_apis() {
         let key = api.key;
         let is_before_login = matches!(key, ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate);
@@ -118,7 +129,7 @@ async fn every_api_needs_exactly_the_permissions_that_it_names() {
 
         let response = send(api).await;
         assert!(is_rejected(key, &response, needed[0].0), "{key:?} without permissions: {response}");
-        assert_eq!(node.log_entries(), log_entries, "{key:?} without permissions");
+        assert_eq!(state(&node), before, "{key:?} without permissions");
     }
     for api in supported_apis() {
         let (key, Permissions::Checks(needed)) = (api.key, api.permissions) else { continue };

@@ -84,7 +84,10 @@ pub async fn send(client: &mut Client, broker: &TestNode, producer: &Producer, a
         FindCoordinator => FindCoordinatorRequest::default().with_coordinator_keys(vec![text("g")]),
         JoinGroup => join(version, "new", ""),
         Heartbeat => HeartbeatRequest::default().with_group_id(g),
-        LeaveGroup => LeaveGroupRequest::default().with_group_id(g),
+        LeaveGroup => {
+            let member = leave_group_request::MemberIdentity::default().with_group_instance_id(Some(text("i")));
+            LeaveGroupRequest::default().with_group_id(group("classic")).with_members(vec![member])
+        },
         SyncGroup => SyncGroupRequest::default().with_group_id(g),
         DescribeGroups => DescribeGroupsRequest::default().with_groups(vec![g]),
         ListGroups => ListGroupsRequest::default(),
