@@ -4,7 +4,7 @@
 //! decoders, handlers and encoders must not panic. The server survives a decoder panic, but the request schemas should
 //! prevent it. The server must stop cleanly, and is periodically checked to still serve other clients.
 //!
-//! All inputs share one broker, because its start takes longer than a hundred inputs. State that an input
+//! All inputs share the brokers, because a start takes longer than a hundred inputs. State that an input
 //! leaves behind can therefore be part of a later failure.
 
 use std::cell::Cell;
@@ -15,7 +15,7 @@ use std::time::Duration;
 use duolog_broker::api::{NewTopic, TopicRef};
 use duolog_frontend::config::ListenerConfig;
 use duolog_frontend::listener::Port;
-use duolog_kafka::{KafkaConfig, KafkaServer};
+use duolog_kafka::{KafkaConfig, KafkaMetrics, KafkaServer};
 use duolog_test_broker::{TIMEOUT, TestNode};
 use kafka_protocol::messages::ApiVersionsRequest;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -36,8 +36,8 @@ const RESPONSES_WAIT: Duration = Duration::from_millis(20);
 const RESPONSES_BYTES_MAX: u64 = 4 << 20;
 /// A server that takes longer is considered hung.
 const LIMIT: Duration = Duration::from_secs(10);
-/// A second client sends a request once per this many inputs.
-const BYSTANDER_EVERY: usize = 64;
+/// A second client sends a request once per this many inputs. It is odd, so that both nodes get one.
+const BYSTANDER_EVERY: usize = 63;
 /// A closed connection holds its port pair for a while. Several listeners prevent port exhaustion.
 const LISTENERS: usize = 8;
 
@@ -48,6 +48,8 @@ thread_local! {
         listeners: std::array::from_fn(|_| listen()),
         inputs: Cell::new(0),
     };
+    /// A leader and its follower.
+    static CLUSTER: [TestNode; 2] = TestNode::cluster(&|_, _| {});
 }
 
 /// State shared by all inputs.
@@ -74,26 +76,34 @@ fn listen() -> TcpListener {
     listener
 }
 
-/// Sends an input to a new server.
+/// Sends an input to a new server on a single node, and then to one on a follower.
 ///
 /// # Panics
 /// If the server panics or hangs.
 pub fn run(input: &[u8]) {
     run_on(input, false);
+    run_on_follower(input);
 }
 
-/// Like [`run`], on a listener that may require SASL.
+/// Sends an input to a node that is neither a leader nor a coordinator. Returns the server's metrics.
+pub fn run_on_follower(input: &[u8]) -> Arc<KafkaMetrics> {
+    SITE.with(|site| CLUSTER.with(|[_, follower]| serve(site, follower, input, false)))
+}
+
+/// Sends an input to the single node, on a listener that may require SASL.
 pub(crate) fn run_on(input: &[u8], requires_credentials: bool) {
-    SITE.with(|site| {
-        let number = site.inputs.replace(site.inputs.get() + 1);
-        let listener = site.listeners[number % LISTENERS].try_clone().expect("a file descriptor is free");
-        let has_bystander = number.is_multiple_of(BYSTANDER_EVERY);
-        reset_topics(&site.node);
-        let exchange =
-            async { timeout(LIMIT, exchange(&site.node, listener, requires_credentials, input, has_bystander)).await };
-        site.runtime.block_on(exchange).expect("the server responds and stops");
-        assert_eq!(*site.node.fatal().borrow(), None, "the broker failed");
-    });
+    SITE.with(|site| serve(site, &site.node, input, requires_credentials));
+}
+
+fn serve(site: &Site, node: &TestNode, input: &[u8], requires_credentials: bool) -> Arc<KafkaMetrics> {
+    let number = site.inputs.replace(site.inputs.get() + 1);
+    let listener = site.listeners[number % LISTENERS].try_clone().expect("a file descriptor is free");
+    let has_bystander = number.is_multiple_of(BYSTANDER_EVERY);
+    reset_topics(node);
+    let exchange = async { timeout(LIMIT, exchange(node, listener, requires_credentials, input, has_bystander)).await };
+    let metrics = site.runtime.block_on(exchange).expect("the server responds and stops");
+    assert_eq!(*node.fatal().borrow(), None, "the broker failed");
+    metrics
 }
 
 /// Leaves only the topic that the seeds name.
@@ -113,7 +123,7 @@ async fn exchange(
     requires_credentials: bool,
     input: &[u8],
     has_bystander: bool,
-) {
+) -> Arc<KafkaMetrics> {
     let config = KafkaConfig {
         frame_bytes_max: 1 << 20,
         request_budget_bytes: 1 << 20,
@@ -127,7 +137,7 @@ async fn exchange(
     let (stop, stopped) = oneshot::channel::<()>();
     let port = Port { socket, config: Arc::new(ListenerConfig { requires_credentials, ..ListenerConfig::default() }) };
     let server = KafkaServer::new(node.broker.clone(), config);
-    let server = server.serve(vec![port], Box::pin(async { drop(stopped.await) }));
+    let serving = server.serve(vec![port], Box::pin(async { drop(stopped.await) }));
     let clients = async {
         send(address, input).await;
         if has_bystander {
@@ -135,7 +145,8 @@ async fn exchange(
         }
         drop(stop);
     };
-    tokio::join!(server, clients);
+    tokio::join!(serving, clients);
+    server.metrics()
 }
 
 async fn send(address: SocketAddr, input: &[u8]) {

@@ -60,3 +60,13 @@ fn every_api_has_a_seed() {
         assert!(seeds.iter().any(|(seed, _)| seed.starts_with(&name)), "{name}");
     }
 }
+
+#[test]
+fn frames_reach_the_errors_of_a_follower() {
+    for (api, error) in
+        [("Produce", "NotLeaderOrFollower"), ("Fetch", "NotLeaderOrFollower"), ("JoinGroup", "NotCoordinator")]
+    {
+        let mut seeds = frame::seeds().into_iter().filter(|(name, _)| name.starts_with(api));
+        assert!(seeds.any(|(_, input)| frame::run_on_follower(&input).render().contains(error)), "{api}");
+    }
+}
