@@ -30,7 +30,7 @@ use std::time::{Duration, Instant};
 use duolog_frontend::config::ListenerConfig;
 use duolog_frontend::frame_reader::ReadError;
 use duolog_frontend::handshake::{Established, HandshakeError, Stream, establish, log_refusal};
-use duolog_frontend::listener::Standing;
+use duolog_frontend::listener::Accepted;
 use duolog_frontend::memory_pool::MemoryPool;
 use duolog_frontend::pipeline::{advance_during, advance_until};
 use futures_util::poll;
@@ -109,23 +109,16 @@ enum ConnectionError {
 
 /// Serves a connection until the client closes it, violates the protocol, or `stop` is cancelled. After `stop`, pending
 /// responses are written until the caller drops the future.
-pub(crate) async fn run(
-    server: ServerState,
-    budget: MemoryPool,
-    stream: TcpStream,
-    peer: SocketAddr,
-    listener: &ListenerConfig,
-    standing: &Standing,
-    stop: CancellationToken,
-) {
+pub(crate) async fn run(server: ServerState, budget: MemoryPool, accepted: Accepted, stop: CancellationToken) {
+    let Accepted { permit, stream, peer, config: listener } = accepted;
     // Every wake-up polls the token, which takes a lock. A child's lock is not shared with other connections.
     let stop = stop.child_token();
     let Some(Some((stream, peer, gate))) =
-        stop.run_until_cancelled(Box::pin(open(&server, stream, peer, listener))).await
+        stop.run_until_cancelled(Box::pin(open(&server, stream, peer, &listener))).await
     else {
         return;
     };
-    standing.protect(true);
+    permit.standing.protect(true);
     let result = match stream {
         Either::Left(tcp) => serve(&server, &budget, gate, tcp.into_split(), &stop).await,
         // One task uses both halves, so their lock is never contended.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_broker::Broker;
-use duolog_frontend::listener::{Accepted, Listener, Port};
+use duolog_frontend::listener::{Listener, Port};
 use duolog_frontend::memory_pool::MemoryPool;
 use futures_util::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
@@ -45,13 +45,8 @@ impl KafkaServer {
             let config = &self.state.config;
             let grace = Duration::from_millis(config.shutdown_grace_ms);
             let stop = CancellationToken::new();
-            let serve_connection = |Accepted { stream, peer, config, permit }| {
-                let (server, budget, stop) = (self.state.clone(), self.budget.clone(), stop.clone());
-                async move {
-                    connection::run(server, budget, stream, peer, &config, &permit.standing, stop).await;
-                    drop(permit);
-                }
-            };
+            let serve_connection =
+                |accepted| connection::run(self.state.clone(), self.budget.clone(), accepted, stop.clone());
             let listener =
                 Listener::new("Kafka", ports, config.connections_max, self.state.metrics.connections.clone());
             listener.serve(shutdown, &stop, grace, serve_connection).await;

@@ -16,7 +16,7 @@ use crate::fetch_sessions::{Kind as SessionKind, NO_SESSION, SessionFetch, Sessi
 use crate::handler::{Encoded, Handler, Permissions, Versions};
 use crate::protocol::api::OrderingClass;
 use crate::protocol::convert::{epoch_check, isolation_level, leader_epoch, topic_ref};
-use crate::protocol::response::{CloseReason, Response};
+use crate::protocol::response::Response;
 use crate::protocol::schema::{INT8, INT32, INT64, Kind, Schema, UUID, field};
 use crate::request_context::RequestContext;
 use crate::response_limits::each_partition_once;
@@ -67,79 +67,72 @@ impl Handler for FetchRequest {
     type Output = Encoded;
 
     async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
-        Encoded(fetch(server, context, request).await)
+        let header = context.header;
+        let isolation = isolation_level(request.isolation_level);
+        let bytes_left = i32::try_from(server.unwritten.response_bytes_max()).unwrap_or(i32::MAX);
+        let limiter = server.broker.metadata().quota_limiter();
+        let quota = context.quota(limiter, QuotaKind::Consume);
+        // A larger response would be followed by a long pause.
+        let bytes_left =
+            quota.map_or(bytes_left, |quota| bytes_left.min(quota.burst_bytes().try_into().unwrap_or(i32::MAX)));
+        let bytes_max = request.max_bytes.clamp(0, server.config.fetch_bytes_max.min(bytes_left));
+        let (bytes_min, wait_ms_max) =
+            (request.min_bytes.clamp(0, bytes_max), request.max_wait_ms.clamp(0, WAIT_MS_MAX));
+        let reject = |listener: &str, error: ResponseError| {
+            let (error_code, _) = server.rejection(error, "");
+            let result = FetchResult { throttle_ms: 0, error_code, session_id: NO_SESSION, topics: Vec::new() };
+            Encoded(result.encode(&server, listener, header, isolation))
+        };
+        let is_replica = request.replica_id.0 >= 0 || request.replica_state.replica_id.0 >= 0;
+        let principal = context.session.principal.clone();
+        let begun = server.sessions.begin(session_request(header.version, principal, request), Instant::now());
+        // The remaining state is small and does not reference the frame, so a waiting fetch needs no permit.
+        drop(context.take_permit());
+        let SessionFetch { partitions, kind } = match begun {
+            Ok(turn) => turn,
+            Err(error) => return reject(context.listener(), error),
+        };
+        let throttle_ms = quota.map_or(0, |quota| context.throttle().charge(limiter, quota, 0));
+        if throttle_ms > 0 {
+            // An open session advances its epoch and records nothing as sent. A full fetch opens no session, as in Kafka.
+            let session_id = if let SessionKind::Going { id, .. } = kind { id } else { NO_SESSION };
+            let result = FetchResult { throttle_ms, error_code: 0, session_id, topics: Vec::new() };
+            return Encoded(result.encode(&server, context.listener(), header, isolation));
+        }
+        let denied = denied_topics(&server, context, is_replica, &partitions);
+        let mut permitted = partitions.clone();
+        permitted.retain(|partition| !denied.contains_key(&partition.topic));
+        let fetch = Fetch { partitions: permitted, bytes_min, bytes_max, wait_ms_max, isolation };
+        let (fetched, revoked) = if fetch.partitions.is_empty() {
+            (Vec::new(), BTreeMap::new())
+        } else {
+            // A permission may be revoked during the wait.
+            let fetched = server.broker.partitions().fetch(fetch).await;
+            (fetched, denied_topics(&server, context, is_replica, &partitions))
+        };
+        let mut results: Vec<Option<ItemResult<Fetched>>> = fetched.into_iter().map(Some).collect();
+        if !denied.is_empty() || !revoked.is_empty() {
+            let mut fetched = results.into_iter().flatten();
+            let merged = partitions.iter().map(|FetchPartition { topic, .. }| {
+                let result = denied.get(topic).cloned().map(Err).or_else(|| fetched.next());
+                revoked.get(topic).cloned().map(Err).or(result)
+            });
+            results = merged.collect();
+        }
+        results.resize_with(partitions.len(), || None);
+        let told = match server.sessions.end(kind, &partitions, &results, Instant::now()) {
+            Ok(told) => told,
+            Err(error) => return reject(context.listener(), error),
+        };
+        let included = partitions.into_iter().zip(results).zip(told.partitions).filter(|(_, is_told)| *is_told);
+        let topics = by_topic(included.map(|(result, _)| result));
+        let result = FetchResult { throttle_ms: 0, error_code: 0, session_id: told.session_id, topics };
+        let response = result.encode(&server, context.listener(), header, isolation);
+        if let (Some(quota), Ok(Response::Frame(pieces))) = (quota, &response) {
+            limiter.charge(quota, pieces.bytes());
+        }
+        Encoded(response)
     }
-}
-
-async fn fetch(
-    server: ServerState,
-    context: &mut RequestContext,
-    request: FetchRequest,
-) -> Result<Response, CloseReason> {
-    let header = context.header;
-    let isolation = isolation_level(request.isolation_level);
-    let bytes_left = i32::try_from(server.unwritten.response_bytes_max()).unwrap_or(i32::MAX);
-    let limiter = server.broker.metadata().quota_limiter();
-    let quota = context.quota(limiter, QuotaKind::Consume);
-    // A larger response would be followed by a long pause.
-    let bytes_left =
-        quota.map_or(bytes_left, |quota| bytes_left.min(quota.burst_bytes().try_into().unwrap_or(i32::MAX)));
-    let bytes_max = request.max_bytes.clamp(0, server.config.fetch_bytes_max.min(bytes_left));
-    let (bytes_min, wait_ms_max) = (request.min_bytes.clamp(0, bytes_max), request.max_wait_ms.clamp(0, WAIT_MS_MAX));
-    let reject = |listener: &str, error: ResponseError| {
-        let (error_code, _) = server.rejection(error, "");
-        let result = FetchResult { throttle_ms: 0, error_code, session_id: NO_SESSION, topics: Vec::new() };
-        result.encode(&server, listener, header, isolation)
-    };
-    let is_replica = request.replica_id.0 >= 0 || request.replica_state.replica_id.0 >= 0;
-    let principal = context.session.principal.clone();
-    let begun = server.sessions.begin(session_request(header.version, principal, request), Instant::now());
-    // The remaining state is small and does not reference the frame, so a waiting fetch needs no permit.
-    drop(context.take_permit());
-    let SessionFetch { partitions, kind } = match begun {
-        Ok(turn) => turn,
-        Err(error) => return reject(context.listener(), error),
-    };
-    let throttle_ms = quota.map_or(0, |quota| context.throttle().charge(limiter, quota, 0));
-    if throttle_ms > 0 {
-        // An open session advances its epoch and records nothing as sent. A full fetch opens no session, as in Kafka.
-        let session_id = if let SessionKind::Going { id, .. } = kind { id } else { NO_SESSION };
-        let result = FetchResult { throttle_ms, error_code: 0, session_id, topics: Vec::new() };
-        return result.encode(&server, context.listener(), header, isolation);
-    }
-    let denied = denied_topics(&server, context, is_replica, &partitions);
-    let mut permitted = partitions.clone();
-    permitted.retain(|partition| !denied.contains_key(&partition.topic));
-    let fetch = Fetch { partitions: permitted, bytes_min, bytes_max, wait_ms_max, isolation };
-    let (fetched, revoked) = if fetch.partitions.is_empty() {
-        (Vec::new(), BTreeMap::new())
-    } else {
-        // A permission may be revoked during the wait.
-        let fetched = server.broker.partitions().fetch(fetch).await;
-        (fetched, denied_topics(&server, context, is_replica, &partitions))
-    };
-    let mut results: Vec<Option<ItemResult<Fetched>>> = fetched.into_iter().map(Some).collect();
-    if !denied.is_empty() || !revoked.is_empty() {
-        let mut fetched = results.into_iter().flatten();
-        let merged = partitions.iter().map(|FetchPartition { topic, .. }| {
-            let result = denied.get(topic).cloned().map(Err).or_else(|| fetched.next());
-            revoked.get(topic).cloned().map(Err).or(result)
-        });
-        results = merged.collect();
-    }
-    results.resize_with(partitions.len(), || None);
-    let told = match server.sessions.end(kind, &partitions, &results, Instant::now()) {
-        Ok(told) => told,
-        Err(error) => return reject(context.listener(), error),
-    };
-    let included = partitions.into_iter().zip(results).zip(told.partitions).filter(|(_, is_told)| *is_told);
-    let topics = by_topic(included.map(|(result, _)| result));
-    let result = FetchResult { throttle_ms: 0, error_code: 0, session_id: told.session_id, topics };
-    let response = result.encode(&server, context.listener(), header, isolation)?;
-    if let (Some(quota), Response::Frame(pieces)) = (quota, &response) {
-        limiter.charge(quota, pieces.bytes());
-    }
-    Ok(response)
 }
 
 /// Checks each topic once. As in Kafka, a request with a replica id needs CLUSTER_ACTION in place of READ.

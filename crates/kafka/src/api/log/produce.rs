@@ -66,8 +66,77 @@ impl Handler for ProduceRequest {
     };
     type Output = Encoded;
 
+    /// Enqueues during the first poll, before the broker's first await.
     async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
-        Encoded(produce(server, context, request).await)
+        let (header, frame_bytes, listener) = (context.header, context.body_bytes, context.listener());
+        let limiter = server.broker.metadata().quota_limiter();
+        let quota = context.quota(limiter, QuotaKind::Produce);
+        let throttle_ms = quota.map_or(0, |quota| context.throttle().charge(limiter, quota, frame_bytes));
+        let may_use_id = match request.transactional_id.as_ref().filter(|id| !id.is_empty()) {
+            Some(id) => server.authorize(context, Action::on_transactional_id(AclOperation::Write, id)),
+            None => Ok(()),
+        };
+        let acks = request.acks;
+        let has_id = request.transactional_id.is_some();
+        let rejection = validate_request(&request);
+        let mut topics = Vec::with_capacity(request.topic_data.len());
+        let mut partitions = Vec::new();
+        let names_several = request.topic_data.iter().map(|topic| topic.partition_data.len()).sum::<usize>() > 1;
+        let mut named = BTreeSet::new();
+        for topic in request.topic_data {
+            let mut indexes = Vec::with_capacity(topic.partition_data.len());
+            let permitted = may_use_id.clone().and_then(|()| match header.version {
+                13.. => server.authorize_topic(context, AclOperation::Write, &TopicRef::Id(topic_id(topic.topic_id))),
+                _ => server.authorize(context, Action::on_topic(AclOperation::Write, &topic.name)),
+            });
+            for partition in topic.partition_data {
+                if let Err(error) = &permitted {
+                    indexes.push((partition.index, Some(Outcome::Failed(error.clone()))));
+                    continue;
+                }
+                let rejection =
+                    rejection.or_else(|| validate_batch(header.version, has_id, partition.records.as_deref()?));
+                let outcome = match (rejection, partition.records) {
+                    (Some((code, message)), _) => Some(Outcome::Rejected(code, message)),
+                    (None, None) => Some(Outcome::Rejected(ResponseError::InvalidRecord, "records are null")),
+                    (None, Some(_))
+                        if names_several && !named.insert((topic.name.clone(), topic.topic_id, partition.index)) =>
+                    {
+                        Some(Outcome::Rejected(ResponseError::InvalidRequest, "the partition is named more than once"))
+                    }
+                    (None, Some(records)) => {
+                        let topic = topic_ref(header.version >= 13, &topic.name, topic.topic_id);
+                        let records = detach_if_small(records, frame_bytes);
+                        partitions.push(ProducePartition { topic, partition: partition.index, records });
+                        None
+                    }
+                };
+                indexes.push((partition.index, outcome));
+            }
+            topics.push((topic.name, topic.topic_id, indexes));
+        }
+        let wanted = if acks == ACKS_ALL { Acks::All { timeout: duration(request.timeout_ms) } } else { Acks::Leader };
+        let results = match request.transactional_id.filter(|id| !id.is_empty()).map(|id| transactional_id(&id)) {
+            _ if partitions.is_empty() => Vec::new(),
+            Some(id) => {
+                let version = transaction_version(header.version, TRANSACTION_V2_FROM);
+                // Boxed, so that this large future is not part of every produce.
+                Box::pin(server.broker.transactions().produce_in_txn(id, version, partitions, wanted)).await
+            }
+            None => server.broker.partitions().produce(partitions, wanted).await,
+        };
+        let depends_on_lease = results.iter().flatten().any(|produced| produced.lease.is_some());
+        if !depends_on_lease || acks == ACKS_NONE {
+            return Encoded(reply(&server, listener, header, acks, topics, results, throttle_ms));
+        }
+        // The response may queue behind others, so the lease is checked again at write time. Copy the names, because a
+        // slice would pin the frame until then.
+        for (name, ..) in &mut topics {
+            *name = TopicName(StrBytes::from_string(name.to_string()));
+        }
+        let listener = context.session.listener.clone();
+        let build = move || reply(&server, &listener, header, acks, topics, results, throttle_ms);
+        Encoded(Ok(Response::Late(Box::new(build))))
     }
 
     fn handle_undecodable(
@@ -79,81 +148,6 @@ impl Handler for ProduceRequest {
             .then(|| produce_legacy::reject(server, header, body))
             .transpose()
     }
-}
-
-/// Enqueues during the first poll, before the broker's first await.
-async fn produce(
-    server: ServerState,
-    context: &RequestContext,
-    request: ProduceRequest,
-) -> Result<Response, CloseReason> {
-    let (header, frame_bytes, listener) = (context.header, context.body_bytes, context.listener());
-    let limiter = server.broker.metadata().quota_limiter();
-    let quota = context.quota(limiter, QuotaKind::Produce);
-    let throttle_ms = quota.map_or(0, |quota| context.throttle().charge(limiter, quota, frame_bytes));
-    let may_use_id = match request.transactional_id.as_ref().filter(|id| !id.is_empty()) {
-        Some(id) => server.authorize(context, Action::on_transactional_id(AclOperation::Write, id)),
-        None => Ok(()),
-    };
-    let acks = request.acks;
-    let has_id = request.transactional_id.is_some();
-    let rejection = validate_request(&request);
-    let mut topics = Vec::with_capacity(request.topic_data.len());
-    let mut partitions = Vec::new();
-    let names_several = request.topic_data.iter().map(|topic| topic.partition_data.len()).sum::<usize>() > 1;
-    let mut named = BTreeSet::new();
-    for topic in request.topic_data {
-        let mut indexes = Vec::with_capacity(topic.partition_data.len());
-        let permitted = may_use_id.clone().and_then(|()| match header.version {
-            13.. => server.authorize_topic(context, AclOperation::Write, &TopicRef::Id(topic_id(topic.topic_id))),
-            _ => server.authorize(context, Action::on_topic(AclOperation::Write, &topic.name)),
-        });
-        for partition in topic.partition_data {
-            if let Err(error) = &permitted {
-                indexes.push((partition.index, Some(Outcome::Failed(error.clone()))));
-                continue;
-            }
-            let rejection = rejection.or_else(|| validate_batch(header.version, has_id, partition.records.as_deref()?));
-            let outcome = match (rejection, partition.records) {
-                (Some((code, message)), _) => Some(Outcome::Rejected(code, message)),
-                (None, None) => Some(Outcome::Rejected(ResponseError::InvalidRecord, "records are null")),
-                (None, Some(_))
-                    if names_several && !named.insert((topic.name.clone(), topic.topic_id, partition.index)) =>
-                {
-                    Some(Outcome::Rejected(ResponseError::InvalidRequest, "the partition is named more than once"))
-                }
-                (None, Some(records)) => {
-                    let topic = topic_ref(header.version >= 13, &topic.name, topic.topic_id);
-                    let records = detach_if_small(records, frame_bytes);
-                    partitions.push(ProducePartition { topic, partition: partition.index, records });
-                    None
-                }
-            };
-            indexes.push((partition.index, outcome));
-        }
-        topics.push((topic.name, topic.topic_id, indexes));
-    }
-    let wanted = if acks == ACKS_ALL { Acks::All { timeout: duration(request.timeout_ms) } } else { Acks::Leader };
-    let results = match request.transactional_id.filter(|id| !id.is_empty()).map(|id| transactional_id(&id)) {
-        _ if partitions.is_empty() => Vec::new(),
-        Some(id) => {
-            let version = transaction_version(header.version, TRANSACTION_V2_FROM);
-            // Boxed, so that this large future is not part of every produce.
-            Box::pin(server.broker.transactions().produce_in_txn(id, version, partitions, wanted)).await
-        }
-        None => server.broker.partitions().produce(partitions, wanted).await,
-    };
-    let depends_on_lease = results.iter().flatten().any(|produced| produced.lease.is_some());
-    if !depends_on_lease || acks == ACKS_NONE {
-        return reply(&server, listener, header, acks, topics, results, throttle_ms);
-    }
-    // The response may queue behind others, so the lease is checked again at write time. Copy the names, because a
-    // slice would pin the frame until then.
-    for (name, ..) in &mut topics {
-        *name = TopicName(StrBytes::from_string(name.to_string()));
-    }
-    let listener = context.session.listener.clone();
-    Ok(Response::Late(Box::new(move || reply(&server, &listener, header, acks, topics, results, throttle_ms))))
 }
 
 /// Copies records that are less than half of their frame. The request's permit covers the frame only until the request

@@ -25,7 +25,7 @@ use duolog_broker::prometheus::Gauge;
 use duolog_frontend::config::ListenerConfig;
 use duolog_frontend::frame_reader::ReadError;
 use duolog_frontend::handshake::{Established, HandshakeError, Stream, establish, log_refusal};
-use duolog_frontend::listener::Standing;
+use duolog_frontend::listener::{Accepted, Standing};
 use duolog_frontend::memory_pool::{MemoryPool, Reservation};
 use duolog_frontend::pipeline::{Pipeline, advance_during, advance_until};
 use duolog_types::{Principal, Protocol, Session};
@@ -101,20 +101,15 @@ enum End {
 }
 
 /// Serves a connection until it ends or the front end stops, and then completes its requests.
-pub(super) async fn run(
-    server: &Server,
-    budgets: &Budgets,
-    (socket, peer): (TcpStream, SocketAddr),
-    listener: &ListenerConfig,
-    standing: &Standing,
-) {
+pub(super) async fn run(server: Server, budgets: Budgets, accepted: Accepted) {
+    let Accepted { permit, stream, peer, config } = accepted;
     // Every wake-up polls the token, which takes a lock. A child's lock is not shared with other connections.
     let stop = server.stop.child_token();
-    let opened = stop.run_until_cancelled(Box::pin(open(server, socket, peer, listener))).await;
+    let opened = stop.run_until_cancelled(Box::pin(open(&server, stream, peer, &config))).await;
     let Some(Some((stream, origin, requires_signature))) = opened else { return };
-    standing.protect(!requires_signature);
+    permit.standing.protect(!requires_signature);
     let connection = Arc::new(Connection::new(requires_signature, server.metrics.unread_bytes.clone()));
-    let scope = Scope { server, budgets, connection: &connection, standing };
+    let scope = Scope { server: &server, budgets: &budgets, connection: &connection, standing: &permit.standing };
     match stream {
         Either::Left(tcp) => {
             let (input, output) = tcp.into_split();

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_broker::Broker;
-use duolog_frontend::listener::{Accepted, Listener, Port};
+use duolog_frontend::listener::{Listener, Port};
 use futures_util::future::BoxFuture;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -69,13 +69,7 @@ impl RemotingServer {
             let mut tasks = JoinSet::new();
             api::register_calls(server);
             tasks.spawn(members::expire(server.clone()));
-            let serve_connection = |Accepted { stream, peer, config, permit }| {
-                let (server, budgets) = (server.clone(), self.budgets.clone());
-                async move {
-                    connection_task::run(&server, &budgets, (stream, peer), &config, &permit.standing).await;
-                    drop(permit);
-                }
-            };
+            let serve_connection = |accepted| connection_task::run(server.clone(), self.budgets.clone(), accepted);
             let listener = Listener::new(
                 connection_task::PROTOCOL,
                 ports,
