@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
-use kafka_protocol::protocol::{Encodable, StrBytes};
+use kafka_protocol::protocol::Encodable;
 
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 /// Response size after which further items are rejected.
 const RESPONSE_BYTES_MAX: usize = 32 << 20;
@@ -56,7 +56,7 @@ pub(crate) struct ResponseSizeLimit {
 
 impl ResponseSizeLimit {
     /// Returns an error code and message once the response is full.
-    pub(crate) fn rejection(&self, server: &ServerState) -> Option<(i16, Option<StrBytes>)> {
+    pub(crate) fn rejection(&self, server: &ServerState) -> Option<Failure> {
         let is_full = self.used_bytes.load(Ordering::Relaxed) >= RESPONSE_BYTES_MAX;
         is_full.then(|| {
             let message = format!("response limit of {RESPONSE_BYTES_MAX} bytes reached: request fewer items");

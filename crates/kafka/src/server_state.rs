@@ -18,6 +18,18 @@ use crate::protocol::error_codes;
 use crate::request_context::RequestContext;
 use crate::response_budget::UnwrittenResponses;
 
+/// The error fields of a response.
+#[derive(Debug, Clone)]
+pub(crate) struct Failure {
+    pub(crate) code: i16,
+    pub(crate) message: Option<StrBytes>,
+}
+
+impl Failure {
+    /// The fields of a success.
+    pub(crate) const NONE: Self = Self { code: 0, message: None };
+}
+
 /// Shared by all connections; cheap to clone.
 #[derive(Clone)]
 pub(crate) struct ServerState(Arc<Shared>);
@@ -40,7 +52,7 @@ impl ServerState {
     }
 
     /// Maps an error to a Kafka code and message, and counts it.
-    pub(crate) fn failure(&self, error: &BrokerError) -> (i16, Option<StrBytes>) {
+    pub(crate) fn failure(&self, error: &BrokerError) -> Failure {
         self.rejection(error_codes::response_error(error), error.to_string())
     }
 
@@ -50,18 +62,14 @@ impl ServerState {
         result: &ItemResult<T>,
         code_of: impl FnOnce(&BrokerError) -> kafka_protocol::ResponseError,
     ) -> i16 {
-        result.as_ref().err().map_or(0, |error| self.rejection(code_of(error), "").0)
+        result.as_ref().err().map_or(0, |error| self.rejection(code_of(error), "").code)
     }
 
     /// Returns the code and message of an error raised by the front end, and counts it.
-    pub(crate) fn rejection(
-        &self,
-        code: kafka_protocol::ResponseError,
-        message: impl Into<String>,
-    ) -> (i16, Option<StrBytes>) {
+    pub(crate) fn rejection(&self, code: kafka_protocol::ResponseError, message: impl Into<String>) -> Failure {
         let code = code.code();
         self.metrics.count_error(code);
-        (code, Some(StrBytes::from_string(message.into())))
+        Failure { code, message: Some(StrBytes::from_string(message.into())) }
     }
 
     /// Returns the cluster view for a client. Java's AdminClient queries every node for its consumer groups and fails

@@ -35,7 +35,7 @@ use crate::protocol::header::RequestHeader;
 use crate::protocol::response::{self, CloseReason, Pieces, Response};
 use crate::request_context::Peer;
 use crate::server::registry;
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 /// Largest frame before the first login: a SASL message and its request header.
 const FRAME_BYTES_MAX: usize = CREDENTIALS_BYTES_MAX + 1_024;
@@ -226,7 +226,7 @@ impl Gate {
             _ => (ResponseError::IllegalSaslState, "the client sent SaslHandshake during a SASL exchange"),
         };
         self.record_failure(server, name, None, reason);
-        (response.with_error_code(server.rejection(code, "").0), Some(CloseReason(reason.to_owned())))
+        (response.with_error_code(server.rejection(code, "").code), Some(CloseReason(reason.to_owned())))
     }
 
     async fn authenticate(
@@ -245,7 +245,7 @@ impl Gate {
             Err(reason) => {
                 let code =
                     if is_early { ResponseError::IllegalSaslState } else { ResponseError::SaslAuthenticationFailed };
-                let (code, message) = server.rejection(code, reason.clone());
+                let Failure { code, message } = server.rejection(code, reason.clone());
                 Ok((response.with_error_code(code).with_error_message(message), Some(CloseReason(reason))))
             }
         }

@@ -13,7 +13,7 @@ use kafka_protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasRespon
 use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::schema::{BOOL, Kind, Schema, field};
 use crate::request_context::RequestContext;
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 const FLOAT64: Kind = Kind::Fixed(8);
 
@@ -62,7 +62,7 @@ impl Handler for AlterClientQuotasRequest {
                 }
                 Err(error) => Err(error),
             };
-            let (code, message) = result.err().map_or((0, None), |error| server.failure(&error));
+            let Failure { code, message } = result.err().map_or(Failure::NONE, |error| server.failure(&error));
             let entity = entry.entity.into_iter().map(|part| {
                 EntityData::default().with_entity_type(part.entity_type).with_entity_name(part.entity_name)
             });

@@ -10,12 +10,12 @@ use kafka_protocol::messages::alter_configs_request::{AlterConfigsRequest, Alter
 use kafka_protocol::messages::alter_configs_response::{AlterConfigsResourceResponse, AlterConfigsResponse};
 
 use super::config_permissions::authorize_change;
-use super::incremental_alter_configs::{Rejected, alter_topic_defaults, reject_broker_configs, reject_resource_type};
+use super::incremental_alter_configs::{alter_topic_defaults, reject_broker_configs, reject_resource_type};
 use crate::api::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::schema::{BOOL, INT8, Kind, Schema, field};
 use crate::request_context::RequestContext;
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 impl Handler for AlterConfigsRequest {
     const SUPPORTED: Versions = 0..=2;
@@ -48,14 +48,14 @@ impl Handler for AlterConfigsRequest {
                 resource.configs.iter().map(|config| (config.name.as_str(), config.value.as_deref())),
             );
             if let Err(error) = permitted {
-                let (code, message) = server.failure(&error);
+                let Failure { code, message } = server.failure(&error);
                 responses.push(response.with_error_code(code).with_error_message(message));
                 continue;
             }
             let is_first = seen.insert((resource.resource_type, resource.resource_name.clone()));
             responses.push(match replace(&server, resource, is_first, request.validate_only).await {
                 Ok(()) => response.with_error_message(None),
-                Err((code, message)) => response.with_error_code(code).with_error_message(message),
+                Err(Failure { code, message }) => response.with_error_code(code).with_error_message(message),
             });
         }
         AlterConfigsResponse::default().with_responses(responses)
@@ -67,7 +67,7 @@ async fn replace(
     resource: AlterConfigsResource,
     is_first: bool,
     validate_only: bool,
-) -> Result<(), Rejected> {
+) -> Result<(), Failure> {
     let reject = |message: String| server.rejection(ResponseError::InvalidRequest, message);
     if !is_first {
         return Err(reject(format!("resource {} is named more than once in the request", resource.resource_name)));

@@ -13,14 +13,13 @@ use kafka_protocol::messages::alter_partition_reassignments_response::{
 use kafka_protocol::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, BrokerId, TopicName,
 };
-use kafka_protocol::protocol::StrBytes;
 
 use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::convert::broker_ids;
 use crate::protocol::schema::{BOOL, INT32, Kind, Schema, field};
 use crate::request_context::RequestContext;
 use crate::response_limits::each_partition_once;
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 impl Handler for AlterPartitionReassignmentsRequest {
     const SUPPORTED: Versions = 0..=1;
@@ -51,7 +50,8 @@ impl Handler for AlterPartitionReassignmentsRequest {
                         .iter()
                         .find(|present| i64::from(present.partition) == i64::from(wanted.partition_index))
                 });
-                let (code, message) = denial.clone().unwrap_or_else(|| outcome(&server, &topic.name, present, &wanted));
+                let Failure { code, message } =
+                    denial.clone().unwrap_or_else(|| outcome(&server, &topic.name, present, &wanted));
                 ReassignablePartitionResponse::default()
                     .with_partition_index(wanted.partition_index)
                     .with_error_code(code)
@@ -61,7 +61,7 @@ impl Handler for AlterPartitionReassignmentsRequest {
             ReassignableTopicResponse::default().with_name(topic.name).with_partitions(partitions)
         });
         let results = results.collect();
-        let (code, message) = denial.unwrap_or((0, None));
+        let Failure { code, message } = denial.unwrap_or(Failure::NONE);
         AlterPartitionReassignmentsResponse::default()
             .with_allow_replication_factor_change(request.allow_replication_factor_change)
             .with_error_code(code)
@@ -75,7 +75,7 @@ fn outcome(
     topic: &TopicName,
     present: Option<&PartitionView>,
     wanted: &ReassignablePartition,
-) -> (i16, Option<StrBytes>) {
+) -> Failure {
     let index = wanted.partition_index;
     let Some(present) = present else {
         let message = format!("partition {index} of topic {} does not exist", topic.0);
@@ -84,7 +84,7 @@ fn outcome(
     match &wanted.replicas {
         // Null cancels a reassignment.
         None => server.rejection(ResponseError::NoReassignmentInProgress, "no reassignment is in progress"),
-        Some(replicas) if *replicas == broker_ids(&present.replicas) => (0, None),
+        Some(replicas) if *replicas == broker_ids(&present.replicas) => Failure::NONE,
         Some(replicas) => {
             let message = format!(
                 "partition {index} has the replicas {} of its broker group and cannot be reassigned to {}; partitions are not moved one by \

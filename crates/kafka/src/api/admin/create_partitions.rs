@@ -17,7 +17,7 @@ use crate::protocol::convert::{duration, node_ids};
 use crate::protocol::schema::{BOOL, INT32, Kind, Schema, field};
 use crate::request_context::RequestContext;
 use crate::response_limits::dedup_by_key;
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 impl Handler for CreatePartitionsRequest {
     const SUPPORTED: Versions = 0..=3;
@@ -77,7 +77,7 @@ impl Handler for CreatePartitionsRequest {
                         )),
                     }
                 };
-            let (code, message) = rejection.unwrap_or((0, None));
+            let Failure { code, message } = rejection.unwrap_or(Failure::NONE);
             CreatePartitionsTopicResult::default().with_name(name).with_error_code(code).with_error_message(message)
         });
         let results = results.collect();

@@ -18,7 +18,7 @@ use crate::protocol::convert::{duration, node_ids, string, uuid};
 use crate::protocol::schema::{BOOL, INT16, INT32, Kind, Schema, field};
 use crate::request_context::RequestContext;
 use crate::response_limits::dedup_by_key;
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 impl Handler for CreateTopicsRequest {
     const SUPPORTED: Versions = 2..=7;
@@ -114,7 +114,7 @@ fn new_topic(topic: CreatableTopic) -> NewTopic {
     }
 }
 
-fn failed(response: CreatableTopicResult, (code, message): (i16, Option<StrBytes>)) -> CreatableTopicResult {
+fn failed(response: CreatableTopicResult, Failure { code, message }: Failure) -> CreatableTopicResult {
     response.with_error_code(code).with_error_message(message)
 }
 

@@ -56,7 +56,7 @@ impl Handler for DeleteRecordsRequest {
         for ((name, offsets), error) in denied {
             let failed = DeleteRecordsPartitionResult::default()
                 .with_low_watermark(NO_LOW_WATERMARK)
-                .with_error_code(server.failure(&error).0);
+                .with_error_code(server.failure(&error).code);
             let partitions = offsets.into_keys().map(|index| failed.clone().with_partition_index(index)).collect();
             topics.push(DeleteRecordsTopicResult::default().with_name(name).with_partitions(partitions));
         }
@@ -76,6 +76,6 @@ async fn delete(
     let topic = TopicRef::Name(topic);
     match server.broker.partitions().delete_records(topic, partition, before, timeout).await {
         Ok(log_start) => response.with_low_watermark(log_start.0),
-        Err(error) => response.with_low_watermark(NO_LOW_WATERMARK).with_error_code(server.failure(&error).0),
+        Err(error) => response.with_low_watermark(NO_LOW_WATERMARK).with_error_code(server.failure(&error).code),
     }
 }

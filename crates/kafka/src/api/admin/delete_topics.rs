@@ -7,7 +7,6 @@ use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
 use kafka_protocol::messages::delete_topics_response::{DeletableTopicResult, DeleteTopicsResponse};
-use kafka_protocol::protocol::StrBytes;
 
 use crate::authorization::take_denied;
 use crate::handler::{Handler, Permissions, Versions};
@@ -15,7 +14,7 @@ use crate::protocol::convert::{duration, topic_id, topic_name, uuid};
 use crate::protocol::schema::{INT32, Kind, Schema, UUID, field};
 use crate::request_context::RequestContext;
 use crate::response_limits::dedup_by_key;
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 impl Handler for DeleteTopicsRequest {
     const SUPPORTED: Versions = 1..=6;
@@ -121,10 +120,6 @@ fn wanted(state: &DeleteTopicState) -> Option<TopicRef> {
     }
 }
 
-fn failed(
-    response: DeletableTopicResult,
-    version: i16,
-    (code, message): (i16, Option<StrBytes>),
-) -> DeletableTopicResult {
+fn failed(response: DeletableTopicResult, version: i16, Failure { code, message }: Failure) -> DeletableTopicResult {
     response.with_error_code(code).with_error_message(message.filter(|_| version >= 5))
 }

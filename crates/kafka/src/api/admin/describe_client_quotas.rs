@@ -14,7 +14,7 @@ use crate::protocol::api::OrderingClass;
 use crate::protocol::convert::string;
 use crate::protocol::schema::{BOOL, INT8, Kind, Schema, field};
 use crate::request_context::RequestContext;
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 const MATCH_EXACT: i8 = 0;
 const MATCH_DEFAULT: i8 = 1;
@@ -42,7 +42,7 @@ impl Handler for DescribeClientQuotasRequest {
             Err(error) => Err(server.failure(&error)),
         };
         let response = DescribeClientQuotasResponse::default();
-        if let Err((code, message)) = checked {
+        if let Err(Failure { code, message }) = checked {
             return response.with_error_code(code).with_error_message(message).with_entries(None);
         }
         let quotas = server.broker.metadata().client_quotas().await;

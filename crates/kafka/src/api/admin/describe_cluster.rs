@@ -9,7 +9,7 @@ use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::convert::{OPERATIONS_NOT_REQUESTED, broker_id, optional_broker_id, string};
 use crate::protocol::schema::{BOOL, INT8, Schema, field};
 use crate::request_context::RequestContext;
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 const ENDPOINT_BROKER: i8 = 1;
 const ENDPOINT_CONTROLLER: i8 = 2;
@@ -31,7 +31,7 @@ impl Handler for DescribeClusterRequest {
             };
             let message =
                 format!("endpoint type {} was requested, but this is a broker (type 1)", request.endpoint_type);
-            let (code, message) = server.rejection(code, message);
+            let Failure { code, message } = server.rejection(code, message);
             return DescribeClusterResponse::default().with_error_code(code).with_error_message(message);
         }
         let cluster = server.cluster(context, |_| false);

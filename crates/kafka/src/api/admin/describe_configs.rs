@@ -17,7 +17,7 @@ use crate::protocol::convert::string;
 use crate::protocol::schema::{BOOL, INT8, Kind, Schema, field};
 use crate::request_context::RequestContext;
 use crate::response_limits::{ResponseSizeLimit, dedup_by_key};
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 const SOURCE_TOPIC: i8 = 1;
 const SOURCE_DYNAMIC_DEFAULT_BROKER: i8 = 3;
@@ -37,7 +37,7 @@ struct Wanted {
     documentation: bool,
 }
 
-type Described = Result<Vec<DescribeConfigsResourceResult>, (i16, Option<StrBytes>)>;
+type Described = Result<Vec<DescribeConfigsResourceResult>, Failure>;
 
 /// Kafka's ConfigSource of a topic config.
 pub(crate) fn topic_config_source(source: ConfigSource) -> i8 {
@@ -85,7 +85,7 @@ impl Handler for DescribeConfigsRequest {
             };
             let response = match described {
                 Ok(configs) => response.with_configs(configs).with_error_message(None),
-                Err((code, message)) => response.with_error_code(code).with_error_message(message),
+                Err(Failure { code, message }) => response.with_error_code(code).with_error_message(message),
             };
             capacity.count(version, &response);
             response
@@ -137,7 +137,7 @@ fn describe(server: &ServerState, wanted: Wanted, resource: &DescribeConfigsReso
 }
 
 /// The node's read-only configs. The empty name means the cluster, which has only the topic defaults that are set.
-fn broker_configs(server: &ServerState, name: &StrBytes) -> Result<Vec<BrokerConfigValue>, (i16, Option<StrBytes>)> {
+fn broker_configs(server: &ServerState, name: &StrBytes) -> Result<Vec<BrokerConfigValue>, Failure> {
     let node_id = server.broker.node_id();
     match name.as_str() {
         "" => Ok(Vec::new()),

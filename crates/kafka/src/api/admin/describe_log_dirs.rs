@@ -32,13 +32,13 @@ impl Handler for DescribeLogDirsRequest {
         let version = context.header.version;
         if let Err(error) = server.authorize(context, Action::on_cluster(AclOperation::Describe)) {
             // Before version 3, clients read a response without directories as a denial.
-            let (code, _) = server.failure(&error);
+            let code = server.failure(&error).code;
             return DescribeLogDirsResponse::default().with_error_code(if version >= 3 { code } else { 0 });
         }
         let dir = match server.broker.partitions().log_dir() {
             Ok(dir) => dir,
             Err(error) => {
-                let (code, _) = server.failure(&error);
+                let code = server.failure(&error).code;
                 let response = DescribeLogDirsResult::default().with_error_code(code);
                 return DescribeLogDirsResponse::default().with_results(vec![response]);
             }

@@ -12,7 +12,7 @@ use crate::protocol::api::OrderingClass;
 use crate::protocol::schema::{INT32, Kind, Schema, field};
 use crate::request_context::RequestContext;
 use crate::response_limits::each_partition_once;
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 impl Handler for DescribeProducersRequest {
     const SUPPORTED: Versions = 0..=0;
@@ -37,7 +37,7 @@ impl Handler for DescribeProducersRequest {
         });
         let mut topics = join_all(topics).await;
         for (topic, error) in denied {
-            let (code, message) = server.failure(&error);
+            let Failure { code, message } = server.failure(&error);
             let failed = PartitionResponse::default().with_error_code(code).with_error_message(message);
             let partitions = topic.partition_indexes.iter().map(|index| failed.clone().with_partition_index(*index));
             let partitions = partitions.collect();
@@ -54,7 +54,7 @@ async fn describe(server: &ServerState, topic: String, partition: i32) -> Partit
             response.with_error_message(None).with_active_producers(producers.into_iter().map(state).collect())
         }
         Err(error) => {
-            let (code, message) = server.failure(&error);
+            let Failure { code, message } = server.failure(&error);
             response.with_error_code(code).with_error_message(message)
         }
     }

@@ -14,7 +14,7 @@ use crate::protocol::convert::{broker_id, endpoints, now_ms, string};
 use crate::protocol::schema::{INT32, Kind, Schema, field};
 use crate::request_context::RequestContext;
 use crate::response_limits::each_partition_once;
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 const TOPIC: &str = "__cluster_metadata";
 const UNKNOWN: i64 = -1;
@@ -40,7 +40,7 @@ impl Handler for DescribeQuorumRequest {
         let quorum = match quorum {
             Ok(quorum) => quorum,
             Err(error) => {
-                let (code, message) = server.failure(&error);
+                let Failure { code, message } = server.failure(&error);
                 let response = DescribeQuorumResponse::default().with_error_code(code);
                 return response.with_error_message(message.filter(|_| version >= 2));
             }
@@ -68,7 +68,7 @@ fn describe_topic(
             return described(response, version, quorum);
         }
         let message = format!("only partition 0 of {TOPIC} has a quorum that can be described");
-        let (code, message) = server.rejection(ResponseError::UnknownTopicOrPartition, message);
+        let Failure { code, message } = server.rejection(ResponseError::UnknownTopicOrPartition, message);
         response.with_error_code(code).with_error_message(message.filter(|_| version >= 2))
     });
     let partitions = partitions.collect();

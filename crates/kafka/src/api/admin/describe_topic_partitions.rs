@@ -123,7 +123,7 @@ fn topic(
             .with_partitions(topic.partitions.iter().skip(skipped).take(shown).map(partition).collect())
             .with_topic_authorized_operations(server.authorized_operations(context, AclResourceType::Topic, name)),
         Err(error) => response
-            .with_error_code(server.failure(&error).0)
+            .with_error_code(server.failure(&error).code)
             .with_topic_authorized_operations(OPERATIONS_NOT_REQUESTED),
     }
 }

@@ -16,7 +16,7 @@ use crate::protocol::convert::{duration, topic_name};
 use crate::protocol::schema::{INT8, INT32, Kind, Schema, field};
 use crate::request_context::RequestContext;
 use crate::response_limits::dedup_by_key;
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 impl Handler for ElectLeadersRequest {
     const SUPPORTED: Versions = 0..=2;
@@ -38,7 +38,7 @@ impl Handler for ElectLeadersRequest {
             1 => Election::Unclean,
             other => {
                 let message = format!("election type {other} is unknown: use 0 (preferred) or 1 (unclean)");
-                let (code, _) = server.rejection(ResponseError::InvalidRequest, message);
+                let code = server.rejection(ResponseError::InvalidRequest, message).code;
                 let response = ElectLeadersResponse::default();
                 return if version >= 1 { response.with_error_code(code) } else { response };
             }
@@ -65,7 +65,7 @@ impl Handler for ElectLeadersRequest {
         let results = by_topic.into_iter().map(|(topic, partitions)| {
             ReplicaElectionResult::default().with_topic(topic_name(topic)).with_partition_result(partitions)
         });
-        let code = permitted.err().filter(|_| version >= 1).map_or(0, |error| server.failure(&error).0);
+        let code = permitted.err().filter(|_| version >= 1).map_or(0, |error| server.failure(&error).code);
         ElectLeadersResponse::default().with_error_code(code).with_replica_election_results(results.collect())
     }
 }
@@ -86,8 +86,8 @@ async fn every_partition(server: &ServerState) -> Vec<(String, i32)> {
 }
 
 fn outcome(server: &ServerState, partition: i32, result: ItemResult<Elected>) -> PartitionResult {
-    let (code, message) = match result {
-        Ok(Elected::Done) => (0, None),
+    let Failure { code, message } = match result {
+        Ok(Elected::Done) => Failure::NONE,
         Ok(Elected::NotNeeded) => {
             server.rejection(ResponseError::ElectionNotNeeded, "the partition already has the requested leader")
         }

@@ -19,10 +19,7 @@ use crate::api::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::schema::{BOOL, INT8, Kind, Schema, field};
 use crate::request_context::RequestContext;
-use crate::server_state::ServerState;
-
-/// Kafka error code and message.
-pub(super) type Rejected = (i16, Option<StrBytes>);
+use crate::server_state::{Failure, ServerState};
 
 impl Handler for IncrementalAlterConfigsRequest {
     const SUPPORTED: Versions = 0..=1;
@@ -55,14 +52,14 @@ impl Handler for IncrementalAlterConfigsRequest {
                 resource.configs.iter().map(|config| (config.name.as_str(), config.value.as_deref())),
             );
             if let Err(error) = permitted {
-                let (code, message) = server.failure(&error);
+                let Failure { code, message } = server.failure(&error);
                 responses.push(response.with_error_code(code).with_error_message(message));
                 continue;
             }
             let is_first = seen.insert((resource.resource_type, resource.resource_name.clone()));
             responses.push(match alter(&server, resource, is_first, request.validate_only).await {
                 Ok(()) => response.with_error_message(None),
-                Err((code, message)) => response.with_error_code(code).with_error_message(message),
+                Err(Failure { code, message }) => response.with_error_code(code).with_error_message(message),
             });
         }
         IncrementalAlterConfigsResponse::default().with_responses(responses)
@@ -74,7 +71,7 @@ async fn alter(
     resource: AlterConfigsResource,
     is_first: bool,
     validate_only: bool,
-) -> Result<(), Rejected> {
+) -> Result<(), Failure> {
     let reject = |message: String| Err(server.rejection(ResponseError::InvalidRequest, message));
     if !is_first {
         return reject(format!("resource {} is named more than once in the request", resource.resource_name));
@@ -121,7 +118,7 @@ pub(super) async fn alter_topic_defaults(
     server: &ServerState,
     edit: ConfigEdit,
     validate_only: bool,
-) -> Result<(), Rejected> {
+) -> Result<(), Failure> {
     server.broker.controller().alter_topic_defaults(edit, validate_only).await.map_err(|error| match error {
         BrokerError::InvalidConfig(_) => server.rejection(ResponseError::InvalidRequest, error.to_string()),
         error => server.failure(&error),
@@ -134,7 +131,7 @@ pub(super) fn reject_broker_configs<'a>(
     server: &ServerState,
     broker: &StrBytes,
     names: impl Iterator<Item = &'a str>,
-) -> Result<(), Rejected> {
+) -> Result<(), Failure> {
     let node_id = server.broker.node_id();
     if broker.parse() != Ok(node_id.0) {
         let message = format!("broker {node_id} cannot alter the configs of broker {broker:?}");
@@ -152,7 +149,7 @@ pub(super) fn reject_broker_configs<'a>(
     Err(server.rejection(ResponseError::InvalidRequest, message))
 }
 
-pub(super) fn reject_resource_type(server: &ServerState, found: i8) -> Result<(), Rejected> {
+pub(super) fn reject_resource_type(server: &ServerState, found: i8) -> Result<(), Failure> {
     let message =
         format!("configs of resource type {found} cannot be changed: use 2 (topic), 4 (broker) or 32 (group)");
     Err(server.rejection(ResponseError::InvalidRequest, message))

@@ -29,14 +29,14 @@ impl Handler for ListConfigResourcesRequest {
         let version = context.header.version;
         let response = ListConfigResourcesResponse::default();
         if let Err(error) = server.authorize(context, Action::on_cluster(AclOperation::DescribeConfigs)) {
-            return response.with_error_code(server.failure(&error).0);
+            return response.with_error_code(server.failure(&error).code);
         }
         if version == 0 {
             return response;
         }
         if let Some(unknown) = request.resource_types.iter().find(|kind| !LISTED.contains(kind)) {
             let message = format!("resource type {unknown} cannot be listed");
-            return response.with_error_code(server.rejection(ResponseError::UnsupportedVersion, message).0);
+            return response.with_error_code(server.rejection(ResponseError::UnsupportedVersion, message).code);
         }
         let is_wanted = |kind: i8| request.resource_types.is_empty() || request.resource_types.contains(&kind);
         let named = |kind: i8, name: String| {

@@ -6,7 +6,7 @@ use kafka_protocol::messages::{ListPartitionReassignmentsRequest, ListPartitionR
 use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::schema::{INT32, Kind, Schema, field};
 use crate::request_context::RequestContext;
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 impl Handler for ListPartitionReassignmentsRequest {
     const SUPPORTED: Versions = 0..=0;
@@ -19,7 +19,7 @@ impl Handler for ListPartitionReassignmentsRequest {
 
     async fn handle(server: ServerState, context: &mut RequestContext, _: Self) -> Self::Output {
         let permitted = server.authorize(context, Action::on_cluster(AclOperation::Describe));
-        let (code, message) = permitted.err().map_or((0, None), |error| server.failure(&error));
+        let Failure { code, message } = permitted.err().map_or(Failure::NONE, |error| server.failure(&error));
         ListPartitionReassignmentsResponse::default().with_error_code(code).with_error_message(message)
     }
 }

@@ -18,7 +18,7 @@ use crate::protocol::convert::{
 use crate::protocol::schema::{BOOL, Kind, Schema, field};
 use crate::request_context::RequestContext;
 use crate::response_limits::{ResponseSizeLimit, dedup_by_key, map_in_chunks};
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 const MEMBER_TYPE_CLASSIC: i8 = 0;
 const MEMBER_TYPE_CONSUMER: i8 = 1;
@@ -62,7 +62,7 @@ async fn describe(
             true => server.authorized_operations(context, AclResourceType::Group, &id),
             false => OPERATIONS_NOT_REQUESTED,
         }),
-        Err((code, message)) => DescribedGroup::default().with_error_code(code).with_error_message(message),
+        Err(Failure { code, message }) => DescribedGroup::default().with_error_code(code).with_error_message(message),
     };
     let response = response.with_group_id(id);
     capacity.count(context.header.version, &response);

@@ -14,7 +14,7 @@ use crate::protocol::api::OrderingClass;
 use crate::protocol::convert::{instance_id, member_id, partitions_by_topic, string, topic_id, uuid};
 use crate::protocol::schema::{INT32, Kind, Schema, UUID, field};
 use crate::request_context::RequestContext;
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 impl Handler for ConsumerGroupHeartbeatRequest {
     const SUPPORTED: Versions = 0..=1;
@@ -43,7 +43,7 @@ impl Handler for ConsumerGroupHeartbeatRequest {
 
     async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         if let Err(error) = authorize(&server, context, &request) {
-            let (code, message) = server.failure(&error);
+            let Failure { code, message } = server.failure(&error);
             return ConsumerGroupHeartbeatResponse::default().with_error_code(code).with_error_message(message);
         }
         let is_restricted = server.broker.authorizer().is_restricted(&context.session);
@@ -73,7 +73,7 @@ impl Handler for ConsumerGroupHeartbeatRequest {
                 .with_heartbeat_interval_ms(reply.heartbeat_interval_ms.cast_signed())
                 .with_assignment(reply.assignment.map(assignment)),
             Err(error) => {
-                let (code, message) = server.failure(&error);
+                let Failure { code, message } = server.failure(&error);
                 response.with_error_code(code).with_error_message(message)
             }
         }

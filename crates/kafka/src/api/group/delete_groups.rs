@@ -31,6 +31,6 @@ async fn delete(server: &ServerState, context: &RequestContext, group: GroupId) 
         Ok(()) => server.broker.groups().delete_group(group_id(&group.0)).await,
         Err(error) => Err(error),
     };
-    let code = deleted.map_or_else(|error| server.failure(&error).0, |()| 0);
+    let code = deleted.map_or_else(|error| server.failure(&error).code, |()| 0);
     DeletableGroupResult::default().with_group_id(group).with_error_code(code)
 }

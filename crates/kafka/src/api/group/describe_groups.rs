@@ -14,7 +14,7 @@ use crate::protocol::convert::{self, OPERATIONS_NOT_REQUESTED, group_state, stri
 use crate::protocol::schema::{BOOL, Kind, Schema, field};
 use crate::request_context::RequestContext;
 use crate::response_limits::{ResponseSizeLimit, dedup_by_key, map_in_chunks};
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 const DEAD: StrBytes = StrBytes::from_static_str("Dead");
 
@@ -71,7 +71,7 @@ async fn describe(
     response
 }
 
-fn failed(response: DescribedGroup, version: i16, (code, message): (i16, Option<StrBytes>)) -> DescribedGroup {
+fn failed(response: DescribedGroup, version: i16, Failure { code, message }: Failure) -> DescribedGroup {
     response.with_error_code(code).with_error_message(message.filter(|_| version >= 6))
 }
 

@@ -13,7 +13,7 @@ use crate::protocol::convert::{KafkaNode, broker_id, string, transactional_id};
 use crate::protocol::schema::{INT8, Kind, Schema, field};
 use crate::request_context::RequestContext;
 use crate::response_limits::dedup_by_key;
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
@@ -61,7 +61,7 @@ fn coordinator(server: &ServerState, context: &RequestContext, key_type: i8, key
             .with_host(string(node.host))
             .with_port(i32::from(node.kafka_port))
             .with_error_message(None),
-        Err((code, message)) => Coordinator::default()
+        Err(Failure { code, message }) => Coordinator::default()
             .with_key(key)
             .with_node_id((-1).into())
             .with_port(-1)
@@ -70,12 +70,7 @@ fn coordinator(server: &ServerState, context: &RequestContext, key_type: i8, key
     }
 }
 
-fn find(
-    server: &ServerState,
-    context: &RequestContext,
-    key_type: i8,
-    key: &StrBytes,
-) -> Result<NodeView, (i16, Option<StrBytes>)> {
+fn find(server: &ServerState, context: &RequestContext, key_type: i8, key: &StrBytes) -> Result<NodeView, Failure> {
     match key_type {
         GROUP => server
             .authorize(context, Action::on_group(AclOperation::Describe, key))

@@ -22,7 +22,7 @@ impl Handler for HeartbeatRequest {
 
     async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         if let Err(error) = server.authorize(context, Action::on_group(AclOperation::Read, &request.group_id)) {
-            return HeartbeatResponse::default().with_error_code(server.failure(&error).0);
+            return HeartbeatResponse::default().with_error_code(server.failure(&error).code);
         }
         let beat = Beat {
             group: server.member_group(&request.group_id, context),
@@ -31,6 +31,6 @@ impl Handler for HeartbeatRequest {
             generation: request.generation_id,
         };
         let error = server.broker.groups().heartbeat(beat).await.err().as_ref().and_then(heartbeat_error);
-        HeartbeatResponse::default().with_error_code(error.map_or(0, |code| server.rejection(code, "").0))
+        HeartbeatResponse::default().with_error_code(error.map_or(0, |code| server.rejection(code, "").code))
     }
 }

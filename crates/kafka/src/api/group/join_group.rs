@@ -45,7 +45,7 @@ impl Handler for JoinGroupRequest {
         match result {
             Ok(reply) => joined(version, reply),
             Err(rejection) => JoinGroupResponse::default()
-                .with_error_code(server.failure(&rejection.error).0)
+                .with_error_code(server.failure(&rejection.error).code)
                 .with_protocol_name(protocol_name(version, None))
                 .with_member_id(text(rejection.member_id)),
         }

@@ -30,7 +30,7 @@ impl Handler for LeaveGroupRequest {
 
     async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         if let Err(error) = server.authorize(context, Action::on_group(AclOperation::Read, &request.group_id)) {
-            return LeaveGroupResponse::default().with_error_code(server.failure(&error).0);
+            return LeaveGroupResponse::default().with_error_code(server.failure(&error).code);
         }
         let version = context.header.version;
         let members = if version >= 3 {
@@ -45,9 +45,10 @@ impl Handler for LeaveGroupRequest {
         let leave = LeaveRequest { group: server.member_group(&request.group_id, context), members: leaving.collect() };
         let results = match server.broker.groups().leave_group(leave).await {
             Ok(results) => results,
-            Err(error) => return LeaveGroupResponse::default().with_error_code(server.failure(&error).0),
+            Err(error) => return LeaveGroupResponse::default().with_error_code(server.failure(&error).code),
         };
-        let mut codes = results.into_iter().map(|result| result.map_or_else(|error| server.failure(&error).0, |()| 0));
+        let mut codes =
+            results.into_iter().map(|result| result.map_or_else(|error| server.failure(&error).code, |()| 0));
         if version < 3 {
             return LeaveGroupResponse::default().with_error_code(codes.next().unwrap_or(0));
         }

@@ -30,11 +30,11 @@ impl Handler for ListGroupsRequest {
         let version = context.header.version;
         let sees_all = match server.is_allowed(context, Action::on_cluster(AclOperation::Describe)) {
             Ok(sees_all) => sees_all,
-            Err(error) => return ListGroupsResponse::default().with_error_code(server.failure(&error).0),
+            Err(error) => return ListGroupsResponse::default().with_error_code(server.failure(&error).code),
         };
         let groups = match server.broker.groups().list_groups().await {
             Ok(groups) => groups,
-            Err(error) => return ListGroupsResponse::default().with_error_code(server.failure(&error).0),
+            Err(error) => return ListGroupsResponse::default().with_error_code(server.failure(&error).code),
         };
         let (states, types) = (wanted(&request.states_filter), wanted(&request.types_filter));
         let passes =

@@ -79,9 +79,9 @@ impl Handler for OffsetCommitRequest {
                     Ok(()) => 0,
                     // Clients before version 9 do not expect GROUP_ID_NOT_FOUND here.
                     Err(BrokerError::Group(GroupError::GroupIdNotFound)) if version < 9 => {
-                        server.failure(&GroupError::IllegalGeneration.into()).0
+                        server.failure(&GroupError::IllegalGeneration.into()).code
                     }
-                    Err(error) => server.failure(&error).0,
+                    Err(error) => server.failure(&error).code,
                 };
                 OffsetCommitResponsePartition::default()
                     .with_partition_index(partition.partition_index)
@@ -92,7 +92,7 @@ impl Handler for OffsetCommitRequest {
         });
         let mut topics: Vec<_> = topics.collect();
         for (topic, error) in denied {
-            let failed = OffsetCommitResponsePartition::default().with_error_code(server.failure(&error).0);
+            let failed = OffsetCommitResponsePartition::default().with_error_code(server.failure(&error).code);
             let partitions = topic.partitions.iter().map(|p| failed.clone().with_partition_index(p.partition_index));
             let partitions = partitions.collect();
             topics.push(OffsetCommitResponseTopic::default().with_name(topic.name).with_partitions(partitions));

@@ -33,7 +33,7 @@ impl Handler for OffsetDeleteRequest {
 
     async fn handle(server: ServerState, context: &mut RequestContext, mut request: Self) -> Self::Output {
         if let Err(error) = server.authorize(context, Action::on_group(AclOperation::Delete, &request.group_id)) {
-            return OffsetDeleteResponse::default().with_error_code(server.failure(&error).0);
+            return OffsetDeleteResponse::default().with_error_code(server.failure(&error).code);
         }
         let denied = take_denied(&mut request.topics, |topic| {
             server.authorize(context, Action::on_topic(AclOperation::Read, &topic.name))
@@ -44,9 +44,10 @@ impl Handler for OffsetDeleteRequest {
         let deleted = server.broker.groups().delete_offsets(group_id(&request.group_id), partitions.collect()).await;
         let results = match deleted {
             Ok(results) => results,
-            Err(error) => return OffsetDeleteResponse::default().with_error_code(server.failure(&error).0),
+            Err(error) => return OffsetDeleteResponse::default().with_error_code(server.failure(&error).code),
         };
-        let mut codes = results.into_iter().map(|result| result.map_or_else(|error| server.failure(&error).0, |()| 0));
+        let mut codes =
+            results.into_iter().map(|result| result.map_or_else(|error| server.failure(&error).code, |()| 0));
         let topics = request.topics.into_iter().map(|topic| {
             let partitions = topic.partitions.into_iter().map(|partition| {
                 OffsetDeleteResponsePartition::default()
@@ -57,7 +58,7 @@ impl Handler for OffsetDeleteRequest {
         });
         let mut topics: Vec<_> = topics.collect();
         for (topic, error) in denied {
-            let failed = OffsetDeleteResponsePartition::default().with_error_code(server.failure(&error).0);
+            let failed = OffsetDeleteResponsePartition::default().with_error_code(server.failure(&error).code);
             let partitions = topic.partitions.iter().map(|p| failed.clone().with_partition_index(p.partition_index));
             let partitions = partitions.collect();
             topics.push(OffsetDeleteResponseTopic::default().with_name(topic.name).with_partitions(partitions));

@@ -21,7 +21,7 @@ use crate::protocol::error_codes::offset_fetch_error;
 use crate::protocol::schema::{BOOL, INT32, Kind, Schema, field};
 use crate::request_context::RequestContext;
 use crate::response_limits::{ResponseSizeLimit, dedup_by_key, each_partition_once, map_in_chunks};
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 /// A topic's name and its partitions.
 const TOPIC: Kind = Kind::Struct(&[field(Kind::String), field(Kind::Array(&INT32))]);
@@ -90,11 +90,11 @@ async fn of_group(
     require_stable: bool,
 ) -> OffsetFetchResponseGroup {
     let response = OffsetFetchResponseGroup::default().with_group_id(group.group_id.clone());
-    if let Some((code, _)) = capacity.rejection(server) {
+    if let Some(Failure { code, .. }) = capacity.rejection(server) {
         return response.with_error_code(code);
     }
     if let Err(error) = server.authorize(context, Action::on_group(AclOperation::Describe, &group.group_id)) {
-        return response.with_error_code(server.failure(&error).0);
+        return response.with_error_code(server.failure(&error).code);
     }
     // From version 9 a member of a KIP-848 group names itself.
     let member = group.member_id.as_ref().and_then(member_id);
@@ -103,7 +103,7 @@ async fn of_group(
         if let Err(error) =
             server.broker.groups().check_member_epoch(id, member.unwrap_or_default(), group.member_epoch).await
         {
-            return response.with_error_code(server.rejection(offset_fetch_error(&error), error.to_string()).0);
+            return response.with_error_code(server.rejection(offset_fetch_error(&error), error.to_string()).code);
         }
     }
     let wanted = group.topics.map(|t| t.into_iter().map(|t| (t.name, t.partition_indexes)).collect());
@@ -156,7 +156,8 @@ async fn committed(
         server.broker.groups().fetch_offsets(server.member_group(group, context), partitions).await;
     let result = |offset: GroupOffset| {
         if require_stable && offset.is_unstable {
-            return none(offset.partition).with_error_code(server.rejection(ResponseError::UnstableOffsetCommit, "").0);
+            return none(offset.partition)
+                .with_error_code(server.rejection(ResponseError::UnstableOffsetCommit, "").code);
         }
         partition_result(offset)
     };
@@ -184,7 +185,7 @@ async fn committed(
 
 /// Returns an error's code, and the partitions with that code.
 fn failed(server: &ServerState, error: &BrokerError, topics: Wanted) -> (i16, Committed) {
-    let (code, _) = server.rejection(offset_fetch_error(error), error.to_string());
+    let code = server.rejection(offset_fetch_error(error), error.to_string()).code;
     let with_code = |partition: i32| none(partition).with_error_code(code);
     (
         code,

@@ -31,7 +31,7 @@ impl Handler for SyncGroupRequest {
 
     async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         if let Err(error) = server.authorize(context, Action::on_group(AclOperation::Read, &request.group_id)) {
-            return SyncGroupResponse::default().with_error_code(server.failure(&error).0);
+            return SyncGroupResponse::default().with_error_code(server.failure(&error).code);
         }
         let version = context.header.version;
         let synced = match translated(&server, version, context, request) {
@@ -44,7 +44,7 @@ impl Handler for SyncGroupRequest {
                 .with_protocol_name(reply.protocol_name.map(string))
                 .with_assignment(reply.assignment),
             Err(error) => {
-                let (code, _) = server.rejection(sync_error(&error), error.to_string());
+                let code = server.rejection(sync_error(&error), error.to_string()).code;
                 SyncGroupResponse::default().with_error_code(code)
             }
         }

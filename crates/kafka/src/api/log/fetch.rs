@@ -79,7 +79,7 @@ impl Handler for FetchRequest {
         let (bytes_min, wait_ms_max) =
             (request.min_bytes.clamp(0, bytes_max), request.max_wait_ms.clamp(0, WAIT_MS_MAX));
         let reject = |listener: &str, error: ResponseError| {
-            let (error_code, _) = server.rejection(error, "");
+            let error_code = server.rejection(error, "").code;
             let result = FetchResult { throttle_ms: 0, error_code, session_id: NO_SESSION, topics: Vec::new() };
             Encoded(result.encode(&server, listener, header, isolation))
         };

@@ -175,11 +175,11 @@ impl Writer<'_> {
         match partition.fetched {
             Some(Ok(fetched)) => self.fetched(out, fetched),
             Some(Err(error)) => {
-                let code = self.server.rejection(fetch_error(&error), error.to_string()).0;
+                let code = self.server.rejection(fetch_error(&error), error.to_string()).code;
                 self.failed(out, code, &self.leader(&error));
             }
             None => {
-                let code = self.server.rejection(ResponseError::UnknownServerError, "").0;
+                let code = self.server.rejection(ResponseError::UnknownServerError, "").code;
                 self.failed(out, code, &None);
             }
         }

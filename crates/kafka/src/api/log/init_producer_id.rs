@@ -35,12 +35,12 @@ impl Handler for InitProducerIdRequest {
             }
         };
         if let Err(error) = permitted {
-            return rejected(server.failure(&error).0);
+            return rejected(server.failure(&error).code);
         }
         let (id, epoch) = (request.producer_id.0, request.producer_epoch);
         if (id == -1) != (epoch == -1) {
             let message = format!("producer id {id} with epoch {epoch}: both or neither must be given");
-            return rejected(server.rejection(ResponseError::InvalidRequest, message).0);
+            return rejected(server.rejection(ResponseError::InvalidRequest, message).code);
         }
         let result = match &request.transactional_id {
             Some(name) => {
@@ -58,7 +58,7 @@ impl Handler for InitProducerIdRequest {
                 .with_producer_id(identity.id.0.into())
                 .with_producer_epoch(identity.epoch.0),
             Err(error) => {
-                rejected(server.rejection(init_producer_error(&error, context.header.version), error.to_string()).0)
+                rejected(server.rejection(init_producer_error(&error, context.header.version), error.to_string()).code)
             }
         }
     }

@@ -65,7 +65,7 @@ impl Handler for ListOffsetsRequest {
         });
         let mut topics = join_all(topics).await;
         for (topic, error) in denied {
-            let failed = none(ListOffsetsPartitionResponse::default()).with_error_code(server.failure(&error).0);
+            let failed = none(ListOffsetsPartitionResponse::default()).with_error_code(server.failure(&error).code);
             let partitions = topic.partitions.iter().map(|p| failed.clone().with_partition_index(p.partition_index));
             let partitions = partitions.collect();
             topics.push(ListOffsetsTopicResponse::default().with_name(topic.name).with_partitions(partitions));
@@ -92,7 +92,7 @@ async fn partition(
 ) -> ListOffsetsPartitionResponse {
     let response = ListOffsetsPartitionResponse::default().with_partition_index(requested.partition_index);
     if is_repeated {
-        let (code, _) = server.rejection(ResponseError::InvalidRequest, "");
+        let code = server.rejection(ResponseError::InvalidRequest, "").code;
         return none(response).with_error_code(code);
     }
     let found = match query(version, requested.timestamp) {
@@ -108,7 +108,7 @@ async fn partition(
         }
         Target::Tiered => Ok(NOT_FOUND),
         Target::Unsupported => {
-            let (code, _) = server.rejection(ResponseError::UnsupportedVersion, "");
+            let code = server.rejection(ResponseError::UnsupportedVersion, "").code;
             return none(response).with_error_code(code);
         }
     };
@@ -117,7 +117,7 @@ async fn partition(
             .with_timestamp(found.timestamp.0)
             .with_offset(found.offset.0)
             .with_leader_epoch(known_since(version, found.leader_epoch.map_or(-1, |epoch| epoch.0))),
-        Err(error) => none(response).with_error_code(server.failure(&error).0),
+        Err(error) => none(response).with_error_code(server.failure(&error).code),
     }
 }
 

@@ -217,7 +217,10 @@ fn topic(
             .with_partitions(topic.partitions.iter().map(partition).collect()),
         Err(error) => {
             let (name, id) = echoed(context.header.version, requested);
-            MetadataResponseTopic::default().with_name(name).with_topic_id(id).with_error_code(server.failure(&error).0)
+            MetadataResponseTopic::default()
+                .with_name(name)
+                .with_topic_id(id)
+                .with_error_code(server.failure(&error).code)
         }
     }
 }

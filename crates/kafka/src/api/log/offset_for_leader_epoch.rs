@@ -46,7 +46,7 @@ impl Handler for OffsetForLeaderEpochRequest {
         });
         let mut topics = join_all(topics).await;
         for (topic, error) in denied {
-            let code = server.failure(&error).0;
+            let code = server.failure(&error).code;
             let partitions = topic.partitions.iter().map(|p| none(p.partition).with_error_code(code)).collect();
             topics.push(OffsetForLeaderTopicResult::default().with_topic(topic.topic).with_partitions(partitions));
         }
@@ -65,7 +65,7 @@ async fn partition(server: &ServerState, topic: TopicRef, requested: OffsetForLe
     match end {
         Ok(Some(end)) => response.with_leader_epoch(end.epoch.0).with_end_offset(end.end_offset.0),
         Ok(None) => response,
-        Err(error) => response.with_error_code(server.failure(&error).0),
+        Err(error) => response.with_error_code(server.failure(&error).code),
     }
 }
 

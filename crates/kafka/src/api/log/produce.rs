@@ -31,7 +31,7 @@ use crate::protocol::header::RequestHeader;
 use crate::protocol::response::{self, CloseReason, Response};
 use crate::protocol::schema::{INT16, INT32, Kind, Schema, UUID, field};
 use crate::request_context::RequestContext;
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 const ACKS_NONE: i16 = 0;
 const ACKS_ALL: i16 = -1;
@@ -280,7 +280,7 @@ impl ResponseBuilder<'_> {
     fn failed(
         &mut self,
         reply: PartitionProduceResponse,
-        (code, message): (i16, Option<StrBytes>),
+        Failure { code, message }: Failure,
     ) -> PartitionProduceResponse {
         self.first_failure.get_or_insert_with(|| message.as_ref().map(ToString::to_string).unwrap_or_default());
         reply

@@ -55,7 +55,7 @@ fn copy_topics(
             response.put_i32(body.try_get_i32()?);
             let records_bytes = body.try_get_i32()?;
             body.advance(usize::try_from(records_bytes).unwrap_or(0));
-            response.put_i16(server.rejection(ResponseError::UnsupportedForMessageFormat, "").0);
+            response.put_i16(server.rejection(ResponseError::UnsupportedForMessageFormat, "").code);
             response.put_i64(-1);
             if version >= 2 {
                 response.put_i64(-1);

@@ -16,7 +16,7 @@ use kafka_protocol::protocol::StrBytes;
 use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::schema::{INT8, INT32, Kind, Schema, field};
 use crate::request_context::RequestContext;
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 /// A mechanism's code, and the new credential unless it is deleted.
 type Change = (i8, Option<ScramCredentialUpsertion>);
@@ -51,7 +51,7 @@ impl Handler for AlterUserScramCredentialsRequest {
         }
         let mut results = Vec::new();
         for (name, changes) in users {
-            let (code, message) = match &allowed {
+            let Failure { code, message } = match &allowed {
                 Ok(()) => alter(&server, context, &name, changes).await,
                 Err(error) => server.failure(error),
             };
@@ -62,12 +62,7 @@ impl Handler for AlterUserScramCredentialsRequest {
     }
 }
 
-async fn alter(
-    server: &ServerState,
-    context: &RequestContext,
-    name: &str,
-    changes: Vec<Change>,
-) -> (i16, Option<StrBytes>) {
+async fn alter(server: &ServerState, context: &RequestContext, name: &str, changes: Vec<Change>) -> Failure {
     let changes = match read(name, changes) {
         Ok(changes) => changes,
         Err((code, message)) => return server.rejection(code, message),
@@ -75,7 +70,7 @@ async fn alter(
     match server.broker.controller().alter_verifiers(name, changes).await {
         Ok(()) => {
             audit::changed(&context.session, format_args!("altered the SCRAM credentials of user {name}"));
-            (0, None)
+            Failure::NONE
         }
         Err(UserError::Broker(error)) => server.failure(&error),
         Err(error @ UserError::NoVerifier(..)) => server.rejection(ResponseError::ResourceNotFound, error.to_string()),

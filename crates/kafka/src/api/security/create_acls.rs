@@ -11,7 +11,7 @@ use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::acls::{self, Wire};
 use crate::protocol::schema::{Kind, Schema, field};
 use crate::request_context::RequestContext;
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 impl Handler for CreateAclsRequest {
     const SUPPORTED: Versions = 1..=3;
@@ -22,7 +22,7 @@ impl Handler for CreateAclsRequest {
 
     async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         if let Err(error) = server.authorize(context, Action::on_cluster(AclOperation::Alter)) {
-            let (code, message) = server.failure(&error);
+            let Failure { code, message } = server.failure(&error);
             let denied = AclCreationResult::default().with_error_code(code).with_error_message(message);
             return CreateAclsResponse::default().with_results(vec![denied; request.creations.len()]);
         }
@@ -45,7 +45,7 @@ impl Handler for CreateAclsRequest {
                     None => Some(server.rejection(ResponseError::UnknownServerError, "the broker returned no result")),
                 },
             };
-            let (code, message) = rejection.unwrap_or((0, None));
+            let Failure { code, message } = rejection.unwrap_or(Failure::NONE);
             AclCreationResult::default().with_error_code(code).with_error_message(message)
         });
         let results = results.collect();

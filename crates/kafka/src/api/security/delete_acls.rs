@@ -11,7 +11,7 @@ use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::acls::{self, Wire};
 use crate::protocol::schema::{Kind, Schema, field};
 use crate::request_context::RequestContext;
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 impl Handler for DeleteAclsRequest {
     const SUPPORTED: Versions = 1..=3;
@@ -22,7 +22,7 @@ impl Handler for DeleteAclsRequest {
 
     async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         if let Err(error) = server.authorize(context, Action::on_cluster(AclOperation::Alter)) {
-            let (code, message) = server.failure(&error);
+            let Failure { code, message } = server.failure(&error);
             let denied = DeleteAclsFilterResult::default().with_error_code(code).with_error_message(message);
             return DeleteAclsResponse::default().with_filter_results(vec![denied; request.filters.len()]);
         }
@@ -48,7 +48,7 @@ impl Handler for DeleteAclsRequest {
                     None => server.rejection(ResponseError::UnknownServerError, "the broker returned no result"),
                 },
             };
-            DeleteAclsFilterResult::default().with_error_code(rejection.0).with_error_message(rejection.1)
+            DeleteAclsFilterResult::default().with_error_code(rejection.code).with_error_message(rejection.message)
         });
         let results = results.collect();
         DeleteAclsResponse::default().with_filter_results(results)

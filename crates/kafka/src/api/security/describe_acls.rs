@@ -12,7 +12,7 @@ use crate::protocol::acls::{self, Wire};
 use crate::protocol::api::OrderingClass;
 use crate::protocol::schema::Schema;
 use crate::request_context::RequestContext;
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 impl Handler for DescribeAclsRequest {
     const SUPPORTED: Versions = 1..=3;
@@ -23,7 +23,7 @@ impl Handler for DescribeAclsRequest {
 
     async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         if let Err(error) = server.authorize(context, Action::on_cluster(AclOperation::Describe)) {
-            let (code, message) = server.failure(&error);
+            let Failure { code, message } = server.failure(&error);
             return DescribeAclsResponse::default().with_error_code(code).with_error_message(message);
         }
         let filter = acls::filter(&Wire {
@@ -38,7 +38,7 @@ impl Handler for DescribeAclsRequest {
         let filter = match filter {
             Ok(filter) => filter,
             Err(message) => {
-                let (code, message) = server.rejection(ResponseError::InvalidRequest, message);
+                let Failure { code, message } = server.rejection(ResponseError::InvalidRequest, message);
                 return DescribeAclsResponse::default().with_error_code(code).with_error_message(message);
             }
         };

@@ -14,7 +14,7 @@ use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::api::OrderingClass;
 use crate::protocol::schema::{Kind, Schema, field};
 use crate::request_context::RequestContext;
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 impl Handler for DescribeUserScramCredentialsRequest {
     const SUPPORTED: Versions = 0..=0;
@@ -26,7 +26,7 @@ impl Handler for DescribeUserScramCredentialsRequest {
 
     async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         if let Err(error) = server.authorize(context, Action::on_cluster(AclOperation::Describe)) {
-            let (code, message) = server.failure(&error);
+            let Failure { code, message } = server.failure(&error);
             let denied = DescribeUserScramCredentialsResult::default().with_error_code(code);
             let results = request.users.into_iter().flatten().map(|user| denied.clone().with_user(user.name));
             let response = DescribeUserScramCredentialsResponse::default().with_results(results.collect());
@@ -44,7 +44,7 @@ impl Handler for DescribeUserScramCredentialsRequest {
         }
         let describe = |(name, is_repeated): (StrBytes, bool)| {
             let result = DescribeUserScramCredentialsResult::default().with_user(name.clone());
-            let (code, message) = match users.get(name.as_str()) {
+            let Failure { code, message } = match users.get(name.as_str()) {
                 _ if is_repeated => {
                     server.rejection(ResponseError::DuplicateResource, "the request names the user twice")
                 }

@@ -8,7 +8,7 @@ use kafka_protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse
 use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::schema::{Kind, Schema, field};
 use crate::request_context::RequestContext;
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 impl Handler for SaslAuthenticateRequest {
     const SUPPORTED: Versions = 0..=2;
@@ -18,7 +18,7 @@ impl Handler for SaslAuthenticateRequest {
 
     async fn handle(server: ServerState, _: &mut RequestContext, _: Self) -> Self::Output {
         let reason = "the connection is already authenticated, or the listener does not use SASL";
-        let (code, message) = server.rejection(ResponseError::IllegalSaslState, reason);
+        let Failure { code, message } = server.rejection(ResponseError::IllegalSaslState, reason);
         SaslAuthenticateResponse::default().with_error_code(code).with_error_message(message)
     }
 }

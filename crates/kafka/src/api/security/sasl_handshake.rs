@@ -17,6 +17,6 @@ impl Handler for SaslHandshakeRequest {
     type Output = SaslHandshakeResponse;
 
     async fn handle(server: ServerState, _: &mut RequestContext, _: Self) -> Self::Output {
-        SaslHandshakeResponse::default().with_error_code(server.rejection(ResponseError::IllegalSaslState, "").0)
+        SaslHandshakeResponse::default().with_error_code(server.rejection(ResponseError::IllegalSaslState, "").code)
     }
 }

@@ -26,7 +26,7 @@ impl Handler for AddOffsetsToTxnRequest {
             .authorize(context, Action::on_transactional_id(AclOperation::Write, &request.transactional_id))
             .and_then(|()| server.authorize(context, Action::on_group(AclOperation::Read, &request.group_id)));
         if let Err(error) = permitted {
-            return AddOffsetsToTxnResponse::default().with_error_code(server.failure(&error).0);
+            return AddOffsetsToTxnResponse::default().with_error_code(server.failure(&error).code);
         }
         let producer = transactional_producer(&request.transactional_id, request.producer_id, request.producer_epoch);
         let group = server.member_group(&request.group_id, context);

@@ -17,7 +17,7 @@ use crate::protocol::error_codes::coordinator_error;
 use crate::protocol::schema::{Kind, Schema, field};
 use crate::request_context::RequestContext;
 use crate::response_limits::{ResponseSizeLimit, dedup_by_key, map_in_chunks};
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 impl Handler for DescribeTransactionsRequest {
     const SUPPORTED: Versions = 0..=0;
@@ -41,7 +41,8 @@ async fn describe(
     capacity: &ResponseSizeLimit,
     id: TransactionalId,
 ) -> TransactionState {
-    let failed = |(code, _)| TransactionState::default().with_transactional_id(id.clone()).with_error_code(code);
+    let failed =
+        |Failure { code, .. }| TransactionState::default().with_transactional_id(id.clone()).with_error_code(code);
     if let Some(rejection) = capacity.rejection(server) {
         return failed(rejection);
     }

@@ -51,7 +51,7 @@ impl Handler for ListTransactionsRequest {
     type Output = ListTransactionsResponse;
 
     async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
-        let failed = |code| ListTransactionsResponse::default().with_error_code(server.rejection(code, "").0);
+        let failed = |code| ListTransactionsResponse::default().with_error_code(server.rejection(code, "").code);
         let filter = match Filter::new(&request) {
             Ok(filter) => filter,
             Err(code) => return failed(code),

@@ -98,7 +98,7 @@ impl Handler for TxnOffsetCommitRequest {
         });
         let mut topics: Vec<_> = topics.collect();
         for (topic, error) in denied {
-            let (code, _) = server.rejection(txn_offset_commit_error(&error, version), "");
+            let code = server.rejection(txn_offset_commit_error(&error, version), "").code;
             let failed = TxnOffsetCommitResponsePartition::default().with_error_code(code);
             let partitions = topic.partitions.iter().map(|p| failed.clone().with_partition_index(p.partition_index));
             let partitions = partitions.collect();
