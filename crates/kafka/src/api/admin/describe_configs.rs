@@ -9,7 +9,7 @@ use kafka_protocol::messages::describe_configs_response::{
 };
 use kafka_protocol::protocol::StrBytes;
 
-use super::config_permissions::config_action;
+use super::configs::config_action;
 use crate::api::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::api::OrderingClass;

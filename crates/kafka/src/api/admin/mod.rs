@@ -3,7 +3,7 @@
 mod alter_client_quotas;
 mod alter_configs;
 mod alter_partition_reassignments;
-mod config_permissions;
+mod configs;
 mod create_partitions;
 mod create_topics;
 mod delete_records;
