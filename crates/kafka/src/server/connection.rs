@@ -120,9 +120,15 @@ pub(crate) async fn run(server: ServerState, budget: MemoryPool, accepted: Accep
     };
     permit.standing.protect(true);
     let result = match stream {
-        Either::Left(tcp) => serve(&server, &budget, gate, tcp.into_split(), &stop).await,
+        Either::Left(tcp) => {
+            let (input, output) = tcp.into_split();
+            serve(&server, &budget, gate, input, output, &stop).await
+        }
         // One task uses both halves, so their lock is never contended.
-        Either::Right(tls) => serve(&server, &budget, gate, tokio::io::split(tls), &stop).await,
+        Either::Right(tls) => {
+            let (input, output) = tokio::io::split(tls);
+            serve(&server, &budget, gate, input, output, &stop).await
+        }
     };
     if let Err(error) = result {
         log_end(&server, &listener.name, peer, &error);
@@ -161,7 +167,8 @@ async fn serve(
     server: &ServerState,
     budget: &MemoryPool,
     gate: Gate,
-    (input, output): (impl AsyncRead + Unpin, impl AsyncWrite + Unpin),
+    input: impl AsyncRead + Unpin,
+    output: impl AsyncWrite + Unpin,
     stop: &CancellationToken,
 ) -> Result<(), ConnectionError> {
     let mut responses = ResponseQueue::new(&server.config, &server.metrics, output);
@@ -224,7 +231,7 @@ async fn read_requests<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
             let response = registry::dispatch(server, &gate.peer, header, api, frame)?;
             responses.push_produce(response).await;
         } else {
-            let begun = pin!(begin(server, &gate.peer, (&response_slot, &mut commits), header, api, frame));
+            let begun = pin!(begin(server, &gate.peer, &response_slot, &mut commits, header, api, frame));
             let slot = advance_during(responses, begun).await??;
             responses.push(slot);
         }
@@ -259,7 +266,8 @@ async fn next_request<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
 async fn begin(
     server: &ServerState,
     peer: &Peer,
-    (response_slot, commits): (&ResponseSlot, &mut Commits),
+    response_slot: &ResponseSlot,
+    commits: &mut Commits,
     header: RequestHeader,
     api: &SupportedApi,
     frame: Frame,

@@ -62,13 +62,11 @@ impl Handler for OffsetFetchRequest {
         if version < 8 {
             let permitted = server.authorize(context, Action::on_group(AclOperation::Describe, &request.group_id));
             let wanted = request.topics.map(|t| t.into_iter().map(|t| (t.name, t.partition_indexes)).collect());
-            return single(
-                version,
-                match permitted {
-                    Ok(()) => committed(&server, context, &request.group_id, wanted, require_stable).await,
-                    Err(error) => failed(&server, &error, wanted.unwrap_or_default()),
-                },
-            );
+            let (code, topics) = match permitted {
+                Ok(()) => committed(&server, context, &request.group_id, wanted, require_stable).await,
+                Err(error) => failed(&server, &error, wanted.unwrap_or_default()),
+            };
+            return single(version, code, topics);
         }
         dedup_by_key(&mut request.groups, |group| group.group_id.clone());
         let capacity = ResponseSizeLimit::default();
@@ -118,7 +116,7 @@ async fn of_group(
 }
 
 /// Builds the response up to version 7. Version 1 has only per-partition errors.
-fn single(version: i16, (code, topics): (i16, Committed)) -> OffsetFetchResponse {
+fn single(version: i16, code: i16, topics: Committed) -> OffsetFetchResponse {
     let topics = topics.into_iter().map(|(name, partitions)| {
         let partitions = partitions.into_iter().map(|partition| {
             OffsetFetchResponsePartition::default()

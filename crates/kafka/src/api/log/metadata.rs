@@ -59,7 +59,10 @@ impl Handler for MetadataRequest {
             Some(requested) => find(&server, context, requested, may_create).await,
         };
         let nodes = server.cluster(context, |node| leads(node, &topics));
-        let topics = topics.into_iter().map(|found| topic(&server, context, with_operations, found)).collect();
+        let topics = topics
+            .into_iter()
+            .map(|(requested, found)| topic(&server, context, with_operations, requested, found))
+            .collect();
         let cluster_operations = if version <= 10 && request.include_cluster_authorized_operations {
             server.cluster_operations(context)
         } else {
@@ -204,7 +207,8 @@ fn topic(
     server: &ServerState,
     context: &RequestContext,
     with_operations: bool,
-    (requested, found): Found,
+    requested: TopicRef,
+    found: ItemResult<TopicView>,
 ) -> MetadataResponseTopic {
     match found {
         Ok(topic) => MetadataResponseTopic::default()

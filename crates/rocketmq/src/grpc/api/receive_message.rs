@@ -80,7 +80,7 @@ pub(crate) async fn handle(
         && server.clients.is_push_consumer(&context.client_id)
         && topic.config.message_type() != MessageType::Priority;
     if partition.is_none() && !context.is_forwarded && !polls_each_node {
-        let found = poll_all_leaders(&server, &context, &request, &receive, (&topic, named), &resource, is_fifo).await;
+        let found = poll_all_leaders(&server, &context, &request, &receive, &topic, named, &resource).await;
         if !found.is_empty() {
             return Ok(found);
         }
@@ -108,8 +108,7 @@ pub(crate) async fn handle(
             Ok(found) if found.is_empty() && is_slice && !server.stop.is_cancelled() => {
                 // A node that is shutting down responds immediately; avoid a busy loop.
                 sleep_until(begun + PAUSE).await;
-                let places = (&topic, named);
-                let found = poll_all_leaders(&server, &context, &request, &receive, places, &resource, is_fifo).await;
+                let found = poll_all_leaders(&server, &context, &request, &receive, &topic, named, &resource).await;
                 if !found.is_empty() {
                     return Ok(found);
                 }
@@ -126,10 +125,11 @@ async fn poll_all_leaders(
     context: &RequestContext,
     request: &ReceiveMessageRequest,
     receive: &Receive,
-    (topic, named): (&TopicView, Option<NodeId>),
+    topic: &TopicView,
+    named: Option<NodeId>,
     resource: &Resource,
-    is_fifo: bool,
 ) -> Vec<Message> {
+    let is_fifo = topic.config.message_type() == MessageType::Fifo;
     for (leader, partition) in poll_order(topic, named) {
         let receive = Receive { partition, ..receive.clone() };
         let found = match node_of(server, leader) {
@@ -170,8 +170,7 @@ fn wait(context: &RequestContext, request: &ReceiveMessageRequest) -> Duration {
 }
 
 fn with_wait(request: &ReceiveMessageRequest, left: Duration) -> ReceiveMessageRequest {
-    let ms = u64::try_from(left.as_millis()).unwrap_or(POLL_MS);
-    ReceiveMessageRequest { long_polling_timeout: Some(to_duration(ms)), ..request.clone() }
+    ReceiveMessageRequest { long_polling_timeout: left.try_into().ok(), ..request.clone() }
 }
 
 fn receive_of(

@@ -4,6 +4,7 @@
 //! five seconds anyway, and before they give up a queue.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -53,7 +54,7 @@ pub(super) async fn pull(server: &Server, request: &Request) -> Result<Command> 
         // An orderly consumer of Java 4 does so after it failed to read its offset. It commits the one that it is sent to.
         let committed = server.broker.groups().fetch_at_coordinator(&group, Some(vec![queue.partition])).await?.pop();
         let to = committed.map_or(Offset(0), |(_, offset)| offset);
-        return Ok(response(codes::PULL_OFFSET_MOVED, to, (to, to)));
+        return Ok(response(codes::PULL_OFFSET_MOVED, to, to..to));
     }
     let subscription = match flags & HAS_SUBSCRIPTION {
         0 => Some(find_subscription(server, request, &group).await?),
@@ -66,10 +67,10 @@ pub(super) async fn pull(server: &Server, request: &Request) -> Result<Command> 
     let hold = request.hold_left.unwrap_or(asked).min(HOLD_MAX);
     let until = Instant::now() + hold;
     if !quotas::admit_poll(server, request).await {
-        return Ok(response(codes::PULL_NOT_FOUND, offset, (offset, offset)));
+        return Ok(response(codes::PULL_NOT_FOUND, offset, offset..offset));
     }
     let polled = poll_at_leader(server, request, queue.broker_group, hold, || {
-        read(server, request, (&group, &queue), offset, until)
+        read(server, request, &group, &queue, offset, until)
     });
     let served = match server.stop.run_until_cancelled(polled).await {
         Some(served) => served?,
@@ -81,7 +82,7 @@ pub(super) async fn pull(server: &Server, request: &Request) -> Result<Command> 
     if let Some(used) = &subscription
         && own_subscription(server, request, &group).is_some_and(|current| !current.has_filter_of(used))
     {
-        return Ok(response(codes::PULL_RETRY_IMMEDIATELY, offset, (offset, offset)));
+        return Ok(response(codes::PULL_RETRY_IMMEDIATELY, offset, offset..offset));
     }
     quotas::charge_poll(server, request, served.body.len());
     Ok(served)
@@ -135,7 +136,8 @@ fn with_subscription(request: &Request, subscription: &Subscription, flags: i32)
 async fn read(
     server: &Server,
     request: &Request,
-    (group, queue): (&GroupId, &Queue),
+    group: &GroupId,
+    queue: &Queue,
     offset: Offset,
     until: Instant,
 ) -> Result<Command> {
@@ -153,7 +155,7 @@ async fn read(
     let pulled = tokio::select! {
         biased;
         to = server.resets.next(group, queue.partition, offset) => {
-            return Ok(response(codes::PULL_OFFSET_MOVED, to, (to, to)));
+            return Ok(response(codes::PULL_OFFSET_MOVED, to, to..to));
         }
         pulled = server.broker.pop().pull(pull) => pulled,
     };
@@ -161,7 +163,7 @@ async fn read(
         Ok(pulled) => found(server, request, queue, offset, &pulled),
         Err(BrokerError::OffsetOutOfRange { found, start, end_inclusive }) => {
             let next = Offset(found.clamp(start, end_inclusive.max(start)));
-            Ok(response(codes::PULL_OFFSET_MOVED, next, (Offset(start), Offset(end_inclusive))))
+            Ok(response(codes::PULL_OFFSET_MOVED, next, Offset(start)..Offset(end_inclusive)))
         }
         Err(BrokerError::InvalidRequest(why)) => Err(RemotingError::new(codes::SUBSCRIPTION_PARSE_FAILED, why)),
         Err(error) => Err(error.into()),
@@ -192,7 +194,7 @@ fn found(server: &Server, request: &Request, queue: &Queue, offset: Offset, pull
         (true, true) => codes::PULL_RETRY_IMMEDIATELY,
         (true, false) => codes::PULL_NOT_FOUND,
     };
-    Ok(response(code, next, (pulled.log_start_offset, pulled.last_stable_offset)).with_body(body))
+    Ok(response(code, next, pulled.log_start_offset..pulled.last_stable_offset).with_body(body))
 }
 
 /// The error for a message that fits in no frame. Consumers repeat their pull, so the warning is limited per queue.
@@ -218,10 +220,10 @@ fn oversized(request: &Request, queue: &Queue, offset: Offset, size_bytes: usize
     RemotingError::new(codes::SYSTEM_ERROR, remark)
 }
 
-fn response(code: i32, next: Offset, (first, end): (Offset, Offset)) -> Command {
+fn response(code: i32, next: Offset, retained: Range<Offset>) -> Command {
     Command::response(code)
         .with("nextBeginOffset", next.0)
-        .with("minOffset", first.0)
-        .with("maxOffset", end.0)
+        .with("minOffset", retained.start.0)
+        .with("maxOffset", retained.end.0)
         .with("suggestWhichBrokerId", 0)
 }

@@ -93,7 +93,7 @@ impl Message {
     /// Appends the stored form.
     pub(crate) fn encode(&self, out: &mut BytesMut) {
         let topic = &self.topic.as_bytes()[..self.topic.len().min(TOPIC_BYTES_MAX)];
-        let properties_bytes: usize = self.properties.iter().map(property_bytes).sum();
+        let properties_bytes: usize = self.properties.iter().map(|(name, value)| property_bytes(name, value)).sum();
         out.reserve(FIXED_BYTES_MAX + self.body.len() + topic.len() + properties_bytes.min(PROPERTIES_BYTES_MAX));
         let if_v6 = |host: SocketAddr, bit: i32| if host.ip().to_canonical().is_ipv6() { bit } else { 0 };
 
@@ -120,7 +120,7 @@ impl Message {
             put_properties(out, self.properties.iter());
         } else {
             let mut ranked: Vec<(&String, &String)> = self.properties.iter().collect();
-            ranked.sort_by_key(|entry| (!ESSENTIAL.contains(&entry.0.as_str()), property_bytes(*entry)));
+            ranked.sort_by_key(|(name, value)| (!ESSENTIAL.contains(&name.as_str()), property_bytes(name, value)));
             put_properties(out, ranked.into_iter());
         }
         let size = (out.len() - start) as u32;
@@ -141,7 +141,7 @@ fn put_properties<'a>(out: &mut BytesMut, properties: impl Iterator<Item = (&'a 
     let (start, mut length) = (out.len(), 0);
     out.put_u16(0);
     for (name, value) in properties {
-        let longer = length + property_bytes((name, value));
+        let longer = length + property_bytes(name, value);
         if longer <= PROPERTIES_BYTES_MAX && is_representable(name) && is_representable(value) {
             out.put_slice(name.as_bytes());
             out.put_u8(NAME_END);
@@ -153,7 +153,7 @@ fn put_properties<'a>(out: &mut BytesMut, properties: impl Iterator<Item = (&'a 
     out[start..start + 2].copy_from_slice(&(length as u16).to_be_bytes());
 }
 
-fn property_bytes((name, value): (&String, &String)) -> usize {
+fn property_bytes(name: &str, value: &str) -> usize {
     name.len() + value.len() + 2
 }
 

@@ -42,9 +42,10 @@ pub(in crate::remoting) async fn pop(server: &Server, request: &Request) -> Resu
     // A negative id means any queue.
     let id = u32::try_from(command.field::<i32>("queueId")?).ok();
     let queue = server.broker.metadata().queue(topic, request.broker_group(), id.unwrap_or(0))?;
-    let place = (TopicRef::Id(queue.partition.topic), id.map(|_| queue.partition.partition.cast_signed()));
+    let partition = id.map(|_| queue.partition.partition.cast_signed());
+    let config = server.broker.metadata().group_config(&group);
     let receive =
-        receive_of(command, consumer(request, group.clone()), place, &server.broker.metadata().group_config(&group))?;
+        receive_of(command, consumer(request, group.clone()), TopicRef::Id(queue.partition.topic), partition, &config)?;
     let hold = request.hold_left.unwrap_or(Duration::from_millis(receive.wait_ms_max));
     let until = Instant::now() + hold;
     if !quotas::admit_poll(server, request).await {
@@ -66,7 +67,8 @@ pub(in crate::remoting) async fn pop(server: &Server, request: &Request) -> Resu
 fn receive_of(
     command: &Command,
     consumer: Consumer,
-    (topic, partition): (TopicRef, Option<i32>),
+    topic: TopicRef,
+    partition: Option<i32>,
     config: &GroupConfig,
 ) -> Result<Receive> {
     let group = &consumer.group;
@@ -161,7 +163,7 @@ mod tests {
         let command = usual.iter().chain(fields).fold(command, |command, (name, value)| command.with(name, value));
         let consumer = Consumer { group: GroupId("g".to_owned()), client_id: String::new() };
         let config = GroupConfig::new(configs.iter().copied()).unwrap();
-        receive_of(&command, consumer, (TopicRef::Name("t".to_owned()), None), &config)
+        receive_of(&command, consumer, TopicRef::Name("t".to_owned()), None, &config)
     }
 
     #[test]
