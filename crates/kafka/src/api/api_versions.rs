@@ -32,8 +32,13 @@ const FEATURES: [(StrBytes, i16, i16); 3] = [
 impl Handler for ApiVersionsRequest {
     const SUPPORTED: Versions = 0..=4;
     const PERMISSIONS: Permissions = Permissions::Open;
-    const SCHEMA: &'static Schema =
-        &Schema { flexible_from: 3, fields: &[field(Kind::String).from(3), field(Kind::String).from(3)] };
+    const SCHEMA: &'static Schema = &Schema {
+        flexible_from: 3,
+        fields: &[
+            field("client_software_name", Kind::String).from(3),
+            field("client_software_version", Kind::String).from(3),
+        ],
+    };
     type Output = ApiVersionsResponse;
 
     async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {

@@ -12,13 +12,13 @@ const MATCH: i8 = 2;
 
 /// Fields of an ACL or a filter in wire order; see [`Wire`].
 pub(crate) const FIELDS: &[Field] = &[
-    field(INT8),
-    field(Kind::String),
-    field(INT8),
-    field(Kind::String),
-    field(Kind::String),
-    field(INT8),
-    field(INT8),
+    field("resource_type", INT8),
+    field("resource_name", Kind::String),
+    field("pattern_type", INT8),
+    field("principal", Kind::String),
+    field("host", Kind::String),
+    field("operation", INT8),
+    field("permission_type", INT8),
 ];
 
 /// Wire form of an ACL or a filter.

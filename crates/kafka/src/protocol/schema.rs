@@ -22,6 +22,8 @@ pub(crate) enum Kind {
     Bytes,
     /// An array, nullable or not.
     Array(&'static Kind),
+    /// An array of structures, nullable or not.
+    Structs(&'static [Field]),
     /// A structure.
     Struct(&'static [Field]),
     /// A structure after a presence byte: 1 present, −1 null.
@@ -31,6 +33,8 @@ pub(crate) enum Kind {
 /// A field and the versions that have it.
 #[derive(Debug)]
 pub(crate) struct Field {
+    /// The name in Kafka's protocol guide.
+    name: &'static str,
     kind: Kind,
     version_min: i16,
     version_max_inclusive: i16,
@@ -47,27 +51,24 @@ pub(crate) struct Schema {
 }
 
 /// A field of every version.
-pub(crate) const fn field(kind: Kind) -> Field {
-    Field { kind, version_min: 0, version_max_inclusive: i16::MAX, tag: None }
+pub(crate) const fn field(name: &'static str, kind: Kind) -> Field {
+    Field { name, kind, version_min: 0, version_max_inclusive: i16::MAX, tag: None }
 }
 
 impl Field {
     /// Only from this version on.
     pub(crate) const fn from(self, version: i16) -> Self {
-        let Self { kind, version_max_inclusive, tag, .. } = self;
-        Self { kind, version_min: version, version_max_inclusive, tag }
+        Self { version_min: version, ..self }
     }
 
     /// Only up to this version.
     pub(crate) const fn until(self, version_inclusive: i16) -> Self {
-        let Self { kind, version_min, tag, .. } = self;
-        Self { kind, version_min, version_max_inclusive: version_inclusive, tag }
+        Self { version_max_inclusive: version_inclusive, ..self }
     }
 
     /// A tagged field.
     pub(crate) const fn tagged(self, tag: u32) -> Self {
-        let Self { kind, version_min, version_max_inclusive, .. } = self;
-        Self { kind, version_min, version_max_inclusive, tag: Some(tag) }
+        Self { tag: Some(tag), ..self }
     }
 
     fn is_in(&self, version: i16) -> bool {
@@ -106,16 +107,26 @@ pub(crate) enum SchemaError {
     TooManyElements,
 }
 
+/// A schema error in the body of a request.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{field}: {error}")]
+pub(crate) struct FieldError {
+    field: &'static str,
+    error: SchemaError,
+}
+
 /// Validates a body against its schema. Trailing bytes are ignored, as in Kafka.
-pub(crate) fn check(shape: &Schema, version: i16, body: &[u8]) -> Result<(), SchemaError> {
+pub(crate) fn check(shape: &Schema, version: i16, body: &[u8]) -> Result<(), FieldError> {
     let flexible = version >= shape.flexible_from;
-    let mut walk = SchemaWalker { bytes: body, position: 0, elements_left: ELEMENTS_MAX, flexible, version };
-    walk.fields(shape.fields)
+    let mut walk =
+        SchemaWalker { bytes: body, position: 0, elements_left: ELEMENTS_MAX, failed: None, flexible, version };
+    walk.fields(shape.fields).map_err(|error| FieldError { field: walk.failed.unwrap_or("tagged fields"), error })
 }
 
 /// Returns the end of the tagged fields that start at `position`. Used for request headers.
 pub(crate) fn skip_tagged_fields(bytes: &[u8], position: usize) -> Result<usize, SchemaError> {
-    let mut walk = SchemaWalker { bytes, position, elements_left: ELEMENTS_MAX, flexible: true, version: 0 };
+    let mut walk =
+        SchemaWalker { bytes, position, elements_left: ELEMENTS_MAX, failed: None, flexible: true, version: 0 };
     walk.tagged_fields(&[])?;
     Ok(walk.position)
 }
@@ -124,6 +135,8 @@ struct SchemaWalker<'a> {
     bytes: &'a [u8],
     position: usize,
     elements_left: usize,
+    /// The innermost field with an error.
+    failed: Option<&'static str>,
     flexible: bool,
     version: i16,
 }
@@ -132,9 +145,13 @@ impl SchemaWalker<'_> {
     fn fields(&mut self, fields: &[Field]) -> Result<(), SchemaError> {
         let version = self.version;
         for field in fields.iter().filter(|f| f.tag.is_none() && f.is_in(version)) {
-            self.kind(&field.kind)?;
+            self.field(field)?;
         }
         if self.flexible { self.tagged_fields(fields) } else { Ok(()) }
+    }
+
+    fn field(&mut self, field: &Field) -> Result<(), SchemaError> {
+        self.kind(&field.kind).inspect_err(|_| self.failed = self.failed.or(Some(field.name)))
     }
 
     fn kind(&mut self, kind: &Kind) -> Result<(), SchemaError> {
@@ -149,6 +166,7 @@ impl SchemaWalker<'_> {
                 self.skip(bytes)
             }
             Kind::Array(element) => self.array(element),
+            Kind::Structs(fields) => self.array(&Kind::Struct(fields)),
             Kind::Struct(fields) => self.fields(fields),
             Kind::NullableStruct(fields) => match self.byte()? {
                 1 => self.fields(fields),
@@ -183,7 +201,7 @@ impl SchemaWalker<'_> {
             match known {
                 None => self.skip(bytes)?,
                 Some(field) => {
-                    self.kind(&field.kind)?;
+                    self.field(field)?;
                     if self.position - begin != bytes {
                         return Err(SchemaError::Length { position: begin, found: bytes as i64 });
                     }
@@ -260,9 +278,9 @@ mod tests {
     const SCHEMA: Schema = Schema {
         flexible_from: 1,
         fields: &[
-            field(Kind::Array(&Kind::Struct(&[field(Kind::String)]))),
-            field(INT32).tagged(0),
-            field(INT8).from(2),
+            field("topics", Kind::Structs(&[field("name", Kind::String)])),
+            field("tagged", INT32).tagged(0),
+            field("added", INT8).from(2),
         ],
     };
 
@@ -281,7 +299,11 @@ mod tests {
             (1, b"\xff\xff\xff\xff\x1f", Err(SchemaError::Length { position: 0, found: 0x1_ffff_ffff })),
             (2, b"\x01", Err(SchemaError::Short { position: 1, missing: 1 })),
         ] {
-            assert_eq!(check(&SCHEMA, version, body), expected, "version {version}, {body:?}");
+            assert_eq!(
+                check(&SCHEMA, version, body).map_err(|failed| failed.error),
+                expected,
+                "version {version}, {body:?}"
+            );
         }
     }
 
@@ -290,6 +312,6 @@ mod tests {
         let count = ELEMENTS_MAX + 1;
         let mut body = (count as i32).to_be_bytes().to_vec();
         body.resize(body.len() + 2 * count, 0);
-        assert_eq!(check(&SCHEMA, 0, &body), Err(SchemaError::TooManyElements));
+        assert_eq!(check(&SCHEMA, 0, &body), Err(FieldError { field: "topics", error: SchemaError::TooManyElements }));
     }
 }

@@ -187,9 +187,9 @@ fn decode<R: Decodable>(header: RequestHeader, mut body: Bytes) -> Result<R, Clo
 }
 
 fn checked_body(header: RequestHeader, api: &SupportedApi, frame: &Bytes) -> Result<Bytes, CloseReason> {
-    let reason = |error| CloseReason(format!("{}: {error}", described(header)));
-    let body = frame.slice(header.body_position(api.key, frame).map_err(reason)?..);
-    schema::check(api.schema, header.version, &body).map_err(reason)?;
+    let reason = |error: &dyn std::fmt::Display| CloseReason(format!("{}: {error}", described(header)));
+    let body = frame.slice(header.body_position(api.key, frame).map_err(|error| reason(&error))?..);
+    schema::check(api.schema, header.version, &body).map_err(|error| reason(&error))?;
     Ok(body)
 }
 

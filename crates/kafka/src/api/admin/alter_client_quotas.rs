@@ -22,11 +22,20 @@ impl Handler for AlterClientQuotasRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 1,
         fields: &[
-            field(Kind::Array(&Kind::Struct(&[
-                field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(Kind::String)]))),
-                field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(FLOAT64), field(BOOL)]))),
-            ]))),
-            field(BOOL),
+            field(
+                "entries",
+                Kind::Structs(&[
+                    field(
+                        "entity",
+                        Kind::Structs(&[field("entity_type", Kind::String), field("entity_name", Kind::String)]),
+                    ),
+                    field(
+                        "ops",
+                        Kind::Structs(&[field("key", Kind::String), field("value", FLOAT64), field("remove", BOOL)]),
+                    ),
+                ]),
+            ),
+            field("validate_only", BOOL),
         ],
     };
     const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Cluster, AclOperation::AlterConfigs)]);

@@ -20,12 +20,15 @@ impl Handler for AlterConfigsRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 2,
         fields: &[
-            field(Kind::Array(&Kind::Struct(&[
-                field(INT8),
-                field(Kind::String),
-                field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(Kind::String)]))),
-            ]))),
-            field(BOOL),
+            field(
+                "resources",
+                Kind::Structs(&[
+                    field("resource_type", INT8),
+                    field("resource_name", Kind::String),
+                    field("configs", Kind::Structs(&[field("name", Kind::String), field("value", Kind::String)])),
+                ]),
+            ),
+            field("validate_only", BOOL),
         ],
     };
     type Output = AlterConfigsResponse;

@@ -27,12 +27,18 @@ impl Handler for AlterPartitionReassignmentsRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 0,
         fields: &[
-            field(INT32),
-            field(BOOL).from(1),
-            field(Kind::Array(&Kind::Struct(&[
-                field(Kind::String),
-                field(Kind::Array(&Kind::Struct(&[field(INT32), field(Kind::Array(&INT32))]))),
-            ]))),
+            field("timeout_ms", INT32),
+            field("allow_replication_factor_change", BOOL).from(1),
+            field(
+                "topics",
+                Kind::Structs(&[
+                    field("name", Kind::String),
+                    field(
+                        "partitions",
+                        Kind::Structs(&[field("partition_index", INT32), field("replicas", Kind::Array(&INT32))]),
+                    ),
+                ]),
+            ),
         ],
     };
     type Output = AlterPartitionReassignmentsResponse;

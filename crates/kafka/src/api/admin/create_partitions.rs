@@ -25,13 +25,16 @@ impl Handler for CreatePartitionsRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 2,
         fields: &[
-            field(Kind::Array(&Kind::Struct(&[
-                field(Kind::String),
-                field(INT32),
-                field(Kind::Array(&Kind::Struct(&[field(Kind::Array(&INT32))]))),
-            ]))),
-            field(INT32),
-            field(BOOL),
+            field(
+                "topics",
+                Kind::Structs(&[
+                    field("name", Kind::String),
+                    field("count", INT32),
+                    field("assignments", Kind::Structs(&[field("broker_ids", Kind::Array(&INT32))])),
+                ]),
+            ),
+            field("timeout_ms", INT32),
+            field("validate_only", BOOL),
         ],
     };
     type Output = CreatePartitionsResponse;

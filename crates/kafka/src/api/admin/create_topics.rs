@@ -26,15 +26,21 @@ impl Handler for CreateTopicsRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 5,
         fields: &[
-            field(Kind::Array(&Kind::Struct(&[
-                field(Kind::String),
-                field(INT32),
-                field(INT16),
-                field(Kind::Array(&Kind::Struct(&[field(INT32), field(Kind::Array(&INT32))]))),
-                field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(Kind::String)]))),
-            ]))),
-            field(INT32),
-            field(BOOL),
+            field(
+                "topics",
+                Kind::Structs(&[
+                    field("name", Kind::String),
+                    field("num_partitions", INT32),
+                    field("replication_factor", INT16),
+                    field(
+                        "assignments",
+                        Kind::Structs(&[field("partition_index", INT32), field("broker_ids", Kind::Array(&INT32))]),
+                    ),
+                    field("configs", Kind::Structs(&[field("name", Kind::String), field("value", Kind::String)])),
+                ]),
+            ),
+            field("timeout_ms", INT32),
+            field("validate_only", BOOL),
         ],
     };
     type Output = CreateTopicsResponse;

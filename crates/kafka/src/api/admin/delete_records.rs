@@ -25,11 +25,14 @@ impl Handler for DeleteRecordsRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 2,
         fields: &[
-            field(Kind::Array(&Kind::Struct(&[
-                field(Kind::String),
-                field(Kind::Array(&Kind::Struct(&[field(INT32), field(INT64)]))),
-            ]))),
-            field(INT32),
+            field(
+                "topics",
+                Kind::Structs(&[
+                    field("name", Kind::String),
+                    field("partitions", Kind::Structs(&[field("partition_index", INT32), field("offset", INT64)])),
+                ]),
+            ),
+            field("timeout_ms", INT32),
         ],
     };
     type Output = DeleteRecordsResponse;

@@ -22,9 +22,9 @@ impl Handler for DeleteTopicsRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 4,
         fields: &[
-            field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(UUID)]))).from(6),
-            field(Kind::Array(&Kind::String)).until(5),
-            field(INT32),
+            field("topics", Kind::Structs(&[field("name", Kind::String), field("topic_id", UUID)])).from(6),
+            field("topic_names", Kind::Array(&Kind::String)).until(5),
+            field("timeout_ms", INT32),
         ],
     };
     type Output = DeleteTopicsResponse;

@@ -28,8 +28,15 @@ impl Handler for DescribeClientQuotasRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 1,
         fields: &[
-            field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(INT8), field(Kind::String)]))),
-            field(BOOL),
+            field(
+                "components",
+                Kind::Structs(&[
+                    field("entity_type", Kind::String),
+                    field("match_type", INT8),
+                    field("match", Kind::String),
+                ]),
+            ),
+            field("strict", BOOL),
         ],
     };
     const ORDERING: OrderingClass = OrderingClass::Large;

@@ -18,8 +18,14 @@ impl Handler for DescribeClusterRequest {
     const SUPPORTED: Versions = 0..=2;
     // Only for the authorized operations. Every client learns the nodes from Metadata.
     const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Cluster, AclOperation::Describe)]);
-    const SCHEMA: &'static Schema =
-        &Schema { flexible_from: 0, fields: &[field(BOOL), field(INT8).from(1), field(BOOL).from(2)] };
+    const SCHEMA: &'static Schema = &Schema {
+        flexible_from: 0,
+        fields: &[
+            field("include_cluster_authorized_operations", BOOL),
+            field("endpoint_type", INT8).from(1),
+            field("include_fenced_brokers", BOOL).from(2),
+        ],
+    };
     type Output = DescribeClusterResponse;
 
     async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {

@@ -54,9 +54,16 @@ impl Handler for DescribeConfigsRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 4,
         fields: &[
-            field(Kind::Array(&Kind::Struct(&[field(INT8), field(Kind::String), field(Kind::Array(&Kind::String))]))),
-            field(BOOL),
-            field(BOOL).from(3),
+            field(
+                "resources",
+                Kind::Structs(&[
+                    field("resource_type", INT8),
+                    field("resource_name", Kind::String),
+                    field("configuration_keys", Kind::Array(&Kind::String)),
+                ]),
+            ),
+            field("include_synonyms", BOOL),
+            field("include_documentation", BOOL).from(3),
         ],
     };
     const ORDERING: OrderingClass = OrderingClass::Large;

@@ -23,7 +23,10 @@ impl Handler for DescribeLogDirsRequest {
     const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Cluster, AclOperation::Describe)]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 2,
-        fields: &[field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(Kind::Array(&INT32))])))],
+        fields: &[field(
+            "topics",
+            Kind::Structs(&[field("topic", Kind::String), field("partitions", Kind::Array(&INT32))]),
+        )],
     };
     const ORDERING: OrderingClass = OrderingClass::Large;
     type Output = DescribeLogDirsResponse;

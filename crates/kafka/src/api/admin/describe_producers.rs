@@ -19,7 +19,10 @@ impl Handler for DescribeProducersRequest {
     const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Topic, AclOperation::Read)]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 0,
-        fields: &[field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(Kind::Array(&INT32))])))],
+        fields: &[field(
+            "topics",
+            Kind::Structs(&[field("name", Kind::String), field("partition_indexes", Kind::Array(&INT32))]),
+        )],
     };
     const ORDERING: OrderingClass = OrderingClass::Large;
     type Output = DescribeProducersResponse;

@@ -24,10 +24,13 @@ impl Handler for DescribeQuorumRequest {
     const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Cluster, AclOperation::Describe)]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 0,
-        fields: &[field(Kind::Array(&Kind::Struct(&[
-            field(Kind::String),
-            field(Kind::Array(&Kind::Struct(&[field(INT32)]))),
-        ])))],
+        fields: &[field(
+            "topics",
+            Kind::Structs(&[
+                field("topic_name", Kind::String),
+                field("partitions", Kind::Structs(&[field("partition_index", INT32)])),
+            ]),
+        )],
     };
     type Output = DescribeQuorumResponse;
 

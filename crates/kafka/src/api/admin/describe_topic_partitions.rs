@@ -30,9 +30,12 @@ impl Handler for DescribeTopicPartitionsRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 0,
         fields: &[
-            field(Kind::Array(&Kind::Struct(&[field(Kind::String)]))),
-            field(INT32),
-            field(Kind::NullableStruct(&[field(Kind::String), field(INT32)])),
+            field("topics", Kind::Structs(&[field("name", Kind::String)])),
+            field("response_partition_limit", INT32),
+            field(
+                "cursor",
+                Kind::NullableStruct(&[field("topic_name", Kind::String), field("partition_index", INT32)]),
+            ),
         ],
     };
     const ORDERING: OrderingClass = OrderingClass::Large;

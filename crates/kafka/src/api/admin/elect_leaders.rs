@@ -24,9 +24,12 @@ impl Handler for ElectLeadersRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 2,
         fields: &[
-            field(INT8).from(1),
-            field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(Kind::Array(&INT32))]))),
-            field(INT32),
+            field("election_type", INT8).from(1),
+            field(
+                "topic_partitions",
+                Kind::Structs(&[field("topic", Kind::String), field("partitions", Kind::Array(&INT32))]),
+            ),
+            field("timeout_ms", INT32),
         ],
     };
     type Output = ElectLeadersResponse;

@@ -21,12 +21,22 @@ impl Handler for IncrementalAlterConfigsRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 1,
         fields: &[
-            field(Kind::Array(&Kind::Struct(&[
-                field(INT8),
-                field(Kind::String),
-                field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(INT8), field(Kind::String)]))),
-            ]))),
-            field(BOOL),
+            field(
+                "resources",
+                Kind::Structs(&[
+                    field("resource_type", INT8),
+                    field("resource_name", Kind::String),
+                    field(
+                        "configs",
+                        Kind::Structs(&[
+                            field("name", Kind::String),
+                            field("config_operation", INT8),
+                            field("value", Kind::String),
+                        ]),
+                    ),
+                ]),
+            ),
+            field("validate_only", BOOL),
         ],
     };
     type Output = IncrementalAlterConfigsResponse;

@@ -22,7 +22,8 @@ const LISTED: [i8; 5] =
 impl Handler for ListConfigResourcesRequest {
     const SUPPORTED: Versions = 0..=1;
     const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Cluster, AclOperation::DescribeConfigs)]);
-    const SCHEMA: &'static Schema = &Schema { flexible_from: 0, fields: &[field(Kind::Array(&INT8)).from(1)] };
+    const SCHEMA: &'static Schema =
+        &Schema { flexible_from: 0, fields: &[field("resource_types", Kind::Array(&INT8)).from(1)] };
     type Output = ListConfigResourcesResponse;
 
     async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {

@@ -13,7 +13,13 @@ impl Handler for ListPartitionReassignmentsRequest {
     const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Cluster, AclOperation::Describe)]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 0,
-        fields: &[field(INT32), field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(Kind::Array(&INT32))])))],
+        fields: &[
+            field("timeout_ms", INT32),
+            field(
+                "topics",
+                Kind::Structs(&[field("name", Kind::String), field("partition_indexes", Kind::Array(&INT32))]),
+            ),
+        ],
     };
     type Output = ListPartitionReassignmentsResponse;
 

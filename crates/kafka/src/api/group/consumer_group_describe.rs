@@ -29,8 +29,10 @@ impl Handler for ConsumerGroupDescribeRequest {
         (AclResourceType::Group, AclOperation::Describe),
         (AclResourceType::Topic, AclOperation::Describe),
     ]);
-    const SCHEMA: &'static Schema =
-        &Schema { flexible_from: 0, fields: &[field(Kind::Array(&Kind::String)), field(BOOL)] };
+    const SCHEMA: &'static Schema = &Schema {
+        flexible_from: 0,
+        fields: &[field("group_ids", Kind::Array(&Kind::String)), field("include_authorized_operations", BOOL)],
+    };
     const ORDERING: OrderingClass = OrderingClass::Large;
     type Output = ConsumerGroupDescribeResponse;
 

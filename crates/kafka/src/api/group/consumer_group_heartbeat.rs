@@ -25,16 +25,19 @@ impl Handler for ConsumerGroupHeartbeatRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 0,
         fields: &[
-            field(Kind::String),
-            field(Kind::String),
-            field(INT32),
-            field(Kind::String),
-            field(Kind::String),
-            field(INT32),
-            field(Kind::Array(&Kind::String)),
-            field(Kind::String).from(1),
-            field(Kind::String),
-            field(Kind::Array(&Kind::Struct(&[field(UUID), field(Kind::Array(&INT32))]))),
+            field("group_id", Kind::String),
+            field("member_id", Kind::String),
+            field("member_epoch", INT32),
+            field("instance_id", Kind::String),
+            field("rack_id", Kind::String),
+            field("rebalance_timeout_ms", INT32),
+            field("subscribed_topic_names", Kind::Array(&Kind::String)),
+            field("subscribed_topic_regex", Kind::String).from(1),
+            field("server_assignor", Kind::String),
+            field(
+                "topic_partitions",
+                Kind::Structs(&[field("topic_id", UUID), field("partitions", Kind::Array(&INT32))]),
+            ),
         ],
     };
     // A heartbeat can give up partitions, so the member's earlier commits go first.

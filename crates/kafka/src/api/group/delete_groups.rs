@@ -15,7 +15,8 @@ use crate::server_state::ServerState;
 impl Handler for DeleteGroupsRequest {
     const SUPPORTED: Versions = 0..=2;
     const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Group, AclOperation::Delete)]);
-    const SCHEMA: &'static Schema = &Schema { flexible_from: 2, fields: &[field(Kind::Array(&Kind::String))] };
+    const SCHEMA: &'static Schema =
+        &Schema { flexible_from: 2, fields: &[field("groups_names", Kind::Array(&Kind::String))] };
     type Output = DeleteGroupsResponse;
 
     async fn handle(server: ServerState, context: &mut RequestContext, mut request: Self) -> Self::Output {

@@ -21,8 +21,10 @@ const DEAD: StrBytes = StrBytes::from_static_str("Dead");
 impl Handler for DescribeGroupsRequest {
     const SUPPORTED: Versions = 0..=6;
     const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Group, AclOperation::Describe)]);
-    const SCHEMA: &'static Schema =
-        &Schema { flexible_from: 5, fields: &[field(Kind::Array(&Kind::String)), field(BOOL).from(3)] };
+    const SCHEMA: &'static Schema = &Schema {
+        flexible_from: 5,
+        fields: &[field("groups", Kind::Array(&Kind::String)), field("include_authorized_operations", BOOL).from(3)],
+    };
     const ORDERING: OrderingClass = OrderingClass::Large;
     type Output = DescribeGroupsResponse;
 

@@ -23,7 +23,11 @@ impl Handler for FindCoordinatorRequest {
     const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Group, AclOperation::Describe)]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 3,
-        fields: &[field(Kind::String).until(3), field(INT8).from(1), field(Kind::Array(&Kind::String)).from(4)],
+        fields: &[
+            field("key", Kind::String).until(3),
+            field("key_type", INT8).from(1),
+            field("coordinator_keys", Kind::Array(&Kind::String)).from(4),
+        ],
     };
     type Output = FindCoordinatorResponse;
 

@@ -16,7 +16,12 @@ impl Handler for HeartbeatRequest {
     const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Group, AclOperation::Read)]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 4,
-        fields: &[field(Kind::String), field(INT32), field(Kind::String), field(Kind::String).from(3)],
+        fields: &[
+            field("group_id", Kind::String),
+            field("generation_id", INT32),
+            field("member_id", Kind::String),
+            field("group_instance_id", Kind::String).from(3),
+        ],
     };
     type Output = HeartbeatResponse;
 

@@ -21,14 +21,14 @@ impl Handler for JoinGroupRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 6,
         fields: &[
-            field(Kind::String),
-            field(INT32),
-            field(INT32).from(1),
-            field(Kind::String),
-            field(Kind::String).from(5),
-            field(Kind::String),
-            field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(Kind::Bytes)]))),
-            field(Kind::String).from(8),
+            field("group_id", Kind::String),
+            field("session_timeout_ms", INT32),
+            field("rebalance_timeout_ms", INT32).from(1),
+            field("member_id", Kind::String),
+            field("group_instance_id", Kind::String).from(5),
+            field("protocol_type", Kind::String),
+            field("protocols", Kind::Structs(&[field("name", Kind::String), field("metadata", Kind::Bytes)])),
+            field("reason", Kind::String).from(8),
         ],
     };
     const ORDERING: OrderingClass = OrderingClass::Join;

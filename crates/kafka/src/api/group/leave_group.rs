@@ -19,10 +19,17 @@ impl Handler for LeaveGroupRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 4,
         fields: &[
-            field(Kind::String),
-            field(Kind::String).until(2),
-            field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(Kind::String), field(Kind::String).from(5)])))
-                .from(3),
+            field("group_id", Kind::String),
+            field("member_id", Kind::String).until(2),
+            field(
+                "members",
+                Kind::Structs(&[
+                    field("member_id", Kind::String),
+                    field("group_instance_id", Kind::String),
+                    field("reason", Kind::String).from(5),
+                ]),
+            )
+            .from(3),
         ],
     };
     const ORDERING: OrderingClass = OrderingClass::Leave;

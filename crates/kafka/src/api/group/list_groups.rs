@@ -21,7 +21,10 @@ impl Handler for ListGroupsRequest {
     const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Group, AclOperation::Describe)]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 3,
-        fields: &[field(Kind::Array(&Kind::String)).from(4), field(Kind::Array(&Kind::String)).from(5)],
+        fields: &[
+            field("states_filter", Kind::Array(&Kind::String)).from(4),
+            field("types_filter", Kind::Array(&Kind::String)).from(5),
+        ],
     };
     const ORDERING: OrderingClass = OrderingClass::Large;
     type Output = ListGroupsResponse;

@@ -24,20 +24,26 @@ impl Handler for OffsetCommitRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 8,
         fields: &[
-            field(Kind::String),
-            field(INT32),
-            field(Kind::String),
-            field(Kind::String).from(7),
-            field(INT64).until(4),
-            field(Kind::Array(&Kind::Struct(&[
-                field(Kind::String),
-                field(Kind::Array(&Kind::Struct(&[
-                    field(INT32),
-                    field(INT64),
-                    field(INT32).from(6),
-                    field(Kind::String),
-                ]))),
-            ]))),
+            field("group_id", Kind::String),
+            field("generation_id_or_member_epoch", INT32),
+            field("member_id", Kind::String),
+            field("group_instance_id", Kind::String).from(7),
+            field("retention_time_ms", INT64).until(4),
+            field(
+                "topics",
+                Kind::Structs(&[
+                    field("name", Kind::String),
+                    field(
+                        "partitions",
+                        Kind::Structs(&[
+                            field("partition_index", INT32),
+                            field("committed_offset", INT64),
+                            field("committed_leader_epoch", INT32).from(6),
+                            field("committed_metadata", Kind::String),
+                        ]),
+                    ),
+                ]),
+            ),
         ],
     };
     const ORDERING: OrderingClass = OrderingClass::Commit;

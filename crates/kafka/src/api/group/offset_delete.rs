@@ -22,11 +22,14 @@ impl Handler for OffsetDeleteRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: i16::MAX,
         fields: &[
-            field(Kind::String),
-            field(Kind::Array(&Kind::Struct(&[
-                field(Kind::String),
-                field(Kind::Array(&Kind::Struct(&[field(INT32)]))),
-            ]))),
+            field("group_id", Kind::String),
+            field(
+                "topics",
+                Kind::Structs(&[
+                    field("name", Kind::String),
+                    field("partitions", Kind::Structs(&[field("partition_index", INT32)])),
+                ]),
+            ),
         ],
     };
     type Output = OffsetDeleteResponse;

@@ -24,7 +24,7 @@ use crate::response_limits::{ResponseSizeLimit, dedup_by_key, each_partition_onc
 use crate::server_state::{Failure, ServerState};
 
 /// A topic's name and its partitions.
-const TOPIC: Kind = Kind::Struct(&[field(Kind::String), field(Kind::Array(&INT32))]);
+const TOPIC: Kind = Kind::Struct(&[field("name", Kind::String), field("partition_indexes", Kind::Array(&INT32))]);
 
 /// Requested partitions, by topic.
 type Wanted = Vec<(TopicName, Vec<i32>)>;
@@ -41,16 +41,19 @@ impl Handler for OffsetFetchRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 6,
         fields: &[
-            field(Kind::String).until(7),
-            field(Kind::Array(&TOPIC)).until(7),
-            field(Kind::Array(&Kind::Struct(&[
-                field(Kind::String),
-                field(Kind::String).from(9),
-                field(INT32).from(9),
-                field(Kind::Array(&TOPIC)),
-            ])))
+            field("group_id", Kind::String).until(7),
+            field("topics", Kind::Array(&TOPIC)).until(7),
+            field(
+                "groups",
+                Kind::Structs(&[
+                    field("group_id", Kind::String),
+                    field("member_id", Kind::String).from(9),
+                    field("member_epoch", INT32).from(9),
+                    field("topics", Kind::Array(&TOPIC)),
+                ]),
+            )
             .from(8),
-            field(BOOL).from(7),
+            field("require_stable", BOOL).from(7),
         ],
     };
     const ORDERING: OrderingClass = OrderingClass::ReadOffsets;

@@ -18,13 +18,13 @@ impl Handler for SyncGroupRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 4,
         fields: &[
-            field(Kind::String),
-            field(INT32),
-            field(Kind::String),
-            field(Kind::String).from(3),
-            field(Kind::String).from(5),
-            field(Kind::String).from(5),
-            field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(Kind::Bytes)]))),
+            field("group_id", Kind::String),
+            field("generation_id", INT32),
+            field("member_id", Kind::String),
+            field("group_instance_id", Kind::String).from(3),
+            field("protocol_type", Kind::String).from(5),
+            field("protocol_name", Kind::String).from(5),
+            field("assignments", Kind::Structs(&[field("member_id", Kind::String), field("assignment", Kind::Bytes)])),
         ],
     };
     type Output = SyncGroupResponse;

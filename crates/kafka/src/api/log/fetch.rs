@@ -31,36 +31,47 @@ impl Handler for FetchRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 12,
         fields: &[
-            field(INT32).until(14),
-            field(INT32),
-            field(INT32),
-            field(INT32),
-            field(INT8),
-            field(INT32).from(7),
-            field(INT32).from(7),
-            field(Kind::Array(&Kind::Struct(&[
-                field(Kind::String).until(12),
-                field(UUID).from(13),
-                field(Kind::Array(&Kind::Struct(&[
-                    field(INT32),
-                    field(INT32).from(9),
-                    field(INT64),
-                    field(INT32).from(12),
-                    field(INT64).from(5),
-                    field(INT32),
-                    field(UUID).from(17).tagged(0),
-                    field(INT64).from(18).tagged(1),
-                ]))),
-            ]))),
-            field(Kind::Array(&Kind::Struct(&[
-                field(Kind::String).until(12),
-                field(UUID).from(13),
-                field(Kind::Array(&INT32)),
-            ])))
+            field("replica_id", INT32).until(14),
+            field("max_wait_ms", INT32),
+            field("min_bytes", INT32),
+            field("max_bytes", INT32),
+            field("isolation_level", INT8),
+            field("session_id", INT32).from(7),
+            field("session_epoch", INT32).from(7),
+            field(
+                "topics",
+                Kind::Structs(&[
+                    field("topic", Kind::String).until(12),
+                    field("topic_id", UUID).from(13),
+                    field(
+                        "partitions",
+                        Kind::Structs(&[
+                            field("partition", INT32),
+                            field("current_leader_epoch", INT32).from(9),
+                            field("fetch_offset", INT64),
+                            field("last_fetched_epoch", INT32).from(12),
+                            field("log_start_offset", INT64).from(5),
+                            field("partition_max_bytes", INT32),
+                            field("replica_directory_id", UUID).from(17).tagged(0),
+                            field("high_watermark", INT64).from(18).tagged(1),
+                        ]),
+                    ),
+                ]),
+            ),
+            field(
+                "forgotten_topics_data",
+                Kind::Structs(&[
+                    field("topic", Kind::String).until(12),
+                    field("topic_id", UUID).from(13),
+                    field("partitions", Kind::Array(&INT32)),
+                ]),
+            )
             .from(7),
-            field(Kind::String).from(11),
-            field(Kind::String).from(12).tagged(0),
-            field(Kind::Struct(&[field(INT32), field(INT64)])).from(15).tagged(1),
+            field("rack_id", Kind::String).from(11),
+            field("cluster_id", Kind::String).from(12).tagged(0),
+            field("replica_state", Kind::Struct(&[field("replica_id", INT32), field("replica_epoch", INT64)]))
+                .from(15)
+                .tagged(1),
         ],
     };
     const ORDERING: OrderingClass = OrderingClass::LongPoll;

@@ -16,7 +16,12 @@ impl Handler for InitProducerIdRequest {
     const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::TransactionalId, AclOperation::Write)]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 2,
-        fields: &[field(Kind::String), field(INT32), field(INT64).from(3), field(INT16).from(3)],
+        fields: &[
+            field("transactional_id", Kind::String),
+            field("transaction_timeout_ms", INT32),
+            field("producer_id", INT64).from(3),
+            field("producer_epoch", INT16).from(3),
+        ],
     };
     type Output = InitProducerIdResponse;
 

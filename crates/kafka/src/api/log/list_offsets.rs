@@ -36,13 +36,23 @@ impl Handler for ListOffsetsRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 6,
         fields: &[
-            field(INT32),
-            field(INT8).from(2),
-            field(Kind::Array(&Kind::Struct(&[
-                field(Kind::String),
-                field(Kind::Array(&Kind::Struct(&[field(INT32), field(INT32).from(4), field(INT64)]))),
-            ]))),
-            field(INT32).from(10),
+            field("replica_id", INT32),
+            field("isolation_level", INT8).from(2),
+            field(
+                "topics",
+                Kind::Structs(&[
+                    field("name", Kind::String),
+                    field(
+                        "partitions",
+                        Kind::Structs(&[
+                            field("partition_index", INT32),
+                            field("current_leader_epoch", INT32).from(4),
+                            field("timestamp", INT64),
+                        ]),
+                    ),
+                ]),
+            ),
+            field("timeout_ms", INT32).from(10),
         ],
     };
     type Output = ListOffsetsResponse;

@@ -36,10 +36,10 @@ impl Handler for MetadataRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 9,
         fields: &[
-            field(Kind::Array(&Kind::Struct(&[field(UUID).from(10), field(Kind::String)]))),
-            field(BOOL).from(4),
-            field(BOOL).from(8).until(10),
-            field(BOOL).from(8),
+            field("topics", Kind::Structs(&[field("topic_id", UUID).from(10), field("name", Kind::String)])),
+            field("allow_auto_topic_creation", BOOL).from(4),
+            field("include_cluster_authorized_operations", BOOL).from(8).until(10),
+            field("include_topic_authorized_operations", BOOL).from(8),
         ],
     };
     const ORDERING: OrderingClass = OrderingClass::Large;

@@ -23,11 +23,21 @@ impl Handler for OffsetForLeaderEpochRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 4,
         fields: &[
-            field(INT32).from(3),
-            field(Kind::Array(&Kind::Struct(&[
-                field(Kind::String),
-                field(Kind::Array(&Kind::Struct(&[field(INT32), field(INT32), field(INT32)]))),
-            ]))),
+            field("replica_id", INT32).from(3),
+            field(
+                "topics",
+                Kind::Structs(&[
+                    field("topic", Kind::String),
+                    field(
+                        "partitions",
+                        Kind::Structs(&[
+                            field("partition", INT32),
+                            field("current_leader_epoch", INT32),
+                            field("leader_epoch", INT32),
+                        ]),
+                    ),
+                ]),
+            ),
         ],
     };
     type Output = OffsetForLeaderEpochResponse;

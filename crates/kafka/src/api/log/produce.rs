@@ -54,14 +54,17 @@ impl Handler for ProduceRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 9,
         fields: &[
-            field(Kind::String).from(3),
-            field(INT16),
-            field(INT32),
-            field(Kind::Array(&Kind::Struct(&[
-                field(Kind::String).until(12),
-                field(UUID).from(13),
-                field(Kind::Array(&Kind::Struct(&[field(INT32), field(Kind::Bytes)]))),
-            ]))),
+            field("transactional_id", Kind::String).from(3),
+            field("acks", INT16),
+            field("timeout_ms", INT32),
+            field(
+                "topic_data",
+                Kind::Structs(&[
+                    field("name", Kind::String).until(12),
+                    field("topic_id", UUID).from(13),
+                    field("partition_data", Kind::Structs(&[field("index", INT32), field("records", Kind::Bytes)])),
+                ]),
+            ),
         ],
     };
     type Output = Encoded;

@@ -28,14 +28,17 @@ impl Handler for AlterUserScramCredentialsRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 0,
         fields: &[
-            field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(INT8)]))),
-            field(Kind::Array(&Kind::Struct(&[
-                field(Kind::String),
-                field(INT8),
-                field(INT32),
-                field(Kind::Bytes),
-                field(Kind::Bytes),
-            ]))),
+            field("deletions", Kind::Structs(&[field("name", Kind::String), field("mechanism", INT8)])),
+            field(
+                "upsertions",
+                Kind::Structs(&[
+                    field("name", Kind::String),
+                    field("mechanism", INT8),
+                    field("iterations", INT32),
+                    field("salt", Kind::Bytes),
+                    field("salted_password", Kind::Bytes),
+                ]),
+            ),
         ],
     };
     type Output = AlterUserScramCredentialsResponse;

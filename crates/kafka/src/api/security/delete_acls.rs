@@ -17,7 +17,7 @@ impl Handler for DeleteAclsRequest {
     const SUPPORTED: Versions = 1..=3;
     const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Cluster, AclOperation::Alter)]);
     const SCHEMA: &'static Schema =
-        &Schema { flexible_from: 2, fields: &[field(Kind::Array(&Kind::Struct(acls::FIELDS)))] };
+        &Schema { flexible_from: 2, fields: &[field("filters", Kind::Array(&Kind::Struct(acls::FIELDS)))] };
     type Output = DeleteAclsResponse;
 
     async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {

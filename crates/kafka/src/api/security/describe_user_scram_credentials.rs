@@ -20,7 +20,7 @@ impl Handler for DescribeUserScramCredentialsRequest {
     const SUPPORTED: Versions = 0..=0;
     const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Cluster, AclOperation::Describe)]);
     const SCHEMA: &'static Schema =
-        &Schema { flexible_from: 0, fields: &[field(Kind::Array(&Kind::Struct(&[field(Kind::String)])))] };
+        &Schema { flexible_from: 0, fields: &[field("users", Kind::Structs(&[field("name", Kind::String)]))] };
     const ORDERING: OrderingClass = OrderingClass::Large;
     type Output = DescribeUserScramCredentialsResponse;
 

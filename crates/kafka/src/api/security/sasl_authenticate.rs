@@ -13,7 +13,7 @@ use crate::server_state::{Failure, ServerState};
 impl Handler for SaslAuthenticateRequest {
     const SUPPORTED: Versions = 0..=2;
     const PERMISSIONS: Permissions = Permissions::Open;
-    const SCHEMA: &'static Schema = &Schema { flexible_from: 2, fields: &[field(Kind::Bytes)] };
+    const SCHEMA: &'static Schema = &Schema { flexible_from: 2, fields: &[field("auth_bytes", Kind::Bytes)] };
     type Output = SaslAuthenticateResponse;
 
     async fn handle(server: ServerState, _: &mut RequestContext, _: Self) -> Self::Output {

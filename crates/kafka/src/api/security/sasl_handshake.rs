@@ -13,7 +13,7 @@ use crate::server_state::ServerState;
 impl Handler for SaslHandshakeRequest {
     const SUPPORTED: Versions = 0..=1;
     const PERMISSIONS: Permissions = Permissions::Open;
-    const SCHEMA: &'static Schema = &Schema { flexible_from: i16::MAX, fields: &[field(Kind::String)] };
+    const SCHEMA: &'static Schema = &Schema { flexible_from: i16::MAX, fields: &[field("mechanism", Kind::String)] };
     type Output = SaslHandshakeResponse;
 
     async fn handle(server: ServerState, _: &mut RequestContext, _: Self) -> Self::Output {

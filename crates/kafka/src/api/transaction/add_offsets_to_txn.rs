@@ -16,8 +16,15 @@ impl Handler for AddOffsetsToTxnRequest {
         (AclResourceType::TransactionalId, AclOperation::Write),
         (AclResourceType::Group, AclOperation::Read),
     ]);
-    const SCHEMA: &'static Schema =
-        &Schema { flexible_from: 3, fields: &[field(Kind::String), field(INT64), field(INT16), field(Kind::String)] };
+    const SCHEMA: &'static Schema = &Schema {
+        flexible_from: 3,
+        fields: &[
+            field("transactional_id", Kind::String),
+            field("producer_id", INT64),
+            field("producer_epoch", INT16),
+            field("group_id", Kind::String),
+        ],
+    };
     type Output = AddOffsetsToTxnResponse;
 
     async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {

@@ -27,10 +27,13 @@ impl Handler for AddPartitionsToTxnRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 3,
         fields: &[
-            field(Kind::String),
-            field(INT64),
-            field(INT16),
-            field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(Kind::Array(&INT32))]))),
+            field("v3_and_below_transactional_id", Kind::String),
+            field("v3_and_below_producer_id", INT64),
+            field("v3_and_below_producer_epoch", INT16),
+            field(
+                "v3_and_below_topics",
+                Kind::Structs(&[field("name", Kind::String), field("partitions", Kind::Array(&INT32))]),
+            ),
         ],
     };
     type Output = AddPartitionsToTxnResponse;

@@ -22,7 +22,8 @@ use crate::server_state::{Failure, ServerState};
 impl Handler for DescribeTransactionsRequest {
     const SUPPORTED: Versions = 0..=0;
     const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::TransactionalId, AclOperation::Describe)]);
-    const SCHEMA: &'static Schema = &Schema { flexible_from: 0, fields: &[field(Kind::Array(&Kind::String))] };
+    const SCHEMA: &'static Schema =
+        &Schema { flexible_from: 0, fields: &[field("transactional_ids", Kind::Array(&Kind::String))] };
     const ORDERING: OrderingClass = OrderingClass::Large;
     type Output = DescribeTransactionsResponse;
 

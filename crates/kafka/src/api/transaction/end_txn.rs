@@ -15,8 +15,15 @@ const TRANSACTION_V2_FROM: i16 = 5;
 impl Handler for EndTxnRequest {
     const SUPPORTED: Versions = 0..=5;
     const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::TransactionalId, AclOperation::Write)]);
-    const SCHEMA: &'static Schema =
-        &Schema { flexible_from: 3, fields: &[field(Kind::String), field(INT64), field(INT16), field(BOOL)] };
+    const SCHEMA: &'static Schema = &Schema {
+        flexible_from: 3,
+        fields: &[
+            field("transactional_id", Kind::String),
+            field("producer_id", INT64),
+            field("producer_epoch", INT16),
+            field("committed", BOOL),
+        ],
+    };
     type Output = EndTxnResponse;
 
     async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {

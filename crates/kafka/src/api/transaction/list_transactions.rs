@@ -41,10 +41,10 @@ impl Handler for ListTransactionsRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 0,
         fields: &[
-            field(Kind::Array(&Kind::String)),
-            field(Kind::Array(&INT64)),
-            field(INT64).from(1),
-            field(Kind::String).from(2),
+            field("state_filters", Kind::Array(&Kind::String)),
+            field("producer_id_filters", Kind::Array(&INT64)),
+            field("duration_filter", INT64).from(1),
+            field("transactional_id_pattern", Kind::String).from(2),
         ],
     };
     const ORDERING: OrderingClass = OrderingClass::Large;

@@ -30,22 +30,28 @@ impl Handler for TxnOffsetCommitRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 3,
         fields: &[
-            field(Kind::String),
-            field(Kind::String),
-            field(INT64),
-            field(INT16),
-            field(INT32).from(3),
-            field(Kind::String).from(3),
-            field(Kind::String).from(3),
-            field(Kind::Array(&Kind::Struct(&[
-                field(Kind::String),
-                field(Kind::Array(&Kind::Struct(&[
-                    field(INT32),
-                    field(INT64),
-                    field(INT32).from(2),
-                    field(Kind::String),
-                ]))),
-            ]))),
+            field("transactional_id", Kind::String),
+            field("group_id", Kind::String),
+            field("producer_id", INT64),
+            field("producer_epoch", INT16),
+            field("generation_id", INT32).from(3),
+            field("member_id", Kind::String).from(3),
+            field("group_instance_id", Kind::String).from(3),
+            field(
+                "topics",
+                Kind::Structs(&[
+                    field("name", Kind::String),
+                    field(
+                        "partitions",
+                        Kind::Structs(&[
+                            field("partition_index", INT32),
+                            field("committed_offset", INT64),
+                            field("committed_leader_epoch", INT32).from(2),
+                            field("committed_metadata", Kind::String),
+                        ]),
+                    ),
+                ]),
+            ),
         ],
     };
     const ORDERING: OrderingClass = OrderingClass::Commit;

@@ -24,13 +24,19 @@ impl Handler for WriteTxnMarkersRequest {
     const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Cluster, AclOperation::Alter)]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 1,
-        fields: &[field(Kind::Array(&Kind::Struct(&[
-            field(INT64),
-            field(INT16),
-            field(BOOL),
-            field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(Kind::Array(&INT32))]))),
-            field(INT32),
-        ])))],
+        fields: &[field(
+            "markers",
+            Kind::Structs(&[
+                field("producer_id", INT64),
+                field("producer_epoch", INT16),
+                field("transaction_result", BOOL),
+                field(
+                    "topics",
+                    Kind::Structs(&[field("name", Kind::String), field("partition_indexes", Kind::Array(&INT32))]),
+                ),
+                field("coordinator_epoch", INT32),
+            ]),
+        )],
     };
     type Output = WriteTxnMarkersResponse;
 
