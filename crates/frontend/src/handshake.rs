@@ -22,9 +22,9 @@ pub const TLS_HANDSHAKE: u8 = 0x16;
 pub const UNEXPECTED_TLS: &str = "the listener expects plaintext, and the client sent TLS";
 
 /// A reason for refusing connections is logged as a warning once in this time.
-const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
+const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// Different reasons that are logged as warnings in one interval.
-const REFUSALS_LOGGED_MAX: usize = 16;
+const REJECTIONS_LOGGED_MAX: usize = 16;
 
 /// A plaintext or TLS stream. TLS buffers writes until they are flushed.
 pub type Stream = Either<TcpStream, Box<ServerStream<TcpStream>>>;
@@ -90,12 +90,12 @@ pub async fn establish(
 
 /// Logs a connection that was closed before it was served. Misconfigured clients reconnect without end, so repetitions
 /// of a reason have the debug level.
-pub fn log_refusal(protocol: &str, listener: &str, peer: SocketAddr, reason: &dyn Display) {
+pub fn log_rejection(protocol: &str, listener: &str, peer: SocketAddr, reason: &dyn Display) {
     static LOGGED: Mutex<BTreeMap<String, Instant>> = Mutex::new(BTreeMap::new());
     let (key, reason) = (format!("{protocol} {listener} {reason}"), reason.to_string());
     let mut logged = LOGGED.lock();
-    logged.retain(|_, at| at.elapsed() < REFUSAL_LOG_INTERVAL);
-    if logged.len() < REFUSALS_LOGGED_MAX && !logged.contains_key(&key) {
+    logged.retain(|_, at| at.elapsed() < REJECTION_LOG_INTERVAL);
+    if logged.len() < REJECTIONS_LOGGED_MAX && !logged.contains_key(&key) {
         logged.insert(key, Instant::now());
         drop(logged);
         tracing::warn!(protocol, listener, %peer, reason, "connection refused");

@@ -16,7 +16,7 @@ use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use crate::config::{ListenerConfig, TlsMode};
-use crate::handshake::log_refusal;
+use crate::handshake::log_rejection;
 use crate::metrics::ConnectionMetrics;
 
 /// Backoff after a failed accept, so that running out of file descriptors does not cause a busy loop.
@@ -57,16 +57,16 @@ type Slots = Arc<Mutex<BTreeMap<u64, Slot>>>;
 
 struct Slot {
     address: IpAddr,
-    standing: Standing,
+    eviction_guard: EvictionGuard,
     abort: CancellationToken,
     closed: CancellationToken,
 }
 
 /// Whether a connection is safe from eviction. Clones share the state.
 #[derive(Debug, Clone, Default)]
-pub struct Standing(Arc<AtomicBool>);
+pub struct EvictionGuard(Arc<AtomicBool>);
 
-impl Standing {
+impl EvictionGuard {
     /// Protects the connection once its client has authenticated, or ends the protection.
     pub fn protect(&self, is_protected: bool) {
         self.0.store(is_protected, Ordering::Relaxed);
@@ -88,7 +88,7 @@ pub struct Accepted {
 /// Counts a connection as open until it is dropped, even by a panic.
 pub struct ConnectionPermit {
     /// On a listener with authentication, the connection can be evicted until this protects it.
-    pub standing: Standing,
+    pub eviction_guard: EvictionGuard,
     id: u64,
     slots: Slots,
     metrics: Arc<ConnectionMetrics>,
@@ -150,11 +150,11 @@ impl Listener {
                         self.metrics.rejected.inc();
                         if !self.evict() {
                             let reason = format!("connection limit reached ({})", self.connections_max);
-                            log_refusal(self.protocol, &config.name, peer, &reason);
+                            log_rejection(self.protocol, &config.name, peer, &reason);
                             continue;
                         }
                         let reason = "connection limit reached: evicted a connection that is not authenticated";
-                        log_refusal(self.protocol, &config.name, peer, &reason);
+                        log_rejection(self.protocol, &config.name, peer, &reason);
                     }
                     let permit = self.permit(peer.ip(), &config);
                     return Accepted { stream, peer, config, permit };
@@ -170,7 +170,7 @@ impl Listener {
     /// Aborts a connection that is not protected. Returns whether there was one.
     fn evict(&mut self) -> bool {
         let mut slots = self.slots.lock();
-        let strangers = slots.iter().filter(|(_, slot)| !slot.standing.0.load(Ordering::Relaxed));
+        let strangers = slots.iter().filter(|(_, slot)| !slot.eviction_guard.0.load(Ordering::Relaxed));
         let oldest = oldest_of_busiest(strangers.map(|(id, slot)| (*id, slot.address)));
         let Some(slot) = oldest.and_then(|id| slots.remove(&id)) else { return false };
         slot.abort.cancel();
@@ -182,15 +182,16 @@ impl Listener {
         self.metrics.open.inc();
         self.metrics.accepted.inc();
         self.next_id += 1;
-        let (id, standing) = (self.next_id, Standing::default());
+        let (id, eviction_guard) = (self.next_id, EvictionGuard::default());
         let (abort, closed) = (self.abort.child_token(), CancellationToken::new());
         if config.requires_credentials || matches!(&config.tls, TlsMode::Required(tls) if tls.requires_certificate()) {
-            let slot = Slot { address, standing: standing.clone(), abort: abort.clone(), closed: closed.clone() };
+            let slot =
+                Slot { address, eviction_guard: eviction_guard.clone(), abort: abort.clone(), closed: closed.clone() };
             self.slots.lock().insert(id, slot);
         }
         let (slots, metrics) = (self.slots.clone(), self.metrics.clone());
         ConnectionPermit {
-            standing,
+            eviction_guard,
             id,
             slots,
             metrics,
@@ -251,7 +252,7 @@ mod tests {
             for index in 0..2 {
                 let client = TcpStream::connect(address).await.unwrap();
                 let accepted = listener.accept().await;
-                accepted.permit.standing.protect(index < protected);
+                accepted.permit.eviction_guard.protect(index < protected);
                 open.push((accepted, client));
             }
             let mut late = TcpStream::connect(address).await.unwrap();

@@ -29,7 +29,7 @@ use std::time::{Duration, Instant};
 
 use duolog_frontend::config::ListenerConfig;
 use duolog_frontend::frame_reader::ReadError;
-use duolog_frontend::handshake::{Established, HandshakeError, Stream, establish, log_refusal};
+use duolog_frontend::handshake::{Established, HandshakeError, Stream, establish, log_rejection};
 use duolog_frontend::listener::Accepted;
 use duolog_frontend::memory_pool::MemoryPool;
 use duolog_frontend::pipeline::{advance_during, advance_until};
@@ -118,7 +118,7 @@ pub(crate) async fn run(server: ServerState, budget: MemoryPool, accepted: Accep
     else {
         return;
     };
-    permit.standing.protect(true);
+    permit.eviction_guard.protect(true);
     let result = match stream {
         Either::Left(tcp) => {
             let (input, output) = tcp.into_split();
@@ -144,7 +144,7 @@ async fn open(
 ) -> Option<(Stream, SocketAddr, Gate)> {
     let refuse = |peer, reason: &dyn std::fmt::Display| {
         server.metrics.connections.broken.inc();
-        log_refusal("Kafka", &listener.name, peer, reason);
+        log_rejection("Kafka", &listener.name, peer, reason);
     };
     let mut client = peer;
     let opening = async {
@@ -155,7 +155,7 @@ async fn open(
         let Established { mut stream, peer, principal } = established.ok()?;
         client = peer;
         let mut gate = Gate::new(principal, peer, listener.name.clone());
-        gate.log_in(server, &mut stream).await.inspect_err(|refusal| gate.log_refusal(server, refusal)).ok()?;
+        gate.log_in(server, &mut stream).await.inspect_err(|refusal| gate.log_rejection(server, refusal)).ok()?;
         Some((stream, peer, gate))
     };
     let limit_ms = server.config.login_timeout_ms;
@@ -339,7 +339,7 @@ fn log_end(server: &ServerState, listener: &str, peer: SocketAddr, error: &Conne
         }
         ConnectionError::Frame(FrameError::Tls) => {
             server.metrics.connections.broken.inc();
-            log_refusal("Kafka", listener, peer, error);
+            log_rejection("Kafka", listener, peer, error);
         }
         error => {
             server.metrics.connections.broken.inc();

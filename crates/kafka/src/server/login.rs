@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use duolog_frontend::frame_reader::ReadError;
-use duolog_frontend::handshake::{Stream, log_refusal};
+use duolog_frontend::handshake::{Stream, log_rejection};
 use duolog_frontend::memory_pool::MemoryPool;
 use duolog_frontend::write_buffer::WriteBuffer;
 use duolog_security::audit;
@@ -306,12 +306,12 @@ impl Gate {
     }
 
     /// Logs why the first login did not complete.
-    pub(super) fn log_refusal(&self, server: &ServerState, refusal: &Refusal) {
+    pub(super) fn log_rejection(&self, server: &ServerState, refusal: &Refusal) {
         if let Refusal::Frame(FrameError::Read(ReadError::Socket(_) | ReadError::HalfFrame)) = refusal {
             return tracing::debug!(peer = %self.address, "client disconnected before it authenticated");
         }
         server.metrics.connections.broken.inc();
-        log_refusal("Kafka", &self.peer.session.listener, self.address, refusal);
+        log_rejection("Kafka", &self.peer.session.listener, self.address, refusal);
     }
 }
 

@@ -113,7 +113,7 @@ pub(crate) async fn begin(accepted: Accepted, limit: Duration) -> Result<Connect
         end: Box::pin(sleep(limit)),
         bytes_left: PROBATION_BYTES,
     });
-    permit.standing.protect(probation.is_none());
+    permit.eviction_guard.protect(probation.is_none());
     let abort = Box::pin(permit.aborted());
     Ok(Connection { transport, preface: PREFACE, peer, probation, abort, has_yielded: false, permit })
 }
@@ -147,7 +147,7 @@ impl Connected for Connection {
 impl Connection {
     fn poll_abort(&mut self, context: &mut Context<'_>) -> io::Result<()> {
         if self.probation.take_if(|probation| probation.passed.as_mut().poll(context).is_ready()).is_some() {
-            self.permit.standing.protect(true);
+            self.permit.eviction_guard.protect(true);
         }
         if self.probation.as_mut().is_some_and(|probation| probation.end.as_mut().poll(context).is_ready()) {
             return Err(io::Error::new(io::ErrorKind::TimedOut, "the client sent no valid signature in time"));

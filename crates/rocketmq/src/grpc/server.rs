@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_broker::Broker;
-use duolog_frontend::handshake::log_refusal;
+use duolog_frontend::handshake::log_rejection;
 use duolog_frontend::listener::{Accepted, Listener, Port};
 use futures_util::future::BoxFuture;
 use tokio::sync::mpsc;
@@ -108,7 +108,7 @@ async fn begin_connection(server: ServerState, accepted: Accepted, begun: mpsc::
             Err(error) if error.is_silent() => {}
             Err(error) => {
                 server.metrics.connections.broken.inc();
-                log_refusal("RocketMQ", &listener, peer, &error);
+                log_rejection("RocketMQ", &listener, peer, &error);
             }
         }
     };

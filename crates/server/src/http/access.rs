@@ -116,9 +116,9 @@ pub(super) async fn guard(
         }
     }
     request.extensions_mut().insert(caller.clone());
-    connection.standing.protect(true);
+    connection.eviction_guard.protect(true);
     let mut response = next.run(request).await;
-    connection.standing.protect(false);
+    connection.eviction_guard.protect(false);
     match response.extensions_mut().remove::<ApiError>() {
         // The explanation is a part of `GET /cluster`, so it needs the same permission.
         Some(error)

@@ -10,8 +10,8 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::Router;
-use duolog_frontend::handshake::{self, Established, HandshakeError, Stream, UNEXPECTED_TLS, establish, log_refusal};
-use duolog_frontend::listener::{Accepted, Listener, Port, Standing};
+use duolog_frontend::handshake::{self, Established, HandshakeError, Stream, UNEXPECTED_TLS, establish, log_rejection};
+use duolog_frontend::listener::{Accepted, EvictionGuard, Listener, Port};
 use duolog_security::login::CREDENTIALS_BYTES_MAX;
 use duolog_types::Principal;
 use hyper::server::conn::http1;
@@ -43,7 +43,7 @@ pub struct Connection {
     pub principal: Option<Principal>,
     pub long_requests: LongRequests,
     /// Protected only during an authenticated request.
-    pub standing: Standing,
+    pub eviction_guard: EvictionGuard,
 }
 
 /// Serves each connection in its own task, until the future is dropped.
@@ -65,9 +65,9 @@ async fn serve_connection(Accepted { stream, peer, config, permit }: Accepted, r
     };
     let Established { stream, peer, principal } = match timeout(HEAD_TIMEOUT, opening).await {
         Ok(Ok((established, false))) => established,
-        Ok(Ok((established, true))) => return log_refusal("HTTP", &config.name, established.peer, &UNEXPECTED_TLS),
+        Ok(Ok((established, true))) => return log_rejection("HTTP", &config.name, established.peer, &UNEXPECTED_TLS),
         Ok(Err(HandshakeError::Silent)) | Err(_) => return,
-        Ok(Err(error)) => return log_refusal("HTTP", &config.name, peer, &error),
+        Ok(Err(error)) => return log_rejection("HTTP", &config.name, peer, &error),
     };
     let long_requests = LongRequests::default();
     let connection = Connection {
@@ -77,7 +77,7 @@ async fn serve_connection(Accepted { stream, peer, config, permit }: Accepted, r
         is_loopback,
         principal,
         long_requests: long_requests.clone(),
-        standing: permit.standing.clone(),
+        eviction_guard: permit.eviction_guard.clone(),
     };
     let router = TowerToHyperService::new(router);
     let service = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {

@@ -24,8 +24,8 @@ use std::time::Duration;
 use duolog_broker::prometheus::Gauge;
 use duolog_frontend::config::ListenerConfig;
 use duolog_frontend::frame_reader::ReadError;
-use duolog_frontend::handshake::{Established, HandshakeError, Stream, establish, log_refusal};
-use duolog_frontend::listener::{Accepted, Standing};
+use duolog_frontend::handshake::{Established, HandshakeError, Stream, establish, log_rejection};
+use duolog_frontend::listener::{Accepted, EvictionGuard};
 use duolog_frontend::memory_pool::{MemoryPool, Reservation};
 use duolog_frontend::pipeline::{Pipeline, advance_during, advance_until};
 use duolog_types::{Principal, Protocol, Session};
@@ -107,9 +107,10 @@ pub(super) async fn run(server: Server, budgets: Budgets, accepted: Accepted) {
     let stop = server.stop.child_token();
     let opened = stop.run_until_cancelled(Box::pin(open(&server, stream, peer, &config))).await;
     let Some(Some((stream, origin, requires_signature))) = opened else { return };
-    permit.standing.protect(!requires_signature);
+    permit.eviction_guard.protect(!requires_signature);
     let connection = Arc::new(Connection::new(requires_signature, server.metrics.unread_bytes.clone()));
-    let scope = Scope { server: &server, budgets: &budgets, connection: &connection, standing: &permit.standing };
+    let scope =
+        Scope { server: &server, budgets: &budgets, connection: &connection, eviction_guard: &permit.eviction_guard };
     match stream {
         Either::Left(tcp) => {
             let (input, output) = tcp.into_split();
@@ -151,7 +152,7 @@ async fn open(
         }
     };
     server.metrics.connections.broken.inc();
-    log_refusal(PROTOCOL, &listener.name, peer, &reason);
+    log_rejection(PROTOCOL, &listener.name, peer, &reason);
     None
 }
 
@@ -173,7 +174,7 @@ struct Scope<'a> {
     server: &'a Server,
     budgets: &'a Budgets,
     connection: &'a Arc<Connection>,
-    standing: &'a Standing,
+    eviction_guard: &'a EvictionGuard,
 }
 
 struct Task<'a, W> {
@@ -242,7 +243,7 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
 
     /// Reads a frame, and starts its request.
     async fn read_request<R: AsyncRead + Unpin>(&mut self, reader: &mut Reader<R>) -> Result<(), End> {
-        let Scope { server, budgets, connection, standing } = self.scope;
+        let Scope { server, budgets, connection, eviction_guard } = self.scope;
         advance_until(self, Self::has_room).await?;
         let budget = if self.is_stranger { &budgets.strangers } else { &budgets.clients };
         let Frame { mut command, form, bytes, permit } = {
@@ -264,7 +265,7 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
         self.heard_at = Instant::now();
         if self.is_stranger && self.origin.session.principal != Principal::Anonymous {
             self.is_stranger = false;
-            standing.protect(true);
+            eviction_guard.protect(true);
         }
         let bytes = bytes + REQUEST_OVERHEAD_BYTES + command.fields.len() * FIELD_OVERHEAD_BYTES;
         if api::LONG_POLLS.contains(&command.code) {
@@ -351,7 +352,7 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
             }
             End::Input(_) | End::WriteStalled => {
                 self.scope.server.metrics.connections.broken.inc();
-                log_refusal(PROTOCOL, &self.origin.session.listener, peer, end);
+                log_rejection(PROTOCOL, &self.origin.session.listener, peer, end);
             }
         }
     }
