@@ -21,7 +21,7 @@ pub const TLS_HANDSHAKE: u8 = 0x16;
 /// The log text for a TLS client on a plaintext listener.
 pub const UNEXPECTED_TLS: &str = "the listener expects plaintext, and the client sent TLS";
 
-/// A reason for refusing connections is logged as a warning once in this time.
+/// A reason for rejecting connections is logged as a warning once in this time.
 const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// Different reasons that are logged as warnings in one interval.
 const REJECTIONS_LOGGED_MAX: usize = 16;

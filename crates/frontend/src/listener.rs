@@ -170,8 +170,8 @@ impl Listener {
     /// Aborts a connection that is not protected. Returns whether there was one.
     fn evict(&mut self) -> bool {
         let mut slots = self.slots.lock();
-        let strangers = slots.iter().filter(|(_, slot)| !slot.eviction_guard.0.load(Ordering::Relaxed));
-        let oldest = oldest_of_busiest(strangers.map(|(id, slot)| (*id, slot.address)));
+        let unauthenticated = slots.iter().filter(|(_, slot)| !slot.eviction_guard.0.load(Ordering::Relaxed));
+        let oldest = oldest_of_busiest(unauthenticated.map(|(id, slot)| (*id, slot.address)));
         let Some(slot) = oldest.and_then(|id| slots.remove(&id)) else { return false };
         slot.abort.cancel();
         self.evicted = Some(slot.closed);

@@ -56,21 +56,21 @@ impl Seeds {
         });
         self.add(|version| {
             let partition = fetch_request::FetchPartition::default().with_partition_max_bytes(1 << 20);
-            let wanted = fetch_request::FetchTopic::default().with_partitions(vec![partition]);
-            let wanted = if version < 13 { wanted.with_topic(topic()) } else { wanted };
-            let request = FetchRequest::default().with_max_bytes(1 << 20).with_topics(vec![wanted]);
+            let entry = fetch_request::FetchTopic::default().with_partitions(vec![partition]);
+            let entry = if version < 13 { entry.with_topic(topic()) } else { entry };
+            let request = FetchRequest::default().with_max_bytes(1 << 20).with_topics(vec![entry]);
             if version >= 12 { request.with_cluster_id(Some("cluster".into())) } else { request }
         });
         self.add(|_| FetchRequest::default().with_max_wait_ms(10).with_min_bytes(1).with_session_epoch(-1));
         self.add(|_| {
             let partition = list_offsets_request::ListOffsetsPartition::default().with_timestamp(-1);
-            let wanted = list_offsets_request::ListOffsetsTopic::default().with_name(topic());
-            ListOffsetsRequest::default().with_topics(vec![wanted.with_partitions(vec![partition; 2])])
+            let entry = list_offsets_request::ListOffsetsTopic::default().with_name(topic());
+            ListOffsetsRequest::default().with_topics(vec![entry.with_partitions(vec![partition; 2])])
         });
         self.add(|_| {
             let partition = offset_for_leader_epoch_request::OffsetForLeaderPartition::default();
-            let wanted = offset_for_leader_epoch_request::OffsetForLeaderTopic::default().with_topic(topic());
-            OffsetForLeaderEpochRequest::default().with_topics(vec![wanted.with_partitions(vec![partition])])
+            let entry = offset_for_leader_epoch_request::OffsetForLeaderTopic::default().with_topic(topic());
+            OffsetForLeaderEpochRequest::default().with_topics(vec![entry.with_partitions(vec![partition])])
         });
         self.add(|_| InitProducerIdRequest::default().with_transactional_id(None));
     }
@@ -78,8 +78,8 @@ impl Seeds {
     fn topics(&mut self) {
         self.add(|_| MetadataRequest::default());
         self.add(|_| {
-            let wanted = metadata_request::MetadataRequestTopic::default();
-            let names = ["topic", "new", ""].map(|name| wanted.clone().with_name(Some(TopicName(name.into()))));
+            let entry = metadata_request::MetadataRequestTopic::default();
+            let names = ["topic", "new", ""].map(|name| entry.clone().with_name(Some(TopicName(name.into()))));
             MetadataRequest::default().with_topics(Some(names.to_vec()))
         });
         self.add(|_| {
@@ -102,18 +102,18 @@ impl Seeds {
         });
         self.add(|_| {
             let partition = delete_records_request::DeleteRecordsPartition::default().with_offset(-1);
-            let wanted = delete_records_request::DeleteRecordsTopic::default().with_name(topic());
-            DeleteRecordsRequest::default().with_topics(vec![wanted.with_partitions(vec![partition])])
+            let entry = delete_records_request::DeleteRecordsTopic::default().with_name(topic());
+            DeleteRecordsRequest::default().with_topics(vec![entry.with_partitions(vec![partition])])
         });
         self.add(|_| {
             let cursor = describe_topic_partitions_request::Cursor::default().with_topic_name(topic());
-            let wanted = describe_topic_partitions_request::TopicRequest::default().with_name(topic());
+            let entry = describe_topic_partitions_request::TopicRequest::default().with_name(topic());
             let request = DescribeTopicPartitionsRequest::default().with_response_partition_limit(2);
-            request.with_topics(vec![wanted]).with_cursor(Some(cursor))
+            request.with_topics(vec![entry]).with_cursor(Some(cursor))
         });
         self.add(|_| {
-            let wanted = describe_producers_request::TopicRequest::default().with_name(topic());
-            DescribeProducersRequest::default().with_topics(vec![wanted.with_partition_indexes(vec![0, 9])])
+            let entry = describe_producers_request::TopicRequest::default().with_name(topic());
+            DescribeProducersRequest::default().with_topics(vec![entry.with_partition_indexes(vec![0, 9])])
         });
     }
 
@@ -179,21 +179,21 @@ impl Seeds {
         });
         self.add(|_| {
             let partition = offset_commit_request::OffsetCommitRequestPartition::default().with_committed_offset(3);
-            let wanted = offset_commit_request::OffsetCommitRequestTopic::default().with_name(topic());
+            let entry = offset_commit_request::OffsetCommitRequestTopic::default().with_name(topic());
             let request = OffsetCommitRequest::default().with_group_id(group()).with_generation_id_or_member_epoch(5);
-            request.with_topics(vec![wanted.with_partitions(vec![partition])])
+            request.with_topics(vec![entry.with_partitions(vec![partition])])
         });
         self.add(|version| match version {
             8.. => {
-                let wanted = offset_fetch_request::OffsetFetchRequestTopics::default().with_name(topic());
+                let entry = offset_fetch_request::OffsetFetchRequestTopics::default().with_name(topic());
                 let requested = offset_fetch_request::OffsetFetchRequestGroup::default().with_group_id(group());
-                let requested = requested.with_topics(Some(vec![wanted.with_partition_indexes(vec![0, 1])]));
+                let requested = requested.with_topics(Some(vec![entry.with_partition_indexes(vec![0, 1])]));
                 OffsetFetchRequest::default().with_groups(vec![requested.clone(), requested.with_topics(None)])
             }
             _ => {
-                let wanted = offset_fetch_request::OffsetFetchRequestTopic::default().with_name(topic());
-                let wanted = wanted.with_partition_indexes(vec![0, 1]);
-                OffsetFetchRequest::default().with_group_id(group()).with_topics(Some(vec![wanted]))
+                let entry = offset_fetch_request::OffsetFetchRequestTopic::default().with_name(topic());
+                let entry = entry.with_partition_indexes(vec![0, 1]);
+                OffsetFetchRequest::default().with_group_id(group()).with_topics(Some(vec![entry]))
             }
         });
         self.add(|_| ListGroupsRequest::default());
@@ -209,9 +209,9 @@ impl Seeds {
         self.add(|_| DeleteGroupsRequest::default().with_groups_names(vec![group(), GroupId("offsets".into())]));
         self.add(|_| {
             let partition = offset_delete_request::OffsetDeleteRequestPartition::default();
-            let wanted = offset_delete_request::OffsetDeleteRequestTopic::default().with_name(topic());
+            let entry = offset_delete_request::OffsetDeleteRequestTopic::default().with_name(topic());
             let request = OffsetDeleteRequest::default().with_group_id(group());
-            request.with_topics(vec![wanted.with_partitions(vec![partition])])
+            request.with_topics(vec![entry.with_partitions(vec![partition])])
         });
     }
 
@@ -257,18 +257,18 @@ impl Seeds {
             IncrementalAlterConfigsRequest::default().with_resources(vec![resource])
         });
         self.add(|_| {
-            let wanted = describe_log_dirs_request::DescribableLogDirTopic::default().with_topic(topic());
-            DescribeLogDirsRequest::default().with_topics(Some(vec![wanted.with_partitions(vec![0, 1])]))
+            let entry = describe_log_dirs_request::DescribableLogDirTopic::default().with_topic(topic());
+            DescribeLogDirsRequest::default().with_topics(Some(vec![entry.with_partitions(vec![0, 1])]))
         });
         self.add(|_| {
-            let wanted = elect_leaders_request::TopicPartitions::default().with_topic(topic());
-            ElectLeadersRequest::default().with_topic_partitions(Some(vec![wanted.with_partitions(vec![0, 1, 2])]))
+            let entry = elect_leaders_request::TopicPartitions::default().with_topic(topic());
+            ElectLeadersRequest::default().with_topic_partitions(Some(vec![entry.with_partitions(vec![0, 1, 2])]))
         });
         self.add(|_| {
             let partition = alter_partition_reassignments_request::ReassignablePartition::default();
             let partition = partition.with_replicas(Some(vec![BrokerId(0), BrokerId(1)]));
-            let wanted = alter_partition_reassignments_request::ReassignableTopic::default().with_name(topic());
-            AlterPartitionReassignmentsRequest::default().with_topics(vec![wanted.with_partitions(vec![partition])])
+            let entry = alter_partition_reassignments_request::ReassignableTopic::default().with_name(topic());
+            AlterPartitionReassignmentsRequest::default().with_topics(vec![entry.with_partitions(vec![partition])])
         });
         self.add(|_| {
             let component = describe_client_quotas_request::ComponentData::default().with_entity_type("user".into());
@@ -286,9 +286,9 @@ impl Seeds {
         self.add(|_| ListPartitionReassignmentsRequest::default().with_topics(None));
         self.add(|_| {
             let partition = describe_quorum_request::PartitionData::default();
-            let wanted = describe_quorum_request::TopicData::default().with_partitions(vec![partition]);
-            let wanted = wanted.with_topic_name(TopicName("__cluster_metadata".into()));
-            DescribeQuorumRequest::default().with_topics(vec![wanted])
+            let entry = describe_quorum_request::TopicData::default().with_partitions(vec![partition]);
+            let entry = entry.with_topic_name(TopicName("__cluster_metadata".into()));
+            DescribeQuorumRequest::default().with_topics(vec![entry])
         });
         self.add(|_| ListConfigResourcesRequest::default());
     }

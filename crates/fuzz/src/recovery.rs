@@ -50,7 +50,7 @@ pub fn run(input: &[u8]) {
         }
         Err(error) => panic!("{error}"),
     };
-    let found = Found::read(&log);
+    let found = RecoveredLog::read(&log);
     assert_eq!(
         (&recovered.vote, recovered.purged, recovered.last),
         (&found.state.vote, found.state.purged, found.state.last)
@@ -71,7 +71,7 @@ pub fn run(input: &[u8]) {
     drop(log);
     let (log, recovered) = open_with(&disk, options(1 << 20)).expect("what was recovered opens again");
     assert_eq!(recovered.torn, None);
-    assert!(Found::read(&log).state == found.state, "the second open found a different state");
+    assert!(RecoveredLog::read(&log).state == found.state, "the second open found a different state");
 }
 
 #[derive(Debug, Clone)]
@@ -122,13 +122,13 @@ impl Edit {
 }
 
 /// An opened log.
-struct Found {
+struct RecoveredLog {
     state: State,
     /// Entries that are present but corrupt.
     unreadable: BTreeSet<u64>,
 }
 
-impl Found {
+impl RecoveredLog {
     fn read(log: &CommitLog) -> Self {
         let mut state = State { vote: log.vote(), purged: log.purged(), last: log.last(), ..State::default() };
         let mut unreadable = BTreeSet::new();

@@ -68,7 +68,7 @@ pub(crate) struct SessionFetch {
 pub(crate) enum Kind {
     Sessionless,
     Opening { owner: Principal, uses_topic_ids: bool },
-    Going { id: i32, epoch: i32 },
+    Incremental { id: i32, epoch: i32 },
 }
 
 /// Session id and partition selection of a response.
@@ -100,7 +100,7 @@ struct Session {
     /// The epoch that the next request must have.
     epoch: i32,
     used: Instant,
-    next_place: u64,
+    next_position: u64,
     order: BTreeMap<u64, Key>,
     partitions: HashMap<Key, Cached>,
 }
@@ -108,9 +108,9 @@ struct Session {
 type Key = (TopicRef, i32);
 
 struct Cached {
-    place: u64,
+    position: u64,
     fetch: FetchPartition,
-    told: Option<Offsets>,
+    reported: Option<Offsets>,
 }
 
 /// Offsets last sent for a partition. They are cleared after an error, so that the next result is always sent.
@@ -169,7 +169,7 @@ impl FetchSessions {
                 let session = Session::open(owner, uses_topic_ids, partitions, results, now);
                 return Ok(everything(self.insert(session, now)));
             }
-            Kind::Going { id, epoch } => (id, epoch),
+            Kind::Incremental { id, epoch } => (id, epoch),
         };
         let mut slots = self.slots.lock();
         let session = slots.sessions.get_mut(&id).ok_or(ResponseError::FetchSessionIdNotFound)?;
@@ -177,8 +177,8 @@ impl FetchSessions {
             return Err(ResponseError::InvalidFetchSessionEpoch);
         }
         session.used = now;
-        let told = partitions.iter().zip(results).map(|(partition, result)| session.record_sent(partition, result));
-        Ok(ResponseSelection { session_id: id, partitions: told.collect() })
+        let reported = partitions.iter().zip(results).map(|(partition, result)| session.record_sent(partition, result));
+        Ok(ResponseSelection { session_id: id, partitions: reported.collect() })
     }
 
     /// Returns the new session's id, or [`NO_SESSION`] if the cache is full.
@@ -232,7 +232,7 @@ impl Slots {
         session.epoch = next_epoch(session.epoch);
         session.used = now;
         let (epoch, size) = (session.epoch, session.partitions.len());
-        let partitions = session.wanted();
+        let partitions = session.fetch_order();
         self.partitions = self.partitions - before + size;
         if size == 0 {
             self.remove(request.id);
@@ -242,7 +242,7 @@ impl Slots {
             self.remove(request.id);
             return Err(ResponseError::FetchSessionIdNotFound);
         }
-        Ok(SessionFetch { partitions, kind: Kind::Going { id: request.id, epoch } })
+        Ok(SessionFetch { partitions, kind: Kind::Incremental { id: request.id, epoch } })
     }
 
     /// Evicts the least recently used session if it has been idle long enough.
@@ -280,7 +280,7 @@ impl Session {
             uses_topic_ids,
             epoch: next_epoch(EPOCH_FIRST),
             used: now,
-            next_place: 0,
+            next_position: 0,
             order: BTreeMap::new(),
             partitions: HashMap::new(),
         };
@@ -297,27 +297,27 @@ impl Session {
             match self.partitions.get_mut(&key) {
                 Some(cached) => cached.fetch = fetch,
                 None => {
-                    let place = self.push_back(key.clone());
-                    self.partitions.insert(key, Cached { place, fetch, told: None });
+                    let position = self.push_back(key.clone());
+                    self.partitions.insert(key, Cached { position, fetch, reported: None });
                 }
             }
         }
         for key in forgotten {
             if let Some(gone) = self.partitions.remove(key) {
-                self.order.remove(&gone.place);
+                self.order.remove(&gone.position);
             }
         }
     }
 
     /// Appends a partition to the fill order and returns its position.
     fn push_back(&mut self, key: Key) -> u64 {
-        let place = self.next_place;
-        self.next_place += 1;
-        self.order.insert(place, key);
-        place
+        let position = self.next_position;
+        self.next_position += 1;
+        self.order.insert(position, key);
+        position
     }
 
-    fn wanted(&self) -> Vec<FetchPartition> {
+    fn fetch_order(&self) -> Vec<FetchPartition> {
         self.order.values().map(|key| self.partitions[key].fetch.clone()).collect()
     }
 
@@ -325,7 +325,7 @@ impl Session {
     fn record_sent(&mut self, partition: &FetchPartition, result: &Option<ItemResult<Fetched>>) -> bool {
         let key = (partition.topic.clone(), partition.partition);
         let Some(cached) = self.partitions.get_mut(&key) else { return true };
-        let told = match result {
+        let reported = match result {
             Some(Ok(fetched)) if fetched.diverging.is_none() => Some(Offsets {
                 high_watermark: fetched.high_watermark,
                 last_stable: fetched.last_stable_offset,
@@ -334,13 +334,13 @@ impl Session {
             Some(Ok(_) | Err(_)) | None => None,
         };
         let has_records = matches!(result, Some(Ok(fetched)) if fetched.records.iter().any(|piece| !piece.is_empty()));
-        let has_changed = has_records || told.is_none() || cached.told != told;
-        cached.told = told;
+        let has_changed = has_records || reported.is_none() || cached.reported != reported;
+        cached.reported = reported;
         if has_records {
-            let place = cached.place;
-            self.order.remove(&place);
-            let place = self.push_back(key.clone());
-            self.partitions.get_mut(&key).expect("it was found above").place = place;
+            let position = cached.position;
+            self.order.remove(&position);
+            let position = self.push_back(key.clone());
+            self.partitions.get_mut(&key).expect("it was found above").position = position;
         }
         has_changed
     }
@@ -409,8 +409,8 @@ mod tests {
             let turn = self.sessions.begin(request, self.now)?;
             let numbers: Vec<i32> = turn.partitions.iter().map(|p| p.partition).collect();
             let results: Vec<_> = numbers.iter().map(|number| result(*number)).collect();
-            let told = self.sessions.end(turn.kind, &turn.partitions, &results, self.now)?;
-            Ok((told.session_id, numbers.into_iter().zip(told.partitions).collect()))
+            let reported = self.sessions.end(turn.kind, &turn.partitions, &results, self.now)?;
+            Ok((reported.session_id, numbers.into_iter().zip(reported.partitions).collect()))
         }
 
         fn open(&self, partitions: &[(i32, i64)]) -> i32 {
@@ -421,9 +421,9 @@ mod tests {
     #[test]
     fn incremental_response_has_only_changes() {
         let w = World::new(10);
-        let (id, told) = w.turn(request(0, 0, &[(0, 1), (1, 1), (2, 1)]), |_| fetched(5, false)).unwrap();
+        let (id, reported) = w.turn(request(0, 0, &[(0, 1), (1, 1), (2, 1)]), |_| fetched(5, false)).unwrap();
         assert!(id > 0);
-        assert_eq!(told, [(0, true), (1, true), (2, true)], "a full response has every partition");
+        assert_eq!(reported, [(0, true), (1, true), (2, true)], "a full response has every partition");
         let quiet = w.turn(request(id, 1, &[]), |_| fetched(5, false)).unwrap();
         assert_eq!(quiet, (id, vec![(0, false), (1, false), (2, false)]));
         let moved = w.turn(request(id, 2, &[]), |number| fetched(5 + i64::from(number == 1), false)).unwrap();
@@ -468,11 +468,11 @@ mod tests {
         let mut changes = request(id, 1, &[(1, 7), (2, 9)]);
         changes.forgotten = vec![(TopicRef::Name("t".to_owned()), 0), (TopicRef::Name("other".to_owned()), 0)];
         let turn = w.sessions.begin(changes, w.now).unwrap();
-        let wanted: Vec<_> = turn.partitions.iter().map(|p| (p.partition, p.fetch_offset.0)).collect();
-        assert_eq!(wanted, [(1, 7), (2, 9)]);
+        let fetch_order: Vec<_> = turn.partitions.iter().map(|p| (p.partition, p.fetch_offset.0)).collect();
+        assert_eq!(fetch_order, [(1, 7), (2, 9)]);
         let results = [fetched(5, false), fetched(5, false)];
-        let told = w.sessions.end(turn.kind, &turn.partitions, &results, w.now).unwrap();
-        assert_eq!(told.partitions, [false, true], "a new partition is sent");
+        let reported = w.sessions.end(turn.kind, &turn.partitions, &results, w.now).unwrap();
+        assert_eq!(reported.partitions, [false, true], "a new partition is sent");
         let mut last = request(id, 2, &[]);
         last.forgotten = vec![(TopicRef::Name("t".to_owned()), 1), (TopicRef::Name("t".to_owned()), 2)];
         assert_eq!(w.turn(last, |_| None), Ok((NO_SESSION, Vec::new())), "an empty session ends");
@@ -516,8 +516,8 @@ mod tests {
         let w = World::new(10);
         for (epoch, gets_one) in [(-1, false), (0, true)] {
             let id = w.open(&[(0, 1)]);
-            let (next, told) = w.turn(request(id, epoch, &[(0, 1)]), |_| fetched(5, false)).unwrap();
-            assert_eq!((next != NO_SESSION, told), (gets_one, vec![(0, true)]));
+            let (next, reported) = w.turn(request(id, epoch, &[(0, 1)]), |_| fetched(5, false)).unwrap();
+            assert_eq!((next != NO_SESSION, reported), (gets_one, vec![(0, true)]));
             assert_eq!(w.turn(request(id, 1, &[]), |_| None), Err(ResponseError::FetchSessionIdNotFound));
         }
         assert_eq!(w.sessions.slots.lock().partitions, 1, "only the session of the second round is left");

@@ -19,7 +19,7 @@ const ERROR_CODES: usize = 160;
 #[derive(Debug, Default)]
 pub struct KafkaMetrics {
     requests: Indexed<Counter, API_COUNT>,
-    took: Indexed<Histogram, API_COUNT>,
+    latency: Indexed<Histogram, API_COUNT>,
     /// Index is the code plus one.
     errors: Indexed<Counter, ERROR_CODES>,
     pub(crate) received_bytes: Counter,
@@ -39,8 +39,8 @@ impl KafkaMetrics {
     }
 
     /// Records the time from the end of the request frame until the response is ready.
-    pub(crate) fn count_took(&self, api_index: usize, took: Duration) {
-        self.took.at(api_index).observe(took);
+    pub(crate) fn observe_latency(&self, api_index: usize, latency: Duration) {
+        self.latency.at(api_index).observe(latency);
     }
 
     pub(crate) fn count_error(&self, code: i16) {
@@ -58,7 +58,11 @@ impl KafkaMetrics {
     pub fn register(&self, registry: &mut Registry) {
         let registry = registry.sub_registry_with_prefix("duolog_kafka");
         registry.register("requests", "Dispatched requests, by API", self.requests.labelled("api", api_name));
-        registry.register("request_seconds", "Request latency, including waits", self.took.labelled("api", api_name));
+        registry.register(
+            "request_seconds",
+            "Request latency, including waits",
+            self.latency.labelled("api", api_name),
+        );
         registry.register("errors", "Returned errors, by Kafka error code", self.errors.labelled("code", code_name));
         registry.register("received_bytes", "Bytes of request frames", self.received_bytes.clone());
         registry.register("sent_bytes", "Bytes of responses", self.sent_bytes.clone());
@@ -101,7 +105,7 @@ mod tests {
     fn counters_are_rendered() {
         let metrics = KafkaMetrics::default();
         metrics.count_request(0);
-        metrics.count_took(0, Duration::from_millis(3));
+        metrics.observe_latency(0, Duration::from_millis(3));
         metrics.count_error(ResponseError::NotLeaderOrFollower.code());
         metrics.count_error(30_000);
         metrics.sent_bytes.inc_by(7);

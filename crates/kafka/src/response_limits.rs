@@ -78,12 +78,12 @@ mod tests {
     #[tokio::test]
     async fn items_are_served_in_order_with_bounded_concurrency() {
         let count = 3 * ITEMS_AT_A_TIME + 1;
-        let (begun, finished) = (AtomicUsize::new(0), AtomicUsize::new(0));
-        let (begun, finished) = (&begun, &finished);
+        let (started, finished) = (AtomicUsize::new(0), AtomicUsize::new(0));
+        let (started, finished) = (&started, &finished);
         let process = |item: usize| async move {
-            begun.fetch_add(1, Ordering::Relaxed);
+            started.fetch_add(1, Ordering::Relaxed);
             tokio::task::yield_now().await;
-            let ahead = begun.load(Ordering::Relaxed) - finished.fetch_add(1, Ordering::Relaxed);
+            let ahead = started.load(Ordering::Relaxed) - finished.fetch_add(1, Ordering::Relaxed);
             assert!(ahead <= ITEMS_AT_A_TIME, "{ahead} at a time");
             item
         };

@@ -68,8 +68,8 @@ const CODES: [Code; 34] = [
 #[derive(Debug, Default)]
 pub struct RocketmqMetrics {
     requests: Indexed<Counter, { CALLS.len() }>,
-    took: Indexed<Histogram, { CALLS.len() }>,
-    answers: Indexed<Counter, { CODES.len() }>,
+    latency: Indexed<Histogram, { CALLS.len() }>,
+    responses: Indexed<Counter, { CODES.len() }>,
     pub(crate) sent_messages: Counter,
     pub(crate) delivered_messages: Counter,
     pub(crate) forwarded: Counter,
@@ -87,12 +87,12 @@ impl RocketmqMetrics {
     }
 
     /// Records the time from the request's arrival until the response is ready.
-    pub(crate) fn count_took(&self, call: Call, took: Duration) {
-        self.took.at(call as usize).observe(took);
+    pub(crate) fn observe_latency(&self, call: Call, latency: Duration) {
+        self.latency.at(call as usize).observe(latency);
     }
 
     pub(crate) fn count_response(&self, code: Code) {
-        self.answers.at(CODES.iter().position(|known| *known == code).unwrap_or(0)).inc();
+        self.responses.at(CODES.iter().position(|known| *known == code).unwrap_or(0)).inc();
     }
 
     /// Bytes of in-flight requests.
@@ -119,8 +119,8 @@ impl RocketmqMetrics {
         let code: fn(usize) -> String = |index| CODES[index].as_str_name().to_owned();
         let registry = registry.sub_registry_with_prefix("duolog_rocketmq");
         registry.register("requests", "Received requests, by RPC", self.requests.labelled("call", call));
-        registry.register("request_seconds", "Request latency, including waits", self.took.labelled("call", call));
-        registry.register("answers", "Responses, by status code", self.answers.labelled("code", code));
+        registry.register("request_seconds", "Request latency, including waits", self.latency.labelled("call", call));
+        registry.register("answers", "Responses, by status code", self.responses.labelled("code", code));
         registry.register("sent_messages", "Messages stored by this node", self.sent_messages.clone());
         registry.register("delivered_messages", "Messages delivered by this node", self.delivered_messages.clone());
         registry.register("forwarded_requests", "Requests forwarded to the leader", self.forwarded.clone());
@@ -149,10 +149,10 @@ const OTHER_RESPONSE_CODE: usize = 255;
 /// The counters of the remoting front end; shared by all connections.
 #[derive(Debug)]
 pub struct RemotingMetrics {
-    /// The label of an index of `requests` and `took`.
+    /// The label of an index of `requests` and `latency`.
     request_label: fn(usize) -> String,
     requests: Indexed<Counter, REQUEST_SERIES_MAX>,
-    took: Indexed<Histogram, REQUEST_SERIES_MAX>,
+    latency: Indexed<Histogram, REQUEST_SERIES_MAX>,
     responses: Indexed<Counter, { OTHER_RESPONSE_CODE + 1 }>,
     pub(crate) sent_messages: Counter,
     pub(crate) delivered_messages: Counter,
@@ -173,7 +173,7 @@ impl RemotingMetrics {
         Self {
             request_label,
             requests: Indexed::default(),
-            took: Indexed::default(),
+            latency: Indexed::default(),
             responses: Indexed::default(),
             sent_messages: Counter::default(),
             delivered_messages: Counter::default(),
@@ -193,8 +193,8 @@ impl RemotingMetrics {
     }
 
     /// Records the time from the request's arrival until the response is ready.
-    pub(crate) fn count_took(&self, index: usize, took: Duration) {
-        self.took.at(index).observe(took);
+    pub(crate) fn observe_latency(&self, index: usize, latency: Duration) {
+        self.latency.at(index).observe(latency);
     }
 
     pub(crate) fn count_response(&self, code: i32) {
@@ -211,7 +211,7 @@ impl RemotingMetrics {
         registry.register(
             "request_seconds",
             "Request latency, including waits",
-            self.took.labelled("request", request),
+            self.latency.labelled("request", request),
         );
         registry.register("responses", "Results of requests, by code", self.responses.labelled("code", code));
         self.connections.register(registry);
@@ -243,7 +243,7 @@ mod tests {
     fn counters_are_rendered() {
         let metrics = RocketmqMetrics::default();
         metrics.count_request(Call::SyncLiteSubscription);
-        metrics.count_took(Call::AckMessage, Duration::from_millis(3));
+        metrics.observe_latency(Call::AckMessage, Duration::from_millis(3));
         metrics.count_response(Code::MasterPersistenceTimeout);
         metrics.count_response(Code::PaymentRequired);
         metrics.sent_messages.inc_by(7);

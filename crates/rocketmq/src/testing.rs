@@ -43,7 +43,7 @@ impl Frame {
         Self { code, fields, ..Self::default() }
     }
 
-    /// Asks for a topic's route.
+    /// Requests a topic's route.
     pub fn route(topic: &str) -> Self {
         Self::new(105, &[("topic", topic)])
     }
@@ -62,7 +62,7 @@ impl Frame {
         request.with("sysFlag", 6).with("suspendTimeoutMillis", 20_000)
     }
 
-    /// Asks for a group's committed offset of queue 0.
+    /// Requests a group's committed offset of queue 0.
     pub fn query_offset(group: &str, topic: &str) -> Self {
         Self::new(14, &[("consumerGroup", group), ("topic", topic), ("queueId", "0"), ("setZeroIfNotFound", "false")])
     }
@@ -79,7 +79,7 @@ impl Frame {
         self
     }
 
-    /// Asks for no response.
+    /// Requests no response.
     pub fn one_way(self) -> Self {
         Self { flag: ONE_WAY, ..self }
     }

@@ -57,12 +57,16 @@ pub(crate) fn acl(wire: &Wire<StrBytes>) -> Result<Acl, String> {
 /// # Errors
 /// As [`acl`].
 pub(crate) fn filter(wire: &Wire<Option<StrBytes>>) -> Result<AclFilter, String> {
-    fn wanted<T>(found: Option<T>, what: &str, number: i8) -> Result<Option<T>, String> {
+    fn filter_field<T>(found: Option<T>, what: &str, number: i8) -> Result<Option<T>, String> {
         if number == ANY { Ok(None) } else { named(found, what, number).map(Some) }
     }
     let text = |text: &Option<StrBytes>| text.as_ref().map(ToString::to_string);
     Ok(AclFilter {
-        resource_type: wanted(AclResourceType::from_number(wire.resource_type), "resource type", wire.resource_type)?,
+        resource_type: filter_field(
+            AclResourceType::from_number(wire.resource_type),
+            "resource type",
+            wire.resource_type,
+        )?,
         name: text(&wire.name),
         pattern: match wire.pattern {
             ANY => AclPatternFilter::Any,
@@ -71,8 +75,8 @@ pub(crate) fn filter(wire: &Wire<Option<StrBytes>>) -> Result<AclFilter, String>
         },
         principal: text(&wire.principal),
         host: text(&wire.host),
-        operation: wanted(AclOperation::from_number(wire.operation), "operation", wire.operation)?,
-        permission: wanted(AclPermission::from_number(wire.permission), "permission type", wire.permission)?,
+        operation: filter_field(AclOperation::from_number(wire.operation), "operation", wire.operation)?,
+        permission: filter_field(AclPermission::from_number(wire.permission), "permission type", wire.permission)?,
     })
 }
 

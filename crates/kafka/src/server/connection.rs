@@ -51,7 +51,7 @@ use crate::protocol::header::RequestHeader;
 use crate::protocol::response::{CloseReason, Response};
 use crate::request_context::Peer;
 use crate::response_budget::ResponseSlot;
-use crate::server::login::{Gate, Reply};
+use crate::server::login::{Authenticator, Reply};
 use crate::server::registry::{self, Pending};
 use crate::server::response_queue::{Computed, ResponseQueue, Slot, WriteError};
 use crate::server_state::ServerState;
@@ -113,7 +113,7 @@ pub(crate) async fn run(server: ServerState, budget: MemoryPool, accepted: Accep
     let Accepted { permit, stream, peer, config: listener } = accepted;
     // Every wake-up polls the token, which takes a lock. A child's lock is not shared with other connections.
     let stop = stop.child_token();
-    let Some(Some((stream, peer, gate))) =
+    let Some(Some((stream, peer, authenticator))) =
         stop.run_until_cancelled(Box::pin(open(&server, stream, peer, &listener))).await
     else {
         return;
@@ -122,12 +122,12 @@ pub(crate) async fn run(server: ServerState, budget: MemoryPool, accepted: Accep
     let result = match stream {
         Either::Left(tcp) => {
             let (input, output) = tcp.into_split();
-            serve(&server, &budget, gate, input, output, &stop).await
+            serve(&server, &budget, authenticator, input, output, &stop).await
         }
         // One task uses both halves, so their lock is never contended.
         Either::Right(tls) => {
             let (input, output) = tokio::io::split(tls);
-            serve(&server, &budget, gate, input, output, &stop).await
+            serve(&server, &budget, authenticator, input, output, &stop).await
         }
     };
     if let Err(error) = result {
@@ -141,8 +141,8 @@ async fn open(
     stream: TcpStream,
     peer: SocketAddr,
     listener: &ListenerConfig,
-) -> Option<(Stream, SocketAddr, Gate)> {
-    let refuse = |peer, reason: &dyn std::fmt::Display| {
+) -> Option<(Stream, SocketAddr, Authenticator)> {
+    let reject = |peer, reason: &dyn std::fmt::Display| {
         server.metrics.connections.broken.inc();
         log_rejection("Kafka", &listener.name, peer, reason);
     };
@@ -150,23 +150,27 @@ async fn open(
     let opening = async {
         let established = establish(stream, peer, listener).await.inspect_err(|error| match error {
             HandshakeError::Silent => {}
-            error => refuse(peer, error),
+            error => reject(peer, error),
         });
         let Established { mut stream, peer, principal } = established.ok()?;
         client = peer;
-        let mut gate = Gate::new(principal, peer, listener.name.clone());
-        gate.log_in(server, &mut stream).await.inspect_err(|refusal| gate.log_rejection(server, refusal)).ok()?;
-        Some((stream, peer, gate))
+        let mut authenticator = Authenticator::new(principal, peer, listener.name.clone());
+        authenticator
+            .log_in(server, &mut stream)
+            .await
+            .inspect_err(|rejection| authenticator.log_rejection(server, rejection))
+            .ok()?;
+        Some((stream, peer, authenticator))
     };
     let limit_ms = server.config.login_timeout_ms;
     let opened = timeout(Duration::from_millis(limit_ms), opening).await;
-    opened.inspect_err(|_| refuse(client, &format!("no handshake and login within {limit_ms} ms"))).ok()?
+    opened.inspect_err(|_| reject(client, &format!("no handshake and login within {limit_ms} ms"))).ok()?
 }
 
 async fn serve(
     server: &ServerState,
     budget: &MemoryPool,
-    gate: Gate,
+    authenticator: Authenticator,
     input: impl AsyncRead + Unpin,
     output: impl AsyncWrite + Unpin,
     stop: &CancellationToken,
@@ -178,7 +182,7 @@ async fn serve(
     let read = tokio::select! {
         biased;
         () = stop.cancelled() => None,
-        read = read_requests(server, budget, gate, Reader::new(input), &mut responses, commits) => Some(read),
+        read = read_requests(server, budget, authenticator, Reader::new(input), &mut responses, commits) => Some(read),
     };
     match read {
         None => advance_until(&mut responses, ResponseQueue::is_empty).await.map_err(ConnectionError::Write),
@@ -196,7 +200,7 @@ async fn serve(
 async fn read_requests<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
     server: &ServerState,
     budget: &MemoryPool,
-    mut gate: Gate,
+    mut authenticator: Authenticator,
     mut reader: Reader<R>,
     responses: &mut ResponseQueue<'_, W>,
     mut commits: Commits,
@@ -213,14 +217,14 @@ async fn read_requests<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
         }
         let frame = {
             let read = pin!(async {
-                gate.peer.throttle.wait().await;
+                authenticator.peer.throttle.wait().await;
                 read_frame(&mut reader, budget, server.config.frame_bytes_max, frame_time_max).await
             });
             advance_during(responses, read).await??
         };
         server.metrics.received_bytes.inc_by(4 + frame.bytes.len() as u64);
-        if gate.intercepts(server, &frame.bytes)? {
-            let reply = Box::pin(gate.sasl_request(server, &frame.bytes));
+        if authenticator.intercepts(server, &frame.bytes)? {
+            let reply = Box::pin(authenticator.sasl_request(server, &frame.bytes));
             let Reply(response, close) = advance_during(responses, reply).await??;
             responses.push(Slot::Ready(Ok(Computed { response, reservation: None })));
             close.map_or(Ok(()), Err)?;
@@ -228,11 +232,11 @@ async fn read_requests<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
         }
         let (header, api) = registry::find(&frame.bytes)?;
         if api.key == ApiKey::Produce {
-            let response = registry::dispatch(server, &gate.peer, header, api, frame)?;
+            let response = registry::dispatch(server, &authenticator.peer, header, api, frame)?;
             responses.push_produce(response).await;
         } else {
-            let begun = pin!(begin(server, &gate.peer, &response_slot, &mut commits, header, api, frame));
-            let slot = advance_during(responses, begun).await??;
+            let starting = pin!(begin(server, &authenticator.peer, &response_slot, &mut commits, header, api, frame));
+            let slot = advance_during(responses, starting).await??;
             responses.push(slot);
         }
     }
@@ -311,9 +315,9 @@ async fn begin(
 
 /// Records the request latency.
 async fn timed(metrics: Arc<KafkaMetrics>, api: usize, response: Pending) -> Result<Response, CloseReason> {
-    let began = Instant::now();
+    let started_at = Instant::now();
     let response = response.await;
-    metrics.count_took(api, began.elapsed());
+    metrics.observe_latency(api, started_at.elapsed());
     response
 }
 

@@ -45,7 +45,7 @@ const REAUTHENTICATION_PAUSE: Duration = Duration::from_secs(1);
 const USER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The authentication state of a connection.
-pub(super) struct Gate {
+pub(super) struct Authenticator {
     /// Anonymous until the first login.
     pub(super) peer: Peer,
     address: SocketAddr,
@@ -68,7 +68,7 @@ enum State {
         is_raw: bool,
     },
     /// The client was told that its token is invalid. Its next message gets the error code.
-    Refused {
+    Rejected {
         mechanism: Mechanism,
         is_raw: bool,
     },
@@ -80,14 +80,14 @@ pub(super) struct Reply(pub(super) Response, pub(super) Option<CloseReason>);
 
 /// Why the first login did not complete.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Refusal {
+pub(super) enum LoginFailure {
     #[error(transparent)]
     Frame(#[from] FrameError),
     #[error(transparent)]
     Closed(#[from] CloseReason),
 }
 
-impl Gate {
+impl Authenticator {
     /// Without a principal, the connection must [`log_in`](Self::log_in).
     pub(super) fn new(principal: Option<Principal>, address: SocketAddr, listener: Arc<str>) -> Self {
         let state = if principal.is_some() { State::Serving } else { State::Handshake };
@@ -106,7 +106,7 @@ impl Gate {
     }
 
     /// Serves ApiVersions and SASL until the connection has a principal. The caller limits the duration.
-    pub(super) async fn log_in(&mut self, server: &ServerState, stream: &mut Stream) -> Result<(), Refusal> {
+    pub(super) async fn log_in(&mut self, server: &ServerState, stream: &mut Stream) -> Result<(), LoginFailure> {
         while !matches!(self.state, State::Serving) {
             let bytes = read_small_frame(stream).await?;
             server.metrics.received_bytes.inc_by(4 + bytes.len() as u64);
@@ -124,7 +124,7 @@ impl Gate {
     }
 
     async fn before_login(&mut self, server: &ServerState, bytes: Bytes) -> Result<Reply, CloseReason> {
-        if let State::Exchange { is_raw: true, .. } | State::Refused { is_raw: true, .. } = self.state {
+        if let State::Exchange { is_raw: true, .. } | State::Rejected { is_raw: true, .. } = self.state {
             let message = self.step(server, &bytes).await?.map_err(CloseReason)?;
             return Ok(Reply(Response::Frame(Pieces::framed(BytesMut::zeroed(4), [message])?), None));
         }
@@ -260,7 +260,7 @@ impl Gate {
             |name: &str| server.broker.authorizer().user(name).map_err(|_| "this node is loading its users".to_owned());
         let (mechanism, exchange, is_raw) = match mem::replace(&mut self.state, State::Handshake) {
             State::Exchange { mechanism, exchange, is_raw } => (mechanism, exchange, is_raw),
-            State::Refused { mechanism, .. } => return Ok(Err(invalid_credentials(mechanism).await)),
+            State::Rejected { mechanism, .. } => return Ok(Err(invalid_credentials(mechanism).await)),
             State::Handshake | State::Serving => {
                 return Ok(Err("expected SaslHandshake before SaslAuthenticate".to_owned()));
             }
@@ -279,7 +279,7 @@ impl Gate {
         let LoginError::Rejected { user, reason } = &error else { return Err(CloseReason(error.to_string())) };
         self.record_failure(server, mechanism.name(), user.as_deref(), reason);
         let Some(challenge) = challenge else { return Ok(Err(invalid_credentials(mechanism).await)) };
-        self.state = State::Refused { mechanism, is_raw };
+        self.state = State::Rejected { mechanism, is_raw };
         Ok(Ok(challenge.into()))
     }
 
@@ -306,16 +306,16 @@ impl Gate {
     }
 
     /// Logs why the first login did not complete.
-    pub(super) fn log_rejection(&self, server: &ServerState, refusal: &Refusal) {
-        if let Refusal::Frame(FrameError::Read(ReadError::Socket(_) | ReadError::HalfFrame)) = refusal {
+    pub(super) fn log_rejection(&self, server: &ServerState, rejection: &LoginFailure) {
+        if let LoginFailure::Frame(FrameError::Read(ReadError::Socket(_) | ReadError::HalfFrame)) = rejection {
             return tracing::debug!(peer = %self.address, "client disconnected before it authenticated");
         }
         server.metrics.connections.broken.inc();
-        log_rejection("Kafka", &self.peer.session.listener, self.address, refusal);
+        log_rejection("Kafka", &self.peer.session.listener, self.address, rejection);
     }
 }
 
-/// The one answer to all wrong credentials, after a delay.
+/// The one response to all wrong credentials, after a delay.
 async fn invalid_credentials(mechanism: Mechanism) -> String {
     sleep(FAILURE_DELAY).await;
     format!("Authentication failed: invalid credentials for SASL mechanism {mechanism}")

@@ -38,7 +38,7 @@ pub(super) struct ResponseQueue<'a, W> {
 /// An entry in the queue.
 pub(super) enum Slot {
     Ready(Result<Computed, CloseReason>),
-    Produce { response: Pending, began: Instant },
+    Produce { response: Pending, started_at: Instant },
     Task(AbortOnDropHandle<Result<Computed, CloseReason>>),
     NonCancellable(JoinHandle<Result<Computed, CloseReason>>),
 }
@@ -79,7 +79,7 @@ impl<'a, W: AsyncWrite + Unpin> ResponseQueue<'a, W> {
 
     /// Polls a produce for the first time, and appends it. Never waits.
     pub(super) async fn push_produce(&mut self, response: Pending) {
-        let (mut slot, metrics) = (Slot::Produce { response, began: Instant::now() }, self.metrics);
+        let (mut slot, metrics) = (Slot::Produce { response, started_at: Instant::now() }, self.metrics);
         // Bypass tokio's cooperative budget. Once it is used up, a broker channel returns Pending without taking the
         // batch, which would reorder produce requests.
         unconstrained(poll_fn(|cx| {
@@ -157,9 +157,9 @@ impl<W: AsyncWrite + Unpin> Pipeline for ResponseQueue<'_, W> {
 impl Slot {
     /// Makes the slot ready if it is a produce that has completed.
     fn poll_produce(&mut self, cx: &mut Context<'_>, metrics: &KafkaMetrics) {
-        let Self::Produce { response, began } = self else { return };
+        let Self::Produce { response, started_at } = self else { return };
         let Poll::Ready(result) = response.as_mut().poll(cx) else { return };
-        metrics.count_took(ApiKey::Produce as usize, began.elapsed());
+        metrics.observe_latency(ApiKey::Produce as usize, started_at.elapsed());
         *self = Self::Ready(result.map(|response| Computed { response, reservation: None }));
     }
 

@@ -192,8 +192,8 @@ async fn records_are_deleted_up_to_an_offset_or_to_the_high_watermark() {
             ("no", 0, (-1, code(ResponseError::UnknownTopicOrPartition))),
         ] {
             let partition = DeleteRecordsPartition::default().with_offset(offset);
-            let wanted = DeleteRecordsTopic::default().with_name(name(topic)).with_partitions(vec![partition]);
-            let request = DeleteRecordsRequest::default().with_timeout_ms(30_000).with_topics(vec![wanted]);
+            let entry = DeleteRecordsTopic::default().with_name(name(topic)).with_partitions(vec![partition]);
+            let request = DeleteRecordsRequest::default().with_timeout_ms(30_000).with_topics(vec![entry]);
             let response = client.call(version, request).await;
             let reply = &response.topics[0].partitions[0];
             assert_eq!((reply.low_watermark, reply.error_code), expected, "{topic} {offset}, version {version}");
@@ -244,7 +244,7 @@ async fn alter_configs_replaces_all_and_broker_configs_are_read_only() {
     };
     for version in 0..=2 {
         let invalid = code(ResponseError::InvalidRequest);
-        for (wanted, expected) in [
+        for (entry, expected) in [
             (resource(2, "t", vec![config("flush.ms", Some("7"))]), 0),
             (resource(2, "t", vec![config("flush.ms", Some("x"))]), code(ResponseError::InvalidConfig)),
             (resource(2, "t", vec![config("flush.ms", None)]), invalid),
@@ -257,7 +257,7 @@ async fn alter_configs_replaces_all_and_broker_configs_are_read_only() {
             (resource(32, "g", vec![config("flush.ms", Some("7"))]), code(ResponseError::InvalidConfig)),
             (resource(16, "metrics", vec![]), invalid),
         ] {
-            let response = client.call(version, AlterConfigsRequest::default().with_resources(vec![wanted])).await;
+            let response = client.call(version, AlterConfigsRequest::default().with_resources(vec![entry])).await;
             let reply = &response.responses[0];
             assert_eq!(reply.error_code, expected, "version {version}: {reply:?}");
             assert_eq!(reply.error_message.is_some(), expected != 0);
@@ -444,10 +444,10 @@ async fn no_op_reassignment_is_accepted() {
             ("t", -1, None, code(ResponseError::UnknownTopicOrPartition)),
             ("u", 0, None, code(ResponseError::UnknownTopicOrPartition)),
         ] {
-            let wanted =
+            let entry =
                 ReassignablePartition::default().with_partition_index(partition).with_replicas(replicas.clone());
-            let wanted = ReassignableTopic::default().with_name(name(topic)).with_partitions(vec![wanted]);
-            let request = AlterPartitionReassignmentsRequest::default().with_topics(vec![wanted]);
+            let entry = ReassignableTopic::default().with_name(name(topic)).with_partitions(vec![entry]);
+            let request = AlterPartitionReassignmentsRequest::default().with_topics(vec![entry]);
             let response = client.call(version, request).await;
             let reply = &response.responses[0].partitions[0];
             assert_eq!(response.error_code, 0);

@@ -147,7 +147,7 @@ async fn acks_0_has_no_response_and_closes_on_error() {
     let broker = Arc::new(TestNode::start().with_topic("t", 1));
     let (server, mut client) = TestServer::with_client(broker.clone()).await;
     client.send(9, &produce(0, 0, "silent")).await;
-    let requested = client.send(9, &produce(1, 0, "answered")).await;
+    let requested = client.send(9, &produce(1, 0, "served")).await;
     assert_eq!(client.receive_as::<ProduceRequest>(9).await.0, requested);
     client.send(9, &produce(0, 7, "no such partition")).await;
     assert!(client.is_closed().await);
@@ -338,13 +338,13 @@ async fn shutdown_writes_pending_responses_until_timeout() {
     let broker = Arc::new(TestNode::start().with_topic("t", 1));
     let config = KafkaConfig { shutdown_grace_ms: 3_000, ..KafkaConfig::default() };
     let server = TestServer::start_with(broker.clone(), config).await;
-    let (mut answered, mut parked) = (server.client().await, server.client().await);
+    let (mut served, mut parked) = (server.client().await, server.client().await);
     parked.call(0, ApiVersionsRequest::default()).await;
-    answered.call(0, ApiVersionsRequest::default()).await;
-    answered.send(12, &long_poll(0, 50)).await;
+    served.call(0, ApiVersionsRequest::default()).await;
+    served.send(12, &long_poll(0, 50)).await;
     parked.send(12, &long_poll(0, 600_000)).await;
     eventually("the requests are read", || server.requests(ApiKey::Fetch) == 2).await;
     server.stop().await;
-    answered.receive_as::<FetchRequest>(12).await;
+    served.receive_as::<FetchRequest>(12).await;
     assert!(parked.is_closed().await);
 }

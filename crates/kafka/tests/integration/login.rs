@@ -127,7 +127,7 @@ async fn requests_out_of_order_close_the_connection() {
 }
 
 #[tokio::test]
-async fn silent_stranger_is_disconnected() {
+async fn silent_unauthenticated_client_is_disconnected() {
     let (server, _) = start(KafkaConfig { login_timeout_ms: 20, ..KafkaConfig::default() }).await;
     assert!(server.client().await.is_closed().await);
     server.stop().await;

@@ -90,7 +90,7 @@ async fn produce_over_its_quota_is_stored_and_pauses_the_connection() {
     for (version, acks) in [(9, -1), (3, 1), (9, 0)] {
         let broker = limited(QuotaKind::Produce).await;
         let (server, mut client) = TestServer::with_client(broker.clone()).await;
-        let began = Instant::now();
+        let started_at = Instant::now();
         // The request exceeds the burst by more than 100 ms of quota.
         client.send(version, &produce(acks, 0, 10_030)).await;
         client.send(3, &ApiVersionsRequest::default()).await;
@@ -99,7 +99,7 @@ async fn produce_over_its_quota_is_stored_and_pauses_the_connection() {
             assert!((100..200).contains(&response.throttle_time_ms), "{response:?}");
         }
         client.receive_as::<ApiVersionsRequest>(3).await;
-        assert!(began.elapsed() >= Duration::from_millis(100), "version {version}, acks {acks}");
+        assert!(started_at.elapsed() >= Duration::from_millis(100), "version {version}, acks {acks}");
         assert_eq!(broker.log_end("t", 0), 1);
         server.stop().await;
     }

@@ -153,12 +153,12 @@ async fn unstable_offset_is_an_error_only_on_request() {
     client.call(5, producer.commit_offset()).await;
     for (topic, require_stable, expected) in [("t", true, 88), ("t", false, 0), ("u", true, 0)] {
         let request = OffsetFetchRequest::default().with_require_stable(require_stable);
-        let wanted = OffsetFetchRequestTopic::default().with_name(name(topic)).with_partition_indexes(vec![0]);
-        let single = client.call(7, request.clone().with_group_id(group("g")).with_topics(Some(vec![wanted]))).await;
+        let entry = OffsetFetchRequestTopic::default().with_name(name(topic)).with_partition_indexes(vec![0]);
+        let single = client.call(7, request.clone().with_group_id(group("g")).with_topics(Some(vec![entry]))).await;
         assert_eq!((single.error_code, single.topics[0].partitions[0].error_code), (0, expected));
-        let wanted = OffsetFetchRequestTopics::default().with_name(name(topic)).with_partition_indexes(vec![0]);
-        let wanted = OffsetFetchRequestGroup::default().with_group_id(group("g")).with_topics(Some(vec![wanted]));
-        let batched = client.call(9, request.with_groups(vec![wanted])).await;
+        let entry = OffsetFetchRequestTopics::default().with_name(name(topic)).with_partition_indexes(vec![0]);
+        let entry = OffsetFetchRequestGroup::default().with_group_id(group("g")).with_topics(Some(vec![entry]));
+        let batched = client.call(9, request.with_groups(vec![entry])).await;
         assert_eq!(batched.groups[0].topics[0].partitions[0].error_code, expected);
     }
     server.stop().await;

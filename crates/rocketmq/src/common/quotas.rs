@@ -33,13 +33,13 @@ pub(crate) async fn wait_until_within(
     if throttle.is_zero() {
         return true;
     }
-    let began = Instant::now();
-    let until = began + wait_max;
+    let started_at = Instant::now();
+    let until = started_at + wait_max;
     // Other polls that share the quota may extend the wait.
     while !throttle.is_zero() && Instant::now() < until && !stop.is_cancelled() {
         stop.run_until_cancelled(sleep_until(until.min(Instant::now() + throttle))).await;
         throttle = limiter.throttle(quota);
     }
-    limiter.count_throttle(quota, began.elapsed());
+    limiter.count_throttle(quota, started_at.elapsed());
     throttle.is_zero()
 }

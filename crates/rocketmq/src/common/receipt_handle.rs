@@ -43,7 +43,7 @@ pub(crate) fn read_receipt(text: &str) -> Result<ReceiptHandle, InvalidHandle> {
 }
 
 /// The handle of a half or delayed message, with the message's id.
-pub(crate) fn write_hidden(handle: &DeferredHandle, message_id: &str) -> String {
+pub(crate) fn write_deferred(handle: &DeferredHandle, message_id: &str) -> String {
     let mut bytes = Vec::with_capacity(DEFERRED_BYTES_MIN + message_id.len());
     bytes.put_u8(DEFERRED);
     put_partition(&mut bytes, handle.partition);
@@ -54,7 +54,7 @@ pub(crate) fn write_hidden(handle: &DeferredHandle, message_id: &str) -> String 
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
-pub(crate) fn read_hidden(text: &str) -> Result<(DeferredHandle, String), InvalidHandle> {
+pub(crate) fn read_deferred(text: &str) -> Result<(DeferredHandle, String), InvalidHandle> {
     let bytes = decode(text).filter(|bytes| bytes.len() >= DEFERRED_BYTES_MIN && bytes[0] == DEFERRED);
     let bytes = bytes.ok_or_else(|| invalid_handle(text))?;
     let mut rest = &bytes[1..];
@@ -101,13 +101,13 @@ mod tests {
             let receipt = ReceiptHandle { partition: PARTITION, offset: Offset(offset), delivery: DeliveryId(delivery) };
             prop_assert_eq!(read_receipt(&write_receipt(&receipt)).unwrap(), receipt);
             let handle = DeferredHandle { partition: PARTITION, index: LogIndex(offset as u64), slot, term: Term(offset as u64) };
-            prop_assert_eq!(read_hidden(&write_hidden(&handle, &id)).unwrap(), (handle, id));
+            prop_assert_eq!(read_deferred(&write_deferred(&handle, &id)).unwrap(), (handle, id));
         }
 
         #[test]
         fn arbitrary_text_never_panics(text in ".{0,100}") {
             let _ = read_receipt(&text);
-            let _ = read_hidden(&text);
+            let _ = read_deferred(&text);
         }
     }
 
@@ -115,13 +115,13 @@ mod tests {
     fn invalid_handle_is_rejected() {
         let receipt = ReceiptHandle { partition: PARTITION, offset: Offset(1), delivery: DeliveryId(2) };
         let receipt = write_receipt(&receipt);
-        let hidden =
-            write_hidden(&DeferredHandle { partition: PARTITION, index: LogIndex(1), slot: 0, term: Term(1) }, "");
-        for bad in ["", "nonsense", &receipt[1..], &receipt[..20], &format!("{receipt}AA"), hidden.as_str()] {
+        let deferred =
+            write_deferred(&DeferredHandle { partition: PARTITION, index: LogIndex(1), slot: 0, term: Term(1) }, "");
+        for bad in ["", "nonsense", &receipt[1..], &receipt[..20], &format!("{receipt}AA"), deferred.as_str()] {
             assert!(read_receipt(bad).is_err(), "{bad}");
         }
-        for bad in ["", "nonsense", &hidden[..30], receipt.as_str(), &"A".repeat(2_000)] {
-            assert!(read_hidden(bad).is_err(), "{bad}");
+        for bad in ["", "nonsense", &deferred[..30], receipt.as_str(), &"A".repeat(2_000)] {
+            assert!(read_deferred(bad).is_err(), "{bad}");
         }
     }
 }

@@ -24,7 +24,7 @@ pub(crate) struct Delivery {
     status: Option<Status>,
     messages: UnreadItems<Message>,
     /// Whether the delivery timestamp is still to be sent. The Python push consumer requires it.
-    wants_time: bool,
+    is_timestamp_pending: bool,
 }
 
 /// The recipient of the response.
@@ -42,7 +42,7 @@ impl Delivery {
         status: Status,
         messages: Vec<Message>,
     ) -> Self {
-        let wants_time = !messages.is_empty();
+        let is_timestamp_pending = !messages.is_empty();
         let receiver = Arc::new(Receiver { server, context, group });
         let (slow, responses) = (receiver.clone(), &receiver.server.responses);
         let counted = responses.count(&receiver.context, messages.iter().map(Message::encoded_len).sum());
@@ -50,7 +50,7 @@ impl Delivery {
             drop(counted);
             slow.release_message(left);
         });
-        Self { receiver, status: Some(status), messages, wants_time }
+        Self { receiver, status: Some(status), messages, is_timestamp_pending }
     }
 
     fn next(&mut self) -> Result<Option<Content>, tonic::Status> {
@@ -60,7 +60,7 @@ impl Delivery {
         if let Some(message) = self.messages.next()? {
             return Ok(Some(Content::Message(message)));
         }
-        let is_last = std::mem::take(&mut self.wants_time);
+        let is_last = std::mem::take(&mut self.is_timestamp_pending);
         Ok(is_last.then(|| Content::DeliveryTimestamp(to_timestamp(now()))))
     }
 }

@@ -35,7 +35,7 @@ const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
 /// Maximum size of a request's metadata.
 const METADATA_BYTES_MAX: u32 = 16 << 10;
 /// Connections that finished the handshake and wait to be served.
-const BEGUN_MAX: usize = 64;
+const ESTABLISHED_MAX: usize = 64;
 /// Pause between two scans for expired clients.
 const EXPIRY_PAUSE: Duration = Duration::from_secs(5);
 
@@ -73,7 +73,7 @@ impl RocketmqServer {
             let service = Arc::new(server.clone());
             server.broker.calls().register::<transaction_check::RelayCheck>(&service);
             server.broker.calls().register::<Forwarded>(&service);
-            let (begun, incoming) = mpsc::channel(BEGUN_MAX);
+            let (established, incoming) = mpsc::channel(ESTABLISHED_MAX);
             let mut tasks = JoinSet::new();
             tasks.spawn(serve_http2(server.clone(), incoming));
             tasks.spawn(expire_clients(server.clone()));
@@ -81,7 +81,7 @@ impl RocketmqServer {
             let grace = Duration::from_millis(server.config.shutdown_grace_ms);
             let listener =
                 Listener::new("RocketMQ", ports, server.config.connections_max, self.state.metrics.connections.clone());
-            let begin = |accepted| begin_connection(server.clone(), accepted, begun.clone());
+            let begin = |accepted| begin_connection(server.clone(), accepted, established.clone());
             // `join_all` resumes the panic of a task as soon as it occurs.
             tokio::join!(listener.serve(shutdown, &server.stop, grace, begin), tasks.join_all());
         })
@@ -98,13 +98,13 @@ async fn expire_clients(server: ServerState) {
 }
 
 /// Performs the handshake and passes the connection to the HTTP/2 server. A shutdown does not wait for a handshake.
-async fn begin_connection(server: ServerState, accepted: Accepted, begun: mpsc::Sender<io::Result<Connection>>) {
+async fn begin_connection(server: ServerState, accepted: Accepted, established: mpsc::Sender<io::Result<Connection>>) {
     let limit = Duration::from_millis(server.config.handshake_timeout_ms);
     let (peer, listener) = (accepted.peer, accepted.config.name.clone());
     let begin = async {
         match handshake::begin(accepted, limit).await {
             // Sending fails only if the front end has stopped.
-            Ok(connection) => drop(begun.send(Ok(connection)).await),
+            Ok(connection) => drop(established.send(Ok(connection)).await),
             Err(error) if error.is_silent() => {}
             Err(error) => {
                 server.metrics.connections.broken.inc();

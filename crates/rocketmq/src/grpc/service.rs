@@ -45,7 +45,7 @@ impl Service {
         A: UnaryResponse,
         F: Future<Output = Result<A, RequestError>>,
     {
-        let began = Instant::now();
+        let started_at = Instant::now();
         self.server.metrics.count_request(call);
         let (context, request) = RequestContext::of_request(call, request);
         let response = match authorize_request(&self.server, &context, &request) {
@@ -57,7 +57,7 @@ impl Service {
             response.set_status(ok());
         }
         self.server.metrics.count_response(response.code());
-        self.server.metrics.count_took(call, began.elapsed());
+        self.server.metrics.observe_latency(call, started_at.elapsed());
         Ok(Response::new(response))
     }
 }
@@ -92,7 +92,7 @@ impl MessagingService for Service {
         &self,
         request: Request<ReceiveMessageRequest>,
     ) -> Result<Response<Self::ReceiveMessageStream>, Status> {
-        let (began, metrics) = (Instant::now(), &self.server.metrics);
+        let (started_at, metrics) = (Instant::now(), &self.server.metrics);
         metrics.count_request(Call::ReceiveMessage);
         let (context, request) = RequestContext::of_request(Call::ReceiveMessage, request);
         let original = request.clone();
@@ -100,7 +100,7 @@ impl MessagingService for Service {
             Ok(()) => api::receive_message::handle(self.server.clone(), context.clone(), request).await,
             Err(rejection) => Err(rejection),
         };
-        let received = match (received, reauthorize_request(&self.server, &context, &original, began)) {
+        let received = match (received, reauthorize_request(&self.server, &context, &original, started_at)) {
             (Ok(messages), Err(rejection)) => {
                 // Dropping the delivery releases the messages to other consumers.
                 drop(Delivery::new(self.server.clone(), context.clone(), original.group.clone(), ok(), messages));
@@ -115,7 +115,7 @@ impl MessagingService for Service {
         };
         quotas::charge_poll(&self.server, &context, || messages.iter().map(prost::Message::encoded_len).sum());
         metrics.count_response(status.code());
-        metrics.count_took(Call::ReceiveMessage, began.elapsed());
+        metrics.observe_latency(Call::ReceiveMessage, started_at.elapsed());
         let delivery = Delivery::new(self.server.clone(), context, original.group, status, messages);
         Ok(Response::new(Box::pin(delivery)))
     }
@@ -137,7 +137,7 @@ impl MessagingService for Service {
         &self,
         request: Request<PullMessageRequest>,
     ) -> Result<Response<Self::PullMessageStream>, Status> {
-        let (began, metrics) = (Instant::now(), &self.server.metrics);
+        let (started_at, metrics) = (Instant::now(), &self.server.metrics);
         metrics.count_request(Call::PullMessage);
         let (context, request) = RequestContext::of_request(Call::PullMessage, request);
         let original = request.clone();
@@ -146,11 +146,11 @@ impl MessagingService for Service {
             Err(rejection) => Err(rejection),
         };
         let pulled = pulled.and_then(|contents| {
-            reauthorize_request(&self.server, &context, &original, began)?;
+            reauthorize_request(&self.server, &context, &original, started_at)?;
             Ok(contents)
         });
         metrics.count_response(pulled.as_ref().map_or_else(RequestError::code, |_| Code::Ok));
-        metrics.count_took(Call::PullMessage, began.elapsed());
+        metrics.observe_latency(Call::PullMessage, started_at.elapsed());
         let contents =
             pulled.unwrap_or_else(|rejection| vec![pull_message_response::Content::Status(rejection.status())]);
         let bytes: usize = contents.iter().map(pull_message_response::Content::encoded_len).sum();

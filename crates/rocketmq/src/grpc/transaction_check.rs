@@ -123,7 +123,7 @@ fn check_command(server: &ServerState, orphan: &TransactionCheck) -> TelemetryCo
     message.user_properties.insert(CHECK_TIMES.to_owned(), (orphan.checks + 1).to_string());
     message.system_properties.get_or_insert_default().delivery_attempt = Some(1);
     let message_id = message.system_properties.as_ref().map(|system| system.message_id.clone()).unwrap_or_default();
-    let transaction_id = receipt_handle::write_hidden(&orphan.handle, &message_id);
+    let transaction_id = receipt_handle::write_deferred(&orphan.handle, &message_id);
     let check = RecoverOrphanedTransactionCommand { message: Some(message), transaction_id };
     TelemetryCommand { status: None, command: Some(Command::RecoverOrphanedTransactionCommand(check)) }
 }

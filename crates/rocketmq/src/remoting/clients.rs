@@ -54,7 +54,7 @@ pub(super) struct Client {
     pub(super) connection: Arc<Connection>,
     pub(super) producer_groups: BTreeSet<String>,
     pub(super) consumer_groups: BTreeMap<GroupId, Consumption>,
-    pub(super) heard_at: Instant,
+    pub(super) last_seen_at: Instant,
     /// An estimate of its size in memory.
     pub(super) bytes: usize,
 }
@@ -96,8 +96,8 @@ impl Clients {
     }
 
     /// The matching clients, by id. A client occurs once per connection.
-    pub(super) fn matching(&self, is_wanted: impl Fn(&Client) -> bool) -> Vec<Arc<Client>> {
-        let mut found: Vec<_> = self.0.lock().values().filter(|client| is_wanted(client)).cloned().collect();
+    pub(super) fn matching(&self, is_selected: impl Fn(&Client) -> bool) -> Vec<Arc<Client>> {
+        let mut found: Vec<_> = self.0.lock().values().filter(|client| is_selected(client)).cloned().collect();
         found.sort_by(|a, b| {
             (&a.identity.client_id, a.connection.id.0).cmp(&(&b.identity.client_id, b.connection.id.0))
         });

@@ -48,12 +48,12 @@ impl RemotingConsumers {
     /// The members of one group, or of all, on this node. A member may also be connected to other nodes.
     #[must_use]
     pub fn list(&self, group: Option<&GroupId>) -> Vec<RemotingConsumer> {
-        let is_wanted = |found: &GroupId| group.is_none_or(|group| group == found);
-        let mut clients = self.0.clients.matching(|client| client.consumer_groups.keys().any(is_wanted));
+        let is_selected = |found: &GroupId| group.is_none_or(|group| group == found);
+        let mut clients = self.0.clients.matching(|client| client.consumer_groups.keys().any(is_selected));
         clients.dedup_by(|a, b| a.identity.client_id == b.identity.client_id);
         let mut consumers = Vec::new();
         for client in &clients {
-            for (group, consumption) in client.consumer_groups.iter().filter(|(group, _)| is_wanted(group)) {
+            for (group, consumption) in client.consumer_groups.iter().filter(|(group, _)| is_selected(group)) {
                 consumers.push(consumer(group, &client.identity, consumption));
             }
         }

@@ -51,7 +51,7 @@ pub(super) fn disconnected(server: &Server, connection: ConnectionId) {
 /// Removes clients without heartbeats until the front end stops.
 pub(super) async fn expire(server: Server) {
     while server.stop.run_until_cancelled(tokio::time::sleep(EXPIRY_INTERVAL)).await.is_some() {
-        for client in server.clients.matching(|client| client.heard_at.elapsed() > EXPIRATION) {
+        for client in server.clients.matching(|client| client.last_seen_at.elapsed() > EXPIRATION) {
             disconnected(&server, client.connection.id);
         }
     }

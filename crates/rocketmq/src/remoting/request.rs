@@ -43,7 +43,7 @@ pub(super) struct Request {
     pub(super) origin: Origin,
     /// `None` if another node forwarded the request.
     pub(super) connection: Option<Arc<Connection>>,
-    /// The remaining time of a forwarded long poll. It replaces the time that the client asked for.
+    /// The remaining time of a forwarded long poll. It replaces the time that the client requested.
     pub(super) hold_left: Option<Duration>,
 }
 

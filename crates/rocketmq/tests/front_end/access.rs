@@ -296,9 +296,9 @@ async fn telemetry_is_authenticated_like_other_rpcs() {
         (Credentials::new("ann", SECRET), "t-1", Code::Ok),
     ] {
         let mut client = signing(nodes[0].port, "c@1", credentials).await;
-        let told =
+        let client_settings =
             TelemetryCommand { status: None, command: Some(telemetry_command::Command::Settings(producer(&[topic]))) };
-        let commands = tokio_stream::iter([told]).chain(tokio_stream::pending());
+        let commands = tokio_stream::iter([client_settings]).chain(tokio_stream::pending());
         let response = client.telemetry(commands).await.unwrap().into_inner().message().await.unwrap().unwrap();
         assert_eq!(response.status.unwrap().code(), code, "{topic}");
         assert_eq!(response.command.is_some(), code == Code::Ok);
@@ -367,8 +367,8 @@ async fn only_a_connection_without_a_valid_signature_is_closed() {
     let nodes = cluster_with::<1>(RocketmqConfig { handshake_timeout_ms: 2_000, ..config() }, true).await;
     let mut ann = signing(nodes[0].port, "c@1", Credentials::new("ann", SECRET)).await;
     let mut stream = Stream::open(&mut ann).await;
-    let mut stranger = signing(nodes[0].port, "c@1", Credentials::new("ann", "another-secret")).await;
-    stranger.heartbeat(HeartbeatRequest::default()).await.unwrap();
+    let mut unauthenticated = signing(nodes[0].port, "c@1", Credentials::new("ann", "another-secret")).await;
+    unauthenticated.heartbeat(HeartbeatRequest::default()).await.unwrap();
     eventually("the later connection is closed", || nodes[0].metrics.connections() == 1).await;
     assert_eq!(stream.exchange(producer(&["t-1"])).await.status.unwrap().code(), Code::Ok);
 }
@@ -401,7 +401,7 @@ async fn session_is_forwarded() {
 }
 
 #[tokio::test]
-async fn certificate_of_a_disabled_user_is_refused_without_acls() {
+async fn certificate_of_a_disabled_user_is_rejected_without_acls() {
     let dir = tempfile::tempdir().unwrap();
     let ca = Authority::generate("test", 1).unwrap();
     let (authority, ca) = (Authority::open(&ca).unwrap(), ca.write(dir.path(), "ca").unwrap().chain);

@@ -289,8 +289,8 @@ async fn elements_are_counted_despite_small_frames_and_false_lengths() {
     let node = node(20_000).await;
     let many = SendMessageRequest { messages: vec![Message::default(); 1_025] }.encode_to_vec();
     // A two-byte message that claims to contain two million properties.
-    let hidden = [&[0x0a, 2, 0x1a, 0x80, 0x80, 0x80, 0x01][..], &[0x12, 0].repeat(100_000)[..]].concat();
-    for message in [many, hidden] {
+    let deferred = [&[0x0a, 2, 0x1a, 0x80, 0x80, 0x80, 0x01][..], &[0x12, 0].repeat(100_000)[..]].concat();
+    for message in [many, deferred] {
         for frame_bytes in [1, 3, 1_000] {
             let whole = framed(&message, message.len());
             // The rest is never sent; the rejection must not wait for it.

@@ -48,7 +48,7 @@ impl Stream {
     pub async fn exchange(&mut self, settings: Settings) -> TelemetryCommand {
         let command = TelemetryCommand { status: None, command: Some(Command::Settings(settings)) };
         self.to_node.send(command).await.unwrap();
-        self.next().await.expect("an answer")
+        self.next().await.expect("a response")
     }
 }
 
@@ -86,13 +86,13 @@ async fn settings_are_served_for_each_kind_of_client() {
     node.broker.create_topic("f", 1, &[("message.type", "FIFO")]);
     let mut client = node.client("c@1").await;
     let mut stream = Stream::open(&mut client).await;
-    let told = settings(stream.exchange(producer(&["n"])).await);
-    assert_eq!(told.backoff_policy.unwrap().max_attempts, 3);
+    let client_settings = settings(stream.exchange(producer(&["n"])).await);
+    assert_eq!(client_settings.backoff_policy.unwrap().max_attempts, 3);
     for (topics, is_fifo) in [(&["f"][..], true), (&["n", "f"], true), (&["n"], false), (&["none"], false)] {
-        let told = settings(stream.exchange(consumer(topics)).await);
-        let Some(PubSub::Subscription(subscription)) = told.pub_sub else { panic!("a subscription") };
+        let client_settings = settings(stream.exchange(consumer(topics)).await);
+        let Some(PubSub::Subscription(subscription)) = client_settings.pub_sub else { panic!("a subscription") };
         assert_eq!(subscription.fifo, Some(is_fifo), "{topics:?}");
-        assert_eq!(told.backoff_policy.unwrap().max_attempts, 17);
+        assert_eq!(client_settings.backoff_policy.unwrap().max_attempts, 17);
     }
     let rejected = stream.exchange(Settings::default()).await;
     assert_eq!(rejected.status.unwrap().code(), Code::BadRequest);
@@ -202,10 +202,12 @@ async fn undelivered_check_is_not_counted() {
     subscription.group = None;
     let mut open = Vec::new();
     for node in &nodes {
-        for (id, told) in [("p@1", producer(&["other"])), ("c@1", consumer(&["tx"])), ("s@1", without_group.clone())] {
+        for (id, client_settings) in
+            [("p@1", producer(&["other"])), ("c@1", consumer(&["tx"])), ("s@1", without_group.clone())]
+        {
             let mut client = node.client(id).await;
             let mut stream = Stream::open(&mut client).await;
-            settings(stream.exchange(told).await);
+            settings(stream.exchange(client_settings).await);
             open.push((client, stream));
         }
     }

@@ -50,16 +50,16 @@ impl Handler for AlterPartitionReassignmentsRequest {
         let known = if denial.is_none() { server.broker.metadata().topics().await } else { Vec::new() };
         let results = request.topics.into_iter().map(|topic| {
             let view = known.iter().find(|view| view.name == topic.name.as_str());
-            let partitions = topic.partitions.into_iter().map(|wanted| {
+            let partitions = topic.partitions.into_iter().map(|reassignment| {
                 let present = view.and_then(|view| {
                     view.partitions
                         .iter()
-                        .find(|present| i64::from(present.partition) == i64::from(wanted.partition_index))
+                        .find(|present| i64::from(present.partition) == i64::from(reassignment.partition_index))
                 });
                 let Failure { code, message } =
-                    denial.clone().unwrap_or_else(|| outcome(&server, &topic.name, present, &wanted));
+                    denial.clone().unwrap_or_else(|| outcome(&server, &topic.name, present, &reassignment));
                 ReassignablePartitionResponse::default()
-                    .with_partition_index(wanted.partition_index)
+                    .with_partition_index(reassignment.partition_index)
                     .with_error_code(code)
                     .with_error_message(message)
             });
@@ -80,14 +80,14 @@ fn outcome(
     server: &ServerState,
     topic: &TopicName,
     present: Option<&PartitionView>,
-    wanted: &ReassignablePartition,
+    reassignment: &ReassignablePartition,
 ) -> Failure {
-    let index = wanted.partition_index;
+    let index = reassignment.partition_index;
     let Some(present) = present else {
         let message = format!("partition {index} of topic {} does not exist", topic.0);
         return server.rejection(ResponseError::UnknownTopicOrPartition, message);
     };
-    match &wanted.replicas {
+    match &reassignment.replicas {
         // Null cancels a reassignment.
         None => server.rejection(ResponseError::NoReassignmentInProgress, "no reassignment is in progress"),
         Some(replicas) if *replicas == broker_ids(&present.replicas) => Failure::NONE,

@@ -47,19 +47,19 @@ impl Handler for CreatePartitionsRequest {
         // A duplicate topic gets one result, as in Kafka.
         let mut names: Vec<_> = request.topics.iter().map(|topic| topic.name.clone()).collect();
         dedup_by_key(&mut names, Clone::clone);
-        let mut wanted: Vec<NewPartitions> =
+        let mut additions: Vec<NewPartitions> =
             request.topics.into_iter().filter(|topic| times_named[&topic.name.0] == 1).map(new_partitions).collect();
-        let denied = take_denied(&mut wanted, |new| {
+        let denied = take_denied(&mut additions, |new| {
             server.authorize(context, Action::on_topic(AclOperation::Alter, &new.topic))
         });
         let denied: BTreeMap<_, _> = denied.into_iter().map(|(new, error)| (new.topic, error)).collect();
-        let created = match wanted.is_empty() {
+        let created = match additions.is_empty() {
             true => Vec::new(),
             false => {
                 server
                     .broker
                     .controller()
-                    .create_partitions(wanted, duration(request.timeout_ms), request.validate_only)
+                    .create_partitions(additions, duration(request.timeout_ms), request.validate_only)
                     .await
             }
         };

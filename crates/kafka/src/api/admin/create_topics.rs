@@ -53,24 +53,24 @@ impl Handler for CreateTopicsRequest {
         }
         let mut names: Vec<_> = request.topics.iter().map(|topic| topic.name.clone()).collect();
         dedup_by_key(&mut names, Clone::clone);
-        let mut wanted = request
+        let mut new_topics = request
             .topics
             .into_iter()
             .filter(|topic| times_named[&topic.name.0] == 1)
             .map(new_topic)
             .collect::<Vec<_>>();
-        let denied = take_denied(&mut wanted, |topic| {
+        let denied = take_denied(&mut new_topics, |topic| {
             let create = Action::on_topic(AclOperation::Create, &topic.name);
             server.authorize_or(context, create, Action::on_cluster(AclOperation::Create))
         });
         let denied: BTreeMap<_, _> = denied.into_iter().map(|(topic, error)| (topic.name, error)).collect();
-        let created = match wanted.is_empty() {
+        let created = match new_topics.is_empty() {
             true => Vec::new(),
             false => {
                 server
                     .broker
                     .controller()
-                    .create_topics(wanted, duration(request.timeout_ms), request.validate_only)
+                    .create_topics(new_topics, duration(request.timeout_ms), request.validate_only)
                     .await
             }
         };

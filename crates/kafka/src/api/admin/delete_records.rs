@@ -40,16 +40,16 @@ impl Handler for DeleteRecordsRequest {
     async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         let timeout = duration(request.timeout_ms);
         // For a duplicate partition the last offset wins, as in Kafka.
-        let mut wanted: BTreeMap<TopicName, BTreeMap<i32, i64>> = BTreeMap::new();
+        let mut deletions: BTreeMap<TopicName, BTreeMap<i32, i64>> = BTreeMap::new();
         for topic in request.topics {
             let offsets = topic.partitions.iter().map(|p| (p.partition_index, p.offset));
-            wanted.entry(topic.name).or_default().extend(offsets);
+            deletions.entry(topic.name).or_default().extend(offsets);
         }
-        let mut wanted: Vec<_> = wanted.into_iter().collect();
-        let denied = take_denied(&mut wanted, |(name, _)| {
+        let mut deletions: Vec<_> = deletions.into_iter().collect();
+        let denied = take_denied(&mut deletions, |(name, _)| {
             server.authorize(context, Action::on_topic(AclOperation::Delete, name))
         });
-        let topics = wanted.into_iter().map(|(name, offsets)| {
+        let topics = deletions.into_iter().map(|(name, offsets)| {
             let partitions =
                 offsets.into_iter().map(|(p, offset)| delete(&server, name.to_string(), p, offset, timeout));
             let partitions = join_all(partitions);

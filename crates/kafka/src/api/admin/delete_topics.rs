@@ -38,13 +38,13 @@ impl Handler for DeleteTopicsRequest {
         };
         let mut times_named = BTreeMap::new();
         for state in &states {
-            *times_named.entry(wanted(state)).or_insert(0) += 1;
+            *times_named.entry(named_topic(state)).or_insert(0) += 1;
         }
         dedup_by_key(&mut states, |state| (state.name.clone(), state.topic_id));
         let mut named: Vec<(DeleteTopicState, Option<TopicRef>)> = states
             .into_iter()
             .map(|state| {
-                let topic = wanted(&state).filter(|_| times_named[&wanted(&state)] == 1);
+                let topic = named_topic(&state).filter(|_| times_named[&named_topic(&state)] == 1);
                 (state, topic)
             })
             .collect();
@@ -112,7 +112,7 @@ fn authorize(server: &ServerState, context: &RequestContext, topic: &TopicRef) -
 }
 
 /// Either a name or an id, not both.
-fn wanted(state: &DeleteTopicState) -> Option<TopicRef> {
+fn named_topic(state: &DeleteTopicState) -> Option<TopicRef> {
     match (&state.name, state.topic_id.is_nil()) {
         (Some(name), true) => Some(TopicRef::Name(name.to_string())),
         (None, false) => Some(TopicRef::Id(topic_id(state.topic_id))),

@@ -31,7 +31,7 @@ const TYPE_LONG: i8 = 5;
 
 /// Details requested for each config.
 #[derive(Clone, Copy)]
-struct Wanted {
+struct DescribeOptions {
     version: i16,
     synonyms: bool,
     documentation: bool,
@@ -71,7 +71,7 @@ impl Handler for DescribeConfigsRequest {
 
     async fn handle(server: ServerState, context: &mut RequestContext, mut request: Self) -> Self::Output {
         let version = context.header.version;
-        let wanted = Wanted {
+        let options = DescribeOptions {
             version,
             synonyms: request.include_synonyms,
             documentation: version >= 3 && request.include_documentation,
@@ -85,7 +85,7 @@ impl Handler for DescribeConfigsRequest {
             let action = config_action(AclOperation::DescribeConfigs, resource.resource_type, &resource.resource_name);
             let described = match capacity.rejection(&server) {
                 None => match server.authorize(context, action) {
-                    Ok(()) => describe(&server, wanted, &resource),
+                    Ok(()) => describe(&server, options, &resource),
                     Err(error) => Err(server.failure(&error)),
                 },
                 Some(rejection) => Err(rejection),
@@ -101,38 +101,38 @@ impl Handler for DescribeConfigsRequest {
     }
 }
 
-fn describe(server: &ServerState, wanted: Wanted, resource: &DescribeConfigsResource) -> Described {
+fn describe(server: &ServerState, options: DescribeOptions, resource: &DescribeConfigsResource) -> Described {
     // Null means all configs. Kafka treats an empty list the same way.
     let keys = resource.configuration_keys.as_ref().filter(|keys| !keys.is_empty());
-    let is_wanted = |name: &str| keys.is_none_or(|keys| keys.iter().any(|key| key.as_str() == name));
+    let is_selected = |name: &str| keys.is_none_or(|keys| keys.iter().any(|key| key.as_str() == name));
     match resource.resource_type {
         RESOURCE_TOPIC => {
             let configs = server.broker.controller().topic_configs(&TopicRef::Name(resource.resource_name.to_string()));
             let configs = configs.map_err(|error| server.failure(&error))?;
-            let defaults = if wanted.synonyms { server.broker.metadata().topic_defaults() } else { Vec::new() };
+            let defaults = if options.synonyms { server.broker.metadata().topic_defaults() } else { Vec::new() };
             let entry = |c: &ConfigValue| {
                 let default = defaults.iter().find(|default| default.key.name == c.key.name);
-                config(wanted, c.key.name, c, SOURCE_TOPIC, default)
+                config(options, c.key.name, c, SOURCE_TOPIC, default)
             };
-            Ok(configs.iter().filter(|c| is_wanted(c.key.name)).map(entry).collect())
+            Ok(configs.iter().filter(|c| is_selected(c.key.name)).map(entry).collect())
         }
         RESOURCE_GROUP => {
             let configs =
                 server.broker.metadata().group_config(&GroupId(resource.resource_name.to_string())).describe();
             Ok(configs
                 .iter()
-                .filter(|c| is_wanted(c.key.name))
-                .map(|c| config(wanted, c.key.name, c, SOURCE_GROUP, None))
+                .filter(|c| is_selected(c.key.name))
+                .map(|c| config(options, c.key.name, c, SOURCE_GROUP, None))
                 .collect())
         }
         RESOURCE_BROKER => {
             let configs = broker_configs(server, &resource.resource_name)?;
-            let own = configs.iter().filter(|c| is_wanted(c.name)).map(|c| broker_config(wanted, c));
+            let own = configs.iter().filter(|c| is_selected(c.name)).map(|c| broker_config(options, c));
             let defaults = server.broker.metadata().topic_defaults();
             let defaults = defaults.iter().filter_map(|c| {
-                let name = broker_config_name(c.key.name).filter(|name| is_wanted(name))?;
+                let name = broker_config_name(c.key.name).filter(|name| is_selected(name))?;
                 let is_shown = c.source == ConfigSource::ClusterDefault || !resource.resource_name.is_empty();
-                is_shown.then(|| config(wanted, name, c, SOURCE_DYNAMIC_DEFAULT_BROKER, Some(c)))
+                is_shown.then(|| config(options, name, c, SOURCE_DYNAMIC_DEFAULT_BROKER, Some(c)))
             });
             Ok(own.chain(defaults).collect())
         }
@@ -159,7 +159,7 @@ fn broker_configs(server: &ServerState, name: &StrBytes) -> Result<Vec<BrokerCon
 /// `explicit` is the Kafka ConfigSource to report for an explicitly set value. `default` is the config's entry in the
 /// topic defaults, if it has one.
 fn config(
-    wanted: Wanted,
+    options: DescribeOptions,
     name: &'static str,
     config: &ConfigValue,
     explicit: i8,
@@ -167,9 +167,9 @@ fn config(
 ) -> DescribeConfigsResourceResult {
     let is_explicit = config.source == ConfigSource::Explicit;
     let source = if is_explicit { explicit } else { topic_config_source(config.source) };
-    let response = described(wanted, name, &config.value, source, config.key.kafka_type())
-        .with_documentation(wanted.documentation.then(|| StrBytes::from_static_str(config.key.doc)));
-    if !wanted.synonyms {
+    let response = described(options, name, &config.value, source, config.key.kafka_type())
+        .with_documentation(options.documentation.then(|| StrBytes::from_static_str(config.key.doc)));
+    if !options.synonyms {
         return response;
     }
     // Synonyms are in order of precedence. Defaults have the name of the broker config.
@@ -187,7 +187,7 @@ fn config(
     response.with_synonyms(synonyms)
 }
 
-fn broker_config(wanted: Wanted, config: &BrokerConfigValue) -> DescribeConfigsResourceResult {
+fn broker_config(options: DescribeOptions, config: &BrokerConfigValue) -> DescribeConfigsResourceResult {
     let is_default = config.default.as_ref() == Some(&config.value);
     let source = if is_default { SOURCE_DEFAULT } else { SOURCE_STATIC_BROKER };
     let config_type = match config.value.as_str() {
@@ -195,9 +195,9 @@ fn broker_config(wanted: Wanted, config: &BrokerConfigValue) -> DescribeConfigsR
         value if value.parse::<i64>().is_ok() => TYPE_LONG,
         _ => TYPE_STRING,
     };
-    let response = described(wanted, config.name, &config.value, source, config_type).with_read_only(true);
+    let response = described(options, config.name, &config.value, source, config_type).with_read_only(true);
     match &config.default {
-        Some(default) if wanted.synonyms && !is_default => {
+        Some(default) if options.synonyms && !is_default => {
             let mut synonyms = response.synonyms.clone();
             synonyms.push(synonym(&StrBytes::from_static_str(config.name), default, SOURCE_DEFAULT));
             response.with_synonyms(synonyms)
@@ -207,20 +207,20 @@ fn broker_config(wanted: Wanted, config: &BrokerConfigValue) -> DescribeConfigsR
 }
 
 fn described(
-    wanted: Wanted,
+    options: DescribeOptions,
     name: &'static str,
     value: &str,
     source: i8,
     config_type: i8,
 ) -> DescribeConfigsResourceResult {
     let name = StrBytes::from_static_str(name);
-    let synonyms = if wanted.synonyms { vec![synonym(&name, value, source)] } else { Vec::new() };
+    let synonyms = if options.synonyms { vec![synonym(&name, value, source)] } else { Vec::new() };
     DescribeConfigsResourceResult::default()
         .with_name(name)
         .with_value(Some(string(value)))
         .with_config_source(source)
         .with_synonyms(synonyms)
-        .with_config_type(if wanted.version >= 3 { config_type } else { 0 })
+        .with_config_type(if options.version >= 3 { config_type } else { 0 })
         .with_documentation(None)
 }
 

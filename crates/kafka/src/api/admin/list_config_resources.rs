@@ -39,21 +39,21 @@ impl Handler for ListConfigResourcesRequest {
             let message = format!("resource type {unknown} cannot be listed");
             return response.with_error_code(server.rejection(ResponseError::UnsupportedVersion, message).code);
         }
-        let is_wanted = |kind: i8| request.resource_types.is_empty() || request.resource_types.contains(&kind);
+        let is_selected = |kind: i8| request.resource_types.is_empty() || request.resource_types.contains(&kind);
         let named = |kind: i8, name: String| {
             ConfigResource::default().with_resource_type(kind).with_resource_name(string(name))
         };
         let mut resources = Vec::new();
-        if is_wanted(RESOURCE_TOPIC) {
+        if is_selected(RESOURCE_TOPIC) {
             resources.extend(
                 server.broker.metadata().topics().await.into_iter().map(|topic| named(RESOURCE_TOPIC, topic.name)),
             );
         }
-        if is_wanted(RESOURCE_BROKER) {
+        if is_selected(RESOURCE_BROKER) {
             let nodes = server.broker.metadata().cluster().nodes;
             resources.extend(nodes.into_iter().map(|node| named(RESOURCE_BROKER, node.id.0.to_string())));
         }
-        if is_wanted(RESOURCE_GROUP) {
+        if is_selected(RESOURCE_GROUP) {
             resources.extend(
                 server.broker.metadata().configured_groups().into_iter().map(|group| named(RESOURCE_GROUP, group.0)),
             );

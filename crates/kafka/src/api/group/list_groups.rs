@@ -39,7 +39,7 @@ impl Handler for ListGroupsRequest {
             Ok(groups) => groups,
             Err(error) => return ListGroupsResponse::default().with_error_code(server.failure(&error).code),
         };
-        let (states, types) = (wanted(&request.states_filter), wanted(&request.types_filter));
+        let (states, types) = (filter_set(&request.states_filter), filter_set(&request.types_filter));
         let passes =
             |filter: &BTreeSet<String>, value: &str| filter.is_empty() || filter.contains(&value.to_lowercase());
         let listed = groups
@@ -67,6 +67,6 @@ fn type_and_state(status: GroupStatus) -> (&'static str, &'static str) {
 }
 
 /// Kafka's comparison is case-insensitive.
-fn wanted(filter: &[StrBytes]) -> BTreeSet<String> {
+fn filter_set(filter: &[StrBytes]) -> BTreeSet<String> {
     filter.iter().map(|value| value.to_lowercase()).collect()
 }

@@ -1,5 +1,5 @@
 //! OffsetFetch (9), versions 1–9: committed offsets of one group, or of several from version 8 (KIP-709). From version
-//! 2, null topics mean all topics. From version 7 a client can ask for an error in place of an offset that an open
+//! 2, null topics mean all topics. From version 7 a client can request an error in place of an offset that an open
 //! transaction may replace (KIP-447).
 
 use duolog_broker::BrokerError;
@@ -27,7 +27,7 @@ use crate::server_state::{Failure, ServerState};
 const TOPIC: Kind = Kind::Struct(&[field("name", Kind::String), field("partition_indexes", Kind::Array(&INT32))]);
 
 /// Requested partitions, by topic.
-type Wanted = Vec<(TopicName, Vec<i32>)>;
+type Selection = Vec<(TopicName, Vec<i32>)>;
 /// Committed offsets, by topic.
 type Committed = Vec<(TopicName, Vec<OffsetFetchResponsePartitions>)>;
 
@@ -64,10 +64,10 @@ impl Handler for OffsetFetchRequest {
         let require_stable = request.require_stable;
         if version < 8 {
             let permitted = server.authorize(context, Action::on_group(AclOperation::Describe, &request.group_id));
-            let wanted = request.topics.map(|t| t.into_iter().map(|t| (t.name, t.partition_indexes)).collect());
+            let selection = request.topics.map(|t| t.into_iter().map(|t| (t.name, t.partition_indexes)).collect());
             let (code, topics) = match permitted {
-                Ok(()) => committed(&server, context, &request.group_id, wanted, require_stable).await,
-                Err(error) => failed(&server, &error, wanted.unwrap_or_default()),
+                Ok(()) => committed(&server, context, &request.group_id, selection, require_stable).await,
+                Err(error) => failed(&server, &error, selection.unwrap_or_default()),
             };
             return single(version, code, topics);
         }
@@ -107,8 +107,8 @@ async fn of_group(
             return response.with_error_code(server.rejection(offset_fetch_error(&error), error.to_string()).code);
         }
     }
-    let wanted = group.topics.map(|t| t.into_iter().map(|t| (t.name, t.partition_indexes)).collect());
-    let (code, topics) = committed(server, context, &group.group_id, wanted, require_stable).await;
+    let selection = group.topics.map(|t| t.into_iter().map(|t| (t.name, t.partition_indexes)).collect());
+    let (code, topics) = committed(server, context, &group.group_id, selection, require_stable).await;
     let topics = if code == 0 { topics } else { Vec::new() };
     let topics = topics
         .into_iter()
@@ -140,16 +140,16 @@ async fn committed(
     server: &ServerState,
     context: &RequestContext,
     group: &GroupId,
-    mut wanted: Option<Wanted>,
+    mut selection: Option<Selection>,
     require_stable: bool,
 ) -> (i16, Committed) {
     let mut denied = Vec::new();
-    if let Some(topics) = &mut wanted {
+    if let Some(topics) = &mut selection {
         each_partition_once(topics.iter_mut().map(|(name, partitions)| (&*name, partitions)), |index| *index);
         denied =
             take_denied(topics, |(name, _)| server.authorize(context, Action::on_topic(AclOperation::Describe, name)));
     }
-    let partitions = wanted.as_ref().map(|topics| {
+    let partitions = selection.as_ref().map(|topics| {
         let named = |name: &TopicName, partition: &i32| (TopicRef::Name(name.to_string()), *partition);
         topics.iter().flat_map(|(name, partitions)| partitions.iter().map(move |p| named(name, p))).collect()
     });
@@ -162,21 +162,21 @@ async fn committed(
         }
         partition_result(offset)
     };
-    let (code, mut topics): (i16, Committed) = match (found, wanted) {
-        (Ok(found), Some(wanted)) => {
+    let (code, mut topics): (i16, Committed) = match (found, selection) {
+        (Ok(found), Some(selection)) => {
             // One result per partition, in request order.
             let mut found = found.into_iter();
             let response = |(name, partitions): (TopicName, Vec<i32>)| {
                 (name, found.by_ref().take(partitions.len()).map(result).collect())
             };
-            (0, wanted.into_iter().map(response).collect())
+            (0, selection.into_iter().map(response).collect())
         }
         (Ok(found), None) => {
             let mut topics = by_topic(found, result);
             topics.retain(|(name, _)| server.is_visible(context, AclResourceType::Topic, name));
             (0, topics)
         }
-        (Err(error), wanted) => failed(server, &error, wanted.unwrap_or_default()),
+        (Err(error), selection) => failed(server, &error, selection.unwrap_or_default()),
     };
     for (topic, error) in denied {
         topics.extend(failed(server, &error, vec![topic]).1);
@@ -185,7 +185,7 @@ async fn committed(
 }
 
 /// Returns an error's code, and the partitions with that code.
-fn failed(server: &ServerState, error: &BrokerError, topics: Wanted) -> (i16, Committed) {
+fn failed(server: &ServerState, error: &BrokerError, topics: Selection) -> (i16, Committed) {
     let code = server.rejection(offset_fetch_error(error), error.to_string()).code;
     let with_code = |partition: i32| none(partition).with_error_code(code);
     (

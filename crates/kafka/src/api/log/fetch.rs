@@ -96,17 +96,17 @@ impl Handler for FetchRequest {
         };
         let is_replica = request.replica_id.0 >= 0 || request.replica_state.replica_id.0 >= 0;
         let principal = context.session.principal.clone();
-        let begun = server.sessions.begin(session_request(header.version, principal, request), Instant::now());
+        let session = server.sessions.begin(session_request(header.version, principal, request), Instant::now());
         // The remaining state is small and does not reference the frame, so a waiting fetch needs no permit.
         drop(context.take_permit());
-        let SessionFetch { partitions, kind } = match begun {
+        let SessionFetch { partitions, kind } = match session {
             Ok(turn) => turn,
             Err(error) => return reject(context.listener(), error),
         };
         let throttle_ms = quota.map_or(0, |quota| context.throttle().charge(limiter, quota, 0));
         if throttle_ms > 0 {
             // An open session advances its epoch and records nothing as sent. A full fetch opens no session, as in Kafka.
-            let session_id = if let SessionKind::Going { id, .. } = kind { id } else { NO_SESSION };
+            let session_id = if let SessionKind::Incremental { id, .. } = kind { id } else { NO_SESSION };
             let result = FetchResult { throttle_ms, error_code: 0, session_id, topics: Vec::new() };
             return Encoded(result.encode(&server, context.listener(), header, isolation));
         }
@@ -131,13 +131,14 @@ impl Handler for FetchRequest {
             results = merged.collect();
         }
         results.resize_with(partitions.len(), || None);
-        let told = match server.sessions.end(kind, &partitions, &results, Instant::now()) {
-            Ok(told) => told,
+        let selection = match server.sessions.end(kind, &partitions, &results, Instant::now()) {
+            Ok(selection) => selection,
             Err(error) => return reject(context.listener(), error),
         };
-        let included = partitions.into_iter().zip(results).zip(told.partitions).filter(|(_, is_told)| *is_told);
+        let included =
+            partitions.into_iter().zip(results).zip(selection.partitions).filter(|(_, is_included)| *is_included);
         let topics = by_topic(included.map(|(result, _)| result));
-        let result = FetchResult { throttle_ms: 0, error_code: 0, session_id: told.session_id, topics };
+        let result = FetchResult { throttle_ms: 0, error_code: 0, session_id: selection.session_id, topics };
         let response = result.encode(&server, context.listener(), header, isolation);
         if let (Some(quota), Ok(Response::Frame(pieces))) = (quota, &response) {
             limiter.charge(quota, pieces.bytes());

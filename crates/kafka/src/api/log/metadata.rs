@@ -28,7 +28,7 @@ use crate::server_state::ServerState;
 const CREATED_PER_REQUEST_MAX: usize = 100;
 
 /// A requested topic and its lookup result.
-type Found = (TopicRef, ItemResult<TopicView>);
+type TopicLookup = (TopicRef, ItemResult<TopicView>);
 
 impl Handler for MetadataRequest {
     const SUPPORTED: Versions = 0..=13;
@@ -106,8 +106,8 @@ async fn find(
     context: &RequestContext,
     requested: Vec<TopicRef>,
     may_create: bool,
-) -> Vec<Found> {
-    let mut found: Vec<Found> = requested
+) -> Vec<TopicLookup> {
+    let mut found: Vec<TopicLookup> = requested
         .into_iter()
         .map(|topic| {
             let permitted = server.authorize_topic(context, AclOperation::Describe, &topic);
@@ -131,7 +131,7 @@ fn lookup(server: &ServerState, topic: &TopicRef) -> ItemResult<TopicView> {
     }
 }
 
-async fn create_missing(server: &ServerState, context: &RequestContext, found: &mut [Found]) {
+async fn create_missing(server: &ServerState, context: &RequestContext, found: &mut [TopicLookup]) {
     let mut missing = BTreeMap::new();
     for (index, (_, result)) in found.iter_mut().enumerate() {
         if let Err(BrokerError::UnknownTopic(name)) = result
@@ -172,7 +172,7 @@ fn with_defaults(name: String) -> NewTopic {
     NewTopic { name, partitions: None, replication_factor: None, assignments: Vec::new(), configs: Vec::new() }
 }
 
-fn leads(node: NodeId, topics: &[Found]) -> bool {
+fn leads(node: NodeId, topics: &[TopicLookup]) -> bool {
     let found = topics.iter().filter_map(|(_, topic)| topic.as_ref().ok());
     found.flat_map(|topic| &topic.partitions).any(|partition| partition.leader == Some(node))
 }

@@ -118,15 +118,16 @@ impl Handler for ProduceRequest {
             }
             topics.push((topic.name, topic.topic_id, indexes));
         }
-        let wanted = if acks == ACKS_ALL { Acks::All { timeout: duration(request.timeout_ms) } } else { Acks::Leader };
+        let required_acks =
+            if acks == ACKS_ALL { Acks::All { timeout: duration(request.timeout_ms) } } else { Acks::Leader };
         let results = match request.transactional_id.filter(|id| !id.is_empty()).map(|id| transactional_id(&id)) {
             _ if partitions.is_empty() => Vec::new(),
             Some(id) => {
                 let version = transaction_version(header.version, TRANSACTION_V2_FROM);
                 // Boxed, so that this large future is not part of every produce.
-                Box::pin(server.broker.transactions().produce_in_txn(id, version, partitions, wanted)).await
+                Box::pin(server.broker.transactions().produce_in_txn(id, version, partitions, required_acks)).await
             }
-            None => server.broker.partitions().produce(partitions, wanted).await,
+            None => server.broker.partitions().produce(partitions, required_acks).await,
         };
         let depends_on_lease = results.iter().flatten().any(|produced| produced.lease.is_some());
         if !depends_on_lease || acks == ACKS_NONE {

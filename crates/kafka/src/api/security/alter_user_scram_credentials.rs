@@ -81,10 +81,10 @@ async fn alter(server: &ServerState, context: &RequestContext, name: &str, chang
     }
 }
 
-fn read(name: &str, wanted: Vec<Change>) -> Result<VerifierChanges, Rejection> {
+fn read(name: &str, requests: Vec<Change>) -> Result<VerifierChanges, Rejection> {
     check_user_name(name).map_err(unacceptable)?;
     let mut changes: BTreeMap<_, Option<ScramVerifier>> = BTreeMap::new();
-    for (number, upsertion) in wanted {
+    for (number, upsertion) in requests {
         let unknown =
             || (ResponseError::UnsupportedSaslMechanism, format!("SCRAM mechanism {number}: expected 1 or 2"));
         let mechanism = ScramMechanism::from_number(number).ok_or_else(unknown)?;
@@ -98,12 +98,16 @@ fn read(name: &str, wanted: Vec<Change>) -> Result<VerifierChanges, Rejection> {
     Ok(VerifierChanges(changes))
 }
 
-fn verifier(mechanism: ScramMechanism, wanted: &ScramCredentialUpsertion) -> Result<ScramVerifier, Rejection> {
-    if wanted.salted_password.is_empty() {
+fn verifier(mechanism: ScramMechanism, upsertion: &ScramCredentialUpsertion) -> Result<ScramVerifier, Rejection> {
+    if upsertion.salted_password.is_empty() {
         return Err(unacceptable("the salted password is empty"));
     }
-    let verifier =
-        scram::verifier(mechanism, &wanted.salted_password, &wanted.salt, wanted.iterations.max(0).cast_unsigned());
+    let verifier = scram::verifier(
+        mechanism,
+        &upsertion.salted_password,
+        &upsertion.salt,
+        upsertion.iterations.max(0).cast_unsigned(),
+    );
     verifier.check().map(|()| verifier).map_err(unacceptable)
 }
 

@@ -26,14 +26,14 @@ impl Handler for CreateAclsRequest {
             let denied = AclCreationResult::default().with_error_code(code).with_error_message(message);
             return CreateAclsResponse::default().with_results(vec![denied; request.creations.len()]);
         }
-        let wanted: Vec<_> = request.creations.into_iter().map(read).collect();
-        let good: Vec<_> = wanted.iter().filter_map(|acl| acl.as_ref().ok().cloned()).collect();
+        let creations: Vec<_> = request.creations.into_iter().map(read).collect();
+        let good: Vec<_> = creations.iter().filter_map(|acl| acl.as_ref().ok().cloned()).collect();
         let mut created = match good.is_empty() {
             true => Vec::new(),
             false => server.broker.controller().create_acls(good).await,
         }
         .into_iter();
-        let results = wanted.into_iter().map(|acl| {
+        let results = creations.into_iter().map(|acl| {
             let rejection = match acl {
                 Err(message) => Some(server.rejection(ResponseError::InvalidRequest, message)),
                 Ok(acl) => match created.next() {

@@ -35,12 +35,12 @@ impl Handler for DescribeUserScramCredentialsRequest {
         let users = server.broker.controller().users().await.into_iter();
         let users: BTreeMap<_, _> = users.filter(|(_, user)| !user.scram.is_empty()).collect();
         // By name, whether it is repeated.
-        let mut wanted = BTreeMap::new();
+        let mut user_names = BTreeMap::new();
         for user in request.users.unwrap_or_default() {
-            wanted.entry(user.name).and_modify(|is_repeated| *is_repeated = true).or_insert(false);
+            user_names.entry(user.name).and_modify(|is_repeated| *is_repeated = true).or_insert(false);
         }
-        if wanted.is_empty() {
-            wanted.extend(users.keys().map(|name| (StrBytes::from_string(name.clone()), false)));
+        if user_names.is_empty() {
+            user_names.extend(users.keys().map(|name| (StrBytes::from_string(name.clone()), false)));
         }
         let describe = |(name, is_repeated): (StrBytes, bool)| {
             let result = DescribeUserScramCredentialsResult::default().with_user(name.clone());
@@ -60,6 +60,6 @@ impl Handler for DescribeUserScramCredentialsRequest {
             result.with_error_code(code).with_error_message(message)
         };
         let response = DescribeUserScramCredentialsResponse::default().with_error_message(None);
-        response.with_results(wanted.into_iter().map(describe).collect())
+        response.with_results(user_names.into_iter().map(describe).collect())
     }
 }

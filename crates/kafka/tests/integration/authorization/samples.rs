@@ -43,9 +43,9 @@ pub fn offset_fetch(topics: Option<&[&str]>) -> OffsetFetchRequest {
     let topic = |topic: &&str| {
         offset_fetch_request::OffsetFetchRequestTopics::default().with_name(name(topic)).with_partition_indexes(vec![0])
     };
-    let wanted = offset_fetch_request::OffsetFetchRequestGroup::default().with_group_id(group("g"));
+    let entry = offset_fetch_request::OffsetFetchRequestGroup::default().with_group_id(group("g"));
     OffsetFetchRequest::default()
-        .with_groups(vec![wanted.with_topics(topics.map(|all| all.iter().map(topic).collect()))])
+        .with_groups(vec![entry.with_topics(topics.map(|all| all.iter().map(topic).collect()))])
 }
 
 pub fn create_topics(topics: &[&str]) -> CreateTopicsRequest {

@@ -24,30 +24,30 @@ pub(crate) async fn handle(
         return Err(RequestError::new(Code::BadRequest, "the request has no entries"));
     }
     let mut statuses: Vec<Option<Status>> = vec![None; request.entries.len()];
-    let (mut items, mut places) = (Vec::new(), Vec::new());
-    for (place, entry) in request.entries.iter().enumerate() {
+    let (mut items, mut indexes) = (Vec::new(), Vec::new());
+    for (index, entry) in request.entries.iter().enumerate() {
         match receipt_handle::read_receipt(&entry.receipt_handle) {
             Ok(receipt) => {
-                items.push((receipt.partition, (receipt, place)));
-                places.push(place);
+                items.push((receipt.partition, (receipt, index)));
+                indexes.push(index);
             }
-            Err(error) => statuses[place] = Some(RequestError::from(error).status()),
+            Err(error) => statuses[index] = Some(RequestError::from(error).status()),
         }
     }
     let deadline = context.deadline(server.retry());
-    let here = |items: Vec<(ReceiptHandle, usize)>| {
+    let serve_locally = |items: Vec<(ReceiptHandle, usize)>| {
         let receipts = items.into_iter().map(|(receipt, _)| receipt).collect();
         let acknowledged = server.broker.pop().acknowledge(consumer.clone(), receipts);
         async { acknowledged.await.into_iter().map(|result| result.map_err(RequestError::from)).collect() }
     };
-    let there = |node, items: Vec<(ReceiptHandle, usize)>| {
+    let serve_remotely = |node, items: Vec<(ReceiptHandle, usize)>| {
         let entries: Vec<AckMessageEntry> =
-            items.into_iter().map(|(_, place)| request.entries[place].clone()).collect();
+            items.into_iter().map(|(_, index)| request.entries[index].clone()).collect();
         forward(&server, &context, node, deadline, request.group.clone(), request.topic.clone(), entries)
     };
-    let results = scatter(&server, &context, deadline, &items, here, there).await;
-    for (place, result) in places.into_iter().zip(results) {
-        statuses[place] = Some(result.map_or_else(|rejection| rejection.about_receipt().status(), |()| ok()));
+    let results = scatter(&server, &context, deadline, &items, serve_locally, serve_remotely).await;
+    for (index, result) in indexes.into_iter().zip(results) {
+        statuses[index] = Some(result.map_or_else(|rejection| rejection.about_receipt().status(), |()| ok()));
     }
     let status = overall(statuses.iter().map(Option::as_ref));
     let entry = |(entry, status): (AckMessageEntry, Option<Status>)| AckMessageResultEntry {

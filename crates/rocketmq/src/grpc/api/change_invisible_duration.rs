@@ -48,7 +48,7 @@ async fn change_by(
     let receipt = receipt_handle::read_receipt(&request.receipt_handle)?;
     let requested_ms = invisible_ms(request.invisible_duration.as_ref(), 0)?;
     let is_suspended = request.suspend();
-    let here = || async {
+    let serve_locally = || async {
         let least_ms = match policy {
             Some(policy) => policy.delay_ms(server.broker.pop().attempts(consumer.clone(), receipt).await?),
             None => 0,
@@ -62,5 +62,5 @@ async fn change_by(
         };
         Ok(ChangeInvisibleDurationResponse { receipt_handle: receipt_handle::write_receipt(&receipt), status: None })
     };
-    at_leader(&server, &context, receipt.partition, request, here).await.map_err(RequestError::about_receipt)
+    at_leader(&server, &context, receipt.partition, request, serve_locally).await.map_err(RequestError::about_receipt)
 }

@@ -15,16 +15,16 @@ pub(crate) async fn handle(
     request: EndTransactionRequest,
 ) -> Result<EndTransactionResponse, RequestError> {
     let named = |rejection: RequestError| rejection.with_receipt_code(Code::InvalidTransactionId);
-    let (handle, _) = receipt_handle::read_hidden(&request.transaction_id).map_err(|error| named(error.into()))?;
+    let (handle, _) = receipt_handle::read_deferred(&request.transaction_id).map_err(|error| named(error.into()))?;
     let resolution = match request.resolution() {
         TransactionResolution::Commit => Resolution::Commit,
         TransactionResolution::Rollback => Resolution::Rollback,
         // The producer does not know the outcome yet and gets another check later.
         TransactionResolution::Unspecified => return Ok(EndTransactionResponse::default()),
     };
-    let here = || async {
+    let serve_locally = || async {
         server.broker.deferred().end_transaction(handle, resolution).await?;
         Ok(EndTransactionResponse::default())
     };
-    at_leader(&server, &context, handle.partition, request, here).await.map_err(named)
+    at_leader(&server, &context, handle.partition, request, serve_locally).await.map_err(named)
 }

@@ -15,11 +15,14 @@ pub(crate) async fn handle(
 ) -> Result<ForwardMessageToDeadLetterQueueResponse, RequestError> {
     let consumer = names::consumer(request.group.as_ref(), &context)?;
     let receipt = receipt_handle::read_receipt(&request.receipt_handle)?;
-    let here = || async {
+    let serve_locally = || async {
         server.broker.pop().dead_letter(consumer.clone(), receipt).await?;
         Ok(ForwardMessageToDeadLetterQueueResponse::default())
     };
-    match at_leader(&server, &context, receipt.partition, request, here).await.map_err(RequestError::about_receipt) {
+    match at_leader(&server, &context, receipt.partition, request, serve_locally)
+        .await
+        .map_err(RequestError::about_receipt)
+    {
         // The message is already a dead letter, is held by another consumer, or was deleted with its topic. On an
         // error, clients would retry forever and block the following messages.
         Err(rejection) if rejection.code() == Code::InvalidReceiptHandle => Ok(Default::default()),

@@ -42,8 +42,8 @@ pub(crate) async fn handle(
     loop {
         let left = until.saturating_duration_since(Instant::now());
         let result = match leader_of(&server, &context, queue.partition) {
-            Ok(Leader::Here) => here(&server, &request, &queue, left).await,
-            Ok(Leader::There(node)) => {
+            Ok(Leader::Local) => pull_locally(&server, &request, &queue, left).await,
+            Ok(Leader::Remote(node)) => {
                 let deadline = Instant::now() + left + server.retry();
                 forward::pull(&server, node, &context, request.clone(), deadline).await
             }
@@ -58,7 +58,7 @@ pub(crate) async fn handle(
     }
 }
 
-async fn here(
+async fn pull_locally(
     server: &ServerState,
     request: &PullMessageRequest,
     queue: &Queue,
@@ -84,14 +84,14 @@ async fn here(
     server.metrics.delivered_messages.inc_by(pulled.records.len() as u64);
     let resource = request.message_queue.as_ref().and_then(|queue| queue.topic.clone()).unwrap_or_default();
     let is_fifo = queue.topic.config.message_type() == MessageType::Fifo;
-    let place = || RecordLocation {
+    let location = || RecordLocation {
         topic: &resource,
         partition: pulled.partition,
         is_fifo,
         host: server.config.own_address.as_str(),
     };
     let status = if pulled.records.is_empty() { nothing() } else { ok() };
-    let messages = pulled.records.iter().map(|record| Content::Message(to_message(record, place())));
+    let messages = pulled.records.iter().map(|record| Content::Message(to_message(record, location())));
     let next = Content::NextOffset(pulled.next_offset.0);
     Ok(std::iter::once(Content::Status(status)).chain(messages).chain([next]).collect())
 }

@@ -12,10 +12,10 @@ pub(crate) async fn handle(
     context: RequestContext,
     request: RecallMessageRequest,
 ) -> Result<RecallMessageResponse, RequestError> {
-    let (handle, message_id) = receipt_handle::read_hidden(&request.recall_handle)?;
-    let here = || async {
+    let (handle, message_id) = receipt_handle::read_deferred(&request.recall_handle)?;
+    let serve_locally = || async {
         server.broker.deferred().recall(handle).await?;
         Ok(RecallMessageResponse { message_id: message_id.clone(), status: None })
     };
-    at_leader(&server, &context, handle.partition, request, here).await
+    at_leader(&server, &context, handle.partition, request, serve_locally).await
 }

@@ -63,7 +63,7 @@ pub(crate) async fn handle(
     let is_assigned = config.strategy() != AssignmentStrategy::Shared || settings::is_in_order(&config, &topic);
     let is_fifo = topic.config.message_type() == MessageType::Fifo;
     let named = queue.broker.as_ref().and_then(|broker| node_named(&broker.name));
-    let wanted = queue.id;
+    let queue_id = queue.id;
     // For a forwarded request, the first node has already chosen the queue.
     if !context.is_forwarded && (!is_assigned || server.clients.is_simple_consumer(&context.client_id)) {
         queue.id = ANY_QUEUE;
@@ -91,15 +91,15 @@ pub(crate) async fn handle(
     let polls_others = is_spread && !context.is_forwarded && server.clients.is_simple_consumer(&context.client_id);
     let mut backoff = retries(&context, context.deadline(wait + server.retry()));
     loop {
-        let begun = Instant::now();
-        let left = until.saturating_duration_since(begun);
+        let started_at = Instant::now();
+        let left = until.saturating_duration_since(started_at);
         let is_slice = polls_others && left > SLICE;
         let left = if is_slice { SLICE } else { left };
-        let result = match leader(&server, &context, &name, wanted, named) {
-            Ok(Leader::Here) => here(&server, receive.clone(), left, &resource, is_fifo).await,
-            Ok(Leader::There(node)) => {
+        let result = match leader(&server, &context, &name, queue_id, named) {
+            Ok(Leader::Local) => receive_locally(&server, receive.clone(), left, &resource, is_fifo).await,
+            Ok(Leader::Remote(node)) => {
                 let request = with_wait(&request, left);
-                forward::receive(&server, node, &context, request, begun + left + server.retry()).await
+                forward::receive(&server, node, &context, request, started_at + left + server.retry()).await
             }
             Err(rejection) => Err(rejection),
         };
@@ -107,7 +107,7 @@ pub(crate) async fn handle(
             Err(rejection) if rejection.is_transient() && backoff.wait().await => {}
             Ok(found) if found.is_empty() && is_slice && !server.stop.is_cancelled() => {
                 // A node that is shutting down responds immediately; avoid a busy loop.
-                sleep_until(begun + PAUSE).await;
+                sleep_until(started_at + PAUSE).await;
                 let found = poll_all_leaders(&server, &context, &request, &receive, &topic, named, &resource).await;
                 if !found.is_empty() {
                     return Ok(found);
@@ -133,8 +133,8 @@ async fn poll_all_leaders(
     for (leader, partition) in poll_order(topic, named) {
         let receive = Receive { partition, ..receive.clone() };
         let found = match node_of(server, leader) {
-            Leader::Here => here(server, receive, Duration::ZERO, resource, is_fifo).await,
-            Leader::There(node) => {
+            Leader::Local => receive_locally(server, receive, Duration::ZERO, resource, is_fifo).await,
+            Leader::Remote(node) => {
                 let mut request = with_wait(request, Duration::ZERO);
                 request.message_queue.get_or_insert_default().id = partition.unwrap_or(ANY_QUEUE);
                 forward::receive(server, node, context, request, Instant::now() + server.retry()).await
@@ -230,7 +230,7 @@ fn leader(
     named: Option<NodeId>,
 ) -> Result<Leader, RequestError> {
     if context.is_forwarded {
-        return Ok(Leader::Here);
+        return Ok(Leader::Local);
     }
     let topic = server.broker.metadata().topic(&TopicRef::Name(topic.to_owned()))?;
     let leader = match usize::try_from(queue) {
@@ -249,7 +249,7 @@ fn leader(
     leader.map(|node| node_of(server, node)).ok_or_else(|| BrokerError::LeaderNotAvailable.into())
 }
 
-async fn here(
+async fn receive_locally(
     server: &ServerState,
     receive: Receive,
     wait: Duration,
@@ -269,8 +269,8 @@ async fn here(
     server.metrics.delivered_messages.inc_by(delivered.len() as u64);
     let host = server.config.own_address.as_str();
     let message = |delivered: &DeliveredMessage| {
-        let place = RecordLocation { topic: resource, partition: delivered.partition, is_fifo, host };
-        let mut message = to_message(&delivered.record, place);
+        let location = RecordLocation { topic: resource, partition: delivered.partition, is_fifo, host };
+        let mut message = to_message(&delivered.record, location);
         let system = message.system_properties.get_or_insert_default();
         system.receipt_handle = Some(receipt_handle::write_receipt(&delivered.receipt));
         system.delivery_attempt = Some(i32::try_from(delivered.attempt).unwrap_or(i32::MAX));

@@ -40,9 +40,9 @@ struct Ready {
 
 /// Result of a stored message.
 enum Stored {
-    Here(Sent),
+    Local(Sent),
     /// The remote leader's result.
-    There(SendResultEntry),
+    Remote(SendResultEntry),
 }
 
 pub(crate) async fn handle(
@@ -56,24 +56,24 @@ pub(crate) async fn handle(
     quotas::admit_send(&server, &context, &request).await?;
     let ids: Vec<String> = request.messages.iter().map(message_id).collect();
     let mut entries: Vec<Option<SendResultEntry>> = vec![None; ids.len()];
-    let (mut items, mut places) = (Vec::new(), Vec::new());
-    for (place, message) in request.messages.into_iter().enumerate() {
+    let (mut items, mut indexes) = (Vec::new(), Vec::new());
+    for (index, message) in request.messages.into_iter().enumerate() {
         match prepare(&server, &context, message) {
             Ok(item) => {
                 items.push(item);
-                places.push(place);
+                indexes.push(index);
             }
-            Err(rejection) => entries[place] = Some(rejected(&rejection)),
+            Err(rejection) => entries[index] = Some(rejected(&rejection)),
         }
     }
     let deadline = context.deadline(server.retry());
-    let here = |messages| store(&server, messages, deadline);
-    let there = |node, messages| forward(&server, &context, node, messages, deadline);
-    let results = scatter(&server, &context, deadline, &items, here, there).await;
+    let serve_locally = |messages| store(&server, messages, deadline);
+    let serve_remotely = |node, messages| forward(&server, &context, node, messages, deadline);
+    let results = scatter(&server, &context, deadline, &items, serve_locally, serve_remotely).await;
     // There is no await between this confirmation and the response.
-    for ((place, result), (_, ready)) in places.into_iter().zip(results).zip(&items) {
-        let confirmed = result.and_then(|stored| confirm(&server, stored, ready.kind, &ids[place]));
-        entries[place] = Some(confirmed.unwrap_or_else(|rejection| rejected(&rejection)));
+    for ((index, result), (_, ready)) in indexes.into_iter().zip(results).zip(&items) {
+        let confirmed = result.and_then(|stored| confirm(&server, stored, ready.kind, &ids[index]));
+        entries[index] = Some(confirmed.unwrap_or_else(|rejection| rejected(&rejection)));
     }
     let entries = entries.into_iter().zip(ids).map(|(entry, id)| {
         let entry = entry.unwrap_or_default();
@@ -118,9 +118,9 @@ fn prepare(
         is_log_append_time: topic.timestamp_type == TimestampType::LogAppendTime,
     };
     let batch = to_batch(&message, kind, stamp)?;
-    let place = TopicPartition { topic: topic.id, partition };
+    let target = TopicPartition { topic: topic.id, partition };
     let message = Arc::new(message);
-    Ok((place, Ready { topic: TopicRef::Id(topic.id), partition, kind, batch, delivery, message }))
+    Ok((target, Ready { topic: TopicRef::Id(topic.id), partition, kind, batch, delivery, message }))
 }
 
 /// Selects the partition; `None` means any. A message group maps to a fixed partition. A priority maps to the partition
@@ -186,7 +186,7 @@ async fn store(server: &ServerState, messages: Vec<Ready>, deadline: Instant) ->
     let sent = server.broker.deferred().send_messages(messages.collect(), left).await;
     server.metrics.sent_messages.inc_by(sent.iter().filter(|result| result.is_ok()).count() as u64);
     debug_assert_eq!(sent.len(), count, "the broker returns a result per message");
-    sent.into_iter().map(|result| result.map(Stored::Here).map_err(RequestError::from)).collect()
+    sent.into_iter().map(|result| result.map(Stored::Local).map_err(RequestError::from)).collect()
 }
 
 async fn forward(
@@ -208,7 +208,7 @@ async fn forward(
 
 fn stored_there(entry: SendResultEntry) -> Result<Stored, RequestError> {
     match entry.status.as_ref().map(Status::code) {
-        Some(Code::Ok) => Ok(Stored::There(entry)),
+        Some(Code::Ok) => Ok(Stored::Remote(entry)),
         _ => Err(rejection_of(entry.status)),
     }
 }
@@ -229,11 +229,11 @@ fn confirm(
     message_id: &str,
 ) -> Result<SendResultEntry, RequestError> {
     let sent = match stored {
-        Stored::Here(sent) => sent,
-        Stored::There(entry) => return Ok(entry),
+        Stored::Local(sent) => sent,
+        Stored::Remote(entry) => return Ok(entry),
     };
     confirm_lease(&server.broker, &sent)?;
-    let handle = sent.handle.map(|handle| receipt_handle::write_hidden(&handle, message_id)).unwrap_or_default();
+    let handle = sent.handle.map(|handle| receipt_handle::write_deferred(&handle, message_id)).unwrap_or_default();
     let (transaction_id, recall_handle) = match kind {
         Kind::Transaction => (handle, String::new()),
         _ => (String::new(), handle),

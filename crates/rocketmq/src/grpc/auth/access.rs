@@ -54,9 +54,9 @@ pub(crate) fn reauthorize_request(
     server: &ServerState,
     context: &RequestContext,
     request: &impl RequiredActions,
-    began: Instant,
+    started_at: Instant,
 ) -> Result<(), RequestError> {
-    if began.elapsed() < WAITED_MIN {
+    if started_at.elapsed() < WAITED_MIN {
         return Ok(());
     }
     verify_signature(server, context)?;
@@ -167,10 +167,11 @@ pub(crate) fn authorize(
             let call = context.call.map(|call| format!("{call:?}")).unwrap_or_default();
             audit::decision(session, action(need.any_of[0]), &call, false);
             let (user, host) = (session.principal.name(), &session.host);
-            let wanted: Vec<String> =
+            let operations: Vec<String> =
                 need.any_of.iter().map(|operation| format!("{operation:?}").to_uppercase()).collect();
             let what = format!("{:?}", need.resource_type).to_lowercase();
-            let message = format!("user {user:?} at {host} lacks {} on {what} {:?}", wanted.join(" or "), need.name);
+            let message =
+                format!("user {user:?} at {host} lacks {} on {what} {:?}", operations.join(" or "), need.name);
             return Err(RequestError::new(Code::Forbidden, message));
         }
     }

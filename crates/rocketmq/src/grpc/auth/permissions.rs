@@ -91,7 +91,7 @@ fn sent(server: &ServerState, named: Option<&Resource>, handle: &str) -> Actions
     if named.is_some() {
         needs.push(topic(PUB, named)?);
     }
-    if let Ok((handle, _)) = receipt_handle::read_hidden(handle) {
+    if let Ok((handle, _)) = receipt_handle::read_deferred(handle) {
         needs.extend(topic_of(server, PUB, handle.partition.topic)?);
     }
     Ok(needs)

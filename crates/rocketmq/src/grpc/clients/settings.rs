@@ -32,10 +32,11 @@ pub(crate) fn negotiate(mut settings: Settings, is_fifo: bool, group: &GroupConf
             subscription.fifo = Some(is_fifo);
             subscription.receive_batch_size = i32::try_from(RECEIVE_BATCH_MAX).ok();
             subscription.long_polling_timeout = Some(to_duration(POLL_MS));
-            let told = settings.backoff_policy.as_ref().map(|policy| policy.max_attempts);
-            let told = told.and_then(|attempts| u32::try_from(attempts).ok()).filter(|attempts| *attempts > 0);
+            let client_max = settings.backoff_policy.as_ref().map(|policy| policy.max_attempts);
+            let client_max =
+                client_max.and_then(|attempts| u32::try_from(attempts).ok()).filter(|attempts| *attempts > 0);
             let is_node_js = settings.user_agent.as_ref().is_some_and(|agent| agent.language() == Language::NodeJs);
-            settings.backoff_policy = Some(consume_policy(group, attempts_max(group, told), is_node_js));
+            settings.backoff_policy = Some(consume_policy(group, attempts_max(group, client_max), is_node_js));
         }
         None => {}
     }
@@ -79,8 +80,8 @@ fn consume_policy(group: &GroupConfig, attempts_max: u32, is_node_js: bool) -> R
 }
 
 /// Delivery attempts before a message becomes a dead letter: the group's config, else the consumer's setting.
-pub(crate) fn attempts_max(group: &GroupConfig, told: Option<u32>) -> u32 {
-    group.attempts_max().or(told).unwrap_or(ATTEMPTS_MAX)
+pub(crate) fn attempts_max(group: &GroupConfig, client_max: Option<u32>) -> u32 {
+    group.attempts_max().or(client_max).unwrap_or(ATTEMPTS_MAX)
 }
 
 /// Whether a group consumes a topic's message groups in order, polling each partition separately.
@@ -103,11 +104,11 @@ mod tests {
         let publishing = Publishing { topics: topics.clone(), ..Publishing::default() };
         let mut requested = Settings { pub_sub: Some(PubSub::Publishing(publishing)), ..Settings::default() };
         requested.set_client_type(ClientType::Producer);
-        let told = negotiate(requested, false, &GroupConfig::default());
-        assert_eq!(told.client_type(), ClientType::Producer);
-        let Some(PubSub::Publishing(publishing)) = told.pub_sub else { panic!("the variant must not change") };
+        let negotiated = negotiate(requested, false, &GroupConfig::default());
+        assert_eq!(negotiated.client_type(), ClientType::Producer);
+        let Some(PubSub::Publishing(publishing)) = negotiated.pub_sub else { panic!("the variant must not change") };
         assert_eq!((publishing.topics, publishing.max_body_size), (topics, 4 << 20));
-        let policy = told.backoff_policy.unwrap();
+        let policy = negotiated.backoff_policy.unwrap();
         assert!(matches!(policy.strategy, Some(Strategy::ExponentialBackoff(_))));
         assert_eq!(policy.max_attempts, 3);
     }
@@ -116,11 +117,13 @@ mod tests {
     fn consumer_receives_order_and_backoff_settings() {
         let requested =
             Settings { pub_sub: Some(PubSub::Subscription(Subscription::default())), ..Settings::default() };
-        let told = negotiate(requested.clone(), true, &GroupConfig::default());
-        let Some(PubSub::Subscription(subscription)) = told.pub_sub else { panic!("the variant must not change") };
+        let negotiated = negotiate(requested.clone(), true, &GroupConfig::default());
+        let Some(PubSub::Subscription(subscription)) = negotiated.pub_sub else {
+            panic!("the variant must not change")
+        };
         assert_eq!((subscription.fifo, subscription.receive_batch_size), (Some(true), Some(32)));
-        assert_eq!(told.backoff_policy.as_ref().unwrap().max_attempts, 17);
-        assert!(matches!(told.backoff_policy.unwrap().strategy, Some(Strategy::CustomizedBackoff(_))));
+        assert_eq!(negotiated.backoff_policy.as_ref().unwrap().max_attempts, 17);
+        assert!(matches!(negotiated.backoff_policy.unwrap().strategy, Some(Strategy::CustomizedBackoff(_))));
         let user_agent = Some(Ua { language: Language::NodeJs.into(), ..Ua::default() });
         let node_js = negotiate(Settings { user_agent, ..requested.clone() }, true, &GroupConfig::default());
         assert!(matches!(node_js.backoff_policy.unwrap().strategy, Some(Strategy::ExponentialBackoff(_))));

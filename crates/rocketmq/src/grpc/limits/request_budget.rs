@@ -112,7 +112,7 @@ where
             is_stream,
             is_signed,
             waiting: None,
-            began: Instant::now(),
+            started_at: Instant::now(),
             stall_max: self.budgets.stall_max,
             stall: None,
         });
@@ -140,7 +140,7 @@ pub(crate) struct BudgetedBody<T> {
     /// A frame that waits for its permit, and the permit's size.
     waiting: Option<(Frame<Bytes>, PermitFuture, usize)>,
     /// Start time of the current message.
-    began: Instant,
+    started_at: Instant,
     stall_max: Duration,
     /// Runs while the client owes more data.
     stall: Option<Pin<Box<Sleep>>>,
@@ -163,10 +163,10 @@ where
         // Being polled again means that the previous message has been consumed.
         if this.is_stream && this.messages.is_between() {
             this.reservations.lock().clear();
-            this.began = Instant::now();
+            this.started_at = Instant::now();
         }
         // Enough was read to reject the request.
-        if !this.is_signed && (this.messages.begun > 0 || !this.messages.is_between()) {
+        if !this.is_signed && (this.messages.count > 0 || !this.messages.is_between()) {
             return Poll::Ready(None);
         }
         let frame = match Pin::new(&mut this.inner).poll_frame(context) {
@@ -179,7 +179,7 @@ where
             Ok(bytes) => bytes,
             Err(status) => return Poll::Ready(Some(Err(status))),
         };
-        if this.messages.begun > 1 && !this.is_stream {
+        if this.messages.count > 1 && !this.is_stream {
             return Poll::Ready(Some(Err(Status::invalid_argument("unary request has more than one message"))));
         }
         if !this.is_signed {
@@ -232,7 +232,7 @@ impl<T> BudgetedBody<T> {
             return Poll::Pending;
         }
         let (stall_max, total_max) = (self.stall_max, STALLS_MAX * self.stall_max);
-        let end = self.began + total_max;
+        let end = self.started_at + total_max;
         let stall = self.stall.get_or_insert_with(|| Box::pin(sleep_until(end.min(Instant::now() + stall_max))));
         ready!(stall.as_mut().poll(context));
         self.metrics.requests_stalled.inc();
@@ -256,7 +256,7 @@ struct Messages {
     has_permit: bool,
     walk: Scanner,
     /// Messages of which at least the prefix was read.
-    begun: usize,
+    count: usize,
 }
 
 impl Messages {
@@ -270,7 +270,7 @@ impl Messages {
             read: 0,
             has_permit: false,
             walk: Scanner::new(MessageSchema::Plain, 0),
-            begun: 0,
+            count: 0,
         }
     }
 
@@ -286,7 +286,7 @@ impl Messages {
     /// # Errors
     /// As [`Scanner::read`].
     fn read(&mut self, mut bytes: &[u8]) -> Result<usize, Status> {
-        let mut wanted = 0;
+        let mut permit_bytes = 0;
         while !bytes.is_empty() {
             if self.prefix_read < PREFIX_BYTES {
                 let (now, rest) = bytes.split_at(bytes.len().min(PREFIX_BYTES - self.prefix_read));
@@ -300,7 +300,7 @@ impl Messages {
                 self.length = usize::try_from(u32::from_be_bytes(length)).unwrap_or(usize::MAX);
                 let is_decoded = is_compressed == 0 && self.length <= self.bytes_max;
                 self.walk = Scanner::new(if is_decoded { self.shape } else { MessageSchema::Plain }, self.length);
-                self.begun += 1;
+                self.count += 1;
             }
             let (now, rest) = bytes.split_at(bytes.len().min(self.length - self.read));
             self.walk.read(now)?;
@@ -310,13 +310,13 @@ impl Messages {
             let is_enough = is_complete || self.read > UNADMITTED_BYTES_MAX;
             if is_enough && !self.has_permit && self.length <= self.bytes_max {
                 self.has_permit = true;
-                wanted += PREFIX_BYTES + self.length;
+                permit_bytes += PREFIX_BYTES + self.length;
             }
             if is_complete {
-                *self = Self { begun: self.begun, ..Self::new(self.bytes_max, self.shape) };
+                *self = Self { count: self.count, ..Self::new(self.bytes_max, self.shape) };
             }
         }
-        Ok(wanted)
+        Ok(permit_bytes)
     }
 }
 
@@ -332,24 +332,24 @@ mod tests {
     }
 
     /// Permit sizes requested when the bytes arrive in frames of this size.
-    fn wanted(bytes: &[u8], frame_bytes: usize) -> (Vec<usize>, Messages) {
+    fn permit_bytes(bytes: &[u8], frame_bytes: usize) -> (Vec<usize>, Messages) {
         let mut messages = Messages::new(1 << 20, MessageSchema::Plain);
-        let wanted = bytes.chunks(frame_bytes).map(|frame| messages.read(frame).unwrap());
-        (wanted.filter(|wanted| *wanted > 0).collect(), messages)
+        let permit_bytes = bytes.chunks(frame_bytes).map(|frame| messages.read(frame).unwrap());
+        (permit_bytes.filter(|permit_bytes| *permit_bytes > 0).collect(), messages)
     }
 
     #[test]
     fn message_acquires_permit_once_regardless_of_framing() {
         for length in [0, 1, 300, UNADMITTED_BYTES_MAX, UNADMITTED_BYTES_MAX + 1, 70_000] {
             for frame_bytes in [1, 2, 5, 7, 4_096, 1 << 20] {
-                let (wanted, messages) = wanted(&message(length), frame_bytes);
-                assert_eq!(wanted, [PREFIX_BYTES + length], "{length} in frames of {frame_bytes}");
+                let (permit_bytes, messages) = permit_bytes(&message(length), frame_bytes);
+                assert_eq!(permit_bytes, [PREFIX_BYTES + length], "{length} in frames of {frame_bytes}");
                 assert!(messages.is_between());
             }
         }
         let several = [message(10), message(20), message(0)].concat();
-        let (wanted, messages) = wanted(&several, 1 << 20);
-        assert_eq!((wanted, messages.begun), (vec![15 + 25 + 5], 3));
+        let (permit_bytes, messages) = permit_bytes(&several, 1 << 20);
+        assert_eq!((permit_bytes, messages.count), (vec![15 + 25 + 5], 3));
     }
 
     #[test]

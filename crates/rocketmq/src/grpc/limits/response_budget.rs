@@ -76,7 +76,7 @@ struct Left<T> {
     items: IntoIter<T>,
     /// Item count and time at the last observed progress.
     seen: (usize, Instant),
-    give_up: Option<Box<dyn FnOnce(Vec<T>) + Send>>,
+    on_timeout: Option<Box<dyn FnOnce(Vec<T>) + Send>>,
     /// Set until the timeout has been reported to the client.
     is_aborted: bool,
 }
@@ -158,14 +158,14 @@ pub(crate) async fn run(responses: Arc<UnreadResponses>, stop: CancellationToken
 }
 
 impl<T: Send + 'static> UnreadItems<T> {
-    /// `give_up` receives the remaining items if the client reads nothing for too long.
+    /// `on_timeout` receives the remaining items if the client reads nothing for too long.
     pub(crate) fn new(
         responses: &Arc<UnreadResponses>,
         items: Vec<T>,
-        give_up: impl FnOnce(Vec<T>) + Send + 'static,
+        on_timeout: impl FnOnce(Vec<T>) + Send + 'static,
     ) -> Self {
         let seen = (items.len(), Instant::now());
-        let left = Left { items: items.into_iter(), seen, give_up: Some(Box::new(give_up)), is_aborted: false };
+        let left = Left { items: items.into_iter(), seen, on_timeout: Some(Box::new(on_timeout)), is_aborted: false };
         let response = Arc::new(Remaining(Mutex::new(left)));
         let watched = (seen.0 > 0).then(|| {
             let number = responses.next.fetch_add(1, Ordering::Relaxed);
@@ -214,11 +214,11 @@ impl<T: Send> Watched for Remaining<T> {
         if count == 0 || now.saturating_duration_since(since) < idle_timeout {
             return;
         }
-        let Some(give_up) = left.give_up.take() else { return };
+        let Some(on_timeout) = left.on_timeout.take() else { return };
         left.is_aborted = true;
         let rest: Vec<T> = left.items.by_ref().collect();
         drop(left);
-        give_up(rest);
+        on_timeout(rest);
     }
 }
 
@@ -233,12 +233,12 @@ mod tests {
     #[tokio::test]
     async fn unread_response_times_out() {
         let responses = Arc::new(UnreadResponses::new(Duration::from_millis(50)));
-        let (give_up, given_up) = oneshot::channel();
-        let unread = UnreadItems::new(&responses, vec![1, 2, 3], |rest| give_up.send(rest).unwrap());
+        let (on_timeout, timed_out) = oneshot::channel();
+        let unread = UnreadItems::new(&responses, vec![1, 2, 3], |rest| on_timeout.send(rest).unwrap());
         assert_eq!(unread.next().unwrap(), Some(1));
         let stop = CancellationToken::new();
         let scanning = tokio::spawn(run(responses, stop.clone()));
-        assert_eq!(given_up.await.unwrap(), [2, 3]);
+        assert_eq!(timed_out.await.unwrap(), [2, 3]);
         assert_eq!(unread.next().unwrap_err().code(), Code::DeadlineExceeded);
         assert_eq!(unread.next().unwrap(), None, "the error is reported once");
         stop.cancel();
@@ -249,14 +249,14 @@ mod tests {
     fn active_reader_loses_nothing() {
         let responses = Arc::new(UnreadResponses::new(TIMEOUT));
         let unread = UnreadItems::new(&responses, vec![1, 2, 3], |_| panic!("the reader was not slow"));
-        let begun = Instant::now();
+        let started_at = Instant::now();
         assert_eq!(unread.next().unwrap(), Some(1));
-        responses.scan(begun + 2 * TIMEOUT);
+        responses.scan(started_at + 2 * TIMEOUT);
         assert_eq!(unread.next().unwrap(), Some(2), "one was taken since");
-        responses.scan(begun + 3 * TIMEOUT);
-        responses.scan(begun + 4 * TIMEOUT - Duration::from_millis(1));
+        responses.scan(started_at + 3 * TIMEOUT);
+        responses.scan(started_at + 4 * TIMEOUT - Duration::from_millis(1));
         assert_eq!(unread.take(), [3]);
-        responses.scan(begun + 9 * TIMEOUT);
+        responses.scan(started_at + 9 * TIMEOUT);
         assert_eq!(unread.next().unwrap(), None);
     }
 
@@ -288,24 +288,26 @@ mod tests {
     #[test]
     fn read_or_dropped_responses_are_not_tracked() {
         let responses = Arc::new(UnreadResponses::new(TIMEOUT));
-        let given_up = Arc::new(Mutex::new(Vec::new()));
-        let give_up = || {
-            let given_up = given_up.clone();
-            move |rest: Vec<i32>| given_up.lock().extend(rest)
+        let timed_out = Arc::new(Mutex::new(Vec::new()));
+        let on_timeout = || {
+            let timed_out = timed_out.clone();
+            move |rest: Vec<i32>| timed_out.lock().extend(rest)
         };
-        let begun = Instant::now();
-        let empty = UnreadItems::new(&responses, Vec::new(), give_up());
+        let started_at = Instant::now();
+        let empty = UnreadItems::new(&responses, Vec::new(), on_timeout());
         assert_eq!((empty.next().unwrap(), responses.open.lock().len()), (None, 0));
-        let (kept, dropped) =
-            (UnreadItems::new(&responses, vec![1], give_up()), UnreadItems::new(&responses, vec![2, 3], give_up()));
+        let (kept, dropped) = (
+            UnreadItems::new(&responses, vec![1], on_timeout()),
+            UnreadItems::new(&responses, vec![2, 3], on_timeout()),
+        );
         assert_eq!(responses.open.lock().len(), 2);
         drop(dropped);
         assert_eq!(responses.open.lock().len(), 1);
-        responses.scan(begun + TIMEOUT / 2);
-        assert!(given_up.lock().is_empty(), "not timed out yet");
+        responses.scan(started_at + TIMEOUT / 2);
+        assert!(timed_out.lock().is_empty(), "not timed out yet");
         for _ in 0..2 {
-            responses.scan(begun + 2 * TIMEOUT);
-            assert_eq!(*given_up.lock(), [1], "once");
+            responses.scan(started_at + 2 * TIMEOUT);
+            assert_eq!(*timed_out.lock(), [1], "once");
         }
         drop(kept);
         assert!(responses.open.lock().is_empty());

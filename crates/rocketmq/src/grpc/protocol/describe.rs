@@ -50,11 +50,11 @@ pub fn parts_of(record: &Record, partition: TopicPartition, is_fifo: bool) -> Me
 /// Returns the transaction id that the producer received.
 #[must_use]
 pub fn transaction_id(handle: &DeferredHandle, message_id: &str) -> String {
-    receipt_handle::write_hidden(handle, message_id)
+    receipt_handle::write_deferred(handle, message_id)
 }
 
 /// Parses a transaction id into its half message's handle; `None` if it is malformed.
 #[must_use]
 pub fn read_transaction_id(text: &str) -> Option<DeferredHandle> {
-    receipt_handle::read_hidden(text).ok().map(|(handle, _)| handle)
+    receipt_handle::read_deferred(text).ok().map(|(handle, _)| handle)
 }

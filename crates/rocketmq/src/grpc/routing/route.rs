@@ -26,8 +26,8 @@ use crate::grpc::status::UnaryResponse;
 /// The node that handles a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Leader {
-    Here,
-    There(NodeId),
+    Local,
+    Remote(NodeId),
 }
 
 /// The retries of a request. A forwarded request gets none.
@@ -42,7 +42,7 @@ pub(crate) fn leader_of(
     partition: TopicPartition,
 ) -> Result<Leader, RequestError> {
     if context.is_forwarded {
-        return Ok(Leader::Here);
+        return Ok(Leader::Local);
     }
     let leader = server.broker.metadata().leader(partition)?;
     leader.map(|node| node_of(server, node)).ok_or_else(|| BrokerError::LeaderNotAvailable.into())
@@ -50,7 +50,7 @@ pub(crate) fn leader_of(
 
 /// Classifies a node as local or remote.
 pub(crate) fn node_of(server: &ServerState, node: NodeId) -> Leader {
-    if node == server.broker.node_id() { Leader::Here } else { Leader::There(node) }
+    if node == server.broker.node_id() { Leader::Local } else { Leader::Remote(node) }
 }
 
 /// A partition of a topic.
@@ -61,15 +61,15 @@ pub(crate) fn partition_view(topic: &TopicView, partition: u32) -> Result<&Parti
     })
 }
 
-/// Routes items to their partition leaders: `here` handles them locally and `there` forwards them. Both must return
+/// Routes items to their partition leaders: `serve_locally` handles them locally and `serve_remotely` forwards them. Both must return
 /// results in item order.
 pub(crate) async fn scatter<I, O, H, HF, T, TF>(
     server: &ServerState,
     context: &RequestContext,
     deadline: Instant,
     items: &[(TopicPartition, I)],
-    here: H,
-    there: T,
+    serve_locally: H,
+    serve_remotely: T,
 ) -> Vec<Result<O, RequestError>>
 where
     I: Clone + Send + Sync,
@@ -82,9 +82,9 @@ where
     let mut backoff = retries(context, deadline);
     // Most requests have one item and arrive at its leader.
     while let [(partition, item)] = items
-        && matches!(leader_of(server, context, *partition), Ok(Leader::Here))
+        && matches!(leader_of(server, context, *partition), Ok(Leader::Local))
     {
-        let results = here(vec![item.clone()]).await;
+        let results = serve_locally(vec![item.clone()]).await;
         let is_transient = matches!(results.first(), Some(Err(rejection)) if rejection.is_transient());
         if !is_transient || !backoff.wait().await {
             return results;
@@ -100,18 +100,18 @@ where
                 Err(rejection) => results[at] = Some(Err(rejection)),
             }
         }
-        let of = |places: &[usize]| -> Vec<I> { places.iter().map(|at| items[*at].1.clone()).collect() };
-        let own = led.remove(&Leader::Here).unwrap_or_default();
-        let own_results = async { if own.is_empty() { Vec::new() } else { here(of(&own)).await } };
-        let elsewhere = led.into_iter().filter_map(|(leader, places)| match leader {
-            Leader::There(node) => Some((there(node, of(&places)), places)),
-            Leader::Here => None,
+        let of = |indexes: &[usize]| -> Vec<I> { indexes.iter().map(|at| items[*at].1.clone()).collect() };
+        let own = led.remove(&Leader::Local).unwrap_or_default();
+        let own_results = async { if own.is_empty() { Vec::new() } else { serve_locally(of(&own)).await } };
+        let elsewhere = led.into_iter().filter_map(|(leader, indexes)| match leader {
+            Leader::Remote(node) => Some((serve_remotely(node, of(&indexes)), indexes)),
+            Leader::Local => None,
         });
-        let elsewhere = elsewhere.map(|(call, places)| async move { (places, call.await) });
+        let elsewhere = elsewhere.map(|(call, indexes)| async move { (indexes, call.await) });
         // Boxed, so that the future of a request with one item stays small.
         let (own_results, others) = Box::pin(join(own_results, join_all(elsewhere))).await;
-        for (places, of_places) in std::iter::once((own, own_results)).chain(others) {
-            for (at, result) in places.into_iter().zip(of_places) {
+        for (indexes, leader_results) in std::iter::once((own, own_results)).chain(others) {
+            for (at, result) in indexes.into_iter().zip(leader_results) {
                 results[at] = Some(result);
             }
         }
@@ -125,13 +125,13 @@ where
     results.into_iter().map(|result| result.unwrap_or_else(missing)).collect()
 }
 
-/// Runs `here` if this node leads the partition, and otherwise forwards the request.
+/// Runs `serve_locally` if this node leads the partition, and otherwise forwards the request.
 pub(crate) async fn at_leader<R, H, HF>(
     server: &ServerState,
     context: &RequestContext,
     partition: TopicPartition,
     request: R,
-    here: H,
+    serve_locally: H,
 ) -> Result<R::Response, RequestError>
 where
     R: Forward<Response: UnaryResponse>,
@@ -141,8 +141,8 @@ where
     let deadline = context.deadline(server.retry());
     let attempt = || async {
         match leader_of(server, context, partition)? {
-            Leader::Here => here().await,
-            Leader::There(node) => forward::unary(server, node, context, request.clone(), deadline).await,
+            Leader::Local => serve_locally().await,
+            Leader::Remote(node) => forward::unary(server, node, context, request.clone(), deadline).await,
         }
     };
     retries(context, deadline).retry(attempt, RequestError::is_transient).await

@@ -93,7 +93,7 @@ pub(super) async fn heartbeat(server: &Server, request: &Request) -> Result<Comm
         connection: connection.clone(),
         producer_groups,
         consumer_groups,
-        heard_at: Instant::now(),
+        last_seen_at: Instant::now(),
         bytes,
     };
     members::announce_change(server, server.clients.register(client)?);

@@ -71,12 +71,12 @@ pub(super) async fn lock(server: &Server, request: &Request) -> Result<Command> 
         Command::success().with_json(&json!({ "lockOKMQSet": queues }))
     };
     let Some(first) = locks.queues.first() else { return Ok(response(&[])) };
-    let here = || async {
+    let serve_locally = || async {
         Ok(response(
             &server.broker.locks().lock_queues(locks.group.clone(), locks.owner.clone(), locks.partitions()).await?,
         ))
     };
-    at_leader(server, request, first.broker_group, here).await
+    at_leader(server, request, first.broker_group, serve_locally).await
 }
 
 pub(super) async fn unlock(server: &Server, request: &Request) -> Result<Command> {
@@ -84,9 +84,9 @@ pub(super) async fn unlock(server: &Server, request: &Request) -> Result<Command
     let _order = request.as_release().await;
     let locks = &Locks::of(server, request).await?;
     let Some(first) = locks.queues.first() else { return Ok(Command::success()) };
-    let here = || async {
+    let serve_locally = || async {
         server.broker.locks().unlock_queues(locks.group.clone(), locks.owner.clone(), locks.partitions()).await?;
         Ok(Command::success())
     };
-    at_leader(server, request, first.broker_group, here).await
+    at_leader(server, request, first.broker_group, serve_locally).await
 }

@@ -135,7 +135,7 @@ pub(super) fn register_calls(server: &Server) {
     calls.register::<reply::PushReply>(server);
     calls.register::<admin::groups::FindGroups>(server);
     calls.register::<admin::connections::FindClients>(server);
-    calls.register::<admin::connections::AskConsumer>(server);
+    calls.register::<admin::connections::QueryConsumer>(server);
 }
 
 impl Call for routing::Forwarded {

@@ -24,8 +24,8 @@ pub(super) const REPLY_TOPIC_SUFFIX: &str = "_REPLY_TOPIC";
 pub(super) const READ_WRITE: u8 = 6;
 const WRITE_ONLY: u8 = 2;
 const GET_ROUTEINFO_BY_TOPIC: i32 = 105;
-/// The only broker in the route of [`refusal`].
-const REFUSED_BROKER: &str = "unauthenticated";
+/// The only broker in the route of [`rejection`].
+const UNAUTHENTICATED_BROKER: &str = "unauthenticated";
 
 pub(super) async fn route(server: &Server, request: &Request) -> Result<Command> {
     let topic = request.command.text("topic")?;
@@ -59,9 +59,9 @@ pub(super) async fn route(server: &Server, request: &Request) -> Result<Command>
 
 /// The response to a request that failed authentication.
 ///
-/// A producer hides the error of a route request, and then asks for the route of [`TEMPLATE_TOPIC`]. That route leads it
+/// A producer hides the error of a route request, and then requests the route of [`TEMPLATE_TOPIC`]. That route leads it
 /// back to this node's name server port, where its send fails with the reason. The route names no other node.
-pub(in crate::remoting) fn refusal(
+pub(in crate::remoting) fn rejection(
     server: &Server,
     origin: &Origin,
     request: &Command,
@@ -76,8 +76,10 @@ pub(in crate::remoting) fn refusal(
     let Some(endpoint) = node.and_then(|node| node.endpoint(Protocol::Remoting, &origin.session.listener)) else {
         return error.into();
     };
-    let broker = json!({ "cluster": "", "brokerName": REFUSED_BROKER, "brokerAddrs": { "0": endpoint.address() } });
-    let queues = json!({ "brokerName": REFUSED_BROKER, "perm": WRITE_ONLY, "readQueueNums": 1, "writeQueueNums": 1 });
+    let broker =
+        json!({ "cluster": "", "brokerName": UNAUTHENTICATED_BROKER, "brokerAddrs": { "0": endpoint.address() } });
+    let queues =
+        json!({ "brokerName": UNAUTHENTICATED_BROKER, "perm": WRITE_ONLY, "readQueueNums": 1, "writeQueueNums": 1 });
     Command::success().with_json(&json!({ "brokerDatas": [broker], "queueDatas": [queues], "filterServerTable": {} }))
 }
 

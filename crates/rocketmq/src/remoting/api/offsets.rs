@@ -89,13 +89,13 @@ pub(super) async fn search_offset(server: &Server, request: &Request) -> Result<
 pub(super) async fn earliest_time(server: &Server, request: &Request) -> Result<Command> {
     access::require_topic(server, request, AclOperation::Describe, request.command.text("topic")?)?;
     let queue = request.queue(server)?;
-    let here = || async {
+    let serve_locally = || async {
         let (topic, number) = (TopicRef::Id(queue.partition.topic), queue.partition.partition.cast_signed());
         let query = OffsetQuery::AtOrAfter(TimestampMs(0));
         let first = server.broker.partitions().list_offset(topic, number, query, EpochCheck::default()).await?;
         Ok(Command::success().with("timestamp", first.timestamp.0))
     };
-    at_leader(server, request, queue.broker_group, here).await
+    at_leader(server, request, queue.broker_group, serve_locally).await
 }
 
 async fn queue_offset(server: &Server, request: &Request, boundary: Boundary) -> Result<Command> {

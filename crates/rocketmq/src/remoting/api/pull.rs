@@ -63,8 +63,8 @@ pub(super) async fn pull(server: &Server, request: &Request) -> Result<Command> 
     let completed = subscription.as_ref().map(|subscription| with_subscription(request, subscription, flags));
     let request = completed.as_ref().unwrap_or(request);
     let hold_ms: Option<i64> = request.command.optional("suspendTimeoutMillis")?.filter(|_| flags & MAY_HOLD != 0);
-    let asked = Duration::from_millis(hold_ms.unwrap_or(0).max(0).cast_unsigned());
-    let hold = request.hold_left.unwrap_or(asked).min(HOLD_MAX);
+    let requested_hold = Duration::from_millis(hold_ms.unwrap_or(0).max(0).cast_unsigned());
+    let hold = request.hold_left.unwrap_or(requested_hold).min(HOLD_MAX);
     let until = Instant::now() + hold;
     if !quotas::admit_poll(server, request).await {
         return Ok(response(codes::PULL_NOT_FOUND, offset, offset..offset));
@@ -160,7 +160,7 @@ async fn read(
         pulled = server.broker.pop().pull(pull) => pulled,
     };
     match pulled {
-        Ok(pulled) => found(server, request, queue, offset, &pulled),
+        Ok(pulled) => encode_response(server, request, queue, offset, &pulled),
         Err(BrokerError::OffsetOutOfRange { found, start, end_inclusive }) => {
             let next = Offset(found.clamp(start, end_inclusive.max(start)));
             Ok(response(codes::PULL_OFFSET_MOVED, next, Offset(start)..Offset(end_inclusive)))
@@ -170,7 +170,13 @@ async fn read(
     }
 }
 
-fn found(server: &Server, request: &Request, queue: &Queue, offset: Offset, pulled: &Pulled) -> Result<Command> {
+fn encode_response(
+    server: &Server,
+    request: &Request,
+    queue: &Queue,
+    offset: Offset,
+    pulled: &Pulled,
+) -> Result<Command> {
     let expected_bytes = |record: &Record| record.value.as_ref().map_or(0, Bytes::len) + MESSAGE_OVERHEAD_BYTES;
     let mut body = BytesMut::with_capacity(pulled.records.iter().map(expected_bytes).sum());
     let mut next = pulled.next_offset;

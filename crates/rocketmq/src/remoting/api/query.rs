@@ -33,7 +33,7 @@ const DERIVED_IDS_MAX: i64 = 1_000_000;
 /// Bounds the concurrent searches of the process.
 static SEARCHES: Semaphore = Semaphore::const_new(4);
 
-/// A client asks each broker of the topic and joins the results, so a broker searches only its own queues.
+/// A client queries each broker of the topic and joins the results, so a broker searches only its own queues.
 pub(super) async fn query(server: &Server, request: &Request) -> Result<Command> {
     let (topic, broker_group) = (request.command.text("topic")?, request.broker_group());
     access::require_topic(server, request, AclOperation::Read, topic)?;
@@ -41,8 +41,8 @@ pub(super) async fn query(server: &Server, request: &Request) -> Result<Command>
     queues.retain(|queue| queue.broker_group == broker_group);
     let search = search_of(&request.command, queues.iter().map(|queue| queue.partition).collect())?;
     admit(server, request).await?;
-    let here = || find(server, request, &queues, &search);
-    let response = poll_at_leader(server, request, broker_group, TIME_MAX, here).await?;
+    let serve_locally = || find(server, request, &queues, &search);
+    let response = poll_at_leader(server, request, broker_group, TIME_MAX, serve_locally).await?;
     quotas::charge_poll(server, request, response.body.len());
     Ok(response)
 }
@@ -82,13 +82,13 @@ async fn find(server: &Server, request: &Request, queues: &[Queue], search: &Sea
         };
         return Err(RemotingError::new(codes::QUERY_NOT_FOUND, remark));
     }
-    let located = found
+    let locations = found
         .records
         .iter()
         .filter_map(|(partition, record)| Some((queues.iter().find(|queue| queue.partition == *partition)?, record)));
     // There is no separate index that could lag.
     let response = Command::success().with("indexLastUpdateTimestamp", now().0).with("indexLastUpdatePhyoffset", 0);
-    Ok(response.with_body(encode(request, located)))
+    Ok(response.with_body(encode(request, locations)))
 }
 
 /// Finds a Kafka record by the id that consumers see. That id is a hash of its position and is not stored.
@@ -137,11 +137,11 @@ pub(super) async fn view(server: &Server, request: &Request) -> Result<Command> 
     };
     access::require_topic(server, request, AclOperation::Read, &queue.topic)?;
     admit(server, request).await?;
-    let here = || async {
+    let serve_locally = || async {
         let record = server.broker.pop().message_at(queue.partition, offset).await?.ok_or_else(unknown)?;
         Ok(Command::success().with_body(encode(request, [(&queue, &record)])))
     };
-    let response = at_leader(server, request, queue.broker_group, here).await?;
+    let response = at_leader(server, request, queue.broker_group, serve_locally).await?;
     quotas::charge_poll(server, request, response.body.len());
     Ok(response)
 }

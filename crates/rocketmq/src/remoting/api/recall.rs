@@ -32,16 +32,16 @@ pub(super) async fn recall(server: &Server, request: &Request) -> Result<Command
         queue.ok_or_else(|| RemotingError::new(codes::TOPIC_NOT_EXIST, "the message's topic does not exist"))?;
     access::require_topic(server, request, AclOperation::Write, &queue.topic)?;
     let message_id = message_id.as_str();
-    let here = || async {
+    let serve_locally = || async {
         server.broker.deferred().recall(handle).await?;
         Ok(Command::success().with("msgId", message_id))
     };
-    at_leader(server, request, queue.broker_group, here).await
+    at_leader(server, request, queue.broker_group, serve_locally).await
 }
 
 /// The recall handle of a delayed message.
 pub(super) fn write(queue: &Queue, handle: &DeferredHandle, deliver_at: TimestampMs, message_id: &str) -> String {
-    let (broker, handle) = (broker_name(queue.broker_group), receipt_handle::write_hidden(handle, ""));
+    let (broker, handle) = (broker_name(queue.broker_group), receipt_handle::write_deferred(handle, ""));
     URL_SAFE.encode(format!("v1 {} {broker} {} {message_id} {handle}", queue.topic, deliver_at.0))
 }
 
@@ -49,7 +49,7 @@ pub(super) fn write(queue: &Queue, handle: &DeferredHandle, deliver_at: Timestam
 fn read(text: &str) -> Option<(DeferredHandle, String)> {
     let text = String::from_utf8(URL_SAFE.decode(text).ok()?).ok()?;
     let (message_id, handle) = text.strip_prefix("v1 ")?.splitn(4, ' ').nth(3)?.rsplit_once(' ')?;
-    Some((receipt_handle::read_hidden(handle).ok()?.0, message_id.to_owned()))
+    Some((receipt_handle::read_deferred(handle).ok()?.0, message_id.to_owned()))
 }
 
 #[cfg(test)]

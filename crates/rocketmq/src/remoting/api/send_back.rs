@@ -26,9 +26,9 @@ pub(super) async fn send_back(server: &Server, request: &Request) -> Result<Comm
         delay_level: command.optional("delayLevel")?.unwrap_or(0),
         retries_max: command.optional::<i32>("maxReconsumeTimes")?.and_then(|count| u32::try_from(count).ok()),
     };
-    let here = || async {
+    let serve_locally = || async {
         server.broker.pop().send_back(send_back.clone()).await?;
         Ok(Command::success())
     };
-    at_leader(server, request, queue.broker_group, here).await
+    at_leader(server, request, queue.broker_group, serve_locally).await
 }

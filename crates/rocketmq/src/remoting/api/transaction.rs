@@ -1,4 +1,4 @@
-//! The end of a transaction, and the checks that ask a producer for it.
+//! The end of a transaction, and the checks that query a producer for it.
 //!
 //! All clients name a half message by two numbers: its commit-log offset and its queue offset. They take them from the
 //! response to the send, or from the check. Only Java 5 also names the topic.
@@ -48,11 +48,11 @@ pub(super) async fn end_transaction(server: &Server, request: &Request) -> Resul
     let queue = server.broker.metadata().queue_by_number(partition_number).ok_or_else(unknown)?;
     access::require_topic(server, request, AclOperation::Write, &queue.topic)?;
     let handle = deferred_handle(queue.partition, index, command.field("tranStateTableOffset")?);
-    let here = || async {
+    let serve_locally = || async {
         server.broker.deferred().end_transaction(handle, resolution).await?;
         Ok(Command::success())
     };
-    at_leader(server, request, queue.broker_group, here).await
+    at_leader(server, request, queue.broker_group, serve_locally).await
 }
 
 /// The classic producers of all nodes.
@@ -81,7 +81,7 @@ async fn send_check(server: &Server, check: TransactionCheck) -> Option<(Deferre
 pub(super) struct SendCheck {
     producer_group: String,
     topic: String,
-    /// Selects the producer. It rises with each check of a message, so that all producers get asked.
+    /// Selects the producer. It rises with each check of a message, so that all producers are queried.
     turn: u64,
     command: Command,
 }

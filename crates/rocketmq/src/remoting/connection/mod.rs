@@ -180,8 +180,8 @@ mod tests {
         let unread = Gauge::default();
         let connection = Connection::new(false, unread.clone());
         let large = Command::success().with_body(vec![0_u8; 8 << 20]);
-        let answered: Vec<i32> = (0..9).map(|opaque| connection.respond(opaque, large.clone())).collect();
-        assert_eq!(answered[7..], [codes::SUCCESS, codes::SYSTEM_BUSY]);
+        let response_codes: Vec<i32> = (0..9).map(|opaque| connection.respond(opaque, large.clone())).collect();
+        assert_eq!(response_codes[7..], [codes::SUCCESS, codes::SYSTEM_BUSY]);
         assert_eq!(connection.respond(9, Command::success()), codes::SUCCESS);
         assert!(!connection.notify(request()));
         connection.close();

@@ -125,8 +125,8 @@ fn grpc_message_reaches_classic_consumer_without_gzip() {
     let message = through(hex::decode("1f8b0800000000000203cb48cdc9c957c84090008088f9e511000000").unwrap());
     assert_eq!(shown(&message), "KEYS=k1 k2;TAGS=T;UNIQ_KEY=ID;__BORNHOST=laptop;__SHARDINGKEY=s");
     assert_eq!(&message.body[..], TEXT);
-    let damaged = through(TEXT.to_vec());
-    assert_eq!((&damaged.body[..], damaged.properties["__ENCODING"].as_str()), (TEXT, "GZIP"));
+    let corrupt = through(TEXT.to_vec());
+    assert_eq!((&corrupt.body[..], corrupt.properties["__ENCODING"].as_str()), (TEXT, "GZIP"));
 }
 
 #[test]

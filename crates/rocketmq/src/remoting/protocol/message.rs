@@ -350,7 +350,7 @@ pub(crate) mod tests {
         }
 
         #[test]
-        fn damaged_batch_never_panics(position in 0..58_usize, byte in any::<u8>()) {
+        fn corrupt_batch_never_panics(position in 0..58_usize, byte in any::<u8>()) {
             let mut bytes = encode_batch(&[SentMessage { flag: 0, body: b"body", properties: "a\u{1}b".into() }]).repeat(2);
             bytes[position] = byte;
             let _ = decode_batch(&bytes);

@@ -65,9 +65,9 @@ const REQUESTS_MAX: usize = 4 * CALLS_MAX;
 /// Unwritten bytes above which reading pauses.
 const UNWRITTEN_BYTES_MAX: usize = 4 << 20;
 /// The same for a client that has yet to authenticate.
-const STRANGER_UNWRITTEN_BYTES_MAX: usize = 4 << 10;
+const UNAUTHENTICATED_UNWRITTEN_BYTES_MAX: usize = 4 << 10;
 /// The memory for large frames of clients that have yet to authenticate.
-const STRANGERS_BUDGET_BYTES: usize = 16 << 20;
+const UNAUTHENTICATED_BUDGET_BYTES: usize = 16 << 20;
 /// The memory of the long polls of one connection, and of all connections. A typical pull counts as 5 KiB.
 const POLL_BYTES_MAX: usize = 64 << 20;
 const NODE_POLL_BYTES_MAX: u64 = 512 << 20;
@@ -80,12 +80,12 @@ const FIELD_OVERHEAD_BYTES: usize = 100;
 pub(super) struct Budgets {
     clients: MemoryPool,
     /// A signature covers the body, so a client's first frame is read before it can be checked.
-    strangers: MemoryPool,
+    unauthenticated: MemoryPool,
 }
 
 impl Budgets {
     pub(super) fn new(request_bytes: usize) -> Self {
-        Self { clients: MemoryPool::new(request_bytes), strangers: MemoryPool::new(STRANGERS_BUDGET_BYTES) }
+        Self { clients: MemoryPool::new(request_bytes), unauthenticated: MemoryPool::new(UNAUTHENTICATED_BUDGET_BYTES) }
     }
 }
 
@@ -182,14 +182,14 @@ struct Task<'a, W> {
     /// Its principal is that of the last request.
     origin: Origin,
     /// Whether the client has yet to send a valid signature.
-    is_stranger: bool,
+    is_unauthenticated: bool,
     output: W,
     /// Each future queues its response, and returns the bytes that it counted as.
     requests: FuturesUnordered<BoxFuture<'a, usize>>,
     polls: FuturesUnordered<BoxFuture<'a, usize>>,
     poll_bytes: usize,
     /// When the last request passed authentication.
-    heard_at: Instant,
+    last_seen_at: Instant,
     idle: Pin<Box<Sleep>>,
 }
 
@@ -206,12 +206,12 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
         Self {
             scope,
             origin,
-            is_stranger: scope.connection.requires_signature,
+            is_unauthenticated: scope.connection.requires_signature,
             output,
             requests: FuturesUnordered::new(),
             polls: FuturesUnordered::new(),
             poll_bytes: 0,
-            heard_at: Instant::now(),
+            last_seen_at: Instant::now(),
             idle: Box::pin(sleep(IDLE_TIME_MAX)),
         }
     }
@@ -245,7 +245,7 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
     async fn read_request<R: AsyncRead + Unpin>(&mut self, reader: &mut Reader<R>) -> Result<(), End> {
         let Scope { server, budgets, connection, eviction_guard } = self.scope;
         advance_until(self, Self::has_room).await?;
-        let budget = if self.is_stranger { &budgets.strangers } else { &budgets.clients };
+        let budget = if self.is_unauthenticated { &budgets.unauthenticated } else { &budgets.clients };
         let Frame { mut command, form, bytes, permit } = {
             let read = pin!(read_frame(reader, budget));
             advance_during(self, read).await??
@@ -259,12 +259,12 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
         server.metrics.count_request(metric_index(command.code));
         if let Err(error) = access::authenticate(server, &mut self.origin, connection.requires_signature, &mut command)
         {
-            respond(server, connection, &command, api::name_server::refusal(server, &self.origin, &command, error));
+            respond(server, connection, &command, api::name_server::rejection(server, &self.origin, &command, error));
             return Ok(());
         }
-        self.heard_at = Instant::now();
-        if self.is_stranger && self.origin.session.principal != Principal::Anonymous {
-            self.is_stranger = false;
+        self.last_seen_at = Instant::now();
+        if self.is_unauthenticated && self.origin.session.principal != Principal::Anonymous {
+            self.is_unauthenticated = false;
             eviction_guard.protect(true);
         }
         let bytes = bytes + REQUEST_OVERHEAD_BYTES + command.fields.len() * FIELD_OVERHEAD_BYTES;
@@ -275,7 +275,7 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
         let permit = match permit {
             Some(permit) => permit,
             None => {
-                let budget = if self.is_stranger { &budgets.strangers } else { &budgets.clients };
+                let budget = if self.is_unauthenticated { &budgets.unauthenticated } else { &budgets.clients };
                 let admit = pin!(budget.admit(bytes));
                 advance_during(self, admit).await?
             }
@@ -299,7 +299,7 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
 
     /// The future of the request that was just read. `FuturesUnordered` first polls futures in the order of insertion.
     fn start(&self, command: Command, reservation: Reservation<&'a Gauge>) -> BoxFuture<'a, usize> {
-        let (server, connection, began) = (self.scope.server, self.scope.connection, self.heard_at);
+        let (server, connection, started_at) = (self.scope.server, self.scope.connection, self.last_seen_at);
         let request = Request {
             name: api::name(command.code).unwrap_or_default(),
             command,
@@ -309,7 +309,7 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
         };
         let serve = async move {
             let response = api::handle(server, &request).await.unwrap_or_else(Command::from);
-            server.metrics.count_took(metric_index(request.command.code), began.elapsed());
+            server.metrics.observe_latency(metric_index(request.command.code), started_at.elapsed());
             respond(server, connection, &request.command, response);
             reservation.release()
         };
@@ -324,7 +324,7 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
 
     fn has_room(&self) -> bool {
         let outbox = self.scope.connection.outbox.lock();
-        let bytes_max = if self.is_stranger { STRANGER_UNWRITTEN_BYTES_MAX } else { UNWRITTEN_BYTES_MAX };
+        let bytes_max = if self.is_unauthenticated { UNAUTHENTICATED_UNWRITTEN_BYTES_MAX } else { UNWRITTEN_BYTES_MAX };
         self.requests.len() < REQUESTS_MAX && outbox.bytes() <= bytes_max && !outbox.is_full()
     }
 
@@ -373,7 +373,7 @@ impl<W: AsyncWrite + Unpin> Pipeline for Task<'_, W> {
     fn poll_idle(&mut self, cx: &mut Context<'_>) -> Poll<End> {
         while self.idle.poll_unpin(cx).is_ready() {
             let now = Instant::now();
-            let left = IDLE_TIME_MAX.saturating_sub(now - self.heard_at);
+            let left = IDLE_TIME_MAX.saturating_sub(now - self.last_seen_at);
             match (left.is_zero(), self.is_busy()) {
                 (true, false) => return Poll::Ready(End::Idle),
                 (true, true) => self.idle.as_mut().reset(now + IDLE_TIME_MAX),

@@ -52,7 +52,7 @@ impl RemotingServer {
         self.state.metrics.clone()
     }
 
-    /// The producers that answer transaction checks.
+    /// The producers that respond to transaction checks.
     #[must_use]
     pub fn producers(&self) -> Arc<dyn Producers> {
         Arc::new(RemotingProducers(self.state.clone()))

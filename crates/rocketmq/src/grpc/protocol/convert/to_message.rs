@@ -38,9 +38,9 @@ pub(crate) struct RecordLocation<'a> {
 }
 
 /// Converts a record to a message.
-pub(crate) fn to_message(record: &Record, place: RecordLocation<'_>) -> Message {
+pub(crate) fn to_message(record: &Record, location: RecordLocation<'_>) -> Message {
     let parsed = Headers::of(record);
-    let group = message_group(record, place.is_fifo);
+    let group = message_group(record, location.is_fifo);
     let keys = match (parsed.text(KEYS_HEADER), &record.key) {
         (Some(keys), _) => keys.split(' ').filter(|key| !key.is_empty()).map(str::to_owned).collect(),
         (None, Some(key)) if group.is_none() => text_of(key).into_iter().collect(),
@@ -52,14 +52,14 @@ pub(crate) fn to_message(record: &Record, place: RecordLocation<'_>) -> Message 
     let mut system = SystemProperties {
         tag: parsed.text(TAG_HEADER),
         keys,
-        message_id: parsed.text(MESSAGE_ID_HEADER).unwrap_or_else(|| derived_id(place.partition, record.offset)),
+        message_id: parsed.text(MESSAGE_ID_HEADER).unwrap_or_else(|| derived_id(location.partition, record.offset)),
         body_digest: Some(digest::of(&body)),
         born_timestamp: Some(to_timestamp(parsed.time(BORN_TIME_HEADER).unwrap_or(record.timestamp))),
         born_host: parsed.text(BORN_HOST_HEADER).unwrap_or_default(),
         store_timestamp: Some(to_timestamp(parsed.time(STORE_TIME_HEADER).unwrap_or(record.timestamp))),
-        store_host: parsed.text(STORE_HOST_HEADER).unwrap_or_else(|| place.host.to_owned()),
+        store_host: parsed.text(STORE_HOST_HEADER).unwrap_or_else(|| location.host.to_owned()),
         delivery_timestamp: parsed.time(DELIVER_AT_HEADER).map(to_timestamp),
-        queue_id: i32::try_from(place.partition.partition).unwrap_or(i32::MAX),
+        queue_id: i32::try_from(location.partition.partition).unwrap_or(i32::MAX),
         queue_offset: Some(record.offset.0),
         message_group: group.map(|group| text_of(group).unwrap_or_else(|| STANDARD.encode(group))),
         priority: parsed.text(PRIORITY_HEADER).and_then(|priority| priority.parse().ok()),
@@ -76,7 +76,7 @@ pub(crate) fn to_message(record: &Record, place: RecordLocation<'_>) -> Message 
     system.dead_letter_queue = parsed.text(ORIGIN_TOPIC_HEADER).map(letter);
     let mut user_properties = parsed.properties;
     user_properties.extend(added_properties(&system));
-    Message { topic: Some(place.topic.clone()), user_properties, system_properties: Some(system), body }
+    Message { topic: Some(location.topic.clone()), user_properties, system_properties: Some(system), body }
 }
 
 /// System properties that RocketMQ 5.5.0 shows among the user properties as well.

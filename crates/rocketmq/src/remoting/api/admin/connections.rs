@@ -105,7 +105,7 @@ pub(in crate::remoting) async fn running_info(server: &Server, request: &Request
     let Some((node, _)) = replies.into_iter().find(|(_, identities)| !identities.is_empty()) else {
         return Err(consumer.offline());
     };
-    server.broker.calls().call(node, AskConsumer { consumer, with_stacks }).await
+    server.broker.calls().call(node, QueryConsumer { consumer, with_stacks }).await
 }
 
 /// One member of a consumer group.
@@ -148,15 +148,15 @@ impl Call for FindClients {
     }
 }
 
-/// Asks a consumer on a node for its `ConsumerRunningInfo`.
+/// Queries a consumer on a node for its `ConsumerRunningInfo`.
 #[derive(Clone, Serialize, Deserialize)]
-pub(in crate::remoting) struct AskConsumer {
+pub(in crate::remoting) struct QueryConsumer {
     consumer: Consumer,
     with_stacks: bool,
 }
 
-impl Call for AskConsumer {
-    const NAME: &'static str = "remoting.ask_consumer";
+impl Call for QueryConsumer {
+    const NAME: &'static str = "remoting.query_consumer";
     type Service = Server;
     type Response = Command;
 

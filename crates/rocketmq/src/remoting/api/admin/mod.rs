@@ -1,6 +1,6 @@
 //! The requests of `mqadmin` and of the clients' admin APIs.
 //!
-//! A tool asks every broker and merges the responses, so a broker reports only its own queues. Topics and consumer
+//! A tool queries every broker and merges the responses, so a broker reports only its own queues. Topics and consumer
 //! groups belong to the whole cluster. A tool sends a change to every broker, so each change is idempotent.
 //!
 //! Each request needs the permissions of the matching Kafka request.
@@ -21,7 +21,7 @@ use crate::remoting::protocol::json::{MessageQueue, queue_map};
 use crate::remoting::request::Request;
 use crate::remoting::server_state::Server;
 
-/// The broker of a request that the name server's port cannot answer.
+/// The broker of a request that the name server's port cannot serve.
 fn data_group(server: &Server, request: &Request) -> Result<BrokerGroupId> {
     let group = request.broker_group();
     if !server.broker.metadata().data_groups()?.contains(&group) {

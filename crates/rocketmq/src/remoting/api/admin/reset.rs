@@ -16,7 +16,7 @@ use crate::remoting::routing::at_leader;
 use crate::remoting::server_state::Server;
 use crate::remoting::{access, members};
 
-/// What a request asks for.
+/// The parameters of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Reset {
     /// `None` means all queues of the broker.

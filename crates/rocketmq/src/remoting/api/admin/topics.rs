@@ -26,16 +26,16 @@ const MESSAGE_TYPE: &str = "message.type";
 /// The name server's namespace for the fixed queue lists of ordered topics.
 const ORDER_NAMESPACE: &str = "ORDER_TOPIC_CONFIG";
 
-/// What a request asks of a topic.
+/// The settings of a topic in a request.
 #[derive(Debug, PartialEq, Eq)]
-struct Wanted {
+struct TopicSpec {
     /// On all brokers together.
     partitions: u32,
     /// `None` keeps the type of an existing topic.
     message_type: Option<String>,
 }
 
-impl Wanted {
+impl TopicSpec {
     fn of(command: &Command, brokers: usize) -> Result<Self> {
         let (read, write): (i64, i64) = (command.field("readQueueNums")?, command.field("writeQueueNums")?);
         if read != write {
@@ -90,15 +90,15 @@ fn type_name(message_type: MessageType) -> &'static str {
 pub(in crate::remoting) async fn update(server: &Server, request: &Request) -> Result<Command> {
     let topic = request.command.text("topic")?;
     names::check(topic, "topic", TOPIC_NAME_BYTES_MAX).map_err(RemotingError::invalid)?;
-    let wanted = Wanted::of(&request.command, server.broker.metadata().data_groups()?.len())?;
+    let spec = TopicSpec::of(&request.command, server.broker.metadata().data_groups()?.len())?;
     let is_visible = access::is_topic_allowed(server, &request.origin.session, AclOperation::Describe, topic)
         && server.broker.metadata().topic_head(&TopicRef::Name(topic.to_owned())).is_ok();
     if !is_visible {
         require_on_topic_or_cluster(server, request, AclOperation::Create, topic)?;
-        let message_type = wanted.message_type.as_deref().unwrap_or(type_name(MessageType::Mixed));
+        let message_type = spec.message_type.as_deref().unwrap_or(type_name(MessageType::Mixed));
         let new = NewTopic {
             name: topic.to_owned(),
-            partitions: Some(wanted.partitions.cast_signed()),
+            partitions: Some(spec.partitions.cast_signed()),
             replication_factor: None,
             assignments: Vec::new(),
             configs: vec![(MESSAGE_TYPE.to_owned(), Some(message_type.to_owned()))],
@@ -109,14 +109,14 @@ pub(in crate::remoting) async fn update(server: &Server, request: &Request) -> R
             Some(Err(error)) => return Err(error.into()),
         }
     }
-    change(server, request, topic, wanted).await?;
+    change(server, request, topic, spec).await?;
     Ok(Command::success())
 }
 
 /// Changes what differs in an existing topic. A repeated request changes nothing, and needs no further permission.
-async fn change(server: &Server, request: &Request, topic: &str, wanted: Wanted) -> Result<()> {
+async fn change(server: &Server, request: &Request, topic: &str, spec: TopicSpec) -> Result<()> {
     let name = TopicRef::Name(topic.to_owned());
-    let (head, partitions) = (server.broker.metadata().topic_head(&name)?, wanted.partitions);
+    let (head, partitions) = (server.broker.metadata().topic_head(&name)?, spec.partitions);
     if head.partitions != partitions {
         access::require_topic(server, request, AclOperation::Alter, topic)?;
     }
@@ -126,7 +126,7 @@ async fn change(server: &Server, request: &Request, topic: &str, wanted: Wanted)
             head.partitions
         )));
     }
-    if let Some(message_type) = wanted.message_type.filter(|wanted| wanted != type_name(head.message_type)) {
+    if let Some(message_type) = spec.message_type.filter(|spec| spec != type_name(head.message_type)) {
         access::require_topic(server, request, AclOperation::AlterConfigs, topic)?;
         let edit = ConfigEdit::Changes(vec![ConfigChange::Set(MESSAGE_TYPE.to_owned(), message_type)]);
         server.broker.controller().alter_topic_config(topic.to_owned(), edit, false).await?;
@@ -182,7 +182,7 @@ fn require_on_topic_or_cluster(server: &Server, request: &Request, operation: Ac
     access::require_topic(server, request, operation, topic)
 }
 
-/// `mqadmin` 5 asks for this with every topic's offsets. It says no more than a route, so it needs only DESCRIBE.
+/// `mqadmin` 5 requests this with every topic's offsets. It says no more than a route, so it needs only DESCRIBE.
 pub(in crate::remoting) async fn config(server: &Server, request: &Request) -> Result<Command> {
     let topic = request.command.text("topic")?;
     access::require_topic(server, request, AclOperation::Describe, topic)?;
@@ -222,9 +222,9 @@ mod tests {
     use super::*;
     use crate::remoting::protocol::command::Kind;
 
-    fn wanted(read: i64, write: i64, perm: i64, attributes: &str) -> Result<Wanted> {
+    fn spec(read: i64, write: i64, perm: i64, attributes: &str) -> Result<TopicSpec> {
         let command = Command::new(Kind::Request, 17).with("readQueueNums", read).with("writeQueueNums", write);
-        Wanted::of(&command.with("perm", perm).with("attributes", attributes), 3)
+        TopicSpec::of(&command.with("perm", perm).with("attributes", attributes), 3)
     }
 
     #[test]
@@ -236,19 +236,19 @@ mod tests {
             ("-message.type", Some("MIXED")),
         ] {
             let message_type = message_type.map(str::to_owned);
-            assert_eq!(wanted(4, 4, 6, attributes), Ok(Wanted { partitions: 12, message_type }), "{attributes}");
+            assert_eq!(spec(4, 4, 6, attributes), Ok(TopicSpec { partitions: 12, message_type }), "{attributes}");
         }
     }
 
     #[test]
     fn settings_that_cannot_be_honoured_are_rejected() {
         for (result, expected) in [
-            (wanted(8, 4, 6, ""), "8 read queues and 4 write queues"),
-            (wanted(4, 4, 2, ""), "perm 2"),
-            (wanted(0, 0, 6, ""), "expected 1 to 3333"),
-            (wanted(3_334, 3_334, 6, ""), "expected 1 to 3333"),
-            (wanted(-1, -1, 6, ""), "expected 1 to 3333"),
-            (wanted(4, 4, 6, "+message.type=FIFO,+reserve.time=1"), "\"+reserve.time\" is not supported"),
+            (spec(8, 4, 6, ""), "8 read queues and 4 write queues"),
+            (spec(4, 4, 2, ""), "perm 2"),
+            (spec(0, 0, 6, ""), "expected 1 to 3333"),
+            (spec(3_334, 3_334, 6, ""), "expected 1 to 3333"),
+            (spec(-1, -1, 6, ""), "expected 1 to 3333"),
+            (spec(4, 4, 6, "+message.type=FIFO,+reserve.time=1"), "\"+reserve.time\" is not supported"),
         ] {
             let remark = result.unwrap_err().remark;
             assert!(remark.contains(expected), "{remark}");

@@ -102,7 +102,7 @@ fn queue(topic: &str, broker_group: BrokerGroupId, queue_id: i32) -> MessageQueu
     MessageQueue { broker_name: broker_name(broker_group), queue_id, topic: topic.to_owned() }
 }
 
-/// With `None`, the consumer keeps its queues and soon asks again.
+/// With `None`, the consumer keeps its queues and soon queries again.
 fn response(queues: Option<Vec<MessageQueue>>, mode: Mode) -> Command {
     let assignment = |queue: MessageQueue| json!({ "messageQueue": queue, "mode": mode });
     let assignments: Option<Vec<Value>> = queues.map(|queues| queues.into_iter().map(assignment).collect());

@@ -18,13 +18,13 @@ use crate::remoting::server_state::Server;
 
 pub(in crate::remoting) async fn acknowledge(server: &Server, request: &Request) -> Result<Command> {
     let (consumer, receipt, broker_group) = authorize(server, request)?;
-    let here = || async {
+    let serve_locally = || async {
         for result in server.broker.pop().acknowledge(consumer.clone(), vec![receipt]).await {
             result?;
         }
         Ok(Command::success())
     };
-    at_leader(server, request, broker_group, here).await
+    at_leader(server, request, broker_group, serve_locally).await
 }
 
 /// A push consumer sends this for a failed message, with its retry delay. The response has no room for the new receipt,
@@ -33,7 +33,7 @@ pub(in crate::remoting) async fn change_invisible_time(server: &Server, request:
     let (consumer, receipt, broker_group) = authorize(server, request)?;
     let duration_ms = invisible_ms(&request.command, 0)?;
     let is_suspended = request.command.optional::<bool>("suspend")? == Some(true);
-    let here = || async {
+    let serve_locally = || async {
         if is_suspended {
             server.broker.pop().suspend(consumer.clone(), receipt, duration_ms).await?;
         } else {
@@ -41,7 +41,7 @@ pub(in crate::remoting) async fn change_invisible_time(server: &Server, request:
         }
         Ok(Invisibility { since: now(), duration_ms }.response(codes::SUCCESS))
     };
-    at_leader(server, request, broker_group, here).await
+    at_leader(server, request, broker_group, serve_locally).await
 }
 
 /// Authorizes a request for the topic of its receipt. Also returns the broker group of the message.

@@ -45,8 +45,8 @@ pub(super) async fn send(server: &Server, request: &Request) -> Result<Command> 
     // The rare paths are boxed, so that they do not enlarge the future of every send.
     if let Some(group) = header.topic.strip_prefix(limits::RETRY_TOPIC_PREFIX) {
         let group = group_named(group)?;
-        let here = || resend(server, request, &header, &group);
-        return Box::pin(at_leader(server, request, request.broker_group(), here)).await;
+        let serve_locally = || resend(server, request, &header, &group);
+        return Box::pin(at_leader(server, request, request.broker_group(), serve_locally)).await;
     }
     let queue = match queue::find(server, request, &header)? {
         Some(queue) => queue,

@@ -58,7 +58,7 @@ pub(super) async fn find_missing(server: &Server, request: &Request, header: &Se
         return Ok(queue);
     }
     let (group, id) = (request.broker_group(), header.queue_id.unwrap_or(0));
-    // A producer that was refused may still have a route to the name server's port. Any queue would break its order.
+    // A producer that was rejected may still have a route to the name server's port. Any queue would break its order.
     let is_broker = server.broker.metadata().data_groups()?.contains(&group);
     let is_of_template = has_template && is_broker && id < queues_per_broker(header);
     let substitute = any_of(server.broker.metadata().queues(header.topic)?, group, id).filter(|_| is_of_template);
