@@ -16,7 +16,6 @@ mod error;
 mod filter;
 mod group;
 mod locks;
-mod memory_pool;
 mod metadata;
 mod node;
 mod partition;
@@ -33,12 +32,11 @@ pub use controller::access::UserEdit;
 pub use deferred::DeferredService;
 pub use deferred::{Delayed, Transaction, TransactionState};
 pub use duolog_replication::{
-    Backoff, Call, CallError, CallOptions, CallResult, CallService, Calls, Gathered, Traffic,
+    Backoff, Call, CallError, CallOptions, CallPermit, CallResult, CallService, Calls, Gathered, Traffic,
 };
 pub use error::BrokerError;
 pub use group::GroupCoordinator;
 pub use locks::LockService;
-pub use memory_pool::{MemoryPermit, MemoryPool};
 pub use metadata::authorizer::Authorizer;
 pub use metadata::cache::MetadataCache;
 pub use node::broker::Broker;

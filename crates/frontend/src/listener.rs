@@ -16,22 +16,11 @@ use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use crate::config::{ListenerConfig, TlsMode};
-use crate::handshake::log_refusal;
+use crate::handshake::log_rejection;
+use crate::metrics::ConnectionMetrics;
 
 /// Backoff after a failed accept, so that running out of file descriptors does not cause a busy loop.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
-
-/// Receives the connection events of a listener, for a protocol's metrics.
-pub trait ConnectionObserver: Send + Sync {
-    /// A connection was accepted.
-    fn opened(&self) {}
-    /// An accepted connection was closed.
-    fn closed(&self) {}
-    /// A new connection is closed at the limit, or a connection is evicted for it.
-    fn rejected(&self) {}
-}
-
-impl ConnectionObserver for () {}
 
 /// A listening socket with its settings.
 pub struct Port {
@@ -53,7 +42,7 @@ pub struct Listener {
     protocol: &'static str,
     ports: Vec<Port>,
     connections_max: usize,
-    observer: Arc<dyn ConnectionObserver>,
+    metrics: Arc<ConnectionMetrics>,
     /// Has one token per open connection.
     open: TaskTracker,
     abort: CancellationToken,
@@ -68,16 +57,16 @@ type Slots = Arc<Mutex<BTreeMap<u64, Slot>>>;
 
 struct Slot {
     address: IpAddr,
-    standing: Standing,
+    eviction_guard: EvictionGuard,
     abort: CancellationToken,
     closed: CancellationToken,
 }
 
 /// Whether a connection is safe from eviction. Clones share the state.
 #[derive(Debug, Clone, Default)]
-pub struct Standing(Arc<AtomicBool>);
+pub struct EvictionGuard(Arc<AtomicBool>);
 
-impl Standing {
+impl EvictionGuard {
     /// Protects the connection once its client has authenticated, or ends the protection.
     pub fn protect(&self, is_protected: bool) {
         self.0.store(is_protected, Ordering::Relaxed);
@@ -99,10 +88,10 @@ pub struct Accepted {
 /// Counts a connection as open until it is dropped, even by a panic.
 pub struct ConnectionPermit {
     /// On a listener with authentication, the connection can be evicted until this protects it.
-    pub standing: Standing,
+    pub eviction_guard: EvictionGuard,
     id: u64,
     slots: Slots,
-    observer: Arc<dyn ConnectionObserver>,
+    metrics: Arc<ConnectionMetrics>,
     abort: CancellationToken,
     _token: TaskTrackerToken,
     /// Dropped after the token.
@@ -119,7 +108,7 @@ impl ConnectionPermit {
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         self.slots.lock().remove(&self.id);
-        self.observer.closed();
+        self.metrics.open.dec();
     }
 }
 
@@ -129,13 +118,13 @@ impl Listener {
         protocol: &'static str,
         ports: Vec<Port>,
         connections_max: usize,
-        observer: Arc<dyn ConnectionObserver>,
+        metrics: Arc<ConnectionMetrics>,
     ) -> Self {
         Self {
             protocol,
             ports,
             connections_max,
-            observer,
+            metrics,
             open: TaskTracker::new(),
             abort: CancellationToken::new(),
             slots: Slots::default(),
@@ -158,14 +147,14 @@ impl Listener {
                 Ok((stream, peer)) => {
                     let config = self.ports[index].config.clone();
                     if self.open.len() >= self.connections_max {
-                        self.observer.rejected();
+                        self.metrics.rejected.inc();
                         if !self.evict() {
                             let reason = format!("connection limit reached ({})", self.connections_max);
-                            log_refusal(self.protocol, &config.name, peer, &reason);
+                            log_rejection(self.protocol, &config.name, peer, &reason);
                             continue;
                         }
                         let reason = "connection limit reached: evicted a connection that is not authenticated";
-                        log_refusal(self.protocol, &config.name, peer, &reason);
+                        log_rejection(self.protocol, &config.name, peer, &reason);
                     }
                     let permit = self.permit(peer.ip(), &config);
                     return Accepted { stream, peer, config, permit };
@@ -181,8 +170,8 @@ impl Listener {
     /// Aborts a connection that is not protected. Returns whether there was one.
     fn evict(&mut self) -> bool {
         let mut slots = self.slots.lock();
-        let strangers = slots.iter().filter(|(_, slot)| !slot.standing.0.load(Ordering::Relaxed));
-        let oldest = oldest_of_busiest(strangers.map(|(id, slot)| (*id, slot.address)));
+        let unauthenticated = slots.iter().filter(|(_, slot)| !slot.eviction_guard.0.load(Ordering::Relaxed));
+        let oldest = oldest_of_busiest(unauthenticated.map(|(id, slot)| (*id, slot.address)));
         let Some(slot) = oldest.and_then(|id| slots.remove(&id)) else { return false };
         slot.abort.cancel();
         self.evicted = Some(slot.closed);
@@ -190,20 +179,22 @@ impl Listener {
     }
 
     fn permit(&mut self, address: IpAddr, config: &ListenerConfig) -> ConnectionPermit {
-        self.observer.opened();
+        self.metrics.open.inc();
+        self.metrics.accepted.inc();
         self.next_id += 1;
-        let (id, standing) = (self.next_id, Standing::default());
+        let (id, eviction_guard) = (self.next_id, EvictionGuard::default());
         let (abort, closed) = (self.abort.child_token(), CancellationToken::new());
         if config.requires_credentials || matches!(&config.tls, TlsMode::Required(tls) if tls.requires_certificate()) {
-            let slot = Slot { address, standing: standing.clone(), abort: abort.clone(), closed: closed.clone() };
+            let slot =
+                Slot { address, eviction_guard: eviction_guard.clone(), abort: abort.clone(), closed: closed.clone() };
             self.slots.lock().insert(id, slot);
         }
-        let (slots, observer) = (self.slots.clone(), self.observer.clone());
+        let (slots, metrics) = (self.slots.clone(), self.metrics.clone());
         ConnectionPermit {
-            standing,
+            eviction_guard,
             id,
             slots,
-            observer,
+            metrics,
             abort,
             _token: self.open.token(),
             _closed: closed.drop_guard(),
@@ -256,12 +247,12 @@ mod tests {
             let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let address = socket.local_addr().unwrap();
             let config = Arc::new(ListenerConfig { requires_credentials, ..ListenerConfig::default() });
-            let mut listener = Listener::new("test", vec![Port { socket, config }], 2, Arc::new(()));
+            let mut listener = Listener::new("test", vec![Port { socket, config }], 2, Arc::default());
             let mut open = Vec::new();
             for index in 0..2 {
                 let client = TcpStream::connect(address).await.unwrap();
                 let accepted = listener.accept().await;
-                accepted.permit.standing.protect(index < protected);
+                accepted.permit.eviction_guard.protect(index < protected);
                 open.push((accepted, client));
             }
             let mut late = TcpStream::connect(address).await.unwrap();

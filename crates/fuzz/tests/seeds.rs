@@ -1,11 +1,11 @@
 //! Runs the fuzz targets on their seeds and regression inputs, without libFuzzer.
 
-use duolog_fuzz::{batch, frame, login, recovery, remoting};
+use duolog_fuzz::{batch, batch_seeds, frame, login, recovery, remoting};
 use duolog_kafka::supported_apis;
 
 #[test]
 fn batches() {
-    for (name, input) in batch::seeds() {
+    for (name, input) in batch_seeds::seeds() {
         println!("{name}");
         batch::run(&input);
     }
@@ -58,5 +58,15 @@ fn every_api_has_a_seed() {
     for api in supported_apis() {
         let name = format!("{:?}-{}-", api.key, api.version_max_inclusive);
         assert!(seeds.iter().any(|(seed, _)| seed.starts_with(&name)), "{name}");
+    }
+}
+
+#[test]
+fn frames_reach_the_errors_of_a_follower() {
+    for (api, error) in
+        [("Produce", "NotLeaderOrFollower"), ("Fetch", "NotLeaderOrFollower"), ("JoinGroup", "NotCoordinator")]
+    {
+        let mut seeds = frame::seeds().into_iter().filter(|(name, _)| name.starts_with(api));
+        assert!(seeds.any(|(_, input)| frame::run_on_follower(&input).render().contains(error)), "{api}");
     }
 }

@@ -1,8 +1,10 @@
 //! Metrics of the Kafka front end. See `docs/reference/metrics.md`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_broker::prometheus::{Gauge, Histogram, Indexed, encode};
+use duolog_frontend::metrics::ConnectionMetrics;
 use kafka_protocol::ResponseError;
 use kafka_protocol::error::ParseResponseErrorCode;
 use prometheus_client::metrics::counter::Counter;
@@ -17,15 +19,12 @@ const ERROR_CODES: usize = 160;
 #[derive(Debug, Default)]
 pub struct KafkaMetrics {
     requests: Indexed<Counter, API_COUNT>,
-    took: Indexed<Histogram, API_COUNT>,
+    latency: Indexed<Histogram, API_COUNT>,
     /// Index is the code plus one.
     errors: Indexed<Counter, ERROR_CODES>,
     pub(crate) received_bytes: Counter,
     pub(crate) sent_bytes: Counter,
-    pub(crate) connections: Gauge,
-    pub(crate) connections_accepted: Counter,
-    pub(crate) connections_refused: Counter,
-    pub(crate) connections_broken: Counter,
+    pub(crate) connections: Arc<ConnectionMetrics>,
     pub(crate) logins: Counter,
     pub(crate) logins_failed: Counter,
     pub(crate) sessions_ended: Counter,
@@ -40,8 +39,8 @@ impl KafkaMetrics {
     }
 
     /// Records the time from the end of the request frame until the response is ready.
-    pub(crate) fn count_took(&self, api_index: usize, took: Duration) {
-        self.took.at(api_index).observe(took);
+    pub(crate) fn observe_latency(&self, api_index: usize, latency: Duration) {
+        self.latency.at(api_index).observe(latency);
     }
 
     pub(crate) fn count_error(&self, code: i16) {
@@ -52,29 +51,22 @@ impl KafkaMetrics {
     /// Number of open connections.
     #[must_use]
     pub fn connections(&self) -> u64 {
-        self.connections.get()
+        self.connections.open.get()
     }
 
     /// Registers all metrics. APIs and codes that never occurred have no series.
     pub fn register(&self, registry: &mut Registry) {
         let registry = registry.sub_registry_with_prefix("duolog_kafka");
         registry.register("requests", "Dispatched requests, by API", self.requests.labelled("api", api_name));
-        registry.register("request_seconds", "Request latency, including waits", self.took.labelled("api", api_name));
+        registry.register(
+            "request_seconds",
+            "Request latency, including waits",
+            self.latency.labelled("api", api_name),
+        );
         registry.register("errors", "Returned errors, by Kafka error code", self.errors.labelled("code", code_name));
         registry.register("received_bytes", "Bytes of request frames", self.received_bytes.clone());
         registry.register("sent_bytes", "Bytes of responses", self.sent_bytes.clone());
-        registry.register("connections", "Open connections", self.connections.clone());
-        registry.register("connections_accepted", "Accepted connections", self.connections_accepted.clone());
-        registry.register(
-            "connections_refused",
-            "Connections rejected or evicted at the limit",
-            self.connections_refused.clone(),
-        );
-        registry.register(
-            "connections_broken",
-            "Connections closed by a client error",
-            self.connections_broken.clone(),
-        );
+        self.connections.register(registry);
         registry.register("logins", "Successful SASL logins, including re-authentications", self.logins.clone());
         registry.register("logins_failed", "Failed SASL logins", self.logins_failed.clone());
         registry.register("sessions_ended", "Connections closed by expiry or revocation", self.sessions_ended.clone());
@@ -113,7 +105,7 @@ mod tests {
     fn counters_are_rendered() {
         let metrics = KafkaMetrics::default();
         metrics.count_request(0);
-        metrics.count_took(0, Duration::from_millis(3));
+        metrics.observe_latency(0, Duration::from_millis(3));
         metrics.count_error(ResponseError::NotLeaderOrFollower.code());
         metrics.count_error(30_000);
         metrics.sent_bytes.inc_by(7);

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use duolog_broker::{MemoryPermit, Quota, QuotaLimiter};
+use duolog_broker::{Quota, QuotaLimiter};
+use duolog_frontend::memory_pool::MemoryPermit;
 use duolog_types::{QuotaKind, Session};
 
 use crate::protocol::frame::Frame;
@@ -53,7 +54,7 @@ impl RequestContext {
         let end = (10 + length).min(frame.bytes.len());
         let client_id = frame.bytes.slice(end.min(10)..end);
         let Peer { address, session, is_java, throttle } = peer.clone();
-        Self { header, body_bytes, session, address, is_java, throttle, client_id, permit: Some(frame.admission) }
+        Self { header, body_bytes, session, address, is_java, throttle, client_id, permit: Some(frame.permit) }
     }
 
     /// Takes the memory permit and clears the client id, which references the frame. A handler that can wait long drops

@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
-use kafka_protocol::protocol::{Encodable, StrBytes};
+use kafka_protocol::protocol::Encodable;
 
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 /// Response size after which further items are rejected.
 const RESPONSE_BYTES_MAX: usize = 32 << 20;
@@ -56,7 +56,7 @@ pub(crate) struct ResponseSizeLimit {
 
 impl ResponseSizeLimit {
     /// Returns an error code and message once the response is full.
-    pub(crate) fn rejection(&self, server: &ServerState) -> Option<(i16, Option<StrBytes>)> {
+    pub(crate) fn rejection(&self, server: &ServerState) -> Option<Failure> {
         let is_full = self.used_bytes.load(Ordering::Relaxed) >= RESPONSE_BYTES_MAX;
         is_full.then(|| {
             let message = format!("response limit of {RESPONSE_BYTES_MAX} bytes reached: request fewer items");
@@ -78,12 +78,12 @@ mod tests {
     #[tokio::test]
     async fn items_are_served_in_order_with_bounded_concurrency() {
         let count = 3 * ITEMS_AT_A_TIME + 1;
-        let (begun, finished) = (AtomicUsize::new(0), AtomicUsize::new(0));
-        let (begun, finished) = (&begun, &finished);
+        let (started, finished) = (AtomicUsize::new(0), AtomicUsize::new(0));
+        let (started, finished) = (&started, &finished);
         let process = |item: usize| async move {
-            begun.fetch_add(1, Ordering::Relaxed);
+            started.fetch_add(1, Ordering::Relaxed);
             tokio::task::yield_now().await;
-            let ahead = begun.load(Ordering::Relaxed) - finished.fetch_add(1, Ordering::Relaxed);
+            let ahead = started.load(Ordering::Relaxed) - finished.fetch_add(1, Ordering::Relaxed);
             assert!(ahead <= ITEMS_AT_A_TIME, "{ahead} at a time");
             item
         };

@@ -1,8 +1,10 @@
 //! Metrics of the RocketMQ front ends. See `docs/reference/metrics.md`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_broker::prometheus::{Gauge, Histogram, Indexed, encode};
+use duolog_frontend::metrics::ConnectionMetrics;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
 
@@ -66,17 +68,14 @@ const CODES: [Code; 34] = [
 #[derive(Debug, Default)]
 pub struct RocketmqMetrics {
     requests: Indexed<Counter, { CALLS.len() }>,
-    took: Indexed<Histogram, { CALLS.len() }>,
-    answers: Indexed<Counter, { CODES.len() }>,
+    latency: Indexed<Histogram, { CALLS.len() }>,
+    responses: Indexed<Counter, { CODES.len() }>,
     pub(crate) sent_messages: Counter,
     pub(crate) delivered_messages: Counter,
     pub(crate) forwarded: Counter,
     pub(crate) checks: Counter,
     pub(crate) clients: Gauge,
-    pub(crate) connections: Gauge,
-    pub(crate) connections_accepted: Counter,
-    pub(crate) connections_refused: Counter,
-    pub(crate) connections_broken: Counter,
+    pub(crate) connections: Arc<ConnectionMetrics>,
     pub(crate) requests_bytes: Gauge,
     pub(crate) requests_stalled: Counter,
     pub(crate) requests_crowded_out: Counter,
@@ -88,12 +87,12 @@ impl RocketmqMetrics {
     }
 
     /// Records the time from the request's arrival until the response is ready.
-    pub(crate) fn count_took(&self, call: Call, took: Duration) {
-        self.took.at(call as usize).observe(took);
+    pub(crate) fn observe_latency(&self, call: Call, latency: Duration) {
+        self.latency.at(call as usize).observe(latency);
     }
 
     pub(crate) fn count_response(&self, code: Code) {
-        self.answers.at(CODES.iter().position(|known| *known == code).unwrap_or(0)).inc();
+        self.responses.at(CODES.iter().position(|known| *known == code).unwrap_or(0)).inc();
     }
 
     /// Bytes of in-flight requests.
@@ -105,7 +104,7 @@ impl RocketmqMetrics {
     /// Number of open connections.
     #[must_use]
     pub fn connections(&self) -> u64 {
-        self.connections.get()
+        self.connections.open.get()
     }
 
     /// Number of requests forwarded to the leader.
@@ -120,21 +119,14 @@ impl RocketmqMetrics {
         let code: fn(usize) -> String = |index| CODES[index].as_str_name().to_owned();
         let registry = registry.sub_registry_with_prefix("duolog_rocketmq");
         registry.register("requests", "Received requests, by RPC", self.requests.labelled("call", call));
-        registry.register("request_seconds", "Request latency, including waits", self.took.labelled("call", call));
-        registry.register("answers", "Responses, by status code", self.answers.labelled("code", code));
+        registry.register("request_seconds", "Request latency, including waits", self.latency.labelled("call", call));
+        registry.register("answers", "Responses, by status code", self.responses.labelled("code", code));
         registry.register("sent_messages", "Messages stored by this node", self.sent_messages.clone());
         registry.register("delivered_messages", "Messages delivered by this node", self.delivered_messages.clone());
         registry.register("forwarded_requests", "Requests forwarded to the leader", self.forwarded.clone());
         registry.register("transaction_checks", "Transaction checks sent to producers", self.checks.clone());
         registry.register("clients", "Registered clients", self.clients.clone());
-        registry.register("connections", "Open connections", self.connections.clone());
-        registry.register("connections_accepted", "Accepted connections", self.connections_accepted.clone());
-        registry.register(
-            "connections_refused",
-            "Connections rejected or evicted at the limit",
-            self.connections_refused.clone(),
-        );
-        registry.register("connections_broken", "Connections with a failed handshake", self.connections_broken.clone());
+        self.connections.register(registry);
         registry.register("requests_bytes", "Bytes of in-flight requests", self.requests_bytes.clone());
         registry.register("requests_stalled", "Requests aborted because they stalled", self.requests_stalled.clone());
         registry.register("requests_crowded_out", "Requests rejected for memory", self.requests_crowded_out.clone());
@@ -157,10 +149,10 @@ const OTHER_RESPONSE_CODE: usize = 255;
 /// The counters of the remoting front end; shared by all connections.
 #[derive(Debug)]
 pub struct RemotingMetrics {
-    /// The label of an index of `requests` and `took`.
+    /// The label of an index of `requests` and `latency`.
     request_label: fn(usize) -> String,
     requests: Indexed<Counter, REQUEST_SERIES_MAX>,
-    took: Indexed<Histogram, REQUEST_SERIES_MAX>,
+    latency: Indexed<Histogram, REQUEST_SERIES_MAX>,
     responses: Indexed<Counter, { OTHER_RESPONSE_CODE + 1 }>,
     pub(crate) sent_messages: Counter,
     pub(crate) delivered_messages: Counter,
@@ -168,10 +160,7 @@ pub struct RemotingMetrics {
     pub(crate) checks: Counter,
     pub(crate) received_bytes: Counter,
     pub(crate) sent_bytes: Counter,
-    pub(crate) connections: Gauge,
-    pub(crate) connections_accepted: Counter,
-    pub(crate) connections_refused: Counter,
-    pub(crate) connections_broken: Counter,
+    pub(crate) connections: Arc<ConnectionMetrics>,
     pub(crate) requests_bytes: Gauge,
     /// The node's limit on long polls applies to this value.
     pub(crate) polls_bytes: Gauge,
@@ -184,7 +173,7 @@ impl RemotingMetrics {
         Self {
             request_label,
             requests: Indexed::default(),
-            took: Indexed::default(),
+            latency: Indexed::default(),
             responses: Indexed::default(),
             sent_messages: Counter::default(),
             delivered_messages: Counter::default(),
@@ -192,10 +181,7 @@ impl RemotingMetrics {
             checks: Counter::default(),
             received_bytes: Counter::default(),
             sent_bytes: Counter::default(),
-            connections: Gauge::default(),
-            connections_accepted: Counter::default(),
-            connections_refused: Counter::default(),
-            connections_broken: Counter::default(),
+            connections: Arc::default(),
             requests_bytes: Gauge::default(),
             polls_bytes: Gauge::default(),
             unread_bytes: Gauge::default(),
@@ -207,8 +193,8 @@ impl RemotingMetrics {
     }
 
     /// Records the time from the request's arrival until the response is ready.
-    pub(crate) fn count_took(&self, index: usize, took: Duration) {
-        self.took.at(index).observe(took);
+    pub(crate) fn observe_latency(&self, index: usize, latency: Duration) {
+        self.latency.at(index).observe(latency);
     }
 
     pub(crate) fn count_response(&self, code: i32) {
@@ -225,9 +211,10 @@ impl RemotingMetrics {
         registry.register(
             "request_seconds",
             "Request latency, including waits",
-            self.took.labelled("request", request),
+            self.latency.labelled("request", request),
         );
         registry.register("responses", "Results of requests, by code", self.responses.labelled("code", code));
+        self.connections.register(registry);
         for (name, help, counter) in [
             ("sent_messages", "Messages stored by this node", &self.sent_messages),
             ("delivered_messages", "Messages delivered by this node", &self.delivered_messages),
@@ -235,14 +222,10 @@ impl RemotingMetrics {
             ("transaction_checks", "Transaction checks sent to producers", &self.checks),
             ("received_bytes", "Bytes of frames read from clients", &self.received_bytes),
             ("sent_bytes", "Bytes of frames written to clients", &self.sent_bytes),
-            ("connections_accepted", "Accepted connections", &self.connections_accepted),
-            ("connections_refused", "Connections rejected or evicted at the limit", &self.connections_refused),
-            ("connections_broken", "Connections closed for an error", &self.connections_broken),
         ] {
             registry.register(name, help, counter.clone());
         }
         for (name, help, gauge) in [
-            ("connections", "Open connections", &self.connections),
             ("requests_bytes", "Memory of in-flight requests, without long polls", &self.requests_bytes),
             ("polls_bytes", "Memory of in-flight pulls and pops", &self.polls_bytes),
             ("unread_bytes", "Bytes of frames that wait for a client to read", &self.unread_bytes),
@@ -260,7 +243,7 @@ mod tests {
     fn counters_are_rendered() {
         let metrics = RocketmqMetrics::default();
         metrics.count_request(Call::SyncLiteSubscription);
-        metrics.count_took(Call::AckMessage, Duration::from_millis(3));
+        metrics.observe_latency(Call::AckMessage, Duration::from_millis(3));
         metrics.count_response(Code::MasterPersistenceTimeout);
         metrics.count_response(Code::PaymentRequired);
         metrics.sent_messages.inc_by(7);

@@ -27,14 +27,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use duolog_broker::MemoryPool;
 use duolog_frontend::config::ListenerConfig;
-use duolog_frontend::handshake::{Established, HandshakeError, Stream, establish, log_refusal};
-use duolog_frontend::listener::Standing;
+use duolog_frontend::frame_reader::ReadError;
+use duolog_frontend::handshake::{Established, HandshakeError, Stream, establish, log_rejection};
+use duolog_frontend::listener::Accepted;
+use duolog_frontend::memory_pool::MemoryPool;
+use duolog_frontend::pipeline::{advance_during, advance_until};
 use futures_util::poll;
 use kafka_protocol::messages::ApiKey;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::unconstrained;
 use tokio::time::{Sleep, sleep, timeout};
 use tokio_util::either::Either;
@@ -43,12 +46,12 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::metrics::KafkaMetrics;
 use crate::protocol::api::{OrderingClass, SupportedApi};
-use crate::protocol::frame::{Frame, FrameError, FrameReader};
+use crate::protocol::frame::{Frame, FrameError, Reader, read_frame};
 use crate::protocol::header::RequestHeader;
 use crate::protocol::response::{CloseReason, Response};
 use crate::request_context::Peer;
-use crate::response_budget::{ResponseSlot, ResponseSlotGuard};
-use crate::server::login::{Gate, Reply};
+use crate::response_budget::ResponseSlot;
+use crate::server::login::{Authenticator, Reply};
 use crate::server::registry::{self, Pending};
 use crate::server::response_queue::{Computed, ResponseQueue, Slot, WriteError};
 use crate::server_state::ServerState;
@@ -106,27 +109,26 @@ enum ConnectionError {
 
 /// Serves a connection until the client closes it, violates the protocol, or `stop` is cancelled. After `stop`, pending
 /// responses are written until the caller drops the future.
-pub(crate) async fn run(
-    server: ServerState,
-    budget: MemoryPool,
-    stream: TcpStream,
-    peer: SocketAddr,
-    listener: &ListenerConfig,
-    standing: &Standing,
-    stop: CancellationToken,
-) {
+pub(crate) async fn run(server: ServerState, budget: MemoryPool, accepted: Accepted, stop: CancellationToken) {
+    let Accepted { permit, stream, peer, config: listener } = accepted;
     // Every wake-up polls the token, which takes a lock. A child's lock is not shared with other connections.
     let stop = stop.child_token();
-    let Some(Some((stream, peer, gate))) =
-        stop.run_until_cancelled(Box::pin(open(&server, stream, peer, listener))).await
+    let Some(Some((stream, peer, authenticator))) =
+        stop.run_until_cancelled(Box::pin(open(&server, stream, peer, &listener))).await
     else {
         return;
     };
-    standing.protect(true);
+    permit.eviction_guard.protect(true);
     let result = match stream {
-        Either::Left(tcp) => serve(&server, &budget, gate, tcp.into_split(), &stop).await,
+        Either::Left(tcp) => {
+            let (input, output) = tcp.into_split();
+            serve(&server, &budget, authenticator, input, output, &stop).await
+        }
         // One task uses both halves, so their lock is never contended.
-        Either::Right(tls) => serve(&server, &budget, gate, tokio::io::split(tls), &stop).await,
+        Either::Right(tls) => {
+            let (input, output) = tokio::io::split(tls);
+            serve(&server, &budget, authenticator, input, output, &stop).await
+        }
     };
     if let Err(error) = result {
         log_end(&server, &listener.name, peer, &error);
@@ -139,33 +141,38 @@ async fn open(
     stream: TcpStream,
     peer: SocketAddr,
     listener: &ListenerConfig,
-) -> Option<(Stream, SocketAddr, Gate)> {
-    let refuse = |peer, reason: &dyn std::fmt::Display| {
-        server.metrics.connections_broken.inc();
-        log_refusal("Kafka", &listener.name, peer, reason);
+) -> Option<(Stream, SocketAddr, Authenticator)> {
+    let reject = |peer, reason: &dyn std::fmt::Display| {
+        server.metrics.connections.broken.inc();
+        log_rejection("Kafka", &listener.name, peer, reason);
     };
     let mut client = peer;
     let opening = async {
         let established = establish(stream, peer, listener).await.inspect_err(|error| match error {
             HandshakeError::Silent => {}
-            error => refuse(peer, error),
+            error => reject(peer, error),
         });
         let Established { mut stream, peer, principal } = established.ok()?;
         client = peer;
-        let mut gate = Gate::new(principal, peer, listener.name.clone());
-        gate.log_in(server, &mut stream).await.inspect_err(|refusal| gate.log_refusal(server, refusal)).ok()?;
-        Some((stream, peer, gate))
+        let mut authenticator = Authenticator::new(principal, peer, listener.name.clone());
+        authenticator
+            .log_in(server, &mut stream)
+            .await
+            .inspect_err(|rejection| authenticator.log_rejection(server, rejection))
+            .ok()?;
+        Some((stream, peer, authenticator))
     };
     let limit_ms = server.config.login_timeout_ms;
     let opened = timeout(Duration::from_millis(limit_ms), opening).await;
-    opened.inspect_err(|_| refuse(client, &format!("no handshake and login within {limit_ms} ms"))).ok()?
+    opened.inspect_err(|_| reject(client, &format!("no handshake and login within {limit_ms} ms"))).ok()?
 }
 
 async fn serve(
     server: &ServerState,
     budget: &MemoryPool,
-    gate: Gate,
-    (input, output): (impl AsyncRead + Unpin, impl AsyncWrite + Unpin),
+    authenticator: Authenticator,
+    input: impl AsyncRead + Unpin,
+    output: impl AsyncWrite + Unpin,
     stop: &CancellationToken,
 ) -> Result<(), ConnectionError> {
     let mut responses = ResponseQueue::new(&server.config, &server.metrics, output);
@@ -175,15 +182,15 @@ async fn serve(
     let read = tokio::select! {
         biased;
         () = stop.cancelled() => None,
-        read = read_requests(server, budget, gate, FrameReader::new(input), &mut responses, commits) => Some(read),
+        read = read_requests(server, budget, authenticator, Reader::new(input), &mut responses, commits) => Some(read),
     };
     match read {
-        None => responses.finish().await.map_err(ConnectionError::Write),
+        None => advance_until(&mut responses, ResponseQueue::is_empty).await.map_err(ConnectionError::Write),
         // The client disconnected or was idle too long. Pending responses are dropped.
         Some(Ok(())) => Ok(()),
         Some(Err(error)) => {
             // Still write the responses to earlier requests that finish soon.
-            let _ = timeout(DRAIN_AFTER_ERROR, responses.finish()).await;
+            let _ = timeout(DRAIN_AFTER_ERROR, advance_until(&mut responses, ResponseQueue::is_empty)).await;
             Err(error)
         }
     }
@@ -193,42 +200,43 @@ async fn serve(
 async fn read_requests<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
     server: &ServerState,
     budget: &MemoryPool,
-    mut gate: Gate,
-    mut reader: FrameReader<R>,
+    mut authenticator: Authenticator,
+    mut reader: Reader<R>,
     responses: &mut ResponseQueue<'_, W>,
     mut commits: Commits,
 ) -> Result<(), ConnectionError> {
     let response_slot = ResponseSlot::new();
     let idle_max = Duration::from_millis(server.config.idle_timeout_ms);
+    let frame_time_max = Duration::from_millis(server.config.frame_timeout_ms);
     let mut idle = pin!(sleep(idle_max));
     loop {
         // Backpressure: a client that does not read its responses blocks here.
-        responses.make_room().await?;
+        advance_until(responses, ResponseQueue::has_room).await?;
         if !next_request(&mut reader, responses, idle.as_mut(), idle_max).await? {
             return Ok(());
         }
         let frame = {
             let read = pin!(async {
-                gate.peer.throttle.wait().await;
-                reader.read_frame(budget, server.config.frame_bytes_max, server.config.frame_timeout_ms).await
+                authenticator.peer.throttle.wait().await;
+                read_frame(&mut reader, budget, server.config.frame_bytes_max, frame_time_max).await
             });
-            responses.write_during(read).await??
+            advance_during(responses, read).await??
         };
         server.metrics.received_bytes.inc_by(4 + frame.bytes.len() as u64);
-        if gate.intercepts(server, &frame.bytes)? {
-            let reply = Box::pin(gate.sasl_request(server, &frame.bytes));
-            let Reply(response, close) = responses.write_during(reply).await??;
-            responses.push(Slot::Ready(Ok(Computed { response, place: None })));
+        if authenticator.intercepts(server, &frame.bytes)? {
+            let reply = Box::pin(authenticator.sasl_request(server, &frame.bytes));
+            let Reply(response, close) = advance_during(responses, reply).await??;
+            responses.push(Slot::Ready(Ok(Computed { response, reservation: None })));
             close.map_or(Ok(()), Err)?;
             continue;
         }
         let (header, api) = registry::find(&frame.bytes)?;
         if api.key == ApiKey::Produce {
-            let response = registry::dispatch(server, &gate.peer, header, api, frame)?;
+            let response = registry::dispatch(server, &authenticator.peer, header, api, frame)?;
             responses.push_produce(response).await;
         } else {
-            let begun = pin!(begin(server, &gate.peer, (&response_slot, &mut commits), header, api, frame));
-            let slot = responses.write_during(begun).await??;
+            let starting = pin!(begin(server, &authenticator.peer, &response_slot, &mut commits, header, api, frame));
+            let slot = advance_during(responses, starting).await??;
             responses.push(slot);
         }
     }
@@ -236,7 +244,7 @@ async fn read_requests<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
 
 /// Waits for the first byte of a request. Returns `false` on end of stream or idle timeout.
 async fn next_request<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
-    reader: &mut FrameReader<R>,
+    reader: &mut Reader<R>,
     responses: &mut ResponseQueue<'_, W>,
     mut idle: Pin<&mut Sleep>,
     idle_max: Duration,
@@ -248,9 +256,9 @@ async fn next_request<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
             Poll::Ready(begins) => Poll::Ready(Some(begins)),
             Poll::Pending => idle.as_mut().poll(cx).map(|()| None),
         });
-        let arrival = responses.write_during(arrival).await?;
+        let arrival = advance_during(responses, arrival).await?;
         match arrival {
-            Some(begins) => return begins.map_err(|error| FrameError::Socket(error).into()),
+            Some(begins) => return begins.map_err(|error| FrameError::Read(ReadError::Socket(error)).into()),
             None if responses.is_empty() => return Ok(false),
             // Not idle: the client is waiting for a response.
             None => {}
@@ -262,7 +270,8 @@ async fn next_request<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
 async fn begin(
     server: &ServerState,
     peer: &Peer,
-    (response_slot, commits): (&ResponseSlot, &mut Commits),
+    response_slot: &ResponseSlot,
+    commits: &mut Commits,
     header: RequestHeader,
     api: &SupportedApi,
     frame: Frame,
@@ -272,7 +281,7 @@ async fn begin(
     let taken = if pauses_reading { Some(response_slot.take().await) } else { None };
     let waits = taken.is_none() && (class.is_large() || class == OrderingClass::LongPoll);
     let response_slot = response_slot.clone();
-    let place = async move { if waits { Some(response_slot.take().await) } else { taken } };
+    let slot = async move { if waits { Some(response_slot.take().await) } else { taken } };
     let response = registry::dispatch(server, peer, header, api, frame)?;
     let response = timed(server.metrics.clone(), api.key as usize, response);
     let before = if class.waits_for_commits() { commits.in_flight.clone() } else { Vec::new() };
@@ -295,7 +304,7 @@ async fn begin(
             response = response => response,
         }
     };
-    let mut response = Box::pin(compute(server.clone(), response, place));
+    let mut response = Box::pin(compute(server.clone(), response, slot));
     // Bypass tokio's cooperative budget, so that the first poll takes the request's place in every queue.
     Ok(match poll!(unconstrained(&mut response)) {
         Poll::Ready(response) => Slot::Ready(response),
@@ -306,39 +315,38 @@ async fn begin(
 
 /// Records the request latency.
 async fn timed(metrics: Arc<KafkaMetrics>, api: usize, response: Pending) -> Result<Response, CloseReason> {
-    let began = Instant::now();
+    let started_at = Instant::now();
     let response = response.await;
-    metrics.count_took(api, began.elapsed());
+    metrics.observe_latency(api, started_at.elapsed());
     response
 }
 
 async fn compute(
     server: ServerState,
     response: impl Future<Output = Result<Response, CloseReason>>,
-    place: impl Future<Output = Option<ResponseSlotGuard>>,
+    slot: impl Future<Output = Option<OwnedSemaphorePermit>>,
 ) -> Result<Computed, CloseReason> {
-    let mut place = place.await;
+    let slot = slot.await;
     let response = response.await?;
-    if let (Some(place), Response::Frame(pieces)) = (&mut place, &response) {
-        place.holds(&server.unwritten, pieces.bytes());
-    }
-    Ok(Computed { response, place })
+    let bytes = if let Response::Frame(pieces) = &response { pieces.bytes() } else { 0 };
+    Ok(Computed { response, reservation: slot.map(|slot| server.unwritten.reserve(slot, bytes)) })
 }
 
 fn log_end(server: &ServerState, listener: &str, peer: SocketAddr, error: &ConnectionError) {
     match error {
         // Client disconnects are routine.
-        ConnectionError::Frame(FrameError::Socket(error)) | ConnectionError::Write(WriteError::Socket(error))
+        ConnectionError::Frame(FrameError::Read(ReadError::Socket(error)))
+        | ConnectionError::Write(WriteError::Socket(error))
             if error.kind() != io::ErrorKind::TimedOut =>
         {
             tracing::debug!(%peer, %error, "client disconnected");
         }
         ConnectionError::Frame(FrameError::Tls) => {
-            server.metrics.connections_broken.inc();
-            log_refusal("Kafka", listener, peer, error);
+            server.metrics.connections.broken.inc();
+            log_rejection("Kafka", listener, peer, error);
         }
         error => {
-            server.metrics.connections_broken.inc();
+            server.metrics.connections.broken.inc();
             tracing::warn!(%peer, %error, "connection closed");
         }
     }

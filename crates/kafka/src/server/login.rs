@@ -7,14 +7,17 @@
 //! Until its first login a connection handles one small frame at a time, and takes nothing from the shared memory pool.
 
 use std::fmt::Display;
+use std::future::poll_fn;
 use std::mem;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use duolog_broker::MemoryPool;
-use duolog_frontend::handshake::{Stream, log_refusal};
+use duolog_frontend::frame_reader::ReadError;
+use duolog_frontend::handshake::{Stream, log_rejection};
+use duolog_frontend::memory_pool::MemoryPool;
+use duolog_frontend::write_buffer::WriteBuffer;
 use duolog_security::audit;
 use duolog_security::login::{CREDENTIALS_BYTES_MAX, FAILURE_DELAY, Login, LoginError};
 use duolog_security::sasl::{Mechanism, ServerExchange, Step};
@@ -32,7 +35,7 @@ use crate::protocol::header::RequestHeader;
 use crate::protocol::response::{self, CloseReason, Pieces, Response};
 use crate::request_context::Peer;
 use crate::server::registry;
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 /// Largest frame before the first login: a SASL message and its request header.
 const FRAME_BYTES_MAX: usize = CREDENTIALS_BYTES_MAX + 1_024;
@@ -42,7 +45,7 @@ const REAUTHENTICATION_PAUSE: Duration = Duration::from_secs(1);
 const USER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The authentication state of a connection.
-pub(super) struct Gate {
+pub(super) struct Authenticator {
     /// Anonymous until the first login.
     pub(super) peer: Peer,
     address: SocketAddr,
@@ -65,7 +68,7 @@ enum State {
         is_raw: bool,
     },
     /// The client was told that its token is invalid. Its next message gets the error code.
-    Refused {
+    Rejected {
         mechanism: Mechanism,
         is_raw: bool,
     },
@@ -77,14 +80,14 @@ pub(super) struct Reply(pub(super) Response, pub(super) Option<CloseReason>);
 
 /// Why the first login did not complete.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Refusal {
+pub(super) enum LoginFailure {
     #[error(transparent)]
     Frame(#[from] FrameError),
     #[error(transparent)]
     Closed(#[from] CloseReason),
 }
 
-impl Gate {
+impl Authenticator {
     /// Without a principal, the connection must [`log_in`](Self::log_in).
     pub(super) fn new(principal: Option<Principal>, address: SocketAddr, listener: Arc<str>) -> Self {
         let state = if principal.is_some() { State::Serving } else { State::Handshake };
@@ -103,14 +106,17 @@ impl Gate {
     }
 
     /// Serves ApiVersions and SASL until the connection has a principal. The caller limits the duration.
-    pub(super) async fn log_in(&mut self, server: &ServerState, stream: &mut Stream) -> Result<(), Refusal> {
+    pub(super) async fn log_in(&mut self, server: &ServerState, stream: &mut Stream) -> Result<(), LoginFailure> {
         while !matches!(self.state, State::Serving) {
             let bytes = read_small_frame(stream).await?;
             server.metrics.received_bytes.inc_by(4 + bytes.len() as u64);
             let Reply(response, close) = self.before_login(server, bytes).await?;
             if let Some(pieces) = response.now()? {
                 server.metrics.sent_bytes.inc_by(pieces.bytes() as u64);
-                pieces.write_to(stream, server.config.write_timeout_ms).await.map_err(FrameError::Socket)?;
+                let mut buffer = WriteBuffer::default();
+                buffer.extend(pieces.0);
+                let stall_max = Duration::from_millis(server.config.write_timeout_ms);
+                poll_fn(|cx| buffer.poll_write(cx, stream, stall_max)).await.map_err(FrameError::from)?;
             }
             close.map_or(Ok(()), Err)?;
         }
@@ -118,7 +124,7 @@ impl Gate {
     }
 
     async fn before_login(&mut self, server: &ServerState, bytes: Bytes) -> Result<Reply, CloseReason> {
-        if let State::Exchange { is_raw: true, .. } | State::Refused { is_raw: true, .. } = self.state {
+        if let State::Exchange { is_raw: true, .. } | State::Rejected { is_raw: true, .. } = self.state {
             let message = self.step(server, &bytes).await?.map_err(CloseReason)?;
             return Ok(Reply(Response::Frame(Pieces::framed(BytesMut::zeroed(4), [message])?), None));
         }
@@ -126,7 +132,7 @@ impl Gate {
         if api.key != ApiKey::ApiVersions || !matches!(self.state, State::Handshake) {
             return self.sasl_request(server, &bytes).await;
         }
-        let frame = Frame { bytes, admission: MemoryPool::new(0).admit(0).await };
+        let frame = Frame { bytes, permit: MemoryPool::new(0).admit(0).await };
         Ok(Reply(registry::dispatch(server, &self.peer, header, api, frame)?.await?, None))
     }
 
@@ -220,7 +226,7 @@ impl Gate {
             _ => (ResponseError::IllegalSaslState, "the client sent SaslHandshake during a SASL exchange"),
         };
         self.record_failure(server, name, None, reason);
-        (response.with_error_code(server.rejection(code, "").0), Some(CloseReason(reason.to_owned())))
+        (response.with_error_code(server.rejection(code, "").code), Some(CloseReason(reason.to_owned())))
     }
 
     async fn authenticate(
@@ -239,7 +245,7 @@ impl Gate {
             Err(reason) => {
                 let code =
                     if is_early { ResponseError::IllegalSaslState } else { ResponseError::SaslAuthenticationFailed };
-                let (code, message) = server.rejection(code, reason.clone());
+                let Failure { code, message } = server.rejection(code, reason.clone());
                 Ok((response.with_error_code(code).with_error_message(message), Some(CloseReason(reason))))
             }
         }
@@ -254,7 +260,7 @@ impl Gate {
             |name: &str| server.broker.authorizer().user(name).map_err(|_| "this node is loading its users".to_owned());
         let (mechanism, exchange, is_raw) = match mem::replace(&mut self.state, State::Handshake) {
             State::Exchange { mechanism, exchange, is_raw } => (mechanism, exchange, is_raw),
-            State::Refused { mechanism, .. } => return Ok(Err(invalid_credentials(mechanism).await)),
+            State::Rejected { mechanism, .. } => return Ok(Err(invalid_credentials(mechanism).await)),
             State::Handshake | State::Serving => {
                 return Ok(Err("expected SaslHandshake before SaslAuthenticate".to_owned()));
             }
@@ -273,7 +279,7 @@ impl Gate {
         let LoginError::Rejected { user, reason } = &error else { return Err(CloseReason(error.to_string())) };
         self.record_failure(server, mechanism.name(), user.as_deref(), reason);
         let Some(challenge) = challenge else { return Ok(Err(invalid_credentials(mechanism).await)) };
-        self.state = State::Refused { mechanism, is_raw };
+        self.state = State::Rejected { mechanism, is_raw };
         Ok(Ok(challenge.into()))
     }
 
@@ -300,16 +306,16 @@ impl Gate {
     }
 
     /// Logs why the first login did not complete.
-    pub(super) fn log_refusal(&self, server: &ServerState, refusal: &Refusal) {
-        if let Refusal::Frame(FrameError::Socket(_) | FrameError::HalfFrame) = refusal {
+    pub(super) fn log_rejection(&self, server: &ServerState, rejection: &LoginFailure) {
+        if let LoginFailure::Frame(FrameError::Read(ReadError::Socket(_) | ReadError::HalfFrame)) = rejection {
             return tracing::debug!(peer = %self.address, "client disconnected before it authenticated");
         }
-        server.metrics.connections_broken.inc();
-        log_refusal("Kafka", &self.peer.session.listener, self.address, refusal);
+        server.metrics.connections.broken.inc();
+        log_rejection("Kafka", &self.peer.session.listener, self.address, rejection);
     }
 }
 
-/// The one answer to all wrong credentials, after a delay.
+/// The one response to all wrong credentials, after a delay.
 async fn invalid_credentials(mechanism: Mechanism) -> String {
     sleep(FAILURE_DELAY).await;
     format!("Authentication failed: invalid credentials for SASL mechanism {mechanism}")
@@ -320,5 +326,5 @@ async fn read_small_frame(stream: &mut Stream) -> Result<Bytes, FrameError> {
     let length = frame::checked_length(stream.read_i32().await?, 0, FRAME_BYTES_MAX)?;
     let mut bytes = Vec::with_capacity(length.min(1_024));
     stream.take(length as u64).read_to_end(&mut bytes).await?;
-    if bytes.len() == length { Ok(bytes.into()) } else { Err(FrameError::HalfFrame) }
+    if bytes.len() == length { Ok(bytes.into()) } else { Err(ReadError::HalfFrame.into()) }
 }

@@ -8,8 +8,9 @@ mod response_queue;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_broker::{Broker, MemoryPool};
-use duolog_frontend::listener::{Accepted, ConnectionObserver, Listener, Port};
+use duolog_broker::Broker;
+use duolog_frontend::listener::{Listener, Port};
+use duolog_frontend::memory_pool::MemoryPool;
 use futures_util::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 
@@ -44,30 +45,11 @@ impl KafkaServer {
             let config = &self.state.config;
             let grace = Duration::from_millis(config.shutdown_grace_ms);
             let stop = CancellationToken::new();
-            let serve_connection = |Accepted { stream, peer, config, permit }| {
-                let (server, budget, stop) = (self.state.clone(), self.budget.clone(), stop.clone());
-                async move {
-                    connection::run(server, budget, stream, peer, &config, &permit.standing, stop).await;
-                    drop(permit);
-                }
-            };
-            let listener = Listener::new("Kafka", ports, config.connections_max, self.metrics());
+            let serve_connection =
+                |accepted| connection::run(self.state.clone(), self.budget.clone(), accepted, stop.clone());
+            let listener =
+                Listener::new("Kafka", ports, config.connections_max, self.state.metrics.connections.clone());
             listener.serve(shutdown, &stop, grace, serve_connection).await;
         })
-    }
-}
-
-impl ConnectionObserver for KafkaMetrics {
-    fn opened(&self) {
-        self.connections.inc();
-        self.connections_accepted.inc();
-    }
-
-    fn closed(&self) {
-        self.connections.dec();
-    }
-
-    fn rejected(&self) {
-        self.connections_refused.inc();
     }
 }

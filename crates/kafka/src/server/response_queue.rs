@@ -1,6 +1,6 @@
 //! The responses of a connection, from the start of their requests until they are written.
 //!
-//! The queue has no task. It advances only inside its async methods, so a connection must do all its waiting in them.
+//! The queue has no task. It advances as the connection's [`Pipeline`].
 //! Each step polls every pending produce. A produce therefore completes, and releases its memory permit, even while an
 //! earlier response or the socket blocks.
 
@@ -9,8 +9,11 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
+use duolog_frontend::memory_pool::Reservation;
+use duolog_frontend::pipeline::Pipeline;
+use duolog_frontend::write_buffer::WriteBuffer;
 use kafka_protocol::messages::ApiKey;
 use tokio::io::AsyncWrite;
 use tokio::task::{JoinHandle, unconstrained};
@@ -18,8 +21,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::config::KafkaConfig;
 use crate::metrics::KafkaMetrics;
-use crate::protocol::response::{CloseReason, Pieces, Response, StallTimer};
-use crate::response_budget::ResponseSlotGuard;
+use crate::protocol::response::{CloseReason, Response};
 use crate::server::registry::Pending;
 
 /// The unwritten responses of a connection, in request order. After an error it is empty.
@@ -27,7 +29,8 @@ pub(super) struct ResponseQueue<'a, W> {
     config: &'a KafkaConfig,
     metrics: &'a KafkaMetrics,
     output: W,
-    /// The responses before `slots`.
+    buffer: WriteBuffer,
+    /// The responses in `buffer`, which precede `slots`.
     writing: Option<Writing>,
     slots: VecDeque<Slot>,
 }
@@ -35,7 +38,7 @@ pub(super) struct ResponseQueue<'a, W> {
 /// An entry in the queue.
 pub(super) enum Slot {
     Ready(Result<Computed, CloseReason>),
-    Produce { response: Pending, began: Instant },
+    Produce { response: Pending, started_at: Instant },
     Task(AbortOnDropHandle<Result<Computed, CloseReason>>),
     NonCancellable(JoinHandle<Result<Computed, CloseReason>>),
 }
@@ -43,15 +46,13 @@ pub(super) enum Slot {
 /// A response. For long-poll and large APIs it also holds the connection's response slot.
 pub(super) struct Computed {
     pub(super) response: Response,
-    pub(super) place: Option<ResponseSlotGuard>,
+    pub(super) reservation: Option<Reservation>,
 }
 
 /// Consecutive responses that are written together.
 struct Writing {
-    pieces: Pieces,
     response_count: usize,
-    stall: StallTimer,
-    _place: Option<ResponseSlotGuard>,
+    _reservation: Option<Reservation>,
 }
 
 /// Reason why no further response is written.
@@ -65,7 +66,7 @@ pub(super) enum WriteError {
 
 impl<'a, W: AsyncWrite + Unpin> ResponseQueue<'a, W> {
     pub(super) fn new(config: &'a KafkaConfig, metrics: &'a KafkaMetrics, output: W) -> Self {
-        Self { config, metrics, output, writing: None, slots: VecDeque::new() }
+        Self { config, metrics, output, buffer: WriteBuffer::default(), writing: None, slots: VecDeque::new() }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -78,7 +79,7 @@ impl<'a, W: AsyncWrite + Unpin> ResponseQueue<'a, W> {
 
     /// Polls a produce for the first time, and appends it. Never waits.
     pub(super) async fn push_produce(&mut self, response: Pending) {
-        let (mut slot, metrics) = (Slot::Produce { response, began: Instant::now() }, self.metrics);
+        let (mut slot, metrics) = (Slot::Produce { response, started_at: Instant::now() }, self.metrics);
         // Bypass tokio's cooperative budget. Once it is used up, a broker channel returns Pending without taking the
         // batch, which would reorder produce requests.
         unconstrained(poll_fn(|cx| {
@@ -89,71 +90,17 @@ impl<'a, W: AsyncWrite + Unpin> ResponseQueue<'a, W> {
         self.push(slot);
     }
 
-    /// Writes responses until `future` resolves.
-    ///
-    /// # Cancel safety
-    /// The queue keeps its progress.
-    pub(super) async fn write_during<F: Future + Unpin>(&mut self, mut future: F) -> Result<F::Output, WriteError> {
-        let mut has_waited = false;
-        poll_fn(|cx| -> Poll<Result<F::Output, WriteError>> {
-            // The queue goes first after a wake-up, so that a busy reader cannot starve it. Otherwise it goes last, so
-            // that a burst of requests does not poll it once per request.
-            if has_waited {
-                self.advance(cx)?;
-            }
-            if let Poll::Ready(output) = Pin::new(&mut future).poll(cx) {
-                return Poll::Ready(Ok(output));
-            }
-            if !has_waited {
-                has_waited = true;
-                self.advance(cx)?;
-            }
-            Poll::Pending
-        })
-        .await
-    }
-
-    /// Writes responses until the queue has room for another.
-    pub(super) async fn make_room(&mut self) -> Result<(), WriteError> {
-        poll_fn(|cx| -> Poll<Result<(), WriteError>> {
-            if self.is_full() {
-                self.advance(cx)?;
-            }
-            if self.is_full() { Poll::Pending } else { Poll::Ready(Ok(())) }
-        })
-        .await
-    }
-
-    /// Writes all responses.
-    pub(super) async fn finish(&mut self) -> Result<(), WriteError> {
-        poll_fn(|cx| -> Poll<Result<(), WriteError>> {
-            self.advance(cx)?;
-            if self.is_empty() { Poll::Ready(Ok(())) } else { Poll::Pending }
-        })
-        .await
-    }
-
     /// The limit applies to the responses behind the first.
-    fn is_full(&self) -> bool {
+    pub(super) fn has_room(&self) -> bool {
         let writing = self.writing.as_ref().map_or(0, |writing| writing.response_count);
-        writing + self.slots.len() > self.config.pending_responses_max.max(1)
-    }
-
-    /// Makes all progress that is possible now. The task is woken when more is possible.
-    fn advance(&mut self, cx: &mut Context<'_>) -> Result<(), WriteError> {
-        for slot in &mut self.slots {
-            slot.poll_produce(cx, self.metrics);
-        }
-        let Poll::Ready(Err(error)) = self.poll_write(cx) else { return Ok(()) };
-        self.writing = None;
-        self.slots.clear();
-        Err(error)
+        writing + self.slots.len() <= self.config.pending_responses_max.max(1)
     }
 
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), WriteError>> {
         loop {
-            if let Some(writing) = &mut self.writing {
-                ready!(writing.pieces.poll_write_to(cx, &mut self.output, &mut writing.stall))?;
+            if self.writing.is_some() {
+                let stall_max = Duration::from_millis(self.config.write_timeout_ms);
+                ready!(self.buffer.poll_write(cx, &mut self.output, stall_max))?;
                 self.writing = None;
             }
             let Some(mut slot) = self.slots.pop_front() else { return Poll::Ready(Ok(())) };
@@ -170,12 +117,15 @@ impl<'a, W: AsyncWrite + Unpin> ResponseQueue<'a, W> {
 
     /// Starts to write a response, together with the complete frames that follow it. A [`Response::Late`] never
     /// follows, because it must be built after the earlier responses are written.
-    fn begin_writing(&mut self, Computed { response, place }: Computed) -> Result<(), CloseReason> {
-        let Some(mut pieces) = response.now()? else { return Ok(()) };
+    fn begin_writing(&mut self, Computed { response, reservation }: Computed) -> Result<(), CloseReason> {
+        let Some(pieces) = response.now()? else { return Ok(()) };
+        self.buffer.extend(pieces.0);
         let mut response_count = 1;
         while let Some(slot) = self.slots.pop_front() {
             match slot {
-                Slot::Ready(Ok(Computed { response: Response::Frame(next), place: None })) => pieces.append(next),
+                Slot::Ready(Ok(Computed { response: Response::Frame(next), reservation: None })) => {
+                    self.buffer.extend(next.0)
+                }
                 other => {
                     self.slots.push_front(other);
                     break;
@@ -183,20 +133,34 @@ impl<'a, W: AsyncWrite + Unpin> ResponseQueue<'a, W> {
             }
             response_count += 1;
         }
-        self.metrics.sent_bytes.inc_by(pieces.bytes() as u64);
-        let stall = StallTimer::new(self.config.write_timeout_ms);
-        self.writing = Some(Writing { pieces, response_count, stall, _place: place });
+        self.metrics.sent_bytes.inc_by(self.buffer.bytes() as u64);
+        self.writing = Some(Writing { response_count, _reservation: reservation });
         Ok(())
+    }
+}
+
+impl<W: AsyncWrite + Unpin> Pipeline for ResponseQueue<'_, W> {
+    type Error = WriteError;
+
+    fn advance(&mut self, cx: &mut Context<'_>) -> Result<(), WriteError> {
+        for slot in &mut self.slots {
+            slot.poll_produce(cx, self.metrics);
+        }
+        let Poll::Ready(Err(error)) = self.poll_write(cx) else { return Ok(()) };
+        self.writing = None;
+        self.buffer = WriteBuffer::default();
+        self.slots.clear();
+        Err(error)
     }
 }
 
 impl Slot {
     /// Makes the slot ready if it is a produce that has completed.
     fn poll_produce(&mut self, cx: &mut Context<'_>, metrics: &KafkaMetrics) {
-        let Self::Produce { response, began } = self else { return };
+        let Self::Produce { response, started_at } = self else { return };
         let Poll::Ready(result) = response.as_mut().poll(cx) else { return };
-        metrics.count_took(ApiKey::Produce as usize, began.elapsed());
-        *self = Self::Ready(result.map(|response| Computed { response, place: None }));
+        metrics.observe_latency(ApiKey::Produce as usize, started_at.elapsed());
+        *self = Self::Ready(result.map(|response| Computed { response, reservation: None }));
     }
 
     /// Makes the slot ready if it is a task that has ended.

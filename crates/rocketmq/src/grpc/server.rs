@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_broker::Broker;
-use duolog_frontend::handshake::log_refusal;
-use duolog_frontend::listener::{Accepted, ConnectionObserver, Listener, Port};
+use duolog_frontend::handshake::log_rejection;
+use duolog_frontend::listener::{Accepted, Listener, Port};
 use futures_util::future::BoxFuture;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -16,13 +16,13 @@ use tonic::transport::Server;
 use crate::common::transaction_checks::Producers;
 use crate::config::RocketmqConfig;
 use crate::grpc::auth::access::admit;
-use crate::grpc::clients::transaction_check;
 use crate::grpc::handshake::{self, Connection};
 use crate::grpc::limits::request_budget::{Budgeted, Budgets};
 use crate::grpc::limits::response_budget;
 use crate::grpc::routing::forward::Forwarded;
 use crate::grpc::server_state::ServerState;
 use crate::grpc::service::Service;
+use crate::grpc::transaction_check;
 use crate::metrics::RocketmqMetrics;
 use crate::proto::messaging_service_server::MessagingServiceServer;
 
@@ -35,7 +35,7 @@ const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
 /// Maximum size of a request's metadata.
 const METADATA_BYTES_MAX: u32 = 16 << 10;
 /// Connections that finished the handshake and wait to be served.
-const BEGUN_MAX: usize = 64;
+const ESTABLISHED_MAX: usize = 64;
 /// Pause between two scans for expired clients.
 const EXPIRY_PAUSE: Duration = Duration::from_secs(5);
 
@@ -73,32 +73,18 @@ impl RocketmqServer {
             let service = Arc::new(server.clone());
             server.broker.calls().register::<transaction_check::RelayCheck>(&service);
             server.broker.calls().register::<Forwarded>(&service);
-            let (begun, incoming) = mpsc::channel(BEGUN_MAX);
+            let (established, incoming) = mpsc::channel(ESTABLISHED_MAX);
             let mut tasks = JoinSet::new();
             tasks.spawn(serve_http2(server.clone(), incoming));
             tasks.spawn(expire_clients(server.clone()));
             tasks.spawn(response_budget::run(server.responses.clone(), server.stop.clone()));
             let grace = Duration::from_millis(server.config.shutdown_grace_ms);
-            let listener = Listener::new("RocketMQ", ports, server.config.connections_max, self.metrics());
-            let begin = |accepted| begin_connection(server.clone(), accepted, begun.clone());
+            let listener =
+                Listener::new("RocketMQ", ports, server.config.connections_max, self.state.metrics.connections.clone());
+            let begin = |accepted| begin_connection(server.clone(), accepted, established.clone());
             // `join_all` resumes the panic of a task as soon as it occurs.
             tokio::join!(listener.serve(shutdown, &server.stop, grace, begin), tasks.join_all());
         })
-    }
-}
-
-impl ConnectionObserver for RocketmqMetrics {
-    fn opened(&self) {
-        self.connections.inc();
-        self.connections_accepted.inc();
-    }
-
-    fn closed(&self) {
-        self.connections.dec();
-    }
-
-    fn rejected(&self) {
-        self.connections_refused.inc();
     }
 }
 
@@ -112,17 +98,17 @@ async fn expire_clients(server: ServerState) {
 }
 
 /// Performs the handshake and passes the connection to the HTTP/2 server. A shutdown does not wait for a handshake.
-async fn begin_connection(server: ServerState, accepted: Accepted, begun: mpsc::Sender<io::Result<Connection>>) {
+async fn begin_connection(server: ServerState, accepted: Accepted, established: mpsc::Sender<io::Result<Connection>>) {
     let limit = Duration::from_millis(server.config.handshake_timeout_ms);
     let (peer, listener) = (accepted.peer, accepted.config.name.clone());
     let begin = async {
         match handshake::begin(accepted, limit).await {
             // Sending fails only if the front end has stopped.
-            Ok(connection) => drop(begun.send(Ok(connection)).await),
+            Ok(connection) => drop(established.send(Ok(connection)).await),
             Err(error) if error.is_silent() => {}
             Err(error) => {
-                server.metrics.connections_broken.inc();
-                log_refusal("RocketMQ", &listener, peer, &error);
+                server.metrics.connections.broken.inc();
+                log_rejection("RocketMQ", &listener, peer, &error);
             }
         }
     };

@@ -10,7 +10,7 @@ use crate::telemetry::due_check;
 use duolog_rocketmq::proto::*;
 use duolog_rocketmq::{RocketmqConfig, transaction_id};
 use duolog_test_broker::eventually;
-use duolog_types::partition_of_message_group;
+use duolog_types::{TopicPartition, partition_of_message_group};
 
 async fn send(client: &mut Client, messages: Vec<Message>) -> Vec<Code> {
     let sent = client.send_message(SendMessageRequest { messages }).await.unwrap().into_inner();
@@ -139,6 +139,27 @@ async fn push_consumer_gets_failed_message_after_backoff() {
 }
 
 #[tokio::test]
+async fn follower_serves_offsets() {
+    let (_nodes, mut client) = cluster("t", "NORMAL", &[0, 0]).await;
+    assert_eq!(send(&mut client, vec![message("t", "01A", 0)]).await, [Code::Ok]);
+    let queue = |id| Some(MessageQueue { topic: resource("t"), id, ..MessageQueue::default() });
+    let get = async |client: &mut Client, id| {
+        let response = client
+            .get_offset(GetOffsetRequest { group: resource("g"), message_queue: queue(id) })
+            .await
+            .unwrap()
+            .into_inner();
+        (code(&response.status), response.offset)
+    };
+    assert_eq!(get(&mut client, 0).await.0, Code::OffsetNotFound);
+    let mut query = QueryOffsetRequest { message_queue: queue(0), ..QueryOffsetRequest::default() };
+    query.set_query_offset_policy(QueryOffsetPolicy::End);
+    let offset = client.query_offset(query).await.unwrap().into_inner().offset;
+    client.update_offset(UpdateOffsetRequest { group: resource("g"), message_queue: queue(0), offset }).await.unwrap();
+    assert_eq!([get(&mut client, 1).await, get(&mut client, 0).await], [(Code::Ok, 0), (Code::Ok, 1)]);
+}
+
+#[tokio::test]
 async fn failover_only_delays_request() {
     let ([leader, follower], mut client) = cluster("t", "NORMAL", &[0]).await;
     let broker = leader.stop().await;
@@ -161,6 +182,25 @@ async fn request_without_leader_ends_before_deadline() {
     let recalled = client.recall_message(RecallMessageRequest { topic: resource("t"), recall_handle }).await;
     assert_eq!(code(&recalled.unwrap().into_inner().status), Code::HaNotAvailable);
     assert!((100..10_000).contains(&started_at.elapsed().as_millis()), "{:?}", started_at.elapsed());
+}
+
+#[tokio::test]
+async fn request_for_known_topic_without_leader_is_retried_until_deadline() {
+    let nodes = start_with::<2>(RocketmqConfig { retry_ms: 600, ..config() }).await;
+    create_topic(&nodes, "t", "NORMAL", &[0]);
+    let [leader, follower] = nodes;
+    drop(leader.stop().await);
+    let partition = TopicPartition { topic: follower.broker.topic_id("t"), partition: 0 };
+    eventually("the partition has no leader", || follower.broker.metadata().leader(partition) == Ok(None)).await;
+    let mut client = follower.client("c@1").await;
+    let started_at = Instant::now();
+    assert_eq!(send(&mut client, vec![message("t", "01A", 0)]).await, [Code::HaNotAvailable]);
+    let send_time = started_at.elapsed();
+    assert_eq!(receive(&mut client, "t", -1, "node-0").await.0, Code::HaNotAvailable);
+    for time in [send_time, started_at.elapsed() - send_time] {
+        assert!((300..10_000).contains(&time.as_millis()), "{time:?}");
+    }
+    assert_eq!(follower.metrics.forwarded(), 0);
 }
 
 #[tokio::test]

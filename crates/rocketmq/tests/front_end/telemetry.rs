@@ -48,7 +48,7 @@ impl Stream {
     pub async fn exchange(&mut self, settings: Settings) -> TelemetryCommand {
         let command = TelemetryCommand { status: None, command: Some(Command::Settings(settings)) };
         self.to_node.send(command).await.unwrap();
-        self.next().await.expect("an answer")
+        self.next().await.expect("a response")
     }
 }
 
@@ -86,13 +86,13 @@ async fn settings_are_served_for_each_kind_of_client() {
     node.broker.create_topic("f", 1, &[("message.type", "FIFO")]);
     let mut client = node.client("c@1").await;
     let mut stream = Stream::open(&mut client).await;
-    let told = settings(stream.exchange(producer(&["n"])).await);
-    assert_eq!(told.backoff_policy.unwrap().max_attempts, 3);
+    let client_settings = settings(stream.exchange(producer(&["n"])).await);
+    assert_eq!(client_settings.backoff_policy.unwrap().max_attempts, 3);
     for (topics, is_fifo) in [(&["f"][..], true), (&["n", "f"], true), (&["n"], false), (&["none"], false)] {
-        let told = settings(stream.exchange(consumer(topics)).await);
-        let Some(PubSub::Subscription(subscription)) = told.pub_sub else { panic!("a subscription") };
+        let client_settings = settings(stream.exchange(consumer(topics)).await);
+        let Some(PubSub::Subscription(subscription)) = client_settings.pub_sub else { panic!("a subscription") };
         assert_eq!(subscription.fifo, Some(is_fifo), "{topics:?}");
-        assert_eq!(told.backoff_policy.unwrap().max_attempts, 17);
+        assert_eq!(client_settings.backoff_policy.unwrap().max_attempts, 17);
     }
     let rejected = stream.exchange(Settings::default()).await;
     assert_eq!(rejected.status.unwrap().code(), Code::BadRequest);
@@ -202,10 +202,12 @@ async fn undelivered_check_is_not_counted() {
     subscription.group = None;
     let mut open = Vec::new();
     for node in &nodes {
-        for (id, told) in [("p@1", producer(&["other"])), ("c@1", consumer(&["tx"])), ("s@1", without_group.clone())] {
+        for (id, client_settings) in
+            [("p@1", producer(&["other"])), ("c@1", consumer(&["tx"])), ("s@1", without_group.clone())]
+        {
             let mut client = node.client(id).await;
             let mut stream = Stream::open(&mut client).await;
-            settings(stream.exchange(told).await);
+            settings(stream.exchange(client_settings).await);
             open.push((client, stream));
         }
     }
@@ -255,6 +257,7 @@ async fn check_goes_only_to_the_protocol_of_its_producer() {
 async fn queues_stay_in_the_machine_room_of_their_node() {
     let nodes = start_on::<2>(config(), &[ListenerConfig::default()], &|_, options| {
         options.broker_groups = 3;
+        options.nodes[0].host = "localhost".to_owned();
         options.nodes[1].host = "127.0.0.2".to_owned();
         if options.node_id == NodeId(1) {
             options.grpc_listen.set_ip(std::net::Ipv4Addr::new(127, 0, 0, 2).into());
@@ -263,7 +266,8 @@ async fn queues_stay_in_the_machine_room_of_their_node() {
     .await;
     create_topic(&nodes, "n", "NORMAL", &[0, 0, 1]);
     let [node, _other] = nodes;
-    let rooms = ("assignment.rooms", "here=127.0.0.1/32; there=127.0.0.2/32");
+    // Node 1 is in no room. Without its host name, node 0 would be in none either, and all queues would be averaged.
+    let rooms = ("assignment.rooms", "near=127.0.0.1/32,localhost; far=10.0.0.0/8");
     configure_group(&node.broker, &[("assignment.strategy", "machine-room"), rooms]);
     let mut streams = Vec::new();
     let mut queues = Vec::new();
@@ -279,7 +283,7 @@ async fn queues_stay_in_the_machine_room_of_their_node() {
         let ids = response.assignments.into_iter().map(|assignment| assignment.message_queue.unwrap().id);
         queues.push(ids.collect::<Vec<_>>());
     }
-    // Both are in node 0's room and share its queues. They also share node 1's, whose room has no consumer. Averaging
+    // Both are in node 0's room and share its queues. They also share node 1's, which has no nearby consumer. Averaging
     // gives the first 0 and 1.
     assert_eq!(queues, [vec![0, 2], vec![1]]);
     node.stop().await;

@@ -13,14 +13,13 @@ use kafka_protocol::messages::alter_partition_reassignments_response::{
 use kafka_protocol::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, BrokerId, TopicName,
 };
-use kafka_protocol::protocol::StrBytes;
 
 use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::convert::broker_ids;
 use crate::protocol::schema::{BOOL, INT32, Kind, Schema, field};
 use crate::request_context::RequestContext;
 use crate::response_limits::each_partition_once;
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 impl Handler for AlterPartitionReassignmentsRequest {
     const SUPPORTED: Versions = 0..=1;
@@ -28,12 +27,18 @@ impl Handler for AlterPartitionReassignmentsRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 0,
         fields: &[
-            field(INT32),
-            field(BOOL).from(1),
-            field(Kind::Array(&Kind::Struct(&[
-                field(Kind::String),
-                field(Kind::Array(&Kind::Struct(&[field(INT32), field(Kind::Array(&INT32))]))),
-            ]))),
+            field("timeout_ms", INT32),
+            field("allow_replication_factor_change", BOOL).from(1),
+            field(
+                "topics",
+                Kind::Structs(&[
+                    field("name", Kind::String),
+                    field(
+                        "partitions",
+                        Kind::Structs(&[field("partition_index", INT32), field("replicas", Kind::Array(&INT32))]),
+                    ),
+                ]),
+            ),
         ],
     };
     type Output = AlterPartitionReassignmentsResponse;
@@ -45,15 +50,16 @@ impl Handler for AlterPartitionReassignmentsRequest {
         let known = if denial.is_none() { server.broker.metadata().topics().await } else { Vec::new() };
         let results = request.topics.into_iter().map(|topic| {
             let view = known.iter().find(|view| view.name == topic.name.as_str());
-            let partitions = topic.partitions.into_iter().map(|wanted| {
+            let partitions = topic.partitions.into_iter().map(|reassignment| {
                 let present = view.and_then(|view| {
                     view.partitions
                         .iter()
-                        .find(|present| i64::from(present.partition) == i64::from(wanted.partition_index))
+                        .find(|present| i64::from(present.partition) == i64::from(reassignment.partition_index))
                 });
-                let (code, message) = denial.clone().unwrap_or_else(|| outcome(&server, &topic.name, present, &wanted));
+                let Failure { code, message } =
+                    denial.clone().unwrap_or_else(|| outcome(&server, &topic.name, present, &reassignment));
                 ReassignablePartitionResponse::default()
-                    .with_partition_index(wanted.partition_index)
+                    .with_partition_index(reassignment.partition_index)
                     .with_error_code(code)
                     .with_error_message(message)
             });
@@ -61,7 +67,7 @@ impl Handler for AlterPartitionReassignmentsRequest {
             ReassignableTopicResponse::default().with_name(topic.name).with_partitions(partitions)
         });
         let results = results.collect();
-        let (code, message) = denial.unwrap_or((0, None));
+        let Failure { code, message } = denial.unwrap_or(Failure::NONE);
         AlterPartitionReassignmentsResponse::default()
             .with_allow_replication_factor_change(request.allow_replication_factor_change)
             .with_error_code(code)
@@ -74,17 +80,17 @@ fn outcome(
     server: &ServerState,
     topic: &TopicName,
     present: Option<&PartitionView>,
-    wanted: &ReassignablePartition,
-) -> (i16, Option<StrBytes>) {
-    let index = wanted.partition_index;
+    reassignment: &ReassignablePartition,
+) -> Failure {
+    let index = reassignment.partition_index;
     let Some(present) = present else {
         let message = format!("partition {index} of topic {} does not exist", topic.0);
         return server.rejection(ResponseError::UnknownTopicOrPartition, message);
     };
-    match &wanted.replicas {
+    match &reassignment.replicas {
         // Null cancels a reassignment.
         None => server.rejection(ResponseError::NoReassignmentInProgress, "no reassignment is in progress"),
-        Some(replicas) if *replicas == broker_ids(&present.replicas) => (0, None),
+        Some(replicas) if *replicas == broker_ids(&present.replicas) => Failure::NONE,
         Some(replicas) => {
             let message = format!(
                 "partition {index} has the replicas {} of its broker group and cannot be reassigned to {}; partitions are not moved one by \

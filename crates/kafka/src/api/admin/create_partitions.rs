@@ -17,7 +17,7 @@ use crate::protocol::convert::{duration, node_ids};
 use crate::protocol::schema::{BOOL, INT32, Kind, Schema, field};
 use crate::request_context::RequestContext;
 use crate::response_limits::dedup_by_key;
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 impl Handler for CreatePartitionsRequest {
     const SUPPORTED: Versions = 0..=3;
@@ -25,13 +25,16 @@ impl Handler for CreatePartitionsRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 2,
         fields: &[
-            field(Kind::Array(&Kind::Struct(&[
-                field(Kind::String),
-                field(INT32),
-                field(Kind::Array(&Kind::Struct(&[field(Kind::Array(&INT32))]))),
-            ]))),
-            field(INT32),
-            field(BOOL),
+            field(
+                "topics",
+                Kind::Structs(&[
+                    field("name", Kind::String),
+                    field("count", INT32),
+                    field("assignments", Kind::Structs(&[field("broker_ids", Kind::Array(&INT32))])),
+                ]),
+            ),
+            field("timeout_ms", INT32),
+            field("validate_only", BOOL),
         ],
     };
     type Output = CreatePartitionsResponse;
@@ -44,19 +47,19 @@ impl Handler for CreatePartitionsRequest {
         // A duplicate topic gets one result, as in Kafka.
         let mut names: Vec<_> = request.topics.iter().map(|topic| topic.name.clone()).collect();
         dedup_by_key(&mut names, Clone::clone);
-        let mut wanted: Vec<NewPartitions> =
+        let mut additions: Vec<NewPartitions> =
             request.topics.into_iter().filter(|topic| times_named[&topic.name.0] == 1).map(new_partitions).collect();
-        let denied = take_denied(&mut wanted, |new| {
+        let denied = take_denied(&mut additions, |new| {
             server.authorize(context, Action::on_topic(AclOperation::Alter, &new.topic))
         });
         let denied: BTreeMap<_, _> = denied.into_iter().map(|(new, error)| (new.topic, error)).collect();
-        let created = match wanted.is_empty() {
+        let created = match additions.is_empty() {
             true => Vec::new(),
             false => {
                 server
                     .broker
                     .controller()
-                    .create_partitions(wanted, duration(request.timeout_ms), request.validate_only)
+                    .create_partitions(additions, duration(request.timeout_ms), request.validate_only)
                     .await
             }
         };
@@ -77,7 +80,7 @@ impl Handler for CreatePartitionsRequest {
                         )),
                     }
                 };
-            let (code, message) = rejection.unwrap_or((0, None));
+            let Failure { code, message } = rejection.unwrap_or(Failure::NONE);
             CreatePartitionsTopicResult::default().with_name(name).with_error_code(code).with_error_message(message)
         });
         let results = results.collect();

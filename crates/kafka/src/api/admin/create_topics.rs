@@ -18,7 +18,7 @@ use crate::protocol::convert::{duration, node_ids, string, uuid};
 use crate::protocol::schema::{BOOL, INT16, INT32, Kind, Schema, field};
 use crate::request_context::RequestContext;
 use crate::response_limits::dedup_by_key;
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 impl Handler for CreateTopicsRequest {
     const SUPPORTED: Versions = 2..=7;
@@ -26,15 +26,21 @@ impl Handler for CreateTopicsRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 5,
         fields: &[
-            field(Kind::Array(&Kind::Struct(&[
-                field(Kind::String),
-                field(INT32),
-                field(INT16),
-                field(Kind::Array(&Kind::Struct(&[field(INT32), field(Kind::Array(&INT32))]))),
-                field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(Kind::String)]))),
-            ]))),
-            field(INT32),
-            field(BOOL),
+            field(
+                "topics",
+                Kind::Structs(&[
+                    field("name", Kind::String),
+                    field("num_partitions", INT32),
+                    field("replication_factor", INT16),
+                    field(
+                        "assignments",
+                        Kind::Structs(&[field("partition_index", INT32), field("broker_ids", Kind::Array(&INT32))]),
+                    ),
+                    field("configs", Kind::Structs(&[field("name", Kind::String), field("value", Kind::String)])),
+                ]),
+            ),
+            field("timeout_ms", INT32),
+            field("validate_only", BOOL),
         ],
     };
     type Output = CreateTopicsResponse;
@@ -47,24 +53,24 @@ impl Handler for CreateTopicsRequest {
         }
         let mut names: Vec<_> = request.topics.iter().map(|topic| topic.name.clone()).collect();
         dedup_by_key(&mut names, Clone::clone);
-        let mut wanted = request
+        let mut new_topics = request
             .topics
             .into_iter()
             .filter(|topic| times_named[&topic.name.0] == 1)
             .map(new_topic)
             .collect::<Vec<_>>();
-        let denied = take_denied(&mut wanted, |topic| {
+        let denied = take_denied(&mut new_topics, |topic| {
             let create = Action::on_topic(AclOperation::Create, &topic.name);
             server.authorize_or(context, create, Action::on_cluster(AclOperation::Create))
         });
         let denied: BTreeMap<_, _> = denied.into_iter().map(|(topic, error)| (topic.name, error)).collect();
-        let created = match wanted.is_empty() {
+        let created = match new_topics.is_empty() {
             true => Vec::new(),
             false => {
                 server
                     .broker
                     .controller()
-                    .create_topics(wanted, duration(request.timeout_ms), request.validate_only)
+                    .create_topics(new_topics, duration(request.timeout_ms), request.validate_only)
                     .await
             }
         };
@@ -114,7 +120,7 @@ fn new_topic(topic: CreatableTopic) -> NewTopic {
     }
 }
 
-fn failed(response: CreatableTopicResult, (code, message): (i16, Option<StrBytes>)) -> CreatableTopicResult {
+fn failed(response: CreatableTopicResult, Failure { code, message }: Failure) -> CreatableTopicResult {
     response.with_error_code(code).with_error_message(message)
 }
 

@@ -25,11 +25,14 @@ impl Handler for DeleteRecordsRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 2,
         fields: &[
-            field(Kind::Array(&Kind::Struct(&[
-                field(Kind::String),
-                field(Kind::Array(&Kind::Struct(&[field(INT32), field(INT64)]))),
-            ]))),
-            field(INT32),
+            field(
+                "topics",
+                Kind::Structs(&[
+                    field("name", Kind::String),
+                    field("partitions", Kind::Structs(&[field("partition_index", INT32), field("offset", INT64)])),
+                ]),
+            ),
+            field("timeout_ms", INT32),
         ],
     };
     type Output = DeleteRecordsResponse;
@@ -37,16 +40,16 @@ impl Handler for DeleteRecordsRequest {
     async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         let timeout = duration(request.timeout_ms);
         // For a duplicate partition the last offset wins, as in Kafka.
-        let mut wanted: BTreeMap<TopicName, BTreeMap<i32, i64>> = BTreeMap::new();
+        let mut deletions: BTreeMap<TopicName, BTreeMap<i32, i64>> = BTreeMap::new();
         for topic in request.topics {
             let offsets = topic.partitions.iter().map(|p| (p.partition_index, p.offset));
-            wanted.entry(topic.name).or_default().extend(offsets);
+            deletions.entry(topic.name).or_default().extend(offsets);
         }
-        let mut wanted: Vec<_> = wanted.into_iter().collect();
-        let denied = take_denied(&mut wanted, |(name, _)| {
+        let mut deletions: Vec<_> = deletions.into_iter().collect();
+        let denied = take_denied(&mut deletions, |(name, _)| {
             server.authorize(context, Action::on_topic(AclOperation::Delete, name))
         });
-        let topics = wanted.into_iter().map(|(name, offsets)| {
+        let topics = deletions.into_iter().map(|(name, offsets)| {
             let partitions =
                 offsets.into_iter().map(|(p, offset)| delete(&server, name.to_string(), p, offset, timeout));
             let partitions = join_all(partitions);
@@ -56,7 +59,7 @@ impl Handler for DeleteRecordsRequest {
         for ((name, offsets), error) in denied {
             let failed = DeleteRecordsPartitionResult::default()
                 .with_low_watermark(NO_LOW_WATERMARK)
-                .with_error_code(server.failure(&error).0);
+                .with_error_code(server.failure(&error).code);
             let partitions = offsets.into_keys().map(|index| failed.clone().with_partition_index(index)).collect();
             topics.push(DeleteRecordsTopicResult::default().with_name(name).with_partitions(partitions));
         }
@@ -76,6 +79,6 @@ async fn delete(
     let topic = TopicRef::Name(topic);
     match server.broker.partitions().delete_records(topic, partition, before, timeout).await {
         Ok(log_start) => response.with_low_watermark(log_start.0),
-        Err(error) => response.with_low_watermark(NO_LOW_WATERMARK).with_error_code(server.failure(&error).0),
+        Err(error) => response.with_low_watermark(NO_LOW_WATERMARK).with_error_code(server.failure(&error).code),
     }
 }

@@ -7,7 +7,6 @@ use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
 use kafka_protocol::messages::delete_topics_response::{DeletableTopicResult, DeleteTopicsResponse};
-use kafka_protocol::protocol::StrBytes;
 
 use crate::authorization::take_denied;
 use crate::handler::{Handler, Permissions, Versions};
@@ -15,7 +14,7 @@ use crate::protocol::convert::{duration, topic_id, topic_name, uuid};
 use crate::protocol::schema::{INT32, Kind, Schema, UUID, field};
 use crate::request_context::RequestContext;
 use crate::response_limits::dedup_by_key;
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 impl Handler for DeleteTopicsRequest {
     const SUPPORTED: Versions = 1..=6;
@@ -23,9 +22,9 @@ impl Handler for DeleteTopicsRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 4,
         fields: &[
-            field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(UUID)]))).from(6),
-            field(Kind::Array(&Kind::String)).until(5),
-            field(INT32),
+            field("topics", Kind::Structs(&[field("name", Kind::String), field("topic_id", UUID)])).from(6),
+            field("topic_names", Kind::Array(&Kind::String)).until(5),
+            field("timeout_ms", INT32),
         ],
     };
     type Output = DeleteTopicsResponse;
@@ -39,13 +38,13 @@ impl Handler for DeleteTopicsRequest {
         };
         let mut times_named = BTreeMap::new();
         for state in &states {
-            *times_named.entry(wanted(state)).or_insert(0) += 1;
+            *times_named.entry(named_topic(state)).or_insert(0) += 1;
         }
         dedup_by_key(&mut states, |state| (state.name.clone(), state.topic_id));
         let mut named: Vec<(DeleteTopicState, Option<TopicRef>)> = states
             .into_iter()
             .map(|state| {
-                let topic = wanted(&state).filter(|_| times_named[&wanted(&state)] == 1);
+                let topic = named_topic(&state).filter(|_| times_named[&named_topic(&state)] == 1);
                 (state, topic)
             })
             .collect();
@@ -113,7 +112,7 @@ fn authorize(server: &ServerState, context: &RequestContext, topic: &TopicRef) -
 }
 
 /// Either a name or an id, not both.
-fn wanted(state: &DeleteTopicState) -> Option<TopicRef> {
+fn named_topic(state: &DeleteTopicState) -> Option<TopicRef> {
     match (&state.name, state.topic_id.is_nil()) {
         (Some(name), true) => Some(TopicRef::Name(name.to_string())),
         (None, false) => Some(TopicRef::Id(topic_id(state.topic_id))),
@@ -121,10 +120,6 @@ fn wanted(state: &DeleteTopicState) -> Option<TopicRef> {
     }
 }
 
-fn failed(
-    response: DeletableTopicResult,
-    version: i16,
-    (code, message): (i16, Option<StrBytes>),
-) -> DeletableTopicResult {
+fn failed(response: DeletableTopicResult, version: i16, Failure { code, message }: Failure) -> DeletableTopicResult {
     response.with_error_code(code).with_error_message(message.filter(|_| version >= 5))
 }

@@ -9,7 +9,7 @@ use kafka_protocol::messages::describe_configs_response::{
 };
 use kafka_protocol::protocol::StrBytes;
 
-use super::config_permissions::config_action;
+use super::configs::config_action;
 use crate::api::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::api::OrderingClass;
@@ -17,7 +17,7 @@ use crate::protocol::convert::string;
 use crate::protocol::schema::{BOOL, INT8, Kind, Schema, field};
 use crate::request_context::RequestContext;
 use crate::response_limits::{ResponseSizeLimit, dedup_by_key};
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 const SOURCE_TOPIC: i8 = 1;
 const SOURCE_DYNAMIC_DEFAULT_BROKER: i8 = 3;
@@ -31,13 +31,13 @@ const TYPE_LONG: i8 = 5;
 
 /// Details requested for each config.
 #[derive(Clone, Copy)]
-struct Wanted {
+struct DescribeOptions {
     version: i16,
     synonyms: bool,
     documentation: bool,
 }
 
-type Described = Result<Vec<DescribeConfigsResourceResult>, (i16, Option<StrBytes>)>;
+type Described = Result<Vec<DescribeConfigsResourceResult>, Failure>;
 
 /// Kafka's ConfigSource of a topic config.
 pub(crate) fn topic_config_source(source: ConfigSource) -> i8 {
@@ -54,9 +54,16 @@ impl Handler for DescribeConfigsRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 4,
         fields: &[
-            field(Kind::Array(&Kind::Struct(&[field(INT8), field(Kind::String), field(Kind::Array(&Kind::String))]))),
-            field(BOOL),
-            field(BOOL).from(3),
+            field(
+                "resources",
+                Kind::Structs(&[
+                    field("resource_type", INT8),
+                    field("resource_name", Kind::String),
+                    field("configuration_keys", Kind::Array(&Kind::String)),
+                ]),
+            ),
+            field("include_synonyms", BOOL),
+            field("include_documentation", BOOL).from(3),
         ],
     };
     const ORDERING: OrderingClass = OrderingClass::Large;
@@ -64,7 +71,7 @@ impl Handler for DescribeConfigsRequest {
 
     async fn handle(server: ServerState, context: &mut RequestContext, mut request: Self) -> Self::Output {
         let version = context.header.version;
-        let wanted = Wanted {
+        let options = DescribeOptions {
             version,
             synonyms: request.include_synonyms,
             documentation: version >= 3 && request.include_documentation,
@@ -78,14 +85,14 @@ impl Handler for DescribeConfigsRequest {
             let action = config_action(AclOperation::DescribeConfigs, resource.resource_type, &resource.resource_name);
             let described = match capacity.rejection(&server) {
                 None => match server.authorize(context, action) {
-                    Ok(()) => describe(&server, wanted, &resource),
+                    Ok(()) => describe(&server, options, &resource),
                     Err(error) => Err(server.failure(&error)),
                 },
                 Some(rejection) => Err(rejection),
             };
             let response = match described {
                 Ok(configs) => response.with_configs(configs).with_error_message(None),
-                Err((code, message)) => response.with_error_code(code).with_error_message(message),
+                Err(Failure { code, message }) => response.with_error_code(code).with_error_message(message),
             };
             capacity.count(version, &response);
             response
@@ -94,38 +101,38 @@ impl Handler for DescribeConfigsRequest {
     }
 }
 
-fn describe(server: &ServerState, wanted: Wanted, resource: &DescribeConfigsResource) -> Described {
+fn describe(server: &ServerState, options: DescribeOptions, resource: &DescribeConfigsResource) -> Described {
     // Null means all configs. Kafka treats an empty list the same way.
     let keys = resource.configuration_keys.as_ref().filter(|keys| !keys.is_empty());
-    let is_wanted = |name: &str| keys.is_none_or(|keys| keys.iter().any(|key| key.as_str() == name));
+    let is_selected = |name: &str| keys.is_none_or(|keys| keys.iter().any(|key| key.as_str() == name));
     match resource.resource_type {
         RESOURCE_TOPIC => {
             let configs = server.broker.controller().topic_configs(&TopicRef::Name(resource.resource_name.to_string()));
             let configs = configs.map_err(|error| server.failure(&error))?;
-            let defaults = if wanted.synonyms { server.broker.metadata().topic_defaults() } else { Vec::new() };
+            let defaults = if options.synonyms { server.broker.metadata().topic_defaults() } else { Vec::new() };
             let entry = |c: &ConfigValue| {
                 let default = defaults.iter().find(|default| default.key.name == c.key.name);
-                config(wanted, c.key.name, c, SOURCE_TOPIC, default)
+                config(options, c.key.name, c, SOURCE_TOPIC, default)
             };
-            Ok(configs.iter().filter(|c| is_wanted(c.key.name)).map(entry).collect())
+            Ok(configs.iter().filter(|c| is_selected(c.key.name)).map(entry).collect())
         }
         RESOURCE_GROUP => {
             let configs =
                 server.broker.metadata().group_config(&GroupId(resource.resource_name.to_string())).describe();
             Ok(configs
                 .iter()
-                .filter(|c| is_wanted(c.key.name))
-                .map(|c| config(wanted, c.key.name, c, SOURCE_GROUP, None))
+                .filter(|c| is_selected(c.key.name))
+                .map(|c| config(options, c.key.name, c, SOURCE_GROUP, None))
                 .collect())
         }
         RESOURCE_BROKER => {
             let configs = broker_configs(server, &resource.resource_name)?;
-            let own = configs.iter().filter(|c| is_wanted(c.name)).map(|c| broker_config(wanted, c));
+            let own = configs.iter().filter(|c| is_selected(c.name)).map(|c| broker_config(options, c));
             let defaults = server.broker.metadata().topic_defaults();
             let defaults = defaults.iter().filter_map(|c| {
-                let name = broker_config_name(c.key.name).filter(|name| is_wanted(name))?;
+                let name = broker_config_name(c.key.name).filter(|name| is_selected(name))?;
                 let is_shown = c.source == ConfigSource::ClusterDefault || !resource.resource_name.is_empty();
-                is_shown.then(|| config(wanted, name, c, SOURCE_DYNAMIC_DEFAULT_BROKER, Some(c)))
+                is_shown.then(|| config(options, name, c, SOURCE_DYNAMIC_DEFAULT_BROKER, Some(c)))
             });
             Ok(own.chain(defaults).collect())
         }
@@ -137,7 +144,7 @@ fn describe(server: &ServerState, wanted: Wanted, resource: &DescribeConfigsReso
 }
 
 /// The node's read-only configs. The empty name means the cluster, which has only the topic defaults that are set.
-fn broker_configs(server: &ServerState, name: &StrBytes) -> Result<Vec<BrokerConfigValue>, (i16, Option<StrBytes>)> {
+fn broker_configs(server: &ServerState, name: &StrBytes) -> Result<Vec<BrokerConfigValue>, Failure> {
     let node_id = server.broker.node_id();
     match name.as_str() {
         "" => Ok(Vec::new()),
@@ -152,7 +159,7 @@ fn broker_configs(server: &ServerState, name: &StrBytes) -> Result<Vec<BrokerCon
 /// `explicit` is the Kafka ConfigSource to report for an explicitly set value. `default` is the config's entry in the
 /// topic defaults, if it has one.
 fn config(
-    wanted: Wanted,
+    options: DescribeOptions,
     name: &'static str,
     config: &ConfigValue,
     explicit: i8,
@@ -160,9 +167,9 @@ fn config(
 ) -> DescribeConfigsResourceResult {
     let is_explicit = config.source == ConfigSource::Explicit;
     let source = if is_explicit { explicit } else { topic_config_source(config.source) };
-    let response = described(wanted, name, &config.value, source, config.key.kafka_type())
-        .with_documentation(wanted.documentation.then(|| StrBytes::from_static_str(config.key.doc)));
-    if !wanted.synonyms {
+    let response = described(options, name, &config.value, source, config.key.kafka_type())
+        .with_documentation(options.documentation.then(|| StrBytes::from_static_str(config.key.doc)));
+    if !options.synonyms {
         return response;
     }
     // Synonyms are in order of precedence. Defaults have the name of the broker config.
@@ -180,7 +187,7 @@ fn config(
     response.with_synonyms(synonyms)
 }
 
-fn broker_config(wanted: Wanted, config: &BrokerConfigValue) -> DescribeConfigsResourceResult {
+fn broker_config(options: DescribeOptions, config: &BrokerConfigValue) -> DescribeConfigsResourceResult {
     let is_default = config.default.as_ref() == Some(&config.value);
     let source = if is_default { SOURCE_DEFAULT } else { SOURCE_STATIC_BROKER };
     let config_type = match config.value.as_str() {
@@ -188,9 +195,9 @@ fn broker_config(wanted: Wanted, config: &BrokerConfigValue) -> DescribeConfigsR
         value if value.parse::<i64>().is_ok() => TYPE_LONG,
         _ => TYPE_STRING,
     };
-    let response = described(wanted, config.name, &config.value, source, config_type).with_read_only(true);
+    let response = described(options, config.name, &config.value, source, config_type).with_read_only(true);
     match &config.default {
-        Some(default) if wanted.synonyms && !is_default => {
+        Some(default) if options.synonyms && !is_default => {
             let mut synonyms = response.synonyms.clone();
             synonyms.push(synonym(&StrBytes::from_static_str(config.name), default, SOURCE_DEFAULT));
             response.with_synonyms(synonyms)
@@ -200,20 +207,20 @@ fn broker_config(wanted: Wanted, config: &BrokerConfigValue) -> DescribeConfigsR
 }
 
 fn described(
-    wanted: Wanted,
+    options: DescribeOptions,
     name: &'static str,
     value: &str,
     source: i8,
     config_type: i8,
 ) -> DescribeConfigsResourceResult {
     let name = StrBytes::from_static_str(name);
-    let synonyms = if wanted.synonyms { vec![synonym(&name, value, source)] } else { Vec::new() };
+    let synonyms = if options.synonyms { vec![synonym(&name, value, source)] } else { Vec::new() };
     DescribeConfigsResourceResult::default()
         .with_name(name)
         .with_value(Some(string(value)))
         .with_config_source(source)
         .with_synonyms(synonyms)
-        .with_config_type(if wanted.version >= 3 { config_type } else { 0 })
+        .with_config_type(if options.version >= 3 { config_type } else { 0 })
         .with_documentation(None)
 }
 

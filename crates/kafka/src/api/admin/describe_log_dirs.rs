@@ -23,7 +23,10 @@ impl Handler for DescribeLogDirsRequest {
     const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Cluster, AclOperation::Describe)]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 2,
-        fields: &[field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(Kind::Array(&INT32))])))],
+        fields: &[field(
+            "topics",
+            Kind::Structs(&[field("topic", Kind::String), field("partitions", Kind::Array(&INT32))]),
+        )],
     };
     const ORDERING: OrderingClass = OrderingClass::Large;
     type Output = DescribeLogDirsResponse;
@@ -32,13 +35,13 @@ impl Handler for DescribeLogDirsRequest {
         let version = context.header.version;
         if let Err(error) = server.authorize(context, Action::on_cluster(AclOperation::Describe)) {
             // Before version 3, clients read a response without directories as a denial.
-            let (code, _) = server.failure(&error);
+            let code = server.failure(&error).code;
             return DescribeLogDirsResponse::default().with_error_code(if version >= 3 { code } else { 0 });
         }
         let dir = match server.broker.partitions().log_dir() {
             Ok(dir) => dir,
             Err(error) => {
-                let (code, _) = server.failure(&error);
+                let code = server.failure(&error).code;
                 let response = DescribeLogDirsResult::default().with_error_code(code);
                 return DescribeLogDirsResponse::default().with_results(vec![response]);
             }

@@ -12,14 +12,17 @@ use crate::protocol::api::OrderingClass;
 use crate::protocol::schema::{INT32, Kind, Schema, field};
 use crate::request_context::RequestContext;
 use crate::response_limits::each_partition_once;
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 impl Handler for DescribeProducersRequest {
     const SUPPORTED: Versions = 0..=0;
     const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Topic, AclOperation::Read)]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 0,
-        fields: &[field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(Kind::Array(&INT32))])))],
+        fields: &[field(
+            "topics",
+            Kind::Structs(&[field("name", Kind::String), field("partition_indexes", Kind::Array(&INT32))]),
+        )],
     };
     const ORDERING: OrderingClass = OrderingClass::Large;
     type Output = DescribeProducersResponse;
@@ -37,7 +40,7 @@ impl Handler for DescribeProducersRequest {
         });
         let mut topics = join_all(topics).await;
         for (topic, error) in denied {
-            let (code, message) = server.failure(&error);
+            let Failure { code, message } = server.failure(&error);
             let failed = PartitionResponse::default().with_error_code(code).with_error_message(message);
             let partitions = topic.partition_indexes.iter().map(|index| failed.clone().with_partition_index(*index));
             let partitions = partitions.collect();
@@ -54,7 +57,7 @@ async fn describe(server: &ServerState, topic: String, partition: i32) -> Partit
             response.with_error_message(None).with_active_producers(producers.into_iter().map(state).collect())
         }
         Err(error) => {
-            let (code, message) = server.failure(&error);
+            let Failure { code, message } = server.failure(&error);
             response.with_error_code(code).with_error_message(message)
         }
     }

@@ -30,9 +30,12 @@ impl Handler for DescribeTopicPartitionsRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 0,
         fields: &[
-            field(Kind::Array(&Kind::Struct(&[field(Kind::String)]))),
-            field(INT32),
-            field(Kind::NullableStruct(&[field(Kind::String), field(INT32)])),
+            field("topics", Kind::Structs(&[field("name", Kind::String)])),
+            field("response_partition_limit", INT32),
+            field(
+                "cursor",
+                Kind::NullableStruct(&[field("topic_name", Kind::String), field("partition_index", INT32)]),
+            ),
         ],
     };
     const ORDERING: OrderingClass = OrderingClass::Large;
@@ -123,7 +126,7 @@ fn topic(
             .with_partitions(topic.partitions.iter().skip(skipped).take(shown).map(partition).collect())
             .with_topic_authorized_operations(server.authorized_operations(context, AclResourceType::Topic, name)),
         Err(error) => response
-            .with_error_code(server.failure(&error).0)
+            .with_error_code(server.failure(&error).code)
             .with_topic_authorized_operations(OPERATIONS_NOT_REQUESTED),
     }
 }

@@ -14,7 +14,7 @@ use crate::protocol::api::OrderingClass;
 use crate::protocol::convert::{instance_id, member_id, partitions_by_topic, string, topic_id, uuid};
 use crate::protocol::schema::{INT32, Kind, Schema, UUID, field};
 use crate::request_context::RequestContext;
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 impl Handler for ConsumerGroupHeartbeatRequest {
     const SUPPORTED: Versions = 0..=1;
@@ -25,16 +25,19 @@ impl Handler for ConsumerGroupHeartbeatRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 0,
         fields: &[
-            field(Kind::String),
-            field(Kind::String),
-            field(INT32),
-            field(Kind::String),
-            field(Kind::String),
-            field(INT32),
-            field(Kind::Array(&Kind::String)),
-            field(Kind::String).from(1),
-            field(Kind::String),
-            field(Kind::Array(&Kind::Struct(&[field(UUID), field(Kind::Array(&INT32))]))),
+            field("group_id", Kind::String),
+            field("member_id", Kind::String),
+            field("member_epoch", INT32),
+            field("instance_id", Kind::String),
+            field("rack_id", Kind::String),
+            field("rebalance_timeout_ms", INT32),
+            field("subscribed_topic_names", Kind::Array(&Kind::String)),
+            field("subscribed_topic_regex", Kind::String).from(1),
+            field("server_assignor", Kind::String),
+            field(
+                "topic_partitions",
+                Kind::Structs(&[field("topic_id", UUID), field("partitions", Kind::Array(&INT32))]),
+            ),
         ],
     };
     // A heartbeat can give up partitions, so the member's earlier commits go first.
@@ -43,7 +46,7 @@ impl Handler for ConsumerGroupHeartbeatRequest {
 
     async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         if let Err(error) = authorize(&server, context, &request) {
-            let (code, message) = server.failure(&error);
+            let Failure { code, message } = server.failure(&error);
             return ConsumerGroupHeartbeatResponse::default().with_error_code(code).with_error_message(message);
         }
         let is_restricted = server.broker.authorizer().is_restricted(&context.session);
@@ -73,7 +76,7 @@ impl Handler for ConsumerGroupHeartbeatRequest {
                 .with_heartbeat_interval_ms(reply.heartbeat_interval_ms.cast_signed())
                 .with_assignment(reply.assignment.map(assignment)),
             Err(error) => {
-                let (code, message) = server.failure(&error);
+                let Failure { code, message } = server.failure(&error);
                 response.with_error_code(code).with_error_message(message)
             }
         }

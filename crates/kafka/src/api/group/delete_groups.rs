@@ -15,7 +15,8 @@ use crate::server_state::ServerState;
 impl Handler for DeleteGroupsRequest {
     const SUPPORTED: Versions = 0..=2;
     const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Group, AclOperation::Delete)]);
-    const SCHEMA: &'static Schema = &Schema { flexible_from: 2, fields: &[field(Kind::Array(&Kind::String))] };
+    const SCHEMA: &'static Schema =
+        &Schema { flexible_from: 2, fields: &[field("groups_names", Kind::Array(&Kind::String))] };
     type Output = DeleteGroupsResponse;
 
     async fn handle(server: ServerState, context: &mut RequestContext, mut request: Self) -> Self::Output {
@@ -31,6 +32,6 @@ async fn delete(server: &ServerState, context: &RequestContext, group: GroupId) 
         Ok(()) => server.broker.groups().delete_group(group_id(&group.0)).await,
         Err(error) => Err(error),
     };
-    let code = deleted.map_or_else(|error| server.failure(&error).0, |()| 0);
+    let code = deleted.map_or_else(|error| server.failure(&error).code, |()| 0);
     DeletableGroupResult::default().with_group_id(group).with_error_code(code)
 }

@@ -14,15 +14,17 @@ use crate::protocol::convert::{self, OPERATIONS_NOT_REQUESTED, group_state, stri
 use crate::protocol::schema::{BOOL, Kind, Schema, field};
 use crate::request_context::RequestContext;
 use crate::response_limits::{ResponseSizeLimit, dedup_by_key, map_in_chunks};
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 const DEAD: StrBytes = StrBytes::from_static_str("Dead");
 
 impl Handler for DescribeGroupsRequest {
     const SUPPORTED: Versions = 0..=6;
     const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Group, AclOperation::Describe)]);
-    const SCHEMA: &'static Schema =
-        &Schema { flexible_from: 5, fields: &[field(Kind::Array(&Kind::String)), field(BOOL).from(3)] };
+    const SCHEMA: &'static Schema = &Schema {
+        flexible_from: 5,
+        fields: &[field("groups", Kind::Array(&Kind::String)), field("include_authorized_operations", BOOL).from(3)],
+    };
     const ORDERING: OrderingClass = OrderingClass::Large;
     type Output = DescribeGroupsResponse;
 
@@ -71,7 +73,7 @@ async fn describe(
     response
 }
 
-fn failed(response: DescribedGroup, version: i16, (code, message): (i16, Option<StrBytes>)) -> DescribedGroup {
+fn failed(response: DescribedGroup, version: i16, Failure { code, message }: Failure) -> DescribedGroup {
     response.with_error_code(code).with_error_message(message.filter(|_| version >= 6))
 }
 

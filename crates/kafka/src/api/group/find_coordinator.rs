@@ -13,7 +13,7 @@ use crate::protocol::convert::{KafkaNode, broker_id, string, transactional_id};
 use crate::protocol::schema::{INT8, Kind, Schema, field};
 use crate::request_context::RequestContext;
 use crate::response_limits::dedup_by_key;
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
@@ -23,7 +23,11 @@ impl Handler for FindCoordinatorRequest {
     const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Group, AclOperation::Describe)]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 3,
-        fields: &[field(Kind::String).until(3), field(INT8).from(1), field(Kind::Array(&Kind::String)).from(4)],
+        fields: &[
+            field("key", Kind::String).until(3),
+            field("key_type", INT8).from(1),
+            field("coordinator_keys", Kind::Array(&Kind::String)).from(4),
+        ],
     };
     type Output = FindCoordinatorResponse;
 
@@ -61,7 +65,7 @@ fn coordinator(server: &ServerState, context: &RequestContext, key_type: i8, key
             .with_host(string(node.host))
             .with_port(i32::from(node.kafka_port))
             .with_error_message(None),
-        Err((code, message)) => Coordinator::default()
+        Err(Failure { code, message }) => Coordinator::default()
             .with_key(key)
             .with_node_id((-1).into())
             .with_port(-1)
@@ -70,12 +74,7 @@ fn coordinator(server: &ServerState, context: &RequestContext, key_type: i8, key
     }
 }
 
-fn find(
-    server: &ServerState,
-    context: &RequestContext,
-    key_type: i8,
-    key: &StrBytes,
-) -> Result<NodeView, (i16, Option<StrBytes>)> {
+fn find(server: &ServerState, context: &RequestContext, key_type: i8, key: &StrBytes) -> Result<NodeView, Failure> {
     match key_type {
         GROUP => server
             .authorize(context, Action::on_group(AclOperation::Describe, key))

@@ -21,7 +21,10 @@ impl Handler for ListGroupsRequest {
     const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Group, AclOperation::Describe)]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 3,
-        fields: &[field(Kind::Array(&Kind::String)).from(4), field(Kind::Array(&Kind::String)).from(5)],
+        fields: &[
+            field("states_filter", Kind::Array(&Kind::String)).from(4),
+            field("types_filter", Kind::Array(&Kind::String)).from(5),
+        ],
     };
     const ORDERING: OrderingClass = OrderingClass::Large;
     type Output = ListGroupsResponse;
@@ -30,13 +33,13 @@ impl Handler for ListGroupsRequest {
         let version = context.header.version;
         let sees_all = match server.is_allowed(context, Action::on_cluster(AclOperation::Describe)) {
             Ok(sees_all) => sees_all,
-            Err(error) => return ListGroupsResponse::default().with_error_code(server.failure(&error).0),
+            Err(error) => return ListGroupsResponse::default().with_error_code(server.failure(&error).code),
         };
         let groups = match server.broker.groups().list_groups().await {
             Ok(groups) => groups,
-            Err(error) => return ListGroupsResponse::default().with_error_code(server.failure(&error).0),
+            Err(error) => return ListGroupsResponse::default().with_error_code(server.failure(&error).code),
         };
-        let (states, types) = (wanted(&request.states_filter), wanted(&request.types_filter));
+        let (states, types) = (filter_set(&request.states_filter), filter_set(&request.types_filter));
         let passes =
             |filter: &BTreeSet<String>, value: &str| filter.is_empty() || filter.contains(&value.to_lowercase());
         let listed = groups
@@ -64,6 +67,6 @@ fn type_and_state(status: GroupStatus) -> (&'static str, &'static str) {
 }
 
 /// Kafka's comparison is case-insensitive.
-fn wanted(filter: &[StrBytes]) -> BTreeSet<String> {
+fn filter_set(filter: &[StrBytes]) -> BTreeSet<String> {
     filter.iter().map(|value| value.to_lowercase()).collect()
 }

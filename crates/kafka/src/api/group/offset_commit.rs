@@ -24,20 +24,26 @@ impl Handler for OffsetCommitRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 8,
         fields: &[
-            field(Kind::String),
-            field(INT32),
-            field(Kind::String),
-            field(Kind::String).from(7),
-            field(INT64).until(4),
-            field(Kind::Array(&Kind::Struct(&[
-                field(Kind::String),
-                field(Kind::Array(&Kind::Struct(&[
-                    field(INT32),
-                    field(INT64),
-                    field(INT32).from(6),
-                    field(Kind::String),
-                ]))),
-            ]))),
+            field("group_id", Kind::String),
+            field("generation_id_or_member_epoch", INT32),
+            field("member_id", Kind::String),
+            field("group_instance_id", Kind::String).from(7),
+            field("retention_time_ms", INT64).until(4),
+            field(
+                "topics",
+                Kind::Structs(&[
+                    field("name", Kind::String),
+                    field(
+                        "partitions",
+                        Kind::Structs(&[
+                            field("partition_index", INT32),
+                            field("committed_offset", INT64),
+                            field("committed_leader_epoch", INT32).from(6),
+                            field("committed_metadata", Kind::String),
+                        ]),
+                    ),
+                ]),
+            ),
         ],
     };
     const ORDERING: OrderingClass = OrderingClass::Commit;
@@ -79,9 +85,9 @@ impl Handler for OffsetCommitRequest {
                     Ok(()) => 0,
                     // Clients before version 9 do not expect GROUP_ID_NOT_FOUND here.
                     Err(BrokerError::Group(GroupError::GroupIdNotFound)) if version < 9 => {
-                        server.failure(&GroupError::IllegalGeneration.into()).0
+                        server.failure(&GroupError::IllegalGeneration.into()).code
                     }
-                    Err(error) => server.failure(&error).0,
+                    Err(error) => server.failure(&error).code,
                 };
                 OffsetCommitResponsePartition::default()
                     .with_partition_index(partition.partition_index)
@@ -92,7 +98,7 @@ impl Handler for OffsetCommitRequest {
         });
         let mut topics: Vec<_> = topics.collect();
         for (topic, error) in denied {
-            let failed = OffsetCommitResponsePartition::default().with_error_code(server.failure(&error).0);
+            let failed = OffsetCommitResponsePartition::default().with_error_code(server.failure(&error).code);
             let partitions = topic.partitions.iter().map(|p| failed.clone().with_partition_index(p.partition_index));
             let partitions = partitions.collect();
             topics.push(OffsetCommitResponseTopic::default().with_name(topic.name).with_partitions(partitions));

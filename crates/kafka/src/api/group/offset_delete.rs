@@ -22,18 +22,21 @@ impl Handler for OffsetDeleteRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: i16::MAX,
         fields: &[
-            field(Kind::String),
-            field(Kind::Array(&Kind::Struct(&[
-                field(Kind::String),
-                field(Kind::Array(&Kind::Struct(&[field(INT32)]))),
-            ]))),
+            field("group_id", Kind::String),
+            field(
+                "topics",
+                Kind::Structs(&[
+                    field("name", Kind::String),
+                    field("partitions", Kind::Structs(&[field("partition_index", INT32)])),
+                ]),
+            ),
         ],
     };
     type Output = OffsetDeleteResponse;
 
     async fn handle(server: ServerState, context: &mut RequestContext, mut request: Self) -> Self::Output {
         if let Err(error) = server.authorize(context, Action::on_group(AclOperation::Delete, &request.group_id)) {
-            return OffsetDeleteResponse::default().with_error_code(server.failure(&error).0);
+            return OffsetDeleteResponse::default().with_error_code(server.failure(&error).code);
         }
         let denied = take_denied(&mut request.topics, |topic| {
             server.authorize(context, Action::on_topic(AclOperation::Read, &topic.name))
@@ -44,9 +47,10 @@ impl Handler for OffsetDeleteRequest {
         let deleted = server.broker.groups().delete_offsets(group_id(&request.group_id), partitions.collect()).await;
         let results = match deleted {
             Ok(results) => results,
-            Err(error) => return OffsetDeleteResponse::default().with_error_code(server.failure(&error).0),
+            Err(error) => return OffsetDeleteResponse::default().with_error_code(server.failure(&error).code),
         };
-        let mut codes = results.into_iter().map(|result| result.map_or_else(|error| server.failure(&error).0, |()| 0));
+        let mut codes =
+            results.into_iter().map(|result| result.map_or_else(|error| server.failure(&error).code, |()| 0));
         let topics = request.topics.into_iter().map(|topic| {
             let partitions = topic.partitions.into_iter().map(|partition| {
                 OffsetDeleteResponsePartition::default()
@@ -57,7 +61,7 @@ impl Handler for OffsetDeleteRequest {
         });
         let mut topics: Vec<_> = topics.collect();
         for (topic, error) in denied {
-            let failed = OffsetDeleteResponsePartition::default().with_error_code(server.failure(&error).0);
+            let failed = OffsetDeleteResponsePartition::default().with_error_code(server.failure(&error).code);
             let partitions = topic.partitions.iter().map(|p| failed.clone().with_partition_index(p.partition_index));
             let partitions = partitions.collect();
             topics.push(OffsetDeleteResponseTopic::default().with_name(topic.name).with_partitions(partitions));

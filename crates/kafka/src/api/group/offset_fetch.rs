@@ -1,5 +1,5 @@
 //! OffsetFetch (9), versions 1–9: committed offsets of one group, or of several from version 8 (KIP-709). From version
-//! 2, null topics mean all topics. From version 7 a client can ask for an error in place of an offset that an open
+//! 2, null topics mean all topics. From version 7 a client can request an error in place of an offset that an open
 //! transaction may replace (KIP-447).
 
 use duolog_broker::BrokerError;
@@ -21,13 +21,13 @@ use crate::protocol::error_codes::offset_fetch_error;
 use crate::protocol::schema::{BOOL, INT32, Kind, Schema, field};
 use crate::request_context::RequestContext;
 use crate::response_limits::{ResponseSizeLimit, dedup_by_key, each_partition_once, map_in_chunks};
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 /// A topic's name and its partitions.
-const TOPIC: Kind = Kind::Struct(&[field(Kind::String), field(Kind::Array(&INT32))]);
+const TOPIC: Kind = Kind::Struct(&[field("name", Kind::String), field("partition_indexes", Kind::Array(&INT32))]);
 
 /// Requested partitions, by topic.
-type Wanted = Vec<(TopicName, Vec<i32>)>;
+type Selection = Vec<(TopicName, Vec<i32>)>;
 /// Committed offsets, by topic.
 type Committed = Vec<(TopicName, Vec<OffsetFetchResponsePartitions>)>;
 
@@ -41,16 +41,19 @@ impl Handler for OffsetFetchRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 6,
         fields: &[
-            field(Kind::String).until(7),
-            field(Kind::Array(&TOPIC)).until(7),
-            field(Kind::Array(&Kind::Struct(&[
-                field(Kind::String),
-                field(Kind::String).from(9),
-                field(INT32).from(9),
-                field(Kind::Array(&TOPIC)),
-            ])))
+            field("group_id", Kind::String).until(7),
+            field("topics", Kind::Array(&TOPIC)).until(7),
+            field(
+                "groups",
+                Kind::Structs(&[
+                    field("group_id", Kind::String),
+                    field("member_id", Kind::String).from(9),
+                    field("member_epoch", INT32).from(9),
+                    field("topics", Kind::Array(&TOPIC)),
+                ]),
+            )
             .from(8),
-            field(BOOL).from(7),
+            field("require_stable", BOOL).from(7),
         ],
     };
     const ORDERING: OrderingClass = OrderingClass::ReadOffsets;
@@ -61,14 +64,12 @@ impl Handler for OffsetFetchRequest {
         let require_stable = request.require_stable;
         if version < 8 {
             let permitted = server.authorize(context, Action::on_group(AclOperation::Describe, &request.group_id));
-            let wanted = request.topics.map(|t| t.into_iter().map(|t| (t.name, t.partition_indexes)).collect());
-            return single(
-                version,
-                match permitted {
-                    Ok(()) => committed(&server, context, &request.group_id, wanted, require_stable).await,
-                    Err(error) => failed(&server, &error, wanted.unwrap_or_default()),
-                },
-            );
+            let selection = request.topics.map(|t| t.into_iter().map(|t| (t.name, t.partition_indexes)).collect());
+            let (code, topics) = match permitted {
+                Ok(()) => committed(&server, context, &request.group_id, selection, require_stable).await,
+                Err(error) => failed(&server, &error, selection.unwrap_or_default()),
+            };
+            return single(version, code, topics);
         }
         dedup_by_key(&mut request.groups, |group| group.group_id.clone());
         let capacity = ResponseSizeLimit::default();
@@ -90,11 +91,11 @@ async fn of_group(
     require_stable: bool,
 ) -> OffsetFetchResponseGroup {
     let response = OffsetFetchResponseGroup::default().with_group_id(group.group_id.clone());
-    if let Some((code, _)) = capacity.rejection(server) {
+    if let Some(Failure { code, .. }) = capacity.rejection(server) {
         return response.with_error_code(code);
     }
     if let Err(error) = server.authorize(context, Action::on_group(AclOperation::Describe, &group.group_id)) {
-        return response.with_error_code(server.failure(&error).0);
+        return response.with_error_code(server.failure(&error).code);
     }
     // From version 9 a member of a KIP-848 group names itself.
     let member = group.member_id.as_ref().and_then(member_id);
@@ -103,11 +104,11 @@ async fn of_group(
         if let Err(error) =
             server.broker.groups().check_member_epoch(id, member.unwrap_or_default(), group.member_epoch).await
         {
-            return response.with_error_code(server.rejection(offset_fetch_error(&error), error.to_string()).0);
+            return response.with_error_code(server.rejection(offset_fetch_error(&error), error.to_string()).code);
         }
     }
-    let wanted = group.topics.map(|t| t.into_iter().map(|t| (t.name, t.partition_indexes)).collect());
-    let (code, topics) = committed(server, context, &group.group_id, wanted, require_stable).await;
+    let selection = group.topics.map(|t| t.into_iter().map(|t| (t.name, t.partition_indexes)).collect());
+    let (code, topics) = committed(server, context, &group.group_id, selection, require_stable).await;
     let topics = if code == 0 { topics } else { Vec::new() };
     let topics = topics
         .into_iter()
@@ -118,7 +119,7 @@ async fn of_group(
 }
 
 /// Builds the response up to version 7. Version 1 has only per-partition errors.
-fn single(version: i16, (code, topics): (i16, Committed)) -> OffsetFetchResponse {
+fn single(version: i16, code: i16, topics: Committed) -> OffsetFetchResponse {
     let topics = topics.into_iter().map(|(name, partitions)| {
         let partitions = partitions.into_iter().map(|partition| {
             OffsetFetchResponsePartition::default()
@@ -139,16 +140,16 @@ async fn committed(
     server: &ServerState,
     context: &RequestContext,
     group: &GroupId,
-    mut wanted: Option<Wanted>,
+    mut selection: Option<Selection>,
     require_stable: bool,
 ) -> (i16, Committed) {
     let mut denied = Vec::new();
-    if let Some(topics) = &mut wanted {
+    if let Some(topics) = &mut selection {
         each_partition_once(topics.iter_mut().map(|(name, partitions)| (&*name, partitions)), |index| *index);
         denied =
             take_denied(topics, |(name, _)| server.authorize(context, Action::on_topic(AclOperation::Describe, name)));
     }
-    let partitions = wanted.as_ref().map(|topics| {
+    let partitions = selection.as_ref().map(|topics| {
         let named = |name: &TopicName, partition: &i32| (TopicRef::Name(name.to_string()), *partition);
         topics.iter().flat_map(|(name, partitions)| partitions.iter().map(move |p| named(name, p))).collect()
     });
@@ -156,25 +157,26 @@ async fn committed(
         server.broker.groups().fetch_offsets(server.member_group(group, context), partitions).await;
     let result = |offset: GroupOffset| {
         if require_stable && offset.is_unstable {
-            return none(offset.partition).with_error_code(server.rejection(ResponseError::UnstableOffsetCommit, "").0);
+            return none(offset.partition)
+                .with_error_code(server.rejection(ResponseError::UnstableOffsetCommit, "").code);
         }
         partition_result(offset)
     };
-    let (code, mut topics): (i16, Committed) = match (found, wanted) {
-        (Ok(found), Some(wanted)) => {
+    let (code, mut topics): (i16, Committed) = match (found, selection) {
+        (Ok(found), Some(selection)) => {
             // One result per partition, in request order.
             let mut found = found.into_iter();
             let response = |(name, partitions): (TopicName, Vec<i32>)| {
                 (name, found.by_ref().take(partitions.len()).map(result).collect())
             };
-            (0, wanted.into_iter().map(response).collect())
+            (0, selection.into_iter().map(response).collect())
         }
         (Ok(found), None) => {
             let mut topics = by_topic(found, result);
             topics.retain(|(name, _)| server.is_visible(context, AclResourceType::Topic, name));
             (0, topics)
         }
-        (Err(error), wanted) => failed(server, &error, wanted.unwrap_or_default()),
+        (Err(error), selection) => failed(server, &error, selection.unwrap_or_default()),
     };
     for (topic, error) in denied {
         topics.extend(failed(server, &error, vec![topic]).1);
@@ -183,8 +185,8 @@ async fn committed(
 }
 
 /// Returns an error's code, and the partitions with that code.
-fn failed(server: &ServerState, error: &BrokerError, topics: Wanted) -> (i16, Committed) {
-    let (code, _) = server.rejection(offset_fetch_error(error), error.to_string());
+fn failed(server: &ServerState, error: &BrokerError, topics: Selection) -> (i16, Committed) {
+    let code = server.rejection(offset_fetch_error(error), error.to_string()).code;
     let with_code = |partition: i32| none(partition).with_error_code(code);
     (
         code,

@@ -18,20 +18,20 @@ impl Handler for SyncGroupRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 4,
         fields: &[
-            field(Kind::String),
-            field(INT32),
-            field(Kind::String),
-            field(Kind::String).from(3),
-            field(Kind::String).from(5),
-            field(Kind::String).from(5),
-            field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(Kind::Bytes)]))),
+            field("group_id", Kind::String),
+            field("generation_id", INT32),
+            field("member_id", Kind::String),
+            field("group_instance_id", Kind::String).from(3),
+            field("protocol_type", Kind::String).from(5),
+            field("protocol_name", Kind::String).from(5),
+            field("assignments", Kind::Structs(&[field("member_id", Kind::String), field("assignment", Kind::Bytes)])),
         ],
     };
     type Output = SyncGroupResponse;
 
     async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         if let Err(error) = server.authorize(context, Action::on_group(AclOperation::Read, &request.group_id)) {
-            return SyncGroupResponse::default().with_error_code(server.failure(&error).0);
+            return SyncGroupResponse::default().with_error_code(server.failure(&error).code);
         }
         let version = context.header.version;
         let synced = match translated(&server, version, context, request) {
@@ -44,7 +44,7 @@ impl Handler for SyncGroupRequest {
                 .with_protocol_name(reply.protocol_name.map(string))
                 .with_assignment(reply.assignment),
             Err(error) => {
-                let (code, _) = server.rejection(sync_error(&error), error.to_string());
+                let code = server.rejection(sync_error(&error), error.to_string()).code;
                 SyncGroupResponse::default().with_error_code(code)
             }
         }

@@ -36,13 +36,23 @@ impl Handler for ListOffsetsRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 6,
         fields: &[
-            field(INT32),
-            field(INT8).from(2),
-            field(Kind::Array(&Kind::Struct(&[
-                field(Kind::String),
-                field(Kind::Array(&Kind::Struct(&[field(INT32), field(INT32).from(4), field(INT64)]))),
-            ]))),
-            field(INT32).from(10),
+            field("replica_id", INT32),
+            field("isolation_level", INT8).from(2),
+            field(
+                "topics",
+                Kind::Structs(&[
+                    field("name", Kind::String),
+                    field(
+                        "partitions",
+                        Kind::Structs(&[
+                            field("partition_index", INT32),
+                            field("current_leader_epoch", INT32).from(4),
+                            field("timestamp", INT64),
+                        ]),
+                    ),
+                ]),
+            ),
+            field("timeout_ms", INT32).from(10),
         ],
     };
     type Output = ListOffsetsResponse;
@@ -65,7 +75,7 @@ impl Handler for ListOffsetsRequest {
         });
         let mut topics = join_all(topics).await;
         for (topic, error) in denied {
-            let failed = none(ListOffsetsPartitionResponse::default()).with_error_code(server.failure(&error).0);
+            let failed = none(ListOffsetsPartitionResponse::default()).with_error_code(server.failure(&error).code);
             let partitions = topic.partitions.iter().map(|p| failed.clone().with_partition_index(p.partition_index));
             let partitions = partitions.collect();
             topics.push(ListOffsetsTopicResponse::default().with_name(topic.name).with_partitions(partitions));
@@ -92,7 +102,7 @@ async fn partition(
 ) -> ListOffsetsPartitionResponse {
     let response = ListOffsetsPartitionResponse::default().with_partition_index(requested.partition_index);
     if is_repeated {
-        let (code, _) = server.rejection(ResponseError::InvalidRequest, "");
+        let code = server.rejection(ResponseError::InvalidRequest, "").code;
         return none(response).with_error_code(code);
     }
     let found = match query(version, requested.timestamp) {
@@ -108,7 +118,7 @@ async fn partition(
         }
         Target::Tiered => Ok(NOT_FOUND),
         Target::Unsupported => {
-            let (code, _) = server.rejection(ResponseError::UnsupportedVersion, "");
+            let code = server.rejection(ResponseError::UnsupportedVersion, "").code;
             return none(response).with_error_code(code);
         }
     };
@@ -117,7 +127,7 @@ async fn partition(
             .with_timestamp(found.timestamp.0)
             .with_offset(found.offset.0)
             .with_leader_epoch(known_since(version, found.leader_epoch.map_or(-1, |epoch| epoch.0))),
-        Err(error) => none(response).with_error_code(server.failure(&error).0),
+        Err(error) => none(response).with_error_code(server.failure(&error).code),
     }
 }
 

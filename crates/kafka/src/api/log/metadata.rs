@@ -28,7 +28,7 @@ use crate::server_state::ServerState;
 const CREATED_PER_REQUEST_MAX: usize = 100;
 
 /// A requested topic and its lookup result.
-type Found = (TopicRef, ItemResult<TopicView>);
+type TopicLookup = (TopicRef, ItemResult<TopicView>);
 
 impl Handler for MetadataRequest {
     const SUPPORTED: Versions = 0..=13;
@@ -36,10 +36,10 @@ impl Handler for MetadataRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 9,
         fields: &[
-            field(Kind::Array(&Kind::Struct(&[field(UUID).from(10), field(Kind::String)]))),
-            field(BOOL).from(4),
-            field(BOOL).from(8).until(10),
-            field(BOOL).from(8),
+            field("topics", Kind::Structs(&[field("topic_id", UUID).from(10), field("name", Kind::String)])),
+            field("allow_auto_topic_creation", BOOL).from(4),
+            field("include_cluster_authorized_operations", BOOL).from(8).until(10),
+            field("include_topic_authorized_operations", BOOL).from(8),
         ],
     };
     const ORDERING: OrderingClass = OrderingClass::Large;
@@ -59,7 +59,10 @@ impl Handler for MetadataRequest {
             Some(requested) => find(&server, context, requested, may_create).await,
         };
         let nodes = server.cluster(context, |node| leads(node, &topics));
-        let topics = topics.into_iter().map(|found| topic(&server, context, with_operations, found)).collect();
+        let topics = topics
+            .into_iter()
+            .map(|(requested, found)| topic(&server, context, with_operations, requested, found))
+            .collect();
         let cluster_operations = if version <= 10 && request.include_cluster_authorized_operations {
             server.cluster_operations(context)
         } else {
@@ -103,8 +106,8 @@ async fn find(
     context: &RequestContext,
     requested: Vec<TopicRef>,
     may_create: bool,
-) -> Vec<Found> {
-    let mut found: Vec<Found> = requested
+) -> Vec<TopicLookup> {
+    let mut found: Vec<TopicLookup> = requested
         .into_iter()
         .map(|topic| {
             let permitted = server.authorize_topic(context, AclOperation::Describe, &topic);
@@ -128,7 +131,7 @@ fn lookup(server: &ServerState, topic: &TopicRef) -> ItemResult<TopicView> {
     }
 }
 
-async fn create_missing(server: &ServerState, context: &RequestContext, found: &mut [Found]) {
+async fn create_missing(server: &ServerState, context: &RequestContext, found: &mut [TopicLookup]) {
     let mut missing = BTreeMap::new();
     for (index, (_, result)) in found.iter_mut().enumerate() {
         if let Err(BrokerError::UnknownTopic(name)) = result
@@ -169,7 +172,7 @@ fn with_defaults(name: String) -> NewTopic {
     NewTopic { name, partitions: None, replication_factor: None, assignments: Vec::new(), configs: Vec::new() }
 }
 
-fn leads(node: NodeId, topics: &[Found]) -> bool {
+fn leads(node: NodeId, topics: &[TopicLookup]) -> bool {
     let found = topics.iter().filter_map(|(_, topic)| topic.as_ref().ok());
     found.flat_map(|topic| &topic.partitions).any(|partition| partition.leader == Some(node))
 }
@@ -204,7 +207,8 @@ fn topic(
     server: &ServerState,
     context: &RequestContext,
     with_operations: bool,
-    (requested, found): Found,
+    requested: TopicRef,
+    found: ItemResult<TopicView>,
 ) -> MetadataResponseTopic {
     match found {
         Ok(topic) => MetadataResponseTopic::default()
@@ -217,7 +221,10 @@ fn topic(
             .with_partitions(topic.partitions.iter().map(partition).collect()),
         Err(error) => {
             let (name, id) = echoed(context.header.version, requested);
-            MetadataResponseTopic::default().with_name(name).with_topic_id(id).with_error_code(server.failure(&error).0)
+            MetadataResponseTopic::default()
+                .with_name(name)
+                .with_topic_id(id)
+                .with_error_code(server.failure(&error).code)
         }
     }
 }

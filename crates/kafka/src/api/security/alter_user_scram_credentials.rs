@@ -16,7 +16,7 @@ use kafka_protocol::protocol::StrBytes;
 use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::schema::{INT8, INT32, Kind, Schema, field};
 use crate::request_context::RequestContext;
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 /// A mechanism's code, and the new credential unless it is deleted.
 type Change = (i8, Option<ScramCredentialUpsertion>);
@@ -28,14 +28,17 @@ impl Handler for AlterUserScramCredentialsRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 0,
         fields: &[
-            field(Kind::Array(&Kind::Struct(&[field(Kind::String), field(INT8)]))),
-            field(Kind::Array(&Kind::Struct(&[
-                field(Kind::String),
-                field(INT8),
-                field(INT32),
-                field(Kind::Bytes),
-                field(Kind::Bytes),
-            ]))),
+            field("deletions", Kind::Structs(&[field("name", Kind::String), field("mechanism", INT8)])),
+            field(
+                "upsertions",
+                Kind::Structs(&[
+                    field("name", Kind::String),
+                    field("mechanism", INT8),
+                    field("iterations", INT32),
+                    field("salt", Kind::Bytes),
+                    field("salted_password", Kind::Bytes),
+                ]),
+            ),
         ],
     };
     type Output = AlterUserScramCredentialsResponse;
@@ -51,7 +54,7 @@ impl Handler for AlterUserScramCredentialsRequest {
         }
         let mut results = Vec::new();
         for (name, changes) in users {
-            let (code, message) = match &allowed {
+            let Failure { code, message } = match &allowed {
                 Ok(()) => alter(&server, context, &name, changes).await,
                 Err(error) => server.failure(error),
             };
@@ -62,12 +65,7 @@ impl Handler for AlterUserScramCredentialsRequest {
     }
 }
 
-async fn alter(
-    server: &ServerState,
-    context: &RequestContext,
-    name: &str,
-    changes: Vec<Change>,
-) -> (i16, Option<StrBytes>) {
+async fn alter(server: &ServerState, context: &RequestContext, name: &str, changes: Vec<Change>) -> Failure {
     let changes = match read(name, changes) {
         Ok(changes) => changes,
         Err((code, message)) => return server.rejection(code, message),
@@ -75,7 +73,7 @@ async fn alter(
     match server.broker.controller().alter_verifiers(name, changes).await {
         Ok(()) => {
             audit::changed(&context.session, format_args!("altered the SCRAM credentials of user {name}"));
-            (0, None)
+            Failure::NONE
         }
         Err(UserError::Broker(error)) => server.failure(&error),
         Err(error @ UserError::NoVerifier(..)) => server.rejection(ResponseError::ResourceNotFound, error.to_string()),
@@ -83,10 +81,10 @@ async fn alter(
     }
 }
 
-fn read(name: &str, wanted: Vec<Change>) -> Result<VerifierChanges, Rejection> {
+fn read(name: &str, requests: Vec<Change>) -> Result<VerifierChanges, Rejection> {
     check_user_name(name).map_err(unacceptable)?;
     let mut changes: BTreeMap<_, Option<ScramVerifier>> = BTreeMap::new();
-    for (number, upsertion) in wanted {
+    for (number, upsertion) in requests {
         let unknown =
             || (ResponseError::UnsupportedSaslMechanism, format!("SCRAM mechanism {number}: expected 1 or 2"));
         let mechanism = ScramMechanism::from_number(number).ok_or_else(unknown)?;
@@ -100,12 +98,16 @@ fn read(name: &str, wanted: Vec<Change>) -> Result<VerifierChanges, Rejection> {
     Ok(VerifierChanges(changes))
 }
 
-fn verifier(mechanism: ScramMechanism, wanted: &ScramCredentialUpsertion) -> Result<ScramVerifier, Rejection> {
-    if wanted.salted_password.is_empty() {
+fn verifier(mechanism: ScramMechanism, upsertion: &ScramCredentialUpsertion) -> Result<ScramVerifier, Rejection> {
+    if upsertion.salted_password.is_empty() {
         return Err(unacceptable("the salted password is empty"));
     }
-    let verifier =
-        scram::verifier(mechanism, &wanted.salted_password, &wanted.salt, wanted.iterations.max(0).cast_unsigned());
+    let verifier = scram::verifier(
+        mechanism,
+        &upsertion.salted_password,
+        &upsertion.salt,
+        upsertion.iterations.max(0).cast_unsigned(),
+    );
     verifier.check().map(|()| verifier).map_err(unacceptable)
 }
 

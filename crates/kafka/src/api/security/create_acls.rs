@@ -11,29 +11,29 @@ use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::acls::{self, Wire};
 use crate::protocol::schema::{Kind, Schema, field};
 use crate::request_context::RequestContext;
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 impl Handler for CreateAclsRequest {
     const SUPPORTED: Versions = 1..=3;
     const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Cluster, AclOperation::Alter)]);
     const SCHEMA: &'static Schema =
-        &Schema { flexible_from: 2, fields: &[field(Kind::Array(&Kind::Struct(acls::FIELDS)))] };
+        &Schema { flexible_from: 2, fields: &[field("creations", Kind::Array(&Kind::Struct(acls::FIELDS)))] };
     type Output = CreateAclsResponse;
 
     async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         if let Err(error) = server.authorize(context, Action::on_cluster(AclOperation::Alter)) {
-            let (code, message) = server.failure(&error);
+            let Failure { code, message } = server.failure(&error);
             let denied = AclCreationResult::default().with_error_code(code).with_error_message(message);
             return CreateAclsResponse::default().with_results(vec![denied; request.creations.len()]);
         }
-        let wanted: Vec<_> = request.creations.into_iter().map(read).collect();
-        let good: Vec<_> = wanted.iter().filter_map(|acl| acl.as_ref().ok().cloned()).collect();
+        let creations: Vec<_> = request.creations.into_iter().map(read).collect();
+        let good: Vec<_> = creations.iter().filter_map(|acl| acl.as_ref().ok().cloned()).collect();
         let mut created = match good.is_empty() {
             true => Vec::new(),
             false => server.broker.controller().create_acls(good).await,
         }
         .into_iter();
-        let results = wanted.into_iter().map(|acl| {
+        let results = creations.into_iter().map(|acl| {
             let rejection = match acl {
                 Err(message) => Some(server.rejection(ResponseError::InvalidRequest, message)),
                 Ok(acl) => match created.next() {
@@ -45,7 +45,7 @@ impl Handler for CreateAclsRequest {
                     None => Some(server.rejection(ResponseError::UnknownServerError, "the broker returned no result")),
                 },
             };
-            let (code, message) = rejection.unwrap_or((0, None));
+            let Failure { code, message } = rejection.unwrap_or(Failure::NONE);
             AclCreationResult::default().with_error_code(code).with_error_message(message)
         });
         let results = results.collect();

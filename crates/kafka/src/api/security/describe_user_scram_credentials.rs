@@ -14,19 +14,19 @@ use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::api::OrderingClass;
 use crate::protocol::schema::{Kind, Schema, field};
 use crate::request_context::RequestContext;
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 impl Handler for DescribeUserScramCredentialsRequest {
     const SUPPORTED: Versions = 0..=0;
     const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Cluster, AclOperation::Describe)]);
     const SCHEMA: &'static Schema =
-        &Schema { flexible_from: 0, fields: &[field(Kind::Array(&Kind::Struct(&[field(Kind::String)])))] };
+        &Schema { flexible_from: 0, fields: &[field("users", Kind::Structs(&[field("name", Kind::String)]))] };
     const ORDERING: OrderingClass = OrderingClass::Large;
     type Output = DescribeUserScramCredentialsResponse;
 
     async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         if let Err(error) = server.authorize(context, Action::on_cluster(AclOperation::Describe)) {
-            let (code, message) = server.failure(&error);
+            let Failure { code, message } = server.failure(&error);
             let denied = DescribeUserScramCredentialsResult::default().with_error_code(code);
             let results = request.users.into_iter().flatten().map(|user| denied.clone().with_user(user.name));
             let response = DescribeUserScramCredentialsResponse::default().with_results(results.collect());
@@ -35,16 +35,16 @@ impl Handler for DescribeUserScramCredentialsRequest {
         let users = server.broker.controller().users().await.into_iter();
         let users: BTreeMap<_, _> = users.filter(|(_, user)| !user.scram.is_empty()).collect();
         // By name, whether it is repeated.
-        let mut wanted = BTreeMap::new();
+        let mut user_names = BTreeMap::new();
         for user in request.users.unwrap_or_default() {
-            wanted.entry(user.name).and_modify(|is_repeated| *is_repeated = true).or_insert(false);
+            user_names.entry(user.name).and_modify(|is_repeated| *is_repeated = true).or_insert(false);
         }
-        if wanted.is_empty() {
-            wanted.extend(users.keys().map(|name| (StrBytes::from_string(name.clone()), false)));
+        if user_names.is_empty() {
+            user_names.extend(users.keys().map(|name| (StrBytes::from_string(name.clone()), false)));
         }
         let describe = |(name, is_repeated): (StrBytes, bool)| {
             let result = DescribeUserScramCredentialsResult::default().with_user(name.clone());
-            let (code, message) = match users.get(name.as_str()) {
+            let Failure { code, message } = match users.get(name.as_str()) {
                 _ if is_repeated => {
                     server.rejection(ResponseError::DuplicateResource, "the request names the user twice")
                 }
@@ -60,6 +60,6 @@ impl Handler for DescribeUserScramCredentialsRequest {
             result.with_error_code(code).with_error_message(message)
         };
         let response = DescribeUserScramCredentialsResponse::default().with_error_message(None);
-        response.with_results(wanted.into_iter().map(describe).collect())
+        response.with_results(user_names.into_iter().map(describe).collect())
     }
 }

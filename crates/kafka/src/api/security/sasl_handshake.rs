@@ -13,10 +13,10 @@ use crate::server_state::ServerState;
 impl Handler for SaslHandshakeRequest {
     const SUPPORTED: Versions = 0..=1;
     const PERMISSIONS: Permissions = Permissions::Open;
-    const SCHEMA: &'static Schema = &Schema { flexible_from: i16::MAX, fields: &[field(Kind::String)] };
+    const SCHEMA: &'static Schema = &Schema { flexible_from: i16::MAX, fields: &[field("mechanism", Kind::String)] };
     type Output = SaslHandshakeResponse;
 
     async fn handle(server: ServerState, _: &mut RequestContext, _: Self) -> Self::Output {
-        SaslHandshakeResponse::default().with_error_code(server.rejection(ResponseError::IllegalSaslState, "").0)
+        SaslHandshakeResponse::default().with_error_code(server.rejection(ResponseError::IllegalSaslState, "").code)
     }
 }

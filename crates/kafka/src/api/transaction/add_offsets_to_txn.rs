@@ -16,8 +16,15 @@ impl Handler for AddOffsetsToTxnRequest {
         (AclResourceType::TransactionalId, AclOperation::Write),
         (AclResourceType::Group, AclOperation::Read),
     ]);
-    const SCHEMA: &'static Schema =
-        &Schema { flexible_from: 3, fields: &[field(Kind::String), field(INT64), field(INT16), field(Kind::String)] };
+    const SCHEMA: &'static Schema = &Schema {
+        flexible_from: 3,
+        fields: &[
+            field("transactional_id", Kind::String),
+            field("producer_id", INT64),
+            field("producer_epoch", INT16),
+            field("group_id", Kind::String),
+        ],
+    };
     type Output = AddOffsetsToTxnResponse;
 
     async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
@@ -26,7 +33,7 @@ impl Handler for AddOffsetsToTxnRequest {
             .authorize(context, Action::on_transactional_id(AclOperation::Write, &request.transactional_id))
             .and_then(|()| server.authorize(context, Action::on_group(AclOperation::Read, &request.group_id)));
         if let Err(error) = permitted {
-            return AddOffsetsToTxnResponse::default().with_error_code(server.failure(&error).0);
+            return AddOffsetsToTxnResponse::default().with_error_code(server.failure(&error).code);
         }
         let producer = transactional_producer(&request.transactional_id, request.producer_id, request.producer_epoch);
         let group = server.member_group(&request.group_id, context);

@@ -41,17 +41,17 @@ impl Handler for ListTransactionsRequest {
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 0,
         fields: &[
-            field(Kind::Array(&Kind::String)),
-            field(Kind::Array(&INT64)),
-            field(INT64).from(1),
-            field(Kind::String).from(2),
+            field("state_filters", Kind::Array(&Kind::String)),
+            field("producer_id_filters", Kind::Array(&INT64)),
+            field("duration_filter", INT64).from(1),
+            field("transactional_id_pattern", Kind::String).from(2),
         ],
     };
     const ORDERING: OrderingClass = OrderingClass::Large;
     type Output = ListTransactionsResponse;
 
     async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
-        let failed = |code| ListTransactionsResponse::default().with_error_code(server.rejection(code, "").0);
+        let failed = |code| ListTransactionsResponse::default().with_error_code(server.rejection(code, "").code);
         let filter = match Filter::new(&request) {
             Ok(filter) => filter,
             Err(code) => return failed(code),

@@ -43,9 +43,9 @@ pub fn offset_fetch(topics: Option<&[&str]>) -> OffsetFetchRequest {
     let topic = |topic: &&str| {
         offset_fetch_request::OffsetFetchRequestTopics::default().with_name(name(topic)).with_partition_indexes(vec![0])
     };
-    let wanted = offset_fetch_request::OffsetFetchRequestGroup::default().with_group_id(group("g"));
+    let entry = offset_fetch_request::OffsetFetchRequestGroup::default().with_group_id(group("g"));
     OffsetFetchRequest::default()
-        .with_groups(vec![wanted.with_topics(topics.map(|all| all.iter().map(topic).collect()))])
+        .with_groups(vec![entry.with_topics(topics.map(|all| all.iter().map(topic).collect()))])
 }
 
 pub fn create_topics(topics: &[&str]) -> CreateTopicsRequest {
@@ -84,7 +84,10 @@ pub async fn send(client: &mut Client, broker: &TestNode, producer: &Producer, a
         FindCoordinator => FindCoordinatorRequest::default().with_coordinator_keys(vec![text("g")]),
         JoinGroup => join(version, "new", ""),
         Heartbeat => HeartbeatRequest::default().with_group_id(g),
-        LeaveGroup => LeaveGroupRequest::default().with_group_id(g),
+        LeaveGroup => {
+            let member = leave_group_request::MemberIdentity::default().with_group_instance_id(Some(text("i")));
+            LeaveGroupRequest::default().with_group_id(group("classic")).with_members(vec![member])
+        },
         SyncGroup => SyncGroupRequest::default().with_group_id(g),
         DescribeGroups => DescribeGroupsRequest::default().with_groups(vec![g]),
         ListGroups => ListGroupsRequest::default(),

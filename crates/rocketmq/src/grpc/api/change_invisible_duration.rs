@@ -3,10 +3,10 @@
 use duolog_types::RetryPolicy;
 
 use super::invisible_ms;
-use crate::common::error_codes::RequestError;
 use crate::common::receipt_handle;
-use crate::common::time::to_duration;
 use crate::grpc::names;
+use crate::grpc::protocol::error_codes::RequestError;
+use crate::grpc::protocol::time::to_duration;
 use crate::grpc::request_context::RequestContext;
 use crate::grpc::routing::route::at_leader;
 use crate::grpc::server_state::ServerState;
@@ -48,7 +48,7 @@ async fn change_by(
     let receipt = receipt_handle::read_receipt(&request.receipt_handle)?;
     let requested_ms = invisible_ms(request.invisible_duration.as_ref(), 0)?;
     let is_suspended = request.suspend();
-    let here = || async {
+    let serve_locally = || async {
         let least_ms = match policy {
             Some(policy) => policy.delay_ms(server.broker.pop().attempts(consumer.clone(), receipt).await?),
             None => 0,
@@ -62,5 +62,5 @@ async fn change_by(
         };
         Ok(ChangeInvisibleDurationResponse { receipt_handle: receipt_handle::write_receipt(&receipt), status: None })
     };
-    at_leader(&server, &context, receipt.partition, request, here).await.map_err(RequestError::about_receipt)
+    at_leader(&server, &context, receipt.partition, request, serve_locally).await.map_err(RequestError::about_receipt)
 }

@@ -11,10 +11,11 @@ use duolog_types::{AclOperation, AclResourceType, Principal, UserStatus};
 use tonic::codegen::http::HeaderMap;
 use tonic::metadata::MetadataMap;
 
-use crate::common::error_codes::RequestError;
-use crate::common::signature::{DATE_TIME, NO_SECRET, Signature, SignedAt};
-use crate::common::time::now;
+use crate::common::NO_SECRET;
+use crate::common::message::now;
 use crate::grpc::handshake::Peer;
+use crate::grpc::protocol::error_codes::RequestError;
+use crate::grpc::protocol::signature::{DATE_TIME, Signature, SignedAt};
 use crate::grpc::request_context::RequestContext;
 use crate::grpc::server_state::ServerState;
 use crate::proto::Code;
@@ -53,9 +54,9 @@ pub(crate) fn reauthorize_request(
     server: &ServerState,
     context: &RequestContext,
     request: &impl RequiredActions,
-    began: Instant,
+    started_at: Instant,
 ) -> Result<(), RequestError> {
-    if began.elapsed() < WAITED_MIN {
+    if started_at.elapsed() < WAITED_MIN {
         return Ok(());
     }
     verify_signature(server, context)?;
@@ -166,10 +167,11 @@ pub(crate) fn authorize(
             let call = context.call.map(|call| format!("{call:?}")).unwrap_or_default();
             audit::decision(session, action(need.any_of[0]), &call, false);
             let (user, host) = (session.principal.name(), &session.host);
-            let wanted: Vec<String> =
+            let operations: Vec<String> =
                 need.any_of.iter().map(|operation| format!("{operation:?}").to_uppercase()).collect();
             let what = format!("{:?}", need.resource_type).to_lowercase();
-            let message = format!("user {user:?} at {host} lacks {} on {what} {:?}", wanted.join(" or "), need.name);
+            let message =
+                format!("user {user:?} at {host} lacks {} on {what} {:?}", operations.join(" or "), need.name);
             return Err(RequestError::new(Code::Forbidden, message));
         }
     }

@@ -16,7 +16,7 @@
 //!   read.
 //! - The permit is released when the request ends or, on the Telemetry stream, when the message has been read.
 //! - Forwarded requests have a separate budget. A request keeps its permit while it waits for another node, so a shared
-//!   budget could deadlock two nodes. They wait for it after they are read, within their first node's budget.
+//!   budget could deadlock two nodes. The leader admits them before it reads them, and they wait at their first node.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -25,8 +25,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use duolog_broker::{MemoryPermit, MemoryPool};
-use futures_util::FutureExt;
+use duolog_frontend::memory_pool::{MemoryPermit, MemoryPool, Reservation};
 use http_body::{Body, Frame};
 use parking_lot::Mutex;
 use tokio::time::{Instant, Sleep, sleep_until, timeout};
@@ -34,13 +33,10 @@ use tonic::Status;
 use tonic::body::Body as TonicBody;
 use tonic::codegen::{BoxFuture, Service, http};
 
-use crate::common::error_codes::RequestError;
 use crate::config::RocketmqConfig;
 use crate::grpc::handshake::Peer;
 use crate::grpc::limits::request_limits::{MessageSchema, Scanner};
-use crate::grpc::server_state::ServerState;
 use crate::metrics::RocketmqMetrics;
-use crate::proto::Code;
 
 /// gRPC message prefix: compression flag and length.
 const PREFIX_BYTES: usize = 5;
@@ -50,7 +46,7 @@ const UNADMITTED_BYTES_MAX: usize = 16 << 10;
 const STALLS_MAX: u32 = 24;
 /// Path suffix of the only client-streaming RPC.
 const STREAM_PATH_END: &str = "/Telemetry";
-const EXHAUSTED: &str = "the node's request memory budget is exhausted: send fewer or smaller requests";
+pub(crate) const EXHAUSTED: &str = "the node's request memory budget is exhausted: send fewer or smaller requests";
 
 /// Checks whether the headers authenticate the request, if its listener requires that.
 type IsSigned = Arc<dyn Fn(&Peer, &http::HeaderMap) -> bool + Send + Sync>;
@@ -106,68 +102,26 @@ where
         let is_signed = (self.budgets.is_signed)(peer, request.headers());
         let path = request.uri().path();
         let (is_stream, shape) = (path.ends_with(STREAM_PATH_END), MessageSchema::of_path(path));
-        let permits = Arc::new(Permits::new(&self.budgets.metrics));
+        let reservations = Arc::new(Mutex::new(Vec::new()));
         let request = request.map(|body| BudgetedBody {
             inner: body,
             budget: self.budgets.clients.clone(),
             metrics: self.budgets.metrics.clone(),
-            permits: permits.clone(),
+            reservations: reservations.clone(),
             messages: Messages::new(self.budgets.message_bytes_max, shape),
             is_stream,
             is_signed,
             waiting: None,
-            began: Instant::now(),
+            started_at: Instant::now(),
             stall_max: self.budgets.stall_max,
             stall: None,
         });
         let response = self.service.call(request);
         Box::pin(async move {
             let response = response.await;
-            permits.release();
+            reservations.lock().clear();
             response
         })
-    }
-}
-
-/// Acquires the memory of a forwarded request.
-pub(crate) async fn admit_forwarded(server: &ServerState, bytes: usize) -> Result<Permits, RequestError> {
-    let wait_max = Duration::from_millis(server.config.request_stall_ms_max) / 2;
-    let Ok(permit) = timeout(wait_max, server.forwarded_budget.admit(bytes)).await else {
-        server.metrics.requests_crowded_out.inc();
-        return Err(RequestError::new(Code::TooManyRequests, EXHAUSTED));
-    };
-    let permits = Permits::new(&server.metrics);
-    permits.hold(permit, bytes);
-    Ok(permits)
-}
-
-/// The permits that a request holds.
-pub(crate) struct Permits {
-    held: Mutex<Vec<(MemoryPermit, usize)>>,
-    metrics: Arc<RocketmqMetrics>,
-}
-
-impl Permits {
-    fn new(metrics: &Arc<RocketmqMetrics>) -> Self {
-        Self { held: Mutex::default(), metrics: metrics.clone() }
-    }
-
-    fn hold(&self, permit: MemoryPermit, bytes: usize) {
-        self.metrics.requests_bytes.inc_by(bytes as u64);
-        self.held.lock().push((permit, bytes));
-    }
-
-    fn release(&self) {
-        for (permit, bytes) in self.held.lock().drain(..) {
-            self.metrics.requests_bytes.dec_by(bytes as u64);
-            drop(permit);
-        }
-    }
-}
-
-impl Drop for Permits {
-    fn drop(&mut self) {
-        self.release();
     }
 }
 
@@ -179,14 +133,14 @@ pub(crate) struct BudgetedBody<T> {
     inner: T,
     budget: MemoryPool,
     metrics: Arc<RocketmqMetrics>,
-    permits: Arc<Permits>,
+    reservations: Arc<Mutex<Vec<Reservation>>>,
     messages: Messages,
     is_stream: bool,
     is_signed: bool,
     /// A frame that waits for its permit, and the permit's size.
     waiting: Option<(Frame<Bytes>, PermitFuture, usize)>,
     /// Start time of the current message.
-    began: Instant,
+    started_at: Instant,
     stall_max: Duration,
     /// Runs while the client owes more data.
     stall: Option<Pin<Box<Sleep>>>,
@@ -208,11 +162,11 @@ where
         }
         // Being polled again means that the previous message has been consumed.
         if this.is_stream && this.messages.is_between() {
-            this.permits.release();
-            this.began = Instant::now();
+            this.reservations.lock().clear();
+            this.started_at = Instant::now();
         }
         // Enough was read to reject the request.
-        if !this.is_signed && (this.messages.begun > 0 || !this.messages.is_between()) {
+        if !this.is_signed && (this.messages.count > 0 || !this.messages.is_between()) {
             return Poll::Ready(None);
         }
         let frame = match Pin::new(&mut this.inner).poll_frame(context) {
@@ -225,7 +179,7 @@ where
             Ok(bytes) => bytes,
             Err(status) => return Poll::Ready(Some(Err(status))),
         };
-        if this.messages.begun > 1 && !this.is_stream {
+        if this.messages.count > 1 && !this.is_stream {
             return Poll::Ready(Some(Err(Status::invalid_argument("unary request has more than one message"))));
         }
         if !this.is_signed {
@@ -237,9 +191,8 @@ where
         if bytes == 0 {
             return Poll::Ready(Some(Ok(frame)));
         }
-        if let Some(permit) = this.budget.admit(bytes).now_or_never() {
-            this.permits.hold(permit, bytes);
-            return Poll::Ready(Some(Ok(frame)));
+        if let Some(permit) = this.budget.try_admit(bytes) {
+            return Poll::Ready(Some(this.admitted(Some(permit), bytes, frame)));
         }
         let (budget, wait_max) = (this.budget.clone(), this.stall_max / 2);
         let mut admitting: PermitFuture = Box::pin(async move { timeout(wait_max, budget.admit(bytes)).await.ok() });
@@ -268,7 +221,7 @@ impl<T> BudgetedBody<T> {
             self.metrics.requests_crowded_out.inc();
             return Err(Status::resource_exhausted(EXHAUSTED));
         };
-        self.permits.hold(permit, bytes);
+        self.reservations.lock().push(Reservation::new(self.metrics.requests_bytes.clone(), bytes, Some(permit)));
         Ok(frame)
     }
 
@@ -279,7 +232,7 @@ impl<T> BudgetedBody<T> {
             return Poll::Pending;
         }
         let (stall_max, total_max) = (self.stall_max, STALLS_MAX * self.stall_max);
-        let end = self.began + total_max;
+        let end = self.started_at + total_max;
         let stall = self.stall.get_or_insert_with(|| Box::pin(sleep_until(end.min(Instant::now() + stall_max))));
         ready!(stall.as_mut().poll(context));
         self.metrics.requests_stalled.inc();
@@ -303,7 +256,7 @@ struct Messages {
     has_permit: bool,
     walk: Scanner,
     /// Messages of which at least the prefix was read.
-    begun: usize,
+    count: usize,
 }
 
 impl Messages {
@@ -317,7 +270,7 @@ impl Messages {
             read: 0,
             has_permit: false,
             walk: Scanner::new(MessageSchema::Plain, 0),
-            begun: 0,
+            count: 0,
         }
     }
 
@@ -333,7 +286,7 @@ impl Messages {
     /// # Errors
     /// As [`Scanner::read`].
     fn read(&mut self, mut bytes: &[u8]) -> Result<usize, Status> {
-        let mut wanted = 0;
+        let mut permit_bytes = 0;
         while !bytes.is_empty() {
             if self.prefix_read < PREFIX_BYTES {
                 let (now, rest) = bytes.split_at(bytes.len().min(PREFIX_BYTES - self.prefix_read));
@@ -347,7 +300,7 @@ impl Messages {
                 self.length = usize::try_from(u32::from_be_bytes(length)).unwrap_or(usize::MAX);
                 let is_decoded = is_compressed == 0 && self.length <= self.bytes_max;
                 self.walk = Scanner::new(if is_decoded { self.shape } else { MessageSchema::Plain }, self.length);
-                self.begun += 1;
+                self.count += 1;
             }
             let (now, rest) = bytes.split_at(bytes.len().min(self.length - self.read));
             self.walk.read(now)?;
@@ -357,13 +310,13 @@ impl Messages {
             let is_enough = is_complete || self.read > UNADMITTED_BYTES_MAX;
             if is_enough && !self.has_permit && self.length <= self.bytes_max {
                 self.has_permit = true;
-                wanted += PREFIX_BYTES + self.length;
+                permit_bytes += PREFIX_BYTES + self.length;
             }
             if is_complete {
-                *self = Self { begun: self.begun, ..Self::new(self.bytes_max, self.shape) };
+                *self = Self { count: self.count, ..Self::new(self.bytes_max, self.shape) };
             }
         }
-        Ok(wanted)
+        Ok(permit_bytes)
     }
 }
 
@@ -379,24 +332,24 @@ mod tests {
     }
 
     /// Permit sizes requested when the bytes arrive in frames of this size.
-    fn wanted(bytes: &[u8], frame_bytes: usize) -> (Vec<usize>, Messages) {
+    fn permit_bytes(bytes: &[u8], frame_bytes: usize) -> (Vec<usize>, Messages) {
         let mut messages = Messages::new(1 << 20, MessageSchema::Plain);
-        let wanted = bytes.chunks(frame_bytes).map(|frame| messages.read(frame).unwrap());
-        (wanted.filter(|wanted| *wanted > 0).collect(), messages)
+        let permit_bytes = bytes.chunks(frame_bytes).map(|frame| messages.read(frame).unwrap());
+        (permit_bytes.filter(|permit_bytes| *permit_bytes > 0).collect(), messages)
     }
 
     #[test]
     fn message_acquires_permit_once_regardless_of_framing() {
         for length in [0, 1, 300, UNADMITTED_BYTES_MAX, UNADMITTED_BYTES_MAX + 1, 70_000] {
             for frame_bytes in [1, 2, 5, 7, 4_096, 1 << 20] {
-                let (wanted, messages) = wanted(&message(length), frame_bytes);
-                assert_eq!(wanted, [PREFIX_BYTES + length], "{length} in frames of {frame_bytes}");
+                let (permit_bytes, messages) = permit_bytes(&message(length), frame_bytes);
+                assert_eq!(permit_bytes, [PREFIX_BYTES + length], "{length} in frames of {frame_bytes}");
                 assert!(messages.is_between());
             }
         }
         let several = [message(10), message(20), message(0)].concat();
-        let (wanted, messages) = wanted(&several, 1 << 20);
-        assert_eq!((wanted, messages.begun), (vec![15 + 25 + 5], 3));
+        let (permit_bytes, messages) = permit_bytes(&several, 1 << 20);
+        assert_eq!((permit_bytes, messages.count), (vec![15 + 25 + 5], 3));
     }
 
     #[test]

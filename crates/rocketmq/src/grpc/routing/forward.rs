@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use duolog_broker::CallError;
+use duolog_broker::{Backoff, CallError};
 use duolog_types::NodeId;
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::common::error_codes::RequestError;
+use crate::grpc::protocol::error_codes::RequestError;
 use crate::grpc::request_context::{Origin, RequestContext};
 use crate::grpc::server_state::ServerState;
 use crate::grpc::status::UnaryResponse;
@@ -18,7 +18,7 @@ use crate::proto::receive_message_response::Content;
 use crate::proto::{self, Code, Message, PullMessageRequest, ReceiveMessageRequest, Status, pull_message_response};
 
 /// Minimum timeout of a forwarded request.
-const TIMEOUT_MIN: Duration = Duration::from_millis(50);
+pub(super) const TIMEOUT_MIN: Duration = Duration::from_millis(50);
 
 /// A client's request on its way to the leader. [`crate::grpc::forwarded`] serves it.
 #[derive(Serialize, Deserialize)]
@@ -53,9 +53,6 @@ forward! {
     ForwardMessageToDeadLetterQueue: ForwardMessageToDeadLetterQueueRequest => ForwardMessageToDeadLetterQueueResponse;
     EndTransaction: EndTransactionRequest => EndTransactionResponse;
     RecallMessage: RecallMessageRequest => RecallMessageResponse;
-    GetOffset: GetOffsetRequest => GetOffsetResponse;
-    UpdateOffset: UpdateOffsetRequest => UpdateOffsetResponse;
-    QueryOffset: QueryOffsetRequest => QueryOffsetResponse;
     ReceiveMessage: ReceiveMessageRequest => ReceiveMessageResponse;
     PullMessage: PullMessageRequest => PullMessageResponse;
 }
@@ -132,10 +129,15 @@ async fn call<R: Forward>(
     deadline: Instant,
 ) -> Result<Vec<R::Response>, RequestError> {
     server.metrics.forwarded.inc();
-    let timeout = deadline.saturating_duration_since(Instant::now()).max(TIMEOUT_MIN);
-    let forwarded =
-        Forwarded { rpc: R::RPC, origin: context.origin(), timeout, request: request.encode_to_vec().into() };
-    let items = server.broker.calls().call(node, forwarded).await?;
+    let attempt = || {
+        let timeout = deadline.saturating_duration_since(Instant::now()).max(TIMEOUT_MIN);
+        let request = request.encode_to_vec().into();
+        server.broker.calls().call(node, Forwarded { rpc: R::RPC, origin: context.origin(), timeout, request })
+    };
+    // The request waits for the leader's memory as long as it would for this node's.
+    let wait_end = deadline.min(Instant::now() + Duration::from_millis(server.config.request_stall_ms_max) / 2);
+    let lacks_memory = |error: &RequestError| error.code() == Code::TooManyRequests;
+    let items = Backoff::until(wait_end).retry(attempt, lacks_memory).await?;
     items
         .into_iter()
         .map(|item| R::Response::decode(item).map_err(|_| CallError::VersionMismatch(node).into()))

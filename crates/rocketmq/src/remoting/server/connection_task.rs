@@ -14,6 +14,7 @@
 //! - When the connection ends, long polls are dropped and all other requests complete.
 
 use std::future::poll_fn;
+use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -21,10 +22,12 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use duolog_broker::prometheus::Gauge;
-use duolog_broker::{MemoryPermit, MemoryPool};
 use duolog_frontend::config::ListenerConfig;
-use duolog_frontend::handshake::{Established, HandshakeError, Stream, establish, log_refusal};
-use duolog_frontend::listener::Standing;
+use duolog_frontend::frame_reader::ReadError;
+use duolog_frontend::handshake::{Established, HandshakeError, Stream, establish, log_rejection};
+use duolog_frontend::listener::{Accepted, EvictionGuard};
+use duolog_frontend::memory_pool::{MemoryPool, Reservation};
+use duolog_frontend::pipeline::{Pipeline, advance_during, advance_until};
 use duolog_types::{Principal, Protocol, Session};
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -36,7 +39,7 @@ use tokio::time::{Instant, Sleep, sleep, timeout};
 use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 
-use super::reader::{Frame, ReadError, Reader};
+use super::reader::{Frame, InputError, Reader, read_frame};
 use crate::remoting::connection::{CALLS_MAX, Connection};
 use crate::remoting::protocol::client_errors::is_withheld;
 use crate::remoting::protocol::codes;
@@ -62,9 +65,9 @@ const REQUESTS_MAX: usize = 4 * CALLS_MAX;
 /// Unwritten bytes above which reading pauses.
 const UNWRITTEN_BYTES_MAX: usize = 4 << 20;
 /// The same for a client that has yet to authenticate.
-const STRANGER_UNWRITTEN_BYTES_MAX: usize = 4 << 10;
+const UNAUTHENTICATED_UNWRITTEN_BYTES_MAX: usize = 4 << 10;
 /// The memory for large frames of clients that have yet to authenticate.
-const STRANGERS_BUDGET_BYTES: usize = 16 << 20;
+const UNAUTHENTICATED_BUDGET_BYTES: usize = 16 << 20;
 /// The memory of the long polls of one connection, and of all connections. A typical pull counts as 5 KiB.
 const POLL_BYTES_MAX: usize = 64 << 20;
 const NODE_POLL_BYTES_MAX: u64 = 512 << 20;
@@ -77,12 +80,12 @@ const FIELD_OVERHEAD_BYTES: usize = 100;
 pub(super) struct Budgets {
     clients: MemoryPool,
     /// A signature covers the body, so a client's first frame is read before it can be checked.
-    strangers: MemoryPool,
+    unauthenticated: MemoryPool,
 }
 
 impl Budgets {
     pub(super) fn new(request_bytes: usize) -> Self {
-        Self { clients: MemoryPool::new(request_bytes), strangers: MemoryPool::new(STRANGERS_BUDGET_BYTES) }
+        Self { clients: MemoryPool::new(request_bytes), unauthenticated: MemoryPool::new(UNAUTHENTICATED_BUDGET_BYTES) }
     }
 }
 
@@ -90,7 +93,7 @@ impl Budgets {
 #[derive(Debug, thiserror::Error)]
 enum End {
     #[error(transparent)]
-    Read(#[from] ReadError),
+    Input(#[from] InputError),
     #[error("no request for {} s", IDLE_TIME_MAX.as_secs())]
     Idle,
     #[error("the client read no response for {} s", WRITE_STALL_MAX.as_secs())]
@@ -98,20 +101,16 @@ enum End {
 }
 
 /// Serves a connection until it ends or the front end stops, and then completes its requests.
-pub(super) async fn run(
-    server: &Server,
-    budgets: &Budgets,
-    (socket, peer): (TcpStream, SocketAddr),
-    listener: &ListenerConfig,
-    standing: &Standing,
-) {
+pub(super) async fn run(server: Server, budgets: Budgets, accepted: Accepted) {
+    let Accepted { permit, stream, peer, config } = accepted;
     // Every wake-up polls the token, which takes a lock. A child's lock is not shared with other connections.
     let stop = server.stop.child_token();
-    let opened = stop.run_until_cancelled(Box::pin(open(server, socket, peer, listener))).await;
+    let opened = stop.run_until_cancelled(Box::pin(open(&server, stream, peer, &config))).await;
     let Some(Some((stream, origin, requires_signature))) = opened else { return };
-    standing.protect(!requires_signature);
+    permit.eviction_guard.protect(!requires_signature);
     let connection = Arc::new(Connection::new(requires_signature, server.metrics.unread_bytes.clone()));
-    let scope = Scope { server, budgets, connection: &connection, standing };
+    let scope =
+        Scope { server: &server, budgets: &budgets, connection: &connection, eviction_guard: &permit.eviction_guard };
     match stream {
         Either::Left(tcp) => {
             let (input, output) = tcp.into_split();
@@ -152,8 +151,8 @@ async fn open(
             return None;
         }
     };
-    server.metrics.connections_broken.inc();
-    log_refusal(PROTOCOL, &listener.name, peer, &reason);
+    server.metrics.connections.broken.inc();
+    log_rejection(PROTOCOL, &listener.name, peer, &reason);
     None
 }
 
@@ -175,7 +174,7 @@ struct Scope<'a> {
     server: &'a Server,
     budgets: &'a Budgets,
     connection: &'a Arc<Connection>,
-    standing: &'a Standing,
+    eviction_guard: &'a EvictionGuard,
 }
 
 struct Task<'a, W> {
@@ -183,17 +182,15 @@ struct Task<'a, W> {
     /// Its principal is that of the last request.
     origin: Origin,
     /// Whether the client has yet to send a valid signature.
-    is_stranger: bool,
+    is_unauthenticated: bool,
     output: W,
     /// Each future queues its response, and returns the bytes that it counted as.
     requests: FuturesUnordered<BoxFuture<'a, usize>>,
     polls: FuturesUnordered<BoxFuture<'a, usize>>,
     poll_bytes: usize,
     /// When the last request passed authentication.
-    heard_at: Instant,
+    last_seen_at: Instant,
     idle: Pin<Box<Sleep>>,
-    /// Set while the socket blocks a write.
-    write_stall: Option<Pin<Box<Sleep>>>,
 }
 
 /// Also runs when the task is aborted.
@@ -209,21 +206,20 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
         Self {
             scope,
             origin,
-            is_stranger: scope.connection.requires_signature,
+            is_unauthenticated: scope.connection.requires_signature,
             output,
             requests: FuturesUnordered::new(),
             polls: FuturesUnordered::new(),
             poll_bytes: 0,
-            heard_at: Instant::now(),
+            last_seen_at: Instant::now(),
             idle: Box::pin(sleep(IDLE_TIME_MAX)),
-            write_stall: None,
         }
     }
 
     async fn serve<R: AsyncRead + Unpin>(mut self, mut reader: Reader<R>, stop: &CancellationToken) {
         let reading = async {
             loop {
-                if let Err(end) = self.read_frame(&mut reader).await {
+                if let Err(end) = self.read_request(&mut reader).await {
                     break end;
                 }
             }
@@ -239,19 +235,20 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
         poll_fn(|cx| {
             // A stalled write closes the outbox, and the requests continue.
             let _ = self.advance(cx);
-            if self.is_busy() || self.write_stall.is_some() { Poll::Pending } else { Poll::Ready(()) }
+            let is_blocked = self.scope.connection.outbox.lock().is_blocked();
+            if self.is_busy() || is_blocked { Poll::Pending } else { Poll::Ready(()) }
         })
         .await;
     }
 
     /// Reads a frame, and starts its request.
-    async fn read_frame<R: AsyncRead + Unpin>(&mut self, reader: &mut Reader<R>) -> Result<(), End> {
-        let Scope { server, budgets, connection, standing } = self.scope;
-        poll_fn(|cx| self.poll_room(cx)).await?;
-        let budget = if self.is_stranger { &budgets.strangers } else { &budgets.clients };
+    async fn read_request<R: AsyncRead + Unpin>(&mut self, reader: &mut Reader<R>) -> Result<(), End> {
+        let Scope { server, budgets, connection, eviction_guard } = self.scope;
+        advance_until(self, Self::has_room).await?;
+        let budget = if self.is_unauthenticated { &budgets.unauthenticated } else { &budgets.clients };
         let Frame { mut command, form, bytes, permit } = {
-            let read = pin!(reader.read(budget));
-            self.advance_during(read).await??
+            let read = pin!(read_frame(reader, budget));
+            advance_during(self, read).await??
         };
         server.metrics.received_bytes.inc_by(bytes as u64);
         connection.outbox.lock().form = form;
@@ -262,13 +259,13 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
         server.metrics.count_request(metric_index(command.code));
         if let Err(error) = access::authenticate(server, &mut self.origin, connection.requires_signature, &mut command)
         {
-            respond(server, connection, &command, api::name_server::refusal(server, &self.origin, &command, error));
+            respond(server, connection, &command, api::name_server::rejection(server, &self.origin, &command, error));
             return Ok(());
         }
-        self.heard_at = Instant::now();
-        if self.is_stranger && self.origin.session.principal != Principal::Anonymous {
-            self.is_stranger = false;
-            standing.protect(true);
+        self.last_seen_at = Instant::now();
+        if self.is_unauthenticated && self.origin.session.principal != Principal::Anonymous {
+            self.is_unauthenticated = false;
+            eviction_guard.protect(true);
         }
         let bytes = bytes + REQUEST_OVERHEAD_BYTES + command.fields.len() * FIELD_OVERHEAD_BYTES;
         if api::LONG_POLLS.contains(&command.code) {
@@ -278,12 +275,12 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
         let permit = match permit {
             Some(permit) => permit,
             None => {
-                let budget = if self.is_stranger { &budgets.strangers } else { &budgets.clients };
+                let budget = if self.is_unauthenticated { &budgets.unauthenticated } else { &budgets.clients };
                 let admit = pin!(budget.admit(bytes));
-                self.advance_during(admit).await?
+                advance_during(self, admit).await?
             }
         };
-        let request = self.start(command, Reserved::new(&server.metrics.requests_bytes, bytes, Some(permit)));
+        let request = self.start(command, Reservation::new(&server.metrics.requests_bytes, bytes, Some(permit)));
         self.requests.push(request);
         Ok(())
     }
@@ -296,13 +293,13 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
             return;
         }
         self.poll_bytes += bytes;
-        let poll = self.start(command, Reserved::new(&server.metrics.polls_bytes, bytes, None));
+        let poll = self.start(command, Reservation::new(&server.metrics.polls_bytes, bytes, None));
         self.polls.push(poll);
     }
 
     /// The future of the request that was just read. `FuturesUnordered` first polls futures in the order of insertion.
-    fn start(&self, command: Command, reserved: Reserved<'a>) -> BoxFuture<'a, usize> {
-        let (server, connection, began) = (self.scope.server, self.scope.connection, self.heard_at);
+    fn start(&self, command: Command, reservation: Reservation<&'a Gauge>) -> BoxFuture<'a, usize> {
+        let (server, connection, started_at) = (self.scope.server, self.scope.connection, self.last_seen_at);
         let request = Request {
             name: api::name(command.code).unwrap_or_default(),
             command,
@@ -312,9 +309,9 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
         };
         let serve = async move {
             let response = api::handle(server, &request).await.unwrap_or_else(Command::from);
-            server.metrics.count_took(metric_index(request.command.code), began.elapsed());
+            server.metrics.observe_latency(metric_index(request.command.code), started_at.elapsed());
             respond(server, connection, &request.command, response);
-            reserved.release()
+            reservation.release()
         };
         // Once tokio's cooperative budget is used up, a channel returns Pending without taking a send. A later send
         // could then overtake it.
@@ -327,41 +324,43 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
 
     fn has_room(&self) -> bool {
         let outbox = self.scope.connection.outbox.lock();
-        let bytes_max = if self.is_stranger { STRANGER_UNWRITTEN_BYTES_MAX } else { UNWRITTEN_BYTES_MAX };
+        let bytes_max = if self.is_unauthenticated { UNAUTHENTICATED_UNWRITTEN_BYTES_MAX } else { UNWRITTEN_BYTES_MAX };
         self.requests.len() < REQUESTS_MAX && outbox.bytes() <= bytes_max && !outbox.is_full()
     }
 
-    /// Advances until another frame may be read.
-    fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), End>> {
-        if self.has_room() {
-            return Poll::Ready(Ok(()));
+    fn write(&mut self, cx: &mut Context<'_>) -> Result<(), End> {
+        let Scope { server, connection, .. } = self.scope;
+        connection.writer.register(cx.waker());
+        let mut outbox = connection.outbox.lock();
+        let before = outbox.bytes();
+        let result = outbox.poll_write(cx, &mut self.output, WRITE_STALL_MAX);
+        if outbox.bytes() < before {
+            server.metrics.sent_bytes.inc_by((before - outbox.bytes()) as u64);
         }
-        self.advance(cx)?;
-        if self.has_room() { Poll::Ready(Ok(())) } else { Poll::Pending }
+        let Poll::Ready(Err(error)) = result else { return Ok(()) };
+        outbox.close();
+        // After a socket error, reading continues to the end of the stream, which may still hold one-way requests.
+        if error.kind() == io::ErrorKind::TimedOut { Err(End::WriteStalled) } else { Ok(()) }
     }
 
-    /// Advances until `future` resolves.
-    async fn advance_during<F: Future + Unpin>(&mut self, mut future: F) -> Result<F::Output, End> {
-        let mut has_waited = false;
-        poll_fn(|cx| -> Poll<Result<F::Output, End>> {
-            // Requests go first after a wake-up, so that a busy reader cannot starve them. Otherwise they go last, so
-            // that a burst of requests causes one write.
-            if has_waited {
-                self.advance(cx)?;
+    fn log(&self, end: &End) {
+        let peer = self.origin.client;
+        match end {
+            End::Input(InputError::Read(ReadError::HalfFrame)) => tracing::debug!(%peer, "client disconnected"),
+            End::Input(InputError::Read(ReadError::Socket(_))) | End::Idle => {
+                tracing::debug!(%peer, %end, "connection closed")
             }
-            if let Poll::Ready(output) = future.poll_unpin(cx) {
-                return Poll::Ready(Ok(output));
+            End::Input(_) | End::WriteStalled => {
+                self.scope.server.metrics.connections.broken.inc();
+                log_rejection(PROTOCOL, &self.origin.session.listener, peer, end);
             }
-            if !has_waited {
-                has_waited = true;
-                self.advance(cx)?;
-            }
-            self.poll_idle(cx).map(|()| Err(End::Idle))
-        })
-        .await
+        }
     }
+}
 
-    /// Makes all progress that is possible now. The task is woken when more is possible.
+impl<W: AsyncWrite + Unpin> Pipeline for Task<'_, W> {
+    type Error = End;
+
     fn advance(&mut self, cx: &mut Context<'_>) -> Result<(), End> {
         while let Poll::Ready(Some(_)) = self.requests.poll_next_unpin(cx) {}
         while let Poll::Ready(Some(bytes)) = self.polls.poll_next_unpin(cx) {
@@ -370,84 +369,18 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
         self.write(cx)
     }
 
-    fn write(&mut self, cx: &mut Context<'_>) -> Result<(), End> {
-        let Scope { server, connection, .. } = self.scope;
-        connection.writer.register(cx.waker());
-        let mut outbox = connection.outbox.lock();
-        let before = outbox.bytes();
-        let result = outbox.poll_write(cx, &mut self.output);
-        if outbox.bytes() < before {
-            server.metrics.sent_bytes.inc_by((before - outbox.bytes()) as u64);
-            self.write_stall = None;
-        }
-        let result = match result {
-            Poll::Ready(Ok(())) => Ok(()),
-            // Reading continues to the end of the stream, which may still hold one-way requests.
-            Poll::Ready(Err(_)) => {
-                outbox.close();
-                Ok(())
-            }
-            Poll::Pending => {
-                let stall = self.write_stall.get_or_insert_with(|| Box::pin(sleep(WRITE_STALL_MAX)));
-                if stall.poll_unpin(cx).is_pending() {
-                    return Ok(());
-                }
-                outbox.close();
-                Err(End::WriteStalled)
-            }
-        };
-        self.write_stall = None;
-        result
-    }
-
     /// The timer is moved only when it fires, so that a request does not touch it.
-    fn poll_idle(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    fn poll_idle(&mut self, cx: &mut Context<'_>) -> Poll<End> {
         while self.idle.poll_unpin(cx).is_ready() {
             let now = Instant::now();
-            let left = IDLE_TIME_MAX.saturating_sub(now - self.heard_at);
+            let left = IDLE_TIME_MAX.saturating_sub(now - self.last_seen_at);
             match (left.is_zero(), self.is_busy()) {
-                (true, false) => return Poll::Ready(()),
+                (true, false) => return Poll::Ready(End::Idle),
                 (true, true) => self.idle.as_mut().reset(now + IDLE_TIME_MAX),
                 (false, _) => self.idle.as_mut().reset(now + left),
             }
         }
         Poll::Pending
-    }
-
-    fn log(&self, end: &End) {
-        let peer = self.origin.client;
-        match end {
-            End::Read(ReadError::Disconnected(_)) | End::Idle => tracing::debug!(%peer, %end, "connection closed"),
-            End::Read(ReadError::Frame(_) | ReadError::Stalled) | End::WriteStalled => {
-                self.scope.server.metrics.connections_broken.inc();
-                log_refusal(PROTOCOL, &self.origin.session.listener, peer, end);
-            }
-        }
-    }
-}
-
-/// The memory of a request in flight.
-struct Reserved<'a> {
-    gauge: &'a Gauge,
-    bytes: usize,
-    _permit: Option<MemoryPermit>,
-}
-
-impl<'a> Reserved<'a> {
-    fn new(gauge: &'a Gauge, bytes: usize, permit: Option<MemoryPermit>) -> Self {
-        gauge.inc_by(bytes as u64);
-        Self { gauge, bytes, _permit: permit }
-    }
-
-    /// Returns the bytes that it counted.
-    fn release(self) -> usize {
-        self.bytes
-    }
-}
-
-impl Drop for Reserved<'_> {
-    fn drop(&mut self) {
-        self.gauge.dec_by(self.bytes as u64);
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_broker::Broker;
-use duolog_frontend::listener::{Accepted, ConnectionObserver, Listener, Port};
+use duolog_frontend::listener::{Listener, Port};
 use futures_util::future::BoxFuture;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -52,7 +52,7 @@ impl RemotingServer {
         self.state.metrics.clone()
     }
 
-    /// The producers that answer transaction checks.
+    /// The producers that respond to transaction checks.
     #[must_use]
     pub fn producers(&self) -> Arc<dyn Producers> {
         Arc::new(RemotingProducers(self.state.clone()))
@@ -69,32 +69,15 @@ impl RemotingServer {
             let mut tasks = JoinSet::new();
             api::register_calls(server);
             tasks.spawn(members::expire(server.clone()));
-            let serve_connection = |Accepted { stream, peer, config, permit }| {
-                let (server, budgets) = (server.clone(), self.budgets.clone());
-                async move {
-                    connection_task::run(&server, &budgets, (stream, peer), &config, &permit.standing).await;
-                    drop(permit);
-                }
-            };
-            let listener =
-                Listener::new(connection_task::PROTOCOL, ports, server.config.connections_max, self.metrics());
+            let serve_connection = |accepted| connection_task::run(server.clone(), self.budgets.clone(), accepted);
+            let listener = Listener::new(
+                connection_task::PROTOCOL,
+                ports,
+                server.config.connections_max,
+                self.state.metrics.connections.clone(),
+            );
             // `join_all` resumes the panic of a task as soon as it occurs.
             tokio::join!(listener.serve(shutdown, &server.stop, SHUTDOWN_GRACE, serve_connection), tasks.join_all());
         })
-    }
-}
-
-impl ConnectionObserver for RemotingMetrics {
-    fn opened(&self) {
-        self.connections.inc();
-        self.connections_accepted.inc();
-    }
-
-    fn closed(&self) {
-        self.connections.dec();
-    }
-
-    fn rejected(&self) {
-        self.connections_refused.inc();
     }
 }

@@ -16,8 +16,8 @@ use duolog_types::{AclOperation, Offset, limits};
 use tokio::time::Instant;
 
 use super::recall;
+use crate::common::message::now;
 use crate::common::sending::confirm_lease;
-use crate::common::time::now;
 use crate::remoting::convert::{Arrival, Converted, to_batch};
 use crate::remoting::protocol::codes;
 use crate::remoting::protocol::command::Command;
@@ -45,8 +45,8 @@ pub(super) async fn send(server: &Server, request: &Request) -> Result<Command> 
     // The rare paths are boxed, so that they do not enlarge the future of every send.
     if let Some(group) = header.topic.strip_prefix(limits::RETRY_TOPIC_PREFIX) {
         let group = group_named(group)?;
-        let here = || resend(server, request, &header, &group);
-        return Box::pin(at_leader(server, request, request.broker_group(), here)).await;
+        let serve_locally = || resend(server, request, &header, &group);
+        return Box::pin(at_leader(server, request, request.broker_group(), serve_locally)).await;
     }
     let queue = match queue::find(server, request, &header)? {
         Some(queue) => queue,
@@ -147,20 +147,13 @@ fn acknowledgement(queue: &Queue, sent: &Sent, count: u32, host: SocketAddr) -> 
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+mod tests {
     use duolog_broker::api::messages::DeferredHandle;
-    use duolog_types::{BrokerGroupId, LogIndex, MessageType, Term, TimestampType, TopicId, TopicPartition};
+    use duolog_types::{BrokerGroupId, LogIndex, Term};
 
     use super::*;
+    use crate::remoting::api::fixtures::queue_at;
     use crate::remoting::protocol::offset_id::deferred_handle;
-
-    /// A queue of the topic `t`, with partition number 1.
-    pub(in crate::remoting::api) fn queue_at(group: BrokerGroupId, id: u32) -> Queue {
-        let (message_type, timestamp_type) = (MessageType::Mixed, TimestampType::CreateTime);
-        let head = TopicHead { id: TopicId([1; 16]), partitions: 8, message_type, timestamp_type };
-        let partition = TopicPartition { topic: head.id, partition: 5 };
-        Queue { topic: "t".into(), head, broker_group: group, id, partition, number: 1 }
-    }
 
     #[test]
     fn batch_gets_an_offset_id_per_message() {
