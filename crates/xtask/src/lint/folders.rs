@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::sources::Source;
+use super::imports::Modules;
 
 /// A crate or a folder of its `src`, and its modules from the lowest to the highest.
 const ORDER: &[(&str, &str)] = &[
@@ -23,64 +23,34 @@ const ORDER: &[(&str, &str)] = &[
     ("server", "config diagnostics http node commands"),
 ];
 
-pub fn check(sources: &[Source]) -> Vec<String> {
-    sources.iter().flat_map(problems).collect()
-}
-
-fn problems(source: &Source) -> Vec<String> {
-    ORDER.iter().flat_map(|(scope, order)| problems_in(scope, order, source)).collect()
-}
-
-fn problems_in(scope: &str, order: &str, Source { path, text }: &Source) -> Vec<String> {
-    let (directory, root) = match scope.split_once('/') {
-        Some((name, folder)) => (format!("crates/{name}/src/{folder}/"), format!("crate::{folder}::")),
-        None => (format!("crates/{scope}/src/"), "crate::".to_owned()),
-    };
-    let path = path.to_string_lossy();
-    let file = path.trim_end_matches(".rs").strip_prefix(&directory);
-    let parts: Vec<&str> = file.into_iter().flat_map(|file| file.split('/')).collect();
-    let [own, below @ ..] = &parts[..] else { return Vec::new() };
-    if matches!(*own, "lib" | "main" | "mod") {
-        return Vec::new();
-    }
-    if !order.split(' ').any(|module| module == *own) {
-        return vec![format!("{path}: module {own} has no layer: add it to lint/folders.rs")];
-    }
-    let allowed: Vec<&str> = order.split(' ').take_while(|module| module != own).chain([*own]).collect();
-    let code: Vec<&str> = text.lines().filter(|line| !line.trim_start().starts_with("//")).collect();
-    let code = code.join("\n");
-    let mut imports = modules_after(&root, &code);
-    // In the root file of a module, `super` is the scope.
-    if matches!(below, [] | ["mod"]) {
-        imports.extend(modules_after("\nuse super::", &code));
-    }
-    let forbidden = imports.into_iter().filter(|module| !allowed.contains(module));
-    forbidden.map(|module| format!("{path}: {own} must not import {module}, which is not a lower layer")).collect()
-}
-
-/// The first path segments after each `prefix`: `a` of `a::b`, and `a` and `c` of `{a::{b, d}, c}`.
-fn modules_after<'a>(prefix: &str, code: &'a str) -> BTreeSet<&'a str> {
-    let word = |text: &'a str| text.trim_start().split(|c: char| !c.is_alphanumeric() && c != '_').next();
-    let mut modules = BTreeSet::new();
-    for rest in code.split(prefix).skip(1) {
-        modules.extend(word(rest));
-        let mut depth = 0;
-        for (at, c) in rest.char_indices() {
-            depth += i32::from(c == '{') - i32::from(c == '}');
-            match (depth, c) {
-                (..=0, _) => break,
-                (1, '{' | ',') => modules.extend(word(&rest[at + 1..])),
-                _ => {}
+pub fn check(modules: &Modules) -> Vec<String> {
+    let mut problems = BTreeSet::new();
+    for (scope, order) in ORDER {
+        let mut scope: Vec<&str> = scope.split('/').collect();
+        let directory = format!("crates/{}", scope[0]);
+        scope[0] = &directory;
+        let layer = |name: &str| order.split(' ').position(|module| module == name);
+        for (path, module) in &modules.0 {
+            let Some([own, ..]) = path.strip_prefix(&scope[..]) else { continue };
+            let file = module.file.display();
+            let Some(own_layer) = layer(own) else {
+                problems.insert(format!("{file}: module {own} has no layer: add it to lint/folders.rs"));
+                continue;
+            };
+            for name in module.imports.iter().filter_map(|import| import.strip_prefix(&scope[..])?.first()) {
+                if layer(name).is_none_or(|layer| layer > own_layer) {
+                    problems.insert(format!("{file}: {own} must not import {name}, which is not a lower layer"));
+                }
             }
         }
     }
-    modules.remove("");
-    modules
+    problems.into_iter().collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::lint::sources::Source;
 
     #[test]
     fn only_lower_layers_may_be_imported() {
@@ -96,7 +66,7 @@ mod tests {
             ("lib.rs", "use crate::node;", 0),
         ] {
             let source = Source { path: format!("crates/broker/src/{file}").into(), text: text.into() };
-            assert_eq!(problems(&source).len(), expected, "{file}: {text}");
+            assert_eq!(check(&Modules::parse(&[source])).len(), expected, "{file}: {text}");
         }
     }
 
@@ -106,7 +76,7 @@ mod tests {
             [("\nuse super::request;", 0), ("\nuse super::api;", 1), ("use crate::remoting::api;", 1)]
         {
             let source = Source { path: "crates/rocketmq/src/remoting/routing.rs".into(), text: text.into() };
-            assert_eq!(problems(&source).len(), expected, "{text}");
+            assert_eq!(check(&Modules::parse(&[source])).len(), expected, "{text}");
         }
     }
 }

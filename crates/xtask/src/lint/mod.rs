@@ -1,8 +1,10 @@
 //! `lint`: the usual tools, and the project's own rules as code.
 
+mod cycles;
 mod deny;
 mod features;
 mod folders;
+mod imports;
 mod layering;
 mod named_tests;
 mod sources;
@@ -17,7 +19,9 @@ pub fn run() -> Result<()> {
     step("format", || build::cargo(&["fmt", "--all", "--check"]))?;
     let (metadata, sources) = (metadata::load_members()?, sources::load()?);
     step("layering", || report(layering::check(&metadata)))?;
-    step("folders", || report(folders::check(&sources)))?;
+    let modules = imports::Modules::parse(&sources);
+    step("folders", || report(folders::check(&modules)))?;
+    step("import cycles", || report(cycles::check(&modules)))?;
     step("dependencies", deny::check)?;
     step("features", || report(features::check()?))?;
     step("source files", || report(sources::check(&sources)))?;
