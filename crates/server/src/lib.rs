@@ -2,8 +2,6 @@
 
 mod commands;
 mod config;
-mod diagnostics;
-mod http;
 mod node;
 
 use std::path::PathBuf;
@@ -178,7 +176,7 @@ fn run(command: Command) -> anyhow::Result<Exit> {
         Command::Debug(command) => command.run(),
         Command::Chaos(command) => command.run(),
         Command::Config(command) => command.run(),
-        Command::Openapi => print(http::openapi().as_bytes()),
+        Command::Openapi => print(duolog_http::openapi().as_bytes()),
         Command::Completion { shell } => completion(shell),
     }
 }

@@ -11,7 +11,7 @@ use tracing_subscriber::prelude::*;
 use tracing_subscriber::{EnvFilter, fmt};
 
 use crate::config::{LogFormat, Logging};
-use crate::diagnostics::recent_log::RECENT_LOG;
+use crate::node::recent_log::RECENT_LOG;
 
 /// Log filter if `RUST_LOG` is not set. The silenced parts of openraft log redirects and the effects of a shutdown as
 /// errors. Their real failures reach this node's own code, which logs them.

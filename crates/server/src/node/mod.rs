@@ -7,6 +7,7 @@ mod logging;
 pub(crate) mod open_files;
 pub(crate) mod ports;
 pub(crate) mod private_files;
+mod recent_log;
 mod signals;
 
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use anyhow::Context;
 use duolog_broker::api::BrokerConfigValue;
 use duolog_broker::{BootstrapUser, Broker, Settings};
 use duolog_commit_log::LogOptions;
+use duolog_http::{HttpConfig, HttpState};
 use duolog_kafka::{KafkaConfig, KafkaServer};
 use duolog_replication::{CleanerOptions, ClusterOptions, NodeAddress, NodeTls, RaftTimes, ScrubOptions, StartError};
 use duolog_rocketmq::{
@@ -29,9 +31,9 @@ use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
 use crate::config::{self, FromEnvironment, Loaded, Node, NodeConfig, ResolvedListener};
-use crate::http;
 use crate::node::open_files::ConnectionLimits;
 use crate::node::ports::BoundPorts;
+use crate::node::recent_log::RECENT_LOG;
 use crate::node::signals::ShutdownSignals;
 
 /// Longest time that the client ports stay closed while the node loads topics, groups and users. Until then its
@@ -67,17 +69,17 @@ pub fn run(loaded: Loaded) -> anyhow::Result<()> {
     let (kafka, rocketmq, http) = (bind(Protocol::Kafka)?, bind(Protocol::Rocketmq)?, bind(Protocol::Http)?);
     let remoting = bind(Protocol::Remoting)?;
     let options = cluster_options(&config)?;
-    let stage = http::HttpState::default();
+    let http_state = HttpState::default();
     let listener = runtime.block_on(async { http.listen() })?;
     let rocketmq_protocols = usize::from(!rocketmq.is_empty()) + usize::from(!remoting.is_empty());
     let limits = ConnectionLimits::of_this_process(rocketmq_protocols);
     let listen = || runtime.block_on(async { ShutdownSignals::listen() });
     let (signals, early_exit) = (listen()?, runtime.spawn(listen()?.exit_during_recovery()));
-    let http = runtime.spawn(http::serve(listener, limits.http, stage.clone()));
+    let http = runtime.spawn(duolog_http::serve(listener, limits.http, http_state.clone()));
     let broker = Broker::start(settings(&config), options, runtime.handle()).map_err(start_error)?;
     early_exit.abort();
     let ports = ClientPorts { kafka, rocketmq, remoting };
-    let result = runtime.block_on(serve(&config, limits, broker.clone(), signals, ports, (&stage, http)));
+    let result = runtime.block_on(serve(&config, limits, broker.clone(), signals, ports, (&http_state, http)));
     let result = match result {
         Ok(()) => broker.stop().context("failed to shut down cleanly").inspect(|()| tracing::info!("stopped cleanly")),
         // The node can no longer keep its guarantees: exit immediately, without flushing.
@@ -105,7 +107,7 @@ async fn serve(
     broker: Broker,
     mut signals: ShutdownSignals,
     ports: ClientPorts,
-    (stage, mut http): (&http::HttpState, JoinHandle<()>),
+    (http_state, mut http): (&HttpState, JoinHandle<()>),
 ) -> anyhow::Result<()> {
     let (stop, stopped) = watch::channel(false);
     let authenticator = Arc::new(config.auth.authenticator().map_err(anyhow::Error::msg)?);
@@ -132,8 +134,8 @@ async fn serve(
     if let Some(remoting) = &remoting {
         remoting.metrics().register(&mut registry);
     }
-    stage.open(
-        config,
+    http_state.open(
+        http_config(config),
         broker.clone(),
         remoting.as_ref().map(RemotingServer::consumers),
         Arc::new(registry),
@@ -211,6 +213,18 @@ async fn serve(
         let _ = tokio::time::timeout(Duration::from_secs(5), serving.join_all()).await;
     }
     outcome.map(drop)
+}
+
+fn http_config(config: &NodeConfig) -> HttpConfig {
+    let config = config.clone();
+    HttpConfig {
+        data_dir: config.data_dir.clone(),
+        secrets_key: config.auth.secrets_key(),
+        has_public_metrics: config.auth.public_metrics,
+        init_user: config.auth.init_user.clone(),
+        node_config: config.redacted().map_err(|error| error.to_string()),
+        recent_log: Box::new(move || RECENT_LOG.lines().into_iter().map(|line| config.redact_line(line)).collect()),
+    }
 }
 
 fn rocketmq_config(config: &NodeConfig, limits: ConnectionLimits) -> RocketmqConfig {

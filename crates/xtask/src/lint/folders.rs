@@ -20,7 +20,7 @@ const ORDER: &[(&str, &str)] = &[
         "rocketmq/remoting",
         "protocol convert connection clients resets server_state request access quotas routing members api server consumers",
     ),
-    ("server", "config diagnostics http node commands"),
+    ("server", "config node commands"),
 ];
 
 pub fn check(modules: &Modules) -> Vec<String> {

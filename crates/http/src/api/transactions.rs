@@ -17,11 +17,11 @@ use duolog_types::{AclResourceType, Action, NodeId, TransactionError, Transactio
 use serde::{Deserialize, Serialize};
 
 use super::health::named;
-use crate::http::access::Caller;
-use crate::http::error::{ApiError, ApiResult};
-use crate::http::extract::{Json, Name, Path, Query};
-use crate::http::routes::{Permission, Routes, route};
-use crate::http::{NodeHandles, now_ms};
+use crate::access::Caller;
+use crate::error::{ApiError, ApiResult};
+use crate::extract::{Json, Name, Path, Query};
+use crate::routes::{Permission, Routes, route};
+use crate::{NodeHandles, now_ms};
 
 const LIMIT_DEFAULT: u32 = 200;
 const LIMIT_MAX: u32 = 10_000;

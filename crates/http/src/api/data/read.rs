@@ -11,7 +11,7 @@ use futures_util::future::{join_all, select_all};
 use super::cursor::{self, Position};
 use super::scan::{Goal, ScanRequest, Scanned};
 use super::{Context, PAUSE, at_most, charge, check_partition, throttle, topic};
-use crate::http::error::{ApiError, ApiResult};
+use crate::error::{ApiError, ApiResult};
 
 /// The most records in a response.
 pub(super) const LIMIT_MAX: u32 = 1_000;

@@ -20,8 +20,8 @@ pub(super) fn add(routes: &mut Routes) {
 
 /// Readiness check for load balancers and orchestrators.
 #[utoipa::path(get, path = "/health", responses((status = 200, body = String), (status = 503, body = String)))]
-async fn health(State(stage): State<HttpState>) -> (StatusCode, String) {
-    let parts = match stage.handles() {
+async fn health(State(http_state): State<HttpState>) -> (StatusCode, String) {
+    let parts = match http_state.handles() {
         Ok(parts) => parts,
         Err(recovering) => return (StatusCode::SERVICE_UNAVAILABLE, format!("{recovering}\n")),
     };

@@ -64,7 +64,7 @@ impl fmt::Display for Permission {
 macro_rules! route {
     ($handler:ident) => {{
         let $handler =
-            $crate::http::routes::BoxedHandler(|request, state| axum::handler::Handler::call($handler, request, state));
+            $crate::routes::BoxedHandler(|request, state| axum::handler::Handler::call($handler, request, state));
         utoipa_axum::routes!($handler)
     }};
 }
@@ -135,8 +135,8 @@ impl Routes {
         }
     }
 
-    pub(super) fn into_router(self, stage: &HttpState) -> Router {
-        let guard = |permission| middleware::from_fn_with_state((stage.clone(), permission), access::guard);
+    pub(super) fn into_router(self, http_state: &HttpState) -> Router {
+        let guard = |permission| middleware::from_fn_with_state((http_state.clone(), permission), access::guard);
         let unknown = any(async || ApiError::not_found(format!("no such path: {PREFIX}/openapi.json lists all")));
         let mut router = Router::new().fallback(unknown.layer(guard(Permission::Authenticated)));
         for (path, permission, handler) in self.routes {
@@ -147,7 +147,7 @@ impl Routes {
             ApiError::new(ErrorCode::MethodNotAllowed, message)
         };
         let router = router.method_not_allowed_fallback(wrong_method);
-        router.layer(middleware::map_response(add_headers)).with_state(stage.clone())
+        router.layer(middleware::map_response(add_headers)).with_state(http_state.clone())
     }
 
     pub(super) fn into_openapi(self) -> OpenApi {

@@ -9,10 +9,12 @@ mod console;
 mod cross_site;
 mod error;
 mod extract;
+mod host;
 mod listener;
 mod probes;
 mod routes;
 
+use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -26,13 +28,29 @@ use duolog_rocketmq::RemotingConsumers;
 use duolog_security::login::Authenticator;
 use duolog_security::secrets::SecretsKey;
 use duolog_types::NodeId;
+use futures_util::future::BoxFuture;
 use prometheus_client::registry::Registry;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::config::NodeConfig;
-use crate::http::error::ApiError;
-use crate::http::routes::Routes;
+use crate::error::ApiError;
+use crate::routes::Routes;
+
+/// The settings of the HTTP front end.
+pub struct HttpConfig {
+    /// The directory whose disk the diagnostics describe.
+    pub data_dir: PathBuf,
+    /// The key that encrypts the secrets of users.
+    pub secrets_key: Option<SecretsKey>,
+    /// Whether `/metrics` needs no login.
+    pub has_public_metrics: bool,
+    /// The user that a new cluster creates.
+    pub init_user: Option<String>,
+    /// The node's config as TOML without secrets, or why it has no such form.
+    pub node_config: Result<String, String>,
+    /// Returns the recent log lines without secrets, oldest first.
+    pub recent_log: Box<dyn Fn() -> Vec<String> + Send + Sync>,
+}
 
 /// Every route, and every call that nodes serve for each other.
 fn routes() -> Routes {
@@ -56,14 +74,12 @@ struct NodeHandles {
     calls: Calls,
     /// `None` without a remoting listener.
     remoting: Option<RemotingConsumers>,
-    config: Arc<NodeConfig>,
+    config: Arc<HttpConfig>,
     registry: Arc<Registry>,
     node_id: NodeId,
     started: Instant,
     is_accepting: Arc<AtomicBool>,
     authenticator: Arc<Authenticator>,
-    secrets_key: Option<SecretsKey>,
-    has_public_metrics: bool,
     /// `auth.init_user`, until the catalog is known to have users.
     awaited_user: Arc<Mutex<Option<String>>>,
 }
@@ -100,7 +116,7 @@ impl HttpState {
     /// Must be called only once.
     pub fn open(
         &self,
-        config: &NodeConfig,
+        config: HttpConfig,
         broker: Broker,
         remoting: Option<RemotingConsumers>,
         registry: Arc<Registry>,
@@ -109,17 +125,15 @@ impl HttpState {
     ) {
         let node = NodeHandles {
             calls: broker.calls().clone(),
+            node_id: broker.node_id(),
             broker,
             remoting,
-            config: Arc::new(config.clone()),
             registry,
-            node_id: NodeId(config.node_id),
             started: Instant::now(),
             is_accepting,
             authenticator,
-            secrets_key: config.auth.secrets_key(),
-            has_public_metrics: config.auth.public_metrics,
-            awaited_user: Arc::new(Mutex::new(config.auth.init_user.clone())),
+            awaited_user: Arc::new(Mutex::new(config.init_user.clone())),
+            config: Arc::new(config),
         };
         routes().register_calls(&Arc::new(node.clone()));
         assert!(self.0.set(node).is_ok(), "a node recovers once");
@@ -133,14 +147,14 @@ impl HttpState {
 impl FromRequestParts<HttpState> for NodeHandles {
     type Rejection = ApiError;
 
-    async fn from_request_parts(_: &mut request::Parts, stage: &HttpState) -> Result<Self, ApiError> {
-        stage.handles().cloned()
+    async fn from_request_parts(_: &mut request::Parts, http_state: &HttpState) -> Result<Self, ApiError> {
+        http_state.handles().cloned()
     }
 }
 
 /// Serves HTTP until aborted. Starts before recovery so that a liveness probe does not kill a recovering node.
-pub async fn serve(ports: Vec<Port>, connections_max: usize, stage: HttpState) {
-    listener::serve(ports, connections_max, routes().into_router(&stage)).await;
+pub fn serve(ports: Vec<Port>, connections_max: usize, http_state: HttpState) -> BoxFuture<'static, ()> {
+    Box::pin(async move { listener::serve(ports, connections_max, routes().into_router(&http_state)).await })
 }
 
 /// Milliseconds since 1970.

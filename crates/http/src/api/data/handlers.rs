@@ -13,12 +13,12 @@ use duolog_types::Offset;
 
 use super::configs::{self, Owner};
 use super::{Context, groups, messages, now, produce, read, remoting, reset, scan, topics};
-use crate::http::error::ApiResult;
-use crate::http::extract::{Json, Name, Path, Query, RawBody};
-use crate::http::routes::Permission::{Group, InHandler, Topic};
-use crate::http::routes::{Routes, route};
+use crate::error::ApiResult;
+use crate::extract::{Json, Name, Path, Query, RawBody};
+use crate::routes::Permission::{Group, InHandler, Topic};
+use crate::routes::{Routes, route};
 
-pub(in crate::http::api) fn add(routes: &mut Routes) {
+pub(in crate::api) fn add(routes: &mut Routes) {
     routes.api(InHandler("any user; topics without DESCRIBE are omitted"), route!(list_topics));
     routes.api(InHandler("CREATE on the topic or the cluster"), route!(create_topic));
     routes.api(Topic(Describe), route!(describe_topic));

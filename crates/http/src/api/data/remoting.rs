@@ -10,8 +10,8 @@ use duolog_types::{Offset, Protocol, TopicPartition};
 use serde::{Deserialize, Serialize};
 
 use super::Context;
-use crate::http::NodeHandles;
-use crate::http::error::{ApiError, ApiResult};
+use crate::NodeHandles;
+use crate::error::{ApiError, ApiResult};
 
 /// The members of one group or of all, by group and client id.
 ///

@@ -7,7 +7,7 @@ use duolog_broker::{Broker, BrokerError};
 use tokio::time::{Instant, sleep};
 
 use super::RETRY_INTERVAL;
-use crate::http::error::ApiError;
+use crate::error::ApiError;
 
 /// How long a leader waits for a topic or a partition that the calling node already has.
 const CATALOG_LIMIT: Duration = Duration::from_millis(500);

@@ -77,7 +77,7 @@ impl<S: Sync> FromRequestParts<S> for Caller {
 
 /// Runs before every handler, and before the body is read.
 pub(super) async fn guard(
-    State((stage, permission)): State<(HttpState, Permission)>,
+    State((http_state, permission)): State<(HttpState, Permission)>,
     mut request: Request,
     next: Next,
 ) -> ApiResult<Response> {
@@ -85,8 +85,8 @@ pub(super) async fn guard(
     if permission == Permission::Open {
         return Ok(next.run(request).await);
     }
-    let node = stage.handles()?;
-    if permission == Permission::Metrics && node.has_public_metrics {
+    let node = http_state.handles()?;
+    if permission == Permission::Metrics && node.config.has_public_metrics {
         return Ok(next.run(request).await);
     }
     let connection = request.extensions().get::<Connection>().expect("the listener adds it to every request").clone();

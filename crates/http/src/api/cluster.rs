@@ -17,11 +17,11 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
 use super::health;
-use crate::http::access::Caller;
-use crate::http::error::ApiError;
-use crate::http::extract::{Json, Query};
-use crate::http::routes::{Permission, Routes, route};
-use crate::http::{NodeHandles, now_ms};
+use crate::access::Caller;
+use crate::error::ApiError;
+use crate::extract::{Json, Query};
+use crate::routes::{Permission, Routes, route};
+use crate::{NodeHandles, now_ms};
 
 const INTERVAL_MS: i64 = SAMPLE_INTERVAL.as_millis() as i64;
 
@@ -111,7 +111,7 @@ async fn survey(node: &NodeHandles) -> (BTreeMap<NodeId, NodeReport>, Vec<GroupS
 }
 
 /// Adds what the cluster lacks to an error.
-pub(in crate::http) async fn explain(node: &NodeHandles, mut error: ApiError) -> ApiError {
+pub(crate) async fn explain(node: &NodeHandles, mut error: ApiError) -> ApiError {
     let health = health::evaluate(&survey(node).await.1);
     let worst = health.problems.into_iter().filter(|problem| problem.status == health.status);
     for problem in worst.take(if health.status == HealthStatus::Unavailable { 3 } else { 1 }) {

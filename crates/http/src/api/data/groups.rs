@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 use super::group_state::{GroupState, non_empty_group, unknown_group};
 use super::{Context, PAUSE, page_of, read, remoting};
-use crate::http::error::ApiResult;
+use crate::error::ApiResult;
 
 /// The groups that the caller may describe, by id and with their coordinators, and why some may be missing.
 pub(super) async fn visible(context: &Context) -> (Vec<(NodeId, GroupState)>, Vec<String>) {

@@ -3,7 +3,7 @@
 use duolog_admin_api::{ErrorCode, GroupProtocol, Member};
 use duolog_broker::{GroupOverview, GroupProgress, MemberOverview, RebalanceProtocol};
 
-use crate::http::error::ApiError;
+use crate::error::ApiError;
 
 /// A consumer group with its members of all protocols.
 pub(super) struct GroupState {

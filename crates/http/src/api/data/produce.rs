@@ -21,8 +21,8 @@ use tokio::time::{Instant, sleep};
 
 use super::partitions::{no_leader, wait_for_partition};
 use super::{CHANGE_TIMEOUT, Context, RETRY_INTERVAL, check_partition, now, throttle, topic};
-use crate::http::NodeHandles;
-use crate::http::error::{ApiError, ApiResult};
+use crate::NodeHandles;
+use crate::error::{ApiError, ApiResult};
 
 /// How long a request waits for a leader to be elected.
 const ELECTION_LIMIT: Duration = Duration::from_secs(3);

@@ -5,11 +5,11 @@ use duolog_admin_api::{AclList, AclQuery};
 use duolog_types::AclOperation::{Alter, Describe};
 use duolog_types::{Acl, AclFilter, AclPatternFilter};
 
-use crate::http::NodeHandles;
-use crate::http::access::Caller;
-use crate::http::error::{ApiError, ApiResult};
-use crate::http::extract::{Json, Query};
-use crate::http::routes::{Permission, Routes, route};
+use crate::NodeHandles;
+use crate::access::Caller;
+use crate::error::{ApiError, ApiResult};
+use crate::extract::{Json, Query};
+use crate::routes::{Permission, Routes, route};
 
 pub(super) fn add(routes: &mut Routes) {
     routes.api(Permission::Cluster(Describe), route!(list));

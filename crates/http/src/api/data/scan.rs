@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use super::cursor::Position;
 use super::fields::{shown, weight};
 use super::partitions::wait_for_partition;
-use crate::http::NodeHandles;
+use crate::NodeHandles;
 
 /// The stored bytes of one fetch, and the weight of the records in a reply. The first batch or record may exceed it.
 const BYTES_MAX: usize = 2 << 20;

@@ -23,7 +23,7 @@ use super::partitions::no_leader;
 use super::read::{LIMIT_MAX, Reader};
 use super::scan::{Goal, Scanned};
 use super::{Context, at_most, check_partition, groups, now, produce, throttle, topic};
-use crate::http::error::{ApiError, ApiResult};
+use crate::error::{ApiError, ApiResult};
 
 /// A message's timestamp may precede its id's creation time because of clock skew. Delayed and half messages get the later
 /// timestamp at which they become visible.

@@ -9,7 +9,7 @@ use duolog_types::{
 };
 
 use super::Context;
-use crate::http::error::{ApiError, ApiResult};
+use crate::error::{ApiError, ApiResult};
 
 const REPLICATION_KEY: &str = "duolog.replication";
 const FLUSH_KEY: &str = "duolog.flush";

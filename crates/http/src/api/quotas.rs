@@ -4,11 +4,11 @@ use duolog_admin_api::{Quota, QuotaEntity, QuotaList, QuotaName, QuotaUpdate};
 use duolog_types::AclOperation::{AlterConfigs, DescribeConfigs};
 use duolog_types::{self as types, QuotaChange, QuotaKind};
 
-use crate::http::NodeHandles;
-use crate::http::access::Caller;
-use crate::http::error::{ApiError, ApiResult};
-use crate::http::extract::Json;
-use crate::http::routes::{Permission, Routes, route};
+use crate::NodeHandles;
+use crate::access::Caller;
+use crate::error::{ApiError, ApiResult};
+use crate::extract::Json;
+use crate::routes::{Permission, Routes, route};
 
 pub(super) fn add(routes: &mut Routes) {
     routes.api(Permission::Cluster(DescribeConfigs), route!(list));

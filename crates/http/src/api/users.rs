@@ -9,11 +9,11 @@ use duolog_security::scram;
 use duolog_types::AclOperation::{Alter, Describe};
 use duolog_types::{Acl, AclFilter, User, UserStatus, UserType};
 
-use crate::http::NodeHandles;
-use crate::http::access::Caller;
-use crate::http::error::{ApiError, ApiResult};
-use crate::http::extract::{Json, Name, Path, SecretJson};
-use crate::http::routes::{Permission, Routes, route};
+use crate::NodeHandles;
+use crate::access::Caller;
+use crate::error::{ApiError, ApiResult};
+use crate::extract::{Json, Name, Path, SecretJson};
+use crate::routes::{Permission, Routes, route};
 
 pub(super) fn add(routes: &mut Routes) {
     routes.api(Permission::Cluster(Describe), route!(list));
@@ -112,7 +112,9 @@ async fn protect(node: &NodeHandles, name: &str, change: UserChange) -> ApiResul
             secret.check().map_err(ApiError::invalid)?;
             let missing =
                 "this node cannot store a signing secret: set auth.secrets_key to the same value on every node";
-            Some(Some(node.secrets_key.as_ref().ok_or_else(|| ApiError::invalid(missing))?.encrypt(name, &secret)))
+            Some(Some(
+                node.config.secrets_key.as_ref().ok_or_else(|| ApiError::invalid(missing))?.encrypt(name, &secret),
+            ))
         }
         None => change.remove_secret.then_some(None),
     };

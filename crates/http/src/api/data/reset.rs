@@ -15,7 +15,7 @@ use super::partitions::no_leader;
 use super::read::Reader;
 use super::scan::Goal;
 use super::{Context, check_partition, remoting, topic};
-use crate::http::error::{ApiError, ApiResult};
+use crate::error::{ApiError, ApiResult};
 
 /// How long a leader may look up times.
 const TIME_MAX: Duration = Duration::from_secs(10);

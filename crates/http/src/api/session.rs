@@ -6,12 +6,12 @@ use axum::response::IntoResponse;
 use duolog_admin_api::{Identity, Login, LoginMethod, PREFIX};
 use duolog_types::{Principal, Session};
 
-use crate::http::access::{self, COOKIE, Caller};
-use crate::http::error::{ApiError, ApiResult};
-use crate::http::extract::{Json, SecretJson};
-use crate::http::listener::Connection;
-use crate::http::routes::{Permission, Routes, route};
-use crate::http::{NodeHandles, now_ms};
+use crate::access::{self, COOKIE, Caller};
+use crate::error::{ApiError, ApiResult};
+use crate::extract::{Json, SecretJson};
+use crate::listener::Connection;
+use crate::routes::{Permission, Routes, route};
+use crate::{NodeHandles, now_ms};
 
 const SESSION_SECONDS: i64 = 12 * 3_600;
 

@@ -14,11 +14,11 @@ use duolog_types::{BrokerGroupId, NodeId};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
-use crate::http::NodeHandles;
-use crate::http::access::Caller;
-use crate::http::error::{ApiError, ApiResult};
-use crate::http::extract::{Json, Path, Query};
-use crate::http::routes::{Permission, Routes, route};
+use crate::NodeHandles;
+use crate::access::Caller;
+use crate::error::{ApiError, ApiResult};
+use crate::extract::{Json, Path, Query};
+use crate::routes::{Permission, Routes, route};
 
 pub(super) fn add(routes: &mut Routes) {
     routes.api(Permission::Cluster(Alter), route!(drain));

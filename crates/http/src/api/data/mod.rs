@@ -27,9 +27,9 @@ use duolog_broker::api::{ItemResult, TopicRef, TopicView};
 use duolog_types::{AclOperation, Action, QuotaKind, TimestampMs};
 pub(super) use handlers::add;
 
-use crate::http::access::Caller;
-use crate::http::error::{ApiError, ApiResult};
-use crate::http::{HttpState, NodeHandles, now_ms};
+use crate::access::Caller;
+use crate::error::{ApiError, ApiResult};
+use crate::{HttpState, NodeHandles, now_ms};
 
 /// How long the broker waits for a change to commit.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -50,8 +50,8 @@ struct Context {
 impl FromRequestParts<HttpState> for Context {
     type Rejection = ApiError;
 
-    async fn from_request_parts(parts: &mut request::Parts, stage: &HttpState) -> ApiResult<Self> {
-        Ok(Self { node: stage.handles()?.clone(), caller: Caller::from_request_parts(parts, stage).await? })
+    async fn from_request_parts(parts: &mut request::Parts, http_state: &HttpState) -> ApiResult<Self> {
+        Ok(Self { node: http_state.handles()?.clone(), caller: Caller::from_request_parts(parts, http_state).await? })
     }
 }
 

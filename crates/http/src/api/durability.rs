@@ -12,11 +12,11 @@ use duolog_types::{AckPoint, Action, Durability, FlushMode, NodeId, ReplicationM
 use serde::{Deserialize, Serialize};
 
 use super::cluster::{latency, rates};
-use crate::http::access::Caller;
-use crate::http::error::ApiResult;
-use crate::http::extract::{Json, Query};
-use crate::http::routes::{Permission, Routes, route};
-use crate::http::{NodeHandles, now_ms};
+use crate::access::Caller;
+use crate::error::ApiResult;
+use crate::extract::{Json, Query};
+use crate::routes::{Permission, Routes, route};
+use crate::{NodeHandles, now_ms};
 
 /// The replica count that guarantees about the loss of one machine require.
 const REPLICAS_FOR_GUARANTEES: usize = 3;

@@ -8,7 +8,7 @@ use duolog_types::{AclOperation, Action};
 
 use super::configs::{durability_of, with_durability};
 use super::{CHANGE_TIMEOUT, Context, authorize_or, only, page_of, topic};
-use crate::http::error::{ApiError, ApiResult};
+use crate::error::{ApiError, ApiResult};
 
 pub(super) async fn list(context: &Context) -> TopicList {
     let mut views = context.node.broker.metadata().topics().await;

@@ -10,12 +10,10 @@ use duolog_types::{AclOperation, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::cluster::local_view;
-use crate::diagnostics::host;
-use crate::diagnostics::recent_log::RECENT_LOG;
-use crate::http::error::{ApiError, ApiResult};
-use crate::http::extract::{Json, Path};
-use crate::http::routes::{Permission, Routes, route};
-use crate::http::{NodeHandles, now_ms};
+use crate::error::{ApiError, ApiResult};
+use crate::extract::{Json, Path};
+use crate::routes::{Permission, Routes, route};
+use crate::{NodeHandles, host, now_ms};
 
 pub(super) fn add(routes: &mut Routes) {
     // The log names topics, users and clients regardless of ACLs, so DESCRIBE is not enough.
@@ -61,9 +59,12 @@ fn collect(node: &NodeHandles, broker_groups: &[GroupStatus]) -> ApiResult<Diagn
         version: duolog_types::VERSION.to_owned(),
         now_ms: now_ms(),
         host: host::describe(&config.data_dir),
-        config: config.redacted().map_err(|error| ApiError::internal(format!("cannot show the config: {error}")))?,
+        config: config
+            .node_config
+            .clone()
+            .map_err(|error| ApiError::internal(format!("cannot show the config: {error}")))?,
         broker_groups: serde_json::to_value(broker_groups).map_err(ApiError::internal)?,
         metrics: prometheus::encode(&node.registry),
-        log: RECENT_LOG.lines().into_iter().map(|line| config.redact_line(line)).collect(),
+        log: (config.recent_log)(),
     })
 }
