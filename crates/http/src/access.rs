@@ -16,7 +16,7 @@ use duolog_types::{AclOperation, Action, Principal, Session, User};
 use super::error::{ApiError, ApiResult};
 use super::listener::{Connection, LongRequestGuard};
 use super::routes::Permission;
-use super::{HttpState, NodeHandles, api, cross_site, now_ms};
+use super::{HttpState, NodeHandles, cross_site, now_ms, survey};
 
 /// The name of the session cookie.
 pub(super) const COOKIE: &str = "duolog_session";
@@ -125,7 +125,7 @@ pub(super) async fn guard(
             if matches!(error.code, ErrorCode::Unavailable | ErrorCode::TimedOut)
                 && caller.may(Action::on_cluster(AclOperation::Describe)) =>
         {
-            Err(api::explain(node, error).await)
+            Err(survey::explain(node, error).await)
         }
         _ => Ok(response),
     }

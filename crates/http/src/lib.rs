@@ -9,10 +9,12 @@ mod console;
 mod cross_site;
 mod error;
 mod extract;
+mod health;
 mod host;
 mod listener;
 mod probes;
 mod routes;
+mod survey;
 
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;

@@ -4,23 +4,21 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use duolog_admin_api::{
-    Activity, ActivityQuery, Addresses, BrokerGroup, Cluster, Disk, DiskState, HealthStatus, Latency, Node,
-    NodeActivity, Rates, Replica, Sample,
+    Activity, ActivityQuery, Addresses, BrokerGroup, Cluster, Latency, Node, NodeActivity, Rates, Replica, Sample,
 };
 use duolog_broker::activity::{self, SAMPLE_INTERVAL};
 use duolog_broker::{Call, CallResult};
+use duolog_replication::Member;
 use duolog_replication::admin::{GroupStatus, ReplicaStatus};
-use duolog_replication::{Member, RaftGroup};
 use duolog_types::AclOperation::Describe;
 use duolog_types::{BrokerGroupId, DEFAULT_LISTENER, Endpoint, NodeId, Protocol, TimestampMs};
-use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
-use super::health;
 use crate::access::Caller;
-use crate::error::ApiError;
 use crate::extract::{Json, Query};
+use crate::health;
 use crate::routes::{Permission, Routes, route};
+use crate::survey::{Report, survey};
 use crate::{NodeHandles, now_ms};
 
 const INTERVAL_MS: i64 = SAMPLE_INTERVAL.as_millis() as i64;
@@ -48,76 +46,6 @@ async fn addresses(node: NodeHandles, caller: Caller) -> Json<Addresses> {
 fn address(member: &Member, protocol: Protocol, caller: &Caller) -> Option<String> {
     let find = |listener| Endpoint::find(&member.endpoints, protocol, listener);
     find(&caller.session.listener).or_else(|| find(DEFAULT_LISTENER)).map(Endpoint::address)
-}
-
-/// Asks a node about itself and about the broker groups that it leads.
-#[derive(Clone, Serialize, Deserialize)]
-struct Report;
-
-#[derive(Serialize, Deserialize)]
-struct NodeReport {
-    version: String,
-    uptime_ms: u64,
-    disk: Disk,
-    member: Member,
-    led: Vec<GroupStatus>,
-}
-
-impl Call for Report {
-    const NAME: &'static str = "http.cluster_report";
-    type Service = NodeHandles;
-    type Response = NodeReport;
-
-    async fn serve(self, node: &NodeHandles) -> CallResult<Self> {
-        let replication = node.broker.replication();
-        let space = replication.disk_space();
-        let state = match space.state {
-            duolog_replication::DiskState::Writable => DiskState::Writable,
-            duolog_replication::DiskState::ReadOnly => DiskState::NearlyFull,
-            duolog_replication::DiskState::Exhausted => DiskState::Full,
-        };
-        Ok(NodeReport {
-            version: duolog_types::VERSION.to_owned(),
-            uptime_ms: u64::try_from(node.started.elapsed().as_millis()).unwrap_or(u64::MAX),
-            disk: Disk { state, total_bytes: space.usage.total_bytes, free_bytes: space.usage.free_bytes },
-            member: replication.own_member(),
-            led: local_view(node, |group| group.leadership().borrow().is_self).await,
-        })
-    }
-}
-
-/// Queries the replicas of some broker groups, as this node knows them.
-pub(super) async fn local_view(node: &NodeHandles, is_wanted: impl Fn(&RaftGroup) -> bool) -> Vec<GroupStatus> {
-    let replication = node.broker.replication();
-    let ids: Vec<BrokerGroupId> =
-        replication.groups().filter(|group| is_wanted(group)).map(|group| group.id()).collect();
-    join_all(ids.into_iter().map(|id| replication.group_status(id))).await.into_iter().flatten().collect()
-}
-
-/// The nodes that respond, and each broker group as its newest leader sees it. This node's view may be stale, so it stands in only
-/// for a group without a leader.
-async fn survey(node: &NodeHandles) -> (BTreeMap<NodeId, NodeReport>, Vec<GroupStatus>) {
-    let mut reports = node.calls.call_all(Report).await.responses;
-    let mut led: Vec<GroupStatus> = reports.values_mut().flat_map(|report| std::mem::take(&mut report.led)).collect();
-    led.sort_by_key(|group| group.term);
-    let mut groups: BTreeMap<u32, GroupStatus> = led.into_iter().map(|group| (group.id, group)).collect();
-    let others = local_view(node, |group| !groups.contains_key(&group.id().0)).await;
-    // A node that responded did not claim to lead these.
-    let leaderless = |group: GroupStatus| {
-        (group.id, GroupStatus { leader: group.leader.filter(|id| !reports.contains_key(&NodeId(*id))), ..group })
-    };
-    groups.extend(others.into_iter().map(leaderless));
-    (reports, groups.into_values().collect())
-}
-
-/// Adds what the cluster lacks to an error.
-pub(crate) async fn explain(node: &NodeHandles, mut error: ApiError) -> ApiError {
-    let health = health::evaluate(&survey(node).await.1);
-    let worst = health.problems.into_iter().filter(|problem| problem.status == health.status);
-    for problem in worst.take(if health.status == HealthStatus::Unavailable { 3 } else { 1 }) {
-        error.message = format!("{}; {}", error.message, problem.message);
-    }
-    error
 }
 
 /// The nodes, the broker groups and the health of the cluster. It needs no quorum.

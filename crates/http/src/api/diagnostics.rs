@@ -9,10 +9,10 @@ use duolog_replication::admin::GroupStatus;
 use duolog_types::{AclOperation, NodeId};
 use serde::{Deserialize, Serialize};
 
-use super::cluster::local_view;
 use crate::error::{ApiError, ApiResult};
 use crate::extract::{Json, Path};
 use crate::routes::{Permission, Routes, route};
+use crate::survey::local_view;
 use crate::{NodeHandles, host, now_ms};
 
 pub(super) fn add(routes: &mut Routes) {

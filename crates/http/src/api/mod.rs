@@ -5,7 +5,6 @@ mod cluster;
 mod data;
 mod diagnostics;
 mod durability;
-mod health;
 mod nodes;
 mod quotas;
 mod session;
@@ -14,7 +13,6 @@ mod users;
 
 use axum::http::header;
 use axum::response::IntoResponse;
-pub(super) use cluster::explain;
 
 use super::routes::{Permission, Routes, route};
 

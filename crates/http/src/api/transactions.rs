@@ -16,10 +16,10 @@ use duolog_types::AclOperation::{Alter, Describe, Read};
 use duolog_types::{AclResourceType, Action, NodeId, TransactionError, TransactionalId};
 use serde::{Deserialize, Serialize};
 
-use super::health::named;
 use crate::access::Caller;
 use crate::error::{ApiError, ApiResult};
 use crate::extract::{Json, Name, Path, Query};
+use crate::health::named;
 use crate::routes::{Permission, Routes, route};
 use crate::{NodeHandles, now_ms};
 
