@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use duolog_types::LogIndex;
 
-use crate::recovery::missing::ChainGap;
+use crate::report::ChainGap;
 
 /// An error of the commit log. Cheap to clone, because every waiter receives the same failure.
 #[derive(Debug, Clone, thiserror::Error)]

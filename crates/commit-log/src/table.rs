@@ -16,7 +16,7 @@ use crate::error::LogError;
 use crate::files::format::{Invalid, record_bytes};
 use crate::files::index_file::{Row, SegmentSummary};
 use crate::files::segment::{Rows, Segment, corrupt};
-use crate::options::{SegmentInfo, SegmentRole};
+use crate::report::{SegmentInfo, SegmentRole};
 
 /// The maximum number of files that stay open with their rows loaded.
 const LOADED_FILES_MAX: usize = 32;

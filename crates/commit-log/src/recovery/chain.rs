@@ -10,7 +10,7 @@ use crate::files::format::{Invalid, Position, RecordHeader, RecordKind, SegmentH
 use crate::files::index_file::{self, SegmentSummary};
 use crate::files::scan::{self, Scan};
 use crate::files::segment::parse_segment_name;
-use crate::options::TornTail;
+use crate::report::TornTail;
 
 /// A segment file found on disk.
 pub(crate) struct Found {

@@ -12,8 +12,8 @@ use crate::files::index_file;
 use crate::files::pack::PackScan;
 use crate::files::scan::{self, Scan};
 use crate::files::segment::corrupt;
-use crate::options::SegmentRole;
 use crate::recovery::chain;
+use crate::report::SegmentRole;
 
 /// The inspection result of one file.
 #[derive(Debug, Clone)]

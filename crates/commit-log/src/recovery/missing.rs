@@ -16,39 +16,21 @@ use std::fmt;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use bytes::Bytes;
 use duolog_types::LogIndex;
 
 use crate::cold;
 use crate::disk::Disk;
 use crate::entry::LogId;
 use crate::error::LogError;
-use crate::files::atomic_file::remove_if_exists;
 use crate::files::pack;
 use crate::files::segment::{SEGMENT_SUFFIX, parse_segment_name};
-use crate::log::CommitLog;
 use crate::recovery;
 use crate::table::SegmentTable;
 
 /// Suffix of a segment that preceded a chain gap. The missing segment may have truncated its entries, so it is never read again.
 pub(crate) const DETACHED_SUFFIX: &str = ".detached";
 
-/// A missing segment that recovery needs, and what the segments after it contain.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ChainGap {
-    /// The last missing segment. `*` stands for its first log index if that is unknown.
-    pub file: PathBuf,
-    /// The first log index after the gap.
-    pub first_index: LogIndex,
-    /// The first and the last entry after the gap; `None` if there are no entries.
-    pub entries: Option<(LogId, LogId)>,
-    /// The purge mark, inclusive.
-    pub purged: Option<LogId>,
-    /// The vote saved last.
-    pub vote: Option<Bytes>,
-}
-
-/// How to open a log with a [`ChainGap`]. The caller guarantees that the log id, which becomes the purge mark, is committed.
+/// How to open a log with a [`crate::ChainGap`]. The caller guarantees that the log id, which becomes the purge mark, is committed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Resume {
     /// Keep the entries after the gap. The log id is one of them, or the last index of the gap.
@@ -75,34 +57,6 @@ impl fmt::Display for Hole {
     }
 }
 
-impl CommitLog {
-    /// The holes in ascending order. They include the ranges without a live batch, whose files the cleaner has deleted.
-    ///
-    /// # Errors
-    /// [`LogError::Io`].
-    pub fn holes(&self) -> Result<Vec<Hole>, LogError> {
-        let shared = self.shared();
-        let end = LogIndex(self.purged().map_or(0, |(_, purged)| purged.0 + 1));
-        // Read the chain first: an entry moves only from there to a cold file.
-        let mut stored: Vec<_> = ranges_of_segments(&shared.table.read()).collect();
-        stored.extend(shared.cold.read().infos().map(|file| file.range));
-        name_holes(&*shared.disk, &shared.dir, uncovered(stored, end))
-    }
-
-    /// Deletes detached segments and the sidecars of missing files. Call it when no needed entry is missing any more.
-    ///
-    /// # Errors
-    /// [`LogError::Io`].
-    pub fn remove_leftovers(&self) -> Result<(), LogError> {
-        let shared = self.shared();
-        let _naming = shared.naming.lock();
-        let names = list(&*shared.disk, &shared.dir)?;
-        let detached = names.iter().filter(|name| name.ends_with(DETACHED_SUFFIX)).cloned();
-        let sidecars = orphaned(&names).map(|name| format!("{name}.index"));
-        detached.chain(sidecars).try_for_each(|name| remove_if_exists(&*shared.disk, &shared.dir.join(name)))
-    }
-}
-
 /// Whether `dir` contains a segment. A log that was opened once always has one.
 ///
 /// # Errors
@@ -115,10 +69,10 @@ pub fn has_segments(disk: &dyn Disk, dir: &Path) -> Result<bool, LogError> {
     }
 }
 
-/// As [`CommitLog::holes`], below `end`, for a log that is not open. Changes nothing.
+/// As [`crate::CommitLog::holes`], below `end`, for a log that is not open. Changes nothing.
 ///
 /// # Errors
-/// The errors of [`CommitLog::open`]; [`LogError::NewestSegmentMissing`] also if there is no segment at all.
+/// The errors of [`crate::CommitLog::open`]; [`LogError::NewestSegmentMissing`] also if there is no segment at all.
 pub fn find_holes(disk: &dyn Disk, dir: &Path, end: LogIndex) -> Result<Vec<Hole>, LogError> {
     if !has_segments(disk, dir)? {
         return Err(LogError::NewestSegmentMissing { dir: dir.to_owned() });
@@ -135,22 +89,22 @@ pub(crate) fn segment_file(dir: &Path, names: &[String], sequence: u64) -> PathB
     dir.join(known.map_or_else(|| format!("*-{sequence:010}{SEGMENT_SUFFIX}"), str::to_owned))
 }
 
-fn list(disk: &dyn Disk, dir: &Path) -> Result<Vec<String>, LogError> {
+pub(crate) fn list(disk: &dyn Disk, dir: &Path) -> Result<Vec<String>, LogError> {
     disk.list(dir).map_err(|error| LogError::io("list", dir, error))
 }
 
 /// The names of files of which only the sidecar exists.
-fn orphaned(names: &[String]) -> impl Iterator<Item = &str> {
+pub(crate) fn orphaned(names: &[String]) -> impl Iterator<Item = &str> {
     let described = names.iter().filter_map(|name| name.strip_suffix(".index"));
     described.filter(|file| !names.iter().any(|name| name == file))
 }
 
-fn ranges_of_segments(table: &SegmentTable) -> impl Iterator<Item = Range<LogIndex>> {
+pub(crate) fn ranges_of_segments(table: &SegmentTable) -> impl Iterator<Item = Range<LogIndex>> {
     table.slots().iter().map(|slot| slot.first..slot.end)
 }
 
 /// The ranges below `end` that no stored range covers.
-fn uncovered(mut stored: Vec<Range<LogIndex>>, end: LogIndex) -> Vec<Range<LogIndex>> {
+pub(crate) fn uncovered(mut stored: Vec<Range<LogIndex>>, end: LogIndex) -> Vec<Range<LogIndex>> {
     stored.retain(|range| !range.is_empty());
     stored.sort_unstable_by_key(|range| range.start);
     let (mut holes, mut next) = (Vec::new(), LogIndex(0));
@@ -163,7 +117,7 @@ fn uncovered(mut stored: Vec<Range<LogIndex>>, end: LogIndex) -> Vec<Range<LogIn
     holes
 }
 
-fn name_holes(disk: &dyn Disk, dir: &Path, ranges: Vec<Range<LogIndex>>) -> Result<Vec<Hole>, LogError> {
+pub(crate) fn name_holes(disk: &dyn Disk, dir: &Path, ranges: Vec<Range<LogIndex>>) -> Result<Vec<Hole>, LogError> {
     if ranges.is_empty() {
         return Ok(Vec::new());
     }

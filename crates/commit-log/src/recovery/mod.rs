@@ -22,7 +22,6 @@
 pub(crate) mod chain;
 pub(crate) mod inspect;
 pub(crate) mod missing;
-pub(crate) mod repair;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -41,11 +40,11 @@ use crate::files::format::{
 use crate::files::index_file::{self, SegmentSummary};
 use crate::files::scan::ScannedRecord;
 use crate::files::segment::{Rows, Segment, corrupt, segment_path};
-use crate::options::{Recovered, TornTail};
 use crate::recovery::chain::{
     Content, Found, Prefix, after_last_gap, find_segments, had_successor, read_prefix, split_superseded, torn_tail,
 };
-use crate::recovery::missing::{ChainGap, DETACHED_SUFFIX, Resume};
+use crate::recovery::missing::{DETACHED_SUFFIX, Resume};
+use crate::report::{ChainGap, Recovered, TornTail};
 use crate::table::SegmentTable;
 use crate::write::staged::{RecordChain, slices};
 use crate::write::writer::ActiveSegment;

@@ -9,7 +9,7 @@ use crate::entry::LogId;
 use crate::error::LogError;
 use crate::files::format::Extent;
 use crate::files::index_file;
-use crate::shared::{FlushCallback, FlushDeadline, FlushState, InFlight, SealedSegment, Shared, answer, lesser};
+use crate::write::shared::{FlushCallback, FlushDeadline, FlushState, InFlight, SealedSegment, Shared, answer, lesser};
 use crate::write::steps::Step;
 
 /// One flush: the data written before it started, and its waiters.

@@ -5,8 +5,8 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 
-use crate::shared::Shared;
 use crate::write::flusher::{self, Begun};
+use crate::write::shared::Shared;
 use crate::write::writer::Writer;
 
 /// The outcome of a step.

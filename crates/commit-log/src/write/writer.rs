@@ -12,7 +12,7 @@ use crate::error::LogError;
 use crate::files::format::{Extent, Position, RecordHeader, RecordKind, SegmentHeader, record_bytes};
 use crate::files::index_file::Row;
 use crate::files::segment::{Segment, segment_path};
-use crate::shared::{
+use crate::write::shared::{
     Command, FlushCallback, FlushDeadline, Front, InFlight, Phase, Queued, SealedSegment, Shared, Space, answer, lesser,
 };
 use crate::write::staged::{RecordChain, TableChange, slices};

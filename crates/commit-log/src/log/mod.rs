@@ -1,5 +1,9 @@
 //! The commit log's handle: appending, the vote, truncation and the purge mark. Reading is in `read.rs`.
 
+mod cold;
+mod read;
+pub(crate) mod repair;
+
 use std::io;
 use std::panic::{self, AssertUnwindSafe};
 use std::path::Path;
@@ -16,13 +20,14 @@ use crate::disk::Disk;
 use crate::entry::{BODY_BYTES_MAX, LogEntry, LogId, VOTE_BYTES_MAX};
 use crate::error::LogError;
 use crate::files::format::record_bytes;
-use crate::options::{LogDriver, LogObserver, LogOptions, Recovered};
 use crate::recovery;
 use crate::recovery::missing::Resume;
-use crate::shared::{
+use crate::report::Recovered;
+use crate::tail::Tail;
+use crate::write::options::{LogDriver, LogObserver, LogOptions};
+use crate::write::shared::{
     Command, FlushCallback, FlushDeadline, FlushState, Front, InFlight, Phase, Queued, Shared, Space, answer,
 };
-use crate::tail::Tail;
 use crate::write::steps::LogSteps;
 use crate::write::threads::{self, Changes};
 use crate::write::writer;

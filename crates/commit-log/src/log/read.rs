@@ -11,8 +11,8 @@ use crate::error::LogError;
 use crate::files::index_file::Row;
 use crate::files::segment::{BatchRead, Segment, body_range};
 use crate::log::CommitLog;
-use crate::options::{SegmentInfo, SegmentRole};
-use crate::shared::{Front, Phase};
+use crate::report::{SegmentInfo, SegmentRole};
+use crate::write::shared::{Front, Phase};
 
 enum Location {
     Memory(LogEntry),

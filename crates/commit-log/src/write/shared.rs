@@ -25,9 +25,9 @@ use crate::error::LogError;
 use crate::files::format::Extent;
 use crate::files::index_file::SegmentSummary;
 use crate::files::segment::{Rows, Segment};
-use crate::options::{LogObserver, LogOptions};
 use crate::table::SegmentTable;
 use crate::tail::Tail;
+use crate::write::options::{LogObserver, LogOptions};
 use crate::write::threads::Changes;
 
 /// Called once, when the data is flushed or the flush has failed.

@@ -26,7 +26,7 @@ use crate::files::format::{RECORD_HEADER_BYTES, RecordHeader, RecordKind, record
 use crate::files::index_file::Row;
 use crate::files::segment::Segment;
 use crate::log::CommitLog;
-use crate::read::if_not_deleted;
+use crate::log::read::if_not_deleted;
 
 /// Header fields from here on are the flushed position.
 const FLUSHED_AT: usize = 40;
