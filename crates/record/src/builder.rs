@@ -2,8 +2,8 @@
 
 use duolog_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
-use crate::encoding::header::{CONTROL_BIT, HeaderFields, LENGTH_OVERHEAD_BYTES, TRANSACTIONAL_BIT};
-use crate::encoding::varint::{self, write_i32, write_i64};
+use crate::batch::header::{CONTROL_BIT, HeaderFields, LENGTH_OVERHEAD_BYTES, TRANSACTIONAL_BIT};
+use crate::batch::varint::{self, write_i32, write_i64};
 use crate::{BATCH_HEADER_BYTES, Compression, RecordBatch, RecordHeader};
 
 /// A batch that cannot be built.

@@ -7,8 +7,8 @@ use std::io::Cursor;
 
 use duolog_types::{Offset, TimestampMs};
 
-use crate::encoding::framing::Parser;
-use crate::encoding::header::{ATTRIBUTES_AT, COMPRESSION_MASK, LENGTH_AT, LENGTH_OVERHEAD_BYTES, RECORD_COUNT_AT};
+use crate::batch::framing::Parser;
+use crate::batch::header::{ATTRIBUTES_AT, COMPRESSION_MASK, LENGTH_AT, LENGTH_OVERHEAD_BYTES, RECORD_COUNT_AT};
 use crate::patch::patch_timestamp;
 use crate::{BATCH_HEADER_BYTES, BatchError, RecordBatch};
 

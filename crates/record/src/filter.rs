@@ -5,7 +5,7 @@
 use duolog_types::{Offset, fnv1a};
 use serde::{Deserialize, Serialize};
 
-use crate::encoding::framing::{Frame, Input};
+use crate::batch::framing::{Frame, Input};
 use crate::{BATCH_HEADER_BYTES, Compression, RecordBatch};
 
 /// Name of the record header that holds the tag of a message.

@@ -8,8 +8,8 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use duolog_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
-use crate::encoding::header::{HeaderFields, LENGTH_OVERHEAD_BYTES};
-use crate::encoding::varint::{read_i32, read_i64, write_i32, write_i64};
+use crate::batch::header::{HeaderFields, LENGTH_OVERHEAD_BYTES};
+use crate::batch::varint::{read_i32, read_i64, write_i32, write_i64};
 use crate::{BATCH_HEADER_BYTES, RecordBatch};
 
 /// Maximum size of a merged batch. It is small because reading one record reads the whole batch.

@@ -7,7 +7,7 @@
 use bytes::{Bytes, BytesMut};
 use duolog_types::{LeaderEpoch, Offset, TimestampMs};
 
-use crate::encoding::header::{ATTRIBUTES_AT, CRC_AT, LEADER_EPOCH_AT, LOG_APPEND_TIME_BIT, MAX_TIMESTAMP_AT};
+use crate::batch::header::{ATTRIBUTES_AT, CRC_AT, LEADER_EPOCH_AT, LOG_APPEND_TIME_BIT, MAX_TIMESTAMP_AT};
 use crate::{BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES, RecordBatch, TimestampKind};
 
 /// The first 16 bytes of the batch with another base offset and leader epoch.

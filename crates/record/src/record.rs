@@ -6,8 +6,8 @@ use std::ops::Range;
 use bytes::Bytes;
 use duolog_types::{Offset, TimestampMs};
 
-use crate::encoding::framing::{Input, Parser, STREAM_BUFFER_BYTES};
-use crate::encoding::varint::{decode_i32, decode_i64, write_i32};
+use crate::batch::framing::{Input, Parser, STREAM_BUFFER_BYTES};
+use crate::batch::varint::{decode_i32, decode_i64, write_i32};
 use crate::{BATCH_HEADER_BYTES, BatchError, RecordBatch};
 
 /// The most bytes that a record's attributes, timestamp delta and offset delta take.

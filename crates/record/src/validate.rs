@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 use duolog_types::TimestampMs;
 
-use crate::encoding::header::{ATTRIBUTES_AT, LENGTH_AT, LENGTH_OVERHEAD_BYTES, TRANSACTIONAL_BIT};
+use crate::batch::header::{ATTRIBUTES_AT, LENGTH_AT, LENGTH_OVERHEAD_BYTES, TRANSACTIONAL_BIT};
 use crate::patch::{patch_timestamp, set_timestamp};
 use crate::{BATCH_HEADER_BYTES, BatchError, Compression, RecordBatch, TimestampKind};
 

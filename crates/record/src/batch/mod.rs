@@ -3,10 +3,16 @@
 //! Invariant: a batch has a header, magic 2, and exactly the size in its length field. Only
 //! [`crate::validate_produced`] checks the CRC and the records.
 
+pub(crate) mod compression;
+pub(crate) mod error;
+pub(crate) mod framing;
+pub(crate) mod header;
+pub(crate) mod varint;
+
 use bytes::Bytes;
 use duolog_types::Offset;
 
-use crate::encoding::header::{ATTRIBUTES_AT, LENGTH_AT, LENGTH_OVERHEAD_BYTES, MAGIC, MAGIC_AT};
+use crate::batch::header::{ATTRIBUTES_AT, LENGTH_AT, LENGTH_OVERHEAD_BYTES, MAGIC, MAGIC_AT};
 use crate::{BATCH_HEADER_BYTES, BatchError, BatchView};
 
 /// A record batch v2. Cloning shares the bytes.

@@ -13,7 +13,7 @@ use std::ops::Range;
 
 use duolog_types::{Offset, TimestampMs};
 
-use crate::encoding::varint::{decode_i32, decode_i64, decode_short};
+use crate::batch::varint::{decode_i32, decode_i64, decode_short};
 use crate::{BATCH_HEADER_BYTES, BatchError, BatchView, Compression, RecordBatch, TimestampKind};
 
 /// Maximum decompressed size of a batch in bytes. It bounds the processing time per batch.
