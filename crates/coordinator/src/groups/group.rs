@@ -1,7 +1,5 @@
 //! A live group of either protocol, and the requests that both protocols serve.
 
-use std::collections::BTreeSet;
-
 use duolog_record::group::{GroupId, GroupRecord};
 
 use super::catalog::Catalog;
@@ -12,6 +10,7 @@ use super::error::GroupError;
 use super::event::{ConsumerHeartbeatRequest, HeartbeatRequest, JoinRequest, LeavingMember, RequestId, SyncRequest};
 use super::event_context::{EventContext, GroupCommand, Purpose, ReplyBody};
 use super::migration;
+use super::subscription::Subscription;
 
 /// A group as ListGroups shows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,24 +30,6 @@ pub enum GroupStatus {
     Classic(Phase),
     /// It uses the consumer protocol of KIP-848.
     Consumer(ConsumerPhase),
-}
-
-/// The subscribed topics of a group, which determine the offsets that are still needed.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Subscription {
-    /// Topic names.
-    Topics(BTreeSet<String>),
-    /// The subscription may include any topic.
-    Unknown,
-}
-
-impl Subscription {
-    pub fn includes(&self, topic: &str) -> bool {
-        match self {
-            Self::Topics(topics) => topics.contains(topic),
-            Self::Unknown => true,
-        }
-    }
 }
 
 #[derive(Debug)]

@@ -29,6 +29,7 @@ mod migration;
 mod offset_expiry;
 mod offsets;
 mod outcome;
+mod subscription;
 
 pub use catalog::{Catalog, CatalogTopic};
 pub use classic::{GroupDescription, MemberDescription, Phase};

@@ -17,7 +17,8 @@ use duolog_types::{TimestampMs, TopicPartition};
 use super::catalog::Catalog;
 use super::classic::Phase;
 use super::event::Expired;
-use super::group::{Group, Subscription};
+use super::group::Group;
+use super::subscription::Subscription;
 
 /// A committed offset in the applied state.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use duolog_record::consumer_protocol::decode_topics;
 
 use super::group::ClassicGroup;
 use crate::groups::embedded::CONSUMER;
-use crate::groups::group::Subscription;
+use crate::groups::subscription::Subscription;
 
 impl ClassicGroup {
     pub fn is_of_consumers(&self) -> bool {

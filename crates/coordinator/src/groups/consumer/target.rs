@@ -10,7 +10,7 @@ use super::assignor::{self, SubscribedTopic, Subscriber};
 use super::group::ConsumerGroup;
 use crate::groups::catalog::Catalog;
 use crate::groups::event_context::EventContext;
-use crate::groups::group::Subscription;
+use crate::groups::subscription::Subscription;
 
 /// The `topics_hash` of a group that subscribes to no existing topic.
 pub(super) const NO_TOPICS_HASH: u64 = 0;
