@@ -3,6 +3,7 @@
 
 pub mod audit;
 pub mod login;
+mod mechanism;
 pub mod net;
 pub mod sasl;
 pub mod scram;

@@ -17,7 +17,7 @@ use ring::hmac;
 use subtle::ConstantTimeEq;
 use tokio::sync::Semaphore;
 
-use crate::sasl::Mechanism;
+use crate::mechanism::Mechanism;
 use crate::secrets::SecretsKey;
 use crate::{random, scram};
 pub use jwks::JwksUrl;
