@@ -12,7 +12,6 @@ use duolog_types::{
 use serde::{Deserialize, Serialize};
 
 use crate::codec::versioned;
-use crate::command::ClusterNode;
 
 mod compaction;
 mod deferred;
@@ -24,6 +23,17 @@ pub use transactions::{
     AbortedTransaction, LastMarker, OffsetProducerRow, OpenTransaction, OpenTransactionsRow, Participant, Participants,
     PauseRow, PauseState, PendingOffset, PendingOffsetsRow, TransactionPhase, TransactionRow,
 };
+
+/// A bootstrap node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterNode {
+    /// Its id.
+    pub id: NodeId,
+    /// Host name or address for clients.
+    pub host: String,
+    /// Port of the Kafka front end.
+    pub kafka_port: u16,
+}
 
 /// The last applied entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -7,16 +7,7 @@ use duolog_types::{
 };
 use serde::{Deserialize, Serialize};
 
-/// A bootstrap node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ClusterNode {
-    /// Its id.
-    pub id: NodeId,
-    /// Host name or address for clients.
-    pub host: String,
-    /// Port of the Kafka front end.
-    pub kafka_port: u16,
-}
+use crate::rows::ClusterNode;
 
 /// A catalog change. Each successful one increments the catalog version, except those for producer ids, which no node
 /// tracks.

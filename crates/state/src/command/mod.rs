@@ -16,7 +16,8 @@ use bytes::Bytes;
 use duolog_types::{Offset, ProducerId, TopicId};
 use serde::{Deserialize, Serialize};
 
-pub use catalog::{CatalogCommand, ClusterNode};
+pub use crate::rows::ClusterNode;
+pub use catalog::CatalogCommand;
 pub use compaction::{Rewrite, RewriteItem};
 pub use deferred::{CheckBack, DeferredCommand};
 pub use groups::{GroupCommand, OffsetTruncation, Progress};
