@@ -427,13 +427,4 @@ mod tests {
         }
         assert!(matches!(Value::of_payload(b""), Value::Foreign { .. }));
     }
-
-    #[test]
-    fn history_file_round_trips() {
-        for history in [crate::check::fixture::clean(), crate::check::fixture::Fixture::with_remoting().history] {
-            let mut file = Vec::new();
-            history.write(&mut file).expect("write to memory");
-            assert_eq!(History::read(&file[..]).expect("read back"), history);
-        }
-    }
 }

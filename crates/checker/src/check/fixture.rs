@@ -343,3 +343,12 @@ fn a_clean_history_passes() {
     let transactions = &findings.messages[usize::from(messages::TRANSACTION)];
     assert_eq!((transactions.committed, transactions.rolled_back, transactions.checked), (48, 16, 22));
 }
+
+#[test]
+fn history_file_round_trips() {
+    for history in [clean(), Fixture::with_remoting().history] {
+        let mut file = Vec::new();
+        history.write(&mut file).expect("write to memory");
+        assert_eq!(History::read(&file[..]).expect("read back"), history);
+    }
+}
