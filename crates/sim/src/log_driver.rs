@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
+use crate::process::TICK;
 use crate::random::Random;
-use crate::world::TICK;
 
 /// Most flushes take this long, in milliseconds, and some longer.
 const FLUSH_MS: std::ops::Range<u64> = 0..4;

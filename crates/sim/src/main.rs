@@ -7,7 +7,6 @@
 
 mod cluster;
 mod cold_files;
-mod faults;
 mod injected_bug;
 mod interpose;
 mod load_profile;

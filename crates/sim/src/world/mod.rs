@@ -1,5 +1,7 @@
 //! The simulation of one seed: a cluster and its clients run with faults, then without, and the history is checked.
 
+mod faults;
+
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -15,22 +17,20 @@ use duolog_checker::recorder::Recorder;
 use turmoil::{Builder, Sim};
 
 use crate::cluster::SimCluster;
-use crate::faults::{Ending, LATENCY_MIN, Members, Skew};
 use crate::injected_bug::InjectedBug;
 use crate::interpose;
 use crate::load_profile::LoadProfile;
 use crate::net::Links;
 use crate::node::{NODES, NODES_MAX, SimNode, host};
-use crate::process::Process;
+use crate::process::{Process, TICK};
 use crate::random::Random;
 use crate::theme::Theme;
 use crate::workload::{self, Clients, Phase};
+use faults::{Ending, LATENCY_MIN, Members, Skew};
 
 const CLIENT: &str = "client";
 /// The longest time from the last fault until every partition accepts records.
 const PROGRESS_MAX: Duration = Duration::from_secs(15);
-/// The time step. Every node polls its timers in each step, so halving it costs a fifth more CPU time.
-pub const TICK: Duration = Duration::from_millis(2);
 /// Faults begin after this time.
 const CALM: Duration = Duration::from_secs(3);
 /// Longest simulated time; reached only if something hangs.
