@@ -6,8 +6,7 @@ use std::time::Instant;
 use anyhow::Result;
 use clap::Args;
 
-use crate::build::{self, Profile, ProfileArgs, disk, rocksdb, tools};
-use crate::console;
+use crate::build::{self, Profile, ProfileArgs, console, disk, rocksdb, tools};
 
 /// The disk space of a first build.
 const BUILD_MIB: u64 = 4_096;

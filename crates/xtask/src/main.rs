@@ -1,7 +1,6 @@
 //! `cargo xtask`: development commands.
 
 mod build;
-mod console;
 mod dist;
 mod docs;
 mod lint;
@@ -13,6 +12,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::{Parser, Subcommand};
 
+use crate::build::console;
 use crate::suites::{bench, chaos, conformance, deploy_check, fuzz, sim, soak, test};
 
 #[derive(Parser)]

@@ -1,5 +1,6 @@
 //! The builds, and what they need on the machine (ADR 0040).
 
+pub mod console;
 pub mod disk;
 pub mod metadata;
 pub mod rocksdb;
@@ -15,8 +16,6 @@ use std::{env, thread};
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-
-use crate::console;
 
 pub const SERVER: &str = "duolog";
 /// The program behind `duolog chaos`.

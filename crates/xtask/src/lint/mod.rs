@@ -11,8 +11,8 @@ mod sources;
 
 use anyhow::{Result, bail};
 
-use crate::build::{self, metadata};
-use crate::{console, docs};
+use crate::build::{self, console, metadata};
+use crate::docs;
 
 /// Runs the checks that compile nothing first.
 pub fn run() -> Result<()> {

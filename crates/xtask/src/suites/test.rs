@@ -13,8 +13,7 @@ use anyhow::{Context, Result, ensure};
 use clap::Args;
 use serde_json::Value;
 
-use crate::build::{self, metadata};
-use crate::console;
+use crate::build::{self, console, metadata};
 
 /// How many tests run at once, per processor.
 const TESTS_PER_PROCESSOR: usize = 2;
