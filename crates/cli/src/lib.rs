@@ -5,7 +5,7 @@
 //! - `cert`, `profile`: on local files;
 //! - `dev`: on local processes.
 //!
-//! `connection` finds the cluster for all of them.
+//! `connection` finds the cluster for all of them. `terminal` has their shared arguments and their output.
 //!
 //! Each command is a clap type with a blocking `run`. `docs/reference/cli.md` describes the tables, JSON output and
 //! exit codes.
@@ -13,48 +13,34 @@
 //! Invariants: all output goes through [`Out`], so a closed pipe (`| head`) ends a command silently. No response from a
 //! node causes a panic.
 
-mod acl;
-mod arguments;
-mod bench;
-mod cert;
+mod access;
 mod cluster;
 mod connection;
-mod consume;
-mod debug;
 mod dev;
-mod durability;
-mod exit;
 mod group;
-mod message;
-mod output;
-mod produce;
 mod profile;
-mod quota;
-mod run;
-mod time;
+mod records;
+mod terminal;
 mod topic;
-mod transaction;
-mod user;
-mod verify;
 
-pub use acl::AclCommand;
-pub use arguments::OutputArgs;
-pub use bench::BenchCommand;
-pub use cert::CertCommand;
+pub use access::acl::AclCommand;
+pub use access::cert::CertCommand;
+pub use access::quota::QuotaCommand;
+pub use access::user::UserCommand;
 pub use cluster::ClusterCommand;
+pub use cluster::debug::DebugCommand;
+pub use cluster::verify::ReplicaComparison;
 pub use connection::check_ready;
-pub use consume::ConsumeCommand;
-pub use debug::DebugCommand;
 pub use dev::DevCommand;
-pub use durability::DurabilityCommand;
-pub use exit::Exit;
 pub use group::GroupCommand;
-pub use message::MessageCommand;
-pub use output::{Out, OutputClosed, OutputFormat, Table, or_dash};
-pub use produce::ProduceCommand;
 pub use profile::ProfileCommand;
-pub use quota::QuotaCommand;
+pub use records::bench::BenchCommand;
+pub use records::consume::ConsumeCommand;
+pub use records::message::MessageCommand;
+pub use records::produce::ProduceCommand;
+pub use records::transaction::TransactionCommand;
+pub use terminal::arguments::OutputArgs;
+pub use terminal::exit::Exit;
+pub use terminal::output::{Out, OutputClosed, OutputFormat, Table, or_dash};
 pub use topic::TopicCommand;
-pub use transaction::TransactionCommand;
-pub use user::UserCommand;
-pub use verify::ReplicaComparison;
+pub use topic::durability::DurabilityCommand;

@@ -6,10 +6,10 @@ use anyhow::{Context, ensure};
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::{Value, json};
 
-use crate::arguments::OutputArgs;
 use crate::connection::{Discovered, NO_PROFILE, Profile, Profiles, Settings};
-use crate::exit::Exit;
-use crate::output::{Out, Table, or_dash};
+use crate::terminal::arguments::OutputArgs;
+use crate::terminal::exit::Exit;
+use crate::terminal::output::{Out, Table, or_dash};
 
 const PASSWORD_BYTES_MAX: u64 = 4_096;
 

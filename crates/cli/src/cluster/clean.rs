@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use super::{CommonArgs, member};
 use crate::connection::{Api, Retry};
-use crate::output::{Out, Table, or_unknown, size};
+use crate::terminal::output::{Out, Table, or_unknown, size};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);

@@ -7,8 +7,8 @@ use duolog_admin_api::{BrokerGroup, Error, Health, HealthStatus, Problem};
 
 use super::CommonArgs;
 use crate::connection::is_outage;
-use crate::exit::Exit;
-use crate::output::word;
+use crate::terminal::exit::Exit;
+use crate::terminal::output::word;
 
 /// How long the command waits for an election.
 const ELECTION_LIMIT: Duration = Duration::from_secs(5);

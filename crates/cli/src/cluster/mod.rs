@@ -3,6 +3,7 @@
 mod add_node;
 mod backup;
 mod clean;
+pub(crate) mod debug;
 mod drain;
 mod health;
 mod recover;
@@ -10,15 +11,16 @@ mod remove_node;
 mod replace;
 mod status;
 mod steps;
+pub(crate) mod verify;
 
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use duolog_admin_api::{Cluster, Node, Outcome};
 
-use crate::arguments::OutputArgs;
 use crate::connection::{Api, ConnectionArgs};
-use crate::exit::Exit;
-use crate::run;
+use crate::terminal::arguments::OutputArgs;
+use crate::terminal::exit::Exit;
+use crate::terminal::run;
 
 /// Manages the cluster.
 #[derive(Debug, Subcommand)]

@@ -6,8 +6,8 @@ use serde_json::json;
 
 use super::{CommonArgs, member};
 use crate::connection::Retry;
-use crate::output::Out;
-use crate::run::confirm;
+use crate::terminal::output::Out;
+use crate::terminal::run::confirm;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:

@@ -4,7 +4,7 @@ use clap::Args;
 use duolog_admin_api::{BrokerGroup, Cluster, DiskState, Node, Replica};
 
 use super::CommonArgs;
-use crate::output::{Out, Table, list, or_dash, or_unknown, size, word};
+use crate::terminal::output::{Out, Table, list, or_dash, or_unknown, size, word};
 
 const LIVE_NOTE: &str = "LIVE is from the cleaner's last pass, and omits newer records.";
 

@@ -8,9 +8,9 @@ use duolog_admin_api::{AddLearner, Announcement, BrokerGroup, ChangeVoters, Clus
 use serde::Serialize;
 
 use super::CommonArgs;
-use crate::arguments::OutputArgs;
 use crate::connection::{Api, Retry, is_outage};
-use crate::output::Out;
+use crate::terminal::arguments::OutputArgs;
+use crate::terminal::output::Out;
 
 /// The time limit of a step, with all its requests.
 pub(super) const STEP_LIMIT: Duration = Duration::from_secs(60);

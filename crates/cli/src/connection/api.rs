@@ -251,7 +251,7 @@ mod tests {
         };
         let limit = Duration::from_secs(60);
         let api = Api::new(nodes.iter().map(serve).collect(), Security::default(), limit).with(limit, retry);
-        crate::run::block_on(async { Ok(api.post("/x", &()).await.map_err(|error| error.code)) }).unwrap()
+        crate::terminal::run::block_on(async { Ok(api.post("/x", &()).await.map_err(|error| error.code)) }).unwrap()
     }
 
     #[test]

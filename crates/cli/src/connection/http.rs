@@ -91,7 +91,7 @@ pub fn check_ready(address: SocketAddr, tls: Option<(PathBuf, String)>, limit: D
     let security = Security { tls: tls.transpose()?, server_name, login: None };
     let address = Address { host: address.ip().to_string(), port: address.port() };
     let request = async { Ok(exchange(&security, &address, (&Method::GET, "/health", None), limit).await?) };
-    let Response { status, body } = crate::run::block_on(request)?;
+    let Response { status, body } = crate::terminal::run::block_on(request)?;
     anyhow::ensure!(status == 200, "{} (status {status})", body.trim().replace('\n', "; "));
     Ok(())
 }

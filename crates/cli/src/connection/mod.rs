@@ -20,7 +20,7 @@ use duolog_admin_api::ErrorCode;
 use duolog_kafka_client::{Address, Client, ClientError, Security};
 use kafka_protocol::ResponseError;
 
-use crate::output::list;
+use crate::terminal::output::list;
 use address::Seed;
 use discovery::Nodes;
 use settings::HEADING;

@@ -10,8 +10,8 @@ use clap::{Args, Subcommand};
 use duolog_local_cluster::control::{self, Request};
 use duolog_local_cluster::{ClusterStatus, NodeState, READY_LIMIT, user_dir, wait_ready};
 
-use crate::arguments::OutputArgs;
-use crate::exit::Exit;
+use crate::terminal::arguments::OutputArgs;
+use crate::terminal::exit::Exit;
 
 /// The options.
 #[derive(Debug, Args)]

@@ -2,7 +2,7 @@
 
 use duolog_local_cluster::{ClusterStatus, SUPER_USER};
 
-use crate::output::{Table, or_dash};
+use crate::terminal::output::{Table, or_dash};
 
 /// One topic per durability mode: replication, then flush.
 pub(super) const EXAMPLE_TOPICS: [&str; 4] = ["sync-sync", "sync-async", "async-sync", "async-async"];

@@ -6,8 +6,8 @@ use duolog_admin_api::Configs;
 use serde_json::json;
 
 use super::path;
-use crate::arguments::{ConfigChangeArgs, OutputArgs};
 use crate::connection::ConnectionArgs;
+use crate::terminal::arguments::{ConfigChangeArgs, OutputArgs};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:

@@ -4,10 +4,10 @@ use clap::Args;
 use serde_json::json;
 
 use super::path;
-use crate::arguments::OutputArgs;
 use crate::connection::ConnectionArgs;
-use crate::output::{Out, OutputFormat};
-use crate::run::confirm;
+use crate::terminal::arguments::OutputArgs;
+use crate::terminal::output::{Out, OutputFormat};
+use crate::terminal::run::confirm;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:

@@ -4,9 +4,9 @@ use clap::Args;
 use duolog_admin_api::{GroupDetails, GroupOffset, Member, RemotingMember};
 
 use super::path;
-use crate::arguments::OutputArgs;
 use crate::connection::ConnectionArgs;
-use crate::output::{Out, Table, or_dash, or_unknown, printable, warn, word};
+use crate::terminal::arguments::OutputArgs;
+use crate::terminal::output::{Out, Table, or_dash, or_unknown, printable, warn, word};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:

@@ -4,9 +4,9 @@ use anyhow::ensure;
 use clap::Args;
 use duolog_admin_api::{Group, GroupList};
 
-use crate::arguments::OutputArgs;
 use crate::connection::ConnectionArgs;
-use crate::output::{Out, Table, or_dash, or_unknown, printable, word};
+use crate::terminal::arguments::OutputArgs;
+use crate::terminal::output::{Out, Table, or_dash, or_unknown, printable, word};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:

@@ -9,8 +9,8 @@ mod seek;
 use clap::Subcommand;
 use duolog_admin_api::segment;
 
-use crate::exit::Exit;
-use crate::run;
+use crate::terminal::exit::Exit;
+use crate::terminal::run;
 
 /// Manages consumer groups.
 #[derive(Debug, Subcommand)]

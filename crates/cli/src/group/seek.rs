@@ -6,10 +6,10 @@ use duolog_admin_api::{OffsetReset, ResetOffsets, ResetTarget};
 use serde_json::json;
 
 use super::path;
-use crate::arguments::OutputArgs;
 use crate::connection::ConnectionArgs;
-use crate::output::{Out, Table, count, or_dash};
-use crate::time;
+use crate::terminal::arguments::OutputArgs;
+use crate::terminal::output::{Out, Table, count, or_dash};
+use crate::terminal::time;
 
 #[derive(Debug, Args)]
 #[command(

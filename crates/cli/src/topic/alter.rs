@@ -6,8 +6,8 @@ use duolog_admin_api::{Configs, GrowTopic};
 use serde_json::json;
 
 use super::{MODES, path};
-use crate::arguments::{ConfigChangeArgs, OutputArgs, TopicArgs};
 use crate::connection::ConnectionArgs;
+use crate::terminal::arguments::{ConfigChangeArgs, OutputArgs, TopicArgs};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:

@@ -5,9 +5,9 @@ use duolog_admin_api::{CreateTopic, CreatedTopic, ErrorCode, TopicDetails};
 use serde_json::json;
 
 use super::{MODES, path};
-use crate::arguments::{OutputArgs, TopicArgs, pairs};
 use crate::connection::ConnectionArgs;
-use crate::output::count;
+use crate::terminal::arguments::{OutputArgs, TopicArgs, pairs};
+use crate::terminal::output::count;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:

@@ -6,9 +6,9 @@ use duolog_types::broker_config_name;
 use serde_json::json;
 
 use super::MODES;
-use crate::arguments::{ConfigChangeArgs, OutputArgs};
 use crate::connection::ConnectionArgs;
-use crate::output::{Out, Table, or_dash};
+use crate::terminal::arguments::{ConfigChangeArgs, OutputArgs};
+use crate::terminal::output::{Out, Table, or_dash};
 
 #[derive(Debug, Args)]
 #[command(

@@ -5,10 +5,10 @@ use duolog_admin_api::TopicDetails;
 use serde_json::json;
 
 use super::path;
-use crate::arguments::OutputArgs;
 use crate::connection::ConnectionArgs;
-use crate::output::{Out, OutputFormat};
-use crate::run::confirm;
+use crate::terminal::arguments::OutputArgs;
+use crate::terminal::output::{Out, OutputFormat};
+use crate::terminal::run::confirm;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:

@@ -5,9 +5,9 @@ use duolog_admin_api::{ConfigSource, Configs, ErrorCode, Partition, TopicDetails
 use serde_json::json;
 
 use super::path;
-use crate::arguments::{OutputArgs, TopicArgs};
 use crate::connection::ConnectionArgs;
-use crate::output::{Out, Table, list, or_dash, or_unknown, size, warn, word};
+use crate::terminal::arguments::{OutputArgs, TopicArgs};
+use crate::terminal::output::{Out, Table, list, or_dash, or_unknown, size, warn, word};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:

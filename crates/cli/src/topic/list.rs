@@ -3,9 +3,9 @@
 use clap::Args;
 use duolog_admin_api::{Topic, TopicList};
 
-use crate::arguments::OutputArgs;
 use crate::connection::ConnectionArgs;
-use crate::output::{Out, Table, or_unknown, size, warn};
+use crate::terminal::arguments::OutputArgs;
+use crate::terminal::output::{Out, Table, or_unknown, size, warn};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:

@@ -5,15 +5,16 @@ mod create;
 mod defaults;
 mod delete;
 mod describe;
+pub(crate) mod durability;
 mod list;
 
 use clap::Subcommand;
 use duolog_admin_api::segment;
 
-use crate::consume::ConsumeCommand;
-use crate::exit::Exit;
-use crate::produce::ProduceCommand;
-use crate::run;
+use crate::records::consume::ConsumeCommand;
+use crate::records::produce::ProduceCommand;
+use crate::terminal::exit::Exit;
+use crate::terminal::run;
 
 /// Manages topics.
 #[derive(Debug, Subcommand)]

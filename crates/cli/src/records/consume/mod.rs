@@ -16,10 +16,10 @@ use anyhow::{Context, bail, ensure};
 use clap::{Args, ValueEnum};
 use duolog_kafka_client::{Client, IsolationLevel, OffsetSpec};
 
-use crate::arguments::TopicArgs;
 use crate::connection::ConnectionArgs;
-use crate::exit::Exit;
-use crate::{run, time};
+use crate::terminal::arguments::TopicArgs;
+use crate::terminal::exit::Exit;
+use crate::terminal::{run, time};
 use format::Format;
 use printer::Printer;
 use reader::Reader;

@@ -3,7 +3,7 @@
 use duolog_record::RecordBatch;
 
 use super::format::Format;
-use crate::output::Out;
+use crate::terminal::output::Out;
 
 /// The maximum decompressed size of a fetched batch.
 const RECORDS_BYTES_MAX: usize = 128 << 20;

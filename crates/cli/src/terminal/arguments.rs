@@ -5,7 +5,7 @@ use clap::Args;
 use duolog_admin_api::AlterConfigs;
 use serde::Serialize;
 
-use crate::output::{Out, OutputFormat};
+use crate::terminal::output::{Out, OutputFormat};
 
 /// Output options.
 #[derive(Debug, Clone, Copy, Args)]

@@ -4,11 +4,11 @@ use anyhow::ensure;
 use clap::{Args, Subcommand};
 use duolog_admin_api::{QuotaEntity, QuotaList, QuotaName, QuotaUpdate};
 
-use crate::arguments::OutputArgs;
 use crate::connection::ConnectionArgs;
-use crate::exit::Exit;
-use crate::output::{Out, Table, or_dash};
-use crate::run;
+use crate::terminal::arguments::OutputArgs;
+use crate::terminal::exit::Exit;
+use crate::terminal::output::{Out, Table, or_dash};
+use crate::terminal::run;
 
 /// Manages client quotas.
 #[derive(Debug, Subcommand)]

@@ -8,11 +8,11 @@ use clap::Args;
 use duolog_admin_api::{Cluster, StateHash, StateHashes};
 use serde::Serialize;
 
-use crate::arguments::OutputArgs;
 use crate::connection::{Api, ConnectionArgs, Retry};
-use crate::exit::Exit;
-use crate::output::{Out, Table};
-use crate::run;
+use crate::terminal::arguments::OutputArgs;
+use crate::terminal::exit::Exit;
+use crate::terminal::output::{Out, Table};
+use crate::terminal::run;
 
 /// Under load, replicas are rarely at the same index in any one poll.
 const POLLS: usize = 20;

@@ -8,13 +8,13 @@ use duolog_admin_api::{
 use serde::Serialize;
 use serde_json::json;
 
-use crate::arguments::OutputArgs;
 use crate::connection::{Api, ConnectionArgs, Retry, is_outage};
-use crate::exit::Exit;
-use crate::message::shown;
-use crate::output::{Out, OutputFormat, Table, count, or_dash, word};
-use crate::run::{block_on, confirm};
-use crate::time::format_ms;
+use crate::records::message::shown;
+use crate::terminal::arguments::OutputArgs;
+use crate::terminal::exit::Exit;
+use crate::terminal::output::{Out, OutputFormat, Table, count, or_dash, word};
+use crate::terminal::run::{block_on, confirm};
+use crate::terminal::time::format_ms;
 
 /// The most rows of each kind that the admin API returns.
 const ROWS_MAX: u32 = 10_000;

@@ -8,8 +8,8 @@ use duolog_security::tls::{Authority, NODE_NAME, PemPair};
 use duolog_types::check_user_name;
 use serde_json::json;
 
-use crate::arguments::OutputArgs;
-use crate::exit::Exit;
+use crate::terminal::arguments::OutputArgs;
+use crate::terminal::exit::Exit;
 
 /// The name of the CA's files.
 const CA: &str = "ca";

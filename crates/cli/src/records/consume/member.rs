@@ -19,7 +19,7 @@ use kafka_protocol::ResponseError;
 use super::printer::Printer;
 use super::reader::Reader;
 use super::{assignor, known};
-use crate::run;
+use crate::terminal::run;
 
 /// Longer than a fetch round with an unresponsive leader, during which no heartbeat is sent.
 const SESSION_TIMEOUT_MIN: Duration = Duration::from_secs(45);

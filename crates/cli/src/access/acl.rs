@@ -5,11 +5,11 @@ use clap::{Args, Subcommand};
 use duolog_admin_api::{AclList, AclQuery};
 use duolog_types::{Acl, AclOperation, AclPermission, AclResourceType, PatternType};
 
-use crate::arguments::OutputArgs;
 use crate::connection::{Api, ConnectionArgs};
-use crate::exit::Exit;
-use crate::output::{Out, OutputFormat, Table, count};
-use crate::run::{block_on, confirm};
+use crate::terminal::arguments::OutputArgs;
+use crate::terminal::exit::Exit;
+use crate::terminal::output::{Out, OutputFormat, Table, count};
+use crate::terminal::run::{block_on, confirm};
 
 /// Manages access control lists (ACLs).
 #[derive(Debug, Subcommand)]

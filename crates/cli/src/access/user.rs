@@ -9,11 +9,11 @@ use duolog_admin_api::{ErrorCode, User, UserChange, UserList, segment};
 use duolog_types::{Password, Secret, UserStatus, UserType, check_user_name};
 use serde_json::json;
 
-use crate::arguments::OutputArgs;
 use crate::connection::{Api, ConnectionArgs};
-use crate::exit::Exit;
-use crate::output::{Out, OutputFormat, Table, count};
-use crate::run::{block_on, confirm};
+use crate::terminal::arguments::OutputArgs;
+use crate::terminal::exit::Exit;
+use crate::terminal::output::{Out, OutputFormat, Table, count};
+use crate::terminal::run::{block_on, confirm};
 
 /// A secret file holds one line.
 const SECRET_FILE_BYTES_MAX: u64 = 4_096;

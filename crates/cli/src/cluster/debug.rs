@@ -20,11 +20,11 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
 
-use crate::arguments::OutputArgs;
 use crate::connection::{Api, ConnectionArgs, Retry};
-use crate::exit::Exit;
-use crate::output::{count, printable, size};
-use crate::run;
+use crate::terminal::arguments::OutputArgs;
+use crate::terminal::exit::Exit;
+use crate::terminal::output::{count, printable, size};
+use crate::terminal::run;
 
 /// The files about the whole cluster, and their endpoints.
 const OVERVIEWS: [(&str, &str); 6] = [

@@ -6,7 +6,7 @@ use duolog_types::{Durability, FlushMode, ReplicationMode};
 use serde::Serialize;
 
 use super::load::{Shape, Tally};
-use crate::output::{Table, or_dash};
+use crate::terminal::output::{Table, or_dash};
 
 /// The result for one topic.
 #[derive(Debug, Serialize)]

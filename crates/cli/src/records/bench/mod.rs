@@ -17,11 +17,11 @@ use futures_util::future::join_all;
 use jiff::SignedDuration;
 use serde_json::json;
 
-use crate::arguments::OutputArgs;
 use crate::connection::{Api, Cluster, ConnectionArgs, Retry};
-use crate::exit::Exit;
-use crate::output::{Out, count, size};
-use crate::run;
+use crate::terminal::arguments::OutputArgs;
+use crate::terminal::exit::Exit;
+use crate::terminal::output::{Out, count, size};
+use crate::terminal::run;
 use load::{Load, Shape};
 use report::{Measurement, Target};
 

@@ -18,12 +18,12 @@ use futures_util::future::join_all;
 use serde_json::json;
 use tokio::sync::mpsc;
 
-use crate::arguments::{OutputArgs, TopicArgs};
 use crate::connection::ConnectionArgs;
-use crate::exit::Exit;
-use crate::output::count;
-use crate::run;
-use crate::time::now;
+use crate::terminal::arguments::{OutputArgs, TopicArgs};
+use crate::terminal::exit::Exit;
+use crate::terminal::output::count;
+use crate::terminal::run;
+use crate::terminal::time::now;
 
 /// Lines that are read ahead.
 const LINES_AHEAD_MAX: usize = 4096;

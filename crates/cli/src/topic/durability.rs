@@ -7,11 +7,11 @@ use anyhow::ensure;
 use clap::Args;
 use duolog_admin_api::{DurabilityReport, Exposure, TopicDurability, TopicFilter};
 
-use crate::arguments::OutputArgs;
 use crate::connection::{Api, ConnectionArgs};
-use crate::exit::Exit;
-use crate::output::{Out, Table, count, or_unknown, size};
-use crate::run;
+use crate::terminal::arguments::OutputArgs;
+use crate::terminal::exit::Exit;
+use crate::terminal::output::{Out, Table, count, or_unknown, size};
+use crate::terminal::run;
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// ANSI: cursor to the top left, erase the screen.

@@ -13,7 +13,7 @@ use hdrhistogram::Histogram;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::time::now;
+use crate::terminal::time::now;
 
 /// The pause of a producer after an error.
 const BACKOFF: Duration = Duration::from_millis(100);

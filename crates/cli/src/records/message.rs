@@ -5,12 +5,12 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use duolog_admin_api::{Payload, Resend, Resent, SearchQuery, SearchResult, Trace, TraceEvent, segment};
 
-use crate::arguments::OutputArgs;
 use crate::connection::{Api, ConnectionArgs};
-use crate::exit::Exit;
-use crate::output::{Out, Table, count, or_dash, or_unknown, printable, warn};
-use crate::run::block_on;
-use crate::time::{format_ms, parse_ms};
+use crate::terminal::arguments::OutputArgs;
+use crate::terminal::exit::Exit;
+use crate::terminal::output::{Out, Table, count, or_dash, or_unknown, printable, warn};
+use crate::terminal::run::block_on;
+use crate::terminal::time::{format_ms, parse_ms};
 
 /// Finds, traces and resends messages.
 #[derive(Debug, Subcommand)]
