@@ -13,7 +13,8 @@ use crate::config::Config;
 use crate::control::{self, Request};
 use crate::directory::Directory;
 use crate::node::{Node, stop_all};
-use crate::ports::{PortBlock, PortChoice, Ports, address_list};
+use crate::port_block::PortBlock;
+use crate::ports::{PortChoice, Ports, address_list};
 use crate::security::SecurityFiles;
 use crate::status::ClusterStatus;
 
