@@ -1,9 +1,15 @@
 //! `up` and `down`: the build of the server, followed by `duolog dev`.
 
+// A dependency on the crate would compile its libraries before xtask starts.
+#[path = "../../local-cluster/src/ports.rs"]
+#[allow(dead_code)]
+mod ports;
+
+use std::fs::File;
 use std::process::Command;
 use std::time::Instant;
 
-use anyhow::Result;
+use anyhow::{Result, anyhow};
 use clap::Args;
 
 use crate::build::{self, Profile, ProfileArgs, console, disk, rocksdb, tools};
@@ -44,7 +50,8 @@ pub struct DirectoryArgs {
 pub fn up(options: &UpOptions) -> Result<()> {
     let (profile, started_at) = (options.build.profile(), Instant::now());
     let step = |number, name: &str| eprintln!("[{number}/5, {} s] {name}", started_at.elapsed().as_secs());
-    step(1, "checking disk space and system packages");
+    step(1, "checking ports, disk space and system packages");
+    check_ports(options)?;
     // The directory exists before a first build, because it holds xtask.
     if !profile.dir().join(build::SERVER).exists() {
         disk::require(&profile.dir(), BUILD_MIB, disk::TARGET_REMEDY)?;
@@ -66,6 +73,22 @@ pub fn up(options: &UpOptions) -> Result<()> {
     let mut command = Command::new(binary);
     command.args(["dev", "--example-topics", "--nodes", &options.nodes]).args(flags.iter().flatten());
     build::exec(command.args(options.directory.option()))
+}
+
+/// Reports a busy port before the build, which takes minutes.
+fn check_ports(options: &UpOptions) -> Result<()> {
+    let dir = match &options.directory.data_dir {
+        Some(dir) => dir.into(),
+        None => build::user_dir("XDG_DATA_HOME", ".local/share")?.join("dev"),
+    };
+    // A running cluster locks its directory, and holds the ports itself.
+    if options.free_ports || File::open(dir).is_ok_and(|dir| dir.try_lock_shared().is_err()) {
+        return Ok(());
+    }
+    for id in 0..options.nodes.parse()? {
+        ports::Ports::default_of(id).check_free().map_err(|error| anyhow!("node {id} {error}. Or use --free-ports"))?;
+    }
+    Ok(())
 }
 
 /// Uses the newest binary, so that it also works while the sources do not compile.

@@ -43,9 +43,14 @@ pub fn target_dir() -> PathBuf {
 
 /// `duolog` in the user's cache directory.
 pub fn cache_dir() -> Result<PathBuf> {
-    let dir = env::var_os("XDG_CACHE_HOME").filter(|dir| !dir.is_empty()).map(PathBuf::from);
-    let dir = dir.or_else(|| Some(env::home_dir()?.join(".cache")));
-    Ok(dir.context("neither XDG_CACHE_HOME nor HOME is set")?.join("duolog"))
+    user_dir("XDG_CACHE_HOME", ".cache")
+}
+
+/// `duolog` in a directory of the XDG base directory specification.
+pub fn user_dir(variable: &str, below_home: &str) -> Result<PathBuf> {
+    let dir = env::var_os(variable).filter(|dir| !dir.is_empty()).map(PathBuf::from);
+    let dir = dir.or_else(|| Some(env::home_dir()?.join(below_home)));
+    Ok(dir.with_context(|| format!("neither {variable} nor HOME is set"))?.join("duolog"))
 }
 
 /// Replaces xtask with the program, which then receives its signals. Returns only on failure.
