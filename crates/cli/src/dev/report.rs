@@ -40,14 +40,15 @@ every port requires TLS and a login; the files of the super user {SUPER_USER} ar
 }
 
 pub(super) fn examples(status: &ClusterStatus, dir_option: &str) -> String {
-    let login = status.security_dir.as_ref().map(|dir| format!(" -F {}/kcat.conf", dir.display())).unwrap_or_default();
+    let login =
+        status.security_dir.as_ref().map(|dir| format!("\n  . {}/client.env", dir.display())).unwrap_or_default();
     let (bootstrap, node) = (&status.bootstrap_servers, status.nodes.len() / 2);
     format!(
         "topics (replication-flush): {}
 
-try:
-  seq 1 1000 | kcat{login} -P -b {bootstrap} -t sync-sync
-  kcat{login} -b {bootstrap} -G my-group sync-sync
+try:{login}
+  seq 1 1000 | duolog produce sync-sync -b {bootstrap}
+  duolog consume sync-sync --from-beginning --until-end -b {bootstrap}
   duolog cluster status -b {bootstrap}
   duolog dev kill {node}{dir_option}
   duolog dev restart {node}{dir_option}",
