@@ -49,20 +49,15 @@ impl Plan {
         if self.tls { Ports { kafka, rocketmq, http, remoting: 0, ..block.ports() } } else { block.ports() }
     }
 
-    /// The ports of `[[nodes]]`. The RocketMQ port has a relay too, because requests are forwarded to the leader.
+    /// The ports of `[[nodes]]`.
     pub(super) fn advertised_ports(self, block: &PortBlock) -> Ports {
-        let ([.., grpc, rocketmq], listen) = (block.spare(), self.listen_ports(block));
-        if self.relays { Ports { grpc, rocketmq, ..listen } } else { listen }
+        let ([.., grpc], listen) = (block.spare(), self.listen_ports(block));
+        if self.relays { Ports { grpc, ..listen } } else { listen }
     }
 
-    /// The relays of the node in this network slot.
-    pub(super) fn routes(self, node: u32, block: &PortBlock) -> [Route; 2] {
-        let (relay, target) = (self.advertised_ports(block), self.listen_ports(block));
-        [(relay.grpc, target.grpc), (relay.rocketmq, target.rocketmq)].map(|(relay_port, target_port)| Route {
-            node,
-            relay_port,
-            target_port,
-        })
+    /// The relay of the node in this network slot.
+    pub(super) fn route(self, node: u32, block: &PortBlock) -> Route {
+        Route { node, relay_port: self.advertised_ports(block).grpc, target_port: block.ports().grpc }
     }
 
     /// The config of a node without TLS. `members` has the advertised ports of the nodes that it knows.

@@ -59,7 +59,7 @@ impl Cluster {
         let security = plan.tls.then(|| SecurityFiles::create(binary, dir.join("security"))).transpose()?;
         // The last slot is for the guest.
         let port_blocks = (0..=node_count).map(|_| PortBlock::reserve()).collect::<Result<Vec<_>>>()?;
-        let routes: Vec<_> = (0..).zip(&port_blocks).flat_map(|(slot, block)| plan.routes(slot, block)).collect();
+        let routes: Vec<_> = (0..).zip(&port_blocks).map(|(slot, block)| plan.route(slot, block)).collect();
         let network = plan.relays.then(|| Network::start(node_count + 1, &routes)).transpose()?;
         let mut cluster = Cluster {
             binary: binary.to_path_buf(),

@@ -1,4 +1,4 @@
-//! The network between the nodes: a relay in front of each node's peer ports, and the state of each link.
+//! The network between the nodes: a relay in front of each node's inter-node port, and the state of each link.
 //!
 //! A link is directed. A connection from node 0 to node 1 uses two links:
 //!
