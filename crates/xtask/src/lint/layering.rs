@@ -2,6 +2,7 @@
 //!
 //! A crate may use everything below it, at any depth. An unknown crate is rejected, so that a new one gets its layer on
 //! purpose. The rules also apply to tests and build scripts. From `broker` upwards, tests may use `test-broker`.
+//! All tests may use `local-cluster`.
 
 use std::collections::BTreeSet;
 
@@ -69,9 +70,12 @@ fn check_crate(package: &Package) -> Vec<String> {
         let dependency_name = dependency.name.as_str();
         let mut reject =
             |why: &str| problems.push(format!("{} must not depend on {dependency_name}: {why}", package.name));
-        let is_fixture = dependency_name == "duolog-test-broker"
-            && dependency.kind.as_deref() == Some("dev")
-            && (name == "broker" || allowed.contains("broker"));
+        let is_fixture = dependency.kind.as_deref() == Some("dev")
+            && match short(dependency_name) {
+                "local-cluster" => true,
+                "test-broker" => name == "broker" || allowed.contains("broker"),
+                _ => false,
+            };
         // A crate depends on itself to enable `test-util` for its own tests.
         if dependency_name.starts_with("duolog-")
             && dependency_name != package.name

@@ -1,14 +1,13 @@
 //! In-process test nodes that can be started, stopped, killed and powered off.
 
 use std::collections::BTreeMap;
-use std::net::TcpListener;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use duolog_commit_log::{LogOptions, SimDisk};
+use duolog_local_cluster::PortBlock;
 use duolog_replication::admin::{AddLearner, AdminError, ChangeVoters, FindMember};
 use duolog_replication::testing::{self, Hooks};
 use duolog_replication::{Call, CallResult};
@@ -111,20 +110,7 @@ pub struct Nodes {
     settings: Settings,
     nodes: BTreeMap<u64, Node>,
     _root: tempfile::TempDir,
-}
-
-/// A port below the ephemeral range, so that it stays free while its node is down.
-fn free_port() -> u16 {
-    const FIRST: u16 = 10_000;
-    const COUNT: u16 = 20_000;
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let start = u16::try_from(std::process::id() % u32::from(COUNT)).expect("below the count");
-    loop {
-        let port = FIRST + (start + NEXT.fetch_add(1, Ordering::Relaxed)) % COUNT;
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return port;
-        }
-    }
+    _ports: PortBlock,
 }
 
 fn new_runtime() -> Runtime {
@@ -193,16 +179,18 @@ impl Nodes {
     pub fn not_started(settings: Settings) -> Self {
         let root = tempfile::tempdir().unwrap();
         let runtime = new_runtime();
+        let ports = PortBlock::reserve().unwrap();
         let nodes: BTreeMap<u64, Node> = NODES
             .iter()
-            .map(|id| {
+            .zip(ports.spare())
+            .map(|(id, port)| {
                 let dir = root.path().join(format!("node-{id}"));
                 std::fs::create_dir(&dir).unwrap();
                 let node = Node {
                     running: None,
                     call_runtime: None,
                     dir,
-                    port: free_port(),
+                    port,
                     disk: SimDisk::new(),
                     gate: Gate::default(),
                     recorder: Recorder::default(),
@@ -212,7 +200,16 @@ impl Nodes {
             })
             .collect();
         let links = Links::open(&runtime, &nodes.iter().map(|(id, node)| (*id, node.port)).collect());
-        Self { links, runtime, hooks: Hooks::default(), listed: MEMBERS.to_vec(), settings, nodes, _root: root }
+        Self {
+            links,
+            runtime,
+            hooks: Hooks::default(),
+            listed: MEMBERS.to_vec(),
+            settings,
+            nodes,
+            _root: root,
+            _ports: ports,
+        }
     }
 
     fn options(&self, id: u64) -> ClusterOptions {
