@@ -26,11 +26,9 @@ pub struct Subscription {
     pub rack: Option<String>,
 }
 
-/// Decodes only the topics of a subscription.
+/// Decodes only the topics of a subscription. It ignores the version, as Kafka's `ClassicGroup.computeSubscribedTopics` does.
 pub fn decode_topics(bytes: &[u8]) -> Option<BTreeSet<String>> {
-    let mut reader = Reader(bytes);
-    reader.version()?;
-    reader.topics()
+    Reader(bytes.get(VERSION_0.len()..)?).topics()
 }
 
 /// Decodes a subscription. `on_owned` receives the partitions that a cooperative member keeps while it rejoins.
@@ -88,7 +86,7 @@ fn put_string(bytes: &mut Vec<u8>, text: &str) {
     bytes.put_slice(&text.as_bytes()[..length as usize]);
 }
 
-/// The unread bytes. Null arrays and bytes read as empty.
+/// The unread bytes. Null bytes read as empty. As in Kafka, a null array or topic is malformed.
 struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
@@ -98,6 +96,10 @@ impl<'a> Reader<'a> {
 
     fn int(&mut self) -> Option<i32> {
         self.0.try_get_i32().ok()
+    }
+
+    fn count(&mut self) -> Option<i32> {
+        self.int().filter(|count| *count >= 0)
     }
 
     fn bytes(&mut self) -> Option<&'a [u8]> {
@@ -112,13 +114,13 @@ impl<'a> Reader<'a> {
     }
 
     fn topics(&mut self) -> Option<BTreeSet<String>> {
-        (0..self.int()?).map(|_| self.string()?.map(str::to_owned)).collect()
+        (0..self.count()?).map(|_| self.string()?.map(str::to_owned)).collect()
     }
 
     fn partitions(&mut self, mut on_partition: impl FnMut(&str, u32)) -> Option<()> {
-        for _ in 0..self.int()? {
+        for _ in 0..self.count()? {
             let topic = self.string()??;
-            for _ in 0..self.int()? {
+            for _ in 0..self.count()? {
                 on_partition(topic, u32::try_from(self.int()?).ok()?);
             }
         }

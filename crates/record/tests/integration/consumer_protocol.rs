@@ -69,6 +69,23 @@ fn parses_topics_and_returns_none_if_malformed() {
     assert_eq!(decode_topics(b"\0\0\x7f\xff\xff\xff\0\x01a"), None);
 }
 
+#[test]
+fn negative_version_is_ignored_only_for_the_topics() {
+    let bytes = b"\xff\xff\0\0\0\0\xff\xff\xff\xff";
+    assert_eq!(decode_topics(bytes), Some(BTreeSet::new()));
+    assert_eq!(decode_subscription(bytes, |_, _| {}), None);
+    assert_eq!(decode_assignment(bytes, |_, _| {}), None);
+}
+
+#[test]
+fn null_topic_or_array_is_malformed() {
+    for bytes in [&b"\0\0\0\0\0\x01\xff\xff\0\0\0\0\0\0\0\0"[..], b"\0\0\xff\xff\xff\xff\0\0\0\0"] {
+        assert_eq!(decode_topics(bytes), None);
+        assert_eq!(decode_subscription(bytes, |_, _| {}), None);
+        assert_eq!(decode_assignment(bytes, |_, _| {}), None);
+    }
+}
+
 proptest! {
     #[test]
     fn garbage_never_causes_a_panic(bytes in proptest::collection::vec(any::<u8>(), 0..60)) {
