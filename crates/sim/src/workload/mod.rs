@@ -7,6 +7,7 @@
 //!                               nothing is outstanding
 //! ```
 
+mod cluster_calls;
 mod compaction;
 mod configs;
 mod consumer_protocol;
@@ -69,6 +70,8 @@ pub struct Clients {
     owners: Rc<RefCell<BTreeMap<(PartitionKey, i32), u32>>>,
     /// The number of times that a topic was created and deleted.
     pub lives: Rc<Cell<u64>>,
+    /// The number of complete rounds of cluster-wide operations.
+    pub call_rounds: Rc<Cell<u64>>,
     /// The producer ids assigned so far.
     producer_ids: Rc<RefCell<BTreeSet<ProducerId>>>,
     /// The broker's outstanding work for RocketMQ clients.
@@ -103,6 +106,7 @@ impl Clients {
             deleted: Rc::default(),
             owners: Rc::default(),
             lives: Rc::default(),
+            call_rounds: Rc::default(),
             producer_ids: Rc::default(),
             ledger: Rc::new(Ledger::new()),
             producers: Rc::default(),
@@ -163,6 +167,7 @@ pub async fn run(clients: Clients, mut random: Random) -> turmoil::Result {
     tasks.extend(consumer_protocol::spawn(&clients, &mut random));
     tasks.push(spawn_local(transactions::run(clients.clone(), random.fork())));
     tasks.push(spawn_local(compaction::run(clients.clone(), random.fork())));
+    tasks.push(spawn_local(cluster_calls::run(clients.clone(), random.fork())));
     for task in tasks {
         task.await?;
     }

@@ -246,6 +246,7 @@ impl World {
         let cut: u64 = self.clients.cluster.nodes.iter().map(|node| node.cut_logs()).sum();
         *self.faults.entry("logs of data that were cut").or_default() += cut;
         *self.faults.entry("topics made and deleted").or_default() += self.clients.lives.get();
+        *self.faults.entry("rounds of cluster-wide operations").or_default() += self.clients.call_rounds.get();
     }
 
     pub fn now_ms(&self) -> u64 {
