@@ -132,12 +132,12 @@ impl SimCluster {
         from: i64,
         epoch: Option<LeaderEpoch>,
     ) -> Result<Read, Failure> {
-        self.fetch(node, self.topic_name(place), place.partition, (from, epoch)).await
+        self.fetch(node, self.topic_name(place), place.partition, from, epoch).await
     }
 
     /// Reads a partition of any topic, if this node leads it.
     pub async fn read_topic(&self, node: usize, topic: &str, partition: i32, from: i64) -> Result<Read, Failure> {
-        self.fetch(node, topic, partition, (from, None)).await
+        self.fetch(node, topic, partition, from, None).await
     }
 
     /// One fetch of a partition, if this node leads it.
@@ -146,7 +146,8 @@ impl SimCluster {
         node: usize,
         topic: &str,
         partition: i32,
-        (from, last_fetched_epoch): (i64, Option<LeaderEpoch>),
+        from: i64,
+        last_fetched_epoch: Option<LeaderEpoch>,
         isolation: IsolationLevel,
     ) -> Result<Fetched, Failure> {
         let topic = TopicRef::Name(topic.to_owned());
@@ -171,10 +172,10 @@ impl SimCluster {
         node: usize,
         topic: &str,
         partition: i32,
-        (from, epoch): (i64, Option<LeaderEpoch>),
+        from: i64,
+        epoch: Option<LeaderEpoch>,
     ) -> Result<Read, Failure> {
-        let fetched =
-            self.fetch_batches(node, topic, partition, (from, epoch), IsolationLevel::ReadUncommitted).await?;
+        let fetched = self.fetch_batches(node, topic, partition, from, epoch, IsolationLevel::ReadUncommitted).await?;
         let mut records = Vec::new();
         for bytes in fetched.records {
             let batch = RecordBatch::parse(bytes).expect("a batch that was stored");

@@ -36,7 +36,7 @@ pub fn flip(context: &mut FaultContext) -> Result<()> {
     if let Ok(file) = File::options().read(true).write(true).open(&path)
         && flip_bit(&file, position, bit).is_ok()
     {
-        wait_repaired(context, node, (&path, &file), (position, bit), before)?;
+        wait_repaired(context, node, &path, &file, position, bit, before)?;
     }
     context.end(node);
     Ok(())
@@ -45,8 +45,10 @@ pub fn flip(context: &mut FaultContext) -> Result<()> {
 fn wait_repaired(
     context: &mut FaultContext,
     node: u32,
-    (path, file): (&Path, &File),
-    (position, bit): (u64, u8),
+    path: &Path,
+    file: &File,
+    position: u64,
+    bit: u8,
     before: observe::Scrubbed,
 ) -> Result<()> {
     let begin = Instant::now();

@@ -321,7 +321,8 @@ impl Fixture {
         source: WatermarkSource,
         topic: u16,
         partition: i32,
-        (start_ms, time_ms): (u64, u64),
+        start_ms: u64,
+        time_ms: u64,
         offset: i64,
     ) {
         let place = PartitionKey { topic, partition };

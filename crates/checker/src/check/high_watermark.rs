@@ -77,8 +77,8 @@ mod tests {
     fn high_watermark_decreases() {
         for source in [Leader, Node { node: 1, incarnation: 0 }] {
             let mut fixture = Fixture::clean();
-            fixture.watermark(source, SYNC, 0, (1_000, 1_010), 3);
-            fixture.watermark(source, SYNC, 0, (1_020, 1_030), 2);
+            fixture.watermark(source, SYNC, 0, 1_000, 1_010, 3);
+            fixture.watermark(source, SYNC, 0, 1_020, 1_030, 2);
             finds(&fixture, "high_watermark");
         }
     }
@@ -86,17 +86,17 @@ mod tests {
     #[test]
     fn high_watermark_below_consumed_record() {
         let mut fixture = Fixture::clean();
-        fixture.watermark(Leader, SYNC, 0, (90_000, 90_010), 1);
+        fixture.watermark(Leader, SYNC, 0, 90_000, 90_010, 1);
         finds(&fixture, "high_watermark");
     }
 
     #[test]
     fn overlapping_queries_and_restarted_follower_pass() {
         let mut fixture = Fixture::clean();
-        fixture.watermark(Leader, SYNC, 0, (10, 1_010), 3);
-        fixture.watermark(Leader, SYNC, 0, (5, 1_030), 0);
-        fixture.watermark(Node { node: 1, incarnation: 0 }, SYNC, 0, (1_000, 1_010), 3);
-        fixture.watermark(Node { node: 1, incarnation: 1 }, SYNC, 0, (1_020, 1_030), 0);
+        fixture.watermark(Leader, SYNC, 0, 10, 1_010, 3);
+        fixture.watermark(Leader, SYNC, 0, 5, 1_030, 0);
+        fixture.watermark(Node { node: 1, incarnation: 0 }, SYNC, 0, 1_000, 1_010, 3);
+        fixture.watermark(Node { node: 1, incarnation: 1 }, SYNC, 0, 1_020, 1_030, 0);
         passes(&fixture);
     }
 }

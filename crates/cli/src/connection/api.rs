@@ -93,7 +93,7 @@ impl Api {
 
     /// Returns the body that one node has at an absolute path, such as `/metrics`. There is no retry.
     pub(crate) async fn get_text_at(&self, address: &Address, path: &str) -> Result<String, Error> {
-        body_of(address, exchange(&self.security, address, (&Method::GET, path, None), self.limit).await?)
+        body_of(address, exchange(&self.security, address, &Method::GET, path, None, self.limit).await?)
     }
 
     /// What the cluster lacks, if a node tells within a few seconds.
@@ -129,7 +129,7 @@ impl Api {
             let nodes = self.nodes.lock().clone();
             let (mut rejection, mut unreachable) = (None, Vec::new());
             for address in &nodes {
-                match exchange(&self.security, address, (method, &path, body), left()).await {
+                match exchange(&self.security, address, method, &path, body, left()).await {
                     Ok(response) => match body_of(address, response) {
                         Err(error) if self.is_retried(&error) => rejection = Some(error),
                         result => return result,

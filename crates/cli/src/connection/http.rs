@@ -43,7 +43,9 @@ pub(crate) enum HttpError {
 pub(super) async fn exchange(
     security: &Security,
     address: &Address,
-    (method, path, body): (&Method, &str, Option<&str>),
+    method: &Method,
+    path: &str,
+    body: Option<&str>,
     limit: Duration,
 ) -> Result<Response, HttpError> {
     let begin = Instant::now();
@@ -90,7 +92,7 @@ pub fn check_ready(address: SocketAddr, tls: Option<(PathBuf, String)>, limit: D
     let tls = ca.map(|ca| Connector::for_client(&ClientFiles { ca: Some(ca), ..ClientFiles::default() }, false));
     let security = Security { tls: tls.transpose()?, server_name, login: None };
     let address = Address { host: address.ip().to_string(), port: address.port() };
-    let request = async { Ok(exchange(&security, &address, (&Method::GET, "/health", None), limit).await?) };
+    let request = async { Ok(exchange(&security, &address, &Method::GET, "/health", None, limit).await?) };
     let Response { status, body } = crate::terminal::run::block_on(request)?;
     anyhow::ensure!(status == 200, "{} (status {status})", body.trim().replace('\n', "; "));
     Ok(())

@@ -45,8 +45,9 @@ impl Plan {
         let expired = progress.horizons.iter().take_while(is_expired).count();
         progress.expired_end =
             progress.horizons.drain(..expired).next_back().map_or(progress.expired_end, |last| last.end);
-        let dirty = (progress.clean_end, stable_end.min(state.log_end));
-        let end = dirty_end(tables, partition, &config, dirty, now)?.or((expired > 0).then_some(progress.clean_end));
+        let limit = stable_end.min(state.log_end);
+        let end = dirty_end(tables, partition, &config, progress.clean_end, limit, now)?
+            .or((expired > 0).then_some(progress.clean_end));
         Ok(end.map(|end| Self { partition, progress, end }))
     }
 }
@@ -56,7 +57,8 @@ fn dirty_end(
     tables: &dyn TableReader,
     partition: TopicPartition,
     config: &CompactionConfig,
-    (clean_end, limit): (Offset, Offset),
+    clean_end: Offset,
+    limit: Offset,
     now: TimestampMs,
 ) -> Result<Option<Offset>, StateError> {
     let batch_at = |offset| Ok::<_, StateError>(reader::scan_batches(tables, partition, offset, 1)?.pop());

@@ -300,7 +300,7 @@ impl PopQueue {
             }
             let ResponseStatus::Received(since) = status else { continue };
             if is_due_soon && now.0.saturating_sub(since.get_or_insert(now).0) < ms_max {
-                reschedule(&mut self.due, (*id, row), due, &mut update);
+                reschedule(&mut self.due, *id, row, due, &mut update);
             }
         }
         update
@@ -312,7 +312,7 @@ impl PopQueue {
         for id in self.renewers.get(renewer).into_iter().flat_map(BTreeMap::keys) {
             let row = self.deliveries.get_mut(id).expect("renewers name deliveries");
             if row.due > due {
-                reschedule(&mut self.due, (*id, row), due, &mut update);
+                reschedule(&mut self.due, *id, row, due, &mut update);
             }
         }
         update
@@ -379,7 +379,8 @@ impl PopQueue {
 
 fn reschedule(
     all: &mut BTreeSet<(TimestampMs, DeliveryId)>,
-    (id, row): (DeliveryId, &mut DeliveryRow),
+    id: DeliveryId,
+    row: &mut DeliveryRow,
     due: TimestampMs,
     update: &mut PopUpdate,
 ) {

@@ -331,7 +331,8 @@ async fn write_packs(copy: StateCopy<'_>, with_uncommitted: bool) -> io::Result<
 pub fn restore(
     from: &Path,
     to: &Path,
-    (cluster_name, broker_groups): (&str, u32),
+    cluster_name: &str,
+    broker_groups: u32,
     nodes: &[NodeAddress],
     log: &LogOptions,
 ) -> io::Result<Vec<String>> {
@@ -370,7 +371,8 @@ pub fn restore(
                 group,
                 &from.join("groups").join(&name),
                 &dir.join("groups").join(&name),
-                (&membership, now),
+                &membership,
+                now,
                 log,
             )?;
         }
@@ -394,7 +396,8 @@ fn restore_group(
     group: &GroupManifest,
     from: &Path,
     to: &Path,
-    (membership, now): (&Membership<u64, Member>, Duration),
+    membership: &Membership<u64, Member>,
+    now: Duration,
     options: &LogOptions,
 ) -> io::Result<()> {
     let state_dir = to.join("state");

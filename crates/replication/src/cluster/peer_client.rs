@@ -27,7 +27,7 @@ impl Shared {
             return self.group(group).map(|group| self.replica_status(&group));
         }
         let request = proto::ReplicaStatusRequest { group: group.0, with_flush: false };
-        self.query_replica(request, (node, member), STATUS_TIMEOUT).await
+        self.query_replica(request, node, member, STATUS_TIMEOUT).await
     }
 
     /// Whether a member may vote and can persist its vote in time.
@@ -37,7 +37,7 @@ impl Shared {
         }
         let request = proto::ReplicaStatusRequest { group: group.id().0, with_flush: true };
         let timeout = STATUS_TIMEOUT + group.flush_limit();
-        self.query_replica(request, (node, member), timeout)
+        self.query_replica(request, node, member, timeout)
             .await
             .is_some_and(|status| !status.flushes_slowly && !status.guarded)
     }
@@ -45,7 +45,8 @@ impl Shared {
     async fn query_replica(
         &self,
         request: proto::ReplicaStatusRequest,
-        (node, member): (NodeId, &Member),
+        node: NodeId,
+        member: &Member,
         timeout: Duration,
     ) -> Option<proto::ReplicaStatusReply> {
         let mut client = self.dialer.connect(node, member);

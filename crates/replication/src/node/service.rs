@@ -195,10 +195,10 @@ impl proto::cluster_server::Cluster for ClusterService {
         let group = self.group(group)?;
         let vote = group.current_vote();
         let committed = committed.map(|id| Mark { term: id.term, index: id.index });
-        let request = (entries_from, committed);
-        let chunks = snapshot::serve(group.cell.clone(), group.sources.clone(), group.id().0, vote, request)
-            .await
-            .map_err(|error| Status::unavailable(error.to_string()))?;
+        let chunks =
+            snapshot::serve(group.cell.clone(), group.sources.clone(), group.id().0, vote, entries_from, committed)
+                .await
+                .map_err(|error| Status::unavailable(error.to_string()))?;
         Ok(Response::new(Box::pin(ReceiverStream::new(chunks))))
     }
 

@@ -82,12 +82,19 @@ pub(crate) async fn start(
     };
     let space = watcher.measure(DiskState::Writable).map_err(context("failed to check free disk space"))?;
     let (space_tx, disk_space) = watch::channel(space);
-    let node = (identity.clone(), guard.clone(), disk_space.clone());
     let others = options.nodes.iter().filter(|node| node.id != options.node_id);
     let configured = others.map(|node| (node.host.clone(), node.grpc_port)).collect();
     let connector = options.tls.as_ref().map(|tls| tls.connector.clone());
     let dialer = Arc::new(Dialer::new(hooks.clone(), connector, configured));
-    let groups = recover(&options, &ids, node, factory, append_hook, (&hooks, &dialer, &shards), &tasks).await?;
+    let node = NodeParts {
+        identity: identity.clone(),
+        guard: guard.clone(),
+        disk_space: disk_space.clone(),
+        hooks: &hooks,
+        dialer: &dialer,
+        shards: &shards,
+    };
+    let groups = recover(&options, &ids, node, factory, append_hook, &tasks).await?;
     tasks.spawn("disk-space-watcher", None, watcher.run(space_tx));
     let had_data = groups.values().any(|group| group.log().vote().is_some() || group.log().last().is_some());
     let shared = Arc::new(Shared {
@@ -133,16 +140,26 @@ pub(crate) async fn start(
     Ok((shared, lock))
 }
 
+/// What the broker groups of a node share.
+struct NodeParts<'a> {
+    identity: Arc<Identity>,
+    guard: Arc<PowerLossGuard>,
+    disk_space: watch::Receiver<DiskSpace>,
+    hooks: &'a Hooks,
+    dialer: &'a Arc<Dialer>,
+    shards: &'a Shards,
+}
+
 /// Opens all broker groups concurrently, because recovery is I/O-bound.
 async fn recover(
     options: &ClusterOptions,
     ids: &[BrokerGroupId],
-    (identity, guard, disk_space): (Arc<Identity>, Arc<PowerLossGuard>, watch::Receiver<DiskSpace>),
+    node: NodeParts<'_>,
     factory: Arc<dyn StateFactory>,
     append_hook: &dyn Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
-    (hooks, dialer, shards): (&Hooks, &Arc<Dialer>, &Shards),
     tasks: &Tasks,
 ) -> Result<BTreeMap<BrokerGroupId, Arc<RaftGroup>>, StartError> {
+    let NodeParts { identity, guard, disk_space, hooks, dialer, shards } = node;
     let nodes = member_cache::nodes_to_probe(options);
     let cleaning_turn = Arc::default();
     let mut opening = Vec::new();

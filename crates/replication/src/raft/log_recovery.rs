@@ -54,7 +54,7 @@ async fn wait_for_resume(gap: Arc<ChainGap>, options: &GroupOptions) -> io::Resu
     loop {
         let mut last_failure = String::new();
         for (node, member) in sources.iter() {
-            match query_resume(&gap, options, (node, member)).await {
+            match query_resume(&gap, options, node, member).await {
                 Ok(resume) => return Ok(resume),
                 Err(reason) => last_failure = format!("node {node}: {reason}"),
             }
@@ -63,9 +63,9 @@ async fn wait_for_resume(gap: Arc<ChainGap>, options: &GroupOptions) -> io::Resu
     }
 }
 
-async fn query_resume(gap: &ChainGap, options: &GroupOptions, node: (NodeId, &Member)) -> Result<Resume, String> {
+async fn query_resume(gap: &ChainGap, options: &GroupOptions, node: NodeId, member: &Member) -> Result<Resume, String> {
     let message = |status: tonic::Status| status.message().to_owned();
-    let mut peer = Peer::new(&options.dialer, &options.identity, options.id, node);
+    let mut peer = Peer::new(&options.dialer, &options.identity, options.id, node, member);
     let applied = peer.applied().await.map_err(message)?.ok_or("it has applied nothing yet")?;
     if let Some(purged) = gap.purged.filter(|(_, purged)| purged.0 + 1 >= gap.first_index.0) {
         return Ok(Resume::Keep(purged));

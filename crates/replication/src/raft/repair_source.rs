@@ -44,7 +44,8 @@ impl<'a> Peer<'a> {
         dialer: &Dialer,
         identity: &'a Arc<Identity>,
         group: BrokerGroupId,
-        (node, member): (NodeId, &'a Member),
+        node: NodeId,
+        member: &'a Member,
     ) -> Self {
         Self { client: dialer.connect(node, member), group, identity, node, member }
     }
@@ -116,7 +117,7 @@ impl Peers {
     }
 
     fn connect<'a>(&'a self, node: NodeId, member: &'a Member) -> Peer<'a> {
-        Peer::new(&self.dialer, &self.identity, self.id, (node, member))
+        Peer::new(&self.dialer, &self.identity, self.id, node, member)
     }
 
     /// Requests an applied entry from all peers at once, so that an unreachable one delays nobody. Yields the responses.

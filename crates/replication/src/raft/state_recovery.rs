@@ -104,7 +104,7 @@ impl Rebuild<'_> {
 
     async fn copy(&self, node: NodeId, member: &Member) -> Result<Received, String> {
         let GroupOptions { hooks, dialer, identity, .. } = self.options;
-        let mut peer = Peer::new(dialer, identity, self.options.id, (node, member));
+        let mut peer = Peer::new(dialer, identity, self.options.id, node, member);
         let purged = self.log.purged().map(|(term, index)| proto::LogId { term: term.0, index: index.0 });
         let next = self.first_unshared(&mut peer).await?;
         if let Some(before_copy) = &hooks.before_copy {

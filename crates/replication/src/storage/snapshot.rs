@@ -144,7 +144,8 @@ pub(crate) async fn serve(
     sources: BatchSources,
     group: u32,
     vote: RaftVote,
-    (entries_from, committed): (u64, Option<Mark>),
+    entries_from: u64,
+    committed: Option<Mark>,
 ) -> io::Result<mpsc::Receiver<Result<proto::SnapshotChunk, Status>>> {
     let (scratch, point) = materialize(source.clone(), committed).await?;
     let (sender, receiver) = mpsc::channel(4);

@@ -565,7 +565,7 @@ mod tests {
         log
     }
 
-    fn received(dir: &Path, (term, index): (u64, u64), last: Option<Mark>) -> Received {
+    fn received(dir: &Path, term: u64, index: u64, last: Option<Mark>) -> Received {
         let received = dir.join("received");
         std::fs::create_dir(&received).unwrap();
         files::write_json(&received.join("applied"), &(term, index)).unwrap();
@@ -580,9 +580,9 @@ mod tests {
         let state_dir = dir.path().join("state");
         let before = current_dir(&state_dir).unwrap();
         for expected in [None, Some(Mark { term: 2, index: 6 }), Some(Mark { term: 1, index: 5 })] {
-            let rejected = cell.switch_to(&received(dir.path(), (2, 5), expected)).unwrap_err();
+            let rejected = cell.switch_to(&received(dir.path(), 2, 5, expected)).unwrap_err();
             assert_eq!(rejected.kind(), io::ErrorKind::InvalidData, "{expected:?}: {rejected}");
-            let received = received(dir.path(), (2, 5), expected);
+            let received = received(dir.path(), 2, 5, expected);
             let replaced =
                 StateDir::replace_corrupt(GROUP, dir.path(), log.clone(), Arc::new(opener.clone()), &received);
             assert!(replaced.is_err_and(|rejected| rejected.kind() == io::ErrorKind::InvalidData), "{expected:?}");
@@ -590,7 +590,7 @@ mod tests {
             assert_eq!(*cell.applied().borrow(), None, "{expected:?}");
         }
         let mark = Mark { term: 2, index: 5 };
-        cell.switch_to(&received(dir.path(), (2, 5), Some(mark))).unwrap();
+        cell.switch_to(&received(dir.path(), 2, 5, Some(mark))).unwrap();
         assert_ne!(current_dir(&state_dir).unwrap(), before);
         assert_eq!(*cell.applied().borrow(), Some(mark));
     }

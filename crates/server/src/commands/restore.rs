@@ -37,7 +37,8 @@ impl RestoreCommand {
         let made = duolog_replication::restore(
             &self.from,
             &self.to,
-            (name, config.broker_groups),
+            name,
+            config.broker_groups,
             &node::node_addresses(&config),
             &node::log_options(&config),
         );

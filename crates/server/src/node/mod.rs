@@ -79,7 +79,7 @@ pub fn run(loaded: Loaded) -> anyhow::Result<()> {
     let broker = Broker::start(settings(&config), options, runtime.handle()).map_err(start_error)?;
     early_exit.abort();
     let ports = ClientPorts { kafka, rocketmq, remoting };
-    let result = runtime.block_on(serve(&config, limits, broker.clone(), signals, ports, (&http_state, http)));
+    let result = runtime.block_on(serve(&config, limits, broker.clone(), signals, ports, &http_state, http));
     let result = match result {
         Ok(()) => broker.stop().context("failed to shut down cleanly").inspect(|()| tracing::info!("stopped cleanly")),
         // The node can no longer keep its guarantees: exit immediately, without flushing.
@@ -107,7 +107,8 @@ async fn serve(
     broker: Broker,
     mut signals: ShutdownSignals,
     ports: ClientPorts,
-    (http_state, mut http): (&HttpState, JoinHandle<()>),
+    http_state: &HttpState,
+    mut http: JoinHandle<()>,
 ) -> anyhow::Result<()> {
     let (stop, stopped) = watch::channel(false);
     let authenticator = Arc::new(config.auth.authenticator().map_err(anyhow::Error::msg)?);

@@ -229,7 +229,7 @@ impl Client {
     /// checked, because a slower reader may miss a tombstone.
     async fn read(&mut self) -> Result<Option<Vec<(i64, Pair)>>, String> {
         let cluster = &self.clients.cluster;
-        let Ok(fetched) = cluster.fetch_batches(self.leader, NAME, 0, (0, None), IsolationLevel::ReadCommitted).await
+        let Ok(fetched) = cluster.fetch_batches(self.leader, NAME, 0, 0, None, IsolationLevel::ReadCommitted).await
         else {
             self.leader = cluster.after(self.leader);
             return Ok(None);

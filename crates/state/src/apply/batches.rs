@@ -37,7 +37,7 @@ pub(super) fn apply(
     };
     for (slot, number) in view.slots().zip(0_u32..) {
         if skipped_slots.binary_search(&number).is_err() {
-            apply_slot(context, (entry.index, entry.term), &view, &slot, number)?;
+            apply_slot(context, entry.index, entry.term, &view, &slot, number)?;
         }
     }
     Ok(Response::Batches(BatchesOutcome::Accepted { skipped_slots }))
@@ -59,7 +59,8 @@ impl LogEnds for AppliedEnds<'_, '_> {
 
 fn apply_slot(
     context: &mut Context<'_>,
-    (index, term): (LogIndex, Term),
+    index: LogIndex,
+    term: Term,
     view: &EntryView,
     slot: &Slot,
     number: u32,
@@ -79,11 +80,11 @@ fn apply_slot(
                 filter,
                 has_timestamp,
             };
-            index_records(context, (own, term), slot, &location)
+            index_records(context, own, term, slot, &location)
         }
         SlotKind::Deferred(of) => {
             let filter = BatchFilter::of_batch(&view.batch(slot));
-            deferred::store(context, (own, term), slot, of, filter);
+            deferred::store(context, own, term, slot, of, filter);
             producers::record_batch(context, slot)
         }
         SlotKind::Reference(payload) => {
@@ -92,7 +93,7 @@ fn apply_slot(
             let before = reader::deferred(&context.tables, slot.partition, address)?;
             let filter = before.map_or(BatchFilter::ANY, |row| row.filter);
             let location = Location { address, start, size_bytes, flags, filter, has_timestamp: true };
-            index_records(context, (own, term), slot, &location)?;
+            index_records(context, own, term, slot, &location)?;
             deferred::make_visible(context, slot, payload, before);
             Ok(())
         }
@@ -114,14 +115,15 @@ struct Location {
 /// Adds the slot's records to the consume queue.
 fn index_records(
     context: &mut Context<'_>,
-    (own, term): (Address, Term),
+    own: Address,
+    term: Term,
     slot: &Slot,
     location: &Location,
 ) -> Result<(), StateError> {
     let tp = slot.partition;
     let end = context.caches.partition(&context.tables, tp)?.expect("the validator found the partition");
     assert_eq!(end.tail.end, slot.base_offset, "the validator checked the base offset of {tp}");
-    let row = batch_row(end.tail, (own.index, term), slot, location);
+    let row = batch_row(end.tail, own.index, term, slot, location);
     context.put(TableId::ConsumeQueue, keys::batch(tp, slot.base_offset), &row);
     if end.last_term != Some(term) {
         let epoch = EpochRow { first_offset: slot.base_offset };
@@ -154,7 +156,7 @@ fn index_records(
     Ok(())
 }
 
-fn batch_row(tail: Tail, (index, term): (LogIndex, Term), slot: &Slot, location: &Location) -> BatchRow {
+fn batch_row(tail: Tail, index: LogIndex, term: Term, slot: &Slot, location: &Location) -> BatchRow {
     let max_timestamp = if location.has_timestamp { slot.max_timestamp } else { TimestampMs(-1) };
     BatchRow {
         index: location.address.index,

@@ -38,7 +38,8 @@ pub(super) fn apply(context: &mut Context<'_>, command: DeferredCommand) -> Resu
 
 pub(super) fn store(
     context: &mut Context<'_>,
-    (address, term): (Address, Term),
+    address: Address,
+    term: Term,
     slot: &Slot,
     deferred: Deferred,
     filter: BatchFilter,

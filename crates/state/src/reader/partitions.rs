@@ -193,7 +193,7 @@ pub fn oversize_end(
     };
     let end = match row.log_start < row.gaps_end {
         true => oversize_end_by_scan(tables, tp, row.log_start, bytes_min)?,
-        false => oversize_end_by_position(tables, tp, (row.log_start, last), bytes_min)?,
+        false => oversize_end_by_position(tables, tp, row.log_start, last, bytes_min)?,
     };
     // The result is too high if batches were deleted during the search.
     Ok(Some(if partition_row(tables, tp)? == Some(row) { end } else { row.log_start }))
@@ -222,7 +222,8 @@ fn oversize_end_by_scan(
 fn oversize_end_by_position(
     tables: &dyn TableReader,
     tp: TopicPartition,
-    (log_start, last): (Offset, Batch),
+    log_start: Offset,
+    last: Batch,
     bytes_min: u64,
 ) -> Result<Offset, StateError> {
     let end_bytes = |batch: &Batch| batch.row.position_bytes + u64::from(batch.row.size_bytes);

@@ -57,7 +57,7 @@ async fn produce(context: Arc<Context>, topic: u16, producer: u32, recalls: mpsc
         let system = message.system_properties.get_or_insert_default();
         system.delivery_timestamp = Some(codec::timestamp(SystemTime::now() + delay));
         system.set_message_type(codec::kind_of(Kind::Delay));
-        let sent = send(&context, &mut client, (topic, value, Form::Delayed { due_ms }), message).await;
+        let sent = send(&context, &mut client, topic, value, Form::Delayed { due_ms }, message).await;
         if let Attempt::Acked(entry) = sent {
             context.ledger.owe(Obligation::Message, value);
             // A message that is already due has no recall handle.

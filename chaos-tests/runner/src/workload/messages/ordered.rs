@@ -42,7 +42,7 @@ async fn produce(context: Arc<Context>, topic: u16, producer: u32) {
         let begin = Instant::now();
         loop {
             let form = Form::Ordered { order: producer };
-            match send(&context, &mut client, (topic, value, form), message.clone()).await {
+            match send(&context, &mut client, topic, value, form, message.clone()).await {
                 Attempt::Acked(_) => {
                     context.ledger.owe(Obligation::Message, value);
                     break;

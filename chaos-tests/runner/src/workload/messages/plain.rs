@@ -42,7 +42,7 @@ async fn produce(context: Arc<Context>, topic: u16, producer: u32) {
         }
         let is_doomed = is_letter && decisions::is_doomed(value);
         let form = if is_doomed { Form::Doomed } else { Form::Plain };
-        if let Attempt::Acked(_) = send(&context, &mut client, (topic, value, form), message).await {
+        if let Attempt::Acked(_) = send(&context, &mut client, topic, value, form, message).await {
             if context.topic(topic).wants(value) {
                 context.ledger.owe(if is_doomed { Obligation::Letter } else { Obligation::Message }, value);
             }

@@ -21,7 +21,9 @@ pub enum Attempt {
 pub async fn send(
     context: &Context,
     client: &mut Client,
-    (topic, value, form): (u16, Value, Form),
+    topic: u16,
+    value: Value,
+    form: Form,
     message: Message,
 ) -> Attempt {
     let start_ms = context.now_ms();

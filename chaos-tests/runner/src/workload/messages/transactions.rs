@@ -73,7 +73,7 @@ async fn one(context: &Context, client: &mut Client, topic: u16, value: Value) {
     system.orphaned_transaction_recovery_duration = Some(codec::duration(CHECK_AFTER));
     system.set_message_type(codec::kind_of(Kind::Transaction));
     let message_id = system.message_id.clone();
-    let sent = send(context, client, (topic, value, Form::Half { end, checked }), message).await;
+    let sent = send(context, client, topic, value, Form::Half { end, checked }, message).await;
     let Attempt::Acked(entry) = sent else { return };
     context.ledger.owe(Obligation::End, value);
     if !checked {

@@ -9,11 +9,11 @@ impl ClassicGroup {
     /// Processes all due deadlines. Afterwards the next deadline is after `context.now`, or the group is due again
     /// immediately.
     pub fn expire(&mut self, context: &mut EventContext<'_>) {
-        let before = self.counts();
+        let (members_before, pending_before) = self.counts();
         self.pending_members.retain(|_, deadline| *deadline > context.now);
         self.expire_sessions(context);
         self.expire_sync(context);
-        self.handle_removals(context, before);
+        self.handle_removals(context, members_before, pending_before);
         if self.join_deadline.is_some_and(|deadline| deadline <= context.now) {
             self.join_deadline_passed(context);
         }

@@ -10,10 +10,10 @@ impl ClassicGroup {
         if self.phase == Phase::Dead {
             return context.reply(reply_to, ReplyBody::Leave(Err(GroupError::CoordinatorNotAvailable)));
         }
-        let before = self.counts();
+        let (members_before, pending_before) = self.counts();
         let results: Vec<_> = members.iter().map(|member| self.leave_one(context, member)).collect();
         context.reply(reply_to, ReplyBody::Leave(Ok(results)));
-        self.handle_removals(context, before);
+        self.handle_removals(context, members_before, pending_before);
     }
 
     fn leave_one(&mut self, context: &mut EventContext<'_>, leaving: &LeavingMember) -> Result<(), GroupError> {
@@ -38,11 +38,7 @@ impl ClassicGroup {
 
     /// Reacts to removals since the counts were taken. Losing a member starts or advances a rebalance. Losing a pending
     /// id only advances a running rebalance, because no assignment depends on it.
-    pub fn handle_removals(
-        &mut self,
-        context: &mut EventContext<'_>,
-        (members_before, pending_before): (usize, usize),
-    ) {
+    pub fn handle_removals(&mut self, context: &mut EventContext<'_>, members_before: usize, pending_before: usize) {
         if self.members.len() < members_before && self.phase != Phase::Empty {
             self.rebalance(context);
         } else if self.pending_members.len() < pending_before {

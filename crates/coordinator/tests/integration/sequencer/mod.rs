@@ -441,7 +441,7 @@ struct Producer {
 }
 
 impl Producer {
-    fn send(&mut self, cluster: &mut Cluster, id: i64, (partition, back, count): (u32, usize, u32)) {
+    fn send(&mut self, cluster: &mut Cluster, id: i64, partition: u32, back: usize, count: u32) {
         let sent = self.sent.entry(partition).or_default();
         // A failed batch is retried first, with all later ones, as in a Kafka producer.
         if let Some(failed) = sent.iter().position(|(.., waiter)| cluster.has_failed(*waiter)) {
@@ -470,7 +470,7 @@ fn run(steps: &[Step]) {
                 cluster.submit(partition, None, count, SYNC);
             }
             Step::Send { producer, partition, back, count } => {
-                producers[producer].send(&mut cluster, producer as i64, (partition, back, count));
+                producers[producer].send(&mut cluster, producer as i64, partition, back, count);
             }
             Step::Propose => cluster.propose(),
             Step::Deliver => cluster.deliver(true),

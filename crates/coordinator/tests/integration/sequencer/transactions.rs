@@ -16,7 +16,7 @@ impl Cluster {
         self.submit_item(0, batch(Some(stamp), 1, 10), None, Some(write), SYNC)
     }
 
-    fn mark(&mut self, (id, epoch): (i64, i16), number: u64, outcome: TransactionOutcome) -> WaiterId {
+    fn mark(&mut self, id: i64, epoch: i16, number: u64, outcome: TransactionOutcome) -> WaiterId {
         let producer = ProducerIdentity { id: ProducerId(id), epoch: ProducerEpoch(epoch) };
         let marker = TransactionMarker { producer, number: TransactionNumber(number), outcome };
         let waiter = self.new_waiter();
@@ -60,7 +60,7 @@ fn in_flight_applied_and_reloaded(scenario: impl Fn(&mut Cluster, &dyn Fn(&mut C
 fn late_batch_cannot_reopen_an_ended_transaction() {
     in_flight_applied_and_reloaded(|cluster, step| {
         cluster.write((7, 0, 0), Some(1));
-        cluster.mark((7, 0), 1, Commit);
+        cluster.mark(7, 0, 1, Commit);
         step(cluster);
         let late = [cluster.write((7, 0, 1), Some(1)), cluster.write((7, 0, 1), None)];
         cluster.run_until_idle();
@@ -73,10 +73,10 @@ fn late_batch_cannot_reopen_an_ended_transaction() {
 fn repeated_marker_does_not_end_the_next_transaction() {
     in_flight_applied_and_reloaded(|cluster, step| {
         cluster.write((7, 0, 0), Some(1));
-        cluster.mark((7, 0), 1, Abort);
+        cluster.mark(7, 0, 1, Abort);
         cluster.write((7, 0, 1), Some(2));
         step(cluster);
-        let (repeated, next) = (cluster.mark((7, 0), 1, Abort), cluster.write((7, 0, 2), None));
+        let (repeated, next) = (cluster.mark(7, 0, 1, Abort), cluster.write((7, 0, 2), None));
         cluster.run_until_idle();
         assert_eq!([repeated, next].map(|waiter| cluster.result(waiter)), [Ok(1), Ok(3)]);
         assert_eq!(cluster.first_open_offsets(), [2]);
@@ -86,7 +86,7 @@ fn repeated_marker_does_not_end_the_next_transaction() {
 #[test]
 fn marker_fences_a_producer_that_has_no_batches() {
     in_flight_applied_and_reloaded(|cluster, step| {
-        cluster.mark((7, 1), 1, Abort);
+        cluster.mark(7, 1, 1, Abort);
         step(cluster);
         let (old, new) = (cluster.submit(0, Some((7, 0, 0)), 1, SYNC), cluster.write((7, 1, 0), Some(2)));
         cluster.run_until_idle();
@@ -113,10 +113,10 @@ fn aborted_transactions_are_found_by_overlap() {
     cluster.write((1, 0, 0), Some(1));
     for number in 1..=41 {
         if number == 41 {
-            cluster.mark((1, 0), 1, Abort);
+            cluster.mark(1, 0, 1, Abort);
         }
         cluster.write((2, 0, number - 1), Some(number as u64));
-        cluster.mark((2, 0), number as u64, Abort);
+        cluster.mark(2, 0, number as u64, Abort);
     }
     cluster.run_until_idle();
     let first_offsets = |from, to| -> Vec<i64> {

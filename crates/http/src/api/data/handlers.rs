@@ -210,7 +210,7 @@ async fn resend_message(
     Path((Name(topic), partition, offset)): Path<(Name, u32, i64)>,
     Json(body): Json<Resend>,
 ) -> ApiResult<Json<Resent>> {
-    messages::resend(&context, &topic, (partition, offset), body).await.map(Json)
+    messages::resend(&context, &topic, partition, offset, body).await.map(Json)
 }
 
 /// Lists the consumer groups.

@@ -140,7 +140,8 @@ fn event(record: api::Record) -> Option<TraceEvent> {
 pub(super) async fn resend(
     context: &Context,
     name: &str,
-    (partition, offset): (u32, i64),
+    partition: u32,
+    offset: i64,
     request: Resend,
 ) -> ApiResult<Resent> {
     let view = topic(context, AclOperation::Read, name)?;

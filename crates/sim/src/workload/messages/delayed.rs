@@ -55,7 +55,7 @@ async fn produce(clients: Clients, topic: u16, producer: u32, mut random: Random
                     {
                         let is_late = decisions::percent(value, "late") < LATE_PERCENT;
                         let part = if is_late { 100 } else { decisions::percent(value, "when") as u32 };
-                        let work = recall(clients.clone(), (topic, value, handle), delay * part / 100, node);
+                        let work = recall(clients.clone(), topic, value, handle, delay * part / 100, node);
                         drop(clients.spawn_producer(work));
                     }
                     break;
@@ -67,12 +67,7 @@ async fn produce(clients: Clients, topic: u16, producer: u32, mut random: Random
     }
 }
 
-async fn recall(
-    clients: Clients,
-    (topic, value, handle): (u16, Value, DeferredHandle),
-    after: Duration,
-    mut node: usize,
-) {
+async fn recall(clients: Clients, topic: u16, value: Value, handle: DeferredHandle, after: Duration, mut node: usize) {
     sleep(after).await;
     let mut is_first = true;
     for _ in 0..RECALLS_MAX {

@@ -93,7 +93,7 @@ async fn on_check(clients: Clients, node: usize, orphan: TransactionCheck) {
 }
 
 /// Checks that an ended transaction cannot get the opposite resolution.
-async fn end_otherwise(clients: &Clients, node: usize, handle: DeferredHandle, (value, end): (Value, End)) {
+async fn end_otherwise(clients: &Clients, node: usize, handle: DeferredHandle, value: Value, end: End) {
     if !clients.number().is_multiple_of(4) {
         return;
     }
@@ -142,7 +142,7 @@ async fn finish(clients: &Clients, mut node: usize, open: Open) {
         let time_ms = clients.recorder.now_ms();
         clients.record(MessageEvent::Ended { start_ms, time_ms, topic, value, transaction, end, checked, outcome });
         if is_done {
-            end_otherwise(clients, node, handle, (value, end)).await;
+            end_otherwise(clients, node, handle, value, end).await;
         }
         if !is_open {
             return;

@@ -86,11 +86,11 @@ impl AccountReader {
     /// its producer's next abort marker.
     async fn fetch(&mut self) -> Result<Fetched, Failure> {
         let (topic, partition) = (self.clients.account_topic(self.account), self.account.partition);
-        let from = (self.position, None);
+        let from = self.position;
         let mut fetched = self
             .clients
             .cluster
-            .fetch_batches(self.node, topic, partition, from, IsolationLevel::ReadCommitted)
+            .fetch_batches(self.node, topic, partition, from, None, IsolationLevel::ReadCommitted)
             .await?;
         let mut aborting = BTreeSet::new();
         for bytes in std::mem::take(&mut fetched.records) {

@@ -101,7 +101,7 @@ impl World {
     }
 
     /// Restores the bit, unless the segment was repaired or has left the chain in the meantime.
-    pub(super) fn unflip(&mut self, node: u32, path: &Path, position_bytes: u64, (bit, flipped): (u8, u8)) {
+    pub(super) fn unflip(&mut self, node: u32, path: &Path, position_bytes: u64, bit: u8, flipped: u8) {
         let disk = self.node_disk(node);
         let is_there = disk.paths().iter().any(|other| other == path);
         if is_there && disk.file(path).get(position_bytes as usize) == Some(&flipped) {

@@ -105,7 +105,7 @@ impl World {
                 Ending::Slow(node) => self.hasten(node),
                 Ending::Pair { witness, leader } => self.lose_pair(witness, leader),
                 Ending::Flipped { node, path, position_bytes, bit, flipped } => {
-                    self.unflip(node, &path, position_bytes, (bit, flipped));
+                    self.unflip(node, &path, position_bytes, bit, flipped);
                 }
             }
         }

@@ -49,7 +49,7 @@ pub async fn send_halves(context: Arc<Context>, queue: Queue) {
         let (end, _) = decisions::decided(value);
         if let Some(response) = send(&context, &mut client, queue, value, Form::Half { end, checked: false }).await {
             context.ledger.owe(Obligation::End, value);
-            finish(&context, &mut client, (queue.place.topic, value, end), &response).await;
+            finish(&context, &mut client, queue.place.topic, value, end, &response).await;
         }
     }
 }
@@ -70,7 +70,7 @@ async fn send(context: &Context, client: &mut Client, queue: Queue, value: Value
 }
 
 /// Ends a transaction. Unlike the Java client, it waits for the response and retries, so the outcome is known.
-async fn finish(context: &Context, client: &mut Client, (topic, value, end): (u16, Value, End), sent: &Frame) {
+async fn finish(context: &Context, client: &mut Client, topic: u16, value: Value, end: End, sent: &Frame) {
     // The offset id ends with the commit-log offset.
     let id = &sent.fields["msgId"];
     let transaction = u64::from_str_radix(&id[id.len() - 16..], 16).expect("an offset id is hexadecimal");
