@@ -1,8 +1,6 @@
 //! Disk corruption is detected and repaired from another replica while the node keeps serving.
 
 use std::path::PathBuf;
-use std::thread::{sleep, spawn};
-use std::time::Duration;
 
 use duolog_commit_log::SegmentRole;
 use duolog_replication::ScrubOptions;
@@ -80,13 +78,13 @@ fn repair_waits_until_peer_with_entry_is_reachable() {
     let (mut nodes, path, whole) = two_down_and_one_corrupt();
     nodes.links.cut(1, 2);
     let links = nodes.links.clone();
-    let repaired = spawn(move || {
-        // Long enough for a search, which is rejected immediately.
-        sleep(Duration::from_millis(500));
+    let repaired = nodes.runtime.spawn(async move {
+        // The first search fails.
+        links.rejected_count(1, 2).wait_for(|count| *count > 0).await.unwrap();
         links.repair_link(1, 2);
     });
     nodes.start_node(1);
-    repaired.join().unwrap();
+    nodes.until_true("the link is repaired", || repaired.is_finished());
     nodes.until_everywhere("flushed");
     assert!(nodes.disk(1).file(&path) == whole);
     assert_eq!(*nodes.node(1).fatal().borrow(), None);

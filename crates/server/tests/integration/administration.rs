@@ -129,9 +129,12 @@ fn deleted_records_and_groups_stay_deleted_after_failover() {
 
 /// Grows topic `t` to six partitions and returns the error code.
 fn grow(client: &mut Client, validate_only: bool) -> i16 {
+    client.call(3, &grow_request().with_validate_only(validate_only)).expect("a response").results[0].error_code
+}
+
+fn grow_request() -> CreatePartitionsRequest {
     let topic = CreatePartitionsTopic::default().with_name(name("t")).with_count(6).with_assignments(None);
-    let request = CreatePartitionsRequest::default().with_topics(vec![topic]).with_timeout_ms(20_000);
-    client.call(3, &request.with_validate_only(validate_only)).expect("a response").results[0].error_code
+    CreatePartitionsRequest::default().with_topics(vec![topic]).with_timeout_ms(20_000)
 }
 
 /// Simulation seed 34002519: stale metadata from before a topic was recreated must not cause rejections.
@@ -147,13 +150,10 @@ fn lagging_node_changes_topics_using_latest_catalog() {
     let request = DeleteTopicsRequest::default().with_topics(vec![state]).with_timeout_ms(20_000);
     assert_eq!(client.call(6, &request).expect("a response to DeleteTopics").responses[0].error_code, 0);
     client.create_topic("t", &[]);
-    std::thread::scope(|scope| {
-        let growing = scope.spawn(|| grow(&mut late, false));
-        // Ensures that the node sees this request first.
-        std::thread::sleep(Duration::from_millis(200));
-        cluster.node_mut(2).resume();
-        assert_eq!(growing.join().expect("no panic"), 0);
-    });
+    // The request is in the node's socket before the node can catch up.
+    late.send(3, &grow_request()).expect("a connection");
+    cluster.node_mut(2).resume();
+    assert_eq!(late.receive::<CreatePartitionsRequest>(3).expect("a response").results[0].error_code, 0);
 }
 
 #[test]

@@ -88,7 +88,8 @@ fn planned_shutdown_completes_long_polls() {
     let leader = wait_for_some("a leader", LIMIT, || client.leader("t"));
     let mut waits = cluster.node(leader).client();
     let waiting = std::thread::spawn(move || waits.fetch("t", 0, 10 * LIMIT));
-    std::thread::sleep(Duration::from_millis(500));
+    let fetches = || cluster.node(leader).metric("duolog_kafka_requests_total{api=\"Fetch\"");
+    wait_for("the fetch arrives", LIMIT, || fetches() > 0);
     assert!(cluster.node_mut(leader).terminate().success());
     let response = waiting.join().expect("it ends").expect("a response");
     assert_eq!(response.error_code, NOT_LEADER_OR_FOLLOWER);

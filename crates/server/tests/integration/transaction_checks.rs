@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::common::{Cluster, Layout, Node};
+use crate::common::{Cluster, Layout, Node, wait_for};
 use duolog_rocketmq::proto::messaging_service_client::MessagingServiceClient;
 use duolog_rocketmq::proto::settings::PubSub;
 use duolog_rocketmq::proto::telemetry_command::Command;
@@ -111,12 +111,15 @@ async fn send_half(node: &Node, id: &str) {
     }
 }
 
-/// The number of checks of each open half message, as any node reports it.
-fn checks(node: &Node) -> Vec<u32> {
+fn transactions(node: &Node) -> duolog_admin_api::Transactions {
     let (status, report) = node.get("/api/v1/transactions").expect("a response");
     assert_eq!(status, 200, "{report}");
-    let report: duolog_admin_api::Transactions = serde_json::from_str(&report).expect("JSON");
-    report.half_messages.iter().filter_map(|row| row.checks).collect()
+    serde_json::from_str(&report).expect("JSON")
+}
+
+/// The number of checks of each open half message, as any node reports it.
+fn checks(node: &Node) -> Vec<u32> {
+    transactions(node).half_messages.iter().filter_map(|row| row.checks).collect()
 }
 
 #[test]
@@ -128,15 +131,18 @@ fn transaction_check_is_relayed_through_producers_node() {
 
     runtime.block_on(async {
         send_half(cluster.node(0), "01A").await;
-        // No producer is connected when the first two checks are due.
-        tokio::time::sleep(Duration::from_secs(12)).await;
+        // No producer is connected when the first two checks are due. Each postpones the next one by 10 s.
+        let third_check_ms_min = transactions(cluster.node(0)).now_ms + 15_000;
+        wait_for("two checks were due", LIMIT, || {
+            transactions(cluster.node(0)).half_messages.iter().any(|row| row.next_check_ms > Some(third_check_ms_min))
+        });
         assert_eq!([0, 1, 2].map(|id| checks(cluster.node(id))), [[0]; 3]);
         let leader = kafka.leader(TOPIC).expect("a leader");
         let other = (0..3).find(|id| *id != leader).expect("three nodes");
         let mut producer = Producer::connect(cluster.node(other)).await;
         let check_request = producer.check_request().await;
         assert_eq!(check_request.message.expect("the message").body, "body of 01A");
-        crate::common::wait_for("the check is counted", LIMIT, || checks(cluster.node(leader)) == [1]);
+        wait_for("the check is counted", LIMIT, || checks(cluster.node(leader)) == [1]);
         assert_eq!(producer.commit(check_request.transaction_id).await, Code::Ok);
 
         // The same when another node leads.

@@ -61,7 +61,7 @@ impl Client {
         Self { stream, next_correlation_id: self.next_correlation_id }
     }
 
-    fn send<R: Request>(&mut self, version: i16, request: &R) -> io::Result<()> {
+    pub fn send<R: Request>(&mut self, version: i16, request: &R) -> io::Result<()> {
         let header = RequestHeader::default()
             .with_request_api_key(R::KEY)
             .with_request_api_version(version)
@@ -77,7 +77,7 @@ impl Client {
         self.stream.write_all(&frame)
     }
 
-    fn receive<R: Request>(&mut self, version: i16) -> io::Result<R::Response> {
+    pub fn receive<R: Request>(&mut self, version: i16) -> io::Result<R::Response> {
         let mut length = [0; 4];
         self.stream.read_exact(&mut length)?;
         let mut body = vec![0; u32::from_be_bytes(length) as usize];
