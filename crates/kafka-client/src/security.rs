@@ -4,7 +4,7 @@ use std::io;
 
 use duolog_security::net::connect_tcp;
 use duolog_security::sasl::Mechanism;
-use duolog_security::tls::{ClientStream, Connector};
+use duolog_security::tls::{ClientStream, Connector, is_certificate_error};
 use tokio::net::TcpStream;
 use tokio_util::either::Either;
 
@@ -43,7 +43,7 @@ impl Security {
         let tcp = connect_tcp(&address.host, address.port).await?;
         let Some(tls) = &self.tls else { return Ok(Either::Left(tcp)) };
         let stream = tls.connect(self.server_name.as_ref().unwrap_or(&address.host), tcp).await.map_err(|error| {
-            let hint = if error.to_string().contains("certificate") {
+            let hint = if is_certificate_error(&error) {
                 "check --tls-ca and the host name"
             } else {
                 "does the port use TLS?"

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use duolog_admin_api::{Addresses, Error, ErrorCode, PREFIX};
 use duolog_kafka_client::{Client, ClientError, is_kafka_port};
-use duolog_security::tls::{ClientFiles, Connector};
+use duolog_security::tls::{ClientFiles, Connector, is_certificate_error};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
@@ -88,7 +88,7 @@ async fn has_tls(address: &Address) -> bool {
     let handshake = async {
         let tcp = duolog_security::net::connect_tcp(&address.host, address.port).await.ok()?;
         let result = Connector::for_client(&ClientFiles::default(), false).ok()?.connect(&address.host, tcp).await;
-        Some(result.err().is_none_or(|error| error.to_string().contains("certificate")))
+        Some(result.err().is_none_or(|error| is_certificate_error(&error)))
     };
     tokio::time::timeout(STAGGER, handshake).await == Ok(Some(true))
 }

@@ -75,6 +75,16 @@ impl Connector {
     }
 }
 
+/// Whether [`Connector::connect`] failed because of the server's certificate.
+#[must_use]
+pub fn is_certificate_error(error: &io::Error) -> bool {
+    use tokio_rustls::rustls::Error::{InvalidCertificate, NoCertificatesPresented};
+    matches!(
+        error.get_ref().and_then(|cause| cause.downcast_ref()),
+        Some(InvalidCertificate(_) | NoCertificatesPresented)
+    )
+}
+
 impl std::fmt::Debug for Connector {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Connector")

@@ -21,7 +21,7 @@ use tokio_rustls::rustls::pki_types::ServerName;
 
 pub use acceptor::{Acceptor, AcceptorOptions};
 pub use authority::{Authority, PemPair};
-pub use connector::{ClientFiles, Connector};
+pub use connector::{ClientFiles, Connector, is_certificate_error};
 
 /// The client's end of a TLS connection.
 pub type ClientStream<S> = tokio_rustls::client::TlsStream<BufReader<S>>;
