@@ -31,17 +31,17 @@ const REPAIRED_METRIC: &str = "duolog_broker_group_repaired_entries_total";
 pub struct Leaders(Mutex<BTreeMap<PartitionKey, u32>>);
 
 impl Leaders {
-    pub fn of(&self, place: PartitionKey) -> Option<u32> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&place).copied()
+    pub fn of(&self, partition_key: PartitionKey) -> Option<u32> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&partition_key).copied()
     }
 
     pub fn led_by(&self, node: u32) -> Vec<PartitionKey> {
         let leaders = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        leaders.iter().filter(|(_, leader)| **leader == node).map(|(place, _)| *place).collect()
+        leaders.iter().filter(|(_, leader)| **leader == node).map(|(partition_key, _)| *partition_key).collect()
     }
 
-    fn set(&self, place: PartitionKey, node: u32) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(place, node);
+    fn set(&self, partition_key: PartitionKey, node: u32) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(partition_key, node);
     }
 }
 
@@ -66,12 +66,13 @@ pub fn follow_leaders(shared: &Shared, leaders: &Leaders, stop: &Stop) -> Result
 pub fn follow_watermarks(shared: &Shared, stop: &Stop) -> Result<()> {
     let consumer: BaseConsumer = client::reader(&shared.bootstrap).create()?;
     repeat(stop, shared.load.interval(EVERY), || {
-        for place in shared.partition_keys().take_while(|_| !stop.is_requested()) {
+        for partition_key in shared.partition_keys().take_while(|_| !stop.is_requested()) {
             let start_ms = shared.recorder.now_ms();
-            let response = consumer.fetch_watermarks(shared.name(place.topic), place.partition, PAGE_LIMIT);
+            let response =
+                consumer.fetch_watermarks(shared.name(partition_key.topic), partition_key.partition, PAGE_LIMIT);
             if let Ok((_, offset)) = response {
                 let (time_ms, source) = (shared.recorder.now_ms(), WatermarkSource::Leader);
-                shared.recorder.record(Event::HighWatermark { start_ms, time_ms, source, place, offset });
+                shared.recorder.record(Event::HighWatermark { start_ms, time_ms, source, partition_key, offset });
             }
         }
     });
@@ -86,8 +87,8 @@ pub fn read_metrics(shared: &Shared, node: &Node) {
     let source = WatermarkSource::Node { node: node.id, incarnation: node.incarnation };
     for (name, partition, offset) in high_watermarks(&page.body) {
         if let Some(topic) = shared.topics.iter().position(|topic| topic.name == name) {
-            let place = PartitionKey { topic: topic as u16, partition };
-            shared.recorder.record(Event::HighWatermark { start_ms, time_ms, source, place, offset });
+            let partition_key = PartitionKey { topic: topic as u16, partition };
+            shared.recorder.record(Event::HighWatermark { start_ms, time_ms, source, partition_key, offset });
         }
     }
 }

@@ -174,7 +174,7 @@ pub enum Event {
     Acked {
         sent_ms: Option<u64>,
         time_ms: u64,
-        place: PartitionKey,
+        partition_key: PartitionKey,
         offset: Option<i64>,
         value: Value,
         by: Option<u32>,
@@ -182,7 +182,7 @@ pub enum Event {
     /// A producer gave up, and the record may or may not be in the log. `timed_out`: `message.timeout.ms` expired.
     NotAcked {
         time_ms: u64,
-        place: PartitionKey,
+        partition_key: PartitionKey,
         value: Value,
         error: String,
         timed_out: bool,
@@ -205,7 +205,7 @@ pub enum Event {
     Seen {
         time_ms: u64,
         reader: u32,
-        place: PartitionKey,
+        partition_key: PartitionKey,
         offset: i64,
         value: Value,
     },
@@ -213,28 +213,28 @@ pub enum Event {
     ReaderReset {
         time_ms: u64,
         reader: u32,
-        place: PartitionKey,
+        partition_key: PartitionKey,
         error: String,
     },
     /// A group member was assigned the partition. It resumes at the committed offset.
     Assigned {
         time_ms: u64,
         reader: u32,
-        place: PartitionKey,
+        partition_key: PartitionKey,
     },
 
     /// A commit of `offset` by the topic's group was acknowledged.
     CommitAcked {
         start_ms: u64,
         time_ms: u64,
-        place: PartitionKey,
+        partition_key: PartitionKey,
         offset: i64,
     },
     /// A commit with an unknown outcome.
     CommitUnknown {
         start_ms: u64,
         time_ms: u64,
-        place: PartitionKey,
+        partition_key: PartitionKey,
         offset: i64,
         error: String,
     },
@@ -242,13 +242,13 @@ pub enum Event {
     CommittedRead {
         start_ms: u64,
         time_ms: u64,
-        place: PartitionKey,
+        partition_key: PartitionKey,
         offset: Option<i64>,
     },
     /// The broker reported that it truncated the committed offset to `offset` after a loss that the mode allows.
     PulledBack {
         time_ms: u64,
-        place: PartitionKey,
+        partition_key: PartitionKey,
         offset: i64,
     },
 
@@ -299,7 +299,7 @@ pub enum Event {
         start_ms: u64,
         time_ms: u64,
         source: WatermarkSource,
-        place: PartitionKey,
+        partition_key: PartitionKey,
         offset: i64,
     },
 
@@ -312,20 +312,20 @@ pub enum Event {
     },
     /// One record of the final read.
     FinalRecord {
-        place: PartitionKey,
+        partition_key: PartitionKey,
         offset: i64,
         value: Value,
     },
     /// One batch header of the final read: `count` records starting at `offset`.
     FinalBatch {
-        place: PartitionKey,
+        partition_key: PartitionKey,
         offset: i64,
         count: i32,
         first: ProducerSequence,
     },
     /// The end of the final read. `read_all`: it reached `high_watermark` in time.
     FinalEnd {
-        place: PartitionKey,
+        partition_key: PartitionKey,
         log_start_offset: i64,
         high_watermark: i64,
         read_all: bool,

@@ -67,8 +67,8 @@ pub fn value_of(record: &Record) -> Value {
 }
 
 impl SimCluster {
-    pub fn topic_name(&self, place: PartitionKey) -> &str {
-        &self.topics[usize::from(place.topic)].name
+    pub fn topic_name(&self, partition_key: PartitionKey) -> &str {
+        &self.topics[usize::from(partition_key.topic)].name
     }
 
     /// One attempt at one node.
@@ -93,8 +93,8 @@ impl SimCluster {
     }
 
     /// Sends a batch to a node once and returns its base offset.
-    pub async fn produce(&self, node: usize, place: PartitionKey, records: Bytes) -> Result<Offset, Failure> {
-        self.produce_to(node, self.topic_name(place), place.partition, records).await
+    pub async fn produce(&self, node: usize, partition_key: PartitionKey, records: Bytes) -> Result<Offset, Failure> {
+        self.produce_to(node, self.topic_name(partition_key), partition_key.partition, records).await
     }
 
     /// Like `produce`, for any topic.
@@ -120,19 +120,19 @@ impl SimCluster {
     }
 
     /// Reads a partition of one of the run's topics, if this node leads it.
-    pub async fn read(&self, node: usize, place: PartitionKey, from: i64) -> Result<Read, Failure> {
-        self.read_topic(node, self.topic_name(place), place.partition, from).await
+    pub async fn read(&self, node: usize, partition_key: PartitionKey, from: i64) -> Result<Read, Failure> {
+        self.read_topic(node, self.topic_name(partition_key), partition_key.partition, from).await
     }
 
     /// Like `read`, with the leader epoch of the previous record.
     pub async fn read_after(
         &self,
         node: usize,
-        place: PartitionKey,
+        partition_key: PartitionKey,
         from: i64,
         epoch: Option<LeaderEpoch>,
     ) -> Result<Read, Failure> {
-        self.fetch(node, self.topic_name(place), place.partition, from, epoch).await
+        self.fetch(node, self.topic_name(partition_key), partition_key.partition, from, epoch).await
     }
 
     /// Reads a partition of any topic, if this node leads it.

@@ -30,39 +30,49 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 ///
 /// # Errors
 /// The leader did not serve them in time.
-pub fn record(consumer: &BaseConsumer, shared: &Shared, place: PartitionKey, mut offsets: Range<i64>) -> Result<()> {
+pub fn record(
+    consumer: &BaseConsumer,
+    shared: &Shared,
+    partition_key: PartitionKey,
+    mut offsets: Range<i64>,
+) -> Result<()> {
     let mut result = Ok(());
     wait_until(TIMEOUT, || {
-        result = record_from_leader(consumer, shared, place, &mut offsets);
+        result = record_from_leader(consumer, shared, partition_key, &mut offsets);
         result.is_ok()
     });
     result.with_context(|| {
-        format!("cannot read the batch headers of {} partition {}", shared.name(place.topic), place.partition)
+        format!(
+            "cannot read the batch headers of {} partition {}",
+            shared.name(partition_key.topic),
+            partition_key.partition
+        )
     })
 }
 
 fn record_from_leader(
     consumer: &BaseConsumer,
     shared: &Shared,
-    place: PartitionKey,
+    partition_key: PartitionKey,
     offsets: &mut Range<i64>,
 ) -> Result<()> {
-    let topic = shared.name(place.topic);
+    let topic = shared.name(partition_key.topic);
     let metadata = consumer.fetch_metadata(Some(topic), client::REQUEST_TIMEOUT)?;
     let mut partitions = metadata.topics().iter().flat_map(|topic| topic.partitions());
-    let leader = partitions.find(|partition| partition.id() == place.partition).map(|partition| partition.leader());
+    let leader =
+        partitions.find(|partition| partition.id() == partition_key.partition).map(|partition| partition.leader());
     let leader = metadata.brokers().iter().find(|broker| Some(broker.id()) == leader).context("it has no leader")?;
     let mut stream = TcpStream::connect((leader.host(), u16::try_from(leader.port())?))?;
     stream.set_read_timeout(Some(TIMEOUT))?;
     while !offsets.is_empty() {
-        let (records, start) = (fetch(&mut stream, topic, place.partition, offsets.start)?, offsets.start);
+        let (records, start) = (fetch(&mut stream, topic, partition_key.partition, offsets.start)?, offsets.start);
         let mut rest = &records[..];
         // The last batch may be truncated; only its header is needed.
         while let Ok(view) = BatchView::parse(rest) {
             let (id, epoch, sequence) = (view.producer_id().0, view.producer_epoch().0, view.base_sequence());
             let first = ProducerSequence { id, epoch, sequence };
             let (offset, count) = (view.base_offset().0, view.record_count());
-            shared.recorder.record(Event::FinalBatch { place, offset, count, first });
+            shared.recorder.record(Event::FinalBatch { partition_key, offset, count, first });
             offsets.start = offset + i64::from(view.last_offset_delta()) + 1;
             rest = rest.get(LENGTH_END_BYTES + usize::try_from(view.length())?..).unwrap_or_default();
         }

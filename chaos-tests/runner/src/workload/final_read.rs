@@ -18,41 +18,49 @@ const SILENCE_LIMIT: Duration = Duration::from_secs(20);
 pub fn run(shared: &Shared, topic: u16) -> Result<()> {
     let consumer: BaseConsumer = client::reader(&shared.bootstrap).create()?;
     let mut bounds = BTreeMap::new();
-    for place in shared.partition_keys_of(topic) {
-        bounds.insert(place, watermarks(&consumer, shared, place)?);
+    for partition_key in shared.partition_keys_of(topic) {
+        bounds.insert(partition_key, watermarks(&consumer, shared, partition_key)?);
     }
     let mut next: BTreeMap<PartitionKey, i64> =
-        bounds.iter().map(|(place, (log_start_offset, _))| (*place, *log_start_offset)).collect();
+        bounds.iter().map(|(partition_key, (log_start_offset, _))| (*partition_key, *log_start_offset)).collect();
     tail::assign(&consumer, shared, &next)?;
     let mut received_at = Instant::now();
-    while next.iter().any(|(place, next)| *next < bounds[place].1) && received_at.elapsed() < SILENCE_LIMIT {
+    while next.iter().any(|(partition_key, next)| *next < bounds[partition_key].1)
+        && received_at.elapsed() < SILENCE_LIMIT
+    {
         let Some(Ok(message)) = consumer.poll(Duration::from_millis(100)) else { continue };
-        let place = PartitionKey { topic, partition: message.partition() };
+        let partition_key = PartitionKey { topic, partition: message.partition() };
         let offset = message.offset();
         // Producers have stopped, so no record is expected beyond the high watermark.
-        if offset < bounds[&place].1 {
+        if offset < bounds[&partition_key].1 {
             let value = Value::of_payload(message.payload().unwrap_or_default());
-            shared.recorder.record(Event::FinalRecord { place, offset, value });
-            next.insert(place, offset + 1);
+            shared.recorder.record(Event::FinalRecord { partition_key, offset, value });
+            next.insert(partition_key, offset + 1);
             received_at = Instant::now();
         }
     }
-    for (&place, &(log_start_offset, high_watermark)) in &bounds {
-        let read_all = next[&place] >= high_watermark;
-        shared.recorder.record(Event::FinalEnd { place, log_start_offset, high_watermark, read_all });
+    for (&partition_key, &(log_start_offset, high_watermark)) in &bounds {
+        let read_all = next[&partition_key] >= high_watermark;
+        shared.recorder.record(Event::FinalEnd { partition_key, log_start_offset, high_watermark, read_all });
     }
-    bounds
-        .into_iter()
-        .try_for_each(|(place, (start, _))| batches::record(&consumer, shared, place, start..next[&place]))
+    bounds.into_iter().try_for_each(|(partition_key, (start, _))| {
+        batches::record(&consumer, shared, partition_key, start..next[&partition_key])
+    })
 }
 
-fn watermarks(consumer: &BaseConsumer, shared: &Shared, place: PartitionKey) -> Result<(i64, i64)> {
+fn watermarks(consumer: &BaseConsumer, shared: &Shared, partition_key: PartitionKey) -> Result<(i64, i64)> {
     let mut response = None;
     wait_until(SILENCE_LIMIT, || {
-        response = consumer.fetch_watermarks(shared.name(place.topic), place.partition, client::REQUEST_TIMEOUT).ok();
+        response = consumer
+            .fetch_watermarks(shared.name(partition_key.topic), partition_key.partition, client::REQUEST_TIMEOUT)
+            .ok();
         response.is_some()
     });
     response.with_context(|| {
-        format!("cannot query the offsets of {} partition {}", shared.name(place.topic), place.partition)
+        format!(
+            "cannot query the offsets of {} partition {}",
+            shared.name(partition_key.topic),
+            partition_key.partition
+        )
     })
 }

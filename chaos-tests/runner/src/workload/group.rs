@@ -35,11 +35,11 @@ pub fn run_member(shared: &Arc<Shared>, topic: u16, reader: u32, stop: &Stop) ->
     while !stop.is_requested() {
         // The client retries errors such as timeouts or an unavailable coordinator.
         if let Some(Ok(message)) = consumer.poll(POLL) {
-            let place = PartitionKey { topic, partition: message.partition() };
+            let partition_key = PartitionKey { topic, partition: message.partition() };
             let value = Value::of_payload(message.payload().unwrap_or_default());
             let (time_ms, offset) = (shared.recorder.now_ms(), message.offset());
-            shared.recorder.record(Event::Seen { time_ms, reader, place, offset, value });
-            positions.insert(place, offset + 1);
+            shared.recorder.record(Event::Seen { time_ms, reader, partition_key, offset, value });
+            positions.insert(partition_key, offset + 1);
         }
         if Instant::now() >= commit_at {
             commit(&consumer, shared, &mut positions)?;
@@ -63,13 +63,17 @@ fn commit(
     positions: &mut BTreeMap<PartitionKey, i64>,
 ) -> Result<()> {
     let mine: Vec<i32> = consumer.assignment()?.elements().iter().map(|element| element.partition()).collect();
-    positions.retain(|place, _| mine.contains(&place.partition));
+    positions.retain(|partition_key, _| mine.contains(&partition_key.partition));
     if positions.is_empty() || consumer.context().is_committing() {
         return Ok(());
     }
     let mut partition_list = TopicPartitionList::new();
-    for (place, offset) in &*positions {
-        partition_list.add_partition_offset(shared.name(place.topic), place.partition, Offset::Offset(*offset))?;
+    for (partition_key, offset) in &*positions {
+        partition_list.add_partition_offset(
+            shared.name(partition_key.topic),
+            partition_key.partition,
+            Offset::Offset(*offset),
+        )?;
     }
     consumer.context().begin(std::mem::take(positions));
     let committing = Arc::clone(consumer);
@@ -109,20 +113,20 @@ pub fn query_once(shared: &Shared, topic: u16) -> Result<()> {
 
 fn send_request(consumer: &BaseConsumer, shared: &Shared, topic: u16) -> KafkaResult<()> {
     let mut partition_list = TopicPartitionList::new();
-    for place in shared.partition_keys_of(topic) {
-        partition_list.add_partition(shared.name(topic), place.partition);
+    for partition_key in shared.partition_keys_of(topic) {
+        partition_list.add_partition(shared.name(topic), partition_key.partition);
     }
     let start_ms = shared.recorder.now_ms();
     let response = consumer.committed_offsets(partition_list, client::REQUEST_TIMEOUT)?;
     let time_ms = shared.recorder.now_ms();
     for element in response.elements() {
         if element.error().is_ok() {
-            let place = PartitionKey { topic, partition: element.partition() };
+            let partition_key = PartitionKey { topic, partition: element.partition() };
             let offset = match element.offset() {
                 Offset::Offset(offset) => Some(offset),
                 _ => None,
             };
-            shared.recorder.record(Event::CommittedRead { start_ms, time_ms, place, offset });
+            shared.recorder.record(Event::CommittedRead { start_ms, time_ms, partition_key, offset });
         }
     }
     Ok(())
@@ -149,10 +153,12 @@ impl Assignments {
     fn end(&self, result: KafkaResult<()>) {
         let Some((start_ms, offsets)) = self.lock().take() else { return };
         let time_ms = self.shared.recorder.now_ms();
-        for (place, offset) in offsets {
+        for (partition_key, offset) in offsets {
             self.shared.recorder.record(match &result {
-                Ok(()) => Event::CommitAcked { start_ms, time_ms, place, offset },
-                Err(error) => Event::CommitUnknown { start_ms, time_ms, place, offset, error: error.to_string() },
+                Ok(()) => Event::CommitAcked { start_ms, time_ms, partition_key, offset },
+                Err(error) => {
+                    Event::CommitUnknown { start_ms, time_ms, partition_key, offset, error: error.to_string() }
+                }
             });
         }
     }
@@ -176,8 +182,8 @@ impl ConsumerContext for Assignments {
         let Rebalance::Assign(partitions) = rebalance else { return };
         let time_ms = self.shared.recorder.now_ms();
         for element in partitions.elements() {
-            let place = PartitionKey { topic: self.topic, partition: element.partition() };
-            self.shared.recorder.record(Event::Assigned { time_ms, reader: self.reader, place });
+            let partition_key = PartitionKey { topic: self.topic, partition: element.partition() };
+            self.shared.recorder.record(Event::Assigned { time_ms, reader: self.reader, partition_key });
         }
     }
 }

@@ -30,14 +30,14 @@ pub fn run(shared: &Arc<Shared>, topic: u16, producer_id: u32) -> Result<()> {
     };
     let acked = || {
         let covered_count = count(&|event| match event {
-            Event::Acked { place, value, .. } if is_mine(value) => Some(*place),
+            Event::Acked { partition_key, value, .. } if is_mine(value) => Some(*partition_key),
             _ => None,
         });
         covered_count == partition_count
     };
     let seen = || {
         let covered_count = count(&|event| match event {
-            Event::Seen { place, value, .. } if is_mine(value) => Some(*place),
+            Event::Seen { partition_key, value, .. } if is_mine(value) => Some(*partition_key),
             _ => None,
         });
         covered_count == partition_count

@@ -108,15 +108,29 @@ impl ProducerContext for Reports {
     fn delivery(&self, result: &DeliveryResult<'_>, ticket: Box<Ticket>) {
         let (time_ms, sent_ms) = (self.shared.recorder.now_ms(), Some(ticket.sent_ms));
         let value = Value::Sent { producer: self.producer, sequence: ticket.sequence };
-        let place = |message: &BorrowedMessage| PartitionKey { topic: self.topic, partition: message.partition() };
+        let partition_key =
+            |message: &BorrowedMessage| PartitionKey { topic: self.topic, partition: message.partition() };
         self.shared.recorder.record(match result {
             Ok(message) => {
                 let offset = Some(message.offset()).filter(|offset| *offset >= 0);
-                Event::Acked { sent_ms, time_ms, place: place(message), offset, value, by: responding_node(message) }
+                Event::Acked {
+                    sent_ms,
+                    time_ms,
+                    partition_key: partition_key(message),
+                    offset,
+                    value,
+                    by: responding_node(message),
+                }
             }
             Err((error, message)) => {
                 let timed_out = error.rdkafka_error_code() == Some(RDKafkaErrorCode::MessageTimedOut);
-                Event::NotAcked { time_ms, place: place(message), value, error: error.to_string(), timed_out }
+                Event::NotAcked {
+                    time_ms,
+                    partition_key: partition_key(message),
+                    value,
+                    error: error.to_string(),
+                    timed_out,
+                }
             }
         });
     }

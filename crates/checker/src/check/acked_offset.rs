@@ -8,17 +8,17 @@ use crate::text;
 pub fn check(view: &View, findings: &mut Findings) {
     for ack in &view.acks {
         let Some(offset) = ack.offset else { continue };
-        if !view.is_in_final(ack.place, ack.value) {
+        if !view.is_in_final(ack.partition_key, ack.value) {
             continue;
         }
-        let found = view.final_value(ack.place, offset);
+        let found = view.final_value(ack.partition_key, offset);
         if found != Some(ack.value) {
             let text = format!(
                 "{} was acknowledged as offset {offset}, which holds {}",
                 ack.value,
                 text::or(found, "nothing")
             );
-            findings.at("acked_offset", ack.place, text);
+            findings.at("acked_offset", ack.partition_key, text);
         }
     }
 }

@@ -34,9 +34,9 @@ struct OffsetResponse {
 }
 
 pub fn check(view: &View, findings: &mut Findings) {
-    for (place, partition) in collect(view) {
+    for (partition_key, partition) in collect(view) {
         for response in &partition.answers {
-            check_response(findings, place, &partition, response);
+            check_response(findings, partition_key, &partition, response);
         }
         let missed: Vec<i64> =
             (0..partition.greatest_commit).filter(|offset| !partition.delivered.contains(offset)).collect();
@@ -46,12 +46,17 @@ pub fn check(view: &View, findings: &mut Findings) {
                 missed.len(),
                 partition.greatest_commit
             );
-            findings.at("committed_offsets", place, text);
+            findings.at("committed_offsets", partition_key, text);
         }
     }
 }
 
-fn check_response(findings: &mut Findings, place: PartitionKey, partition: &Partition, response: &OffsetResponse) {
+fn check_response(
+    findings: &mut Findings,
+    partition_key: PartitionKey,
+    partition: &Partition,
+    response: &OffsetResponse,
+) {
     let truncated_offsets = partition.truncations.iter().filter(|(time_ms, _)| *time_ms <= response.time_ms).max();
     let binding =
         |time_ms: u64| time_ms < response.start_ms && truncated_offsets.is_none_or(|(at_ms, _)| time_ms > *at_ms);
@@ -68,7 +73,7 @@ fn check_response(findings: &mut Findings, place: PartitionKey, partition: &Part
             text::or(response.offset, "no offset"),
             response.time_ms
         );
-        findings.at("committed_offsets", place, text);
+        findings.at("committed_offsets", partition_key, text);
     }
 }
 
@@ -79,31 +84,32 @@ fn collect(view: &View) -> BTreeMap<PartitionKey, Partition> {
     let mut members = BTreeSet::new();
     for event in &view.history.events {
         match *event {
-            Event::CommitAcked { time_ms, place, offset, .. } => {
-                let partition = partitions.entry(place).or_default();
+            Event::CommitAcked { time_ms, partition_key, offset, .. } => {
+                let partition = partitions.entry(partition_key).or_default();
                 partition.known.push((time_ms, offset));
                 partition.greatest_commit = partition.greatest_commit.max(offset);
             }
-            Event::CommitUnknown { time_ms, place, offset, .. } => {
-                let given_up_ms = partitions.entry(place).or_default().unknown_commits.entry(offset).or_default();
+            Event::CommitUnknown { time_ms, partition_key, offset, .. } => {
+                let given_up_ms =
+                    partitions.entry(partition_key).or_default().unknown_commits.entry(offset).or_default();
                 *given_up_ms = time_ms.max(*given_up_ms);
             }
-            Event::CommittedRead { start_ms, time_ms, place, offset } => {
-                let partition = partitions.entry(place).or_default();
+            Event::CommittedRead { start_ms, time_ms, partition_key, offset } => {
+                let partition = partitions.entry(partition_key).or_default();
                 partition.known.extend(offset.map(|offset| (time_ms, offset)));
                 partition.answers.push(OffsetResponse { start_ms, time_ms, offset, what: "the broker returned" });
             }
-            Event::PulledBack { time_ms, place, offset } => {
-                partitions.entry(place).or_default().truncations.push((time_ms, offset));
+            Event::PulledBack { time_ms, partition_key, offset } => {
+                partitions.entry(partition_key).or_default().truncations.push((time_ms, offset));
             }
-            Event::Assigned { time_ms, reader, place } => {
+            Event::Assigned { time_ms, reader, partition_key } => {
                 members.insert(reader);
-                beginning.insert((reader, place), time_ms);
+                beginning.insert((reader, partition_key), time_ms);
             }
-            Event::Seen { time_ms, reader, place, offset, .. } if members.contains(&reader) => {
-                let partition = partitions.entry(place).or_default();
+            Event::Seen { time_ms, reader, partition_key, offset, .. } if members.contains(&reader) => {
+                let partition = partitions.entry(partition_key).or_default();
                 partition.delivered.insert(offset);
-                if let Some(start_ms) = beginning.remove(&(reader, place)) {
+                if let Some(start_ms) = beginning.remove(&(reader, partition_key)) {
                     let what = "a member started at";
                     partition.answers.push(OffsetResponse { start_ms, time_ms, offset: Some(offset), what });
                 }
@@ -119,7 +125,7 @@ mod tests {
     use crate::check::fixture::{Fixture, MEMBER, SYNC, finds, passes};
     use crate::history::{Event, PartitionKey};
 
-    const PLACE: PartitionKey = PartitionKey { topic: SYNC, partition: 0 };
+    const PARTITION: PartitionKey = PartitionKey { topic: SYNC, partition: 0 };
 
     fn with(events: impl IntoIterator<Item = Event>) -> Fixture {
         let mut fixture = Fixture::clean();
@@ -128,11 +134,11 @@ mod tests {
     }
 
     fn committed(time_ms: u64, offset: i64) -> Event {
-        Event::CommitAcked { start_ms: time_ms - 10, time_ms, place: PLACE, offset }
+        Event::CommitAcked { start_ms: time_ms - 10, time_ms, partition_key: PARTITION, offset }
     }
 
     fn read(time_ms: u64, offset: Option<i64>) -> Event {
-        Event::CommittedRead { start_ms: time_ms - 10, time_ms, place: PLACE, offset }
+        Event::CommittedRead { start_ms: time_ms - 10, time_ms, partition_key: PARTITION, offset }
     }
 
     #[test]
@@ -149,8 +155,8 @@ mod tests {
     #[test]
     fn member_starts_below_committed_offset() {
         let value = Fixture::clean().final_at(SYNC, 0, 150);
-        let assigned = Event::Assigned { time_ms: 20_100, reader: MEMBER, place: PLACE };
-        let seen = Event::Seen { time_ms: 20_200, reader: MEMBER, place: PLACE, offset: 150, value };
+        let assigned = Event::Assigned { time_ms: 20_100, reader: MEMBER, partition_key: PARTITION };
+        let seen = Event::Seen { time_ms: 20_200, reader: MEMBER, partition_key: PARTITION, offset: 150, value };
         finds(&with([committed(20_000, 200), assigned, seen]), "committed_offsets");
     }
 
@@ -165,11 +171,12 @@ mod tests {
     fn overlapping_or_unknown_commits_and_reported_truncations_pass() {
         passes(&with([committed(20_000, 200), read(20_005, Some(120)), read(20_100, Some(201))]));
         let error = "timed out".to_string();
-        let unknown = Event::CommitUnknown { start_ms: 19_000, time_ms: 20_000, place: PLACE, offset: 190, error };
+        let unknown =
+            Event::CommitUnknown { start_ms: 19_000, time_ms: 20_000, partition_key: PARTITION, offset: 190, error };
         passes(&with([unknown.clone(), committed(20_010, 200), read(20_100, Some(190))]));
         // The commit can no longer take effect this much later.
         finds(&with([unknown, committed(40_000, 200), read(40_100, Some(190))]), "committed_offsets");
-        let truncated_offsets = Event::PulledBack { time_ms: 20_050, place: PLACE, offset: 180 };
+        let truncated_offsets = Event::PulledBack { time_ms: 20_050, partition_key: PARTITION, offset: 180 };
         passes(&with([committed(20_000, 200), truncated_offsets, read(20_100, Some(180))]));
     }
 }

@@ -8,20 +8,24 @@ use crate::history::{Event, PartitionKey, Value};
 pub fn check(view: &View, findings: &mut Findings) {
     let sent = sent_per_producer(view);
     for event in &view.history.events {
-        if let &Event::FinalEnd { place, log_start_offset, high_watermark, read_all } = event {
+        if let &Event::FinalEnd { partition_key, log_start_offset, high_watermark, read_all } = event {
             if read_all {
-                check_offsets(view, findings, place, log_start_offset, high_watermark);
+                check_offsets(view, findings, partition_key, log_start_offset, high_watermark);
             } else {
-                findings.at("dense", place, format!("could not be read up to its high watermark {high_watermark}"));
+                findings.at(
+                    "dense",
+                    partition_key,
+                    format!("could not be read up to its high watermark {high_watermark}"),
+                );
             }
         }
     }
-    for (place, records) in &view.finals {
+    for (partition_key, records) in &view.finals {
         for (offset, value) in records {
-            if !was_sent(&sent, *place, *value) {
+            if !was_sent(&sent, *partition_key, *value) {
                 findings.at(
                     "dense",
-                    *place,
+                    *partition_key,
                     format!("offset {offset} holds {value}, which was never sent to this topic"),
                 );
             }
@@ -32,22 +36,30 @@ pub fn check(view: &View, findings: &mut Findings) {
 fn check_offsets(
     view: &View,
     findings: &mut Findings,
-    place: PartitionKey,
+    partition_key: PartitionKey,
     log_start_offset: i64,
     high_watermark: i64,
 ) {
     if log_start_offset != 0 {
-        findings.at("dense", place, format!("starts at offset {log_start_offset}, but no retention was configured"));
+        findings.at(
+            "dense",
+            partition_key,
+            format!("starts at offset {log_start_offset}, but no retention was configured"),
+        );
     }
     let mut expected = log_start_offset;
-    for &(offset, _) in view.finals.get(&place).into_iter().flatten() {
+    for &(offset, _) in view.finals.get(&partition_key).into_iter().flatten() {
         if offset != expected {
-            findings.at("dense", place, format!("expected offset {expected}, read {offset}"));
+            findings.at("dense", partition_key, format!("expected offset {expected}, read {offset}"));
         }
         expected = offset + 1;
     }
     if expected != high_watermark {
-        findings.at("dense", place, format!("ends at offset {expected}, but its high watermark is {high_watermark}"));
+        findings.at(
+            "dense",
+            partition_key,
+            format!("ends at offset {expected}, but its high watermark is {high_watermark}"),
+        );
     }
 }
 
@@ -60,9 +72,11 @@ fn sent_per_producer(view: &View) -> BTreeMap<(u16, u32), u64> {
     ends.collect()
 }
 
-fn was_sent(sent: &BTreeMap<(u16, u32), u64>, place: PartitionKey, value: Value) -> bool {
+fn was_sent(sent: &BTreeMap<(u16, u32), u64>, partition_key: PartitionKey, value: Value) -> bool {
     match value {
-        Value::Sent { producer, sequence } => sent.get(&(place.topic, producer)).is_some_and(|sent| sequence < *sent),
+        Value::Sent { producer, sequence } => {
+            sent.get(&(partition_key.topic, producer)).is_some_and(|sent| sequence < *sent)
+        }
         Value::Foreign { .. } => false,
     }
 }

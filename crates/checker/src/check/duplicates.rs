@@ -27,15 +27,15 @@ pub fn check(view: &View, findings: &mut Findings) {
     let evidence = Evidence::of(view);
     let mut copies: BTreeMap<Value, Vec<Location>> = BTreeMap::new();
     let mut resent: BTreeMap<u16, u64> = BTreeMap::new();
-    for (&place, records) in &view.finals {
+    for (&partition_key, records) in &view.finals {
         for &(offset, value) in records.iter().filter(|(_, value)| matches!(value, Value::Sent { .. })) {
-            let (location, earlier) = ((place, offset), copies.entry(value).or_default());
+            let (location, earlier) = ((partition_key, offset), copies.entry(value).or_default());
             // `dense` reports a repeated offset.
             if earlier.contains(&location) {
                 continue;
             }
             if !earlier.is_empty() {
-                findings.topics[usize::from(place.topic)].duplicates += 1;
+                findings.topics[usize::from(partition_key.topic)].duplicates += 1;
                 match earlier.iter().find(|other| !evidence.is_resend(value, **other, location)) {
                     Some(&other) => {
                         let text = format!(
@@ -43,9 +43,9 @@ pub fn check(view: &View, findings: &mut Findings) {
                             evidence.describe(other),
                             evidence.describe(location)
                         );
-                        findings.at("duplicates", place, text);
+                        findings.at("duplicates", partition_key, text);
                     }
-                    None => *resent.entry(place.topic).or_default() += 1,
+                    None => *resent.entry(partition_key.topic).or_default() += 1,
                 }
             }
             earlier.push(location);
@@ -66,8 +66,8 @@ impl Evidence {
         let mut evidence = Self::default();
         for event in &view.history.events {
             match *event {
-                Event::FinalBatch { place, offset, count, first } => {
-                    evidence.batches.insert((place, offset), (count, first));
+                Event::FinalBatch { partition_key, offset, count, first } => {
+                    evidence.batches.insert((partition_key, offset), (count, first));
                 }
                 Event::Acked { sent_ms, time_ms, value, .. } => {
                     evidence.outstanding_ms.insert(value, (sent_ms.unwrap_or(0), time_ms));
@@ -83,8 +83,9 @@ impl Evidence {
         evidence
     }
 
-    fn identity(&self, (place, offset): Location) -> Option<ProducerSequence> {
-        let (&(_, base_offset), &(count, first)) = self.batches.range((place, 0)..=(place, offset)).next_back()?;
+    fn identity(&self, (partition_key, offset): Location) -> Option<ProducerSequence> {
+        let (&(_, base_offset), &(count, first)) =
+            self.batches.range((partition_key, 0)..=(partition_key, offset)).next_back()?;
         let delta = i32::try_from(offset - base_offset).ok().filter(|delta| *delta < count)?;
         Some(ProducerSequence { sequence: first.sequence.wrapping_add(delta), ..first })
     }
@@ -104,9 +105,9 @@ impl Evidence {
             && next_timeout_ms.is_some_and(|time_ms| *time_ms <= reported_ms)
     }
 
-    fn describe(&self, location @ (place, offset): Location) -> String {
+    fn describe(&self, location @ (partition_key, offset): Location) -> String {
         let identity = self.identity(location).map_or("batch header unknown".to_owned(), |found| found.to_string());
-        format!("offset {offset} of partition {} ({identity})", place.partition)
+        format!("offset {offset} of partition {} ({identity})", partition_key.partition)
     }
 }
 
@@ -116,7 +117,7 @@ mod tests {
     use crate::check::{Verdict, check};
     use crate::history::{Event, PartitionKey, ProducerSequence, Value};
 
-    const PLACE: PartitionKey = PartitionKey { topic: SYNC, partition: 0 };
+    const PARTITION: PartitionKey = PartitionKey { topic: SYNC, partition: 0 };
     /// The record at this offset was sent and acknowledged at [`OUTSTANDING_MS`].
     const OFFSET: i64 = 10;
     const OUTSTANDING_MS: u64 = 160;
@@ -141,7 +142,7 @@ mod tests {
     fn resent(copies: &[(i16, i32)], (producer_offset, timeout_ms): (u32, u64)) -> Fixture {
         let mut fixture = Fixture::clean();
         let batch = |offset, count, (epoch, sequence)| Event::FinalBatch {
-            place: PLACE,
+            partition_key: PARTITION,
             offset,
             count,
             first: ProducerSequence { id: 7, epoch, sequence },
@@ -155,7 +156,7 @@ mod tests {
         let Value::Sent { producer, .. } = value else { unreachable!("the clean history has no foreign value") };
         fixture.history.events.push(Event::NotAcked {
             time_ms: timeout_ms,
-            place: PLACE,
+            partition_key: PARTITION,
             value: Value::Sent { producer: producer + producer_offset, sequence: 1_249 },
             error: "timed out".to_owned(),
             timed_out: true,

@@ -56,8 +56,7 @@ fn quiet_ms(view: &View) -> u64 {
 fn check_topic(view: &View, findings: &mut Findings, topic: usize) {
     let run = &view.history.run;
     let of_topic = &view.history.topics[topic];
-    let is_commit =
-        |event: &Event| matches!(event, Event::CommitAcked { place, .. } if usize::from(place.topic) == topic);
+    let is_commit = |event: &Event| matches!(event, Event::CommitAcked { partition_key, .. } if usize::from(partition_key.topic) == topic);
     if of_topic.has_group && !view.history.events.iter().any(is_commit) {
         findings.inconclusive.push(format!("topic {}: its consumer group has committed nothing", of_topic.name));
     }
@@ -65,7 +64,7 @@ fn check_topic(view: &View, findings: &mut Findings, topic: usize) {
         .acks
         .iter()
         .filter(|ack| {
-            usize::from(ack.place.topic) == topic && (run.load_begin_ms..run.load_end_ms).contains(&ack.time_ms)
+            usize::from(ack.partition_key.topic) == topic && (run.load_begin_ms..run.load_end_ms).contains(&ack.time_ms)
         })
         .map(|ack| ack.time_ms)
         .collect();
@@ -129,7 +128,7 @@ mod tests {
     fn too_few_acknowledgements() {
         let mut fixture = Fixture::clean();
         fixture.history.events.retain(|event| match event {
-            Event::Acked { place, offset: Some(offset), .. } => place.topic != ASYNC || offset % 2 == 0,
+            Event::Acked { partition_key, offset: Some(offset), .. } => partition_key.topic != ASYNC || offset % 2 == 0,
             _ => true,
         });
         let findings = check(&fixture.history);
@@ -142,7 +141,7 @@ mod tests {
         fixture
             .history
             .events
-            .retain(|event| !matches!(event, Event::CommitAcked { place, .. } if place.topic == ASYNC));
+            .retain(|event| !matches!(event, Event::CommitAcked { partition_key, .. } if partition_key.topic == ASYNC));
         assert_eq!(check(&fixture.history).verdict(), Verdict::Inconclusive);
     }
 
@@ -150,7 +149,9 @@ mod tests {
     fn longest_acknowledgement_gap() {
         let mut fixture = Fixture::clean();
         fixture.history.events.retain(|event| match event {
-            Event::Acked { place, time_ms, .. } => place.topic != ASYNC || !(3_000..6_000).contains(time_ms),
+            Event::Acked { partition_key, time_ms, .. } => {
+                partition_key.topic != ASYNC || !(3_000..6_000).contains(time_ms)
+            }
             _ => true,
         });
         let longest = passes(&fixture).topics[usize::from(ASYNC)].longest_no_ack_ms;

@@ -93,29 +93,33 @@ impl Fixture {
         let events = &mut self.history.events;
         let first_producer = 1 + 10 * u32::from(topic);
         for partition in 0..2 {
-            events.push(Event::Assigned { time_ms: 0, reader: MEMBER, place: PartitionKey { topic, partition } });
+            events.push(Event::Assigned {
+                time_ms: 0,
+                reader: MEMBER,
+                partition_key: PartitionKey { topic, partition },
+            });
         }
         for i in 0..RECORD_COUNT {
-            let place = PartitionKey { topic, partition: (i % 2) as i32 };
+            let partition_key = PartitionKey { topic, partition: (i % 2) as i32 };
             let offset = (i / 2) as i64;
             let value = Value::Sent { producer: first_producer + (i / 2 % 2) as u32, sequence: i / 4 * 2 + i % 2 };
             let time_ms = i * 8;
             let (sent_ms, offset_told) = (Some(time_ms), Some(offset));
-            events.push(Event::Acked { sent_ms, time_ms, place, offset: offset_told, value, by: Some(LEADER) });
+            events.push(Event::Acked { sent_ms, time_ms, partition_key, offset: offset_told, value, by: Some(LEADER) });
             for reader in [TAIL, MEMBER] {
-                events.push(Event::Seen { time_ms: time_ms + 5, reader, place, offset, value });
+                events.push(Event::Seen { time_ms: time_ms + 5, reader, partition_key, offset, value });
             }
-            events.push(Event::FinalRecord { place, offset, value });
+            events.push(Event::FinalRecord { partition_key, offset, value });
         }
         for producer in [first_producer, first_producer + 1] {
             events.push(Event::ProducerEnded { topic, producer, sent: RECORD_COUNT });
         }
         for partition in 0..2 {
-            let place = PartitionKey { topic, partition };
+            let partition_key = PartitionKey { topic, partition };
             let high_watermark = (RECORD_COUNT / 2) as i64;
-            events.push(Event::FinalEnd { place, log_start_offset: 0, high_watermark, read_all: true });
-            events.push(Event::CommitAcked { start_ms: 4_000, time_ms: 4_010, place, offset: 100 });
-            events.push(Event::CommittedRead { start_ms: 5_000, time_ms: 5_010, place, offset: Some(100) });
+            events.push(Event::FinalEnd { partition_key, log_start_offset: 0, high_watermark, read_all: true });
+            events.push(Event::CommitAcked { start_ms: 4_000, time_ms: 4_010, partition_key, offset: 100 });
+            events.push(Event::CommittedRead { start_ms: 5_000, time_ms: 5_010, partition_key, offset: Some(100) });
         }
         events.push(Event::Probe { topic, waited_ms: 100, acked: true, seen: true });
     }
@@ -175,15 +179,15 @@ impl Fixture {
     /// The offset after the partition's last record.
     pub fn end(&self, topic: u16, partition: i32) -> i64 {
         let records = self.history.events.iter().filter(
-            |event| matches!(event, Event::FinalRecord { place, .. } if *place == PartitionKey { topic, partition }),
+            |event| matches!(event, Event::FinalRecord { partition_key, .. } if *partition_key == PartitionKey { topic, partition }),
         );
         records.count() as i64
     }
 
     pub fn final_at(&self, topic: u16, partition: i32, offset: i64) -> Value {
         let found = self.history.events.iter().find_map(|event| match *event {
-            Event::FinalRecord { place, offset: at, value }
-                if place == PartitionKey { topic, partition } && at == offset =>
+            Event::FinalRecord { partition_key, offset: at, value }
+                if partition_key == PartitionKey { topic, partition } && at == offset =>
             {
                 Some(value)
             }
@@ -203,12 +207,14 @@ impl Fixture {
 
     /// Removes the last record of partition 0 from the log.
     pub fn lose_last_seen(&mut self, topic: u16) -> Lost {
-        let place = PartitionKey { topic, partition: 0 };
+        let partition_key = PartitionKey { topic, partition: 0 };
         let offset = self.end(topic, 0) - 1;
         self.remove_final(topic, 0, offset);
-        self.set_end(place, offset);
+        self.set_end(partition_key, offset);
         let time_ms = self.history.events.iter().find_map(|event| match *event {
-            Event::Acked { time_ms, place: at, offset: Some(acked), .. } if at == place && acked == offset => {
+            Event::Acked { time_ms, partition_key: at, offset: Some(acked), .. }
+                if at == partition_key && acked == offset =>
+            {
                 Some(time_ms)
             }
             _ => None,
@@ -218,21 +224,21 @@ impl Fixture {
 
     pub fn remove_final(&mut self, topic: u16, partition: i32, offset: i64) {
         self.history.events.retain(|event| {
-            !matches!(event, Event::FinalRecord { place, offset: at, .. }
-                if *place == PartitionKey { topic, partition } && *at == offset)
+            !matches!(event, Event::FinalRecord { partition_key, offset: at, .. }
+                if *partition_key == PartitionKey { topic, partition } && *at == offset)
         });
     }
 
     pub fn repeat_final(&mut self, topic: u16, partition: i32, offset: i64) {
         let value = self.final_at(topic, partition, offset);
-        let place = PartitionKey { topic, partition };
-        self.history.events.push(Event::FinalRecord { place, offset, value });
+        let partition_key = PartitionKey { topic, partition };
+        self.history.events.push(Event::FinalRecord { partition_key, offset, value });
     }
 
     pub fn change_final(&mut self, topic: u16, partition: i32, offset: i64, to: Value) {
         for event in &mut self.history.events {
-            if let Event::FinalRecord { place, offset: at, value } = event
-                && *place == (PartitionKey { topic, partition })
+            if let Event::FinalRecord { partition_key, offset: at, value } = event
+                && *partition_key == (PartitionKey { topic, partition })
                 && *at == offset
             {
                 *value = to;
@@ -248,9 +254,9 @@ impl Fixture {
 
     pub fn append_final(&mut self, topic: u16, partition: i32, value: Value) {
         let offset = self.end(topic, partition);
-        let place = PartitionKey { topic, partition };
-        self.history.events.push(Event::FinalRecord { place, offset, value });
-        self.set_end(place, offset + 1);
+        let partition_key = PartitionKey { topic, partition };
+        self.history.events.push(Event::FinalRecord { partition_key, offset, value });
+        self.set_end(partition_key, offset + 1);
     }
 
     pub fn append_duplicate(&mut self, topic: u16, from: i32, to: i32) {
@@ -266,14 +272,14 @@ impl Fixture {
         self.edit_end(PartitionKey { topic, partition }, |_, _, read_all| *read_all = false);
     }
 
-    fn set_end(&mut self, place: PartitionKey, to: i64) {
-        self.edit_end(place, |_, high_watermark, _| *high_watermark = to);
+    fn set_end(&mut self, partition_key: PartitionKey, to: i64) {
+        self.edit_end(partition_key, |_, high_watermark, _| *high_watermark = to);
     }
 
     fn edit_end(&mut self, at: PartitionKey, edit: impl Fn(&mut i64, &mut i64, &mut bool)) {
         for event in &mut self.history.events {
-            if let Event::FinalEnd { place, log_start_offset, high_watermark, read_all } = event
-                && *place == at
+            if let Event::FinalEnd { partition_key, log_start_offset, high_watermark, read_all } = event
+                && *partition_key == at
             {
                 edit(log_start_offset, high_watermark, read_all);
             }
@@ -292,8 +298,8 @@ impl Fixture {
 
     pub fn swap_two_acked_offsets(&mut self, topic: u16) {
         for event in &mut self.history.events {
-            if let Event::Acked { place, offset: Some(offset), .. } = event
-                && *place == (PartitionKey { topic, partition: 0 })
+            if let Event::Acked { partition_key, offset: Some(offset), .. } = event
+                && *partition_key == (PartitionKey { topic, partition: 0 })
             {
                 *offset = match *offset {
                     3 => 4,
@@ -305,14 +311,14 @@ impl Fixture {
     }
 
     pub fn see(&mut self, topic: u16, partition: i32, offset: i64, value: Value) {
-        let place = PartitionKey { topic, partition };
-        self.history.events.push(Event::Seen { time_ms: 50_000, reader: TAIL, place, offset, value });
+        let partition_key = PartitionKey { topic, partition };
+        self.history.events.push(Event::Seen { time_ms: 50_000, reader: TAIL, partition_key, offset, value });
     }
 
     pub fn unsee(&mut self, by: u32, topic: u16, partition: i32, offset: i64) {
         self.history.events.retain(|event| {
-            !matches!(event, Event::Seen { reader, place, offset: at, .. }
-                if *reader == by && *place == PartitionKey { topic, partition } && *at == offset)
+            !matches!(event, Event::Seen { reader, partition_key, offset: at, .. }
+                if *reader == by && *partition_key == PartitionKey { topic, partition } && *at == offset)
         });
     }
 
@@ -325,8 +331,8 @@ impl Fixture {
         time_ms: u64,
         offset: i64,
     ) {
-        let place = PartitionKey { topic, partition };
-        self.history.events.push(Event::HighWatermark { start_ms, time_ms, source, place, offset });
+        let partition_key = PartitionKey { topic, partition };
+        self.history.events.push(Event::HighWatermark { start_ms, time_ms, source, partition_key, offset });
     }
 }
 

@@ -24,27 +24,27 @@ pub fn check(view: &View, findings: &mut Findings) {
         BTreeMap::new();
     for event in &view.history.events {
         match *event {
-            Event::HighWatermark { start_ms, time_ms, source, place, offset } => {
-                let (known, responses) = sequences.entry((source, place)).or_default();
+            Event::HighWatermark { start_ms, time_ms, source, partition_key, offset } => {
+                let (known, responses) = sequences.entry((source, partition_key)).or_default();
                 known.push(LowerBound { time_ms, offset, how: "was reported" });
                 responses.push(WatermarkResponse { start_ms, offset });
             }
-            Event::Seen { time_ms, place, offset, .. } => {
-                let (known, _) = sequences.entry((WatermarkSource::Leader, place)).or_default();
+            Event::Seen { time_ms, partition_key, offset, .. } => {
+                let (known, _) = sequences.entry((WatermarkSource::Leader, partition_key)).or_default();
                 known.push(LowerBound { time_ms, offset: offset + 1, how: "follows from a read" });
             }
             _ => {}
         }
     }
-    for ((source, place), (known, responses)) in sequences {
-        check_sequence(findings, source, place, known, responses);
+    for ((source, partition_key), (known, responses)) in sequences {
+        check_sequence(findings, source, partition_key, known, responses);
     }
 }
 
 fn check_sequence(
     findings: &mut Findings,
     source: WatermarkSource,
-    place: PartitionKey,
+    partition_key: PartitionKey,
     mut known: Vec<LowerBound>,
     mut responses: Vec<WatermarkResponse>,
 ) {
@@ -63,7 +63,7 @@ fn check_sequence(
                 "{source} returned {offset} for a query at {start_ms} ms, though {} {} at {} ms",
                 before.offset, before.how, before.time_ms
             );
-            findings.at("high_watermark", place, text);
+            findings.at("high_watermark", partition_key, text);
         }
     }
 }

@@ -20,7 +20,7 @@ pub fn check(view: &View, findings: &mut Findings) {
     for (topic, of_topic) in (0u16..).zip(&view.history.topics) {
         for partition in 0..of_topic.partition_count {
             let ended = view.history.events.iter().any(
-                |event| matches!(event, Event::FinalEnd { place, .. } if place.topic == topic && place.partition == partition),
+                |event| matches!(event, Event::FinalEnd { partition_key, .. } if partition_key.topic == topic && partition_key.partition == partition),
             );
             if !ended {
                 findings.of_topic(

@@ -60,9 +60,9 @@ fn reach(fault: Fault) -> Reach {
 
 pub fn check(view: &View, findings: &mut Findings) {
     for ack in &view.acks {
-        let counts = &mut findings.topics[usize::from(ack.place.topic)];
+        let counts = &mut findings.topics[usize::from(ack.partition_key.topic)];
         counts.acked += 1;
-        if view.is_in_final(ack.place, ack.value) {
+        if view.is_in_final(ack.partition_key, ack.value) {
             continue;
         }
         if excused(view, ack) {
@@ -70,7 +70,7 @@ pub fn check(view: &View, findings: &mut Findings) {
             continue;
         }
         counts.lost_violation += 1;
-        let seen = if view.was_seen(ack.place, ack.value) { ", a consumer had seen it" } else { "" };
+        let seen = if view.was_seen(ack.partition_key, ack.value) { ", a consumer had seen it" } else { "" };
         let text = format!(
             "{} was acknowledged at {} ms as offset {} and is lost{seen}; {}",
             ack.value,
@@ -78,17 +78,17 @@ pub fn check(view: &View, findings: &mut Findings) {
             text::or(ack.offset, "unknown"),
             last_fault_of_leader(view, ack)
         );
-        findings.at("lost", ack.place, text);
+        findings.at("lost", ack.partition_key, text);
     }
     for (topic, counts) in findings.topics.iter_mut().enumerate() {
-        let of_topic = view.seen_values.iter().filter(|(place, _)| usize::from(place.topic) == topic);
+        let of_topic = view.seen_values.iter().filter(|(partition_key, _)| usize::from(partition_key.topic) == topic);
         counts.consumed = of_topic.map(|(_, values)| values.len() as u64).sum();
     }
 }
 
 fn excused(view: &View, ack: &Ack) -> bool {
-    view.topic(ack.place).replication == Sync::Async
-        && !view.was_seen(ack.place, ack.value)
+    view.topic(ack.partition_key).replication == Sync::Async
+        && !view.was_seen(ack.partition_key, ack.value)
         && view
             .faults
             .iter()

@@ -91,9 +91,9 @@ impl Findings {
         }
     }
 
-    fn at(&mut self, property: &'static str, place: PartitionKey, text: String) {
-        let text = format!("partition {}: {text}", place.partition);
-        self.violations.push(Violation { property, topic: Some(place.topic), text });
+    fn at(&mut self, property: &'static str, partition_key: PartitionKey, text: String) {
+        let text = format!("partition {}: {text}", partition_key.partition);
+        self.violations.push(Violation { property, topic: Some(partition_key.topic), text });
     }
 
     fn of_topic(&mut self, property: &'static str, topic: u16, text: String) {

@@ -6,7 +6,7 @@ use super::{Findings, View};
 use crate::history::Value;
 
 pub fn check(view: &View, findings: &mut Findings) {
-    for (place, records) in &view.finals {
+    for (partition_key, records) in &view.finals {
         let mut last: BTreeMap<u32, u64> = BTreeMap::new();
         // `duplicates` reports additional copies.
         let mut stored = BTreeSet::new();
@@ -16,7 +16,7 @@ pub fn check(view: &View, findings: &mut Findings) {
                 Some(before) if before > sequence => {
                     let text =
                         format!("producer {producer}: sequence {sequence} at offset {offset} comes after {before}");
-                    findings.at("order", *place, text);
+                    findings.at("order", *partition_key, text);
                 }
                 _ => {}
             }

@@ -11,24 +11,24 @@ pub fn check(view: &View, findings: &mut Findings) {
     let mut next: BTreeMap<(u32, PartitionKey), i64> = BTreeMap::new();
     for event in &view.history.events {
         match event {
-            &Event::Seen { time_ms, reader, place, offset, .. } => {
-                if let Some(expected) = next.insert((reader, place), offset + 1)
+            &Event::Seen { time_ms, reader, partition_key, offset, .. } => {
+                if let Some(expected) = next.insert((reader, partition_key), offset + 1)
                     && expected != offset
                 {
                     let text = format!("reader {reader} received offset {offset} at {time_ms} ms, expected {expected}");
-                    findings.at("read_order", place, text);
+                    findings.at("read_order", partition_key, text);
                 }
             }
-            Event::ReaderReset { time_ms, reader, place, error } => {
-                next.remove(&(*reader, *place));
+            Event::ReaderReset { time_ms, reader, partition_key, error } => {
+                next.remove(&(*reader, *partition_key));
                 findings.at(
                     "read_order",
-                    *place,
+                    *partition_key,
                     format!("reader {reader} lost its position at {time_ms} ms: {error}"),
                 );
             }
-            Event::Assigned { reader, place, .. } => {
-                next.remove(&(*reader, *place));
+            Event::Assigned { reader, partition_key, .. } => {
+                next.remove(&(*reader, *partition_key));
             }
             _ => {}
         }
@@ -58,9 +58,9 @@ mod tests {
     #[test]
     fn a_position_that_does_not_exist() {
         let mut fixture = Fixture::clean();
-        let place = PartitionKey { topic: SYNC, partition: 0 };
+        let partition_key = PartitionKey { topic: SYNC, partition: 0 };
         let error = "offset out of range".to_string();
-        fixture.history.events.push(Event::ReaderReset { time_ms: 9, reader: TAIL, place, error });
+        fixture.history.events.push(Event::ReaderReset { time_ms: 9, reader: TAIL, partition_key, error });
         finds(&fixture, "read_order");
     }
 }

@@ -9,9 +9,9 @@ pub fn check(view: &View, findings: &mut Findings) {
     // Report a record once, even if several readers saw it.
     let mut reported = BTreeSet::new();
     for event in &view.history.events {
-        let &Event::Seen { time_ms, reader, place, offset, value } = event else { continue };
-        let now = view.final_value(place, offset);
-        if now == Some(value) || !reported.insert((place, offset, value)) {
+        let &Event::Seen { time_ms, reader, partition_key, offset, value } = event else { continue };
+        let now = view.final_value(partition_key, offset);
+        if now == Some(value) || !reported.insert((partition_key, offset, value)) {
             continue;
         }
         let became = match now {
@@ -20,7 +20,7 @@ pub fn check(view: &View, findings: &mut Findings) {
         };
         findings.at(
             "stable_reads",
-            place,
+            partition_key,
             format!("reader {reader} saw {value} at {time_ms} ms, offset {offset} {became}"),
         );
     }

@@ -22,7 +22,7 @@ pub struct View<'a> {
 #[derive(Debug, Clone, Copy)]
 pub struct Ack {
     pub time_ms: u64,
-    pub place: PartitionKey,
+    pub partition_key: PartitionKey,
     pub offset: Option<i64>,
     pub value: Value,
     /// The node that sent the acknowledgement.
@@ -56,26 +56,26 @@ impl<'a> View<'a> {
         view
     }
 
-    pub fn topic(&self, place: PartitionKey) -> &Topic {
-        &self.history.topics[usize::from(place.topic)]
+    pub fn topic(&self, partition_key: PartitionKey) -> &Topic {
+        &self.history.topics[usize::from(partition_key.topic)]
     }
 
-    pub fn final_value(&self, place: PartitionKey, offset: i64) -> Option<Value> {
-        self.final_by_offset.get(&place)?.get(&offset).copied()
+    pub fn final_value(&self, partition_key: PartitionKey, offset: i64) -> Option<Value> {
+        self.final_by_offset.get(&partition_key)?.get(&offset).copied()
     }
 
-    pub fn is_in_final(&self, place: PartitionKey, value: Value) -> bool {
-        self.final_values.get(&place).is_some_and(|values| values.contains(&value))
+    pub fn is_in_final(&self, partition_key: PartitionKey, value: Value) -> bool {
+        self.final_values.get(&partition_key).is_some_and(|values| values.contains(&value))
     }
 
-    pub fn was_seen(&self, place: PartitionKey, value: Value) -> bool {
-        self.seen_values.get(&place).is_some_and(|values| values.contains(&value))
+    pub fn was_seen(&self, partition_key: PartitionKey, value: Value) -> bool {
+        self.seen_values.get(&partition_key).is_some_and(|values| values.contains(&value))
     }
 
     fn take(&mut self, event: &Event) {
         match *event {
-            Event::Acked { time_ms, place, offset, value, by, .. } => {
-                self.acks.push(Ack { time_ms, place, offset, value, by });
+            Event::Acked { time_ms, partition_key, offset, value, by, .. } => {
+                self.acks.push(Ack { time_ms, partition_key, offset, value, by });
             }
             Event::FaultBegan { time_ms, round, node, fault, .. } => {
                 self.faults.push(FaultAt { time_ms, round, node, fault, end_ms: None });
@@ -85,13 +85,13 @@ impl<'a> View<'a> {
                     fault.end_ms = Some(time_ms);
                 }
             }
-            Event::FinalRecord { place, offset, value } => {
-                self.finals.entry(place).or_default().push((offset, value));
-                self.final_by_offset.entry(place).or_default().entry(offset).or_insert(value);
-                self.final_values.entry(place).or_default().insert(value);
+            Event::FinalRecord { partition_key, offset, value } => {
+                self.finals.entry(partition_key).or_default().push((offset, value));
+                self.final_by_offset.entry(partition_key).or_default().entry(offset).or_insert(value);
+                self.final_values.entry(partition_key).or_default().insert(value);
             }
-            Event::Seen { place, value, .. } => {
-                self.seen_values.entry(place).or_default().insert(value);
+            Event::Seen { partition_key, value, .. } => {
+                self.seen_values.entry(partition_key).or_default().insert(value);
             }
             _ => {}
         }

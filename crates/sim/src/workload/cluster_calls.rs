@@ -71,7 +71,7 @@ impl Client {
             start_ms,
             time_ms: self.clients.recorder.now_ms(),
             source: WatermarkSource::Leader,
-            place: PartitionKey { topic: TOPIC, partition: partition.cast_signed() },
+            partition_key: PartitionKey { topic: TOPIC, partition: partition.cast_signed() },
             offset,
         });
         Some((TopicPartition { topic, partition }, Offset(offset)))

@@ -12,22 +12,22 @@ use crate::theme::Theme;
 
 /// Follows a partition. Like Kafka clients, it sends the last record's leader epoch so that the leader can report
 /// divergence.
-pub async fn consume(clients: Clients, place: PartitionKey, reader: u32, mut random: Random) {
+pub async fn consume(clients: Clients, partition_key: PartitionKey, reader: u32, mut random: Random) {
     // The first topic keeps everything, so its batches are scattered among dead ones.
-    let mut deletions =
-        (clients.theme == Theme::Deletions && place.topic > 0).then(|| Deletions::new(clients.clone(), place));
+    let mut deletions = (clients.theme == Theme::Deletions && partition_key.topic > 0)
+        .then(|| Deletions::new(clients.clone(), partition_key));
     let Clients { cluster, recorder, phase, .. } = &clients;
-    let is_sync = cluster.topics[usize::from(place.topic)].replication == Sync::Sync;
+    let is_sync = cluster.topics[usize::from(partition_key.topic)].replication == Sync::Sync;
     let mut node = random.below(cluster.nodes.len() as u64) as usize;
     let (mut position, mut epoch) = (0, None);
     let reset = |error: String| {
-        recorder.record(Event::ReaderReset { time_ms: recorder.now_ms(), reader, place, error });
+        recorder.record(Event::ReaderReset { time_ms: recorder.now_ms(), reader, partition_key, error });
     };
     while phase.get() == Phase::Load {
         let start_ms = recorder.now_ms();
-        match cluster.read_after(node, place, position, epoch).await {
+        match cluster.read_after(node, partition_key, position, epoch).await {
             Ok(read) if read.diverging.is_some() => {
-                let text = format!("the log of {place:?} ended before offset {position}: {:?}", read.diverging);
+                let text = format!("the log of {partition_key:?} ended before offset {position}: {:?}", read.diverging);
                 if is_sync {
                     clients.report(text.clone());
                 }
@@ -38,10 +38,10 @@ pub async fn consume(clients: Clients, place: PartitionKey, reader: u32, mut ran
                 // With asynchronous replication, an allowed loss may lower the high watermark.
                 if is_sync {
                     let (time_ms, offset, source) = (recorder.now_ms(), read.high_watermark, WatermarkSource::Leader);
-                    recorder.record(Event::HighWatermark { start_ms, time_ms, source, place, offset });
+                    recorder.record(Event::HighWatermark { start_ms, time_ms, source, partition_key, offset });
                 }
                 for ((offset, value), (_, of_record)) in read.values().zip(&read.records) {
-                    recorder.record(Event::Seen { time_ms: recorder.now_ms(), reader, place, offset, value });
+                    recorder.record(Event::Seen { time_ms: recorder.now_ms(), reader, partition_key, offset, value });
                     if let Some(deletions) = &mut deletions {
                         deletions.read(offset, value);
                     }

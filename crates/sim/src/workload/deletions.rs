@@ -24,18 +24,18 @@ const DELAY_MS_MAX: u64 = 4_000;
 /// Sends delayed messages among the records. They are stored in the range being deleted and become visible at the end
 /// of the log.
 pub async fn delay(clients: Clients, mut random: Random) {
-    let places: Vec<PartitionKey> = super::places(&clients.cluster).collect();
+    let partition_keys: Vec<PartitionKey> = super::partition_keys(&clients.cluster).collect();
     let mut node = 0;
     while clients.phase.get() == Phase::Load {
         clients.rest(random.ms(20..200)).await;
-        let place = places[random.below(places.len() as u64) as usize];
+        let partition_key = partition_keys[random.below(partition_keys.len() as u64) as usize];
         // Each message has its own producer, because they may be reordered.
         let producer = FIRST_DELAYED + u32::try_from(clients.number()).expect("a short run");
         let value = Value::Sent { producer, sequence: 0 };
-        clients.recorder.record(Event::ProducerEnded { topic: place.topic, producer, sent: 1 });
+        clients.recorder.record(Event::ProducerEnded { topic: partition_key.topic, producer, sent: 1 });
         let delivery = Delivery::At(TimestampMs(wall_now().0 + random.below(DELAY_MS_MAX) as i64));
-        let topic = TopicRef::Name(clients.cluster.topic_name(place).to_owned());
-        let message = SendMessage { topic, partition: place.partition, batch: batch(value), delivery };
+        let topic = TopicRef::Name(clients.cluster.topic_name(partition_key).to_owned());
+        let message = SendMessage { topic, partition: partition_key.partition, batch: batch(value), delivery };
         let sent = clients.cluster.attempt(node, |broker| async move {
             broker.deferred().send_messages(vec![message], TIMEOUT).await.remove(0).map(drop)
         });
@@ -45,7 +45,7 @@ pub async fn delay(clients: Clients, mut random: Random) {
         }
         clients.ledger.owe(Obligation::Message, value);
         let (time_ms, by) = (clients.recorder.now_ms(), Some(clients.cluster.nodes[node].id));
-        clients.recorder.record(Event::Acked { sent_ms: None, time_ms, place, offset: None, value, by });
+        clients.recorder.record(Event::Acked { sent_ms: None, time_ms, partition_key, offset: None, value, by });
     }
     // Let a message whose response was lost become visible before the final read.
     sleep(Duration::from_millis(DELAY_MS_MAX) + 2 * clients.skew).await;
@@ -71,7 +71,7 @@ impl Deleted {
 /// Deletes behind one reader of a partition.
 pub struct Deletions {
     clients: Clients,
-    place: PartitionKey,
+    partition_key: PartitionKey,
     read: BTreeMap<i64, Value>,
     /// The committed offset at the previous poll. A member that started there has advanced since.
     committed: i64,
@@ -80,8 +80,8 @@ pub struct Deletions {
 }
 
 impl Deletions {
-    pub fn new(clients: Clients, place: PartitionKey) -> Self {
-        Self { clients, place, read: BTreeMap::new(), committed: 0, next_at: Instant::now() + EVERY, node: 0 }
+    pub fn new(clients: Clients, partition_key: PartitionKey) -> Self {
+        Self { clients, partition_key, read: BTreeMap::new(), committed: 0, next_at: Instant::now() + EVERY, node: 0 }
     }
 
     pub fn read(&mut self, offset: i64, value: Value) {
@@ -94,7 +94,7 @@ impl Deletions {
             return;
         }
         self.next_at = Instant::now() + EVERY;
-        let (topic, partition) = (self.place.topic, self.place.partition);
+        let (topic, partition) = (self.partition_key.topic, self.partition_key.partition);
         let below = position.min(self.committed);
         if let Some(committed) = groups::send_request(&self.clients, &mut self.node, topic, &[partition]).await {
             self.committed = committed[0].unwrap_or(0);
@@ -106,17 +106,17 @@ impl Deletions {
         }
         {
             let mut all = self.clients.deleted.borrow_mut();
-            let deleted = all.entry(self.place).or_default();
+            let deleted = all.entry(self.partition_key).or_default();
             deleted.below = below;
             deleted.records.extend(read);
         }
         let cluster = &self.clients.cluster;
-        let name = TopicRef::Name(cluster.topic_name(self.place).to_owned());
+        let name = TopicRef::Name(cluster.topic_name(self.partition_key).to_owned());
         let delete = move |broker: duolog_broker::Broker| async move {
             broker.partitions().delete_records(name, partition, Some(Offset(below)), TIMEOUT).await
         };
         match cluster.attempt(self.node, delete).await {
-            Ok(_) => self.clients.deleted.borrow_mut().entry(self.place).or_default().done = below,
+            Ok(_) => self.clients.deleted.borrow_mut().entry(self.partition_key).or_default().done = below,
             // The next deletion covers this range too.
             Err(_) => self.node = cluster.after(self.node),
         }

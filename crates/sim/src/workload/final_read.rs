@@ -29,18 +29,18 @@ pub async fn final_read(clients: &Clients) {
     messages::read_back(clients).await;
     groups::query_all(clients).await;
     for (topic, of_topic) in (0_u16..).zip(cluster.topics.iter()) {
-        let places: Vec<PartitionKey> =
+        let partition_keys: Vec<PartitionKey> =
             (0..of_topic.partition_count).map(|partition| PartitionKey { topic, partition }).collect();
         let begun = Instant::now();
         let mut taken = Vec::new();
-        for place in &places {
-            taken.push(probe(cluster, *place).await);
+        for partition_key in &partition_keys {
+            taken.push(probe(cluster, *partition_key).await);
         }
         let mut seen = true;
-        for (place, probe) in places.iter().zip(&taken) {
-            seen &= read_all(clients, *place, *probe).await;
+        for (partition_key, probe) in partition_keys.iter().zip(&taken) {
+            seen &= read_all(clients, *partition_key, *probe).await;
         }
-        let (producer, sent) = (prober(topic), places.len() as u64);
+        let (producer, sent) = (prober(topic), partition_keys.len() as u64);
         recorder.record(Event::ProducerEnded { topic, producer, sent });
         let acked = taken.iter().all(Option::is_some);
         recorder.record(Event::Probe { topic, waited_ms: begun.elapsed().as_millis() as u64, acked, seen });
@@ -97,12 +97,12 @@ fn prober(topic: u16) -> u32 {
 }
 
 /// Produces a probe record and returns its offset. A lost response may duplicate it.
-async fn probe(cluster: &SimCluster, place: PartitionKey) -> Option<i64> {
-    let value = Value::Sent { producer: prober(place.topic), sequence: place.partition as u64 };
+async fn probe(cluster: &SimCluster, partition_key: PartitionKey) -> Option<i64> {
+    let value = Value::Sent { producer: prober(partition_key.topic), sequence: partition_key.partition as u64 };
     let end = Instant::now() + RECOVERY;
     for turn in 0.. {
         let node = turn % cluster.nodes.len();
-        if let Ok(offset) = cluster.produce(node, place, batch(value)).await {
+        if let Ok(offset) = cluster.produce(node, partition_key, batch(value)).await {
             return Some(offset.0);
         }
         if Instant::now() >= end {
@@ -114,16 +114,16 @@ async fn probe(cluster: &SimCluster, place: PartitionKey) -> Option<i64> {
 }
 
 /// Reads an entire partition and returns whether it contains the probe record.
-async fn read_all(clients: &Clients, place: PartitionKey, probe: Option<i64>) -> bool {
+async fn read_all(clients: &Clients, partition_key: PartitionKey, probe: Option<i64>) -> bool {
     let Clients { cluster, recorder, .. } = clients;
-    let deleted = clients.deleted.borrow().get(&place).cloned().unwrap_or_default();
+    let deleted = clients.deleted.borrow().get(&partition_key).cloned().unwrap_or_default();
     let (mut position, mut node, mut seen) = (0, 0, false);
     let end = Instant::now() + RECOVERY;
     while Instant::now() < end {
-        match cluster.read(node, place, position).await {
+        match cluster.read(node, partition_key, position).await {
             Ok(read) => {
                 for (offset, value) in read.values() {
-                    recorder.record(Event::FinalRecord { place, offset, value });
+                    recorder.record(Event::FinalRecord { partition_key, offset, value });
                     seen |= Some(offset) == probe;
                     position = offset + 1;
                 }
@@ -131,7 +131,7 @@ async fn read_all(clients: &Clients, place: PartitionKey, probe: Option<i64>) ->
                 let Read { high_watermark, log_start_offset, .. } = read;
                 if log_start_offset < deleted.done {
                     clients.report(format!(
-                        "{place:?} starts at {log_start_offset}, though everything before {} was deleted",
+                        "{partition_key:?} starts at {log_start_offset}, though everything before {} was deleted",
                         deleted.done
                     ));
                 }
@@ -139,7 +139,7 @@ async fn read_all(clients: &Clients, place: PartitionKey, probe: Option<i64>) ->
                     // The history includes the deliberately deleted records.
                     let (read_all, log_start_offset) =
                         (true, if log_start_offset <= deleted.below { 0 } else { log_start_offset });
-                    recorder.record(Event::FinalEnd { place, log_start_offset, high_watermark, read_all });
+                    recorder.record(Event::FinalEnd { partition_key, log_start_offset, high_watermark, read_all });
                     return seen;
                 }
             }
@@ -147,7 +147,7 @@ async fn read_all(clients: &Clients, place: PartitionKey, probe: Option<i64>) ->
                 if position == 0 && start <= deleted.below =>
             {
                 for (offset, value) in deleted.before(start) {
-                    recorder.record(Event::FinalRecord { place, offset, value });
+                    recorder.record(Event::FinalRecord { partition_key, offset, value });
                 }
                 position = start;
             }

@@ -147,8 +147,8 @@ impl Member {
         let partitions: Vec<i32> =
             assignment.chunks_exact(4).map(|bytes| i32::from_le_bytes(bytes.try_into().expect("four bytes"))).collect();
         for partition in &partitions {
-            let place = PartitionKey { topic: self.topic, partition: *partition };
-            recorder.record(Event::Assigned { time_ms: recorder.now_ms(), reader: self.reader, place });
+            let partition_key = PartitionKey { topic: self.topic, partition: *partition };
+            recorder.record(Event::Assigned { time_ms: recorder.now_ms(), reader: self.reader, partition_key });
         }
         self.find_positions(partitions).await
     }
@@ -231,10 +231,10 @@ impl Member {
 
     /// Checks that no other member owns the partition in this generation.
     fn own(&self, partition: i32) {
-        let place = PartitionKey { topic: self.topic, partition };
-        let before = self.clients.owners.borrow_mut().insert((place, self.generation), self.reader);
+        let partition_key = PartitionKey { topic: self.topic, partition };
+        let before = self.clients.owners.borrow_mut().insert((partition_key, self.generation), self.reader);
         if before.is_some_and(|other| other != self.reader) {
-            self.clients.report(format!("{place:?} has two owners in generation {}", self.generation));
+            self.clients.report(format!("{partition_key:?} has two owners in generation {}", self.generation));
         }
     }
 
@@ -261,13 +261,13 @@ impl Member {
             }
             for (partition, position) in &mut self.positions {
                 let node = nodes.entry(*partition).or_insert(0);
-                let place = PartitionKey { topic: self.topic, partition: *partition };
-                match self.clients.cluster.read(*node, place, position.next).await {
+                let partition_key = PartitionKey { topic: self.topic, partition: *partition };
+                match self.clients.cluster.read(*node, partition_key, position.next).await {
                     Ok(read) => {
                         let recorder = &self.clients.recorder;
                         for ((offset, value), (_, epoch)) in read.values().zip(&read.records) {
                             let (time_ms, reader) = (recorder.now_ms(), self.reader);
-                            recorder.record(Event::Seen { time_ms, reader, place, offset, value });
+                            recorder.record(Event::Seen { time_ms, reader, partition_key, offset, value });
                             self.clients.ledger.pay(Obligation::Message, value);
                             *position = Position { next: offset + 1, epoch: Some(*epoch), is_committed: false };
                         }
@@ -331,10 +331,10 @@ impl Member {
         let responses = responses.await;
         let time_ms = recorder.now_ms();
         for (partition, offset) in offsets {
-            let place = PartitionKey { topic: self.topic, partition };
+            let partition_key = PartitionKey { topic: self.topic, partition };
             match &responses {
                 Ok(_) => {
-                    recorder.record(Event::CommitAcked { start_ms, time_ms, place, offset });
+                    recorder.record(Event::CommitAcked { start_ms, time_ms, partition_key, offset });
                     if let Some(position) = self.positions.get_mut(&partition) {
                         position.is_committed = position.next == offset;
                     }
@@ -342,7 +342,7 @@ impl Member {
                 Err(Failure::Final(_)) => {}
                 Err(failure) => {
                     let error = format!("{failure:?}");
-                    recorder.record(Event::CommitUnknown { start_ms, time_ms, place, offset, error });
+                    recorder.record(Event::CommitUnknown { start_ms, time_ms, partition_key, offset, error });
                 }
             }
         }
@@ -392,8 +392,8 @@ pub(super) async fn send_request(
     let offsets: Vec<Option<i64>> =
         response.into_iter().map(|found| found.committed.map(|committed| committed.offset.0)).collect();
     for (partition, offset) in partitions.iter().zip(&offsets) {
-        let place = PartitionKey { topic, partition: *partition };
-        recorder.record(Event::CommittedRead { start_ms, time_ms, place, offset: *offset });
+        let partition_key = PartitionKey { topic, partition: *partition };
+        recorder.record(Event::CommittedRead { start_ms, time_ms, partition_key, offset: *offset });
     }
     Some(offsets)
 }
@@ -428,13 +428,14 @@ pub async fn query_all(clients: &Clients) {
 /// Waits until each group has consumed and committed everything. Producers have stopped and members are running.
 pub async fn drain(clients: &Clients) {
     let end = Instant::now() + super::RECOVERY;
-    for place in super::places(&clients.cluster) {
+    for partition_key in super::partition_keys(&clients.cluster) {
         let (mut coordinator, mut leader) = (0, 0);
         loop {
-            let committed = send_request(clients, &mut coordinator, place.topic, &[place.partition]).await;
+            let committed =
+                send_request(clients, &mut coordinator, partition_key.topic, &[partition_key.partition]).await;
             let committed = committed.map(|committed| committed[0].unwrap_or(0));
             let read = match committed {
-                Some(committed) => clients.cluster.read(leader, place, committed).await.ok(),
+                Some(committed) => clients.cluster.read(leader, partition_key, committed).await.ok(),
                 None => None,
             };
             match read {
@@ -443,7 +444,10 @@ pub async fn drain(clients: &Clients) {
                 None => leader = clients.cluster.after(leader),
             }
             if Instant::now() >= end {
-                clients.report(format!("{} is stuck at {committed:?} of {place:?}", group_of(place.topic).0));
+                clients.report(format!(
+                    "{} is stuck at {committed:?} of {partition_key:?}",
+                    group_of(partition_key.topic).0
+                ));
                 return;
             }
             sleep(COMMIT_EVERY).await;

@@ -146,9 +146,9 @@ impl Clients {
 /// Runs all clients until the run is over.
 pub async fn run(clients: Clients, mut random: Random) -> turmoil::Result {
     let mut tasks: Vec<JoinHandle<()>> = Vec::new();
-    for (place, number) in places(&clients.cluster).zip(0_u32..) {
-        tasks.push(spawn_local(producers::produce(clients.clone(), place, number, random.fork())));
-        tasks.push(spawn_local(consumers::consume(clients.clone(), place, number, random.fork())));
+    for (partition_key, number) in partition_keys(&clients.cluster).zip(0_u32..) {
+        tasks.push(spawn_local(producers::produce(clients.clone(), partition_key, number, random.fork())));
+        tasks.push(spawn_local(consumers::consume(clients.clone(), partition_key, number, random.fork())));
     }
     for topic in 0..clients.cluster.topics.len() as u16 {
         tasks.extend(groups::spawn(&clients, topic, &mut random));
@@ -175,7 +175,7 @@ pub async fn run(clients: Clients, mut random: Random) -> turmoil::Result {
 }
 
 /// The partitions of the topics of all modes, in the order of their producers.
-pub fn places(cluster: &SimCluster) -> impl Iterator<Item = PartitionKey> + use<'_> {
+pub fn partition_keys(cluster: &SimCluster) -> impl Iterator<Item = PartitionKey> + use<'_> {
     let topics = (0_u16..).zip(cluster.topics.iter());
     topics.flat_map(|(topic, of)| (0..of.partition_count).map(move |partition| PartitionKey { topic, partition }))
 }

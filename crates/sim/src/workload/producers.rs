@@ -52,7 +52,7 @@ struct Identity {
 
 struct Producer {
     clients: Clients,
-    place: PartitionKey,
+    partition_key: PartitionKey,
     /// The producer's number in the history, not its producer id.
     number: u32,
     /// The presumed leader.
@@ -86,12 +86,13 @@ struct InFlight {
 struct Ended;
 
 /// Sends records to one partition until the load ends, retrying each until it is acknowledged.
-pub async fn produce(clients: Clients, place: PartitionKey, number: u32, mut random: Random) {
+pub async fn produce(clients: Clients, partition_key: PartitionKey, number: u32, mut random: Random) {
     let node = random.below(clients.cluster.nodes.len() as u64) as usize;
     let in_flight_max = 1 + random.below(IN_FLIGHT_MAX) as usize;
     let (identity, in_flight) = (None, VecDeque::new());
     let is_eager = random.one_in(2);
-    let mut producer = Producer { clients, place, number, node, identity, sent: 0, in_flight, in_flight_max, is_eager };
+    let mut producer =
+        Producer { clients, partition_key, number, node, identity, sent: 0, in_flight, in_flight_max, is_eager };
     // A producer that fails has recorded the reason.
     let _ = producer.run(&mut random).await;
     producer.record_end();
@@ -182,7 +183,7 @@ impl Producer {
     }
 
     fn begin(&self, batch: Batch, is_first: bool) -> InFlight {
-        let response = spawn_local(attempt(self.clients.clone(), self.node, self.place, batch.clone()));
+        let response = spawn_local(attempt(self.clients.clone(), self.node, self.partition_key, batch.clone()));
         InFlight { batch, node: self.node, is_first, response }
     }
 
@@ -229,7 +230,7 @@ impl Producer {
             Err(Failure::Final(BrokerError::OutOfOrderSequence { .. })) if !is_first => Ok(Some((batch, node))),
             Err(Failure::Final(error)) => {
                 let (time_ms, error) = (self.clients.recorder.now_ms(), error.to_string());
-                let (topic, producer) = (self.place.topic, self.number);
+                let (topic, producer) = (self.partition_key.topic, self.number);
                 self.clients.recorder.record(Event::ProducerDied { time_ms, topic, producer, error });
                 Err(Ended)
             }
@@ -242,25 +243,31 @@ impl Producer {
         let left = failed.iter().chain(self.in_flight.iter().map(|in_flight| &in_flight.batch));
         for &value in left.flat_map(|batch| &batch.values) {
             let (time_ms, error) = (recorder.now_ms(), "given up".to_owned());
-            recorder.record(Event::NotAcked { time_ms, place: self.place, value, error, timed_out: false });
+            recorder.record(Event::NotAcked {
+                time_ms,
+                partition_key: self.partition_key,
+                value,
+                error,
+                timed_out: false,
+            });
         }
     }
 
     fn record_end(&self) {
-        let (topic, producer, sent) = (self.place.topic, self.number, self.sent);
+        let (topic, producer, sent) = (self.partition_key.topic, self.number, self.sent);
         self.clients.recorder.record(Event::ProducerEnded { topic, producer, sent });
     }
 }
 
 /// Sends a batch once. Records the acknowledgement immediately, because a loss may occur before the producer handles
 /// it.
-async fn attempt(clients: Clients, node: usize, place: PartitionKey, batch: Batch) -> Result<(), Failure> {
+async fn attempt(clients: Clients, node: usize, partition_key: PartitionKey, batch: Batch) -> Result<(), Failure> {
     let Clients { cluster, recorder, .. } = &clients;
-    let Offset(base) = cluster.produce(node, place, batch.records).await?;
+    let Offset(base) = cluster.produce(node, partition_key, batch.records).await?;
     let (by, time_ms) = (Some(cluster.nodes[node].id), recorder.now_ms());
     for (value, number) in batch.values.into_iter().zip(0..) {
         let offset = Some(base + number);
-        recorder.record(Event::Acked { sent_ms: None, time_ms, place, offset, value, by });
+        recorder.record(Event::Acked { sent_ms: None, time_ms, partition_key, offset, value, by });
     }
     Ok(())
 }

@@ -212,8 +212,9 @@ impl World {
     /// Checks that, soon after the last fault, every partition accepts records again.
     fn check_progress(&mut self) -> turmoil::Result {
         let recorder = self.clients.recorder.clone();
-        let places: BTreeMap<u32, PartitionKey> = (0..).zip(workload::places(&self.clients.cluster)).collect();
-        let (mut waiting, mut looked_at) = (places, recorder.len());
+        let partition_keys: BTreeMap<u32, PartitionKey> =
+            (0..).zip(workload::partition_keys(&self.clients.cluster)).collect();
+        let (mut waiting, mut looked_at) = (partition_keys, recorder.len());
         let end = self.sim.elapsed() + PROGRESS_MAX;
         while !waiting.is_empty() && self.sim.elapsed() < end {
             self.for_time(Duration::from_millis(200))?;
@@ -234,8 +235,9 @@ impl World {
                 }
             }
         });
-        let late =
-            waiting.values().map(|place| format!("{place:?} takes no record {PROGRESS_MAX:?} after the last fault"));
+        let late = waiting
+            .values()
+            .map(|partition_key| format!("{partition_key:?} takes no record {PROGRESS_MAX:?} after the last fault"));
         self.broken.extend(late);
         // Without a leader, the remaining phases would wait forever.
         if waiting.is_empty() { Ok(()) } else { Err("the cluster does not go on".into()) }

@@ -45,7 +45,7 @@ impl Timeline {
         }
         for event in &history.events {
             match event {
-                Event::Acked { sent_ms, time_ms, place: PartitionKey { topic, .. }, .. } => {
+                Event::Acked { sent_ms, time_ms, partition_key: PartitionKey { topic, .. }, .. } => {
                     let took = sent_ms.map(|sent_ms| time_ms.saturating_sub(sent_ms));
                     acks.entry(history.topics[usize::from(*topic)].mode()).or_default().push((*time_ms, took));
                 }
@@ -132,7 +132,9 @@ mod tests {
     fn gap_bounds_and_fault_duration_are_computed() {
         let mut fixture = Fixture::clean();
         fixture.history.events.retain(|event| match event {
-            Event::Acked { place, time_ms, .. } => place.topic != ASYNC || !(3_000..6_000).contains(time_ms),
+            Event::Acked { partition_key, time_ms, .. } => {
+                partition_key.topic != ASYNC || !(3_000..6_000).contains(time_ms)
+            }
             _ => true,
         });
         let timeline = Timeline::new(&fixture.history);

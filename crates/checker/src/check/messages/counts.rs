@@ -98,11 +98,11 @@ fn count_remoting(view: &MessageView, topic: u16, counts: &mut MessageCounts) {
     }
     for event in &view.remoting {
         match **event {
-            RemotingEvent::Locked { place, is_granted, .. } if place.topic == topic => {
+            RemotingEvent::Locked { partition_key, is_granted, .. } if partition_key.topic == topic => {
                 counts.locks_granted += u64::from(is_granted);
                 counts.locks_refused += u64::from(!is_granted);
             }
-            RemotingEvent::Committed { place, outcome: Outcome::Ok, .. } if place.topic == topic => {
+            RemotingEvent::Committed { partition_key, outcome: Outcome::Ok, .. } if partition_key.topic == topic => {
                 counts.offset_commits += 1;
             }
             RemotingEvent::SentBack { spot, outcome: Outcome::Ok, .. } if spot.topic == topic => counts.sent_back += 1,

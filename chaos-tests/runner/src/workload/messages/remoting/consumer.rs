@@ -52,7 +52,7 @@ struct Consumer {
 }
 
 pub async fn run(context: Arc<Context>, queue: Queue, reader: u32, greatest_commit: Arc<AtomicI64>) {
-    let client = Client::new(&context, &context.topic(queue.place.topic).name, queue);
+    let client = Client::new(&context, &context.topic(queue.partition_key.topic).name, queue);
     let mut consumer = Consumer { context, client, queue, reader, greatest_commit, former_ids: VecDeque::new() };
     while consumer.take_turn().await.is_some() {
         // The other consumer asks for the lock in this time.
@@ -80,7 +80,11 @@ impl Consumer {
             sleep(INTERVAL).await;
         }
         self.lock(id).await?;
-        self.record(RemotingEvent::Unlocking { time_ms: self.context.now_ms(), place: self.queue.place, client: id });
+        self.record(RemotingEvent::Unlocking {
+            time_ms: self.context.now_ms(),
+            partition_key: self.queue.partition_key,
+            client: id,
+        });
         self.call_until_response(self.lock_request(UNLOCK_BATCH_MQ, id)).await?;
         self.former_ids.make_contiguous().sort_unstable_by(|a, b| b.cmp(a));
         self.former_ids.push_front(id);
@@ -92,8 +96,8 @@ impl Consumer {
     async fn lock(&mut self, client: u64) -> Option<bool> {
         let (start_ms, response) = self.call_until_response(self.lock_request(LOCK_BATCH_MQ, client)).await?;
         let is_granted = response.json()["lockOKMQSet"].as_array().is_some_and(|queues| !queues.is_empty());
-        let (time_ms, place) = (self.context.now_ms(), self.queue.place);
-        self.record(RemotingEvent::Locked { start_ms, time_ms, place, client, is_granted });
+        let (time_ms, partition_key) = (self.context.now_ms(), self.queue.partition_key);
+        self.record(RemotingEvent::Locked { start_ms, time_ms, partition_key, client, is_granted });
         Some(is_granted)
     }
 
@@ -102,14 +106,14 @@ impl Consumer {
         let request = self.offset_request(QUERY_CONSUMER_OFFSET).with("setZeroIfNotFound", false);
         let (start_ms, response) = self.call_until_response(request).await?;
         let offset = (response.code == SUCCESS).then(|| number(&response, "offset"));
-        let (time_ms, reader, place) = (self.context.now_ms(), self.reader, self.queue.place);
-        self.record(RemotingEvent::Resumed { start_ms, time_ms, reader, place, offset });
+        let (time_ms, reader, partition_key) = (self.context.now_ms(), self.reader, self.queue.partition_key);
+        self.record(RemotingEvent::Resumed { start_ms, time_ms, reader, partition_key, offset });
         Some(offset.unwrap_or(0))
     }
 
     /// Consumes the messages of one pull, and returns the offset of the next.
     async fn pull(&mut self, offset: i64) -> Option<i64> {
-        let PartitionKey { topic, partition } = self.queue.place;
+        let PartitionKey { topic, partition } = self.queue.partition_key;
         let of_topic = self.context.topic(topic);
         let request = pull_request(&of_topic.group, &of_topic.name, offset).with("queueId", self.queue.id);
         let (_, response) = self.call_until_response(request).await?;
@@ -150,8 +154,9 @@ impl Consumer {
         loop {
             let start_ms = self.context.now_ms();
             let response = self.call(&request).await?;
-            let (time_ms, place, outcome) = (self.context.now_ms(), self.queue.place, outcome(&response));
-            self.record(RemotingEvent::Committed { start_ms, time_ms, place, offset, outcome });
+            let (time_ms, partition_key, outcome) =
+                (self.context.now_ms(), self.queue.partition_key, outcome(&response));
+            self.record(RemotingEvent::Committed { start_ms, time_ms, partition_key, offset, outcome });
             if response.is_ok() {
                 return Some(());
             }
@@ -177,7 +182,7 @@ impl Consumer {
     }
 
     fn lock_request(&self, code: i32, client: u64) -> Frame {
-        let topic = self.context.topic(self.queue.place.topic);
+        let topic = self.context.topic(self.queue.partition_key.topic);
         let body = json!({
             "consumerGroup": topic.group,
             "clientId": format!("consumer-{client}"),
@@ -187,7 +192,7 @@ impl Consumer {
     }
 
     fn offset_request(&self, code: i32) -> Frame {
-        let topic = self.context.topic(self.queue.place.topic);
+        let topic = self.context.topic(self.queue.partition_key.topic);
         Frame::new(code, &[])
             .with("consumerGroup", &topic.group)
             .with("topic", &topic.name)
@@ -201,7 +206,7 @@ impl Consumer {
 
 /// Reads the retry queue on the broker of `queue` until the run is over.
 pub async fn read_retries(context: Arc<Context>, queue: Queue) {
-    let topic = queue.place.topic;
+    let topic = queue.partition_key.topic;
     let group = &context.topic(topic).group;
     let retry_topic = format!("%RETRY%{group}");
     let (mut client, mut next) = (Client::new(&context, &retry_topic, queue), 0);

@@ -26,7 +26,7 @@ pub struct Brokers {
 /// A partition as the remoting protocol addresses it.
 #[derive(Clone, Copy)]
 struct Queue {
-    place: PartitionKey,
+    partition_key: PartitionKey,
     broker_group: u16,
     /// Its position among the topic's partitions in that broker group.
     id: usize,
@@ -42,7 +42,7 @@ pub(super) fn spawn(context: &Arc<Context>, topic: u16, producers: &mut JoinSet<
     let groups = &context.brokers.groups;
     for (at, &broker_group) in groups.iter().enumerate() {
         let id = groups[..at].iter().filter(|group| **group == broker_group).count();
-        let queue = Queue { place: PartitionKey { topic, partition: at as i32 }, broker_group, id };
+        let queue = Queue { partition_key: PartitionKey { topic, partition: at as i32 }, broker_group, id };
         producers.spawn(producer::send_ordered(Arc::clone(context), queue));
         let greatest_commit = Arc::new(AtomicI64::new(0));
         for reader in 0..CONSUMERS_PER_TOPIC as u32 {

@@ -25,8 +25,8 @@ const HALVES_PER_SECOND: u64 = 1;
 
 /// Each message is retried until it is acknowledged or the load ends, so the order is known.
 pub async fn send_ordered(context: Arc<Context>, queue: Queue) {
-    let mut client = Client::new(&context, &context.topic(queue.place.topic).name, queue);
-    let order = queue.place.partition.cast_unsigned();
+    let mut client = Client::new(&context, &context.topic(queue.partition_key.topic).name, queue);
+    let order = queue.partition_key.partition.cast_unsigned();
     let (mut pace, mut sequence) = (pace(&context, ORDERED_PER_SECOND), 0);
     while goes_on(&context) {
         pace.tick().await;
@@ -40,23 +40,23 @@ pub async fn send_ordered(context: Arc<Context>, queue: Queue) {
 
 /// Nobody responds to transaction checks, so a half message whose send failed must stay invisible.
 pub async fn send_halves(context: Arc<Context>, queue: Queue) {
-    let mut client = Client::new(&context, &context.topic(queue.place.topic).name, queue);
+    let mut client = Client::new(&context, &context.topic(queue.partition_key.topic).name, queue);
     let (mut pace, mut sequence) = (pace(&context, HALVES_PER_SECOND), 0);
     while goes_on(&context) {
         pace.tick().await;
-        let value = Value::Sent { producer: 61_000 + queue.place.partition.cast_unsigned(), sequence };
+        let value = Value::Sent { producer: 61_000 + queue.partition_key.partition.cast_unsigned(), sequence };
         sequence += 1;
         let (end, _) = decisions::decided(value);
         if let Some(response) = send(&context, &mut client, queue, value, Form::Half { end, checked: false }).await {
             context.ledger.owe(Obligation::End, value);
-            finish(&context, &mut client, queue.place.topic, value, end, &response).await;
+            finish(&context, &mut client, queue.partition_key.topic, value, end, &response).await;
         }
     }
 }
 
 /// One attempt. Returns the acknowledgement.
 async fn send(context: &Context, client: &mut Client, queue: Queue, value: Value, form: Form) -> Option<Frame> {
-    let (topic, is_half) = (queue.place.topic, matches!(form, Form::Half { .. }));
+    let (topic, is_half) = (queue.partition_key.topic, matches!(form, Form::Half { .. }));
     let properties = codec::properties(value) + if is_half { "TRAN_MSG\u{1}true\u{2}" } else { "" };
     let born_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
     let request = Frame { body: value.payload(), ..Frame::send(&context.topic(topic).name, "") };

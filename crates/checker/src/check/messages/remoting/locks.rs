@@ -27,16 +27,16 @@ struct Hold {
 }
 
 pub fn check(view: &MessageView, findings: &mut Findings) {
-    for (place, mut holds) in holds(view) {
+    for (partition_key, mut holds) in holds(view) {
         holds.sort_unstable();
         for (at, first) in holds.iter().enumerate() {
             let mut overlapping = holds[at + 1..].iter().take_while(|later| later.from_ms < first.until_ms);
             if let Some(second) = overlapping.find(|later| later.client != first.client) {
                 let text = format!(
                     "partition {}: client {} got the lock at {} ms, while client {} held it from {} to {} ms",
-                    place.partition, second.client, second.from_ms, first.client, first.from_ms, first.until_ms
+                    partition_key.partition, second.client, second.from_ms, first.client, first.from_ms, first.until_ms
                 );
-                findings.of_message("queue_locks", view, place.topic, text);
+                findings.of_message("queue_locks", view, partition_key.topic, text);
             }
         }
     }
@@ -45,16 +45,17 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
 fn holds(view: &MessageView) -> BTreeMap<PartitionKey, Vec<Hold>> {
     let mut unlocks: BTreeMap<(PartitionKey, u64), u64> = BTreeMap::new();
     for event in &view.remoting {
-        if let RemotingEvent::Unlocking { time_ms, place, client } = **event {
-            unlocks.entry((place, client)).or_insert(time_ms);
+        if let RemotingEvent::Unlocking { time_ms, partition_key, client } = **event {
+            unlocks.entry((partition_key, client)).or_insert(time_ms);
         }
     }
     let mut holds: BTreeMap<PartitionKey, Vec<Hold>> = BTreeMap::new();
     for event in &view.remoting {
-        if let RemotingEvent::Locked { start_ms, time_ms, place, client, is_granted: true } = **event {
-            let until_ms = unlocks.get(&(place, client)).copied().unwrap_or(u64::MAX).min(start_ms + TRUSTED_MS);
+        if let RemotingEvent::Locked { start_ms, time_ms, partition_key, client, is_granted: true } = **event {
+            let until_ms =
+                unlocks.get(&(partition_key, client)).copied().unwrap_or(u64::MAX).min(start_ms + TRUSTED_MS);
             if time_ms <= until_ms {
-                holds.entry(place).or_default().push(Hold { from_ms: time_ms, until_ms, client });
+                holds.entry(partition_key).or_default().push(Hold { from_ms: time_ms, until_ms, client });
             }
         }
     }
@@ -63,7 +64,7 @@ fn holds(view: &MessageView) -> BTreeMap<PartitionKey, Vec<Hold>> {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::fixture::remoting::PLACE;
+    use crate::check::fixture::remoting::PARTITION;
     use crate::check::fixture::{Fixture, finds, passes};
     use crate::history::remoting::RemotingEvent;
 
@@ -74,11 +75,11 @@ mod tests {
     }
 
     fn granted(client: u64, start_ms: u64, time_ms: u64) -> RemotingEvent {
-        RemotingEvent::Locked { start_ms, time_ms, place: PLACE, client, is_granted: true }
+        RemotingEvent::Locked { start_ms, time_ms, partition_key: PARTITION, client, is_granted: true }
     }
 
     fn unlocking(client: u64, time_ms: u64) -> RemotingEvent {
-        RemotingEvent::Unlocking { time_ms, place: PLACE, client }
+        RemotingEvent::Unlocking { time_ms, partition_key: PARTITION, client }
     }
 
     #[test]

@@ -38,19 +38,19 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
 
 fn as_member(event: &RemotingEvent) -> Vec<Event> {
     match *event {
-        RemotingEvent::Resumed { start_ms, time_ms, reader, place, offset } => vec![
-            Event::Assigned { time_ms: start_ms, reader, place },
-            Event::CommittedRead { start_ms, time_ms, place, offset },
+        RemotingEvent::Resumed { start_ms, time_ms, reader, partition_key, offset } => vec![
+            Event::Assigned { time_ms: start_ms, reader, partition_key },
+            Event::CommittedRead { start_ms, time_ms, partition_key, offset },
         ],
         RemotingEvent::Pulled { time_ms, reader, spot, value } => {
-            let place = PartitionKey { topic: spot.topic, partition: spot.partition };
-            vec![Event::Seen { time_ms, reader, place, offset: spot.offset, value }]
+            let partition_key = PartitionKey { topic: spot.topic, partition: spot.partition };
+            vec![Event::Seen { time_ms, reader, partition_key, offset: spot.offset, value }]
         }
-        RemotingEvent::Committed { start_ms, time_ms, place, offset, outcome: Outcome::Ok } => {
-            vec![Event::CommitAcked { start_ms, time_ms, place, offset }]
+        RemotingEvent::Committed { start_ms, time_ms, partition_key, offset, outcome: Outcome::Ok } => {
+            vec![Event::CommitAcked { start_ms, time_ms, partition_key, offset }]
         }
-        RemotingEvent::Committed { start_ms, time_ms, place, offset, outcome: Outcome::Open(ref error) } => {
-            vec![Event::CommitUnknown { start_ms, time_ms, place, offset, error: error.clone() }]
+        RemotingEvent::Committed { start_ms, time_ms, partition_key, offset, outcome: Outcome::Open(ref error) } => {
+            vec![Event::CommitUnknown { start_ms, time_ms, partition_key, offset, error: error.clone() }]
         }
         _ => Vec::new(),
     }
@@ -59,14 +59,14 @@ fn as_member(event: &RemotingEvent) -> Vec<Event> {
 #[cfg(test)]
 mod tests {
     use crate::check::fixture::messages::open;
-    use crate::check::fixture::remoting::{COUNT, PLACE, REMOTING};
+    use crate::check::fixture::remoting::{COUNT, PARTITION, REMOTING};
     use crate::check::fixture::{Fixture, finds, passes};
     use crate::history::Value;
     use crate::history::messages::{Form, MessageEvent};
     use crate::history::remoting::RemotingEvent;
 
     fn resumed(offset: Option<i64>) -> RemotingEvent {
-        RemotingEvent::Resumed { start_ms: 9_000, time_ms: 9_010, reader: 1, place: PLACE, offset }
+        RemotingEvent::Resumed { start_ms: 9_000, time_ms: 9_010, reader: 1, partition_key: PARTITION, offset }
     }
 
     #[test]
@@ -116,8 +116,14 @@ mod tests {
     #[test]
     fn commit_with_unknown_outcome_may_arrive_late() {
         let mut fixture = Fixture::with_remoting();
-        let (place, outcome) = (PLACE, open());
-        fixture.push_remoting(RemotingEvent::Committed { start_ms: 300, time_ms: 400, place, offset: 2, outcome });
+        let (partition_key, outcome) = (PARTITION, open());
+        fixture.push_remoting(RemotingEvent::Committed {
+            start_ms: 300,
+            time_ms: 400,
+            partition_key,
+            offset: 2,
+            outcome,
+        });
         fixture.push_remoting(resumed(Some(2)));
         passes(&fixture);
     }
