@@ -10,7 +10,7 @@ use utoipa::{IntoParams, ToSchema};
 /// The start of every path.
 pub const PREFIX: &str = "/api/v1";
 
-/// A request with this header is never answered with a `WWW-Authenticate` challenge, which would open a browser's login dialog.
+/// A request with this header never gets a `WWW-Authenticate` challenge, which would open a browser's login dialog.
 pub const CONSOLE_HEADER: &str = "x-duolog-console";
 
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');

@@ -3,7 +3,7 @@
 //! # Conventions
 //!
 //! - Every path starts with [`PREFIX`]. Bodies are JSON, and a request with a body needs no `Content-Type`.
-//! - Any node answers for the whole cluster. What a node that did not respond would know is `null`, and a response that may lack
+//! - Any node responds for the whole cluster. What a node that did not respond would know is `null`, and a response that may lack
 //!   rows names the reasons in `warnings`.
 //! - A time (`…_ms`) counts milliseconds since 1970 unless it is a duration. Hashes and producer ids are strings, because a
 //!   JavaScript number has 53 bits.
@@ -18,7 +18,7 @@
 //! | `GET /session` | | [`Identity`]; 401 if a login is needed |
 //! | `POST /session` | [`Login`] | [`Identity`], and a cookie |
 //! | `DELETE /session` | | |
-//! | `GET /addresses` | | [`Addresses`]; any user may ask, and no other node is asked |
+//! | `GET /addresses` | | [`Addresses`]; any user may call it, and no other node is called |
 //! | `GET /cluster` | | [`Cluster`] |
 //! | `GET /cluster/activity` | ?[`ActivityQuery`] | [`Activity`] |
 //! | `GET /cluster/state-hashes` | ?[`StateHashQuery`] | [`StateHashes`] |

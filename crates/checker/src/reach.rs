@@ -38,7 +38,7 @@ struct Reached {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Change {
     Lost(u32),
-    Found(u32),
+    Regained(u32),
 }
 
 impl Reach {
@@ -118,7 +118,7 @@ impl Reach {
             if !at_worst && (before.at_worst || lost_a_way) {
                 changes.push(Change::Lost(node));
             } else if !before.at_worst && at_worst {
-                changes.push(Change::Found(node));
+                changes.push(Change::Regained(node));
             }
         }
         changes
@@ -140,7 +140,7 @@ mod tests {
         reach.repair_link(2, 0);
         assert_eq!(reach.changes(), []);
         reach.repair_link(2, 0);
-        assert_eq!(reach.changes(), [Change::Found(0), Change::Found(2)]);
+        assert_eq!(reach.changes(), [Change::Regained(0), Change::Regained(2)]);
     }
 
     #[test]
@@ -161,7 +161,7 @@ mod tests {
         reach.set_up(0, false);
         assert_eq!(reach.changes(), [Change::Lost(1)]);
         reach.set_full(None);
-        assert_eq!(reach.changes(), [Change::Found(1)]);
+        assert_eq!(reach.changes(), [Change::Regained(1)]);
     }
 
     #[test]
@@ -185,7 +185,7 @@ mod tests {
         assert_eq!(reach.changes(), [Change::Lost(0), Change::Lost(1)]);
         reach.set_up(3, true);
         // The new node has lost nothing, because it has never been leader.
-        assert_eq!(reach.changes(), [Change::Found(0), Change::Found(1)]);
+        assert_eq!(reach.changes(), [Change::Regained(0), Change::Regained(1)]);
         reach.set_configurations(vec![vec![0, 1]]);
         assert_eq!(reach.changes(), []);
     }
@@ -219,6 +219,6 @@ mod tests {
             reach.repair_link(from, to);
             reach.trust(from, to);
         }
-        assert_eq!(reach.changes(), [Change::Found(0)]);
+        assert_eq!(reach.changes(), [Change::Regained(0)]);
     }
 }

@@ -24,7 +24,7 @@ impl Recorder {
     }
 
     /// Calls `with` on the events from index `from`. Blocks recording in the meantime.
-    pub fn look<T>(&self, from: usize, with: impl FnOnce(&[Event]) -> T) -> T {
+    pub fn with_events<T>(&self, from: usize, with: impl FnOnce(&[Event]) -> T) -> T {
         let events = self.lock();
         with(&events[from.min(events.len())..])
     }

@@ -53,7 +53,7 @@ enum SlotRows {
 }
 
 /// The location of an entry.
-pub(crate) struct Found {
+pub(crate) struct EntryLocation {
     pub(crate) segment: Arc<Segment>,
     row: FoundRow,
 }
@@ -63,7 +63,7 @@ enum FoundRow {
     ToLoad { number: usize, count: u64 },
 }
 
-impl Found {
+impl EntryLocation {
     /// The row, read from the sidecar where it is not in memory.
     pub(crate) fn row(&self, disk: &dyn Disk) -> Result<Row, LogError> {
         match self.row {
@@ -178,7 +178,7 @@ impl SegmentTable {
         }
     }
 
-    pub(crate) fn find(&self, index: LogIndex) -> Option<Found> {
+    pub(crate) fn find(&self, index: LogIndex) -> Option<EntryLocation> {
         let after = self.slots.partition_point(|slot| slot.first <= index);
         // Skip empty slots between an entry's slot and the next one.
         let slot = self.slots[..after].iter().rev().find(|slot| slot.first < slot.end)?;
@@ -194,7 +194,7 @@ impl SegmentTable {
                 FoundRow::ToLoad { number, count: *count }
             }
         };
-        Some(Found { segment: slot.segment.clone(), row })
+        Some(EntryLocation { segment: slot.segment.clone(), row })
     }
 
     /// Records a use of a file's rows, and evicts the least recently used files beyond the limits.

@@ -198,7 +198,7 @@ fn ticket(headers: &HeaderMap) -> Option<&str> {
 }
 
 /// Audits and delays a failed login. `mechanism` is `None` without credentials.
-pub(super) async fn refuse(connection: &Connection, mechanism: Option<&str>, error: &LoginError) -> ApiError {
+pub(super) async fn reject(connection: &Connection, mechanism: Option<&str>, error: &LoginError) -> ApiError {
     let LoginError::Rejected { user, reason } = error else {
         return ApiError::new(ErrorCode::NotReady, format!("not ready: {error}"));
     };
@@ -225,7 +225,7 @@ async fn challenge(node: &NodeHandles, connection: &Connection, headers: &Header
     let scheme = ["Basic", "Bearer"].into_iter().find(|scheme| has_scheme(scheme));
     let cookie = ticket(headers).map(|_| "cookie");
     let mechanism = if connection.principal.is_some() { Some("certificate") } else { scheme.or(cookie) };
-    let error = refuse(connection, mechanism, error).await;
+    let error = reject(connection, mechanism, error).await;
     let is_challenged = error.code == ErrorCode::Unauthenticated && !headers.contains_key(CONSOLE_HEADER);
     let mut response = error.into_response();
     if is_challenged {

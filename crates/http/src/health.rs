@@ -38,9 +38,9 @@ enum Finding {
         node: String,
         entries: u64,
     },
-    Damaged {
+    Corrupt {
         node: String,
-        damage: String,
+        corruption: String,
     },
 }
 
@@ -83,7 +83,7 @@ impl Finding {
             Self::Behind { node, entries } => {
                 format!("{node} has not caught up: it is {entries} entries behind in {groups}")
             }
-            Self::Damaged { node, damage } => format!("the log of {groups} on {node} is damaged: {damage}"),
+            Self::Corrupt { node, corruption } => format!("the log of {groups} on {node} is damaged: {corruption}"),
         }
     }
 }
@@ -176,8 +176,8 @@ fn findings(group: &GroupStatus) -> Vec<Finding> {
             let (is_follower, is_full) = (group.leader != Some(replica.node_id), replica.disk == DiskState::Exhausted);
             findings.push(Finding::Disk { is_follower, node: node(), is_full });
         }
-        if let Some(damage) = replica.log_corruption.clone() {
-            findings.push(Finding::Damaged { node: node(), damage });
+        if let Some(corruption) = replica.log_corruption.clone() {
+            findings.push(Finding::Corrupt { node: node(), corruption });
         }
     }
     findings
@@ -251,8 +251,8 @@ mod tests {
         check(&at(49_000), Healthy, &[]);
         check(&at(20_000), Degraded, &["node 2 (h2) has not caught up: it is 30000 entries behind"]);
         check(&[group(0, |group| group.replicas[1].guarded = true)], Degraded, &["node 1 (h1) is guarded"]);
-        let damaged = group(0, |group| group.replicas[1].log_corruption = Some("a file is missing".into()));
-        check(&[damaged], Degraded, &["the log of broker group 0 on node 1 (h1) is damaged: a file is missing"]);
+        let corrupt = group(0, |group| group.replicas[1].log_corruption = Some("a file is missing".into()));
+        check(&[corrupt], Degraded, &["the log of broker group 0 on node 1 (h1) is damaged: a file is missing"]);
         let learner = group(0, |group| (group.replicas[2].voter, group.replicas[2].reachable) = (false, false));
         check(&[learner], Healthy, &[]);
     }

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::ApiError;
 use crate::{NodeHandles, health};
 
-/// Asks a node about itself and about the broker groups that it leads.
+/// Returns the state of a node and of the broker groups that it leads.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Report;
 
@@ -50,10 +50,10 @@ impl Call for Report {
 }
 
 /// Queries the replicas of some broker groups, as this node knows them.
-pub(crate) async fn local_view(node: &NodeHandles, is_wanted: impl Fn(&RaftGroup) -> bool) -> Vec<GroupStatus> {
+pub(crate) async fn local_view(node: &NodeHandles, is_selected: impl Fn(&RaftGroup) -> bool) -> Vec<GroupStatus> {
     let replication = node.broker.replication();
     let ids: Vec<BrokerGroupId> =
-        replication.groups().filter(|group| is_wanted(group)).map(|group| group.id()).collect();
+        replication.groups().filter(|group| is_selected(group)).map(|group| group.id()).collect();
     join_all(ids.into_iter().map(|id| replication.group_status(id))).await.into_iter().flatten().collect()
 }
 

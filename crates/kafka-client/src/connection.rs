@@ -30,7 +30,7 @@ pub(super) struct Connection {
     offered: BTreeMap<i16, (i16, i16)>,
 }
 
-/// Tells a Kafka port from an HTTP port, without sending credentials. An HTTP port answers a Kafka request with an
+/// Tells a Kafka port from an HTTP port, without sending credentials. An HTTP port responds to a Kafka request with an
 /// error status, whereas a Kafka port would close the connection of an HTTP request and log a warning.
 ///
 /// # Errors

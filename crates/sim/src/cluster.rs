@@ -222,7 +222,7 @@ impl SimCluster {
     pub async fn ready(&self, limit: Duration) -> Vec<u32> {
         let end = Instant::now() + limit;
         loop {
-            let present = self.nodes.iter().filter(|node| node.standing() == MembershipStatus::Present);
+            let present = self.nodes.iter().filter(|node| node.membership() == MembershipStatus::Present);
             let waiting: Vec<u32> = present.filter(|node| !node.is_ready()).map(|node| node.id).collect();
             if waiting.is_empty() || Instant::now() >= end {
                 return waiting;

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 pub struct ColdFiles {
     pub trap: Option<Trap>,
     /// Whether a fault has ever deleted or corrupted one of them.
-    pub is_damaged: bool,
+    pub is_corrupt: bool,
     pub archived: u64,
     /// Includes the packs of repairs and snapshots.
     pub packed: u64,

@@ -24,12 +24,12 @@ enum Call {
     Listen {
         address: SocketAddr,
         accepted: mpsc::UnboundedSender<(DuplexStream, u32)>,
-        answer: oneshot::Sender<io::Result<()>>,
+        reply: oneshot::Sender<io::Result<()>>,
     },
     Connect {
         peer: u32,
         port: u16,
-        answer: oneshot::Sender<io::Result<DuplexStream>>,
+        reply: oneshot::Sender<io::Result<DuplexStream>>,
     },
 }
 
@@ -51,17 +51,17 @@ impl Machine {
         let mut calls = self.taken.lock().take().expect("a machine runs once");
         while let Some(call) = calls.recv().await {
             match call {
-                Call::Listen { address, accepted, answer } => match TcpListener::bind(address).await {
+                Call::Listen { address, accepted, reply } => match TcpListener::bind(address).await {
                     Ok(listener) => {
                         // The receiver is gone if the process has exited.
-                        let _ = answer.send(Ok(()));
+                        let _ = reply.send(Ok(()));
                         drop(spawn_local(accept(listener, accepted)));
                     }
-                    Err(error) => drop(answer.send(Err(error))),
+                    Err(error) => drop(reply.send(Err(error))),
                 },
-                Call::Connect { peer, port, answer } => drop(spawn_local(async move {
+                Call::Connect { peer, port, reply } => drop(spawn_local(async move {
                     let stream = TcpStream::connect((host(peer), port)).await;
-                    let _ = answer.send(stream.map(pipe));
+                    let _ = reply.send(stream.map(pipe));
                 })),
             }
         }
@@ -70,8 +70,8 @@ impl Machine {
 
     /// Returns the incoming connections, each with its source node.
     pub async fn listen(&self, address: SocketAddr, links: Links, own: u32) -> io::Result<Incoming> {
-        let ((accepted, incoming), (answer, answered)) = (mpsc::unbounded_channel(), oneshot::channel());
-        self.send_request(Call::Listen { address, accepted, answer }, answered).await?;
+        let ((accepted, incoming), (reply, response)) = (mpsc::unbounded_channel(), oneshot::channel());
+        self.send_request(Call::Listen { address, accepted, reply }, response).await?;
         let next = move |mut incoming: mpsc::UnboundedReceiver<(DuplexStream, u32)>| {
             let links = links.clone();
             async move {
@@ -83,14 +83,14 @@ impl Machine {
     }
 
     pub async fn connect(&self, peer: u32, port: u16) -> io::Result<DuplexStream> {
-        let (answer, answered) = oneshot::channel();
-        self.send_request(Call::Connect { peer, port, answer }, answered).await
+        let (reply, response) = oneshot::channel();
+        self.send_request(Call::Connect { peer, port, reply }, response).await
     }
 
-    async fn send_request<T>(&self, call: Call, answered: oneshot::Receiver<io::Result<T>>) -> io::Result<T> {
+    async fn send_request<T>(&self, call: Call, response: oneshot::Receiver<io::Result<T>>) -> io::Result<T> {
         let down = || io::Error::from(io::ErrorKind::NetworkDown);
         self.calls.send(call).map_err(|_| down())?;
-        answered.await.map_err(|_| down())?
+        response.await.map_err(|_| down())?
     }
 }
 

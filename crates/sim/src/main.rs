@@ -111,7 +111,7 @@ fn run(arguments: &Arguments) -> Result<ExitCode> {
         known.iter().flat_map(|seed| LoadProfile::ALL.map(|profile| Plan { profile, ..arguments.plan(*seed) }));
     let plans: Vec<Plan> = of_known.chain((first..first + count).map(|seed| arguments.plan(seed))).collect();
     let jobs = arguments.jobs.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let (next, is_found) = (AtomicU64::new(0), AtomicBool::new(false));
     let sums: Mutex<Vec<(String, u64)>> = Mutex::default();
     let worker = || -> Result<Vec<u64>> {
@@ -149,7 +149,7 @@ fn run(arguments: &Arguments) -> Result<ExitCode> {
     println!(
         "{count} seeds from {first} and {known} known ones, {} failed {failed:?}; {:.0?} of real time",
         failed.len(),
-        begun.elapsed()
+        started_at.elapsed()
     );
     for (what, count) in sums.into_inner() {
         println!("{COUNTED}{what}: {count}");
@@ -223,7 +223,8 @@ fn counted(text: &str) -> impl Iterator<Item = (&str, u64)> {
 fn counts(outcome: &Outcome) -> Vec<(&'static str, u64)> {
     let Findings { topics, messages: of_messages, transactions, kills, .. } = &outcome.findings;
     let of = |count: fn(&MessageCounts) -> u64| of_messages.iter().map(count).sum::<u64>();
-    let events = |is_wanted: fn(&Event) -> bool| outcome.history.events.iter().filter(|event| is_wanted(event)).count();
+    let events =
+        |is_selected: fn(&Event) -> bool| outcome.history.events.iter().filter(|event| is_selected(event)).count();
     let faults = outcome.faults.iter().map(|(what, count)| (*what, *count));
     let mut counts = vec![
         ("rounds with kills", *kills),
@@ -329,7 +330,7 @@ fn scratch() -> &'static Path {
 }
 
 fn print_outcome(outcome: &Outcome, has_passed: bool) {
-    let Outcome { history, findings, errors, told, .. } = outcome;
+    let Outcome { history, findings, errors, fault_log, .. } = outcome;
     println!(
         "seed {} {}: {} events with digest {:016x}",
         history.run.seed,
@@ -340,7 +341,7 @@ fn print_outcome(outcome: &Outcome, has_passed: bool) {
     for (what, count) in counts(outcome) {
         println!("{COUNTED}{what}: {count}");
     }
-    for text in told.iter().filter(|_| !has_passed) {
+    for text in fault_log.iter().filter(|_| !has_passed) {
         println!("  {text}");
     }
     for violation in findings.violations.iter().take(20) {

@@ -54,7 +54,7 @@ pub enum MembershipStatus {
 pub struct SimNode {
     pub id: u32,
     pub cold_files: Arc<Mutex<ColdFiles>>,
-    standing: Mutex<MembershipStatus>,
+    membership: Mutex<MembershipStatus>,
     /// The nodes that its config lists.
     listed: Mutex<Vec<u32>>,
     own: Mutex<Storage>,
@@ -164,7 +164,7 @@ impl SimNode {
         let node = Self {
             id,
             cold_files: Arc::default(),
-            standing: Mutex::new(if id < NODES { MembershipStatus::Present } else { MembershipStatus::Absent }),
+            membership: Mutex::new(if id < NODES { MembershipStatus::Present } else { MembershipStatus::Absent }),
             listed: Mutex::new((0..NODES).collect()),
             storage: Mutex::new(own.clone()),
             own: Mutex::new(own),
@@ -195,7 +195,7 @@ impl SimNode {
     /// Corrupts a broker group's state until it is replaced.
     pub fn corrupt_state(&self, group: BrokerGroupId) {
         let own = self.own.lock();
-        own.store.damage(&own.state_dir(group));
+        own.store.corrupt(&own.state_dir(group));
     }
 
     /// Whether a corrupt state has not been replaced yet.
@@ -205,8 +205,8 @@ impl SimNode {
     }
 
     /// Whether its state is corrupt, or one of its cold files may be.
-    pub fn is_damaged(&self) -> bool {
-        self.has_corrupt_state() || self.cold_files.lock().is_damaged
+    pub fn is_corrupt(&self) -> bool {
+        self.has_corrupt_state() || self.cold_files.lock().is_corrupt
     }
 
     /// Applies the injected disk bug. Needed after each crash, which clears all disk faults.
@@ -396,23 +396,23 @@ impl SimNode {
         true
     }
 
-    pub fn standing(&self) -> MembershipStatus {
-        *self.standing.lock()
+    pub fn membership(&self) -> MembershipStatus {
+        *self.membership.lock()
     }
 
-    pub fn set_standing(&self, standing: MembershipStatus) {
-        *self.standing.lock() = standing;
+    pub fn set_membership(&self, membership: MembershipStatus) {
+        *self.membership.lock() = membership;
     }
 
     /// Whether clients may call it: it is up or may restart.
     pub fn is_present(&self) -> bool {
-        matches!(self.standing(), MembershipStatus::Present | MembershipStatus::Leaving)
+        matches!(self.membership(), MembershipStatus::Present | MembershipStatus::Leaving)
     }
 
     /// Prepares the first start, with a config that lists these nodes.
     pub fn wait_for(&self, listed: Vec<u32>) {
         *self.listed.lock() = listed;
-        self.set_standing(MembershipStatus::Present);
+        self.set_membership(MembershipStatus::Present);
     }
 
     /// Whether it is up and its power-loss guard is active.

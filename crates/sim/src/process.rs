@@ -40,7 +40,7 @@ impl Process {
     }
 
     /// Runs the process for `time`, unless it is paused.
-    pub fn go_on(&self, time: Duration) {
+    pub fn run_for(&self, time: Duration) {
         if self.paused_at.is_none() {
             let _span = tracing::info_span!("node", name = self.name).entered();
             self.runtime.block_on(self.local.run_until(async { sleep(time).await }));

@@ -33,7 +33,7 @@ pub struct SimStore {
     /// The last durable log index that came from applying entries, not from a snapshot.
     applied_from_log: Arc<Mutex<BTreeMap<PathBuf, u64>>>,
     /// Directories whose tables cannot be opened any more.
-    damaged: Arc<Mutex<BTreeSet<PathBuf>>>,
+    corrupted: Arc<Mutex<BTreeSet<PathBuf>>>,
     random: Arc<Mutex<Random>>,
     bug: Option<InjectedBug>,
 }
@@ -44,7 +44,7 @@ impl SimStore {
             durable: Arc::default(),
             opened: Arc::default(),
             applied_from_log: Arc::default(),
-            damaged: Arc::default(),
+            corrupted: Arc::default(),
             random: Arc::new(Mutex::new(random)),
             bug,
         }
@@ -61,13 +61,13 @@ impl SimStore {
     }
 
     /// Corrupts the current tables in a replica's `state` directory.
-    pub fn damage(&self, state_dir: &Path) {
-        self.damaged.lock().extend(in_use(state_dir));
+    pub fn corrupt(&self, state_dir: &Path) {
+        self.corrupted.lock().extend(in_use(state_dir));
     }
 
     /// Whether the current tables are corrupt.
     pub fn is_corrupt(&self, state_dir: &Path) -> bool {
-        in_use(state_dir).is_some_and(|tables| self.damaged.lock().contains(&tables))
+        in_use(state_dir).is_some_and(|tables| self.corrupted.lock().contains(&tables))
     }
 }
 
@@ -100,7 +100,7 @@ impl StateStore for SimStore {
     type Tables = SimTables;
 
     fn open(&self, group: BrokerGroupId, dir: &Path) -> io::Result<SimTables> {
-        if self.damaged.lock().contains(dir) {
+        if self.corrupted.lock().contains(dir) {
             return Err(io::Error::new(io::ErrorKind::InvalidData, format!("{} is damaged", dir.display())));
         }
         let checkpoint = dir.join(CHECKPOINT);

@@ -110,7 +110,7 @@ impl RocksTables {
 
     /// Whether the next write may be delayed or blocked until a flush or compaction ends. It does no I/O.
     ///
-    /// RocksDB is asked only after 64 KiB of writes, while the budget is nearly full, or while the last answer was
+    /// RocksDB is queried only after 64 KiB of writes, while the budget is nearly full, or while the last result was
     /// `true`. A slowdown that starts between two checks can therefore delay that many bytes by a few milliseconds.
     #[must_use]
     pub fn is_write_stalled(&self) -> bool {
@@ -270,7 +270,7 @@ impl Store {
         }
     }
 
-    /// Asks RocksDB, which takes the database mutex. A property that cannot be read counts as a stall.
+    /// Queries RocksDB, which takes the database mutex. A property that cannot be read counts as a stall.
     fn is_write_stalled(&self) -> bool {
         // Every run writes the meta table and flushes are atomic, so no table has more unflushed memtables.
         let meta = self.handle(TableId::Meta);

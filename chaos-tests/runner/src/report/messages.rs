@@ -38,8 +38,8 @@ pub fn besides(kind: Kind, counts: &MessageCounts) -> String {
         Kind::Transaction => format!("{committed} committed, {rolled_back} rolled back, {checked} of them checked"),
         Kind::Letters => format!("{dead_letters} dead letters"),
         Kind::Remoting => format!(
-            "{} locks granted, {} refused, {} offset commits, {} sent back, {committed} committed, {rolled_back} rolled back",
-            counts.locks_granted, counts.locks_refused, counts.offset_commits, counts.sent_back
+            "{} locks granted, {} rejected, {} offset commits, {} sent back, {committed} committed, {rolled_back} rolled back",
+            counts.locks_granted, counts.locks_rejected, counts.offset_commits, counts.sent_back
         ),
     }
 }

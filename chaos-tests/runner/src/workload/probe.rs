@@ -26,7 +26,7 @@ pub fn run(shared: &Arc<Shared>, topic: u16, producer_id: u32) -> Result<()> {
     shared.recorder.record(Event::ProducerEnded { topic, producer: producer_id, sent: partition_count as u64 });
     let is_mine = |value: &Value| matches!(value, Value::Sent { producer, .. } if *producer == producer_id);
     let count = |pick: &dyn Fn(&Event) -> Option<PartitionKey>| {
-        shared.recorder.look(from, |events| events.iter().filter_map(pick).collect::<BTreeSet<_>>().len())
+        shared.recorder.with_events(from, |events| events.iter().filter_map(pick).collect::<BTreeSet<_>>().len())
     };
     let acked = || {
         let covered_count = count(&|event| match event {

@@ -21,7 +21,7 @@ struct Partition {
     /// The last time that a commit of each offset was given up.
     unknown_commits: BTreeMap<i64, u64>,
     truncations: Vec<(u64, i64)>,
-    answers: Vec<OffsetResponse>,
+    responses: Vec<OffsetResponse>,
     greatest_commit: i64,
     delivered: BTreeSet<i64>,
 }
@@ -35,7 +35,7 @@ struct OffsetResponse {
 
 pub fn check(view: &View, findings: &mut Findings) {
     for (partition_key, partition) in collect(view) {
-        for response in &partition.answers {
+        for response in &partition.responses {
             check_response(findings, partition_key, &partition, response);
         }
         let missed: Vec<i64> =
@@ -97,7 +97,7 @@ fn collect(view: &View) -> BTreeMap<PartitionKey, Partition> {
             Event::CommittedRead { start_ms, time_ms, partition_key, offset } => {
                 let partition = partitions.entry(partition_key).or_default();
                 partition.known.extend(offset.map(|offset| (time_ms, offset)));
-                partition.answers.push(OffsetResponse { start_ms, time_ms, offset, what: "the broker returned" });
+                partition.responses.push(OffsetResponse { start_ms, time_ms, offset, what: "the broker returned" });
             }
             Event::PulledBack { time_ms, partition_key, offset } => {
                 partitions.entry(partition_key).or_default().truncations.push((time_ms, offset));
@@ -111,7 +111,7 @@ fn collect(view: &View) -> BTreeMap<PartitionKey, Partition> {
                 partition.delivered.insert(offset);
                 if let Some(start_ms) = beginning.remove(&(reader, partition_key)) {
                     let what = "a member started at";
-                    partition.answers.push(OffsetResponse { start_ms, time_ms, offset: Some(offset), what });
+                    partition.responses.push(OffsetResponse { start_ms, time_ms, offset: Some(offset), what });
                 }
             }
             _ => {}

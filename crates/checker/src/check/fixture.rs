@@ -104,8 +104,15 @@ impl Fixture {
             let offset = (i / 2) as i64;
             let value = Value::Sent { producer: first_producer + (i / 2 % 2) as u32, sequence: i / 4 * 2 + i % 2 };
             let time_ms = i * 8;
-            let (sent_ms, offset_told) = (Some(time_ms), Some(offset));
-            events.push(Event::Acked { sent_ms, time_ms, partition_key, offset: offset_told, value, by: Some(LEADER) });
+            let (sent_ms, reported_offset) = (Some(time_ms), Some(offset));
+            events.push(Event::Acked {
+                sent_ms,
+                time_ms,
+                partition_key,
+                offset: reported_offset,
+                value,
+                by: Some(LEADER),
+            });
             for reader in [TAIL, MEMBER] {
                 events.push(Event::Seen { time_ms: time_ms + 5, reader, partition_key, offset, value });
             }

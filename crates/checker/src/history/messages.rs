@@ -29,7 +29,7 @@ impl MessageTopic {
 
     /// Whether a message matches the filter of the topic's consumer group.
     pub fn wants(&self, value: Value) -> bool {
-        self.kind != Kind::Filtered || tag(value) == WANTED_TAG
+        self.kind != Kind::Filtered || tag(value) == SUBSCRIBED_TAG
     }
 }
 
@@ -43,14 +43,14 @@ pub enum Kind {
     Transaction,
     /// Normal messages, some of which are never acknowledged.
     Letters,
-    /// Normal messages. The group subscribes to [`WANTED_TAG`] only.
+    /// Normal messages. The group subscribes to [`SUBSCRIBED_TAG`] only.
     Filtered,
     /// Ordered and half messages of the remoting protocol. The `order` of a message is the partition of its queue.
     Remoting,
 }
 
 /// The tag that the group of a filtered topic subscribes to.
-pub const WANTED_TAG: &str = "tag-1";
+pub const SUBSCRIBED_TAG: &str = "tag-1";
 
 /// The id of a value's message.
 pub fn id(value: Value) -> String {

@@ -1,4 +1,4 @@
-//! The client of the admin API. Any node answers for the whole cluster, so a request goes to the first that responds.
+//! The client of the admin API. Any node responds for the whole cluster, so a request goes to the first that responds.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -26,7 +26,7 @@ use crate::report::Recovered;
 use crate::tail::Tail;
 use crate::write::options::{LogDriver, LogObserver, LogOptions};
 use crate::write::shared::{
-    Command, FlushCallback, FlushDeadline, FlushState, Front, InFlight, Phase, Queued, Shared, Space, answer,
+    Command, FlushCallback, FlushDeadline, FlushState, Front, InFlight, Phase, Queued, Shared, Space, complete,
 };
 use crate::write::steps::LogSteps;
 use crate::write::threads::{self, Changes};
@@ -187,7 +187,7 @@ impl CommitLog {
             shared.room.wait(&mut front);
         }
         if front.space != Space::Enough && !entries.is_empty() {
-            front.space = Space::Wanted;
+            front.space = Space::Requested;
             shared.wake();
             return Err(LogError::NoSpace { path: shared.dir.clone() });
         }
@@ -340,7 +340,7 @@ impl CommitLog {
         let mut front = shared.front.lock();
         if let Err(error) = front.check_open() {
             drop(front);
-            return answer(on_flushed, &Err(error));
+            return complete(on_flushed, &Err(error));
         }
         let command = build(&mut front);
         front.queue_bytes += bytes;

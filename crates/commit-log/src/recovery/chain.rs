@@ -13,7 +13,7 @@ use crate::files::segment::parse_segment_name;
 use crate::report::TornTail;
 
 /// A segment file found on disk.
-pub(crate) struct Found {
+pub(crate) struct SegmentFile {
     pub(crate) path: PathBuf,
     pub(crate) sequence: u64,
     pub(crate) file: Arc<dyn DiskFile>,
@@ -21,7 +21,7 @@ pub(crate) struct Found {
     pub(crate) content: Content,
 }
 
-impl Found {
+impl SegmentFile {
     /// Sequence number of the segment that this one follows.
     pub(crate) fn predecessor(&self) -> Option<u64> {
         self.header.as_ref()?.0.previous_end.map(|end| end.sequence)
@@ -50,7 +50,7 @@ pub(crate) struct Prefix {
 }
 
 /// All segment files in the order of their sequence numbers, with their headers.
-pub(crate) fn find_segments(disk: &dyn Disk, dir: &Path, names: &[String]) -> Result<Vec<Found>, LogError> {
+pub(crate) fn find_segments(disk: &dyn Disk, dir: &Path, names: &[String]) -> Result<Vec<SegmentFile>, LogError> {
     let mut found = BTreeMap::new();
     for name in names {
         let Some((_, sequence)) = parse_segment_name(name) else { continue };
@@ -61,13 +61,13 @@ pub(crate) fn find_segments(disk: &dyn Disk, dir: &Path, names: &[String]) -> Re
             Ok(_) | Err(None) => None,
             Err(Some(error)) => return Err(error),
         };
-        found.insert(sequence, Found { path, sequence, file, header, content: Content::Unread });
+        found.insert(sequence, SegmentFile { path, sequence, file, header, content: Content::Unread });
     }
     Ok(found.into_values().collect())
 }
 
 /// Separates the segments that a later segment's header supersedes.
-pub(crate) fn split_superseded(found: Vec<Found>) -> (Vec<Found>, Vec<Found>) {
+pub(crate) fn split_superseded(found: Vec<SegmentFile>) -> (Vec<SegmentFile>, Vec<SegmentFile>) {
     let follows: Vec<(u64, u64)> = found
         .iter()
         .filter_map(|segment| {
@@ -84,7 +84,7 @@ pub(crate) fn split_superseded(found: Vec<Found>) -> (Vec<Found>, Vec<Found>) {
 
 /// Reads the segments and finds the end of the valid prefix. Later segments are read too, because the flushed positions
 /// in them still hold.
-pub(crate) fn read_prefix(disk: &dyn Disk, live: &mut [Found]) -> Result<Prefix, LogError> {
+pub(crate) fn read_prefix(disk: &dyn Disk, live: &mut [SegmentFile]) -> Result<Prefix, LogError> {
     let mut prefix = Prefix {
         count: 0,
         end: Position { sequence: 0, bytes: 0 },
@@ -143,7 +143,7 @@ pub(crate) fn read_prefix(disk: &dyn Disk, live: &mut [Found]) -> Result<Prefix,
 /// supplies the vote and the purge mark, which the sidecar lacks.
 fn read_content(
     disk: &dyn Disk,
-    segment: &Found,
+    segment: &SegmentFile,
     header: &SegmentHeader,
     record: &RecordHeader,
     follower: Option<(u64, u32)>,
@@ -170,7 +170,7 @@ fn read_content(
     Ok(Content::Scanned(scan))
 }
 
-pub(crate) fn torn_tail(live: &[Found], prefix: &Prefix) -> Result<Option<TornTail>, LogError> {
+pub(crate) fn torn_tail(live: &[SegmentFile], prefix: &Prefix) -> Result<Option<TornTail>, LogError> {
     let mut bytes_cut = 0;
     if let Some(segment) = live[..prefix.count].last()
         && let Content::Scanned(scan) = &segment.content
@@ -194,14 +194,14 @@ pub(crate) fn torn_tail(live: &[Found], prefix: &Prefix) -> Result<Option<TornTa
 }
 
 /// A sidecar is written only after the next segment and its name are durable.
-pub(crate) fn had_successor(disk: &dyn Disk, segment: &Found) -> bool {
+pub(crate) fn had_successor(disk: &dyn Disk, segment: &SegmentFile) -> bool {
     let summary = index_file::read_summary(disk, &segment.path);
     summary.zip(segment.header.as_ref()).is_some_and(|(summary, (header, _))| summary.salt == header.salt)
 }
 
 /// The position of the last segment whose predecessor was flushed but is missing. A power loss may remove an unflushed
 /// one.
-pub(crate) fn after_last_gap(live: &[Found], flushed: Position) -> Option<usize> {
+pub(crate) fn after_last_gap(live: &[SegmentFile], flushed: Position) -> Option<usize> {
     let is_missing = |at: usize, sequence: u64| sequence != live[at - 1].sequence && sequence <= flushed.sequence;
     (1..live.len()).rev().find(|at| live[*at].predecessor().is_some_and(|sequence| is_missing(*at, sequence)))
 }

@@ -41,7 +41,8 @@ use crate::files::index_file::{self, SegmentSummary};
 use crate::files::scan::ScannedRecord;
 use crate::files::segment::{Rows, Segment, corrupt, segment_path};
 use crate::recovery::chain::{
-    Content, Found, Prefix, after_last_gap, find_segments, had_successor, read_prefix, split_superseded, torn_tail,
+    Content, Prefix, SegmentFile, after_last_gap, find_segments, had_successor, read_prefix, split_superseded,
+    torn_tail,
 };
 use crate::recovery::missing::{DETACHED_SUFFIX, Resume};
 use crate::report::{ChainGap, Recovered, TornTail};
@@ -79,9 +80,9 @@ struct RecoveryScan {
     base: Option<LogIndex>,
     /// Segments that were scanned: path, file, end in bytes, and the contents of the sidecar.
     sealed: Vec<Sealed>,
-    superseded: Vec<Found>,
+    superseded: Vec<SegmentFile>,
     /// The segments before a chain gap.
-    detached: Vec<Found>,
+    detached: Vec<SegmentFile>,
     /// Sequence number of the segment that the oldest remaining one follows.
     predecessor: Option<u64>,
     next_sequence: u64,
@@ -153,7 +154,7 @@ fn survey(disk: &dyn Disk, dir: &Path, names: &[String]) -> Result<RecoveryScan,
         sealed: Vec::new(),
         superseded,
         detached,
-        predecessor: live.first().and_then(Found::predecessor),
+        predecessor: live.first().and_then(SegmentFile::predecessor),
         next_sequence,
         torn: torn_tail(&live, &prefix)?,
     };
@@ -162,7 +163,7 @@ fn survey(disk: &dyn Disk, dir: &Path, names: &[String]) -> Result<RecoveryScan,
 }
 
 impl Replay {
-    fn begin(&mut self, segment: &Found, header: &SegmentHeader, record: &RecordHeader) -> Arc<Segment> {
+    fn begin(&mut self, segment: &SegmentFile, header: &SegmentHeader, record: &RecordHeader) -> Arc<Segment> {
         self.vote.clone_from(&header.vote);
         self.purged = header.purged;
         let segment =
@@ -202,7 +203,7 @@ struct TailRecord {
 
 impl RecoveryScan {
     /// Replays the valid prefix up to F, and reads the tail.
-    fn replay_flushed(&mut self, mut live: Vec<Found>, prefix: &Prefix) -> Result<(), LogError> {
+    fn replay_flushed(&mut self, mut live: Vec<SegmentFile>, prefix: &Prefix) -> Result<(), LogError> {
         let Self { replay, tail, kept, base, sealed, superseded, .. } = self;
         superseded.extend(live.split_off(prefix.count));
         let last = live.last().map(|segment| segment.sequence);
@@ -352,7 +353,7 @@ fn rewrite(disk: &Arc<dyn Disk>, dir: &Path, survey: RecoveryScan, cold: ColdFil
     Ok(Opened { recovered, table: replay.table, cold, active, flushed })
 }
 
-fn read_tail_record(segment: &Found, scanned: &ScannedRecord) -> Result<TailRecord, LogError> {
+fn read_tail_record(segment: &SegmentFile, scanned: &ScannedRecord) -> Result<TailRecord, LogError> {
     let at = scanned.position_bytes;
     let mut bytes = vec![0; RECORD_HEADER_BYTES + scanned.header.body_bytes as usize];
     segment.file.read_exact_at(&mut bytes, at).map_err(|e| LogError::io("read", &segment.path, e))?;

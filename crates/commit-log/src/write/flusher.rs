@@ -9,7 +9,9 @@ use crate::entry::LogId;
 use crate::error::LogError;
 use crate::files::format::Extent;
 use crate::files::index_file;
-use crate::write::shared::{FlushCallback, FlushDeadline, FlushState, InFlight, SealedSegment, Shared, answer, lesser};
+use crate::write::shared::{
+    FlushCallback, FlushDeadline, FlushState, InFlight, SealedSegment, Shared, complete, lesser,
+};
 use crate::write::steps::Step;
 
 /// One flush: the data written before it started, and its waiters.
@@ -24,15 +26,15 @@ struct Flush {
 }
 
 /// A flush in flight.
-pub(crate) struct Begun(Flush);
+pub(crate) struct StartedFlush(Flush);
 
 /// Starts a flush if one is due. Otherwise returns when to poll again.
-pub(crate) fn step(shared: &Shared) -> Result<Begun, Step> {
+pub(crate) fn step(shared: &Shared) -> Result<StartedFlush, Step> {
     let mut state = shared.flush.lock();
     match due(shared, &state) {
         _ if state.stopped => Err(Step::Ended),
         Some(FlushDeadline::Now) if state.in_flight == InFlight::Idle && !state.is_reporting => {
-            Ok(Begun(begin(&mut state)))
+            Ok(StartedFlush(begin(&mut state)))
         }
         Some(FlushDeadline::Until(deadline)) => Err(Step::Wait(Some(deadline))),
         Some(FlushDeadline::Now) | None => Err(Step::Wait(None)),
@@ -40,7 +42,7 @@ pub(crate) fn step(shared: &Shared) -> Result<Begun, Step> {
 }
 
 /// Syncs the files and notifies the waiters.
-pub(crate) fn finish_step(shared: &Shared, Begun(flush): Begun) {
+pub(crate) fn finish_step(shared: &Shared, StartedFlush(flush): StartedFlush) {
     let began = Instant::now();
     match sync(shared, &flush) {
         Ok(()) => {
@@ -56,7 +58,7 @@ pub(crate) fn finish_step(shared: &Shared, Begun(flush): Begun) {
 /// Marks the log as failed before it notifies the waiters, which may query the failure.
 fn fail(shared: &Shared, flush: Flush, error: LogError) {
     shared.fail(&error);
-    answer(flush.callbacks, &Err(error));
+    complete(flush.callbacks, &Err(error));
 }
 
 /// The flush rule: flush now if a limit is reached or a deadline has passed.
@@ -137,7 +139,7 @@ fn finish(shared: &Shared, flush: Flush) {
     if let Some((term, index)) = published {
         shared.observer.flushed(term, index);
     }
-    answer(flush.callbacks, &Ok(()));
+    complete(flush.callbacks, &Ok(()));
     shared.flush.lock().is_reporting = false;
     if !flush.sealed.is_empty() {
         // The next flush must not wait for the sidecars.

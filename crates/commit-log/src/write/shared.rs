@@ -75,7 +75,7 @@ pub(crate) enum Space {
     /// Preallocation failed. Queued commands still fit, but new entries are rejected.
     Full,
     /// Full, and an append was rejected since. The writer retries the allocation.
-    Wanted,
+    Requested,
 }
 
 #[derive(Debug, Clone)]
@@ -233,8 +233,8 @@ impl Shared {
         self.room.notify_all();
         self.changes.notify_all();
         self.wake();
-        answer(waiting, &Err(error.clone()));
-        answer(queued.into_iter().filter_map(|queued| queued.on_flushed), &Err(error.clone()));
+        complete(waiting, &Err(error.clone()));
+        complete(queued.into_iter().filter_map(|queued| queued.on_flushed), &Err(error.clone()));
         true
     }
 
@@ -255,7 +255,7 @@ impl Shared {
     }
 }
 
-pub(crate) fn answer(callbacks: impl IntoIterator<Item = FlushCallback>, result: &Result<(), LogError>) {
+pub(crate) fn complete(callbacks: impl IntoIterator<Item = FlushCallback>, result: &Result<(), LogError>) {
     for callback in callbacks {
         callback(result.clone());
     }

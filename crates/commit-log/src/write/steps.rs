@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 
-use crate::write::flusher::{self, Begun};
+use crate::write::flusher::{self, StartedFlush};
 use crate::write::shared::Shared;
 use crate::write::writer::Writer;
 
@@ -28,7 +28,7 @@ struct Stepped {
     shared: Arc<Shared>,
     writer: Mutex<Writer>,
     /// The flush in flight.
-    flushing: Mutex<Option<Begun>>,
+    flushing: Mutex<Option<StartedFlush>>,
 }
 
 impl LogSteps {

@@ -13,7 +13,8 @@ use crate::files::format::{Extent, Position, RecordHeader, RecordKind, SegmentHe
 use crate::files::index_file::Row;
 use crate::files::segment::{Segment, segment_path};
 use crate::write::shared::{
-    Command, FlushCallback, FlushDeadline, Front, InFlight, Phase, Queued, SealedSegment, Shared, Space, answer, lesser,
+    Command, FlushCallback, FlushDeadline, Front, InFlight, Phase, Queued, SealedSegment, Shared, Space, complete,
+    lesser,
 };
 use crate::write::staged::{RecordChain, TableChange, slices};
 use crate::write::steps::Step;
@@ -131,7 +132,7 @@ impl Writer {
         };
         outcome.unwrap_or_else(|error| {
             self.shared.fail(&error);
-            answer(std::mem::take(&mut self.staged.callbacks), &Err(self.shared.failure()));
+            complete(std::mem::take(&mut self.staged.callbacks), &Err(self.shared.failure()));
             Then::Stop
         })
     }
@@ -155,7 +156,7 @@ impl Writer {
             self.shared.room.notify_all();
             return Ok(Next::Write(commands));
         }
-        if front.space == Space::Wanted {
+        if front.space == Space::Requested {
             front.space = Space::Full;
             return Ok(Next::Allocate);
         }
@@ -191,7 +192,7 @@ impl Writer {
         while let Some(queued) = commands.next() {
             if matches!(queued.command, Command::Close) {
                 let closed = self.write_staged().and_then(|()| self.close());
-                answer(queued.on_flushed, &closed);
+                complete(queued.on_flushed, &closed);
                 return closed.map(|()| Then::Stop);
             }
             let staged = self.stage_command(queued.command, flushed);
@@ -379,7 +380,7 @@ impl Writer {
             rejected
         };
         if !rejected.is_empty() {
-            answer(rejected, &Err(self.shared.failure()));
+            complete(rejected, &Err(self.shared.failure()));
         }
         if let Some((term, index)) = staged.last_entry {
             self.shared.observer.written(term, index);

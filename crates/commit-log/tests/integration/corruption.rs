@@ -113,14 +113,14 @@ fn corrupt_segment_header_never_loses_flushed_entries() {
     append_and_wait(&log, 102..104, 1);
     disk.kill();
     drop(log);
-    damage_each_byte_of_the_last_header(&disk);
+    corrupt_each_byte_of_the_last_header(&disk);
     // Recovery alone writes the next segment, from the tail of the last one.
     drop(open(&disk));
     disk.kill();
-    damage_each_byte_of_the_last_header(&disk);
+    corrupt_each_byte_of_the_last_header(&disk);
 }
 
-fn damage_each_byte_of_the_last_header(disk: &SimDisk) {
+fn corrupt_each_byte_of_the_last_header(disk: &SimDisk) {
     let path = segment_files(disk).pop().unwrap();
     let bytes = disk.file(&path);
     let header_bytes = 64 + 50;

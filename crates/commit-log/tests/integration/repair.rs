@@ -49,7 +49,7 @@ fn sealed_by(segment_size_bytes: u64, append: impl Fn(&CommitLog, u64) -> u64) -
 
 impl Sealed {
     /// Opens the log with corrupt bytes in the segment.
-    fn damaged(&self, corruption: impl FnOnce(&mut [u8])) -> (SimDisk, CommitLog) {
+    fn corrupted(&self, corruption: impl FnOnce(&mut [u8])) -> (SimDisk, CommitLog) {
         let disk = self.disk.fork();
         let mut bytes = self.bytes.clone();
         corruption(&mut bytes);
@@ -77,7 +77,7 @@ fn every_flipped_entry_byte_is_repaired() {
     let entry = &sealed.entries[sealed.entries.len() / 2];
     let position = sealed.position(entry);
     for at in position..position + HEADER_BYTES + entry.body.len() {
-        let (disk, log) = sealed.damaged(|bytes| bytes[at] ^= 0x21);
+        let (disk, log) = sealed.corrupted(|bytes| bytes[at] ^= 0x21);
         assert_eq!(sealed.repair(&log), [(entry.index, Repair::Repaired)], "byte {at}");
         assert!(disk.file(&sealed.path) == sealed.bytes, "byte {at}");
         assert_eq!(log.repair(entry).unwrap(), Repair::NotNeeded);
@@ -89,7 +89,7 @@ fn a_repair_is_durable() {
     let sealed = sealed();
     let entry = &sealed.entries[0];
     let position = sealed.position(entry);
-    let (disk, log) = sealed.damaged(|bytes| bytes[position + HEADER_BYTES] ^= 1);
+    let (disk, log) = sealed.corrupted(|bytes| bytes[position + HEADER_BYTES] ^= 1);
     assert_eq!(log.repair(entry).unwrap(), Repair::Repaired);
     disk.power_loss(7);
     let (log, _) = open(&disk);
@@ -122,7 +122,7 @@ fn zeroed_entries_are_repaired_using_neighbours() {
     for entry in &sealed.entries {
         let position = sealed.position(entry);
         let end = position + HEADER_BYTES + entry.body.len();
-        let (disk, log) = sealed.damaged(|bytes| bytes[position..end].fill(0));
+        let (disk, log) = sealed.corrupted(|bytes| bytes[position..end].fill(0));
         match &sealed.repair(&log)[..] {
             [(index, Repair::Repaired)] if *index == entry.index => {
                 assert!(disk.file(&sealed.path) == sealed.bytes);
@@ -155,7 +155,7 @@ fn unreadable_entry_is_repaired_only_on_unshared_page() {
     let (first, last) = (start / PAGE_BYTES, (end - 1) / PAGE_BYTES);
     let mut repaired = 0;
     for page in first..=last {
-        let (disk, log) = sealed.damaged(|_| {});
+        let (disk, log) = sealed.corrupted(|_| {});
         disk.break_page(&sealed.path, (page * PAGE_BYTES) as u64);
         let broken: Vec<_> = sealed.entries.iter().filter(|entry| log.verify_stored(entry.index).is_err()).collect();
         assert!(broken.contains(&good), "page {page}: {} entries", broken.len());
@@ -187,7 +187,7 @@ fn entry_past_end_of_file_is_corrupt() {
     let sealed = sealed();
     let last = sealed.entries.last().unwrap();
     let position = sealed.position(last);
-    let (disk, log) = sealed.damaged(|_| {});
+    let (disk, log) = sealed.corrupted(|_| {});
     disk.set_file(&sealed.path, &sealed.bytes[..position + 10]);
     assert!(matches!(log.verify_stored(last.index), Err(LogError::Corrupt { .. })));
     assert_eq!(log.repair(last).unwrap(), Repair::Impossible);
@@ -216,7 +216,7 @@ fn repair_rejects_different_entry() {
     let sealed = sealed();
     let entry = &sealed.entries[1];
     let position = sealed.position(entry);
-    let (disk, log) = sealed.damaged(|bytes| bytes[position + HEADER_BYTES] ^= 1);
+    let (disk, log) = sealed.corrupted(|bytes| bytes[position + HEADER_BYTES] ^= 1);
     let before = disk.file(&sealed.path);
     let mut other_body = entry.body.to_vec();
     other_body[0] ^= 2;

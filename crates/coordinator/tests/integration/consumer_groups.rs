@@ -79,7 +79,7 @@ fn responses_wait_for_the_commit_and_a_failed_update_is_undone() {
     // The update is committed although its outcome is unknown.
     w.committed.push(w.waiting[0].command.clone());
     w.fail_next(ProposalFailure::Unknown);
-    assert!(requests.iter().all(|to| w.told(*to) == Err(GroupError::CoordinatorNotAvailable)));
+    assert!(requests.iter().all(|to| w.heartbeat_result(*to) == Err(GroupError::CoordinatorNotAvailable)));
     w.log = Log::CommitsAtOnce;
     assert_eq!(w.heartbeat(beat("a", 3)), Ok((3, None)));
     w.fail_over();
@@ -199,7 +199,7 @@ fn older_epoch_commits_only_to_partitions_owned_since_then() {
         assert_eq!(commit_to(&mut w, member, epoch, partition), expected, "{member}, {epoch}, {partition}");
     }
     let old_version = w.commit(OffsetCommitRequest { supports_member_epochs: false, ..commit("a", 3) });
-    assert_eq!(w.refused(old_version), GroupError::UnsupportedVersion);
+    assert_eq!(w.error_of(old_version), GroupError::UnsupportedVersion);
     let fetches = [2, 3].map(|epoch| w.machine.check_member_epoch(&group(), &id("a"), epoch));
     assert_eq!(fetches, [Err(GroupError::StaleMemberEpoch), Ok(())]);
 }
@@ -304,7 +304,7 @@ fn upgrade_during_a_rebalance_respects_owned_partitions() {
     let mut w = World::for_consumers();
     let parked = w.join(JoinRequest { protocols: classic_protocols(&of_t(&[0, 1, 2, 3])), ..join("c", "") });
     assert_eq!(w.heartbeat(full("a", 0, &[])), gets(2, &[]));
-    assert_eq!(w.refused(parked), GroupError::RebalanceInProgress);
+    assert_eq!(w.error_of(parked), GroupError::RebalanceInProgress);
 }
 
 #[test]

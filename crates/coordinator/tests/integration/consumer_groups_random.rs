@@ -74,7 +74,7 @@ impl Run {
     fn receive(&mut self, index: usize) {
         let client = &mut self.clients[index];
         let Some((to, sent)) = client.waits.take_if(|(to, _)| !self.world.parked(*to)) else { return };
-        match self.world.told(to) {
+        match self.world.heartbeat_result(to) {
             Ok((epoch, assignment)) => {
                 (client.epoch, client.session_end) = (epoch, sent + SESSION_MS);
                 client.assigned = assignment.expect("the request had all fields");

@@ -88,7 +88,7 @@ fn new_join_completes_replaced_pending_join() {
     w.stable(two());
     let first = w.join(join("a", "a-1"));
     let second = w.join(join("a", "a-1"));
-    assert_eq!(w.refused(first), GroupError::RebalanceInProgress);
+    assert_eq!(w.error_of(first), GroupError::RebalanceInProgress);
     assert!(w.parked(second));
 }
 
@@ -97,11 +97,11 @@ fn unknown_members_are_rejected() {
     let mut w = World::new();
     assert_eq!(w.beat("a-1", 1), Err(GroupError::UnknownMemberId), "no such group");
     let no_group = w.join(join("a", "a-1"));
-    assert_eq!(w.refused(no_group), GroupError::UnknownMemberId);
+    assert_eq!(w.error_of(no_group), GroupError::UnknownMemberId);
     w.stable(two());
     let check = |w: &mut World, request, error| {
         let to = w.join(request);
-        assert_eq!(w.refused(to), error);
+        assert_eq!(w.error_of(to), error);
         assert_eq!(w.phase(), Some(Phase::Stable), "{error}");
     };
     check(&mut w, join("x", "x-1"), GroupError::UnknownMemberId);
@@ -134,7 +134,7 @@ fn unknown_members_are_rejected() {
         ),
     ] {
         let to = w.sync(request);
-        assert_eq!(w.refused(to), error);
+        assert_eq!(w.error_of(to), error);
     }
 }
 
@@ -185,7 +185,7 @@ fn a_static_member_restarts_without_a_rebalance() {
         assert_eq!(w.assignment(again), old, "it has its old assignment");
         assert_eq!(w.beat_static(&old, Some(instance), 1), Err(GroupError::FencedInstanceId));
         let zombie = w.join(JoinRequest { member_id: Some(id(&old)), ..join_static(instance, "3") });
-        assert_eq!(w.refused(zombie), GroupError::FencedInstanceId);
+        assert_eq!(w.error_of(zombie), GroupError::FencedInstanceId);
     }
 }
 
@@ -203,7 +203,7 @@ fn replaced_waiting_static_member_is_fenced() {
     let mut w = World::new();
     let first = w.join(join_static("s", "1"));
     let second = w.join(join_static("s", "2"));
-    assert_eq!(w.refused(first), GroupError::FencedInstanceId);
+    assert_eq!(w.error_of(first), GroupError::FencedInstanceId);
     w.pass(2 * DELAY_MS);
     assert_eq!(w.joined(second).member_id, id("s-2"));
     let third = w.join(join_static("s", "3"));
@@ -217,7 +217,7 @@ fn a_failed_static_rejoin_is_retried_without_a_rebalance() {
     w.log = Log::Waits;
     let lost = w.join(join_static("s", "2"));
     w.fail_next(ProposalFailure::Unknown);
-    assert_eq!(w.refused(lost), GroupError::CoordinatorNotAvailable);
+    assert_eq!(w.error_of(lost), GroupError::CoordinatorNotAvailable);
     let retried = w.join(join_static("s", "3"));
     w.commit_next();
     assert_eq!((w.joined(retried).generation, w.joined(retried).member_id), (1, id("s-3")));
@@ -278,7 +278,7 @@ fn members_that_never_sync_are_dropped() {
         assert_eq!(w.beat("a-1", 1), Ok(()), "the leader is alive and does not assign");
         w.pass(u64::from(REBALANCE_MS / 4));
     }
-    assert_eq!(w.refused(waits), GroupError::RebalanceInProgress);
+    assert_eq!(w.error_of(waits), GroupError::RebalanceInProgress);
     assert_eq!(w.beat("a-1", 1), Err(GroupError::UnknownMemberId));
 }
 
@@ -292,7 +292,7 @@ fn member_without_join_response_expires_after_five_minutes() {
         let _ = w.beat("b-1", 1);
         w.pass(5_000);
     }
-    assert_eq!(w.refused(c), GroupError::UnknownMemberId);
+    assert_eq!(w.error_of(c), GroupError::UnknownMemberId);
 }
 
 #[test]
@@ -340,12 +340,12 @@ fn an_administrator_removes_static_members_by_instance_id() {
 fn group_max_size_is_enforced() {
     let mut w = World::with(GroupConfig { group_size_max: 2, ..GroupConfig::default() });
     let joins = [join("a", ""), join("b", ""), join("c", "")].map(|request| w.join(request));
-    assert_eq!(w.refused(joins[2]), GroupError::GroupMaxSizeReached);
+    assert_eq!(w.error_of(joins[2]), GroupError::GroupMaxSizeReached);
     w.pass(2 * DELAY_MS);
     w.sync_all(&["a-1", "b-1"].map(id), 1);
     for member in ["", "x-1"] {
         let rejected = w.join(join("x", member));
-        assert_eq!(w.refused(rejected), GroupError::GroupMaxSizeReached);
+        assert_eq!(w.error_of(rejected), GroupError::GroupMaxSizeReached);
         assert_eq!(w.phase(), Some(Phase::Stable), "a rejected join causes no rebalance");
     }
 }
@@ -357,7 +357,7 @@ fn protocols_per_member_are_limited() {
     let names: Vec<String> = std::iter::once("range".to_owned()).chain((1..65).map(|n| format!("p{n}"))).collect();
     let first = |count: usize| protocols(&names[..count].iter().map(String::as_str).collect::<Vec<_>>());
     let rejected = w.join(JoinRequest { protocols: first(65), ..join("c", "") });
-    assert_eq!(w.refused(rejected), GroupError::InconsistentGroupProtocol);
+    assert_eq!(w.error_of(rejected), GroupError::InconsistentGroupProtocol);
     assert_eq!(w.phase(), Some(Phase::Stable), "a rejected join causes no rebalance");
     let taken = w.join(JoinRequest { protocols: first(64), ..join("c", "") });
     assert!(w.parked(taken));
@@ -373,7 +373,7 @@ fn member_metadata_size_is_limited() {
         JoinRequest { protocols: vec![MemberProtocol { name: "range".to_owned(), metadata }], ..join("c", "") }
     };
     let rejected = w.join(large((4 << 20) + 1));
-    assert_eq!(w.refused(rejected), GroupError::InconsistentGroupProtocol);
+    assert_eq!(w.error_of(rejected), GroupError::InconsistentGroupProtocol);
     assert_eq!(w.phase(), Some(Phase::Stable), "a rejected join causes no rebalance");
     let taken = w.join(large(4 << 20));
     assert!(w.parked(taken));
@@ -413,7 +413,7 @@ fn non_leader_returns_not_coordinator() {
     let mut w = World::new();
     let parked = w.join(join("a", ""));
     w.on(Event::Resign);
-    assert_eq!(w.refused(parked), GroupError::NotCoordinator);
+    assert_eq!(w.error_of(parked), GroupError::NotCoordinator);
     assert_eq!(w.beat("a-1", 1), Err(GroupError::NotCoordinator));
     assert_eq!((w.deadline, w.machine.list().count()), (None, 0));
 }
@@ -432,7 +432,7 @@ fn uncommitted_assignment_is_not_returned() {
         w.log = Log::Waits;
         let (b, a) = (w.sync(sync("b-1", 1, &[])), w.sync(sync("a-1", 1, &[("a-1", "p0")])));
         w.fail_next(reason);
-        assert_eq!([w.refused(a), w.refused(b)], [error; 2]);
+        assert_eq!([w.error_of(a), w.error_of(b)], [error; 2]);
         assert_eq!(w.phase(), Some(Phase::PreparingRebalance));
         w.log = Log::CommitsAtOnce;
         w.join(join("a", "a-1"));
@@ -449,9 +449,9 @@ fn late_assignment_is_ignored() {
     w.log = Log::Waits;
     let a = w.sync(sync("a-1", 1, &[("a-1", "p0")]));
     let retried = w.sync(sync("a-1", 1, &[("a-1", "p0")]));
-    assert_eq!((w.refused(a), w.waiting.len()), (GroupError::RebalanceInProgress, 1), "one proposal per generation");
+    assert_eq!((w.error_of(a), w.waiting.len()), (GroupError::RebalanceInProgress, 1), "one proposal per generation");
     w.join(join("c", ""));
-    assert_eq!(w.refused(retried), GroupError::RebalanceInProgress);
+    assert_eq!(w.error_of(retried), GroupError::RebalanceInProgress);
     w.commit_next();
     assert_eq!(w.phase(), Some(Phase::PreparingRebalance));
 }
@@ -462,7 +462,7 @@ fn offsets_are_committed_by_members_of_the_generation() {
     let members = w.stable(two());
     let check = |w: &mut World, request, error| {
         let to = w.commit(request);
-        assert_eq!(w.refused(to), error);
+        assert_eq!(w.error_of(to), error);
     };
     check(&mut w, commit("a-1", 2), GroupError::IllegalGeneration);
     check(&mut w, commit("x-1", 1), GroupError::UnknownMemberId);
@@ -475,7 +475,7 @@ fn offsets_are_committed_by_members_of_the_generation() {
     assert_eq!(w.replies[&to], ReplyBody::CommitOffsets(Ok(vec![(partition(), Ok(()))])));
     let to = w.commit(commit("a-1", 1));
     w.fail_next(ProposalFailure::Unknown);
-    assert_eq!(w.refused(to), GroupError::CoordinatorNotAvailable);
+    assert_eq!(w.error_of(to), GroupError::CoordinatorNotAvailable);
     w.log = Log::CommitsAtOnce;
 
     w.join(join("a", "a-1"));
@@ -490,7 +490,7 @@ fn offsets_are_committed_by_members_of_the_generation() {
 fn offsets_are_committed_without_group_management() {
     let mut w = World::new();
     let to = w.commit(commit("", 3));
-    assert_eq!(w.refused(to), GroupError::GroupIdNotFound, "as Kafka 4.4.0 from version 9 on");
+    assert_eq!(w.error_of(to), GroupError::GroupIdNotFound, "as Kafka 4.4.0 from version 9 on");
     let mut request = commit("", -1);
     request.partitions.push(PartitionCommit { metadata: "x".repeat(4_097), ..request.partitions[0].clone() });
     let to = w.commit(request);
@@ -520,5 +520,5 @@ fn fencing_covers_offset_commits() {
     w.join(join_static("s", "2"));
     let zombie = OffsetCommitRequest { instance_id: Some(InstanceId("s".into())), ..commit("s-1", 1) };
     let to = w.commit(zombie);
-    assert_eq!(w.refused(to), GroupError::FencedInstanceId);
+    assert_eq!(w.error_of(to), GroupError::FencedInstanceId);
 }

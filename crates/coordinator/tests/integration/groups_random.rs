@@ -139,8 +139,8 @@ impl Run {
                 self.world.commit(OffsetCommitRequest { instance_id: Self::instance(client), ..request });
             }
             Step::Delete => {
-                self.world.asked += 1;
-                self.world.on(Event::Delete { reply_to: RequestId(self.world.asked), group: group() });
+                self.world.request_count += 1;
+                self.world.on(Event::Delete { reply_to: RequestId(self.world.request_count), group: group() });
             }
             Step::Ack => {
                 for client in 0..CLIENTS {
@@ -262,7 +262,7 @@ impl Run {
         self.learn();
         self.check();
         self.world.pass(1_000_000);
-        assert_eq!(self.world.replies.len() as u64, self.world.asked, "every request gets a response");
+        assert_eq!(self.world.replies.len() as u64, self.world.request_count, "every request gets a response");
         assert!(self.world.phase().is_none_or(|phase| phase == Phase::Empty), "{:?}", self.world.phase());
         assert_eq!(self.world.deadline, None);
         let mut generation = 0;

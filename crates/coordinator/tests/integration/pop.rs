@@ -17,7 +17,7 @@ use proptest::prelude::*;
 
 const TP: TopicPartition = TopicPartition { topic: TopicId([7; 16]), partition: 3 };
 const ATTEMPTS_MAX: u32 = 4;
-const BURIAL_MS: i64 = 50;
+const DEAD_LETTER_MS: i64 = 50;
 /// Small enough for a few messages to reach.
 const NARROW: Bounds = Bounds { held_max: 3, ahead: 1 };
 
@@ -149,27 +149,28 @@ impl World {
     }
 
     fn receive(&mut self, count: usize, invisible_ms: i64, renewer: Option<u8>) {
-        let mut taking = self.queue.take(TimestampMs(self.now), count, ATTEMPTS_MAX);
-        let due_again: Vec<Offset> = taking.exhausted().chain(taking.taken().map(|taken| taken.offset)).collect();
+        let mut acquisition = self.queue.take(TimestampMs(self.now), count, ATTEMPTS_MAX);
+        let due_again: Vec<Offset> =
+            acquisition.exhausted().chain(acquisition.taken().map(|taken| taken.offset)).collect();
         let is_too_much = due_again.len() > self.readable;
         for offset in due_again.into_iter().skip(self.readable) {
-            taking.release_message(offset);
+            acquisition.release_message(offset);
             self.due.insert(offset, self.now);
         }
-        while !is_too_much && taking.has_capacity() {
+        while !is_too_much && acquisition.has_capacity() {
             let cursor = self.queue.cursor();
             let Some((order, is_match)) = self.log.get(cursor.0 as usize).copied() else { break };
-            if self.queue.offer(&mut taking, cursor, order, is_match) == Offer::Full {
+            if self.queue.offer(&mut acquisition, cursor, order, is_match) == Offer::Full {
                 break;
             }
         }
-        let taken: Vec<_> = taking.taken().collect();
-        let exhausted: Vec<_> = taking.exhausted().collect();
+        let taken: Vec<_> = acquisition.taken().collect();
+        let exhausted: Vec<_> = acquisition.exhausted().collect();
         assert!(taken.len() <= count);
         let mut before: Vec<Offset> = Vec::new();
         for message in &taken {
             let offset = message.offset;
-            assert!(self.log[offset.0 as usize].1, "{offset} was not wanted");
+            assert!(self.log[offset.0 as usize].1, "{offset} does not match the filter");
             assert!(!self.acknowledged.contains(&offset), "{offset} was settled");
             assert!(self.due.get(&offset).is_none_or(|due| *due <= self.now), "{offset} is still invisible");
             let attempts = self.attempts.entry(offset).or_default();
@@ -180,14 +181,14 @@ impl World {
             before.push(offset);
         }
         assert!(exhausted.iter().all(|offset| self.attempts[offset] == ATTEMPTS_MAX));
-        let (delivery, burial, released) = (self.id(), self.id(), self.id());
+        let (delivery, dead_letter_id, released) = (self.id(), self.id(), self.id());
         let due = self.now + invisible_ms;
-        let dead_lettered_at = self.now + BURIAL_MS;
+        let dead_lettered_at = self.now + DEAD_LETTER_MS;
         let kept_for = renewer.map(|renewer| renewer.to_string());
         let update = self.queue.deliver(
-            taking,
+            acquisition,
             (delivery, TimestampMs(due), kept_for),
-            (burial, TimestampMs(dead_lettered_at)),
+            (dead_letter_id, TimestampMs(dead_lettered_at)),
             released,
         );
         if let Some(renewer) = renewer {
@@ -201,7 +202,7 @@ impl World {
             self.due.insert(message.offset, due);
         }
         for offset in exhausted {
-            self.exhausted.push((burial, offset));
+            self.exhausted.push((dead_letter_id, offset));
             self.due.insert(offset, dead_lettered_at);
         }
     }
@@ -356,8 +357,8 @@ impl World {
             for at in before..self.receipts.len() {
                 self.acknowledge(self.receipts[at]);
             }
-            for burial in std::mem::take(&mut self.exhausted) {
-                self.acknowledge(burial);
+            for dead_letter_id in std::mem::take(&mut self.exhausted) {
+                self.acknowledge(dead_letter_id);
             }
             if self.queue.pending() == 0 && self.queue.cursor().0 as usize == self.log.len() {
                 break;
@@ -410,12 +411,12 @@ fn blocked_message_is_delivered_after_group_head_is_acked() {
 fn rest_of_lost_response_waits_for_other_consumers_messages() {
     let mut queue = PopQueue::load(group(), TP, Offset(0), PopState::default());
     let take = |queue: &mut PopQueue, id: u128, count: usize, now: i64| {
-        let mut taking = queue.take(TimestampMs(now), count, 9);
-        while taking.has_capacity() && queue.cursor() < Offset(4) {
-            queue.offer(&mut taking, queue.cursor(), Some(1), true);
+        let mut acquisition = queue.take(TimestampMs(now), count, 9);
+        while acquisition.has_capacity() && queue.cursor() < Offset(4) {
+            queue.offer(&mut acquisition, queue.cursor(), Some(1), true);
         }
         let due = TimestampMs(now + 10);
-        queue.deliver(taking, (DeliveryId(id), due, None), (DeliveryId(98), due), DeliveryId(99)).unwrap();
+        queue.deliver(acquisition, (DeliveryId(id), due, None), (DeliveryId(98), due), DeliveryId(99)).unwrap();
     };
     take(&mut queue, 1, 4, 0);
     assert!(queue.may_resend(DeliveryId(1)));
@@ -451,12 +452,12 @@ fn failover_renews_only_deliveries_known_to_be_received() {
 fn heartbeat_renews_only_deliveries_of_its_connection() {
     let mut queue = PopQueue::load(group(), TP, Offset(0), PopState::default());
     for (id, over) in [(7, Some(1)), (8, Some(2)), (9, None)] {
-        let mut taking = queue.take(TimestampMs(0), 2, 9);
+        let mut acquisition = queue.take(TimestampMs(0), 2, 9);
         for _ in 0..2 {
-            queue.offer(&mut taking, queue.cursor(), None, true);
+            queue.offer(&mut acquisition, queue.cursor(), None, true);
         }
         let kept = (DeliveryId(id), TimestampMs(60), Some("c".to_owned()));
-        queue.deliver(taking, kept, (DeliveryId(100), TimestampMs(60)), DeliveryId(101)).unwrap();
+        queue.deliver(acquisition, kept, (DeliveryId(100), TimestampMs(60)), DeliveryId(101)).unwrap();
         if let Some(over) = over {
             queue.delivered_over(DeliveryId(id), ConnectionId(over));
         }
@@ -479,10 +480,10 @@ fn heartbeat_renews_only_deliveries_of_its_connection() {
 fn response_counts_as_received_well_before_delivery_timeout() {
     for (first_sign, prolonged) in [(1_000, 0), (10_000, 1)] {
         let mut queue = PopQueue::load(group(), TP, Offset(0), PopState::default());
-        let mut taking = queue.take(TimestampMs(0), 1, 9);
-        queue.offer(&mut taking, Offset(0), None, true);
+        let mut acquisition = queue.take(TimestampMs(0), 1, 9);
+        queue.offer(&mut acquisition, Offset(0), None, true);
         let kept = (DeliveryId(7), TimestampMs(60_000), Some("c".to_owned()));
-        queue.deliver(taking, kept, (DeliveryId(8), TimestampMs(60_000)), DeliveryId(9)).unwrap();
+        queue.deliver(acquisition, kept, (DeliveryId(8), TimestampMs(60_000)), DeliveryId(9)).unwrap();
         queue.delivered_over(DeliveryId(7), ConnectionId(1));
         let mut live = |connection: u64, now: i64| {
             let (before, due) = (TimestampMs(now + 40_000), TimestampMs(now + 60_000));
@@ -497,10 +498,10 @@ fn response_counts_as_received_well_before_delivery_timeout() {
 #[test]
 fn delivery_renewal_is_limited() {
     let mut queue = PopQueue::load(group(), TP, Offset(0), PopState::default());
-    let mut taking = queue.take(TimestampMs(0), 1, 9);
-    queue.offer(&mut taking, Offset(0), None, true);
+    let mut acquisition = queue.take(TimestampMs(0), 1, 9);
+    queue.offer(&mut acquisition, Offset(0), None, true);
     let kept = (DeliveryId(7), TimestampMs(60), Some("c".to_owned()));
-    queue.deliver(taking, kept, (DeliveryId(8), TimestampMs(60)), DeliveryId(9)).unwrap();
+    queue.deliver(acquisition, kept, (DeliveryId(8), TimestampMs(60)), DeliveryId(9)).unwrap();
     queue.delivered_over(DeliveryId(7), ConnectionId(1));
     let mut live = |now: i64| {
         let (before, due) = (TimestampMs(now + 40), TimestampMs(now + 60));
@@ -518,11 +519,11 @@ fn delivery_renewal_is_limited() {
 fn group_head_is_redelivered_at_held_limit() {
     let mut queue = PopQueue::load(group(), TP, Offset(0), PopState::default());
     let take = |queue: &mut PopQueue, count: usize, now: i64| {
-        let mut taking = queue.take(TimestampMs(now), count, 9);
-        while queue.offer(&mut taking, queue.cursor(), Some(1), true) == Offer::Done {}
-        let taken: Vec<i64> = taking.taken().map(|taken| taken.offset.0).collect();
+        let mut acquisition = queue.take(TimestampMs(now), count, 9);
+        while queue.offer(&mut acquisition, queue.cursor(), Some(1), true) == Offer::Done {}
+        let taken: Vec<i64> = acquisition.taken().map(|taken| taken.offset.0).collect();
         let (id, due) = (DeliveryId(now as u128 + 10), TimestampMs(now + 100));
-        queue.deliver(taking, (id, due, None), (DeliveryId(1), due), DeliveryId(2));
+        queue.deliver(acquisition, (id, due, None), (DeliveryId(1), due), DeliveryId(2));
         taken
     };
     assert_eq!(take(&mut queue, 6, 0), [0, 1, 2, 3, 4, 5]);
@@ -537,15 +538,15 @@ fn group_head_is_redelivered_at_held_limit() {
 fn unreadable_message_consumes_no_attempt() {
     let mut queue = PopQueue::load(group(), TP, Offset(0), PopState::default());
     let mut attempts = |now: i64, is_readable: bool| {
-        let mut taking = queue.take(TimestampMs(now), 1, 2);
-        queue.offer(&mut taking, Offset(0), None, true);
-        assert_eq!(taking.exhausted().count(), 0);
-        let taken: Vec<u32> = taking.taken().map(|taken| taken.attempt).collect();
+        let mut acquisition = queue.take(TimestampMs(now), 1, 2);
+        queue.offer(&mut acquisition, Offset(0), None, true);
+        assert_eq!(acquisition.exhausted().count(), 0);
+        let taken: Vec<u32> = acquisition.taken().map(|taken| taken.attempt).collect();
         if !is_readable {
-            taking.miss(Offset(0));
+            acquisition.miss(Offset(0));
         }
         let (id, due) = (DeliveryId(now as u128 + 10), TimestampMs(now + 1));
-        queue.deliver(taking, (id, due, None), (DeliveryId(1), due), DeliveryId(2));
+        queue.deliver(acquisition, (id, due, None), (DeliveryId(1), due), DeliveryId(2));
         taken
     };
     assert_eq!([attempts(0, true), attempts(1, false), attempts(2, false), attempts(3, true)], [[1], [2], [2], [2]]);
@@ -555,14 +556,14 @@ fn unreadable_message_consumes_no_attempt() {
 fn unreadable_message_blocks_its_successors() {
     let mut queue = PopQueue::load(group(), TP, Offset(0), PopState::default());
     let mut take = |now: i64, unreadable: Option<Offset>| {
-        let mut taking = queue.take(TimestampMs(now), 9, 9);
-        while taking.has_capacity() && queue.cursor() < Offset(6) {
-            queue.offer(&mut taking, queue.cursor(), Some(queue.cursor().0 as u64 % 2), true);
+        let mut acquisition = queue.take(TimestampMs(now), 9, 9);
+        while acquisition.has_capacity() && queue.cursor() < Offset(6) {
+            queue.offer(&mut acquisition, queue.cursor(), Some(queue.cursor().0 as u64 % 2), true);
         }
-        unreadable.into_iter().for_each(|offset| taking.miss(offset));
-        let taken: Vec<i64> = taking.taken().map(|taken| taken.offset.0).collect();
+        unreadable.into_iter().for_each(|offset| acquisition.miss(offset));
+        let taken: Vec<i64> = acquisition.taken().map(|taken| taken.offset.0).collect();
         let ids = [0, 1, 2].map(|id| DeliveryId(now as u128 * 10 + id + 1));
-        queue.deliver(taking, (ids[0], TimestampMs(now + 10), None), (ids[1], TimestampMs(now + 50)), ids[2]);
+        queue.deliver(acquisition, (ids[0], TimestampMs(now + 10), None), (ids[1], TimestampMs(now + 50)), ids[2]);
         taken
     };
     assert_eq!(take(0, None), [0, 1, 2, 3, 4, 5]);

@@ -118,7 +118,7 @@ fn broker_group(group: &GroupStatus, partitions: u32) -> BrokerGroup {
     }
 }
 
-/// Asks a node for its samples.
+/// Returns a node's samples.
 #[derive(Clone, Serialize, Deserialize)]
 struct History {
     since_ms: Option<i64>,

@@ -32,7 +32,7 @@ pub(super) fn add(routes: &mut Routes) {
     routes.call::<Measure>();
 }
 
-/// Asks a node about the partitions that it leads.
+/// Describes the partitions that a node leads.
 #[derive(Clone, Serialize, Deserialize)]
 struct Measure {
     topic: Option<String>,

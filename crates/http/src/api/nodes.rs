@@ -36,7 +36,7 @@ pub(super) fn add(routes: &mut Routes) {
     routes.call::<HashStates>();
 }
 
-/// Asks a node for the broker groups that it leads, with their terms. It precedes a long call, so that a node that hangs is noticed
+/// Returns the broker groups that a node leads, with their terms. It precedes a long call, so that a node that hangs is noticed
 /// within a second.
 #[derive(Clone, Serialize, Deserialize)]
 struct Leaderships;
@@ -160,7 +160,7 @@ async fn retire(node: NodeHandles, caller: Caller, Path(id): Path<u64>) -> ApiRe
     Ok(audited(&caller, node.node_id.0, administer(&node, node.node_id.0, admin::Retire(NodeId(id))).await?))
 }
 
-/// The newest leader of a broker group. All nodes are asked, because this node may have left the group.
+/// The newest leader of a broker group. All nodes are called, because this node may have left the group.
 async fn leader(node: &NodeHandles, group: u32) -> ApiResult<u64> {
     if node.broker.replication().group(BrokerGroupId(group)).is_none() {
         return Err(ApiError::not_found(format!(

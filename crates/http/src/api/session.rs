@@ -42,7 +42,7 @@ async fn log_in(
     let check = node.authenticator.check_password(&username, password.reveal(), &users);
     let login = match access::attempt(&connection, check).await {
         Ok(login) => login,
-        Err(error) => return Err(access::refuse(&connection, Some("console"), &error).await),
+        Err(error) => return Err(access::reject(&connection, Some("console"), &error).await),
     };
     let ticket = node.authenticator.issue_ticket(&login, now_ms() + SESSION_SECONDS * 1_000);
     // A proxy may have terminated TLS.

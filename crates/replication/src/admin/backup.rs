@@ -471,8 +471,8 @@ mod tests {
 
     #[test]
     fn backup_stays_below_backup_dir() {
-        let place = tempfile::tempdir().unwrap();
-        let outside = place.path().canonicalize().unwrap();
+        let temp_dir = tempfile::tempdir().unwrap();
+        let outside = temp_dir.path().canonicalize().unwrap();
         let root = outside.join("backups");
         for requested in [PathBuf::from("a/b"), PathBuf::from("./a/b"), root.join("a/b")] {
             assert_eq!(confine(Some(&root), &requested).unwrap(), root.join("a/b"));

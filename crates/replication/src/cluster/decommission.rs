@@ -39,10 +39,10 @@ fn duplicate_cluster(shared: &Shared, peer: &proto::ProbeReply) -> Option<String
         && !peer.cluster_id.is_empty()
         && own.cluster_id.as_ref() != Some(&peer.cluster_id);
     let here = member_to_wire(own.node_id, shared.own_member());
-    let is_here = |member: &&proto::Member| {
+    let is_this_node = |member: &&proto::Member| {
         member.node_id == here.node_id && member.host == here.host && member.grpc_port == here.grpc_port
     };
-    let known = peer.members.iter().find(is_here).filter(|_| is_alone && is_other)?;
+    let known = peer.members.iter().find(is_this_node).filter(|_| is_alone && is_other)?;
     Some(emptied(&own, known))
 }
 

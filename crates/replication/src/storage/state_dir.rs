@@ -477,14 +477,14 @@ mod tests {
 
     #[test]
     fn startup_removes_replaced_states() {
-        let place = tempfile::tempdir().unwrap();
+        let temp_dir = tempfile::tempdir().unwrap();
         let names = ["db-1", "db-2", "db-3"];
-        names.iter().for_each(|name| std::fs::create_dir(place.path().join(name)).unwrap());
-        write_current(place.path(), &place.path().join("db-2")).unwrap();
-        let current = current_dir(place.path()).unwrap();
-        remove_replaced(place.path(), &current).unwrap();
+        names.iter().for_each(|name| std::fs::create_dir(temp_dir.path().join(name)).unwrap());
+        write_current(temp_dir.path(), &temp_dir.path().join("db-2")).unwrap();
+        let current = current_dir(temp_dir.path()).unwrap();
+        remove_replaced(temp_dir.path(), &current).unwrap();
         let mut left: Vec<_> =
-            std::fs::read_dir(place.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+            std::fs::read_dir(temp_dir.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
         left.sort();
         assert_eq!(left, ["CURRENT", "db-2"]);
     }

@@ -29,7 +29,7 @@ fn raft_must_14_wiped_node_is_rejected_under_old_identity() {
     nodes.stop(3);
     nodes.empty(3);
     nodes.start_node(3);
-    let reason = told_to_stop(&nodes, 3);
+    let reason = fatal_reason(&nodes, 3);
     assert!(
         reason.contains("must not rejoin under its old identity") && reason.contains("duolog cluster replace"),
         "{reason}"
@@ -57,12 +57,12 @@ fn wiped_bootstrap_node_does_not_continue_alone() {
     nodes.kill(1);
     nodes.empty(1);
     nodes.start_node(1);
-    let reason = told_to_stop(&nodes, 1);
+    let reason = fatal_reason(&nodes, 1);
     assert!(reason.contains("must not rejoin under its old identity"), "{reason}");
 }
 
 /// Waits for a node's fatal error, and returns it.
-fn told_to_stop(nodes: &Nodes, id: u64) -> String {
+fn fatal_reason(nodes: &Nodes, id: u64) -> String {
     let fatal = nodes.node(id).fatal();
     nodes.until("it is told to stop", || fatal.borrow().clone())
 }
@@ -180,16 +180,16 @@ fn removed_node_detects_removal_and_never_rejoins() {
     let (leader, removed) = change_at_any_leader(&nodes, 1, None, Some(1));
     assert_ne!(leader, 1);
     assert!(said(&removed).contains("its voters are 2, 3, 4"), "{removed:?}");
-    let reason = told_to_stop(&nodes, 1);
+    let reason = fatal_reason(&nodes, 1);
     assert!(reason.contains("node 1 was removed from the cluster") && reason.contains("add-node"), "{reason}");
     // After a restart, with or without its data, the node gets the same error.
     nodes.kill(1);
     nodes.start_node(1);
-    told_to_stop(&nodes, 1);
+    fatal_reason(&nodes, 1);
     nodes.kill(1);
     nodes.empty(1);
     nodes.start_node(1);
-    let reason = told_to_stop(&nodes, 1);
+    let reason = fatal_reason(&nodes, 1);
     assert!(reason.contains("node 1 was removed from the cluster"), "{reason}");
     let member = Member { host: "127.0.0.1".to_owned(), incarnation: "x".to_owned(), ..Member::default() };
     let again = AddLearner { broker_group: GROUP, node: NodeId(1), member };

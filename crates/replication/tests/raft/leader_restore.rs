@@ -72,7 +72,7 @@ fn raft_must_01_a_restarted_leader_does_not_lead_its_old_term() {
 }
 
 #[test]
-fn raft_must_01_a_node_refuses_to_start_with_leader_restore() {
+fn raft_must_01_leader_restore_is_rejected_at_start() {
     let mut nodes = Nodes::start();
     let follower = nodes.others(nodes.leader())[0];
     nodes.stop(follower);

@@ -121,7 +121,7 @@ fn uncommitted_entries_are_truncated_although_peer_advanced() {
         links.repair_link(2, 1);
         let (peers, handle) = (peers.clone(), handle.clone());
         // Must run outside the caller's runtime.
-        let go_on = std::thread::spawn(move || {
+        let releaser = std::thread::spawn(move || {
             let deadline = Instant::now() + TIMEOUT;
             while peers[0].applied().borrow().is_none_or(|mark| mark.index <= lost.0) {
                 assert!(Instant::now() < deadline, "nothing was applied instead");
@@ -132,7 +132,7 @@ fn uncommitted_entries_are_truncated_although_peer_advanced() {
                 std::thread::sleep(Duration::from_millis(2));
             }
         });
-        go_on.join().unwrap();
+        releaser.join().unwrap();
     }));
     nodes.start_node(3);
     nodes.write_everywhere("after");

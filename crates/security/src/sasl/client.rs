@@ -68,7 +68,7 @@ impl ClientExchange {
                 let [both, salt, iterations] = attributes(challenge, ["r=", "s=", "i="]).ok_or(MALFORMED)?;
                 let salt = BASE64_STANDARD.decode(salt).map_err(|_| MALFORMED)?;
                 let iterations = iterations.parse().ok().filter(|iterations| ITERATIONS.contains(iterations));
-                let iterations = iterations.ok_or(ClientError("the server asks for too few or too many iterations"))?;
+                let iterations = iterations.ok_or(ClientError("the server requests too few or too many iterations"))?;
                 if !both.starts_with(&nonce) {
                     return Err(ClientError("the server's nonce belongs to another login"));
                 }

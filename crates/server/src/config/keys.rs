@@ -36,16 +36,16 @@ pub const VARIABLE_PREFIX: &str = "DUOLOG_";
 const LISTS: [&str; 2] = ["nodes", "listeners"];
 
 impl Key {
-    /// The environment variable that overrides the key. For a key of a list, `place` is the zero-based list index.
-    pub fn variable(&self, place: usize) -> String {
-        self.variable_with(&place.to_string())
+    /// The environment variable that overrides the key. For a key of a list, `list_index` is the zero-based list index.
+    pub fn variable(&self, list_index: usize) -> String {
+        self.variable_with(&list_index.to_string())
     }
 
-    /// The variable name with `place` as the index.
-    fn variable_with(&self, place: &str) -> String {
+    /// The variable name with `list_index` as the index.
+    fn variable_with(&self, list_index: &str) -> String {
         let path: Vec<String> = match self.name.split_once('.') {
             Some((list, key)) if self.list().is_some() => {
-                vec![list.to_uppercase(), place.to_owned(), key.to_uppercase()]
+                vec![list.to_uppercase(), list_index.to_owned(), key.to_uppercase()]
             }
             _ => self.name.split('.').map(str::to_uppercase).collect(),
         };

@@ -63,22 +63,22 @@ pub(super) fn parse(text: &str, variables: &[(String, String)]) -> Result<Loaded
     check_keys(text, root.get_ref(), "")?;
     let mut environment = Vec::new();
     for key in KEYS.iter() {
-        for place in 0.. {
-            let name = key.variable(place);
+        for list_index in 0.. {
+            let name = key.variable(list_index);
             match variables.iter().find(|(known, _)| *known == name) {
                 Some((variable, value)) => {
                     let shown_value = if key.kind == Kind::Secret { HIDDEN } else { value };
                     let position = text.len() + 1 + environment.len();
-                    set(root.get_mut(), key, place, value, position)
+                    set(root.get_mut(), key, list_index, value, position)
                         .map_err(|what| format!("{variable}={shown_value:?}: {what}"))?;
                     environment.push(FromEnvironment {
-                        key: shown(key, place),
+                        key: shown(key, list_index),
                         value: shown_value.to_owned(),
                         variable: variable.clone(),
                     });
                 }
                 // Indexes must be contiguous, except that those in the file may be skipped.
-                None if place >= list_length(root.get_ref(), key) => break,
+                None if list_index >= list_length(root.get_ref(), key) => break,
                 None => {}
             }
             if key.list().is_none() {
@@ -96,9 +96,9 @@ pub(super) fn parse(text: &str, variables: &[(String, String)]) -> Result<Loaded
     Ok(Loaded { config, warnings: warnings(variables, &environment), environment })
 }
 
-fn shown(key: &Key, place: usize) -> String {
+fn shown(key: &Key, list_index: usize) -> String {
     match key.name.split_once('.') {
-        Some((list, name)) if key.list().is_some() => format!("{list}[{place}].{name}"),
+        Some((list, name)) if key.list().is_some() => format!("{list}[{list_index}].{name}"),
         _ => key.name.to_owned(),
     }
 }
@@ -158,7 +158,13 @@ fn list_length(root: &DeTable<'_>, key: &Key) -> usize {
 }
 
 /// Sets a value. Its span starts at `position`, past the end of the text, so that an error maps to its variable.
-fn set<'a>(root: &mut DeTable<'a>, key: &Key, place: usize, value: &'a str, position: usize) -> Result<(), String> {
+fn set<'a>(
+    root: &mut DeTable<'a>,
+    key: &Key,
+    list_index: usize,
+    value: &'a str,
+    position: usize,
+) -> Result<(), String> {
     let span = position..position;
     let value = Spanned::new(span.clone(), value_of(key, value)?);
     let Some((table, name)) = key.name.split_once('.') else {
@@ -176,10 +182,10 @@ fn set<'a>(root: &mut DeTable<'a>, key: &Key, place: usize, value: &'a str, posi
     let table = match entry.get_mut() {
         DeValue::Table(table) => table,
         DeValue::Array(nodes) => {
-            while nodes.len() <= place {
+            while nodes.len() <= list_index {
                 nodes.push(Spanned::new(span.clone(), DeValue::Table(DeTable::new())));
             }
-            match nodes.get_mut(place).map(Spanned::get_mut) {
+            match nodes.get_mut(list_index).map(Spanned::get_mut) {
                 Some(DeValue::Table(table)) => table,
                 _ => return Err(format!("expected [[{table}]] in the file, found something else")),
             }
@@ -244,7 +250,7 @@ fn with_variables(what: String, environment: &[FromEnvironment]) -> String {
 /// Warns about variables that look like misspelled config variables. Others are ignored, because an orchestrator may
 /// derive variable names from a service name.
 fn warnings(variables: &[(String, String)], environment: &[FromEnvironment]) -> Vec<String> {
-    let known: Vec<String> = KEYS.iter().flat_map(|key| (0..9).map(|place| key.variable(place))).collect();
+    let known: Vec<String> = KEYS.iter().flat_map(|key| (0..9).map(|list_index| key.variable(list_index))).collect();
     let is_used = |name: &String| environment.iter().any(|from| from.variable == *name);
     let similar = |name: &String| nearest(name, known.iter().map(String::as_str), EDITS_MAX).map(str::to_owned);
     variables

@@ -11,7 +11,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::common::{Client, Cluster, Layout, Produced, duolog, show, wait_for};
+use crate::common::{Client, Cluster, Layout, ProduceResult, duolog, show, wait_for};
 
 const MODES: [&str; 4] = ["sync-sync", "sync-async", "async-sync", "async-async"];
 const FAST_MAX: Duration = Duration::from_millis(150);
@@ -139,7 +139,7 @@ fn measure(cluster: &Cluster, expected: [Speed; 4]) -> Vec<Duration> {
     p50
 }
 
-fn median(produced: &[Produced]) -> Duration {
+fn median(produced: &[ProduceResult]) -> Duration {
     let mut times: Vec<Duration> = produced.iter().map(|produced| produced.took).collect();
     times.sort_unstable();
     times[times.len() / 2]

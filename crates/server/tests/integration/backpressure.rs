@@ -49,7 +49,7 @@ fn stalled_consumers_buffer_few_responses() {
     let grown = cluster.node(0).resident_bytes().saturating_sub(before);
     assert!(grown < GROWTH_BYTES_MAX, "{} MiB", grown >> 20);
     // A consumer that finally reads still gets its responses.
-    let response = slow[0].receive_fetch_all().expect("the answer is there");
+    let response = slow[0].receive_fetch_all().expect("a response");
     assert!(!response.values.is_empty());
 }
 

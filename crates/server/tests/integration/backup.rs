@@ -31,8 +31,8 @@ fn is_rejected(arguments: &[&str], message: &str) {
 
 #[test]
 fn a_restored_cluster_has_everything_up_to_the_backup() {
-    let place = tempfile::tempdir().expect("a directory");
-    let (backup, restored) = (place.path().join("backup"), place.path().join("restored"));
+    let temp_dir = tempfile::tempdir().expect("a directory");
+    let (backup, restored) = (temp_dir.path().join("backup"), temp_dir.path().join("restored"));
     let (backup_dir, restored_dir) = (backup.display().to_string(), restored.display().to_string());
     let old = Cluster::start(LAYOUT);
     old.node(0).client().create_topic(TOPIC, &[]);
@@ -118,8 +118,8 @@ fn a_restored_cluster_has_everything_up_to_the_backup() {
 
 #[test]
 fn new_cluster_is_restored_from_one_of_three_nodes() {
-    let place = tempfile::tempdir().expect("a directory");
-    let (backup, restored) = (place.path().join("backup"), place.path().join("restored"));
+    let temp_dir = tempfile::tempdir().expect("a directory");
+    let (backup, restored) = (temp_dir.path().join("backup"), temp_dir.path().join("restored"));
     let mut old = Cluster::start(LAYOUT);
     old.node(0).client().create_topic(TOPIC, &[]);
     let values: Vec<String> = (0..20).map(|i| format!("value {i}")).collect();

@@ -128,7 +128,7 @@ fn garbage_on_any_port_does_not_affect_other_clients() {
     for (name, port) in ports(&cluster) {
         for (what, bytes) in nonsense() {
             let response = response_to(port, &bytes);
-            assert!(!response.starts_with(b"HTTP/1.1 2"), "{what} on {name} is answered as if it were a request");
+            assert!(!response.starts_with(b"HTTP/1.1 2"), "{what} on {name} is served as if it were a request");
         }
         assert_serves(&mut cluster, name);
     }

@@ -99,7 +99,7 @@ fn temporary_topics_are_deleted_after_an_error_and_after_a_signal() {
 }
 
 #[test]
-fn nearly_full_disk_is_refused_by_default_and_its_errors_are_counted() {
+fn nearly_full_disk_is_rejected_by_default_and_its_errors_are_counted() {
     let mut cluster = Cluster::down(Layout { nodes: 1, broker_groups: 1, tables: "" });
     let free_bytes = cluster.node(0).config().with_file_name("free-bytes");
     cluster.node(0).configure(&format!("[testing]\ndisk_free_bytes_path = {free_bytes:?}\n"));

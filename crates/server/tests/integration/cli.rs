@@ -425,7 +425,7 @@ fn health_has_three_exit_codes_with_reasons() {
     assert!(rows.map(str::len).filter(|width| *width <= 100).count() >= 2, "{status}");
 
     cluster.node_mut(0).kill();
-    assert_eq!(health().0, Some(2), "nobody answers");
+    assert_eq!(health().0, Some(2), "no node responds");
 }
 
 #[test]

@@ -25,7 +25,7 @@ fn assert_intact(cluster: &Cluster) {
 }
 
 /// Flips a bit at the start of each table file of a stopped node.
-fn damage(cluster: &Cluster, node: u64) {
+fn inject_corruption(cluster: &Cluster, node: u64) {
     let state = cluster.node(node).data().join("groups/0/state");
     let current = fs::read_to_string(state.join("CURRENT")).expect("CURRENT");
     let files = fs::read_dir(state.join(current.trim())).expect("the tables").map(|file| file.expect("a file").path());
@@ -60,7 +60,7 @@ fn corrupt_tables_are_copied_from_peer() {
     let leader = cluster.node(0).client().leader(TOPIC).expect("a leader");
     let (corrupt, other) = ((leader + 1) % 3, (leader + 2) % 3);
     assert!(cluster.node_mut(corrupt).terminate().success());
-    damage(&cluster, corrupt);
+    inject_corruption(&cluster, corrupt);
     start_until_logged(&mut cluster, corrupt, "copied the state");
     cluster.wait_ready();
     // The node votes and has all data.
@@ -84,7 +84,7 @@ fn tables_are_copied_from_restarted_lagging_peer() {
         cluster.node(0).metric("duolog_broker_group_cleaner_freed_bytes_total{broker_group=\"0\"}") > 0
     });
     (0..3).for_each(|node| cluster.node_mut(node).kill());
-    damage(&cluster, 0);
+    inject_corruption(&cluster, 0);
     cluster.node_mut(1).start();
     start_until_logged(&mut cluster, 0, "copied the state");
     cluster.wait_ready();
@@ -98,7 +98,7 @@ fn recovering_node_is_live_but_not_ready() {
     for node in 0..3 {
         assert!(cluster.node_mut(node).terminate().success());
     }
-    damage(&cluster, 0);
+    inject_corruption(&cluster, 0);
     // The peers accept connections but never respond, so recovery takes a while.
     let _silent =
         [1, 2].map(|node| TcpListener::bind(cluster.node(node).grpc_address()).expect("nobody listens there"));
@@ -120,7 +120,7 @@ fn recovering_node_is_live_but_not_ready() {
 fn single_node_rebuilds_corrupt_tables_from_log() {
     let mut cluster = cluster_with_records(1);
     assert!(cluster.node_mut(0).terminate().success());
-    damage(&cluster, 0);
+    inject_corruption(&cluster, 0);
     start_until_logged(&mut cluster, 0, "rebuilding it from the log");
     cluster.wait_ready();
     assert_intact(&cluster);

@@ -13,7 +13,7 @@ const STORAGE_ERROR: i16 = 56;
 /// Also returned while the leader has no valid lease.
 const NOT_LEADER: i16 = 6;
 const LIMIT: Duration = Duration::from_secs(30);
-/// The cleaner would rename the damaged segment.
+/// The cleaner would rename the corrupt segment.
 const TABLES: &str = "[log]\nsegment_size_bytes = 1048576\ncleaner_interval_ms = 0\n[memory]\nlog_tail_bytes = 65536\n";
 const ONE: Layout = Layout { nodes: 1, broker_groups: 1, tables: TABLES };
 
@@ -21,7 +21,7 @@ const ONE: Layout = Layout { nodes: 1, broker_groups: 1, tables: TABLES };
 fn corrupt_batch_is_reported_and_neither_served_nor_truncated() {
     let mut cluster = Cluster::with_records(ONE, TOPIC, (0..RECORDS).map(value));
     // Corrupt the third record, so that it has intact neighbours.
-    let (corrupt, _) = damage(&cluster, 0, &value(2));
+    let (corrupt, _) = inject_corruption(&cluster, 0, &value(2));
     let before = fs::read(&corrupt).expect("a segment");
 
     for _ in ["running", "restarted"] {
@@ -35,7 +35,9 @@ fn corrupt_batch_is_reported_and_neither_served_nor_truncated() {
         let text = cluster.node(0).output();
         assert!(text.contains(&format!("{file} is corrupt at byte")), "{text}");
         assert_eq!(fs::read(&corrupt).expect("a segment"), before, "nothing is truncated");
-        wait_for("the damage is reported", LIMIT, || cluster.node(0).metric("duolog_broker_group_log_damaged{") == 1);
+        wait_for("the corruption is reported", LIMIT, || {
+            cluster.node(0).metric("duolog_broker_group_log_damaged{") == 1
+        });
 
         assert!(cluster.node_mut(0).terminate().success());
         cluster.node_mut(0).start();
@@ -55,9 +57,9 @@ fn three_nodes() -> (Cluster, u64) {
 #[test]
 fn corrupt_batch_is_repaired_from_peer() {
     let (cluster, leader) = three_nodes();
-    let (file, whole) = damage(&cluster, leader, &value(2));
+    let (file, whole) = inject_corruption(&cluster, leader, &value(2));
     let mut client = cluster.node(leader).client();
-    wait_for("the damaged record is served", LIMIT, || {
+    wait_for("the corrupt record is served", LIMIT, || {
         let fetched = client.fetch(TOPIC, 2, Duration::ZERO).expect("a response");
         assert!([0, STORAGE_ERROR, NOT_LEADER].contains(&fetched.error_code), "{fetched:?}");
         fetched.values.first().is_some_and(|found| *found == value(2))
@@ -74,12 +76,12 @@ fn corrupt_batch_is_repaired_from_peer() {
 #[test]
 fn backup_reads_a_corrupt_batch_from_a_peer() {
     let (cluster, leader) = three_nodes();
-    let (file, whole) = damage(&cluster, leader, &value(2));
-    let place = tempfile::tempdir().expect("a directory");
-    let to = place.path().join("backup").display().to_string();
+    let (file, whole) = inject_corruption(&cluster, leader, &value(2));
+    let temp_dir = tempfile::tempdir().expect("a directory");
+    let to = temp_dir.path().join("backup").display().to_string();
     let backup = duolog(&["cluster", "backup", "-b", &cluster.node(leader).http_address(), "--to", &to]);
     assert!(backup.status.success(), "{}", String::from_utf8_lossy(&backup.stderr));
-    let packs = fs::read_dir(place.path().join("backup/groups/0/packs")).expect("the packs");
+    let packs = fs::read_dir(temp_dir.path().join("backup/groups/0/packs")).expect("the packs");
     let mut packs = packs.map(|pack| fs::read(pack.expect("a pack").path()).expect("a pack"));
     assert!(packs.any(|pack| String::from_utf8_lossy(&pack).contains(&value(2))), "the backup has the intact record");
     wait_for("the segment is repaired", LIMIT, || fs::read(&file).expect("a segment") == whole);
@@ -89,9 +91,9 @@ fn backup_reads_a_corrupt_batch_from_a_peer() {
 #[test]
 fn last_node_backup_omits_corrupt_batches() {
     let old = Cluster::with_records(ONE, TOPIC, (0..RECORDS).map(value));
-    damage(&old, 0, &value(2));
-    let place = tempfile::tempdir().expect("a directory");
-    let path = |name: &str| place.path().join(name).display().to_string();
+    inject_corruption(&old, 0, &value(2));
+    let temp_dir = tempfile::tempdir().expect("a directory");
+    let path = |name: &str| temp_dir.path().join(name).display().to_string();
     let address = old.node(0).http_address();
     let backup = duolog(&["cluster", "backup", "-b", &address, "--to", &path("backup"), "--with-uncommitted"]);
     let text = String::from_utf8_lossy(&[backup.stdout, backup.stderr].concat()).into_owned();
@@ -101,7 +103,8 @@ fn last_node_backup_omits_corrupt_batches() {
     let config = new.node(0).config().display().to_string();
     let restored = duolog(&["restore", "--from", &path("backup"), "--to", &path("restored"), "--config", &config]);
     assert!(restored.status.success(), "{}", String::from_utf8_lossy(&restored.stderr));
-    fs::rename(place.path().join("restored/node-0"), new.node(0).data()).expect("the directory of a node that is down");
+    fs::rename(temp_dir.path().join("restored/node-0"), new.node(0).data())
+        .expect("the directory of a node that is down");
     new.node_mut(0).start();
     new.wait_ready();
     let mut client = new.node(0).client();
@@ -117,7 +120,7 @@ fn value(i: usize) -> String {
 }
 
 /// Flips a bit in the record with this value in a node's log. Returns the file and its original bytes.
-fn damage(cluster: &Cluster, id: u64, value: &str) -> (PathBuf, Vec<u8>) {
+fn inject_corruption(cluster: &Cluster, id: u64, value: &str) -> (PathBuf, Vec<u8>) {
     let log = cluster.node(id).data().join("groups/0/log");
     let segments = fs::read_dir(log).expect("a log").map(|file| file.expect("a file").path());
     for path in segments.filter(|path| path.extension().is_some_and(|extension| extension == "segment")) {

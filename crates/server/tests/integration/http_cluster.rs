@@ -33,7 +33,7 @@ fn get<T: DeserializeOwned>(node: &Node, path: &str) -> T {
 }
 
 #[test]
-fn any_node_answers_and_says_what_is_unknown() {
+fn any_node_responds_and_says_what_is_unknown() {
     let mut cluster = Cluster::start(Layout { nodes: 3, broker_groups: 2, tables: "" });
     cluster.node(0).client().create_topic("t", &[]);
     let view = |cluster: &Cluster| get::<View>(cluster.node(1), "/cluster");

@@ -121,7 +121,7 @@ fn follower_serves_topics_records_and_groups() {
         assert_ne!(http.ok(path, "")["warnings"], json!([]), "{path}");
     }
     // The outcome is unknown (504) until the node has noticed that its connection to the leader is gone.
-    wait_for("a definite refusal", LIMIT, || http.send("POST /topics/t/records/raw", "lost").0 == 503);
+    wait_for("a definite rejection", LIMIT, || http.send("POST /topics/t/records/raw", "lost").0 == 503);
 }
 
 fn produces_and_reads(http: Http) {

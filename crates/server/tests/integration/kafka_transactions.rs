@@ -173,8 +173,8 @@ fn commands_show_and_abort_a_transaction() {
 
 #[test]
 fn backup_keeps_every_transaction_whole() {
-    let place = tempfile::tempdir().expect("a directory");
-    let [backup, restored] = ["backup", "restored"].map(|name| place.path().join(name).display().to_string());
+    let temp_dir = tempfile::tempdir().expect("a directory");
+    let [backup, restored] = ["backup", "restored"].map(|name| temp_dir.path().join(name).display().to_string());
     let old = Cluster::start(LAYOUT);
     for topic in TOPICS {
         old.node(0).client().create_topic(topic, &[]);

@@ -151,8 +151,8 @@ fn session_cookie_works_on_every_node_until_the_password_changes() {
     let log_in = |password: &str| {
         send(0, "POST /api/v1/session", "a=b", &format!(r#"{{"username":"admin","password":"{password}"}}"#))
     };
-    let refused = log_in("wrong");
-    assert!(refused.starts_with("HTTP/1.1 401") && !refused.contains("set-cookie"), "{refused}");
+    let rejection = log_in("wrong");
+    assert!(rejection.starts_with("HTTP/1.1 401") && !rejection.contains("set-cookie"), "{rejection}");
     let accepted = log_in("the-first-password");
     let line = accepted.lines().find_map(|line| line.strip_prefix("set-cookie: ")).expect(&accepted);
     assert!(line.contains("HttpOnly; SameSite=Strict"), "{line}");
@@ -280,5 +280,5 @@ fn disabled_user_may_not_administer_while_authorization_is_off() {
     wait_for("the node serves the user", LIMIT, || http("GET /health", "") == 200 && status() == 200);
     let body = serde_json::json!({ "status": duolog_types::UserStatus::Disabled }).to_string();
     assert_eq!(http("POST /api/v1/users/ann", &body), 204);
-    wait_for("the user is refused", LIMIT, || status() == 401);
+    wait_for("the user is rejected", LIMIT, || status() == 401);
 }

@@ -97,13 +97,13 @@ fn planned_shutdown_completes_long_polls() {
 
 #[test]
 fn invalid_or_locked_data_directory_is_rejected() {
-    let place = tempfile::tempdir().expect("a directory");
+    let temp_dir = tempfile::tempdir().expect("a directory");
     let verify = |dir: &std::path::Path, message: &str| {
         let dir = dir.display().to_string();
         ends_with(&["verify", "--data-dir", &dir], FAILURE, &[&dir, message]);
     };
-    verify(&place.path().join("missing"), "found no directory");
-    verify(place.path(), "found no node.json");
+    verify(&temp_dir.path().join("missing"), "found no directory");
+    verify(temp_dir.path(), "found no node.json");
 
     let mut cluster = Cluster::down(Layout { nodes: 3, broker_groups: 1, tables: "" });
     cluster.node_mut(0).start();

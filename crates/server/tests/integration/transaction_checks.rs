@@ -57,8 +57,8 @@ impl Producer {
         let publishing = Publishing { topics: vec![topic()], ..Publishing::default() };
         let settings = Settings { pub_sub: Some(PubSub::Publishing(publishing)), ..Settings::default() };
         let (to_node, commands) = mpsc::channel(4);
-        let told = TelemetryCommand { status: None, command: Some(Command::Settings(settings)) };
-        to_node.send(told).await.expect("room for one");
+        let command = TelemetryCommand { status: None, command: Some(Command::Settings(settings)) };
+        to_node.send(command).await.expect("room for one");
         let from_node = client.telemetry(ReceiverStream::new(commands)).await.expect("a stream").into_inner();
         let mut producer = Self { client, _to_node: to_node, from_node };
         assert!(matches!(producer.next(LIMIT).await, Some(Command::Settings(_))));

@@ -58,7 +58,7 @@ pub async fn consume(clients: Clients, partition_key: PartitionKey, reader: u32,
             }
         }
         if let Some(deletions) = &mut deletions {
-            deletions.look(position).await;
+            deletions.delete_if_due(position).await;
         }
     }
 }

@@ -89,7 +89,7 @@ impl Deletions {
     }
 
     /// Deletes the committed records below `position`, if a deletion is due.
-    pub async fn look(&mut self, position: i64) {
+    pub async fn delete_if_due(&mut self, position: i64) {
         if Instant::now() < self.next_at {
             return;
         }

@@ -31,7 +31,7 @@ pub async fn final_read(clients: &Clients) {
     for (topic, of_topic) in (0_u16..).zip(cluster.topics.iter()) {
         let partition_keys: Vec<PartitionKey> =
             (0..of_topic.partition_count).map(|partition| PartitionKey { topic, partition }).collect();
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let mut taken = Vec::new();
         for partition_key in &partition_keys {
             taken.push(probe(cluster, *partition_key).await);
@@ -43,9 +43,9 @@ pub async fn final_read(clients: &Clients) {
         let (producer, sent) = (prober(topic), partition_keys.len() as u64);
         recorder.record(Event::ProducerEnded { topic, producer, sent });
         let acked = taken.iter().all(Option::is_some);
-        recorder.record(Event::Probe { topic, waited_ms: begun.elapsed().as_millis() as u64, acked, seen });
+        recorder.record(Event::Probe { topic, waited_ms: started_at.elapsed().as_millis() as u64, acked, seen });
     }
-    // This comes first, because a reader reports the damage that it meets.
+    // This comes first, because a reader reports the corruption that it meets.
     log_files::check(clients).await;
     replicas::read_from_each(clients).await;
     record_states(clients).await;
@@ -80,7 +80,7 @@ async fn record_states(clients: &Clients) {
 /// Returns (node, broker group, applied index, hash) of each replica, and the unreachable nodes.
 async fn states(cluster: &SimCluster) -> (Vec<(u32, u32, u64, u64)>, Vec<u32>) {
     let (mut states, mut unreachable) = (Vec::new(), Vec::new());
-    for node in cluster.nodes.iter().filter(|node| node.standing() == MembershipStatus::Present) {
+    for node in cluster.nodes.iter().filter(|node| node.membership() == MembershipStatus::Present) {
         let hashes = node.call(|broker| async move { broker.state_hashes() }).await;
         let Some(Ok(hashes)) = hashes else {
             unreachable.push(node.id);

@@ -378,10 +378,10 @@ pub(super) async fn send_request(
 ) -> Option<Vec<Option<i64>>> {
     let Clients { cluster, recorder, .. } = clients;
     let (group, name) = (group_of(topic), cluster.topics[usize::from(topic)].name.clone());
-    let wanted = partitions.iter().map(|partition| (TopicRef::Name(name.clone()), *partition)).collect();
+    let requested = partitions.iter().map(|partition| (TopicRef::Name(name.clone()), *partition)).collect();
     let start_ms = recorder.now_ms();
     let response = cluster
-        .attempt(*node, move |broker| async move { broker.groups().fetch_offsets(group, Some(wanted)).await })
+        .attempt(*node, move |broker| async move { broker.groups().fetch_offsets(group, Some(requested)).await })
         .await;
     let Ok(response) = response else {
         *node = cluster.after(*node);

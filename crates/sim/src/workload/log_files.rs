@@ -1,5 +1,5 @@
 //! Checks the log files of every replica after the faults. It reads them directly and reports nothing to the scrubber, so each
-//! node must find and repair its damage by itself.
+//! node must find and repair its corruption by itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -25,7 +25,7 @@ pub async fn check(clients: &Clients) {
     let end = Instant::now() + RECOVERY;
     for group in (0..BROKER_GROUPS).map(BrokerGroupId) {
         let mut known = BTreeMap::new();
-        for node in clients.cluster.nodes.iter().filter(|node| node.standing() == MembershipStatus::Present) {
+        for node in clients.cluster.nodes.iter().filter(|node| node.membership() == MembershipStatus::Present) {
             let checked = loop {
                 match check_replica(node, group) {
                     Err(_) if Instant::now() < end => sleep(POLL_INTERVAL).await,

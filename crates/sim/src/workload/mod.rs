@@ -156,7 +156,7 @@ pub async fn run(clients: Clients, mut random: Random) -> turmoil::Result {
     for topic in 0..clients.cluster.message_topics.len() as u16 {
         tasks.extend(messages::spawn(&clients, topic, &mut random));
     }
-    tasks.push(spawn_local(messages::answer(clients.clone(), random.fork())));
+    tasks.push(spawn_local(messages::respond_to_checks(clients.clone(), random.fork())));
     if clients.theme == Theme::Deletions {
         tasks.push(clients.spawn_producer(deletions::delay(clients.clone(), random.fork())));
     }

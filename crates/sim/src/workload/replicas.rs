@@ -23,7 +23,7 @@ type Contents = BTreeMap<(String, i32), Vec<(i64, Value)>>;
 pub async fn read_from_each(clients: &Clients) {
     let mut reference: Option<(u32, Contents)> = None;
     let nodes = clients.cluster.nodes.iter();
-    for node in nodes.filter(|node| node.standing() == MembershipStatus::Present).map(|node| node.id as usize) {
+    for node in nodes.filter(|node| node.membership() == MembershipStatus::Present).map(|node| node.id as usize) {
         let contents = match read_from(clients, node).await {
             Ok(contents) => contents,
             Err(text) => {

@@ -40,15 +40,15 @@ pub async fn run(clients: Clients, mut random: Random) {
 impl Operator {
     /// Runs one incarnation of the topic; `None` if the load ends first.
     async fn run_incarnation(&mut self, producer: u32) -> Option<()> {
-        self.make().await?;
+        self.create().await?;
         self.make_durable().await?;
         let mut sent = [BTreeSet::new(), BTreeSet::new()];
         for sequence in 0..RECORDS {
             sent[0].insert(self.send(0, Value::Sent { producer, sequence }).await?);
         }
         let grow = |broker: Broker| async move {
-            let wanted = NewPartitions { topic: NAME.to_owned(), count: 2, assignments: Vec::new() };
-            broker.controller().create_partitions(vec![wanted], TIMEOUT, false).await.remove(0)
+            let request = NewPartitions { topic: NAME.to_owned(), count: 2, assignments: Vec::new() };
+            broker.controller().create_partitions(vec![request], TIMEOUT, false).await.remove(0)
         };
         self.until(grow, |error, may_be_done| may_be_done && matches!(error, BrokerError::InvalidPartitions(_)))
             .await?;
@@ -68,7 +68,7 @@ impl Operator {
     }
 
     /// Retries the creation until the topic has a new id. After a lost response, the old topic may still exist.
-    async fn make(&mut self) -> Option<()> {
+    async fn create(&mut self) -> Option<()> {
         let topic = new_topic(NAME, 1, "async/async".to_owned(), None);
         loop {
             let create = |broker: Broker| {
@@ -76,10 +76,10 @@ impl Operator {
                 async move { broker.controller().create_topics(vec![topic], TIMEOUT, false).await.remove(0).map(drop) }
             };
             self.until(create, |error, _| matches!(error, BrokerError::TopicExists(_))).await?;
-            let look = |broker: Broker| async move {
+            let describe = |broker: Broker| async move {
                 broker.metadata().topic(&TopicRef::Name(NAME.to_owned())).map(|topic| topic.id)
             };
-            if let Ok(id) = self.clients.cluster.attempt(self.node, look).await
+            if let Ok(id) = self.clients.cluster.attempt(self.node, describe).await
                 && self.known.insert(id)
             {
                 return Some(());

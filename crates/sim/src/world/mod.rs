@@ -53,7 +53,7 @@ pub struct Outcome {
     /// Number of faults of each kind.
     pub faults: BTreeMap<&'static str, u64>,
     /// The log of faults and operator actions.
-    pub told: Vec<String>,
+    pub fault_log: Vec<String>,
 }
 
 /// The parameters of a run.
@@ -115,13 +115,13 @@ pub fn run(plan: Plan, home: &Path) -> Outcome {
         power_lost_at: None,
         round: 0,
         faults: BTreeMap::new(),
-        told: RefCell::default(),
+        fault_log: RefCell::default(),
         broken: Vec::new(),
         load: (0, 0),
     };
     (0..NODES).for_each(|node| world.start_process(node));
     let mut errors: Vec<String> = world.live(plan.load).err().map(|error| error.to_string()).into_iter().collect();
-    let World { load, broken, faults, told, clients, .. } = world;
+    let World { load, broken, faults, fault_log, clients, .. } = world;
     errors.extend(broken);
     errors.extend(cluster.nodes.iter().flat_map(|node| node.take_violations()));
     errors.extend(clients.take_violations());
@@ -136,7 +136,7 @@ pub fn run(plan: Plan, home: &Path) -> Outcome {
     let (topics, message_topics) = (cluster.topics.to_vec(), cluster.message_topics.to_vec());
     let history = History { run, topics, message_topics, events: recorder.take() };
     let findings = check::check(&history);
-    Outcome { history, findings, errors, faults, told: told.into_inner() }
+    Outcome { history, findings, errors, faults, fault_log: fault_log.into_inner() }
 }
 
 /// The state of a run, and its schedule of faults.
@@ -161,7 +161,7 @@ pub struct World {
     /// Number of faults of each kind.
     pub faults: BTreeMap<&'static str, u64>,
     /// The log of faults and operator actions.
-    pub told: RefCell<Vec<String>>,
+    pub fault_log: RefCell<Vec<String>>,
     /// Violations that the history does not show.
     pub broken: Vec<String>,
     load: (u64, u64),
@@ -214,11 +214,11 @@ impl World {
         let recorder = self.clients.recorder.clone();
         let partition_keys: BTreeMap<u32, PartitionKey> =
             (0..).zip(workload::partition_keys(&self.clients.cluster)).collect();
-        let (mut waiting, mut looked_at) = (partition_keys, recorder.len());
+        let (mut waiting, mut checked_count) = (partition_keys, recorder.len());
         let end = self.sim.elapsed() + PROGRESS_MAX;
         while !waiting.is_empty() && self.sim.elapsed() < end {
             self.for_time(Duration::from_millis(200))?;
-            looked_at += recorder.look(looked_at, |events| {
+            checked_count += recorder.with_events(checked_count, |events| {
                 for event in events {
                     if let Event::Acked { value: Value::Sent { producer, .. }, .. } = event {
                         waiting.remove(producer);
@@ -228,7 +228,7 @@ impl World {
             });
         }
         // After a loss that its topic allows, a producer may have ended.
-        recorder.look(0, |events| {
+        recorder.with_events(0, |events| {
             for event in events {
                 if let Event::ProducerDied { producer, .. } | Event::ProducerEnded { producer, .. } = event {
                     waiting.remove(producer);
@@ -256,8 +256,8 @@ impl World {
     }
 
     /// Steps while the condition holds.
-    pub fn steps(&mut self, go_on: impl Fn(&Self) -> bool) -> turmoil::Result {
-        while go_on(self) {
+    pub fn steps(&mut self, condition: impl Fn(&Self) -> bool) -> turmoil::Result {
+        while condition(self) {
             self.step()?;
         }
         Ok(())
@@ -273,7 +273,7 @@ impl World {
         let mut nodes: Vec<u32> = self.processes.keys().copied().collect();
         while !nodes.is_empty() {
             let node = nodes.swap_remove(self.random.below(nodes.len() as u64) as usize);
-            self.processes[&node].go_on(TICK);
+            self.processes[&node].run_for(TICK);
         }
     }
 
@@ -286,7 +286,7 @@ impl World {
             return Err("the simulated time is over".into());
         }
         self.crash_trapped();
-        self.bury();
+        self.handle_exits();
         self.end_faults();
         Ok(())
     }

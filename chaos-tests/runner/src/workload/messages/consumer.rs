@@ -13,7 +13,7 @@ use super::codec;
 use super::{Context, Phase};
 use duolog_checker::decisions;
 use duolog_checker::history::Value;
-use duolog_checker::history::messages::{Kind, MessageEvent, MessagePosition, MessageTopic, Outcome, WANTED_TAG};
+use duolog_checker::history::messages::{Kind, MessageEvent, MessagePosition, MessageTopic, Outcome, SUBSCRIBED_TAG};
 use duolog_checker::ledger::Obligation;
 use duolog_rocketmq::proto::receive_message_response::Content;
 use duolog_rocketmq::proto::settings::PubSub;
@@ -273,7 +273,7 @@ pub fn everything() -> FilterExpression {
 
 fn filter_expression(kind: Kind) -> FilterExpression {
     match kind {
-        Kind::Filtered => FilterExpression { r#type: FilterType::Tag.into(), expression: WANTED_TAG.to_string() },
+        Kind::Filtered => FilterExpression { r#type: FilterType::Tag.into(), expression: SUBSCRIBED_TAG.to_string() },
         _ => everything(),
     }
 }

@@ -35,7 +35,7 @@ pub struct MessageCounts {
     pub dead_letters: u64,
     /// Requests for a queue lock that were granted, including renewals.
     pub locks_granted: u64,
-    pub locks_refused: u64,
+    pub locks_rejected: u64,
     /// Acknowledged offset commits.
     pub offset_commits: u64,
     /// Acknowledged send-backs.
@@ -69,8 +69,8 @@ fn of_topic(view: &MessageView, topic: u16) -> MessageCounts {
     let ack_attempts = view.ack_attempts.iter().filter(|(spot, _)| spot.topic == topic);
     counts.consumer_acked =
         ack_attempts.filter(|(_, of)| of.iter().any(|ack_attempt| *ack_attempt.outcome == Outcome::Ok)).count() as u64;
-    let is_here = |value: &Value| view.sends.get(value).is_some_and(|sends| sends.topic == topic);
-    for (_, ends) in view.ends.iter().filter(|(value, _)| is_here(value)) {
+    let is_in_topic = |value: &Value| view.sends.get(value).is_some_and(|sends| sends.topic == topic);
+    for (_, ends) in view.ends.iter().filter(|(value, _)| is_in_topic(value)) {
         let mut transactions = BTreeSet::new();
         for ended in ends.iter().filter(|ended| *ended.outcome == Outcome::Ok) {
             if transactions.insert(ended.transaction) {
@@ -82,7 +82,7 @@ fn of_topic(view: &MessageView, topic: u16) -> MessageCounts {
             }
         }
     }
-    for recall in view.recalls.iter().filter(|(value, _)| is_here(value)).flat_map(|(_, recalls)| recalls) {
+    for recall in view.recalls.iter().filter(|(value, _)| is_in_topic(value)).flat_map(|(_, recalls)| recalls) {
         counts.recalled += u64::from(*recall.outcome == Outcome::Ok);
         counts.recalled_late += u64::from(matches!(recall.outcome, Outcome::Rejected(_)));
     }
@@ -100,7 +100,7 @@ fn count_remoting(view: &MessageView, topic: u16, counts: &mut MessageCounts) {
         match **event {
             RemotingEvent::Locked { partition_key, is_granted, .. } if partition_key.topic == topic => {
                 counts.locks_granted += u64::from(is_granted);
-                counts.locks_refused += u64::from(!is_granted);
+                counts.locks_rejected += u64::from(!is_granted);
             }
             RemotingEvent::Committed { partition_key, outcome: Outcome::Ok, .. } if partition_key.topic == topic => {
                 counts.offset_commits += 1;

@@ -37,7 +37,7 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
             Kind::Letters => need(counts.dead_letters, "dead letter"),
             Kind::Remoting => {
                 need(counts.locks_granted, "queue lock was granted");
-                need(counts.locks_refused, "queue lock was refused");
+                need(counts.locks_rejected, "queue lock was rejected");
                 need(counts.offset_commits, "offset was committed");
                 need(counts.sent_back, "message was sent back");
                 need(counts.committed, "commit");

@@ -50,7 +50,7 @@ pub struct Cluster {
     pub hook: Option<(EntryValidator, BTreeMap<TopicPartition, Offset>)>,
     pub proposals: VecDeque<Proposal>,
     pub next_waiter: u64,
-    pub answers: BTreeMap<WaiterId, ItemOutcome>,
+    pub outcomes: BTreeMap<WaiterId, ItemOutcome>,
     pub ahead: usize,
 }
 
@@ -65,7 +65,7 @@ impl Cluster {
             hook: None,
             proposals: VecDeque::new(),
             next_waiter: 0,
-            answers: BTreeMap::new(),
+            outcomes: BTreeMap::new(),
             ahead: 0,
         };
         let upsert = PartitionCommand::UpsertTopic {
@@ -97,7 +97,7 @@ impl Cluster {
     pub fn take(&mut self, output: Output) {
         assert_eq!(output.failed, None);
         for Reply { waiter, answer } in output.replies {
-            let before = self.answers.insert(waiter, answer);
+            let before = self.outcomes.insert(waiter, answer);
             assert_eq!(before, None, "{waiter:?} got two replies, now {answer:?}");
         }
         self.ahead += output.ahead.len();
@@ -172,7 +172,7 @@ impl Cluster {
 
     /// A deferred message's handle, once its producer knows the location.
     pub fn handle(&self, waiter: WaiterId) -> Option<(Address, Term)> {
-        match self.answers.get(&waiter)? {
+        match self.outcomes.get(&waiter)? {
             ItemOutcome::WaitFor { term, index, produced, .. } => {
                 Some((Address { index: *index, slot: produced.deferred_slot? }, *term))
             }
@@ -280,14 +280,14 @@ impl Cluster {
     }
 
     pub fn base_offset(&self, waiter: WaiterId) -> Option<i64> {
-        match self.answers.get(&waiter)? {
+        match self.outcomes.get(&waiter)? {
             ItemOutcome::WaitFor { produced, .. } | ItemOutcome::Done(produced) => Some(produced.base_offset.0),
             ItemOutcome::Rejected(_) => None,
         }
     }
 
-    pub fn refusal(&self, waiter: WaiterId) -> Option<ProduceError> {
-        match self.answers.get(&waiter)? {
+    pub fn rejection(&self, waiter: WaiterId) -> Option<ProduceError> {
+        match self.outcomes.get(&waiter)? {
             ItemOutcome::Rejected(rejection) => Some(*rejection),
             _ => None,
         }
@@ -295,7 +295,7 @@ impl Cluster {
 
     /// Whether the producer must retry, because its batch was rejected or lost with its term.
     pub fn has_failed(&self, waiter: WaiterId) -> bool {
-        match self.answers.get(&waiter) {
+        match self.outcomes.get(&waiter) {
             Some(ItemOutcome::Rejected(_)) => true,
             Some(ItemOutcome::WaitFor { term, index, .. }) => {
                 self.log.get(index.0 as usize).is_none_or(|entry| entry.term != *term)

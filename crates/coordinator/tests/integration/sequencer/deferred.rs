@@ -58,13 +58,13 @@ fn repeated_end_is_idempotent_and_conflicting_end_is_rejected() {
     cluster.propose();
     cluster.run_until_idle();
     for waiter in [in_the_same_entry, in_flight] {
-        assert_eq!(cluster.answers[&waiter], cluster.answers[&first]);
+        assert_eq!(cluster.outcomes[&waiter], cluster.outcomes[&first]);
     }
-    assert_eq!(cluster.refusal(against), Some(ProduceError::Unknown), "the commit may still be lost");
+    assert_eq!(cluster.rejection(against), Some(ProduceError::Unknown), "the commit may still be lost");
     let applied = ENDS.map(|end| cluster.end(0, handle, end));
     cluster.run_until_idle();
-    assert!(matches!(cluster.answers[&applied[0]], ItemOutcome::Done(produced) if produced.base_offset.0 == 0));
-    let rejections = applied.map(|waiter| cluster.refusal(waiter));
+    assert!(matches!(cluster.outcomes[&applied[0]], ItemOutcome::Done(produced) if produced.base_offset.0 == 0));
+    let rejections = applied.map(|waiter| cluster.rejection(waiter));
     assert_eq!(rejections, [None, OTHERWISE, OTHERWISE, OTHERWISE, OTHERWISE]);
     assert_eq!(cluster.references(0).len(), 1);
 }
@@ -75,12 +75,12 @@ fn rollback_is_final() {
     let handle = half(&mut cluster);
     let rolled_back = cluster.end(0, handle, DeferredEnd::RollBack);
     cluster.run_until_idle();
-    assert!(cluster.refusal(rolled_back).is_none());
+    assert!(cluster.rejection(rolled_back).is_none());
     assert!(matches!(state(&cluster, handle), Some(DeferredState::RolledBack { .. })));
     let (again, commit) = (cluster.end(0, handle, DeferredEnd::RollBack), cluster.end(0, handle, DeferredEnd::Commit));
     cluster.run_until_idle();
-    assert!(matches!(cluster.answers[&again], ItemOutcome::Done(_)));
-    assert_eq!(cluster.refusal(commit), OTHERWISE);
+    assert!(matches!(cluster.outcomes[&again], ItemOutcome::Done(_)));
+    assert_eq!(cluster.rejection(commit), OTHERWISE);
     assert_eq!(cluster.references(0), []);
 }
 
@@ -96,7 +96,7 @@ fn new_leader_resumes_from_stored_state() {
         let commit = cluster.end(0, handle, DeferredEnd::Commit);
         cluster.run_until_idle();
         assert_eq!(cluster.base_offset(commit), Some(0), "kept: {kept}");
-        assert_eq!(matches!(cluster.answers[&commit], ItemOutcome::Done(_)), kept == 1);
+        assert_eq!(matches!(cluster.outcomes[&commit], ItemOutcome::Done(_)), kept == 1);
         assert_eq!(cluster.references(0), [(0, handle.0)]);
     }
 }
@@ -118,7 +118,7 @@ fn handle_of_lost_entry_does_not_resolve_its_replacement() {
     assert_eq!(lost.0, other.0);
     let commit = cluster.end(0, lost, DeferredEnd::Commit);
     cluster.run_until_idle();
-    assert_eq!(cluster.refusal(commit), Some(ProduceError::NoSuchDeferred));
+    assert_eq!(cluster.rejection(commit), Some(ProduceError::NoSuchDeferred));
     assert!(matches!(state(&cluster, other), Some(DeferredState::Half { .. })));
 }
 
@@ -163,7 +163,7 @@ impl DeferredBatches {
             assert_eq!(before, None, "{address:?} became visible twice");
         }
         for (waiter, address, term, end) in &self.ends {
-            let (offset, is_kept) = match &cluster.answers[waiter] {
+            let (offset, is_kept) = match &cluster.outcomes[waiter] {
                 ItemOutcome::Done(produced) => (produced.base_offset.0, true),
                 ItemOutcome::WaitFor { produced, .. } => (produced.base_offset.0, !cluster.has_failed(*waiter)),
                 ItemOutcome::Rejected(_) => continue,

@@ -34,7 +34,7 @@ fn items_are_coalesced_and_offsets_are_dense() {
     let index = LogIndex(cluster.log.len() as u64 - 1);
     let produced = Produced { base_offset: Offset(0), max_timestamp: TimestampMs(1), deferred_slot: None };
     let expected = ItemOutcome::WaitFor { term: Term(1), index, ack_point: AckPoint::Committed, produced };
-    assert_eq!(cluster.answers[&waiters[0]], expected);
+    assert_eq!(cluster.outcomes[&waiters[0]], expected);
 }
 
 /// Single sends of many producers: one batch for each partition, but not across the batch of an idempotent producer.
@@ -57,7 +57,7 @@ fn adjacent_single_record_batches_are_merged() {
 fn nothing_is_proposed_before_the_barrier_is_applied() {
     let mut cluster = Cluster::new();
     let rejected = cluster.submit(0, None, 1, SYNC);
-    assert_eq!(cluster.refusal(rejected), Some(ProduceError::NotLeading));
+    assert_eq!(cluster.rejection(rejected), Some(ProduceError::NotLeading));
     cluster.elect(1);
     let waiter = cluster.submit(0, None, 1, SYNC);
     cluster.propose();
@@ -79,12 +79,12 @@ fn duplicates_get_the_originals_offset_and_ack_point() {
     cluster.propose();
     cluster.run_until_idle();
     for waiter in [in_the_same_entry, in_flight, appended] {
-        assert_eq!(cluster.answers[&waiter], cluster.answers[&original]);
+        assert_eq!(cluster.outcomes[&waiter], cluster.outcomes[&original]);
     }
     let applied = cluster.submit(0, Some((7, 0, 0)), 3, SYNC);
     cluster.propose();
     assert_eq!(cluster.base_offset(applied), Some(0));
-    assert!(matches!(cluster.answers[&applied], ItemOutcome::Done(_)));
+    assert!(matches!(cluster.outcomes[&applied], ItemOutcome::Done(_)));
     assert_eq!(cluster.stored(0).len(), 1);
 }
 
@@ -118,7 +118,7 @@ fn sequence_validation_matches_kafka() {
         }
         let waiters = cases.map(|(stamp, _)| cluster.submit(0, Some(stamp), 1, SYNC));
         cluster.run_until_idle();
-        let found = waiters.map(|waiter| cluster.refusal(waiter));
+        let found = waiters.map(|waiter| cluster.rejection(waiter));
         let mut expected = cases.map(|(_, rejection)| rejection);
         if is_in_flight {
             expected[4] = None;
@@ -133,14 +133,14 @@ fn unknown_and_deleted_partitions_are_rejected() {
     let unknown = cluster.submit(99, None, 1, SYNC);
     cluster.submit(0, None, 1, SYNC);
     cluster.run_until_idle();
-    assert_eq!(cluster.refusal(unknown), Some(ProduceError::UnknownPartition));
+    assert_eq!(cluster.rejection(unknown), Some(ProduceError::UnknownPartition));
     let delete = PartitionCommand::DeleteTopic { topic_id: TOPIC, catalog_version: 2 };
     cluster.append(EntryKind::Command, Command::Partitions(delete).encode());
     cluster.apply(1);
     cluster.sequencer.partitions_deleted(&[tp(0)].into());
     let deleted = cluster.submit(0, None, 1, SYNC);
     cluster.run_until_idle();
-    assert_eq!(cluster.refusal(deleted), Some(ProduceError::UnknownPartition));
+    assert_eq!(cluster.rejection(deleted), Some(ProduceError::UnknownPartition));
 }
 
 #[test]
@@ -160,7 +160,7 @@ fn rejected_proposal_starts_new_run() {
     cluster.deliver(true);
     assert_eq!(cluster.base_offset(waiters[0]), Some(0));
     for waiter in [waiters[1], waiters[2], queued] {
-        assert_eq!(cluster.refusal(waiter), Some(ProduceError::Unknown));
+        assert_eq!(cluster.rejection(waiter), Some(ProduceError::Unknown));
     }
     cluster.run_until_idle();
     let retried: Vec<_> = (1..4).map(|sequence| cluster.submit(0, Some((7, 0, sequence)), 1, SYNC)).collect();
@@ -175,11 +175,11 @@ fn the_second_batch_of_an_unknown_producer_waits_for_the_retry_of_the_first() {
     let first = cluster.submit(0, Some((7, 0, 0)), 1, ASYNC);
     cluster.propose();
     cluster.deliver(false);
-    assert_eq!(cluster.refusal(first), Some(ProduceError::Unknown));
+    assert_eq!(cluster.rejection(first), Some(ProduceError::Unknown));
     // It was already in flight when the first was rejected.
     let second = cluster.submit(0, Some((7, 0, 1)), 1, ASYNC);
     cluster.run_until_idle();
-    assert_eq!(cluster.refusal(second), Some(ProduceError::NotLeading));
+    assert_eq!(cluster.rejection(second), Some(ProduceError::NotLeading));
     let retried = [0, 1].map(|sequence| cluster.submit(0, Some((7, 0, sequence)), 1, ASYNC));
     cluster.run_until_idle();
     assert_eq!(retried.map(|waiter| cluster.base_offset(waiter)), [Some(0), Some(1)]);
@@ -196,12 +196,12 @@ fn reordered_pipeline_at_new_leader_recovers_through_retries() {
         let early = [2, 3, 4].map(|sequence| cluster.submit(0, Some((7, 0, sequence)), 1, durability));
         let retried = [1, 2, 3, 4, 5].map(|sequence| cluster.submit(0, Some((7, 0, sequence)), 1, durability));
         cluster.run_until_idle();
-        assert_eq!(early.map(|waiter| cluster.refusal(waiter)), [Some(ProduceError::NotLeading); 3]);
+        assert_eq!(early.map(|waiter| cluster.rejection(waiter)), [Some(ProduceError::NotLeading); 3]);
         assert_eq!(retried.map(|waiter| cluster.base_offset(waiter)), [1, 2, 3, 4, 5].map(Some));
         let gap = [7, 7].map(|sequence| cluster.submit(0, Some((7, 0, sequence)), 1, durability));
         cluster.run_until_idle();
         let out_of_order = ProduceError::OutOfOrderSequence { found: 7, last: 5 };
-        assert_eq!(gap.map(|waiter| cluster.refusal(waiter)), [ProduceError::NotLeading, out_of_order].map(Some));
+        assert_eq!(gap.map(|waiter| cluster.rejection(waiter)), [ProduceError::NotLeading, out_of_order].map(Some));
     }
 }
 
@@ -268,7 +268,7 @@ fn dropped_batch_accepted_after_gap_can_be_retried() {
     let attempts = [2, 2].map(|sequence| cluster.submit(0, Some((7, 0, sequence)), 1, ASYNC));
     cluster.propose();
     cluster.deliver(false);
-    let rejections = attempts.map(|waiter| cluster.refusal(waiter));
+    let rejections = attempts.map(|waiter| cluster.rejection(waiter));
     assert_eq!(rejections, [ProduceError::NotLeading, ProduceError::Unknown].map(Some));
     cluster.run_until_idle();
     let retried = [2, 3].map(|sequence| cluster.submit(0, Some((7, 0, sequence)), 1, ASYNC));
@@ -293,19 +293,19 @@ fn later_pipelined_batch_is_never_treated_as_first() {
     for sequence in [6, 7] {
         let waiter = cluster.submit(0, Some((7, 0, sequence)), 1, ASYNC);
         cluster.run_until_idle();
-        assert!(cluster.refusal(waiter).is_some(), "{sequence}");
+        assert!(cluster.rejection(waiter).is_some(), "{sequence}");
     }
     // The producer resends in order until all are accepted.
     let first_round = [5, 6, 7].map(|sequence| cluster.submit(0, Some((7, 0, sequence)), 1, ASYNC));
     cluster.run_until_idle();
-    assert!(first_round.iter().all(|waiter| cluster.refusal(*waiter).is_some()));
+    assert!(first_round.iter().all(|waiter| cluster.rejection(*waiter).is_some()));
     let second_round = [5, 6, 7].map(|sequence| cluster.submit(0, Some((7, 0, sequence)), 1, ASYNC));
     cluster.run_until_idle();
     assert_eq!(second_round.map(|waiter| cluster.base_offset(waiter)), [1, 2, 3].map(Some));
     // Sequences in the gap were never stored, so they are never acknowledged as duplicates.
     let lost = cluster.submit(0, Some((7, 0, 1)), 1, ASYNC);
     cluster.run_until_idle();
-    assert!(matches!(cluster.refusal(lost), Some(ProduceError::OutOfOrderSequence { .. })));
+    assert!(matches!(cluster.rejection(lost), Some(ProduceError::OutOfOrderSequence { .. })));
 }
 
 #[test]
@@ -313,7 +313,7 @@ fn sequences_wrap_through_the_sequencer() {
     let mut cluster = Cluster::leading();
     let first_attempt = cluster.submit(0, Some((7, 0, i32::MAX - 1)), 3, SYNC);
     cluster.run_until_idle();
-    assert_eq!(cluster.refusal(first_attempt), Some(ProduceError::NotLeading));
+    assert_eq!(cluster.rejection(first_attempt), Some(ProduceError::NotLeading));
     let waiters = [(i32::MAX - 1, 3), (1 + 1, 2), (4, 1)]
         .map(|(sequence, count)| cluster.submit(0, Some((7, 0, sequence)), count, SYNC));
     cluster.run_until_idle();
@@ -351,7 +351,7 @@ fn entries_and_bytes_in_flight_are_bounded() {
     assert!(sizes.iter().all(|slots| *slots == 1), "a large batch gets its own entry: {sizes:?}");
     assert_eq!(sizes.len(), 17, "2 small ones and 15 of 1 MiB fit 16 MiB");
     cluster.run_until_idle();
-    assert_eq!(cluster.answers.len(), 23);
+    assert_eq!(cluster.outcomes.len(), 23);
     assert_eq!(cluster.sequencer.in_flight_bytes(), 0);
 }
 
@@ -483,7 +483,7 @@ fn run(steps: &[Step]) {
     }
     cluster.run_until_idle();
     let waiters: Vec<_> = (0..cluster.next_waiter).map(WaiterId).collect();
-    assert_eq!(cluster.answers.keys().copied().collect::<Vec<_>>(), waiters, "every waiter gets exactly one reply");
+    assert_eq!(cluster.outcomes.keys().copied().collect::<Vec<_>>(), waiters, "every waiter gets exactly one reply");
     check_guarantees(&cluster);
     for partition in 0..PARTITIONS {
         check_sequences(&cluster, partition);
@@ -496,7 +496,7 @@ fn check_guarantees(cluster: &Cluster) {
     // A single-record batch may have been merged into its neighbour.
     let stored: Vec<_> = (0..PARTITIONS).flat_map(|partition| cluster.offsets(partition)).collect();
     let references: Vec<_> = (0..PARTITIONS).flat_map(|partition| cluster.references(partition)).collect();
-    for (waiter, response) in &cluster.answers {
+    for (waiter, response) in &cluster.outcomes {
         match response {
             ItemOutcome::Rejected(ProduceError::Unknown | ProduceError::NotLeading) => {}
             ItemOutcome::Rejected(ProduceError::OutOfOrderSequence { .. }) => {}

@@ -28,7 +28,7 @@ impl Cluster {
     }
 
     fn result(&self, waiter: WaiterId) -> Result<i64, ProduceError> {
-        match self.answers[&waiter] {
+        match self.outcomes[&waiter] {
             ItemOutcome::WaitFor { produced, .. } | ItemOutcome::Done(produced) => Ok(produced.base_offset.0),
             ItemOutcome::Rejected(error) => Err(error),
         }

@@ -109,7 +109,7 @@ impl World {
     }
 
     /// The member epoch and the assignment of a response.
-    pub fn told(&self, to: RequestId) -> Result<(i32, Option<Partitions>), GroupError> {
+    pub fn heartbeat_result(&self, to: RequestId) -> Result<(i32, Option<Partitions>), GroupError> {
         match self.replies.get(&to) {
             Some(ReplyBody::ConsumerHeartbeat(result)) => result.clone().map(|r| (r.member_epoch, r.assignment)),
             other => panic!("{to:?}: {other:?}"),
@@ -118,7 +118,7 @@ impl World {
 
     pub fn heartbeat(&mut self, request: ConsumerHeartbeatRequest) -> Result<(i32, Option<Partitions>), GroupError> {
         let to = self.request_heartbeat(request);
-        self.told(to)
+        self.heartbeat_result(to)
     }
 
     pub fn consumer_group(&self) -> ConsumerGroupDescription {

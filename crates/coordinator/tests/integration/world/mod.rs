@@ -27,7 +27,7 @@ pub struct World {
     pub committed: Vec<GroupCommand>,
     pub waiting: Vec<Proposal>,
     pub deadline: Option<u64>,
-    pub asked: u64,
+    pub request_count: u64,
     pub replies: BTreeMap<RequestId, ReplyBody>,
     pub config: GroupConfig,
     pub catalog: Catalog,
@@ -120,7 +120,7 @@ impl World {
             committed: Vec::new(),
             waiting: Vec::new(),
             deadline: None,
-            asked: 0,
+            request_count: 0,
             replies: BTreeMap::new(),
             config,
             catalog: Catalog::default(),
@@ -132,7 +132,7 @@ impl World {
     pub fn on(&mut self, event: Event) {
         let out = self.machine.on(event, self.now);
         for reply in out.replies {
-            assert!(reply.to.0 <= self.asked, "{:?} was never requested", reply.to);
+            assert!(reply.to.0 <= self.request_count, "{:?} was never requested", reply.to);
             let again = self.replies.insert(reply.to, reply.body);
             assert_eq!(again, None, "{:?} got two responses", reply.to);
         }
@@ -169,7 +169,7 @@ impl World {
     /// Fails over to a new machine that has only the committed state.
     pub fn fail_over(&mut self) {
         self.on(Event::Resign);
-        assert_eq!(self.replies.len() as u64, self.asked, "a resigning leader responds to every request");
+        assert_eq!(self.replies.len() as u64, self.request_count, "a resigning leader responds to every request");
         self.waiting.clear();
         self.machine = GroupMachine::new(self.config.clone());
         for command in &self.committed {
@@ -180,8 +180,8 @@ impl World {
     }
 
     fn send_request(&mut self, event: impl FnOnce(RequestId) -> Event) -> RequestId {
-        self.asked += 1;
-        let to = RequestId(self.asked);
+        self.request_count += 1;
+        let to = RequestId(self.request_count);
         self.on(event(to));
         to
     }
@@ -259,7 +259,7 @@ impl World {
         }
     }
 
-    pub fn refused(&self, to: RequestId) -> GroupError {
+    pub fn error_of(&self, to: RequestId) -> GroupError {
         match self.replies.get(&to) {
             Some(ReplyBody::Join(Err(rejected))) => rejected.error,
             Some(ReplyBody::Sync(Err(error)) | ReplyBody::CommitOffsets(Err(error))) => *error,

@@ -42,14 +42,14 @@ pub(super) async fn search(context: &Context, name: &str, query: SearchQuery) ->
             "since_ms {since} is later than until_ms {until}: expected the earlier time first"
         )));
     }
-    let (default, wanted) = match (query.id, query.key) {
+    let (default, criterion) = match (query.id, query.key) {
         (Some(id), None) if !id.is_empty() => (made_ms(&id).map(|made| made - BEFORE_ID_MS), Wanted::Id(id)),
         (None, Some(key)) if !key.is_empty() => (None, Wanted::Key(key)),
         _ => return Err(ApiError::invalid("expected exactly one of `id` and `key`, and not an empty one")),
     };
     let since_ms = query.since_ms.or(default);
     throttle(context, QuotaKind::Consume, 0).await?;
-    let mut found = find(context, &view, since_ms, &Goal::Search { wanted, until_ms: query.until_ms, limit }).await;
+    let mut found = find(context, &view, since_ms, &Goal::Search { criterion, until_ms: query.until_ms, limit }).await;
     found.keep_oldest(limit);
     Ok(SearchResult {
         topic: name.to_owned(),
@@ -87,13 +87,13 @@ async fn record_at(context: &Context, view: &TopicView, partition: u32, offset: 
 }
 
 fn why_missing(topic: &str, PartitionRange { partition, start, end, .. }: PartitionRange, offset: i64) -> String {
-    let place = format!("offset {offset}: partition {partition} of topic {topic:?}");
+    let location = format!("offset {offset}: partition {partition} of topic {topic:?}");
     if start == end {
-        format!("{place} holds no records")
+        format!("{location} holds no records")
     } else if (start..end).contains(&offset) {
-        format!("{place} has a transaction marker or an uncommitted record there, or compaction removed the record")
+        format!("{location} has a transaction marker or an uncommitted record there, or compaction removed the record")
     } else {
-        format!("{place} holds offsets {start} to {}", end - 1)
+        format!("{location} holds offsets {start} to {}", end - 1)
     }
 }
 
@@ -114,8 +114,8 @@ pub(super) async fn trace(context: &Context, name: &str, partition: u32, offset:
             warnings.push(format!("events are not shown: they need READ on topic {TRACE_TOPIC}"));
         }
         Ok(traces) => {
-            let wanted = Wanted::Key(format!("{name}/{partition}/{offset}"));
-            let goal = Goal::Search { wanted, until_ms: None, limit: LIMIT_MAX as usize };
+            let criterion = Wanted::Key(format!("{name}/{partition}/{offset}"));
+            let goal = Goal::Search { criterion, until_ms: None, limit: LIMIT_MAX as usize };
             let found = find(context, &traces, Some(record.timestamp_ms.saturating_sub(BEFORE_ID_MS)), &goal).await;
             events.extend(found.records.into_iter().filter_map(|(_, record)| event(record)));
             events.sort_by_key(|event| event.time_ms);

@@ -73,11 +73,11 @@ pub(super) async fn store(
 ) -> ApiResult<Vec<RecordPosition>> {
     let unbuildable = |cause: BuildError| ApiError::invalid(format!("the records do not form a batch: {cause}"));
     let mut builders: BTreeMap<u32, BatchBuilder> = BTreeMap::new();
-    let mut places = Vec::new();
+    let mut batch_indexes = Vec::new();
     for (partition, record) in records {
         check_partition(view, partition)?;
         let builder = builders.entry(partition).or_default();
-        places.push((partition, i64::from(builder.record_count())));
+        batch_indexes.push((partition, i64::from(builder.record_count())));
         let (key, value) = (record.key.as_deref(), record.value.as_deref());
         builder.push_with_headers(record.timestamp, key, value, &record.headers).map_err(unbuildable)?;
     }
@@ -95,16 +95,16 @@ pub(super) async fn store(
         partitions.into_iter().zip(results)
     });
     let results: BTreeMap<u32, _> = join_all(calls).await.into_iter().flatten().collect();
-    positions(&view.name, &places, &results)
+    positions(&view.name, &batch_indexes, &results)
 }
 
 /// The position of each record, given its partition and its index in that partition's batch.
 fn positions(
     topic: &str,
-    places: &[(u32, i64)],
+    batch_indexes: &[(u32, i64)],
     results: &BTreeMap<u32, Result<i64, (ErrorCode, String)>>,
 ) -> ApiResult<Vec<RecordPosition>> {
-    let stored = places.iter().filter_map(|&(partition, index)| {
+    let stored = batch_indexes.iter().filter_map(|&(partition, index)| {
         let base = *results.get(&partition)?.as_ref().ok()?;
         Some(RecordPosition { partition, offset: (base >= 0).then_some(base + index) })
     });
@@ -121,7 +121,7 @@ fn positions(
     let code = if *code == ErrorCode::Unavailable { ErrorCode::TimedOut } else { *code };
     let done: Vec<String> =
         results.iter().filter(|(_, result)| result.is_ok()).map(|(done, _)| done.to_string()).collect();
-    let (count, total, done) = (stored.len(), places.len(), done.join(", "));
+    let (count, total, done) = (stored.len(), batch_indexes.len(), done.join(", "));
     Err(ApiError::new(code, format!("{message}; {count} of {total} records were stored, in partitions {done}")))
 }
 
@@ -144,7 +144,7 @@ async fn leaders(context: &Context, view: &TopicView, partitions: &[u32]) -> Api
     }
 }
 
-/// Asks a leader to append batches, which are in Base64, to its partitions.
+/// Makes a leader append batches, which are in Base64, to its partitions.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Append {
     topic: TopicId,

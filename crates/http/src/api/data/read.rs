@@ -55,7 +55,7 @@ impl Reader<'_> {
         (requests, leaderless)
     }
 
-    async fn ask(&self, leader: NodeId, request: ScanRequest) -> Scanned {
+    async fn call_leader(&self, leader: NodeId, request: ScanRequest) -> Scanned {
         let scanned = self.context.node.calls.call(leader, request).await.unwrap_or_else(|failure| {
             let warning = format!("the partitions that node {leader} leads were not read: {}", failure.message);
             Scanned { has_failed: true, warnings: vec![warning], ..Scanned::default() }
@@ -64,7 +64,7 @@ impl Reader<'_> {
         scanned
     }
 
-    /// Asks all leaders, and joins their results.
+    /// Calls all leaders, and joins their results.
     pub(super) async fn scan(&self, goal: &Goal) -> Scanned {
         let (requests, leaderless) = self.requests(goal);
         let mut all = Scanned::default();
@@ -75,7 +75,7 @@ impl Reader<'_> {
                 more => format!("partition {first} and {more} more were not read: they have no leader"),
             });
         }
-        let calls = requests.into_iter().map(|(leader, request)| self.ask(leader, request));
+        let calls = requests.into_iter().map(|(leader, request)| self.call_leader(leader, request));
         for part in join_all(calls).await {
             all.records.extend(part.records);
             all.newest.extend(part.newest);
@@ -95,7 +95,8 @@ impl Reader<'_> {
             tokio::time::sleep(wait.min(PAUSE)).await;
             return Scanned::default();
         }
-        let polls: Vec<_> = requests.into_iter().map(|(leader, request)| Box::pin(self.ask(leader, request))).collect();
+        let polls: Vec<_> =
+            requests.into_iter().map(|(leader, request)| Box::pin(self.call_leader(leader, request))).collect();
         select_all(polls).await.0
     }
 

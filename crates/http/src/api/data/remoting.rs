@@ -1,4 +1,4 @@
-//! The consumers that use RocketMQ's remoting protocol. No coordinator tracks them, so every node is asked.
+//! The consumers that use RocketMQ's remoting protocol. No coordinator tracks them, so every node is called.
 
 use std::collections::BTreeMap;
 
@@ -50,7 +50,7 @@ pub(super) async fn seek(context: &Context, group: &str, offsets: Vec<(TopicPart
     Ok(())
 }
 
-/// Asks a node for its members of one group, or of all.
+/// Returns a node's members of one group, or of all.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct ListConsumers(Option<String>);
 
@@ -79,7 +79,7 @@ fn member(consumer: RemotingConsumer) -> (String, Member) {
     (group.0, member)
 }
 
-/// Asks a node to move a group's consumers in the partitions that it leads.
+/// Makes a node move a group's consumers in the partitions that it leads.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct SeekConsumers {
     group: String,

@@ -154,14 +154,14 @@ async fn changes(
 
 /// The offset to commit, clamped to the partition's range; `None` for a shift without a committed offset.
 fn new_offset(target: ResetTarget, known: PartitionOffsets) -> Option<i64> {
-    let wanted = match target {
+    let unclamped = match target {
         ResetTarget::Earliest => known.earliest,
         ResetTarget::Latest => known.latest,
         ResetTarget::Offset(offset) => offset,
         ResetTarget::TimeMs(_) => known.at_time.unwrap_or(known.latest),
         ResetTarget::By(by) => known.committed?.saturating_add(by),
     };
-    Some(wanted.min(known.latest).max(known.earliest))
+    Some(unclamped.min(known.latest).max(known.earliest))
 }
 
 #[cfg(test)]

@@ -77,7 +77,7 @@ pub(super) enum Goal {
     /// The stamps of the newest `count` records before the positions.
     Newest { count: usize },
     /// The first `limit` matches before the present end.
-    Search { wanted: Wanted, until_ms: Option<i64>, limit: usize },
+    Search { criterion: Wanted, until_ms: Option<i64>, limit: usize },
 }
 
 /// The order of records across partitions: the greatest timestamp so far in the partition, the partition, and the offset. It
@@ -178,7 +178,7 @@ async fn serve(broker: &Broker, request: ScanRequest) -> Scanned {
         Goal::Resolve => {}
         Goal::Read { limit, value_bytes_max, wait_ms } => scan.read(limit, value_bytes_max, wait_ms).await,
         Goal::Newest { count } => scan.newest(count).await,
-        Goal::Search { wanted, until_ms, limit } => scan.search(&wanted, until_ms, limit).await,
+        Goal::Search { criterion, until_ms, limit } => scan.search(&criterion, until_ms, limit).await,
     }
     scan.result
 }
@@ -261,16 +261,16 @@ impl Scan<'_> {
         self.result.next = std::mem::take(&mut self.ends);
     }
 
-    async fn search(&mut self, wanted: &Wanted, until_ms: Option<i64>, limit: usize) {
+    async fn search(&mut self, criterion: &Wanted, until_ms: Option<i64>, limit: usize) {
         let (mut records, mut total) = (Vec::new(), 0);
         while !self.active.is_empty() && records.len() < limit {
             // If nothing was skipped, the filters do not help here, so more is fetched.
-            let bytes_max = if self.skip_others(wanted).await { PARTITION_BYTES_MIN } else { BYTES_MAX };
+            let bytes_max = if self.skip_others(criterion).await { PARTITION_BYTES_MIN } else { BYTES_MAX };
             let visit = |stamp: Stamp, record: &Record| {
                 if records.len() >= limit || total >= BYTES_MAX {
                     return Step::Stop;
                 }
-                if until_ms.is_none_or(|until| record.timestamp.0 <= until) && wanted.is(record) {
+                if until_ms.is_none_or(|until| record.timestamp.0 <= until) && criterion.is(record) {
                     total += weight(record, usize::MAX);
                     records.push((stamp, shown(stamp.1, record, usize::MAX)));
                 }
@@ -286,11 +286,11 @@ impl Scan<'_> {
     }
 
     /// Moves the positions past the batches whose filter excludes the name. Returns whether any position moved.
-    async fn skip_others(&mut self, wanted: &Wanted) -> bool {
+    async fn skip_others(&mut self, criterion: &Wanted) -> bool {
         let mut has_skipped = false;
         for partition in self.active.clone() {
             let from = self.result.next[&partition];
-            let search = NameSearch { from: Offset(from), name: wanted.filter() };
+            let search = NameSearch { from: Offset(from), name: criterion.filter() };
             // The fetch that follows reports an error.
             if let Ok(reached) = self.offset(partition, OffsetQuery::MayHold(search)).await {
                 has_skipped |= reached > from;
@@ -304,7 +304,7 @@ impl Scan<'_> {
     async fn step(&mut self, wait_ms: u32, partition_bytes_max: usize, mut visit: impl FnMut(Stamp, &Record) -> Step) {
         let partitions: Vec<u32> = self.active.iter().copied().collect();
         let bytes_max = (BYTES_MAX / partitions.len().max(1)).min(partition_bytes_max).max(PARTITION_BYTES_MIN);
-        let wanted = partitions.iter().map(|partition| FetchPartition {
+        let criterion = partitions.iter().map(|partition| FetchPartition {
             topic: TopicRef::Id(self.topic),
             partition: partition.cast_signed(),
             fetch_offset: Offset(self.result.next[partition]),
@@ -313,7 +313,7 @@ impl Scan<'_> {
             last_fetched_epoch: None,
         });
         let fetch = Fetch {
-            partitions: wanted.collect(),
+            partitions: criterion.collect(),
             bytes_min: 1,
             bytes_max: i32::try_from(BYTES_MAX).unwrap_or(i32::MAX),
             wait_ms_max: wait_ms.cast_signed(),

@@ -89,7 +89,7 @@ pub(super) async fn create(context: &Context, request: CreateTopic) -> ApiResult
 
 pub(super) async fn grow(context: &Context, name: &str, count: i32) -> ApiResult<()> {
     let now = topic(context, AclOperation::Alter, name)?.partitions.len();
-    if !usize::try_from(count).is_ok_and(|wanted| wanted > now) {
+    if !usize::try_from(count).is_ok_and(|requested| requested > now) {
         return Err(ApiError::invalid(format!(
             "topic {name:?} has {now} partitions, expected more, found {count}; partitions cannot be removed"
         )));

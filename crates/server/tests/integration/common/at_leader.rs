@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Client, Cluster, Layout, Produced, wait_for, wait_for_some};
+use super::{Client, Cluster, Layout, ProduceResult, wait_for, wait_for_some};
 
 const LIMIT: Duration = Duration::from_secs(60);
 /// LEADER_NOT_AVAILABLE and NOT_LEADER_OR_FOLLOWER.
@@ -29,7 +29,7 @@ impl Cluster {
     }
 
     /// One record, acks = all.
-    pub fn produce(&self, topic: &str, value: &str) -> Produced {
+    pub fn produce(&self, topic: &str, value: &str) -> ProduceResult {
         self.at_leader(topic, |client| {
             let produced = client.produce(topic, value).expect("a response to Produce");
             (!MOVED.contains(&produced.error_code)).then_some(produced)
@@ -48,6 +48,6 @@ impl Cluster {
     }
 
     fn at_leader<T>(&self, topic: &str, request: impl Fn(&mut Client) -> Option<T>) -> T {
-        wait_for_some(&format!("the leader of {topic} answers"), LIMIT, || request(&mut self.leader_client(topic)?))
+        wait_for_some(&format!("the leader of {topic} responds"), LIMIT, || request(&mut self.leader_client(topic)?))
     }
 }

@@ -28,7 +28,7 @@ const FETCH_VERSION: i16 = 11;
 
 /// The result of a produce request.
 #[derive(Debug, Clone, Copy)]
-pub struct Produced {
+pub struct ProduceResult {
     pub error_code: i16,
     pub offset: i64,
     pub took: Duration,
@@ -114,8 +114,9 @@ impl Client {
     }
 
     pub fn metadata(&mut self, topic: &str) -> io::Result<MetadataResponse> {
-        let wanted = MetadataRequestTopic::default().with_name(Some(topic_name(topic)));
-        let request = MetadataRequest::default().with_topics(Some(vec![wanted])).with_allow_auto_topic_creation(false);
+        let requested = MetadataRequestTopic::default().with_name(Some(topic_name(topic)));
+        let request =
+            MetadataRequest::default().with_topics(Some(vec![requested])).with_allow_auto_topic_creation(false);
         self.call(METADATA_VERSION, &request)
     }
 
@@ -134,21 +135,21 @@ impl Client {
     }
 
     /// One record, acks = all.
-    pub fn produce(&mut self, topic: &str, value: &str) -> io::Result<Produced> {
+    pub fn produce(&mut self, topic: &str, value: &str) -> io::Result<ProduceResult> {
         let begin = Instant::now();
         let response = self.call(PRODUCE_VERSION, &produce_request(topic, value))?;
         Ok(produced(&response, begin))
     }
 
     /// One record with these `acks` and this timeout.
-    pub fn produce_with(&mut self, topic: &str, acks: i16, timeout_ms: i32) -> io::Result<Produced> {
+    pub fn produce_with(&mut self, topic: &str, acks: i16, timeout_ms: i32) -> io::Result<ProduceResult> {
         let begin = Instant::now();
         let request = produce_request(topic, "value").with_acks(acks).with_timeout_ms(timeout_ms);
         Ok(produced(&self.call(PRODUCE_VERSION, &request)?, begin))
     }
 
     /// Produces arbitrary bytes as a partition's records, acks = all.
-    pub fn produce_records(&mut self, topic: &str, partition: i32, records: Bytes) -> io::Result<Produced> {
+    pub fn produce_records(&mut self, topic: &str, partition: i32, records: Bytes) -> io::Result<ProduceResult> {
         let begin = Instant::now();
         let response = self.call(PRODUCE_VERSION, &produce_request_of(topic, partition, records))?;
         Ok(produced(&response, begin))
@@ -156,13 +157,13 @@ impl Client {
 
     /// Produces one record per `interval` for each value of a range, without waiting for responses. Responses arrive in
     /// order. Latency is measured from the record's scheduled send time.
-    pub fn produce_steadily(&mut self, topic: &str, values: Range<usize>, interval: Duration) -> Vec<Produced> {
+    pub fn produce_steadily(&mut self, topic: &str, values: Range<usize>, interval: Duration) -> Vec<ProduceResult> {
         let mut receiver = self.second();
         let begin = Instant::now();
         let (first, count) = (values.start, values.len());
         let due = |i: usize| begin + interval * i as u32;
         std::thread::scope(|scope| {
-            let received = scope.spawn(move || -> Vec<Produced> {
+            let received = scope.spawn(move || -> Vec<ProduceResult> {
                 let reply = |i| {
                     let response = receiver.receive::<ProduceRequest>(PRODUCE_VERSION).expect("a response to Produce");
                     produced(&response, due(i))
@@ -175,7 +176,7 @@ impl Client {
                 self.send(PRODUCE_VERSION, &produce_request(topic, &(first + i).to_string()))
                     .expect("the connection stays");
             }
-            received.join().expect("the answers are received")
+            received.join().expect("the responses are received")
         })
     }
 
@@ -198,7 +199,7 @@ impl Client {
     }
 
     /// Pipelines single-record requests with this value until told to stop. Counts the responses.
-    pub fn flood(mut self, topic: &str, value: &str, stop: &AtomicBool, answered: &AtomicUsize) {
+    pub fn flood(mut self, topic: &str, value: &str, stop: &AtomicBool, response_count: &AtomicUsize) {
         let mut receiver = self.second();
         let sent = AtomicUsize::new(0);
         let done = AtomicBool::new(false);
@@ -212,7 +213,7 @@ impl Client {
                     }
                     receiver.receive::<ProduceRequest>(PRODUCE_VERSION).expect("a response to Produce");
                     received += 1;
-                    answered.fetch_add(1, Ordering::Relaxed);
+                    response_count.fetch_add(1, Ordering::Relaxed);
                 }
             });
             let request = produce_request(topic, value);
@@ -311,7 +312,7 @@ fn produce_request_of(topic: &str, partition: i32, records: Bytes) -> ProduceReq
     ProduceRequest::default().with_acks(-1).with_timeout_ms(20_000).with_topic_data(vec![topic])
 }
 
-fn produced(response: &ProduceResponse, begin: Instant) -> Produced {
+fn produced(response: &ProduceResponse, begin: Instant) -> ProduceResult {
     let partition = &response.responses[0].partition_responses[0];
-    Produced { error_code: partition.error_code, offset: partition.base_offset, took: begin.elapsed() }
+    ProduceResult { error_code: partition.error_code, offset: partition.base_offset, took: begin.elapsed() }
 }

@@ -11,7 +11,7 @@ use std::io::Write;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-pub use client::{Client, Produced, batch, text, topic_name};
+pub use client::{Client, ProduceResult, batch, text, topic_name};
 pub use cluster::{Cluster, Layout};
 pub use load::{Ending, produce_until};
 pub use node::{Node, command, duolog};
@@ -24,10 +24,10 @@ pub fn wait_for(what: &str, limit: Duration, mut holds: impl FnMut() -> bool) {
 }
 
 /// Polls until there is a value, and returns it. Panics on timeout.
-pub fn wait_for_some<T>(what: &str, limit: Duration, mut look: impl FnMut() -> Option<T>) -> T {
+pub fn wait_for_some<T>(what: &str, limit: Duration, mut poll: impl FnMut() -> Option<T>) -> T {
     let end = Instant::now() + limit;
     loop {
-        if let Some(found) = look() {
+        if let Some(found) = poll() {
             return found;
         }
         assert!(Instant::now() < end, "not within {limit:?}: {what}");

@@ -54,7 +54,7 @@ fn every_request_needs_a_valid_signature() {
 }
 
 #[test]
-fn refused_producer_is_routed_to_a_port_that_gives_the_reason() {
+fn rejected_producer_is_routed_to_a_port_that_gives_the_reason() {
     let (cluster, mut client) = start();
     let wrong = |request: Frame| request.signed("shop", "a-wrong-secret");
     assert_denied(&client.call(wrong(Frame::route("t"))), "wrong secret");

@@ -113,7 +113,7 @@ fn members_are_notified_when_a_connection_closes() {
 }
 
 #[test]
-fn shutdown_answers_held_pulls() {
+fn shutdown_completes_held_pulls() {
     let mut cluster = start(1);
     let mut client = broker(&cluster, 0);
     send_first(&mut client);

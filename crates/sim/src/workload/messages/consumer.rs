@@ -10,7 +10,7 @@ use duolog_broker::api::messages::{Consumer, DeliveredMessage, Filter, ReceiptHa
 use duolog_broker::api::{GroupId, TopicRef};
 use duolog_checker::decisions;
 use duolog_checker::history::Value;
-use duolog_checker::history::messages::{Kind, MessageEvent, MessagePosition, Outcome, WANTED_TAG};
+use duolog_checker::history::messages::{Kind, MessageEvent, MessagePosition, Outcome, SUBSCRIBED_TAG};
 use duolog_checker::ledger::Obligation;
 use tokio::time::{Instant, sleep};
 
@@ -79,8 +79,8 @@ pub async fn run(clients: Clients, topic: u16, number: u32, mut random: Random) 
             attempt_id = Some(format!("attempt-{reader}-{}", member.clients.number()));
             tries = 0;
         }
-        let wanted = is_push.then_some(partition);
-        match member.receive(wanted, attempt_id.clone()).await {
+        let assigned = is_push.then_some(partition);
+        match member.receive(assigned, attempt_id.clone()).await {
             Ok(held) => {
                 attempt_id = None;
                 if !is_push {
@@ -116,7 +116,7 @@ impl Member {
             topic: TopicRef::Name(of_topic.name.clone()),
             partition,
             count_max: BATCH,
-            filter: wanted(of_topic.kind),
+            filter: filter_of(of_topic.kind),
             invisible_ms,
             auto_renew: false,
             connection: None,
@@ -250,9 +250,9 @@ impl Member {
     }
 }
 
-fn wanted(kind: Kind) -> Filter {
+fn filter_of(kind: Kind) -> Filter {
     match kind {
-        Kind::Filtered => Filter::Tags(vec![WANTED_TAG.to_owned()]),
+        Kind::Filtered => Filter::Tags(vec![SUBSCRIBED_TAG.to_owned()]),
         _ => Filter::All,
     }
 }

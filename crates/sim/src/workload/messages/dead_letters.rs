@@ -17,8 +17,8 @@ pub async fn follow(clients: Clients, topic: u16) {
     let mut positions: Vec<i64> = Vec::new();
     let mut node = 0;
     while clients.phase.get() != Phase::Over {
-        let wanted = TopicRef::Name(name.clone());
-        let view = clients.cluster.attempt(node, |broker| async move { broker.metadata().topic(&wanted) }).await;
+        let topic_ref = TopicRef::Name(name.clone());
+        let view = clients.cluster.attempt(node, |broker| async move { broker.metadata().topic(&topic_ref) }).await;
         if let Ok(view) = view {
             positions.resize(view.partitions.len(), 0);
         }

@@ -64,7 +64,7 @@ pub async fn read_back(clients: &Clients) {
 /// Checks that no message has more copies than send attempts.
 fn check_counts(clients: &Clients) {
     let mut left: BTreeMap<Value, i64> = BTreeMap::new();
-    clients.recorder.look(0, |events| {
+    clients.recorder.with_events(0, |events| {
         for event in events {
             match event {
                 Event::Message(MessageEvent::Sent { value, outcome, .. })

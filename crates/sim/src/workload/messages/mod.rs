@@ -20,7 +20,7 @@ use crate::random::Random;
 use crate::theme::Theme;
 
 pub use finish::{drain, read_back};
-pub use transactions::answer;
+pub use transactions::respond_to_checks;
 
 const PARTITIONS: i32 = 2;
 const CONSUMERS_PER_TOPIC: u32 = 2;

@@ -63,11 +63,12 @@ async fn produce(clients: Clients, topic: u16, producer: u32, mut random: Random
 }
 
 /// Polls every node for transaction checks and responds to them until the run is over.
-pub async fn answer(clients: Clients, mut random: Random) {
+pub async fn respond_to_checks(clients: Clients, mut random: Random) {
     while clients.phase.get() != Phase::Over {
         for node in 0..clients.cluster.nodes.len() {
-            let look = clients.cluster.attempt(node, |broker| async move { Ok(broker.deferred().due_checks().await) });
-            for orphan in look.await.unwrap_or_default() {
+            let due_checks =
+                clients.cluster.attempt(node, |broker| async move { Ok(broker.deferred().due_checks().await) });
+            for orphan in due_checks.await.unwrap_or_default() {
                 // The broker repeats the check later.
                 if clients.phase.get() == Phase::Load && random.one_in(DROP_ONE_IN) {
                     continue;
@@ -98,10 +99,10 @@ async fn end_otherwise(clients: &Clients, node: usize, handle: DeferredHandle, v
         return;
     }
     let other = if end == End::Commit { Resolution::Rollback } else { Resolution::Commit };
-    let answer = clients
+    let response = clients
         .cluster
         .attempt(node, move |broker| async move { broker.deferred().end_transaction(handle, other).await });
-    if answer.await.is_ok() {
+    if response.await.is_ok() {
         clients.report(format!("the transaction of {value:?} was both committed and rolled back"));
     }
 }
@@ -117,11 +118,11 @@ async fn finish(clients: &Clients, mut node: usize, open: Open) {
     let until = Instant::now() + RETRY_TIMEOUT;
     while Instant::now() < until && clients.phase.get() != Phase::Over {
         let start_ms = clients.recorder.now_ms();
-        let answer = clients
+        let response = clients
             .cluster
             .attempt(node, move |broker| async move { broker.deferred().end_transaction(handle, resolution).await })
             .await;
-        let outcome = match answer {
+        let outcome = match response {
             Ok(()) => Outcome::Ok,
             Err(Failure::Final(error)) => Outcome::Rejected(error.to_string()),
             Err(Failure::Unknown(error)) => Outcome::Open(error),

@@ -96,8 +96,8 @@ impl AccountReader {
         for bytes in std::mem::take(&mut fetched.records) {
             let batch = RecordBatch::parse(bytes).expect("a batch that was stored");
             let (producer_id, end) = (batch.view().producer_id(), batch.end_offset());
-            let begun = fetched.aborted.extract_if(.., |aborted| aborted.first_offset < end);
-            aborting.extend(begun.map(|aborted| aborted.producer_id));
+            let started = fetched.aborted.extract_if(.., |aborted| aborted.first_offset < end);
+            aborting.extend(started.map(|aborted| aborted.producer_id));
             for record in batch.records(1 << 20).expect("a batch that was stored") {
                 let record = record.expect("a record that was stored");
                 if batch.view().is_control() {

@@ -216,10 +216,10 @@ impl Worker {
 
     /// The stable committed offset, or 0 if there is none. `None` if the query failed.
     async fn committed_offset(&self) -> Option<i64> {
-        let wanted = vec![(TopicRef::Name(INPUT_TOPIC.to_owned()), self.session.worker as i32)];
+        let requested = vec![(TopicRef::Name(INPUT_TOPIC.to_owned()), self.session.worker as i32)];
         let group = self.session.group();
         let fetch = move |broker: Broker| async move {
-            let found = broker.groups().fetch_offsets(group, Some(wanted)).await?.remove(0);
+            let found = broker.groups().fetch_offsets(group, Some(requested)).await?.remove(0);
             // This error is retried at the same node.
             if found.is_unstable { Err(TransactionError::Concurrent.into()) } else { Ok(found.committed) }
         };

@@ -22,13 +22,13 @@ impl World {
         match self.random.below(10) {
             0 => self.request_cleaning(node),
             1..3 => self.set_trap(node),
-            3 => self.damage_cold_file(node),
+            3 => self.corrupt_cold_file(node),
             _ => {}
         }
     }
 
     fn request_cleaning(&mut self, node: u32) {
-        self.tell(&format!("node {node} is asked to clean its logs"));
+        self.log_fault(&format!("node {node} is asked to clean its logs"));
         self.count("fault: requested cleaning");
         for replica in (0..BROKER_GROUPS).filter_map(|group| self.node(node).replica(BrokerGroupId(group))) {
             replica.request_cleaning();
@@ -42,7 +42,7 @@ impl World {
         }
         let trap =
             Trap::Set { changes: self.random.below(TRAP_CHANGES), operations: self.random.below(TRAP_OPERATIONS) };
-        self.tell(&format!("the disk of node {node} is about to stop while it cleans: {trap:?}"));
+        self.log_fault(&format!("the disk of node {node} is about to stop while it cleans: {trap:?}"));
         self.node(node).cold_files.lock().trap = Some(trap);
         if self.random.one_in(2) {
             self.request_cleaning(node);
@@ -61,19 +61,19 @@ impl World {
     }
 
     /// Deletes a cold file or flips one of its bits, for good. All other nodes must be intact, because they repair it.
-    fn damage_cold_file(&mut self, node: u32) {
+    fn corrupt_cold_file(&mut self, node: u32) {
         let disk = self.node(node).own_disk();
         let mut paths = disk.paths();
         paths.retain(|path| is_cold(path));
         if paths.is_empty()
             || self.is_voter_lost()
-            || self.is_other_damaged(node)
+            || self.is_other_corrupt(node)
             || self.node(node).has_corrupt_state()
         {
             return;
         }
         let path = paths.swap_remove(self.random.below(paths.len() as u64) as usize);
-        self.node(node).cold_files.lock().is_damaged = true;
+        self.node(node).cold_files.lock().is_corrupt = true;
         let is_deleted = self.random.one_in(2);
         // Only a start or a reader notices a missing archive.
         if is_deleted && !is_pack(&path) || self.random.one_in(2) {
@@ -81,18 +81,18 @@ impl World {
         }
         if !is_deleted {
             let (position_bytes, bit) = (self.random.below(disk.file(&path).len() as u64), self.random.below(8) as u8);
-            self.tell(&format!("bit {bit} of byte {position_bytes} of {} flips", path.display()));
+            self.log_fault(&format!("bit {bit} of byte {position_bytes} of {} flips", path.display()));
             self.count("fault: corrupt cold file");
             disk.flip_bit(&path, position_bytes, bit);
         } else if disk.remove(&path).is_ok() {
-            self.tell(&format!("{} is deleted", path.display()));
+            self.log_fault(&format!("{} is deleted", path.display()));
             self.count("fault: deleted cold file");
         }
     }
 
     /// Whether a node other than this one may depend on a copy from its peers.
-    pub(super) fn is_other_damaged(&self, node: u32) -> bool {
-        self.present().into_iter().any(|other| other != node && self.node(other).is_damaged())
+    pub(super) fn is_other_corrupt(&self, node: u32) -> bool {
+        self.present().into_iter().any(|other| other != node && self.node(other).is_corrupt())
     }
 
     /// Counts the work of the cleaners.

@@ -26,7 +26,7 @@ impl World {
             _ => disk.crash_at_operation(number),
         }
         self.count("fault: failing disk");
-        self.tell(&format!("the disk of node {node} is about to fail"));
+        self.log_fault(&format!("the disk of node {node} is about to fail"));
         self.clients.cluster.nodes[node as usize].expect_end();
     }
 
@@ -41,7 +41,7 @@ impl World {
         self.reach.set_full((free_bytes < DISK_FREE_BYTES_MIN / 2).then_some(node));
         let time = self.random.ms(500..4_000);
         self.count("fault: full disk");
-        self.tell(&format!("the disk of node {node} has {free_bytes} bytes free for {time:?}"));
+        self.log_fault(&format!("the disk of node {node} has {free_bytes} bytes free for {time:?}"));
         self.end_after(time, Ending::Full(node));
     }
 
@@ -61,7 +61,7 @@ impl World {
             return;
         }
         self.count("fault: slow disk");
-        self.tell(&format!("each flush of node {node} takes {added:?} longer, for {time:?}"));
+        self.log_fault(&format!("each flush of node {node} takes {added:?} longer, for {time:?}"));
         self.clients.cluster.nodes[node as usize].slow_down(added);
         self.end_after(time, Ending::Slow(node));
     }
@@ -88,7 +88,7 @@ impl World {
         let length_bytes = disk.file(&path).len() as u64;
         let (position_bytes, bit) = (self.random.below(length_bytes), self.random.below(8) as u8);
         let time = self.random.ms(500..5_000);
-        self.tell(&format!("bit {bit} of byte {position_bytes} of {} flips for {time:?}", path.display()));
+        self.log_fault(&format!("bit {bit} of byte {position_bytes} of {} flips for {time:?}", path.display()));
         self.count("fault: flipped bit");
         disk.flip_bit(&path, position_bytes, bit);
         let flipped = disk.file(&path)[position_bytes as usize];

@@ -21,7 +21,7 @@ impl World {
         if !self.reach.is_up(node) || self.is_draining.get() {
             return;
         }
-        self.tell(&format!("node {node} is drained"));
+        self.log_fault(&format!("node {node} is drained"));
         self.count("fault: drained node");
         self.is_draining.set(true);
         let (is_draining, time) = (self.is_draining.clone(), self.random.ms(DRAINED_MS));
@@ -30,7 +30,7 @@ impl World {
             // A failed or timed-out command may or may not have taken effect.
             set_drained(&of, true).await;
             sleep(time).await;
-            while of.standing() != MembershipStatus::Gone && !set_drained(&of, false).await {
+            while of.membership() != MembershipStatus::Gone && !set_drained(&of, false).await {
                 sleep(RETRY_BACKOFF).await;
             }
             is_draining.set(false);

@@ -106,7 +106,7 @@ impl World {
             Change::Leave { .. } => "fault: a node leaves",
             Change::Replace { .. } => "fault: a node is replaced",
         });
-        self.tell(&format!("membership change started: {change:?}"));
+        self.log_fault(&format!("membership change started: {change:?}"));
         if let Change::Replace { old, .. } = change
             && self.may_lose_disk()
             && self.random.one_in(2)
@@ -143,29 +143,29 @@ impl World {
     /// by the power-loss guard or may need a copy of its state or files, recovery needs an operator's decision.
     fn may_lose_disk(&self) -> bool {
         let nodes = &self.clients.cluster.nodes;
-        let is_hurt = nodes.iter().any(|node| node.is_present() && (node.is_guarded() || node.is_damaged()));
+        let is_hurt = nodes.iter().any(|node| node.is_present() && (node.is_guarded() || node.is_corrupt()));
         self.is_nobody_missing() && !self.is_disk_failing() && !is_hurt
     }
 
     fn lose_disk(&mut self, node: u32) {
         self.count("fault: lost disk");
-        self.tell(&format!("node {node} loses its disk"));
+        self.log_fault(&format!("node {node} loses its disk"));
         self.power_lost_at = Some(self.sim.elapsed());
         self.record_begin(node, duolog_checker::history::Fault::Kill);
         self.take_down(node, Crash::PowerLoss);
-        self.clients.cluster.nodes[node as usize].set_standing(MembershipStatus::Gone);
+        self.clients.cluster.nodes[node as usize].set_membership(MembershipStatus::Gone);
     }
 
     /// Applies the change if its command has completed.
     pub(super) fn end_change(&mut self) {
         let Some(Running { change, .. }) = self.members.change.take_if(|running| running.is_done.get()) else { return };
-        self.tell(&format!("membership change completed: {change:?}"));
+        self.log_fault(&format!("membership change completed: {change:?}"));
         self.members.voters = after(&self.members.voters, change);
         self.reach.set_configurations(self.members.configurations());
         if let Change::Leave { old } | Change::Replace { old, .. } = change {
             let old = &self.clients.cluster.nodes[old as usize];
             if old.is_present() {
-                old.set_standing(MembershipStatus::Leaving);
+                old.set_membership(MembershipStatus::Leaving);
             }
         }
     }
@@ -184,7 +184,7 @@ impl World {
 
     /// Checks at the end that the voters are as expected and that removed nodes have exited.
     pub fn check_members(&mut self) -> turmoil::Result {
-        for node in self.clients.cluster.nodes.iter().filter(|node| node.standing() == MembershipStatus::Leaving) {
+        for node in self.clients.cluster.nodes.iter().filter(|node| node.membership() == MembershipStatus::Leaving) {
             self.broken.push(format!("node {} was removed from the cluster but has not exited", node.id));
         }
         if self.members.is_changing() {

@@ -113,7 +113,7 @@ impl World {
         for change in self.reach.changes() {
             match change {
                 Change::Lost(node) => self.record_begin(node, Fault::CutOff),
-                Change::Found(node) => self.record_end(node),
+                Change::Regained(node) => self.record_end(node),
             }
         }
     }
@@ -154,14 +154,14 @@ impl World {
     }
 
     /// Logs a fault event and keeps it for the failure report.
-    fn tell(&self, text: &str) {
+    fn log_fault(&self, text: &str) {
         let at_ms = self.now_ms();
         tracing::info!(target: "faults", at_ms, round = self.round, "{text}");
-        self.told.borrow_mut().push(format!("{at_ms} ms: {text}"));
+        self.fault_log.borrow_mut().push(format!("{at_ms} ms: {text}"));
     }
 
     fn record_begin(&self, node: u32, fault: Fault) {
-        self.tell(&format!("{fault:?} of node {node}"));
+        self.log_fault(&format!("{fault:?} of node {node}"));
         let (time_ms, round) = (self.now_ms(), self.round);
         self.clients.recorder.record(Event::FaultBegan {
             time_ms,
@@ -174,7 +174,7 @@ impl World {
     }
 
     fn record_end(&self, node: u32) {
-        self.tell(&format!("node {node} recovered"));
+        self.log_fault(&format!("node {node} recovered"));
         self.clients.recorder.record(Event::FaultEnded { time_ms: self.now_ms(), node });
     }
 }

@@ -76,7 +76,7 @@ impl World {
             self.lose_sent(cut, directions, time);
         } else {
             self.count("fault: cut");
-            self.tell(&format!("holding traffic: {cut:?} for {time:?}"));
+            self.log_fault(&format!("holding traffic: {cut:?} for {time:?}"));
             for (from, to) in &directions {
                 self.links.hold(*from, *to);
                 self.reach.cut(*from, *to);
@@ -86,7 +86,7 @@ impl World {
     }
 
     fn lose_sent(&mut self, cut: Cut, directions: Vec<(u32, u32)>, time: Duration) {
-        self.tell(&format!("dropping traffic: {cut:?} for {time:?}"));
+        self.log_fault(&format!("dropping traffic: {cut:?} for {time:?}"));
         for (from, to) in &directions {
             self.sim.partition_oneway(host(*from), host(*to));
             self.reach.cut(*from, *to);
@@ -127,7 +127,7 @@ impl World {
         let node = self.some_node();
         for other in self.present().into_iter().filter(|other| *other != node) {
             if self.random.one_in(2) {
-                self.tell(&format!("reset the connections between nodes {node} and {other}"));
+                self.log_fault(&format!("reset the connections between nodes {node} and {other}"));
                 self.links.reset(node, other);
                 self.count("fault: reset");
             }
@@ -141,7 +141,7 @@ impl World {
         }
         let (a, b) = self.some_pair();
         let (delay, time) = (self.random.ms(DELAY_MS), self.random.ms(500..5_000));
-        self.tell(&format!("the latency between nodes {a} and {b} is {delay:?} for {time:?}"));
+        self.log_fault(&format!("the latency between nodes {a} and {b} is {delay:?} for {time:?}"));
         self.count("fault: slow link");
         self.sim.set_link_latency(host(a), host(b), delay);
         self.reach.cut(a, b);

@@ -51,7 +51,7 @@ impl World {
     }
 
     pub(super) fn crash_for(&mut self, node: u32, how: Crash, time: Duration) {
-        self.tell(&format!("{how:?} of node {node}"));
+        self.log_fault(&format!("{how:?} of node {node}"));
         self.record_begin(node, Fault::Kill);
         self.count(if how == Crash::Kill { "fault: kill" } else { "fault: power loss" });
         if how == Crash::PowerLoss {
@@ -61,14 +61,14 @@ impl World {
         self.end_after(time, Ending::Start(node));
     }
 
-    /// Corrupts a broker group's state on a node, which finds it at restart. If a disk was lost or damaged, this
+    /// Corrupts a broker group's state on a node, which finds it at restart. If a disk was lost or corrupted, this
     /// requires a log that can rebuild the state: the purged data may have been on these two disks only.
     pub(super) fn corrupt_state(&mut self, node: u32) {
         let group = self.some_broker_group();
         let may_be_cut = self.node(node).replica(group).is_none_or(|replica| replica.log().purged().is_some());
-        let is_last = may_be_cut && (self.is_voter_lost() || self.is_other_damaged(node));
+        let is_last = may_be_cut && (self.is_voter_lost() || self.is_other_corrupt(node));
         if self.reach.is_up(node) && !is_last {
-            self.tell(&format!("the state of broker group {group} of node {node} is corrupt"));
+            self.log_fault(&format!("the state of broker group {group} of node {node} is corrupt"));
             self.count("fault: corrupt state");
             self.crash(node, Crash::Kill);
             self.node(node).corrupt_state(group);
@@ -113,7 +113,7 @@ impl World {
             return;
         }
         let time = self.random.ms(PAUSED_MS);
-        self.tell(&format!("node {node} is paused for {time:?}"));
+        self.log_fault(&format!("node {node} is paused for {time:?}"));
         self.count("fault: paused process");
         self.record_begin(node, Fault::Pause);
         let now = self.sim.elapsed();
@@ -136,7 +136,7 @@ impl World {
     /// A clean shutdown and restart. No acknowledged record may be lost.
     pub(super) fn stop(&mut self, node: u32) {
         if self.reach.is_up(node) && self.node(node).stop() {
-            self.tell(&format!("node {node} stops"));
+            self.log_fault(&format!("node {node} stops"));
             self.count("fault: planned stop");
         }
     }
@@ -144,7 +144,7 @@ impl World {
     /// Transfers a broker group's leadership to node `to`.
     pub(super) fn transfer(&mut self, to: u32) {
         let group = self.some_broker_group();
-        self.tell(&format!("transferring the leadership of broker group {group} to node {to}"));
+        self.log_fault(&format!("transferring the leadership of broker group {group} to node {to}"));
         let nodes = self.clients.cluster.nodes.iter();
         if nodes.filter(|node| node.transfer(group, NodeId(u64::from(to)))).count() > 0 {
             self.count("fault: leadership transfer");
@@ -156,7 +156,7 @@ impl World {
         if !self.reach.is_up(node) {
             return;
         }
-        self.tell(&format!("node {node} gets an empty disk"));
+        self.log_fault(&format!("node {node} gets an empty disk"));
         self.count("fault: empty disk");
         let is_waiting = self.node(node).has_taken_part() == Some(false);
         self.record_begin(node, Fault::Kill);
@@ -174,7 +174,7 @@ impl World {
         let has_taken_part = self.node(node).has_taken_part() == Some(true);
         self.take_down(node, Crash::Kill);
         if has_taken_part && is_waiting {
-            self.tell(&format!("node {node} joined with the empty disk and keeps it"));
+            self.log_fault(&format!("node {node} joined with the empty disk and keeps it"));
             self.node(node).keep_disk();
         } else {
             if has_taken_part {
@@ -187,14 +187,14 @@ impl World {
 
     /// Whether a node was removed or is being removed.
     fn is_leaving(&self, node: u32) -> bool {
-        self.node(node).standing() == MembershipStatus::Leaving || self.members.is_going(node)
+        self.node(node).membership() == MembershipStatus::Leaving || self.members.is_going(node)
     }
 
     /// Handles nodes that have exited on their own.
-    pub fn bury(&mut self) {
+    pub fn handle_exits(&mut self) {
         for node in 0..self.node_count() {
             let Some(end) = self.node(node).take_end() else { continue };
-            self.tell(&format!("node {node} exited: {end:?}"));
+            self.log_fault(&format!("node {node} exited: {end:?}"));
             match end {
                 crate::node::End::Stopped => {
                     self.take_down(node, Crash::Kill);
@@ -203,7 +203,7 @@ impl World {
                 }
                 crate::node::End::Failed { reason, .. } if self.is_leaving(node) && reason.contains(REMOVED) => {
                     self.take_down(node, Crash::Kill);
-                    self.node(node).set_standing(MembershipStatus::Gone);
+                    self.node(node).set_membership(MembershipStatus::Gone);
                 }
                 crate::node::End::Failed { reason, is_expected } => {
                     self.count("node exits");

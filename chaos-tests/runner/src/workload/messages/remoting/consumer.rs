@@ -55,7 +55,7 @@ pub async fn run(context: Arc<Context>, queue: Queue, reader: u32, greatest_comm
     let client = Client::new(&context, &context.topic(queue.partition_key.topic).name, queue);
     let mut consumer = Consumer { context, client, queue, reader, greatest_commit, former_ids: VecDeque::new() };
     while consumer.take_turn().await.is_some() {
-        // The other consumer asks for the lock in this time.
+        // The other consumer requests the lock in this time.
         sleep(2 * INTERVAL).await;
     }
 }

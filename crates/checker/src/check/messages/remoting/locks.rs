@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn grant_may_answer_request_from_before_unlock() {
+    fn grant_may_belong_to_request_from_before_unlock() {
         passes(&with([granted(7, 20_000, 20_010), unlocking(7, 21_005), granted(8, 21_000, 21_010)]));
     }
 
