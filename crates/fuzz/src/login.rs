@@ -71,7 +71,7 @@ async fn exchange(mechanism: Mechanism, input: &[u8]) {
                 exchange = rest;
             }
             Ok(Step::Done(_, login)) => panic!("logged in as {}", login.user),
-            Ok(Step::Refusal(..)) | Err(_) => return,
+            Ok(Step::Rejection(..)) | Err(_) => return,
         }
     }
 }

@@ -38,7 +38,7 @@ pub struct RocksFiles(RocksTables);
 pub(crate) struct Store {
     pub(crate) db: DB,
     path: PathBuf,
-    damage: OnceLock<String>,
+    corruption: OnceLock<String>,
     is_read_only: bool,
     budget: StoreBudget,
     /// Bytes written since RocksDB last reported no stall. At least [`STALL_CHECK_BYTES`] if a check is due.
@@ -225,8 +225,8 @@ impl RocksReader {
 
     /// The corruption detected since the tables were opened, if any.
     #[must_use]
-    pub fn damage(&self) -> Option<&str> {
-        self.store.damage.get().map(String::as_str)
+    pub fn corruption(&self) -> Option<&str> {
+        self.store.corruption.get().map(String::as_str)
     }
 
     /// Verifies checksums by reading about `bytes_max` bytes of a table, starting at `from`. Cached blocks are not
@@ -263,7 +263,7 @@ impl Store {
         Self {
             db,
             path: path.to_owned(),
-            damage: OnceLock::new(),
+            corruption: OnceLock::new(),
             is_read_only: false,
             budget: budget.clone(),
             unchecked_bytes: AtomicUsize::new(STALL_CHECK_BYTES),
@@ -292,7 +292,7 @@ impl Store {
     pub(crate) fn error(&self, operation: &'static str, error: rocksdb::Error) -> StoreError {
         let error = StoreError::rocks(&self.path, operation, error);
         if let StoreError::Corrupt { reason, .. } = &error
-            && self.damage.set(reason.clone()).is_ok()
+            && self.corruption.set(reason.clone()).is_ok()
             && !self.is_read_only
         {
             // If the marker cannot be written, the next open detects the corruption again.

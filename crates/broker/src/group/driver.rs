@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_coordinator::groups::{
-    Event, GroupCommand, GroupConfig, GroupMachine, Output, Proposal, ProposalFailure, ProposalId, Reply, ReplyBody,
-    RequestId,
+    Event, GroupCommand, GroupConfig, GroupMachine, GroupProposal, Output, ProposalFailure, ProposalId, Reply,
+    ReplyBody, RequestId,
 };
 use duolog_record::group::{GroupRecord, GroupState, OffsetCommit};
 use duolog_replication::{CommandResponse, ProposeError, outcome};
@@ -296,7 +296,7 @@ impl Driver {
     }
 
     /// Submits a proposal to Raft, after all earlier ones.
-    async fn propose(&mut self, Proposal { id, command }: Proposal) {
+    async fn propose(&mut self, GroupProposal { id, command }: GroupProposal) {
         let term = self.term.expect("the machine proposes only while it leads");
         let body = entry(command.clone(), now()).encode();
         if body.len() > COMMAND_BYTES_MAX {

@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use duolog_coordinator::sequencer::{
-    Item, ItemOutcome, Output, ProduceError, Produced, Proposal as SequencerProposal, ProposedEntry, Reply, Sequencer,
+    Acknowledgement, Item, ItemOutcome, Output, ProduceError, ProposedEntry, Reply, Sequencer, SequencerProposal,
     TableState, WaiterId,
 };
 use duolog_record::entry::EntryHeader;
@@ -350,14 +350,14 @@ impl Task {
     fn reply(&mut self, reply: Reply) {
         let Some(waiting) = self.waiting.remove(&reply.waiter) else { return };
         self.in_flight[position(waiting.ack_point)] -= 1;
-        let to_sequenced = |produced: Produced, entry, lease| Sequenced {
+        let to_sequenced = |produced: Acknowledgement, entry, lease| Sequenced {
             base_offset: produced.base_offset,
             log_append_time: waiting.stamps_time.then_some(produced.max_timestamp),
             lease,
             entry,
             deferred_slot: produced.deferred_slot,
         };
-        match reply.answer {
+        match reply.outcome {
             ItemOutcome::WaitFor { term, index, ack_point, produced } => {
                 let lease = match ack_point {
                     AckPoint::Appended | AckPoint::Flushed => Some(AckLease { broker_group: self.replica.id(), term }),

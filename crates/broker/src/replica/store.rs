@@ -222,7 +222,7 @@ impl StateReader for RocksReader {
     }
 
     fn damage(&self) -> Option<String> {
-        Self::damage(self).map(str::to_owned)
+        Self::corruption(self).map(str::to_owned)
     }
 
     fn verify(&self, table: TableId, from: &[u8], bytes_max: usize) -> Result<(usize, Option<Vec<u8>>), StateError> {

@@ -17,7 +17,7 @@ use super::event::{ProposalId, RequestId};
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Output {
     /// Commands to propose, in order. The outcome of each MUST be reported.
-    pub proposals: Vec<Proposal>,
+    pub proposals: Vec<GroupProposal>,
     /// Responses to send.
     pub replies: Vec<Reply>,
     /// The deadline for the next `Tick`, on the clock of `now_ms`; `None` if no timeout is pending.
@@ -26,7 +26,7 @@ pub struct Output {
 
 /// A command to be replicated.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Proposal {
+pub struct GroupProposal {
     /// The id with which to report the outcome.
     pub id: ProposalId,
     /// The command.
@@ -228,7 +228,7 @@ impl EventContext<'_> {
         self.proposals.last += 1;
         let id = ProposalId(self.proposals.last);
         self.proposals.open.insert(id, (group.clone(), purpose));
-        self.out.proposals.push(Proposal { id, command });
+        self.out.proposals.push(GroupProposal { id, command });
         id
     }
 }

@@ -41,8 +41,8 @@ pub use event::{
     OffsetCommitRequest, OffsetDeleteRequest, PartitionCommit, ProposalFailure, ProposalId, RequestId, SyncRequest,
 };
 pub use event_context::{
-    ConsumerHeartbeatReply, GroupCommand, JoinReply, JoinedMember, OffsetResults, Output, Proposal, Reply, ReplyBody,
-    SyncReply,
+    ConsumerHeartbeatReply, GroupCommand, GroupProposal, JoinReply, JoinedMember, OffsetResults, Output, Reply,
+    ReplyBody, SyncReply,
 };
 pub use group::{GroupListing, GroupStatus};
 pub use machine::GroupMachine;

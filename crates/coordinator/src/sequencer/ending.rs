@@ -10,7 +10,7 @@ use duolog_state::rows::DeferredState;
 use duolog_types::{Offset, Term};
 
 use super::producer::Origin;
-use super::{DeferredEnd, Produced};
+use super::{Acknowledgement, DeferredEnd};
 
 /// An end that is in flight.
 #[derive(Debug, Clone, Copy)]
@@ -18,7 +18,7 @@ pub(super) struct Ending {
     pub(super) end: DeferredEnd,
     /// The term of the deferred message's entry.
     pub(super) term: Term,
-    pub(super) produced: Produced,
+    pub(super) produced: Acknowledgement,
     pub(super) origin: Origin,
 }
 

@@ -6,14 +6,14 @@ use duolog_record::entry::{Address, EntryHeader};
 use duolog_types::{AckPoint, LogIndex, ProducerId, TopicPartition};
 
 use super::producer::Claim;
-use super::{ItemOutcome, ProduceError, Produced, Reply, WaiterId};
+use super::{Acknowledgement, ItemOutcome, ProduceError, Reply, WaiterId};
 
 /// A waiter for a batch: the original request or a duplicate.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Waiting {
     pub(super) waiter: WaiterId,
     pub(super) ack_point: AckPoint,
-    pub(super) produced: Produced,
+    pub(super) produced: Acknowledgement,
 }
 
 #[derive(Debug, Default)]
@@ -63,14 +63,14 @@ impl InFlightEntry {
     /// Fails all remaining waiters with an unknown outcome.
     pub(super) fn reject(self, replies: &mut Vec<Reply>) {
         let unknown =
-            |waiting: Waiting| Reply { waiter: waiting.waiter, answer: ItemOutcome::Rejected(ProduceError::Unknown) };
+            |waiting: Waiting| Reply { waiter: waiting.waiter, outcome: ItemOutcome::Rejected(ProduceError::Unknown) };
         replies.extend(self.waiting.into_iter().map(unknown));
     }
 }
 
 fn wait_for(id: EntryHeader, index: LogIndex, waiting: &Waiting) -> Reply {
     let Waiting { waiter, ack_point, produced } = *waiting;
-    Reply { waiter, answer: ItemOutcome::WaitFor { term: id.run_term, index, ack_point, produced } }
+    Reply { waiter, outcome: ItemOutcome::WaitFor { term: id.run_term, index, ack_point, produced } }
 }
 
 /// All entries in flight, by run and number.

@@ -14,7 +14,9 @@ use duolog_types::{
 use super::ending::{self, Ending, Endings};
 use super::in_flight::{InFlight, InFlightEntry, Waiting};
 use super::open_entry::{OpenEntry, Partition};
-use super::output::{ItemOutcome, Output, ProduceError, Produced, Proposal, ProposedEntry, Reply, SequenceGap};
+use super::output::{
+    Acknowledgement, ItemOutcome, Output, ProduceError, ProposedEntry, Reply, SequenceGap, SequencerProposal,
+};
 use super::producer::{self, Claim, Origin, ProducerWindow, Verdict};
 use super::rejected_sequences::RejectedSequences;
 use super::state::SequencerState;
@@ -194,7 +196,7 @@ impl Sequencer {
         open_entry.entry.size_bytes = open_entry.builder.size_bytes();
         self.in_flight.insert(id, open_entry.entry);
         let body = open_entry.builder.finish();
-        output.proposals.push(Proposal::Batches(ProposedEntry { header: id, body, flush }));
+        output.proposals.push(SequencerProposal::Batches(ProposedEntry { header: id, body, flush }));
         self.trim_windows();
         output
     }
@@ -263,7 +265,7 @@ impl Sequencer {
     fn open(&mut self, barrier: RunBarrier, output: &mut Output) {
         self.phase = Phase::Opening(barrier);
         self.clear_run();
-        output.proposals.push(Proposal::Barrier(barrier));
+        output.proposals.push(SequencerProposal::Barrier(barrier));
     }
 
     /// Fails the waiters of these entries and of the queue, and records where their producers must resume.
@@ -418,7 +420,7 @@ impl Sequencer {
         let meta = BatchMeta { partition: item.partition, base_offset, durability, flags: 0, log_append_time: None };
         let marker = Marker { number, outcome, coordinator_epoch: item.coordinator_epoch };
         open_entry.push_marker(meta, marker, producer, item.now);
-        let produced = Produced { base_offset, max_timestamp: item.now, deferred_slot: None };
+        let produced = Acknowledgement { base_offset, max_timestamp: item.now, deferred_slot: None };
         let ack_point = durability.ack_point();
         open_entry.entry.push_waiting(Waiting { waiter: item.waiter, ack_point, produced });
         let origin = Origin { entry: open_entry.id, ack_point };
@@ -446,12 +448,12 @@ impl Sequencer {
                 Some(row) => match ending::validate(&row.state, item.end) {
                     ending::Verdict::Accept => self.accept_end(item, row.payload(item.address), open_entry),
                     ending::Verdict::Done(offset) => {
-                        let produced = Produced {
+                        let produced = Acknowledgement {
                             base_offset: offset.unwrap_or(NO_OFFSET),
                             max_timestamp: TimestampMs(-1),
                             deferred_slot: None,
                         };
-                        output.replies.push(Reply { waiter: item.waiter, answer: ItemOutcome::Done(produced) });
+                        output.replies.push(Reply { waiter: item.waiter, outcome: ItemOutcome::Done(produced) });
                     }
                     ending::Verdict::Reject => output.reject(item.waiter, ProduceError::ConflictingEnd),
                 },
@@ -539,7 +541,7 @@ impl Sequencer {
     }
 
     /// Assigns the offset and puts the batch into the entry.
-    fn accept(&mut self, item: &ProduceItem, open_entry: &mut OpenEntry) -> Produced {
+    fn accept(&mut self, item: &ProduceItem, open_entry: &mut OpenEntry) -> Acknowledgement {
         let partition = self.partitions.get_mut(&item.partition).expect("loaded before validation");
         let records = i64::from(item.batch.view().record_count());
         open_entry.request_flush(partition.flush_policy(item.flush, item.flush_records, records));
@@ -561,7 +563,7 @@ impl Sequencer {
             None => open_entry.push(meta, &item.batch).log_append_time,
         };
         let max_timestamp = log_append_time.unwrap_or(item.batch.view().max_timestamp());
-        let produced = Produced { base_offset, max_timestamp, deferred_slot };
+        let produced = Acknowledgement { base_offset, max_timestamp, deferred_slot };
         let ack_point = item.durability.ack_point();
         open_entry.entry.push_waiting(Waiting { waiter: item.waiter, ack_point, produced });
         produced
@@ -579,7 +581,7 @@ impl Sequencer {
             Some(close) => open_entry.builder.push_close(meta, close),
             None => open_entry.push_reference(meta, payload, item.now),
         }
-        let produced = Produced { base_offset, max_timestamp: item.now, deferred_slot: None };
+        let produced = Acknowledgement { base_offset, max_timestamp: item.now, deferred_slot: None };
         let ack_point = item.durability.ack_point();
         open_entry.entry.push_waiting(Waiting { waiter: item.waiter, ack_point, produced });
         open_entry.entry.ends.push(item.address);
@@ -591,7 +593,7 @@ impl Sequencer {
     fn join(
         &mut self,
         waiter: WaiterId,
-        produced: Produced,
+        produced: Acknowledgement,
         origin: Option<Origin>,
         open_entry: &mut OpenEntry,
         output: &mut Output,
@@ -604,7 +606,7 @@ impl Sequencer {
             Some((id, entry, ack_point)) => {
                 entry.wait(id, Waiting { waiter, ack_point, produced }, &mut output.replies);
             }
-            None => output.replies.push(Reply { waiter, answer: ItemOutcome::Done(produced) }),
+            None => output.replies.push(Reply { waiter, outcome: ItemOutcome::Done(produced) }),
         }
     }
 
@@ -619,7 +621,7 @@ impl Sequencer {
 
 impl Output {
     fn reject(&mut self, waiter: WaiterId, rejection: ProduceError) {
-        self.replies.push(Reply { waiter, answer: ItemOutcome::Rejected(rejection) });
+        self.replies.push(Reply { waiter, outcome: ItemOutcome::Rejected(rejection) });
     }
 }
 

@@ -36,5 +36,7 @@ mod state;
 
 pub use item::{DeferredEnd, EndItem, Item, MarkerItem, ProduceItem, TransactionalWrite, WaiterId};
 pub use machine::Sequencer;
-pub use output::{ItemOutcome, Output, ProduceError, Produced, Proposal, ProposedEntry, Reply, SequenceGap};
+pub use output::{
+    Acknowledgement, ItemOutcome, Output, ProduceError, ProposedEntry, Reply, SequenceGap, SequencerProposal,
+};
 pub use state::{SequencerState, TableState};

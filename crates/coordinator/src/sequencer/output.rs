@@ -15,7 +15,7 @@ use super::WaiterId;
 #[must_use]
 pub struct Output {
     /// Entries to propose in order, and only as leader of the run's term.
-    pub proposals: Vec<Proposal>,
+    pub proposals: Vec<SequencerProposal>,
     /// Replies to waiters.
     pub replies: Vec<Reply>,
     /// Batches accepted despite a sequence gap, for metrics and logs.
@@ -26,7 +26,7 @@ pub struct Output {
 
 /// An entry to be proposed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Proposal {
+pub enum SequencerProposal {
     /// An entry of kind `RunBarrier`.
     Barrier(RunBarrier),
     /// An entry of kind `Batches`.
@@ -50,7 +50,7 @@ pub struct Reply {
     /// The recipient.
     pub waiter: WaiterId,
     /// The result.
-    pub answer: ItemOutcome,
+    pub outcome: ItemOutcome,
 }
 
 /// The result of sequencing an item.
@@ -65,17 +65,17 @@ pub enum ItemOutcome {
         /// The watermark that has to reach it.
         ack_point: AckPoint,
         /// The content of the acknowledgement.
-        produced: Produced,
+        produced: Acknowledgement,
     },
     /// Acknowledge now: the batch duplicates an applied one.
-    Done(Produced),
+    Done(Acknowledgement),
     /// The item was rejected, or its outcome is unknown.
     Rejected(ProduceError),
 }
 
 /// The content of a produce acknowledgement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Produced {
+pub struct Acknowledgement {
     /// Offset of its first record; −1 while it has none.
     pub base_offset: Offset,
     /// Its greatest timestamp: the log append time, where the topic stamps it.

@@ -11,7 +11,7 @@ use duolog_state::rows::ProducerRow;
 use duolog_state::sequence;
 use duolog_types::{AckPoint, ProducerEpoch, TransactionMarker, TransactionNumber, limits};
 
-use super::{ProduceError, Produced, TransactionalWrite};
+use super::{Acknowledgement, ProduceError, TransactionalWrite};
 
 /// The epoch and sequence range of an idempotent batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,7 +34,7 @@ impl Claim {
 pub(super) struct WindowBatch {
     first_sequence: i32,
     last_sequence: i32,
-    pub(super) produced: Produced,
+    pub(super) produced: Acknowledgement,
     /// Set if this run sequenced the batch.
     pub(super) origin: Option<Origin>,
 }
@@ -60,7 +60,7 @@ pub(super) struct ProducerWindow {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct WindowMarker {
     number: TransactionNumber,
-    pub(super) produced: Produced,
+    pub(super) produced: Acknowledgement,
     /// Set if this run sequenced the marker.
     pub(super) origin: Option<Origin>,
 }
@@ -91,7 +91,7 @@ impl ProducerWindow {
             .map(|batch| WindowBatch {
                 first_sequence: batch.first_sequence,
                 last_sequence: batch.last_sequence,
-                produced: Produced {
+                produced: Acknowledgement {
                     base_offset: batch.base_offset,
                     max_timestamp: batch.max_timestamp,
                     deferred_slot: None,
@@ -101,7 +101,11 @@ impl ProducerWindow {
             .collect();
         let last_marker = row.last_marker.map(|marker| WindowMarker {
             number: marker.number,
-            produced: Produced { base_offset: marker.offset, max_timestamp: marker.timestamp, deferred_slot: None },
+            produced: Acknowledgement {
+                base_offset: marker.offset,
+                max_timestamp: marker.timestamp,
+                deferred_slot: None,
+            },
             origin: None,
         });
         Self { epoch: row.epoch, batches, has_open_transaction: row.transaction_start.is_some(), last_marker }
@@ -113,7 +117,7 @@ impl ProducerWindow {
     }
 
     /// Adds an accepted marker. The sequences continue unless it raises the epoch.
-    pub(super) fn push_marker(&mut self, marker: TransactionMarker, produced: Produced, origin: Origin) {
+    pub(super) fn push_marker(&mut self, marker: TransactionMarker, produced: Acknowledgement, origin: Origin) {
         if marker.producer.epoch > self.epoch {
             self.epoch = marker.producer.epoch;
             self.batches.clear();
@@ -126,7 +130,7 @@ impl ProducerWindow {
     pub(super) fn push(
         &mut self,
         claim: &Claim,
-        produced: Produced,
+        produced: Acknowledgement,
         origin: Origin,
         is_in_flight: impl Fn(EntryHeader) -> bool,
     ) {
@@ -228,8 +232,8 @@ mod tests {
         Origin { entry, ack_point: AckPoint::Committed }
     }
 
-    fn produced(base_offset: i64) -> Produced {
-        Produced { base_offset: Offset(base_offset), max_timestamp: TimestampMs(0), deferred_slot: None }
+    fn produced(base_offset: i64) -> Acknowledgement {
+        Acknowledgement { base_offset: Offset(base_offset), max_timestamp: TimestampMs(0), deferred_slot: None }
     }
 
     /// Batches of 10 records from sequence `first`, in epoch 1.

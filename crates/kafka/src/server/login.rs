@@ -267,7 +267,7 @@ impl Gate {
             Ok(Step::Done(message, login)) => {
                 return Ok(self.accept(server, mechanism, login).map(|()| message.into()));
             }
-            Ok(Step::Refusal(challenge, error)) => (Some(challenge), error),
+            Ok(Step::Rejection(challenge, error)) => (Some(challenge), error),
             Err(error) => (None, error),
         };
         let LoginError::Rejected { user, reason } = &error else { return Err(CloseReason(error.to_string())) };

@@ -38,7 +38,7 @@ pub enum Step {
     /// The server sends the message, which may be empty. The client is authenticated.
     Done(Vec<u8>, Login),
     /// The server sends the challenge, and reports the failure after the client's next message.
-    Refusal(Vec<u8>, LoginError),
+    Rejection(Vec<u8>, LoginError),
 }
 
 impl ServerExchange {
@@ -108,7 +108,7 @@ async fn bearer(message: &str, authenticator: &Authenticator, users: Users<'_>) 
     let (_, token) = credentials.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("Bearer")).ok_or_else(malformed)?;
     match authenticator.check_token(token.trim(), users).await {
         Ok(login) => check_identity(&identity, &login.user).map(|()| Step::Done(Vec::new(), login)),
-        Err(error @ LoginError::Rejected { .. }) => Ok(Step::Refusal(INVALID_TOKEN.to_vec(), error)),
+        Err(error @ LoginError::Rejected { .. }) => Ok(Step::Rejection(INVALID_TOKEN.to_vec(), error)),
         Err(error) => Err(error),
     }
 }

@@ -42,7 +42,7 @@ async fn log_in(server: &Authenticator, mechanism: Mechanism, user: &str, passwo
             Step::Done(last, login) => {
                 return client.step(Some(&last)).map(|end| assert_eq!(end, None)).map(|()| Ok(login)).unwrap();
             }
-            Step::Refusal(_, error) => return Err(error),
+            Step::Rejection(_, error) => return Err(error),
         }
     }
 }
@@ -222,7 +222,7 @@ async fn token_needs_signature_issuer_audience_and_lifetime() {
     bad.extend(["none", "HS256", "RS256", "ES384"].map(|algorithm| issuer.token(algorithm, &json!({}))));
     bad.push(Issuer::new().token("ES256", &json!({})));
     for (index, token) in bad.iter().enumerate() {
-        assert!(matches!(present("", token).await, Ok(Step::Refusal(..))), "token {index}");
+        assert!(matches!(present("", token).await, Ok(Step::Rejection(..))), "token {index}");
     }
 }
 

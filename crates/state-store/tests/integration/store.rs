@@ -270,7 +270,7 @@ fn verify_detects_bit_flip_and_blocks_reopening() {
                 from = next;
             }
         }
-        assert_eq!(reader.damage(), None);
+        assert_eq!(reader.corruption(), None);
         Ok(sum)
     };
     let whole = verify().unwrap();

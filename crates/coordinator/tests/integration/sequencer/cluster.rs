@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use duolog_coordinator::sequencer::{
-    DeferredEnd, EndItem, ItemOutcome, Output, ProduceError, ProduceItem, Proposal, Reply, Sequencer, TableState,
-    TransactionalWrite, WaiterId,
+    DeferredEnd, EndItem, ItemOutcome, Output, ProduceError, ProduceItem, Reply, Sequencer, SequencerProposal,
+    TableState, TransactionalWrite, WaiterId,
 };
 use duolog_record::entry::{Address, Deferred, DeferredReason, EntryView};
 use duolog_record::{BatchBuilder, RecordBatch};
@@ -48,7 +48,7 @@ pub struct Cluster {
     pub log: Vec<AppliedEntry>,
     /// Validator and log ends of the append hook, set once the barrier is applied.
     pub hook: Option<(EntryValidator, BTreeMap<TopicPartition, Offset>)>,
-    pub proposals: VecDeque<Proposal>,
+    pub proposals: VecDeque<SequencerProposal>,
     pub next_waiter: u64,
     pub outcomes: BTreeMap<WaiterId, ItemOutcome>,
     pub ahead: usize,
@@ -96,9 +96,9 @@ impl Cluster {
 
     pub fn take(&mut self, output: Output) {
         assert_eq!(output.failed, None);
-        for Reply { waiter, answer } in output.replies {
-            let before = self.outcomes.insert(waiter, answer);
-            assert_eq!(before, None, "{waiter:?} got two replies, now {answer:?}");
+        for Reply { waiter, outcome } in output.replies {
+            let before = self.outcomes.insert(waiter, outcome);
+            assert_eq!(before, None, "{waiter:?} got two replies, now {outcome:?}");
         }
         self.ahead += output.ahead.len();
         self.proposals.extend(output.proposals);
@@ -198,15 +198,15 @@ impl Cluster {
     pub fn deliver(&mut self, is_taken: bool) {
         match self.proposals.pop_front() {
             None => {}
-            Some(Proposal::Barrier(barrier)) if is_taken => {
+            Some(SequencerProposal::Barrier(barrier)) if is_taken => {
                 self.append(EntryKind::RunBarrier, barrier.encode());
             }
-            Some(Proposal::Barrier(barrier)) => {
+            Some(SequencerProposal::Barrier(barrier)) => {
                 self.sequencer.barrier_rejected(barrier);
                 let output = self.sequencer.reopen();
                 self.take(output);
             }
-            Some(Proposal::Batches(entry)) => {
+            Some(SequencerProposal::Batches(entry)) => {
                 let counts = is_taken && self.append_batches(&entry.body);
                 let output = if counts {
                     let index = LogIndex(self.log.len() as u64 - 1);

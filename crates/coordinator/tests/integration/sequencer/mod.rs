@@ -11,7 +11,7 @@ mod transactions;
 use std::collections::BTreeMap;
 
 use duolog_coordinator::sequencer::{
-    DeferredEnd, ItemOutcome, ProduceError, ProduceItem, Produced, Proposal, WaiterId,
+    Acknowledgement, DeferredEnd, ItemOutcome, ProduceError, ProduceItem, SequencerProposal, WaiterId,
 };
 use duolog_record::entry::{DeferredReason, EntryView, NO_OFFSET};
 use duolog_state::command::PartitionCommand;
@@ -32,7 +32,7 @@ fn items_are_coalesced_and_offsets_are_dense() {
     let offsets: Vec<_> = waiters.iter().map(|waiter| cluster.base_offset(*waiter)).collect();
     assert_eq!(offsets, [0, 0, 1, 2, 4, 6].map(Some));
     let index = LogIndex(cluster.log.len() as u64 - 1);
-    let produced = Produced { base_offset: Offset(0), max_timestamp: TimestampMs(1), deferred_slot: None };
+    let produced = Acknowledgement { base_offset: Offset(0), max_timestamp: TimestampMs(1), deferred_slot: None };
     let expected = ItemOutcome::WaitFor { term: Term(1), index, ack_point: AckPoint::Committed, produced };
     assert_eq!(cluster.outcomes[&waiters[0]], expected);
 }
@@ -61,7 +61,7 @@ fn nothing_is_proposed_before_the_barrier_is_applied() {
     cluster.elect(1);
     let waiter = cluster.submit(0, None, 1, SYNC);
     cluster.propose();
-    assert_eq!(cluster.proposals, [Proposal::Barrier(RunBarrier { term: Term(1), run: 0 })]);
+    assert_eq!(cluster.proposals, [SequencerProposal::Barrier(RunBarrier { term: Term(1), run: 0 })]);
     cluster.run_until_idle();
     assert_eq!(cluster.base_offset(waiter), Some(0));
 }
@@ -344,8 +344,8 @@ fn entries_and_bytes_in_flight_are_bounded() {
         .proposals
         .iter()
         .map(|proposal| match proposal {
-            Proposal::Batches(entry) => EntryView::parse(entry.body.clone()).unwrap().slot_count(),
-            Proposal::Barrier(_) => 0,
+            SequencerProposal::Batches(entry) => EntryView::parse(entry.body.clone()).unwrap().slot_count(),
+            SequencerProposal::Barrier(_) => 0,
         })
         .collect();
     assert!(sizes.iter().all(|slots| *slots == 1), "a large batch gets its own entry: {sizes:?}");
@@ -376,7 +376,7 @@ fn flush_messages_requests_flush_every_nth_record() {
         });
         cluster.take(output);
         cluster.propose();
-        if let Some(Proposal::Batches(entry)) = cluster.proposals.back() {
+        if let Some(SequencerProposal::Batches(entry)) = cluster.proposals.back() {
             policies.push(entry.flush == FlushPolicy::Now);
         }
     }

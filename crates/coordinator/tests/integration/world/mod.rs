@@ -25,7 +25,7 @@ pub struct World {
     pub now: u64,
     pub log: Log,
     pub committed: Vec<GroupCommand>,
-    pub waiting: Vec<Proposal>,
+    pub waiting: Vec<GroupProposal>,
     pub deadline: Option<u64>,
     pub request_count: u64,
     pub replies: BTreeMap<RequestId, ReplyBody>,
