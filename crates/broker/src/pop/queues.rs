@@ -260,6 +260,7 @@ impl ReplicaListener for PopQueues {
 
 #[cfg(test)]
 mod tests {
+    use duolog_coordinator::pop::NewDelivery;
     use duolog_state::reader;
     use duolog_types::{TimestampMs, TopicId};
 
@@ -280,7 +281,16 @@ mod tests {
             let offset = queue.pop.cursor();
             queue.pop.offer(&mut acquisition, offset, None, true);
             let due = TimestampMs(9);
-            queue.pop.deliver(acquisition, (DeliveryId(id), due, None), (DeliveryId(1), due), DeliveryId(2)).unwrap();
+            queue
+                .pop
+                .deliver(
+                    acquisition,
+                    NewDelivery { id: DeliveryId(id), due, renewer: None },
+                    DeliveryId(1),
+                    due,
+                    DeliveryId(2),
+                )
+                .unwrap();
             queue.remember(attempt.to_owned(), DeliveryId(id));
             (DeliveryId(id), offset)
         };
@@ -316,7 +326,13 @@ mod tests {
             let due = TimestampMs(9);
             let update = queue
                 .pop
-                .deliver(acquisition, (DeliveryId(id), due, None), (DeliveryId(id + 1), due), DeliveryId(id + 2))
+                .deliver(
+                    acquisition,
+                    NewDelivery { id: DeliveryId(id), due, renewer: None },
+                    DeliveryId(id + 1),
+                    due,
+                    DeliveryId(id + 2),
+                )
                 .unwrap();
             queues.submit(queue, update)
         };

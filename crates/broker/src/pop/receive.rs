@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use duolog_coordinator::pop::{Acquisition, Offer, QUEUE_ORDER, Taken};
+use duolog_coordinator::pop::{Acquisition, NewDelivery, Offer, QUEUE_ORDER, Taken};
 use duolog_record::Record;
 use duolog_record::group::GroupId;
 use duolog_state::reader;
@@ -305,8 +305,8 @@ async fn pop_partition(
     let exhausted: Vec<Offset> = acquisition.exhausted().collect();
     let [delivery, aside, released] = rand::random::<[u128; 3]>().map(DeliveryId);
     let renewer = request.auto_renew.then(|| request.consumer.client_id.clone());
-    let out = (delivery, after(request.invisible_ms), renewer);
-    let update = queue.pop.deliver(acquisition, out, (aside, after(RETRY_MS)), released);
+    let out = NewDelivery { id: delivery, due: after(request.invisible_ms), renewer };
+    let update = queue.pop.deliver(acquisition, out, aside, after(RETRY_MS), released);
     popped.next_due = popped.next_due.into_iter().chain(queue.pop.next_due(now)).min();
     let Some(update) = update else {
         return error.map_or(Ok(()), Err);

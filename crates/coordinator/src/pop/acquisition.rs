@@ -6,6 +6,17 @@ use duolog_types::{DeliveryId, Offset, TimestampMs};
 
 use super::queue::{HELD, PopQueue};
 
+/// The delivery that receives the acquired messages.
+#[derive(Debug)]
+pub struct NewDelivery {
+    /// Its id.
+    pub id: DeliveryId,
+    /// When its messages become visible again.
+    pub due: TimestampMs,
+    /// The client for which the broker renews it.
+    pub renewer: Option<String>,
+}
+
 /// Scan limits of an acquisition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bounds {
@@ -230,8 +241,9 @@ impl PopQueue {
     pub fn deliver(
         &mut self,
         acquisition: Acquisition,
-        (id, due, renewer): (DeliveryId, TimestampMs, Option<String>),
-        (aside_id, aside_due): (DeliveryId, TimestampMs),
+        NewDelivery { id, due, renewer }: NewDelivery,
+        aside_id: DeliveryId,
+        aside_due: TimestampMs,
         released_id: DeliveryId,
     ) -> Option<PopUpdate> {
         let Acquisition { mut update, now, messages, exhausted, missed, held, released, .. } = acquisition;

@@ -16,7 +16,7 @@ mod acquisition;
 mod order;
 mod queue;
 
-pub use acquisition::{Acquisition, Bounds, Offer, Taken};
+pub use acquisition::{Acquisition, Bounds, NewDelivery, Offer, Taken};
 pub use order::{QUEUE_ORDER, order_of};
 pub use queue::{ConnectionId, PopQueue, Renewal};
 

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use duolog_coordinator::pop::{Bounds, ConnectionId, Offer, PopQueue, PopState, PopUpdate, Renewal};
+use duolog_coordinator::pop::{Bounds, ConnectionId, NewDelivery, Offer, PopQueue, PopState, PopUpdate, Renewal};
 use duolog_record::group::GroupId;
 use duolog_state::command::{Command, PartitionCommand};
 use duolog_state::reader;
@@ -187,8 +187,9 @@ impl World {
         let kept_for = renewer.map(|renewer| renewer.to_string());
         let update = self.queue.deliver(
             acquisition,
-            (delivery, TimestampMs(due), kept_for),
-            (dead_letter_id, TimestampMs(dead_lettered_at)),
+            NewDelivery { id: delivery, due: TimestampMs(due), renewer: kept_for },
+            dead_letter_id,
+            TimestampMs(dead_lettered_at),
             released,
         );
         if let Some(renewer) = renewer {
@@ -416,7 +417,15 @@ fn rest_of_lost_response_waits_for_other_consumers_messages() {
             queue.offer(&mut acquisition, queue.cursor(), Some(1), true);
         }
         let due = TimestampMs(now + 10);
-        queue.deliver(acquisition, (DeliveryId(id), due, None), (DeliveryId(98), due), DeliveryId(99)).unwrap();
+        queue
+            .deliver(
+                acquisition,
+                NewDelivery { id: DeliveryId(id), due, renewer: None },
+                DeliveryId(98),
+                due,
+                DeliveryId(99),
+            )
+            .unwrap();
     };
     take(&mut queue, 1, 4, 0);
     assert!(queue.may_resend(DeliveryId(1)));
@@ -456,8 +465,8 @@ fn heartbeat_renews_only_deliveries_of_its_connection() {
         for _ in 0..2 {
             queue.offer(&mut acquisition, queue.cursor(), None, true);
         }
-        let kept = (DeliveryId(id), TimestampMs(60), Some("c".to_owned()));
-        queue.deliver(acquisition, kept, (DeliveryId(100), TimestampMs(60)), DeliveryId(101)).unwrap();
+        let kept = NewDelivery { id: DeliveryId(id), due: TimestampMs(60), renewer: Some("c".to_owned()) };
+        queue.deliver(acquisition, kept, DeliveryId(100), TimestampMs(60), DeliveryId(101)).unwrap();
         if let Some(over) = over {
             queue.delivered_over(DeliveryId(id), ConnectionId(over));
         }
@@ -482,8 +491,8 @@ fn response_counts_as_received_well_before_delivery_timeout() {
         let mut queue = PopQueue::load(group(), TP, Offset(0), PopState::default());
         let mut acquisition = queue.take(TimestampMs(0), 1, 9);
         queue.offer(&mut acquisition, Offset(0), None, true);
-        let kept = (DeliveryId(7), TimestampMs(60_000), Some("c".to_owned()));
-        queue.deliver(acquisition, kept, (DeliveryId(8), TimestampMs(60_000)), DeliveryId(9)).unwrap();
+        let kept = NewDelivery { id: DeliveryId(7), due: TimestampMs(60_000), renewer: Some("c".to_owned()) };
+        queue.deliver(acquisition, kept, DeliveryId(8), TimestampMs(60_000), DeliveryId(9)).unwrap();
         queue.delivered_over(DeliveryId(7), ConnectionId(1));
         let mut live = |connection: u64, now: i64| {
             let (before, due) = (TimestampMs(now + 40_000), TimestampMs(now + 60_000));
@@ -500,8 +509,8 @@ fn delivery_renewal_is_limited() {
     let mut queue = PopQueue::load(group(), TP, Offset(0), PopState::default());
     let mut acquisition = queue.take(TimestampMs(0), 1, 9);
     queue.offer(&mut acquisition, Offset(0), None, true);
-    let kept = (DeliveryId(7), TimestampMs(60), Some("c".to_owned()));
-    queue.deliver(acquisition, kept, (DeliveryId(8), TimestampMs(60)), DeliveryId(9)).unwrap();
+    let kept = NewDelivery { id: DeliveryId(7), due: TimestampMs(60), renewer: Some("c".to_owned()) };
+    queue.deliver(acquisition, kept, DeliveryId(8), TimestampMs(60), DeliveryId(9)).unwrap();
     queue.delivered_over(DeliveryId(7), ConnectionId(1));
     let mut live = |now: i64| {
         let (before, due) = (TimestampMs(now + 40), TimestampMs(now + 60));
@@ -523,7 +532,7 @@ fn group_head_is_redelivered_at_held_limit() {
         while queue.offer(&mut acquisition, queue.cursor(), Some(1), true) == Offer::Done {}
         let taken: Vec<i64> = acquisition.taken().map(|taken| taken.offset.0).collect();
         let (id, due) = (DeliveryId(now as u128 + 10), TimestampMs(now + 100));
-        queue.deliver(acquisition, (id, due, None), (DeliveryId(1), due), DeliveryId(2));
+        queue.deliver(acquisition, NewDelivery { id, due, renewer: None }, DeliveryId(1), due, DeliveryId(2));
         taken
     };
     assert_eq!(take(&mut queue, 6, 0), [0, 1, 2, 3, 4, 5]);
@@ -546,7 +555,7 @@ fn unreadable_message_consumes_no_attempt() {
             acquisition.miss(Offset(0));
         }
         let (id, due) = (DeliveryId(now as u128 + 10), TimestampMs(now + 1));
-        queue.deliver(acquisition, (id, due, None), (DeliveryId(1), due), DeliveryId(2));
+        queue.deliver(acquisition, NewDelivery { id, due, renewer: None }, DeliveryId(1), due, DeliveryId(2));
         taken
     };
     assert_eq!([attempts(0, true), attempts(1, false), attempts(2, false), attempts(3, true)], [[1], [2], [2], [2]]);
@@ -563,7 +572,13 @@ fn unreadable_message_blocks_its_successors() {
         unreadable.into_iter().for_each(|offset| acquisition.miss(offset));
         let taken: Vec<i64> = acquisition.taken().map(|taken| taken.offset.0).collect();
         let ids = [0, 1, 2].map(|id| DeliveryId(now as u128 * 10 + id + 1));
-        queue.deliver(acquisition, (ids[0], TimestampMs(now + 10), None), (ids[1], TimestampMs(now + 50)), ids[2]);
+        queue.deliver(
+            acquisition,
+            NewDelivery { id: ids[0], due: TimestampMs(now + 10), renewer: None },
+            ids[1],
+            TimestampMs(now + 50),
+            ids[2],
+        );
         taken
     };
     assert_eq!(take(0, None), [0, 1, 2, 3, 4, 5]);
