@@ -67,8 +67,8 @@ pub fn value_of(record: &Record) -> Value {
 }
 
 impl SimCluster {
-    pub fn topic_name(&self, place: PartitionKey) -> &str {
-        &self.topics[usize::from(place.topic)].name
+    pub fn topic_name(&self, partition_key: PartitionKey) -> &str {
+        &self.topics[usize::from(partition_key.topic)].name
     }
 
     /// One attempt at one node.
@@ -93,8 +93,8 @@ impl SimCluster {
     }
 
     /// Sends a batch to a node once and returns its base offset.
-    pub async fn produce(&self, node: usize, place: PartitionKey, records: Bytes) -> Result<Offset, Failure> {
-        self.produce_to(node, self.topic_name(place), place.partition, records).await
+    pub async fn produce(&self, node: usize, partition_key: PartitionKey, records: Bytes) -> Result<Offset, Failure> {
+        self.produce_to(node, self.topic_name(partition_key), partition_key.partition, records).await
     }
 
     /// Like `produce`, for any topic.
@@ -120,24 +120,24 @@ impl SimCluster {
     }
 
     /// Reads a partition of one of the run's topics, if this node leads it.
-    pub async fn read(&self, node: usize, place: PartitionKey, from: i64) -> Result<Read, Failure> {
-        self.read_topic(node, self.topic_name(place), place.partition, from).await
+    pub async fn read(&self, node: usize, partition_key: PartitionKey, from: i64) -> Result<Read, Failure> {
+        self.read_topic(node, self.topic_name(partition_key), partition_key.partition, from).await
     }
 
     /// Like `read`, with the leader epoch of the previous record.
     pub async fn read_after(
         &self,
         node: usize,
-        place: PartitionKey,
+        partition_key: PartitionKey,
         from: i64,
         epoch: Option<LeaderEpoch>,
     ) -> Result<Read, Failure> {
-        self.fetch(node, self.topic_name(place), place.partition, (from, epoch)).await
+        self.fetch(node, self.topic_name(partition_key), partition_key.partition, from, epoch).await
     }
 
     /// Reads a partition of any topic, if this node leads it.
     pub async fn read_topic(&self, node: usize, topic: &str, partition: i32, from: i64) -> Result<Read, Failure> {
-        self.fetch(node, topic, partition, (from, None)).await
+        self.fetch(node, topic, partition, from, None).await
     }
 
     /// One fetch of a partition, if this node leads it.
@@ -146,7 +146,8 @@ impl SimCluster {
         node: usize,
         topic: &str,
         partition: i32,
-        (from, last_fetched_epoch): (i64, Option<LeaderEpoch>),
+        from: i64,
+        last_fetched_epoch: Option<LeaderEpoch>,
         isolation: IsolationLevel,
     ) -> Result<Fetched, Failure> {
         let topic = TopicRef::Name(topic.to_owned());
@@ -171,10 +172,10 @@ impl SimCluster {
         node: usize,
         topic: &str,
         partition: i32,
-        (from, epoch): (i64, Option<LeaderEpoch>),
+        from: i64,
+        epoch: Option<LeaderEpoch>,
     ) -> Result<Read, Failure> {
-        let fetched =
-            self.fetch_batches(node, topic, partition, (from, epoch), IsolationLevel::ReadUncommitted).await?;
+        let fetched = self.fetch_batches(node, topic, partition, from, epoch, IsolationLevel::ReadUncommitted).await?;
         let mut records = Vec::new();
         for bytes in fetched.records {
             let batch = RecordBatch::parse(bytes).expect("a batch that was stored");
@@ -221,7 +222,7 @@ impl SimCluster {
     pub async fn ready(&self, limit: Duration) -> Vec<u32> {
         let end = Instant::now() + limit;
         loop {
-            let present = self.nodes.iter().filter(|node| node.standing() == MembershipStatus::Present);
+            let present = self.nodes.iter().filter(|node| node.membership() == MembershipStatus::Present);
             let waiting: Vec<u32> = present.filter(|node| !node.is_ready()).map(|node| node.id).collect();
             if waiting.is_empty() || Instant::now() >= end {
                 return waiting;

@@ -15,6 +15,9 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::task::LocalSet;
 use tokio::time::{advance, sleep};
 
+/// The time step. Every node polls its timers in each step, so halving it costs a fifth more CPU time.
+pub const TICK: Duration = Duration::from_millis(2);
+
 /// A simulated process. Dropping it cancels its tasks.
 pub struct Process {
     // Dropped before the thread-local tasks, as in turmoil.
@@ -37,7 +40,7 @@ impl Process {
     }
 
     /// Runs the process for `time`, unless it is paused.
-    pub fn go_on(&self, time: Duration) {
+    pub fn run_for(&self, time: Duration) {
         if self.paused_at.is_none() {
             let _span = tracing::info_span!("node", name = self.name).entered();
             self.runtime.block_on(self.local.run_until(async { sleep(time).await }));

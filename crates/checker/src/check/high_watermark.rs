@@ -24,27 +24,27 @@ pub fn check(view: &View, findings: &mut Findings) {
         BTreeMap::new();
     for event in &view.history.events {
         match *event {
-            Event::HighWatermark { start_ms, time_ms, source, place, offset } => {
-                let (known, responses) = sequences.entry((source, place)).or_default();
+            Event::HighWatermark { start_ms, time_ms, source, partition_key, offset } => {
+                let (known, responses) = sequences.entry((source, partition_key)).or_default();
                 known.push(LowerBound { time_ms, offset, how: "was reported" });
                 responses.push(WatermarkResponse { start_ms, offset });
             }
-            Event::Seen { time_ms, place, offset, .. } => {
-                let (known, _) = sequences.entry((WatermarkSource::Leader, place)).or_default();
+            Event::Seen { time_ms, partition_key, offset, .. } => {
+                let (known, _) = sequences.entry((WatermarkSource::Leader, partition_key)).or_default();
                 known.push(LowerBound { time_ms, offset: offset + 1, how: "follows from a read" });
             }
             _ => {}
         }
     }
-    for ((source, place), (known, responses)) in sequences {
-        check_sequence(findings, source, place, known, responses);
+    for ((source, partition_key), (known, responses)) in sequences {
+        check_sequence(findings, source, partition_key, known, responses);
     }
 }
 
 fn check_sequence(
     findings: &mut Findings,
     source: WatermarkSource,
-    place: PartitionKey,
+    partition_key: PartitionKey,
     mut known: Vec<LowerBound>,
     mut responses: Vec<WatermarkResponse>,
 ) {
@@ -63,7 +63,7 @@ fn check_sequence(
                 "{source} returned {offset} for a query at {start_ms} ms, though {} {} at {} ms",
                 before.offset, before.how, before.time_ms
             );
-            findings.at("high_watermark", place, text);
+            findings.at("high_watermark", partition_key, text);
         }
     }
 }
@@ -77,8 +77,8 @@ mod tests {
     fn high_watermark_decreases() {
         for source in [Leader, Node { node: 1, incarnation: 0 }] {
             let mut fixture = Fixture::clean();
-            fixture.watermark(source, SYNC, 0, (1_000, 1_010), 3);
-            fixture.watermark(source, SYNC, 0, (1_020, 1_030), 2);
+            fixture.watermark(source, SYNC, 0, 1_000, 1_010, 3);
+            fixture.watermark(source, SYNC, 0, 1_020, 1_030, 2);
             finds(&fixture, "high_watermark");
         }
     }
@@ -86,17 +86,17 @@ mod tests {
     #[test]
     fn high_watermark_below_consumed_record() {
         let mut fixture = Fixture::clean();
-        fixture.watermark(Leader, SYNC, 0, (90_000, 90_010), 1);
+        fixture.watermark(Leader, SYNC, 0, 90_000, 90_010, 1);
         finds(&fixture, "high_watermark");
     }
 
     #[test]
     fn overlapping_queries_and_restarted_follower_pass() {
         let mut fixture = Fixture::clean();
-        fixture.watermark(Leader, SYNC, 0, (10, 1_010), 3);
-        fixture.watermark(Leader, SYNC, 0, (5, 1_030), 0);
-        fixture.watermark(Node { node: 1, incarnation: 0 }, SYNC, 0, (1_000, 1_010), 3);
-        fixture.watermark(Node { node: 1, incarnation: 1 }, SYNC, 0, (1_020, 1_030), 0);
+        fixture.watermark(Leader, SYNC, 0, 10, 1_010, 3);
+        fixture.watermark(Leader, SYNC, 0, 5, 1_030, 0);
+        fixture.watermark(Node { node: 1, incarnation: 0 }, SYNC, 0, 1_000, 1_010, 3);
+        fixture.watermark(Node { node: 1, incarnation: 1 }, SYNC, 0, 1_020, 1_030, 0);
         passes(&fixture);
     }
 }

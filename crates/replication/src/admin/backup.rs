@@ -331,7 +331,8 @@ async fn write_packs(copy: StateCopy<'_>, with_uncommitted: bool) -> io::Result<
 pub fn restore(
     from: &Path,
     to: &Path,
-    (cluster_name, broker_groups): (&str, u32),
+    cluster_name: &str,
+    broker_groups: u32,
     nodes: &[NodeAddress],
     log: &LogOptions,
 ) -> io::Result<Vec<String>> {
@@ -370,7 +371,8 @@ pub fn restore(
                 group,
                 &from.join("groups").join(&name),
                 &dir.join("groups").join(&name),
-                (&membership, now),
+                &membership,
+                now,
                 log,
             )?;
         }
@@ -394,7 +396,8 @@ fn restore_group(
     group: &GroupManifest,
     from: &Path,
     to: &Path,
-    (membership, now): (&Membership<u64, Member>, Duration),
+    membership: &Membership<u64, Member>,
+    now: Duration,
     options: &LogOptions,
 ) -> io::Result<()> {
     let state_dir = to.join("state");
@@ -468,8 +471,8 @@ mod tests {
 
     #[test]
     fn backup_stays_below_backup_dir() {
-        let place = tempfile::tempdir().unwrap();
-        let outside = place.path().canonicalize().unwrap();
+        let temp_dir = tempfile::tempdir().unwrap();
+        let outside = temp_dir.path().canonicalize().unwrap();
         let root = outside.join("backups");
         for requested in [PathBuf::from("a/b"), PathBuf::from("./a/b"), root.join("a/b")] {
             assert_eq!(confine(Some(&root), &requested).unwrap(), root.join("a/b"));

@@ -477,14 +477,14 @@ mod tests {
 
     #[test]
     fn startup_removes_replaced_states() {
-        let place = tempfile::tempdir().unwrap();
+        let temp_dir = tempfile::tempdir().unwrap();
         let names = ["db-1", "db-2", "db-3"];
-        names.iter().for_each(|name| std::fs::create_dir(place.path().join(name)).unwrap());
-        write_current(place.path(), &place.path().join("db-2")).unwrap();
-        let current = current_dir(place.path()).unwrap();
-        remove_replaced(place.path(), &current).unwrap();
+        names.iter().for_each(|name| std::fs::create_dir(temp_dir.path().join(name)).unwrap());
+        write_current(temp_dir.path(), &temp_dir.path().join("db-2")).unwrap();
+        let current = current_dir(temp_dir.path()).unwrap();
+        remove_replaced(temp_dir.path(), &current).unwrap();
         let mut left: Vec<_> =
-            std::fs::read_dir(place.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+            std::fs::read_dir(temp_dir.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
         left.sort();
         assert_eq!(left, ["CURRENT", "db-2"]);
     }
@@ -565,7 +565,7 @@ mod tests {
         log
     }
 
-    fn received(dir: &Path, (term, index): (u64, u64), last: Option<Mark>) -> Received {
+    fn received(dir: &Path, term: u64, index: u64, last: Option<Mark>) -> Received {
         let received = dir.join("received");
         std::fs::create_dir(&received).unwrap();
         files::write_json(&received.join("applied"), &(term, index)).unwrap();
@@ -580,9 +580,9 @@ mod tests {
         let state_dir = dir.path().join("state");
         let before = current_dir(&state_dir).unwrap();
         for expected in [None, Some(Mark { term: 2, index: 6 }), Some(Mark { term: 1, index: 5 })] {
-            let rejected = cell.switch_to(&received(dir.path(), (2, 5), expected)).unwrap_err();
+            let rejected = cell.switch_to(&received(dir.path(), 2, 5, expected)).unwrap_err();
             assert_eq!(rejected.kind(), io::ErrorKind::InvalidData, "{expected:?}: {rejected}");
-            let received = received(dir.path(), (2, 5), expected);
+            let received = received(dir.path(), 2, 5, expected);
             let replaced =
                 StateDir::replace_corrupt(GROUP, dir.path(), log.clone(), Arc::new(opener.clone()), &received);
             assert!(replaced.is_err_and(|rejected| rejected.kind() == io::ErrorKind::InvalidData), "{expected:?}");
@@ -590,7 +590,7 @@ mod tests {
             assert_eq!(*cell.applied().borrow(), None, "{expected:?}");
         }
         let mark = Mark { term: 2, index: 5 };
-        cell.switch_to(&received(dir.path(), (2, 5), Some(mark))).unwrap();
+        cell.switch_to(&received(dir.path(), 2, 5, Some(mark))).unwrap();
         assert_ne!(current_dir(&state_dir).unwrap(), before);
         assert_eq!(*cell.applied().borrow(), Some(mark));
     }

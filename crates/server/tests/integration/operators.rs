@@ -88,7 +88,8 @@ fn planned_shutdown_completes_long_polls() {
     let leader = wait_for_some("a leader", LIMIT, || client.leader("t"));
     let mut waits = cluster.node(leader).client();
     let waiting = std::thread::spawn(move || waits.fetch("t", 0, 10 * LIMIT));
-    std::thread::sleep(Duration::from_millis(500));
+    let fetches = || cluster.node(leader).metric("duolog_kafka_requests_total{api=\"Fetch\"");
+    wait_for("the fetch arrives", LIMIT, || fetches() > 0);
     assert!(cluster.node_mut(leader).terminate().success());
     let response = waiting.join().expect("it ends").expect("a response");
     assert_eq!(response.error_code, NOT_LEADER_OR_FOLLOWER);
@@ -96,13 +97,13 @@ fn planned_shutdown_completes_long_polls() {
 
 #[test]
 fn invalid_or_locked_data_directory_is_rejected() {
-    let place = tempfile::tempdir().expect("a directory");
+    let temp_dir = tempfile::tempdir().expect("a directory");
     let verify = |dir: &std::path::Path, message: &str| {
         let dir = dir.display().to_string();
         ends_with(&["verify", "--data-dir", &dir], FAILURE, &[&dir, message]);
     };
-    verify(&place.path().join("missing"), "found no directory");
-    verify(place.path(), "found no node.json");
+    verify(&temp_dir.path().join("missing"), "found no directory");
+    verify(temp_dir.path(), "found no node.json");
 
     let mut cluster = Cluster::down(Layout { nodes: 3, broker_groups: 1, tables: "" });
     cluster.node_mut(0).start();

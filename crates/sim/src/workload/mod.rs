@@ -7,6 +7,7 @@
 //!                               nothing is outstanding
 //! ```
 
+mod cluster_calls;
 mod compaction;
 mod configs;
 mod consumer_protocol;
@@ -69,6 +70,8 @@ pub struct Clients {
     owners: Rc<RefCell<BTreeMap<(PartitionKey, i32), u32>>>,
     /// The number of times that a topic was created and deleted.
     pub lives: Rc<Cell<u64>>,
+    /// The number of complete rounds of cluster-wide operations.
+    pub call_rounds: Rc<Cell<u64>>,
     /// The producer ids assigned so far.
     producer_ids: Rc<RefCell<BTreeSet<ProducerId>>>,
     /// The broker's outstanding work for RocketMQ clients.
@@ -103,6 +106,7 @@ impl Clients {
             deleted: Rc::default(),
             owners: Rc::default(),
             lives: Rc::default(),
+            call_rounds: Rc::default(),
             producer_ids: Rc::default(),
             ledger: Rc::new(Ledger::new()),
             producers: Rc::default(),
@@ -142,9 +146,9 @@ impl Clients {
 /// Runs all clients until the run is over.
 pub async fn run(clients: Clients, mut random: Random) -> turmoil::Result {
     let mut tasks: Vec<JoinHandle<()>> = Vec::new();
-    for (place, number) in places(&clients.cluster).zip(0_u32..) {
-        tasks.push(spawn_local(producers::produce(clients.clone(), place, number, random.fork())));
-        tasks.push(spawn_local(consumers::consume(clients.clone(), place, number, random.fork())));
+    for (partition_key, number) in partition_keys(&clients.cluster).zip(0_u32..) {
+        tasks.push(spawn_local(producers::produce(clients.clone(), partition_key, number, random.fork())));
+        tasks.push(spawn_local(consumers::consume(clients.clone(), partition_key, number, random.fork())));
     }
     for topic in 0..clients.cluster.topics.len() as u16 {
         tasks.extend(groups::spawn(&clients, topic, &mut random));
@@ -152,7 +156,7 @@ pub async fn run(clients: Clients, mut random: Random) -> turmoil::Result {
     for topic in 0..clients.cluster.message_topics.len() as u16 {
         tasks.extend(messages::spawn(&clients, topic, &mut random));
     }
-    tasks.push(spawn_local(messages::answer(clients.clone(), random.fork())));
+    tasks.push(spawn_local(messages::respond_to_checks(clients.clone(), random.fork())));
     if clients.theme == Theme::Deletions {
         tasks.push(clients.spawn_producer(deletions::delay(clients.clone(), random.fork())));
     }
@@ -163,6 +167,7 @@ pub async fn run(clients: Clients, mut random: Random) -> turmoil::Result {
     tasks.extend(consumer_protocol::spawn(&clients, &mut random));
     tasks.push(spawn_local(transactions::run(clients.clone(), random.fork())));
     tasks.push(spawn_local(compaction::run(clients.clone(), random.fork())));
+    tasks.push(spawn_local(cluster_calls::run(clients.clone(), random.fork())));
     for task in tasks {
         task.await?;
     }
@@ -170,7 +175,7 @@ pub async fn run(clients: Clients, mut random: Random) -> turmoil::Result {
 }
 
 /// The partitions of the topics of all modes, in the order of their producers.
-pub fn places(cluster: &SimCluster) -> impl Iterator<Item = PartitionKey> + use<'_> {
+pub fn partition_keys(cluster: &SimCluster) -> impl Iterator<Item = PartitionKey> + use<'_> {
     let topics = (0_u16..).zip(cluster.topics.iter());
     topics.flat_map(|(topic, of)| (0..of.partition_count).map(move |partition| PartitionKey { topic, partition }))
 }

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use duolog_coordinator::sequencer::{
-    DeferredEnd, EndItem, ItemOutcome, Output, ProduceError, ProduceItem, Proposal, Reply, Sequencer, TableState,
-    TransactionalWrite, WaiterId,
+    DeferredEnd, EndItem, ItemOutcome, Output, ProduceError, ProduceItem, Reply, Sequencer, SequencerProposal,
+    TableState, TransactionalWrite, WaiterId,
 };
 use duolog_record::entry::{Address, Deferred, DeferredReason, EntryView};
 use duolog_record::{BatchBuilder, RecordBatch};
@@ -48,9 +48,9 @@ pub struct Cluster {
     pub log: Vec<AppliedEntry>,
     /// Validator and log ends of the append hook, set once the barrier is applied.
     pub hook: Option<(EntryValidator, BTreeMap<TopicPartition, Offset>)>,
-    pub proposals: VecDeque<Proposal>,
+    pub proposals: VecDeque<SequencerProposal>,
     pub next_waiter: u64,
-    pub answers: BTreeMap<WaiterId, ItemOutcome>,
+    pub outcomes: BTreeMap<WaiterId, ItemOutcome>,
     pub ahead: usize,
 }
 
@@ -65,7 +65,7 @@ impl Cluster {
             hook: None,
             proposals: VecDeque::new(),
             next_waiter: 0,
-            answers: BTreeMap::new(),
+            outcomes: BTreeMap::new(),
             ahead: 0,
         };
         let upsert = PartitionCommand::UpsertTopic {
@@ -96,9 +96,9 @@ impl Cluster {
 
     pub fn take(&mut self, output: Output) {
         assert_eq!(output.failed, None);
-        for Reply { waiter, answer } in output.replies {
-            let before = self.answers.insert(waiter, answer);
-            assert_eq!(before, None, "{waiter:?} got two replies, now {answer:?}");
+        for Reply { waiter, outcome } in output.replies {
+            let before = self.outcomes.insert(waiter, outcome);
+            assert_eq!(before, None, "{waiter:?} got two replies, now {outcome:?}");
         }
         self.ahead += output.ahead.len();
         self.proposals.extend(output.proposals);
@@ -172,7 +172,7 @@ impl Cluster {
 
     /// A deferred message's handle, once its producer knows the location.
     pub fn handle(&self, waiter: WaiterId) -> Option<(Address, Term)> {
-        match self.answers.get(&waiter)? {
+        match self.outcomes.get(&waiter)? {
             ItemOutcome::WaitFor { term, index, produced, .. } => {
                 Some((Address { index: *index, slot: produced.deferred_slot? }, *term))
             }
@@ -198,15 +198,15 @@ impl Cluster {
     pub fn deliver(&mut self, is_taken: bool) {
         match self.proposals.pop_front() {
             None => {}
-            Some(Proposal::Barrier(barrier)) if is_taken => {
+            Some(SequencerProposal::Barrier(barrier)) if is_taken => {
                 self.append(EntryKind::RunBarrier, barrier.encode());
             }
-            Some(Proposal::Barrier(barrier)) => {
+            Some(SequencerProposal::Barrier(barrier)) => {
                 self.sequencer.barrier_rejected(barrier);
                 let output = self.sequencer.reopen();
                 self.take(output);
             }
-            Some(Proposal::Batches(entry)) => {
+            Some(SequencerProposal::Batches(entry)) => {
                 let counts = is_taken && self.append_batches(&entry.body);
                 let output = if counts {
                     let index = LogIndex(self.log.len() as u64 - 1);
@@ -280,14 +280,14 @@ impl Cluster {
     }
 
     pub fn base_offset(&self, waiter: WaiterId) -> Option<i64> {
-        match self.answers.get(&waiter)? {
+        match self.outcomes.get(&waiter)? {
             ItemOutcome::WaitFor { produced, .. } | ItemOutcome::Done(produced) => Some(produced.base_offset.0),
             ItemOutcome::Rejected(_) => None,
         }
     }
 
-    pub fn refusal(&self, waiter: WaiterId) -> Option<ProduceError> {
-        match self.answers.get(&waiter)? {
+    pub fn rejection(&self, waiter: WaiterId) -> Option<ProduceError> {
+        match self.outcomes.get(&waiter)? {
             ItemOutcome::Rejected(rejection) => Some(*rejection),
             _ => None,
         }
@@ -295,7 +295,7 @@ impl Cluster {
 
     /// Whether the producer must retry, because its batch was rejected or lost with its term.
     pub fn has_failed(&self, waiter: WaiterId) -> bool {
-        match self.answers.get(&waiter) {
+        match self.outcomes.get(&waiter) {
             Some(ItemOutcome::Rejected(_)) => true,
             Some(ItemOutcome::WaitFor { term, index, .. }) => {
                 self.log.get(index.0 as usize).is_none_or(|entry| entry.term != *term)

@@ -86,18 +86,18 @@ impl AccountReader {
     /// its producer's next abort marker.
     async fn fetch(&mut self) -> Result<Fetched, Failure> {
         let (topic, partition) = (self.clients.account_topic(self.account), self.account.partition);
-        let from = (self.position, None);
+        let from = self.position;
         let mut fetched = self
             .clients
             .cluster
-            .fetch_batches(self.node, topic, partition, from, IsolationLevel::ReadCommitted)
+            .fetch_batches(self.node, topic, partition, from, None, IsolationLevel::ReadCommitted)
             .await?;
         let mut aborting = BTreeSet::new();
         for bytes in std::mem::take(&mut fetched.records) {
             let batch = RecordBatch::parse(bytes).expect("a batch that was stored");
             let (producer_id, end) = (batch.view().producer_id(), batch.end_offset());
-            let begun = fetched.aborted.extract_if(.., |aborted| aborted.first_offset < end);
-            aborting.extend(begun.map(|aborted| aborted.producer_id));
+            let started = fetched.aborted.extract_if(.., |aborted| aborted.first_offset < end);
+            aborting.extend(started.map(|aborted| aborted.producer_id));
             for record in batch.records(1 << 20).expect("a batch that was stored") {
                 let record = record.expect("a record that was stored");
                 if batch.view().is_control() {

@@ -1,0 +1,98 @@
+//! Arguments that several commands share.
+
+use anyhow::Context;
+use clap::Args;
+use duolog_admin_api::AlterConfigs;
+use serde::Serialize;
+
+use crate::terminal::output::{Out, OutputFormat};
+
+/// Output options.
+#[derive(Debug, Clone, Copy, Args)]
+pub struct OutputArgs {
+    /// A table for people, or JSON for scripts.
+    #[arg(long, value_enum, value_name = "FORMAT", default_value_t)]
+    pub output: OutputFormat,
+}
+
+impl OutputArgs {
+    /// Whether JSON is requested.
+    #[must_use]
+    pub fn is_json(self) -> bool {
+        self.output == OutputFormat::Json
+    }
+
+    /// Prints a result as JSON, or as a line of text.
+    ///
+    /// # Errors
+    /// Standard output is closed.
+    pub fn print(self, json: &impl Serialize, line: &str) -> anyhow::Result<()> {
+        let mut out = Out::default();
+        if self.is_json() { out.json(json) } else { out.line(line) }
+    }
+}
+
+/// The topic of a command: an argument as in rpk, or an option as in Kafka's tools and kcat.
+#[derive(Debug, Args)]
+#[group(required = true, multiple = false)]
+pub(crate) struct TopicArgs {
+    /// Name of the topic.
+    #[arg(value_name = "TOPIC")]
+    name: Option<String>,
+    /// The same, as an option.
+    #[arg(short, long)]
+    topic: Option<String>,
+}
+
+impl TopicArgs {
+    pub(crate) fn name(&self) -> &str {
+        self.name.as_deref().or(self.topic.as_deref()).expect("clap requires one of them")
+    }
+}
+
+/// Changes of configs.
+#[derive(Debug, Args)]
+pub(crate) struct ConfigChangeArgs {
+    /// A config to set, as KEY=VALUE; may be repeated.
+    #[arg(short, long = "config", aliases = ["add-config", "set"], value_name = "KEY=VALUE", num_args = 1)]
+    configs: Vec<String>,
+    /// A config to reset to its default; may be repeated.
+    #[arg(long = "delete-config", value_name = "KEY", num_args = 1)]
+    delete_configs: Vec<String>,
+}
+
+impl ConfigChangeArgs {
+    /// The request, and a description of each change in it.
+    pub(crate) fn request(&self, durability: Option<String>) -> anyhow::Result<(AlterConfigs, Vec<String>)> {
+        let (set, delete) = (pairs("--config", &self.configs)?, self.delete_configs.clone());
+        let mut changes: Vec<String> = durability.iter().map(|mode| format!("durability {mode}")).collect();
+        changes.extend(set.iter().map(|(key, value)| format!("{key}={value}")));
+        changes.extend(delete.iter().map(|key| format!("{key} reset to default")));
+        Ok((AlterConfigs { set: set.into_iter().collect(), delete, durability }, changes))
+    }
+}
+
+/// KEY=VALUE pairs of a repeated option.
+pub(crate) fn pairs(option: &str, given: &[String]) -> anyhow::Result<Vec<(String, String)>> {
+    let pair = |text: &String| {
+        let (key, value) = text.split_once('=').with_context(|| format!("{option} {text:?}: expected KEY=VALUE"))?;
+        anyhow::ensure!(!key.trim().is_empty(), "{option} {text:?}: expected KEY=VALUE, the key is empty");
+        Ok((key.trim().to_owned(), value.to_owned()))
+    };
+    given.iter().map(pair).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pairs_split_at_first_equals_sign() {
+        let given = ["a=b=c".to_owned(), " d =".to_owned()];
+        assert_eq!(pairs("--config", &given).unwrap(), [("a".into(), "b=c".into()), ("d".into(), String::new())]);
+        for wrong in ["a", "=b"] {
+            let error = pairs("--config", &[wrong.to_owned()]).unwrap_err().to_string();
+            assert!(error.contains("--config") && error.contains("expected KEY=VALUE"), "{error}");
+        }
+    }
+}

@@ -1,0 +1,266 @@
+//! The read path. Raft reads entries above the purge mark; consumers read batches from every file.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use duolog_types::{BatchLocation, LogIndex, Term};
+
+use crate::cold::Content;
+use crate::entry::{LogEntry, LogId};
+use crate::error::LogError;
+use crate::files::index_file::Row;
+use crate::files::segment::{BatchRead, Segment, body_range};
+use crate::log::CommitLog;
+use crate::report::{SegmentInfo, SegmentRole};
+use crate::write::shared::{Front, Phase};
+
+enum Location {
+    Memory(LogEntry),
+    File(Arc<Segment>, Row),
+}
+
+impl CommitLog {
+    /// First entry that Raft may read. `None` means that there is none.
+    #[must_use]
+    pub fn first_index(&self) -> Option<LogIndex> {
+        let front = self.shared().front.lock();
+        let first = LogIndex(front.purged.map_or(0, |(_, purged)| purged.0 + 1));
+        (first < front.next_index()).then_some(first)
+    }
+
+    /// The last entry, or the purge mark if no entry is above it. `None` for an empty log.
+    #[must_use]
+    pub fn last(&self) -> Option<LogId> {
+        self.shared().front.lock().last
+    }
+
+    /// The purge mark, inclusive.
+    #[must_use]
+    pub fn purged(&self) -> Option<LogId> {
+        self.shared().front.lock().purged
+    }
+
+    /// The term of the entry at `index`, or of the purge mark. `None` where the log has no such entry.
+    ///
+    /// # Errors
+    /// [`LogError::Io`] and [`LogError::Corrupt`] from reading the index of a sealed segment; the log's fatal error.
+    pub fn term_of(&self, index: LogIndex) -> Result<Option<Term>, LogError> {
+        let front = self.shared().front.lock();
+        check_alive(&front)?;
+        Ok(self.log_id_of(&front, index)?.map(|(term, _)| term))
+    }
+
+    pub(crate) fn log_id_of(&self, front: &Front, index: LogIndex) -> Result<Option<LogId>, LogError> {
+        if let Some(mark) = front.purged.filter(|(_, purged)| *purged == index) {
+            return Ok(Some(mark));
+        }
+        if index >= front.next_index() {
+            return Ok(None);
+        }
+        if let Some(log_id) = front.tail.log_id(index) {
+            return Ok(Some(log_id));
+        }
+        let shared = self.shared();
+        let found = shared.table.read().find(index);
+        found.map(|found| Ok((found.row(&*shared.disk)?.term, index))).transpose()
+    }
+
+    /// Reads the entries of `range` for Raft, in order, until their bodies reach `bytes_max`. Returns at least one
+    /// entry if the first exists.
+    ///
+    /// # Errors
+    /// [`LogError::Purged`] when the range begins at or below the purge mark; [`LogError::Corrupt`], [`LogError::Io`].
+    pub fn read(&self, range: Range<LogIndex>, bytes_max: usize) -> Result<Vec<LogEntry>, LogError> {
+        let end = {
+            let front = self.shared().front.lock();
+            check_alive(&front)?;
+            if let Some((_, purged)) =
+                front.purged.filter(|(_, purged)| range.start <= *purged && range.start < range.end)
+            {
+                return Err(LogError::Purged { index: range.start, purged });
+            }
+            range.end.min(front.next_index())
+        };
+        let mut entries = Vec::new();
+        let mut bytes = 0;
+        for index in (range.start.0..end.0).map(LogIndex) {
+            // A concurrent truncation ends the range.
+            let Some(entry) = self.read_at(index)? else { break };
+            if !entries.is_empty() && bytes + entry.body.len() > bytes_max {
+                break;
+            }
+            bytes += entry.body.len();
+            entries.push(entry);
+        }
+        Ok(entries)
+    }
+
+    /// Reads and verifies an entry, also at or below the purge mark. `None` if no segment or archive holds it; packs hold no
+    /// entries. The caller must check that it is committed.
+    ///
+    /// # Errors
+    /// [`LogError::Corrupt`], [`LogError::Io`]; the log's fatal error.
+    pub fn read_any(&self, index: LogIndex) -> Result<Option<LogEntry>, LogError> {
+        if let Some(entry) = self.read_at(index)? {
+            return Ok(Some(entry));
+        }
+        let archived = self.locate_archived(index)?;
+        archived.map(|(segment, row)| segment.read_entry(&*self.shared().disk, index, row)).transpose()
+    }
+
+    /// Reads batches from whichever files hold them, and returns one result per location. Ascending locations of one partition are
+    /// the fastest. A read from the tail cache does not copy.
+    ///
+    /// A result is [`LogError::OutOfRange`] if the location exceeds its entry, [`LogError::Corrupt`] if the disk has lost the bytes,
+    /// [`LogError::Io`], or the log's fatal error.
+    #[must_use]
+    pub fn read_batches(&self, locations: &[BatchLocation]) -> Vec<BatchRead> {
+        let generation = || self.shared().cold.read().generation;
+        let mut reads = self.read_from_chain(locations);
+        while !reads.iter().all(is_found) {
+            let before = generation();
+            self.read_from_cold(locations, &mut reads);
+            if generation() == before {
+                break;
+            }
+        }
+        reads
+    }
+
+    fn read_from_chain(&self, locations: &[BatchLocation]) -> Vec<BatchRead> {
+        let (mut reads, mut in_files) = (Vec::with_capacity(locations.len()), Vec::new());
+        for (number, location) in locations.iter().enumerate() {
+            reads.push(match self.locate(location.index) {
+                Ok(Some(Location::Memory(LogEntry { body, .. }))) => {
+                    let body_bytes = u32::try_from(body.len()).expect("checked against BODY_BYTES_MAX");
+                    body_range(location, body_bytes).map(|range| Some(body.slice(range)))
+                }
+                Ok(Some(Location::File(segment, row))) => {
+                    in_files.push((segment, number, row));
+                    Ok(None)
+                }
+                Ok(None) => Ok(None),
+                Err(error) => Err(error),
+            });
+        }
+        for in_file in in_files.chunk_by(|before, next| Arc::ptr_eq(&before.0, &next.0)) {
+            let batches: Vec<_> = in_file.iter().map(|(_, number, row)| (locations[*number], *row)).collect();
+            let found = in_file[0].0.read_batches(&*self.shared().disk, &batches);
+            merge(&mut reads, in_file.iter().map(|(_, number, _)| *number), found);
+        }
+        reads
+    }
+
+    /// Reads the batches that were not found yet from the cold files that cover them.
+    fn read_from_cold(&self, locations: &[BatchLocation], reads: &mut [BatchRead]) {
+        let indexes = || locations.iter().map(|location| location.index);
+        let Some((first, last)) = indexes().min().zip(indexes().max()) else { return };
+        let files = self.shared().cold.read().overlapping(&(first..LogIndex(last.0.saturating_add(1))));
+        for file in files {
+            let is_candidate =
+                |number: &usize| !is_found(&reads[*number]) && file.range.contains(&locations[*number].index);
+            let mut numbers: Vec<usize> = (0..locations.len()).filter(is_candidate).collect();
+            if numbers.is_empty() {
+                continue;
+            }
+            let found = match self.load(&file) {
+                Ok(Content::Pack(pack)) => {
+                    pack.read(&numbers.iter().map(|number| locations[*number]).collect::<Vec<_>>())
+                }
+                Ok(Content::Archive(archive)) => {
+                    let with_row =
+                        |number: usize| Some((number, (locations[number], archive.row(locations[number].index)?)));
+                    let batches: Vec<_>;
+                    (numbers, batches) = numbers.into_iter().filter_map(with_row).unzip();
+                    archive.segment.read_batches(&*self.shared().disk, &batches)
+                }
+                Err(error) => vec![Err(error); numbers.len()],
+            };
+            merge(reads, numbers.into_iter(), found);
+        }
+    }
+
+    /// Whether the tail cache holds an entry, so that reading it needs no disk.
+    #[must_use]
+    pub fn is_cached(&self, index: LogIndex) -> bool {
+        self.shared().front.lock().tail.get(index).is_some()
+    }
+
+    fn read_at(&self, index: LogIndex) -> Result<Option<LogEntry>, LogError> {
+        match self.locate(index)? {
+            Some(Location::Memory(entry)) => Ok(Some(entry)),
+            Some(Location::File(segment, row)) => if_not_deleted(segment.read_entry(&*self.shared().disk, index, row)),
+            None => Ok(None),
+        }
+    }
+
+    /// Locates an entry. The tail cache holds every unwritten entry; all others are in the table.
+    fn locate(&self, index: LogIndex) -> Result<Option<Location>, LogError> {
+        let shared = self.shared();
+        let found = {
+            let front = shared.front.lock();
+            check_alive(&front)?;
+            if let Some(entry) = front.tail.get(index) {
+                return Ok(Some(Location::Memory(entry.clone())));
+            }
+            // The purge mark may jump ahead right after a truncation, so checking the last index is not enough.
+            if index >= front.next_index() || front.truncations.iter().any(|from| index >= *from) {
+                return Ok(None);
+            }
+            // Hold `front` to exclude a concurrent truncation.
+            shared.table.read().find(index)
+        };
+        let Some(found) = found else { return Ok(None) };
+        let row = if_not_deleted(found.row(&*shared.disk))?;
+        Ok(row.map(|row| Location::File(found.segment, row)))
+    }
+
+    pub(crate) fn locate_archived(&self, index: LogIndex) -> Result<Option<(Arc<Segment>, Row)>, LogError> {
+        let files = self.shared().cold.read().overlapping(&(index..LogIndex(index.0.saturating_add(1))));
+        let Some(file) = files.iter().find(|file| file.role == SegmentRole::Archive) else { return Ok(None) };
+        let Some(Content::Archive(archive)) = if_not_deleted(self.load(file))? else { return Ok(None) };
+        Ok(archive.row(index).map(|row| (archive.segment.clone(), row)))
+    }
+
+    /// All files: archives and packs by first index, then segments in write order. A segment that is being archived may be listed
+    /// in both roles.
+    #[must_use]
+    pub fn segments(&self) -> Vec<SegmentInfo> {
+        let shared = self.shared();
+        let mut chain: Vec<SegmentInfo> = shared.table.read().infos().collect();
+        if let Some(active) = chain.last_mut() {
+            active.size_bytes = shared.flush.lock().written.position.bytes;
+        }
+        shared.cold.read().infos().chain(chain).collect()
+    }
+}
+
+fn is_found(read: &BatchRead) -> bool {
+    matches!(read, Ok(Some(_)))
+}
+
+/// Records what one file gave for the batches with these numbers. An earlier error is kept unless the batch was found.
+fn merge(reads: &mut [BatchRead], numbers: impl Iterator<Item = usize>, found: Vec<BatchRead>) {
+    for (number, read) in numbers.zip(found) {
+        let read = if_not_deleted(read).map(Option::flatten);
+        if is_found(&read) || matches!(reads[number], Ok(None)) {
+            reads[number] = read;
+        }
+    }
+}
+
+fn check_alive(front: &Front) -> Result<(), LogError> {
+    match &front.phase {
+        Phase::Stopped(error) => Err(error.clone()),
+        Phase::Open | Phase::Closing => Ok(()),
+    }
+}
+
+/// A file may be renamed or deleted between the look-up and the read.
+pub(crate) fn if_not_deleted<T>(result: Result<T, LogError>) -> Result<Option<T>, LogError> {
+    match result {
+        Ok(value) => Ok(Some(value)),
+        Err(error) if error.is_not_found() => Ok(None),
+        Err(error) => Err(error),
+    }
+}

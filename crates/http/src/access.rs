@@ -1,0 +1,238 @@
+//! Authentication and authorization of HTTP requests.
+
+use std::sync::Arc;
+
+use axum::RequestExt;
+use axum::extract::{FromRequestParts, RawPathParams, Request, State};
+use axum::http::{HeaderMap, HeaderValue, header, request};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use duolog_admin_api::{CONSOLE_HEADER, ErrorCode, LoginMethod, name_in};
+use duolog_broker::Broker;
+use duolog_security::audit;
+use duolog_security::login::{FAILURE_DELAY, LoginError, check_enabled};
+use duolog_types::{AclOperation, Action, Principal, Session, User};
+
+use super::error::{ApiError, ApiResult};
+use super::listener::{Connection, LongRequestGuard};
+use super::routes::Permission;
+use super::{HttpState, NodeHandles, cross_site, now_ms, survey};
+
+/// The name of the session cookie.
+pub(super) const COOKIE: &str = "duolog_session";
+const LOADING: &str = "this node is loading its users and ACLs";
+
+/// The authenticated client of a request. It is an extractor on every route that needs credentials.
+#[derive(Clone)]
+pub(super) struct Caller {
+    broker: Broker,
+    pub(super) session: Session,
+    pub(super) method: LoginMethod,
+    connection: Connection,
+    /// Method and path, for the audit log.
+    request: Arc<str>,
+}
+
+impl Caller {
+    /// Writes a change to the audit log.
+    pub(super) fn changed(&self, change: impl std::fmt::Display) {
+        audit::changed(&self.session, change);
+    }
+
+    /// Requires a permission, and writes the audit log.
+    pub(super) fn authorize(&self, action: Action<'_>) -> ApiResult<()> {
+        match self.broker.authorizer().authorize(&self.session, action, &self.request) {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(ApiError::new(
+                ErrorCode::Forbidden,
+                format!("user {:?} lacks {action}: `duolog acl create` grants it", self.session.principal.name()),
+            )),
+            Err(_) => Err(ApiError::new(ErrorCode::NotReady, format!("not ready: {LOADING}"))),
+        }
+    }
+
+    /// Whether an action is allowed. It writes no audit event, so it suits filtering a listing.
+    pub(super) fn may(&self, action: Action<'_>) -> bool {
+        self.broker.authorizer().is_allowed(&self.session, action).unwrap_or(false)
+    }
+
+    /// Whether a listing may name the topic.
+    pub(super) fn sees(&self, topic: &str) -> bool {
+        self.may(Action::on_topic(AclOperation::Describe, topic))
+    }
+
+    /// Keeps the connection open for a request that may take more than a minute.
+    pub(super) fn keep_open(&self) -> LongRequestGuard {
+        self.connection.long_requests.begin()
+    }
+}
+
+impl<S: Sync> FromRequestParts<S> for Caller {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut request::Parts, _: &S) -> ApiResult<Self> {
+        parts.extensions.get().cloned().ok_or_else(|| ApiError::internal("an open route has no caller"))
+    }
+}
+
+/// Runs before every handler, and before the body is read.
+pub(super) async fn guard(
+    State((http_state, permission)): State<(HttpState, Permission)>,
+    mut request: Request,
+    next: Next,
+) -> ApiResult<Response> {
+    cross_site::check_origin(request.method(), request.headers())?;
+    if permission == Permission::Open {
+        return Ok(next.run(request).await);
+    }
+    let node = http_state.handles()?;
+    if permission == Permission::Metrics && node.config.has_public_metrics {
+        return Ok(next.run(request).await);
+    }
+    let connection = request.extensions().get::<Connection>().expect("the listener adds it to every request").clone();
+    if connection.principal == Some(Principal::Anonymous) && connection.is_loopback && !connection.has_tls {
+        cross_site::check_host(request.headers(), |host| is_own_host(node, host))?;
+    }
+    let (principal, method) = match authenticate(node, &connection, request.headers()).await {
+        Ok(found) => found,
+        Err(error) => return Ok(challenge(node, &connection, request.headers(), &error).await),
+    };
+    let caller = Caller {
+        broker: node.broker.clone(),
+        session: Session::new(principal, connection.peer.ip(), connection.listener.clone()),
+        method,
+        connection: connection.clone(),
+        request: format!("{} {}", request.method(), request.uri().path()).into(),
+    };
+    match permission {
+        Permission::Open | Permission::Authenticated | Permission::InHandler(_) => {}
+        Permission::Metrics => caller.authorize(Action::on_cluster(AclOperation::Describe))?,
+        Permission::Cluster(operation) => caller.authorize(Action::on_cluster(operation))?,
+        Permission::Topic(operation) => {
+            caller.authorize(Action::on_topic(operation, &parameter(&mut request, "topic").await?))?;
+        }
+        Permission::Group(operation) => {
+            caller.authorize(Action::on_group(operation, &parameter(&mut request, "group").await?))?;
+        }
+    }
+    request.extensions_mut().insert(caller.clone());
+    connection.eviction_guard.protect(true);
+    let mut response = next.run(request).await;
+    connection.eviction_guard.protect(false);
+    match response.extensions_mut().remove::<ApiError>() {
+        // The explanation is a part of `GET /cluster`, so it needs the same permission.
+        Some(error)
+            if matches!(error.code, ErrorCode::Unavailable | ErrorCode::TimedOut)
+                && caller.may(Action::on_cluster(AclOperation::Describe)) =>
+        {
+            Err(survey::explain(node, error).await)
+        }
+        _ => Ok(response),
+    }
+}
+
+fn is_own_host(node: &NodeHandles, host: &str) -> bool {
+    let own = node.broker.replication().own_member();
+    own.host.eq_ignore_ascii_case(host) || own.endpoints.iter().any(|endpoint| endpoint.host.eq_ignore_ascii_case(host))
+}
+
+/// A name in the request's path.
+async fn parameter(request: &mut Request, key: &str) -> ApiResult<String> {
+    let all = request.extract_parts::<RawPathParams>().await.map_err(|error| ApiError::invalid(error.body_text()))?;
+    let found = all.iter().find(|(found, _)| *found == key).map(|(_, segment)| name_in(segment).to_owned());
+    found.ok_or_else(|| ApiError::internal(format!("the route has no parameter {key}")))
+}
+
+/// Audits a login whose connection closes during the check, which cancels the request.
+struct Attempt<'a>(Option<&'a Connection>);
+
+impl Drop for Attempt<'_> {
+    fn drop(&mut self) {
+        if let Some(Connection { listener, peer, .. }) = self.0 {
+            audit::login_failed(listener, peer.ip(), "unknown", None, "the connection closed during the check");
+        }
+    }
+}
+
+/// Runs the check of a password or a token, and audits it if it is cancelled.
+pub(super) async fn attempt<T>(connection: &Connection, check: impl Future<Output = T>) -> T {
+    let mut attempt = Attempt(Some(connection));
+    let outcome = check.await;
+    attempt.0.take();
+    outcome
+}
+
+/// Looks up a user for a login.
+pub(super) fn find_user(node: &NodeHandles, name: &str) -> Result<Option<User>, String> {
+    node.broker.authorizer().user(name).map_err(|_| LOADING.to_owned())
+}
+
+/// The principal of the connection comes first, then the `Authorization` header, and then the cookie.
+async fn authenticate(
+    node: &NodeHandles,
+    connection: &Connection,
+    headers: &HeaderMap,
+) -> Result<(Principal, LoginMethod), LoginError> {
+    let users = |name: &str| find_user(node, name);
+    match (&connection.principal, headers.get(header::AUTHORIZATION), ticket(headers)) {
+        (Some(Principal::Anonymous), ..) => Ok((Principal::Anonymous, LoginMethod::None)),
+        (Some(Principal::Node), ..) => Ok((Principal::Node, LoginMethod::Certificate)),
+        (Some(Principal::User(name)), ..) => {
+            check_enabled(name, &users).map(|()| (Principal::User(name.clone()), LoginMethod::Certificate))
+        }
+        (None, Some(header), _) => {
+            let login = attempt(connection, node.authenticator.check_header(header.as_bytes(), &users)).await?;
+            Ok((Principal::User(login.user), LoginMethod::Header))
+        }
+        (None, None, Some(ticket)) => {
+            Ok((Principal::User(node.authenticator.check_ticket(ticket, now_ms(), &users)?.user), LoginMethod::Cookie))
+        }
+        (None, None, None) => Err(LoginError::rejected(None, "the request has no Authorization header")),
+    }
+}
+
+/// The value of the session cookie.
+fn ticket(headers: &HeaderMap) -> Option<&str> {
+    let lines = headers.get_all(header::COOKIE).into_iter().filter_map(|line| line.to_str().ok());
+    lines.flat_map(|line| line.split(';')).find_map(|pair| pair.trim().strip_prefix(COOKIE)?.strip_prefix('='))
+}
+
+/// Audits and delays a failed login. `mechanism` is `None` without credentials.
+pub(super) async fn reject(connection: &Connection, mechanism: Option<&str>, error: &LoginError) -> ApiError {
+    let LoginError::Rejected { user, reason } = error else {
+        return ApiError::new(ErrorCode::NotReady, format!("not ready: {error}"));
+    };
+    let Connection { listener, peer, .. } = connection;
+    audit::login_failed(listener, peer.ip(), mechanism.unwrap_or("none"), user.as_deref(), reason);
+    if mechanism.is_some() {
+        tokio::time::sleep(FAILURE_DELAY).await;
+    }
+    let message = match mechanism {
+        Some("cookie") => "the session has ended: log in again",
+        Some(_) => "authentication failed: invalid credentials",
+        None => "authentication required: send a user name and a password, or a token",
+    };
+    ApiError::new(ErrorCode::Unauthenticated, message)
+}
+
+async fn challenge(node: &NodeHandles, connection: &Connection, headers: &HeaderMap, error: &LoginError) -> Response {
+    let header = headers.get(header::AUTHORIZATION);
+    let has_scheme = |scheme: &str| {
+        header
+            .and_then(|header| header.as_bytes().get(..scheme.len()))
+            .is_some_and(|start| start.eq_ignore_ascii_case(scheme.as_bytes()))
+    };
+    let scheme = ["Basic", "Bearer"].into_iter().find(|scheme| has_scheme(scheme));
+    let cookie = ticket(headers).map(|_| "cookie");
+    let mechanism = if connection.principal.is_some() { Some("certificate") } else { scheme.or(cookie) };
+    let error = reject(connection, mechanism, error).await;
+    let is_challenged = error.code == ErrorCode::Unauthenticated && !headers.contains_key(CONSOLE_HEADER);
+    let mut response = error.into_response();
+    if is_challenged {
+        let bearer = node.authenticator.accepts_tokens().then_some(r#"Bearer realm="duolog""#);
+        for challenge in [r#"Basic realm="duolog", charset="UTF-8""#].into_iter().chain(bearer) {
+            response.headers_mut().append(header::WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
+        }
+    }
+    response
+}

@@ -1,0 +1,271 @@
+//! Node administration. The replication layer of the named node, or of a broker group's leader, does the work.
+
+use std::time::Duration;
+
+use duolog_admin_api::{
+    AddLearner, Announcement, Backup, ChangeVoters, Cleaner, Cleaning, Drain, NodeStateHashes, Outcome, StateHash,
+    StateHashQuery, StateHashes,
+};
+use duolog_broker::{Call, CallOptions, CallResult};
+use duolog_replication::admin::{self, AdminService};
+use duolog_replication::{CleanerStatus, Member};
+use duolog_types::AclOperation::{Alter, Describe};
+use duolog_types::{BrokerGroupId, NodeId};
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+
+use crate::NodeHandles;
+use crate::access::Caller;
+use crate::error::{ApiError, ApiResult};
+use crate::extract::{Json, Path, Query};
+use crate::routes::{Permission, Routes, route};
+
+pub(super) fn add(routes: &mut Routes) {
+    routes.api(Permission::Cluster(Alter), route!(drain));
+    routes.api(Permission::Cluster(Describe), route!(cleaning));
+    routes.api(Permission::Cluster(Alter), route!(clean));
+    routes.api(Permission::Cluster(Alter), route!(backup));
+    routes.api(Permission::Cluster(Describe), route!(preview_recovery));
+    routes.api(Permission::Cluster(Alter), route!(recover));
+    routes.api(Permission::Cluster(Describe), route!(announcement));
+    routes.api(Permission::Cluster(Alter), route!(retire));
+    routes.api(Permission::Cluster(Alter), route!(add_learner));
+    routes.api(Permission::Cluster(Alter), route!(change_voters));
+    routes.api(Permission::Cluster(Describe), route!(state_hashes));
+    routes.call::<Leaderships>();
+    routes.call::<HashStates>();
+}
+
+/// Returns the broker groups that a node leads, with their terms. It precedes a long call, so that a node that hangs is noticed
+/// within a second.
+#[derive(Clone, Serialize, Deserialize)]
+struct Leaderships;
+
+impl Call for Leaderships {
+    const NAME: &'static str = "http.nodes_leaderships";
+    type Service = NodeHandles;
+    type Response = Vec<(u32, u64)>;
+
+    async fn serve(self, node: &NodeHandles) -> CallResult<Self> {
+        let groups = node.broker.replication().groups().map(|group| (group.id(), *group.leadership().borrow()));
+        Ok(groups
+            .filter(|(_, leadership)| leadership.is_self)
+            .map(|(id, leadership)| (id.0, leadership.term.0))
+            .collect())
+    }
+}
+
+/// Fails unless a node is a member and responds.
+async fn reach(node: &NodeHandles, id: u64) -> ApiResult<NodeId> {
+    let id = NodeId(id);
+    if id != node.node_id && !node.broker.replication().members().contains_key(&id) {
+        return Err(ApiError::not_found(format!("node {id} is not a member: `duolog cluster status` lists the nodes")));
+    }
+    node.calls.call(id, Leaderships).await.map(|_| id)
+}
+
+async fn administer<C: Call<Service = AdminService>>(node: &NodeHandles, id: u64, call: C) -> ApiResult<C::Response> {
+    Ok(node.calls.call(reach(node, id).await?, call).await?)
+}
+
+/// Writes the outcome of a change on a node to the audit log.
+fn audited(caller: &Caller, id: u64, lines: Vec<String>) -> Json<Outcome> {
+    if !lines.is_empty() {
+        caller.changed(format_args!("on node {id}: {}", lines.join("; ")));
+    }
+    Json(Outcome { lines })
+}
+
+fn cleaners(groups: Vec<(BrokerGroupId, CleanerStatus)>) -> Json<Cleaning> {
+    let cleaner = |(broker_group, status): (BrokerGroupId, CleanerStatus)| Cleaner {
+        broker_group: broker_group.0,
+        file_bytes: status.file_bytes,
+        live_bytes: status.is_measured.then_some(status.live_bytes),
+        reclaimable_bytes: status.is_measured.then_some(status.reclaimable_bytes),
+        pending_bytes: status.pending_bytes,
+        freed_bytes: status.freed_bytes,
+        requested: status.requested,
+        completed: status.completed,
+        problem: status.problem,
+    };
+    Json(Cleaning { broker_groups: groups.into_iter().map(cleaner).collect() })
+}
+
+/// Starts or stops draining a node. A drained node leads a broker group only if no other node can.
+#[utoipa::path(post, path = "/nodes/{node}/drain", request_body = Drain, responses((status = 200, body = Outcome)))]
+async fn drain(
+    node: NodeHandles,
+    caller: Caller,
+    Path(id): Path<u64>,
+    Json(body): Json<Drain>,
+) -> ApiResult<Json<Outcome>> {
+    Ok(audited(&caller, id, administer(&node, id, admin::Drain { on: body.drained }).await?))
+}
+
+/// The log cleaners of a node.
+#[utoipa::path(get, path = "/nodes/{node}/cleaning", responses((status = 200, body = Cleaning)))]
+async fn cleaning(node: NodeHandles, Path(id): Path<u64>) -> ApiResult<Json<Cleaning>> {
+    Ok(cleaners(administer(&node, id, admin::DescribeCleaners).await?))
+}
+
+/// Starts a full cleaning of a node's logs.
+#[utoipa::path(post, path = "/nodes/{node}/cleaning", responses((status = 200, body = Cleaning)))]
+async fn clean(node: NodeHandles, Path(id): Path<u64>) -> ApiResult<Json<Cleaning>> {
+    Ok(cleaners(administer(&node, id, admin::Clean).await?))
+}
+
+/// Writes a backup on a node. It needs no quorum.
+#[utoipa::path(post, path = "/nodes/{node}/backup", request_body = Backup, responses((status = 200, body = Outcome)))]
+async fn backup(
+    node: NodeHandles,
+    caller: Caller,
+    Path(id): Path<u64>,
+    Json(body): Json<Backup>,
+) -> ApiResult<Json<Outcome>> {
+    let _open = caller.keep_open();
+    let request = admin::Backup { path: body.path.into(), with_uncommitted: body.with_uncommitted };
+    Ok(audited(&caller, id, administer(&node, id, request).await?))
+}
+
+/// What may be lost if a guarded node votes again. Empty if the node is not guarded.
+#[utoipa::path(get, path = "/nodes/{node}/recovery", responses((status = 200, body = Outcome)))]
+async fn preview_recovery(node: NodeHandles, Path(id): Path<u64>) -> ApiResult<Json<Outcome>> {
+    Ok(Json(Outcome { lines: administer(&node, id, admin::Recover { accept_loss: false }).await? }))
+}
+
+/// Releases the power-loss guard of a node, and accepts the loss.
+#[utoipa::path(post, path = "/nodes/{node}/recovery", responses((status = 200, body = Outcome)))]
+async fn recover(node: NodeHandles, caller: Caller, Path(id): Path<u64>) -> ApiResult<Json<Outcome>> {
+    Ok(audited(&caller, id, administer(&node, id, admin::Recover { accept_loss: true }).await?))
+}
+
+async fn find_member(node: &NodeHandles, id: u64) -> ApiResult<Member> {
+    node.calls.call_all(admin::FindMember(NodeId(id))).await.responses.into_values().flatten().next().ok_or_else(|| {
+        ApiError::not_found(format!(
+            "node {id} is unknown to the cluster: start it first, with node_id = {id}, an empty data_dir, and itself and the other \
+             nodes in [[nodes]]"
+        ))
+    })
+}
+
+/// A node that is a member or waits to join.
+#[utoipa::path(get, path = "/nodes/{node}/announcement", responses((status = 200, body = Announcement)))]
+async fn announcement(node: NodeHandles, Path(id): Path<u64>) -> ApiResult<Json<Announcement>> {
+    Ok(Json(Announcement { node_id: id, address: find_member(&node, id).await?.to_string() }))
+}
+
+/// Retires a node id, so that it is never reused. The node may be down.
+#[utoipa::path(post, path = "/nodes/{node}/retirement", responses((status = 200, body = Outcome)))]
+async fn retire(node: NodeHandles, caller: Caller, Path(id): Path<u64>) -> ApiResult<Json<Outcome>> {
+    Ok(audited(&caller, node.node_id.0, administer(&node, node.node_id.0, admin::Retire(NodeId(id))).await?))
+}
+
+/// The newest leader of a broker group. All nodes are called, because this node may have left the group.
+async fn leader(node: &NodeHandles, group: u32) -> ApiResult<u64> {
+    if node.broker.replication().group(BrokerGroupId(group)).is_none() {
+        return Err(ApiError::not_found(format!(
+            "there is no broker group {group}: `duolog cluster status` lists them"
+        )));
+    }
+    let responses = node.calls.call_all(Leaderships).await.responses;
+    let claims = responses.iter().filter_map(|(id, led)| Some((led.iter().find(|(led, _)| *led == group)?.1, id.0)));
+    claims.max().map(|(_, id)| id).ok_or_else(|| ApiError::unavailable(format!("no node leads broker group {group}")))
+}
+
+/// Adds a node to a broker group as a learner. It can be repeated.
+#[utoipa::path(
+    post,
+    path = "/broker-groups/{broker_group}/learners",
+    request_body = AddLearner,
+    responses((status = 200, body = Outcome))
+)]
+async fn add_learner(
+    node: NodeHandles,
+    caller: Caller,
+    Path(broker_group): Path<u32>,
+    Json(AddLearner { node_id }): Json<AddLearner>,
+) -> ApiResult<Json<Outcome>> {
+    let request = admin::AddLearner {
+        broker_group: BrokerGroupId(broker_group),
+        node: NodeId(node_id),
+        member: find_member(&node, node_id).await?,
+    };
+    let id = leader(&node, broker_group).await?;
+    Ok(audited(&caller, id, administer(&node, id, request).await?))
+}
+
+/// Changes the voters of a broker group. It can be repeated.
+#[utoipa::path(
+    post,
+    path = "/broker-groups/{broker_group}/voters",
+    request_body = ChangeVoters,
+    responses((status = 200, body = Outcome))
+)]
+async fn change_voters(
+    node: NodeHandles,
+    caller: Caller,
+    Path(broker_group): Path<u32>,
+    Json(ChangeVoters { add, remove }): Json<ChangeVoters>,
+) -> ApiResult<Json<Outcome>> {
+    if add.is_none() && remove.is_none() {
+        return Err(ApiError::invalid("the request changes nothing: set add, remove or both"));
+    }
+    let request = admin::ChangeVoters {
+        broker_group: BrokerGroupId(broker_group),
+        add: add.map(NodeId),
+        remove: remove.map(NodeId),
+    };
+    let id = leader(&node, broker_group).await?;
+    Ok(audited(&caller, id, administer(&node, id, request).await?))
+}
+
+#[derive(Serialize, Deserialize)]
+struct HashStates;
+
+impl Call for HashStates {
+    const NAME: &'static str = "http.nodes_hash_states";
+    type Service = NodeHandles;
+    type Response = Vec<StateHash>;
+
+    fn options(&self) -> CallOptions {
+        CallOptions::idempotent(Duration::from_secs(600))
+    }
+
+    async fn serve(self, node: &NodeHandles) -> CallResult<Self> {
+        let node = node.clone();
+        let hashes =
+            tokio::task::spawn_blocking(move || node.broker.state_hashes()).await?.map_err(ApiError::internal)?;
+        let row = |(group, applied, hash): (BrokerGroupId, u64, u64)| StateHash {
+            broker_group: group.0,
+            applied_index: Some(applied).filter(|index| *index > 0),
+            hash: format!("{hash:016x}"),
+        };
+        Ok(hashes.into_iter().map(row).collect())
+    }
+}
+
+/// The hashes of the replicas' states. Each node reads its whole state.
+#[utoipa::path(get, path = "/cluster/state-hashes", params(StateHashQuery), responses((status = 200, body = StateHashes)))]
+async fn state_hashes(
+    node: NodeHandles,
+    caller: Caller,
+    Query(query): Query<StateHashQuery>,
+) -> ApiResult<Json<StateHashes>> {
+    let _open = caller.keep_open();
+    let (ids, mut warnings): (Vec<NodeId>, _) = match query.node_id {
+        Some(id) => (vec![reach(&node, id).await?], Vec::new()),
+        None => {
+            let gathered = node.calls.call_all(Leaderships).await;
+            (gathered.responses.into_keys().collect(), gathered.warnings)
+        }
+    };
+    let mut nodes = Vec::new();
+    let responses = join_all(ids.iter().map(|id| node.calls.call(*id, HashStates))).await;
+    for (id, reply) in ids.iter().zip(responses) {
+        match reply {
+            Ok(broker_groups) => nodes.push(NodeStateHashes { node_id: id.0, broker_groups }),
+            Err(error) => warnings.push(format!("failed to hash the state of node {id}: {error}")),
+        }
+    }
+    Ok(Json(StateHashes { nodes, warnings }))
+}

@@ -1,0 +1,478 @@
+//! Snapshot transfer: the files of a state checkpoint, then the live batches of the entries that the receiver lacks.
+//!
+//! The batches go into packs of the receiver's log. Files, packs and directories are durable before openraft installs the snapshot.
+//!
+//! The sender's *current* state selects the batches, so its cleaner need not pause. The checkpoint may point to batches that have died
+//! since. The receiver never serves those: a leader first applies everything that is committed.
+//!
+//! A failed sender closes the stream just like a successful one. An end marker therefore follows the data, and a snapshot without it is
+//! discarded. A live batch that no replica provides fails the transfer, so that a hole does not spread.
+
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use duolog_commit_log::{CommitLog, PackWriter, WrittenPack};
+use duolog_types::{LogIndex, NodeId};
+use futures_util::{Stream, TryStreamExt};
+use openraft::SnapshotMeta;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Status, Streaming};
+
+use crate::model::identity::Identity;
+use crate::model::type_config::{CommittedLeaderId, Member, RaftVote};
+use crate::model::watermarks::Mark;
+use crate::storage::copy::{BatchSources, LiveBatches, finish_pack, page_bytes, write_page};
+use crate::storage::state_dir::StateFiles;
+use crate::transport::codec::{self, proto};
+use crate::util::blocking::blocking;
+use crate::util::files;
+
+/// Bytes of one chunk of a file.
+const CHUNK_BYTES: usize = 1 << 20;
+/// Minimum interval between chunks. Limits a transfer to about 100 MiB/s.
+const CHUNK_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The snapshot data that openraft holds.
+#[derive(Debug)]
+pub enum SnapshotHandle {
+    /// This replica's durable state. Files are created only when it is sent.
+    Own,
+    /// A received checkpoint. Its directory is deleted on drop, unless it was moved.
+    Received(Scratch),
+}
+
+/// The log position and membership of a checkpoint.
+pub(crate) struct SnapshotPoint {
+    pub(crate) last: Mark,
+    pub(crate) membership: Bytes,
+}
+
+/// The source of outgoing snapshots.
+pub(crate) trait SnapshotSource: Send + Sync {
+    /// Writes a checkpoint into a new directory. It covers `committed`, even if this replica has not seen that commit.
+    fn materialize(&self, dir: &Path, committed: Option<Mark>) -> io::Result<SnapshotPoint>;
+    /// The current state.
+    fn files(&self) -> Arc<dyn StateFiles>;
+    /// The replica's log.
+    fn log(&self) -> CommitLog;
+    /// Directory for temporary files.
+    fn scratch_dir(&self) -> PathBuf;
+}
+
+/// An outgoing snapshot for one member.
+pub(crate) struct Transfer {
+    pub(crate) client: proto::cluster_client::ClusterClient<tonic::transport::Channel>,
+    pub(crate) group: u32,
+    pub(crate) vote: RaftVote,
+    pub(crate) identity: Arc<Identity>,
+    pub(crate) target: NodeId,
+    pub(crate) target_incarnation: String,
+    pub(crate) source: Arc<dyn SnapshotSource>,
+    pub(crate) sources: BatchSources,
+}
+
+/// A directory that is deleted on drop.
+#[derive(Debug)]
+pub struct Scratch(pub(crate) PathBuf);
+
+impl Drop for Scratch {
+    fn drop(&mut self) {
+        if let Err(error) = std::fs::remove_dir_all(&self.0)
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            tracing::warn!(path = %self.0.display(), %error, "failed to remove a snapshot directory");
+        }
+    }
+}
+
+/// Sends a snapshot and waits until it is installed. Returns the receiver's vote.
+pub(crate) async fn send(mut transfer: Transfer) -> Result<RaftVote, String> {
+    let mut request = Request::new(proto::ReplicaStatusRequest { group: transfer.group, with_flush: false });
+    transfer.identity.sign(&mut request, transfer.target, &transfer.target_incarnation);
+    let status = transfer.client.replica_status(request).await.map_err(|s| s.message().to_owned())?.into_inner();
+
+    if status.disk() == proto::DiskState::Exhausted {
+        return Err("the disk of the target node is full".to_owned());
+    }
+
+    let (scratch, point) = materialize(transfer.source.clone(), None).await.map_err(|error| error.to_string())?;
+    tracing::info!(broker_group = transfer.group, to = %transfer.target, log_index = point.last.index, "sending a snapshot");
+
+    let (sender, receiver) = mpsc::channel(4);
+    // A request stream cannot carry an error, so it just ends.
+    let chunks = tokio_stream::StreamExt::map_while(ReceiverStream::new(receiver), Result::ok);
+    let mut request = Request::new(chunks);
+    transfer.identity.sign(&mut request, transfer.target, &transfer.target_incarnation);
+    let live = LiveBatches { state: transfer.source.files(), sources: transfer.sources };
+    let header = header(transfer.group, &transfer.vote, point, status.applied_next);
+    let feed = feed(sender, header, scratch.0.clone(), live);
+    match tokio::join!(transfer.client.install_snapshot(request), feed) {
+        (Ok(reply), Ok(())) => {
+            codec::vote_from_wire(reply.into_inner().vote.as_ref()).map_err(|status| status.message().to_owned())
+        }
+        // The receiver aborted the transfer, and its status has the cause.
+        (Err(status), Ok(())) => Err(status.message().to_owned()),
+        (Err(status), Err(error)) if error.kind() == io::ErrorKind::BrokenPipe => Err(status.message().to_owned()),
+        (_, Err(error)) => Err(error.to_string()),
+    }
+}
+
+/// Writes a checkpoint into a temporary directory.
+async fn materialize(source: Arc<dyn SnapshotSource>, committed: Option<Mark>) -> io::Result<(Scratch, SnapshotPoint)> {
+    let scratch = Scratch(source.scratch_dir().join(format!("outgoing-{}", uuid::Uuid::new_v4())));
+    // The caller may be cancelled during the write, so the closure owns the directory.
+    let write = move || {
+        if let Some(parent) = scratch.0.parent() {
+            std::fs::create_dir_all(parent)?;
+        }
+        let point = source.materialize(&scratch.0, committed)?;
+        Ok((scratch, point))
+    };
+    blocking(write).await
+}
+
+/// Streams the state to a replica whose own state is corrupt. The state covers `committed`, and the batches start at
+/// `entries_from`. An interrupted stream ends with an error.
+pub(crate) async fn serve(
+    source: Arc<dyn SnapshotSource>,
+    sources: BatchSources,
+    group: u32,
+    vote: RaftVote,
+    entries_from: u64,
+    committed: Option<Mark>,
+) -> io::Result<mpsc::Receiver<Result<proto::SnapshotChunk, Status>>> {
+    let (scratch, point) = materialize(source.clone(), committed).await?;
+    let (sender, receiver) = mpsc::channel(4);
+    let live = LiveBatches { state: source.files(), sources };
+    let header = header(group, &vote, point, entries_from);
+    tokio::spawn(async move {
+        if let Err(error) = feed(sender.clone(), header, scratch.0.clone(), live).await {
+            tracing::warn!(broker_group = group, %error, "failed to send the state to another node");
+            // The receiver may have closed the stream.
+            let _ = sender.send(Err(Status::unavailable(error.to_string()))).await;
+        }
+    });
+    Ok(receiver)
+}
+
+fn header(group: u32, vote: &RaftVote, point: SnapshotPoint, first_index: u64) -> proto::SnapshotHeader {
+    let SnapshotPoint { last, membership } = point;
+    let last = Some(proto::LogId { term: last.term, index: last.index });
+    proto::SnapshotHeader { group, vote: Some(codec::vote_to_wire(vote)), last, membership, first_index }
+}
+
+type Chunks = mpsc::Sender<Result<proto::SnapshotChunk, Status>>;
+
+async fn put(sender: &Chunks, kind: proto::snapshot_chunk::Kind) -> io::Result<()> {
+    sender
+        .send(Ok(proto::SnapshotChunk { kind: Some(kind) }))
+        .await
+        .map_err(|_| io::Error::new(io::ErrorKind::BrokenPipe, "the receiver aborted the snapshot transfer"))
+}
+
+/// Sends the snapshot and the end marker. [`io::ErrorKind::BrokenPipe`] means that the receiver aborted.
+async fn feed(sender: Chunks, header: proto::SnapshotHeader, dir: PathBuf, live: LiveBatches) -> io::Result<()> {
+    use proto::snapshot_chunk::Kind;
+    let entries = entries_of(&header);
+    put(&sender, Kind::Header(header)).await?;
+    let mut pace = tokio::time::interval(CHUNK_INTERVAL);
+    for entry in std::fs::read_dir(&dir)? {
+        let entry = entry?;
+        let name =
+            entry.file_name().into_string().map_err(|name| io::Error::other(format!("invalid file name {name:?}")))?;
+        let mut file = File::open(entry.path())?;
+        loop {
+            let mut data = vec![0; CHUNK_BYTES];
+            let count = read_full(&mut file, &mut data)?;
+            data.truncate(count);
+            let last = count < CHUNK_BYTES;
+            put(&sender, Kind::File(proto::FileChunk { name: name.clone(), data: data.into(), last })).await?;
+            if last {
+                break;
+            }
+            pace.tick().await;
+        }
+    }
+    let mut bytes = 0;
+    for mut rest in live.split_by_files(entries) {
+        while let Some(range) = live.next_pack(rest.clone()).await? {
+            rest.start = range.end;
+            put(&sender, Kind::Pack(proto::PackRange { first: range.start.0, end: range.end.0 })).await?;
+            let mut reader = live.read(range);
+            while let Some(page) = reader.next().await? {
+                bytes += page_bytes(&page);
+                let batch =
+                    |(location, data)| proto::Batch { location: Some(codec::location_to_wire(&location)), data };
+                put(&sender, Kind::Batches(proto::Batches { batches: page.into_iter().map(batch).collect() })).await?;
+                while bytes >= CHUNK_BYTES as u64 {
+                    bytes -= CHUNK_BYTES as u64;
+                    pace.tick().await;
+                }
+            }
+        }
+    }
+    put(&sender, Kind::End(proto::SnapshotEnd {})).await
+}
+
+/// The entries whose live batches a snapshot has.
+fn entries_of(header: &proto::SnapshotHeader) -> Range<LogIndex> {
+    LogIndex(header.first_index)..LogIndex(header.last.map_or(0, |last| last.index + 1))
+}
+
+fn read_full(file: &mut File, buffer: &mut [u8]) -> io::Result<usize> {
+    let mut filled = 0;
+    while filled < buffer.len() {
+        match file.read(&mut buffer[filled..])? {
+            0 => break,
+            count => filled += count,
+        }
+    }
+    Ok(filled)
+}
+
+/// A received snapshot that is durable and ready to install.
+pub(crate) struct Arrived {
+    pub(crate) vote: RaftVote,
+    pub(crate) meta: SnapshotMeta<CommittedLeaderId, u64, Member>,
+    pub(crate) dir: PathBuf,
+}
+
+/// Reads a snapshot's header, which names the group.
+pub(crate) async fn receive_header(
+    stream: &mut Streaming<proto::SnapshotChunk>,
+) -> Result<proto::SnapshotHeader, Status> {
+    match stream.message().await?.and_then(|chunk| chunk.kind) {
+        Some(proto::snapshot_chunk::Kind::Header(header)) => Ok(header),
+        _ => Err(Status::invalid_argument("snapshot does not start with a header")),
+    }
+}
+
+/// Rejects a snapshot that starts after `applied_next`. The receiver has restarted since it reported its position, and installing the
+/// snapshot would truncate the entries in between.
+pub(crate) fn check_first_index(header: &proto::SnapshotHeader, applied_next: u64) -> Result<(), Status> {
+    if header.first_index <= applied_next {
+        return Ok(());
+    }
+    Err(Status::failed_precondition(format!(
+        "the snapshot has entries from log index {}, but this node needs them from {applied_next}",
+        header.first_index
+    )))
+}
+
+/// Receives files and batches and makes them durable.
+///
+/// # Errors
+/// The end marker is missing, or a pack or batch is out of order. Nothing is kept.
+pub(crate) async fn receive(
+    header: proto::SnapshotHeader,
+    mut stream: impl Stream<Item = Result<proto::SnapshotChunk, Status>> + Unpin,
+    scratch_dir: &Path,
+    log: &CommitLog,
+) -> Result<Arrived, Status> {
+    use proto::snapshot_chunk::Kind;
+    let internal = |error: io::Error| Status::internal(format!("failed to receive a snapshot: {error}"));
+    let dir = scratch_dir.join(format!("incoming-{}", uuid::Uuid::new_v4()));
+    std::fs::create_dir_all(&dir).map_err(internal)?;
+    let scratch = Scratch(dir);
+    let last = header.last.ok_or_else(|| Status::invalid_argument("snapshot header has no last log id"))?;
+    let mut open: Option<(String, File)> = None;
+    let mut packs = Packs { log, rest: entries_of(&header), writer: None, written: Vec::new() };
+    loop {
+        let Some(chunk) = stream.try_next().await? else {
+            return Err(Status::data_loss("the snapshot stream ended prematurely"));
+        };
+        match chunk.kind {
+            Some(Kind::File(chunk)) => {
+                if let Some(file) = write_chunk(&scratch.0, &mut open, &chunk).map_err(internal)? {
+                    blocking(move || file.sync_all()).await.map_err(internal)?;
+                }
+            }
+            Some(Kind::Pack(range)) => {
+                packs.begin(LogIndex(range.first)..LogIndex(range.end)).await.map_err(internal)?
+            }
+            Some(Kind::Batches(batches)) => packs.append(batches).await.map_err(internal)?,
+            Some(Kind::End(_)) => break,
+            Some(Kind::Header(_)) | None => {
+                return Err(Status::invalid_argument("unexpected chunk in snapshot stream"));
+            }
+        }
+    }
+    if let Some((name, _)) = open {
+        return Err(Status::data_loss(format!("the snapshot ended within file {name}")));
+    }
+    packs.finish().await.map_err(internal)?;
+    files::sync_dir(&scratch.0).map_err(internal)?;
+    let last_membership = codec::stored_membership_from_bytes(&header.membership).map_err(Status::invalid_argument)?;
+    let arrived = Arrived {
+        vote: codec::vote_from_wire(header.vote.as_ref())?,
+        meta: SnapshotMeta { last_log_id: Some(codec::log_id_from_wire(&last)), last_membership },
+        dir: scratch.0.clone(),
+    };
+    // The installation now owns the directory.
+    std::mem::forget(scratch);
+    Ok(arrived)
+}
+
+/// Writes a snapshot's batches into packs. They are added to the log together.
+struct Packs<'a> {
+    log: &'a CommitLog,
+    /// The entries that later packs may cover.
+    rest: Range<LogIndex>,
+    writer: Option<PackWriter>,
+    written: Vec<WrittenPack>,
+}
+
+impl Packs<'_> {
+    async fn begin(&mut self, range: Range<LogIndex>) -> io::Result<()> {
+        if range.start < self.rest.start || range.end > self.rest.end {
+            return Err(io::Error::other(format!(
+                "the pack of entries {} to {} is out of order",
+                range.start, range.end
+            )));
+        }
+        self.complete_pack().await?;
+        self.rest.start = range.end;
+        self.writer = Some(self.log.pack_writer(range));
+        Ok(())
+    }
+
+    async fn append(&mut self, proto::Batches { batches }: proto::Batches) -> io::Result<()> {
+        let writer = self.writer.take().ok_or_else(|| io::Error::other("batches precede the first pack"))?;
+        let decode =
+            |batch: proto::Batch| Ok((codec::location_from_wire(&batch.location.unwrap_or_default())?, batch.data));
+        let page = batches.into_iter().map(decode).collect::<Result<_, Status>>().map_err(io::Error::other)?;
+        self.writer = Some(write_page(writer, page).await?);
+        Ok(())
+    }
+
+    async fn complete_pack(&mut self) -> io::Result<()> {
+        if let Some(writer) = self.writer.take() {
+            self.written.extend(finish_pack(writer).await?);
+        }
+        Ok(())
+    }
+
+    async fn finish(mut self) -> io::Result<()> {
+        self.complete_pack().await?;
+        let (log, written) = (self.log.clone(), self.written);
+        blocking(move || log.add_packs(&written).map_err(io::Error::other)).await
+    }
+}
+
+/// Writes a chunk. After the last chunk, returns the file, which the caller must sync.
+fn write_chunk(dir: &Path, open: &mut Option<(String, File)>, chunk: &proto::FileChunk) -> io::Result<Option<File>> {
+    let plain = !chunk.name.is_empty() && !chunk.name.contains(['/', '\\']) && chunk.name != "." && chunk.name != "..";
+    if !plain {
+        return Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            format!("invalid file name {:?} in a snapshot", chunk.name),
+        ));
+    }
+    let (name, file) = match open {
+        Some(pair) => pair,
+        None => open.insert((chunk.name.clone(), File::create(dir.join(&chunk.name))?)),
+    };
+    if *name != chunk.name {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, format!("file {name} is incomplete")));
+    }
+    file.write_all(&chunk.data)?;
+    Ok(if chunk.last { open.take().map(|(_, file)| file) } else { None })
+}
+
+/// Removes the leftovers of interrupted transfers. Called before Raft starts.
+pub(crate) fn clean_scratch(scratch_dir: &Path) -> io::Result<()> {
+    match std::fs::remove_dir_all(scratch_dir) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        Ok(()) | Err(_) => {}
+    }
+    std::fs::create_dir_all(scratch_dir)
+}
+
+#[cfg(test)]
+mod tests {
+    use duolog_commit_log::{LogOptions, SimDisk};
+    use duolog_types::{BatchLocation, TopicId, TopicPartition};
+
+    use super::*;
+    use crate::model::type_config::StoredMembership;
+    use crate::storage::log_store::ProgressObserver;
+    use crate::transport::codec::proto::snapshot_chunk::Kind;
+
+    fn file(last: bool) -> Kind {
+        Kind::File(proto::FileChunk { name: "state.json".to_owned(), data: Bytes::from_static(b"{}"), last })
+    }
+
+    fn pack(first: u64, end: u64) -> Kind {
+        Kind::Pack(proto::PackRange { first, end })
+    }
+
+    fn location(index: u64) -> BatchLocation {
+        let partition = TopicPartition { topic: TopicId([1; 16]), partition: 0 };
+        BatchLocation { partition, index: LogIndex(index), start: 0, size_bytes: 6 }
+    }
+
+    fn batch(index: u64) -> Kind {
+        let batch = proto::Batch { location: Some(codec::location_to_wire(&location(index))), data: "record".into() };
+        Kind::Batches(proto::Batches { batches: vec![batch] })
+    }
+
+    fn end() -> Kind {
+        Kind::End(proto::SnapshotEnd {})
+    }
+
+    /// Receives a snapshot of the entries 4 to 7. Also returns the number of readable batches, and of files that it left behind.
+    async fn received(chunks: Vec<Kind>) -> (Result<(), Status>, usize, usize) {
+        let (dir, disk) = (tempfile::tempdir().unwrap(), SimDisk::new());
+        let (observer, _) = ProgressObserver::new();
+        let (log, _) =
+            CommitLog::open(Arc::new(disk.process()), Path::new("/log"), LogOptions::default(), observer).unwrap();
+        let header = proto::SnapshotHeader {
+            group: 0,
+            vote: Some(proto::Vote { term: 3, node_id: 1, committed: true }),
+            last: Some(proto::LogId { term: 3, index: 7 }),
+            membership: codec::stored_membership_to_bytes(&StoredMembership::default()),
+            first_index: 4,
+        };
+        let (files_before, chunks) =
+            (disk.paths().len(), chunks.into_iter().map(|kind| Ok(proto::SnapshotChunk { kind: Some(kind) })));
+        let arrived = receive(header, futures_util::stream::iter(chunks), dir.path(), &log).await;
+        let readable =
+            log.read_batches(&[4, 5, 6, 7].map(location)).iter().filter(|read| matches!(read, Ok(Some(_)))).count();
+        (
+            arrived.map(drop),
+            readable,
+            std::fs::read_dir(dir.path()).unwrap().count() + disk.paths().len() - files_before,
+        )
+    }
+
+    #[tokio::test]
+    async fn incomplete_snapshot_is_rejected() {
+        let complete = [file(true), pack(4, 6), batch(5), pack(6, 8), batch(6), batch(7), end()];
+        assert!(matches!(received(complete.to_vec()).await, (Ok(()), 3, 3)));
+        assert!(matches!(received(vec![file(true), end()]).await, (Ok(()), 0, 1)), "no batch is live");
+        for (chunks, reason) in [
+            (complete[..6].to_vec(), "ended prematurely"),
+            (complete[..3].to_vec(), "ended prematurely"),
+            (vec![], "ended prematurely"),
+            (vec![file(false), end()], "within file"),
+            (vec![file(true), batch(5), end()], "precede the first pack"),
+            (vec![file(true), pack(3, 6), end()], "out of order"),
+            (vec![file(true), pack(4, 9), end()], "out of order"),
+            (vec![file(true), pack(4, 7), batch(5), pack(6, 8), end()], "out of order"),
+            (vec![file(true), pack(4, 6), batch(6), end()], "out of order"),
+            (vec![file(true), pack(4, 8), batch(6), batch(5), end()], "out of order"),
+        ] {
+            let case = format!("{chunks:?}");
+            let (arrived, readable, left) = received(chunks).await;
+            let rejected = arrived.unwrap_err();
+            assert!(rejected.message().contains(reason), "{case}: {rejected:?}");
+            assert_eq!((readable, left), (0, 0), "{case}");
+        }
+    }
+}

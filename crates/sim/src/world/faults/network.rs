@@ -1,0 +1,156 @@
+//! Network faults.
+
+use std::time::Duration;
+
+use super::{Ending, World};
+use crate::node::host;
+
+/// A one-way delay at which a link counts as cut, because a round trip may outlast a lease.
+const DELAY_MS: std::ops::Range<u64> = 40..300;
+/// The time after a lossy fault until affected connections have timed out. The timeout is seven seconds.
+const STALE: Duration = Duration::from_millis(8_000);
+
+/// The shape of a network partition.
+#[derive(Debug, Clone, Copy)]
+enum Cut {
+    /// The node can neither send nor receive.
+    Node(u32),
+    /// The node cannot send.
+    Mute(u32),
+    /// The node cannot receive.
+    Deaf(u32),
+    /// Two nodes cannot reach each other; both reach the third.
+    Pair(u32, u32),
+    /// One direction between two nodes is cut.
+    OneWay(u32, u32),
+    /// Each node can send only to its successor.
+    Ring,
+}
+
+impl World {
+    /// The directed links that a cut affects.
+    fn directions(&self, cut: Cut) -> Vec<(u32, u32)> {
+        let nodes = self.present();
+        let all = nodes.iter().flat_map(|from| nodes.iter().filter(move |to| from != *to).map(move |to| (*from, *to)));
+        let next_of = |node: u32| nodes.iter().find(|other| **other > node).or(nodes.first()).copied();
+        let is_cut = |(from, to): &(u32, u32)| match cut {
+            Cut::Node(node) => *from == node || *to == node,
+            Cut::Mute(node) => *from == node,
+            Cut::Deaf(node) => *to == node,
+            Cut::Pair(a, b) => (*from == a && *to == b) || (*from == b && *to == a),
+            Cut::OneWay(a, b) => *from == a && *to == b,
+            Cut::Ring => next_of(*from) != Some(*to),
+        };
+        all.filter(is_cut).collect()
+    }
+
+    fn some_pair(&mut self) -> (u32, u32) {
+        let mut nodes = self.present();
+        let a = self.some_of(&nodes);
+        nodes.retain(|node| *node != a);
+        (a, self.some_of(&nodes))
+    }
+
+    fn some_cut(&mut self) -> Cut {
+        let (a, b) = self.some_pair();
+        match self.random.below(10) {
+            0..4 => Cut::Node(a),
+            4 => Cut::Mute(a),
+            5 => Cut::Deaf(a),
+            6..8 => Cut::Pair(a, b),
+            8 => Cut::OneWay(a, b),
+            _ => Cut::Ring,
+        }
+    }
+
+    /// Starts a cut that holds or drops data, unless one is active.
+    pub(super) fn cut(&mut self) {
+        if self.is_active(|ending| matches!(ending, Ending::Held(_) | Ending::Lossy(_))) {
+            return;
+        }
+        let cut = self.some_cut();
+        let directions = self.directions(cut);
+        let time = self.random.ms(100..5_000);
+        if self.random.one_in(3) {
+            self.count("fault: lossy cut");
+            self.lose_sent(cut, directions, time);
+        } else {
+            self.count("fault: cut");
+            self.log_fault(&format!("holding traffic: {cut:?} for {time:?}"));
+            for (from, to) in &directions {
+                self.links.hold(*from, *to);
+                self.reach.cut(*from, *to);
+            }
+            self.end_after(time, Ending::Held(directions));
+        }
+    }
+
+    fn lose_sent(&mut self, cut: Cut, directions: Vec<(u32, u32)>, time: Duration) {
+        self.log_fault(&format!("dropping traffic: {cut:?} for {time:?}"));
+        for (from, to) in &directions {
+            self.sim.partition_oneway(host(*from), host(*to));
+            self.reach.cut(*from, *to);
+        }
+        self.end_after(time, Ending::Lossy(directions));
+    }
+
+    /// Drops the data sent to a node for a while.
+    pub(super) fn make_deaf(&mut self, node: u32, time: Duration) {
+        let cut = Cut::Deaf(node);
+        self.lose_sent(cut, self.directions(cut), time);
+    }
+
+    pub(super) fn release(&mut self, directions: &[(u32, u32)]) {
+        for (from, to) in directions {
+            self.links.release(*from, *to);
+            self.reach.repair_link(*from, *to);
+        }
+    }
+
+    pub(super) fn repair(&mut self, directions: Vec<(u32, u32)>) {
+        for (from, to) in &directions {
+            self.sim.repair_oneway(host(*from), host(*to));
+            self.reach.repair_link(*from, *to);
+            self.reach.doubt(*from, *to);
+        }
+        self.end_after(STALE, Ending::Stale(directions));
+    }
+
+    pub(super) fn trust(&mut self, directions: &[(u32, u32)]) {
+        for (from, to) in directions {
+            self.reach.trust(*from, *to);
+        }
+    }
+
+    /// Resets the connections between two nodes.
+    pub(super) fn reset(&mut self) {
+        let node = self.some_node();
+        for other in self.present().into_iter().filter(|other| *other != node) {
+            if self.random.one_in(2) {
+                self.log_fault(&format!("reset the connections between nodes {node} and {other}"));
+                self.links.reset(node, other);
+                self.count("fault: reset");
+            }
+        }
+    }
+
+    /// Adds latency to one link.
+    pub(super) fn delay(&mut self) {
+        if self.is_active(|ending| matches!(ending, Ending::Delayed(..))) {
+            return;
+        }
+        let (a, b) = self.some_pair();
+        let (delay, time) = (self.random.ms(DELAY_MS), self.random.ms(500..5_000));
+        self.log_fault(&format!("the latency between nodes {a} and {b} is {delay:?} for {time:?}"));
+        self.count("fault: slow link");
+        self.sim.set_link_latency(host(a), host(b), delay);
+        self.reach.cut(a, b);
+        self.end_after(time, Ending::Delayed(a, b));
+    }
+
+    pub(super) fn undelay(&mut self, a: u32, b: u32) {
+        self.sim.set_link_latency(host(a), host(b), super::LATENCY_MIN);
+        self.sim.set_link_max_message_latency(host(a), host(b), self.latency_max);
+        self.reach.repair_link(a, b);
+    }
+}

@@ -1,0 +1,293 @@
+//! The simulation of one seed: a cluster and its clients run with faults, then without, and the history is checked.
+
+mod faults;
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, SystemTime};
+
+use duolog_checker::check::{self, Findings};
+use duolog_checker::history::{Event, History, PartitionKey, Run, Value};
+use duolog_checker::reach::Reach;
+use duolog_checker::recorder::Recorder;
+use turmoil::{Builder, Sim};
+
+use crate::cluster::SimCluster;
+use crate::injected_bug::InjectedBug;
+use crate::interpose;
+use crate::load_profile::LoadProfile;
+use crate::net::Links;
+use crate::node::{NODES, NODES_MAX, SimNode, host};
+use crate::process::{Process, TICK};
+use crate::random::Random;
+use crate::theme::Theme;
+use crate::workload::{self, Clients, Phase};
+use faults::{Ending, LATENCY_MIN, Members, Skew};
+
+const CLIENT: &str = "client";
+/// The longest time from the last fault until every partition accepts records.
+const PROGRESS_MAX: Duration = Duration::from_secs(15);
+/// Faults begin after this time.
+const CALM: Duration = Duration::from_secs(3);
+/// Longest simulated time; reached only if something hangs.
+const LIMIT: Duration = Duration::from_secs(600);
+
+/// Steps of this process's simulation so far, a [`TICK`] each.
+static STEPS: AtomicU64 = AtomicU64::new(0);
+
+/// The number of steps so far, for the watchdog.
+pub fn steps() -> u64 {
+    STEPS.load(Ordering::Relaxed)
+}
+
+/// The result of a seed.
+pub struct Outcome {
+    pub history: History,
+    pub findings: Findings,
+    /// Violations that the history does not show.
+    pub errors: Vec<String>,
+    /// Number of faults of each kind.
+    pub faults: BTreeMap<&'static str, u64>,
+    /// The log of faults and operator actions.
+    pub fault_log: Vec<String>,
+}
+
+/// The parameters of a run.
+#[derive(Debug, Clone, Copy)]
+pub struct Plan {
+    pub seed: u64,
+    pub profile: LoadProfile,
+    pub load: Duration,
+    pub bug: Option<InjectedBug>,
+}
+
+/// Runs a seed. Needs a new thread, because it takes over the thread's clock and random source.
+pub fn run(plan: Plan, home: &Path) -> Outcome {
+    interpose::begin(plan.seed);
+    let mut random = Random::new(plan.seed);
+    let recorder = Arc::new(Recorder::start());
+    let (latency_max, skew, links) = (random.ms(2..20), Skew::choose(&mut random), Links::default());
+    let mut sim = Builder::new()
+        .epoch(SystemTime::UNIX_EPOCH)
+        .rng_seed(random.next())
+        .tick_duration(TICK)
+        .simulation_duration(LIMIT)
+        .min_message_latency(LATENCY_MIN)
+        .max_message_latency(latency_max)
+        .tcp_capacity(1 << 16)
+        .enable_random_order()
+        .build();
+    let nodes: Vec<Arc<SimNode>> = (0..NODES_MAX)
+        .map(|id| SimNode::new(id, home, random.fork(), links.clone(), plan.profile, plan.bug))
+        .map(Arc::new)
+        .collect();
+    for node in &nodes[..NODES as usize] {
+        let node = node.clone();
+        sim.host(host(node.id), move || node.clone().run_machine());
+    }
+    let theme = Theme::choose(&mut random);
+    let (topics, message_topics) = (theme.topics(), workload::message_topics(theme, &mut random));
+    let transaction_topics = Arc::new(workload::transaction_topics(theme, &mut random));
+    let cluster = SimCluster {
+        nodes: Arc::new(nodes),
+        topics: Arc::new(topics),
+        message_topics: Arc::new(message_topics),
+        transaction_topics,
+    };
+    let clients = Clients::new(cluster.clone(), recorder.clone(), skew.max, theme, plan.profile);
+    let mut world = World {
+        theme,
+        sim,
+        processes: BTreeMap::new(),
+        clients,
+        random,
+        links,
+        reach: Reach::new(NODES, NODES_MAX),
+        members: Members::default(),
+        is_draining: Rc::default(),
+        skew,
+        latency_max,
+        endings: Vec::new(),
+        power_lost_at: None,
+        round: 0,
+        faults: BTreeMap::new(),
+        fault_log: RefCell::default(),
+        broken: Vec::new(),
+        load: (0, 0),
+    };
+    (0..NODES).for_each(|node| world.start_process(node));
+    let mut errors: Vec<String> = world.live(plan.load).err().map(|error| error.to_string()).into_iter().collect();
+    let World { load, broken, faults, fault_log, clients, .. } = world;
+    errors.extend(broken);
+    errors.extend(cluster.nodes.iter().flat_map(|node| node.take_violations()));
+    errors.extend(clients.take_violations());
+    let run = Run {
+        seed: plan.seed,
+        node_count: NODES,
+        faults: Vec::new(),
+        without_faults: false,
+        load_begin_ms: load.0,
+        load_end_ms: load.1.max(load.0 + 1),
+    };
+    let (topics, message_topics) = (cluster.topics.to_vec(), cluster.message_topics.to_vec());
+    let history = History { run, topics, message_topics, events: recorder.take() };
+    let findings = check::check(&history);
+    Outcome { history, findings, errors, faults, fault_log: fault_log.into_inner() }
+}
+
+/// The state of a run, and its schedule of faults.
+pub struct World {
+    pub theme: Theme,
+    pub sim: Sim<'static>,
+    /// The processes of the nodes that are up.
+    pub processes: BTreeMap<u32, Process>,
+    pub clients: Clients,
+    pub random: Random,
+    pub links: Links,
+    pub reach: Reach,
+    pub members: Members,
+    /// Whether a node is drained, or is about to be.
+    pub is_draining: Rc<Cell<bool>>,
+    pub skew: Skew,
+    pub latency_max: Duration,
+    /// Active faults and their end times.
+    pub endings: Vec<(Duration, Ending)>,
+    pub power_lost_at: Option<Duration>,
+    pub round: u32,
+    /// Number of faults of each kind.
+    pub faults: BTreeMap<&'static str, u64>,
+    /// The log of faults and operator actions.
+    pub fault_log: RefCell<Vec<String>>,
+    /// Violations that the history does not show.
+    pub broken: Vec<String>,
+    load: (u64, u64),
+}
+
+impl World {
+    fn live(&mut self, load: Duration) -> turmoil::Result {
+        let is_created = Rc::new(Cell::new(false));
+        let created = is_created.clone();
+        let cluster = self.clients.cluster.clone();
+        self.sim.client("admin", async move {
+            cluster.ready(workload::RECOVERY).await;
+            cluster.create_topics().await;
+            created.set(true);
+            Ok(())
+        });
+        self.steps(|_| !is_created.get())?;
+        self.load.0 = self.now_ms();
+        let (clients, random) = (self.clients.clone(), self.random.fork());
+        self.sim.client(CLIENT, workload::run(clients, random));
+        self.for_time(CALM)?;
+        let end = self.sim.elapsed() + load;
+        while self.sim.elapsed() < end {
+            self.fault();
+            let pause = self.random.ms(200..4_000);
+            self.for_time(pause)?;
+        }
+        self.heal();
+        self.for_time(Duration::from_secs(2))?;
+        self.check_progress()?;
+        self.finish_change()?;
+        self.finish_drain()?;
+        self.load.1 = self.now_ms();
+        self.clients.phase.set(Phase::Drain);
+        let is_read = Rc::new(Cell::new(false));
+        let (read, clients) = (is_read.clone(), self.clients.clone());
+        self.sim.client("reader", async move {
+            workload::final_read(&clients).await;
+            read.set(true);
+            Ok(())
+        });
+        self.steps(|_| !is_read.get())?;
+        self.count_cut_logs();
+        self.count_cleaning();
+        self.check_members()
+    }
+
+    /// Checks that, soon after the last fault, every partition accepts records again.
+    fn check_progress(&mut self) -> turmoil::Result {
+        let recorder = self.clients.recorder.clone();
+        let partition_keys: BTreeMap<u32, PartitionKey> =
+            (0..).zip(workload::partition_keys(&self.clients.cluster)).collect();
+        let (mut waiting, mut checked_count) = (partition_keys, recorder.len());
+        let end = self.sim.elapsed() + PROGRESS_MAX;
+        while !waiting.is_empty() && self.sim.elapsed() < end {
+            self.for_time(Duration::from_millis(200))?;
+            checked_count += recorder.with_events(checked_count, |events| {
+                for event in events {
+                    if let Event::Acked { value: Value::Sent { producer, .. }, .. } = event {
+                        waiting.remove(producer);
+                    }
+                }
+                events.len()
+            });
+        }
+        // After a loss that its topic allows, a producer may have ended.
+        recorder.with_events(0, |events| {
+            for event in events {
+                if let Event::ProducerDied { producer, .. } | Event::ProducerEnded { producer, .. } = event {
+                    waiting.remove(producer);
+                }
+            }
+        });
+        let late = waiting
+            .values()
+            .map(|partition_key| format!("{partition_key:?} takes no record {PROGRESS_MAX:?} after the last fault"));
+        self.broken.extend(late);
+        // Without a leader, the remaining phases would wait forever.
+        if waiting.is_empty() { Ok(()) } else { Err("the cluster does not go on".into()) }
+    }
+
+    /// Counts the purged logs. A replica that is behind them needs a snapshot.
+    fn count_cut_logs(&mut self) {
+        let cut: u64 = self.clients.cluster.nodes.iter().map(|node| node.cut_logs()).sum();
+        *self.faults.entry("logs of data that were cut").or_default() += cut;
+        *self.faults.entry("topics made and deleted").or_default() += self.clients.lives.get();
+        *self.faults.entry("rounds of cluster-wide operations").or_default() += self.clients.call_rounds.get();
+    }
+
+    pub fn now_ms(&self) -> u64 {
+        self.clients.recorder.now_ms()
+    }
+
+    /// Steps while the condition holds.
+    pub fn steps(&mut self, condition: impl Fn(&Self) -> bool) -> turmoil::Result {
+        while condition(self) {
+            self.step()?;
+        }
+        Ok(())
+    }
+
+    fn for_time(&mut self, time: Duration) -> turmoil::Result {
+        let end = self.sim.elapsed() + time;
+        self.steps(|world| world.sim.elapsed() < end)
+    }
+
+    /// Runs each process for one step, in random order.
+    fn run_processes(&mut self) {
+        let mut nodes: Vec<u32> = self.processes.keys().copied().collect();
+        while !nodes.is_empty() {
+            let node = nodes.swap_remove(self.random.below(nodes.len() as u64) as usize);
+            self.processes[&node].run_for(TICK);
+        }
+    }
+
+    pub fn step(&mut self) -> turmoil::Result {
+        interpose::set_now(self.sim.elapsed());
+        STEPS.fetch_add(1, Ordering::Relaxed);
+        self.sim.step()?;
+        self.run_processes();
+        if self.sim.elapsed() >= LIMIT {
+            return Err("the simulated time is over".into());
+        }
+        self.crash_trapped();
+        self.handle_exits();
+        self.end_faults();
+        Ok(())
+    }
+}
