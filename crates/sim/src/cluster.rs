@@ -160,8 +160,13 @@ impl SimCluster {
                 epoch: EpochCheck::default(),
                 last_fetched_epoch,
             };
-            let fetch =
-                Fetch { partitions: vec![partition], bytes_min: 1, bytes_max: 1 << 20, wait_ms_max: 200, isolation };
+            let fetch = Fetch {
+                partitions: vec![partition],
+                bytes_min: 1,
+                bytes_max: 1 << 20,
+                wait_max: Duration::from_millis(200),
+                isolation,
+            };
             broker.partitions().fetch(fetch).await.remove(0)
         })
         .await

@@ -1,5 +1,7 @@
 //! Topics, records, users and ACLs of a test node. Each change is applied on that node when the function returns.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use duolog_broker::api::{Acks, EpochCheck, Fetch, FetchPartition, NewTopic, ProducePartition, TopicRef};
 use duolog_record::BatchBuilder;
@@ -80,7 +82,7 @@ impl TestNode {
             partitions,
             bytes_min: 0,
             bytes_max: 0,
-            wait_ms_max: 0,
+            wait_max: Duration::ZERO,
             isolation: IsolationLevel::ReadUncommitted,
         };
         let fetched = self.run(self.partitions().fetch(fetch)).remove(0).expect("this node leads");

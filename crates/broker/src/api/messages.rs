@@ -6,6 +6,8 @@
 //! Delivery state is replicated: which messages are invisible, for which consumer, until when, and their attempts. A
 //! request for a partition with another leader returns [`crate::BrokerError::NotLeader`]; the front end forwards it.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 pub use duolog_coordinator::pop::ConnectionId;
 use duolog_record::Record;
@@ -153,7 +155,7 @@ pub struct Receive {
     /// Deliveries of a message before it becomes a dead letter.
     pub attempts_max: u32,
     /// Longest wait for a first message.
-    pub wait_ms_max: u64,
+    pub wait_max: Duration,
 }
 
 /// A request of a consumer that keeps its own offsets.
@@ -172,7 +174,7 @@ pub struct Pull {
     /// The consumer's filter.
     pub filter: Filter,
     /// Longest wait for a first message.
-    pub wait_ms_max: u64,
+    pub wait_max: Duration,
 }
 
 /// The response to [`Pull`].

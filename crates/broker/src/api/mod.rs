@@ -216,8 +216,8 @@ pub struct Fetch {
     pub bytes_min: i32,
     /// Byte limit of the response; the first batch is always returned.
     pub bytes_max: i32,
-    /// Longest wait in milliseconds.
-    pub wait_ms_max: i32,
+    /// Longest wait.
+    pub wait_max: Duration,
     /// Whether the read stops at the last stable offset.
     pub isolation: IsolationLevel,
 }

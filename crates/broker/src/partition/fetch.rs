@@ -19,9 +19,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const BATCHES_MAX: usize = 1_024;
 
 impl PartitionService {
-    /// Fetches, waiting up to `wait_ms_max` for `bytes_min`. Results in order.
+    /// Fetches, waiting up to `wait_max` for `bytes_min`. Results in order.
     pub async fn fetch(&self, fetch: Fetch) -> Vec<ItemResult<Fetched>> {
-        let mut poll = LongPoll::new(Duration::from_millis(u64::try_from(fetch.wait_ms_max).unwrap_or(0)), None);
+        let mut poll = LongPoll::new(fetch.wait_max, None);
         let started_at = Instant::now();
         let readers: Vec<_> =
             fetch.partitions.iter().map(|request| self.reader(&request.topic, request.partition)).collect();

@@ -18,7 +18,7 @@ impl PartitionService {
     pub async fn pull(&self, pull: Pull) -> ItemResult<Pulled> {
         let filter = CompiledFilter::new(&pull.filter)?;
         let reader = self.reader(&pull.topic, pull.partition)?;
-        let mut poll = LongPoll::new(Duration::from_millis(pull.wait_ms_max), None);
+        let mut poll = LongPoll::new(pull.wait_max, None);
         let mut offset = pull.offset;
         loop {
             let LeaderOffsets { high_watermark, last_stable_offset, .. } = reader.check_leader().await?;

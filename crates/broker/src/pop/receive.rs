@@ -54,7 +54,7 @@ impl PopService {
         let group = self.metadata.group_of(&request.consumer);
         let (_, config) = consumers::configured(&self.metadata.catalog(), &group);
         let consumer = PopRequest { group: &group, order: config.order(), request: &request, filter: &filter };
-        let mut poll = LongPoll::new(Duration::from_millis(request.wait_ms_max), Some(&group));
+        let mut poll = LongPoll::new(request.wait_max, Some(&group));
         let mut undelivered = Undelivered::new(self, &group);
         let mut attempt_id = request.attempt_id.as_deref();
         loop {

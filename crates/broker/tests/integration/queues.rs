@@ -1,5 +1,7 @@
 //! The API for RocketMQ's classic clients: queues, pulls, locks and retries.
 
+use std::time::Duration;
+
 use duolog_broker::BrokerError;
 use duolog_broker::api::messages::{
     BORN_TIME_HEADER, DELIVER_AT_HEADER, Delivery, Filter, MESSAGE_ID_HEADER, Pull, Pulled,
@@ -32,7 +34,7 @@ fn pull(node: &Node, queue: &Queue, offset: i64, bytes_max: usize) -> Pulled {
         count_max: 16,
         bytes_max,
         filter: Filter::All,
-        wait_ms_max: 30_000,
+        wait_max: Duration::from_secs(30),
     };
     node.runtime.block_on(node.broker.partitions().pull(pull)).unwrap()
 }

@@ -136,7 +136,7 @@ pub fn pull_request(offset: Offset) -> Pull {
         count_max: 16,
         bytes_max: usize::MAX,
         filter: Filter::All,
-        wait_ms_max: 0,
+        wait_max: Duration::ZERO,
     }
 }
 
@@ -154,7 +154,7 @@ pub fn fetch_request(partition: i32, from: i64, bytes_max: i32, wait_ms_max: i32
         partitions: vec![partition],
         bytes_min: 1,
         bytes_max,
-        wait_ms_max,
+        wait_max: Duration::from_millis(wait_ms_max as u64),
         isolation: IsolationLevel::ReadUncommitted,
     }
 }

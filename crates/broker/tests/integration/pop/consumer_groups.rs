@@ -1,5 +1,7 @@
 //! Consumer group configs, and Kafka's group tools applied to pop groups.
 
+use std::time::Duration;
+
 use duolog_broker::BrokerError;
 use duolog_broker::api::messages::{Consumer, DeliveredMessage, Receive};
 use duolog_broker::api::{ConfigEdit, EpochCheck, GroupId, OffsetCommits, OffsetQuery, PartitionOffset, TopicRef};
@@ -84,7 +86,7 @@ fn broadcast_consumers_receive_all_and_resume() {
     assert_eq!(values(&node.receive_as("one", |_| {})), ["c"]);
     let given_up = node.receive_as("two", |request| request.invisible_ms = 1);
     assert_eq!(values(&given_up), ["c"]);
-    std::thread::sleep(std::time::Duration::from_millis(5));
+    std::thread::sleep(Duration::from_millis(5));
     assert!(node.receive_as("two", |request| request.attempts_max = 1).is_empty());
     let dead = TopicRef::Name("%DLQ%g".to_owned());
     let letters = |request: &mut Receive| {
@@ -186,13 +188,13 @@ fn kafka_tools_describe_and_reset_pop_offsets() {
     until("the group is listed", || listed().iter().any(|listing| listing.group == group()));
 
     node.commit(1);
-    let again = node.receive_with(|request| request.wait_ms_max = 30_000).unwrap();
+    let again = node.receive_with(|request| request.wait_max = Duration::from_secs(30)).unwrap();
     assert_eq!((values(&again), again[0].attempt), (vec!["b", "c"], 1));
 
     // The group's offset is reset while no consumer is active.
     let node = node.restart();
     node.commit(0);
-    let again = node.receive_with(|request| request.wait_ms_max = 30_000).unwrap();
+    let again = node.receive_with(|request| request.wait_max = Duration::from_secs(30)).unwrap();
     assert_eq!(values(&again), ["a", "b", "c"]);
 }
 
@@ -209,7 +211,7 @@ fn offset_reset_survives_leader_failure_before_sync() {
     assert_eq!(values(&node.receive(1, HOUR_MS)), ["c"]);
 
     let node = node.restart();
-    let again = node.receive_with(|request| request.wait_ms_max = 30_000).unwrap();
+    let again = node.receive_with(|request| request.wait_max = Duration::from_secs(30)).unwrap();
     assert_eq!((values(&again), again[0].attempt), (vec!["a", "b", "c"], 1));
     // The seek happened only once.
     for message in again {

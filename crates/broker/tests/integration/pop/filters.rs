@@ -1,5 +1,7 @@
 //! Tag and SQL filters of consumer groups.
 
+use std::time::Duration;
+
 use duolog_broker::BrokerError;
 use duolog_broker::api::GroupId;
 use duolog_broker::api::messages::{Filter, TAG_HEADER};
@@ -38,7 +40,9 @@ fn redelivery_uses_filter_of_current_request() {
         for message in node.receive(2, HOUR_MS) {
             node.runtime.block_on(node.broker.pop().change_invisible(consumer(), message.receipt, 0)).unwrap();
         }
-        let again = node.receive_with(|request| (request.filter, request.wait_ms_max) = (filter, 30_000)).unwrap();
+        let again = node
+            .receive_with(|request| (request.filter, request.wait_max) = (filter, Duration::from_secs(30)))
+            .unwrap();
         assert_eq!((values(&again), again[0].attempt), (vec!["new"], 2));
         node.acknowledge(again[0].receipt).unwrap();
         assert!(node.receive(2, HOUR_MS).is_empty(), "filtered messages count as consumed");

@@ -36,13 +36,13 @@ fn message_is_invisible_until_timeout_or_ack_across_restart() {
 
     let node = node.restart();
     let started_at = Instant::now();
-    let again = node.receive_with(|request| request.wait_ms_max = 5_000).unwrap();
+    let again = node.receive_with(|request| request.wait_max = Duration::from_secs(5)).unwrap();
     // c was never delivered; b is redelivered once its invisible time ends, which may be only now.
     assert!(values(&again).contains(&"c"), "{again:?}");
     let mut seen = values(&again).len();
     while seen < 2 {
         assert!(started_at.elapsed() < TIMEOUT);
-        let late = node.receive_with(|request| request.wait_ms_max = 5_000).unwrap();
+        let late = node.receive_with(|request| request.wait_max = Duration::from_secs(5)).unwrap();
         assert!(late.iter().all(|message| (message.record.value.as_deref(), message.attempt) == (Some(b"b"), 2)));
         seen += late.len();
     }
@@ -63,7 +63,11 @@ fn park_receive(node: &Node) -> impl FnOnce() -> Vec<DeliveredMessage> {
     // Once the group's queues are loaded, the first poll runs until it is parked.
     assert!(node.receive(1, HOUR_MS).is_empty());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
-    let mut receive = Box::pin(node.broker.pop().receive(Receive { count_max: 1, wait_ms_max: HOUR_MS, ..request() }));
+    let mut receive = Box::pin(node.broker.pop().receive(Receive {
+        count_max: 1,
+        wait_max: Duration::from_millis(HOUR_MS),
+        ..request()
+    }));
     let mut poll = move || {
         let _context = runtime.enter();
         receive.as_mut().now_or_never()
@@ -108,7 +112,7 @@ fn suspended_message_keeps_delivery_attempt() {
     node.send("a", None, &[]);
     let first = node.receive(1, HOUR_MS);
     node.runtime.block_on(node.broker.pop().suspend(consumer(), first[0].receipt, 1)).unwrap();
-    let again = node.receive_with(|request| request.wait_ms_max = 30_000).unwrap();
+    let again = node.receive_with(|request| request.wait_max = Duration::from_secs(30)).unwrap();
     assert_eq!((values(&again), again[0].attempt), (vec!["a"], 1));
 }
 
@@ -133,7 +137,7 @@ fn messages_of_cancelled_receive_are_redelivered() {
     node.send("a", None, &[]);
     // One counted delivery would make it a dead letter.
     let once = |request: &mut Receive| {
-        (request.auto_renew, request.attempts_max, request.wait_ms_max) = (true, 1, 30_000);
+        (request.auto_renew, request.attempts_max, request.wait_max) = (true, 1, Duration::from_secs(30));
     };
     receive_and_disconnect(&node, once);
     let again = node.receive_with(once).unwrap();
@@ -150,7 +154,10 @@ fn late_request_does_not_steal_messages_from_its_retry() {
     };
     assert_eq!(values(&node.receive_with(by_attempt).unwrap()), ["a"]);
     receive_and_disconnect(&node, by_attempt);
-    assert!(node.receive_with(|request| request.wait_ms_max = 500).unwrap().is_empty(), "it stays invisible");
+    assert!(
+        node.receive_with(|request| request.wait_max = Duration::from_millis(500)).unwrap().is_empty(),
+        "it stays invisible"
+    );
 }
 
 #[test]
@@ -159,7 +166,7 @@ fn live_consumer_keeps_its_messages() {
     node.send("a", None, &[]);
     let over = |connection: u64| {
         move |request: &mut Receive| {
-            (request.auto_renew, request.invisible_ms, request.wait_ms_max) = (true, 200, 30_000);
+            (request.auto_renew, request.invisible_ms, request.wait_max) = (true, 200, Duration::from_secs(30));
             request.connection = Some(ConnectionId(connection));
         }
     };
@@ -169,7 +176,7 @@ fn live_consumer_keeps_its_messages() {
     assert_eq!((values(&kept), kept[0].attempt), (vec!["a"], 2), "nothing came over the first connection since");
     node.runtime.block_on(node.broker.pop().renew("c", ConnectionId(2)));
     assert!(
-        node.receive_with(|request| request.wait_ms_max = 300).unwrap().is_empty(),
+        node.receive_with(|request| request.wait_max = Duration::from_millis(300)).unwrap().is_empty(),
         "it outlasts its invisible time"
     );
     assert!(is_bad_receipt(node.acknowledge(lost[0].receipt)));
@@ -185,7 +192,8 @@ fn messages_of_terminated_consumer_are_redelivered_soon() {
     let kept = node.receive_with(|request| (request.invisible_ms, request.count_max) = (HOUR_MS, 1)).unwrap();
     let lost = node.receive_with(renewed).unwrap();
     let again = node.runtime.block_on(async {
-        let mut receive = Box::pin(node.broker.pop().receive(Receive { wait_ms_max: 30_000, ..request() }));
+        let mut receive =
+            Box::pin(node.broker.pop().receive(Receive { wait_max: Duration::from_secs(30), ..request() }));
         assert!(receive.as_mut().now_or_never().is_none());
         node.broker.pop().release("another").await;
         node.broker.pop().release("c").await;

@@ -1,5 +1,7 @@
 //! Test helpers for a topic with two partitions, of which the first is used.
 
+use std::time::Duration;
+
 use duolog_broker::BrokerError;
 use duolog_broker::api::GroupId;
 use duolog_broker::api::messages::{Consumer, DeliveredMessage, Delivery, Filter, ReceiptHandle, Receive, SendMessage};
@@ -32,7 +34,7 @@ pub fn request() -> Receive {
         connection: None,
         attempt_id: None,
         attempts_max: 17,
-        wait_ms_max: 0,
+        wait_max: Duration::ZERO,
     }
 }
 

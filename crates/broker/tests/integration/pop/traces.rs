@@ -1,6 +1,6 @@
 //! Message traces of topics that enable them.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use duolog_broker::api::messages::{DeliveredMessage, DeliveryId, ReceiptHandle};
 use duolog_broker::api::{GroupId, TopicRef};
@@ -24,7 +24,7 @@ fn next(node: &Node, count: usize) -> Vec<String> {
         let more = node.receive_with(|request| {
             request.topic = TopicRef::Name("RMQ_SYS_TRACE_TOPIC".to_owned());
             request.consumer.group = GroupId("auditor".to_owned());
-            request.wait_ms_max = 1_000;
+            request.wait_max = Duration::from_secs(1);
         });
         // The trace topic is created with the first event.
         found.extend(more.unwrap_or_default().iter().map(|trace| {
@@ -63,7 +63,7 @@ fn other_topics_are_not_traced() {
     node.acknowledge(node.receive(1, HOUR_MS)[0].receipt).unwrap();
     let traces = node.receive_with(|request| {
         request.topic = TopicRef::Name("RMQ_SYS_TRACE_TOPIC".to_owned());
-        request.wait_ms_max = 300;
+        request.wait_max = Duration::from_millis(300);
     });
     assert!(traces.is_err(), "{traces:?}");
 }

@@ -316,7 +316,7 @@ impl Scan<'_> {
             partitions: criterion.collect(),
             bytes_min: 1,
             bytes_max: i32::try_from(BYTES_MAX).unwrap_or(i32::MAX),
-            wait_ms_max: wait_ms.cast_signed(),
+            wait_max: Duration::from_millis(wait_ms.into()),
             isolation: self.isolation,
         };
         let results = self.broker.partitions().fetch(fetch).await;

@@ -3,7 +3,7 @@
 //! Sessions (KIP-227) are in `fetch_sessions`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use duolog_broker::BrokerError;
 use duolog_broker::api::{Fetch, FetchPartition, Fetched, ItemResult, TopicRef};
@@ -87,8 +87,8 @@ impl Handler for FetchRequest {
         let bytes_left =
             quota.map_or(bytes_left, |quota| bytes_left.min(quota.burst_bytes().try_into().unwrap_or(i32::MAX)));
         let bytes_max = request.max_bytes.clamp(0, server.config.fetch_bytes_max.min(bytes_left));
-        let (bytes_min, wait_ms_max) =
-            (request.min_bytes.clamp(0, bytes_max), request.max_wait_ms.clamp(0, WAIT_MS_MAX));
+        let bytes_min = request.min_bytes.clamp(0, bytes_max);
+        let wait_max = Duration::from_millis(request.max_wait_ms.clamp(0, WAIT_MS_MAX).cast_unsigned().into());
         let reject = |listener: &str, error: ResponseError| {
             let error_code = server.rejection(error, "").code;
             let result = FetchResult { throttle_ms: 0, error_code, session_id: NO_SESSION, topics: Vec::new() };
@@ -113,7 +113,7 @@ impl Handler for FetchRequest {
         let denied = denied_topics(&server, context, is_replica, &partitions);
         let mut permitted = partitions.clone();
         permitted.retain(|partition| !denied.contains_key(&partition.topic));
-        let fetch = Fetch { partitions: permitted, bytes_min, bytes_max, wait_ms_max, isolation };
+        let fetch = Fetch { partitions: permitted, bytes_min, bytes_max, wait_max, isolation };
         let (fetched, revoked) = if fetch.partitions.is_empty() {
             (Vec::new(), BTreeMap::new())
         } else {

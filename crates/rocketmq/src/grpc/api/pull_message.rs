@@ -71,7 +71,7 @@ async fn pull_locally(
         count_max: u32::try_from(request.batch_size).unwrap_or(0).clamp(1, RECEIVE_BATCH_MAX),
         bytes_max: usize::MAX,
         filter: filter_of(request.filter_expression.as_ref())?,
-        wait_ms_max: u64::try_from(wait.as_millis()).unwrap_or(POLL_MS),
+        wait_max: wait,
     };
     let pulled = tokio::select! {
         pulled = server.broker.partitions().pull(pull) => pulled,

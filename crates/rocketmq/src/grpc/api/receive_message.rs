@@ -196,7 +196,7 @@ fn receive_of(
         connection: context.connection,
         attempt_id: attempt_id(request)?,
         attempts_max: settings::attempts_max(config, server.clients.attempts_max(&context.client_id)),
-        wait_ms_max: 0,
+        wait_max: Duration::ZERO,
     })
 }
 
@@ -256,10 +256,9 @@ async fn receive_locally(
     resource: &Resource,
     is_fifo: bool,
 ) -> Result<Vec<Message>, RequestError> {
-    let wait_ms_max = u64::try_from(wait.as_millis()).unwrap_or(POLL_MS);
     let invisible_ms = receive.invisible_ms;
     let received = tokio::select! {
-        received = server.broker.pop().receive(Receive { wait_ms_max, ..receive }) => received,
+        received = server.broker.pop().receive(Receive { wait_max: wait, ..receive }) => received,
         () = server.stop.cancelled() => Ok(Vec::new()),
     };
     let delivered = received.map_err(|error| match error {

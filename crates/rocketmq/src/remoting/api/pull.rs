@@ -150,7 +150,7 @@ async fn read(
         count_max: command.field::<i32>("maxMsgNums")?.max(1).cast_unsigned().min(MESSAGES_MAX),
         bytes_max: bytes_max.filter(|bytes| *bytes > 0).unwrap_or(BYTES_MAX).min(BYTES_MAX),
         filter: filter_of(command.optional_text("expressionType"), command.optional_text("subscription"))?,
-        wait_ms_max: u64::try_from(until.saturating_duration_since(Instant::now()).as_millis()).unwrap_or(0),
+        wait_max: until.saturating_duration_since(Instant::now()),
     };
     let pulled = tokio::select! {
         biased;

@@ -122,7 +122,7 @@ impl Member {
             connection: None,
             attempt_id,
             attempts_max: if is_letters { LETTER_ATTEMPTS_MAX } else { ATTEMPTS_MAX },
-            wait_ms_max: POLL_MS,
+            wait_max: Duration::from_millis(POLL_MS),
         };
         let (start_ms, call) = (clients.recorder.now_ms(), clients.number());
         let delivered =

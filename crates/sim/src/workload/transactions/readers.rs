@@ -1,6 +1,7 @@
 //! The committed readers of the accounts, in both protocols.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use duolog_broker::api::messages::{Consumer, Filter, Pull, Receive};
 use duolog_broker::api::{Fetched, GroupId, TopicRef};
@@ -121,10 +122,13 @@ impl AccountReader {
             count_max: COUNT_MAX,
             bytes_max: usize::MAX,
             filter: Filter::All,
-            wait_ms_max: POLL_MS,
+            wait_max: Duration::from_millis(POLL_MS),
         };
-        let pulled =
-            self.clients.cluster.attempt(self.node, |broker| async move { broker.partitions().pull(request).await }).await?;
+        let pulled = self
+            .clients
+            .cluster
+            .attempt(self.node, |broker| async move { broker.partitions().pull(request).await })
+            .await?;
         pulled.records.iter().for_each(|record| self.record(record));
         self.position = pulled.next_offset.0;
         Ok(())
@@ -144,7 +148,7 @@ impl AccountReader {
             connection: None,
             attempt_id: None,
             attempts_max: 16,
-            wait_ms_max: POLL_MS,
+            wait_max: Duration::from_millis(POLL_MS),
         };
         let cluster = &self.clients.cluster;
         let delivered = cluster.attempt(self.node, |broker| async move { broker.pop().receive(request).await }).await?;

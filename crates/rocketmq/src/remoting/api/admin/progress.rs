@@ -1,6 +1,7 @@
 //! The offsets of a topic's queues, and a consumer group's progress in them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use duolog_broker::Boundary;
 use duolog_broker::api::messages::{Filter, Pull};
@@ -110,7 +111,7 @@ async fn time_before(server: &Server, queue: &Queue, next: Offset) -> Option<i64
         count_max: 1,
         bytes_max: 1,
         filter: Filter::All,
-        wait_ms_max: 0,
+        wait_max: Duration::ZERO,
     };
     let record = server.broker.partitions().pull(pull).await.ok()?.records.pop()?;
     (record.offset < next).then_some(record.timestamp.0.max(0))

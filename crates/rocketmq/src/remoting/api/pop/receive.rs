@@ -46,7 +46,7 @@ pub(in crate::remoting) async fn pop(server: &Server, request: &Request) -> Resu
     let config = server.broker.metadata().group_config(&group);
     let receive =
         receive_of(command, consumer(request, group.clone()), TopicRef::Id(queue.partition.topic), partition, &config)?;
-    let hold = request.hold_left.unwrap_or(Duration::from_millis(receive.wait_ms_max));
+    let hold = request.hold_left.unwrap_or(receive.wait_max);
     let until = Instant::now() + hold;
     if !quotas::admit_poll(server, request).await {
         return Ok(Invisibility { since: now(), duration_ms: receive.invisible_ms }.popped(Bytes::new()));
@@ -98,14 +98,14 @@ fn receive_of(
         connection: None,
         attempt_id: attempt_id.map(str::to_owned),
         attempts_max: config.attempts_max().unwrap_or(ATTEMPTS_MAX),
-        wait_ms_max: poll_ms.min(HOLD_MAX.as_secs() * 1_000),
+        wait_max: Duration::from_millis(poll_ms).min(HOLD_MAX),
     })
 }
 
 /// Serves a pop at the leader. A pop for any queue also covers the other brokers that this node leads.
 async fn deliver(server: &Server, request: &Request, receive: &Receive, until: Instant) -> Result<Command> {
-    let wait_ms_max = u64::try_from(until.saturating_duration_since(Instant::now()).as_millis()).unwrap_or(0);
-    let delivered = match server.broker.pop().receive(Receive { wait_ms_max, ..receive.clone() }).await {
+    let wait_max = until.saturating_duration_since(Instant::now());
+    let delivered = match server.broker.pop().receive(Receive { wait_max, ..receive.clone() }).await {
         Err(BrokerError::InvalidRequest(why)) => return Err(RemotingError::new(codes::SUBSCRIPTION_PARSE_FAILED, why)),
         delivered => delivered?,
     };
@@ -169,10 +169,10 @@ mod tests {
     #[test]
     fn pop_is_limited() {
         let receive = parse(&[("maxMsgNums", "1000"), ("expType", "TAG"), ("exp", "a")], &[]).unwrap();
-        assert_eq!((receive.count_max, receive.wait_ms_max, receive.attempts_max), (32, 5_000, 16));
+        assert_eq!((receive.count_max, receive.wait_max.as_millis(), receive.attempts_max), (32, 5_000, 16));
         assert_eq!(receive.filter, Filter::Tags(vec!["a".to_owned()]));
         let receive = parse(&[("maxMsgNums", "-1"), ("pollTime", "-1")], &[("retry.max.times", "2")]).unwrap();
-        assert_eq!((receive.count_max, receive.wait_ms_max, receive.attempts_max), (1, 0, 3));
+        assert_eq!((receive.count_max, receive.wait_max.as_millis(), receive.attempts_max), (1, 0, 3));
         let long = "x".repeat(129);
         for field in [("invisibleTime", "0"), ("invisibleTime", "43200001"), ("attemptId", long.as_str())] {
             assert_eq!(parse(&[field], &[]).unwrap_err().code, codes::INVALID_PARAMETER, "{field:?}");
