@@ -11,14 +11,14 @@ use crate::api::properties::text;
 
 /// The search criterion.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Wanted {
+pub enum Criterion {
     /// A message id.
     Id(String),
     /// One of the message's keys, its message group, or a Kafka record's key.
     Key(String),
 }
 
-impl Wanted {
+impl Criterion {
     /// The filter for batches that may contain a match.
     #[must_use]
     pub fn filter(&self) -> NameFilter {
@@ -28,7 +28,7 @@ impl Wanted {
 
     /// Whether a record matches.
     #[must_use]
-    pub fn is(&self, record: &Record) -> bool {
+    pub fn matches(&self, record: &Record) -> bool {
         match self {
             Self::Id(id) => text(record, MESSAGE_ID_HEADER) == Some(id.as_str()),
             Self::Key(key) => {
@@ -45,7 +45,7 @@ pub struct Search {
     /// The partitions.
     pub partitions: Vec<TopicPartition>,
     /// The criterion. A search for an id ends soon after its first match.
-    pub wanted: Wanted,
+    pub criterion: Criterion,
     /// The record timestamps that match; `None` means all.
     pub times: Option<RangeInclusive<TimestampMs>>,
     /// Maximum number of matches.
@@ -77,14 +77,14 @@ mod tests {
         let headers = vec![RecordHeader::text("UNIQ_KEY", "01A"), RecordHeader::text("KEYS", "k1 k2")];
         let record =
             Record { offset: Offset(7), timestamp: TimestampMs(1), key: Some("plain".into()), value: None, headers };
-        for (wanted, expected) in [
-            (Wanted::Id("01A".to_owned()), true),
-            (Wanted::Id("01".to_owned()), false),
-            (Wanted::Key("k2".to_owned()), true),
-            (Wanted::Key("plain".to_owned()), true),
-            (Wanted::Key("k".to_owned()), false),
+        for (criterion, expected) in [
+            (Criterion::Id("01A".to_owned()), true),
+            (Criterion::Id("01".to_owned()), false),
+            (Criterion::Key("k2".to_owned()), true),
+            (Criterion::Key("plain".to_owned()), true),
+            (Criterion::Key("k".to_owned()), false),
         ] {
-            assert_eq!(wanted.is(&record), expected, "{wanted:?}");
+            assert_eq!(criterion.matches(&record), expected, "{criterion:?}");
         }
     }
 }

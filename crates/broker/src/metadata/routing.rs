@@ -36,7 +36,7 @@ impl MetadataCache {
 
     /// The node that leads a broker group, as far as this node knows.
     pub fn group_leader(&self, group: BrokerGroupId) -> Option<NodeId> {
-        self.replicas.by_group.get(&group)?.leadership().leader
+        self.replicas.cluster.calls().leader(group)
     }
 
     /// The node that coordinates a consumer group.

@@ -10,7 +10,7 @@ use duolog_record::{NameSearch, Record};
 use duolog_types::{Offset, TimestampMs, TopicPartition};
 use tokio::time::Instant;
 
-use crate::api::search::{Search, Searched, Wanted};
+use crate::api::search::{Criterion, Search, Searched};
 use crate::api::{ItemResult, OffsetQuery};
 use crate::filter::CompiledFilter;
 use crate::partition::PartitionService;
@@ -89,7 +89,7 @@ async fn scan(
     matches: &mut Matches,
 ) -> ItemResult<bool> {
     let stable_end = reader.check_leader().await?.last_stable_offset;
-    let (mut from, name) = (window.start, search.wanted.filter());
+    let (mut from, name) = (window.start, search.criterion.filter());
     while from < window.end {
         if Instant::now() >= deadline {
             return Ok(false);
@@ -108,7 +108,7 @@ async fn scan(
         }
         for record in records {
             let is_in_time = search.times.as_ref().is_none_or(|times| times.contains(&record.timestamp));
-            if record.offset < window.end && is_in_time && search.wanted.is(&record) {
+            if record.offset < window.end && is_in_time && search.criterion.matches(&record) {
                 matches.insert(search, reader.partition, record);
             }
         }
@@ -138,7 +138,7 @@ impl Matches {
     }
 
     fn is_enough(&self, search: &Search) -> bool {
-        let count = if matches!(search.wanted, Wanted::Id(_)) { 1 } else { search.count_max };
+        let count = if matches!(search.criterion, Criterion::Id(_)) { 1 } else { search.count_max };
         self.has_dropped || self.records.len() >= count
     }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use duolog_broker::api::messages::{Delivery, SendMessage};
-use duolog_broker::api::search::{Search, Wanted};
+use duolog_broker::api::search::{Criterion, Search};
 use duolog_record::{BatchBuilder, Record};
 use duolog_types::{Offset, TimestampMs, TopicPartition};
 
@@ -22,7 +22,7 @@ fn value(record: &Record) -> String {
 fn search(node: &Node, change: impl FnOnce(&mut Search)) -> (String, bool) {
     let mut search = Search {
         partitions: vec![partition(node, 0), partition(node, 1)],
-        wanted: Wanted::Key("k".to_owned()),
+        criterion: Criterion::Key("k".to_owned()),
         times: None,
         count_max: 32,
         bytes_max: 1 << 20,
@@ -54,8 +54,8 @@ fn search_finds_the_newest_matches_within_its_limits() {
     assert_eq!(search(&node, |search| search.bytes_max = 1), found("d"));
     assert_eq!(search(&node, |search| search.partitions.truncate(1)), found("dba"));
     assert_eq!(search(&node, |search| search.times = Some(TimestampMs(11)..=TimestampMs(30))), found("cb"));
-    assert_eq!(search(&node, |search| search.wanted = Wanted::Id("first".to_owned())), found("a"));
-    assert_eq!(search(&node, |search| search.wanted = Wanted::Id("k".to_owned())), found(""));
+    assert_eq!(search(&node, |search| search.criterion = Criterion::Id("first".to_owned())), found("a"));
+    assert_eq!(search(&node, |search| search.criterion = Criterion::Id("k".to_owned())), found(""));
     assert_eq!(search(&node, |search| search.time_max = Duration::ZERO), (String::new(), true));
 }
 

@@ -10,7 +10,7 @@ use duolog_admin_api::{
 };
 use duolog_broker::api::messages::{BORN_TIME_HEADER, FIFO_HEADER};
 use duolog_broker::api::properties::{ORIGIN_TOPIC_HEADER, RETRIES_HEADER};
-use duolog_broker::api::search::Wanted;
+use duolog_broker::api::search::Criterion;
 use duolog_broker::api::{TopicRef, TopicView};
 use duolog_broker::{BrokerError, PartitionRange};
 use duolog_record::{Record, RecordHeader};
@@ -43,8 +43,8 @@ pub(super) async fn search(context: &Context, name: &str, query: SearchQuery) ->
         )));
     }
     let (default, criterion) = match (query.id, query.key) {
-        (Some(id), None) if !id.is_empty() => (made_ms(&id).map(|made| made - BEFORE_ID_MS), Wanted::Id(id)),
-        (None, Some(key)) if !key.is_empty() => (None, Wanted::Key(key)),
+        (Some(id), None) if !id.is_empty() => (made_ms(&id).map(|made| made - BEFORE_ID_MS), Criterion::Id(id)),
+        (None, Some(key)) if !key.is_empty() => (None, Criterion::Key(key)),
         _ => return Err(ApiError::invalid("expected exactly one of `id` and `key`, and not an empty one")),
     };
     let since_ms = query.since_ms.or(default);
@@ -114,7 +114,7 @@ pub(super) async fn trace(context: &Context, name: &str, partition: u32, offset:
             warnings.push(format!("events are not shown: they need READ on topic {TRACE_TOPIC}"));
         }
         Ok(traces) => {
-            let criterion = Wanted::Key(format!("{name}/{partition}/{offset}"));
+            let criterion = Criterion::Key(format!("{name}/{partition}/{offset}"));
             let goal = Goal::Search { criterion, until_ms: None, limit: LIMIT_MAX as usize };
             let found = find(context, &traces, Some(record.timestamp_ms.saturating_sub(BEFORE_ID_MS)), &goal).await;
             events.extend(found.records.into_iter().filter_map(|(_, record)| event(record)));

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use duolog_admin_api as api;
-use duolog_broker::api::search::Wanted;
+use duolog_broker::api::search::Criterion;
 use duolog_broker::api::{
     AbortedTransaction, EpochCheck, Fetch, FetchPartition, Fetched, ItemResult, NameSearch, OffsetQuery, TopicRef,
 };
@@ -77,7 +77,7 @@ pub(super) enum Goal {
     /// The stamps of the newest `count` records before the positions.
     Newest { count: usize },
     /// The first `limit` matches before the present end.
-    Search { criterion: Wanted, until_ms: Option<i64>, limit: usize },
+    Search { criterion: Criterion, until_ms: Option<i64>, limit: usize },
 }
 
 /// The order of records across partitions: the greatest timestamp so far in the partition, the partition, and the offset. It
@@ -261,7 +261,7 @@ impl Scan<'_> {
         self.result.next = std::mem::take(&mut self.ends);
     }
 
-    async fn search(&mut self, criterion: &Wanted, until_ms: Option<i64>, limit: usize) {
+    async fn search(&mut self, criterion: &Criterion, until_ms: Option<i64>, limit: usize) {
         let (mut records, mut total) = (Vec::new(), 0);
         while !self.active.is_empty() && records.len() < limit {
             // If nothing was skipped, the filters do not help here, so more is fetched.
@@ -270,7 +270,7 @@ impl Scan<'_> {
                 if records.len() >= limit || total >= BYTES_MAX {
                     return Step::Stop;
                 }
-                if until_ms.is_none_or(|until| record.timestamp.0 <= until) && criterion.is(record) {
+                if until_ms.is_none_or(|until| record.timestamp.0 <= until) && criterion.matches(record) {
                     total += weight(record, usize::MAX);
                     records.push((stamp, shown(stamp.1, record, usize::MAX)));
                 }
@@ -286,7 +286,7 @@ impl Scan<'_> {
     }
 
     /// Moves the positions past the batches whose filter excludes the name. Returns whether any position moved.
-    async fn skip_others(&mut self, criterion: &Wanted) -> bool {
+    async fn skip_others(&mut self, criterion: &Criterion) -> bool {
         let mut has_skipped = false;
         for partition in self.active.clone() {
             let from = self.result.next[&partition];

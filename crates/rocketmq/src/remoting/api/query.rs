@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use duolog_broker::Boundary;
 use duolog_broker::api::queues::Queue;
-use duolog_broker::api::search::{Search, Wanted};
+use duolog_broker::api::search::{Criterion, Search};
 use duolog_record::Record;
 use duolog_types::{AclOperation, Offset, TimestampMs, TopicPartition};
 use tokio::sync::Semaphore;
@@ -55,9 +55,10 @@ fn search_of(command: &Command, partitions: Vec<TopicPartition>) -> Result<Searc
     let key = command.text("key")?.to_owned();
     let is_unique = index_type == Some("U") || command.optional::<bool>("_UNIQUE_KEY_QUERY")? == Some(true);
     // Clients invent the time range for a unique key. Java 4 reads it from the id, also if the id has no time.
-    let (wanted, times) = if is_unique { (Wanted::Id(key), None) } else { (Wanted::Key(key), times_of(command)?) };
+    let (criterion, times) =
+        if is_unique { (Criterion::Id(key), None) } else { (Criterion::Key(key), times_of(command)?) };
     let count_max = usize::try_from(command.field::<i32>("maxNum")?).unwrap_or(0).clamp(1, MESSAGES_MAX);
-    Ok(Search { partitions, wanted, times, count_max, bytes_max: BYTES_MAX, time_max: TIME_MAX })
+    Ok(Search { partitions, criterion, times, count_max, bytes_max: BYTES_MAX, time_max: TIME_MAX })
 }
 
 /// `None` for the range that clients send to mean all messages.
@@ -72,7 +73,7 @@ async fn find(server: &Server, request: &Request, queues: &[Queue], search: &Sea
         return Err(RemotingError::new(codes::SYSTEM_BUSY, "too many queries are running: try again later"));
     };
     let mut found = server.broker.partitions().search(search).await?;
-    if let (Wanted::Id(id), true) = (&search.wanted, found.records.is_empty()) {
+    if let (Criterion::Id(id), true) = (&search.criterion, found.records.is_empty()) {
         found.records.extend(find_derived(server, queues, id).await?);
     }
     if found.records.is_empty() {
@@ -177,15 +178,15 @@ mod tests {
 
     #[test]
     fn time_range_applies_only_to_keys() {
-        let (key, id) = (Wanted::Key("k".to_owned()), Wanted::Id("k".to_owned()));
-        for (fields, wanted, times) in [
+        let (key, id) = (Criterion::Key("k".to_owned()), Criterion::Id("k".to_owned()));
+        for (fields, criterion, times) in [
             (vec![("_UNIQUE_KEY_QUERY", "false")], &key, Some(TimestampMs(5)..=TimestampMs(9))),
             (vec![("indexType", "K"), ("beginTimestamp", "0"), ("endTimestamp", "9223372036854775807")], &key, None),
             (vec![("_UNIQUE_KEY_QUERY", "true")], &id, None),
             (vec![("indexType", "U")], &id, None),
         ] {
             let search = parse(&fields).unwrap();
-            assert_eq!((&search.wanted, search.times), (wanted, times), "{fields:?}");
+            assert_eq!((&search.criterion, search.times), (criterion, times), "{fields:?}");
         }
     }
 
