@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::{Buf, Bytes};
+use duolog_record::consumer_protocol::decode_assignment;
 use duolog_record::group::GroupId;
 use duolog_replication::{Call, CallResult};
 use duolog_state::reader;
@@ -164,7 +164,7 @@ fn classic(empty: GroupOverview, group: GroupDescription) -> GroupOverview {
         instance_id: member.instance_id.map(|id| id.0),
         client_id: member.client_id,
         host: member.client_host,
-        assignment: assigned_partitions(member.assignment).filter(|_| is_consumer).unwrap_or_default(),
+        assignment: assigned_partitions(&member.assignment).filter(|_| is_consumer).unwrap_or_default(),
     });
     GroupOverview {
         protocol: (!group.protocol_type.is_empty()).then_some(RebalanceProtocol::Classic),
@@ -201,23 +201,13 @@ fn consumer(broker: &Broker, empty: GroupOverview, group: ConsumerGroupDescripti
     }
 }
 
-/// Decodes an assignment of Kafka's `ConsumerProtocol`; `None` if it is malformed. Later versions only append fields. Clients
-/// write it, so no allocation is sized by a declared length.
-///
-/// ```text
-/// version i16 │ count i32 { topic: length i16, bytes │ count i32 { partition i32 } } │ …
-/// ```
-fn assigned_partitions(mut bytes: Bytes) -> Option<BTreeMap<String, Vec<u32>>> {
-    bytes.try_get_i16().ok()?;
-    let mut assigned = BTreeMap::new();
-    for _ in 0..bytes.try_get_i32().ok()? {
-        let length = usize::from(bytes.try_get_u16().ok()?);
-        let topic = std::str::from_utf8(bytes.get(..length)?).ok()?.to_owned();
-        bytes.advance(length);
-        let count = bytes.try_get_i32().ok()?;
-        let partitions: Option<Vec<u32>> = (0..count).map(|_| bytes.try_get_u32().ok()).collect();
-        assigned.insert(topic, partitions?);
-    }
+/// The partitions of a consumer's assignment, by topic; `None` if it is malformed.
+fn assigned_partitions(assignment: &[u8]) -> Option<BTreeMap<String, Vec<u32>>> {
+    let mut assigned: BTreeMap<String, Vec<u32>> = BTreeMap::new();
+    decode_assignment(assignment, |topic, partition| match assigned.get_mut(topic) {
+        Some(partitions) => partitions.push(partition),
+        None => drop(assigned.insert(topic.to_owned(), vec![partition])),
+    })?;
     Some(assigned)
 }
 
@@ -227,10 +217,10 @@ mod tests {
 
     #[test]
     fn assignment_is_decoded_unless_truncated() {
-        let bytes = Bytes::from_static(&[0, 3, 0, 0, 0, 1, 0, 1, b't', 0, 0, 0, 2, 0, 0, 0, 4, 0, 0, 0, 7]);
-        assert_eq!(assigned_partitions(bytes.clone()), Some(BTreeMap::from([("t".to_owned(), vec![4, 7])])));
-        for length in 0..bytes.len() {
-            assert_eq!(assigned_partitions(bytes.slice(..length)), None, "{length}");
+        let bytes = [0, 3, 0, 0, 0, 1, 0, 1, b't', 0, 0, 0, 2, 0, 0, 0, 4, 0, 0, 0, 7, 0, 0, 0, 0];
+        assert_eq!(assigned_partitions(&bytes), Some(BTreeMap::from([("t".to_owned(), vec![4, 7])])));
+        for length in 1..bytes.len() {
+            assert_eq!(assigned_partitions(&bytes[..length]), None, "{length}");
         }
     }
 }
