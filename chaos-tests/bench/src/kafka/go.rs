@@ -11,7 +11,7 @@ use crate::chaos_tests_dir;
 pub fn build(name: &str, dir: &Path) -> Result<PathBuf> {
     let (path, tests) = (dir.join(name), chaos_tests_dir());
     let mut go = Command::new("go");
-    go.current_dir(&tests).args(["build", "-o"]).arg(&path);
+    go.current_dir(tests).args(["build", "-o"]).arg(&path);
     go.arg(tests.join(format!("bench/load/kafka/{name}.go")));
     let status = go.status().context("the Kafka cases need Go: cannot run `go`")?;
     ensure!(status.success(), "cannot build {name}.go ({status})");
