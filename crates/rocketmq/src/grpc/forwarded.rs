@@ -60,6 +60,9 @@ async fn dispatch(service: Service, rpc: Rpc, context: RequestContext, request: 
         }
         Rpc::EndTransaction => encode(&service.end_transaction(decode(context, request)?).await?),
         Rpc::RecallMessage => encode(&service.recall_message(decode(context, request)?).await?),
+        Rpc::GetOffset => encode(&service.get_offset(decode(context, request)?).await?),
+        Rpc::UpdateOffset => encode(&service.update_offset(decode(context, request)?).await?),
+        Rpc::QueryOffset => encode(&service.query_offset(decode(context, request)?).await?),
         Rpc::ReceiveMessage => encode_stream(service.receive_message(decode(context, request)?).await?).await?,
         Rpc::PullMessage => encode_stream(service.pull_message(decode(context, request)?).await?).await?,
         _ => return Err(Status::unimplemented(format!("{rpc:?} cannot be forwarded"))),

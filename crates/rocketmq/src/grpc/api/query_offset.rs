@@ -2,12 +2,13 @@
 //!
 //! The end is the last stable offset, so that a consumer that starts there gets all records of open Kafka transactions.
 
-use duolog_broker::Boundary;
+use duolog_broker::api::{EpochCheck, OffsetQuery, TopicRef};
 
 use super::queue::Queue;
 use crate::grpc::protocol::error_codes::RequestError;
 use crate::grpc::protocol::time::from_timestamp;
 use crate::grpc::request_context::RequestContext;
+use crate::grpc::routing::route::at_leader;
 use crate::grpc::server_state::ServerState;
 use crate::proto::{Code, QueryOffsetPolicy, QueryOffsetRequest, QueryOffsetResponse};
 
@@ -17,13 +18,30 @@ pub(crate) async fn handle(
     request: QueryOffsetRequest,
 ) -> Result<QueryOffsetResponse, RequestError> {
     let queue = Queue::find(&server, request.message_queue.as_ref())?;
-    let boundary = match (request.query_offset_policy(), &request.timestamp) {
-        (QueryOffsetPolicy::Beginning, _) => Boundary::First,
-        (QueryOffsetPolicy::End, _) => Boundary::End,
-        (QueryOffsetPolicy::Timestamp, Some(time)) => Boundary::AtOrAfter(from_timestamp(time)),
-        (QueryOffsetPolicy::Timestamp, None) => {
-            return Err(RequestError::new(Code::BadRequest, "the request has no timestamp"));
-        }
+    let query = query(&request)?;
+    let list = |query| {
+        let topic = TopicRef::Id(queue.topic.id);
+        server.broker.partitions().list_offset(topic, queue.id, query, EpochCheck::default())
     };
-    Ok(QueryOffsetResponse { status: None, offset: queue.boundary(&server, &context, boundary).await?.0 })
+    let serve_locally = || async {
+        let mut found = list(query).await?;
+        if found.offset.0 < 0 {
+            // No message is that recent. Return the end offset, as RocketMQ does.
+            found = list(OffsetQuery::LastStable).await?;
+        }
+        Ok(QueryOffsetResponse { status: None, offset: found.offset.0 })
+    };
+    at_leader(&server, &context, queue.partition, request, serve_locally).await
+}
+
+fn query(request: &QueryOffsetRequest) -> Result<OffsetQuery, RequestError> {
+    match request.query_offset_policy() {
+        QueryOffsetPolicy::Beginning => Ok(OffsetQuery::Earliest),
+        QueryOffsetPolicy::End => Ok(OffsetQuery::LastStable),
+        QueryOffsetPolicy::Timestamp => {
+            let time = request.timestamp.as_ref().map(from_timestamp);
+            let time = time.ok_or_else(|| RequestError::new(Code::BadRequest, "the request has no timestamp"))?;
+            Ok(OffsetQuery::AtOrAfter(time))
+        }
+    }
 }

@@ -1,13 +1,11 @@
 //! Queue lookup for pull consumer requests.
 
-use duolog_broker::api::{ItemResult, TopicRef, TopicView};
-use duolog_broker::{Boundary, BrokerError};
-use duolog_types::{Offset, TopicPartition};
+use duolog_broker::api::{TopicRef, TopicView};
+use duolog_types::TopicPartition;
 
 use crate::grpc::names;
 use crate::grpc::protocol::error_codes::RequestError;
-use crate::grpc::request_context::RequestContext;
-use crate::grpc::routing::route::{partition_view, within_deadline};
+use crate::grpc::routing::route::partition_view;
 use crate::grpc::server_state::ServerState;
 use crate::proto::{Code, MessageQueue};
 
@@ -27,17 +25,5 @@ impl Queue {
         partition_view(&topic, number)?;
         let partition = TopicPartition { topic: topic.id, partition: number };
         Ok(Self { id: queue.id, partition, topic })
-    }
-
-    /// Finds an offset at the queue's leader.
-    pub(super) async fn boundary(
-        &self,
-        server: &ServerState,
-        context: &RequestContext,
-        boundary: Boundary,
-    ) -> ItemResult<Offset> {
-        let queue =
-            server.broker.metadata().queue_of(self.partition).ok_or(BrokerError::UnknownTopicId(self.topic.id))?;
-        within_deadline(server, context, || server.broker.partitions().boundary(&queue, boundary)).await
     }
 }

@@ -1,13 +1,15 @@
 //! UpdateOffset: commits a group's offset for a queue. The group's Kafka consumers and other RocketMQ consumers resume
 //! from it too.
 
+use duolog_broker::BrokerError;
+use duolog_broker::api::{OffsetCommits, PartitionOffset, TopicRef};
 use duolog_types::Offset;
 
 use super::queue::Queue;
 use crate::grpc::names;
 use crate::grpc::protocol::error_codes::RequestError;
 use crate::grpc::request_context::RequestContext;
-use crate::grpc::routing::route::within_deadline;
+use crate::grpc::routing::route::at_coordinator;
 use crate::grpc::server_state::ServerState;
 use crate::proto::{Code, UpdateOffsetRequest, UpdateOffsetResponse};
 
@@ -23,8 +25,25 @@ pub(crate) async fn handle(
         let reason = format!("offset {}: expected 0 or greater", request.offset);
         return Err(RequestError::new(Code::IllegalOffset, reason));
     }
-    let commit =
-        || server.broker.groups().commit_at_coordinator(&group, vec![(queue.partition, Offset(request.offset))]);
-    within_deadline(&server, &context, commit).await?;
-    Ok(UpdateOffsetResponse::default())
+    let commit = || OffsetCommits {
+        retention_ms: None,
+        group: group.clone(),
+        member_id: None,
+        instance_id: None,
+        generation: -1,
+        supports_member_epochs: false,
+        partitions: vec![PartitionOffset {
+            topic: TopicRef::Id(queue.topic.id),
+            partition: queue.id,
+            offset: Offset(request.offset),
+            leader_epoch: None,
+            metadata: String::new(),
+        }],
+    };
+    let serve_locally = || async {
+        let committed = server.broker.groups().commit_offsets(commit()).await.pop();
+        committed.unwrap_or(Err(BrokerError::LeaderNotAvailable))?;
+        Ok(UpdateOffsetResponse::default())
+    };
+    at_coordinator(&server, &context, &group.0, request.clone(), serve_locally).await
 }

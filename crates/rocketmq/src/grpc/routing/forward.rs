@@ -18,7 +18,7 @@ use crate::proto::receive_message_response::Content;
 use crate::proto::{self, Code, Message, PullMessageRequest, ReceiveMessageRequest, Status, pull_message_response};
 
 /// Minimum timeout of a forwarded request.
-pub(super) const TIMEOUT_MIN: Duration = Duration::from_millis(50);
+const TIMEOUT_MIN: Duration = Duration::from_millis(50);
 
 /// A client's request on its way to the leader. [`crate::grpc::forwarded`] serves it.
 #[derive(Serialize, Deserialize)]
@@ -53,6 +53,9 @@ forward! {
     ForwardMessageToDeadLetterQueue: ForwardMessageToDeadLetterQueueRequest => ForwardMessageToDeadLetterQueueResponse;
     EndTransaction: EndTransactionRequest => EndTransactionResponse;
     RecallMessage: RecallMessageRequest => RecallMessageResponse;
+    GetOffset: GetOffsetRequest => GetOffsetResponse;
+    UpdateOffset: UpdateOffsetRequest => UpdateOffsetResponse;
+    QueryOffset: QueryOffsetRequest => QueryOffsetResponse;
     ReceiveMessage: ReceiveMessageRequest => ReceiveMessageResponse;
     PullMessage: PullMessageRequest => PullMessageResponse;
 }

@@ -1,4 +1,4 @@
-//! Routing of requests to the leader.
+//! Routing of requests to the leader or the coordinator.
 
 pub(crate) mod addresses;
 pub(crate) mod forward;

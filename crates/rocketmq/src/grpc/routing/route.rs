@@ -11,15 +11,15 @@
 use std::collections::BTreeMap;
 use std::future::Future;
 
-use duolog_broker::api::{ItemResult, PartitionView, TopicView};
+use duolog_broker::api::{PartitionView, TopicView};
 use duolog_broker::{Backoff, BrokerError};
 use duolog_types::{NodeId, TopicPartition};
-use futures_util::future::{BoxFuture, join, join_all};
-use tokio::time::{Instant, timeout_at};
+use futures_util::future::{join, join_all};
+use tokio::time::Instant;
 
 use crate::grpc::protocol::error_codes::RequestError;
 use crate::grpc::request_context::RequestContext;
-use crate::grpc::routing::forward::{self, Forward, TIMEOUT_MIN};
+use crate::grpc::routing::forward::{self, Forward};
 use crate::grpc::server_state::ServerState;
 use crate::grpc::status::UnaryResponse;
 
@@ -138,23 +138,47 @@ where
     H: Fn() -> HF + Send + Sync,
     HF: Future<Output = Result<R::Response, RequestError>> + Send,
 {
+    at_node(server, context, || leader_of(server, context, partition), request, serve_locally).await
+}
+
+/// Runs `serve_locally` if this node coordinates the group, and otherwise forwards the request.
+pub(crate) async fn at_coordinator<R, H, HF>(
+    server: &ServerState,
+    context: &RequestContext,
+    group: &str,
+    request: R,
+    serve_locally: H,
+) -> Result<R::Response, RequestError>
+where
+    R: Forward<Response: UnaryResponse>,
+    H: Fn() -> HF + Send + Sync,
+    HF: Future<Output = Result<R::Response, RequestError>> + Send,
+{
+    let coordinator = || match context.is_forwarded {
+        true => Ok(Leader::Local),
+        false => Ok(node_of(server, server.broker.metadata().find_group_coordinator(group)?.id)),
+    };
+    at_node(server, context, coordinator, request, serve_locally).await
+}
+
+async fn at_node<R, H, HF>(
+    server: &ServerState,
+    context: &RequestContext,
+    find: impl Fn() -> Result<Leader, RequestError>,
+    request: R,
+    serve_locally: H,
+) -> Result<R::Response, RequestError>
+where
+    R: Forward<Response: UnaryResponse>,
+    H: Fn() -> HF,
+    HF: Future<Output = Result<R::Response, RequestError>>,
+{
     let deadline = context.deadline(server.retry());
     let attempt = || async {
-        match leader_of(server, context, partition)? {
+        match find()? {
             Leader::Local => serve_locally().await,
             Leader::Remote(node) => forward::unary(server, node, context, request.clone(), deadline).await,
         }
     };
     retries(context, deadline).retry(attempt, RequestError::is_transient).await
-}
-
-/// Retries an idempotent, cluster-wide operation of the broker, and ends it before the client's deadline.
-pub(crate) async fn within_deadline<'a, T>(
-    server: &ServerState,
-    context: &RequestContext,
-    operation: impl Fn() -> BoxFuture<'a, ItemResult<T>>,
-) -> ItemResult<T> {
-    let deadline = context.deadline(server.retry()).max(Instant::now() + TIMEOUT_MIN);
-    let attempts = Backoff::until(deadline).retry(operation, |error| RequestError::from(error.clone()).is_transient());
-    timeout_at(deadline, attempts).await.unwrap_or(Err(BrokerError::LeaderNotAvailable))
 }
