@@ -7,10 +7,11 @@ use crate::support::{
     receive_all, resource, start, start_isolated, start_two_leaders, start_with, step_down,
 };
 use crate::telemetry::due_check;
+use duolog_replication::testing::{Ballot, request_vote};
 use duolog_rocketmq::proto::*;
 use duolog_rocketmq::{RocketmqConfig, transaction_id};
 use duolog_test_broker::eventually;
-use duolog_types::{TopicPartition, partition_of_message_group};
+use duolog_types::{BrokerGroupId, NodeId, TopicPartition, partition_of_message_group};
 
 async fn send(client: &mut Client, messages: Vec<Message>) -> Vec<Code> {
     let sent = client.send_message(SendMessageRequest { messages }).await.unwrap().into_inner();
@@ -189,7 +190,11 @@ async fn request_for_known_topic_without_leader_is_retried_until_deadline() {
     let nodes = start_with::<2>(RocketmqConfig { retry_ms: 600, ..config() }).await;
     create_topic(&nodes, "t", "NORMAL", &[0]);
     let [leader, follower] = nodes;
-    drop(leader.stop().await);
+    // The follower votes in a new term, and the candidate dies.
+    let candidate = leader.stop().await;
+    let vote = || request_vote(candidate.replication(), BrokerGroupId::SYSTEM, NodeId(1), 100, Ballot::Vote);
+    eventually("the follower votes", || candidate.run(vote()) == Ok(true)).await;
+    drop(candidate);
     let partition = TopicPartition { topic: follower.broker.topic_id("t"), partition: 0 };
     eventually("the partition has no leader", || follower.broker.metadata().leader(partition) == Ok(None)).await;
     let mut client = follower.client("c@1").await;
