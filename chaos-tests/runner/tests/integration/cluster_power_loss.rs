@@ -74,8 +74,9 @@ impl ProducerContext for Acks {
 /// Sends numbers to a topic until stopped, and returns the acknowledgements.
 fn load(bootstrap: &str, topic: &str, first: u64, stop: &AtomicBool, ready: &AtomicUsize) -> Vec<Ack> {
     let (sender, acks) = mpsc::channel();
+    // No record may time out: see findings/librdkafka-idempotent-duplicates-after-timeout.sh.
     let mut config = client::producer(bootstrap);
-    config.set("message.timeout.ms", "5000");
+    config.set("message.timeout.ms", "0");
     let producer: ThreadedProducer<Acks> = config.create_with_context(Acks(sender)).expect("a producer");
     let (mut number, mut received) = (first, Vec::new());
     while !stop.load(Ordering::Relaxed) {
