@@ -32,7 +32,7 @@ pub use controller::access::UserEdit;
 pub use deferred::DeferredService;
 pub use deferred::{Delayed, Transaction, TransactionState};
 pub use duolog_replication::{
-    Backoff, Call, CallError, CallOptions, CallPermit, CallResult, CallService, Calls, Gathered, Traffic,
+    Backoff, Call, CallError, CallOptions, CallResult, CallService, Calls, Gathered, Traffic,
 };
 pub use error::BrokerError;
 pub use group::GroupCoordinator;

@@ -26,7 +26,7 @@ mod transport;
 mod util;
 
 pub use admin::backup::restore;
-pub use cluster::calls::{Call, CallError, CallOptions, CallPermit, CallResult, CallService, Calls, Gathered};
+pub use cluster::calls::{Call, CallError, CallOptions, CallResult, CallService, Calls, Gathered};
 pub use cluster::{ClusterOptions, NodeAddress, StartError};
 pub use model::identity::{Identity, IdentityError, NodeFile};
 pub use model::power_loss_guard::PowerLossGuard;

@@ -23,7 +23,6 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
-use tonic::codegen::http::HeaderMap;
 use tonic::{Code, Request, Status};
 
 use crate::cluster::Shared;
@@ -40,10 +39,6 @@ const LONG_POLLS_MAX: usize = 1 << 19;
 /// How long a call still waits for a replaced leader, which responds if it has transferred its leadership.
 const REPLACED_LEADER_WAIT: Duration = Duration::from_millis(200);
 
-/// The metadata that announces a call to [`Call::admit`].
-const NAME_HEADER: &str = "duolog-call";
-const BYTES_HEADER: &str = "duolog-call-bytes";
-
 /// A request that one node serves for another. [`Calls::register`] makes a node serve it.
 pub trait Call: Serialize + DeserializeOwned + Send + 'static {
     /// `service.operation`, unique among all calls.
@@ -58,12 +53,6 @@ pub trait Call: Serialize + DeserializeOwned + Send + 'static {
     /// How this request is sent.
     fn options(&self) -> CallOptions {
         Self::Service::OPTIONS
-    }
-
-    /// Reserves memory for another node's request of `_bytes`, before the request is read. After an error, the request is
-    /// discarded. It cannot wait, because an unread request would fill the flow-control window that other calls share.
-    fn admit(_: &Self::Service, _bytes: usize) -> Result<CallPermit, ErrorOf<Self>> {
-        Ok(Box::new(()))
     }
 
     /// Runs on the called node. It is cancelled when the caller stops waiting.
@@ -94,9 +83,6 @@ pub trait CallService: Send + Sync + 'static {
         (length == bytes.len()).then_some(value)
     }
 }
-
-/// What a call holds from [`Call::admit`] until it has its response.
-pub type CallPermit = Box<dyn Send>;
 
 /// The result of a call.
 pub type CallResult<C> = Result<<C as Call>::Response, ErrorOf<C>>;
@@ -198,16 +184,12 @@ impl Calls {
     /// # Panics
     /// If another type of call has the same name.
     pub fn register<C: Call>(&self, service: &Arc<C::Service>) {
-        let admit = {
-            let service = service.clone();
-            move |bytes| C::admit(&service, bytes).map_err(|error| C::Service::encode(&CallResult::<C>::Err(error)))
-        };
         let service = service.clone();
         let serve = move |payload: &[u8]| {
             let (call, service) = (C::Service::decode::<C>(payload)?, service.clone());
             Some(async move { C::Service::encode(&call.serve(&service).await) }.boxed())
         };
-        self.0.call_registry.insert(C::NAME, C::VERSION, TypeId::of::<C>(), Box::new(admit), Box::new(serve));
+        self.0.call_registry.insert(C::NAME, C::VERSION, TypeId::of::<C>(), Box::new(serve));
     }
 
     /// Calls a member once. It may be this node.
@@ -303,20 +285,12 @@ impl Calls {
                 return shared.call_registry.serve(request).await;
             }
             let member = shared.known_member(node).ok_or_else(|| Status::failed_precondition("not a member"))?;
-            let name = request.name.clone().try_into().expect("the name of a call is ASCII");
-            let bytes = request.payload.len();
             let mut request = Request::new(request);
-            request.metadata_mut().insert(NAME_HEADER, name);
-            request.metadata_mut().insert(BYTES_HEADER, bytes.into());
             // The receiver also ends the call if the cancellation cannot reach it.
             request.set_timeout(options.timeout);
             shared.identity.sign(&mut request, node, &member.incarnation);
             let mut client = shared.dialer.connect_for(options.traffic, node, &member);
-            match client.call_node(request).await {
-                Ok(reply) => Ok(reply.into_inner().payload),
-                Err(status) if status.details().is_empty() => Err(status),
-                Err(not_admitted) => Ok(Bytes::copy_from_slice(not_admitted.details())),
-            }
+            Ok(client.call_node(request).await?.into_inner().payload)
         };
         Box::pin(async move {
             let response = timeout(options.timeout, response).await.map_err(|_| options.no_response(node))?;
@@ -367,13 +341,9 @@ fn retry<C: Call>(start: StartAttempt<'_, ErrorOf<C>>) -> BoxFuture<'_, CallResu
 /// Decodes a request and serves it; `None` if it cannot be decoded.
 type Serve = Box<dyn Fn(&[u8]) -> Option<BoxFuture<'static, Vec<u8>>> + Send + Sync>;
 
-/// Admits a request of a size, or returns the encoded result that rejects it.
-type Admit = Box<dyn Fn(usize) -> Result<CallPermit, Vec<u8>> + Send + Sync>;
-
 struct Handler {
     call_type: TypeId,
     version: u32,
-    admit: Admit,
     serve: Serve,
     in_service: Semaphore,
     long_polls: Semaphore,
@@ -384,9 +354,9 @@ struct Handler {
 pub(crate) struct CallRegistry(RwLock<BTreeMap<&'static [u8], Arc<Handler>>>);
 
 impl CallRegistry {
-    fn insert(&self, name: &'static str, version: u32, call_type: TypeId, admit: Admit, serve: Serve) {
+    fn insert(&self, name: &'static str, version: u32, call_type: TypeId, serve: Serve) {
         let (in_service, long_polls) = (Semaphore::new(IN_SERVICE_MAX), Semaphore::new(LONG_POLLS_MAX));
-        let handler = Arc::new(Handler { call_type, version, admit, serve, in_service, long_polls });
+        let handler = Arc::new(Handler { call_type, version, serve, in_service, long_polls });
         let replaced = self.0.write().insert(name.as_bytes(), handler);
         assert!(replaced.is_none_or(|replaced| replaced.call_type == call_type), "two calls are named {name}");
     }
@@ -395,15 +365,6 @@ impl CallRegistry {
     pub(crate) fn clear(&self) {
         let handlers = std::mem::take(&mut *self.0.write());
         drop(handlers);
-    }
-
-    /// Admits the call that the headers announce, if any. The details of an error are the call's encoded result.
-    pub(crate) fn admit(&self, headers: &HeaderMap) -> Result<Option<CallPermit>, Status> {
-        let handler = headers.get(NAME_HEADER).and_then(|name| self.0.read().get(name.as_bytes()).cloned());
-        let Some(handler) = handler else { return Ok(None) };
-        let bytes = headers.get(BYTES_HEADER).and_then(|bytes| bytes.to_str().ok()?.parse().ok());
-        let permit = (handler.admit)(bytes.unwrap_or(MESSAGE_BYTES_MAX));
-        permit.map(Some).map_err(|result| Status::with_details(Code::FailedPrecondition, "not admitted", result.into()))
     }
 
     /// Serves a request and returns its encoded result. After an error, the request had no effect.
@@ -429,13 +390,7 @@ mod tests {
     fn full_handler_rejects_only_its_own_calls() {
         let registry = CallRegistry::default();
         for name in ["a", "b"] {
-            registry.insert(
-                name,
-                0,
-                TypeId::of::<()>(),
-                Box::new(|_| Ok(Box::new(()))),
-                Box::new(|_| Some(std::future::pending().boxed())),
-            );
+            registry.insert(name, 0, TypeId::of::<()>(), Box::new(|_| Some(std::future::pending().boxed())));
         }
         let mut held = Vec::new();
         let mut rejection = |name: &'static str, is_long_poll| {

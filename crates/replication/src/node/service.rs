@@ -1,6 +1,5 @@
 //! The gRPC server for inter-node RPCs.
 
-use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,8 +9,6 @@ use futures_util::{Stream, StreamExt};
 use openraft::Snapshot;
 use openraft::raft::VoteRequest;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::body::Body;
-use tonic::codegen::{Body as _, Service as _, http};
 use tonic::{Request, Response, Status, Streaming};
 
 use duolog_types::{LogIndex, NodeId};
@@ -107,21 +104,9 @@ pub(crate) fn spawn_call_server(shared: &Arc<Shared>) {
 }
 
 fn serve(shared: Arc<Shared>, incoming: Incoming) -> BoxFuture<'static, ()> {
-    let service = proto::cluster_server::ClusterServer::new(ClusterService(shared.clone()))
+    let service = proto::cluster_server::ClusterServer::new(ClusterService(shared))
         .max_decoding_message_size(codec::MESSAGE_BYTES_MAX)
         .max_encoding_message_size(codec::MESSAGE_BYTES_MAX);
-    let service = tower::service_fn(move |request: http::Request<Body>| {
-        let (admitted, mut service) = (shared.call_registry.admit(request.headers()), service.clone());
-        async move {
-            match admitted {
-                Ok(_permit) => service.call(request).await,
-                Err(status) => {
-                    discard(request.into_body()).await;
-                    Ok(status.into_http())
-                }
-            }
-        }
-    });
     let server = tonic::transport::Server::builder()
         // Clients reset requests that time out. After a pause, a node finds more resets than HTTP/2 servers allow by
         // default. It would close the connections with all in-flight requests, and its peers would consider it dead
@@ -133,17 +118,13 @@ fn serve(shared: Arc<Shared>, incoming: Incoming) -> BoxFuture<'static, ()> {
         .max_frame_size(FRAME_BYTES_MAX)
         .initial_stream_window_size(8 << 20)
         .initial_connection_window_size(8 << 20)
-        .serve_with_incoming(service, incoming);
+        .add_service(service)
+        .serve_with_incoming(incoming);
     Box::pin(async move {
         if let Err(error) = server.await {
             tracing::error!(%error, "inter-node gRPC server failed");
         }
     })
-}
-
-/// Reads a request to its end and keeps nothing. Dropping it would reset the stream, and many resets close a connection.
-async fn discard(mut body: Body) {
-    while let Some(Ok(_)) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {}
 }
 
 #[tonic::async_trait]

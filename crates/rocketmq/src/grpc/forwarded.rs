@@ -1,13 +1,12 @@
 //! The leader's side of forwarding. A forwarded request passes through the same service as a client's.
 
 use bytes::Bytes;
-use duolog_broker::{Call, CallError, CallOptions, CallPermit, CallResult, Traffic};
+use duolog_broker::{Call, CallError, CallOptions, CallResult, Traffic};
 use duolog_frontend::memory_pool::Reservation;
 use prost::Message;
 use tokio_stream::{Stream, StreamExt};
 use tonic::{Request, Response, Status};
 
-use crate::grpc::limits::request_budget::EXHAUSTED;
 use crate::grpc::protocol::error_codes::RequestError;
 use crate::grpc::request_context::RequestContext;
 use crate::grpc::routing::forward::Forwarded;
@@ -32,19 +31,12 @@ impl Call for Forwarded {
         })
     }
 
-    fn admit(server: &ServerState, bytes: usize) -> Result<CallPermit, RequestError> {
-        let Some(permit) = server.forwarded_budget.try_admit(bytes) else {
-            server.metrics.requests_crowded_out.inc();
-            return Err(RequestError::new(Code::TooManyRequests, EXHAUSTED));
-        };
-        Ok(Box::new(Reservation::new(server.metrics.requests_bytes.clone(), bytes, Some(permit))))
-    }
-
     async fn serve(self, server: &ServerState) -> CallResult<Self> {
         if server.stop.is_cancelled() {
             return Err(CallError::NotSent(server.broker.node_id()).into());
         }
         let context = RequestContext::forwarded(self.origin, self.timeout);
+        let _memory = Reservation::new(&server.metrics.requests_bytes, self.request.len(), None);
         let items = dispatch(Service::new(server.clone()), self.rpc, context, self.request).await;
         items.map_err(|status| RequestError::new(Code::InternalServerError, status.message()))
     }

@@ -1,5 +1,6 @@
 //! State shared by all handlers: broker, config, metrics, clients and budgets.
 
+use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -7,6 +8,8 @@ use std::time::Duration;
 
 use duolog_broker::{Broker, CallService};
 use duolog_frontend::memory_pool::MemoryPool;
+use duolog_types::NodeId;
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::RocketmqConfig;
@@ -24,8 +27,8 @@ pub(crate) struct Shared {
     pub(crate) config: RocketmqConfig,
     pub(crate) metrics: Arc<RocketmqMetrics>,
     pub(crate) clients: Clients,
-    /// The memory of the requests that other nodes have forwarded.
-    pub(crate) forwarded_budget: MemoryPool,
+    /// The memory of the requests that this node has forwarded, by receiver.
+    pub(crate) forwarded_budgets: Mutex<BTreeMap<NodeId, MemoryPool>>,
     /// Responses that clients have not fully read yet.
     pub(crate) responses: Arc<UnreadResponses>,
     /// Cancelled on shutdown, which ends long polls and telemetry streams.
@@ -38,7 +41,7 @@ impl ServerState {
         let metrics = Arc::new(RocketmqMetrics::default());
         Self(Arc::new(Shared {
             clients: Clients::new(config.clients_max, Duration::from_millis(config.client_expiration_ms)),
-            forwarded_budget: MemoryPool::new(config.request_budget_bytes),
+            forwarded_budgets: Mutex::default(),
             responses: Arc::new(UnreadResponses::new(TIMEOUT)),
             stop: CancellationToken::new(),
             turn: AtomicU32::new(0),

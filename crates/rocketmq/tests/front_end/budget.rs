@@ -1,7 +1,6 @@
 //! The request memory budget. Large requests wait for each other, and a partly sent one blocks others only briefly. A
 //! request with too many elements is rejected before decoding.
 
-use std::cell::Cell;
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -24,7 +23,7 @@ use tonic::Code as GrpcCode;
 use tonic::codegen::{Service, http};
 use tonic::transport::{Channel, Endpoint};
 
-use crate::support::{Node, config, create_topic, message, start_on};
+use crate::support::{Node, code, config, create_topic, message, start_on};
 
 const LIMIT: Duration = Duration::from_secs(20);
 
@@ -167,33 +166,28 @@ async fn forwarded_request_does_not_wait_for_the_budget_of_clients() {
 }
 
 #[tokio::test]
-async fn forwarded_request_takes_the_leaders_budget_before_it_is_read() {
-    let config = RocketmqConfig { request_budget_bytes: 1 << 20, request_stall_ms_max: 6_000, ..config() };
-    let port = Cell::new(0);
-    let nodes =
-        start_on::<2>(config, &[ListenerConfig::default()], &|_, options| port.set(options.nodes[0].grpc_port)).await;
+async fn node_forwards_at_most_its_share_of_the_leaders_budget() {
+    let config =
+        RocketmqConfig { request_budget_bytes: 1 << 20, request_stall_ms_max: 1_000, retry_ms: 20_000, ..config() };
+    let nodes = start_on::<3>(config, &[ListenerConfig::default()], &|_, _| {}).await;
     create_topic(&nodes, "t", "NORMAL", &[0]);
-    let address = format!("http://127.0.0.1:{}", port.get());
-    let body = Frames { left: VecDeque::from([framed(&[0; 1_000], 600_000)]), ends: false };
-    let request = http::Request::post(format!("{address}/duolog.cluster.v1.Cluster/CallNode"))
-        .header("duolog-call", "grpc.forward")
-        .header("duolog-call-bytes", 600_000)
-        .body(tonic::body::Body::new(body));
-    let mut channel = Endpoint::from_shared(address).unwrap().connect().await.unwrap();
-    std::future::poll_fn(|cx| channel.poll_ready(cx)).await.unwrap();
-    let incomplete = channel.call(request.unwrap());
-    eventually("the incomplete call holds the budget", || nodes[0].metrics.requests_bytes() == 600_000).await;
-
-    let mut client = nodes[1].client("a").await;
-    let sent = client.send_message(large()).await.unwrap().into_inner();
-    assert_eq!((sent.status.unwrap().code(), nodes[0].requests("SendMessage")), (Code::TooManyRequests, 0));
-
-    let rejections = nodes[0].metric("requests_crowded_out_total");
-    let sending = tokio::spawn(async move { client.send_message(large()).await.unwrap().into_inner() });
-    eventually("the next send waits", || nodes[0].metric("requests_crowded_out_total") > rejections).await;
-    drop((incomplete, channel));
-    assert_eq!(sending.await.unwrap().status.unwrap().code(), Code::Ok);
-    assert_eq!((nodes[0].broker.log_end("t", 0), nodes[0].metrics.requests_bytes()), (1, 0));
+    // Two requests fit in a budget, but not in half of one.
+    let send = async |node: &Node| {
+        let mut client = node.client("a").await;
+        let messages = vec![Message { body: vec![7; 300_000].into(), ..message("t", "01A", 0) }];
+        tokio::spawn(async move {
+            code(&client.send_message(SendMessageRequest { messages }).await.unwrap().get_ref().status)
+        })
+    };
+    nodes.iter().for_each(|node| node.broker.disk.hold_flushes());
+    let held = [send(&nodes[1]).await, send(&nodes[2]).await];
+    eventually("the leader has a request of each node", || nodes[0].metrics.requests_bytes() > 600_000).await;
+    assert_eq!((send(&nodes[1]).await.await.unwrap(), nodes[1].metrics.forwarded()), (Code::TooManyRequests, 1));
+    nodes.iter().for_each(|node| node.broker.disk.release_flushes());
+    for sent in held {
+        sent.await.unwrap();
+    }
+    assert_eq!(send(&nodes[1]).await.await.unwrap(), Code::Ok);
 }
 
 #[tokio::test]

@@ -16,7 +16,7 @@
 //!   read.
 //! - The permit is released when the request ends or, on the Telemetry stream, when the message has been read.
 //! - Forwarded requests have a separate budget. A request keeps its permit while it waits for another node, so a shared
-//!   budget could deadlock two nodes. The leader admits them before it reads them, and they wait at their first node.
+//!   budget could deadlock two nodes. Each sender has an equal share of it, and waits before it sends.
 
 use std::future::Future;
 use std::pin::Pin;

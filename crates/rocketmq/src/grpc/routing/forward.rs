@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use duolog_broker::{Backoff, CallError};
+use duolog_broker::CallError;
+use duolog_frontend::memory_pool::{MemoryPermit, MemoryPool};
 use duolog_types::NodeId;
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
+use crate::grpc::limits::request_budget::EXHAUSTED;
 use crate::grpc::protocol::error_codes::RequestError;
 use crate::grpc::request_context::{Origin, RequestContext};
 use crate::grpc::server_state::ServerState;
@@ -131,16 +133,12 @@ async fn call<R: Forward>(
     request: R,
     deadline: Instant,
 ) -> Result<Vec<R::Response>, RequestError> {
+    let _permit = admit(server, node, request.encoded_len(), deadline).await?;
     server.metrics.forwarded.inc();
-    let attempt = || {
-        let timeout = deadline.saturating_duration_since(Instant::now()).max(TIMEOUT_MIN);
-        let request = request.encode_to_vec().into();
-        server.broker.calls().call(node, Forwarded { rpc: R::RPC, origin: context.origin(), timeout, request })
-    };
-    // The request waits for the leader's memory as long as it would for this node's.
-    let wait_end = deadline.min(Instant::now() + Duration::from_millis(server.config.request_stall_ms_max) / 2);
-    let lacks_memory = |error: &RequestError| error.code() == Code::TooManyRequests;
-    let items = Backoff::until(wait_end).retry(attempt, lacks_memory).await?;
+    let timeout = deadline.saturating_duration_since(Instant::now()).max(TIMEOUT_MIN);
+    let forwarded =
+        Forwarded { rpc: R::RPC, origin: context.origin(), timeout, request: request.encode_to_vec().into() };
+    let items = server.broker.calls().call(node, forwarded).await?;
     items
         .into_iter()
         .map(|item| R::Response::decode(item).map_err(|_| CallError::VersionMismatch(node).into()))
@@ -153,4 +151,21 @@ fn check_poll(status: &Status) -> Result<(), RequestError> {
         Code::Ok | Code::MessageNotFound => Ok(()),
         code => Err(RequestError::new(code, &status.message)),
     }
+}
+
+/// Waits for this node's share of the receiver's budget for forwarded requests. A request counts once for each possible sender.
+async fn admit(
+    server: &ServerState,
+    node: NodeId,
+    bytes: usize,
+    deadline: Instant,
+) -> Result<MemoryPermit, RequestError> {
+    let nodes = server.broker.replication().groups().next().map_or(0, |group| group.voter_count());
+    let new_budget = || MemoryPool::new(server.config.request_budget_bytes);
+    let budget = server.forwarded_budgets.lock().entry(node).or_insert_with(new_budget).clone();
+    let deadline = deadline.min(Instant::now() + Duration::from_millis(server.config.request_stall_ms_max) / 2);
+    timeout_at(deadline, budget.admit(bytes * nodes.saturating_sub(1).max(1))).await.map_err(|_| {
+        server.metrics.requests_crowded_out.inc();
+        RequestError::new(Code::TooManyRequests, EXHAUSTED)
+    })
 }
