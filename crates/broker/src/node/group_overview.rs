@@ -204,9 +204,11 @@ fn consumer(broker: &Broker, empty: GroupOverview, group: ConsumerGroupDescripti
 /// The partitions of a consumer's assignment, by topic; `None` if it is malformed.
 fn assigned_partitions(assignment: &[u8]) -> Option<BTreeMap<String, Vec<u32>>> {
     let mut assigned: BTreeMap<String, Vec<u32>> = BTreeMap::new();
-    decode_assignment(assignment, |topic, partition| match assigned.get_mut(topic) {
-        Some(partitions) => partitions.push(partition),
-        None => drop(assigned.insert(topic.to_owned(), vec![partition])),
+    decode_assignment(assignment, |topic, partition| {
+        // No topic has a longer name, and each partition would pay for its comparison.
+        if topic.len() <= duolog_types::limits::TOPIC_NAME_BYTES_MAX {
+            assigned.entry(topic.to_owned()).or_default().push(partition);
+        }
     })?;
     Some(assigned)
 }
@@ -214,6 +216,15 @@ fn assigned_partitions(assignment: &[u8]) -> Option<BTreeMap<String, Vec<u32>>> 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn name_that_no_topic_can_have_is_skipped() {
+        for (length, count) in [(249, 1), (250, 0)] {
+            let name = vec![b't'; length.into()];
+            let bytes = [&[0, 0, 0, 0, 0, 1, 0, length][..], &name, &[0, 0, 0, 1], &[0; 8]].concat();
+            assert_eq!(assigned_partitions(&bytes).unwrap().len(), count);
+        }
+    }
 
     #[test]
     fn assignment_is_decoded_unless_truncated() {
