@@ -172,22 +172,23 @@ async fn node_forwards_at_most_its_share_of_the_leaders_budget() {
     let nodes = start_on::<3>(config, &[ListenerConfig::default()], &|_, _| {}).await;
     create_topic(&nodes, "t", "NORMAL", &[0]);
     // Two requests fit in a budget, but not in half of one.
-    let send = async |node: &Node| {
-        let mut client = node.client("a").await;
+    let clients = [nodes[1].client("a").await, nodes[2].client("a").await];
+    let send = |follower: usize| {
+        let mut client = clients[follower - 1].clone();
         let messages = vec![Message { body: vec![7; 300_000].into(), ..message("t", "01A", 0) }];
         tokio::spawn(async move {
             code(&client.send_message(SendMessageRequest { messages }).await.unwrap().get_ref().status)
         })
     };
     nodes.iter().for_each(|node| node.broker.disk.hold_flushes());
-    let held = [send(&nodes[1]).await, send(&nodes[2]).await];
+    let held = [send(1), send(2)];
     eventually("the leader has a request of each node", || nodes[0].metrics.requests_bytes() > 600_000).await;
-    assert_eq!((send(&nodes[1]).await.await.unwrap(), nodes[1].metrics.forwarded()), (Code::TooManyRequests, 1));
+    assert_eq!((send(1).await.unwrap(), nodes[1].metrics.forwarded()), (Code::TooManyRequests, 1));
     nodes.iter().for_each(|node| node.broker.disk.release_flushes());
     for sent in held {
         sent.await.unwrap();
     }
-    assert_eq!(send(&nodes[1]).await.await.unwrap(), Code::Ok);
+    assert_eq!(send(1).await.unwrap(), Code::Ok);
 }
 
 #[tokio::test]
