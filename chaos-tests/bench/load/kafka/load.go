@@ -299,6 +299,8 @@ func newClient(options ...kgo.Opt) *kgo.Client {
 		kgo.DefaultProduceTopic(topic),
 		kgo.ProducerBatchCompression(kgo.NoCompression()),
 		kgo.UnknownTopicRetries(-1),
+		// The default of 20 retries would last one second, which an election of the controller can exceed.
+		kgo.RequestRetries(int(overtime/backoff)),
 		kgo.MetadataMinAge(backoff),
 		kgo.RetryBackoffFn(func(int) time.Duration { return backoff }),
 	)...)
