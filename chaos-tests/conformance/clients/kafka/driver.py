@@ -1,9 +1,12 @@
 """The part kafka-clients: each client produces, and consumes in a group, while nodes are killed. See ../README.md."""
 import time
 
+from confluent_kafka import ConsumerGroupState
+from confluent_kafka.admin import AdminClient
+
 from clients.checker import Consumer, History, kafka_deliveries, kafka_messages, settle
 from harness import KAFKA_SH, ROOT, brokers, install, options
-from harness.kafka_client import KafkaClient
+from harness.kafka_client import REQUEST_LIMIT_S, KafkaClient
 from harness.results import run_tests
 from harness.scenario import Scenario
 
@@ -31,19 +34,27 @@ def tool_script(name):
 
 
 def run(name):
-    command, topic = CLIENTS[name](), f"clients-{name}"
+    command, topic, group = CLIENTS[name](), f"clients-{name}", f"clients-{name}-group"
 
     def start_member(number):
-        return scenario.start(f"member-{number}", *command, "consume", broker.bootstrap, topic, f"{topic}-group")
+        return scenario.start(f"member-{number}", *command, "consume", broker.bootstrap, topic, group)
+
+    def has_both_members():
+        # A long-lived librdkafka admin client may keep querying the previous coordinator.
+        admin = AdminClient(client.config)
+        described = admin.describe_consumer_groups([group], request_timeout=REQUEST_LIMIT_S)[group].result()
+        return described.state == ConsumerGroupState.STABLE and len(described.members) == 2
 
     def read_history():
         messages = kafka_messages(producer)
-        group = Consumer(messages, kafka_deliveries(first) + kafka_deliveries(second))
-        return History(COUNT, {"producer": messages}, {"group": group}, DUPLICATES_MAX_PERCENT, name in IDEMPOTENT_BY_DEFAULT)
+        members = Consumer(messages, kafka_deliveries(first) + kafka_deliveries(second))
+        return History(COUNT, {"producer": messages}, {"group": members}, DUPLICATES_MAX_PERCENT, name in IDEMPOTENT_BY_DEFAULT)
 
     with Scenario(name, SETTLE_LIMIT_S) as scenario:
-        KafkaClient(scenario, broker.bootstrap).create(topic, 4)
+        client = KafkaClient(scenario, broker.bootstrap)
+        client.create(topic, 4)
         first, second = start_member(1), start_member(2)
+        scenario.wait_until("a stable group", has_both_members)
         producer = scenario.start("producer", *command, "produce", broker.bootstrap, topic, COUNT, RATE, may_exit=True)
         with broker.killing_nodes(up_s=3, down_s=1, ready_limit_s=30):
             time.sleep(DURATION_S / 2)
