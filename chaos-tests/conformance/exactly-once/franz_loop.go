@@ -7,8 +7,10 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"net"
 	"os"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -20,7 +22,7 @@ func main() {
 		kgo.SeedBrokers(strings.Split(os.Args[1], ",")...), kgo.ConsumeTopics(os.Args[2]), kgo.DefaultProduceTopic(os.Args[3]),
 		kgo.ConsumerGroup(os.Args[4]), kgo.TransactionalID(os.Args[5]), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 		kgo.SessionTimeout(6*time.Second), kgo.HeartbeatInterval(time.Second), kgo.MetadataMinAge(250*time.Millisecond),
-		kgo.FetchMaxWait(500*time.Millisecond), kgo.WithLogger(kgo.BasicLogger(os.Stderr, kgo.LogLevelWarn, nil)))
+		kgo.Dialer(dial), kgo.FetchMaxWait(500*time.Millisecond), kgo.WithLogger(kgo.BasicLogger(os.Stderr, kgo.LogLevelWarn, nil)))
 	for err == nil {
 		err = transact(context.Background(), session)
 	}
@@ -28,6 +30,15 @@ func main() {
 		log.Fatal(err)
 	}
 	fmt.Println("fenced")
+}
+
+// Reports a refused connection as a timeout, which the client always retries: see findings/franz-go-coordinator-lookup-gives-up.sh.
+func dial(ctx context.Context, network, address string) (net.Conn, error) {
+	connection, err := (&net.Dialer{Timeout: 10 * time.Second}).DialContext(ctx, network, address)
+	if errors.Is(err, syscall.ECONNREFUSED) {
+		err = &net.OpError{Op: "dial", Net: network, Err: os.NewSyscallError("connect", syscall.ETIMEDOUT)}
+	}
+	return connection, err
 }
 
 // After an abort the session rewinds by itself.
