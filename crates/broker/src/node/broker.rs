@@ -128,6 +128,9 @@ impl Broker {
         if !reasons.is_empty() {
             reasons.extend(self.0.replicas.cluster.tls_mismatches());
         }
+        if self.0.replicas.cluster.has_unpublished_addresses() {
+            reasons.push("not ready: the cluster has not stored the new addresses of this node yet".to_owned());
+        }
         reasons
     }
 

@@ -195,6 +195,12 @@ impl Cluster {
         self.shared.own_member()
     }
 
+    /// Whether clients still get the addresses that this node had before its restart.
+    #[must_use]
+    pub fn has_unpublished_addresses(&self) -> bool {
+        self.shared.known_member(self.shared.node_id()).is_some_and(|known| known != self.own_member())
+    }
+
     /// Queries the leader of a broker group for its term and last log index. `None` unless a leader with a valid lease
     /// responds.
     pub fn leader_last(&self, group: BrokerGroupId) -> BoxFuture<'_, Option<(Term, LogIndex)>> {

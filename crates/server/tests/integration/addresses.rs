@@ -12,6 +12,11 @@ const LAYOUT: Layout = Layout { nodes: 3, broker_groups: 2, tables: "" };
 /// Waits until every node reports the current ports, in Kafka's metadata, in the HTTP API and in every broker group.
 fn wait_for_current_ports(cluster: &mut Cluster) {
     cluster.wait_ready();
+    for node in (0..3).map(|id| cluster.node(id)) {
+        let brokers = node.client().metadata(TOPIC).expect("a ready node responds").brokers;
+        let port = i32::from(node.ports.kafka);
+        assert!(brokers.iter().any(|broker| broker.port == port), "a ready node lacks its port {port}: {brokers:?}");
+    }
     let kafka: Vec<i32> = (0..3).map(|id| cluster.node(id).ports.kafka.into()).collect();
     let grpc: Vec<String> = (0..3).map(|id| cluster.node(id).grpc_address()).collect();
     let remoting: Vec<String> = (0..3).map(|id| cluster.node(id).remoting_address(0)).collect();
