@@ -196,6 +196,7 @@ mod tests {
             reachable: true,
             guarded: false,
             drained: false,
+            unfit: duolog_replication::UnfitReasons::new(),
             disk: DiskState::Writable,
             last_index: Some(50_000),
             flushed_index: Some(50_000),

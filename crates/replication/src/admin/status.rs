@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::Shared;
+use crate::model::fitness::UnfitReasons;
 use crate::raft::group::{MemberView, RaftGroup};
 use crate::transport::codec;
 use crate::util::disk_space::DiskState;
@@ -35,6 +36,8 @@ pub struct ReplicaStatus {
     pub guarded: bool,
     /// Whether the node is drained.
     pub drained: bool,
+    /// Why the node is unfit to lead. Also empty if it did not respond.
+    pub unfit: UnfitReasons,
     /// State of its disk.
     pub disk: DiskState,
     /// Its last log index, if it responded.
@@ -73,6 +76,7 @@ async fn replica_status(shared: &Shared, group: &RaftGroup, view: &MemberView) -
         reachable: status.is_some(),
         guarded: status.as_ref().is_some_and(|status| status.guarded),
         drained: status.as_ref().is_some_and(|status| status.drained),
+        unfit: status.as_ref().map(|status| codec::unfit_from_wire(&status.unfit)).unwrap_or_default(),
         disk: status.as_ref().map_or(DiskState::Writable, |status| codec::disk_from_wire(status.disk())),
         last_index: status.as_ref().and_then(|status| status.last).map(|id| id.index),
         flushed_index: status.as_ref().and_then(|status| status.flushed).map(|id| id.index),

@@ -27,6 +27,7 @@ use tokio::sync::watch;
 use crate::cluster::calls::CallRegistry;
 use crate::cluster::guard_release::PeerLogIds;
 use crate::model::drain::Drain;
+use crate::model::fitness::Fitness;
 use crate::model::identity::{Identity, IdentityError};
 use crate::model::power_loss_guard::PowerLossGuard;
 use crate::model::raft_times::RaftTimes;
@@ -153,6 +154,7 @@ pub(crate) struct Shared {
     pub(crate) drop_received_marks: bool,
     pub(crate) hooks: Hooks,
     pub(crate) drain: Drain,
+    pub(crate) fitness: Fitness,
     /// The rounds in which the leader balancer has checked every broker group.
     pub(crate) balancer_rounds: AtomicU32,
     pub(crate) groups: BTreeMap<BrokerGroupId, Arc<RaftGroup>>,
@@ -253,6 +255,7 @@ impl Shared {
             applied: applied.map(wire),
             boot: self.guard.boot(),
             drained: self.drain.avoids_leadership(),
+            unfit: codec::unfit_to_wire(self.fitness.reasons()),
             disk: codec::disk_to_wire(self.disk_space().state).into(),
             flushes_slowly: false,
             recovering: !group.has_caught_up(),

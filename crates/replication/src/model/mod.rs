@@ -1,6 +1,7 @@
 //! The types and the node-local state that the other folders share.
 
 pub(crate) mod drain;
+pub(crate) mod fitness;
 pub(crate) mod identity;
 pub(crate) mod injected_bugs;
 pub(crate) mod lagging_replicas;

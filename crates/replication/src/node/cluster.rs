@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use crate::admin::{self, GroupStatus};
 use crate::cluster::calls::Calls;
 use crate::cluster::{ClusterOptions, Shared, StartError, context, leader_balancer, stop_notice};
+use crate::model::fitness::Fitness;
 use crate::model::identity::Identity;
 use crate::model::power_loss_guard::PowerLossGuard;
 use crate::model::type_config::{CommandResponse, Member};
@@ -122,6 +123,12 @@ impl Cluster {
     #[must_use]
     pub fn tls_mismatches(&self) -> Vec<String> {
         self.shared.tls_mismatches.lock().values().cloned().collect()
+    }
+
+    /// Whether this node is fit to lead, and why not.
+    #[must_use]
+    pub fn fitness(&self) -> &Fitness {
+        &self.shared.fitness
     }
 
     /// Whether the node is drained.

@@ -18,6 +18,7 @@ use crate::cluster::{addresses, bootstrap, decommission, group_count, leader_bal
 use crate::maintenance::scrubber::Scrubber;
 use crate::maintenance::{cleaner, holes};
 use crate::model::drain::Drain;
+use crate::model::fitness::Fitness;
 use crate::model::identity::Identity;
 use crate::model::power_loss_guard::PowerLossGuard;
 use crate::node::service;
@@ -74,6 +75,7 @@ pub(crate) async fn start(
         .map_err(context("failed to open the power-loss guard"))?;
     let guard = Arc::new(guard);
     let drain = Drain::open(&options.data_dir).map_err(context("failed to read the drain marker"))?;
+    let fitness = Fitness::default();
     let tasks = Tasks::default();
     let watcher = disk_space::Watcher {
         disk: options.disk.clone(),
@@ -105,6 +107,7 @@ pub(crate) async fn start(
         call_registry: CallRegistry::default(),
         call_connections: Mutex::default(),
         drain,
+        fitness,
         balancer_rounds: 0.into(),
         groups,
         started: Instant::now(),

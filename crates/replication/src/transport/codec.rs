@@ -10,6 +10,7 @@ use openraft::EntryPayload;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse};
 use tonic::Status;
 
+use crate::model::fitness::{UnfitReason, UnfitReasons};
 use crate::model::type_config::{
     Member, Proposal, RaftEntry, RaftLogId, RaftMembership, RaftVote, TypeConfig, raft_log_id, term_of,
 };
@@ -57,6 +58,18 @@ pub(crate) fn flush_from_wire(flush: u32) -> FlushPolicy {
         0 => FlushPolicy::Now,
         ms => FlushPolicy::WithinMs(ms - 1),
     }
+}
+
+pub(crate) fn unfit_to_wire(reasons: UnfitReasons) -> Vec<proto::Unfit> {
+    reasons
+        .into_iter()
+        .map(|(reason, description)| proto::Unfit { reason: reason.name().to_owned(), description })
+        .collect()
+}
+
+pub(crate) fn unfit_from_wire(reasons: &[proto::Unfit]) -> UnfitReasons {
+    let parse = |name: &str| UnfitReason::ALL.into_iter().find(|reason| reason.name() == name);
+    reasons.iter().filter_map(|unfit| Some((parse(&unfit.reason)?, unfit.description.clone()))).collect()
 }
 
 pub(crate) fn disk_to_wire(state: DiskState) -> proto::DiskState {
