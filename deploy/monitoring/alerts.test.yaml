@@ -43,18 +43,18 @@ tests:
         exp_samples:
           - { labels: '{alertname="DuologNodeReadOnly", job="duolog", instance="a"}', value: 1 }
 
-  - name: DuologLogDamaged
+  - name: DuologLogCorrupt
     interval: 1m
     input_series:
-      - { series: 'duolog_broker_group_log_damaged{job="duolog", instance="a", broker_group="1"}', values: 1x60 }
-      - { series: 'duolog_broker_group_log_damaged{job="duolog", instance="b", broker_group="1"}', values: 0x60 }
+      - { series: 'duolog_broker_group_log_corrupt{job="duolog", instance="a", broker_group="1"}', values: 1x60 }
+      - { series: 'duolog_broker_group_log_corrupt{job="duolog", instance="b", broker_group="1"}', values: 0x60 }
     promql_expr_test:
       - expr: *firing
         eval_time: 4m
       - expr: *firing
         eval_time: 5m
         exp_samples:
-          - { labels: '{alertname="DuologLogDamaged", job="duolog", instance="a", broker_group="1"}', value: 1 }
+          - { labels: '{alertname="DuologLogCorrupt", job="duolog", instance="a", broker_group="1"}', value: 1 }
 
   - name: DuologNodeDown
     interval: 1m
@@ -137,7 +137,7 @@ tests:
   - name: DuologCorruptionFound
     interval: 1m
     input_series:
-      - { series: 'duolog_broker_group_damaged_entries_total{job="duolog", instance="a", broker_group="1"}', values: 0x9 1x50 }
+      - { series: 'duolog_broker_group_corrupt_entries_total{job="duolog", instance="a", broker_group="1"}', values: 0x9 1x50 }
     promql_expr_test:
       - expr: *firing
         eval_time: 9m

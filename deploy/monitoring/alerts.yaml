@@ -27,13 +27,13 @@ groups:
           summary: "{{ $labels.instance }} rejects records because its disk is nearly full."
           runbook_url: docs/operations/runbook.md#when-the-disk-fills-up
 
-      - alert: DuologLogDamaged
-        expr: duolog_broker_group_log_damaged == 1
+      - alert: DuologLogCorrupt
+        expr: duolog_broker_group_log_corrupt == 1
         for: 5m
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} has not repaired a missing or corrupt log file of broker group {{ $labels.broker_group }}."
-          runbook_url: docs/operations/runbook.md#when-a-log-is-damaged
+          runbook_url: docs/operations/runbook.md#when-a-log-is-corrupt
 
       - alert: DuologNodeDown
         expr: up{job="duolog"} == 0
@@ -84,11 +84,11 @@ groups:
           runbook_url: docs/operations/runbook.md#troubleshooting
 
       - alert: DuologCorruptionFound
-        expr: increase(duolog_broker_group_damaged_entries_total[1d]) > 0
+        expr: increase(duolog_broker_group_corrupt_entries_total[1d]) > 0
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} found corrupt log entries of broker group {{ $labels.broker_group }} within the last day."
-          runbook_url: docs/operations/runbook.md#when-a-log-is-damaged
+          runbook_url: docs/operations/runbook.md#when-a-log-is-corrupt
 
       - alert: DuologDiskFillingUp
         expr: |-

@@ -23,7 +23,7 @@ const STATE_HASH_LIMIT: Duration = Duration::from_secs(60);
 const HIGH_WATERMARK_METRIC: &str = "duolog_partition_high_watermark{";
 
 /// The counts of corrupt and of repaired log entries, labelled `broker_group`.
-const CORRUPT_METRIC: &str = "duolog_broker_group_damaged_entries_total";
+const CORRUPT_METRIC: &str = "duolog_broker_group_corrupt_entries_total";
 const REPAIRED_METRIC: &str = "duolog_broker_group_repaired_entries_total";
 
 /// The last known leader of each partition.

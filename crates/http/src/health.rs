@@ -83,7 +83,7 @@ impl Finding {
             Self::Behind { node, entries } => {
                 format!("{node} has not caught up: it is {entries} entries behind in {groups}")
             }
-            Self::Corrupt { node, corruption } => format!("the log of {groups} on {node} is damaged: {corruption}"),
+            Self::Corrupt { node, corruption } => format!("the log of {groups} on {node} is corrupt: {corruption}"),
         }
     }
 }
@@ -253,7 +253,7 @@ mod tests {
         check(&at(20_000), Degraded, &["node 2 (h2) has not caught up: it is 30000 entries behind"]);
         check(&[group(0, |group| group.replicas[1].guarded = true)], Degraded, &["node 1 (h1) is guarded"]);
         let corrupt = group(0, |group| group.replicas[1].log_corruption = Some("a file is missing".into()));
-        check(&[corrupt], Degraded, &["the log of broker group 0 on node 1 (h1) is damaged: a file is missing"]);
+        check(&[corrupt], Degraded, &["the log of broker group 0 on node 1 (h1) is corrupt: a file is missing"]);
         let learner = group(0, |group| (group.replicas[2].voter, group.replicas[2].reachable) = (false, false));
         check(&[learner], Healthy, &[]);
     }

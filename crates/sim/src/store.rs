@@ -101,7 +101,7 @@ impl StateStore for SimStore {
 
     fn open(&self, group: BrokerGroupId, dir: &Path) -> io::Result<SimTables> {
         if self.corrupted.lock().contains(dir) {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, format!("{} is damaged", dir.display())));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, format!("{} is corrupt", dir.display())));
         }
         let checkpoint = dir.join(CHECKPOINT);
         let known = self.durable.lock().get(dir).cloned();

@@ -46,7 +46,7 @@ pub(crate) struct Store {
 }
 
 /// Marker file with the cause of a detected corruption. Marked tables are not opened again.
-const CORRUPT: &str = "DAMAGED";
+const CORRUPT: &str = "CORRUPT";
 /// File with one line per read error after which the tables were verified as intact.
 const DOUBTED: &str = "DOUBTED";
 /// Bytes of a `WriteBatch` before its first row.

@@ -40,7 +40,7 @@ const OF_GROUPS: &[OfGroup] = &[
     OfGroup("broker_group_term", Gauge, "The newest known Raft term.", |replica| replica.leadership().term.0),
     OfGroup("broker_group_elections_won", Counter, "Times this node became the leader.", Replica::elections_won),
     OfGroup(
-        "broker_group_log_damaged",
+        "broker_group_log_corrupt",
         Gauge,
         "1 while a missing or corrupt part of the log is not repaired.",
         |replica| u64::from(replica.group().log_corruption().is_some()),
@@ -51,7 +51,7 @@ const OF_GROUPS: &[OfGroup] = &[
     OfGroup("broker_group_scrubbed_bytes", Counter, "Bytes that the scrubber has verified.", |replica| {
         replica.group().scrub_counts().verified_bytes()
     }),
-    OfGroup("broker_group_damaged_entries", Counter, "Log entries found corrupt.", |replica| {
+    OfGroup("broker_group_corrupt_entries", Counter, "Log entries found corrupt.", |replica| {
         replica.group().scrub_counts().corrupt()
     }),
     OfGroup("broker_group_repaired_entries", Counter, "Corrupt log entries repaired.", |replica| {

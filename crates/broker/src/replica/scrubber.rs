@@ -51,7 +51,7 @@ async fn pass(replica: &Replica, options: ScrubOptions) -> Result<(), StateError
 pub(crate) async fn watch(replica: Arc<Replica>) {
     loop {
         sleep(POLL_INTERVAL).await;
-        if let Some(corruption) = replica.tables().damage() {
+        if let Some(corruption) = replica.tables().corruption() {
             let broker_group = replica.id();
             return replica.fail(format!(
                 "the state of broker group {broker_group} is corrupt: {corruption}. Restart the node to copy the state from another node"

@@ -54,7 +54,7 @@ pub trait StateReader: TableReader {
     fn state_hash(&self) -> Result<(Option<Applied>, u64), StateError>;
 
     /// Corruption detected since the tables were opened.
-    fn damage(&self) -> Option<String> {
+    fn corruption(&self) -> Option<String> {
         None
     }
 
@@ -221,7 +221,7 @@ impl StateReader for RocksReader {
         self.snapshot().state_hash()
     }
 
-    fn damage(&self) -> Option<String> {
+    fn corruption(&self) -> Option<String> {
         Self::corruption(self).map(str::to_owned)
     }
 

@@ -81,7 +81,7 @@ struct LogFile {
     last_index: Option<u64>,
     bytes: u64,
     /// The corruption found in flushed bytes.
-    damage: Option<String>,
+    corruption: Option<String>,
     /// Bytes that a crash left after the last complete record. The next start truncates them.
     torn_bytes: Option<u64>,
 }
@@ -120,7 +120,7 @@ fn verify(dir: &Path) -> anyhow::Result<DataReport> {
         groups.push(verify_group(id, &dir).with_context(|| format!("broker group {id}"))?);
     }
     let is_intact = |group: &GroupReport| {
-        group.state.is_ok() && group.missing.is_empty() && group.files.iter().all(|file| file.damage.is_none())
+        group.state.is_ok() && group.missing.is_empty() && group.files.iter().all(|file| file.corruption.is_none())
     };
     Ok(DataReport {
         is_whole: groups.iter().all(is_intact),
@@ -143,7 +143,7 @@ fn verify_group(broker_group: u32, dir: &Path) -> Result<GroupReport, LogError> 
     };
     let missing = match find_holes(&RealDisk, &log_dir, LogIndex(end)) {
         Ok(holes) => holes.into_iter().filter(is_needed).map(|hole| hole.to_string()).collect(),
-        Err(LogError::Corrupt { .. }) if files.iter().any(|file| file.damage.is_some()) => Vec::new(),
+        Err(LogError::Corrupt { .. }) if files.iter().any(|file| file.corruption.is_some()) => Vec::new(),
         // Without a finding in any file, `Corrupt` means a segment that was truncated between two records.
         Err(
             error @ (LogError::Corrupt { .. } | LogError::SegmentMissing(_) | LogError::NewestSegmentMissing { .. }),
@@ -156,7 +156,7 @@ fn verify_group(broker_group: u32, dir: &Path) -> Result<GroupReport, LogError> 
 }
 
 fn log_file(report: FileReport) -> LogFile {
-    let (damage, torn_bytes) = match report.finding {
+    let (corruption, torn_bytes) = match report.finding {
         Some(Finding::Corruption(error)) => (Some(error.to_string()), None),
         Some(Finding::TornTail { bytes }) => (None, Some(bytes)),
         None => (None, None),
@@ -166,7 +166,7 @@ fn log_file(report: FileReport) -> LogFile {
         entries: report.entries,
         last_index: report.last.map(|index| index.0),
         bytes: report.bytes,
-        damage,
+        corruption,
         torn_bytes,
     }
 }
@@ -186,7 +186,7 @@ fn show(out: &mut Out, report: &DataReport) -> anyhow::Result<()> {
     out.line(&format!("node {} of cluster {}", report.node_id, report.cluster))?;
     let mut table = Table::new(&["GROUP", "FILES", ">ENTRIES", ">LAST", ">BYTES", ">APPLIED", "STATE HASH", "VERDICT"]);
     for group in &report.groups {
-        let corrupt = group.files.iter().filter(|file| file.damage.is_some()).count();
+        let corrupt = group.files.iter().filter(|file| file.corruption.is_some()).count();
         let (applied, hash) = match &group.state {
             Ok(state) => (or_dash(state.applied_index), state.hash.clone()),
             Err(_) => ("-".to_owned(), "-".to_owned()),
@@ -212,7 +212,7 @@ fn show(out: &mut Out, report: &DataReport) -> anyhow::Result<()> {
     for group in &report.groups {
         let id = group.broker_group;
         for file in &group.files {
-            if let Some(corruption) = &file.damage {
+            if let Some(corruption) = &file.corruption {
                 out.line(&format!("broker group {id}: {corruption}"))?;
             }
             if let Some(bytes) = file.torn_bytes {

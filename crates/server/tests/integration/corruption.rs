@@ -36,7 +36,7 @@ fn corrupt_batch_is_reported_and_neither_served_nor_truncated() {
         assert!(text.contains(&format!("{file} is corrupt at byte")), "{text}");
         assert_eq!(fs::read(&corrupt).expect("a segment"), before, "nothing is truncated");
         wait_for("the corruption is reported", LIMIT, || {
-            cluster.node(0).metric("duolog_broker_group_log_damaged{") == 1
+            cluster.node(0).metric("duolog_broker_group_log_corrupt{") == 1
         });
 
         assert!(cluster.node_mut(0).terminate().success());
@@ -70,7 +70,7 @@ fn corrupt_batch_is_repaired_from_peer() {
         metrics.contains("duolog_broker_group_repaired_entries_total{broker_group=\"0\"} 1")
             && cluster.node(leader).output().contains("repaired a corrupt log entry")
     });
-    assert_eq!(cluster.node(leader).metric("duolog_broker_group_log_damaged{"), 0);
+    assert_eq!(cluster.node(leader).metric("duolog_broker_group_log_corrupt{"), 0);
 }
 
 #[test]

@@ -302,7 +302,7 @@ fn intact_tables_reopen_after_transient_read_error() {
     drop(machine);
     let mark = |offset: u32| {
         let reason = format!("IO error: While pread offset {offset} len 100: /d/000012.sst: Input/output error");
-        fs::write(directory.path().join("DAMAGED"), reason).unwrap();
+        fs::write(directory.path().join("CORRUPT"), reason).unwrap();
     };
     for offset in [4_096, 8_192] {
         mark(offset);
