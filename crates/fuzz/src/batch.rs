@@ -113,7 +113,7 @@ fn produced(bytes: Bytes) {
 fn entry(bytes: Bytes) {
     let Ok(view) = EntryView::parse(bytes.clone()) else { return };
     assert_eq!((view.body(), view.slots().len()), (&bytes, view.slot_count() as usize));
-    let mut start = 32 + 64 * view.slot_count();
+    let mut start = 40 + 64 * view.slot_count();
     for slot in view.slots() {
         assert_eq!(slot.range_start(), start);
         assert!(slot.holds_batch() || slot.takes_offsets() || slot.record_count == 0);

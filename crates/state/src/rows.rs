@@ -211,8 +211,8 @@ pub struct BatchRow {
     pub position_bytes: u64,
     /// Its greatest timestamp; −1 when it has none.
     pub max_timestamp: TimestampMs,
-    /// Its arrival time at the leader, if it has no timestamp. Retention uses it.
-    pub arrival: Option<TimestampMs>,
+    /// When it got its offsets, by the leader's clock. For a deferred message, that is when it became visible.
+    pub arrival: TimestampMs,
     /// The greatest timestamp of the partition up to and including it.
     pub running_max_timestamp: TimestampMs,
     /// The topic's durability when it was sequenced.
@@ -240,10 +240,10 @@ impl BatchRow {
         self.origin.is_some() && !self.is_reference()
     }
 
-    /// The time from which its age is measured.
+    /// Its greatest timestamp, or its arrival time if it has none.
     #[must_use]
     pub fn time(&self) -> TimestampMs {
-        self.arrival.unwrap_or(self.max_timestamp)
+        if self.max_timestamp < TimestampMs(0) { self.arrival } else { self.max_timestamp }
     }
 
     /// Whether the row is a reference.
@@ -376,7 +376,7 @@ versioned!(
     NameRow = 1,
     TopicRow = 1,
     PartitionRow = 2,
-    BatchRow = 5,
+    BatchRow = 6,
     TimeRow = 1,
     EpochRow = 1,
     ProducerRow = 2,

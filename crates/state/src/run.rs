@@ -344,7 +344,7 @@ mod tests {
         let without = |partition, kind| Slot { kind, ..slot(partition, NO_OFFSET.0, 1) };
         let deferred = SlotKind::Deferred(Deferred { reason: DeferredReason::Half, time: TimestampMs(5) });
         let close = SlotKind::Close(Close { address, closing: Closing::Recalled, keep_until: TimestampMs(6) });
-        let payload = SlotKind::Reference(Payload { address, term: Term(1), start: 112, size_bytes: 70 });
+        let payload = SlotKind::Reference(Payload { address, term: Term(1), start: 120, size_bytes: 70 });
         let reference = |offset| Slot { kind: payload, ..slot(0, offset, 1) };
         let slots = vec![
             slot(0, 0, 2),

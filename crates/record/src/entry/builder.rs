@@ -71,7 +71,7 @@ impl EntryBuilder {
         Self { header, parts: Vec::with_capacity(slots), size_bytes: ENTRY_HEADER_BYTES, arrival: TimestampMs(-1) }
     }
 
-    /// Records a batch's arrival time, by the leader's clock. Slots of batches without a timestamp get the latest one.
+    /// Records a batch's arrival time, by the leader's clock. The entry stores the latest one.
     pub fn note_arrival(&mut self, time: TimestampMs) {
         self.arrival = self.arrival.max(time);
     }
@@ -129,6 +129,7 @@ impl EntryBuilder {
     /// As [`EntryBuilder::push`]; when there is no offset.
     pub fn push_reference(&mut self, meta: BatchMeta, payload: Payload, visible_at: TimestampMs) {
         assert!(meta.base_offset >= Offset(0), "a reference has an offset: {payload:?}");
+        self.note_arrival(visible_at);
         self.add(meta, Part::Reference(payload, visible_at));
     }
 
@@ -146,6 +147,7 @@ impl EntryBuilder {
     /// # Panics
     /// As [`EntryBuilder::push`].
     pub fn push_marker(&mut self, meta: BatchMeta, marker: Marker, producer: ProducerIdentity, now: TimestampMs) {
+        self.note_arrival(now);
         self.add(meta, Part::Marker(marker, marker.control_batch(producer, now)));
     }
 
@@ -185,6 +187,7 @@ impl EntryBuilder {
         out.put_u64(self.header.run_term.0);
         out.put_u64(self.header.run);
         out.put_u64(self.header.number);
+        out.put_i64(self.arrival.0);
         let mut start = ENTRY_HEADER_BYTES + SLOT_BYTES * self.parts.len();
         for (meta, part) in &self.parts {
             let end = start + part.size_bytes();

@@ -3,16 +3,16 @@
 //! ```text
 //! big endian; the CRC is the log record's, outside of this body
 //!
-//! entry header, 32 bytes                          slot, 64 bytes
-//!  0  version u8 = 3                               0 topic id [16]
+//! entry header, 40 bytes                          slot, 64 bytes
+//!  0  version u8 = 4                               0 topic id [16]
 //!  1  reserved [3] = 0                            16 partition u32
 //!  4  slot count u32                              20 base offset i64; −1: none
 //!  8  run term u64                                28 record count u32
 //! 16  run u64                                     32 start u32 ┐ byte range in this body, end exclusive
 //! 24  number in the run u64                       36 end u32   ┘
-//!                                                 40 max timestamp i64
-//! 32            slots: 64 × slot count            48 mode u8 (durability), flags u8
-//! 32 + 64 n     the byte ranges, without a gap    50 producer id i64, producer epoch i16, base sequence i32
+//! 32  arrival time i64                            40 max timestamp i64
+//! 40            slots: 64 × slot count            48 mode u8 (durability), flags u8
+//! 40 + 64 n     the byte ranges, without a gap    50 producer id i64, producer epoch i16, base sequence i32
 //!
 //! bits 0 to 2 of the flags give the content of the byte range ([`SlotKind`])
 //!  0 batch       a record batch                                                       base offset, count ≥ 1
@@ -46,13 +46,13 @@ pub use slot::{Slot, SlotKind};
 pub use view::EntryView;
 
 /// Bytes of the entry header.
-pub const ENTRY_HEADER_BYTES: usize = 32;
+pub const ENTRY_HEADER_BYTES: usize = 40;
 /// Bytes of one slot of the table.
 pub const SLOT_BYTES: usize = 64;
 /// The base offset of a deferred message, in its slot and in its batch header.
 pub const NO_OFFSET: Offset = Offset(-1);
 
-const VERSION: u8 = 3;
+const VERSION: u8 = 4;
 
 /// The entry's sequencer run and its position in that run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

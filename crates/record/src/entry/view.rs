@@ -1,7 +1,7 @@
 //! The parser of entry bodies.
 
 use bytes::Bytes;
-use duolog_types::Term;
+use duolog_types::{Term, TimestampMs};
 
 use super::slot::Slot;
 use super::{ENTRY_HEADER_BYTES, EntryError, EntryHeader, SLOT_BYTES, VERSION, field};
@@ -86,6 +86,12 @@ impl EntryView {
     #[must_use]
     pub fn header(&self) -> EntryHeader {
         self.header
+    }
+
+    /// The arrival time of all its slots, by the leader's clock; −1 if it has only closes.
+    #[must_use]
+    pub fn arrival(&self) -> TimestampMs {
+        TimestampMs(i64::from_be_bytes(field(&self.body, 32)))
     }
 
     /// The whole body.

@@ -17,7 +17,7 @@ use proptest::prelude::*;
 const HEADER: EntryHeader = EntryHeader { run_term: Term(9), run: 2, number: 77 };
 const ADDRESS: Address = Address { index: LogIndex(0x0102), slot: 0x0304 };
 const DEFERRED: Deferred = Deferred { reason: DeferredReason::Delayed, time: TimestampMs(5_000) };
-const PAYLOAD: Payload = Payload { address: ADDRESS, term: Term(7), start: 112, size_bytes: 90 };
+const PAYLOAD: Payload = Payload { address: ADDRESS, term: Term(7), start: 120, size_bytes: 90 };
 const CLOSE: Close = Close { address: ADDRESS, closing: Closing::GivenUp, keep_until: TimestampMs(6_000) };
 
 fn meta(base_offset: Offset) -> BatchMeta {
@@ -57,6 +57,7 @@ fn every_kind_round_trips() {
     assert_eq!(offsets, [(100, 2), (-1, 1), (102, 1), (-1, 0)]);
     assert_eq!(slots.iter().map(Slot::takes_offsets).collect::<Vec<_>>(), [true, false, true, false]);
     assert_eq!(slots.iter().map(|slot| slot.max_timestamp.0).collect::<Vec<_>>(), [6, 8, 5_001, -1]);
+    assert_eq!(view.arrival(), TimestampMs(5_001), "a deferred message arrives when it becomes visible");
     assert!(slots.iter().all(|slot| slot.flags == 0x40 && slot.durability == Durability::ALL[2]));
     let deferred = view.batch(&slots[1]);
     deferred.check_crc().unwrap();
@@ -70,12 +71,12 @@ fn every_kind_round_trips() {
 fn layout_matches_documentation() {
     let body = entry();
     let slots = slots(body.clone());
-    assert_eq!(body[..4], [3, 0, 0, 0], "the version");
+    assert_eq!(body[..4], [4, 0, 0, 0], "the version");
     let flags: Vec<_> = (0..4).map(|slot| body[ENTRY_HEADER_BYTES + slot * SLOT_BYTES + 49]).collect();
     assert_eq!(flags, [0x40, 0x41, 0x42, 0x43]);
     let at = |slot: &Slot| &body[slot.range_start() as usize..slot.end as usize];
     assert_eq!(at(&slots[1])[..16], [0, 0, 0, 0, 0, 0, 0x13, 0x88, 1, 0, 0, 0, 0, 0, 0, 0]);
-    let payload = [0, 0, 0, 0, 0, 0, 1, 2, 0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 3, 4, 0, 0, 0, 112, 0, 0, 0, 90, 0, 0, 0, 0];
+    let payload = [0, 0, 0, 0, 0, 0, 1, 2, 0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 3, 4, 0, 0, 0, 120, 0, 0, 0, 90, 0, 0, 0, 0];
     assert_eq!(at(&slots[2]), payload);
     assert_eq!(at(&slots[3]), [0, 0, 0, 0, 0, 0, 1, 2, 0, 0, 3, 4, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0x17, 0x70]);
 }
@@ -91,6 +92,7 @@ fn marker_is_a_control_batch_after_its_transaction_number() {
     let mut builder = EntryBuilder::new(HEADER);
     builder.push_marker(meta(Offset(100)), marker, producer, TimestampMs(5));
     let view = EntryView::parse(builder.finish()).unwrap();
+    assert_eq!(view.arrival(), TimestampMs(5));
     let slot = view.slot(0).unwrap();
     assert_eq!((slot.kind, slot.producer_id, slot.end_offset()), (SlotKind::Marker(marker), producer.id, Offset(101)));
     assert_eq!(

@@ -25,6 +25,8 @@ fn meta(partition: u32, base_offset: i64) -> BatchMeta {
 
 fn entry() -> Bytes {
     let mut builder = EntryBuilder::new(HEADER);
+    builder.note_arrival(TimestampMs(70));
+    builder.note_arrival(TimestampMs(69));
     builder.push(meta(1, 100), &stamped(Compression::None, &[5, 6]));
     builder.push(meta(2, 0), &stamped(Compression::Zstd, &[7]));
     builder.finish()
@@ -73,14 +75,15 @@ fn layout_matches_documentation() {
     let body = entry();
     let (header, table) = body.split_at(ENTRY_HEADER_BYTES);
     assert_eq!(
-        header,
-        [3, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 9, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 77]
+        header[..32],
+        [4, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 9, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 77]
     );
+    assert_eq!(header[32..], 70i64.to_be_bytes());
     assert_eq!(table[..16], [1; 16]);
     assert_eq!(table[16..20], 1u32.to_be_bytes());
     assert_eq!(table[20..28], 100i64.to_be_bytes());
     assert_eq!(table[28..32], 2u32.to_be_bytes());
-    assert_eq!(table[32..36], 160u32.to_be_bytes());
+    assert_eq!(table[32..36], 168u32.to_be_bytes());
     assert_eq!(table[40..48], 6i64.to_be_bytes());
     assert_eq!(table[48..50], [Durability::ALL[1].to_bits(), 0x88]);
     assert_eq!(table[50..64], [0xff; 14]);
@@ -104,7 +107,7 @@ fn slot_table_is_validated_against_batches() {
         let error = EntryView::parse(bad.into()).expect_err(what).to_string();
         assert!(error.contains(what), "byte {at}: {error}");
     };
-    check(0, "unknown entry version 67: expected 3");
+    check(0, "unknown entry version 68: expected 4");
     check(1, "reserved bytes");
     check(4, "truncated");
     let slot = ENTRY_HEADER_BYTES;

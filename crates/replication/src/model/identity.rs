@@ -14,7 +14,7 @@ use tonic::{Request, Status};
 use crate::util::files;
 
 /// Version of the layout of data directories and backups.
-pub const FORMAT_VERSION: u32 = 7;
+pub const FORMAT_VERSION: u32 = 8;
 
 /// Contents of `node.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

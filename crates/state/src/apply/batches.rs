@@ -65,7 +65,7 @@ fn apply_slot(
     slot: &Slot,
     number: u32,
 ) -> Result<(), StateError> {
-    let own = Address { index, slot: number };
+    let (own, arrival) = (Address { index, slot: number }, view.arrival());
     match slot.kind {
         SlotKind::Batch | SlotKind::Marker(_) => {
             let flags = slot.flags & !BatchRow::REFERENCE;
@@ -79,6 +79,7 @@ fn apply_slot(
                 flags,
                 filter,
                 has_timestamp,
+                arrival,
             };
             index_records(context, own, term, slot, &location)
         }
@@ -92,7 +93,7 @@ fn apply_slot(
             let Payload { address, start, size_bytes, .. } = payload;
             let before = reader::deferred(&context.tables, slot.partition, address)?;
             let filter = before.map_or(BatchFilter::ANY, |row| row.filter);
-            let location = Location { address, start, size_bytes, flags, filter, has_timestamp: true };
+            let location = Location { address, start, size_bytes, flags, filter, has_timestamp: true, arrival };
             index_records(context, own, term, slot, &location)?;
             deferred::make_visible(context, slot, payload, before);
             Ok(())
@@ -101,7 +102,7 @@ fn apply_slot(
     }
 }
 
-/// The location of the bytes of a consume queue row.
+/// The location of the bytes of a consume queue row, and its other fields that the slot lacks.
 struct Location {
     address: Address,
     start: u32,
@@ -110,6 +111,7 @@ struct Location {
     filter: BatchFilter,
     /// Without a timestamp, the slot holds the arrival time instead.
     has_timestamp: bool,
+    arrival: TimestampMs,
 }
 
 /// Adds the slot's records to the consume queue.
@@ -168,7 +170,7 @@ fn batch_row(tail: Tail, index: LogIndex, term: Term, slot: &Slot, location: &Lo
         size_bytes: location.size_bytes,
         position_bytes: tail.position_bytes,
         max_timestamp,
-        arrival: (!location.has_timestamp).then_some(slot.max_timestamp),
+        arrival: location.arrival,
         running_max_timestamp: tail.max_timestamp.max(max_timestamp),
         durability: slot.durability,
         flags: location.flags,

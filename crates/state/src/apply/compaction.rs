@@ -1,7 +1,7 @@
 //! Applies the decisions of compaction to the consume queue.
 //!
 //! Invariants: a partition's last row is never deleted, because it holds the log end offset. A replaced row keeps its
-//! offsets, leader epoch and position. Every row that points into a `Rewrite` entry has a [`RewrittenRow`].
+//! offsets, leader epoch, position and arrival time. Every row that points into a `Rewrite` entry has a [`RewrittenRow`].
 
 use duolog_record::RecordBatch;
 use duolog_record::entry::Address;
@@ -114,7 +114,6 @@ fn rewritten(old: &BatchRow, new: &RecordBatch, address: Address, start: u32) ->
         start,
         size_bytes: new.size_bytes() as u32,
         max_timestamp,
-        arrival: (max_timestamp < TimestampMs(0)).then(|| old.time()),
         flags: old.flags & !BatchRow::REFERENCE,
         ..*old
     }

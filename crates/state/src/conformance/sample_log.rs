@@ -209,6 +209,7 @@ impl SampleLog {
     /// An accepted entry. Slots for unknown partitions are skipped.
     fn batches(&mut self) -> (EntryKind, Bytes) {
         let mut builder = EntryBuilder::new(self.header());
+        builder.note_arrival(TimestampMs((self.next_index * 10).cast_signed()));
         let mut stored = Vec::new();
         self.next_number += 1;
         for _ in 0..=self.below(4) {
