@@ -6,8 +6,9 @@
 //! Invariants:
 //! - A tombstone is removed only after an earlier, completed pass has removed the older records of its key.
 //! - A marker is removed only after all batches of its transaction.
-//! - The last batch of a pass stays, so consumers reach the last stable offset and the log end. It keeps its last record unless it is
-//!   aborted, because a consumer commits the offset after its last record.
+//! - The last batch of a pass stays, so consumers reach the last stable offset and the log end.
+//! - The last committed record of a pass stays, also if markers follow it. Consumers commit the offset after it, and some
+//!   read until they get it.
 
 mod key_map;
 mod plan;
@@ -138,10 +139,11 @@ impl<S: BuildHasher> Compaction<S> {
         }
         // `filter` handles a batch that cannot be decompressed.
         let _ = batch.retain(DECOMPRESSED_BYTES_MAX, |KeyedRecord { offset, key, .. }| {
-            if let Some(key) = key.filter(|_| (self.plan.progress.clean_end..self.pass.end).contains(&offset))
-                && !self.keys.insert(key, offset)
-            {
-                self.pass.end = offset;
+            if (self.plan.progress.clean_end..self.pass.end).contains(&offset) {
+                match key.is_none_or(|key| self.keys.insert(key, offset)) {
+                    true => self.plan.progress.records_end = offset.plus(1),
+                    false => self.pass.end = offset,
+                }
             }
             true
         });
@@ -187,7 +189,7 @@ impl<S: BuildHasher> Compaction<S> {
                 Some(_) => !is_tombstone || self.keeps_deletion(offset) || self.pass.keeps_tombstones,
                 None => false,
             };
-            is_needed || offset.plus(1) == self.pass.end
+            is_needed || offset.plus(1) == self.plan.progress.records_end
         };
         batch.retain(DECOMPRESSED_BYTES_MAX, keep).ok()
     }

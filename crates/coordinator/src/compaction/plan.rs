@@ -1,14 +1,14 @@
 //! When a partition is compacted, and how far.
 //!
 //! ```text
-//!  log start ──── clean ────▶│◀──── dirty ────▶│◀─ younger than min.compaction.lag.ms, or not stable ─▶│ log end
+//!  log start ──── clean ────▶│◀──── dirty ────▶│◀─ active, within min.compaction.lag.ms, or not stable ─▶│ log end
 //!                        clean_end            end
 //! ```
 //!
-//! Partitions have no segments of their own. Everything from `clean_end` on stands for Kafka's active segment, and it
-//! rolls when it takes `segment.bytes` or its first batch is `segment.ms` old.
+//! Partitions have no segments of their own, so Kafka's active segment is derived from arrival times and positions
+//! (ADR 0050).
 
-use duolog_state::rows::{CompactionRow, Horizon};
+use duolog_state::rows::{BatchRow, CompactionRow, Horizon};
 use duolog_state::{StateError, TableReader, reader};
 use duolog_types::{CompactionConfig, Offset, TimestampMs, TopicPartition};
 
@@ -63,26 +63,32 @@ fn dirty_end(
 ) -> Result<Option<Offset>, StateError> {
     let batch_at = |offset| Ok::<_, StateError>(reader::scan_batches(tables, partition, offset, 1)?.pop());
     let (Some(first), Some(tail)) = (batch_at(clean_end)?, reader::tail(tables, partition)?) else { return Ok(None) };
-    let age_ms = now.0.saturating_sub(first.row.time().0);
-    let is_overdue = age_ms >= config.lag_ms_max;
-    let unclean_bytes = tail.position_bytes - first.row.position_bytes;
-    if !is_overdue && age_ms < config.segment_ms && unclean_bytes < config.segment_bytes {
+    let roll_ms = config.segment_ms.min(config.lag_ms_max);
+    // Whether a segment that begins with this batch has rolled at that time and position.
+    let has_rolled = |start: &BatchRow, time: TimestampMs, position_bytes: u64| {
+        time.0.saturating_sub(start.arrival.0) >= roll_ms
+            || position_bytes.saturating_sub(start.position_bytes) >= config.segment_bytes
+    };
+    if !has_rolled(&first.row, now, tail.position_bytes) {
         return Ok(None);
     }
-    let end = match config.lag_ms_min {
-        0 => limit,
-        lag_ms => {
-            let old_end = reader::expired_end(tables, partition, TimestampMs(now.0.saturating_sub(lag_ms - 1)))?;
-            old_end.unwrap_or(clean_end).min(limit)
-        }
-    };
+    // A batch is not active if it is in that first segment, or if its segment has rolled wherever it began.
+    let mut end = reader::partition_point(tables, partition, clean_end..limit, |row| {
+        !has_rolled(&first.row, row.arrival, row.position_bytes) || has_rolled(row, now, tail.position_bytes)
+    })?;
+    if config.lag_ms_min > 0 {
+        let young_from = TimestampMs(now.0.saturating_sub(config.lag_ms_min - 1));
+        end = end.min(reader::older_end(tables, partition, young_from)?.unwrap_or(clean_end));
+    }
     if end <= clean_end {
         return Ok(None);
     }
     let end_bytes = batch_at(end)?.map_or(tail.position_bytes, |batch| batch.row.position_bytes);
     let dirty_bytes = end_bytes.saturating_sub(first.row.position_bytes);
+    let unclean_bytes = tail.position_bytes - first.row.position_bytes;
     let clean_bytes = reader::partition_size_bytes(tables, partition)?.unwrap_or(0).saturating_sub(unclean_bytes);
     let is_dirty = dirty_bytes as f64 > config.dirty_ratio_min * (clean_bytes + dirty_bytes) as f64;
+    let is_overdue = now.0.saturating_sub(first.row.arrival.0) >= config.lag_ms_max;
     Ok((is_overdue || is_dirty).then_some(end))
 }
 

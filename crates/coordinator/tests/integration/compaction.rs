@@ -31,13 +31,16 @@ struct Log {
     bodies: Vec<Bytes>,
     next_number: u64,
     now: i64,
+    /// How far the timestamps of new records are behind their arrival.
+    late_ms: i64,
     key_map_bytes: usize,
 }
 
 impl Log {
     fn new(configs: &[(&str, &str)]) -> Self {
         let machine = Machine::open(MemoryTables::new()).unwrap();
-        let mut log = Self { machine, bodies: Vec::new(), next_number: 0, now: 1_000, key_map_bytes: 32 << 20 };
+        let mut log =
+            Self { machine, bodies: Vec::new(), next_number: 0, now: 1_000, late_ms: 0, key_map_bytes: 32 << 20 };
         log.apply(EntryKind::RunBarrier, RunBarrier { term: Term(1), run: 0 }.encode());
         let config = TopicConfig::new(configs.iter().copied().chain([("cleanup.policy", "compact")])).unwrap();
         let partitions = vec![TP.partition];
@@ -59,6 +62,7 @@ impl Log {
     fn append(&mut self, flags: u8, push: impl FnOnce(&mut EntryBuilder, BatchMeta)) {
         let mut builder = EntryBuilder::new(EntryHeader { run_term: Term(1), run: 0, number: self.next_number });
         let (base_offset, durability) = (self.end(), Durability::SYNC_SYNC);
+        builder.note_arrival(TimestampMs(self.now));
         push(&mut builder, BatchMeta { partition: TP, base_offset, durability, flags, log_append_time: None });
         self.next_number += 1;
         self.apply(EntryKind::Batches, builder.finish());
@@ -73,7 +77,11 @@ impl Log {
         for (key, value) in pairs {
             let value = value.map(u32::to_be_bytes);
             batch
-                .push(TimestampMs(self.now), Some(&key.to_be_bytes()), value.as_ref().map(|value| &value[..]))
+                .push(
+                    TimestampMs(self.now - self.late_ms),
+                    Some(&key.to_be_bytes()),
+                    value.as_ref().map(|value| &value[..]),
+                )
                 .unwrap();
         }
         let flags = if producer.is_some() { Slot::TRANSACTIONAL } else { 0 };
@@ -184,7 +192,51 @@ fn new_records_are_compacted_once_they_fill_a_segment() {
     log.write(None, &[(1, Some(1)); 40_000]);
     assert_eq!(log.compact_after(0), 0);
     log.write(None, &[(1, Some(1)); 40_000]);
-    assert_eq!((log.compact_after(0), log.offsets()), (1, vec![79_999]));
+    // These begin the next segment.
+    log.write(None, &[(1, Some(2)); 2]);
+    assert_eq!((log.compact_after(0), log.offsets()), (1, vec![79_999, 80_000, 80_001]));
+}
+
+#[test]
+fn a_backfill_ages_from_its_arrival() {
+    let cases: [&[(&str, &str)]; 3] = [
+        &[("segment.ms", "100")],
+        &[("max.compaction.lag.ms", "100")],
+        &[("segment.ms", "1"), ("min.compaction.lag.ms", "100")],
+    ];
+    for configs in cases {
+        let mut log = Log { late_ms: 900, ..Log::new(configs) };
+        log.write(None, &[(1, Some(1)), (1, Some(2))]);
+        assert_eq!(log.compact_after(99), 0, "{configs:?}");
+        assert_eq!((log.compact_after(1), log.offsets()), (1, vec![1]), "{configs:?}");
+        let row = reader::last_batch(log.machine.tables(), TP).unwrap().unwrap().row;
+        assert_eq!((row.is_rewritten(), row.arrival), (true, TimestampMs(1_000)));
+    }
+}
+
+#[test]
+fn records_that_arrive_after_a_roll_wait_for_the_next_one() {
+    let mut log = Log::new(&[("segment.ms", "100"), ("min.cleanable.dirty.ratio", "0")]);
+    for wait_ms in [0, 500, 500, 60] {
+        log.now += wait_ms;
+        log.write(None, &[(1, Some(1))]);
+    }
+    assert_eq!((log.compact_after(0), log.offsets()), (1, vec![1, 2, 3]));
+    assert_eq!(log.compact_after(39), 0);
+    assert_eq!((log.compact_after(1), log.offsets()), (1, vec![3]));
+}
+
+#[test]
+fn the_last_committed_record_stays_before_markers_and_aborted_records() {
+    let mut log = Log::new(EAGER);
+    log.write(Some(7), &[(1, Some(1)), (2, Some(2)), (2, None)]);
+    log.end_transaction(7, Commit);
+    assert_eq!((log.compact_after(1), log.compact_after(100), log.offsets()), (1, 1, vec![0, 2]));
+    log.write(Some(7), &[(3, Some(3))]);
+    log.end_transaction(7, Abort);
+    assert_eq!((log.compact_after(1), log.offsets()), (1, vec![0, 2]));
+    log.write(None, &[(3, Some(3))]);
+    assert_eq!((log.compact_after(1), log.offsets()), (1, vec![0, 6]));
 }
 
 #[test]
@@ -303,6 +355,7 @@ proptest! {
             let (kept, all) = (log.committed(), whole.committed());
             prop_assert_eq!(table(&kept), table(&all));
             prop_assert!(kept.iter().all(|record| all.contains(record)));
+            prop_assert_eq!(kept.last(), all.last());
             prop_assert_eq!(log.end(), whole.end());
             let bytes = log.batches().iter().map(|batch| batch.size_bytes() as u64).sum();
             prop_assert_eq!(reader::partition_size_bytes(log.machine.tables(), TP), Ok(Some(bytes)));
@@ -310,7 +363,7 @@ proptest! {
         log.compact_after(100);
         log.compact_after(100);
         let mut kept = log.committed();
-        kept.retain(|(offset, (_, value))| value.is_some() || offset + 1 < log.end().0);
+        kept.pop_if(|(_, (_, value))| value.is_none());
         prop_assert_eq!(kept.len(), table(&whole.committed()).len());
     }
 }

@@ -1,7 +1,8 @@
 //! A compacted topic, whose one client alternates between writing and reading it from the start.
 //!
-//! Checks: every key has its last committed value, no deleted key returns, no aborted record appears, and no offset
-//! changes or goes back. At the end the idle partition must shrink to one record per key, so every seed compacts.
+//! Checks: every key has its last committed value, no deleted key returns, no aborted record appears, the last
+//! committed record stays, and no offset changes or goes back. At the end the idle partition must shrink to one record
+//! per key, so every seed compacts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -72,6 +73,10 @@ impl Model {
         records.iter().try_for_each(|(offset, pair)| self.learn(*offset, *pair))?;
         let found: BTreeMap<u64, i64> = records.iter().map(|(offset, (key, _))| (*key, *offset)).collect();
         let stable = self.committed.range(..fetched.last_stable_offset.0);
+        let last = stable.clone().next_back().map(|(offset, _)| *offset);
+        if let Some(last) = last.filter(|last| records.last().is_none_or(|(offset, _)| offset < last)) {
+            return Err(format!("the last committed record, at offset {last}, is gone: {records:?}"));
+        }
         let expected: BTreeMap<_, _> = stable.map(|(offset, (key, value))| (*key, (*offset, *value))).collect();
         for (key, (offset, value)) in expected {
             match found.get(&key) {

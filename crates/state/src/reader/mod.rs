@@ -29,12 +29,12 @@ pub use live::{StoredBatch, live_batches};
 pub use locks::{queue_lock, queue_locks};
 pub use partitions::{
     Batch, PartitionState, compaction, find_batch, hosted_topic, hosted_topics, last_batch, log_end, log_start,
-    oversize_end, partition_row, partition_size_bytes, partition_state, scan_batches, tail,
+    oversize_end, partition_point, partition_row, partition_size_bytes, partition_state, scan_batches, tail,
 };
 pub use pop::{PopState, pop_cursor, pop_groups, pop_state};
 pub use producers::{producer, producers};
 pub(crate) use times::last_time_row;
-pub use times::{expired_end, find_batch_by_time, max_timestamp_batch};
+pub use times::{expired_end, find_batch_by_time, max_timestamp_batch, older_end};
 pub use transactions::{
     aborted_transactions, all_open_transactions, has_pending_offsets, offset_producer, offset_producers,
     open_transactions, pending_offsets, transaction, transaction_pause, transactions,

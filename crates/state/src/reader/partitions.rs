@@ -1,5 +1,7 @@
 //! Partitions and their consume queues. Only in data groups.
 
+use std::ops::Range;
+
 use duolog_types::{Offset, TopicConfig, TopicId, TopicPartition};
 
 use super::{PAGE_ROWS, for_each, get};
@@ -226,17 +228,29 @@ fn oversize_end_by_position(
     last: Batch,
     bytes_min: u64,
 ) -> Result<Offset, StateError> {
-    let end_bytes = |batch: &Batch| batch.row.position_bytes + u64::from(batch.row.size_bytes);
-    let excess_end_bytes = end_bytes(&last).saturating_sub(bytes_min);
-    // A binary search over offsets. Batches below `low` end within the excess, and batches from `high` on do not.
-    let (mut low, mut high) = (log_start, last.end_offset());
+    let end_bytes = |row: &BatchRow| row.position_bytes + u64::from(row.size_bytes);
+    let excess_end_bytes = end_bytes(&last.row).saturating_sub(bytes_min);
+    partition_point(tables, tp, log_start..last.end_offset(), |row| end_bytes(row) <= excess_end_bytes)
+}
+
+/// The end of the leading batches in `offsets` that match `predicate`, by binary search; the start of the range if there
+/// are none. If later batches match too, the result may be the end of one of those.
+///
+/// # Errors
+/// See [`super::applied`].
+pub fn partition_point(
+    tables: &dyn TableReader,
+    tp: TopicPartition,
+    offsets: Range<Offset>,
+    predicate: impl Fn(&BatchRow) -> bool,
+) -> Result<Offset, StateError> {
+    let Range { start: mut low, end: mut high } = offsets;
     while low < high {
         let middle = Offset(low.0 + (high.0 - low.0) / 2);
-        match find_batch(tables, tp, middle)? {
-            Some(batch) if end_bytes(&batch) > excess_end_bytes => high = batch.base_offset.max(low),
-            Some(batch) => low = batch.end_offset(),
-            // The log start has moved since it was read.
-            None => low = middle.plus(1),
+        match scan_batches(tables, tp, middle, 1)?.pop() {
+            Some(batch) if batch.base_offset < high && predicate(&batch.row) => low = batch.end_offset(),
+            Some(batch) => high = batch.base_offset.min(middle),
+            None => high = middle,
         }
     }
     Ok(low)

@@ -59,11 +59,10 @@ pub fn max_timestamp_batch(
     Ok(greatest)
 }
 
-/// The log start for time-based retention: the end of the leading batches that are older than `keep_from`; `None` if
-/// there are none.
+/// The log start for time-based retention; `None` if no batch has expired (ADR 0050).
 ///
-/// A batch without a timestamp uses its arrival time. It may also expire with an older batch after it, as in a Kafka
-/// log segment.
+/// It is [`older_end`], unless all timestamps are before `keep_from`. The partition is then emptied whenever its batches
+/// arrived, as in Kafka. An open transaction prevents that, because its marker will have a current timestamp.
 ///
 /// # Errors
 /// See [`super::applied`].
@@ -72,20 +71,44 @@ pub fn expired_end(
     tp: TopicPartition,
     keep_from: TimestampMs,
 ) -> Result<Option<Offset>, StateError> {
-    let Some(row) = super::partition_row(tables, tp)? else {
+    let Some(last) = super::last_batch(tables, tp)? else {
         return Ok(None);
     };
-    // This row's batch and all earlier ones have expired.
-    let from = time_row_before(tables, tp, keep_from)?.map_or(row.log_start, |row| row.base_offset);
-    let mut end = None;
-    first_batch(tables, tp, from.max(row.log_start), |batch| {
-        let is_young = batch.row.time() >= keep_from;
-        if !is_young {
-            end = Some(batch.end_offset());
+    let is_all_expired = last.row.running_max_timestamp.max(last.row.time()) < keep_from
+        && super::open_transactions(tables, tp)?.is_empty()
+        // A marker may have been applied between the two reads.
+        && super::log_end(tables, tp)? == Some(last.end_offset());
+    if is_all_expired { Ok(Some(last.end_offset())) } else { older_end(tables, tp, keep_from) }
+}
+
+/// The end of the leading batches whose timestamps and arrival are both before `time`; `None` if there are none.
+///
+/// # Errors
+/// See [`super::applied`].
+pub fn older_end(
+    tables: &dyn TableReader,
+    tp: TopicPartition,
+    time: TimestampMs,
+) -> Result<Option<Offset>, StateError> {
+    let log_start = super::log_start(tables, tp)?;
+    let is_young = |batch: &Batch| batch.row.max_timestamp >= time;
+    if scan_batches(tables, tp, log_start, 1)?.first().is_none_or(is_young) {
+        return Ok(None);
+    }
+    let log_end = super::log_end(tables, tp)?.unwrap_or(log_start);
+    // A batch arrived before all later ones, so the search may pass one that a fast clock has stamped.
+    let arrived_end = super::partition_point(tables, tp, log_start..log_end, |row| row.arrival < time)?;
+    // No batch up to this row's is young.
+    let from = time_row_before(tables, tp, time)?.map_or(log_start, |row| row.base_offset).max(log_start);
+    let mut end = from.min(arrived_end);
+    first_batch(tables, tp, from, |batch| {
+        let stays = batch.end_offset() > arrived_end || is_young(batch);
+        if !stays {
+            end = batch.end_offset();
         }
-        is_young
+        stays
     })?;
-    Ok(end)
+    Ok((end > log_start).then_some(end))
 }
 
 /// The last row of the time index.

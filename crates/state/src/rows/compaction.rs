@@ -10,6 +10,8 @@ use crate::codec::versioned;
 pub struct CompactionRow {
     /// No record below this offset is superseded by another one below it.
     pub clean_end: Offset,
+    /// The offset after the last committed record below `clean_end`. Markers are no records here.
+    pub records_end: Offset,
     /// Tombstones and markers below this offset have outlived `delete.retention.ms`.
     pub expired_end: Offset,
     /// The passes whose tombstones and markers have not expired yet, by offset.
@@ -38,4 +40,4 @@ pub struct RewrittenRow {
     pub size_bytes: u32,
 }
 
-versioned!(CompactionRow = 1, RewrittenRow = 1);
+versioned!(CompactionRow = 2, RewrittenRow = 1);

@@ -5,31 +5,35 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use duolog_record::BatchBuilder;
-use duolog_record::entry::{BatchMeta, EntryBuilder, EntryHeader};
+use duolog_record::entry::{BatchMeta, EntryBuilder, EntryHeader, Slot};
 use duolog_state::command::{Command, PartitionCommand};
 use duolog_state::run::RunBarrier;
 use duolog_state::tables::{MemorySnapshot, Row};
 use duolog_state::{AppliedEntry, EntryKind, Machine, MemoryTables, StateError, TableId, TableReader, reader};
-use duolog_types::{Durability, LogIndex, Offset, Term, TimestampMs, TopicConfig, TopicId, TopicPartition};
+use duolog_types::{
+    Durability, LogIndex, Offset, ProducerEpoch, ProducerId, Term, TimestampMs, TopicConfig, TopicId, TopicPartition,
+};
 use proptest::prelude::*;
 
 const TP: TopicPartition = TopicPartition { topic: TopicId([5; 16]), partition: 0 };
-/// Batches newer than this are retained.
 /// Batches without a timestamp that arrived before and after `KEEP_FROM`.
 const OLD: i64 = -1;
 const NEW: i64 = -2;
+/// Batches from this time on are retained.
 const KEEP_FROM: i64 = 100;
 
 struct Log {
     machine: Machine<MemoryTables>,
     next_index: u64,
     batches: u64,
+    /// The arrival time of the next batch.
+    now: i64,
 }
 
 impl Log {
     /// A state with one empty partition.
     fn new() -> Self {
-        let mut log = Self { machine: Machine::open(MemoryTables::new()).unwrap(), next_index: 0, batches: 0 };
+        let mut log = Self { machine: Machine::open(MemoryTables::new()).unwrap(), next_index: 0, batches: 0, now: 50 };
         log.apply(EntryKind::RunBarrier, RunBarrier { term: Term(1), run: 0 }.encode());
         log.command(PartitionCommand::UpsertTopic {
             topic_id: TP.topic,
@@ -51,13 +55,17 @@ impl Log {
     }
 
     fn append(&mut self, time: i64, value_bytes: usize) {
+        self.append_with(BatchBuilder::new(), 0, time, value_bytes);
+    }
+
+    fn append_with(&mut self, mut batch: BatchBuilder, flags: u8, time: i64, value_bytes: usize) {
         let mut builder = EntryBuilder::new(EntryHeader { run_term: Term(1), run: 0, number: self.batches });
-        let mut batch = BatchBuilder::new();
-        builder.note_arrival(TimestampMs(if time == NEW { 200 } else { 50 }));
+        self.now = if time == NEW { 200 } else { self.now };
+        builder.note_arrival(TimestampMs(self.now));
         batch.push(TimestampMs(time.max(-1)), None, Some(&vec![b'x'; value_bytes])).unwrap();
         let base_offset = Offset(self.batches.cast_signed());
         let durability = Durability::ALL[0];
-        let meta = BatchMeta { partition: TP, base_offset, durability, flags: 0, log_append_time: None };
+        let meta = BatchMeta { partition: TP, base_offset, durability, flags, log_append_time: None };
         builder.push(meta, &batch.build().unwrap());
         self.apply(EntryKind::Batches, builder.finish());
         self.batches += 1;
@@ -68,19 +76,13 @@ impl Log {
         self.command(PartitionCommand::AdvanceLogStart { partition: TP, offset: Offset(offset) });
     }
 
+    fn expired_end(&self, keep_from: i64) -> Option<i64> {
+        reader::expired_end(self.tables(), TP, TimestampMs(keep_from)).unwrap().map(|end| end.0)
+    }
+
     fn tables(&self) -> &MemoryTables {
         self.machine.tables()
     }
-}
-
-/// The log start after retention runs on batches with these timestamps.
-fn expired_end(times: &[i64], log_start: usize, value_bytes: usize) -> Option<i64> {
-    let mut log = Log::new();
-    for time in times {
-        log.append(*time, value_bytes);
-    }
-    log.start_at(log_start as i64);
-    reader::expired_end(log.tables(), TP, TimestampMs(KEEP_FROM)).unwrap().map(|end| end.0)
 }
 
 /// Kafka 4.4.0 deletes records without a timestamp after `retention.ms` too.
@@ -101,8 +103,41 @@ fn batch_without_timestamp_ages_from_append_time() {
         (&[50, 200, OLD, 60], Some(1)),
     ];
     for (times, expected) in cases {
-        assert_eq!(expired_end(times, 0, 10), expected, "{times:?}");
+        let mut log = Log::new();
+        for time in times {
+            log.append(*time, 10);
+        }
+        assert_eq!(log.expired_end(KEEP_FROM), expected, "{times:?}");
     }
+}
+
+#[test]
+fn late_records_age_from_arrival_unless_all_records_have_expired() {
+    let mut log = Log::new();
+    log.append(40, 10);
+    log.now = 200;
+    log.append(10, 10);
+    assert_eq!(log.expired_end(KEEP_FROM), Some(2));
+    log.append(300, 10);
+    assert_eq!([50, 51, 200, 201, 301].map(|time| log.expired_end(time)), [None, Some(1), Some(1), Some(2), Some(3)]);
+}
+
+#[test]
+fn late_records_of_an_open_transaction_age_from_arrival() {
+    let mut log = Log { now: 200, ..Log::new() };
+    let batch = BatchBuilder::new().producer(ProducerId(7), ProducerEpoch(0), 0).transactional();
+    log.append_with(batch, Slot::TRANSACTIONAL, 10, 10);
+    assert_eq!([200, 201].map(|time| log.expired_end(time)), [None, Some(1)]);
+}
+
+#[test]
+fn an_arrival_time_in_the_future_does_not_stop_retention() {
+    let mut log = Log::new();
+    for (arrival, time) in [(9_000, 10), (20, 20), (30, 30), (200, 200)] {
+        log.now = arrival;
+        log.append(time, 10);
+    }
+    assert_eq!(log.expired_end(KEEP_FROM), Some(3));
 }
 
 proptest! {
@@ -112,13 +147,20 @@ proptest! {
     #[test]
     fn expiry_matches_model(
         times in prop::collection::vec(prop_oneof![Just(OLD), 0..KEEP_FROM, KEEP_FROM..200], 0..24),
-        start in 0_usize..24, is_large in any::<bool>(),
+        start in 0_usize..24, first_recent in 0_usize..32, is_large in any::<bool>(),
     ) {
         let start = start.min(times.len());
-        let is_young = |time: i64| time >= KEEP_FROM;
-        let young = times[start..].iter().position(|time| is_young(*time)).map_or(times.len(), |at| start + at);
-        let expected = (young > start).then_some(young as i64);
-        prop_assert_eq!(expired_end(&times, start, if is_large { 40_000 } else { 10 }), expected);
+        let mut log = Log::new();
+        for (at, time) in times.iter().enumerate() {
+            log.now = if at < first_recent { 50 } else { 200 };
+            log.append(*time, if is_large { 40_000 } else { 10 });
+        }
+        log.start_at(start as i64);
+        let is_all_expired =
+            times.iter().all(|time| *time < KEEP_FROM) && (times.last() != Some(&OLD) || log.now < KEEP_FROM);
+        let stays = |at: &usize| !is_all_expired && (times[*at] >= KEEP_FROM || *at >= first_recent);
+        let end = (start..times.len()).find(stays).unwrap_or(times.len());
+        prop_assert_eq!(log.expired_end(KEEP_FROM), (end > start).then_some(end as i64));
     }
 }
 

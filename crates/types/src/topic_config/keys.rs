@@ -142,7 +142,7 @@ pub const TOPIC_CONFIG_KEYS: &[ConfigKey] = &[
     ConfigKey {
         name: "max.compaction.lag.ms",
         default: "9223372036854775807",
-        doc: "Age in milliseconds at which a record is compacted, whatever min.cleanable.dirty.ratio, segment.bytes and segment.ms are.",
+        doc: "Milliseconds after its arrival at which a record is compacted, whatever min.cleanable.dirty.ratio, segment.bytes and segment.ms are.",
         expected: "an integer of at least 1",
         kind: Kind::Integer { min: 1, max: i64::MAX },
     },
@@ -198,7 +198,7 @@ pub const TOPIC_CONFIG_KEYS: &[ConfigKey] = &[
     ConfigKey {
         name: "min.compaction.lag.ms",
         default: "0",
-        doc: "Age in milliseconds below which a record is not compacted.",
+        doc: "Milliseconds after its timestamp and its arrival during which a record is not compacted.",
         expected: "an integer of at least 0",
         kind: NOT_NEGATIVE,
     },
@@ -261,7 +261,7 @@ pub const TOPIC_CONFIG_KEYS: &[ConfigKey] = &[
     ConfigKey {
         name: "retention.ms",
         default: "604800000",
-        doc: "Milliseconds that records are kept after their timestamp, or after their arrival if they have none; -1 means forever. Disk space is freed later, since topics share segments.",
+        doc: "Milliseconds that records are kept after their timestamp and their arrival; -1 means forever. A partition whose timestamps have all expired is emptied. Disk space is freed later, since topics share segments.",
         expected: "an integer of at least -1",
         kind: MINUS_ONE_OR_MORE,
     },
@@ -289,7 +289,7 @@ pub const TOPIC_CONFIG_KEYS: &[ConfigKey] = &[
     ConfigKey {
         name: "segment.ms",
         default: "604800000",
-        doc: "Compaction leaves new records alone until the first is this many milliseconds old, or until they take segment.bytes. It does not roll files.",
+        doc: "Compaction leaves new records alone for this many milliseconds after the first arrived, or until they take segment.bytes. It does not roll files.",
         expected: "an integer of at least 1",
         kind: Kind::Integer { min: 1, max: i64::MAX },
     },
