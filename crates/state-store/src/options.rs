@@ -17,7 +17,9 @@ const OPEN_FILES_MAX: i32 = 256;
 const BACKGROUND_JOBS: i32 = 2;
 
 pub(crate) fn database(budget: &StoreBudget) -> Options {
-    let mut options = Options::default();
+    // RocksDB would preallocate megabytes for each small file, which a full disk lacks. The option has no setter.
+    let mut options =
+        Options::default().get_options_from_string("allow_fallocate=false").expect("RocksDB knows the option");
     options.create_if_missing(true);
     options.create_missing_column_families(true);
     // Tables must become durable together, because no write-ahead log can reconcile them.

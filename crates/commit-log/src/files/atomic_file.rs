@@ -19,8 +19,12 @@ pub(crate) fn write_atomically(
     let temporary = PathBuf::from(format!("{}{TEMPORARY_SUFFIX}", path.display()));
     let io = |action| move |error| LogError::io(action, path, error);
     let file = disk.create(&temporary).map_err(io("create"))?;
-    file.write_all_at(slices, 0).map_err(io("write"))?;
-    file.sync_data().map_err(io("flush"))?;
+    let written = file.write_all_at(slices, 0).map_err(io("write"));
+    if let Err(error) = written.and_then(|()| file.sync_data().map_err(io("flush"))) {
+        // If this fails too, the next start removes the file.
+        let _ = disk.remove(&temporary);
+        return Err(error);
+    }
     disk.rename(&temporary, path).map_err(io("rename"))?;
     Ok(file)
 }

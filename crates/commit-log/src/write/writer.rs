@@ -398,11 +398,23 @@ impl Writer {
         (options.queue_bytes_max.min(limit) + SPACE_RESERVE_BYTES, options.allocation_step_bytes.clamp(1, limit))
     }
 
+    /// Goes back to the least preallocation if the next one would take over a quarter of the free space. The other logs and
+    /// the state need that space too.
+    fn limit_allocation(&mut self) {
+        let (ahead_bytes, step) = self.allocation();
+        if self.shared.disk.usage(&self.shared.dir).is_ok_and(|usage| usage.free_bytes / 4 < ahead_bytes + step) {
+            self.recent_bytes = 0;
+        }
+    }
+
     /// Preallocates space, so that accepted commands can be written. On a full disk, new entries are rejected from now on.
     /// Fails only if `bytes` themselves do not fit.
     fn allocate_ahead(&mut self, bytes: u64) -> Result<(), LogError> {
-        let (ahead_bytes, step) = self.allocation();
         let needed = self.active.end_bytes + bytes;
+        if self.active.allocated_bytes < needed + self.allocation().0 {
+            self.limit_allocation();
+        }
+        let (ahead_bytes, step) = self.allocation();
         let target_bytes = needed + ahead_bytes;
         let mut space = None;
         while self.active.allocated_bytes < target_bytes {
@@ -459,6 +471,7 @@ impl Writer {
         let header_bytes = encoded[0].bytes();
 
         let file = shared.disk.create(&path).map_err(|e| LogError::io("create", &path, e))?;
+        self.limit_allocation();
         let (ahead_bytes, step) = self.allocation();
         let allocated_bytes = (header_bytes + ahead_bytes).next_multiple_of(step);
         let init_result = file
