@@ -30,18 +30,19 @@ tests:
         exp_samples:
           - { labels: '{alertname="DuologPartitionsOffline", job="duolog"}', value: 1 }
 
-  - name: DuologNodeReadOnly
+  - name: DuologClusterReadOnly
     interval: 1m
     input_series:
       - { series: 'duolog_node_read_only{job="duolog", instance="a"}', values: 1x60 }
-      - { series: 'duolog_node_read_only{job="duolog", instance="b"}', values: 0x60 }
+      - { series: 'duolog_node_read_only{job="duolog", instance="b"}', values: 0x9 1x50 }
+      - { series: 'duolog_node_read_only{job="duolog", instance="c"}', values: 0x60 }
     promql_expr_test:
       - expr: *firing
-        eval_time: 0m
+        eval_time: 10m
       - expr: *firing
-        eval_time: 1m
+        eval_time: 11m
         exp_samples:
-          - { labels: '{alertname="DuologNodeReadOnly", job="duolog", instance="a"}', value: 1 }
+          - { labels: '{alertname="DuologClusterReadOnly", job="duolog"}', value: 1 }
 
   - name: DuologLogCorrupt
     interval: 1m
@@ -69,6 +70,19 @@ tests:
         eval_time: 2m
         exp_samples:
           - { labels: '{alertname="DuologNodeDown", job="duolog", instance="a"}', value: 1 }
+
+  - name: DuologNodeUnfit
+    interval: 1m
+    input_series:
+      - { series: 'duolog_node_unfit{job="duolog", instance="a", reason="disk"}', values: 1x60 }
+      - { series: 'duolog_node_unfit{job="duolog", instance="a", reason="clock"}', values: 0x60 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 0m
+      - expr: *firing
+        eval_time: 1m
+        exp_samples:
+          - { labels: '{alertname="DuologNodeUnfit", job="duolog", instance="a", reason="disk"}', value: 1 }
 
   - name: DuologNodeRestarting
     interval: 1m

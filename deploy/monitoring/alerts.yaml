@@ -19,12 +19,12 @@ groups:
           summary: "{{ $value }} partitions can be neither written nor read."
           runbook_url: docs/operations/runbook.md#when-a-quorum-is-lost
 
-      - alert: DuologNodeReadOnly
-        expr: duolog_node_read_only == 1
+      - alert: DuologClusterReadOnly
+        expr: avg by (job, namespace) (duolog_node_read_only) >= 0.5
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} rejects records because its disk is nearly full."
+          summary: "The cluster rejects records, because too many disks are nearly full."
           runbook_url: docs/operations/runbook.md#when-the-disk-fills-up
 
       - alert: DuologLogCorrupt
@@ -42,6 +42,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not respond to Prometheus."
           runbook_url: docs/operations/runbook.md#when-a-node-is-down
+
+      - alert: DuologNodeUnfit
+        expr: duolog_node_unfit == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} is unfit to lead because of its {{ $labels.reason }}."
+          runbook_url: docs/operations/unwell-node.md#an-unfit-node-does-not-lead
 
       - alert: DuologNodeRestarting
         expr: resets(duolog_node_uptime_seconds[1h]) > 2

@@ -27,6 +27,8 @@ pub enum InjectedBug {
     EarlyDelivery,
     /// A leader serves requests without a valid lease.
     EarlyLease,
+    /// A node with a full disk keeps its leaderships.
+    UnfitLeader,
     /// Membership changes are acknowledged when they are proposed.
     EarlyChange,
     /// Member epochs and assignments of KIP-848 groups are sent when they are proposed.
@@ -59,6 +61,7 @@ impl InjectedBug {
             deliveries: bug == Some(Self::EarlyDelivery),
             deferred_batches: bug == Some(Self::LostDeferredBatches),
             leases: bug == Some(Self::EarlyLease),
+            unfit_leaders: bug == Some(Self::UnfitLeader),
             changes: bug == Some(Self::EarlyChange),
             assignments: bug == Some(Self::EarlyAssignment),
             markers: bug == Some(Self::ForgottenMarkers),

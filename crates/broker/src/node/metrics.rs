@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use duolog_replication::{CleanerStatus, DiskState};
+use duolog_replication::{CleanerStatus, DiskState, UnfitReason};
 use duolog_state::reader;
 use duolog_types::{BrokerGroupId, Durability, LatencyCounts, Offset, TopicPartition};
 use prometheus_client::collector::Collector;
@@ -180,6 +180,10 @@ impl Broker {
         ] {
             family(encoder, name, Gauge, help, [(Labels::new(), value)])?;
         }
+        let reasons = cluster.fitness().reasons();
+        let unfit = UnfitReason::ALL
+            .map(|reason| (vec![("reason", reason.name().to_owned())], u64::from(reasons.contains_key(&reason))));
+        family(encoder, "node_unfit", Gauge, "1 while the node is unfit to lead for this reason.", unfit)?;
         let members = self.0.replicas.system().group().members();
         let peers = members.iter().map(|view| view.node_id).filter(|node| *node != self.0.replicas.node_id);
         let peers = peers.map(|node| (vec![("peer", node.to_string())], u64::from(self.0.metadata.is_alive(node))));

@@ -1,4 +1,6 @@
 //! Leader balancer. Each group has a preferred leader, and leadership returns to it once it has caught up.
+//!
+//! An unfit leader transfers its groups at once, but only to a fitter node (ADR 0047).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -8,8 +10,9 @@ use duolog_types::NodeId;
 use futures_util::future::join_all;
 
 use crate::cluster::Shared;
+use crate::model::fitness::{UnfitReason, UnfitReasons};
 use crate::raft::group::{MemberView, RaftGroup, by_preference};
-use crate::transport::codec::proto;
+use crate::transport::codec::{self, proto};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Maximum lag of a leadership transfer target, in entries.
@@ -24,19 +27,46 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     let mut tick = tokio::time::interval(CHECK_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut steady = std::collections::BTreeMap::new();
+    let mut fitness = shared.fitness.subscribe();
     loop {
-        tick.tick().await;
+        let is_tick = tokio::select! {
+            biased;
+            _ = tick.tick() => true,
+            Ok(()) = fitness.changed() => false,
+        };
+        if !shared.fitness.is_fit() && !shared.hooks.injected_bugs.unfit_leaders() {
+            join_all(shared.groups().map(|group| transfer_to_fitter(&shared, group))).await;
+        }
+        if !is_tick {
+            continue;
+        }
         for group in shared.groups() {
             let checks = steady.entry(group.id()).or_insert(0);
             let ready = transfer_targets(&shared, group).await;
             *checks = if ready.is_empty() { 0 } else { *checks + 1 };
             if *checks >= STEADY_CHECKS {
                 *checks = 0;
-                tracing::info!(broker_group = %group.id(), to = ?ready, "transferring leadership to the preferred leader");
+                tracing::info!(broker_group = %group.id(), to = %ready[0], "transferring leadership to the preferred leader");
                 group.transfer_to_any(ready).await;
             }
         }
         shared.balancer_rounds.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+/// Transfers a group that this unfit node leads to a voter that has only some of its reasons, or none. Leadership therefore
+/// never circles among unfit nodes.
+async fn transfer_to_fitter(shared: &Shared, group: &RaftGroup) {
+    if !group.leadership().borrow().is_self {
+        return;
+    }
+    let (members, own) = (group.members(), shared.fitness.reasons());
+    let is_fitter =
+        |other: &UnfitReasons| other.len() < own.len() && other.keys().all(|reason| own.contains_key(reason));
+    let mut targets = successors(shared, group, &members, is_fitter).await;
+    retain_electable(shared, group, &members, &mut targets).await;
+    if let Some(to) = group.transfer_to_any(targets).await {
+        tracing::info!(broker_group = %group.id(), %to, "transferred leadership, because this node is unfit");
     }
 }
 
@@ -56,7 +86,7 @@ pub(crate) async fn transfer_to_preferred(shared: &Shared, group: &RaftGroup) ->
     }
     if !is_ready(shared, group, &members, preferred).await {
         return Err(format!(
-            "node {preferred} is unreachable, drained, lagging or low on disk space: broker group {} keeps its leader",
+            "node {preferred} is unreachable, drained, lagging or unfit to lead: broker group {} keeps its leader",
             group.id()
         ));
     }
@@ -76,42 +106,59 @@ async fn transfer_targets(shared: &Shared, group: &RaftGroup) -> Vec<NodeId> {
         return Vec::new();
     }
     let members = group.members();
-    let must_step_down = shared.drain.avoids_leadership() || group.is_disk_stalled().await;
-    let (mut ready, mut low_on_space) = (Vec::new(), Vec::new());
-    for voter in by_preference(group.id(), &members) {
+    let mut targets = if shared.drain.avoids_leadership() || group.is_disk_stalled().await {
+        successors(shared, group, &members, |_| true).await
+    } else {
+        ready_preferred(shared, group, &members).await.into_iter().collect()
+    };
+    retain_electable(shared, group, &members, &mut targets).await;
+    targets
+}
+
+/// The most preferred voter that is not drained, if it is another node, is fit and has caught up.
+async fn ready_preferred(shared: &Shared, group: &RaftGroup, members: &[MemberView]) -> Option<NodeId> {
+    for voter in by_preference(group.id(), members) {
         if voter == shared.node_id() {
-            if must_step_down {
-                continue;
-            }
-            return Vec::new();
+            break;
         }
-        match status_if_ready(shared, group, &members, voter).await {
-            Some(status) if status.drained => {}
-            Some(status) if status.disk() == proto::DiskState::Writable => {
-                ready.push(voter);
-                if !must_step_down {
-                    break;
-                }
-            }
-            // Keep leading until the preferred leader is reachable and has free space, unless this node must step down.
-            _ if !must_step_down => return Vec::new(),
-            Some(_) => low_on_space.push(voter),
-            None => {}
+        let status = status_if_ready(shared, group, members, voter).await?;
+        if !status.drained {
+            return (status.unfit.is_empty() && has_caught_up(shared, voter).await).then_some(voter);
         }
     }
-    if !must_step_down
-        && let Some(preferred) = ready.first()
-        && !has_caught_up(shared, *preferred).await
-    {
-        return Vec::new();
+    None
+}
+
+/// The other voters that are ready, are not drained and have acceptable reasons. Those that accept records come first, then
+/// the fittest, then those that have caught up in all groups, then the preferred ones.
+async fn successors(
+    shared: &Shared,
+    group: &RaftGroup,
+    members: &[MemberView],
+    is_acceptable: impl Fn(&UnfitReasons) -> bool,
+) -> Vec<NodeId> {
+    let mut ranked = Vec::new();
+    for voter in by_preference(group.id(), members) {
+        if voter == shared.node_id() {
+            continue;
+        }
+        let Some(status) = status_if_ready(shared, group, members, voter).await else { continue };
+        let unfit = codec::unfit_from_wire(&status.unfit);
+        if !status.drained && is_acceptable(&unfit) {
+            let lags = !has_caught_up(shared, voter).await;
+            ranked.push(((unfit.contains_key(&UnfitReason::Disk), unfit.len(), lags), voter));
+        }
     }
-    ready.extend(low_on_space);
-    // Do not give up a working leader for a node that may never be elected.
-    if !ready.is_empty() {
-        let electable = electable(shared, group, &members).await;
-        ready.retain(|node| electable.contains(node));
+    ranked.sort_by_key(|(rank, _)| *rank);
+    ranked.into_iter().map(|(_, voter)| voter).collect()
+}
+
+/// A working leader is not given up for a node that may never be elected.
+async fn retain_electable(shared: &Shared, group: &RaftGroup, members: &[MemberView], targets: &mut Vec<NodeId>) {
+    if !targets.is_empty() {
+        let electable = electable(shared, group, members).await;
+        targets.retain(|node| electable.contains(node));
     }
-    ready
 }
 
 /// Whether a voter has caught up in all broker groups, as seen from this node. A leader needs the topics, and the state
@@ -153,11 +200,10 @@ async fn soon_electable(shared: &Shared, group: &RaftGroup, members: &[MemberVie
     electable(shared, group, members).await
 }
 
-/// Whether a voter has caught up, is not drained and has free disk space.
+/// Whether a voter has caught up, is not drained and is fit.
 async fn is_ready(shared: &Shared, group: &RaftGroup, members: &[MemberView], node: NodeId) -> bool {
     let status = status_if_ready(shared, group, members, node).await;
-    status.is_some_and(|status| !status.drained && status.disk() == proto::DiskState::Writable)
-        && has_caught_up(shared, node).await
+    status.is_some_and(|status| !status.drained && status.unfit.is_empty()) && has_caught_up(shared, node).await
 }
 
 /// Returns a member's status if it is reachable, has caught up and may vote.
@@ -176,7 +222,7 @@ pub(crate) async fn status_if_ready(
     (!status.guarded && takes_entries && its_last + LAG_ENTRIES_MAX >= own_last).then_some(status)
 }
 
-/// Transfers every group that this node leads to a voter with the complete log, preferably one with free disk space.
+/// Transfers every group that this node leads to a voter with the complete log, preferably a fit one.
 /// Used for planned shutdown and for draining.
 pub(crate) async fn transfer_all_leaderships(shared: &Arc<Shared>) {
     for group in shared.groups() {
@@ -184,22 +230,13 @@ pub(crate) async fn transfer_all_leaderships(shared: &Arc<Shared>) {
             continue;
         }
         let members = group.members();
-        let mut ready = Vec::new();
-        for view in members.iter().filter(|view| view.voter && view.node_id != shared.node_id()) {
-            let status = status_if_ready(shared, group, &members, view.node_id).await;
-            if let Some(status) = status.filter(|status| !status.drained) {
-                let is_last_choice = status.disk() != proto::DiskState::Writable;
-                ready.push((is_last_choice, !has_caught_up(shared, view.node_id).await, view.node_id));
-            }
-        }
+        let mut ready = successors(shared, group, &members, |_| true).await;
         // Unless this node is stopping, do not give up a working leader for a node that cannot be elected.
         if !shared.drain.is_stopping() && !ready.is_empty() {
             let electable = soon_electable(shared, group, &members).await;
-            ready.retain(|(.., node)| electable.contains(node));
+            ready.retain(|node| electable.contains(node));
         }
-        // Prefer nodes with free disk space, then nodes that have caught up in all groups.
-        ready.sort_unstable();
         // If the transfer fails, the other nodes elect a leader after the lease expires.
-        group.transfer_to_any(ready.into_iter().map(|(.., to)| to)).await;
+        group.transfer_to_any(ready).await;
     }
 }

@@ -64,6 +64,11 @@ impl Fitness {
         self.0.borrow().clone()
     }
 
+    /// Watches for a reason that is set or cleared.
+    pub(crate) fn subscribe(&self) -> watch::Receiver<UnfitReasons> {
+        self.0.subscribe()
+    }
+
     /// Whether no reason is set.
     #[must_use]
     pub fn is_fit(&self) -> bool {

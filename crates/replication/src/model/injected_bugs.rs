@@ -5,7 +5,7 @@
 
 macro_rules! injected_bugs {
     ($($(#[$doc:meta])* $bug:ident,)*) => {
-        /// The bugs injected into a node. Each makes the node act too early.
+        /// The bugs injected into a node.
         #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
         pub struct InjectedBugs {
             $($(#[$doc])* #[cfg(feature = "injected-bugs")] pub $bug: bool,)*
@@ -37,6 +37,8 @@ injected_bugs! {
     deliveries,
     /// A leader serves requests without a valid lease.
     leases,
+    /// An unfit node keeps its leaderships.
+    unfit_leaders,
     /// Membership changes are acknowledged when they are proposed.
     changes,
     /// Member epochs and assignments of KIP-848 groups are sent when they are proposed.

@@ -126,7 +126,7 @@ pub(crate) async fn start(
         let on_shard = group.shard.enter();
         group.raft.run();
         drop(on_shard);
-        group.spawn("heartbeat", heartbeat::run(group.clone(), epoch, shared.options.times));
+        group.spawn("heartbeat", heartbeat::run(group.clone(), epoch, shared.options.times, shared.fitness.clone()));
         let id = Some(group.id());
         tasks.spawn("log-failure-watcher", id, watch_failure(tasks.clone(), group.clone()));
         tasks.spawn("raft-core-watcher", id, watch_core(tasks.clone(), group.clone()));

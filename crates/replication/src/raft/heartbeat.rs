@@ -7,14 +7,19 @@
 //!
 //! openraft's ticks only check the election timeout, and each one wakes the shard. They are paused on the leader, and on
 //! a follower that has heard from its leader within the minimum election timeout. No election is due before that time.
+//! An unfit node keeps them paused a little longer, so that a fit node wins the election if one can.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
+use crate::model::fitness::Fitness;
 use crate::model::raft_times::RaftTimes;
 use crate::raft::group::RaftGroup;
+
+/// An unfit node stands for election after this many maximum election timeouts without a leader. A fit node stands within two.
+const UNFIT_TIMEOUTS: u32 = 4;
 
 /// Heartbeat response timeout, in milliseconds: half a lease.
 pub(crate) fn timeout_ms(times: RaftTimes) -> u64 {
@@ -22,20 +27,26 @@ pub(crate) fn timeout_ms(times: RaftTimes) -> u64 {
 }
 
 /// Runs until the Raft core stops. The groups of a node share `epoch`, so that their timers expire together.
-pub(crate) async fn run(group: Arc<RaftGroup>, epoch: Instant, times: RaftTimes) {
+pub(crate) async fn run(group: Arc<RaftGroup>, epoch: Instant, times: RaftTimes, fitness: Fitness) {
     let interval = Duration::from_millis(times.heartbeat_interval_ms.max(1));
     let (mut leadership, mut is_ticking) = (group.leadership(), true);
+    let unfit_delay = Duration::from_millis(times.election_timeout_max_ms) * UNFIT_TIMEOUTS;
+    let mut had_leader_at = epoch;
     loop {
         let is_leader = leadership.borrow_and_update().is_self;
         if is_leader && group.raft.trigger().heartbeat().await.is_err() {
             return;
         }
         let has_leader = is_leader || group.leader_heard_at.lock().is_some_and(|at| at.elapsed() < group.lease_length);
-        if is_ticking == has_leader {
-            is_ticking = !has_leader;
+        let now = Instant::now();
+        if has_leader {
+            had_leader_at = now;
+        }
+        let waits = has_leader || !fitness.is_fit() && now < had_leader_at + unfit_delay && group.voter_count() > 1;
+        if is_ticking == waits {
+            is_ticking = !waits;
             group.raft.runtime_config().tick(is_ticking);
         }
-        let now = Instant::now();
         let phase = Duration::from_nanos_u128((now - epoch).as_nanos() % interval.as_nanos());
         tokio::select! {
             () = sleep_until(now + (interval - phase)) => {}
