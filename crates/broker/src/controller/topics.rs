@@ -69,6 +69,12 @@ fn check_manual(topic: &NewTopic) -> ItemResult<()> {
 
 fn check(controller: &Controller, topic: NewTopic) -> ItemResult<Checked> {
     check_name(&topic.name, topic.configs.iter().any(|(key, _)| key == "message.type"))?;
+    if limits::RESERVED_TOPIC_NAMES.contains(&topic.name.as_str()) {
+        return Err(BrokerError::InvalidTopicName(format!(
+            "topic name {:?} is reserved for an internal topic of Kafka: choose another name",
+            topic.name
+        )));
+    }
     if !topic.assignments.is_empty() {
         check_manual(&topic)?;
     }

@@ -457,3 +457,27 @@ async fn no_op_reassignment_is_accepted() {
     }
     server.stop().await;
 }
+
+#[tokio::test]
+async fn names_of_kafkas_internal_topics_are_reserved() {
+    let node = TestNode::start_with(&|settings, _| settings.auto_create_topics = true);
+    let (server, mut client) = TestServer::with_client(node).await;
+    let reserved = [ResponseError::UnknownTopicOrPartition, ResponseError::InvalidTopicException].map(code);
+    for (topic, expected) in [
+        ("__consumer_offsets", reserved),
+        ("__transaction_state", reserved),
+        ("__share_group_state", reserved),
+        ("__cluster_metadata", reserved),
+        ("__own", [0, code(ResponseError::TopicAlreadyExists)]),
+    ] {
+        let asked = metadata_request::MetadataRequestTopic::default().with_name(Some(name(topic)));
+        let request = MetadataRequest::default().with_topics(Some(vec![asked])).with_allow_auto_topic_creation(true);
+        let found = client.call(12, request).await;
+        let new = create_topics_request::CreatableTopic::default().with_name(name(topic)).with_num_partitions(1);
+        let created =
+            client.call(7, CreateTopicsRequest::default().with_topics(vec![new.with_replication_factor(1)])).await;
+        assert_eq!([found.topics[0].error_code, created.topics[0].error_code], expected, "{topic}");
+    }
+    assert_eq!(server.node.metadata().topic_names(), ["__own"]);
+    server.stop().await;
+}

@@ -137,6 +137,7 @@ async fn create_missing(server: &ServerState, context: &RequestContext, found: &
         if let Err(BrokerError::UnknownTopic(name)) = result
             // Dead-letter topics are created on the first dead letter, with a partition in every broker group.
             && !name.starts_with(limits::DEAD_LETTER_TOPIC_PREFIX)
+            && !limits::RESERVED_TOPIC_NAMES.contains(&name.as_str())
         {
             let name = name.clone();
             *result = Err(BrokerError::LeaderNotAvailable);
