@@ -188,6 +188,8 @@ pub struct AckLease {
 pub struct EpochCheck {
     /// The leader epoch that the client believes to be current; `None` means no check.
     pub current_leader_epoch: Option<LeaderEpoch>,
+    /// Whether a follower may answer from its applied state. With an epoch, it must know the leader of that epoch.
+    pub allows_follower: bool,
 }
 
 /// One partition of a fetch request.

@@ -3,10 +3,11 @@
 use duolog_state::reader;
 use duolog_state::rows::ProducerRow;
 use duolog_types::{TimestampMs, TopicPartition};
+use tokio::time::Instant;
 
-use crate::api::{ItemResult, LogDirView, PartitionSize, ProducerView, TopicRef};
+use crate::api::{EpochCheck, ItemResult, LogDirView, PartitionSize, ProducerView, TopicRef};
 use crate::partition::PartitionService;
-use crate::replica::storage;
+use crate::replica::{PARK_MAX, storage};
 
 impl PartitionService {
     /// This node's data directory, with the size of every partition that it has a replica of.
@@ -35,10 +36,11 @@ impl PartitionService {
         })
     }
 
-    /// Idempotent producers of a partition that this node leads, by id.
+    /// Idempotent producers of a partition in this node's replica, by id.
     pub async fn producers(&self, topic: TopicRef, partition: i32) -> ItemResult<Vec<ProducerView>> {
         let reader = self.reader(&topic, partition)?;
-        reader.check_leader().await?;
+        let any_replica = EpochCheck { current_leader_epoch: None, allows_follower: true };
+        reader.check_replica(any_replica, Instant::now() + PARK_MAX).await?;
         let rows = reader::producers(&*reader.replica.tables(), reader.partition).map_err(storage)?;
         let view = |(id, row): (_, ProducerRow)| ProducerView {
             id,

@@ -10,7 +10,7 @@ use crate::activity::Volume;
 use crate::api::{Fetch, FetchPartition, Fetched, ItemResult};
 use crate::error::BrokerError;
 use crate::partition::PartitionService;
-use crate::partition::reader::{Batches, FIRST_ROWS, LeaderOffsets, LongPoll, PartitionReader, ReadLimits};
+use crate::partition::reader::{Batches, EndOffsets, FIRST_ROWS, LongPoll, PartitionReader, ReadLimits};
 use crate::replica::PARK_MAX;
 
 /// Poll interval after a transient error. No event signals a regained quorum or a repaired batch.
@@ -69,10 +69,12 @@ async fn collect(fetch: &Fetch, readers: &[ItemResult<PartitionReader>]) -> (Vec
         let remaining_bytes = usize::try_from(fetch.bytes_max).unwrap_or(0).saturating_sub(total_bytes);
         let bytes_max = remaining_bytes.min(usize::try_from(request.bytes_max).unwrap_or(0));
         // The first batch of the response is always returned, so that a consumer never gets stuck.
-        let limits = ReadLimits { bytes_max, batches_max: BATCHES_MAX, at_least_one: total_bytes == 0 };
+        let at_least_one = total_bytes == 0;
         let read = async {
             let reader = reader.as_ref().map_err(BrokerError::clone)?;
-            let offsets = reader.check_leader_epoch(request.epoch, parked_until).await?;
+            let offsets = reader.check_replica(request.epoch, parked_until).await?;
+            let limits =
+                ReadLimits { bytes_max, batches_max: BATCHES_MAX, at_least_one, applied_only: offsets.is_follower };
             reader.run(request.fetch_offset, || read_partition(reader, request, fetch.isolation, offsets, limits)).await
         };
         let response = read.await.map(|(fetched, is_truncated)| {
@@ -95,10 +97,14 @@ fn read_partition(
     reader: &PartitionReader,
     request: &FetchPartition,
     isolation: IsolationLevel,
-    LeaderOffsets { term, last_stable_offset, high_watermark, log_end }: LeaderOffsets,
+    EndOffsets { term, last_stable_offset, high_watermark, log_end, is_follower }: EndOffsets,
     limits: ReadLimits,
 ) -> ItemResult<(Fetched, bool)> {
     let offset = request.fetch_offset;
+    if is_follower && offset > log_end {
+        // The leader may have the offset. A range error or a divergence would make the consumer reset its position.
+        return Err(reader.replica.not_leader());
+    }
     // The client's log diverges if the epoch of its last record ended before that record in this log (KIP-595).
     let diverging = match request.last_fetched_epoch {
         Some(epoch) => {

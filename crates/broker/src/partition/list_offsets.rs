@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use crate::api::{EpochCheck, EpochEnd, FoundOffset, ItemResult, OffsetQuery, TopicRef};
 use crate::partition::PartitionService;
-use crate::partition::reader::{LeaderOffsets, PartitionReader};
+use crate::partition::reader::{EndOffsets, PartitionReader};
 use crate::replica::leader_log::TailBatch;
 use crate::replica::read::{self, BatchRef};
 use crate::replica::{PARK_MAX, disk_read, storage};
@@ -29,7 +29,7 @@ impl PartitionService {
     ) -> BoxFuture<'_, ItemResult<FoundOffset>> {
         Box::pin(async move {
             let reader = self.reader(&topic, partition)?;
-            let offsets = reader.check_leader_epoch(epoch, Instant::now() + PARK_MAX).await?;
+            let offsets = reader.check_replica(epoch, Instant::now() + PARK_MAX).await?;
             let Some((offset, timestamp)) = reader.lookup(query, offsets).await? else { return Ok(NOT_FOUND) };
             let tables = reader.replica.tables();
             // Unapplied records were appended in this term.
@@ -55,7 +55,7 @@ impl PartitionService {
         epoch: EpochCheck,
     ) -> ItemResult<Option<EpochEnd>> {
         let reader = self.reader(&topic, partition)?;
-        let offsets = reader.check_leader_epoch(epoch, Instant::now() + PARK_MAX).await?;
+        let offsets = reader.check_replica(epoch, Instant::now() + PARK_MAX).await?;
         reader.epoch_end(leader_epoch, offsets.term, offsets.high_watermark)
     }
 }
@@ -97,14 +97,16 @@ impl PartitionReader {
         Ok(stamp.map_or(end, |(offset, _)| offset.min(end)))
     }
 
-    async fn lookup(&self, query: OffsetQuery, offsets: LeaderOffsets) -> ItemResult<Option<Stamp>> {
+    async fn lookup(&self, query: OffsetQuery, offsets: EndOffsets) -> ItemResult<Option<Stamp>> {
         let offset = match query {
             OffsetQuery::Earliest => self.log_start()?,
             OffsetQuery::Latest => offsets.high_watermark,
             OffsetQuery::LastStable => offsets.last_stable_offset.max(self.log_start()?),
             OffsetQuery::MayHold(search) => disk_read::cold(|| self.may_hold(offsets.high_watermark, search)).await?,
-            OffsetQuery::AtOrAfter(time) => return disk_read::cold(|| self.at_or_after(time, &self.tail()?)).await,
-            OffsetQuery::MaxTimestamp => return disk_read::cold(|| self.greatest(&self.tail()?)).await,
+            OffsetQuery::AtOrAfter(time) => {
+                return disk_read::cold(|| self.at_or_after(time, &self.tail(offsets)?)).await;
+            }
+            OffsetQuery::MaxTimestamp => return disk_read::cold(|| self.greatest(&self.tail(offsets)?)).await,
         };
         Ok(Some((offset, TimestampMs(-1))))
     }
@@ -160,7 +162,10 @@ impl PartitionReader {
         self.skip_batches(offsets, SEARCHED_PAGES_MAX, &|batch| batch.row.filter.names.may_hold(name))
     }
 
-    fn tail(&self) -> ItemResult<Tail> {
+    fn tail(&self, offsets: EndOffsets) -> ItemResult<Tail> {
+        if offsets.is_follower {
+            return Ok(Tail { term: offsets.term, batches: Vec::new(), high_watermark: offsets.high_watermark });
+        }
         let (term, batches) = self.visible_tail(Offset(0), usize::MAX)?;
         Ok(Tail { term, batches, high_watermark: self.leader_offsets(term)?.high_watermark })
     }

@@ -7,7 +7,7 @@ use crate::api::ItemResult;
 use crate::api::messages::{Pull, Pulled};
 use crate::filter::CompiledFilter;
 use crate::partition::PartitionService;
-use crate::partition::reader::{LeaderOffsets, LongPoll, PartitionReader};
+use crate::partition::reader::{EndOffsets, LongPoll, PartitionReader};
 use crate::partition::records::{self, RecordScan};
 
 impl PartitionService {
@@ -21,7 +21,7 @@ impl PartitionService {
         let mut poll = LongPoll::new(pull.wait_max, None);
         let mut offset = pull.offset;
         loop {
-            let LeaderOffsets { high_watermark, last_stable_offset, .. } = reader.check_leader().await?;
+            let EndOffsets { high_watermark, last_stable_offset, .. } = reader.check_leader().await?;
             let log_start_offset = reader.check_range(offset, high_watermark, high_watermark)?;
             let mut pulled = Pulled {
                 partition: reader.partition,

@@ -36,14 +36,16 @@ pub(crate) struct PartitionReader {
     pub(crate) replica: Arc<Replica>,
 }
 
-/// The end offsets of a partition at its leader: `last_stable_offset <= high_watermark <= log_end`.
+/// The end offsets of a partition at this replica: `last_stable_offset <= high_watermark <= log_end`.
 #[derive(Clone, Copy)]
-pub(crate) struct LeaderOffsets {
+pub(crate) struct EndOffsets {
     pub(crate) term: Term,
     /// See [`Replica::last_stable_offset`].
     pub(crate) last_stable_offset: Offset,
     pub(crate) high_watermark: Offset,
     pub(crate) log_end: Offset,
+    /// Whether they are those of the applied state, which may lag the leader.
+    pub(crate) is_follower: bool,
 }
 
 /// The limits of a read.
@@ -53,6 +55,8 @@ pub(super) struct ReadLimits {
     pub(super) batches_max: usize,
     /// Whether the first batch is read however large it is.
     pub(super) at_least_one: bool,
+    /// Whether to read without the leader's tail.
+    pub(super) applied_only: bool,
 }
 
 /// The result of a read.
@@ -76,12 +80,24 @@ impl PartitionService {
 
 impl PartitionReader {
     /// Checks that this node leads the partition under a valid lease. It waits briefly for a new leader's barrier.
-    pub(crate) async fn check_leader(&self) -> ItemResult<LeaderOffsets> {
+    pub(crate) async fn check_leader(&self) -> ItemResult<EndOffsets> {
         self.check_leader_epoch(EpochCheck::default(), Instant::now() + PARK_MAX).await
     }
 
+    /// Checks that this node may answer a Kafka client: as the leader, or as a follower if `check` allows that.
+    pub(super) async fn check_replica(&self, check: EpochCheck, deadline: Instant) -> ItemResult<EndOffsets> {
+        match self.check_leader_epoch(check, deadline).await {
+            Err(BrokerError::NotLeader { epoch, .. })
+                if check.allows_follower && check.current_leader_epoch.is_none_or(|found| Some(found) == epoch) =>
+            {
+                self.applied_offsets()
+            }
+            result => result,
+        }
+    }
+
     /// As [`Self::check_leader`], and checks the client's leader epoch.
-    pub(super) async fn check_leader_epoch(&self, epoch: EpochCheck, deadline: Instant) -> ItemResult<LeaderOffsets> {
+    async fn check_leader_epoch(&self, epoch: EpochCheck, deadline: Instant) -> ItemResult<EndOffsets> {
         let term = self.replica.served_term(deadline).await?;
         if !self.replica.group().lease_is_valid(term) {
             return Err(BrokerError::NotLeader { leader: None, epoch: None });
@@ -95,11 +111,22 @@ impl PartitionReader {
     }
 
     /// The current offsets, for a caller that has checked the leader of `term`.
-    pub(crate) fn leader_offsets(&self, term: Term) -> ItemResult<LeaderOffsets> {
+    pub(crate) fn leader_offsets(&self, term: Term) -> ItemResult<EndOffsets> {
         // The catalog has the partition, but the hosting group may not have applied it yet.
         let (high_watermark, log_end) = self.replica.ends(self.partition)?.ok_or(BrokerError::LeaderNotAvailable)?;
         let last_stable_offset = self.replica.last_stable_offset(self.partition, high_watermark)?;
-        Ok(LeaderOffsets { term, last_stable_offset, high_watermark, log_end })
+        Ok(EndOffsets { term, last_stable_offset, high_watermark, log_end, is_follower: false })
+    }
+
+    fn applied_offsets(&self) -> ItemResult<EndOffsets> {
+        let tables = self.replica.tables();
+        // The end is read first, so that every transaction below it is either open or has its outcome in the tables.
+        let end =
+            reader::log_end(&*tables, self.partition).map_err(storage)?.ok_or_else(|| self.replica.not_leader())?;
+        let open = reader::open_transactions(&*tables, self.partition).map_err(storage)?;
+        let last_stable_offset = open.iter().map(|transaction| transaction.first_offset).fold(end, Offset::min);
+        let term = self.replica.leadership().term;
+        Ok(EndOffsets { term, last_stable_offset, high_watermark: end, log_end: end, is_follower: true })
     }
 
     /// The log start offset in the tables. Unlike [`Replica::log_start`], it never lags the deletion of rows.
@@ -152,7 +179,7 @@ impl PartitionReader {
                 Some(batch_bytes) => limits.bytes_max.saturating_sub(total) / batch_bytes.max(1) + 1,
                 None => FIRST_ROWS,
             };
-            let (batches, end) = match self.next_batches(next..offsets.end, batches_max, rows) {
+            let (batches, end) = match self.next_batches(next..offsets.end, batches_max, rows, limits.applied_only) {
                 Ok(page) => page,
                 Err(_) if !read.records.is_empty() => return Ok(read),
                 Err(error) => return Err(error),
@@ -190,13 +217,16 @@ impl PartitionReader {
         offsets: Range<Offset>,
         batches_max: usize,
         rows_max: usize,
+        applied_only: bool,
     ) -> ItemResult<(Vec<BatchRef>, Offset)> {
         let (offset, partition) = (offsets.start, self.partition);
-        let (term, mut tail) = self.visible_tail(offset, batches_max)?;
-        tail.retain(|batch| batch.end_offset <= offsets.end);
-        if tail.first().is_some_and(|batch| batch.base_offset <= offset) {
-            let end = tail.last().map_or(offset, |batch| batch.end_offset);
-            return Ok((tail.iter().map(|batch| BatchRef::of_tail(partition, term, batch)).collect(), end));
+        if !applied_only {
+            let (term, mut tail) = self.visible_tail(offset, batches_max)?;
+            tail.retain(|batch| batch.end_offset <= offsets.end);
+            if tail.first().is_some_and(|batch| batch.base_offset <= offset) {
+                let end = tail.last().map_or(offset, |batch| batch.end_offset);
+                return Ok((tail.iter().map(|batch| BatchRef::of_tail(partition, term, batch)).collect(), end));
+            }
         }
         let mut rows = reader::scan_batches(&*self.replica.tables(), partition, offset, batches_max.min(rows_max))
             .map_err(storage)?;

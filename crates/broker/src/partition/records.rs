@@ -110,7 +110,7 @@ fn read_page(
     batches_max: usize,
 ) -> ItemResult<Page> {
     let (replica, partition) = (&reader.replica, reader.partition);
-    let limits = ReadLimits { bytes_max: READ_BYTES, batches_max, at_least_one: true };
+    let limits = ReadLimits { bytes_max: READ_BYTES, batches_max, at_least_one: true, applied_only: false };
     let mut page = Page { records: Vec::new(), end: offsets.start, batch_records: 1 };
     let (mut decoded_bytes, mut has_transactions) = (0, false);
     let batches = reader.read_batches(offsets.start..stable_end, limits)?.records;

@@ -25,7 +25,7 @@ use crate::clock::now;
 use crate::error::BrokerError;
 use crate::filter::CompiledFilter;
 use crate::metadata::consumers;
-use crate::partition::reader::{LeaderOffsets, LongPoll, PartitionReader};
+use crate::partition::reader::{EndOffsets, LongPoll, PartitionReader};
 use crate::partition::records::{self, DECOMPRESSED_BYTES_MAX, RecordScan};
 use crate::pop::PopService;
 use crate::replica::{PARK_MAX, Replica};
@@ -229,7 +229,7 @@ async fn pop_partition(
     let mut queue = handle.lock().await;
     queue.is_used = true;
     // Read under the lock: the previous holder may have acquired and released messages that are newer than this poll.
-    let LeaderOffsets { high_watermark, last_stable_offset: stable_end, .. } = reader.leader_offsets(term)?;
+    let EndOffsets { high_watermark, last_stable_offset: stable_end, .. } = reader.leader_offsets(term)?;
     if let Some(again) = previous_delivery(&queue, request) {
         let first = queue.pop.delivery(again).iter().map(|message| message.offset).min().unwrap_or(stable_end);
         let read = || read_again(reader, &queue, stable_end, again);

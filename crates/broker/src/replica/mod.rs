@@ -494,16 +494,19 @@ impl StateSink for Replica {
                 StateEvent::GroupChanged { .. } | StateEvent::GroupDeleted { .. } => {}
             }
         }
-        let mut stabilized = Vec::new();
+        let readable;
         if let Some(leader) = self.leader.lock().as_mut() {
             leader.applied(index, touched);
-            stabilized = leader.transactions.applied(index);
+            readable = leader.transactions.applied(index);
             for partition in &deleted {
                 leader.remove_partition(*partition);
             }
+        } else {
+            // A follower serves a batch once it is applied.
+            readable = touched;
         }
-        if !stabilized.is_empty() {
-            self.purgatory.wake(&stabilized);
+        if !readable.is_empty() {
+            self.purgatory.wake(&readable);
         }
         if !deleted.is_empty() {
             self.listeners.iter().for_each(|listener| listener.partitions_deleted(&deleted));

@@ -65,13 +65,16 @@ pub(crate) fn topic_ref(by_id: bool, name: &TopicName, id: Uuid) -> TopicRef {
     if by_id { TopicRef::Id(topic_id(id)) } else { TopicRef::Name(name.to_string()) }
 }
 
+/// The replica id with which tools such as `kafka-replica-verification` read from any replica.
+pub(crate) const DEBUGGING_REPLICA_ID: i32 = -2;
+
 /// A negative epoch means that the client does not know one.
 pub(crate) fn leader_epoch(epoch: i32) -> Option<LeaderEpoch> {
     (epoch >= 0).then_some(LeaderEpoch(epoch))
 }
 
 pub(crate) fn epoch_check(current_leader_epoch: i32) -> EpochCheck {
-    EpochCheck { current_leader_epoch: leader_epoch(current_leader_epoch) }
+    EpochCheck { current_leader_epoch: leader_epoch(current_leader_epoch), allows_follower: false }
 }
 
 pub(crate) fn group_id(id: &StrBytes) -> GroupId {

@@ -1,13 +1,17 @@
 //! Requests that reach a node that is not their coordinator or leader. `apis.rs` has those of Produce and Fetch.
 
 use kafka_protocol::messages::delete_records_request::DeleteRecordsTopic;
+use kafka_protocol::messages::describe_producers_request::TopicRequest;
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
+use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::offset_delete_request::OffsetDeleteRequestTopic;
 use kafka_protocol::messages::*;
 
 use crate::groups::fetch;
 use crate::support::groups::{consumer_join, join, simple_commit, sync};
-use crate::support::names::{group, name, text};
-use crate::support::{TestNode, TestServer, three_nodes};
+use crate::support::names::{group, name, text, uuid};
+use crate::support::transactions::Producer;
+use crate::support::{TestNode, TestServer, batch, three_nodes, topic_ref, values};
 
 const NOT_LEADER_OR_FOLLOWER: i16 = 6;
 const COORDINATOR_NOT_AVAILABLE: i16 = 15;
@@ -73,6 +77,73 @@ async fn follower_names_the_coordinator_and_rejects_its_requests() {
         assert_eq!((partition.low_watermark, partition.error_code), (-1, NOT_LEADER_OR_FOLLOWER));
     }
     server.stop().await;
+}
+
+/// A fetch of partition 0 of topic "t" that waits for a record.
+fn long_poll(node: &TestNode, version: i16, replica_id: i32, epoch: i32, offset: i64) -> FetchRequest {
+    let partition = FetchPartition::default().with_current_leader_epoch(epoch).with_fetch_offset(offset);
+    let topic = FetchTopic::default().with_partitions(vec![partition.with_partition_max_bytes(1 << 20)]);
+    let topic = if version >= 13 { topic.with_topic_id(uuid(node, "t")) } else { topic.with_topic(name("t")) };
+    let request = FetchRequest::default().with_topics(vec![topic]).with_min_bytes(1).with_max_wait_ms(60_000);
+    match version {
+        15.. => request.with_replica_state(ReplicaState::default().with_replica_id(BrokerId(replica_id))),
+        _ => request.with_replica_id(BrokerId(replica_id)),
+    }
+}
+
+#[tokio::test]
+async fn follower_serves_its_applied_records_and_producers() {
+    let [node, leader, _other] = three_nodes();
+    leader.create_topic("t", 1, &[]);
+    // The follower applies the two topics in order.
+    node.create_topic("later", 1, &[]);
+    let epoch = node.metadata().topic(&topic_ref("t")).unwrap().partitions[0].leader_epoch.0;
+    let (server, mut client) = TestServer::with_client(node.clone()).await;
+    let (leader_server, mut at_leader) = TestServer::with_client(leader.clone()).await;
+    leader.produce("t", 0, batch("a"));
+    client.call(12, long_poll(&node, 12, -2, -1, 0)).await;
+
+    client.send(12, &long_poll(&node, 12, -2, -1, 1)).await;
+    let producer = Producer::new(&mut at_leader, "open").await;
+    at_leader.call(12, producer.produce(&[99])).await;
+    let (_, woken) = client.receive_as::<FetchRequest>(12).await;
+    assert_eq!(values(&woken.responses[0].partitions[0].records), ["r"]);
+
+    for (version, replica_id, epoch, offset, is_served) in [
+        (10, -2, -1, 0, false),
+        (18, -2, -1, 0, true),
+        (11, -1, epoch, 0, true),
+        (18, -1, epoch, 0, true),
+        (10, -1, epoch, 0, false),
+        (12, -1, -1, 0, false),
+        (12, -1, epoch - 1, 0, false),
+        (12, -1, epoch, 3, false),
+        (12, 2, epoch, 0, false),
+    ] {
+        let request = long_poll(&node, version, replica_id, epoch, offset).with_isolation_level(1);
+        let fetched = client.call(version, request).await.responses.remove(0).partitions.remove(0);
+        let case = format!("version {version}, replica {replica_id}, epoch {epoch}, offset {offset}");
+        assert_eq!(fetched.error_code, if is_served { 0 } else { NOT_LEADER_OR_FOLLOWER }, "{case}");
+        if is_served {
+            assert_eq!((fetched.high_watermark, fetched.last_stable_offset), (2, 1), "{case}");
+            assert_eq!(values(&fetched.records), ["a"], "{case}");
+        }
+    }
+    for (replica_id, timestamp, expected) in
+        [(-2, -1, (0, 2)), (-2, 78, (0, 1)), (-1, -1, (NOT_LEADER_OR_FOLLOWER, -1))]
+    {
+        let partitions = vec![ListOffsetsPartition::default().with_timestamp(timestamp)];
+        let topics = vec![ListOffsetsTopic::default().with_name(name("t")).with_partitions(partitions)];
+        let request = ListOffsetsRequest::default().with_replica_id(BrokerId(replica_id)).with_topics(topics);
+        let found = client.call(7, request).await.topics.remove(0).partitions.remove(0);
+        assert_eq!((found.error_code, found.offset), expected);
+    }
+    let topics = vec![TopicRequest::default().with_name(name("t")).with_partition_indexes(vec![0])];
+    let described = client.call(0, DescribeProducersRequest::default().with_topics(topics)).await;
+    let active = &described.topics[0].partitions[0].active_producers[0];
+    assert_eq!((active.producer_id, active.current_txn_start_offset), (producer.id, 1));
+    server.stop().await;
+    leader_server.stop().await;
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use duolog_broker::BrokerError;
-use duolog_broker::api::{Fetch, FetchPartition, Fetched, ItemResult, TopicRef};
+use duolog_broker::api::{EpochCheck, Fetch, FetchPartition, Fetched, ItemResult, TopicRef};
 use duolog_types::{AclOperation, AclResourceType, Action, Offset, Principal, QuotaKind};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::FetchRequest;
@@ -15,7 +15,7 @@ use super::fetch_response::{FetchResult, PartitionResult, TopicResult};
 use crate::fetch_sessions::{Kind as SessionKind, NO_SESSION, SessionFetch, SessionRequest};
 use crate::handler::{Encoded, Handler, Permissions, Versions};
 use crate::protocol::api::OrderingClass;
-use crate::protocol::convert::{epoch_check, isolation_level, leader_epoch, topic_ref};
+use crate::protocol::convert::{DEBUGGING_REPLICA_ID, isolation_level, leader_epoch, topic_ref};
 use crate::protocol::response::Response;
 use crate::protocol::schema::{INT8, INT32, INT64, Kind, Schema, UUID, field};
 use crate::request_context::RequestContext;
@@ -178,6 +178,7 @@ fn denied_topics(
 
 fn session_request(version: i16, principal: Principal, mut request: FetchRequest) -> SessionRequest {
     let by_id = version >= 13;
+    let replica_id = if version >= 15 { request.replica_state.replica_id.0 } else { request.replica_id.0 };
     // Without deduplication, a waiting request could hold as many partitions as fit in a frame.
     let topics = request.topics.iter_mut();
     each_partition_once(topics.map(|t| ((t.topic.clone(), t.topic_id), &mut t.partitions)), |p| p.partition);
@@ -188,7 +189,7 @@ fn session_request(version: i16, principal: Principal, mut request: FetchRequest
             partition: partition.partition,
             fetch_offset: Offset(partition.fetch_offset),
             bytes_max: partition.partition_max_bytes.max(0),
-            epoch: epoch_check(partition.current_leader_epoch),
+            epoch: epoch_check(version, replica_id, partition.current_leader_epoch),
             last_fetched_epoch: leader_epoch(partition.last_fetched_epoch),
         })
     });
@@ -204,6 +205,13 @@ fn session_request(version: i16, principal: Principal, mut request: FetchRequest
         forgotten: forgotten.collect(),
         partitions: partitions.collect(),
     }
+}
+
+/// Followers serve fetches from version 11 on (KIP-392). Unlike in Kafka, a consumer must name the leader epoch.
+/// Otherwise it would not notice a leader change, and stay at a node that is drained or unfit.
+fn epoch_check(version: i16, replica_id: i32, epoch: i32) -> EpochCheck {
+    let allows_follower = version >= 11 && (replica_id == DEBUGGING_REPLICA_ID || (replica_id < 0 && epoch >= 0));
+    EpochCheck { current_leader_epoch: leader_epoch(epoch), allows_follower }
 }
 
 /// Groups adjacent partitions by topic. A topic may appear more than once.

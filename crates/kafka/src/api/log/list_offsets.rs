@@ -15,7 +15,7 @@ use kafka_protocol::messages::list_offsets_response::{
 
 use crate::authorization::take_denied;
 use crate::handler::{Handler, Permissions, Versions};
-use crate::protocol::convert::{epoch_check, isolation_level};
+use crate::protocol::convert::{DEBUGGING_REPLICA_ID, epoch_check, isolation_level};
 use crate::protocol::schema::{INT8, INT32, INT64, Kind, Schema, field};
 use crate::request_context::RequestContext;
 use crate::server_state::ServerState;
@@ -60,6 +60,7 @@ impl Handler for ListOffsetsRequest {
     async fn handle(server: ServerState, context: &mut RequestContext, mut request: Self) -> Self::Output {
         let version = context.header.version;
         let isolation = isolation_level(request.isolation_level);
+        let allows_follower = request.replica_id.0 == DEBUGGING_REPLICA_ID;
         let denied = take_denied(&mut request.topics, |topic| {
             server.authorize(context, Action::on_topic(AclOperation::Describe, &topic.name))
         });
@@ -68,7 +69,8 @@ impl Handler for ListOffsetsRequest {
             let name = topic.name;
             let partitions = topic.partitions.into_iter().map(|requested| {
                 let is_repeated = repeated.contains(&(name.clone(), requested.partition_index));
-                partition(&server, version, isolation, TopicRef::Name(name.to_string()), requested, is_repeated)
+                let epoch = EpochCheck { allows_follower, ..epoch_check(requested.current_leader_epoch) };
+                partition(&server, version, isolation, TopicRef::Name(name.to_string()), requested, epoch, is_repeated)
             });
             let partitions = join_all(partitions);
             async move { ListOffsetsTopicResponse::default().with_name(name).with_partitions(partitions.await) }
@@ -98,6 +100,7 @@ async fn partition(
     isolation: IsolationLevel,
     topic: TopicRef,
     requested: ListOffsetsPartition,
+    epoch: EpochCheck,
     is_repeated: bool,
 ) -> ListOffsetsPartitionResponse {
     let response = ListOffsetsPartitionResponse::default().with_partition_index(requested.partition_index);
@@ -107,7 +110,6 @@ async fn partition(
     }
     let found = match query(version, requested.timestamp) {
         Target::Query(query) => {
-            let epoch = epoch_check(requested.current_leader_epoch);
             let index = requested.partition_index;
             match isolation {
                 IsolationLevel::ReadUncommitted => {
