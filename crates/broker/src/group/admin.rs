@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use duolog_coordinator::groups::{Event, GroupDescription, GroupListing, OffsetDeleteRequest, ReplyBody};
 use duolog_record::group::GroupId;
-use duolog_types::TopicPartition;
-use futures_util::future::BoxFuture;
+use duolog_types::{BrokerGroupId, TopicPartition};
+use futures_util::future::{BoxFuture, try_join_all};
 
 use super::{coordinator, locate};
 use crate::api::{ItemResult, TopicRef};
@@ -14,18 +14,27 @@ use crate::group::GroupCoordinator;
 
 impl GroupCoordinator {
     /// Consumer groups that this node coordinates, including those with only committed offsets.
+    ///
+    /// # Errors
+    /// `CoordinatorLoading` or `NotCoordinator` if some groups might be missing from the lists of all nodes.
     pub fn list_groups(&self) -> BoxFuture<'_, ItemResult<Vec<GroupListing>>> {
         Box::pin(async move {
-            let mut groups = Vec::new();
-            for (_, coordinator) in self.shards.iter() {
-                match coordinator.inspect(|machine| machine.list().collect::<Vec<_>>()).await {
-                    Ok(listed) => groups.extend(listed),
-                    Err(BrokerError::NotCoordinator) => {}
-                    Err(error) => return Err(error),
-                }
+            let mut listings = Vec::new();
+            for id in self.shards.keys().filter(|id| self.replicas.is_data_group(**id)) {
+                listings.push(self.list_groups_of(*id));
             }
-            Ok(groups)
+            // All start at once, so that none misses a resignation while it waits for another.
+            Ok(try_join_all(listings).await?.into_iter().flatten().flatten().collect())
         })
+    }
+
+    /// The consumer groups of a data group; `None` if another node coordinates them.
+    pub(crate) async fn list_groups_of(&self, id: BrokerGroupId) -> ItemResult<Option<Vec<GroupListing>>> {
+        let coordinator = self.shards.get(&id).ok_or(BrokerError::CoordinatorNotAvailable)?;
+        if !coordinator.replica.lists_as_coordinator().await? {
+            return Ok(None);
+        }
+        coordinator.inspect(|machine| Some(machine.list().collect::<Vec<_>>())).await
     }
 
     /// Describes a classic group; `None` if there is none with this id.

@@ -118,10 +118,15 @@ impl Call for ListGroups {
     type Response = (Vec<BrokerGroupId>, Vec<GroupOverview>);
 
     async fn serve(self, broker: &Broker) -> CallResult<Self> {
-        let served = broker.served_data_groups().into_iter().filter(|(_, is_served)| *is_served);
-        let broker_groups = served.map(|(group, _)| group).collect();
-        let mut groups = Vec::new();
-        for listing in broker.groups().list_groups().await? {
+        let (mut broker_groups, mut listings, mut groups) = (Vec::new(), Vec::new(), Vec::new());
+        for (id, is_served) in broker.served_data_groups() {
+            // The caller warns of each data group that no node has listed.
+            if is_served && let Ok(Some(listed)) = broker.groups().list_groups_of(id).await {
+                broker_groups.push(id);
+                listings.extend(listed);
+            }
+        }
+        for listing in listings {
             if listing.status == GroupStatus::Classic(Phase::Empty) && listing.protocol_type.is_empty() {
                 groups.push(without_members(broker, listing.group)?);
             } else {

@@ -333,6 +333,23 @@ impl Replica {
         }
     }
 
+    /// Whether this node must list the broker group's consumer groups and transactional ids. If not, another node does.
+    ///
+    /// # Errors
+    /// `CoordinatorLoading` while no node is known to serve them. `NotCoordinator` if this node resigns meanwhile.
+    pub(crate) async fn lists_as_coordinator(&self) -> ItemResult<bool> {
+        let is_led_elsewhere = || self.leadership().leader.is_some_and(|leader| leader != self.node_id);
+        if is_led_elsewhere() {
+            return Ok(false);
+        }
+        match self.coordinator_term().await {
+            Ok(_) => Ok(true),
+            // The successor may have answered the client before it took over, so a retry here would hide the gap.
+            Err(_) if is_led_elsewhere() => Err(BrokerError::NotCoordinator),
+            Err(_) => Err(BrokerError::CoordinatorLoading),
+        }
+    }
+
     /// The partitions that this replica hosts.
     pub(crate) fn hosted_partitions(&self) -> Vec<TopicPartition> {
         let Ok(topics) = reader::hosted_topics(&*self.tables()) else { return Vec::new() };

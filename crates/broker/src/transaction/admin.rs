@@ -6,7 +6,7 @@ use duolog_state::rows::{Participant, TransactionPhase, TransactionRow};
 use duolog_types::{
     ProducerIdentity, TransactionError, TransactionMarker, TransactionNumber, TransactionOutcome, TransactionalId,
 };
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, try_join_all};
 use tokio::time::Instant;
 
 use super::calls::{self, CALL_TIMEOUT, WriteMarkers};
@@ -29,17 +29,16 @@ impl TransactionService {
     }
 
     /// The transactional ids that this node coordinates.
+    ///
+    /// # Errors
+    /// `CoordinatorLoading` or `NotCoordinator` if some ids might be missing from the lists of all nodes.
     pub fn list_txns(&self) -> BoxFuture<'_, ItemResult<Vec<TransactionView>>> {
         Box::pin(async move {
-            let mut views = Vec::new();
-            for shard in self.shards.values() {
-                match shard.replica.coordinator_term().await {
-                    Ok(_) => views.extend(rows(shard).await?.into_iter().map(|(id, row)| view(self, shard, id, row))),
-                    Err(BrokerError::NotCoordinator) => {}
-                    Err(error) => return Err(error),
-                }
+            let mut listings = Vec::new();
+            for shard in self.shards.values().filter(|shard| self.replicas.is_data_group(shard.replica.id())) {
+                listings.push(list(self, shard));
             }
-            Ok(views)
+            Ok(try_join_all(listings).await?.into_iter().flatten().collect())
         })
     }
 
@@ -112,6 +111,13 @@ impl TransactionService {
             Some(_) | None => Err(TransactionError::InvalidState.into()),
         }
     }
+}
+
+async fn list(service: &TransactionService, shard: &Shard) -> ItemResult<Vec<TransactionView>> {
+    if !shard.replica.lists_as_coordinator().await? {
+        return Ok(Vec::new());
+    }
+    Ok(rows(shard).await?.into_iter().map(|(id, row)| view(service, shard, id, row)).collect())
 }
 
 async fn rows(shard: &Shard) -> ItemResult<Vec<(TransactionalId, TransactionRow)>> {

@@ -1,5 +1,9 @@
 //! Requests that reach a node that is not their coordinator or leader. `apis.rs` has those of Produce and Fetch.
 
+use std::sync::mpsc;
+
+use duolog_types::{BrokerGroupId, NodeId};
+use futures_util::FutureExt;
 use kafka_protocol::messages::delete_records_request::DeleteRecordsTopic;
 use kafka_protocol::messages::describe_producers_request::TopicRequest;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
@@ -11,9 +15,10 @@ use crate::groups::fetch;
 use crate::support::groups::{consumer_join, join, simple_commit, sync};
 use crate::support::names::{group, name, text, uuid};
 use crate::support::transactions::Producer;
-use crate::support::{TestNode, TestServer, batch, three_nodes, topic_ref, values};
+use crate::support::{TestNode, TestServer, batch, eventually, three_nodes, topic_ref, values};
 
 const NOT_LEADER_OR_FOLLOWER: i16 = 6;
+const COORDINATOR_LOAD_IN_PROGRESS: i16 = 14;
 const COORDINATOR_NOT_AVAILABLE: i16 = 15;
 const NOT_COORDINATOR: i16 = 16;
 
@@ -66,6 +71,8 @@ async fn follower_names_the_coordinator_and_rejects_its_requests() {
             _ => assert_eq!((code, offsets), (NOT_COORDINATOR, Vec::new())),
         }
     }
+    assert_eq!(client.call(5, ListGroupsRequest::default()).await.error_code, 0);
+    assert_eq!(client.call(1, ListTransactionsRequest::default()).await.error_code, 0);
     let topic = OffsetDeleteRequestTopic::default().with_name(name("t")).with_partitions(vec![Default::default()]);
     let rejected =
         client.call(0, OffsetDeleteRequest::default().with_group_id(group("g")).with_topics(vec![topic])).await;
@@ -147,6 +154,28 @@ async fn follower_serves_its_applied_records_and_producers() {
 }
 
 #[tokio::test]
+async fn coordinator_that_resigns_during_a_listing_hides_no_group() {
+    let [_controller, node, successor] = three_nodes();
+    node.create_topic("t", 1, &[]);
+    let (server, mut client) = TestServer::with_client(node.clone()).await;
+    client.call(9, simple_commit("g", &["t"])).await;
+    // The node's only worker is blocked, so the listing stays in the coordinator's queue.
+    let ((block, blocked), (resume, resumed)) = (mpsc::channel(), mpsc::channel::<()>());
+    node.run(async move { drop(tokio::spawn(async move { (block.send(()), resumed.recv()) })) });
+    blocked.recv().unwrap();
+    let mut listing = node.groups().list_groups();
+    assert!((&mut listing).now_or_never().is_none());
+
+    let group = node.replication().groups().find(|group| group.id() == BrokerGroupId(1)).unwrap();
+    group.transfer_leadership(NodeId(2)).await.unwrap();
+    let has_moved = || successor.run(successor.groups().list_groups()).is_ok_and(|groups| groups.len() == 1);
+    eventually("the successor lists the group", has_moved).await;
+    drop(resume);
+    assert_ne!(listing.await.map(|groups| groups.len()), Ok(0));
+    server.stop().await;
+}
+
+#[tokio::test]
 async fn isolated_node_returns_errors_that_clients_retry() {
     let (server, mut client) = TestServer::with_client(TestNode::isolated(&|_, _| {})).await;
     for version in 0..=3 {
@@ -163,6 +192,9 @@ async fn isolated_node_returns_errors_that_clients_retry() {
         let (code, offsets) = fetch(&mut client, version, "g", Some(&[("t", &[0])])).await;
         assert_eq!(if version == 1 { offsets[0].5 } else { code }, NOT_COORDINATOR);
     }
+    // An empty list would be taken as complete.
+    assert_eq!(client.call(5, ListGroupsRequest::default()).await.error_code, COORDINATOR_LOAD_IN_PROGRESS);
+    assert_eq!(client.call(1, ListTransactionsRequest::default()).await.error_code, COORDINATOR_LOAD_IN_PROGRESS);
     let marker = crate::transactions::write_marker(&mut client, &Default::default(), "t", false).await;
     assert_eq!(marker, NOT_LEADER_OR_FOLLOWER);
     server.stop().await;
