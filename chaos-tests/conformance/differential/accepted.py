@@ -44,10 +44,6 @@ def synonyms(difference):
     return ".synonyms" in difference.mismatch.path
 
 
-def unknown_config(difference):
-    return "deleting an unknown config" in difference.case and codes(difference, "IncrementalAlterConfigs") == (0, 40)
-
-
 def similar_names(difference):
     return "collides" in difference.case and codes(difference, "CreateTopics") == (17, 0)
 
@@ -165,7 +161,6 @@ RULES = {
     "own-configs": own_configs,
     "durability-defaults": durability_defaults,
     "synonyms": synonyms,
-    "unknown-config": unknown_config,
     "similar-names": similar_names,
     "unreadable-batch": unreadable_batch,
     "malformed-batch": malformed_batch,

@@ -127,3 +127,26 @@ async fn throttled_fetch_is_empty_and_its_session_continues() {
     assert_eq!(returned, [1], "the partition that the throttled request added");
     server.stop().await;
 }
+
+#[tokio::test]
+async fn removing_a_quota_that_only_kafka_has_succeeds() {
+    let (server, mut client) = TestServer::with_client(TestNode::start()).await;
+    let remove = |key: &str| OpData::default().with_key(text(key)).with_remove(true);
+    let set = OpData::default().with_key(text("producer_byte_rate")).with_value(5.0);
+    let invalid = ResponseError::InvalidRequest.code();
+    for (entity_type, operations, expected) in [
+        ("user", vec![remove("request_percentage"), set.clone(), remove("controller_mutation_rate")], 0),
+        ("client-id", vec![remove("request_percentage")], 0),
+        ("ip", vec![remove("connection_creation_rate")], 0),
+        ("ip", vec![remove("connection_creation_rate"), set], invalid),
+        ("group", vec![remove("request_percentage")], invalid),
+    ] {
+        let entity = EntityData::default().with_entity_type(text(entity_type)).with_entity_name(None);
+        let entry = EntryData::default().with_entity(vec![entity]).with_ops(operations);
+        let response = client.call(1, AlterClientQuotasRequest::default().with_entries(vec![entry.clone()])).await;
+        assert_eq!(response.entries[0].error_code, expected, "{entry:?}");
+    }
+    let entries = client.call(1, DescribeClientQuotasRequest::default()).await.entries.unwrap();
+    assert_eq!((entries.len(), entries[0].values[0].key.as_str()), (1, "producer_byte_rate"));
+    server.stop().await;
+}

@@ -55,3 +55,23 @@ async fn defaults_are_set_on_the_default_broker_and_described_with_synonyms() {
     );
     server.stop().await;
 }
+
+#[tokio::test]
+async fn deleting_a_config_that_only_kafka_has_succeeds() {
+    let (server, mut client) = TestServer::with_client(configured_node()).await;
+    let delete = |key: &str| AlterableConfig::default().with_name(text(key)).with_config_operation(1);
+    for (kind, name, keys, expected) in [
+        (2, "t", ["message.format.version", "retention.ms"], 0),
+        (2, "absent", ["message.format.version", "retention.ms"], ResponseError::UnknownTopicOrPartition.code()),
+        (4, "", ["log.cleaner.threads", "log.retention.ms"], 0),
+        (4, "0", ["leader.replication.throttled.rate", "log.retention.ms"], 0),
+        (32, "g", ["share.auto.offset.reset", "consumer.session.timeout.ms"], 0),
+    ] {
+        let resource = AlterConfigsResource::default().with_resource_type(kind).with_resource_name(text(name));
+        let resources = vec![resource.with_configs(keys.map(delete).to_vec())];
+        let response = client.call(1, IncrementalAlterConfigsRequest::default().with_resources(resources)).await;
+        assert_eq!(response.responses[0].error_code, expected, "{keys:?}");
+    }
+    assert!(describe(&mut client, 2, "t", &["retention.ms"]).await[0].starts_with("retention.ms 5:"));
+    server.stop().await;
+}

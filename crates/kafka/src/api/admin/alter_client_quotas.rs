@@ -69,6 +69,7 @@ impl Handler for AlterClientQuotasRequest {
                     }
                     result
                 }
+                Err(_) if removes_ip_quota(&entry) => authorized.clone(),
                 Err(error) => Err(error),
             };
             let Failure { code, message } = result.err().map_or(Failure::NONE, |error| server.failure(&error));
@@ -88,9 +89,19 @@ fn entity_of(entry: &request::EntryData) -> ItemResult<QuotaEntity> {
     QuotaEntity::from_parts(parts).map_err(|error| BrokerError::InvalidRequest(error.to_string()))
 }
 
+/// An IP address never has a quota, so removing it succeeds.
+fn removes_ip_quota(entry: &request::EntryData) -> bool {
+    matches!(&entry.entity[..], [part] if part.entity_type.as_str() == "ip")
+        && entry.ops.iter().all(|operation| operation.remove)
+}
+
 fn changes_of(entry: &request::EntryData) -> ItemResult<Vec<QuotaChange>> {
     let mut changes: Vec<QuotaChange> = Vec::new();
     for operation in &entry.ops {
+        // As in Kafka, removing a quota that is not set succeeds.
+        if operation.remove && QuotaKind::from_key(operation.key.as_str()).is_none() {
+            continue;
+        }
         let (kind, rate) = change(operation).map_err(BrokerError::InvalidRequest)?;
         if changes.iter().any(|(earlier, _)| *earlier == kind) {
             return Err(BrokerError::InvalidRequest(format!("quota {} is named more than once", kind.key())));

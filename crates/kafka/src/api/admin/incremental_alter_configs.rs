@@ -3,17 +3,20 @@
 use std::collections::BTreeSet;
 
 use duolog_broker::api::{ConfigChange, ConfigEdit};
-use duolog_types::{AclOperation, AclResourceType};
+use duolog_types::{AclOperation, AclResourceType, GROUP_CONFIG_KEYS, TOPIC_CONFIG_KEYS, topic_config_name};
 use kafka_protocol::messages::incremental_alter_configs_request::{AlterableConfig, IncrementalAlterConfigsRequest};
 use kafka_protocol::messages::incremental_alter_configs_response::{
     AlterConfigsResourceResponse, IncrementalAlterConfigsResponse,
 };
 
 use super::configs::Alteration;
+use crate::api::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::schema::{BOOL, INT8, Kind, Schema, field};
 use crate::request_context::RequestContext;
 use crate::server_state::{Failure, ServerState};
+
+const DELETE: i8 = 1;
 
 impl Handler for IncrementalAlterConfigsRequest {
     const SUPPORTED: Versions = 0..=1;
@@ -44,7 +47,12 @@ impl Handler for IncrementalAlterConfigsRequest {
     async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         let mut alteration = Alteration::new(&server, context, request.validate_only);
         let mut responses = Vec::with_capacity(request.resources.len());
-        for resource in request.resources {
+        for mut resource in request.resources {
+            // As in Kafka, deleting a config that is not set succeeds.
+            resource.configs.retain(|config| {
+                config.config_operation != DELETE
+                    || can_be_set(resource.resource_type, &resource.resource_name, &config.name)
+            });
             let response = AlterConfigsResourceResponse::default()
                 .with_resource_type(resource.resource_type)
                 .with_resource_name(resource.resource_name.clone());
@@ -62,6 +70,15 @@ impl Handler for IncrementalAlterConfigsRequest {
     }
 }
 
+fn can_be_set(resource_type: i8, resource_name: &str, config: &str) -> bool {
+    match resource_type {
+        RESOURCE_TOPIC => TOPIC_CONFIG_KEYS.iter().any(|key| key.name == config),
+        RESOURCE_GROUP => GROUP_CONFIG_KEYS.iter().any(|key| key.name == config),
+        RESOURCE_BROKER => resource_name.is_empty() && topic_config_name(config).is_some(),
+        _ => false,
+    }
+}
+
 fn changes(configs: &[AlterableConfig]) -> Result<Vec<ConfigChange>, String> {
     let mut seen = BTreeSet::new();
     if let Some(twice) = configs.iter().find(|config| !seen.insert(config.name.clone())) {
@@ -74,7 +91,7 @@ fn change(config: &AlterableConfig) -> Result<ConfigChange, String> {
     let name = config.name.to_string();
     let value = config.value.as_ref().map(ToString::to_string);
     match (config.config_operation, value) {
-        (1, _) => Ok(ConfigChange::Delete(name)),
+        (DELETE, _) => Ok(ConfigChange::Delete(name)),
         (0, Some(value)) => Ok(ConfigChange::Set(name, value)),
         (2, Some(value)) => Ok(ConfigChange::Append(name, value)),
         (3, Some(value)) => Ok(ConfigChange::Subtract(name, value)),
