@@ -17,6 +17,8 @@ use duolog_frontend::config::ListenerConfig;
 use duolog_frontend::listener::Port;
 use duolog_kafka::{KafkaConfig, KafkaMetrics, KafkaServer};
 use duolog_test_broker::{TIMEOUT, TestNode};
+use duolog_types::AclResourceType::{Cluster, Group, Topic, TransactionalId};
+use duolog_types::{Acl, AclFilter, AclOperation};
 use kafka_protocol::messages::ApiVersionsRequest;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -48,8 +50,8 @@ thread_local! {
         listeners: std::array::from_fn(|_| listen()),
         inputs: Cell::new(0),
     };
-    /// A leader and its follower.
-    static CLUSTER: [TestNode; 2] = TestNode::cluster(&|_, _| {});
+    /// A leader and its follower. They enforce ACLs, because the ACL APIs need that.
+    static CLUSTER: [TestNode; 2] = TestNode::cluster(&|settings, _| settings.authorization_enabled = true);
 }
 
 /// State shared by all inputs.
@@ -100,6 +102,9 @@ fn serve(site: &Site, node: &TestNode, input: &[u8], requires_credentials: bool)
     let listener = site.listeners[number % LISTENERS].try_clone().expect("a file descriptor is free");
     let has_bystander = number.is_multiple_of(BYSTANDER_EVERY);
     reset_topics(node);
+    if node.authorizer().enforces_acls() {
+        reset_acls(node);
+    }
     let exchange = async { timeout(LIMIT, exchange(node, listener, requires_credentials, input, has_bystander)).await };
     let metrics = site.runtime.block_on(exchange).expect("the server responds and stops");
     assert_eq!(*node.fatal().borrow(), None, "the broker failed");
@@ -114,6 +119,17 @@ fn reset_topics(node: &TestNode) {
         // A request of an earlier input may still create it first.
         let topic = NewTopic { name: "topic".to_owned(), partitions: Some(2), ..NewTopic::default() };
         node.run(node.controller().create_topics(vec![topic], TIMEOUT, false));
+    }
+}
+
+/// Leaves only the ACLs that allow everything.
+fn reset_acls(node: &TestNode) {
+    let resources = [(Cluster, Acl::CLUSTER_NAME), (Group, "*"), (Topic, "*"), (TransactionalId, "*")];
+    if node.run(node.authorizer().acls(&AclFilter::default())).len() != resources.len() {
+        node.run(node.controller().delete_acls(vec![AclFilter::default()]));
+        for (resource_type, name) in resources {
+            node.grant("*", resource_type, name, AclOperation::All);
+        }
     }
 }
 

@@ -7,11 +7,12 @@ use std::sync::LazyLock;
 use duolog_broker::BrokerError;
 use duolog_broker::api::{ItemResult, TopicRef};
 use duolog_types::{AclOperation, AclResourceType, Action};
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::ApiKey;
 
 use crate::protocol::api::{API_COUNT, api_name};
 use crate::request_context::RequestContext;
-use crate::server_state::ServerState;
+use crate::server_state::{Failure, ServerState};
 
 /// By API key, for the audit log.
 static API_NAMES: LazyLock<Vec<String>> = LazyLock::new(|| (0..API_COUNT).map(api_name).collect());
@@ -78,6 +79,16 @@ impl ServerState {
             return Ok(());
         }
         self.authorize(context, action)
+    }
+
+    /// Checks a request of an ACL API. As in Kafka, it fails while authorization is off, because no rule would be enforced.
+    pub(crate) fn authorize_acl_api(&self, context: &RequestContext, operation: AclOperation) -> Result<(), Failure> {
+        if !self.broker.authorizer().enforces_acls() {
+            let message = "authorization is off, so no ACL is enforced: set auth.authorization_enabled on every node, \
+                           or prepare the rules with `duolog acl`";
+            return Err(self.rejection(ResponseError::SecurityDisabled, message));
+        }
+        self.authorize(context, Action::on_cluster(operation)).map_err(|error| self.failure(&error))
     }
 
     /// Checks an action without an audit event.

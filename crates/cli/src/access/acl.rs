@@ -2,13 +2,13 @@
 
 use anyhow::ensure;
 use clap::{Args, Subcommand};
-use duolog_admin_api::{AclList, AclQuery};
+use duolog_admin_api::{AclList, AclQuery, Identity};
 use duolog_types::{Acl, AclOperation, AclPermission, AclResourceType, PatternType};
 
 use crate::connection::{Api, ConnectionArgs};
 use crate::terminal::arguments::OutputArgs;
 use crate::terminal::exit::Exit;
-use crate::terminal::output::{Out, OutputFormat, Table, count};
+use crate::terminal::output::{Out, OutputFormat, Table, count, warn};
 use crate::terminal::run::{block_on, confirm};
 
 /// Manages access control lists (ACLs).
@@ -208,18 +208,27 @@ fn rules(list: AclList) -> Vec<Acl> {
     list.acls.into_iter().map(Into::into).collect()
 }
 
+/// Connects, and warns if the rules have no effect.
+async fn connect(connection: &ConnectionArgs) -> anyhow::Result<Api> {
+    let api = connection.api().await?;
+    if !api.get::<Identity>("/session").await?.authorization_enabled {
+        warn(&["ACLs are stored, but not enforced: set auth.authorization_enabled on every node".to_owned()]);
+    }
+    Ok(api)
+}
+
 async fn find(api: &Api, filter: &AclQuery) -> anyhow::Result<Vec<Acl>> {
     Ok(rules(api.query("/acls", filter).await?))
 }
 
 async fn create(command: CreateCommand) -> anyhow::Result<()> {
     let acls = command.acls()?;
-    command.connection.api().await?.post::<()>("/acls", &request(&acls)).await?;
+    connect(&command.connection).await?.post::<()>("/acls", &request(&acls)).await?;
     show(command.output, &acls, "created")
 }
 
 async fn list(command: ListCommand) -> anyhow::Result<()> {
-    let acls = find(&command.connection.api().await?, &command.filter.filter()).await?;
+    let acls = find(&connect(&command.connection).await?, &command.filter.filter()).await?;
     show(command.output, &acls, "found")
 }
 
@@ -229,7 +238,7 @@ async fn delete(command: DeleteCommand) -> anyhow::Result<()> {
         filter != AclQuery::default(),
         "no filter given: expected --user, --topic, --group, --transactional-id, --cluster or --operation"
     );
-    let api = command.connection.api().await?;
+    let api = connect(&command.connection).await?;
     let found = find(&api, &filter).await?;
     if found.is_empty() {
         return show(command.output, &found, "deleted");

@@ -8,7 +8,7 @@ use crate::support::groups::{SUBSCRIPTION, simple_commit, stable_group};
 use crate::support::names::{group, name, text};
 use crate::support::transactions::Producer;
 use crate::support::{Client, EPOCH, TestNode, TestServer, batch, configured_node, eventually, three_nodes, topic_ref};
-use duolog_types::{BrokerGroupId, NodeId};
+use duolog_types::{Acl, AclOperation, AclResourceType, BrokerGroupId, NodeId};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kafka_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
@@ -119,8 +119,11 @@ async fn groups_and_offsets_are_deleted_one_by_one() {
 }
 
 #[tokio::test]
-async fn acls_are_created_found_and_deleted() {
-    let (server, mut client) = TestServer::with_client(TestNode::start()).await;
+async fn acls_are_created_found_and_deleted_only_with_authorization() {
+    let node = TestNode::start_with(&|settings, _| settings.authorization_enabled = true);
+    node.grant("ANONYMOUS", AclResourceType::Cluster, Acl::CLUSTER_NAME, AclOperation::Alter);
+    let (server, mut client) = TestServer::with_client(node).await;
+    let (open_server, mut open) = TestServer::with_client(TestNode::start()).await;
     let creation = |name: &str, principal: &str, resource_type: i8| {
         AclCreation::default()
             .with_resource_type(resource_type)
@@ -135,7 +138,7 @@ async fn acls_are_created_found_and_deleted() {
         .with_resource_type_filter(1)
         .with_resource_name_filter(None)
         .with_pattern_type_filter(1)
-        .with_principal_filter(None)
+        .with_principal_filter(Some(text("User:ann")))
         .with_host_filter(None)
         .with_operation(1)
         .with_permission_type(1);
@@ -171,7 +174,17 @@ async fn acls_are_created_found_and_deleted() {
         let counts: Vec<_> = deleted.filter_results.iter().map(|r| (r.error_code, r.matching_acls.len())).collect();
         assert_eq!(counts, [(invalid, 0), (0, 2)]);
         assert_eq!(client.call(version, all.clone()).await.resources.len(), 0);
+
+        let create = CreateAclsRequest::default().with_creations(vec![creation("pay", "User:ann", 2)]);
+        let delete = DeleteAclsRequest::default().with_filters(vec![filter(1)]);
+        let codes = [
+            open.call(version, create).await.results[0].error_code,
+            open.call(version, all.clone()).await.error_code,
+            open.call(version, delete).await.filter_results[0].error_code,
+        ];
+        assert_eq!(codes, [code(ResponseError::SecurityDisabled); 3]);
     }
+    open_server.stop().await;
     server.stop().await;
 }
 

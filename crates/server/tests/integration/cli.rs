@@ -513,3 +513,13 @@ fn completions_name_every_command() {
         }
     }
 }
+
+#[test]
+fn acls_are_prepared_with_a_warning_while_authorization_is_off() {
+    let cluster = start(1);
+    let commands = Commands::of(&cluster);
+    let output =
+        commands.output(&["acl", "create", "--user", "guest", "--operation", "write", "--topic", "t", "--deny"]);
+    assert!(output.status.success() && String::from_utf8_lossy(&output.stderr).contains("not enforced"), "{output:?}");
+    assert_eq!(commands.json(&["acl", "list"])[0]["principal"], "User:guest");
+}

@@ -18,7 +18,7 @@ export function SecurityPage({ identity, tab = "users" }: { identity: Identity; 
         </Notice>
       )}
       {tab === "acls" && !identity.authorization_enabled && (
-        <Notice tone="neutral">
+        <Notice tone="warn">
           ACLs are stored, but not enforced. Set <code>auth.authorization_enabled</code> to enforce them.
         </Notice>
       )}

@@ -1,7 +1,7 @@
 //! CreateAcls (30), versions 1–3: adds ACLs to the catalog, for the clients of both protocols. KIP-140, KIP-290.
 
 use duolog_security::audit;
-use duolog_types::{AclOperation, AclResourceType, Action};
+use duolog_types::{AclOperation, AclResourceType};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::create_acls_response::AclCreationResult;
@@ -21,8 +21,7 @@ impl Handler for CreateAclsRequest {
     type Output = CreateAclsResponse;
 
     async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
-        if let Err(error) = server.authorize(context, Action::on_cluster(AclOperation::Alter)) {
-            let Failure { code, message } = server.failure(&error);
+        if let Err(Failure { code, message }) = server.authorize_acl_api(context, AclOperation::Alter) {
             let denied = AclCreationResult::default().with_error_code(code).with_error_message(message);
             return CreateAclsResponse::default().with_results(vec![denied; request.creations.len()]);
         }

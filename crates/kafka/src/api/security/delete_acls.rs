@@ -1,7 +1,7 @@
 //! DeleteAcls (31), versions 1–3: deletes the ACLs that match the filters. KIP-140, KIP-290.
 
 use duolog_security::audit;
-use duolog_types::{Acl, AclFilter, AclOperation, AclResourceType, Action};
+use duolog_types::{Acl, AclFilter, AclOperation, AclResourceType};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::delete_acls_response::{DeleteAclsFilterResult, DeleteAclsMatchingAcl};
@@ -21,8 +21,7 @@ impl Handler for DeleteAclsRequest {
     type Output = DeleteAclsResponse;
 
     async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
-        if let Err(error) = server.authorize(context, Action::on_cluster(AclOperation::Alter)) {
-            let Failure { code, message } = server.failure(&error);
+        if let Err(Failure { code, message }) = server.authorize_acl_api(context, AclOperation::Alter) {
             let denied = DeleteAclsFilterResult::default().with_error_code(code).with_error_message(message);
             return DeleteAclsResponse::default().with_filter_results(vec![denied; request.filters.len()]);
         }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use duolog_types::{AclOperation, AclResourceType, Action};
+use duolog_types::{AclOperation, AclResourceType};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
 use kafka_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
@@ -22,8 +22,7 @@ impl Handler for DescribeAclsRequest {
     type Output = DescribeAclsResponse;
 
     async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
-        if let Err(error) = server.authorize(context, Action::on_cluster(AclOperation::Describe)) {
-            let Failure { code, message } = server.failure(&error);
+        if let Err(Failure { code, message }) = server.authorize_acl_api(context, AclOperation::Describe) {
             return DescribeAclsResponse::default().with_error_code(code).with_error_message(message);
         }
         let filter = acls::filter(&Wire {
