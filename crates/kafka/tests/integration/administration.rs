@@ -494,3 +494,15 @@ async fn names_of_kafkas_internal_topics_are_reserved() {
     assert_eq!(server.node.metadata().topic_names(), ["__own"]);
     server.stop().await;
 }
+
+#[tokio::test]
+async fn topic_with_a_lower_factor_lists_its_true_replicas() {
+    let [node, _leader, _other] = three_nodes();
+    let (server, mut client) = TestServer::with_client(node).await;
+    let new = create_topics_request::CreatableTopic::default().with_name(name("t")).with_num_partitions(1);
+    let created =
+        client.call(7, CreateTopicsRequest::default().with_topics(vec![new.with_replication_factor(1)])).await;
+    let listed = client.call(12, MetadataRequest::default().with_topics(None)).await;
+    assert_eq!((created.topics[0].replication_factor, listed.topics[0].partitions[0].replica_nodes.len()), (3, 3));
+    server.stop().await;
+}
