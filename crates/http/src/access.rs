@@ -16,7 +16,7 @@ use duolog_types::{AclOperation, Action, Principal, Session, User};
 use super::error::{ApiError, ApiResult};
 use super::listener::{Connection, LongRequestGuard};
 use super::routes::Permission;
-use super::{HttpState, NodeHandles, cross_site, now_ms, survey};
+use super::{HttpState, NodeHandles, cross_site, survey};
 
 /// The name of the session cookie.
 pub(super) const COOKIE: &str = "duolog_session";
@@ -184,9 +184,10 @@ async fn authenticate(
             let login = attempt(connection, node.authenticator.check_header(header.as_bytes(), &users)).await?;
             Ok((Principal::User(login.user), LoginMethod::Header))
         }
-        (None, None, Some(ticket)) => {
-            Ok((Principal::User(node.authenticator.check_ticket(ticket, now_ms(), &users)?.user), LoginMethod::Cookie))
-        }
+        (None, None, Some(ticket)) => Ok((
+            Principal::User(node.authenticator.check_ticket(ticket, node.broker.clock().now().0, &users)?.user),
+            LoginMethod::Cookie,
+        )),
         (None, None, None) => Err(LoginError::rejected(None, "the request has no Authorization header")),
     }
 }

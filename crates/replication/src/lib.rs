@@ -28,6 +28,7 @@ mod util;
 pub use admin::backup::restore;
 pub use cluster::calls::{Call, CallError, CallOptions, CallResult, CallService, Calls, Gathered};
 pub use cluster::{ClusterOptions, NodeAddress, StartError};
+pub use model::clock::ClusterClock;
 pub use model::fitness::{Fitness, UnfitReason, UnfitReasons};
 pub use model::identity::{Identity, IdentityError, NodeFile};
 pub use model::power_loss_guard::PowerLossGuard;

@@ -27,6 +27,8 @@ pub enum InjectedBug {
     EarlyDelivery,
     /// A leader serves requests without a valid lease.
     EarlyLease,
+    /// A node takes its own wall clock for the cluster time.
+    WallClock,
     /// A node with a full disk keeps its leaderships.
     UnfitLeader,
     /// Membership changes are acknowledged when they are proposed.
@@ -62,6 +64,7 @@ impl InjectedBug {
             deferred_batches: bug == Some(Self::LostDeferredBatches),
             leases: bug == Some(Self::EarlyLease),
             unfit_leaders: bug == Some(Self::UnfitLeader),
+            wall_clocks: bug == Some(Self::WallClock),
             changes: bug == Some(Self::EarlyChange),
             assignments: bug == Some(Self::EarlyAssignment),
             markers: bug == Some(Self::ForgottenMarkers),

@@ -11,7 +11,7 @@ use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::api::{ConfigEdit, CreatedTopic, ItemResult, NewTopic, TopicRef, TopicView};
-use crate::clock::{deadline, now};
+use crate::clock::deadline;
 use crate::controller::{Controller, configs, placement, unexpected};
 use crate::error::BrokerError;
 use crate::metadata::describe;
@@ -239,7 +239,7 @@ async fn create_one(
         id,
         partitions,
         config: topic.config.clone(),
-        timestamp: now(),
+        timestamp: controller.replicas.clock().now(),
     };
     match controller.propose(command, deadline).await? {
         Response::TopicCreated { id, version } => {

@@ -9,7 +9,6 @@ use duolog_state::keys::TimerKind;
 use duolog_state::{Response, StateError, reader};
 use duolog_types::{FlushPolicy, TimestampMs};
 
-use crate::clock::now;
 use crate::replica::Replica;
 
 const SCAN_INTERVAL: Duration = Duration::from_secs(10);
@@ -22,7 +21,7 @@ pub(crate) async fn clean_up(replica: Arc<Replica>) {
         tick.tick().await;
         // One command deletes a limited number.
         while replica.subscribe_serving().borrow().is_some() {
-            let now = now();
+            let Some(now) = replica.clock().confirmed() else { break };
             match is_any_expired(&replica, now) {
                 Ok(true) if propose(&replica, now).await => {}
                 Ok(_) => break,

@@ -1,6 +1,6 @@
 //! Delivery of delayed messages. The leader sleeps until one is due, then submits a reference for each due message.
 //!
-//! Delivery is never early by the leader's clock. A message is not resubmitted until its reference is applied or has
+//! Delivery is never early by the confirmed cluster time. A message is not resubmitted until its reference is applied or has
 //! failed. The sequencer prevents duplicate delivery.
 
 use std::collections::BTreeSet;
@@ -21,7 +21,6 @@ use tokio::time::Instant;
 use super::end_transaction::{locate, submit_end};
 use crate::api::ItemResult;
 use crate::api::messages::DeferredHandle;
-use crate::clock::now;
 use crate::deferred::DeferredService;
 use crate::replica::{Replica, Sequenced, storage};
 
@@ -31,7 +30,7 @@ const SUBMITTED_MAX: usize = 1_024;
 const PAGE: usize = 16;
 /// Minimum pause after a scan that submitted messages, so that those due meanwhile share one entry.
 const LINGER: Duration = Duration::from_millis(10);
-/// Backoff after a failed delivery.
+/// Backoff after a failed delivery, and while the time is not confirmed.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// Longest sleep while a message is waiting, so that clock adjustments are noticed.
 const SLEEP_MAX_MS: i64 = 1_000;
@@ -98,9 +97,10 @@ impl Task {
         if started_at < self.quiet_until {
             return self.quiet_until - started_at;
         }
+        let Some(now) = self.replica.clock().confirmed() else { return RETRY_AFTER };
         self.service.timers(&self.replica).wake_up();
         let before = self.submitted.len();
-        match self.submit_due() {
+        match self.submit_due(now) {
             Ok(next) => {
                 if self.submitted.len() > before {
                     self.quiet_until = started_at + LINGER;
@@ -109,7 +109,7 @@ impl Task {
                 if next == TimestampMs(i64::MAX) {
                     return IDLE_SLEEP;
                 }
-                let sleep_ms = next.0.saturating_sub(now().0).clamp(1, SLEEP_MAX_MS);
+                let sleep_ms = next.0.saturating_sub(self.replica.clock().now().0).clamp(1, SLEEP_MAX_MS);
                 let quiet = self.quiet_until.saturating_duration_since(Instant::now());
                 Duration::from_millis(sleep_ms.unsigned_abs()).max(quiet)
             }
@@ -121,9 +121,8 @@ impl Task {
     }
 
     /// Returns the time of the first message that is not yet due.
-    fn submit_due(&mut self) -> ItemResult<TimestampMs> {
+    fn submit_due(&mut self, now: TimestampMs) -> ItemResult<TimestampMs> {
         let tables = self.replica.tables();
-        let now = now();
         // The timers of submitted messages come first.
         let read = |from| due(&*tables, from, now, self.submitted.len() + PAGE);
         let timers = self.service.timers(&self.replica).deliveries.scan(read).map_err(storage)?;

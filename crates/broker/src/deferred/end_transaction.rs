@@ -11,7 +11,6 @@ use tokio::time::Instant;
 
 use crate::api::ItemResult;
 use crate::api::messages::{DeferredHandle, Resolution};
-use crate::clock::now;
 use crate::deferred::DeferredService;
 use crate::error::BrokerError;
 use crate::metadata::image::PartitionLocation;
@@ -97,7 +96,7 @@ pub(super) fn submit_end(
     handle: &DeferredHandle,
     end: DeferredEnd,
 ) -> ItemResult<PendingResponse> {
-    let ((durability, flush), now) = (location.durability(), now());
+    let ((durability, flush), now) = (location.durability(), replica.clock().now());
     let kept_ms = if end == DeferredEnd::GiveUp { GIVEN_UP_KEPT_MS } else { OUTCOME_KEPT_MS };
     let item = EndItem {
         waiter: replica.inbox().waiter(),

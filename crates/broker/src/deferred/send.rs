@@ -12,7 +12,6 @@ use super::transaction_check::AGE_MS_MAX;
 use crate::activity::Volume;
 use crate::api::messages::{DeferredHandle, Delivery, SendMessage, Sent};
 use crate::api::{Acks, ItemResult};
-use crate::clock::now;
 use crate::deferred::DeferredService;
 use crate::error::BrokerError;
 use crate::partition::PartitionService;
@@ -49,9 +48,10 @@ pub(crate) async fn send_one(
     let deadline = started_at + timeout.max(Duration::from_millis(1));
     let location = service.metadata.locate(&message.topic, message.partition)?;
     let replica = service.replicas.get(location.group)?;
-    let deferred = deferred(message.delivery, now())?;
+    let now = replica.clock().now();
+    let deferred = deferred(message.delivery, now)?;
     let rules = match origin {
-        Origin::Producer => rocketmq_rules(&location.topic.row.config, now()),
+        Origin::Producer => rocketmq_rules(&location.topic.row.config, now, replica.clock().uncertainty_ms()),
         Origin::Broker => ValidationRules::default(),
     };
     let batch = validate_batch(service, &replica, message.batch, &rules)?;

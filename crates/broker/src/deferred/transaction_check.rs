@@ -29,7 +29,6 @@ use super::end_transaction::{end_deferred, locate};
 use super::record;
 use crate::api::ItemResult;
 use crate::api::messages::{DeferredHandle, STORE_TIME_HEADER, TransactionCheck};
-use crate::clock::now;
 use crate::deferred::DeferredService;
 use crate::error::BrokerError;
 use crate::replica::{Replica, disk_read, storage};
@@ -89,7 +88,7 @@ impl DeferredService {
     /// Records checks that were sent to producers, each with its previous check count. A message with too many checks
     /// is rolled back.
     pub async fn record_checks(&self, sent: &[(DeferredHandle, u32)]) {
-        let now = now();
+        let now = self.replicas.clock().now();
         let mut by_group: BTreeMap<BrokerGroupId, Vec<CheckBack>> = BTreeMap::new();
         for (handle, checks) in sent.iter().copied() {
             // Deleting a topic also deletes its half messages.
@@ -121,7 +120,7 @@ async fn of_group(service: &DeferredService, replica: &Arc<Replica>) -> ItemResu
     if replica.subscribe_serving().borrow().is_none() {
         return Ok(Vec::new());
     }
-    let now = now();
+    let Some(now) = replica.clock().confirmed() else { return Ok(Vec::new()) };
     let (overdue, mut due): (Vec<Due>, Vec<Due>) =
         due(service, replica, now)?.into_iter().partition(|due| due.checks >= CHECKS_MAX);
     join_all(overdue.iter().map(|due| give_up(service, due))).await;

@@ -12,7 +12,6 @@ use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
 use crate::api::{ItemResult, OffsetCommits, PartitionOffset, TopicRef};
-use crate::clock::now;
 use crate::error::BrokerError;
 use crate::group::GroupCoordinator;
 
@@ -115,9 +114,10 @@ impl Call for CommitOffsets {
         let Self(group, offsets) = self;
         let partitions = offsets.iter().map(|(partition, _)| by_id(*partition)).collect();
         let stored = service.fetch_offsets(group.clone(), Some(partitions)).await?;
+        let now = service.replicas.clock().now();
         let changed = offsets.into_iter().zip(stored).filter(|((_, offset), stored)| {
             stored.committed.as_ref().is_none_or(|stored| {
-                stored.offset != *offset || stored.commit_timestamp.0.abs_diff(now().0) >= REFRESH_MS
+                stored.offset != *offset || stored.commit_timestamp.0.abs_diff(now.0) >= REFRESH_MS
             })
         });
         let changed: Offsets = changed.map(|(offset, _)| offset).collect();

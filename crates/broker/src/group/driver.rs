@@ -24,7 +24,6 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::catalog::{catalog, preferred_hosts};
-use crate::clock::now;
 use crate::metadata::cache::MetadataCache;
 use crate::replica::Replica;
 use crate::replica::manager::ReplicaManager;
@@ -298,7 +297,7 @@ impl Driver {
     /// Submits a proposal to Raft, after all earlier ones.
     async fn propose(&mut self, GroupProposal { id, command }: GroupProposal) {
         let term = self.term.expect("the machine proposes only while it leads");
-        let body = entry(command.clone(), now()).encode();
+        let body = entry(command.clone(), self.replica.clock().now()).encode();
         if body.len() > COMMAND_BYTES_MAX {
             let result = Err(ProposalFailure::TooLarge);
             self.outcomes.push_back(Box::pin(std::future::ready(Outcome { id, command, result })));

@@ -11,7 +11,6 @@ use tokio::time::Instant;
 
 use super::{Coordinator, check_coordinator, coordinator, locate, offset_truncation};
 use crate::api::{ItemResult, OffsetCommits, PartitionOffset};
-use crate::clock::now;
 use crate::group::GroupCoordinator;
 use crate::metadata::image::PartitionLocation;
 use crate::replica::PARK_MAX;
@@ -102,7 +101,7 @@ async fn commit_known(
         instance_id: request.instance_id,
         generation: request.generation,
         supports_member_epochs: request.supports_member_epochs,
-        commit_timestamp: now(),
+        commit_timestamp: service.replicas.clock().now(),
         retention_ms: request.retention_ms,
         transaction,
         partitions: commits.into_values().collect(),

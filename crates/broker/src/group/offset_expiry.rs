@@ -1,4 +1,4 @@
-//! Expiry of committed offsets. The coordinator scans them by its own clock and proposes the deletions.
+//! Expiry of committed offsets. The coordinator scans them by the cluster time and proposes the deletions.
 //!
 //! Each group is checked in one driver step, so no request comes between the check and the proposal. Groups with a
 //! proposal in flight or pending offsets wait for the next scan. Offsets of a deleted topic are removed as soon as the local catalog shows
@@ -10,10 +10,9 @@ use std::time::Duration;
 use duolog_coordinator::groups::{Event, Expired, ExpiryRule, GroupMachine, StoredOffset};
 use duolog_record::group::{GroupId, GroupState};
 use duolog_state::{StateError, TableReader, reader};
-use duolog_types::TopicId;
+use duolog_types::{TimestampMs, TopicId};
 
 use super::Coordinator;
-use crate::clock::now;
 use crate::group::GroupCoordinator;
 use crate::metadata::image::MetadataImage;
 
@@ -22,6 +21,7 @@ struct ScanContext {
     catalog: Arc<MetadataImage>,
     system: Arc<dyn TableReader>,
     own: Arc<dyn TableReader>,
+    now: TimestampMs,
     retention_ms: i64,
     /// A topic's deletion removes its offsets at once, but leaves an empty group to the periodic check.
     is_periodic: bool,
@@ -67,6 +67,8 @@ async fn scan(service: &GroupCoordinator, coordinator: &Coordinator, retention_m
         catalog: service.metadata.catalog(),
         system: service.replicas.system().tables(),
         own: coordinator.replica.tables(),
+        // Without a confirmed time no offset is old, but those of deleted topics still go.
+        now: service.replicas.clock().confirmed().unwrap_or(TimestampMs(i64::MIN)),
         retention_ms,
         is_periodic,
     });
@@ -104,7 +106,7 @@ impl ScanContext {
                 expire_timestamp: committed.expire_timestamp,
             });
         }
-        let now = now();
+        let now = self.now;
         let empty_since = match reader::stored_group(&*self.own, group)? {
             // If the machine has the group as empty, that is not stored yet, so assume that it just became empty.
             Some(stored) if stored.metadata.state == GroupState::Stable => Some(now),

@@ -114,6 +114,12 @@ impl Broker {
         &self.0.locks
     }
 
+    /// The cluster clock.
+    #[must_use]
+    pub fn clock(&self) -> &duolog_replication::ClusterClock {
+        self.0.replicas.clock()
+    }
+
     /// The replication layer, for the admin API.
     #[must_use]
     pub fn replication(&self) -> &duolog_replication::Cluster {

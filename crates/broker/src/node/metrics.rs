@@ -14,7 +14,6 @@ use prometheus_client::metrics::MetricType::{self, Counter, Gauge, Histogram};
 use prometheus_client::registry::Registry;
 
 use crate::activity::Traffic;
-use crate::clock::now;
 use crate::metadata::consumers;
 use crate::metadata::image::{MetadataImage, Topic};
 use crate::metadata::liveness::LEADER_MISSED_MAX;
@@ -184,6 +183,12 @@ impl Broker {
         let unfit = UnfitReason::ALL
             .map(|reason| (vec![("reason", reason.name().to_owned())], u64::from(reasons.contains_key(&reason))));
         family(encoder, "node_unfit", Gauge, "1 while the node is unfit to lead for this reason.", unfit)?;
+        let help = "1 while the wall clocks of a quorum agree with the cluster time.";
+        let is_confirmed = u64::from(self.clock().confirmed().is_some());
+        family(encoder, "node_clock_confirmed", Gauge, help, [(Labels::new(), is_confirmed)])?;
+        let help = "How far the node's wall clock is ahead of the cluster time; negative if it is behind.";
+        let skew_seconds = self.clock().skew_us() as f64 / 1e6;
+        encoder.encode_descriptor("node_clock_skew_seconds", help, None, Gauge)?.encode_gauge(&skew_seconds)?;
         let members = self.0.replicas.system().group().members();
         let peers = members.iter().map(|view| view.node_id).filter(|node| *node != self.0.replicas.node_id);
         let peers = peers.map(|node| (vec![("peer", node.to_string())], u64::from(self.0.metadata.is_alive(node))));
@@ -269,7 +274,7 @@ impl Broker {
         let help = "Age of the oldest Kafka transaction that is not complete.";
         let mut metric = encoder.encode_descriptor("kafka_transaction_oldest_age_seconds", help, None, Gauge)?;
         for (group, of) in coordinated {
-            let age_ms = of.oldest.map_or(0, |started| non_negative(now().0.saturating_sub(started.0)));
+            let age_ms = of.oldest.map_or(0, |started| non_negative(self.clock().now().0.saturating_sub(started.0)));
             let labels = of_group(*group);
             metric.encode_family(&labels)?.encode_gauge(&Duration::from_millis(age_ms).as_secs_f64())?;
         }

@@ -11,7 +11,6 @@ use tokio::time::Instant;
 use crate::activity::{
     HISTORY_SAMPLES, Latency, SAMPLE_INTERVAL, Sample, TOPIC_WINDOW_SAMPLES, TopicActivity, Traffic,
 };
-use crate::clock::now;
 use crate::metadata::image::MetadataImage;
 use crate::node::broker::Broker;
 use crate::partition::PartitionService;
@@ -49,13 +48,13 @@ impl Broker {
 async fn run(service: PartitionService, history: Arc<Mutex<History>>) {
     let (mut before, mut window) = (Totals::read(&service), TopicWindow::default());
     loop {
-        tokio::time::sleep(until_next_sample(now())).await;
+        tokio::time::sleep(until_next_sample(service.replicas.clock().now())).await;
         let totals = Totals::read(&service);
         let (elapsed, traffic) = (totals.at - before.at, totals.traffic.since(before.traffic));
         let by_mode: [LatencyCounts; 4] = std::array::from_fn(|at| totals.produce[at].since(&before.produce[at]));
         let disk = service.replicas.cluster.disk_space().usage;
         let sample = Sample {
-            time: now(),
+            time: service.replicas.clock().now(),
             rates: traffic.rates(elapsed),
             produce_latency: Latency::of(&merged(&by_mode)),
             produce_latency_by_mode: std::array::from_fn(|at| (Durability::ALL[at], Latency::of(&by_mode[at]))),

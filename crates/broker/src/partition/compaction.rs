@@ -16,7 +16,6 @@ use duolog_state::{Response, StateError, reader};
 use duolog_types::{FlushPolicy, TopicPartition};
 use tokio::time::{Instant, MissedTickBehavior};
 
-use crate::clock::now;
 use crate::error::BrokerError;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::{Replica, disk_read, read};
@@ -89,7 +88,8 @@ async fn compact(
         false => replica.last_stable_offset(partition, high_watermark)?,
         true => high_watermark,
     };
-    let plan = disk_read::cold(|| Plan::of(&*replica.tables(), partition, stable_end, now())).await?;
+    let Some(now) = replica.clock().confirmed() else { return Ok(()) };
+    let plan = disk_read::cold(|| Plan::of(&*replica.tables(), partition, stable_end, now)).await?;
     let Some(plan) = plan.filter(|_| has_space()) else { return Ok(()) };
     let mut compaction = Compaction::new(plan, term, KEY_MAP_BYTES, RandomState::new());
     let read = |batch: &reader::Batch| -> Result<RecordBatch, Stopped> {
@@ -98,7 +98,8 @@ async fn compact(
     let counts = replica.compaction_counts();
     while has_space() && replica.served_term(Instant::now()).await? == term {
         let started_at = Instant::now();
-        let step = disk_read::cold(|| compaction.step(&*replica.tables(), now(), read)).await?;
+        let Some(now) = replica.clock().confirmed() else { break };
+        let step = disk_read::cold(|| compaction.step(&*replica.tables(), now, read)).await?;
         counts.read_bytes.fetch_add(step.read_bytes, Ordering::Relaxed);
         counts.skipped_batches.fetch_add(step.skipped_batches, Ordering::Relaxed);
         if let Some(rewrite) = step.rewrite {

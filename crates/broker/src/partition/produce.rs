@@ -17,7 +17,6 @@ use tokio::time::Instant;
 
 use crate::activity::Volume;
 use crate::api::{Acks, ItemResult, ProducePartition, Produced};
-use crate::clock::now;
 use crate::error::BrokerError;
 use crate::metadata::image::{PartitionLocation, Topic};
 use crate::partition::PartitionService;
@@ -97,8 +96,10 @@ pub(crate) struct ValidBatch {
 impl ValidBatch {
     pub(crate) fn new(service: &PartitionService, request: ProducePartition) -> ItemResult<Self> {
         let location = service.metadata.locate(&request.topic, request.partition)?;
-        let (replica, config, arrival) = (service.replicas.get(location.group)?, &location.topic.row.config, now());
-        let batch = validate_batch(service, &replica, request.records, &kafka_rules(config, arrival))?;
+        let (replica, config) = (service.replicas.get(location.group)?, &location.topic.row.config);
+        let arrival = replica.clock().now();
+        let rules = kafka_rules(config, arrival, replica.clock().uncertainty_ms());
+        let batch = validate_batch(service, &replica, request.records, &rules)?;
         let split = split(&batch, config, arrival)?;
         if batch.view().is_transactional() {
             let invalid = |reason: &str| Err(BrokerError::InvalidRecord(reason.to_owned()));
@@ -262,7 +263,8 @@ pub(crate) fn submit_batch(
     acks: Acks,
     transaction: Option<TransactionalWrite>,
 ) -> ItemResult<PendingResponse> {
-    let (Part { batch, deferred, split_position }, config, arrival) = (part, &location.topic.row.config, now());
+    let (Part { batch, deferred, split_position }, config, arrival) =
+        (part, &location.topic.row.config, replica.clock().now());
     let (durability, flush) = effective_durability(location, acks, transaction.is_some());
     let size_bytes = batch.size_bytes();
     let item = ProduceItem {

@@ -16,7 +16,6 @@ use duolog_state::rows::ProducerRow;
 use duolog_state::{StateError, reader};
 use duolog_types::{FlushPolicy, Offset, ProducerId, TimestampMs, TopicPartition};
 
-use crate::clock::now;
 use crate::replica::Replica;
 
 /// Maximum producers per command.
@@ -36,8 +35,9 @@ pub(crate) async fn run(replica: Arc<Replica>, interval: Duration, expiration_ms
         if replica.subscribe_serving().borrow().is_none() {
             continue;
         }
+        let Some(now) = replica.clock().confirmed() else { continue };
         let group = replica.clone();
-        let scan = move || idle(&group, now(), expiration_ms).map_err(io::Error::other);
+        let scan = move || idle(&group, now, expiration_ms).map_err(io::Error::other);
         match blocking(scan).await {
             Ok(idle) => {
                 propose(&replica, commands(&idle, &before)).await;

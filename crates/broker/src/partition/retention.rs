@@ -11,7 +11,6 @@ use duolog_state::{StateError, reader};
 use duolog_types::{Offset, TimestampMs, TopicPartition};
 use futures_util::{StreamExt, TryFutureExt, TryStreamExt, stream};
 
-use crate::clock::now;
 use crate::partition::log_start;
 use crate::replica::Replica;
 
@@ -37,12 +36,12 @@ pub(crate) async fn run(replica: Arc<Replica>, interval: Duration) {
 
 /// The new log start offsets that retention requires.
 fn overdue(replica: &Replica) -> Result<Vec<(TopicPartition, Offset)>, StateError> {
-    let tables = replica.tables();
+    let (tables, now) = (replica.tables(), replica.clock().confirmed());
     let mut log_starts = Vec::new();
     for partition in replica.hosted_partitions() {
         let Some(state) = reader::partition_state(&*tables, partition)? else { continue };
-        let by_time = match state.config.retention_ms() {
-            Some(ms) => reader::expired_end(&*tables, partition, TimestampMs(now().0.saturating_sub(ms)))?,
+        let by_time = match state.config.retention_ms().zip(now) {
+            Some((ms, now)) => reader::expired_end(&*tables, partition, TimestampMs(now.0.saturating_sub(ms)))?,
             None => None,
         };
         let by_size = match state.config.retention_bytes().and_then(|bytes| u64::try_from(bytes).ok()) {

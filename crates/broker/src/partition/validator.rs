@@ -5,9 +5,10 @@ use duolog_types::{TimestampMs, TimestampType, TopicConfig};
 
 use crate::error::BrokerError;
 
-/// The rules for a Kafka producer's batch that arrives at `now`.
-pub(crate) fn kafka_rules(config: &TopicConfig, now: TimestampMs) -> ValidationRules {
+/// The rules for a Kafka producer's batch that arrives at `now`, give or take `uncertainty_ms`.
+pub(crate) fn kafka_rules(config: &TopicConfig, now: TimestampMs, uncertainty_ms: i64) -> ValidationRules {
     let (before_ms, after_ms) = config.timestamp_window_ms();
+    let (before_ms, after_ms) = (before_ms.saturating_add(uncertainty_ms), after_ms.saturating_add(uncertainty_ms));
     let has_create_time = config.timestamp_type() == TimestampType::CreateTime;
     let compression = config.compression();
     ValidationRules {
@@ -21,8 +22,8 @@ pub(crate) fn kafka_rules(config: &TopicConfig, now: TimestampMs) -> ValidationR
 }
 
 /// The rules for a RocketMQ message. The front end enforces RocketMQ's size limit, so Kafka's default does not apply.
-pub(crate) fn rocketmq_rules(config: &TopicConfig, now: TimestampMs) -> ValidationRules {
-    let rules = kafka_rules(config, now);
+pub(crate) fn rocketmq_rules(config: &TopicConfig, now: TimestampMs, uncertainty_ms: i64) -> ValidationRules {
+    let rules = kafka_rules(config, now, uncertainty_ms);
     // By value, so that a topic does not change when a tool writes back the configs that it was shown.
     match rules.batch_bytes_max == TopicConfig::default().max_message_bytes() {
         true => ValidationRules { batch_bytes_max: ValidationRules::default().batch_bytes_max, ..rules },
@@ -54,9 +55,16 @@ mod tests {
     use super::*;
 
     #[test]
+    fn uncertain_time_widens_the_timestamp_window() {
+        let config = TopicConfig::new([("message.timestamp.before.max.ms", "10")]).unwrap();
+        assert_eq!(kafka_rules(&config, TimestampMs(1_000), 500).create_times, Some(490..=3_601_500));
+    }
+
+    #[test]
     fn default_kafka_size_limit_exempts_rocketmq_even_if_set() {
         let limit = |bytes: &str| {
-            rocketmq_rules(&TopicConfig::new([("max.message.bytes", bytes)]).unwrap(), TimestampMs(0)).batch_bytes_max
+            rocketmq_rules(&TopicConfig::new([("max.message.bytes", bytes)]).unwrap(), TimestampMs(0), 0)
+                .batch_bytes_max
         };
         assert!(limit("1048588") > 4 << 20);
         assert_eq!(limit("2000"), 2_000);

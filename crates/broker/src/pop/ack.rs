@@ -11,10 +11,9 @@ use tokio::time::Instant;
 
 use super::queues::{Queue, QueueHandle};
 use super::trace::TraceKind;
-use super::{after, bad_receipt, start_position};
+use super::{bad_receipt, start_position};
 use crate::api::ItemResult;
 use crate::api::messages::{Consumer, ReceiptHandle};
-use crate::clock::now;
 use crate::pop::PopService;
 use crate::replica::{PARK_MAX, Replica};
 
@@ -108,7 +107,7 @@ impl PopService {
     /// is renewed only if its response used this connection or one of that response's messages is settled. Any other
     /// response may have been lost.
     pub async fn renew(&self, client_id: &str, connection: ConnectionId) {
-        let now = now();
+        let now = self.replicas.clock().now();
         let at = |ms: i64| TimestampMs(now.0.saturating_add(ms));
         let ms_max = i64::try_from(self.settings.renew_max_ms).unwrap_or(i64::MAX);
         let renewal = Renewal { now, before: at(KEEP_BELOW_MS), due: at(KEEP_MS), ms_max };
@@ -118,7 +117,7 @@ impl PopService {
     /// Handles a consumer shutdown: its unsettled `auto_renew` deliveries in partitions that this node leads become
     /// visible in one second.
     pub async fn release(&self, client_id: &str) {
-        let due = after(RELEASE_MS);
+        let due = self.after(RELEASE_MS);
         let release = |queue: &mut PopQueue, replica: &Replica| {
             let update = queue.release(client_id, due);
             if !update.is_empty() {
@@ -172,7 +171,7 @@ pub(super) async fn postpone(
 ) -> ItemResult<ReceiptHandle> {
     let change = |queue: &mut Queue, at, new| {
         queue.remove_attempt(receipt.delivery);
-        change(&mut queue.pop, at, new, after(invisible_ms))
+        change(&mut queue.pop, at, new, service.after(invisible_ms))
     };
     move_to_new_delivery(service, group, receipt, change).await
 }
@@ -183,7 +182,10 @@ pub(super) async fn make_visible(
     group: &GroupId,
     receipt: ReceiptHandle,
 ) -> ItemResult<ReceiptHandle> {
-    move_to_new_delivery(service, group, receipt, |queue, at, new| queue.pop.release_message(at, new, now())).await
+    move_to_new_delivery(service, group, receipt, |queue, at, new| {
+        queue.pop.release_message(at, new, service.replicas.clock().now())
+    })
+    .await
 }
 
 /// Moves an in-flight message to its own delivery.

@@ -5,7 +5,6 @@ use duolog_state::reader;
 use duolog_types::{Offset, TimestampMs, TopicPartition};
 
 use crate::api::ItemResult;
-use crate::clock::now;
 use crate::pop::PopService;
 use crate::replica::storage;
 
@@ -62,8 +61,8 @@ pub(super) struct PublishedOffset {
 
 impl PublishedOffset {
     /// The state of a newly loaded queue; `followed` is the commit that it starts at, if any.
-    pub(super) fn nothing(since: TimestampMs, followed: Option<&CommittedOffset>) -> Self {
-        Self { offset: None, since, followed: followed.map(offset_and_time), alive: now() }
+    pub(super) fn nothing(since: TimestampMs, followed: Option<&CommittedOffset>, now: TimestampMs) -> Self {
+        Self { offset: None, since, followed: followed.map(offset_and_time), alive: now }
     }
 
     pub(super) fn is_new_commit(&self, committed: &CommittedOffset) -> bool {
@@ -93,7 +92,7 @@ mod tests {
     #[test]
     fn external_commit_is_reported_once() {
         let last_here = 1_000_000;
-        let published = PublishedOffset::nothing(TimestampMs(last_here), None);
+        let published = PublishedOffset::nothing(TimestampMs(last_here), None, TimestampMs(last_here));
         for (at, metadata, is_new_commit) in [
             // This node sees the commit long after loading the queue.
             (last_here + 1, "", true),
@@ -106,7 +105,7 @@ mod tests {
             assert_eq!(published.is_new_commit(&committed(7, at, metadata)), is_new_commit, "{at} {metadata:?}");
         }
         let sought = committed(7, last_here + 1, "");
-        let published = PublishedOffset::nothing(published.since, Some(&sought));
+        let published = PublishedOffset::nothing(published.since, Some(&sought), published.alive);
         assert!(!published.is_new_commit(&sought), "it was followed");
         assert!(published.is_new_commit(&committed(7, last_here + 2, "")), "the same offset once more");
     }

@@ -12,7 +12,6 @@ use super::bad_receipt;
 use crate::api::messages::{BORN_TIME_HEADER, Consumer, Delivery, ReceiptHandle, SendMessage, dead_letter_topic};
 use crate::api::properties::ORIGIN_TOPIC_HEADER;
 use crate::api::{ItemResult, TopicRef};
-use crate::clock::now;
 use crate::controller::internal_topics::{self, ensure_colocated_partition};
 use crate::deferred::{Origin, send_one};
 use crate::error::BrokerError;
@@ -68,7 +67,8 @@ async fn move_to_dead_letters(
     let (name, _) = consumers::configured(&service.metadata.catalog(), group);
     let (topic, partition) = ensure_partition(service, &name, origin.replica.id()).await?;
     add_origin(&mut record, &origin);
-    let message = SendMessage { topic, partition, batch: copy(record, now())?, delivery: Delivery::Now };
+    let message =
+        SendMessage { topic, partition, batch: copy(record, service.replicas.clock().now())?, delivery: Delivery::Now };
     send_one(&service.partitions, message, Origin::Broker, internal_topics::TIMEOUT).await?;
     acknowledge_partition(service, group, receipt.partition, &[receipt]).await?;
     service.trace(&name, receipt, || TraceKind::DeadLetter);

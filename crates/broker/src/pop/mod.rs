@@ -33,7 +33,6 @@ use std::sync::Arc;
 use duolog_types::BrokerGroupId;
 use duolog_types::TimestampMs;
 
-use crate::clock::now;
 use crate::config::Settings;
 use crate::controller::Controller;
 use crate::error::BrokerError;
@@ -62,10 +61,11 @@ impl PopService {
     fn queues(&self, replica: &Replica) -> &PopQueues {
         &self.queues[&replica.id()]
     }
-}
 
-fn after(ms: u64) -> TimestampMs {
-    TimestampMs(now().0.saturating_add(i64::try_from(ms).unwrap_or(i64::MAX)))
+    /// The cluster time in `ms` milliseconds.
+    fn after(&self, ms: u64) -> TimestampMs {
+        TimestampMs(self.replicas.clock().now().0.saturating_add(i64::try_from(ms).unwrap_or(i64::MAX)))
+    }
 }
 
 fn bad_receipt() -> BrokerError {

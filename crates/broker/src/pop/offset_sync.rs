@@ -25,7 +25,6 @@ use super::ack::{LedQueue, led};
 use super::committed::{PublishedOffset, committed, has_members, own_commit};
 use super::queues::{Queue, QueueHandle};
 use crate::api::ItemResult;
-use crate::clock::now;
 use crate::group::resume_offset;
 use crate::metadata::consumers;
 use crate::pop::PopService;
@@ -104,20 +103,21 @@ fn sync_queue(
         return Ok(None);
     }
     let seen = committed(service, &group, partition)?;
+    let now = replica.clock().now();
     // A fast clock may have been corrected.
-    queue.published.since = queue.published.since.min(now());
+    queue.published.since = queue.published.since.min(now);
     if let Some(sought) = seen.as_ref().filter(|found| queue.published.is_new_commit(found)) {
         tracing::info!(consumer_group = %group, %partition, offset = %sought.offset, "resetting a consumer group to an externally committed offset");
-        let update = queue.pop.seek(resume_offset(replica, partition, sought)?, now());
-        queue.published = PublishedOffset::nothing(queue.published.since, Some(sought));
+        let update = queue.pop.seek(resume_offset(replica, partition, sought)?, now);
+        queue.published = PublishedOffset::nothing(queue.published.since, Some(sought), now);
         queue.seeking = Some(submit(service, replica, queue, update));
         return Ok(None);
     }
     let alive_ms = ALIVE_MS.min(i64::try_from(service.settings.offsets_retention_ms / 4).unwrap_or(ALIVE_MS));
-    if queue.is_used && now().0 - queue.published.alive.0 >= alive_ms {
+    if queue.is_used && now.0 - queue.published.alive.0 >= alive_ms {
         queue.is_used = false;
-        queue.published.alive = now();
-        let update = queue.pop.touch(now());
+        queue.published.alive = now;
+        let update = queue.pop.touch(now);
         drop(submit(service, replica, queue, update));
         // Commit again, so that the offset does not expire while the group waits for messages.
         return Ok(Some((seen, queue.pop.progress())));
@@ -128,7 +128,7 @@ fn sync_queue(
     }
     if queue.pop.has_moved() {
         // Published progress must not regress under the next leader.
-        let update = queue.pop.touch(now());
+        let update = queue.pop.touch(now);
         drop(submit(service, replica, queue, update));
     }
     Ok(Some((seen, progress)))
@@ -147,7 +147,7 @@ fn submit(
 }
 
 async fn commit(service: &PopService, group: GroupId, published: Vec<Published>) {
-    let commit_timestamp = now();
+    let commit_timestamp = service.replicas.clock().now();
     let progress = |at: &Published| Progress {
         partition: at.partition,
         seen: at.seen.clone(),
@@ -172,7 +172,8 @@ async fn commit(service: &PopService, group: GroupId, published: Vec<Published>)
 
 /// Deletes the consumers of broadcasting groups that have been idle for the offset retention time.
 async fn expire_idle(service: &PopService, replica: &Replica) -> ItemResult<()> {
-    let before = now().0.saturating_sub(i64::try_from(service.settings.offsets_retention_ms).unwrap_or(i64::MAX));
+    let Some(now) = replica.clock().confirmed() else { return Ok(()) };
+    let before = now.0.saturating_sub(i64::try_from(service.settings.offsets_retention_ms).unwrap_or(i64::MAX));
     let catalog = service.metadata.catalog();
     let tables = replica.tables();
     let mut idle = Vec::new();

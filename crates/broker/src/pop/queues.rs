@@ -270,7 +270,7 @@ mod tests {
 
     fn queue(queue_epoch: QueueEpoch) -> Queue {
         let pop = PopQueue::load(GroupId("g".to_owned()), PARTITION, Offset(0), reader::PopState::default());
-        Queue::new(pop, queue_epoch, PublishedOffset::nothing(TimestampMs(0), None), None)
+        Queue::new(pop, queue_epoch, PublishedOffset::nothing(TimestampMs(0), None, TimestampMs(0)), None)
     }
 
     #[test]

@@ -16,12 +16,11 @@ use tokio::time::Instant;
 use super::queues::{Queue, QueueHandle};
 use super::trace::TraceKind;
 use super::undelivered::Undelivered;
-use super::{after, dead_letters, start_position};
+use super::{dead_letters, start_position};
 use crate::activity::Volume;
 use crate::api::ItemResult;
 use crate::api::messages::{DeliveredMessage, ReceiptHandle, Receive};
 use crate::api::properties::message_group;
-use crate::clock::now;
 use crate::error::BrokerError;
 use crate::filter::CompiledFilter;
 use crate::metadata::consumers;
@@ -103,14 +102,15 @@ impl PopService {
                 }
                 return Ok(popped.delivered);
             }
-            let until_due = popped.next_due.map_or(SLEEP_MAX, |due| until(due).min(SLEEP_MAX));
+            let until_due =
+                popped.next_due.map_or(SLEEP_MAX, |due| until(due, self.replicas.clock().now()).min(SLEEP_MAX));
             poll.wait(&readers, Some(if popped.has_more { Duration::ZERO } else { until_due })).await;
         }
     }
 }
 
-fn until(due: TimestampMs) -> Duration {
-    Duration::from_millis(u64::try_from(due.0 - now().0).unwrap_or(0).max(1))
+fn until(due: TimestampMs, now: TimestampMs) -> Duration {
+    Duration::from_millis(u64::try_from(due.0 - now.0).unwrap_or(0).max(1))
 }
 
 fn count_max(request: &Receive) -> usize {
@@ -236,7 +236,7 @@ async fn pop_partition(
         // Unreadable messages wait out their invisible time, or this consumer would retry forever.
         let messages = reader.run(first, read).await.unwrap_or_default();
         if let Some((delivery, messages)) = messages {
-            let update = queue.pop.resend(again, delivery, after(request.invisible_ms));
+            let update = queue.pop.resend(again, delivery, service.after(request.invisible_ms));
             record_connection(&mut queue, delivery, request);
             queue.remove_attempt(again);
             queue.remember(request.attempt_id.clone().unwrap_or_default(), delivery);
@@ -249,7 +249,7 @@ async fn pop_partition(
             return Ok(());
         }
     }
-    let (capacity, now) = (count_max(request) - popped.count(), now());
+    let (capacity, now) = (count_max(request) - popped.count(), replica.clock().now());
     let first = queue.pop.first_to_take(now, capacity);
     if first == queue.pop.cursor() && first >= high_watermark {
         // No message is due again, and none is new.
@@ -275,8 +275,8 @@ async fn pop_partition(
     let exhausted: Vec<Offset> = acquisition.exhausted().collect();
     let [delivery, aside, released] = rand::random::<[u128; 3]>().map(DeliveryId);
     let renewer = request.auto_renew.then(|| request.consumer.client_id.clone());
-    let out = NewDelivery { id: delivery, due: after(request.invisible_ms), renewer };
-    let update = queue.pop.deliver(acquisition, out, aside, after(RETRY_MS), released);
+    let out = NewDelivery { id: delivery, due: service.after(request.invisible_ms), renewer };
+    let update = queue.pop.deliver(acquisition, out, aside, service.after(RETRY_MS), released);
     popped.next_due = popped.next_due.into_iter().chain(queue.pop.next_due(now)).min();
     let Some(update) = update else {
         return error.map_or(Ok(()), Err);

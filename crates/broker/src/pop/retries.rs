@@ -13,7 +13,7 @@ use crate::api::messages::{DELIVER_AT_HEADER, Delivery, MESSAGE_ID_HEADER, STORE
 use crate::api::properties::{KIND_HEADER, ORIGIN_TOPIC_HEADER, PRODUCER_GROUP_HEADER, RETRIES_HEADER, text};
 use crate::api::queues::{Resend, SendBack, delay_of_level_ms, retry_topic};
 use crate::api::{ItemResult, TopicRef};
-use crate::clock::{deadline, now};
+use crate::clock::deadline;
 use crate::controller::internal_topics::{TIMEOUT, ensure_colocated_partition};
 use crate::controller::topics::wait_hosted;
 use crate::deferred::{Origin, send_one};
@@ -73,7 +73,7 @@ impl PopService {
             Some(_) => ensure_partition(self, &group, origin.replica.id()).await?,
             None => dead_letters::ensure_partition(self, &group, origin.replica.id()).await?,
         };
-        let now = now();
+        let now = self.replicas.clock().now();
         let delivery = delay_ms.map_or(Delivery::Now, |delay_ms| Delivery::At(TimestampMs(now.0 + delay_ms)));
         store(self, SendMessage { topic, partition, batch: dead_letters::copy(record, now)?, delivery }).await.map(drop)
     }

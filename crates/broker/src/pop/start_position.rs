@@ -18,7 +18,6 @@ use tokio::time::Instant;
 use super::committed::{PublishedOffset, committed, has_members, is_foreign, own_commit};
 use super::queues::QueueHandle;
 use crate::api::ItemResult;
-use crate::clock::now;
 use crate::error::BrokerError;
 use crate::group::resume_offset;
 use crate::metadata::consumers;
@@ -120,7 +119,7 @@ async fn begin_topic(
         }
         let reader = PartitionReader { topic: topic.clone(), partition, replica };
         let offset = disk_read::cold(|| start_offset(&reader, start)).await?;
-        progress.push(Progress { partition, seen: None, now: own_commit(offset, now()) });
+        progress.push(Progress { partition, seen: None, now: own_commit(offset, service.replicas.clock().now()) });
     }
     // A no-op if another node was faster.
     let command = Command::Groups(GroupCommand::PublishProgress { group: group.clone(), progress });
@@ -155,6 +154,7 @@ fn load(
     let (replica, partition) = (&reader.replica, reader.partition);
     let state = reader::pop_state(&*replica.tables(), partition, group).map_err(storage)?;
     let committed = committed(service, group, partition)?;
+    let now = replica.clock().now();
     let queue = |start, state| PopQueue::load(group.clone(), partition, start, state);
     let Some(cursor) = state.cursor else {
         let start = match &committed {
@@ -162,17 +162,17 @@ fn load(
             None => reader.log_start()?,
         };
         let mut queue = queue(start, state);
-        let begin = queue.touch(now());
-        return Ok((queue, PublishedOffset::nothing(now(), committed.as_ref()), Some(begin)));
+        let begin = queue.touch(now);
+        return Ok((queue, PublishedOffset::nothing(now, committed.as_ref(), now), Some(begin)));
     };
     let mut queue = queue(cursor.offset, state);
-    let seen = cursor.at.min(now());
+    let seen = cursor.at.min(now);
     let foreign = committed.filter(|committed| is_foreign(committed, seen));
     let sought = match foreign {
         Some(foreign) if !has_members(service, group)? => Some(foreign),
         Some(_) | None => None,
     };
     let to = sought.as_ref().map(|sought| resume_offset(replica, partition, sought)).transpose()?;
-    let update = to.map(|to| queue.seek(to, now()));
-    Ok((queue, PublishedOffset::nothing(seen, sought.as_ref()), update))
+    let update = to.map(|to| queue.seek(to, now));
+    Ok((queue, PublishedOffset::nothing(seen, sought.as_ref(), now), update))
 }

@@ -20,7 +20,6 @@ use tokio::sync::mpsc;
 
 use crate::api::messages::ReceiptHandle;
 use crate::api::{Acks, ItemResult, ProducePartition, TopicRef};
-use crate::clock::now;
 use crate::controller::internal_topics::{TIMEOUT, ensure_colocated_partition};
 use crate::error::BrokerError;
 use crate::pop::PopService;
@@ -83,7 +82,13 @@ impl PopService {
         let is_traced =
             self.metadata.catalog().by_id(partition.topic).is_some_and(|topic| topic.row.config.is_traced());
         if is_traced {
-            self.traces.enqueue(Event { partition, offset, group: group.clone(), kind: kind(), at: now() });
+            self.traces.enqueue(Event {
+                partition,
+                offset,
+                group: group.clone(),
+                kind: kind(),
+                at: self.replicas.clock().now(),
+            });
         }
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use duolog_replication::{Cluster, ProposeError};
+use duolog_replication::{Cluster, ClusterClock, ProposeError};
 use duolog_state::Response;
 use duolog_state::command::Command;
 use duolog_types::{BrokerGroupId, FlushPolicy, NodeId, Term, TopicEnvironment};
@@ -34,6 +34,10 @@ impl ReplicaManager {
 
     pub(crate) fn get(&self, id: BrokerGroupId) -> ItemResult<Arc<Replica>> {
         self.by_group.get(&id).cloned().ok_or(BrokerError::LeaderNotAvailable)
+    }
+
+    pub(crate) fn clock(&self) -> &ClusterClock {
+        self.cluster.clock()
     }
 
     pub(crate) fn system(&self) -> Arc<Replica> {

@@ -21,7 +21,7 @@ use std::time::Instant;
 
 use duolog_record::entry::Deferred;
 use duolog_record::group::GroupId;
-use duolog_replication::{Leadership, RaftGroup, ThreadSafe};
+use duolog_replication::{ClusterClock, Leadership, RaftGroup, ThreadSafe};
 use duolog_state::rows::TopicRow;
 use duolog_state::run::EntryValidator;
 use duolog_state::{StateEvent, reader};
@@ -189,6 +189,10 @@ impl Replica {
     /// The replica.
     pub(crate) fn group(&self) -> &Arc<RaftGroup> {
         self.group.get().expect("attached before requests come in")
+    }
+
+    pub(crate) fn clock(&self) -> &ClusterClock {
+        self.group().clock()
     }
 
     /// The applied state.

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::TransactionService;
 use crate::api::{ItemResult, TopicRef, TransactionalProducer};
-use crate::clock::{POLL_INTERVAL, now};
+use crate::clock::POLL_INTERVAL;
 use crate::error::BrokerError;
 use crate::group;
 
@@ -34,11 +34,13 @@ pub(super) async fn update(
     }
     let shard = service.shard(&id)?;
     let deadline = Instant::now() + CONCURRENT_WAIT;
-    let mut update = TransactionUpdate { id, now: now(), written: None, new_producer_id: None, action };
+    let mut update =
+        TransactionUpdate { id, now: service.replicas.clock().now(), written: None, new_producer_id: None, action };
     loop {
         shard.replica.coordinator_term().await?;
         let mut row = shard.row(&update.id)?;
-        (update.now, update.written) = (now(), row.as_ref().and_then(|row| shard.written(row)));
+        (update.now, update.written) =
+            (service.replicas.clock().now(), row.as_ref().and_then(|row| shard.written(row)));
         let result = match transaction::update(&mut row, &update) {
             (_, true) if shard.is_paused(update.now)? => {
                 if Instant::now() >= deadline {

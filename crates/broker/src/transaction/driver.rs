@@ -20,7 +20,6 @@ use tokio::time::{Instant, MissedTickBehavior, interval, interval_at};
 
 use super::shard::{QueuedUpdate, Shard};
 use super::{TransactionService, coordinator, markers};
-use crate::clock::now;
 use crate::replica::disk_read;
 
 /// Interval of the check for timeouts and for transactions to complete.
@@ -178,10 +177,10 @@ impl<'a> Driver<'a> {
         if !self.maintenance.is_empty() {
             return;
         }
-        let now = now();
         for (id, _) in written {
             self.maintain(id.clone(), TransactionAction::Complete);
         }
+        let Some(now) = self.shard.replica.clock().confirmed() else { return };
         for (id, row) in open.into_iter().filter(|(_, row)| row.has_timed_out(now)) {
             tracing::info!(transactional_id = %id, timeout_ms = row.timeout_ms, "aborting a transaction that timed out");
             self.maintain(id.clone(), TransactionAction::Abort(row.number));
@@ -190,7 +189,8 @@ impl<'a> Driver<'a> {
 
     /// Expires idle transactional ids, and the idle producers of pending offsets.
     async fn expire(&mut self) -> Result<(), StateError> {
-        let (replica, tables, now) = (&self.shard.replica, self.shard.replica.tables(), now());
+        let (replica, tables) = (&self.shard.replica, self.shard.replica.tables());
+        let Some(now) = replica.clock().confirmed() else { return Ok(()) };
         let settings = &self.service.settings;
         let is_older =
             |time: TimestampMs, age_ms| u64::try_from(now.0.saturating_sub(time.0)).is_ok_and(|age| age >= age_ms);

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 use super::TransactionService;
 use super::calls::{CALL_TIMEOUT, WriteMarkers};
 use crate::api::ItemResult;
-use crate::clock::{POLL_INTERVAL, now};
+use crate::clock::POLL_INTERVAL;
 use crate::partition::produce::{submit, wait};
 use crate::replica::storage;
 
@@ -39,7 +39,8 @@ pub(super) async fn send(
         }
     });
     let to_offsets = offsets.into_iter().map(|group| async move {
-        let command = Command::Transactions(TransactionCommand::EndOffsets { marker, now: now() });
+        let command =
+            Command::Transactions(TransactionCommand::EndOffsets { marker, now: service.replicas.clock().now() });
         while service.replicas.propose(group, &command, FlushPolicy::Now, Instant::now() + CALL_TIMEOUT).await.is_err()
         {
             sleep(POLL_INTERVAL).await;
@@ -57,8 +58,13 @@ pub(super) async fn append(service: &TransactionService, request: WriteMarkers) 
     for partition in partitions {
         let deletion = || reader::deleted_topic(&*service.replicas.system().tables(), partition.topic).map_err(storage);
         if catalog.by_id(partition.topic).is_some() || deletion()?.is_none() {
-            let item =
-                MarkerItem { waiter: replica.inbox().waiter(), partition, marker, coordinator_epoch, now: now() };
+            let item = MarkerItem {
+                waiter: replica.inbox().waiter(),
+                partition,
+                marker,
+                coordinator_epoch,
+                now: replica.clock().now(),
+            };
             responses.push(submit(&replica, Item::Marker(item), MARKER_BATCH_BYTES)?);
         }
     }

@@ -14,12 +14,12 @@ use duolog_types::AclOperation::Describe;
 use duolog_types::{BrokerGroupId, DEFAULT_LISTENER, Endpoint, NodeId, Protocol, TimestampMs};
 use serde::{Deserialize, Serialize};
 
+use crate::NodeHandles;
 use crate::access::Caller;
 use crate::extract::{Json, Query};
 use crate::health;
 use crate::routes::{Permission, Routes, route};
 use crate::survey::{Report, survey};
-use crate::{NodeHandles, now_ms};
 
 const INTERVAL_MS: i64 = SAMPLE_INTERVAL.as_millis() as i64;
 
@@ -88,7 +88,7 @@ async fn describe(node: NodeHandles, caller: Caller) -> Json<Cluster> {
         name: identity.cluster_name,
         id: identity.cluster_id,
         node_id: node.node_id.0,
-        now_ms: now_ms(),
+        now_ms: node.broker.clock().now().0,
         health: health::evaluate(&groups),
         nodes,
         broker_groups,

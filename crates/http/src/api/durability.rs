@@ -12,11 +12,11 @@ use duolog_types::{AckPoint, Action, Durability, FlushMode, NodeId, ReplicationM
 use serde::{Deserialize, Serialize};
 
 use super::cluster::{latency, rates};
+use crate::NodeHandles;
 use crate::access::Caller;
 use crate::error::ApiResult;
 use crate::extract::{Json, Query};
 use crate::routes::{Permission, Routes, route};
-use crate::{NodeHandles, now_ms};
 
 /// The replica count that guarantees about the loss of one machine require.
 const REPLICAS_FOR_GUARANTEES: usize = 3;
@@ -100,7 +100,7 @@ async fn report(
         warnings.push("some partitions have no leader with a quorum".to_owned());
     }
     let modes = Durability::ALL.map(|durability| mode(durability, REPLICAS_FOR_GUARANTEES)).into();
-    Ok(Json(DurabilityReport { now_ms: now_ms(), modes, topics, warnings }))
+    Ok(Json(DurabilityReport { now_ms: node.broker.clock().now().0, modes, topics, warnings }))
 }
 
 fn row(topic: duolog_broker::TopicDurability, responses: &BTreeMap<NodeId, BTreeMap<String, Part>>) -> TopicDurability {

@@ -6,12 +6,12 @@ use axum::response::IntoResponse;
 use duolog_admin_api::{Identity, Login, LoginMethod, PREFIX};
 use duolog_types::{Principal, Session};
 
+use crate::NodeHandles;
 use crate::access::{self, COOKIE, Caller};
 use crate::error::{ApiError, ApiResult};
 use crate::extract::{Json, SecretJson};
 use crate::listener::Connection;
 use crate::routes::{Permission, Routes, route};
-use crate::{NodeHandles, now_ms};
 
 const SESSION_SECONDS: i64 = 12 * 3_600;
 
@@ -44,7 +44,7 @@ async fn log_in(
         Ok(login) => login,
         Err(error) => return Err(access::reject(&connection, Some("console"), &error).await),
     };
-    let ticket = node.authenticator.issue_ticket(&login, now_ms() + SESSION_SECONDS * 1_000);
+    let ticket = node.authenticator.issue_ticket(&login, node.broker.clock().now().0 + SESSION_SECONDS * 1_000);
     // A proxy may have terminated TLS.
     let is_secure = connection.has_tls
         || headers.get(header::ORIGIN).is_some_and(|origin| origin.as_bytes().starts_with(b"https:"));

@@ -16,12 +16,12 @@ use duolog_types::AclOperation::{Alter, Describe, Read};
 use duolog_types::{AclResourceType, Action, NodeId, TransactionError, TransactionalId};
 use serde::{Deserialize, Serialize};
 
+use crate::NodeHandles;
 use crate::access::Caller;
 use crate::error::{ApiError, ApiResult};
 use crate::extract::{Json, Name, Path, Query};
 use crate::health::named;
 use crate::routes::{Permission, Routes, route};
-use crate::{NodeHandles, now_ms};
 
 const LIMIT_DEFAULT: u32 = 200;
 const LIMIT_MAX: u32 = 10_000;
@@ -110,7 +110,7 @@ async fn list(node: NodeHandles, caller: Caller, Query(query): Query<ListQuery>)
     let order = |row: &HalfMessage| (row.state != HalfMessageState::Open, row.born_ms);
     let (half_messages, has_more_half) = selection.first(half.responses, |row| caller.sees(&row.topic), order);
     Ok(Json(Transactions {
-        now_ms: now_ms(),
+        now_ms: node.broker.clock().now().0,
         kafka,
         half_messages,
         truncated: has_more_kafka || has_more_half,
@@ -417,5 +417,10 @@ async fn list_delayed(
     let Gathered { responses, warnings } = node.calls.call_all(ListDelayed(selection.clone())).await;
     let is_visible = |row: &DelayedMessage| caller.may(Action::on_topic(Read, &row.topic));
     let (messages, truncated) = selection.first(responses, is_visible, |row| row.deliver_at_ms);
-    Ok(Json(DelayedMessages { now_ms: now_ms(), messages, truncated, warnings: with_leaderless(&node, warnings) }))
+    Ok(Json(DelayedMessages {
+        now_ms: node.broker.clock().now().0,
+        messages,
+        truncated,
+        warnings: with_leaderless(&node, warnings),
+    }))
 }

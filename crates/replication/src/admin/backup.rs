@@ -195,8 +195,7 @@ impl<'a> Pause<'a> {
     /// Lets lagging replicas catch up first, which keeps the pause short.
     async fn prepare(shared: &'a Shared, groups: Vec<&'a RaftGroup>) -> Self {
         join_all(groups.iter().map(|group| catch_up(shared, group))).await;
-        let end = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default() + PAUSE_LIMIT;
-        Self { shared, groups, until: TimestampMs(i64::try_from(end.as_millis()).unwrap_or(i64::MAX)) }
+        Self { shared, groups, until: TimestampMs(shared.clock.now().0 + PAUSE_LIMIT.as_millis() as i64) }
     }
 
     /// Returns once this node has applied everything that was committed before the last coordinator paused.

@@ -3,6 +3,7 @@
 pub(crate) mod addresses;
 pub(crate) mod bootstrap;
 pub(crate) mod calls;
+pub(crate) mod clock_monitor;
 pub(crate) mod decommission;
 pub(crate) mod group_count;
 pub(crate) mod guard_release;
@@ -26,6 +27,7 @@ use tokio::sync::watch;
 
 use crate::cluster::calls::CallRegistry;
 use crate::cluster::guard_release::PeerLogIds;
+use crate::model::clock::ClusterClock;
 use crate::model::drain::Drain;
 use crate::model::fitness::Fitness;
 use crate::model::identity::{Identity, IdentityError};
@@ -146,6 +148,7 @@ pub enum StartError {
 /// State shared by the node's background tasks and its gRPC service.
 pub(crate) struct Shared {
     pub(crate) identity: Arc<Identity>,
+    pub(crate) clock: Arc<ClusterClock>,
     pub(crate) call_registry: CallRegistry,
     /// The connections that carry calls, until the call server takes them.
     pub(crate) call_connections: Mutex<Option<Incoming>>,
@@ -254,6 +257,7 @@ impl Shared {
             guarded: self.guard.is_guarded(group.id()),
             applied: applied.map(wire),
             boot: self.guard.boot(),
+            clocks: Some(codec::clocks_to_wire(self.clock.report())),
             drained: self.drain.avoids_leadership(),
             unfit: codec::unfit_to_wire(self.fitness.reasons()),
             disk: codec::disk_to_wire(self.disk_space().state).into(),

@@ -7,6 +7,7 @@ use duolog_types::{BrokerGroupId, FlushPolicy, LogIndex, NodeId};
 use tonic::Request;
 
 use crate::cluster::Shared;
+use crate::model::clock::monotonic_us;
 use crate::model::type_config::{CommandResponse, Member};
 use crate::raft::group::{ProposeError, RaftGroup};
 use crate::transport::client;
@@ -52,7 +53,12 @@ impl Shared {
         let mut client = self.dialer.connect(node, member);
         let mut request = Request::new(request);
         self.identity.sign(&mut request, node, &member.incarnation);
-        client::within(timeout, request, |request| client.replica_status(request)).await.ok()
+        let sent_at_us = monotonic_us();
+        let status = client::within(timeout, request, |request| client.replica_status(request)).await.ok()?;
+        if let Some(clocks) = status.clocks {
+            self.clock.observe(node, sent_at_us, codec::clocks_from_wire(clocks));
+        }
+        Some(status)
     }
 
     /// Queries a node's identity and announces this node.

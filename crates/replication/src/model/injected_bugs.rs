@@ -37,6 +37,8 @@ injected_bugs! {
     deliveries,
     /// A leader serves requests without a valid lease.
     leases,
+    /// A node takes its own wall clock for the cluster time.
+    wall_clocks,
     /// An unfit node keeps its leaderships.
     unfit_leaders,
     /// Membership changes are acknowledged when they are proposed.

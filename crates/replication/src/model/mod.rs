@@ -1,5 +1,6 @@
 //! The types and the node-local state that the other folders share.
 
+pub(crate) mod clock;
 pub(crate) mod drain;
 pub(crate) mod fitness;
 pub(crate) mod identity;

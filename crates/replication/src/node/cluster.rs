@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use crate::admin::{self, GroupStatus};
 use crate::cluster::calls::Calls;
 use crate::cluster::{ClusterOptions, Shared, StartError, context, leader_balancer, stop_notice};
+use crate::model::clock::ClusterClock;
 use crate::model::fitness::Fitness;
 use crate::model::identity::Identity;
 use crate::model::power_loss_guard::PowerLossGuard;
@@ -111,6 +112,12 @@ impl Cluster {
     #[must_use]
     pub fn disk_space(&self) -> DiskSpace {
         self.shared.disk_space()
+    }
+
+    /// The cluster clock.
+    #[must_use]
+    pub fn clock(&self) -> &ClusterClock {
+        &self.shared.clock
     }
 
     /// The power-loss guard.

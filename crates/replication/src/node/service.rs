@@ -135,7 +135,7 @@ impl proto::cluster_server::Cluster for ClusterService {
         let request = codec::vote_request_from_wire(request.get_ref())?;
         self.may_vote(&group, &request)?;
         let response = group.raft.vote(request).await.map_err(|error| Status::unavailable(error.to_string()))?;
-        Ok(Response::new(codec::vote_reply_to_wire(&response)))
+        Ok(Response::new(codec::vote_reply_to_wire(&response, self.0.clock.report())))
     }
 
     async fn pre_vote(&self, request: Request<proto::VoteRequest>) -> Result<Response<proto::VoteReply>, Status> {
@@ -144,7 +144,7 @@ impl proto::cluster_server::Cluster for ClusterService {
         let request = codec::vote_request_from_wire(request.get_ref())?;
         self.may_vote(&group, &request)?;
         let response = group.raft.pre_vote(request).await.map_err(|error| Status::unavailable(error.to_string()))?;
-        Ok(Response::new(codec::vote_reply_to_wire(&response)))
+        Ok(Response::new(codec::vote_reply_to_wire(&response, self.0.clock.report())))
     }
 
     async fn transfer_leader(

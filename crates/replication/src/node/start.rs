@@ -14,9 +14,10 @@ use tokio::sync::watch;
 use crate::cluster::calls::CallRegistry;
 use crate::cluster::guard_release::{self, PeerLogIds};
 use crate::cluster::{ClusterOptions, Shared, StartError, context};
-use crate::cluster::{addresses, bootstrap, decommission, group_count, leader_balancer, member_cache};
+use crate::cluster::{addresses, bootstrap, clock_monitor, decommission, group_count, leader_balancer, member_cache};
 use crate::maintenance::scrubber::Scrubber;
 use crate::maintenance::{cleaner, holes};
+use crate::model::clock::ClusterClock;
 use crate::model::drain::Drain;
 use crate::model::fitness::Fitness;
 use crate::model::identity::Identity;
@@ -88,7 +89,10 @@ pub(crate) async fn start(
     let configured = others.map(|node| (node.host.clone(), node.grpc_port)).collect();
     let connector = options.tls.as_ref().map(|tls| tls.connector.clone());
     let dialer = Arc::new(Dialer::new(hooks.clone(), connector, configured));
+    let saved_time = clock_monitor::saved_time(&options.data_dir);
+    let clock = Arc::new(ClusterClock::new(options.node_id, saved_time, hooks.injected_bugs));
     let node = NodeParts {
+        clock: &clock,
         identity: identity.clone(),
         guard: guard.clone(),
         disk_space: disk_space.clone(),
@@ -100,6 +104,7 @@ pub(crate) async fn start(
     tasks.spawn("disk-space-watcher", None, watcher.run(space_tx));
     let had_data = groups.values().any(|group| group.log().vote().is_some() || group.log().last().is_some());
     let shared = Arc::new(Shared {
+        clock,
         identity,
         guard,
         drop_received_marks: options.drop_received_marks,
@@ -134,6 +139,7 @@ pub(crate) async fn start(
         tasks.spawn("log-cleaner", id, cleaner::run(group.clone()));
     }
     service::listen(shared.clone()).await?;
+    tasks.spawn("clock-monitor", None, clock_monitor::run(shared.clone(), saved_time));
     tasks.spawn("bootstrap", None, bootstrap::run(shared.clone()));
     tasks.spawn("announcement", None, addresses::announce(shared.clone()));
     tasks.spawn("address-updater", None, addresses::update_members(shared.clone()));
@@ -148,6 +154,7 @@ struct NodeParts<'a> {
     identity: Arc<Identity>,
     guard: Arc<PowerLossGuard>,
     disk_space: watch::Receiver<DiskSpace>,
+    clock: &'a Arc<ClusterClock>,
     hooks: &'a Hooks,
     dialer: &'a Arc<Dialer>,
     shards: &'a Shards,
@@ -162,7 +169,7 @@ async fn recover(
     append_hook: &dyn Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
     tasks: &Tasks,
 ) -> Result<BTreeMap<BrokerGroupId, Arc<RaftGroup>>, StartError> {
-    let NodeParts { identity, guard, disk_space, hooks, dialer, shards } = node;
+    let NodeParts { clock, identity, guard, disk_space, hooks, dialer, shards } = node;
     let nodes = member_cache::nodes_to_probe(options);
     let cleaning_turn = Arc::default();
     let mut opening = Vec::new();
@@ -180,6 +187,7 @@ async fn recover(
             factory: factory.clone(),
             identity: identity.clone(),
             guard: guard.clone(),
+            clock: clock.clone(),
             hooks: hooks.clone(),
             dialer: dialer.clone(),
             tasks: tasks.clone(),

@@ -18,6 +18,7 @@ use openraft::{Config, Raft, SnapshotPolicy};
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
+use crate::model::clock::ClusterClock;
 use crate::model::identity::Identity;
 use crate::model::injected_bugs::InjectedBugs;
 use crate::model::lagging_replicas::LaggingReplicas;
@@ -102,6 +103,7 @@ pub(crate) struct GroupOptions {
     pub(crate) factory: Arc<dyn StateFactory>,
     pub(crate) identity: Arc<Identity>,
     pub(crate) guard: Arc<PowerLossGuard>,
+    pub(crate) clock: Arc<ClusterClock>,
     pub(crate) hooks: Hooks,
     pub(crate) dialer: Arc<Dialer>,
     pub(crate) tasks: Tasks,
@@ -120,6 +122,7 @@ pub struct RaftGroup {
     pub(crate) shard: tokio::runtime::Handle,
     pub(crate) raft: ThreadSafe<GroupRaft>,
     log: CommitLog,
+    clock: Arc<ClusterClock>,
     pub(crate) progress: LogProgress,
     pub(crate) cell: Arc<StateDir>,
     pub(crate) guard: Arc<PowerLossGuard>,
@@ -223,6 +226,7 @@ impl RaftGroup {
         let sources = BatchSources { log: log.clone(), peers: peers.clone(), scrub: Some(scrub.clone()) };
         let network = Arc::new(GroupNetwork {
             group: options.id.0,
+            clock: options.clock.clone(),
             identity: options.identity.clone(),
             marks: marks.clone(),
             lease: lease.clone(),
@@ -258,6 +262,7 @@ impl RaftGroup {
         options.tasks.spawn("recovery-watcher", Some(options.id), watch_recovery(raft.clone(), caught_up_tx));
         let group = Arc::new(Self {
             id: options.id,
+            clock: options.clock,
             node_id: options.node_id,
             tasks: options.tasks,
             shard,
@@ -309,6 +314,12 @@ impl RaftGroup {
     #[must_use]
     pub fn injected_bugs(&self) -> InjectedBugs {
         self.injected_bugs
+    }
+
+    /// The node's cluster clock.
+    #[must_use]
+    pub fn clock(&self) -> &ClusterClock {
+        &self.clock
     }
 
     /// The group's id.

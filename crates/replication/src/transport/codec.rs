@@ -10,6 +10,7 @@ use openraft::EntryPayload;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse};
 use tonic::Status;
 
+use crate::model::clock::ClockReport;
 use crate::model::fitness::{UnfitReason, UnfitReasons};
 use crate::model::type_config::{
     Member, Proposal, RaftEntry, RaftLogId, RaftMembership, RaftVote, TypeConfig, raft_log_id, term_of,
@@ -192,10 +193,19 @@ pub(crate) fn vote_request_from_wire(request: &proto::VoteRequest) -> Result<Vot
     Ok(vote_request)
 }
 
-pub(crate) fn vote_reply_to_wire(response: &VoteResponse<TypeConfig>) -> proto::VoteReply {
+pub(crate) fn clocks_to_wire(ClockReport { wall_us, cluster_us, is_confirmed }: ClockReport) -> proto::Clocks {
+    proto::Clocks { wall_us, cluster_us, is_confirmed }
+}
+
+pub(crate) fn clocks_from_wire(proto::Clocks { wall_us, cluster_us, is_confirmed }: proto::Clocks) -> ClockReport {
+    ClockReport { wall_us, cluster_us, is_confirmed }
+}
+
+pub(crate) fn vote_reply_to_wire(response: &VoteResponse<TypeConfig>, clocks: ClockReport) -> proto::VoteReply {
     proto::VoteReply {
         vote: Some(vote_to_wire(&response.vote)),
         granted: response.vote_granted,
+        clocks: Some(clocks_to_wire(clocks)),
         last: response.last_log_id.as_ref().map(log_id_to_wire),
     }
 }

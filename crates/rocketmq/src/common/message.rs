@@ -1,18 +1,10 @@
-//! The size limit, the clock and the ids of messages in both protocols.
+//! The size limit and the ids of messages in both protocols.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
-use duolog_types::{Offset, TimestampMs, TopicPartition};
+use duolog_types::{Offset, TopicPartition};
 use md5::{Digest, Md5};
 
 /// Maximum body size, as announced in client settings.
 pub(crate) const BODY_BYTES_MAX: usize = 4 << 20;
-
-/// This node's wall clock.
-pub(crate) fn now() -> TimestampMs {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    TimestampMs(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
-}
 
 /// Derives an id for a record without one: "01", like client ids, plus 32 hex digits.
 pub(crate) fn derived_id(partition: TopicPartition, offset: Offset) -> String {

@@ -9,7 +9,6 @@ use std::task::{Context, Poll};
 use prost::Message as _;
 use tokio_stream::Stream;
 
-use crate::common::message::now;
 use crate::grpc::api::change_invisible_duration;
 use crate::grpc::limits::response_budget::UnreadItems;
 use crate::grpc::protocol::time::{to_duration, to_timestamp};
@@ -61,7 +60,7 @@ impl Delivery {
             return Ok(Some(Content::Message(message)));
         }
         let is_last = std::mem::take(&mut self.is_timestamp_pending);
-        Ok(is_last.then(|| Content::DeliveryTimestamp(to_timestamp(now()))))
+        Ok(is_last.then(|| Content::DeliveryTimestamp(to_timestamp(self.receiver.server.broker.clock().now()))))
     }
 }
 

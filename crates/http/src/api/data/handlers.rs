@@ -136,7 +136,8 @@ async fn produce_records(
     Path(Name(topic)): Path<Name>,
     Json(body): Json<Produce>,
 ) -> ApiResult<Json<Produced>> {
-    let records = body.records.into_iter().enumerate().map(|(index, record)| produce::decode(index, record));
+    let records =
+        body.records.into_iter().enumerate().map(|(index, record)| produce::decode(index, record, now(&context)));
     let records = records.collect::<ApiResult<Vec<_>>>()?;
     produce::produce(&context, &topic, records).await.map(Json)
 }
@@ -156,7 +157,7 @@ async fn produce_raw(
     RawBody(body): RawBody,
 ) -> ApiResult<Json<Produced>> {
     let key = query.key.map(Bytes::from);
-    let record = Record { offset: Offset(0), timestamp: now(), key, value: Some(body), headers: Vec::new() };
+    let record = Record { offset: Offset(0), timestamp: now(&context), key, value: Some(body), headers: Vec::new() };
     produce::produce(&context, &topic, vec![(query.partition, record)]).await.map(Json)
 }
 

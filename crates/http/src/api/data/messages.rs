@@ -147,14 +147,14 @@ pub(super) async fn resend(
     let view = topic(context, AclOperation::Read, name)?;
     let api::Record { key, value, headers, timestamp_ms, .. } = record_at(context, &view, partition, offset).await?;
     let stored = api::NewRecord { key, value, headers, partition: None, timestamp_ms: None };
-    let record = Record { timestamp: TimestampMs(timestamp_ms), ..produce::decode(0, stored)?.1 };
+    let record = Record { timestamp: TimestampMs(timestamp_ms), ..produce::decode(0, stored, now(context))?.1 };
     let origin = header(&record, ORIGIN_TOPIC_HEADER).filter(|_| name.starts_with(DEAD_LETTER_TOPIC_PREFIX));
     let to = request.to.unwrap_or_else(|| origin.unwrap_or(name).to_owned());
     let target = topic(context, AclOperation::Write, &to).map_err(|failure| {
         ApiError::new(failure.code, format!("cannot resend to topic {to:?}: {}", failure.message))
     })?;
     let partition = partition_for(&record, partition, target.partitions.len() as u32);
-    let stored = produce::store(context, &target, vec![(partition, copy(record, now()))]).await?;
+    let stored = produce::store(context, &target, vec![(partition, copy(record, now(context)))]).await?;
     Ok(Resent { topic: to, partition, offset: stored.first().and_then(|position| position.offset) })
 }
 

@@ -29,7 +29,7 @@ pub(super) use handlers::add;
 
 use crate::access::Caller;
 use crate::error::{ApiError, ApiResult};
-use crate::{HttpState, NodeHandles, now_ms};
+use crate::{HttpState, NodeHandles};
 
 /// How long the broker waits for a change to commit.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -94,8 +94,8 @@ fn only<T>(mut results: Vec<ItemResult<T>>) -> ApiResult<T> {
     Ok(results.pop().ok_or_else(|| ApiError::internal("the broker returned no result"))??)
 }
 
-fn now() -> TimestampMs {
-    TimestampMs(now_ms())
+fn now(context: &Context) -> TimestampMs {
+    context.node.broker.clock().now()
 }
 
 fn quota(context: &Context, kind: QuotaKind) -> Option<Quota> {

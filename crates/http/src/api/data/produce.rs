@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::partitions::{no_leader, wait_for_partition};
-use super::{CHANGE_TIMEOUT, Context, RETRY_INTERVAL, check_partition, now, throttle, topic};
+use super::{CHANGE_TIMEOUT, Context, RETRY_INTERVAL, check_partition, throttle, topic};
 use crate::NodeHandles;
 use crate::error::{ApiError, ApiResult};
 
@@ -34,7 +34,7 @@ type Appended = Vec<Result<i64, (ErrorCode, String)>>;
 static TURN: AtomicU32 = AtomicU32::new(0);
 
 /// Decodes a record of a request. Returns it with the partition that it names.
-pub(super) fn decode(index: usize, record: NewRecord) -> ApiResult<(Option<u32>, Record)> {
+pub(super) fn decode(index: usize, record: NewRecord, now: TimestampMs) -> ApiResult<(Option<u32>, Record)> {
     let bytes = |payload: Option<Payload>| {
         let bytes = payload.map(Payload::into_bytes).transpose();
         bytes.map(|bytes| bytes.map(Bytes::from)).map_err(|cause| ApiError::invalid(format!("record {index}: {cause}")))
@@ -43,7 +43,7 @@ pub(super) fn decode(index: usize, record: NewRecord) -> ApiResult<(Option<u32>,
     for header in record.headers {
         headers.push(RecordHeader { key: header.name.into(), value: bytes(header.value)? });
     }
-    let timestamp = record.timestamp_ms.map_or_else(now, TimestampMs);
+    let timestamp = record.timestamp_ms.map_or(now, TimestampMs);
     if timestamp.0 < 0 {
         return Err(ApiError::invalid(format!("record {index}: timestamp_ms is {timestamp}, expected 0 or more")));
     }

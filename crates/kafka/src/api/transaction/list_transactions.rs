@@ -13,7 +13,7 @@ use regex_lite::{Regex, RegexBuilder};
 
 use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::api::OrderingClass;
-use crate::protocol::convert::{now_ms, string};
+use crate::protocol::convert::string;
 use crate::protocol::error_codes::coordinator_error;
 use crate::protocol::schema::{INT64, Kind, Schema, field};
 use crate::request_context::RequestContext;
@@ -67,7 +67,7 @@ impl Handler for ListTransactionsRequest {
             Err(error) => return failed(coordinator_error(&error)),
         };
         views.retain(|view| server.is_visible(context, AclResourceType::TransactionalId, &view.producer.id.0));
-        let now_ms = now_ms();
+        let now_ms = server.broker.clock().now().0;
         let listed = views.into_iter().filter(|view| filter.matches(view, now_ms)).map(|view| {
             TransactionState::default()
                 .with_transactional_id(TransactionalId(string(view.producer.id.0)))

@@ -29,6 +29,7 @@ use duolog_types::NodeId;
 
 use self::appends::Session;
 use self::heartbeats::{HeartbeatLane, HeartbeatLanes};
+use crate::model::clock::{ClusterClock, monotonic_us};
 use crate::model::identity::Identity;
 use crate::model::lease::{Lease, Support};
 use crate::model::received_marks::ReceivedMarks;
@@ -51,6 +52,7 @@ type BoxFuture<'a, T> = futures_util::future::BoxFuture<'a, T>;
 pub(crate) struct GroupNetwork {
     pub(crate) group: u32,
     pub(crate) identity: Arc<Identity>,
+    pub(crate) clock: Arc<ClusterClock>,
     pub(crate) marks: Arc<ReceivedMarks>,
     pub(crate) lease: Arc<Lease>,
     pub(crate) snapshots: Arc<dyn SnapshotSource>,
@@ -152,6 +154,18 @@ impl Peer {
         request
     }
 
+    /// Votes carry clocks, so a leader has compared its clock with a quorum before it stamps anything.
+    fn decode_vote(
+        &self,
+        reply: &proto::VoteReply,
+        sent_at_us: i64,
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        if let Some(clocks) = reply.clocks {
+            self.shared.clock.observe(NodeId(self.target), sent_at_us, codec::clocks_from_wire(clocks));
+        }
+        codec::vote_reply_from_wire(reply).map_err(|status| rpc_error(&status))
+    }
+
     fn open_lane(&self, address: Address) -> impl Future<Output = io::Result<Lane>> + use<> {
         let (dialer, signed) = (self.shared.dialer.clone(), self.sign(()));
         let (group, for_heartbeats) = (self.shared.group, self.is_for_heartbeats);
@@ -222,8 +236,9 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         _: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let request = self.timed(codec::vote_request_to_wire(self.shared.group, &rpc), CONTROL_TIMEOUT);
+        let sent_at_us = monotonic_us();
         let reply = self.election_client().vote(request).await.map_err(|status| rpc_error(&status))?;
-        codec::vote_reply_from_wire(reply.get_ref()).map_err(|status| rpc_error(&status))
+        self.decode_vote(reply.get_ref(), sent_at_us)
     }
 
     /// Fails if the peer is unreachable. openraft's default would grant the vote.
@@ -233,8 +248,9 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         _: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let request = self.timed(codec::vote_request_to_wire(self.shared.group, &rpc), CONTROL_TIMEOUT);
+        let sent_at_us = monotonic_us();
         let reply = self.election_client().pre_vote(request).await.map_err(|status| rpc_error(&status))?;
-        codec::vote_reply_from_wire(reply.get_ref()).map_err(|status| rpc_error(&status))
+        self.decode_vote(reply.get_ref(), sent_at_us)
     }
 
     async fn full_snapshot(

@@ -10,7 +10,6 @@ use duolog_types::limits::DELAY_MS_MAX;
 use duolog_types::{NodeId, TimestampMs, TimestampType, TopicPartition, partition_of_message_group};
 use tokio::time::Instant;
 
-use crate::common::message::now;
 use crate::common::receipt_handle;
 use crate::common::sending::{confirm_lease, on_commit};
 use crate::grpc::names;
@@ -108,13 +107,14 @@ fn prepare(
         choose_partition(system, topic.partitions, context.is_forwarded, own).unwrap_or(turn % topic.partitions.max(1));
     // Pin the choice, so that a remote leader selects the same partition.
     system.queue_id = i32::try_from(partition).unwrap_or(i32::MAX);
-    let delivery = delivery_of(system, message.user_properties.get(CHECK_IMMUNITY).map(String::as_str), kind, now())?;
+    let now = server.broker.clock().now();
+    let delivery = delivery_of(system, message.user_properties.get(CHECK_IMMUNITY).map(String::as_str), kind, now)?;
     if kind == Kind::Transaction {
         server.clients.publishes(&context.client_id, &name);
     }
     let stamp = Stamp {
         host: &server.config.own_address,
-        now: now(),
+        now,
         is_log_append_time: topic.timestamp_type == TimestampType::LogAppendTime,
     };
     let batch = to_batch(&message, kind, stamp)?;

@@ -12,7 +12,6 @@ use tonic::codegen::http::HeaderMap;
 use tonic::metadata::MetadataMap;
 
 use crate::common::NO_SECRET;
-use crate::common::message::now;
 use crate::grpc::handshake::Peer;
 use crate::grpc::protocol::error_codes::RequestError;
 use crate::grpc::protocol::signature::{DATE_TIME, Signature, SignedAt};
@@ -136,7 +135,9 @@ fn check_age(server: &ServerState, date_time: &str) -> Result<(), RequestError> 
         return Ok(());
     }
     let signed_at = SignedAt::parse(date_time);
-    if signed_at.is_some_and(|at| at.is_recent(now().0, age_ms_max, access.any_time_zone)) {
+    let clock = server.broker.clock();
+    let allowed_ms = age_ms_max.saturating_add(clock.uncertainty_ms());
+    if signed_at.is_some_and(|at| at.is_recent(clock.now().0, allowed_ms, access.any_time_zone)) {
         return Ok(());
     }
     let message = format!(

@@ -11,7 +11,7 @@ use duolog_record::Record;
 use duolog_types::{AclOperation, Offset, TimestampMs, TopicPartition};
 use tokio::sync::Semaphore;
 
-use crate::common::message::{derived_id, now};
+use crate::common::message::derived_id;
 use crate::remoting::protocol::codes;
 use crate::remoting::protocol::command::Command;
 use crate::remoting::protocol::error::{RemotingError, Result};
@@ -88,7 +88,9 @@ async fn find(server: &Server, request: &Request, queues: &[Queue], search: &Sea
         .iter()
         .filter_map(|(partition, record)| Some((queues.iter().find(|queue| queue.partition == *partition)?, record)));
     // There is no separate index that could lag.
-    let response = Command::success().with("indexLastUpdateTimestamp", now().0).with("indexLastUpdatePhyoffset", 0);
+    let response = Command::success()
+        .with("indexLastUpdateTimestamp", server.broker.clock().now().0)
+        .with("indexLastUpdatePhyoffset", 0);
     Ok(response.with_body(encode(request, locations)))
 }
 

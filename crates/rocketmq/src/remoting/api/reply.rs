@@ -8,7 +8,6 @@ use duolog_types::{AclOperation, TimestampMs};
 use serde::{Deserialize, Serialize};
 
 use super::name_server::REPLY_TOPIC_SUFFIX;
-use crate::common::message::now;
 use crate::remoting::convert::reply_address;
 use crate::remoting::protocol::codes::{self, to_client};
 use crate::remoting::protocol::command::{Command, Kind};
@@ -33,7 +32,7 @@ pub(super) async fn reply(server: &Server, request: &Request) -> Result<Command>
         let remark = "the reply has no property REPLY_TO_CLIENT: create it from the request message";
         RemotingError::new(codes::MESSAGE_ILLEGAL, remark)
     })?;
-    let command = pushed(&header, &request.command, &request.origin, now());
+    let command = pushed(&header, &request.command, &request.origin, server.broker.clock().now());
     if !call_until_accepted(server, PushReply { requester: requester.to_owned(), command }).await {
         let remark = format!("the requester \"{requester:.200}\" is not connected, or did not confirm the reply");
         return Err(RemotingError::new(codes::SYSTEM_ERROR, remark));

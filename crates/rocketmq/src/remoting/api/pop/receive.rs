@@ -14,7 +14,6 @@ use tokio::time::Instant;
 
 use super::checkpoint::{self, Invisibility};
 use super::{consumer, invisible_ms};
-use crate::common::message::now;
 use crate::common::pop::ATTEMPT_ID_BYTES_MAX;
 use crate::remoting::protocol::codes;
 use crate::remoting::protocol::command::Command;
@@ -49,7 +48,9 @@ pub(in crate::remoting) async fn pop(server: &Server, request: &Request) -> Resu
     let hold = request.hold_left.unwrap_or(receive.wait_max);
     let until = Instant::now() + hold;
     if !quotas::admit_poll(server, request).await {
-        return Ok(Invisibility { since: now(), duration_ms: receive.invisible_ms }.popped(Bytes::new()));
+        return Ok(
+            Invisibility { since: server.broker.clock().now(), duration_ms: receive.invisible_ms }.popped(Bytes::new())
+        );
     }
     let polled =
         poll_at_leader(server, request, queue.broker_group, hold, || deliver(server, request, &receive, until));
@@ -109,7 +110,7 @@ async fn deliver(server: &Server, request: &Request, receive: &Receive, until: I
         Err(BrokerError::InvalidRequest(why)) => return Err(RemotingError::new(codes::SUBSCRIPTION_PARSE_FAILED, why)),
         delivered => delivered?,
     };
-    let invisibility = Invisibility { since: now(), duration_ms: receive.invisible_ms };
+    let invisibility = Invisibility { since: server.broker.clock().now(), duration_ms: receive.invisible_ms };
     let (body, count) = encode_fitting(&delivered, |delivered, body| {
         // The topic may have been deleted meanwhile.
         let Some(queue) = server.broker.metadata().queue_of(delivered.partition) else { return };

@@ -7,7 +7,6 @@ use duolog_types::BrokerGroupId;
 
 use super::checkpoint::{self, Invisibility};
 use super::{consumer, invisible_ms};
-use crate::common::message::now;
 use crate::remoting::access;
 use crate::remoting::protocol::codes;
 use crate::remoting::protocol::command::Command;
@@ -39,7 +38,7 @@ pub(in crate::remoting) async fn change_invisible_time(server: &Server, request:
         } else {
             server.broker.pop().change_invisible(consumer.clone(), receipt, duration_ms).await?;
         }
-        Ok(Invisibility { since: now(), duration_ms }.response(codes::SUCCESS))
+        Ok(Invisibility { since: server.broker.clock().now(), duration_ms }.response(codes::SUCCESS))
     };
     at_leader(server, request, broker_group, serve_locally).await
 }

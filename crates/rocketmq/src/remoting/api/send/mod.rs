@@ -16,7 +16,6 @@ use duolog_types::{AclOperation, Offset, limits};
 use tokio::time::Instant;
 
 use super::recall;
-use crate::common::message::now;
 use crate::common::sending::confirm_lease;
 use crate::remoting::convert::{Arrival, Converted, to_batch};
 use crate::remoting::protocol::codes;
@@ -116,7 +115,12 @@ fn retries(header: &SendHeader<'_>) -> u32 {
 }
 
 fn convert(server: &Server, request: &Request, header: &SendHeader<'_>, topic: Option<TopicHead>) -> Result<Converted> {
-    let arrival = Arrival { session: &request.origin.session, cluster: &server.config.cluster_name, now: now(), topic };
+    let arrival = Arrival {
+        session: &request.origin.session,
+        cluster: &server.config.cluster_name,
+        now: server.broker.clock().now(),
+        topic,
+    };
     to_batch(header, &request.command.body, arrival)
 }
 
