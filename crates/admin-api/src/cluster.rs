@@ -44,7 +44,7 @@ pub struct Health {
 #[serde(rename_all = "snake_case")]
 pub enum HealthStatus {
     Healthy,
-    /// All broker groups serve, but a voter is unreachable, lagging, guarded or low on disk space.
+    /// All broker groups serve, but a voter is unreachable, not in sync, guarded or unfit to lead.
     Degraded,
     /// A broker group has no leader or no quorum, or is read-only.
     Unavailable,
@@ -80,6 +80,8 @@ pub struct Node {
     pub drained: Option<bool>,
     /// Whether it lost power and does not vote in some broker group until it has caught up.
     pub guarded: Option<bool>,
+    /// Why it is unfit to lead: a description for each of `disk`, `clock` and `config` that applies.
+    pub unfit: Option<BTreeMap<String, String>>,
     /// The broker groups that it leads.
     pub leads: Vec<u32>,
 }
@@ -124,6 +126,8 @@ pub struct Replica {
     /// False for a learner.
     pub voter: bool,
     pub reachable: bool,
+    /// Whether the leader finds it in sync. False for a learner, and null without a leader.
+    pub in_sync: Option<bool>,
     pub guarded: Option<bool>,
     /// Also null for an empty log.
     pub last_index: Option<u64>,

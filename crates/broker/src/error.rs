@@ -93,7 +93,7 @@ pub enum BrokerError {
     PolicyViolation(String),
     /// Fewer replicas are in sync than `min.insync.replicas` requires. Nothing was stored.
     #[error(
-        "only {found} replicas are in sync, and min.insync.replicas is {required}: start the missing nodes or lower the config"
+        "only {found} replicas are in sync, and min.insync.replicas is {required}: see `duolog cluster health`, or lower the config"
     )]
     NotEnoughReplicas {
         /// Replicas in sync.

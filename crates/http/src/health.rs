@@ -5,11 +5,8 @@ use std::fmt::Display;
 
 use duolog_admin_api::HealthStatus::{Degraded, Healthy, Unavailable};
 use duolog_admin_api::{Health, HealthStatus, Problem};
-use duolog_replication::DiskState;
 use duolog_replication::admin::{GroupStatus, ReplicaStatus};
-
-/// The lag at which a voter counts as behind. Under load every voter lags slightly.
-const BEHIND_ENTRIES_MIN: u64 = 10_000;
+use duolog_replication::{DiskState, UnfitReason};
 
 /// A problem of one broker group. Equal problems of several groups are reported once.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,9 +31,12 @@ enum Finding {
     Guarded {
         node: String,
     },
-    Behind {
+    OutOfSync {
         node: String,
-        entries: u64,
+    },
+    Unfit {
+        node: String,
+        cause: String,
     },
     Corrupt {
         node: String,
@@ -71,7 +71,7 @@ impl Finding {
                 let how = if *is_full { "full" } else { "nearly full" };
                 let what = match (is_follower, is_full) {
                     (false, _) => format!("is the leader and rejects writes to {groups}"),
-                    (true, false) => format!("is a follower, and would reject writes as the leader of {groups}"),
+                    (true, false) => format!("is a follower, and is unfit to lead {groups}"),
                     (true, true) => format!("has stopped replicating {groups}"),
                 };
                 format!("the disk of {node} is {how}: it {what}")
@@ -80,9 +80,8 @@ impl Finding {
             Self::Guarded { node } => {
                 format!("{node} is guarded: it lost power, and does not vote in {groups} until it has caught up")
             }
-            Self::Behind { node, entries } => {
-                format!("{node} has not caught up: it is {entries} entries behind in {groups}")
-            }
+            Self::OutOfSync { node } => format!("{node} is not in sync in {groups}"),
+            Self::Unfit { node, cause } => format!("{node} is unfit to lead: {cause}"),
             Self::Corrupt { node, corruption } => format!("the log of {groups} on {node} is corrupt: {corruption}"),
         }
     }
@@ -114,6 +113,16 @@ pub(super) fn evaluate(groups: &[GroupStatus]) -> Health {
             found.entry(finding).or_default().push(group.id);
         }
     }
+    // A description may contain a measurement, which differs between the responses of one node.
+    let mut unfit = BTreeMap::new();
+    for replica in groups.iter().flat_map(voters) {
+        // A disk has a finding of its own, which says what it blocks.
+        let is_covered = |reason: UnfitReason| reason == UnfitReason::Disk && replica.disk != DiskState::Writable;
+        for (reason, cause) in replica.unfit.iter().filter(|(reason, _)| !is_covered(**reason)) {
+            unfit.insert((replica.node_id, *reason), Finding::Unfit { node: name(replica), cause: cause.clone() });
+        }
+    }
+    found.extend(unfit.into_values().map(|finding| (finding, Vec::new())));
     let problem =
         |(finding, ids): (&Finding, &Vec<u32>)| Problem { status: finding.status(), message: finding.message(ids) };
     let problems: Vec<Problem> = found.iter().map(problem).collect();
@@ -135,6 +144,15 @@ pub(super) fn leader(group: &GroupStatus) -> Option<&ReplicaStatus> {
 pub(super) fn lag(group: &GroupStatus, replica: &ReplicaStatus) -> Option<u64> {
     let entries = |replica: &ReplicaStatus| replica.last_index.map_or(0, |index| index + 1);
     leader(group).filter(|_| replica.reachable).map(|leader| entries(leader).saturating_sub(entries(replica)))
+}
+
+/// Whether the leader finds a replica in sync. `None` without a leader.
+pub(super) fn in_sync(group: &GroupStatus, replica: &ReplicaStatus) -> Option<bool> {
+    leader(group).map(|_| replica.in_sync)
+}
+
+fn name(replica: &ReplicaStatus) -> String {
+    format!("node {} ({})", replica.node_id, replica.address)
 }
 
 fn quorum(voters: usize) -> usize {
@@ -162,15 +180,15 @@ fn findings(group: &GroupStatus) -> Vec<Finding> {
         findings.push(Finding::ReadOnly { writable, voters: count });
     }
     for replica in voters(group) {
-        let node = || format!("node {} ({})", replica.node_id, replica.address);
+        let node = || name(replica);
         if !replica.reachable {
             findings.push(Finding::Unreachable { node: node() });
         }
         if replica.guarded {
             findings.push(Finding::Guarded { node: node() });
         }
-        if let Some(entries) = lag(group, replica).filter(|entries| *entries >= BEHIND_ENTRIES_MIN) {
-            findings.push(Finding::Behind { node: node(), entries });
+        if replica.reachable && in_sync(group, replica) == Some(false) {
+            findings.push(Finding::OutOfSync { node: node() });
         }
         if replica.disk != DiskState::Writable {
             let (is_follower, is_full) = (group.leader != Some(replica.node_id), replica.disk == DiskState::Exhausted);
@@ -194,6 +212,8 @@ mod tests {
             address: format!("h{node_id}"),
             voter: true,
             reachable: true,
+            in_sync: true,
+            stopping: false,
             guarded: false,
             drained: false,
             unfit: duolog_replication::UnfitReasons::new(),
@@ -247,10 +267,20 @@ mod tests {
     }
 
     #[test]
+    fn unfit_node_is_named_once_with_its_cause() {
+        let groups = [0, 1].map(|id| {
+            group(id, |group| {
+                group.replicas[1].unfit = [(UnfitReason::Clock, format!("its clock is 9{id} s ahead"))].into()
+            })
+        });
+        check(&groups, Degraded, &["node 1 (h1) is unfit to lead: its clock is 91 s ahead"]);
+    }
+
+    #[test]
     fn weak_voters_degrade_and_learners_do_not() {
-        let at = |index| [group(0, |group| group.replicas[2].last_index = Some(index))];
-        check(&at(49_000), Healthy, &[]);
-        check(&at(20_000), Degraded, &["node 2 (h2) has not caught up: it is 30000 entries behind"]);
+        check(&[group(0, |group| group.replicas[2].last_index = Some(20_000))], Healthy, &[]);
+        let lagging = [0, 1].map(|id| group(id, |group| group.replicas[2].in_sync = false));
+        check(&lagging, Degraded, &["node 2 (h2) is not in sync in broker groups 0 and 1"]);
         check(&[group(0, |group| group.replicas[1].guarded = true)], Degraded, &["node 1 (h1) is guarded"]);
         let corrupt = group(0, |group| group.replicas[1].log_corruption = Some("a file is missing".into()));
         check(&[corrupt], Degraded, &["the log of broker group 0 on node 1 (h1) is corrupt: a file is missing"]);

@@ -32,7 +32,9 @@ async fn health(State(http_state): State<HttpState>) -> (StatusCode, String) {
             (StatusCode::SERVICE_UNAVAILABLE, "not ready: creating the first user\n".to_owned())
         }
         reasons if reasons.is_empty() && parts.is_accepting.load(Ordering::Relaxed) => {
-            (StatusCode::OK, "ready\n".to_owned())
+            // An unfit node stays ready: it serves as a follower, and leads if all nodes are unfit.
+            let causes = parts.broker.replication().fitness().reasons().into_values();
+            (StatusCode::OK, causes.fold("ready\n".to_owned(), |text, cause| format!("{text}unfit to lead: {cause}\n")))
         }
         reasons if reasons.is_empty() => {
             (StatusCode::SERVICE_UNAVAILABLE, "not ready: loading topic metadata\n".to_owned())

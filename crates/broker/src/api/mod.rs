@@ -83,8 +83,17 @@ pub struct PartitionView {
     pub leader_epoch: LeaderEpoch,
     /// Voters of the broker group.
     pub replicas: Vec<NodeId>,
-    /// Voters that are reachable.
+    /// Voters that the leader finds in sync.
     pub in_sync_replicas: Vec<NodeId>,
+    /// Voters that missed this node's last probe.
+    pub unreachable_replicas: Vec<NodeId>,
+}
+
+impl PartitionView {
+    /// The voters that responded to this node's last probe.
+    pub fn reachable_replicas(&self) -> impl Iterator<Item = NodeId> {
+        self.replicas.iter().copied().filter(|node| !self.unreachable_replicas.contains(node))
+    }
 }
 
 /// A topic as metadata shows it.
@@ -311,6 +320,8 @@ pub struct PartitionSize {
     pub partition: u32,
     /// Bytes of its record batches.
     pub size_bytes: u64,
+    /// The end offset of this node's replica, if that is not in sync.
+    pub lagging_end: Option<Offset>,
 }
 
 /// The state of an idempotent producer in a partition.

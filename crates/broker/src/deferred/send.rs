@@ -56,7 +56,7 @@ pub(crate) async fn send_one(
     };
     let batch = validate_batch(service, &replica, message.batch, &rules)?;
     check_batch(&batch, message.delivery)?;
-    let extra_replicas = ExtraReplicas::required(service, &location, &replica)?;
+    let extra_replicas = ExtraReplicas::required(&location, &replica)?;
     let (acks, volume) = (Acks::All { timeout }, Volume::of_batch(batch.bytes()));
     let response = submit_batch(&location, &replica, Part { batch, deferred, split_position: None }, acks, None)?;
     let Sequenced { base_offset, lease, entry, deferred_slot, .. } = wait(&replica, response, deadline).await?;

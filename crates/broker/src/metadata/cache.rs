@@ -102,7 +102,7 @@ impl MetadataCache {
     }
 
     /// The reasons why this node is not ready; empty if it is. A ready node is a cluster member, knows a leader of
-    /// every broker group, and has all entries that were committed when it started.
+    /// every broker group, has all entries that were committed when it started, and is in sync.
     pub(crate) fn unready(&self) -> Vec<String> {
         if self.replicas.cluster.is_stopping() {
             return vec!["this node is stopping".to_owned()];
@@ -118,6 +118,9 @@ impl MetadataCache {
             )),
             Some(_) if !replica.group().has_caught_up() => {
                 Some(format!("this node has not caught up in broker group {}", replica.id()))
+            }
+            Some(_) if replica.group().is_out_of_sync() => {
+                Some(format!("this node is not in sync in broker group {}", replica.id()))
             }
             Some(_) => None,
         };

@@ -10,8 +10,7 @@ use crate::metadata::cache::MetadataCache;
 use crate::metadata::image::Topic;
 
 impl MetadataCache {
-    /// The cluster as this node sees it, including unreachable nodes. If a broker disappears from metadata, librdkafka
-    /// treats its in-flight batches as definitely failed and stops its idempotent producer.
+    /// The cluster as this node sees it, including unreachable nodes.
     pub fn cluster(&self) -> ClusterView {
         let identity = self.replicas.cluster.identity().get();
         let system = self.replicas.system();
@@ -100,6 +99,7 @@ fn hosted_by(metadata: &MetadataCache, group: BrokerGroupId) -> PartitionView {
         leader_epoch: LeaderEpoch(-1),
         replicas: Vec::new(),
         in_sync_replicas: Vec::new(),
+        unreachable_replicas: Vec::new(),
     };
     let Ok(replica) = metadata.replicas.get(group) else { return unknown };
     let leadership = replica.leadership();
@@ -108,7 +108,8 @@ fn hosted_by(metadata: &MetadataCache, group: BrokerGroupId) -> PartitionView {
     PartitionView {
         leader: leadership.leader,
         leader_epoch: leadership.term.leader_epoch(),
-        in_sync_replicas: voters.iter().copied().filter(|id| metadata.is_alive(*id)).collect(),
+        in_sync_replicas: replica.group().in_sync_replicas(),
+        unreachable_replicas: voters.iter().copied().filter(|id| !metadata.is_alive(*id)).collect(),
         replicas: voters,
         ..unknown
     }

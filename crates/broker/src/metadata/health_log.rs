@@ -7,18 +7,16 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::time::Duration;
 
-use duolog_types::{BrokerGroupId, NodeId, Term};
+use duolog_types::{BrokerGroupId, NodeId, list};
 use tokio::time::Instant;
 
 use crate::metadata::cache::MetadataCache;
-use crate::replica::{PeerHealth, Replica};
+use crate::replica::Replica;
 
 /// How long a node or a quorum must be missing before it is logged.
 const OUTAGE_MIN: Duration = Duration::from_secs(3);
 /// The same for one that this node has not seen since its start, because nodes do not start at the same moment.
 const STARTUP_GRACE: Duration = Duration::from_secs(30);
-/// A replica lags if it lacks an entry that the leader has had for this long. It has caught up within half of that.
-const LAG_MAX: Duration = Duration::from_secs(10);
 
 /// The beginning or the end of a problem.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,54 +45,15 @@ impl Outage {
     }
 }
 
-/// A follower as its leader sees it. The lag is a time, so it depends on neither the size nor the rate of entries.
-struct Follower {
-    /// The leader's next log index at `target_time`.
-    target: u64,
-    target_time: Instant,
-    is_in_sync: bool,
-    is_logged: bool,
-}
-
-impl Follower {
-    fn new(leader_next: u64, now: Instant) -> Self {
-        Self { target: leader_next, target_time: now, is_in_sync: true, is_logged: false }
-    }
-
-    /// `next` is the first log index that the follower lacks, or `None` while its node is unreachable.
-    fn update(&mut self, next: Option<u64>, leader_next: u64, now: Instant) -> Option<Change> {
-        let waited = now - self.target_time;
-        if next.is_some_and(|next| next < self.target) {
-            if waited < LAG_MAX {
-                return None;
-            }
-            self.is_in_sync = false;
-            return (!mem::replace(&mut self.is_logged, true)).then_some(Change::Began);
-        }
-        (self.target, self.target_time) = (leader_next, now);
-        // An unreachable node has its own log line.
-        self.is_in_sync = next.is_some() && (self.is_in_sync || waited < LAG_MAX / 2);
-        (self.is_in_sync && mem::take(&mut self.is_logged)).then_some(Change::Ended)
-    }
-}
-
-#[derive(Default)]
-struct GroupHealth {
-    quorum: Outage,
-    /// The term in which this node leads `followers`.
-    term: Term,
-    followers: BTreeMap<NodeId, Follower>,
-}
-
 /// What has been logged about the other nodes and the broker groups.
 #[derive(Default)]
 pub(super) struct HealthLog {
     peers: BTreeMap<NodeId, Outage>,
-    groups: BTreeMap<BrokerGroupId, GroupHealth>,
+    quorums: BTreeMap<BrokerGroupId, Outage>,
 }
 
 impl HealthLog {
-    /// Logs the changes of a round of probes, and updates [`PeerHealth::in_sync_replicas`].
+    /// Logs the changes of a round of probes.
     pub(super) fn update(&mut self, metadata: &MetadataCache) {
         if metadata.replicas.cluster.is_stopping() {
             return;
@@ -103,14 +62,12 @@ impl HealthLog {
         self.update_peers(metadata, now);
         for replica in metadata.replicas.all() {
             let voters = replica.group().voters_by_preference();
-            // A node that waits to join a cluster knows no voters.
-            if voters.is_empty() {
+            // No leader contacts a node that waits to join or has been removed.
+            if !voters.contains(&metadata.replicas.node_id) {
+                self.quorums.remove(&replica.id());
                 continue;
             }
-            let group = self.groups.entry(replica.id()).or_default();
-            group.update_quorum(metadata, replica, &voters, now);
-            let in_sync_replicas = group.update_followers(metadata, replica, &voters, now);
-            replica.set_peer_health(PeerHealth { in_sync_replicas, ..replica.peer_health() });
+            update_quorum(self.quorums.entry(replica.id()).or_default(), metadata, replica, &voters, now);
         }
     }
 
@@ -131,55 +88,48 @@ impl HealthLog {
     }
 }
 
-impl GroupHealth {
-    fn update_quorum(&mut self, metadata: &MetadataCache, replica: &Replica, voters: &[NodeId], now: Instant) {
-        let broker_group = replica.id();
-        match self.quorum.update(replica.peer_health().leader_missed == 0, now) {
-            Some(Change::Began) => {
-                let mut unreachable: Vec<u64> =
-                    voters.iter().filter(|node| !metadata.is_alive(**node)).map(|node| node.0).collect();
-                unreachable.sort_unstable();
-                tracing::error!(
-                    %broker_group, voters = voters.len(), ?unreachable,
-                    "quorum lost: this node reaches no leader that a majority confirms"
-                );
-            }
-            Some(Change::Ended) => {
-                let leader = replica.leadership().leader.map(|node| node.0);
-                tracing::info!(%broker_group, leader, "quorum regained");
-            }
-            None => {}
+fn update_quorum(quorum: &mut Outage, metadata: &MetadataCache, replica: &Replica, voters: &[NodeId], now: Instant) {
+    let (broker_group, leader, own) = (replica.id(), replica.leadership().leader, metadata.replicas.node_id);
+    match quorum.update(replica.peer_health().leader_missed == 0, now) {
+        Some(Change::Began) => {
+            let mut unreachable: Vec<NodeId> =
+                voters.iter().copied().filter(|node| !metadata.is_alive(*node)).collect();
+            unreachable.sort_unstable();
+            let is_guarded = metadata.replicas.cluster.guard().is_guarded(broker_group);
+            let cause = quorum_loss_cause(own, leader, voters.len(), &unreachable, is_guarded);
+            tracing::error!(%broker_group, "quorum lost: {cause}");
         }
+        Some(Change::Ended) => tracing::info!(%broker_group, leader = leader.map(|node| node.0), "quorum regained"),
+        None => {}
     }
+}
 
-    /// Returns the number of voters that are in sync, this node included. `None` if this node does not lead.
-    fn update_followers(
-        &mut self,
-        metadata: &MetadataCache,
-        replica: &Replica,
-        voters: &[NodeId],
-        now: Instant,
-    ) -> Option<usize> {
-        let (broker_group, term) = (replica.id(), replica.leadership().term);
-        let replicated = replica.group().replicated_next()?;
-        let is_same_term = mem::replace(&mut self.term, term) == term;
-        self.followers.retain(|node, _| is_same_term && voters.contains(node));
-        let leader_next = replica.group().log().last().map_or(0, |(_, index)| index.0 + 1);
-        for &peer in voters.iter().filter(|node| **node != metadata.replicas.node_id) {
-            let next = replicated.get(&peer).map_or(0, |index| index.0);
-            let follower = self.followers.entry(peer).or_insert_with(|| Follower::new(leader_next, now));
-            match follower.update(metadata.is_reachable(peer).then_some(next), leader_next, now) {
-                Some(Change::Began) => {
-                    let entries_behind = leader_next.saturating_sub(next);
-                    tracing::warn!(%broker_group, %peer, entries_behind, "replica is lagging");
-                }
-                Some(Change::Ended) => tracing::info!(%broker_group, %peer, "replica has caught up"),
-                None => {}
-            }
-        }
-        let own = usize::from(voters.contains(&metadata.replicas.node_id));
-        Some(own + self.followers.values().filter(|follower| follower.is_in_sync).count())
+/// Why node `own` reaches no leader that a majority confirms, and what to check.
+fn quorum_loss_cause(
+    own: NodeId,
+    leader: Option<NodeId>,
+    voters: usize,
+    unreachable: &[NodeId],
+    is_guarded: bool,
+) -> String {
+    let missing = format!("of {voters} voters, these are unreachable: {}", list(unreachable));
+    if 2 * unreachable.len() >= voters {
+        return format!("{missing}; start them, or repair the network");
     }
+    let cause = match leader.filter(|leader| !unreachable.contains(leader)) {
+        Some(leader) if leader == own => {
+            "this node leads, but no majority responds to its heartbeats in time; check the load and the network"
+                .to_owned()
+        }
+        Some(leader) => {
+            format!("node {leader} was the last leader, but does not confirm that it has a majority; see its log")
+        }
+        None if is_guarded => {
+            "no leader is elected, and this node lost power and votes only if all voters respond".to_owned()
+        }
+        None => "a majority is reachable, but elects no leader; check for slow disks and guarded nodes".to_owned(),
+    };
+    if unreachable.is_empty() { cause } else { format!("{cause}; {missing}") }
 }
 
 #[cfg(test)]
@@ -213,30 +163,18 @@ mod tests {
     }
 
     #[test]
-    fn follower_lags_by_time_and_recovers_with_hysteresis() {
-        let start = Instant::now();
-        let mut follower = Follower::new(0, start);
-        // The leader appends 1,000 entries per second.
-        for (second, next, expected, is_in_sync) in [
-            // Always behind, but never for long.
-            (1, Some(0), None, true),
-            (2, Some(1_000), None, true),
-            // Unreachable, and then quick to catch up.
-            (60, None, None, false),
-            (61, Some(1_000), None, false),
-            (63, Some(60_000), None, true),
-            // Stalled.
-            (72, Some(60_000), None, true),
-            (73, Some(60_000), Some(Began), false),
-            (80, Some(60_000), None, false),
-            // Moving, but still slowly.
-            (81, Some(63_000), None, false),
-            (88, Some(81_000), None, false),
-            (89, Some(88_000), Some(Ended), true),
-            (90, Some(89_000), None, true),
+    fn lost_quorum_always_has_a_cause() {
+        for (leader, unreachable, is_guarded, expected) in [
+            (Some(0), &[1, 2][..], false, "of 3 voters, these are unreachable: 1, 2; start them"),
+            (Some(0), &[], false, "this node leads, but no majority responds"),
+            (Some(1), &[], false, "node 1 was the last leader"),
+            (Some(1), &[1], true, "no leader is elected, and this node lost power"),
+            (None, &[], false, "a majority is reachable, but elects no leader"),
         ] {
-            let change = follower.update(next, second * 1_000, start + Duration::from_secs(second));
-            assert_eq!((change, follower.is_in_sync), (expected, is_in_sync), "{second}");
+            let unreachable: Vec<NodeId> = unreachable.iter().copied().map(NodeId).collect();
+            let cause = quorum_loss_cause(NodeId(0), leader.map(NodeId), 3, &unreachable, is_guarded);
+            assert!(cause.starts_with(expected), "{cause}");
+            assert_eq!(cause.contains("unreachable"), !unreachable.is_empty(), "{cause}");
         }
     }
 }

@@ -53,7 +53,7 @@ pub(crate) async fn watch(metadata: Arc<MetadataCache>) {
                     leader_missed = if has_leader { 0 } else { leader_missed.saturating_add(1) };
                 }
                 let are_short_of_disk = are_short_of_disk(own, &voters, disks);
-                replica.set_peer_health(PeerHealth { leader_missed, are_short_of_disk, ..replica.peer_health() });
+                replica.set_peer_health(PeerHealth { leader_missed, are_short_of_disk });
             }
         });
         join_all(probes).await;

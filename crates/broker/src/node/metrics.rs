@@ -99,8 +99,11 @@ const IF_KNOWN: &[IfKnown] = &[
     IfKnown("broker_group_voters", "Replicas that vote.", |replica| {
         Some(replica.group().voter_count() as u64).filter(|count| *count > 0)
     }),
-    IfKnown("broker_group_in_sync_replicas", "Leader only: voters that are reachable and do not lag.", |replica| {
+    IfKnown("broker_group_in_sync_replicas", "Leader only: voters that are in sync.", |replica| {
         in_sync_replicas(replica).map(|count| count as u64)
+    }),
+    IfKnown("broker_group_out_of_sync", "1 while this node is a voter that is not in sync.", |replica| {
+        (replica.group().voter_count() > 0).then(|| u64::from(replica.group().is_out_of_sync()))
     }),
     IfKnown("broker_group_log_file_bytes", "Size of the log files.", |replica| Some(measured(replica)?.file_bytes)),
     IfKnown("broker_group_log_live_bytes", "Size of the live batches.", |replica| Some(measured(replica)?.live_bytes)),
@@ -218,7 +221,7 @@ impl Broker {
             catalog.initialized.then_some((Labels::new(), partitions))
         };
         family(encoder, "partitions_led", Gauge, "Partitions that this node leads.", count(has_lease))?;
-        let help = "Partitions that this node leads and that have a voter which is unreachable or lags.";
+        let help = "Partitions that this node leads and that have a voter which is not in sync.";
         family(encoder, "partitions_under_replicated", Gauge, help, count(is_under_replicated))?;
         let help = "Partitions for which this node reaches no leader that a quorum confirms.";
         family(encoder, "partitions_offline", Gauge, help, count(is_offline))
@@ -435,9 +438,9 @@ fn has_lease(replica: &Replica) -> bool {
     replica.group().lease_is_valid(replica.leadership().term)
 }
 
-/// `None` unless this node is the confirmed leader and has probed its followers.
+/// `None` unless this node is the confirmed leader.
 fn in_sync_replicas(replica: &Replica) -> Option<usize> {
-    replica.peer_health().in_sync_replicas.filter(|_| has_lease(replica))
+    has_lease(replica).then(|| replica.group().in_sync_replicas().len())
 }
 
 fn is_under_replicated(replica: &Replica) -> bool {

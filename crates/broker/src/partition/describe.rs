@@ -17,6 +17,8 @@ impl PartitionService {
     pub fn log_dir(&self) -> ItemResult<LogDirView> {
         let path = &self.replicas.data_dir;
         let usage = self.replicas.cluster.disk_space().usage;
+        let lagging = self.replicas.all().filter(|replica| replica.group().is_out_of_sync());
+        let lagging: Vec<_> = lagging.map(|replica| replica.id()).collect();
         let mut partitions = Vec::new();
         for topic in self.metadata.catalog().topics() {
             for (group, number) in topic.row.partitions.iter().zip(0_u32..) {
@@ -24,7 +26,16 @@ impl PartitionService {
                 let partition = TopicPartition { topic: topic.id, partition: number };
                 let size = reader::partition_size_bytes(&*replica.tables(), partition).map_err(storage)?;
                 if let Some(size_bytes) = size {
-                    partitions.push(PartitionSize { topic: topic.row.name.clone(), partition: number, size_bytes });
+                    let lagging_end = match lagging.contains(group) {
+                        true => reader::log_end(&*replica.tables(), partition).map_err(storage)?,
+                        false => None,
+                    };
+                    partitions.push(PartitionSize {
+                        topic: topic.row.name.clone(),
+                        partition: number,
+                        size_bytes,
+                        lagging_end,
+                    });
                 }
             }
         }

@@ -37,7 +37,7 @@ impl PartitionService {
     /// need [`crate::TransactionService::produce_in_txn`].
     pub async fn produce(&self, partitions: Vec<ProducePartition>, acks: Acks) -> Vec<ItemResult<Produced>> {
         let started_at = Instant::now();
-        let submit = |request| ValidBatch::new(self, request)?.submit(self, acks, None);
+        let submit = |request| ValidBatch::new(self, request)?.submit(acks, None);
         let partitions = match <[ProducePartition; 1]>::try_from(partitions) {
             // The usual request needs none of the allocations below.
             Ok([request]) => {
@@ -115,12 +115,7 @@ impl ValidBatch {
     }
 
     /// Submits the batch to the sequencer. A transactional batch needs its `transaction`.
-    pub(crate) fn submit(
-        self,
-        service: &PartitionService,
-        acks: Acks,
-        transaction: Option<TransactionalWrite>,
-    ) -> ItemResult<PendingBatch> {
+    pub(crate) fn submit(self, acks: Acks, transaction: Option<TransactionalWrite>) -> ItemResult<PendingBatch> {
         let Self { location, replica, batch, split } = self;
         if batch.view().is_transactional() && transaction.is_none() {
             return Err(TransactionError::MissingTransactionalId.into());
@@ -130,7 +125,7 @@ impl ValidBatch {
         let (extra_replicas, timeout) = match acks {
             Acks::All { timeout } if replica.group().voter_count() > 1 => {
                 let timeout = timeout.max(Duration::from_millis(1));
-                (ExtraReplicas::required(service, &location, &replica)?, timeout)
+                (ExtraReplicas::required(&location, &replica)?, timeout)
             }
             Acks::All { .. } | Acks::Leader => (ExtraReplicas::NONE, WAIT_MAX),
         };
@@ -184,20 +179,15 @@ impl ExtraReplicas {
     const NONE: Self = Self(None);
 
     /// # Errors
-    /// `NotEnoughReplicas` if too few are reachable. As in Kafka, the requirement is capped at the replica count.
-    pub(crate) fn required(
-        service: &PartitionService,
-        location: &PartitionLocation,
-        replica: &Replica,
-    ) -> ItemResult<Self> {
+    /// `NotEnoughReplicas` if too few are in sync. As in Kafka, the requirement is capped at the replica count.
+    pub(crate) fn required(location: &PartitionLocation, replica: &Replica) -> ItemResult<Self> {
         // Two replicas or fewer are never more than a quorum.
         let Some(required) = location.topic.row.config.min_insync_replicas().filter(|required| *required > 2) else {
             return Ok(Self::NONE);
         };
-        let voters = replica.group().voters_by_preference();
-        let (needed, found) =
-            (required.min(voters.len()), voters.iter().filter(|id| service.metadata.is_alive(**id)).count());
-        match needed > voters.len() / 2 + 1 {
+        let voters = replica.group().voter_count();
+        let (needed, found) = (required.min(voters), replica.group().in_sync_replicas().len());
+        match needed > voters / 2 + 1 {
             false => Ok(Self::NONE),
             true if found < needed => Err(BrokerError::NotEnoughReplicas { found, required }),
             true => Ok(Self(Some(needed))),

@@ -129,8 +129,6 @@ pub(crate) struct PeerHealth {
     pub(crate) leader_missed: u32,
     /// Whether too few voters have free disk space for a quorum.
     pub(crate) are_short_of_disk: bool,
-    /// On the leader, the voters that are reachable and do not lag, the leader included.
-    pub(crate) in_sync_replicas: Option<usize>,
 }
 
 impl Replica {
@@ -167,7 +165,7 @@ impl Replica {
             topics_version: AtomicU64::new(0),
             committing: Mutex::default(),
             // Assume healthy peers until the first probe.
-            peer_health: Mutex::new(PeerHealth { leader_missed: 0, are_short_of_disk: false, in_sync_replicas: None }),
+            peer_health: Mutex::new(PeerHealth { leader_missed: 0, are_short_of_disk: false }),
         });
         (replica, events)
     }

@@ -87,7 +87,7 @@ impl TransactionService {
                 (Some(_), _) => return Err(TransactionError::InvalidProducerIdMapping.into()),
             };
             let write = producer_of(&valid).map(|_| TransactionalWrite { number, version });
-            valid.submit(&self.partitions, acks, write)
+            valid.submit(acks, write)
         };
         let pending: Vec<_> = batches.into_iter().map(submit).collect();
         drop(turn);

@@ -20,8 +20,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
   duolog cluster health -b 10.0.0.1:8090,10.0.0.2:8090 || page-oncall
 
 Exit codes:
-  0  healthy: every broker group has a leader, every voter is reachable, caught up and has free disk space, no node is guarded
-  1  degraded: all groups are available, but a node is unreachable, lagging, guarded or low on disk; another failure may cause an outage
+  0  healthy: every broker group has a leader, every voter is in sync and fit to lead, no node is guarded
+  1  degraded: all groups are available, but a node is unreachable, not in sync, guarded or unfit; another failure may cause an outage
   2  unavailable: a broker group has no leader, no quorum, or is read-only because disks are full; or no node is reachable
 While a broker group has a reachable majority but no leader, the command waits up to 5 s for the election.
 A failed login or a missing permission is an error: the command prints no verdict, and its exit code is 1.")]

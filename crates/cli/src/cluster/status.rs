@@ -60,6 +60,11 @@ fn state(node: &Node, replicas: &[&Replica]) -> String {
         (node.reachable, "up"),
         (!node.reachable, "unreachable"),
         (replicas.iter().any(|replica| !replica.voter), "learner"),
+        (
+            node.reachable && replicas.iter().any(|replica| replica.voter && replica.in_sync == Some(false)),
+            "not in sync",
+        ),
+        (node.unfit.as_ref().is_some_and(|reasons| !reasons.is_empty()), "unfit"),
         (node.guarded == Some(true), "guarded"),
         (node.drained == Some(true), "drained"),
         (disk == Some(DiskState::NearlyFull), "disk nearly full"),
@@ -69,7 +74,7 @@ fn state(node: &Node, replicas: &[&Replica]) -> String {
 }
 
 fn group_table(cluster: &Cluster) -> Table {
-    let mut table = Table::new(&[">BROKER GROUP", "STATE", ">LEADER", ">TERM", ">PARTITIONS", "VOTERS", "REACHABLE"]);
+    let mut table = Table::new(&[">BROKER GROUP", "STATE", ">LEADER", ">TERM", ">PARTITIONS", "VOTERS", "IN SYNC"]);
     for group in &cluster.broker_groups {
         let voters = || group.replicas.iter().filter(|replica| replica.voter);
         table.row(vec![
@@ -79,7 +84,7 @@ fn group_table(cluster: &Cluster) -> Table {
             group.term.to_string(),
             group.partitions.to_string(),
             list(voters().map(|replica| replica.node_id)),
-            list(voters().filter(|replica| replica.reachable).map(|replica| replica.node_id)),
+            list(voters().filter(|replica| replica.in_sync == Some(true)).map(|replica| replica.node_id)),
         ]);
     }
     table

@@ -79,6 +79,9 @@ async fn describe(node: NodeHandles, caller: Caller) -> Json<Cluster> {
             disk: report.map(|report| report.disk),
             drained: has_responded.then(|| replicas.iter().any(|replica| replica.drained)),
             guarded: has_responded.then(|| replicas.iter().any(|replica| replica.guarded)),
+            unfit: replicas.iter().find(|replica| replica.reachable).map(|replica| {
+                replica.unfit.iter().map(|(reason, cause)| (reason.name().to_owned(), cause.clone())).collect()
+            }),
             leads: broker_groups.iter().filter(|group| group.leader == Some(id)).map(|group| group.id).collect(),
         }
     };
@@ -100,6 +103,7 @@ fn broker_group(group: &GroupStatus, partitions: u32) -> BrokerGroup {
         node_id: replica.node_id,
         voter: replica.voter,
         reachable: replica.reachable,
+        in_sync: health::in_sync(group, replica),
         guarded: replica.reachable.then_some(replica.guarded),
         last_index: replica.last_index,
         flushed_index: replica.flushed_index,

@@ -165,9 +165,15 @@ pub(crate) fn partition_error(partition: &PartitionView) -> i16 {
     if partition.leader.is_some() { 0 } else { ResponseError::LeaderNotAvailable.code() }
 }
 
-/// Replicas that cannot be reached.
+/// Replicas that neither this node nor the leader hears from. As in Kafka, one that only lags is not offline.
 pub(crate) fn offline_replicas(partition: &PartitionView) -> Vec<BrokerId> {
-    partition.replicas.iter().copied().filter(|id| !partition.in_sync_replicas.contains(id)).map(broker_id).collect()
+    partition
+        .unreachable_replicas
+        .iter()
+        .copied()
+        .filter(|id| !partition.in_sync_replicas.contains(id))
+        .map(broker_id)
+        .collect()
 }
 
 /// Leader id and epoch carried by an error (KIP-951); `None` if it has neither.

@@ -80,7 +80,10 @@ async fn metadata_by_name_by_id_all_none_and_on_first_use() {
     broker.create_topic("b", 1, &[]);
     drop(offline);
     let view = || broker.metadata().topic(&topic_ref("a")).unwrap().partitions.remove(1);
-    eventually("node 2 is offline", || view().in_sync_replicas == [NodeId(1), NodeId(0)]).await;
+    eventually("node 2 is offline", || {
+        view().in_sync_replicas == [NodeId(1), NodeId(0)] && !broker.metadata().is_reachable(NodeId(2))
+    })
+    .await;
     let (server, mut client) = TestServer::with_client(broker.clone()).await;
     for version in 0..=13 {
         let requested_topic = |topic: &str| MetadataRequestTopic::default().with_name(Some(name(topic)));

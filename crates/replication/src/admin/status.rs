@@ -32,6 +32,10 @@ pub struct ReplicaStatus {
     pub voter: bool,
     /// Whether it responded.
     pub reachable: bool,
+    /// Whether it is among [`RaftGroup::in_sync_replicas`].
+    pub in_sync: bool,
+    /// Whether its node is shutting down.
+    pub stopping: bool,
     /// Whether the power-loss guard is active.
     pub guarded: bool,
     /// Whether the node is drained.
@@ -74,6 +78,8 @@ async fn replica_status(shared: &Shared, group: &RaftGroup, view: &MemberView) -
         address: view.member.to_string(),
         voter: view.voter,
         reachable: status.is_some(),
+        in_sync: group.in_sync_replicas().contains(&view.node_id),
+        stopping: status.as_ref().is_some_and(|status| status.stopping),
         guarded: status.as_ref().is_some_and(|status| status.guarded),
         drained: status.as_ref().is_some_and(|status| status.drained),
         unfit: status.as_ref().map(|status| codec::unfit_from_wire(&status.unfit)).unwrap_or_default(),

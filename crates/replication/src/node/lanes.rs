@@ -221,7 +221,9 @@ async fn serve_heartbeats(shared: &Shared, identity: &MetadataMap, lane: &mut La
                     verified_at = Instant::now();
                 }
                 let (id, group) = (request.id, find_group(shared, request.group)?);
+                let in_sync = request.in_sync_replicas.iter().copied().collect();
                 let request = codec::append_from_wire(request, bodies)?;
+                group.in_sync.learn(request.vote.leader_id.term, in_sync, Instant::now());
                 in_flight.push(heartbeat(shared, group, id, request));
             }
         }
@@ -247,7 +249,13 @@ async fn heartbeat(
     }
     let written = group.progress.written.borrow().filter(|_| !shared.drop_received_marks);
     let received = written.map(|mark| proto::LogId { term: mark.term, index: mark.index });
-    Ok(proto::AppendReply { id, received, ..reply(shared, &response) })
+    Ok(proto::AppendReply {
+        id,
+        received,
+        group: group.id().0,
+        applied_next: group.applied_next().0,
+        ..reply(shared, &response)
+    })
 }
 
 /// Waits until the Raft core has processed all earlier messages. Returns whether it follows the leader of `vote`.

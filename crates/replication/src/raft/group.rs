@@ -1,6 +1,6 @@
 //! One replica of a broker group: its log, Raft core, state and replication progress.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -20,6 +20,7 @@ use tokio::sync::{oneshot, watch};
 
 use crate::model::clock::ClusterClock;
 use crate::model::identity::Identity;
+use crate::model::in_sync::InSyncTracker;
 use crate::model::injected_bugs::InjectedBugs;
 use crate::model::lagging_replicas::LaggingReplicas;
 use crate::model::lease::{Lease, Support};
@@ -131,7 +132,8 @@ pub struct RaftGroup {
     /// When the Raft core last accepted a heartbeat.
     pub(crate) leader_heard_at: Mutex<Option<tokio::time::Instant>>,
     pub(crate) watermarks: watch::Receiver<Watermarks>,
-    marks: Arc<ReceivedMarks>,
+    pub(super) marks: Arc<ReceivedMarks>,
+    pub(crate) in_sync: Arc<InSyncTracker>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     recovered: Recovered,
     caught_up: watch::Receiver<bool>,
@@ -220,6 +222,8 @@ impl RaftGroup {
         observer.recovered(log.last().map(|(term, index)| Mark { term: term.0, index: index.0 }));
         let marks = Arc::new(ReceivedMarks::new());
         let lease = Arc::new(Lease::new(options.node_id.0));
+        let election_timeout_max = Duration::from_millis(options.times.election_timeout_max_ms);
+        let in_sync = Arc::new(InSyncTracker::new(options.node_id.0, election_timeout_max));
         let scrub = Arc::new(Scrub::new(options.scrub));
         let purging = watch::Sender::new(0);
         let peers = Arc::new(Peers::new(&options));
@@ -230,6 +234,7 @@ impl RaftGroup {
             identity: options.identity.clone(),
             marks: marks.clone(),
             lease: lease.clone(),
+            in_sync: in_sync.clone(),
             snapshots: cell.clone(),
             sources: sources.clone(),
             dialer: options.dialer.clone(),
@@ -276,6 +281,7 @@ impl RaftGroup {
             leader_heard_at: Mutex::default(),
             watermarks,
             marks,
+            in_sync,
             leadership,
             recovered,
             caught_up,
@@ -593,13 +599,20 @@ impl RaftGroup {
         Ok(())
     }
 
-    /// The first log index that each member has not confirmed as flushed. `None` if this node is not the leader.
+    /// The voters that the leader finds in sync, by preference. The leader is always among them. No other voter is, if this node
+    /// has not heard from a leader for some seconds.
     #[must_use]
-    pub fn replicated_next(&self) -> Option<BTreeMap<NodeId, LogIndex>> {
-        let metrics = self.raft.data_metrics();
-        let metrics = metrics.borrow_watched();
-        let matched = metrics.replication.as_ref()?.iter();
-        Some(matched.map(|(node, id)| (NodeId(*node), LogIndex(id.as_ref().map_or(0, |id| id.index + 1)))).collect())
+    pub fn in_sync_replicas(&self) -> Vec<NodeId> {
+        let (decided, leader) = (self.in_sync.replicas(tokio::time::Instant::now()), self.current_leadership().leader);
+        let mut voters = self.voters_by_preference();
+        voters.retain(|node| decided.contains(&node.0) || Some(*node) == leader);
+        voters
+    }
+
+    /// Whether this node is a voter that is not among [`RaftGroup::in_sync_replicas`].
+    #[must_use]
+    pub fn is_out_of_sync(&self) -> bool {
+        self.voters_by_preference().contains(&self.node_id) && !self.in_sync_replicas().contains(&self.node_id)
     }
 
     /// On the leader, the index below which every replica has all entries, except those that lag too far (see `lagging_replicas`).

@@ -1,4 +1,4 @@
-//! The timer of a replica: it triggers the leader's heartbeats, and pauses openraft's ticks.
+//! The timer of a replica: it decides the in-sync replicas, triggers the leader's heartbeats, and pauses openraft's ticks.
 //!
 //! openraft uses its heartbeat interval as the response timeout, and a leader without responses soon rejects proposals.
 //! On a high-latency link an idle broker group would then stall permanently: followers still receive the heartbeats, so
@@ -12,11 +12,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use duolog_types::Term;
 use tokio::time::{Instant, sleep_until};
 
 use crate::model::fitness::Fitness;
+use crate::model::in_sync::{LagChange, Position};
 use crate::model::raft_times::RaftTimes;
-use crate::raft::group::RaftGroup;
+use crate::raft::group::{Leadership, RaftGroup};
 
 /// An unfit node stands for election after this many maximum election timeouts without a leader. A fit node stands within two.
 const UNFIT_TIMEOUTS: u32 = 4;
@@ -33,9 +35,12 @@ pub(crate) async fn run(group: Arc<RaftGroup>, epoch: Instant, times: RaftTimes,
     let unfit_delay = Duration::from_millis(times.election_timeout_max_ms) * UNFIT_TIMEOUTS;
     let mut had_leader_at = epoch;
     loop {
-        let is_leader = leadership.borrow_and_update().is_self;
-        if is_leader && group.raft.trigger().heartbeat().await.is_err() {
-            return;
+        let Leadership { term, is_self: is_leader, .. } = *leadership.borrow_and_update();
+        if is_leader {
+            decide_in_sync(&group, term);
+            if group.raft.trigger().heartbeat().await.is_err() {
+                return;
+            }
         }
         let has_leader = is_leader || group.leader_heard_at.lock().is_some_and(|at| at.elapsed() < group.lease_length);
         let now = Instant::now();
@@ -51,6 +56,23 @@ pub(crate) async fn run(group: Arc<RaftGroup>, epoch: Instant, times: RaftTimes,
         tokio::select! {
             () = sleep_until(now + (interval - phase)) => {}
             changed = leadership.changed() => if changed.is_err() { return },
+        }
+    }
+}
+
+fn decide_in_sync(group: &RaftGroup, term: Term) {
+    let marks = group.marks.get();
+    let received_next =
+        |node: u64| marks.get(&node).filter(|mark| mark.term == term.0).map_or(0, |mark| mark.index + 1);
+    let voters = group.voter_sets().into_iter().flatten().map(|node| (node.0, received_next(node.0))).collect();
+    // A new leader's watermarks start at zero.
+    let committed_next = group.applied_next().0.max(group.watermarks.borrow().committed_next);
+    let log_next = group.log().last().map_or(committed_next, |(_, index)| index.0 + 1);
+    let broker_group = group.id();
+    for (peer, change) in group.in_sync.decide(term.0, &voters, Position { log_next, committed_next }, Instant::now()) {
+        match change {
+            LagChange::Began => tracing::warn!(%broker_group, peer, "replica is lagging: it is not in sync"),
+            LagChange::Ended => tracing::info!(%broker_group, peer, "replica has caught up"),
         }
     }
 }

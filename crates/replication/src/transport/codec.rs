@@ -128,6 +128,7 @@ pub(crate) fn append_to_wire(
         leader_commit: request.leader_commit.as_ref().map(log_id_to_wire),
         entries,
         id,
+        in_sync_replicas: Vec::new(),
     };
     (proto::LaneRequest { append: Some(append) }, bodies)
 }

@@ -60,7 +60,7 @@ fn last_node_logs_failed_peers_and_lost_quorum_once() {
     let lines: [&[&str]; 6] = [
         &[" WARN ", "peer is unreachable", "peer=1"],
         &[" WARN ", "peer is unreachable", "peer=2"],
-        &[" ERROR ", "quorum lost", "broker_group=0", "unreachable=[1, 2]"],
+        &[" ERROR ", "quorum lost", "broker_group=0", "unreachable: 1, 2"],
         &[" INFO ", "peer is reachable again", "peer=1"],
         &[" INFO ", "peer is reachable again", "peer=2"],
         &[" INFO ", "quorum regained", "broker_group=0"],

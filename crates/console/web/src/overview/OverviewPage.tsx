@@ -8,7 +8,7 @@ import { ActivityCharts } from "./ActivityCharts";
 import { ReplicaMap } from "./ReplicaMap";
 
 export const HEALTH: Record<HealthStatus, { label: string; tone: Tone; meaning: string }> = {
-  healthy: { label: "Healthy", tone: "ok", meaning: "Every broker group has a leader, and every replica keeps up." },
+  healthy: { label: "Healthy", tone: "ok", meaning: "Every broker group has a leader, and every replica is in sync." },
   degraded: { label: "Degraded", tone: "warn", meaning: "All partitions are served, but with less redundancy." },
   unavailable: { label: "Unavailable", tone: "bad", meaning: "Some requests cannot be served." },
 };

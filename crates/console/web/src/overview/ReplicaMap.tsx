@@ -6,8 +6,6 @@ import { bytes, count, duration, plural } from "../ui/format";
 import { Meter } from "../ui/layout";
 import { Badge, known } from "../ui/status";
 
-/** A busy replica is always a few entries behind. */
-const LAG_ENTRIES_NOTABLE = 500;
 const MOVE_SHOWN_MS = 120_000;
 
 export function ReplicaMap({ cluster }: { cluster: Cluster }) {
@@ -37,6 +35,7 @@ export function ReplicaMap({ cluster }: { cluster: Cluster }) {
 
 function NodeHeading({ node }: { node: Node }) {
   const { disk } = node;
+  const unfit = Object.keys(node.unfit ?? {}).join(", ");
   const diskTone = disk && ({ writable: "neutral", nearly_full: "warn", full: "bad" } as const)[disk.state];
   const addresses = {
     Kafka: node.kafka_address,
@@ -52,6 +51,7 @@ function NodeHeading({ node }: { node: Node }) {
         {node.reachable ? <Badge tone="ok">Up</Badge> : <Badge tone="bad">Unreachable</Badge>}
         {node.drained && <Badge tone="info">Drained</Badge>}
         {node.guarded && <Badge tone="warn">Guarded</Badge>}
+        {unfit && <Badge tone="warn">Unfit: {unfit}</Badge>}
         {disk && disk.state !== "writable" && <Badge tone={diskTone!}>Disk {disk.state.replace("_", " ")}</Badge>}
       </div>
       <small title={tooltip.join("\n")}>
@@ -115,12 +115,13 @@ function ReplicaCell({ replica, isLeader, move }: { replica: Replica; isLeader: 
       </div>
     );
   }
-  const isBehind = lag != null && lag >= LAG_ENTRIES_NOTABLE;
+  const isBehind = replica.in_sync === false;
+  const behind = lag ? `${count(lag)} behind` : "not in sync";
   return (
     <div class={isBehind || replica.guarded ? "replica behind" : "replica"} title={title}>
       <strong>{replica.guarded ? "Guarded" : replica.voter ? "Follower" : "Learner"}</strong>{" "}
-      {isBehind && <Meter share={(last ?? 0) / ((last ?? 0) + lag)} tone="warn" />}
-      <span>{lag == null ? "lag unknown" : lag === 0 ? "in sync" : `${count(lag)} behind`}</span>
+      {isBehind && !!lag && <Meter share={(last ?? 0) / ((last ?? 0) + lag)} tone="warn" />}
+      <span>{replica.in_sync == null ? "lag unknown" : isBehind ? behind : "in sync"}</span>
     </div>
   );
 }

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use duolog_broker::Ranges;
 use duolog_broker::api::PartitionSize;
 use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::messages::describe_log_dirs_response::{
@@ -54,9 +55,16 @@ impl Handler for DescribeLogDirsRequest {
         let is_requested = |partition: &PartitionSize| {
             requested.as_ref().is_none_or(|requested| requested.contains(&(partition.topic.clone(), index(partition))))
         };
+        let partitions: Vec<&PartitionSize> =
+            dir.partitions.iter().filter(|partition| is_requested(partition)).collect();
+        let lagging = partitions.iter().filter(|partition| partition.lagging_end.is_some());
+        let mut lagging: Vec<String> = lagging.map(|partition| partition.topic.clone()).collect();
+        lagging.dedup();
+        let ranges =
+            if lagging.is_empty() { Ranges::default() } else { server.broker.ranges(Some(lagging), false).await };
         let mut topics: BTreeMap<String, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
-        for partition in dir.partitions.iter().filter(|partition| is_requested(partition)) {
-            topics.entry(partition.topic.clone()).or_default().push(described(partition));
+        for partition in partitions {
+            topics.entry(partition.topic.clone()).or_default().push(described(partition, &ranges));
         }
         let topics = topics.into_iter().map(|(name, partitions)| {
             DescribeLogDirsTopic::default().with_name(topic_name(name)).with_partitions(partitions)
@@ -70,12 +78,16 @@ impl Handler for DescribeLogDirsRequest {
     }
 }
 
-/// Replicas never move between directories, so there is no lag and no future replica.
-fn described(partition: &PartitionSize) -> DescribeLogDirsPartition {
+/// A replica that is not in sync reports its distance to the leader's high watermark, or −1 if no leader responds. Replicas never
+/// move between directories, so there is no future replica.
+fn described(partition: &PartitionSize, ranges: &Ranges) -> DescribeLogDirsPartition {
+    let lag = partition.lagging_end.map_or(0, |end| {
+        ranges.get(&partition.topic, partition.partition).map_or(-1, |range| (range.end - end.0).max(0))
+    });
     DescribeLogDirsPartition::default()
         .with_partition_index(index(partition))
         .with_partition_size(signed(partition.size_bytes))
-        .with_offset_lag(0)
+        .with_offset_lag(lag)
 }
 
 fn index(partition: &PartitionSize) -> i32 {

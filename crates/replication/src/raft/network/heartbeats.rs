@@ -3,11 +3,14 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 
 use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
 
+use crate::model::in_sync::InSyncTracker;
 use crate::model::type_config::TypeConfig;
 use crate::transport::codec::{self, proto};
 use crate::transport::dialer::Address;
@@ -20,6 +23,7 @@ type Reply = oneshot::Sender<Result<proto::AppendReply, String>>;
 
 struct Heartbeat {
     group: u32,
+    in_sync: Arc<InSyncTracker>,
     request: AppendEntriesRequest<TypeConfig>,
     reply: Reply,
 }
@@ -44,7 +48,7 @@ impl HeartbeatLanes {
         }
         lanes.retain(|_, weak| if_open(weak).is_some());
         let (sender, queue) = mpsc::unbounded_channel();
-        tasks.spawn("heartbeat-lane", None, run(open(target.2.clone()), queue));
+        tasks.spawn("heartbeat-lane", None, run(target.0, open(target.2.clone()), queue));
         lanes.insert(target, sender.downgrade());
         HeartbeatLane(sender)
     }
@@ -55,18 +59,23 @@ impl HeartbeatLane {
     pub(super) async fn send(
         &self,
         group: u32,
+        in_sync: Arc<InSyncTracker>,
         request: AppendEntriesRequest<TypeConfig>,
     ) -> Result<proto::AppendReply, String> {
         let (reply, response) = oneshot::channel();
         // A failed send drops `reply`.
-        let _ = self.0.send(Heartbeat { group, request, reply });
+        let _ = self.0.send(Heartbeat { group, in_sync, request, reply });
         response.await.unwrap_or_else(|_| Err("the heartbeat lane was closed".to_owned()))
     }
 }
 
-async fn run(opening: impl Future<Output = io::Result<Lane>>, mut queue: mpsc::UnboundedReceiver<Heartbeat>) {
+async fn run(
+    node: u64,
+    opening: impl Future<Output = io::Result<Lane>>,
+    mut queue: mpsc::UnboundedReceiver<Heartbeat>,
+) {
     let mut in_flight = BTreeMap::new();
-    let served = async { serve(opening.await?, &mut queue, &mut in_flight).await };
+    let served = async { serve(node, opening.await?, &mut queue, &mut in_flight).await };
     let Err(error) = served.await else { return };
     queue.close();
     let queued = std::iter::from_fn(|| queue.try_recv().ok()).map(|heartbeat| heartbeat.reply);
@@ -78,11 +87,13 @@ async fn run(opening: impl Future<Output = io::Result<Lane>>, mut queue: mpsc::U
 
 /// Responses are matched by id. A response to an earlier heartbeat must not extend the lease from a later one's time.
 async fn serve(
+    node: u64,
     mut lane: Lane,
     queue: &mut mpsc::UnboundedReceiver<Heartbeat>,
     in_flight: &mut BTreeMap<u64, Reply>,
 ) -> io::Result<()> {
     let mut id = 0;
+    let mut trackers: BTreeMap<u32, Arc<InSyncTracker>> = BTreeMap::new();
     loop {
         tokio::select! {
             biased;
@@ -94,9 +105,14 @@ async fn serve(
                 }
                 in_flight.retain(|_, reply| !reply.is_closed());
                 let all = std::iter::once(first).chain(std::iter::from_fn(|| queue.try_recv().ok()));
-                for Heartbeat { group, request, reply } in all.filter(|heartbeat| !heartbeat.reply.is_closed()) {
+                for Heartbeat { group, in_sync, request, reply } in all.filter(|heartbeat| !heartbeat.reply.is_closed()) {
                     id += 1;
-                    lane.send(&codec::append_to_wire(group, id, &request).0, &[]);
+                    let (mut message, _) = codec::append_to_wire(group, id, &request);
+                    if let Some(append) = &mut message.append {
+                        append.in_sync_replicas.extend(in_sync.replicas(Instant::now()));
+                    }
+                    lane.send(&message, &[]);
+                    trackers.insert(group, in_sync);
                     in_flight.insert(id, reply);
                 }
             }
@@ -104,6 +120,10 @@ async fn serve(
                 let Event::Frame(proto::LaneResponse { kind: Some(kind) }, _) = event? else { continue };
                 match kind {
                     proto::lane_response::Kind::Reply(response) => {
+                        // A response that is too late for Raft still shows the follower's progress.
+                        if let Some(in_sync) = trackers.get(&response.group) {
+                            in_sync.responded(node, response.applied_next, Instant::now());
+                        }
                         if let Some(reply) = in_flight.remove(&response.id) {
                             let _ = reply.send(Ok(response));
                         }

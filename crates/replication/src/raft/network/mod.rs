@@ -31,6 +31,7 @@ use self::appends::Session;
 use self::heartbeats::{HeartbeatLane, HeartbeatLanes};
 use crate::model::clock::{ClusterClock, monotonic_us};
 use crate::model::identity::Identity;
+use crate::model::in_sync::InSyncTracker;
 use crate::model::lease::{Lease, Support};
 use crate::model::received_marks::ReceivedMarks;
 use crate::model::type_config::{Member, RaftVote, TypeConfig};
@@ -55,6 +56,7 @@ pub(crate) struct GroupNetwork {
     pub(crate) clock: Arc<ClusterClock>,
     pub(crate) marks: Arc<ReceivedMarks>,
     pub(crate) lease: Arc<Lease>,
+    pub(crate) in_sync: Arc<InSyncTracker>,
     pub(crate) snapshots: Arc<dyn SnapshotSource>,
     pub(crate) sources: BatchSources,
     pub(crate) dialer: Arc<Dialer>,
@@ -186,7 +188,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let lane = self.shared.heartbeat_lanes.get(&self.shared.tasks, target, |address| self.open_lane(address));
         let (term, sent_at) = (rpc.vote.leader_id.term, Instant::now());
         // The lane stays open while a peer holds it.
-        let response = self.heartbeat_lane.insert(lane).send(self.shared.group, rpc).await.map_err(unreachable)?;
+        let response = self.heartbeat_lane.insert(lane).send(self.shared.group, self.shared.in_sync.clone(), rpc).await;
+        let response = response.inspect_err(|_| self.shared.in_sync.disconnected(self.target)).map_err(unreachable)?;
         if let Some(id) = response.received.filter(|id| id.term == term) {
             self.shared.marks.update(self.target, Mark { term, index: id.index });
         }

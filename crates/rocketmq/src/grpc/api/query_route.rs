@@ -35,7 +35,7 @@ fn fallback_queue(
 ) -> Option<MessageQueue> {
     let first = topic.partitions.first()?;
     let leader = first.leader.filter(|leader| topic.partitions.iter().all(|one| one.leader == Some(*leader)))?;
-    let mut others = first.in_sync_replicas.iter().copied().filter(|node| *node != leader);
+    let mut others = first.reachable_replicas().filter(|node| *node != leader);
     let other = others.find(|node| addresses.of(*node).is_some())?;
     let id = i32::try_from(first.partition).unwrap_or(i32::MAX);
     Some(queue_of(server, addresses, resource, topic, id, other))
@@ -49,7 +49,7 @@ fn queue(
     partition: &PartitionView,
 ) -> MessageQueue {
     // Without a leader any replica will do, because it waits for the next leader.
-    let leader = partition.leader.or(partition.in_sync_replicas.first().copied());
+    let leader = partition.leader.or_else(|| partition.reachable_replicas().next());
     let id = i32::try_from(partition.partition).unwrap_or(i32::MAX);
     queue_of(server, addresses, resource, topic, id, leader.unwrap_or_else(|| server.broker.node_id()))
 }

@@ -299,6 +299,7 @@ mod tests {
             leader_epoch: LeaderEpoch(1),
             replicas: Vec::new(),
             in_sync_replicas: Vec::new(),
+            unreachable_replicas: Vec::new(),
         };
         let order = |message_type: &str, leaders: &[Option<u64>]| {
             let config = TopicConfig::new([("message.type", message_type)]).unwrap();
