@@ -13,22 +13,19 @@ use crate::protocol::frame::Frame;
 use crate::protocol::header::RequestHeader;
 use crate::throttle::Throttle;
 
-/// Software name that Java clients send in ApiVersions (KIP-511).
-const JAVA: &str = "apache-kafka-java";
-
 /// The client end of a connection.
 #[derive(Debug, Clone)]
 pub(crate) struct Peer {
     address: IpAddr,
     pub(crate) session: Arc<Session>,
     /// As reported by the client.
-    is_java: Arc<AtomicBool>,
+    is_librdkafka: Arc<AtomicBool>,
     pub(crate) throttle: Arc<Throttle>,
 }
 
 impl Peer {
     pub(crate) fn new(address: IpAddr, session: Session) -> Self {
-        Self { address, session: Arc::new(session), is_java: Arc::default(), throttle: Arc::default() }
+        Self { address, session: Arc::new(session), is_librdkafka: Arc::default(), throttle: Arc::default() }
     }
 }
 
@@ -40,7 +37,7 @@ pub(crate) struct RequestContext {
     /// The authenticated client.
     pub(crate) session: Arc<Session>,
     address: IpAddr,
-    is_java: Arc<AtomicBool>,
+    is_librdkafka: Arc<AtomicBool>,
     throttle: Arc<Throttle>,
     /// A slice of the frame.
     client_id: Bytes,
@@ -53,8 +50,8 @@ impl RequestContext {
         let length = frame.bytes.get(8..10).map_or(0, |bytes| i16::from_be_bytes([bytes[0], bytes[1]]).max(0) as usize);
         let end = (10 + length).min(frame.bytes.len());
         let client_id = frame.bytes.slice(end.min(10)..end);
-        let Peer { address, session, is_java, throttle } = peer.clone();
-        Self { header, body_bytes, session, address, is_java, throttle, client_id, permit: Some(frame.permit) }
+        let Peer { address, session, is_librdkafka, throttle } = peer.clone();
+        Self { header, body_bytes, session, address, is_librdkafka, throttle, client_id, permit: Some(frame.permit) }
     }
 
     /// Takes the memory permit and clears the client id, which references the frame. A handler that can wait long drops
@@ -89,12 +86,15 @@ impl RequestContext {
         format!("/{}", self.address.to_canonical())
     }
 
-    /// Records the client's software name for the rest of the connection.
-    pub(crate) fn introduce(&self, software: &str) {
-        self.is_java.store(software == JAVA, Ordering::Relaxed);
+    /// Records the client's software (KIP-511) for the rest of the connection. A library that wraps librdkafka may replace its
+    /// name, but usually mentions it in the version or keeps its default client id.
+    pub(crate) fn introduce(&self, name: &str, version: &str) {
+        let is_librdkafka = name.starts_with("confluent-kafka")
+            || [name, version, self.client_id().as_str()].iter().any(|text| text.contains("rdkafka"));
+        self.is_librdkafka.store(is_librdkafka, Ordering::Relaxed);
     }
 
-    pub(crate) fn is_java(&self) -> bool {
-        self.is_java.load(Ordering::Relaxed)
+    pub(crate) fn is_librdkafka(&self) -> bool {
+        self.is_librdkafka.load(Ordering::Relaxed)
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use duolog_broker::api::{GroupId, ItemResult};
 use duolog_broker::{Broker, BrokerError};
-use duolog_types::NodeId;
+use duolog_types::{BrokerGroupId, NodeId};
 use kafka_protocol::messages;
 use kafka_protocol::protocol::StrBytes;
 
@@ -72,17 +72,22 @@ impl ServerState {
         Failure { code, message: Some(StrBytes::from_string(message.into())) }
     }
 
-    /// Returns the cluster view for a client. Java's AdminClient queries every node for its consumer groups and fails
-    /// if one is unreachable. Java clients therefore see only reachable nodes and the leaders that the response refers
-    /// to (ADR 0008). A node that cannot reach a majority lists all nodes, or Java would never query another one.
-    pub(crate) fn cluster(&self, context: &RequestContext, leads: impl Fn(NodeId) -> bool) -> KafkaCluster {
+    /// Returns the cluster view for a client: the reachable nodes, and those that the response needs. Admin clients query every
+    /// listed node, and fail if one is dead. librdkafka sees all nodes, because its idempotent producer fails if one disappears
+    /// (ADR 0008). A node that cannot reach a majority lists all nodes, or its clients would never query another one.
+    pub(crate) fn cluster(&self, context: &RequestContext, is_needed: impl Fn(NodeId) -> bool) -> KafkaCluster {
         let mut cluster = self.broker.metadata().cluster();
         let own = self.broker.node_id();
         let is_reachable = |id| id == own || self.broker.metadata().is_reachable(id);
         let reachable = cluster.nodes.iter().filter(|node| is_reachable(node.id)).count();
-        if context.is_java() && 2 * reachable > cluster.nodes.len() {
+        if !context.is_librdkafka() && 2 * reachable > cluster.nodes.len() {
             let controller = cluster.controller;
-            cluster.nodes.retain(|node| is_reachable(node.id) || Some(node.id) == controller || leads(node.id));
+            // A node that has just returned can be in sync before this node has probed it.
+            let system = self.broker.replication().group(BrokerGroupId::SYSTEM);
+            let is_in_sync = |id| system.is_some_and(|group| group.in_sync_replicas().contains(&id));
+            cluster.nodes.retain(|node| {
+                is_reachable(node.id) || is_in_sync(node.id) || Some(node.id) == controller || is_needed(node.id)
+            });
         }
         KafkaCluster::of(cluster, own, context.listener())
     }

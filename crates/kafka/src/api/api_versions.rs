@@ -42,7 +42,7 @@ impl Handler for ApiVersionsRequest {
     type Output = ApiVersionsResponse;
 
     async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
-        context.introduce(&request.client_software_name);
+        context.introduce(&request.client_software_name, &request.client_software_version);
         response(server.apis)
     }
 }

@@ -92,7 +92,7 @@ async fn metadata_by_name_by_id_all_none_and_on_first_use() {
             if version >= 4 { request.with_allow_auto_topic_creation(false) } else { request }
         };
         let all = client.call(version, may_not_create(if version == 0 { Some(Vec::new()) } else { None })).await;
-        assert_eq!((all.brokers.len(), all.topics.len()), (3, 2), "version {version}");
+        assert_eq!((all.brokers.len(), all.topics.len()), (2, 2), "version {version}");
         let one = client.call(version, may_not_create(Some(vec![requested_topic("a")]))).await;
         let partition = &one.topics[0].partitions[1];
         assert_eq!(
@@ -500,9 +500,9 @@ async fn the_cluster_is_described() {
     server.stop().await;
 }
 
-/// Node 1 is unreachable. Java's AdminClient would query its groups and fail; librdkafka must still see it.
+/// Node 1 is unreachable. Admin clients would query its groups and fail; librdkafka must still see it.
 #[tokio::test]
-async fn java_client_sees_only_reachable_or_leading_nodes() {
+async fn only_librdkafka_sees_dead_nodes_that_do_not_lead() {
     let [node, leader, _other] = TestNode::cluster(&|_, options| {
         options.broker_groups = 2;
         // No election replaces the leader.
@@ -511,13 +511,21 @@ async fn java_client_sees_only_reachable_or_leading_nodes() {
     let server = TestServer::start(node.with_topic("t", 1)).await;
     drop(leader);
     eventually("node 1 is unreachable", || !server.node.metadata().is_reachable(NodeId(1))).await;
-    for (software, expected) in [("apache-kafka-java", 2), ("librdkafka", 3)] {
+    for (software, version, expected) in [
+        ("apache-kafka-java", "1", 2),
+        ("kgo", "1", 2),
+        ("librdkafka", "1", 3),
+        ("confluent-kafka-dotnet", "1", 3),
+        ("waterdrop", "v2-librdkafka-v2", 3),
+    ] {
         let mut client = server.client().await;
         let hello = ApiVersionsRequest::default().with_client_software_name(text(software));
-        client.call(3, hello.with_client_software_version(text("1"))).await;
+        client.call(3, hello.with_client_software_version(text(version))).await;
         let nodes = client.call(12, MetadataRequest::default().with_topics(Some(Vec::new()))).await.brokers;
         assert_eq!(nodes.len(), expected, "{software}");
         assert_eq!(client.call(0, DescribeClusterRequest::default()).await.brokers.len(), expected, "{software}");
+        let nodes = client.call(2, DescribeClusterRequest::default().with_include_fenced_brokers(true)).await.brokers;
+        assert_eq!(nodes.iter().map(|node| node.is_fenced).collect::<Vec<_>>(), [false, true, false]);
         // Node 1 leads the topic.
         let all = client.call(12, MetadataRequest::default().with_topics(None)).await;
         assert_eq!(all.brokers.len(), 3, "{software}");

@@ -40,7 +40,7 @@ impl Handler for DescribeClusterRequest {
             let Failure { code, message } = server.rejection(code, message);
             return DescribeClusterResponse::default().with_error_code(code).with_error_message(message);
         }
-        let cluster = server.cluster(context, |_| false);
+        let cluster = server.cluster(context, |_| request.include_fenced_brokers);
         let brokers = cluster
             .nodes
             .into_iter()
@@ -49,6 +49,7 @@ impl Handler for DescribeClusterRequest {
                     .with_broker_id(broker_id(node.id))
                     .with_host(string(node.host))
                     .with_port(i32::from(node.kafka_port))
+                    .with_is_fenced(request.include_fenced_brokers && !server.broker.metadata().is_reachable(node.id))
             })
             .collect();
         DescribeClusterResponse::default()
