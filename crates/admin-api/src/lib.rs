@@ -24,6 +24,7 @@
 //! | `GET /cluster/state-hashes` | ?[`StateHashQuery`] | [`StateHashes`] |
 //! | `GET /durability` | ?[`TopicFilter`] | [`DurabilityReport`] |
 //! | `GET /nodes/{node}/diagnostics` | | [`Diagnostics`] |
+//! | `GET /nodes/{node}/can-stop` | | [`StopCheck`] |
 //! | `POST /nodes/{node}/drain` | [`Drain`] | [`Outcome`] |
 //! | `GET`, `POST /nodes/{node}/cleaning` | | [`Cleaning`]; `POST` starts one |
 //! | `POST /nodes/{node}/backup` | [`Backup`] | [`Outcome`] |

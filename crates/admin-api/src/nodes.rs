@@ -16,6 +16,20 @@ pub struct Outcome {
 pub struct Drain {
     /// Whether the node leads a broker group only if no other node can.
     pub drained: bool,
+    /// Whether to drain a node that cannot stop now. Otherwise that is a conflict.
+    #[serde(default)]
+    pub force: bool,
+}
+
+/// Whether every broker group keeps accepting writes if a node stops now.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct StopCheck {
+    pub node_id: u64,
+    pub can_stop: bool,
+    /// Why it cannot stop.
+    pub reasons: Vec<String>,
+    /// What a stop interrupts even in a healthy cluster.
+    pub warnings: Vec<String>,
 }
 
 /// Writes a backup on a node. The response is sent when the backup is complete.

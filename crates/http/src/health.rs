@@ -155,11 +155,11 @@ fn name(replica: &ReplicaStatus) -> String {
     format!("node {} ({})", replica.node_id, replica.address)
 }
 
-fn quorum(voters: usize) -> usize {
+pub(super) fn quorum(voters: usize) -> usize {
     voters / 2 + 1
 }
 
-fn voters(group: &GroupStatus) -> impl Iterator<Item = &ReplicaStatus> {
+pub(super) fn voters(group: &GroupStatus) -> impl Iterator<Item = &ReplicaStatus> {
     group.replicas.iter().filter(|replica| replica.voter)
 }
 
@@ -202,11 +202,11 @@ fn findings(group: &GroupStatus) -> Vec<Finding> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
 
     /// A group of nodes 0 to 2 that node 0 leads, after a change.
-    fn group(id: u32, change: impl Fn(&mut GroupStatus)) -> GroupStatus {
+    pub(crate) fn group(id: u32, change: impl Fn(&mut GroupStatus)) -> GroupStatus {
         let replica = |node_id| ReplicaStatus {
             node_id,
             address: format!("h{node_id}"),

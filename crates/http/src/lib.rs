@@ -14,6 +14,7 @@ mod host;
 mod listener;
 mod probes;
 mod routes;
+mod stop_check;
 mod survey;
 
 use std::path::PathBuf;

@@ -13,7 +13,7 @@ use crate::connection::Retry;
   duolog cluster drain --id 2 --undo     # afterwards
 
 A drained node still replicates, votes and accepts requests. It becomes leader only if no other node can. It stays
-drained across restarts.")]
+drained across restarts. The command fails unless the node can stop now: see `duolog cluster can-stop`.")]
 pub struct DrainCommand {
     #[command(flatten)]
     common: CommonArgs,
@@ -23,12 +23,15 @@ pub struct DrainCommand {
     /// Undo the drain, so that the node becomes leader again where it is preferred.
     #[arg(long)]
     undo: bool,
+    /// Drain the node even if it cannot stop now.
+    #[arg(long, conflicts_with = "undo")]
+    force: bool,
 }
 
 pub async fn run(command: DrainCommand) -> anyhow::Result<()> {
-    let DrainCommand { common, id, undo } = command;
+    let DrainCommand { common, id, undo, force } = command;
     let (api, cluster) = common.connect().await?;
     member(&cluster, id)?;
     let api = api.with(api.limit().max(STEP_LIMIT), Retry::Never);
-    common.print(&api.post(&format!("/nodes/{id}/drain"), &Drain { drained: !undo }).await?)
+    common.print(&api.post(&format!("/nodes/{id}/drain"), &Drain { drained: !undo, force }).await?)
 }

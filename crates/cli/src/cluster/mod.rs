@@ -2,6 +2,7 @@
 
 mod add_node;
 mod backup;
+mod can_stop;
 mod clean;
 pub(crate) mod debug;
 mod drain;
@@ -30,6 +31,8 @@ pub enum ClusterCommand {
     Status(status::StatusCommand),
     /// Checks cluster health. Exit code 0: healthy, 1: degraded, 2: unavailable.
     Health(health::HealthCommand),
+    /// Checks whether a node can stop now without an outage. Exit code 0: yes, 1: no.
+    CanStop(can_stop::CanStopCommand),
     /// Adds a node. Start it first, with a new id.
     AddNode(add_node::AddNodeCommand),
     /// Permanently removes a node, running or not.
@@ -55,6 +58,7 @@ impl ClusterCommand {
         match self {
             Self::Status(command) => run::block_on(status::run(command))?,
             Self::Health(command) => return run::block_on(health::run(command)),
+            Self::CanStop(command) => return run::block_on(can_stop::run(command)),
             Self::AddNode(command) => run::block_on(add_node::run(command))?,
             Self::RemoveNode(command) => run::block_on(remove_node::run(command))?,
             Self::Drain(command) => run::block_on(drain::run(command))?,

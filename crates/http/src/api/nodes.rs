@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use duolog_admin_api::{
     AddLearner, Announcement, Backup, ChangeVoters, Cleaner, Cleaning, Drain, NodeStateHashes, Outcome, StateHash,
-    StateHashQuery, StateHashes,
+    StateHashQuery, StateHashes, StopCheck,
 };
 use duolog_broker::{Call, CallOptions, CallResult};
 use duolog_replication::admin::{self, AdminService};
@@ -14,13 +14,14 @@ use duolog_types::{BrokerGroupId, NodeId};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
-use crate::NodeHandles;
 use crate::access::Caller;
 use crate::error::{ApiError, ApiResult};
 use crate::extract::{Json, Path, Query};
 use crate::routes::{Permission, Routes, route};
+use crate::{NodeHandles, stop_check};
 
 pub(super) fn add(routes: &mut Routes) {
+    routes.api(Permission::Cluster(Describe), route!(can_stop));
     routes.api(Permission::Cluster(Alter), route!(drain));
     routes.api(Permission::Cluster(Describe), route!(cleaning));
     routes.api(Permission::Cluster(Alter), route!(clean));
@@ -55,12 +56,18 @@ impl Call for Leaderships {
     }
 }
 
-/// Fails unless a node is a member and responds.
-async fn reach(node: &NodeHandles, id: u64) -> ApiResult<NodeId> {
+/// Fails unless a node is a member.
+fn member(node: &NodeHandles, id: u64) -> ApiResult<NodeId> {
     let id = NodeId(id);
     if id != node.node_id && !node.broker.replication().members().contains_key(&id) {
         return Err(ApiError::not_found(format!("node {id} is not a member: `duolog cluster status` lists the nodes")));
     }
+    Ok(id)
+}
+
+/// Fails unless a node is a member and responds.
+async fn reach(node: &NodeHandles, id: u64) -> ApiResult<NodeId> {
+    let id = member(node, id)?;
     node.calls.call(id, Leaderships).await.map(|_| id)
 }
 
@@ -91,6 +98,13 @@ fn cleaners(groups: Vec<(BrokerGroupId, CleanerStatus)>) -> Json<Cleaning> {
     Json(Cleaning { broker_groups: groups.into_iter().map(cleaner).collect() })
 }
 
+/// Whether every broker group keeps accepting writes if a node stops now. It needs no quorum.
+#[utoipa::path(get, path = "/nodes/{node}/can-stop", responses((status = 200, body = StopCheck)))]
+async fn can_stop(node: NodeHandles, Path(id): Path<u64>) -> ApiResult<Json<StopCheck>> {
+    member(&node, id)?;
+    Ok(Json(stop_check::check(&node, id).await))
+}
+
 /// Starts or stops draining a node. A drained node leads a broker group only if no other node can.
 #[utoipa::path(post, path = "/nodes/{node}/drain", request_body = Drain, responses((status = 200, body = Outcome)))]
 async fn drain(
@@ -99,6 +113,16 @@ async fn drain(
     Path(id): Path<u64>,
     Json(body): Json<Drain>,
 ) -> ApiResult<Json<Outcome>> {
+    if body.drained && !body.force {
+        member(&node, id)?;
+        let check = stop_check::check(&node, id).await;
+        if !check.can_stop {
+            return Err(ApiError::conflict(format!(
+                "node {id} was not drained, because it cannot stop now: {}. Wait with `duolog cluster can-stop`, or use --force",
+                check.reasons.join("; ")
+            )));
+        }
+    }
     Ok(audited(&caller, id, administer(&node, id, admin::Drain { on: body.drained }).await?))
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use duolog_security::tls::{Authority, CertificateFiles, NODE_NAME};
 
-use crate::common::{Cluster, Layout, Node, wait_for};
+use crate::common::{Cluster, Layout, Node, duolog, wait_for};
 
 const TOPIC: &str = "t";
 const LIMIT: Duration = Duration::from_secs(60);
@@ -31,6 +31,16 @@ fn wait_for_line(node: &Node, words: &[&str]) {
 
 fn wait_for_metric(node: &Node, prefix: &str, value: u64) {
     wait_for(&format!("{prefix} of node {} is {value}", node.id), LIMIT, || node.metric(prefix) == value);
+}
+
+/// Repeats a `duolog cluster` command at node 1 until it has this exit code and prints this text.
+fn wait_for_command(cluster: &Cluster, command: &str, code: i32, text: &str) {
+    let line = format!("cluster {command} -b {}", cluster.node(1).http_address());
+    wait_for(&format!("{command} exits with {code} and prints {text:?}"), LIMIT, || {
+        let output = duolog(&line.split(' ').collect::<Vec<_>>());
+        output.status.code() == Some(code)
+            && String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).contains(text)
+    });
 }
 
 fn problems(node: &Node) -> Vec<String> {
@@ -101,7 +111,16 @@ fn full_disk_and_the_lag_that_it_causes_are_logged_once() {
     wait_for_metric(cluster.node(0), "duolog_partitions_under_replicated", 1);
     assert_eq!(count(cluster.node(2), &[" ERROR ", "the disk is full"]), 1);
 
+    wait_for_metric(cluster.node(2), "duolog_broker_group_out_of_sync{", 1);
+    wait_for_command(&cluster, "health", 1, "is not in sync in broker group 0");
+    wait_for_command(&cluster, "can-stop --id 1", 1, "node 2 is not in sync");
+    wait_for_command(&cluster, "can-stop --id 2", 0, "node 2 can stop now");
+    wait_for_command(&cluster, "drain --id 1", 1, "node 1 was not drained");
+    assert_eq!(cluster.node(1).metric("duolog_node_drained"), 0);
+    wait_for_command(&cluster, "drain --id 1 --force", 0, "node 1 is drained");
+
     restart(&mut cluster, TABLES);
+    wait_for_command(&cluster, "can-stop --id 1 --wait 20", 0, "node 1 can stop now");
     wait_for_line(cluster.node(0), &caught_up);
     wait_for_metric(cluster.node(0), "duolog_partitions_under_replicated", 0);
     assert_eq!([lagging, caught_up].map(|words| count(cluster.node(0), &words)), [1, 1]);

@@ -1,0 +1,43 @@
+//! `duolog cluster can-stop`: whether the cluster keeps serving without a node.
+
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use duolog_admin_api::StopCheck;
+
+use super::CommonArgs;
+use crate::terminal::exit::Exit;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  duolog cluster can-stop --id 2 && sudo systemctl restart duolog
+  duolog cluster can-stop --id 2 --wait 600      # in a rolling restart: waits for the previous node
+
+A node can stop if every broker group keeps a quorum of other voters that are in sync and accept writes. The command
+reserves nothing, so check and stop one node at a time.")]
+pub struct CanStopCommand {
+    #[command(flatten)]
+    common: CommonArgs,
+    /// Id of the node to stop.
+    #[arg(long)]
+    id: u64,
+    /// Wait up to this long until the node can stop.
+    #[arg(long, value_name = "SECONDS", default_value_t = 0)]
+    wait: u64,
+}
+
+pub async fn run(CanStopCommand { common, id, wait }: CanStopCommand) -> anyhow::Result<Exit> {
+    let (api, path, started) = (common.connection.api().await?, format!("/nodes/{id}/can-stop"), Instant::now());
+    let mut check: StopCheck = api.get(&path).await?;
+    while !check.can_stop && started.elapsed().as_secs() < wait {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        check = api.get(&path).await?;
+    }
+    let (verb, exit) = if check.can_stop { ("can", Exit::Success) } else { ("cannot", Exit::Degraded) };
+    let lines = check.reasons.iter().chain(&check.warnings);
+    let text = lines.fold(format!("node {id} {verb} stop now"), |text, line| format!("{text}\n  {line}"));
+    common.output.print(&check, &text)?;
+    Ok(exit)
+}
