@@ -12,6 +12,7 @@ mod hash;
 mod ids;
 mod latency;
 pub mod limits;
+mod list;
 mod machine_rooms;
 mod nearest;
 mod partitioner;
@@ -38,6 +39,7 @@ pub use ids::{
     ProducerId, Term, TimestampMs, TopicId, TopicPartition,
 };
 pub use latency::{LatencyCounts, LatencyHistogram};
+pub use list::list;
 pub use machine_rooms::MachineRooms;
 pub use nearest::nearest;
 pub use partitioner::{partition_of_key, partition_of_message_group};
