@@ -4,5 +4,6 @@
 pub mod compaction;
 pub mod groups;
 pub mod locks;
+pub mod pattern;
 pub mod pop;
 pub mod sequencer;

@@ -29,6 +29,7 @@ pub use duolog_coordinator::groups::{
     GroupError, GroupListing, GroupStatus, HeartbeatRequest, JoinReply, JoinRequest, JoinedMember, LEAVE_EPOCH,
     LeaveRequest, LeavingMember, MemberDescription, Phase, SyncReply, SyncRequest,
 };
+pub use duolog_coordinator::pattern::Pattern;
 pub use duolog_record::consumer_group::{Assignor, ConsumerMember, Partitions};
 pub use duolog_record::group::{CommittedOffset, GroupId, InstanceId, MemberId, MemberProtocol};
 pub use duolog_record::{NameFilter, NameSearch};

@@ -213,7 +213,8 @@ async fn transactions_are_listed_by_filter() {
         (by_pattern(""), 0, &["done", "open"]),
         (by_pattern("o.*|don"), 0, &["open"]),
         (by_pattern("a)(b"), 128, &[]),
-        (by_pattern(&"a".repeat(5_000)), 128, &[]),
+        (by_pattern(&"a".repeat(20_000)), 128, &[]),
+        (by_pattern(r"\Qo\E[\w-.]+"), 0, &["open"]),
     ] {
         let response = client.call(2, request.clone()).await;
         let ids: Vec<_> = response.transaction_states.iter().map(|state| state.transactional_id.as_str()).collect();

@@ -4,10 +4,10 @@ use duolog_record::consumer_group::{Assignor, ConsumerMember, Partitions};
 use duolog_record::group::{InstanceId, MemberId};
 
 use super::group::ConsumerGroup;
-use super::target;
 use crate::groups::error::GroupError;
 use crate::groups::event::{ConsumerHeartbeatRequest, RequestId};
 use crate::groups::event_context::{ConsumerHeartbeatReply, EventContext, ReplyBody};
+use crate::pattern::Pattern;
 
 /// The member epoch with which a member leaves.
 pub const LEAVE_EPOCH: i32 = -1;
@@ -45,7 +45,7 @@ impl ConsumerHeartbeatRequest {
         if self.assignor.as_ref().is_some_and(|name| Assignor::named(name).is_none()) {
             return Err(GroupError::UnsupportedAssignor);
         }
-        if self.regex.as_ref().is_some_and(|regex| target::compile(regex).is_none()) {
+        if self.regex.as_ref().is_some_and(|regex| Pattern::new(regex).is_none()) {
             return Err(GroupError::InvalidRegularExpression);
         }
         Ok(())

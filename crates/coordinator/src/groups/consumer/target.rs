@@ -4,25 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use duolog_record::consumer_group::{Assignor, ConsumerMember};
 use duolog_types::{Acl, AclOperation, Action, MachineRooms, Principal, Session, fnv1a_extend, is_allowed};
-use regex_lite::{Regex, RegexBuilder};
 
 use super::assignor::{self, SubscribedTopic, Subscriber};
 use super::group::ConsumerGroup;
 use crate::groups::catalog::Catalog;
 use crate::groups::event_context::EventContext;
 use crate::groups::subscription::Subscription;
+use crate::pattern::Pattern;
 
 /// The `topics_hash` of a group that subscribes to no existing topic.
 pub(super) const NO_TOPICS_HASH: u64 = 0;
-/// Limits a compiled regular expression, and with it the time to match a topic name.
-const REGEX_BYTES_MAX: usize = 256 << 10;
-
-/// Compiles an expression that must match a whole topic name; `None` if it is invalid or too large.
-pub(super) fn compile(regex: &str) -> Option<Regex> {
-    let build = |regex: &str| RegexBuilder::new(regex).size_limit(REGEX_BYTES_MAX).build().ok();
-    // The added parentheses could balance those of an invalid expression.
-    build(regex).and_then(|_| build(&format!("^(?:{regex})$")))
-}
 
 impl ConsumerGroup {
     /// Admits a member with its latest subscription. Starts a new group epoch if the target may have to change.
@@ -131,7 +122,7 @@ fn subscribers_by_topic<'a>(members: &[&ConsumerMember], catalog: &'a Catalog) -
         let named = member.topics.iter().filter_map(|name| catalog.topics.get_key_value(name)).map(|(name, _)| name);
         let matched = member.regex.as_deref().map(|regex| {
             &*matches.entry(regex).or_insert_with(|| {
-                let regex = compile(regex);
+                let regex = Pattern::new(regex);
                 catalog.topics.keys().filter(|name| regex.as_ref().is_some_and(|regex| regex.is_match(name))).collect()
             })
         });

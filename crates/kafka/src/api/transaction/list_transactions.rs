@@ -4,12 +4,11 @@
 use std::collections::BTreeSet;
 
 use duolog_broker::BrokerError;
-use duolog_broker::api::TransactionView;
+use duolog_broker::api::{Pattern, TransactionView};
 use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::list_transactions_response::TransactionState;
 use kafka_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse, ProducerId, TransactionalId};
-use regex_lite::{Regex, RegexBuilder};
 
 use crate::handler::{Handler, Permissions, Versions};
 use crate::protocol::api::OrderingClass;
@@ -30,10 +29,6 @@ const STATES: [&str; 8] = [
     "PrepareEpochFence",
     "Dead",
 ];
-/// Limits the memory for parsing a pattern.
-const PATTERN_BYTES_MAX: usize = 4 << 10;
-/// Limits the time for matching a pattern.
-const COMPILED_PATTERN_BYTES_MAX: usize = 256 << 10;
 
 impl Handler for ListTransactionsRequest {
     const SUPPORTED: Versions = 0..=2;
@@ -86,13 +81,13 @@ struct Filter<'a> {
     states: BTreeSet<&'a str>,
     producer_ids: BTreeSet<i64>,
     longer_than_ms: i64,
-    pattern: Option<Regex>,
+    pattern: Option<Pattern>,
 }
 
 impl<'a> Filter<'a> {
     fn new(request: &'a ListTransactionsRequest) -> Result<Self, ResponseError> {
         let pattern = request.transactional_id_pattern.as_deref().filter(|pattern| !pattern.is_empty());
-        let pattern = pattern.map(|pattern| whole_match(pattern).ok_or(ResponseError::InvalidRegularExpression));
+        let pattern = pattern.map(|pattern| Pattern::new(pattern).ok_or(ResponseError::InvalidRegularExpression));
         Ok(Self {
             states: request.state_filters.iter().map(|state| &**state).collect(),
             producer_ids: request.producer_id_filters.iter().map(|id| id.0).collect(),
@@ -109,15 +104,4 @@ impl<'a> Filter<'a> {
             && (self.longer_than_ms < 0 || duration_ms > self.longer_than_ms)
             && self.pattern.as_ref().is_none_or(|pattern| pattern.is_match(&view.producer.id.0))
     }
-}
-
-/// Compiles a pattern that must match a whole id. Returns `None` if it is invalid or too large.
-fn whole_match(pattern: &str) -> Option<Regex> {
-    let compile = |pattern: &str| RegexBuilder::new(pattern).size_limit(COMPILED_PATTERN_BYTES_MAX).build().ok();
-    if pattern.len() > PATTERN_BYTES_MAX {
-        return None;
-    }
-    // An invalid pattern such as `a)(b` becomes valid inside a group.
-    compile(pattern)?;
-    compile(&format!("^(?:{pattern})$"))
 }
