@@ -13,7 +13,7 @@ def start_for_kafka_clients():
     if not options.peer:
         duolog = brokers.Duolog(tables=lambda node: listener("sasl", "kafka", address(4, node), authentication="credentials"))
         for user in ("admin", "scram"):
-            duolog.run("user", "create", user, "--new-password", f"{user}-secret")
+            duolog.run("user", "create", user, "--new-password", f"{user}-secret", "--allow-cleartext-password")
         return duolog, address(4)
     listeners = f"PLAINTEXT://{address(KAFKA)},SASL_PLAINTEXT://{address(KAFKA_SASL)}"
     sasl, module = "listener.name.sasl_plaintext", "org.apache.kafka.common.security"

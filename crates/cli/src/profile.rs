@@ -103,6 +103,8 @@ enum Part {
     Certificate,
     /// The user, the password and the SASL mechanism.
     Login,
+    /// The permission to send passwords without TLS.
+    AllowCleartextPassword,
 }
 
 impl ProfileCommand {
@@ -201,6 +203,7 @@ fn set(command: SetCommand) -> anyhow::Result<()> {
                 }
                 Part::Certificate => (stored.tls_cert, stored.tls_key) = (None, None),
                 Part::Login => (stored.username, stored.password, stored.sasl_mechanism) = (None, None, None),
+                Part::AllowCleartextPassword => stored.allow_cleartext_password = false,
             }
         }
         if given.bootstrap_server.is_some() {
@@ -238,6 +241,7 @@ fn described(name: &str, Profile { settings, discovered }: &Profile, all: &Profi
         "username": settings.username,
         "has_password": settings.password.is_some(),
         "sasl_mechanism": settings.sasl_mechanism,
+        "allow_cleartext_password": settings.allow_cleartext_password,
         "discovered": discovered,
     })
 }
@@ -284,6 +288,7 @@ fn show(command: ShowCommand) -> anyhow::Result<()> {
         ("user", settings.username),
         ("password", settings.password.map(|_| "saved".to_owned())),
         ("SASL mechanism", settings.sasl_mechanism),
+        ("cleartext password", settings.allow_cleartext_password.then(|| "allowed".to_owned())),
         ("known HTTP ports", nodes(discovered.http)),
         ("known Kafka ports", nodes(discovered.kafka)),
         ("file", file(Profiles::path())),

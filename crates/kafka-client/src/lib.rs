@@ -38,7 +38,7 @@ pub use metadata::TopicInfo;
 pub use offsets::OffsetSpec;
 pub use records::FETCH_PARTITION_BYTES_MAX;
 pub use records::{FetchFrom, FetchedBatch, FetchedPartition};
-pub use security::{Login, Security, Stream};
+pub use security::{CleartextError, Login, Security, Stream};
 
 const BACKOFF: Duration = Duration::from_millis(100);
 const ATTEMPT_MIN: Duration = Duration::from_secs(1);

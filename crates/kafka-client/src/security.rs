@@ -17,6 +17,8 @@ pub struct Security {
     /// The name that the node's certificate must have. Default: the host of the address.
     pub server_name: Option<String>,
     pub login: Option<Login>,
+    /// Whether passwords and signing secrets may be sent without TLS.
+    pub allows_cleartext_password: bool,
 }
 
 /// A user and its password.
@@ -33,10 +35,22 @@ impl std::fmt::Debug for Login {
     }
 }
 
+/// A password or a signing secret was not sent, because anybody on the network could read it.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{0} was not sent, because the connection has no TLS: set --tls or --tls-ca, or --allow-cleartext-password on a trusted network"
+)]
+pub struct CleartextError(&'static str);
+
 /// A plaintext or TLS stream. TLS buffers writes until they are flushed.
 pub type Stream = Either<TcpStream, Box<ClientStream<TcpStream>>>;
 
 impl Security {
+    /// Checks that a password or a signing secret may be sent. `what` names it in the error.
+    pub fn check_may_send(&self, what: &'static str) -> Result<(), CleartextError> {
+        if self.tls.is_some() || self.allows_cleartext_password { Ok(()) } else { Err(CleartextError(what)) }
+    }
+
     /// Connects. The TLS handshake has no timeout. An error of the kind `InvalidData` is a failed handshake, which a
     /// retry cannot fix.
     pub async fn connect(&self, address: &Address) -> io::Result<Stream> {

@@ -254,7 +254,7 @@ async fn create(command: CreateCommand) -> anyhow::Result<()> {
         status: Some(command.status.status()),
         ..UserChange::default()
     };
-    connect_to_change(&command.connection).await?.post::<()>(&path(&command.name), &change).await?;
+    connect_to_change(&command.connection, &change).await?.post::<()>(&path(&command.name), &change).await?;
     done(command.output, "created", &[command.name])
 }
 
@@ -272,7 +272,7 @@ async fn alter(command: AlterCommand) -> anyhow::Result<()> {
         change != UserChange::default(),
         "nothing to change: use --password-stdin, --secret-file, --type or --status"
     );
-    connect_to_change(&command.connection).await?.patch::<()>(&path(&command.name), &change).await?;
+    connect_to_change(&command.connection, &change).await?.patch::<()>(&path(&command.name), &change).await?;
     done(command.output, "altered", &[command.name])
 }
 
@@ -341,16 +341,21 @@ fn path(name: &str) -> String {
     format!("/users/{}", segment(name))
 }
 
-/// `--password` is easily mistaken for the password to set.
-async fn connect_to_change(connection: &ConnectionArgs) -> anyhow::Result<Api> {
-    connection.api().await.map_err(|error| match error.downcast_ref::<duolog_admin_api::Error>() {
+/// Returns a client that may send `change`.
+async fn connect_to_change(connection: &ConnectionArgs, change: &UserChange) -> anyhow::Result<Api> {
+    // `--password` is easily mistaken for the password to set.
+    let api = connection.api().await.map_err(|error| match error.downcast_ref::<duolog_admin_api::Error>() {
         Some(error) if error.code == ErrorCode::Unauthenticated => {
             anyhow::anyhow!(
                 "{error}. That is your own login; --new-password or --password-stdin sets the user's password"
             )
         }
         _ => error,
-    })
+    })?;
+    if change.password.is_some() || change.secret.is_some() {
+        api.security().check_may_send("the new password or signing secret")?;
+    }
+    Ok(api)
 }
 
 #[cfg(test)]

@@ -64,6 +64,11 @@ impl Api {
         self.nodes.lock().rotate_left(1);
     }
 
+    /// The TLS settings and the login.
+    pub(crate) fn security(&self) -> &Security {
+        &self.security
+    }
+
     /// The time limit of a request.
     pub(crate) fn limit(&self) -> Duration {
         self.limit
@@ -134,7 +139,7 @@ impl Api {
                         Err(error) if self.is_retried(&error) => rejection = Some(error),
                         result => return result,
                     },
-                    Err(error @ HttpError::Tls { .. }) => return Err(error.into()),
+                    Err(error @ (HttpError::Tls { .. } | HttpError::Cleartext(_))) => return Err(error.into()),
                     Err(error) => {
                         self.nodes.lock().sort_by_key(|node| node == address);
                         if matches!(error, HttpError::NoResponse { .. }) && !is_repeatable {
@@ -179,6 +184,7 @@ impl From<HttpError> for Error {
         let code = match error {
             HttpError::Connect { .. } => ErrorCode::Unavailable,
             HttpError::Tls { .. } => ErrorCode::Unauthenticated,
+            HttpError::Cleartext(_) => ErrorCode::InvalidRequest,
             HttpError::NoResponse { .. } => ErrorCode::TimedOut,
         };
         Self { code, message: error.to_string() }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use duolog_kafka_client::{Address, Login, Security};
+use duolog_kafka_client::{Address, CleartextError, Login, Security};
 use duolog_security::tls::{ClientFiles, Connector};
 use http_body_util::{BodyExt, Limited};
 use hyper::{Method, Request, header};
@@ -33,6 +33,9 @@ pub(crate) enum HttpError {
     /// The TLS handshake failed. A retry would fail too.
     #[error("cannot connect to {address}: {reason}")]
     Tls { address: Address, reason: String },
+    /// The login needs TLS.
+    #[error(transparent)]
+    Cleartext(#[from] CleartextError),
     /// The node may have received the request.
     #[error("{address}: {reason}")]
     NoResponse { address: Address, reason: String },
@@ -52,6 +55,7 @@ pub(super) async fn exchange(
     let not_sent = |reason: String| HttpError::Connect { address: address.clone(), reason };
     let mut request = Request::builder().method(method).uri(path).header(header::HOST, address.to_string());
     if let Some(Login { user, password, .. }) = &security.login {
+        security.check_may_send("the password for the HTTP port")?;
         let credentials = BASE64_STANDARD.encode(format!("{user}:{password}"));
         request = request.header(header::AUTHORIZATION, format!("Basic {credentials}"));
     }
@@ -90,7 +94,7 @@ pub(super) async fn exchange(
 pub fn check_ready(address: SocketAddr, tls: Option<(PathBuf, String)>, limit: Duration) -> anyhow::Result<()> {
     let (ca, server_name) = tls.unzip();
     let tls = ca.map(|ca| Connector::for_client(&ClientFiles { ca: Some(ca), ..ClientFiles::default() }, false));
-    let security = Security { tls: tls.transpose()?, server_name, login: None };
+    let security = Security { tls: tls.transpose()?, server_name, ..Security::default() };
     let address = Address { host: address.ip().to_string(), port: address.port() };
     let request = async { Ok(exchange(&security, &address, &Method::GET, "/health", None, limit).await?) };
     let Response { status, body } = crate::terminal::run::block_on(request)?;

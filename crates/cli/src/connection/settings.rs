@@ -63,6 +63,13 @@ pub(crate) struct Settings {
         value_parser = checked_mechanism
     )]
     pub(crate) sasl_mechanism: Option<String>,
+    /// Send passwords and signing secrets even without TLS. Anybody on the network can then read them.
+    #[arg(
+        long, help_heading = HEADING,
+        env = "DUOLOG_CLIENT_ALLOW_CLEARTEXT_PASSWORD",
+        value_parser = clap::builder::BoolishValueParser::new()
+    )]
+    pub(crate) allow_cleartext_password: bool,
 }
 
 /// An invalid address is a usage error, so that `cluster health` does not report it as an outage.
@@ -94,6 +101,7 @@ impl Settings {
             username: self.username.or(stored.username),
             password: self.password.or(stored.password.filter(|_| is_same_user)),
             sasl_mechanism: self.sasl_mechanism.or(stored.sasl_mechanism),
+            allow_cleartext_password: self.allow_cleartext_password || stored.allow_cleartext_password,
         }
     }
 
@@ -129,7 +137,17 @@ impl Settings {
             let mechanism = self.sasl_mechanism.as_deref().map_or(Ok(Mechanism::ScramSha256), str::parse);
             anyhow::Ok(Login { user, password, mechanism: mechanism.map_err(anyhow::Error::msg)? })
         });
-        Ok(Security { tls, server_name: None, login: login.transpose()? })
+        let security = Security {
+            tls,
+            server_name: None,
+            login: login.transpose()?,
+            allows_cleartext_password: self.allow_cleartext_password,
+        };
+        // SCRAM does not send the password.
+        if security.login.as_ref().is_some_and(|login| login.mechanism == Mechanism::Plain) {
+            security.check_may_send("the password for SASL PLAIN")?;
+        }
+        Ok(security)
     }
 }
 

@@ -39,6 +39,7 @@ impl<'a> Commands<'a> {
         if let Some((name, password)) = self.login {
             command.env("DUOLOG_CLIENT_USERNAME", name).env("DUOLOG_CLIENT_PASSWORD", password);
         }
+        command.env("DUOLOG_CLIENT_ALLOW_CLEARTEXT_PASSWORD", "true");
         command.args(arguments).args(["-b", &self.bootstrap]);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         command

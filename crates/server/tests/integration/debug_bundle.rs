@@ -29,7 +29,7 @@ oauth_audience = "duolog"
 
 fn run(cluster: &Cluster, [user, password]: [&str; 2], arguments: &[&str], input: &str) -> Output {
     let mut command = command();
-    command.args(arguments).args(["--username", user, "--password", password]);
+    command.args(arguments).args(["--username", user, "--password", password, "--allow-cleartext-password"]);
     command.args(["-b", &format!("127.0.0.1:{}", cluster.node(0).ports.http)]);
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();

@@ -43,7 +43,11 @@ fn profile_keeps_its_credentials_and_survives_the_loss_of_its_node() {
     let mut cluster = Cluster::start(Layout { nodes: 3, broker_groups: 1, tables: AUTH });
     let (user, kafka) = (User::new(), format!("127.0.0.1:{}", cluster.node(0).ports.kafka));
     let http = cluster.node(1).http_address();
-    user.expect(&format!("profile create test -b {kafka} --username admin --password {PASSWORD}"), 0, "created");
+    user.expect(
+        &format!("profile create test -b {kafka} --username admin --password {PASSWORD} --allow-cleartext-password"),
+        0,
+        "created",
+    );
     let file = std::fs::metadata(user.0.path().join("duolog/profiles.toml")).expect("the file");
     assert_eq!(file.permissions().mode() & 0o777, 0o600);
     wait_for("the cluster is healthy", LIMIT, || user.run(&[], "cluster health").0 == 0);
@@ -76,9 +80,24 @@ fn profile_keeps_its_credentials_and_survives_the_loss_of_its_node() {
     wait_for("the other nodes respond", LIMIT, || user.run(&[], "cluster health").1.starts_with("degraded"));
     user.expect("consume t -e", 0, "");
 
+    // Without the permission, only SCRAM logs in.
+    user.expect("profile set --unset allow-cleartext-password", 0, "changed");
+    user.expect("consume t -e", 0, "");
+    user.expect("consume t -e --sasl-mechanism plain", 1, "the password for SASL PLAIN was not sent");
+    user.expect("topic list", 1, "the password for the HTTP port was not sent");
+
     user.expect("profile use other", 1, "profile \"other\" does not exist");
     user.expect("profile delete test", 0, "deleted");
     user.expect("profile list --output json", 0, "[]");
+}
+
+#[test]
+fn new_credentials_are_not_sent_without_tls() {
+    let (cluster, user) = (Cluster::start(Layout { nodes: 1, broker_groups: 1, tables: "" }), User::new());
+    let http = cluster.node(0).http_address();
+    user.expect(&format!("user create ann --new-password {PASSWORD} -b {http}"), 1, "--allow-cleartext-password");
+    user.expect(&format!("user create ann -b {http}"), 0, "created");
+    user.expect(&format!("user alter ann --secret a-good-secret -b {http}"), 1, "--allow-cleartext-password");
 }
 
 #[test]
