@@ -6,10 +6,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use duolog_kafka_client::Client;
+use duolog_kafka_client::{Client, ClientError};
 use duolog_record::{BatchBuilder, RecordBatch};
 use futures_util::future::try_join_all;
 use hdrhistogram::Histogram;
+use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -56,6 +57,8 @@ pub(super) struct Tally {
     taken: u64,
     /// Acknowledged batches.
     pub(super) acknowledged: u64,
+    /// Those of them that were sent more than once.
+    pub(super) retried: u64,
     /// Batches that were due, but for which no producer became free.
     pub(super) unsent: u64,
     /// Failed batches, by error message.
@@ -76,6 +79,7 @@ impl Tally {
             batches_max: bytes_max / shape.stored_bytes(),
             taken: 0,
             acknowledged: 0,
+            retried: 0,
             unsent: 0,
             errors: BTreeMap::new(),
             latency: Histogram::new_with_max(LATENCY_MICROS_MAX, 3).expect("the bounds are valid"),
@@ -143,7 +147,7 @@ impl<'a> Load<'a> {
     /// Produces for `duration`, or until about `bytes_max` are stored, and waits for the batches in flight.
     ///
     /// # Errors
-    /// A batch is rejected for a reason that will not pass. Other errors are counted, and their batches are not retried.
+    /// A batch is rejected for a reason that will not pass. Other failed batches are counted.
     pub(super) async fn run(&self, duration: Duration, bytes_max: u64) -> anyhow::Result<Tally> {
         let tally = Mutex::new(Tally::new(self.shape, Instant::now(), duration, bytes_max));
         try_join_all(self.producers.iter().map(|producer| self.produce(producer, &tally))).await?;
@@ -161,10 +165,13 @@ impl<'a> Load<'a> {
                 sleep_until(since).await;
                 since = Instant::now();
             }
-            match producer.try_append(self.topic, i32::try_from(number % self.partitions)?, &batch).await {
-                Ok(_) => {
+            let partition = i32::try_from(number % self.partitions)?;
+            let append = async || producer.try_append(self.topic, partition, &batch).await.map(drop);
+            match follow_leader(producer.timeout(), append).await {
+                Ok(retries) => {
                     let mut tally = tally.lock();
                     tally.acknowledged += 1;
+                    tally.retried += u64::from(retries > 0);
                     tally.record(since.elapsed(), 1);
                 }
                 Err(error) if error.is_retriable() => {
@@ -183,6 +190,27 @@ impl<'a> Load<'a> {
         }
         Ok(builder.build()?)
     }
+}
+
+/// Repeats `append` during a leader change, for at most `limit`. Returns the number of retries.
+async fn follow_leader(
+    limit: Duration,
+    mut append: impl AsyncFnMut() -> Result<(), ClientError>,
+) -> Result<u32, ClientError> {
+    let (end, mut retries) = (Instant::now() + limit, 0);
+    loop {
+        match append().await {
+            Err(error) if may_be_leader_change(&error) && Instant::now() + BACKOFF < end => sleep(BACKOFF).await,
+            result => return result.map(|()| retries),
+        }
+        retries += 1;
+    }
+}
+
+fn may_be_leader_change(error: &ClientError) -> bool {
+    use ResponseError::{LeaderNotAvailable, NotLeaderOrFollower, RequestTimedOut};
+    error.is_retriable()
+        && matches!(error.code(), None | Some(NotLeaderOrFollower | LeaderNotAvailable | RequestTimedOut))
 }
 
 #[cfg(test)]
@@ -204,6 +232,19 @@ mod tests {
         assert_eq!((tally.unsent, tally.latency.len()), (398, 398));
         let median = tally.latency.value_at_quantile(0.5);
         assert!((3_900_000..4_100_000).contains(&median), "{median}");
+    }
+
+    #[test]
+    fn leader_change_is_an_error_only_after_the_timeout() {
+        use ResponseError::{KafkaStorageError, NotLeaderOrFollower};
+        let after_one = |code, limit| {
+            let mut error = Some(ClientError::rejected("partition 0", code, None));
+            let sent = follow_leader(limit, async move || error.take().map_or(Ok(()), Err));
+            crate::terminal::run::block_on(async { Ok(sent.await.ok()) }).unwrap()
+        };
+        assert_eq!(after_one(NotLeaderOrFollower, SECOND * 600), Some(1));
+        assert_eq!(after_one(NotLeaderOrFollower, Duration::ZERO), None);
+        assert_eq!(after_one(KafkaStorageError, SECOND * 600), None);
     }
 
     #[test]

@@ -24,6 +24,8 @@ pub(super) struct Measurement {
     megabytes_per_second: f64,
     /// Per batch. `None` if no batch was acknowledged.
     latency_ms: Option<Latency>,
+    /// Acknowledged batches that were sent more than once.
+    retried_batches: u64,
     failed_batches: u64,
     /// Failed batches, by error message.
     errors: BTreeMap<String, u64>,
@@ -64,6 +66,7 @@ impl Measurement {
             records_per_second,
             megabytes_per_second: records_per_second * shape.record_bytes as f64 / 1e6,
             latency_ms: (records > 0).then(|| Latency { p50: ms(0.5), p99: ms(0.99), max: ms(1.0) }),
+            retried_batches: tally.retried,
             failed_batches: tally.errors.values().sum(),
             errors: tally.errors,
             unsent_records: tally.unsent * shape.batch_records,
@@ -86,6 +89,12 @@ impl Measurement {
         if *unsent_records > 0 {
             notes.push(format!(
                 "{durability}: fell {unsent_records} records behind --rate; lower it or raise --concurrency"
+            ));
+        }
+        if self.retried_batches > 0 {
+            notes.push(format!(
+                "{durability}: batches retried after a leader change or a timeout: {}",
+                self.retried_batches
             ));
         }
         if let Some((error, batches)) = self.errors.iter().max_by_key(|(_, batches)| **batches) {
