@@ -261,6 +261,21 @@ tests:
           - { labels: '{alertname="DuologConnectionsRefused", job="duolog", instance="a"}', value: 1 }
           - { labels: '{alertname="DuologConnectionsRefused", job="duolog", instance="b"}', value: 1 }
 
+  - name: DuologCertificateExpiring
+    interval: 1m
+    input_series:
+      # 14 days and 10 minutes, and renewed after 20 minutes.
+      - { series: 'duolog_tls_certificate_expiry_timestamp_seconds{job="duolog", instance="a", kind="ca", path="ca.crt"}', values: 1210200x19 9000000x40 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+      - expr: *firing
+        eval_time: 11m
+        exp_samples:
+          - { labels: '{alertname="DuologCertificateExpiring", job="duolog", instance="a", kind="ca", path="ca.crt"}', value: 1 }
+      - expr: *firing
+        eval_time: 21m
+
   - name: DuologTransactionStuck
     interval: 1m
     input_series:

@@ -157,6 +157,13 @@ groups:
           summary: "{{ $labels.instance }} has reached a connection limit."
           runbook_url: docs/operations/runbook.md#troubleshooting
 
+      - alert: DuologCertificateExpiring
+        expr: duolog_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        labels: { severity: warning }
+        annotations:
+          summary: "A certificate in {{ $labels.path }} on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."
+          runbook_url: docs/operations/runbook.md#when-a-certificate-expires
+
       - alert: DuologTransactionStuck
         expr: duolog_kafka_transaction_oldest_age_seconds > 900
         for: 5m

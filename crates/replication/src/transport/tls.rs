@@ -45,6 +45,12 @@ impl NodeTls {
         let options = AcceptorOptions { http2: true, nodes: true, ..AcceptorOptions::default() };
         Ok(Self { acceptor: Acceptor::new(files, options)?, connector: Connector::for_node(files)? })
     }
+
+    /// The acceptor of the node-to-node port.
+    #[must_use]
+    pub fn acceptor(&self) -> &Acceptor {
+        &self.acceptor
+    }
 }
 
 /// Accepts the connections that present a node certificate, and closes all others.

@@ -14,7 +14,7 @@ use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::{RootCertStore, ServerConfig};
 
 use super::reload::Reloading;
-use super::{CertificateFiles, HTTP2, NodeFiles, READ_BYTES, ServerStream, TlsError, pem, provider, setup};
+use super::{CertificateFiles, Expiry, HTTP2, NodeFiles, READ_BYTES, ServerStream, TlsError, pem, provider, setup};
 
 /// How a port uses TLS.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -42,6 +42,7 @@ pub struct Acceptor {
 struct Configs {
     clients: Arc<ServerConfig>,
     nodes: Option<(ServerName<'static>, Arc<ServerConfig>)>,
+    expiries: Vec<Expiry>,
 }
 
 impl Acceptor {
@@ -69,7 +70,9 @@ impl Acceptor {
         let key = PrivateKeyDer::Pkcs8(own.signing_key.serialize_der().into());
         let key = CertifiedKey::from_der(vec![own.cert.der().clone()], key, &provider()).map_err(setup)?;
         let clients = config(key, WebPkiClientVerifier::no_client_auth(), http2)?;
-        let configs = Reloading::new(Vec::new(), move || Ok(Configs { clients: clients.clone(), nodes: None }))?;
+        let configs = Reloading::new(Vec::new(), move || {
+            Ok(Configs { clients: clients.clone(), nodes: None, expiries: Vec::new() })
+        })?;
         Ok(Self { configs, user_certificates: false, optional_node_certificate: false })
     }
 
@@ -77,6 +80,12 @@ impl Acceptor {
     #[must_use]
     pub fn requires_certificate(&self) -> bool {
         self.user_certificates
+    }
+
+    /// When the files in use expire. Changed files are reloaded first. A file that fails to load does not count.
+    #[must_use]
+    pub fn expiries(&self) -> Vec<Expiry> {
+        self.configs.current().expiries.clone()
     }
 
     /// Performs the handshake, without a timeout. Returns the principal if the peer had to present a certificate.
@@ -119,17 +128,23 @@ fn configs(files: &NodeFiles, options: &AcceptorOptions) -> Result<Configs, TlsE
         true => verifier(pem::roots(&[&files.client_ca])?)?,
         false => WebPkiClientVerifier::no_client_auth(),
     };
-    let key = pem::certified_key(options.certificate.as_ref().unwrap_or(&files.certificate))?;
-    let clients = config(key, users, options.http2)?;
+    let certificate = options.certificate.as_ref().unwrap_or(&files.certificate);
+    let clients = config(pem::certified_key(certificate)?, users, options.http2)?;
+    let mut expiries = Vec::from_iter(pem::expiry(&certificate.chain, false));
+    if options.user_certificates {
+        expiries.extend(pem::expiry(&files.client_ca, true));
+    }
     if !options.nodes {
-        return Ok(Configs { clients, nodes: None });
+        return Ok(Configs { clients, nodes: None, expiries });
     }
     let mut nodes = WebPkiClientVerifier::builder_with_provider(pem::roots(&[&files.ca])?, provider());
     if options.optional_node_certificate {
         nodes = nodes.allow_unauthenticated();
     }
     let nodes = config(node_key(files)?, nodes.build().map_err(setup)?, options.http2)?;
-    Ok(Configs { clients, nodes: Some((files.server_name()?, nodes)) })
+    expiries.extend(pem::expiry(&files.certificate.chain, false));
+    expiries.extend(pem::expiry(&files.ca, true));
+    Ok(Configs { clients, nodes: Some((files.server_name()?, nodes)), expiries })
 }
 
 /// Reads the node certificate, and checks that other nodes will accept it.

@@ -56,6 +56,17 @@ impl CertificateFiles {
     }
 }
 
+/// When a loaded file of certificates expires.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Expiry {
+    /// The file.
+    pub path: PathBuf,
+    /// Whether it holds trusted CAs instead of a chain that this node presents.
+    pub is_ca: bool,
+    /// The earliest end of validity among its certificates, in seconds since 1970.
+    pub not_after_seconds: i64,
+}
+
 /// A node's TLS files. They are reloaded when they change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeFiles {

@@ -8,7 +8,7 @@ use tokio_rustls::rustls::pki_types::pem::{self, PemObject};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::sign::CertifiedKey;
 
-use super::{CertificateFiles, TlsError, provider};
+use super::{CertificateFiles, Expiry, TlsError, provider};
 
 pub(super) const CHAIN: &str = "certificate";
 const KEY: &str = "private key";
@@ -36,6 +36,14 @@ pub(super) fn roots(paths: &[&Path]) -> Result<Arc<RootCertStore>, TlsError> {
         }
     }
     Ok(Arc::new(roots))
+}
+
+/// Reads when the first certificate of a file expires. `None` if no date is readable.
+pub(super) fn expiry(path: &Path, is_ca: bool) -> Option<Expiry> {
+    let all = certificates(if is_ca { CA } else { CHAIN }, path).ok()?;
+    let parsed = all.iter().filter_map(|certificate| x509_parser::parse_x509_certificate(certificate).ok());
+    let not_after_seconds = parsed.map(|(_, certificate)| certificate.validity().not_after.timestamp()).min()?;
+    Some(Expiry { path: path.to_owned(), is_ca, not_after_seconds })
 }
 
 fn certificates(what: &'static str, path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {

@@ -86,6 +86,28 @@ async fn changed_files_are_reloaded_once_they_are_valid() {
 }
 
 #[test]
+fn expiry_is_that_of_the_files_in_use() {
+    let pki = Pki::new();
+    let options = AcceptorOptions { user_certificates: true, ..AcceptorOptions::default() };
+    let acceptor = Acceptor::new(&pki.node, options).unwrap();
+    let first = acceptor.expiries()[0].not_after_seconds;
+    let added_days = || {
+        let days = |expiry: Expiry| (expiry.is_ca, (expiry.not_after_seconds - first) / 86_400);
+        acceptor.expiries().into_iter().map(days).collect::<Vec<_>>()
+    };
+    let (renewed, new_ca) =
+        (pki.authority.issue_node(NODE_NAME, &[], 31).unwrap(), Authority::generate("new", 91).unwrap());
+    std::fs::write(&pki.node.certificate.chain, &renewed.certificate).unwrap();
+    assert_eq!(added_days(), [(false, 0), (true, 0)], "the key does not match yet");
+    std::fs::write(&pki.node.certificate.key, &renewed.key).unwrap();
+    let old_ca = std::fs::read_to_string(&pki.node.ca).unwrap();
+    std::fs::write(&pki.node.ca, format!("{}{old_ca}", new_ca.certificate)).unwrap();
+    assert_eq!(added_days(), [(false, 30), (true, 0)]);
+    std::fs::write(&pki.node.ca, &new_ca.certificate).unwrap();
+    assert_eq!(added_days(), [(false, 30), (true, 90)]);
+}
+
+#[test]
 fn an_unusable_file_is_reported_with_the_reason() {
     let (pki, other) = (Pki::new(), Pki::new());
     let file = |name: &str, text: &str| {

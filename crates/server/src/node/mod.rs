@@ -2,6 +2,7 @@
 
 mod allocator;
 mod certificate_hosts;
+mod certificate_metrics;
 pub(crate) mod disk_faults;
 mod logging;
 pub(crate) mod open_files;
@@ -31,6 +32,7 @@ use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
 use crate::config::{self, FromEnvironment, Loaded, Node, NodeConfig, ResolvedListener};
+use crate::node::certificate_metrics::CertificateMetrics;
 use crate::node::open_files::ConnectionLimits;
 use crate::node::ports::BoundPorts;
 use crate::node::recent_log::RECENT_LOG;
@@ -46,6 +48,8 @@ struct ClientPorts {
     kafka: BoundPorts,
     rocketmq: BoundPorts,
     remoting: BoundPorts,
+    /// Covers the HTTP and node-to-node ports too.
+    certificates: CertificateMetrics,
 }
 
 /// Runs the node until a shutdown signal or a fatal error.
@@ -69,6 +73,9 @@ pub fn run(loaded: Loaded) -> anyhow::Result<()> {
     let (kafka, rocketmq, http) = (bind(Protocol::Kafka)?, bind(Protocol::Rocketmq)?, bind(Protocol::Http)?);
     let remoting = bind(Protocol::Remoting)?;
     let options = cluster_options(&config)?;
+    let acceptors = [&kafka, &rocketmq, &remoting, &http].into_iter().flat_map(BoundPorts::acceptors);
+    let certificates =
+        CertificateMetrics(acceptors.chain(options.tls.as_ref().map(NodeTls::acceptor)).cloned().collect());
     let http_state = HttpState::default();
     let listener = runtime.block_on(async { http.listen() })?;
     let rocketmq_protocols = usize::from(!rocketmq.is_empty()) + usize::from(!remoting.is_empty());
@@ -78,7 +85,7 @@ pub fn run(loaded: Loaded) -> anyhow::Result<()> {
     let http = runtime.spawn(duolog_http::serve(listener, limits.http, http_state.clone()));
     let broker = Broker::start(settings(&config), options, runtime.handle()).map_err(start_error)?;
     early_exit.abort();
-    let ports = ClientPorts { kafka, rocketmq, remoting };
+    let ports = ClientPorts { kafka, rocketmq, remoting, certificates };
     let result = runtime.block_on(serve(&config, limits, broker.clone(), signals, ports, &http_state, http));
     let result = match result {
         Ok(()) => broker.stop().context("failed to shut down cleanly").inspect(|()| tracing::info!("stopped cleanly")),
@@ -127,6 +134,7 @@ async fn serve(
     let is_accepting = Arc::new(AtomicBool::new(false));
     let mut registry = Registry::default();
     allocator::register_metric(&mut registry);
+    registry.register_collector(Box::new(ports.certificates));
     broker.register_metrics(&mut registry);
     kafka.metrics().register(&mut registry);
     if let Some(rocketmq) = &rocketmq {

@@ -36,6 +36,14 @@ impl BoundPorts {
         self.0.is_empty()
     }
 
+    /// The acceptors of the sockets that use certificate files.
+    pub fn acceptors(&self) -> impl Iterator<Item = &Acceptor> {
+        self.0.iter().filter_map(|(_, config)| match &config.tls {
+            TlsMode::Required(acceptor) => Some(acceptor),
+            TlsMode::Optional(_) | TlsMode::Off => None,
+        })
+    }
+
     /// Starts accepting connections. Needs a runtime.
     pub fn listen(self) -> anyhow::Result<Vec<Port>> {
         let listen = |(socket, config): (TcpSocket, _)| {

@@ -90,6 +90,8 @@ fn named_series_exist_and_end_with_their_topic() {
     for file in FILES {
         let mut named = selectors(file);
         assert!(named.len() > 10, "{named:?}");
+        // This node has no TLS. `certificate_metrics.rs` checks the series of that alert.
+        named.retain(|(name, _)| name != "duolog_tls_certificate_expiry_timestamp_seconds");
         named.retain(|(name, labels)| {
             let mut samples = metrics.lines().filter(|line| line.split(['{', ' ']).next() == Some(name.as_str()));
             !samples.any(|line| labels.iter().all(|label| line.contains(label.as_str())))
