@@ -8,6 +8,7 @@ mod logging;
 pub(crate) mod open_files;
 pub(crate) mod ports;
 pub(crate) mod private_files;
+mod process_metrics;
 mod recent_log;
 mod signals;
 
@@ -35,6 +36,7 @@ use crate::config::{self, FromEnvironment, Loaded, Node, NodeConfig, ResolvedLis
 use crate::node::certificate_metrics::CertificateMetrics;
 use crate::node::open_files::ConnectionLimits;
 use crate::node::ports::BoundPorts;
+use crate::node::process_metrics::ProcessMetrics;
 use crate::node::recent_log::RECENT_LOG;
 use crate::node::signals::ShutdownSignals;
 
@@ -133,6 +135,7 @@ async fn serve(
         (!ports.remoting.is_empty()).then(|| RemotingServer::new(broker.clone(), remoting_config(config, limits)));
     let is_accepting = Arc::new(AtomicBool::new(false));
     let mut registry = Registry::default();
+    registry.register_collector(Box::new(ProcessMetrics::new()));
     allocator::register_metric(&mut registry);
     registry.register_collector(Box::new(ports.certificates));
     broker.register_metrics(&mut registry);

@@ -6,8 +6,6 @@ use std::time::Duration;
 
 use crate::common::{Cluster, Layout};
 
-const PREFIX: &str = "duolog_";
-
 #[test]
 fn documented_metrics_match_served() {
     let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 2, tables: "" });
@@ -31,12 +29,16 @@ fn documented_metrics_match_served() {
     let served: BTreeSet<String> = samples.filter_map(name).map(whole).collect();
     assert_eq!(served.difference(&typed).collect::<Vec<_>>(), Vec::<&String>::new(), "served without a type");
 
+    for name in ["process_resident_memory_bytes", "process_open_fds", "process_threads", "process_start_time_seconds"] {
+        assert!(cluster.node(0).metric(name) > 0, "{name}");
+    }
+
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/metrics.md");
     let text = std::fs::read_to_string(path).expect("docs/reference/metrics.md");
     // The first cell of a table row holds the name in backticks.
     let cells = text.lines().filter_map(|line| line.strip_prefix('|')?.split('|').next());
     let quoted = cells.flat_map(|cell| cell.split('`').skip(1).step_by(2));
-    let documented: BTreeSet<String> = quoted.filter(|name| name.starts_with(PREFIX)).map(str::to_owned).collect();
+    let documented: BTreeSet<String> = quoted.map(str::to_owned).collect();
     let all: BTreeSet<String> = served.union(&typed).cloned().collect();
     let missing: Vec<&String> = all.difference(&documented).collect();
     let gone: Vec<&String> = documented.difference(&all).collect();
