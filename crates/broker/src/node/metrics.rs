@@ -134,24 +134,38 @@ impl Collector for Broker {
         self.encode_groups(&mut encoder)?;
         self.encode_latencies(&mut encoder)?;
         self.encode_partition_counts(&mut encoder)?;
-        self.encode_transactions(&mut encoder)?;
-        self.encode_topics(&mut encoder)
+        self.encode_transactions(&mut encoder)
+    }
+}
+
+/// The metrics whose number of series grows with the topics.
+#[derive(Debug)]
+struct TopicMetrics {
+    broker: Broker,
+    per_partition: bool,
+}
+
+impl Collector for TopicMetrics {
+    fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
+        self.broker.encode_topics(&mut encoder, self.per_partition)
     }
 }
 
 impl Broker {
     /// Registers the metrics of this node's broker groups and topics. A scrape reads committed offsets from the disk.
-    pub fn register_metrics(&self, registry: &mut Registry) {
+    /// Without `per_partition`, no series has a `partition` label, and lags are summed per topic.
+    pub fn register_metrics(&self, registry: &mut Registry, per_partition: bool) {
         let registry = registry.sub_registry_with_prefix("duolog");
         self.0.metadata.quota_limiter.register_metrics(registry);
         registry.register_collector(Box::new(self.clone()));
+        registry.register_collector(Box::new(TopicMetrics { broker: self.clone(), per_partition }));
     }
 
     /// The metrics of [`Self::register_metrics`] as text.
     #[must_use]
     pub fn render_metrics(&self) -> String {
         let mut registry = Registry::default();
-        self.register_metrics(&mut registry);
+        self.register_metrics(&mut registry, true);
         prometheus::encode(&registry)
     }
 
@@ -284,14 +298,15 @@ impl Broker {
         Ok(())
     }
 
-    fn encode_topics(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
+    fn encode_topics(&self, encoder: &mut DescriptorEncoder, per_partition: bool) -> fmt::Result {
         let catalog = self.0.metadata.catalog();
         let led: Vec<_> = self.partition_ends(&catalog).collect();
-        let visible = led.iter().map(|(topic, at, ends)| (of_partition(topic, at), non_negative(ends.0.0)));
+        let listed = if per_partition { led.as_slice() } else { &[] };
+        let visible = listed.iter().map(|(topic, at, ends)| (of_partition(topic, at), non_negative(ends.0.0)));
         family(encoder, "partition_high_watermark", Gauge, "First offset that consumers may not see yet.", visible)?;
-        let log_ends = led.iter().map(|(topic, at, ends)| (of_partition(topic, at), non_negative(ends.1.0)));
+        let log_ends = listed.iter().map(|(topic, at, ends)| (of_partition(topic, at), non_negative(ends.1.0)));
         family(encoder, "partition_log_end_offset", Gauge, "Next offset to be assigned.", log_ends)?;
-        let unstable = led.iter().filter_map(|(topic, at, (high_watermark, _))| {
+        let unstable = listed.iter().filter_map(|(topic, at, (high_watermark, _))| {
             let replica = self.0.replicas.get(*topic.row.partitions.get(at.partition as usize)?).ok()?;
             let last_stable_offset = replica.last_stable_offset(*at, *high_watermark).ok()?;
             Some((of_partition(topic, at), non_negative(high_watermark.0 - last_stable_offset.0)))
@@ -348,7 +363,7 @@ impl Broker {
 
         let led: HashMap<_, _> = led.into_iter().map(|(topic, at, ends)| (at, (topic, ends.0))).collect();
         let mut lags = Vec::new();
-        let is_cut = !led.is_empty() && self.collect_lags(&catalog, &led, &mut lags);
+        let is_cut = !led.is_empty() && self.collect_lags(&catalog, &led, per_partition, &mut lags);
         family(encoder, "consumer_group_lag", Gauge, "Records from a committed offset to the high watermark.", lags)?;
         let cut = [(Labels::new(), u64::from(is_cut))];
         family(encoder, "consumer_group_lag_cut", Gauge, "1 while the lag metrics are truncated.", cut)
@@ -360,6 +375,7 @@ impl Broker {
         &self,
         catalog: &MetadataImage,
         led: &HashMap<TopicPartition, (&Topic, Offset)>,
+        per_partition: bool,
         lags: &mut Vec<(Labels, u64)>,
     ) -> bool {
         let mut bytes = 0;
@@ -370,16 +386,22 @@ impl Broker {
             // Skip per-client broadcasting groups: they are short-lived and would inflate label cardinality.
             for group in groups.iter().filter(|group| consumers::broadcasting(catalog, group).is_none()) {
                 let escapes = group.0.matches(['\\', '"', '\n']).count();
+                let mut sums = BTreeMap::<(&str, Option<u32>), u64>::new();
                 for (at, committed) in reader::committed_offsets(&*tables, group).unwrap_or_default() {
                     let Some((topic, high_watermark)) = led.get(&at) else { continue };
+                    let sum = sums.entry((topic.row.name.as_str(), per_partition.then_some(at.partition))).or_default();
+                    // After an allowed loss, a committed offset may exceed the log end until it is truncated.
+                    let lag = non_negative(high_watermark.0.saturating_sub(committed.offset.0));
+                    *sum = sum.saturating_add(lag);
+                }
+                for ((topic, partition), lag) in sums {
                     if bytes >= LAG_BYTES_MAX {
                         return true;
                     }
-                    let mut labels = of_partition(topic, &at);
-                    labels.insert(0, ("group", group.0.clone()));
+                    let mut labels = vec![("group", group.0.clone()), ("topic", topic.to_owned())];
+                    labels.extend(partition.map(|partition| ("partition", partition.to_string())));
                     bytes += LAG_LINE_BYTES + escapes + labels.iter().map(|(_, value)| value.len()).sum::<usize>();
-                    // After an allowed loss, a committed offset may exceed the log end until it is truncated.
-                    lags.push((labels, non_negative(high_watermark.0.saturating_sub(committed.offset.0))));
+                    lags.push((labels, lag));
                 }
             }
         }

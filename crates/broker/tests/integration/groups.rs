@@ -310,6 +310,13 @@ fn lag_is_reported_until_group_is_deleted() {
     assert_eq!(node.commit_offsets("g", None, &[("t", 0, 6)]), [Ok(())]);
     node.runtime.block_on(node.broker.groups().delete_group(GroupId("a\"b".to_owned()))).unwrap();
     assert_eq!(node.lags(), [lag("g", 0, 0), lag("h", 0, 4), lag("h", 1, 0)]);
+
+    assert_eq!(node.commit_offsets("h", None, &[("t", 1, 0)]), [Ok(())]);
+    let mut registry = prometheus_client::registry::Registry::default();
+    node.broker.register_metrics(&mut registry, false);
+    let per_topic = duolog_broker::prometheus::encode(&registry);
+    assert!(per_topic.contains("\nduolog_consumer_group_lag{group=\"h\",topic=\"t\"} 5\n"), "{per_topic}");
+    assert!(!per_topic.contains("partition=\""), "{per_topic}");
 }
 
 #[test]

@@ -65,6 +65,8 @@ pub struct NodeConfig {
     #[serde(default)]
     pub logging: Logging,
     #[serde(default)]
+    pub metrics: Metrics,
+    #[serde(default)]
     pub testing: Testing,
 }
 
@@ -217,6 +219,21 @@ pub enum LogFormat {
     Text,
     /// A JSON object per line.
     Json,
+}
+
+/// Prometheus metrics.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct Metrics {
+    /// Whether `/metrics` has series per partition. If false, the offsets of partitions are omitted, and consumer lag is
+    /// summed per group and topic.
+    pub per_partition: bool,
+}
+
+impl Default for Metrics {
+    fn default() -> Self {
+        Self { per_partition: true }
+    }
 }
 
 /// For tests only.

@@ -138,7 +138,7 @@ async fn serve(
     registry.register_collector(Box::new(ProcessMetrics::new()));
     allocator::register_metric(&mut registry);
     registry.register_collector(Box::new(ports.certificates));
-    broker.register_metrics(&mut registry);
+    broker.register_metrics(&mut registry, config.metrics.per_partition);
     kafka.metrics().register(&mut registry);
     if let Some(rocketmq) = &rocketmq {
         rocketmq.metrics().register(&mut registry);
