@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use crate::admin::{AdminError, AdminService, backup};
 use crate::cluster::calls::{Call, CallOptions, CallResult};
 use crate::cluster::{Shared, guard_release, leader_balancer};
+use crate::model::disk_space::DiskState;
 use crate::storage::cleaning::CleanerStatus;
-use crate::util::disk_space::DiskState;
 
 /// Starts or stops draining. A drained node leads a broker group only if no other node can.
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -3,10 +3,10 @@
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::Shared;
+use crate::model::disk_space::DiskState;
 use crate::model::fitness::UnfitReasons;
 use crate::raft::group::{MemberView, RaftGroup};
 use crate::transport::codec;
-use crate::util::disk_space::DiskState;
 
 /// A broker group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -28,6 +28,7 @@ use tokio::sync::watch;
 use crate::cluster::calls::CallRegistry;
 use crate::cluster::guard_release::PeerLogIds;
 use crate::model::clock::ClusterClock;
+use crate::model::disk_space::DiskSpace;
 use crate::model::drain::Drain;
 use crate::model::fitness::Fitness;
 use crate::model::identity::{Identity, IdentityError};
@@ -44,7 +45,6 @@ use crate::transport::connector::Incoming;
 use crate::transport::dialer::{Address, Dialer};
 use crate::transport::hooks::Hooks;
 use crate::transport::tls::NodeTls;
-use crate::util::disk_space::DiskSpace;
 use crate::util::tasks::Tasks;
 
 /// A configured node.

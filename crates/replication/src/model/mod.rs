@@ -1,6 +1,7 @@
 //! The types and the node-local state that the other folders share.
 
 pub(crate) mod clock;
+pub(crate) mod disk_space;
 pub(crate) mod drain;
 pub(crate) mod fitness;
 pub(crate) mod identity;

@@ -7,9 +7,9 @@ use tonic::Status;
 use tonic::metadata::MetadataMap;
 
 use crate::cluster::Shared;
+use crate::model::disk_space::DiskState;
 use crate::model::identity::{Caller, verify_member};
 use crate::raft::group::RaftGroup;
-use crate::util::disk_space::DiskState;
 
 pub(super) fn find_group(shared: &Shared, id: u32) -> Result<Arc<RaftGroup>, Status> {
     let missing = || Status::not_found(format!("this node has no broker group {id}; check broker_groups in node.toml"));

@@ -19,6 +19,7 @@ use crate::admin::{self, GroupStatus};
 use crate::cluster::calls::Calls;
 use crate::cluster::{ClusterOptions, Shared, StartError, context, leader_balancer, stop_notice};
 use crate::model::clock::ClusterClock;
+use crate::model::disk_space::{DiskSpace, DiskState};
 use crate::model::fitness::Fitness;
 use crate::model::identity::Identity;
 use crate::model::power_loss_guard::PowerLossGuard;
@@ -30,7 +31,6 @@ use crate::storage::log_store::AppendListener;
 use crate::storage::state_dir::StateFactory;
 use crate::transport::codec;
 use crate::transport::hooks::Hooks;
-use crate::util::disk_space::{DiskSpace, DiskState};
 use crate::util::tasks::Tasks;
 use crate::util::thread_safe::ThreadSafe;
 

@@ -18,6 +18,7 @@ use crate::cluster::{addresses, bootstrap, clock_monitor, decommission, group_co
 use crate::maintenance::scrubber::Scrubber;
 use crate::maintenance::{cleaner, holes};
 use crate::model::clock::ClusterClock;
+use crate::model::disk_space::{self, DiskSpace, DiskState};
 use crate::model::drain::Drain;
 use crate::model::fitness::Fitness;
 use crate::model::identity::Identity;
@@ -32,7 +33,6 @@ use crate::storage::scrub::ScrubOptions;
 use crate::storage::state_dir::StateFactory;
 use crate::transport::dialer::Dialer;
 use crate::transport::hooks::Hooks;
-use crate::util::disk_space::{self, DiskSpace, DiskState};
 use crate::util::files;
 use crate::util::tasks::Tasks;
 

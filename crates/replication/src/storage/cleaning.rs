@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::sleep;
 
-use crate::util::disk_space::{DiskSpace, DiskState};
+use crate::model::disk_space::{DiskSpace, DiskState};
 
 /// Options of the log cleaner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -11,11 +11,11 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeader
 use tonic::Status;
 
 use crate::model::clock::ClockReport;
+use crate::model::disk_space::DiskState;
 use crate::model::fitness::{UnfitReason, UnfitReasons};
 use crate::model::type_config::{
     Member, Proposal, RaftEntry, RaftLogId, RaftMembership, RaftVote, TypeConfig, raft_log_id, term_of,
 };
-use crate::util::disk_space::DiskState;
 
 /// Generated types of `cluster.proto`.
 #[allow(missing_docs, clippy::all, clippy::pedantic)]

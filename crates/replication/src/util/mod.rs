@@ -2,7 +2,6 @@
 
 pub(crate) mod backoff;
 pub(crate) mod blocking;
-pub(crate) mod disk_space;
 pub mod files;
 pub(crate) mod tasks;
 pub(crate) mod thread_safe;
