@@ -24,8 +24,8 @@ const BROKER_GROUPS: u32 = 4;
 /// Fewer groups send fewer heartbeats, and their partitions share more log entries.
 const BROKER_GROUPS_LIGHT: u32 = 3;
 
-/// The free space below which a node is read-only, in runs that simulate full disks.
-pub const DISK_FREE_BYTES_MIN: u64 = 1 << 30;
+/// The free space below which a node is read-only. It is small, because a simulated power loss copies the reserve file.
+pub const DISK_FREE_BYTES_MIN: u64 = 128 << 20;
 
 /// The fault injection mechanisms that a run needs.
 #[derive(Debug, Clone, Copy, Default)]
@@ -69,6 +69,7 @@ impl Plan {
             "log": {
                 "segment_size_bytes": SEGMENT_SIZE_BYTES,
                 "cleaner_interval_ms": self.load.interval(CLEANER_INTERVAL).as_millis(),
+                "disk_free_bytes_min": DISK_FREE_BYTES_MIN,
                 "pack_after_ms": PACK_AFTER_MS,
                 "scrub_interval_ms": self.load.interval(SCRUB_INTERVAL).as_millis(),
                 "scrub_bytes_per_second": SCRUB_BYTES_PER_SECOND,
@@ -76,7 +77,6 @@ impl Plan {
         }));
         if self.disk_space {
             config.merge(json!({
-                "log": { "disk_free_bytes_min": DISK_FREE_BYTES_MIN },
                 "testing": { "disk_free_bytes_path": node.path(FREE_BYTES_FILE) },
             }));
         }

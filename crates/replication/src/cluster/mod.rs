@@ -23,12 +23,11 @@ use std::time::{Duration, Instant};
 use duolog_commit_log::{Disk, LogOptions};
 use duolog_types::{BrokerGroupId, Endpoint, LogIndex, NodeId, Term};
 use parking_lot::Mutex;
-use tokio::sync::watch;
 
 use crate::cluster::calls::CallRegistry;
 use crate::cluster::guard_release::PeerLogIds;
 use crate::model::clock::ClusterClock;
-use crate::model::disk_space::DiskSpace;
+use crate::model::disk_space::{DiskMonitor, DiskSpace};
 use crate::model::drain::Drain;
 use crate::model::fitness::Fitness;
 use crate::model::identity::{Identity, IdentityError};
@@ -169,7 +168,7 @@ pub(crate) struct Shared {
     pub(crate) tls_mismatches: Mutex<BTreeMap<Address, String>>,
     /// The peers that have announced their shutdown and not returned since.
     pub(crate) stopping_peers: Mutex<BTreeSet<NodeId>>,
-    pub(crate) disk_space: watch::Receiver<DiskSpace>,
+    pub(crate) disk_monitor: Arc<DiskMonitor>,
     pub(crate) tasks: Tasks,
 }
 
@@ -261,6 +260,7 @@ impl Shared {
             drained: self.drain.avoids_leadership(),
             unfit: codec::unfit_to_wire(self.fitness.reasons()),
             disk: codec::disk_to_wire(self.disk_space().state).into(),
+            room_bytes: self.disk_monitor.room_bytes(),
             flushes_slowly: false,
             recovering: !group.has_caught_up(),
             purge_limit: leadership.is_self.then(|| group.purge_limit().0),
@@ -280,7 +280,7 @@ impl Shared {
     }
 
     pub(crate) fn disk_space(&self) -> DiskSpace {
-        *self.disk_space.borrow()
+        self.disk_monitor.space()
     }
 
     /// Whether a guarded node may vote for this candidate: every voter responded recently, and none has a newer log.

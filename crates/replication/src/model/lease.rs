@@ -10,7 +10,7 @@
 //! openraft's lease is not used: it matches by log id, and can attribute an old response to a later request without
 //! entries.
 //!
-//! A follower with a full disk rejects entries but still confirms its leader, which keeps serving reads. Acknowledging
+//! A follower with a full disk falls behind on records but still confirms its leader, which keeps serving reads. Acknowledging
 //! an entry before a quorum has it requires a quorum that accepts entries: see [`Support`].
 //!
 //! Invariants:
@@ -25,6 +25,9 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::model::watermarks::quorum_of;
+
+/// Followers with full disks get records after this time without another quorum. By then, the leader rejects new ones.
+const FULL_QUORUM_DELAY: Duration = Duration::from_secs(1);
 
 /// The level of confirmation in a follower's response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -97,6 +100,22 @@ impl Lease {
         }
     }
 
+    /// Whether the latest response of `node` reported a full disk.
+    pub(crate) fn is_full(&self, node: u64) -> bool {
+        self.inner.lock().is_full(node)
+    }
+
+    /// Whether to keep records from `node`: its disk is full, and the other voters commit them. Without such a quorum, the
+    /// records in the log would block every later entry, including the deletions that free space.
+    pub(crate) fn withholds_records(&self, node: u64) -> bool {
+        let inner = self.inner.lock();
+        inner.is_full(node)
+            && match (inner.following.quorum, inner.taking_entries.quorum) {
+                (Confirmed::At(following), Confirmed::At(taking)) => following < taking + FULL_QUORUM_DELAY,
+                (following, taking) => following == taking,
+            }
+    }
+
     /// Gives up the lease: a successor may now be elected at any time.
     pub(crate) fn begin_transfer(&self, term: u64) {
         let mut inner = self.inner.lock();
@@ -123,6 +142,10 @@ impl Lease {
 }
 
 impl Inner {
+    fn is_full(&self, node: u64) -> bool {
+        self.following.sent_at.get(&node) > self.taking_entries.sent_at.get(&node)
+    }
+
     /// Advances to `term` and discards earlier state. Returns `false` if `term` is stale.
     fn enter(&mut self, term: u64) -> bool {
         if term > self.term {

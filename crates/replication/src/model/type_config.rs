@@ -99,6 +99,13 @@ impl fmt::Display for CommandResponse {
     }
 }
 
+/// Whether an entry has batches, or is a command as large as those of compaction. A node with a full disk avoids these entries.
+pub(crate) fn has_records(entry: &RaftEntry) -> bool {
+    const SMALL_COMMAND_BYTES_MAX: usize = 64 << 10;
+    let openraft::EntryPayload::Normal(proposal) = &entry.payload else { return false };
+    proposal.kind == EntryKind::Batches || proposal.body.len() > SMALL_COMMAND_BYTES_MAX
+}
+
 /// Builds an openraft log id.
 pub(crate) fn raft_log_id(term: u64, index: u64) -> RaftLogId {
     RaftLogId::new(CommittedLeaderId::new(term), index)

@@ -7,7 +7,6 @@ use tonic::Status;
 use tonic::metadata::MetadataMap;
 
 use crate::cluster::Shared;
-use crate::model::disk_space::DiskState;
 use crate::model::identity::{Caller, verify_member};
 use crate::raft::group::RaftGroup;
 
@@ -28,10 +27,11 @@ pub(super) fn verify_caller(shared: &Shared, metadata: &MetadataMap) -> Result<C
     Ok(caller)
 }
 
-/// Rejects entries and snapshots before the disk is full. The leader retries, and the other replicas continue.
-pub(super) fn check_disk_space(shared: &Shared) -> Result<(), Status> {
-    match shared.disk_space().state {
-        DiskState::Exhausted => Err(Status::resource_exhausted("the disk of this node is full")),
-        DiskState::ReadOnly | DiskState::Writable => Ok(()),
+/// Rejects records that a full disk has no room for. The leader retries.
+pub(super) fn check_disk_space(shared: &Shared, bytes: usize) -> Result<(), Status> {
+    if shared.disk_monitor.admit(bytes as u64) {
+        Ok(())
+    } else {
+        Err(Status::resource_exhausted("the disk of this node is full"))
     }
 }

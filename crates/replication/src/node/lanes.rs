@@ -19,7 +19,7 @@ use tonic::metadata::{AsciiMetadataKey, MetadataMap};
 
 use super::checks::{check_disk_space, find_group, verify_caller};
 use crate::cluster::Shared;
-use crate::model::type_config::{RaftVote, TypeConfig};
+use crate::model::type_config::{RaftVote, TypeConfig, has_records};
 use crate::raft::group::RaftGroup;
 use crate::transport::codec::proto::lane_response::Kind;
 use crate::transport::codec::{self, proto};
@@ -108,10 +108,6 @@ async fn open(
     }
     let admit = || {
         verify_caller(&shared, &identity)?;
-        // Reject the whole lane, because a leader backs off only after requests that all fail.
-        if !hello.for_heartbeats {
-            check_disk_space(&shared)?;
-        }
         find_group(&shared, hello.group)
     };
     match admit() {
@@ -146,7 +142,7 @@ fn send(lane: &mut Lane, kind: Kind) {
 }
 
 fn reply(shared: &Shared, response: &AppendEntriesResponse<TypeConfig>) -> proto::AppendReply {
-    proto::AppendReply { rejects_entries: check_disk_space(shared).is_err(), ..codec::response_to_wire(response) }
+    proto::AppendReply { is_full: shared.disk_monitor.is_full(), ..codec::response_to_wire(response) }
 }
 
 /// Handles appends in order, and sends *received* marks as the log is written.
@@ -173,12 +169,13 @@ async fn serve_appends(shared: &Shared, group: &RaftGroup, lane: &mut Lane) -> R
             }
             event = lane.next(in_flight_bytes < IN_FLIGHT_BYTES_MAX) => {
                 let Event::Frame(proto::LaneRequest { append: Some(request) }, bodies) = event? else { continue };
-                if !request.entries.is_empty() {
-                    check_disk_space(shared)?;
-                }
                 let bytes = bodies.len();
+                let request = codec::append_from_wire(request, bodies)?;
+                if request.entries.iter().any(has_records) {
+                    check_disk_space(shared, bytes)?;
+                }
                 in_flight_bytes += bytes;
-                let response = submit(group, codec::append_from_wire(request, bodies)?);
+                let response = submit(group, request);
                 in_flight.push_back(response.map(move |response| (response, bytes)));
             }
         }

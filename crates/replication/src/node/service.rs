@@ -176,7 +176,9 @@ impl proto::cluster_server::Cluster for ClusterService {
         let scratch = self.0.group_dir(group.id()).join("snapshot");
         let shared = self.0.clone();
         // Checked for every chunk, because the disk may fill up during a large transfer.
-        let stream = stream.map(move |chunk| checks::check_disk_space(&shared).and(chunk));
+        let stream = stream.map(move |chunk| {
+            chunk.and_then(|chunk| checks::check_disk_space(&shared, snapshot::batch_bytes(&chunk)).map(|()| chunk))
+        });
         let arrived = snapshot::receive(header, stream, &scratch, group.log()).await?;
         let snapshot = Snapshot { meta: arrived.meta, snapshot: SnapshotHandle::Received(Scratch(arrived.dir)) };
         let installed = group.raft.install_full_snapshot(arrived.vote, snapshot).await;
@@ -191,14 +193,21 @@ impl proto::cluster_server::Cluster for ClusterService {
         request: Request<proto::FetchStateRequest>,
     ) -> Result<Response<Self::FetchStateStream>, Status> {
         self.verify(&request)?;
-        let proto::FetchStateRequest { group, entries_from, committed } = request.into_inner();
+        let proto::FetchStateRequest { group, entries_from, committed, room_bytes } = request.into_inner();
         let group = self.group(group)?;
         let vote = group.current_vote();
         let committed = committed.map(|id| Mark { term: id.term, index: id.index });
-        let chunks =
-            snapshot::serve(group.cell.clone(), group.sources.clone(), group.id().0, vote, entries_from, committed)
-                .await
-                .map_err(|error| Status::unavailable(error.to_string()))?;
+        let chunks = snapshot::serve(
+            group.cell.clone(),
+            group.sources.clone(),
+            group.id().0,
+            vote,
+            entries_from,
+            committed,
+            room_bytes,
+        )
+        .await
+        .map_err(|error| Status::unavailable(error.to_string()))?;
         Ok(Response::new(Box::pin(ReceiverStream::new(chunks))))
     }
 

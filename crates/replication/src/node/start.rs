@@ -9,7 +9,6 @@ use std::time::Instant;
 
 use duolog_types::BrokerGroupId;
 use parking_lot::Mutex;
-use tokio::sync::watch;
 
 use crate::cluster::calls::CallRegistry;
 use crate::cluster::guard_release::{self, PeerLogIds};
@@ -18,7 +17,7 @@ use crate::cluster::{addresses, bootstrap, clock_monitor, decommission, group_co
 use crate::maintenance::scrubber::Scrubber;
 use crate::maintenance::{cleaner, holes};
 use crate::model::clock::ClusterClock;
-use crate::model::disk_space::{self, DiskSpace, DiskState};
+use crate::model::disk_space::DiskMonitor;
 use crate::model::drain::Drain;
 use crate::model::fitness::Fitness;
 use crate::model::identity::Identity;
@@ -69,6 +68,11 @@ pub(crate) async fn start(
         return Err(StartError::NotListed(options.node_id));
     }
     let lock = lock_data_dir(&options.data_dir)?;
+    let fitness = Fitness::default();
+    // This comes before the first write, which may need the space of the reserve file.
+    let disk_monitor =
+        DiskMonitor::open(options.disk.clone(), options.data_dir.clone(), options.disk_free_bytes_min, fitness.clone());
+    let disk_monitor = Arc::new(disk_monitor.map_err(context("failed to check free disk space"))?);
     group_count::check(&options)?;
     let identity = Arc::new(Identity::open(&options.data_dir, &options.cluster_name, options.node_id)?);
     let ids: Vec<BrokerGroupId> = (0..options.broker_groups).map(BrokerGroupId).collect();
@@ -76,15 +80,8 @@ pub(crate) async fn start(
         .map_err(context("failed to open the power-loss guard"))?;
     let guard = Arc::new(guard);
     let drain = Drain::open(&options.data_dir).map_err(context("failed to read the drain marker"))?;
-    let fitness = Fitness::default();
     let tasks = Tasks::default();
-    let watcher = disk_space::Watcher {
-        disk: options.disk.clone(),
-        data_dir: options.data_dir.clone(),
-        free_bytes_min: options.disk_free_bytes_min,
-    };
-    let space = watcher.measure(DiskState::Writable).map_err(context("failed to check free disk space"))?;
-    let (space_tx, disk_space) = watch::channel(space);
+    tasks.spawn("disk-space-watcher", None, disk_monitor.clone().run());
     let others = options.nodes.iter().filter(|node| node.id != options.node_id);
     let configured = others.map(|node| (node.host.clone(), node.grpc_port)).collect();
     let connector = options.tls.as_ref().map(|tls| tls.connector.clone());
@@ -95,13 +92,12 @@ pub(crate) async fn start(
         clock: &clock,
         identity: identity.clone(),
         guard: guard.clone(),
-        disk_space: disk_space.clone(),
+        disk_monitor: disk_monitor.clone(),
         hooks: &hooks,
         dialer: &dialer,
         shards: &shards,
     };
     let groups = recover(&options, &ids, node, factory, append_hook, &tasks).await?;
-    tasks.spawn("disk-space-watcher", None, watcher.run(space_tx));
     let had_data = groups.values().any(|group| group.log().vote().is_some() || group.log().last().is_some());
     let shared = Arc::new(Shared {
         clock,
@@ -121,7 +117,7 @@ pub(crate) async fn start(
         dialer,
         stopping_peers: Mutex::default(),
         tls_mismatches: Mutex::default(),
-        disk_space,
+        disk_monitor,
         tasks: tasks.clone(),
         options,
     });
@@ -153,7 +149,7 @@ pub(crate) async fn start(
 struct NodeParts<'a> {
     identity: Arc<Identity>,
     guard: Arc<PowerLossGuard>,
-    disk_space: watch::Receiver<DiskSpace>,
+    disk_monitor: Arc<DiskMonitor>,
     clock: &'a Arc<ClusterClock>,
     hooks: &'a Hooks,
     dialer: &'a Arc<Dialer>,
@@ -169,7 +165,7 @@ async fn recover(
     append_hook: &dyn Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
     tasks: &Tasks,
 ) -> Result<BTreeMap<BrokerGroupId, Arc<RaftGroup>>, StartError> {
-    let NodeParts { clock, identity, guard, disk_space, hooks, dialer, shards } = node;
+    let NodeParts { clock, identity, guard, disk_monitor, hooks, dialer, shards } = node;
     let nodes = member_cache::nodes_to_probe(options);
     let cleaning_turn = Arc::default();
     let mut opening = Vec::new();
@@ -196,7 +192,7 @@ async fn recover(
                 bytes_per_second: options.scrub.bytes_per_second / u64::from(options.broker_groups.max(1)),
                 ..options.scrub
             },
-            cleaner: Cleaner::new(options.cleaner, disk_space.clone(), Arc::clone(&cleaning_turn)),
+            cleaner: Cleaner::new(options.cleaner, disk_monitor.clone(), Arc::clone(&cleaning_turn)),
             shard: shards.of(id),
         };
         let tasks = tasks.clone();

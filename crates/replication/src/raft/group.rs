@@ -627,7 +627,9 @@ impl RaftGroup {
             let metrics = self.raft.data_metrics();
             let metrics = metrics.borrow_watched();
             let replication = metrics.replication.as_ref()?;
-            replication.values().map(|log_id| log_id.as_ref().map_or(0, |id| id.index)).collect()
+            // A full follower may have no room for the log. A snapshot brings it the deletions, without the deleted records.
+            let waited_for = replication.iter().filter(|(node, _)| !self.lease.is_full(**node));
+            waited_for.map(|(_, log_id)| log_id.as_ref().map_or(0, |id| id.index)).collect()
         };
         let last_index = self.log.last().map_or(0, |(_, index)| index.0);
         let segments = self.log.segments();

@@ -83,7 +83,10 @@ impl Rebuild<'_> {
                         tracing::info!(%broker_group, from = %node, log_index, "copied the state from another node");
                         return Ok(received);
                     }
-                    Err(reason) => last = format!("node {node}: {reason}"),
+                    Err(reason) => {
+                        snapshot::clean_scratch(self.scratch_dir)?;
+                        last = format!("node {node}: {reason}");
+                    }
                 }
             }
             // The other nodes may be waiting for this node's vote.
@@ -110,8 +113,15 @@ impl Rebuild<'_> {
         if let Some(before_copy) = &hooks.before_copy {
             before_copy();
         }
-        let request =
-            peer.request(proto::FetchStateRequest { group: self.options.id.0, entries_from: next, committed: purged });
+        // The node cannot start without its state, so the copy may use as much of a full disk as a pack of the cleaner.
+        let monitor = &self.options.cleaner.disk_monitor;
+        let room_bytes = monitor.room_bytes().max(monitor.space().usage.free_bytes / 2);
+        let request = peer.request(proto::FetchStateRequest {
+            group: self.options.id.0,
+            entries_from: next,
+            committed: purged,
+            room_bytes,
+        });
         let mut stream = peer.client.fetch_state(request).await.map_err(status_message)?.into_inner();
         let header = snapshot::receive_header(&mut stream).await.map_err(status_message)?;
         let arrived = snapshot::receive(header, stream, self.scratch_dir, self.log).await.map_err(status_message)?;

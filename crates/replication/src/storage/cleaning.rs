@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::sleep;
 
-use crate::model::disk_space::{DiskSpace, DiskState};
+use crate::model::disk_space::{DiskMonitor, DiskState};
 
 /// Options of the log cleaner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,7 +56,7 @@ pub struct CleanerStatus {
 /// The cleaner's part of a replica.
 pub(crate) struct Cleaner {
     pub(crate) options: CleanerOptions,
-    pub(crate) disk_space: watch::Receiver<DiskSpace>,
+    pub(crate) disk_monitor: Arc<DiskMonitor>,
     /// Held during a step, by one broker group of the node at a time.
     pub(crate) turn: Arc<Mutex<()>>,
     /// Held while files are replaced, and by a backup, which needs the batches of an earlier state.
@@ -68,9 +68,9 @@ pub(crate) struct Cleaner {
 }
 
 impl Cleaner {
-    pub(crate) fn new(options: CleanerOptions, disk_space: watch::Receiver<DiskSpace>, turn: Arc<Mutex<()>>) -> Self {
+    pub(crate) fn new(options: CleanerOptions, disk_monitor: Arc<DiskMonitor>, turn: Arc<Mutex<()>>) -> Self {
         let (files, status, request, missing) = Default::default();
-        Self { options, disk_space, turn, files, status, request, missing }
+        Self { options, disk_monitor, turn, files, status, request, missing }
     }
 
     /// Requests a full cleaning, and returns the number of the request.
@@ -81,7 +81,7 @@ impl Cleaner {
     }
 
     pub(crate) fn is_read_only(&self) -> bool {
-        self.disk_space.borrow().state != DiskState::Writable
+        self.disk_monitor.space().state != DiskState::Writable
     }
 
     /// Waits for as long as `bytes` take at the configured rate.

@@ -66,6 +66,19 @@ impl LiveBatches {
         }
     }
 
+    /// The space to plan for a copy of the live batches from `first` on. The rows are read only if the files that hold them would take
+    /// over half of `room_bytes`, and only until the result exceeds it.
+    pub(crate) async fn copy_bytes(&self, first: LogIndex, room_bytes: u64) -> io::Result<u64> {
+        let mut files = self.sources.log.segments();
+        files.retain(|file| file.range.end > first);
+        let file_bytes: u64 = files.iter().map(|file| file.size_bytes).sum();
+        if file_bytes <= room_bytes / 2 {
+            return Ok(file_bytes);
+        }
+        let end = files.iter().map(|file| file.range.end).fold(first, Ord::max);
+        Ok(self.measure(first..end, room_bytes).await?.file_bytes())
+    }
+
     /// The range of the first pack of `range`: a prefix that fits a segment, or one entry. `None` without a live batch.
     pub(crate) async fn next_pack(&self, range: Range<LogIndex>) -> io::Result<Option<Range<LogIndex>>> {
         let bytes_max = self.sources.log.segment_size_bytes();

@@ -37,6 +37,8 @@ use crate::util::files;
 const CHUNK_BYTES: usize = 1 << 20;
 /// Minimum interval between chunks. Limits a transfer to about 100 MiB/s.
 const CHUNK_INTERVAL: Duration = Duration::from_millis(10);
+/// The longest pause after a snapshot did not fit the receiver's disk.
+const NO_ROOM_BACKOFF_MAX: Duration = Duration::from_secs(10);
 
 /// The snapshot data that openraft holds.
 #[derive(Debug)]
@@ -97,11 +99,9 @@ pub(crate) async fn send(mut transfer: Transfer) -> Result<RaftVote, String> {
     transfer.identity.sign(&mut request, transfer.target, &transfer.target_incarnation);
     let status = transfer.client.replica_status(request).await.map_err(|s| s.message().to_owned())?.into_inner();
 
-    if status.disk() == proto::DiskState::Exhausted {
-        return Err("the disk of the target node is full".to_owned());
-    }
-
-    let (scratch, point) = materialize(transfer.source.clone(), None).await.map_err(|error| error.to_string())?;
+    let prepared =
+        prepare(transfer.source.clone(), &transfer.sources, status.applied_next, None, status.room_bytes).await;
+    let (scratch, point) = prepared.map_err(|error| error.to_string())?;
     tracing::info!(broker_group = transfer.group, to = %transfer.target, log_index = point.last.index, "sending a snapshot");
 
     let (sender, receiver) = mpsc::channel(4);
@@ -121,6 +121,34 @@ pub(crate) async fn send(mut transfer: Transfer) -> Result<RaftVote, String> {
         (Err(status), Err(error)) if error.kind() == io::ErrorKind::BrokenPipe => Err(status.message().to_owned()),
         (_, Err(error)) => Err(error.to_string()),
     }
+}
+
+/// Writes the checkpoint of a snapshot, if the receiver has room for it and for the live batches from `first_index` on.
+async fn prepare(
+    source: Arc<dyn SnapshotSource>,
+    sources: &BatchSources,
+    first_index: u64,
+    committed: Option<Mark>,
+    room_bytes: u64,
+) -> io::Result<(Scratch, SnapshotPoint)> {
+    let started = tokio::time::Instant::now();
+    let live = LiveBatches { state: source.files(), sources: sources.clone() };
+    let batch_bytes = live.copy_bytes(LogIndex(first_index), room_bytes).await?;
+    if batch_bytes < room_bytes {
+        let (scratch, point) = materialize(source, committed).await?;
+        if batch_bytes + files::dir_bytes(&scratch.0)? <= room_bytes {
+            return Ok((scratch, point));
+        }
+    }
+    // The caller retries at once, and this check must not keep the node busy.
+    tokio::time::sleep((started.elapsed() * 20).min(NO_ROOM_BACKOFF_MAX)).await;
+    Err(io::Error::new(io::ErrorKind::StorageFull, "the receiver's disk has too little free space for the snapshot"))
+}
+
+/// The size of the batches in a chunk.
+pub(crate) fn batch_bytes(chunk: &proto::SnapshotChunk) -> usize {
+    let Some(proto::snapshot_chunk::Kind::Batches(page)) = &chunk.kind else { return 0 };
+    page.batches.iter().map(|batch| batch.data.len()).sum()
 }
 
 /// Writes a checkpoint into a temporary directory.
@@ -146,8 +174,9 @@ pub(crate) async fn serve(
     vote: RaftVote,
     entries_from: u64,
     committed: Option<Mark>,
+    room_bytes: u64,
 ) -> io::Result<mpsc::Receiver<Result<proto::SnapshotChunk, Status>>> {
-    let (scratch, point) = materialize(source.clone(), committed).await?;
+    let (scratch, point) = prepare(source.clone(), &sources, entries_from, committed, room_bytes).await?;
     let (sender, receiver) = mpsc::channel(4);
     let live = LiveBatches { state: source.files(), sources };
     let header = header(group, &vote, point, entries_from);

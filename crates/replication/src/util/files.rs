@@ -34,8 +34,11 @@ pub fn write_json<T: Serialize>(path: &Path, value: &T) -> io::Result<()> {
     let bytes = serde_json::to_vec_pretty(value)?;
     let temporary = path.with_extension("tmp");
     let mut file = File::create(&temporary)?;
-    file.write_all(&bytes)?;
-    file.sync_all()?;
+    if let Err(error) = file.write_all(&bytes).and_then(|()| file.sync_all()) {
+        // If this fails too, the next write replaces the file.
+        let _ = std::fs::remove_file(&temporary);
+        return Err(error);
+    }
     std::fs::rename(&temporary, path)?;
     sync_dir(path.parent().unwrap_or(Path::new(".")))
 }
@@ -47,6 +50,22 @@ pub fn write_json<T: Serialize>(path: &Path, value: &T) -> io::Result<()> {
 /// A directory cannot be created or flushed.
 pub fn create_dir_all(dir: &Path) -> io::Result<()> {
     RealDisk.create_dir_all(dir)
+}
+
+/// The size of the files below a directory. Files that are deleted meanwhile do not count.
+pub(crate) fn dir_bytes(dir: &Path) -> io::Result<u64> {
+    let mut bytes = 0;
+    for entry in std::fs::read_dir(dir)? {
+        let entry = entry?;
+        bytes += match entry
+            .metadata()
+            .and_then(|found| if found.is_dir() { dir_bytes(&entry.path()) } else { Ok(found.len()) })
+        {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => 0,
+            size => size?,
+        };
+    }
+    Ok(bytes)
 }
 
 /// Makes the entries of a directory durable.

@@ -233,17 +233,17 @@ fn raft_must_07_a_receiver_that_restarts_before_the_transfer_keeps_its_entries()
     assert_no_holes(&nodes, 3);
 }
 
-/// Snapshots, like entries, are rejected before the disk is full.
+/// A snapshot that does not fit is not sent.
 #[test]
 fn node_with_full_disk_rejects_snapshot() {
     const FREE_BYTES_MIN: u64 = 1 << 20;
     let settings = Settings { disk_free_bytes_min: FREE_BYTES_MIN, ..Settings::small_segments() };
     let (mut nodes, _) = nodes_that_need_a_snapshot(settings, [2, 1]);
-    nodes.gate(3).set_free_bytes(Some(FREE_BYTES_MIN / 2 - 1));
+    nodes.gate(3).set_free_bytes(Some(8 << 10));
     nodes.start_node(3);
     let receiver = nodes.group(3);
     let sent = nodes.runtime.block_on(testing::send_snapshot(nodes.node(1), GROUP, NodeId(3)));
-    assert_eq!(sent, Err("the disk of the target node is full".to_owned()));
+    assert_eq!(sent, Err("the receiver's disk has too little free space for the snapshot".to_owned()));
     assert_eq!(receiver.installed_snapshots(), 0);
     assert_eq!(*nodes.node(3).fatal().borrow(), None);
     nodes.write("meanwhile");

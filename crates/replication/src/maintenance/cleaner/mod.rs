@@ -38,7 +38,7 @@ const CATCH_UP_LIMIT: Duration = Duration::from_secs(1);
 const POSTPONED: io::ErrorKind = io::ErrorKind::WouldBlock;
 
 fn effort(cleaner: &Cleaner) -> Effort {
-    let usage = cleaner.disk_space.borrow().usage;
+    let usage = cleaner.disk_monitor.space().usage;
     if cleaner.is_read_only() || usage.free_bytes < usage.total_bytes / 5 { Effort::High } else { Effort::Normal }
 }
 
@@ -193,9 +193,9 @@ async fn write_pack(group: &RaftGroup, live: &LiveBatches, range: Range<LogIndex
     let cleaner = &group.cleaner;
     // The pack must leave space for the log and the state.
     let (needed, free) =
-        (live.measure(range.clone(), u64::MAX).await?.file_bytes(), cleaner.disk_space.borrow().usage.free_bytes);
+        (live.measure(range.clone(), u64::MAX).await?.file_bytes(), cleaner.disk_monitor.free_bytes_now()?);
     if needed > free / 2 {
-        return Err(io::Error::other(format!("the disk has too little free space for a pack of {needed} bytes")));
+        return Err(no_room(needed));
     }
     let (mut reader, mut writer) = (live.read(range.clone()), group.log().pack_writer(range));
     while let Some(mut page) = reader.next().await? {
@@ -208,6 +208,10 @@ async fn write_pack(group: &RaftGroup, live: &LiveBatches, range: Range<LogIndex
         cleaner.pace(bytes).await;
     }
     finish_pack(writer).await
+}
+
+fn no_room(needed_bytes: u64) -> io::Error {
+    io::Error::other(format!("the disk has too little free space for a pack of {needed_bytes} bytes"))
 }
 
 /// Seals the active segment, and waits briefly until its entries are applied. Returns whether they are.
@@ -281,6 +285,12 @@ pub(crate) async fn repair(group: &RaftGroup, index: LogIndex) -> io::Result<()>
             let mut next = hole.start;
             while let Some(part) = group.live_batches().next_pack(next..hole.end).await? {
                 next = part.end;
+                // Unlike other packs, this one replaces no file.
+                let needed = group.live_batches().measure(part.clone(), u64::MAX).await?.file_bytes();
+                let monitor = &group.cleaner.disk_monitor;
+                if monitor.is_full() || needed > monitor.room_bytes() {
+                    return Err(no_room(needed));
+                }
                 rewrite(group, part).await?;
             }
             Ok(())

@@ -27,6 +27,8 @@ use crate::transport::lane::{Event, Lane};
 const COMMIT_INTERVAL: Duration = Duration::from_millis(4);
 /// A commit index that no append has carried is sent alone after this time.
 const COMMIT_DELAY_MAX: Duration = Duration::from_millis(5);
+/// The pause after a session with a full follower has failed. Any successful request resets openraft's own backoff.
+const FULL_DISK_BACKOFF: Duration = Duration::from_millis(250);
 
 type Request = AppendEntriesRequest<TypeConfig>;
 type Response = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
@@ -179,6 +181,9 @@ impl<S: Stream<Item = Request> + Unpin> Session<S> {
         while !self.has_ended() {
             if let Some(response) = self.step().await.transpose() {
                 self.has_failed = response.is_err();
+                if self.has_failed && self.shared.lease.is_full(self.target) {
+                    tokio::time::sleep(FULL_DISK_BACKOFF).await;
+                }
                 return Some(response);
             }
         }
@@ -196,7 +201,10 @@ impl<S: Stream<Item = Request> + Unpin> Session<S> {
             biased;
             request = async { input.as_mut()?.next().await }, if takes_requests => {
                 let request = match request {
-                    Some(request) => self.pacer.pace(request, Instant::now()),
+                    Some(request) => {
+                        self.shared.check_disk_space(self.target, &request)?;
+                        self.pacer.pace(request, Instant::now())
+                    }
                     None => {
                         self.input = None;
                         self.pacer.take_delayed(Instant::now())

@@ -34,7 +34,7 @@ use crate::model::identity::Identity;
 use crate::model::in_sync::InSyncTracker;
 use crate::model::lease::{Lease, Support};
 use crate::model::received_marks::ReceivedMarks;
-use crate::model::type_config::{Member, RaftVote, TypeConfig};
+use crate::model::type_config::{Member, RaftVote, TypeConfig, has_records};
 use crate::model::watermarks::Mark;
 use crate::storage::copy::BatchSources;
 use crate::storage::snapshot::{self, SnapshotHandle, SnapshotSource};
@@ -68,6 +68,18 @@ pub(crate) struct GroupNetwork {
 }
 
 impl GroupNetwork {
+    /// Fails if the request has records that the full disk of `node` is spared.
+    fn check_disk_space(
+        &self,
+        node: u64,
+        request: &AppendEntriesRequest<TypeConfig>,
+    ) -> Result<(), RPCError<TypeConfig>> {
+        if request.entries.iter().any(has_records) && self.lease.withholds_records(node) {
+            return Err(unreachable(format!("the disk of node {node} is full")));
+        }
+        Ok(())
+    }
+
     /// Decodes a response from `node`. Any response without a higher vote confirms the leader of `term`.
     fn decode_response(
         &self,
@@ -78,7 +90,7 @@ impl GroupNetwork {
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
         let response = codec::response_from_wire(reply).map_err(|status| rpc_error(&status))?;
         assert!(sent_at <= Instant::now(), "the lease of term {term} would start in the future, at {sent_at:?}");
-        let support = if reply.rejects_entries { Support::Follows } else { Support::TakesEntries };
+        let support = if reply.is_full { Support::Follows } else { Support::TakesEntries };
         match response {
             AppendEntriesResponse::Success
             | AppendEntriesResponse::PartialSuccess(_)
@@ -214,6 +226,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             let purging = self.shared.purging.subscribe();
             // openraft backs off inside the request stream, so do not connect before the first request.
             let Some(first) = input.next().await else { return Ok(futures_util::stream::empty().boxed()) };
+            self.shared.check_disk_space(self.target, &first)?;
             let address = self.address();
             let lane = match self.idle_lane.take().filter(|(known, _)| *known == address) {
                 Some((_, lane)) => lane,
