@@ -17,11 +17,12 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use duolog_commit_log::{CommitLog, LogEntry, LogOptions, PackScan, PackWriter, RealDisk};
+use duolog_commit_log::{CommitLog, Disk, LogEntry, LogOptions, PackScan, PackWriter, RealDisk};
 use duolog_state::command::{CatalogCommand, Command, TransactionCommand};
 use duolog_state::{EntryKind, Response};
 use duolog_types::{BrokerGroupId, FlushPolicy, Incarnation, LogIndex, NodeId, ProducerId, Term, TimestampMs};
@@ -36,7 +37,7 @@ use crate::model::identity::{FORMAT_VERSION, NodeFile};
 use crate::model::type_config::{Member, RaftEntry, RaftVote, raft_log_id};
 use crate::model::watermarks::Mark;
 use crate::raft::group::RaftGroup;
-use crate::storage::copy::{LiveBatches, finish_pack, write_page};
+use crate::storage::copy::{LiveBatches, finish_pack, page_bytes, write_page};
 use crate::storage::log_store::{ProgressObserver, encode_vote};
 use crate::storage::snapshot::{Scratch, SnapshotSource};
 use crate::storage::state_dir::{ReplicatedState, write_current};
@@ -97,6 +98,52 @@ fn begin(dir: &Path) -> io::Result<()> {
     }
 }
 
+/// The directories that a backup or a restore has created. They are deleted on drop, unless the work has finished.
+#[derive(Default)]
+struct Unfinished(Vec<Scratch>);
+
+impl Unfinished {
+    /// Fails if the directory exists, so that concurrent work never deletes the files of another.
+    fn create_dir(&mut self, dir: PathBuf) -> io::Result<()> {
+        fs::create_dir(&dir).map_err(named(&dir))?;
+        self.0.push(Scratch(dir));
+        Ok(())
+    }
+
+    fn finish(self) {
+        self.0.into_iter().for_each(std::mem::forget);
+    }
+}
+
+/// The bytes that a backup may still write to `dir`. On the data directory's disk, it must not make the node read-only.
+fn room_bytes(shared: &Shared, dir: &Path) -> io::Result<u64> {
+    if fs::metadata(dir)?.dev() == fs::metadata(&shared.options.data_dir)?.dev() {
+        return Ok(shared.disk_monitor.free_bytes_now()?.saturating_sub(shared.options.disk_free_bytes_min));
+    }
+    Ok(RealDisk.usage(dir)?.free_bytes)
+}
+
+fn check_room(dir: &Path, needed_bytes: u64, room_bytes: u64) -> io::Result<()> {
+    if needed_bytes <= room_bytes {
+        return Ok(());
+    }
+    let reason = format!(
+        "{} has too little free space: {needed_bytes} bytes are needed, and {room_bytes} may be used; free space or choose another disk",
+        dir.display()
+    );
+    Err(io::Error::new(io::ErrorKind::StorageFull, reason))
+}
+
+/// The size of the states and the live batches.
+async fn backup_bytes(shared: &Shared) -> io::Result<u64> {
+    let mut bytes = 0;
+    for group in shared.groups() {
+        bytes += files::dir_bytes(&shared.group_dir(group.id()).join("state"))?;
+        bytes += group.live_batches().measure(LogIndex(0)..group.applied_next(), u64::MAX).await?.file_bytes();
+    }
+    Ok(bytes)
+}
+
 /// Resolves a requested directory below `backup_dir`, which is created if it is missing.
 fn confine(backup_dir: Option<&Path>, requested: &Path) -> io::Result<PathBuf> {
     let denied = |reason: String| Err(io::Error::new(io::ErrorKind::PermissionDenied, reason));
@@ -124,7 +171,8 @@ fn confine(backup_dir: Option<&Path>, requested: &Path) -> io::Result<PathBuf> {
 /// line per broker group, and one with the directory.
 ///
 /// # Errors
-/// The directory is not empty or not below `backup_dir`, I/O failed, transactions could not be paused, or uncommitted entries changed during the backup.
+/// The directory is not empty, is not below `backup_dir` or lacks space, I/O failed, transactions could not be paused, or
+/// uncommitted entries changed during the backup. A failed backup deletes its files.
 pub(crate) async fn write(shared: &Arc<Shared>, dir: &Path, with_uncommitted: bool) -> io::Result<Vec<String>> {
     let mut groups: Vec<Arc<RaftGroup>> = shared.groups().cloned().collect();
     groups.sort_unstable_by_key(|group| (group.id() == BrokerGroupId::SYSTEM, group.id()));
@@ -133,6 +181,10 @@ pub(crate) async fn write(shared: &Arc<Shared>, dir: &Path, with_uncommitted: bo
     let write = move || {
         let dir = confine(shared.options.backup_dir.as_deref(), &dir)?;
         begin(&dir)?;
+        check_room(&dir, runtime.block_on(backup_bytes(&shared))?, room_bytes(&shared, &dir)?)?;
+        let mut unfinished = Unfinished::default();
+        unfinished.create_dir(dir.join("groups"))?;
+        files::sync_dir(&dir)?;
         let mut manifest = Manifest {
             format_version: FORMAT_VERSION,
             cluster_name: file.cluster_name,
@@ -160,11 +212,12 @@ pub(crate) async fn write(shared: &Arc<Shared>, dir: &Path, with_uncommitted: bo
         let copies = checkpoints.into_iter().map(copy).collect::<io::Result<Vec<_>>>()?;
         let mut lines = Vec::new();
         for copy in copies {
-            let (written, line) = runtime.block_on(write_packs(copy, with_uncommitted))?;
+            let (written, line) = runtime.block_on(write_packs(&shared, copy, with_uncommitted))?;
             lines.push(line);
             manifest.groups.push(written);
         }
         files::write_json(&dir.join(MANIFEST), &manifest)?;
+        unfinished.finish();
         lines.push(format!("directory: {}", dir.display()));
         Ok(lines)
     };
@@ -210,7 +263,7 @@ impl<'a> Pause<'a> {
     async fn end(self) -> io::Result<()> {
         if self.propose(TransactionCommand::Resume { until: self.until }).await?.contains(&Response::Unchanged) {
             return Err(io::Error::other(format!(
-                "the pause of Kafka transactions ended early: another backup started, the checkpoints took over {} s, or the nodes' clocks differ; retry with an empty directory",
+                "the pause of Kafka transactions ended early: another backup started, the checkpoints took over {} s, or the nodes' clocks differ; retry",
                 PAUSE_LIMIT.as_secs()
             )));
         }
@@ -278,7 +331,11 @@ fn copy_state<'a>(
 
 /// Returns the group's manifest and its line of the report. With `with_uncommitted` this may be the last replica, so a backup
 /// without the batches that are lost is better than none.
-async fn write_packs(copy: StateCopy<'_>, with_uncommitted: bool) -> io::Result<(GroupManifest, String)> {
+async fn write_packs(
+    shared: &Shared,
+    copy: StateCopy<'_>,
+    with_uncommitted: bool,
+) -> io::Result<(GroupManifest, String)> {
     let Checkpointed { group, applied, .. } = copy.checkpointed;
     let (id, dir) = (group.id(), copy.dir.join(PACKS));
     let last =
@@ -292,6 +349,8 @@ async fn write_packs(copy: StateCopy<'_>, with_uncommitted: bool) -> io::Result<
             let (mut reader, mut writer) = (live.read(range.clone()), PackWriter::new(Arc::new(RealDisk), &dir, range));
             reader.lost = with_uncommitted.then(Vec::new);
             while let Some(page) = reader.next().await? {
+                // Producers and other processes use space meanwhile.
+                check_room(&dir, page_bytes(&page), room_bytes(shared, &dir)?)?;
                 writer = write_page(writer, page).await?;
             }
             lost.extend(reader.lost.into_iter().flatten().map(|location| location.index));
@@ -326,7 +385,8 @@ async fn write_packs(copy: StateCopy<'_>, with_uncommitted: bool) -> io::Result<
 /// Creates `<to>/node-<id>` for each node of a new cluster from a backup. Returns one report line per node. Blocks.
 ///
 /// # Errors
-/// The backup is incomplete or corrupt, a directory cannot be written, or `to` is not empty.
+/// The backup is incomplete or corrupt, a directory cannot be written, or `to` is not empty or lacks space. A failed restore
+/// deletes its files.
 pub fn restore(
     from: &Path,
     to: &Path,
@@ -353,6 +413,8 @@ pub fn restore(
         )));
     }
     begin(to)?;
+    check_room(to, files::dir_bytes(&from.join("groups"))? * nodes.len() as u64, RealDisk.usage(to)?.free_bytes)?;
+    let mut unfinished = Unfinished::default();
     let cluster_id = uuid::Uuid::new_v4().to_string();
     let member = |node: &NodeAddress| (node.id.0, node.member(uuid::Uuid::new_v4().to_string()));
     let members: std::collections::BTreeMap<u64, _> = nodes.iter().map(member).collect();
@@ -363,7 +425,7 @@ pub fn restore(
     let mut lines = Vec::new();
     for (id, member) in &members {
         let dir = to.join(format!("node-{id}"));
-        fs::create_dir(&dir).map_err(named(&dir))?;
+        unfinished.create_dir(dir.clone())?;
         for group in &manifest.groups {
             let name = group.broker_group.to_string();
             restore_group(
@@ -388,6 +450,7 @@ pub fn restore(
         lines.push(format!("node {id}: {}", dir.display()));
     }
     files::sync_dir(to)?;
+    unfinished.finish();
     Ok(lines)
 }
 

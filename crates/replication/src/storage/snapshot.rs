@@ -88,7 +88,7 @@ impl Drop for Scratch {
         if let Err(error) = std::fs::remove_dir_all(&self.0)
             && error.kind() != io::ErrorKind::NotFound
         {
-            tracing::warn!(path = %self.0.display(), %error, "failed to remove a snapshot directory");
+            tracing::warn!(path = %self.0.display(), %error, "failed to remove a temporary directory");
         }
     }
 }
