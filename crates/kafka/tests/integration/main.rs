@@ -8,6 +8,7 @@ mod connections;
 mod consumer_groups;
 mod garbage;
 mod groups;
+mod in_sync;
 mod login;
 mod quotas;
 mod routing;
