@@ -171,7 +171,8 @@ class Helm(Deployment):
         self.render()
 
     def render(self):
-        self.objects = helm_objects(self.values)
+        # The check also stops the last pods of a cluster.
+        self.objects = helm_objects(self.values | {"stopWaitSeconds": 1})
         self.set = self.find("StatefulSet", "duolog")["spec"]
         self.pod = self.set["template"]["spec"]
         [self.container] = self.pod["containers"]

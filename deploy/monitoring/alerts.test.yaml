@@ -109,6 +109,20 @@ tests:
         exp_samples:
           - { labels: '{alertname="DuologPartitionsUnderReplicated", job="duolog"}', value: 1 }
 
+  - name: DuologNodeOutOfSync
+    interval: 1m
+    input_series:
+      - { series: 'duolog_broker_group_out_of_sync{job="duolog", instance="a", broker_group="0"}', values: 1x60 }
+      - { series: 'duolog_broker_group_out_of_sync{job="duolog", instance="a", broker_group="1"}', values: 0x60 }
+      - { series: 'duolog_broker_group_out_of_sync{job="duolog", instance="b", broker_group="0"}', values: 1x2 0x60 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 4m
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="DuologNodeOutOfSync", job="duolog", instance="a"}', value: 1 }
+
   - name: DuologApplyLagging
     interval: 1m
     input_series:

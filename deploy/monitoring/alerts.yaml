@@ -63,7 +63,15 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value }} partitions have a replica that is unreachable or lags."
+          summary: "{{ $value }} partitions have a replica that is not in sync."
+          runbook_url: docs/operations/runbook.md#when-a-replica-lags
+
+      - alert: DuologNodeOutOfSync
+        expr: max by (job, namespace, instance) (duolog_broker_group_out_of_sync) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} runs, but is not in sync. Do not stop another node."
           runbook_url: docs/operations/runbook.md#when-a-replica-lags
 
       - alert: DuologApplyLagging

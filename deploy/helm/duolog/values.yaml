@@ -116,5 +116,8 @@ securityContext:
   capabilities:
     drop: [ALL]
 
+# How long a pod delays its stop while the cluster cannot do without it (`duolog cluster can-stop`).
+stopWaitSeconds: 300
+
 # Runs the pods without their nodes, to restore a backup into the volumes.
 maintenance: false

@@ -55,7 +55,7 @@ spec:
       automountServiceAccountToken: false
       # The variables for a Service named duolog-… would start with DUOLOG_, like those of the config.
       enableServiceLinks: false
-      terminationGracePeriodSeconds: {{ ternary 1 60 .Values.maintenance }}
+      terminationGracePeriodSeconds: {{ ternary 1 (add 60 .Values.stopWaitSeconds) .Values.maintenance }}
       securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
       {{- with .Values.image.pullSecrets }}
       imagePullSecrets:
@@ -147,7 +147,16 @@ spec:
             # The pod first leaves the bootstrap Service. On the SIGTERM that follows, the node drains: it transfers every
             # leadership, and only then disconnects its clients. `duolog cluster drain` would outlast the restart.
             preStop:
+              {{- if ge (int .Values.replicas) 3 }}
+              # Before that, it waits until the cluster can do without it. A hook can delay a stop, but cannot prevent it.
+              exec:
+                command:
+                  - sh
+                  - -c
+                  - duolog cluster can-stop --id "$(printenv "DUOLOG_NODES_${POD_INDEX}_ID")" --wait {{ int .Values.stopWaitSeconds }} --timeout 10; sleep 5
+              {{- else }}
               exec: { command: [sleep, "5"] }
+              {{- end }}
           {{- end }}
           volumeMounts:
             - { name: data, mountPath: /var/lib/duolog }
