@@ -1,4 +1,5 @@
 """The parts that are one program each. The program prints its own results."""
+import os
 import subprocess
 
 from harness import KAFKA_SH, ROCKETMQ_SH, ROOT, brokers, install, options
@@ -9,12 +10,18 @@ SUITES = ROOT / "suites"
 
 
 def start_for_kafka_clients():
-    """Returns the broker and its SASL address. The users are admin (PLAIN) and scram (SCRAM), with the passwords USER-secret."""
+    """Returns the bootstrap servers without a login, and a SASL address. Authorization is on, and allows ANONYMOUS everything.
+
+    The users are admin (PLAIN) and scram (SCRAM), with the passwords USER-secret.
+    """
     if not options.peer:
-        duolog = brokers.Duolog(tables=lambda node: listener("sasl", "kafka", address(4, node), authentication="credentials"))
-        for user in ("admin", "scram"):
-            duolog.run("user", "create", user, "--new-password", f"{user}-secret", "--allow-cleartext-password")
-        return duolog, address(4)
+        duolog = brokers.Duolog(
+            tables=lambda node: listener("open", "kafka", address(4, node), authentication="none"), auth_authentication_enabled="true",
+            auth_authorization_enabled="true", auth_public_metrics="true", auth_init_user="admin", auth_init_user_password="admin-secret")
+        os.environ.update(DUOLOG_CLIENT_USERNAME="admin", DUOLOG_CLIENT_PASSWORD="admin-secret", DUOLOG_CLIENT_ALLOW_CLEARTEXT_PASSWORD="true")
+        duolog.run("user", "create", "scram", "--new-password", "scram-secret")
+        duolog.run("acl", "create", "--user", "ANONYMOUS", "--operation", "all", "--cluster", "--topic", "*", "--group", "*", "--transactional-id", "*")
+        return ",".join(address(4, node) for node in range(options.nodes)), duolog.nodes[0]["kafka"]
     listeners = f"PLAINTEXT://{address(KAFKA)},SASL_PLAINTEXT://{address(KAFKA_SASL)}"
     sasl, module = "listener.name.sasl_plaintext", "org.apache.kafka.common.security"
     kafka = brokers.kafka(
@@ -26,7 +33,7 @@ def start_for_kafka_clients():
     for bits in () if options.kafka else (256, 512):
         subprocess.check_output([KAFKA_SH, "tool", "kafka.admin.ConfigCommand", "--bootstrap-server", kafka.bootstrap, "--alter", "--entity-type",
                                  "users", "--entity-name", "scram", "--add-config", f"SCRAM-SHA-{bits}=[password=scram-secret]"])
-    return kafka, address(KAFKA_SASL)
+    return kafka.bootstrap, address(KAFKA_SASL)
 
 
 def run_grpc(*command):
@@ -41,15 +48,15 @@ def run_classic(client, program, header_format="JSON"):
 
 match options.part:
     case "kafka-python":
-        broker, _ = start_for_kafka_clients()
-        run_suite(*install.python("suites/kafka_python.py"), install.python_source("kafka-python"), broker.nodes[0]["kafka"])
+        bootstrap, _ = start_for_kafka_clients()
+        run_suite(*install.python("suites/kafka_python.py"), install.python_source("kafka-python"), bootstrap.split(",")[0])
     case "kafkajs":
-        broker, sasl_address = start_for_kafka_clients()
-        run_suite(*install.node("suites/kafkajs.js"), broker.bootstrap, sasl_address)
+        bootstrap, sasl_address = start_for_kafka_clients()
+        run_suite(*install.node("suites/kafkajs.js"), bootstrap, sasl_address)
     case "kafka-tools":
         install.peer(KAFKA_SH)
-        broker, _ = start_for_kafka_clients()
-        run_suite(SUITES / "kafka-tools.sh", broker.bootstrap)
+        bootstrap, _ = start_for_kafka_clients()
+        run_suite(SUITES / "kafka-tools.sh", bootstrap)
     case "rocketmq-java":
         run_grpc(*install.peer(ROCKETMQ_SH, "grpc"), "-XX:TieredStopAtLevel=1", SUITES / "RocketMqGrpc.java")
     case "rocketmq-python":
