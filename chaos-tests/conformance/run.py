@@ -31,6 +31,7 @@ class Part(NamedTuple):
 JAVA, NODE = ("javac", "mvn"), ("node", "npm")
 PARTS = {
     "differential": Part("differential/main.py", JAVA, needs_duolog=True),
+    "cluster-differential": Part("cluster/driver.py", JAVA, needs_duolog=True),
     "kafka-cases": Part("cases/driver.py", ("go",)),
     "kafka-python": Part("suites/driver.py"),
     "kafkajs": Part("suites/driver.py", NODE),

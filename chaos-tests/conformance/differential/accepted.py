@@ -156,6 +156,15 @@ def foreign_fetch_session(difference):
     return difference.case == "another user" and codes(difference, "Fetch") == (0, 70)
 
 
+def follower_fetch(difference):
+    cases = {"without a leader epoch": (0, 6), "beyond the end": (1, 6)}
+    return difference.origin.endswith("follower") and (difference.case, codes(difference, "Fetch")) in cases.items()
+
+
+def dead_replica(difference):
+    return difference.version == 0 and codes(difference, "Metadata") == (9, 0)
+
+
 RULES = {
     "leader-epoch": leader_epoch,
     "own-configs": own_configs,
@@ -178,6 +187,8 @@ RULES = {
     "unknown-scram-user": unknown_scram_user,
     "both-scram-mechanisms": both_scram_mechanisms,
     "foreign-fetch-session": foreign_fetch_session,
+    "follower-fetch": follower_fetch,
+    "dead-replica": dead_replica,
 }
 
 

@@ -18,8 +18,8 @@ CONFIG = re.compile(r"\[(.*)\]")
 CASES_SHOWN = 40
 
 
-def run_scenario(addresses, seed, name, trace):
-    session = Session(addresses, seed, name, trace)
+def run_scenario(addresses, seed, name, trace, replicas=None):
+    session = Session(addresses, seed, name, trace, replicas)
     try:
         with session.episode():
             SCENARIOS[name](session)

@@ -65,13 +65,14 @@ class Session:
     """The context of one scenario.
 
     A scenario takes every choice from `random` or from Kafka's responses, so the seed determines its requests.
+    On several nodes, `replicas` are the nodes of its partitions. The first is the one at `addresses`.
     """
 
-    def __init__(self, addresses, seed, scenario, trace):
+    def __init__(self, addresses, seed, scenario, trace, replicas=None):
         self.random = random.Random(f"{seed}/{scenario}")
         self.origin = f"seed {seed}, {scenario}"
         self.clock = Clock()
-        self.addresses, self.trace = addresses, trace
+        self.addresses, self.trace, self.replicas = addresses, trace, replicas
         self.prefix = f"diff-{uuid.uuid4().hex[:10]}-"
         self.connections, self.symbols, self.topics, self.groups = {}, [], [], []
         self.differences, self.request_count, self.barrier_count = [], 0, 0

@@ -37,6 +37,7 @@ class Duolog:
 
     def __init__(self, node_count=None, tables=lambda node: "", directory=Path(), **settings):
         self.directory, node_count = directory, node_count or options.nodes
+        self.killed = set()
         for node in range(node_count):
             (directory / f"extra-{node}.toml").write_text(tables(node))
         settings = {"log_segment_size_bytes": 64 << 20} | settings
@@ -68,11 +69,16 @@ class Duolog:
     def run(self, *arguments):
         subprocess.run([options.binary, *arguments, "--bootstrap", self.bootstrap], stdout=sys.stderr, check=True)
 
+    def kill(self, node):
+        """The node stays down until the part ends."""
+        subprocess.check_output(self.dev("kill", node))
+        self.killed.add(node)
+
     def check_nodes(self):
         with recording_failure("(nodes)"):
             for node in self.status()["nodes"]:
                 assert b"panicked at" not in Path(node["log"]).read_bytes(), f"node {node['id']} panicked; see {node['log']}"
-                assert node["pid"], f"node {node['id']} exited unexpectedly; see {node['log']}"
+                assert node["pid"] or node["id"] in self.killed, f"node {node['id']} exited unexpectedly; see {node['log']}"
 
     @contextmanager
     def killing_nodes(self, up_s=5, down_s=2, ready_limit_s=READY_LIMIT_S):
@@ -123,9 +129,9 @@ def run_peer_script(offset, *arguments, **variables):
     subprocess.run([script, *arguments], env=os.environ | variables, stdout=sys.stderr, check=True)
 
 
-def start_peer(offset, **variables):
+def start_peer(offset, node_count=1, **variables):
     running.callback(run_peer_script, offset, "stop")
-    run_peer_script(offset, "start", "1", **variables)
+    run_peer_script(offset, "start", str(node_count), **variables)
 
 
 def stop_peers():

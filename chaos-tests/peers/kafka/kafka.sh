@@ -7,6 +7,7 @@
 #   kafka.sh stop                 stops it and deletes its data
 #   kafka.sh bootstrap            prints its bootstrap servers
 #   kafka.sh pids                 prints "node-ID PID" for each running node
+#   kafka.sh kill-node ID         kills a node with SIGKILL
 #   kafka.sh start-node ID        restarts a killed node
 #   kafka.sh launch-node ID       the same, without waiting until it serves
 #   kafka.sh directory            prints the directory of the cluster's data
@@ -135,6 +136,7 @@ tool() { java $quick_jvm "${tool_jvm[@]}" "$@" "${login[@]}"; }
 case ${1:-} in
   install | start | stop | bootstrap | pids) "$@" ;;
   settle) wait_until "the registration of all nodes" all_are_listed ;;
+  kill-node) kill -KILL "$(pid_of "node-${2:?kill-node takes a node id}")" ;;
   start-node) start_node "${2:?start-node takes a node id}" ;;
   launch-node) launch_node "${2:?launch-node takes a node id}" ;;
   directory) echo "$run" ;;

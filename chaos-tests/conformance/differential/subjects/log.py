@@ -28,10 +28,18 @@ def new_topic(name, partitions=1, configs=None, **fields):
     return {"name": name, "num_partitions": partitions, "replication_factor": 1, "assignments": [], "configs": configs} | fields
 
 
+def assigned(replicas):
+    """Returns the fields of a new topic whose partitions have these lists of replicas."""
+    assignments = [{"partition_index": index, "broker_ids": nodes} for index, nodes in enumerate(replicas)]
+    return {"num_partitions": -1, "replication_factor": -1, "assignments": assignments}
+
+
 def create(session, name, partitions=1, configs=None):
     """Creates a topic whose records do not expire, and returns its partitions."""
     case = ", ".join(f"{key}={value}" for key, value in (configs or {}).items()) or "valid"
     topic = new_topic(name, partitions, {"retention.ms": "-1"} | (configs or {}))
+    if session.replicas:
+        topic |= assigned([session.replicas] * partitions)
     session.write("CreateTopics", session.random.randint(2, 4), case, topics=[topic], timeout_ms=TIMEOUT_MS)
     return discover(session, name)
 
@@ -77,7 +85,8 @@ def produce(session, partition, batch, case, version=None, **fields):
     """Returns Kafka's response for the partition."""
     version = version or session.random.randint(7 if getattr(batch, "codec", None) == "zstd" else 3, 13)
     topic = {"name": partition.topic, "topic_id": partition.topic_id, "partition_data": [{"index": partition.index, "records": batch}]}
-    fields = {"acks": session.random.choice([1, -1]), "timeout_ms": TIMEOUT_MS} | fields
+    # With followers, the next read could precede the high watermark of `acks=1`.
+    fields = {"acks": -1 if session.replicas else session.random.choice([1, -1]), "timeout_ms": TIMEOUT_MS} | fields
     response = session.write("Produce", version, case, topic_data=[topic], **fields)
     result = response["responses"][0]["partition_responses"][0] if "responses" in response else {"error_code": None}
     if result["error_code"] == 0 and result["base_offset"] >= partition.end:
