@@ -36,7 +36,11 @@ impl PortBlock {
                 return Ok(Self { first, _lock: lock });
             }
         }
-        bail!("there are no {BLOCK_PORTS} consecutive free ports in {FREE_PORTS:?}: stop other local clusters")
+        bail!(
+            "there are no {BLOCK_PORTS} consecutive free ports between {} and {}: stop other local clusters",
+            FREE_PORTS.start,
+            FREE_PORTS.end
+        )
     }
 
     pub fn ports(&self) -> Ports {

@@ -51,11 +51,22 @@ pub fn decode<T: Versioned>(bytes: &[u8]) -> Result<T, StateError> {
     }
     let config = bincode::config::standard().with_limit::<VALUE_BYTES_MAX>();
     let (value, used) =
-        bincode::serde::decode_from_slice(body, config).map_err(|error| undecodable::<T>(&error.to_string()))?;
+        bincode::serde::decode_from_slice(body, config).map_err(|error| undecodable::<T>(decode_error(&error)))?;
     if used != body.len() {
         return Err(undecodable::<T>(&format!("{} bytes follow the value", body.len() - used)));
     }
     Ok(value)
+}
+
+/// bincode displays its errors in debug format.
+fn decode_error(error: &bincode::error::DecodeError) -> &str {
+    use bincode::error::DecodeError::{LimitExceeded, OtherString, UnexpectedEnd};
+    match error {
+        UnexpectedEnd { .. } => "the bytes end within the value",
+        LimitExceeded => "a length exceeds the limit",
+        OtherString(reason) => reason,
+        _ => "a field has an invalid value",
+    }
 }
 
 fn undecodable<T: Versioned>(reason: &str) -> StateError {

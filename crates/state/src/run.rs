@@ -59,13 +59,16 @@ pub struct OpenRun {
 versioned!(RunBarrier = 1, OpenRun = 1);
 
 /// Why an entry is skipped.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum SkipReason {
     /// The entry's term is not its run's: it is a late proposal of another leader.
+    #[error("it is a late proposal of another leader")]
     OtherTerm,
     /// Its run is not the open one.
+    #[error("its run is not open")]
     RunNotOpen,
     /// An earlier entry of the run is missing.
+    #[error("it is entry {found} of its run, expected {expected}")]
     WrongNumber {
         /// The number of the entry.
         found: u64,
@@ -73,6 +76,7 @@ pub enum SkipReason {
         expected: u64,
     },
     /// A base offset is not the log end offset.
+    #[error("slot {slot} starts at offset {found}, expected {expected}")]
     WrongOffset {
         /// The slot.
         slot: u32,

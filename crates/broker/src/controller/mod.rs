@@ -43,5 +43,5 @@ impl Controller {
 }
 
 fn unexpected(response: &Response) -> BrokerError {
-    BrokerError::Storage(format!("unexpected response from the catalog: {response:?}"))
+    BrokerError::Storage(format!("unexpected response from the catalog: {response}"))
 }

@@ -34,7 +34,7 @@ enum Stopped {
     #[error(transparent)]
     Broker(#[from] BrokerError),
     /// The topic was deleted or reconfigured, or the term ended.
-    #[error("the rewrite was not applied: {0:?}")]
+    #[error("the rewrite was not applied: {0}")]
     NotApplied(Response),
 }
 

@@ -42,7 +42,7 @@ impl PartitionService {
         match tokio::time::timeout(timeout, advanced).await {
             Ok(Ok(Response::LogStart { offset })) => Ok(offset),
             Ok(Ok(Response::NoSuchTopic)) => Err(BrokerError::UnknownTopic(reader.topic.row.name.clone())),
-            Ok(Ok(other)) => Err(BrokerError::Storage(format!("unexpected response from the broker group: {other:?}"))),
+            Ok(Ok(other)) => Err(BrokerError::Storage(format!("unexpected response from the broker group: {other}"))),
             Ok(Err(ProposeError::NotLeader { .. })) => Err(reader.replica.not_leader()),
             Ok(Err(ProposeError::Unknown(reason))) => Err(BrokerError::RequestTimedOut(reason)),
             Err(_) => Err(BrokerError::RequestTimedOut("the deletion is incomplete: retry the request".to_owned())),

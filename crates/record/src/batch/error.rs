@@ -102,7 +102,7 @@ pub enum BatchError {
         limit: usize,
     },
     /// Records have timestamps that the topic does not allow.
-    #[error("{} records have a timestamp outside of {allowed:?}", records.len())]
+    #[error("{} records have a timestamp outside of {} to {}", records.len(), allowed.start(), allowed.end())]
     Timestamps {
         /// Position in the batch and timestamp of each; at most the first 1,000.
         records: Vec<(u32, i64)>,

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use duolog_state::Command;
 use duolog_state::command::CatalogCommand;
-use duolog_types::{BrokerGroupId, FlushPolicy, NodeId};
+use duolog_types::{BrokerGroupId, FlushPolicy, NodeId, list};
 use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
 use serde::{Deserialize, Serialize};
@@ -290,9 +290,4 @@ async fn transfer_away(
     // If no other voter has caught up or is electable, this node stays the leader and the caller retries.
     let leader = group.transfer_to_any(others).await.unwrap_or(own);
     AdminError::NotLeader(Some(leader))
-}
-
-fn list(nodes: &BTreeSet<NodeId>) -> String {
-    let ids: Vec<String> = nodes.iter().map(ToString::to_string).collect();
-    if ids.is_empty() { "none".to_owned() } else { ids.join(", ") }
 }

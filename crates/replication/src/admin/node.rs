@@ -178,9 +178,10 @@ async fn describe_loss(shared: &Arc<Shared>) -> Vec<String> {
                 }
             }
         }
+        let unreachable = duolog_types::list(unreachable);
         lines.push(format!(
             "broker group {}: this node lost power and has {own} entries; reachable members have up to {best}. Unreachable \
-             members: {unreachable:?}. Accepting the loss discards each record of a flush=async topic that was \
+             members: {unreachable}. Accepting the loss discards each record of a flush=async topic that was \
              acknowledged in the last flush interval before the power loss and that no reachable member holds. With \
              replication=async it also discards records that only an unreachable member holds",
             group.id()

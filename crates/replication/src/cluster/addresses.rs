@@ -77,14 +77,14 @@ async fn update(group: &RaftGroup, announced: &BTreeMap<NodeId, Member>) {
     if moved.is_empty() {
         return;
     }
-    let nodes: Vec<u64> = moved.keys().copied().collect();
+    let nodes = duolog_types::list(moved.keys());
     // Applied to a later membership, the change would bring back a removed node.
     let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: *stored.log_id() };
     let change = group.raft.change_membership_if(ChangeMembers::SetNodes(moved), true, [unchanged]);
     // A wrong address cannot split the group, because every RPC names its target's id and incarnation. The next check
     // repeats a change that has failed.
     if let Ok(Ok(_)) = timeout(COMMIT_TIMEOUT, change).await {
-        tracing::info!(broker_group = %group.id(), ?nodes, "updated the addresses of members");
+        tracing::info!(broker_group = %group.id(), nodes, "updated the addresses of members");
     }
 }
 

@@ -14,11 +14,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_types::{BrokerGroupId, NodeId};
+use openraft::errors::{InitializeError, RaftError};
 use tonic::Request;
 
 use crate::cluster::decommission;
 use crate::cluster::{NodeAddress, Shared};
 use crate::model::type_config::Member;
+use crate::raft::error_text;
 use crate::raft::group::RaftGroup;
 use crate::transport::codec::{member_from_wire, proto};
 use crate::util::files;
@@ -196,7 +198,15 @@ async fn initialize_groups(shared: &Shared, founders: &InitialMembers) -> Result
             std::future::pending::<()>().await;
         }
         if is_empty(group) {
-            group.raft.initialize(founders.clone()).await.map_err(|error| error.to_string())?;
+            group.raft.initialize(founders.clone()).await.map_err(|error| match error {
+                RaftError::APIError(InitializeError::NotAllowed(_)) => {
+                    format!("broker group {} is already initialized", group.id())
+                }
+                RaftError::APIError(InitializeError::NotInMembers(_)) => {
+                    "this node is not an initial member".to_owned()
+                }
+                RaftError::Fatal(error) => error_text::fatal(&error),
+            })?;
         }
     }
     match std::fs::remove_file(initializing_file(shared)) {

@@ -21,7 +21,7 @@ pub(crate) async fn send(shared: &Shared) {
         let mut request = Request::new(proto::StopNotice {});
         shared.identity.sign(&mut request, view.node_id, &view.member.incarnation);
         if let Err(status) = client::within(NOTICE_TIMEOUT, request, |request| client.announce_stop(request)).await {
-            tracing::debug!(peer = %view.node_id, %status, "failed to announce the shutdown");
+            tracing::debug!(peer = %view.node_id, reason = status.message(), "failed to announce the shutdown");
         }
     });
     join_all(notices).await;

@@ -66,8 +66,8 @@ impl PowerLossGuard {
         if file.exposed && !file.clean && (!same_boot || file.io_error) {
             file.guarded.extend(groups.iter().map(|group| group.0));
             tracing::warn!(
-                recorded_boot = ?file.boot_id,
-                boot = ?boot_id,
+                recorded_boot = file.boot_id.as_deref(),
+                boot = boot_id.as_deref(),
                 io_error = file.io_error,
                 "power-loss guard active: unflushed entries may have been lost; this node will not vote until it has caught up with a leader"
             );
@@ -174,7 +174,7 @@ impl PowerLossGuard {
             // The guard's file is on the failed disk. An empty marker needs almost no space and no flush: it is visible
             // within this boot, and a new boot is guarded anyway.
             let marked = std::fs::File::create(self.path.with_file_name(IO_ERROR_MARKER));
-            tracing::error!(%error, marker = ?marked.map(drop), "failed to record the I/O error in guard.json");
+            tracing::error!(%error, has_marker = marked.is_ok(), "failed to record the I/O error in guard.json");
         }
     }
 }

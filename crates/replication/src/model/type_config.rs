@@ -95,7 +95,7 @@ pub struct CommandResponse(pub Response);
 
 impl fmt::Display for CommandResponse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?}", self.0)
+        write!(f, "{}", self.0)
     }
 }
 

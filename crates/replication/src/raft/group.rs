@@ -29,6 +29,7 @@ use crate::model::raft_times::RaftTimes;
 use crate::model::received_marks::ReceivedMarks;
 use crate::model::type_config::{CommandResponse, CommittedLeaderId, Member, Proposal, RaftVote, TypeConfig, term_of};
 use crate::model::watermarks::{Mark, Watermarks};
+use crate::raft::error_text;
 use crate::raft::network::{GroupNetwork, PeerFactory};
 use crate::raft::progress::ProgressTracker;
 use crate::raft::repair_source::Peers;
@@ -71,7 +72,7 @@ pub struct Leadership {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// Rejected before it was appended. Retry at the leader.
-    #[error("not the leader; leader: {leader:?}")]
+    #[error("this node is not the leader; known leader: {}", duolog_types::list(*leader))]
     NotLeader {
         /// The leader, if known.
         leader: Option<NodeId>,
@@ -216,7 +217,11 @@ impl RaftGroup {
         let (observer, progress) = ProgressObserver::new();
         let (log, recovered) = log_recovery::open_log(dir, &options, observer.clone()).await?;
         if let Some(torn) = &recovered.torn {
-            tracing::warn!(broker_group = %options.id, ?torn, "truncated an incomplete write at the end of the log");
+            tracing::warn!(
+                broker_group = %options.id, segment = %torn.segment.display(), position_bytes = torn.position_bytes,
+                truncated_bytes = torn.bytes_cut, reason = torn.reason,
+                "truncated an incomplete write at the end of the log"
+            );
         }
         let cell = state_recovery::open_state(dir, &log, &options).await?;
         observer.recovered(log.last().map(|(term, index)| Mark { term: term.0, index: index.0 }));
@@ -250,7 +255,7 @@ impl RaftGroup {
         let shard = options.shard.runtime;
         // openraft spawns the task that applies entries on the runtime that builds it.
         let building = Raft::build(options.node_id.0, Arc::new(config), PeerFactory(network), log_store, state_machine);
-        let raft = shard.spawn(building).await?.map_err(io::Error::other)?;
+        let raft = shard.spawn(building).await?.map_err(|error| io::Error::other(error_text::fatal(&error)))?;
         let (watermarks_tx, watermarks) = watch::channel(Watermarks::default());
         let (leadership_tx, leadership) = watch::channel(Leadership::default());
         let tracker = ProgressTracker {
@@ -442,7 +447,7 @@ impl RaftGroup {
         while seldom.changed().await.is_ok() {}
         match &self.raft.metrics().borrow_watched().running_state {
             Err(openraft::errors::Fatal::Stopped) => None,
-            Err(other) => Some(other.to_string()),
+            Err(other) => Some(error_text::fatal(other)),
             // A failed core reports its error, unless it panicked.
             Ok(()) => Some("it panicked".to_owned()),
         }
@@ -586,13 +591,17 @@ impl RaftGroup {
             // openraft purges only what its snapshot covers.
             let snapshot = self.cell.last_snapshot().and_then(|meta| meta.last_log_id).filter(|id| id.index >= last);
             if snapshot.is_some() {
-                self.raft.trigger().purge_log(last).await.map_err(io::Error::other)?;
+                self.raft
+                    .trigger()
+                    .purge_log(last)
+                    .await
+                    .map_err(|error| io::Error::other(error_text::fatal(&error)))?;
                 self.purging.send_replace(last);
             }
             // A leader postpones a purge of entries in flight. If its term ends first, only a newer snapshot resumes it.
             let applied_term = self.applied().borrow().map(|mark| mark.term);
             if snapshot.is_none_or(|id| Some(term_of(&id)) < applied_term) {
-                self.raft.trigger().snapshot().await.map_err(io::Error::other)?;
+                self.raft.trigger().snapshot().await.map_err(|error| io::Error::other(error_text::fatal(&error)))?;
             }
             tokio::time::sleep(PURGE_POLL_INTERVAL).await;
         }
@@ -694,7 +703,7 @@ pub fn outcome(result: ProposalResult) -> Result<(LogIndex, CommandResponse), Pr
                 ForwardReason::NotLeader | ForwardReason::LeadershipTransfer => forward.leader_id.map(NodeId),
             },
         }),
-        Err(error) => Err(ProposeError::Unknown(error.to_string())),
+        Err(error) => Err(ProposeError::Unknown(error_text::write_error(&error))),
     }
 }
 
@@ -704,7 +713,8 @@ pub(crate) fn raft_error(error: &RaftError<TypeConfig, ClientWriteError<TypeConf
         RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => {
             ProposeError::NotLeader { leader: forward.leader_id.map(NodeId) }
         }
-        other => ProposeError::Unknown(other.to_string()),
+        RaftError::APIError(error) => ProposeError::Unknown(error_text::write_error(error)),
+        RaftError::Fatal(error) => ProposeError::Unknown(error_text::fatal(error)),
     }
 }
 

@@ -57,7 +57,7 @@ impl RaftGroup {
         }
         self.lease.begin_transfer(self.leadership.borrow().term.0);
         let triggered = self.raft.trigger().transfer_leader(to.0).await;
-        triggered.map_err(|fatal| fatal.to_string())?;
+        triggered.map_err(|fatal| super::error_text::fatal(&fatal))?;
         let mut leadership = self.leadership.clone();
         // The transfer cannot be cancelled now: the core rejects proposals until any other node is the leader.
         let _ = tokio::time::timeout(TRANSFER_TIMEOUT, leadership.wait_for(|now| !now.is_self)).await;

@@ -1,5 +1,6 @@
 //! One replica of a broker group: its Raft core and the tasks around it.
 
+pub(crate) mod error_text;
 pub(crate) mod group;
 pub(crate) mod heartbeat;
 pub(crate) mod leader_transfer;

@@ -375,7 +375,11 @@ impl Packs<'_> {
         let writer = self.writer.take().ok_or_else(|| io::Error::other("batches precede the first pack"))?;
         let decode =
             |batch: proto::Batch| Ok((codec::location_from_wire(&batch.location.unwrap_or_default())?, batch.data));
-        let page = batches.into_iter().map(decode).collect::<Result<_, Status>>().map_err(io::Error::other)?;
+        let page = batches
+            .into_iter()
+            .map(decode)
+            .collect::<Result<_, Status>>()
+            .map_err(|status| io::Error::other(status.message()))?;
         self.writer = Some(write_page(writer, page).await?);
         Ok(())
     }

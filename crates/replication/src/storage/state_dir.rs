@@ -360,7 +360,10 @@ fn open_received(
     let state = factory.open(group, dir)?;
     let applied = state.applied();
     if applied != expected {
-        let reason = format!("the received state in {} is at {applied:?}, expected {expected:?}", dir.display());
+        let [applied, expected] = [applied, expected].map(|mark| {
+            mark.map_or_else(|| "no entry".to_owned(), |Mark { term, index }| format!("entry {index} of term {term}"))
+        });
+        let reason = format!("the received state in {} is at {applied}, expected {expected}", dir.display());
         return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
     }
     Ok(state)

@@ -51,7 +51,7 @@ impl TokenValidator {
             match jsonwebtoken::decode::<Value>(token, &key, &validation) {
                 Ok(verified) => return self.login(&verified.claims),
                 Err(error) if *error.kind() == ErrorKind::InvalidSignature => {}
-                Err(error) => return Err(invalid(error)),
+                Err(error) => return Err(invalid(reason(&error))),
             }
         }
         Err(invalid("no key of the JWKS verifies the signature"))
@@ -66,6 +66,19 @@ impl TokenValidator {
         let left = left.ok_or_else(|| LoginError::rejected(Some(user), "the token has expired"))?;
         Ok(Login { user: user.into(), expires_in: Some(left), verifiers: Vec::new() })
     }
+}
+
+/// The library displays most errors in debug format.
+fn reason(error: &jsonwebtoken::errors::Error) -> String {
+    let text = match error.kind() {
+        ErrorKind::ExpiredSignature => "it has expired",
+        ErrorKind::ImmatureSignature => "it is not valid yet",
+        ErrorKind::InvalidIssuer => "its issuer is not auth.oauth_issuer",
+        ErrorKind::InvalidAudience => "its audience lacks auth.oauth_audience",
+        ErrorKind::MissingRequiredClaim(_) | ErrorKind::InvalidClaimFormat(_) => return error.to_string(),
+        _ => "it is malformed, or its algorithm does not fit the key",
+    };
+    text.to_owned()
 }
 
 fn invalid(why: impl std::fmt::Display) -> LoginError {

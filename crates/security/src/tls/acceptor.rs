@@ -13,6 +13,7 @@ use tokio_rustls::rustls::server::{self, ParsedCertificate, WebPkiClientVerifier
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::{RootCertStore, ServerConfig};
 
+use super::reason::{Reason, is_certificate_error};
 use super::reload::Reloading;
 use super::{CertificateFiles, Expiry, HTTP2, NodeFiles, READ_BYTES, ServerStream, TlsError, pem, provider, setup};
 
@@ -97,7 +98,7 @@ impl Acceptor {
         stream: S,
     ) -> io::Result<(ServerStream<S>, Option<Principal>)> {
         let stream = BufReader::with_capacity(READ_BYTES, stream);
-        let start = LazyConfigAcceptor::new(server::Acceptor::default(), stream).await?;
+        let start = LazyConfigAcceptor::new(server::Acceptor::default(), stream).await.map_err(Reason::wrap)?;
         let configs = self.configs.current();
         let is_requested = |name: &ServerName<'_>| {
             start.client_hello().server_name().is_some_and(|requested| requested.eq_ignore_ascii_case(&name.to_str()))
@@ -153,7 +154,7 @@ pub(super) fn node_key(files: &NodeFiles) -> Result<CertifiedKey, TlsError> {
     let reject = |why| Err(TlsError::File { what: pem::CHAIN, path: files.certificate.chain.clone(), why });
     let (own, intermediates) = key.cert.split_first().expect("a chain has a certificate");
     if let Err(why) = verifier(pem::roots(&[&files.ca])?)?.verify_client_cert(own, intermediates, UnixTime::now()) {
-        let ca = files.ca.display();
+        let (ca, why) = (files.ca.display(), Reason(why));
         return reject(format!("expected a current certificate for server and client use, signed by {ca}: {why}"));
     }
     if !has_name(own, &files.server_name()?) {
@@ -211,9 +212,6 @@ fn denied(why: String) -> io::Error {
 
 /// Marks the handshake errors that concern the peer's certificate.
 fn classify(error: io::Error) -> io::Error {
-    use tokio_rustls::rustls::Error::{InvalidCertificate, NoCertificatesPresented};
-    match error.get_ref().and_then(|cause| cause.downcast_ref()) {
-        Some(InvalidCertificate(_) | NoCertificatesPresented) => denied(error.to_string()),
-        _ => error,
-    }
+    let error = Reason::wrap(error);
+    if is_certificate_error(&error) { denied(error.to_string()) } else { error }
 }

@@ -11,6 +11,7 @@ use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 use super::acceptor::{has_name, node_key};
+use super::reason::Reason;
 use super::reload::Reloading;
 use super::{CertificateFiles, ClientStream, HTTP2, NodeFiles, READ_BYTES, TlsError, pem, provider, setup};
 
@@ -71,18 +72,11 @@ impl Connector {
             Some(name) => name.clone(),
             None => ServerName::try_from(host.trim_matches(['[', ']']).to_owned()).map_err(io::Error::other)?,
         };
-        TlsConnector::from(self.config.current()).connect(name, BufReader::with_capacity(READ_BYTES, stream)).await
+        TlsConnector::from(self.config.current())
+            .connect(name, BufReader::with_capacity(READ_BYTES, stream))
+            .await
+            .map_err(Reason::wrap)
     }
-}
-
-/// Whether [`Connector::connect`] failed because of the server's certificate.
-#[must_use]
-pub fn is_certificate_error(error: &io::Error) -> bool {
-    use tokio_rustls::rustls::Error::{InvalidCertificate, NoCertificatesPresented};
-    matches!(
-        error.get_ref().and_then(|cause| cause.downcast_ref()),
-        Some(InvalidCertificate(_) | NoCertificatesPresented)
-    )
 }
 
 impl std::fmt::Debug for Connector {

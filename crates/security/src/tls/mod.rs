@@ -8,6 +8,7 @@ mod acceptor;
 mod authority;
 mod connector;
 mod pem;
+mod reason;
 mod reload;
 #[cfg(test)]
 mod tests;
@@ -21,7 +22,8 @@ use tokio_rustls::rustls::pki_types::ServerName;
 
 pub use acceptor::{Acceptor, AcceptorOptions};
 pub use authority::{Authority, PemPair};
-pub use connector::{ClientFiles, Connector, is_certificate_error};
+pub use connector::{ClientFiles, Connector};
+pub use reason::is_certificate_error;
 
 /// The client's end of a TLS connection.
 pub type ClientStream<S> = tokio_rustls::client::TlsStream<BufReader<S>>;

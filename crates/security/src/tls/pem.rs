@@ -8,6 +8,7 @@ use tokio_rustls::rustls::pki_types::pem::{self, PemObject};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::sign::CertifiedKey;
 
+use super::reason::Reason;
 use super::{CertificateFiles, Expiry, TlsError, provider};
 
 pub(super) const CHAIN: &str = "certificate";
@@ -20,7 +21,7 @@ pub(super) fn certified_key(files: &CertificateFiles) -> Result<CertifiedKey, Tl
     let chain = certificates(CHAIN, &files.chain)?;
     let key = PrivateKeyDer::from_pem_file(&files.key).map_err(|error| reject(reason(&error)))?;
     CertifiedKey::from_der(chain, key, &provider())
-        .map_err(|why| reject(format!("does not match the certificate in {}: {why}", files.chain.display())))
+        .map_err(|why| reject(format!("does not match the certificate in {}: {}", files.chain.display(), Reason(why))))
 }
 
 /// Reads the CAs of all files.
@@ -31,7 +32,7 @@ pub(super) fn roots(paths: &[&Path]) -> Result<Arc<RootCertStore>, TlsError> {
             roots.add(certificate).map_err(|why| TlsError::File {
                 what: CA,
                 path: path.into(),
-                why: why.to_string(),
+                why: Reason(why).to_string(),
             })?;
         }
     }
@@ -60,6 +61,9 @@ fn reason(error: &pem::Error) -> String {
     match error {
         pem::Error::NoItemsFound => "no unencrypted PEM item found".to_owned(),
         pem::Error::Io(error) => format!("cannot be read: {error}"),
+        pem::Error::MissingSectionEnd { .. } => "invalid PEM: an END line is missing".to_owned(),
+        pem::Error::IllegalSectionStart { .. } => "invalid PEM: a BEGIN line is malformed".to_owned(),
+        pem::Error::Base64Decode(_) => "invalid PEM: expected base64".to_owned(),
         other => format!("invalid PEM: {other}"),
     }
 }

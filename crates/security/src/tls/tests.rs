@@ -117,15 +117,18 @@ fn an_unusable_file_is_reported_with_the_reason() {
     let CertificateFiles { chain, key } = pki.node.certificate.clone();
     let (missing, empty) = (pki.dir.path().join("none.pem"), file("empty.pem", "no PEM\n"));
     let broken = file("broken.pem", "-----BEGIN CERTIFICATE-----\n%%%\n-----END CERTIFICATE-----\n");
+    let (cut, ca_key) = (file("cut.pem", "-----BEGIN CERTIFICATE-----\n"), pki.dir.path().join("ca.key"));
     let (foreign, user) = (&other.node.certificate, pki.user("ann").unwrap());
     for (chain, key, name, expected) in [
         (&missing, &key, "none.pem", "cannot be read"),
         (&chain, &missing, "none.pem", "cannot be read"),
         (&empty, &key, "empty.pem", "no CERTIFICATE"),
         (&chain, &empty, "empty.pem", "no unencrypted PEM item"),
-        (&broken, &key, "broken.pem", "invalid PEM"),
+        (&broken, &key, "broken.pem", "invalid PEM: expected base64"),
+        (&cut, &key, "cut.pem", "an END line is missing"),
+        (&pki.node.ca, &ca_key, "ca.crt", "is invalid: ca used as end entity"),
         (&chain, &user.key, "ann.key", "does not match"),
-        (&foreign.chain, &foreign.key, "node.crt", "signed by"),
+        (&foreign.chain, &foreign.key, "node.crt", "is not signed by a trusted CA"),
         (&user.chain, &user.key, "ann.crt", "expected the DNS name duolog-node"),
     ] {
         let certificate = CertificateFiles { chain: chain.clone(), key: key.clone() };

@@ -81,8 +81,9 @@ fn check_cluster(nodes: &[ClusterNode], groups: &[BrokerGroupId], slots: &[Broke
     // A cluster with a single broker group stores its data in the system group.
     let alone = groups == [BrokerGroupId::SYSTEM];
     if groups.is_empty() || (groups.contains(&BrokerGroupId::SYSTEM) && !alone) || !groups.is_sorted_by(|a, b| a < b) {
+        let groups = duolog_types::list(groups);
         return Err(format!(
-            "data groups {groups:?}: expected at least one, ascending, and the system group only if it is the only one"
+            "data groups {groups}: expected at least one, ascending, and the system group only if it is the only one"
         ));
     }
     if slots.len() != limits::COORDINATOR_SLOTS as usize {

@@ -159,6 +159,24 @@ pub enum Response {
     Transactions(Vec<TransactionResult>),
 }
 
+/// Describes a response that the proposer did not expect.
+impl std::fmt::Display for Response {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Self::Unchanged | Self::RunSkipped => "the command was stale",
+            Self::ClusterNotInitialized => "the cluster is not initialized",
+            Self::TopicExists { .. } => "the topic already exists",
+            Self::TopicIdUsed => "the topic id was used before",
+            Self::Invalid(reason) => reason,
+            Self::NoSuchTopic => "the topic or partition does not exist",
+            Self::TopicDeleted => "the topic was deleted",
+            Self::VersionConflict { .. } => "a concurrent change came first",
+            Self::NoSuchUser => "the user does not exist",
+            _ => "the result of another kind of command",
+        })
+    }
+}
+
 /// The result of an entry of kind `Batches`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BatchesOutcome {

@@ -28,7 +28,7 @@ pub(crate) async fn create(controller: Controller, first: BootstrapUser) {
                 }
                 Ok(Response::Unchanged) => return,
                 Ok(other) => {
-                    tracing::error!(user = first.name, response = ?other, "failed to create the first super user");
+                    tracing::error!(user = first.name, response = %other, "failed to create the first super user");
                     return;
                 }
                 Err(error) => tracing::debug!(%error, "failed to create the first super user; retrying"),
