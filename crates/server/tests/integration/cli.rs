@@ -67,6 +67,7 @@ impl<'a> Commands<'a> {
         let text = String::from_utf8_lossy(&output.stderr).into_owned();
         assert_eq!(output.status.code(), Some(1), "{arguments:?}: {output:?}");
         assert!(text.contains("duolog: ") && !text.contains("panicked"), "{text}");
+        crate::common::assert_no_debug_format(&text);
         text
     }
 

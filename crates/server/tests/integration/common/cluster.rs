@@ -90,5 +90,8 @@ impl Drop for Cluster {
         for node in self.nodes.iter_mut().filter(|_| std::thread::panicking()) {
             show(&format!("--- {}", node.status().log_tail()));
         }
+        for node in self.nodes.iter().filter(|_| !std::thread::panicking()) {
+            super::assert_no_debug_format(&node.output());
+        }
     }
 }

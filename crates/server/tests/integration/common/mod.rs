@@ -3,6 +3,7 @@
 mod at_leader;
 mod client;
 mod cluster;
+mod debug_format;
 mod load;
 mod log_files;
 mod node;
@@ -13,6 +14,7 @@ use std::time::{Duration, Instant};
 
 pub use client::{Client, ProduceResult, batch, text, topic_name};
 pub use cluster::{Cluster, Layout};
+pub use debug_format::assert_no_debug_format;
 pub use load::{Ending, produce_until};
 pub use node::{Node, command, duolog};
 

@@ -171,5 +171,7 @@ pub fn command() -> Command {
 
 /// Runs a `duolog` command to completion.
 pub fn duolog(arguments: &[&str]) -> std::process::Output {
-    command().args(arguments).output().expect("the binary runs")
+    let output = command().args(arguments).output().expect("the binary runs");
+    super::assert_no_debug_format(&String::from_utf8_lossy(&output.stderr));
+    output
 }
