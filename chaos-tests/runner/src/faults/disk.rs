@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::Result;
+use duolog_checker::check::full_disk;
 use duolog_checker::history::Fault;
 
 use super::FaultContext;
@@ -53,15 +54,23 @@ pub fn failing(context: &mut FaultContext) -> Result<()> {
     context.lose_unflushed(node, false)
 }
 
-/// Simulates a full disk. Below the threshold, a node rejects records as leader. Below half of it, the node also
-/// rejects entries as follower. Reads continue, and the node recovers when space is free again.
+/// Simulates a full disk. Below the threshold, a node transfers its leaderships. Below half of it, the node also falls
+/// behind as follower. If the other nodes are a quorum, the disk stays full until every partition has accepted a record.
 pub fn full(context: &mut FaultContext) -> Result<()> {
     let node = context.victim();
     let free_bytes = if context.chance(1, 2) { DISK_FREE_BYTES_MIN * 3 / 4 } else { DISK_FREE_BYTES_MIN / 4 };
     let detail = format!("{free_bytes} bytes free, {DISK_FREE_BYTES_MIN} required");
     context.begin(node, Fault::FullDisk, &detail);
     context.cluster.node(node).set_free_bytes(Some(free_bytes))?;
+    let shared = context.shared;
+    let begin_ms = shared.recorder.now_ms();
     context.wait_random(FULL_MS)?;
+    while context.node_count() >= 3
+        && shared.recorder.now_ms() < begin_ms + full_disk::LIMIT_MS
+        && !shared.recorder.with_events(0, |events| full_disk::stalled(events, begin_ms).is_empty())
+    {
+        context.wait(Duration::from_millis(500))?;
+    }
     context.cluster.node(node).set_free_bytes(None)?;
     context.end(node);
     Ok(())

@@ -10,6 +10,7 @@ pub mod duplicates;
 pub mod enough;
 pub mod equal_replicas;
 pub mod fixture;
+pub mod full_disk;
 pub mod high_watermark;
 pub mod liveness;
 pub mod lost;
@@ -120,6 +121,7 @@ pub fn check(history: &History) -> Findings {
     committed_offsets::check(&view, &mut findings);
     equal_replicas::check(&view, &mut findings);
     liveness::check(&view, &mut findings);
+    full_disk::check(&view, &mut findings);
     processes::check(&view, &mut findings);
     enough::check(&view, &mut findings);
     messages::check(history, &mut findings);

@@ -194,6 +194,7 @@ impl World {
         self.check_progress()?;
         self.finish_change()?;
         self.finish_drain()?;
+        self.fill_one_disk()?;
         self.load.1 = self.now_ms();
         self.clients.phase.set(Phase::Drain);
         let is_read = Rc::new(Cell::new(false));

@@ -3,6 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use duolog_checker::check::full_disk;
+use duolog_checker::history::Fault;
+
 use super::{Ending, World};
 use crate::cold_files::Trap;
 use crate::node::DISK_FREE_BYTES_MIN;
@@ -30,19 +33,47 @@ impl World {
         self.clients.cluster.nodes[node as usize].expect_end();
     }
 
-    /// Fills the disk for a while. The node rejects new records and still serves reads.
+    /// Fills the disk for a while. The node transfers its leaderships, or else rejects new records.
     pub(super) fn fill_disk(&mut self, node: u32) {
         if !self.reach.is_up(node) || self.is_active(|ending| matches!(ending, Ending::Full(_))) {
             return;
         }
-        let free_bytes = self.random.within(DISK_FREE_BYTES_MIN / 4..DISK_FREE_BYTES_MIN);
-        let disk = self.node_disk(node);
-        disk.set_space_bytes_max(Some(disk.used_bytes() + free_bytes));
+        let free_bytes = self.leave_little_space(node);
         self.reach.set_full((free_bytes < DISK_FREE_BYTES_MIN / 2).then_some(node));
         let time = self.random.ms(500..4_000);
         self.count("fault: full disk");
         self.log_fault(&format!("the disk of node {node} has {free_bytes} bytes free for {time:?}"));
         self.end_after(time, Ending::Full(node));
+    }
+
+    /// In every second run, fills one disk of the healed cluster until every partition has accepted a record.
+    pub fn fill_one_disk(&mut self) -> turmoil::Result {
+        let voters: Vec<u32> = self.members.voters().collect();
+        if voters.len() < 3 || self.random.one_in(2) {
+            return Ok(());
+        }
+        let node = self.some_of(&voters);
+        self.round += 1;
+        self.count("fault: full disk without other faults");
+        self.record_begin(node, Fault::FullDisk);
+        self.leave_little_space(node);
+        let (recorder, begin_ms) = (self.clients.recorder.clone(), self.now_ms());
+        while self.now_ms() < begin_ms + full_disk::LIMIT_MS
+            && !recorder.with_events(0, |events| full_disk::stalled(events, begin_ms).is_empty())
+        {
+            self.for_time(Duration::from_millis(500))?;
+        }
+        self.record_end(node);
+        self.empty_disk(node);
+        Ok(())
+    }
+
+    /// Returns the free bytes.
+    fn leave_little_space(&mut self, node: u32) -> u64 {
+        let free_bytes = self.random.within(DISK_FREE_BYTES_MIN / 4..DISK_FREE_BYTES_MIN);
+        let disk = self.node_disk(node);
+        disk.set_space_bytes_max(Some(disk.used_bytes() + free_bytes));
+        free_bytes
     }
 
     pub(super) fn empty_disk(&mut self, node: u32) {
