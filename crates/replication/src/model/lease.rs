@@ -272,4 +272,20 @@ mod tests {
         lease.confirmed(9, 2, start, Follows);
         assert!(lease.is_valid(9, start, LENGTH, Follows));
     }
+
+    #[test]
+    fn full_follower_gets_records_only_when_the_quorum_needs_it() {
+        let (lease, start) = (Lease::new(1), Instant::now());
+        lease.lead(1, &[BTreeSet::from([1, 2, 3])]);
+        for (at_ms, node, support, withheld) in [
+            (0, 2, Support::TakesEntries, [false, false]),
+            (0, 3, Support::Follows, [false, true]),
+            (999, 2, Support::Follows, [true, true]),
+            (1_000, 3, Support::Follows, [false, false]),
+            (1_001, 3, Support::TakesEntries, [true, false]),
+        ] {
+            lease.confirmed(1, node, start + Duration::from_millis(at_ms), support);
+            assert_eq!([2, 3].map(|node| lease.withholds_records(node)), withheld, "at {at_ms} ms");
+        }
+    }
 }

@@ -13,6 +13,8 @@ mod cleaner;
 mod common;
 mod configuration;
 mod election;
+mod fitness;
+mod full_disk;
 mod guard;
 mod identity;
 mod leader_restore;

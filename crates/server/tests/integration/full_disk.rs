@@ -108,6 +108,26 @@ fn cleaning_makes_a_read_only_node_writable_again() {
 }
 
 #[test]
+fn nearly_full_leader_hands_over_and_full_disks_still_delete() {
+    let cluster = start(3);
+    assert_eq!(produce(&cluster, "before"), 0);
+    let leader = cluster.node(0).client().leader(TOPIC).expect("a leader");
+    set_free_bytes(&cluster, leader, MARK_BYTES - 1);
+    wait_for("the node is unfit", LIMIT, || says(&cluster, leader, "duolog_node_unfit{reason=\"disk\"} 1"));
+    wait_for("another node accepts records", LIMIT, || produce(&cluster, "after") == 0);
+
+    (0..3).for_each(|id| set_free_bytes(&cluster, id, MARK_BYTES / 4));
+    wait_for("all disks are full", LIMIT, || (0..3).all(|id| cluster.node(id).output().contains("the disk is full")));
+    assert_eq!(produce(&cluster, "refused"), STORAGE_ERROR);
+    let bootstrap = format!("127.0.0.1:{}", cluster.node(0).ports.kafka);
+    let altered = duolog(&["topic", "alter", TOPIC, "--config", "retention.ms=1", "--bootstrap", &bootstrap]);
+    assert!(altered.status.success(), "{altered:?}");
+    let deleted = duolog(&["topic", "delete", TOPIC, "--yes", "--bootstrap", &bootstrap]);
+    assert!(deleted.status.success(), "{deleted:?}");
+    assert_eq!(cluster.node(leader).output().matches("unfit to lead: the disk").count(), 1);
+}
+
+#[test]
 fn follower_with_full_disk_lags_and_catches_up() {
     let mut cluster = start(3);
     assert_eq!(produce(&cluster, "0"), 0);
