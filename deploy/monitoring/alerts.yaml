@@ -49,7 +49,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} is unfit to lead because of its {{ $labels.reason }}."
-          runbook_url: docs/operations/unwell-node.md#an-unfit-node-does-not-lead
+          runbook_url: docs/operations/runbook.md#when-a-node-is-unwell
 
       - alert: DuologNodeRestarting
         expr: resets(duolog_node_uptime_seconds[1h]) > 2
