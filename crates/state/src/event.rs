@@ -4,30 +4,42 @@ use duolog_record::entry::{Address, Deferred};
 use duolog_record::group::GroupId;
 use duolog_types::{LogIndex, Offset, TopicId, TopicPartition};
 
+/// What one version of the catalog changed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CatalogChange {
+    /// A topic was created, changed or deleted.
+    Topic(TopicId),
+    /// The configs of a consumer group.
+    GroupConfigs,
+    /// Users, ACLs or quotas.
+    Access,
+    /// The cluster or its topic defaults. Any topic may have changed with them.
+    Cluster,
+}
+
 /// One change. Events are emitted in log order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StateEvent {
     /// The catalog version changed.
     CatalogChanged {
-        /// The version.
+        /// The version, which is one more than the previous one.
         version: u64,
-    },
-    /// A partition was created here.
-    PartitionCreated {
-        /// The partition.
-        partition: TopicPartition,
+        /// What it changed.
+        change: CatalogChange,
     },
     /// A partition was deleted here.
     PartitionDeleted {
         /// The partition.
         partition: TopicPartition,
     },
-    /// The configs of a topic that is hosted here were set.
-    TopicConfigChanged {
+    /// A topic was created here, or its configs or partitions changed.
+    TopicUpserted {
         /// The topic.
         topic_id: TopicId,
         /// The topic's version in the catalog.
         catalog_version: u64,
+        /// Its partitions in this broker group.
+        partitions: Vec<u32>,
     },
     /// A batch was added to its partition.
     BatchApplied {

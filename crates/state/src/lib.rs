@@ -33,7 +33,7 @@ pub mod transaction;
 pub use apply::{AppliedRun, Machine};
 pub use command::{BatchesOutcome, Command, Response};
 pub use error::StateError;
-pub use event::StateEvent;
+pub use event::{CatalogChange, StateEvent};
 pub use hash::state_hash;
 pub use kinds::{AppliedEntry, EntryKind};
 pub use tables::{MemoryTables, Overlay, TableId, TableReader, TableWriter, WriteSet};

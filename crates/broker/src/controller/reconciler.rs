@@ -3,16 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_replication::{CommandResponse, MemberView};
+use duolog_replication::{CommandResponse, MemberView, ProposeError};
 use duolog_state::Response;
 use duolog_state::command::{CatalogCommand, ClusterNode, Command, PartitionCommand};
 use duolog_state::rows::TopicRow;
 use duolog_state::{StateError, reader};
-use duolog_types::{BrokerGroupId, DEFAULT_LISTENER, Endpoint, FlushPolicy, Protocol, limits};
+use duolog_types::{BrokerGroupId, DEFAULT_LISTENER, Endpoint, FlushPolicy, Protocol, Term, limits};
 
 use crate::controller::Controller;
 use crate::metadata::image::MetadataImage;
 use crate::replica::Replica;
+use crate::replica::catalog_journal::CatalogDelta;
 
 /// Fallback poll interval, in case a wakeup is lost.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -61,59 +62,75 @@ async fn propose_first_entry(controller: &Controller) {
     }
 }
 
-/// Commands that bring a data group up to date. Deletions come first, so that a recreated topic is not confused with
-/// its predecessor.
-fn missing(catalog: &MetadataImage, group: &Replica) -> Result<Vec<Command>, StateError> {
+/// Commands that bring a data group up to date, in the topics of `delta` or else in all. Deletions come first, so that
+/// a recreated topic is not confused with its predecessor.
+fn missing(
+    catalog: &MetadataImage,
+    group: &Replica,
+    delta: Option<CatalogDelta>,
+) -> Result<Vec<PartitionCommand>, StateError> {
     let tables = group.tables();
-    let mut commands = Vec::new();
-    for (id, row) in reader::hosted_topics(&*tables)? {
-        // A topic from a newer catalog version than the local one is unknown here, not deleted.
-        let gone = matches!(row, TopicRow::Live { catalog_version, .. } if catalog_version <= catalog.version)
-            && catalog.by_id(id).is_none();
-        if gone {
-            let catalog_version = catalog.version;
-            commands.push(Command::Partitions(PartitionCommand::DeleteTopic { topic_id: id, catalog_version }));
+    let ids = match delta {
+        Some(delta) => delta.topics,
+        None => {
+            let hosted = reader::hosted_topics(&*tables)?.into_iter().map(|(id, _)| id);
+            hosted.chain(catalog.topics().map(|topic| topic.id)).collect()
         }
-    }
-    for (topic, partitions) in catalog.hosted_by(group.id()) {
-        let known = match reader::hosted_topic(&*tables, topic.id)? {
-            Some(TopicRow::Live { catalog_version, .. }) => catalog_version >= topic.row.version,
-            Some(TopicRow::Deleted { .. }) => true,
-            None => false,
+    };
+    let (mut commands, mut upserts) = (Vec::new(), Vec::new());
+    for topic_id in ids {
+        let hosted_version = match reader::hosted_topic(&*tables, topic_id)? {
+            Some(TopicRow::Live { catalog_version, .. }) => Some(catalog_version),
+            Some(TopicRow::Deleted { .. }) => continue,
+            None => None,
         };
-        if !known {
-            commands.push(Command::Partitions(PartitionCommand::UpsertTopic {
-                topic_id: topic.id,
-                catalog_version: topic.row.version,
-                partitions,
-                config: topic.row.config.clone(),
-            }));
+        match catalog.by_id(topic_id) {
+            Some(topic) if hosted_version < Some(topic.row.version) => {
+                upserts.extend(topic.hosted_by(group.id()).map(|partitions| PartitionCommand::UpsertTopic {
+                    topic_id,
+                    catalog_version: topic.row.version,
+                    partitions: partitions.to_vec(),
+                    config: topic.row.config.clone(),
+                }));
+            }
+            // A topic from a newer catalog version than the local one is unknown here, not deleted.
+            None if hosted_version.is_some_and(|version| version <= catalog.version) => {
+                commands.push(PartitionCommand::DeleteTopic { topic_id, catalog_version: catalog.version });
+            }
+            Some(_) | None => {}
         }
     }
+    commands.append(&mut upserts);
     Ok(commands)
+}
+
+/// Proposes commands in order, and waits until they are applied.
+async fn propagate(group: &Replica, commands: Vec<PartitionCommand>) -> Result<(), ProposeError> {
+    for command in commands {
+        group.group().propose_command(Command::Partitions(command).encode(), FlushPolicy::Now).await?;
+    }
+    Ok(())
 }
 
 /// Proposes catalog changes to a data group that this node leads. Idempotent by topic id and catalog version.
 pub(crate) async fn reconcile(controller: Controller, group: Arc<Replica>) {
     let mut catalog = controller.metadata.subscribe_catalog();
     let mut serving = group.subscribe_serving();
-    // The term and catalog version that were last found in sync; only this task changes the group's topics.
-    let mut complete = None;
+    // The term and the image that the group is known to match; only this task changes the group's topics.
+    let mut complete: Option<(Term, Arc<MetadataImage>)> = None;
     loop {
         catalog.mark_unchanged();
-        let (term, known) = (*serving.borrow_and_update(), controller.metadata.catalog());
-        let current = term.map(|term| (term, known.version));
-        if current.is_some() && current != complete {
-            match missing(&known, &group) {
-                Ok(commands) if commands.is_empty() => complete = current,
-                Ok(commands) => {
-                    for command in commands {
-                        if let Err(error) = group.group().propose_command(command.encode(), FlushPolicy::Now).await {
-                            tracing::debug!(broker_group = %group.id(), %error, "failed to propagate a catalog change; retrying");
-                            break;
-                        }
+        let (term, image) = (*serving.borrow_and_update(), controller.metadata.catalog());
+        let before = complete.take().filter(|(known, _)| Some(*known) == term);
+        if let Some(term) = term {
+            let delta = before.and_then(|(_, before)| controller.metadata.delta(&before, &image));
+            match missing(&image, &group, delta) {
+                Ok(commands) => match propagate(&group, commands).await {
+                    Ok(()) => complete = Some((term, image)),
+                    Err(error) => {
+                        tracing::debug!(broker_group = %group.id(), %error, "failed to propagate a catalog change; retrying");
                     }
-                }
+                },
                 Err(error) => {
                     tracing::error!(broker_group = %group.id(), %error, "failed to read the broker group's topics")
                 }

@@ -23,8 +23,9 @@ use futures_util::stream::FuturesOrdered;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use super::catalog::{catalog, preferred_hosts};
+use super::catalog::{catalog, preferred_hosts, topics_changed};
 use crate::metadata::cache::MetadataCache;
+use crate::metadata::image::MetadataImage;
 use crate::replica::Replica;
 use crate::replica::manager::ReplicaManager;
 
@@ -81,8 +82,8 @@ struct Driver {
     replica: Arc<Replica>,
     replicas: Arc<ReplicaManager>,
     metadata: Arc<MetadataCache>,
-    /// The version of the machine's catalog; `None` if the machine needs a new one.
-    catalog_version: Option<u64>,
+    /// The source of the machine's catalog; `None` if the machine needs a new one.
+    image: Option<Arc<MetadataImage>>,
     /// The hosts in the machine's catalog.
     hosts: BTreeMap<BrokerGroupId, String>,
     clock: Clock,
@@ -113,7 +114,7 @@ pub(super) async fn run(
         replica,
         replicas,
         metadata,
-        catalog_version: None,
+        image: None,
         hosts: BTreeMap::new(),
         clock: Clock::default(),
         had_lease: true,
@@ -180,7 +181,7 @@ impl Driver {
                 tracing::info!(broker_group = %self.replica.id(), %term, consumer_groups = commands.len(), "became coordinator");
                 commands.iter().for_each(|command| self.machine.replay(command));
                 self.term = Some(term);
-                self.catalog_version = None;
+                self.image = None;
                 self.update_catalog().await;
                 self.on(Event::Lead).await;
             }
@@ -192,17 +193,21 @@ impl Driver {
     /// Gives a leading machine the current catalog, if it has another.
     async fn update_catalog(&mut self) {
         let image = self.metadata.catalog();
-        if self.term.is_some() && self.catalog_version != Some(image.version) {
-            self.catalog_version = Some(image.version);
-            self.hosts = preferred_hosts(&self.replicas);
-            self.on(Event::Catalog(catalog(&image, self.hosts.clone()))).await;
+        if self.term.is_none() || self.image.as_ref().is_some_and(|known| known.version == image.version) {
+            return;
         }
+        let before = self.image.replace(image.clone());
+        let event = before.and_then(|before| topics_changed(&self.metadata, &before, &image)).unwrap_or_else(|| {
+            self.hosts = preferred_hosts(&self.replicas);
+            Event::Catalog(catalog(&image, self.hosts.clone()))
+        });
+        self.on(event).await;
     }
 
     /// Preferred leaders change with the membership, which has no catalog version.
     fn check_hosts(&mut self) {
         if self.term.is_some() && self.hosts != preferred_hosts(&self.replicas) {
-            self.catalog_version = None;
+            self.image = None;
         }
     }
 

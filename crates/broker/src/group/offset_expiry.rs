@@ -16,6 +16,11 @@ use super::Coordinator;
 use crate::group::GroupCoordinator;
 use crate::metadata::image::MetadataImage;
 
+/// A scan reads all committed offsets. The pause after it is this many times as long, so that a series of topic
+/// deletions shares a few scans.
+const PAUSE_FACTOR: u32 = 10;
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+
 /// The inputs of a scan, besides the machine.
 struct ScanContext {
     catalog: Arc<MetadataImage>,
@@ -47,14 +52,22 @@ pub(crate) async fn expire(
                 }
                 let catalog = service.metadata.catalog();
                 let before = std::mem::replace(&mut known, catalog.clone());
-                if before.topics().all(|topic| catalog.by_id(topic.id).is_some()) {
+                let are_all_kept = match service.metadata.delta(&before, &catalog) {
+                    Some(delta) => delta.topics.iter().all(|id| catalog.by_id(*id).is_some()),
+                    None => before.topics().all(|topic| catalog.by_id(topic.id).is_some()),
+                };
+                if are_all_kept {
                     continue;
                 }
                 false
             }
         };
         if coordinator.replica.subscribe_serving().borrow().is_some() {
+            let started = tokio::time::Instant::now();
             scan(&service, &coordinator, retention_ms, is_periodic).await;
+            if !is_periodic {
+                tokio::time::sleep((started.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX)).await;
+            }
         }
     }
 }

@@ -17,6 +17,7 @@ use crate::error::BrokerError;
 use crate::metadata::image::{MetadataImage, PartitionLocation};
 use crate::metadata::liveness::{LEADER_MISSED_MAX, UNREACHABLE_AFTER_PROBES};
 use crate::quota::QuotaLimiter;
+use crate::replica::catalog_journal::CatalogDelta;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::{PARK_MAX, Replica, storage};
 
@@ -81,9 +82,22 @@ impl MetadataCache {
 
     pub(crate) fn publish_catalog(&self, catalog: MetadataImage) {
         let version = catalog.version;
-        self.quota_limiter.configure(&catalog.quotas);
+        if !Arc::ptr_eq(&catalog.quotas, &self.catalog().quotas) {
+            self.quota_limiter.configure(&catalog.quotas);
+        }
         *self.image.write() = Arc::new(catalog);
         self.version.send_replace(version);
+    }
+
+    /// What differs between an image and a later one. `None` if anything may differ.
+    pub(crate) fn delta(&self, before: &MetadataImage, after: &MetadataImage) -> Option<CatalogDelta> {
+        if before.full_reads != after.full_reads {
+            return None;
+        }
+        if before.version == after.version {
+            return Some(CatalogDelta::default());
+        }
+        self.replicas.system().catalog_journal().lock().between(before.version, after.version)
     }
 
     pub(crate) fn subscribe_catalog(&self) -> watch::Receiver<u64> {

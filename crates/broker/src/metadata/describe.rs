@@ -74,7 +74,7 @@ impl MetadataCache {
 
     /// All quotas. After a restart, waits briefly for the catalog to load.
     pub async fn client_quotas(&self) -> ClientQuotas {
-        self.loaded_catalog().await.quotas.clone()
+        ClientQuotas::clone(&self.loaded_catalog().await.quotas)
     }
 }
 

@@ -1,8 +1,9 @@
 //! In-memory image of the local catalog replica.
 //!
-//! The image is rebuilt after each change, because changes are rare and lookups are frequent.
+//! An image is immutable, and shares everything that did not change with the previous one. The tables change while
+//! they are read, so a row may be newer than the image's version. The next image reads that row again.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use duolog_record::group::GroupId;
@@ -10,12 +11,14 @@ use duolog_state::reader;
 use duolog_state::rows::{CatalogGroup, CatalogTopic, CatalogUser, TopicDefaultsRow, TopicRow};
 use duolog_state::{StateError, TableReader};
 use duolog_types::{Acl, BrokerGroupId, ClientQuotas, Durability, FlushPolicy, TopicId, TopicPartition};
+use rpds::RedBlackTreeMapSync;
 
 use crate::activity::TopicCounters;
 use crate::api::TopicRef;
 use crate::api::messages::TopicHead;
 use crate::api::queues::Queue;
 use crate::error::BrokerError;
+use crate::replica::catalog_journal::CatalogDelta;
 
 /// A topic of the catalog.
 #[derive(Debug, Clone)]
@@ -53,6 +56,17 @@ impl Topic {
         self.queues.iter().map(|(group, partitions)| (*group, u32::try_from(partitions.len()).unwrap_or(u32::MAX)))
     }
 
+    /// The partitions in a broker group, if it has any.
+    pub(crate) fn hosted_by(&self, group: BrokerGroupId) -> Option<&[u32]> {
+        self.queues.get(&group).map(Vec::as_slice)
+    }
+
+    /// Each partition with its cluster-wide number.
+    fn numbered(&self) -> impl Iterator<Item = (u32, TopicPartition)> {
+        let topic = self.id;
+        self.row.numbers.iter().copied().zip((0_u32..).map(move |partition| TopicPartition { topic, partition }))
+    }
+
     /// A queue by broker group and queue id.
     pub(crate) fn queue(&self, broker_group: BrokerGroupId, id: u32) -> Option<Queue> {
         let partition = *self.queues.get(&broker_group)?.get(id as usize)?;
@@ -82,62 +96,112 @@ pub(crate) struct MetadataImage {
     pub(crate) coordinator_slots: Vec<BrokerGroupId>,
     pub(crate) initialized: bool,
     pub(crate) topic_defaults: TopicDefaultsRow,
-    pub(crate) quotas: ClientQuotas,
-    by_id: HashMap<TopicId, Arc<Topic>>,
-    by_name: BTreeMap<String, Arc<Topic>>,
+    pub(crate) quotas: Arc<ClientQuotas>,
+    /// Counts the reads of the whole catalog. Images with the same count differ only by the changes of their versions.
+    pub(super) full_reads: u64,
+    by_id: RedBlackTreeMapSync<TopicId, Arc<Topic>>,
+    by_name: RedBlackTreeMapSync<String, Arc<Topic>>,
     /// Partitions by their cluster-wide number.
-    by_number: HashMap<u32, TopicPartition>,
-    groups: BTreeMap<GroupId, CatalogGroup>,
-    users: BTreeMap<String, CatalogUser>,
+    by_number: RedBlackTreeMapSync<u32, TopicPartition>,
+    groups: Arc<BTreeMap<GroupId, CatalogGroup>>,
+    users: Arc<BTreeMap<String, CatalogUser>>,
     /// By the principal's name, without `User:`. Each list is sorted.
-    acls: BTreeMap<String, Vec<Acl>>,
+    acls: Arc<BTreeMap<String, Vec<Acl>>>,
 }
 
 impl MetadataImage {
-    /// Reads the applied catalog. The topics of `previous` keep their counters.
+    /// Reads the whole applied catalog. The topics of `previous` keep their counters.
     pub(crate) fn read(tables: &dyn TableReader, previous: &Self) -> Result<Self, StateError> {
-        let mut catalog = Self { version: reader::catalog_version(tables)?, ..Self::default() };
+        let version = reader::catalog_version(tables)?;
+        let mut catalog = Self { full_reads: previous.full_reads + 1, ..Self::default() };
         if let Some(cluster) = reader::cluster(tables)? {
             catalog.data_groups = cluster.data_groups;
             catalog.coordinator_slots = cluster.coordinator_slots;
             catalog.initialized = true;
         }
         catalog.topic_defaults = reader::topic_defaults(tables)?;
-        catalog.quotas = reader::client_quotas(tables)?;
         for (id, row) in reader::topics(tables)? {
-            let counters = previous.by_id(id).map(|topic| topic.counters.clone()).unwrap_or_default();
-            for (number, partition) in row.numbers.iter().zip(0_u32..) {
-                catalog.by_number.insert(*number, TopicPartition { topic: id, partition });
-            }
-            let topic = Arc::new(Topic::new(id, row, counters));
-            catalog.by_name.insert(topic.row.name.clone(), topic.clone());
-            catalog.by_id.insert(id, topic);
+            catalog.put_topic(id, row, previous);
         }
-        catalog.groups = reader::group_configs(tables)?.into_iter().collect();
-        catalog.users = reader::users(tables)?.into_iter().collect();
-        Ok(catalog.with_acls(reader::acls(tables)?))
+        let rest = CatalogDelta { has_group_configs: true, has_access: true, ..CatalogDelta::default() };
+        catalog.updated(tables, version, &rest)
     }
 
-    /// Adds ACLs.
-    pub(crate) fn with_acls(mut self, acls: impl IntoIterator<Item = Acl>) -> Self {
+    /// The image at a later version. It reads only what `delta` names.
+    pub(crate) fn updated(
+        &self,
+        tables: &dyn TableReader,
+        version: u64,
+        delta: &CatalogDelta,
+    ) -> Result<Self, StateError> {
+        let mut catalog = Self { version, ..self.clone() };
+        for &id in &delta.topics {
+            match reader::topic_by_id(tables, id)? {
+                Some(row) => catalog.put_topic(id, row, self),
+                None => catalog.remove_topic(id),
+            }
+        }
+        if delta.has_group_configs {
+            catalog.groups = Arc::new(reader::group_configs(tables)?.into_iter().collect());
+        }
+        if delta.has_access {
+            catalog.quotas = Arc::new(reader::client_quotas(tables)?);
+            catalog.users = Arc::new(reader::users(tables)?.into_iter().collect());
+            catalog = catalog.with_acls(reader::acls(tables)?);
+        }
+        Ok(catalog)
+    }
+
+    fn put_topic(&mut self, id: TopicId, row: CatalogTopic, previous: &Self) {
+        let counters = previous.by_id(id).map(|topic| topic.counters.clone()).unwrap_or_default();
+        let topic = Arc::new(Topic::new(id, row, counters));
+        for (number, partition) in topic.numbered() {
+            self.by_number.insert_mut(number, partition);
+        }
+        self.by_name.insert_mut(topic.row.name.clone(), topic.clone());
+        self.by_id.insert_mut(id, topic);
+    }
+
+    /// A newer topic may have taken the name or a number already.
+    fn remove_topic(&mut self, id: TopicId) {
+        let Some(topic) = self.by_id(id).cloned() else { return };
+        for (number, partition) in topic.numbered() {
+            if self.by_number(number) == Some(partition) {
+                self.by_number.remove_mut(&number);
+            }
+        }
+        if self.by_name.get(&topic.row.name).is_some_and(|named| named.id == id) {
+            self.by_name.remove_mut(&topic.row.name);
+        }
+        self.by_id.remove_mut(&id);
+    }
+
+    /// Replaces the ACLs.
+    pub(crate) fn with_acls(self, acls: impl IntoIterator<Item = Acl>) -> Self {
+        let mut by_user = BTreeMap::<String, Vec<Acl>>::new();
         for acl in acls {
             let user = acl.principal.strip_prefix(Acl::USER_PREFIX).unwrap_or_default();
-            self.acls.entry(user.to_owned()).or_default().push(acl);
+            by_user.entry(user.to_owned()).or_default().push(acl);
         }
-        for acls in self.acls.values_mut() {
+        for acls in by_user.values_mut() {
             acls.sort_unstable();
         }
-        self
+        Self { acls: Arc::new(by_user), ..self }
     }
 
     #[cfg(test)]
     pub(crate) fn with_groups(groups: impl IntoIterator<Item = (GroupId, CatalogGroup)>) -> Self {
-        Self { groups: groups.into_iter().collect(), ..Self::default() }
+        Self { groups: Arc::new(groups.into_iter().collect()), ..Self::default() }
     }
 
     /// All topics by name.
     pub(crate) fn topics(&self) -> impl Iterator<Item = &Arc<Topic>> {
         self.by_name.values()
+    }
+
+    /// The number of topics whose name has a prefix.
+    pub(crate) fn count_with_prefix(&self, prefix: &str) -> usize {
+        self.by_name.range::<String, _>(prefix.to_owned()..).take_while(|(name, _)| name.starts_with(prefix)).count()
     }
 
     /// The configs of a consumer group, if any were set.
@@ -207,11 +271,6 @@ impl MetadataImage {
             _ => Err(BrokerError::UnknownPartition { topic: topic.row.name.clone(), partition }),
         }
     }
-
-    /// Topics that a data group must host, with the partitions there.
-    pub(crate) fn hosted_by(&self, group: BrokerGroupId) -> impl Iterator<Item = (&Arc<Topic>, Vec<u32>)> {
-        self.by_name.values().filter_map(move |topic| Some((topic, topic.queues.get(&group)?.clone())))
-    }
 }
 
 /// A partition that was found in the catalog.
@@ -254,10 +313,40 @@ impl PartitionLocation {
 #[cfg(test)]
 mod tests {
     use duolog_state::command::{Command, PartitionCommand};
-    use duolog_state::{AppliedEntry, EntryKind, Machine, MemoryTables};
+    use duolog_state::{AppliedEntry, EntryKind, Machine, MemoryTables, TableId, TableWriter, WriteSet, codec, keys};
     use duolog_types::{LogIndex, ReplicationMode, Term, TimestampMs, TopicConfig};
 
     use super::*;
+
+    /// A catalog of topics with one partition, given by id, name and partition number.
+    fn tables(topics: &[(u8, &str, u32)]) -> MemoryTables {
+        let (mut tables, mut rows) = (MemoryTables::new(), WriteSet::default());
+        for &(id, name, number) in topics {
+            let (partitions, numbers, config) = (vec![BrokerGroupId(1)], vec![number], TopicConfig::default());
+            let row =
+                CatalogTopic { name: name.into(), partitions, numbers, config, created: TimestampMs(1), version: 1 };
+            rows.put(TableId::Catalog, keys::catalog_topic(TopicId([id; 16])), codec::encode(&row));
+        }
+        tables.write(&rows).unwrap();
+        tables
+    }
+
+    #[test]
+    fn update_replaces_the_changed_topics_and_shares_the_rest() {
+        let old = tables(&[(2, "recreated", 0), (4, "deleted", 1), (5, "kept", 2)]);
+        let before = MetadataImage::read(&old, &MetadataImage::default()).unwrap();
+        // The new id sorts before or after the old one.
+        for new in [1, 3] {
+            let topics = [new, 2, 4].map(|id| TopicId([id; 16])).into();
+            let delta = CatalogDelta { topics, ..CatalogDelta::default() };
+            let after = before.updated(&tables(&[(new, "recreated", 0), (5, "kept", 2)]), 3, &delta).unwrap();
+            assert_eq!(after.topics().map(|topic| topic.id.0[0]).collect::<Vec<_>>(), [5, new]);
+            let owners = [0, 1, 2].map(|number| after.by_number(number).map(|partition| partition.topic.0[0]));
+            assert_eq!((owners, after.by_id.size()), ([Some(new), None, Some(5)], 2));
+            assert!(Arc::ptr_eq(before.by_name("kept").unwrap(), after.by_name("kept").unwrap()));
+            assert!(Arc::ptr_eq(&before.acls, &after.acls) && Arc::ptr_eq(&before.groups, &after.groups));
+        }
+    }
 
     #[test]
     fn newer_state_of_hosting_group_overrides_catalog() {

@@ -11,7 +11,13 @@ pub(crate) async fn load_metadata(metadata: Arc<MetadataCache>) {
     let mut changed = system.subscribe_catalog();
     loop {
         changed.mark_unchanged();
-        match MetadataImage::read(&*system.tables(), &metadata.catalog()) {
+        let previous = metadata.catalog();
+        let changes = system.catalog_journal().lock().since(previous.version);
+        let read = match changes {
+            Some((version, delta)) => previous.updated(&*system.tables(), version, &delta),
+            None => MetadataImage::read(&*system.tables(), &previous),
+        };
+        match read {
             Ok(catalog) => metadata.publish_catalog(catalog),
             Err(error) => tracing::error!(%error, "failed to read the catalog"),
         }

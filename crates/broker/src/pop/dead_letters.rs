@@ -91,11 +91,7 @@ pub(super) async fn ensure_partition(
 
 /// Limits the number of topics with a prefix. Concurrent requests may exceed the limit slightly.
 pub(super) fn check_capacity(catalog: &MetadataImage, topic: &str, prefix: &str) -> ItemResult<()> {
-    if catalog.by_name(topic).is_ok() {
-        return Ok(());
-    }
-    let names = catalog.topics().map(|topic| &topic.row.name);
-    if names.filter(|name| name.starts_with(prefix)).count() < TOPICS_MAX {
+    if catalog.by_name(topic).is_ok() || catalog.count_with_prefix(prefix) < TOPICS_MAX {
         return Ok(());
     }
     let message = format!(

@@ -177,8 +177,9 @@ async fn expire_idle(service: &PopService, replica: &Replica) -> ItemResult<()> 
     let catalog = service.metadata.catalog();
     let tables = replica.tables();
     let mut idle = Vec::new();
-    for (topic, partitions) in catalog.hosted_by(replica.id()) {
-        for partition in partitions.into_iter().map(|partition| TopicPartition { topic: topic.id, partition }) {
+    for topic in catalog.topics() {
+        let hosted = topic.hosted_by(replica.id()).unwrap_or_default();
+        for partition in hosted.iter().map(|&partition| TopicPartition { topic: topic.id, partition }) {
             for group in reader::pop_groups(&*tables, partition).map_err(storage)? {
                 let cursor = reader::pop_cursor(&*tables, partition, &group).map_err(storage)?;
                 let is_idle = cursor.is_none_or(|cursor| cursor.at.0 < before);

@@ -1,6 +1,7 @@
 //! The local replica of a broker group: applied state, leader log and waiting requests.
 
 pub(crate) mod append_hook;
+pub(crate) mod catalog_journal;
 pub(crate) mod disk_read;
 pub(crate) mod inbox;
 pub(crate) mod leader_log;
@@ -31,6 +32,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::api::{AckLease, ItemResult};
 use crate::error::BrokerError;
+use crate::replica::catalog_journal::CatalogJournal;
 use crate::replica::inbox::Inbox;
 use crate::replica::leader_log::LeaderLog;
 use crate::replica::log_starts::LogStarts;
@@ -89,6 +91,7 @@ pub(crate) struct Replica {
     /// Change notifications of the applied state, by kind.
     catalog_changed: watch::Sender<u64>,
     topics_changed: watch::Sender<u64>,
+    catalog_journal: Mutex<CatalogJournal>,
     inbox: Inbox,
     sequencer_events: mpsc::UnboundedSender<SequencerEvent>,
     validator: Mutex<EntryValidator>,
@@ -151,6 +154,7 @@ impl Replica {
             serving: watch::channel(None).0,
             catalog_changed: watch::channel(0).0,
             topics_changed: watch::channel(0).0,
+            catalog_journal: Mutex::default(),
             inbox: Inbox::default(),
             sequencer_events,
             validator: Mutex::new(EntryValidator::default()),
@@ -212,6 +216,10 @@ impl Replica {
 
     pub(crate) fn subscribe_catalog(&self) -> watch::Receiver<u64> {
         self.catalog_changed.subscribe()
+    }
+
+    pub(crate) fn catalog_journal(&self) -> &Mutex<CatalogJournal> {
+        &self.catalog_journal
     }
 
     pub(crate) fn subscribe_topics(&self) -> watch::Receiver<u64> {
@@ -472,6 +480,7 @@ impl StateSink for Replica {
             Err(error) => tracing::error!(broker_group = %self.id, %error, "failed to read the hosted topics"),
         }
         *self.tables.write() = Some(tables);
+        *self.catalog_journal.lock() = CatalogJournal::default();
         self.log_starts.invalidate_all();
         Self::bump(&self.catalog_changed);
         Self::bump(&self.topics_changed);
@@ -480,7 +489,9 @@ impl StateSink for Replica {
     fn applied(&self, index: LogIndex, events: &[StateEvent]) {
         let mut touched = Vec::new();
         let mut deleted = BTreeSet::new();
-        let (mut catalog, mut topics) = (false, false);
+        // The partitions of the topics that were upserted or deleted.
+        let mut changed = Vec::new();
+        let mut catalog = false;
         for event in events {
             match event {
                 StateEvent::BatchApplied { partition, .. } => touched.push(*partition),
@@ -489,14 +500,16 @@ impl StateSink for Replica {
                 StateEvent::PartitionDeleted { partition } => {
                     self.log_starts.invalidate(*partition);
                     deleted.insert(*partition);
-                    topics = true;
+                    changed.push(*partition);
                 }
-                StateEvent::CatalogChanged { .. } => catalog = true,
-                StateEvent::TopicConfigChanged { catalog_version, .. } => {
+                StateEvent::CatalogChanged { version, change } => {
+                    self.catalog_journal.lock().record(*version, *change);
+                    catalog = true;
+                }
+                StateEvent::TopicUpserted { topic_id, catalog_version, partitions } => {
                     self.topics_version.fetch_max(*catalog_version, Ordering::Relaxed);
-                    topics = true;
+                    changed.extend(partitions.iter().map(|&partition| TopicPartition { topic: *topic_id, partition }));
                 }
-                StateEvent::PartitionCreated { .. } => topics = true,
                 StateEvent::OffsetPulledBack { group, partition, from, to } => {
                     tracing::warn!(
                         consumer_group = %group, %partition, %from, %to,
@@ -535,9 +548,9 @@ impl StateSink for Replica {
         if catalog {
             Self::bump(&self.catalog_changed);
         }
-        if topics {
+        if !changed.is_empty() {
             Self::bump(&self.topics_changed);
-            self.purgatory.wake_all();
+            self.purgatory.wake_all_of(&changed);
         }
     }
 }

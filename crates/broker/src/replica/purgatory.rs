@@ -85,11 +85,15 @@ impl FetchPurgatory {
         }
     }
 
-    /// Wakes all polls, after a change of term or topics.
+    /// Wakes all polls of these partitions, after a change of their topics.
+    pub(crate) fn wake_all_of(&self, partitions: &[TopicPartition]) {
+        let waiting = self.0.lock();
+        partitions.iter().filter_map(|partition| waiting.polls.get(partition)).for_each(Polls::wake_all);
+    }
+
+    /// Wakes all polls, after a change of term.
     pub(crate) fn wake_all(&self) {
-        for polls in self.0.lock().polls.values() {
-            polls.readers.iter().chain(polls.members.values().flatten()).for_each(notify);
-        }
+        self.0.lock().polls.values().for_each(Polls::wake_all);
     }
 }
 
@@ -104,6 +108,10 @@ fn wake_next(members: &mut VecDeque<Poll>) {
 }
 
 impl Polls {
+    fn wake_all(&self) {
+        self.readers.iter().chain(self.members.values().flatten()).for_each(notify);
+    }
+
     fn remove(&mut self, id: u64, group: Option<&GroupId>) {
         let Some(group) = group else {
             return self.readers.retain(|(known, _)| *known != id);

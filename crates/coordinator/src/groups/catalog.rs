@@ -30,6 +30,16 @@ pub struct CatalogTopic {
 }
 
 impl Catalog {
+    pub(super) fn change_topics(&mut self, version: u64, topics: Vec<(String, Option<CatalogTopic>)>) {
+        self.version = version;
+        for (name, topic) in topics {
+            match topic {
+                Some(topic) => self.topics.insert(name, topic),
+                None => self.topics.remove(&name),
+            };
+        }
+    }
+
     pub(super) fn config(&self, group: &GroupId) -> GroupConfig {
         self.configs.get(group).cloned().unwrap_or_default()
     }

@@ -7,7 +7,7 @@ use duolog_record::consumer_group::Partitions;
 use duolog_record::group::{GroupId, InstanceId, MemberId, MemberProtocol};
 use duolog_types::{LeaderEpoch, Offset, ProducerId, TimestampMs, TopicPartition, TransactionNumber};
 
-use super::catalog::Catalog;
+use super::catalog::{Catalog, CatalogTopic};
 
 /// Identifies a request. The driver chooses it; it is unique among pending requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -26,6 +26,13 @@ pub enum Event {
     Resign,
     /// The catalog has changed. Each consumer group reacts in its next heartbeat.
     Catalog(Catalog),
+    /// As `Catalog`, if only topics have changed.
+    TopicsChanged {
+        /// The new version of the catalog.
+        version: u64,
+        /// The changed topics by name; `None` for a deleted one.
+        topics: Vec<(String, Option<CatalogTopic>)>,
+    },
     /// ConsumerGroupHeartbeat.
     ConsumerHeartbeat {
         /// The request id.

@@ -99,7 +99,14 @@ impl GroupMachine {
         match event {
             Event::Lead => self.lead(now_ms, &mut out),
             Event::Resign => self.resign(now_ms, &mut out),
-            Event::Catalog(catalog) => self.set_catalog(catalog),
+            Event::Catalog(catalog) => {
+                self.catalog = catalog;
+                self.catalog_changed();
+            }
+            Event::TopicsChanged { version, topics } => {
+                self.catalog.change_topics(version, topics);
+                self.catalog_changed();
+            }
             Event::Tick => self.tick(now_ms, &mut out),
             Event::Expire(expired) => self.expire(expired, now_ms, &mut out),
             Event::Committed { proposal } => self.committed(proposal, now_ms, &mut out),
@@ -158,8 +165,7 @@ impl GroupMachine {
         self.live.get(group).filter(|_| !is_busy).and_then(|group| group.expired_offsets(offsets, rule, &self.catalog))
     }
 
-    fn set_catalog(&mut self, catalog: Catalog) {
-        self.catalog = catalog;
+    fn catalog_changed(&mut self) {
         for group in self.live.values_mut() {
             if let Group::Consumer(group) = group {
                 group.catalog_changed();
@@ -249,6 +255,7 @@ impl GroupMachine {
             Event::Lead
             | Event::Resign
             | Event::Catalog(_)
+            | Event::TopicsChanged { .. }
             | Event::Committed { .. }
             | Event::ProposalFailed { .. }
             | Event::Tick
@@ -405,6 +412,7 @@ fn address(event: &Event) -> (RequestId, GroupId) {
         Event::Lead
         | Event::Resign
         | Event::Catalog(_)
+        | Event::TopicsChanged { .. }
         | Event::Committed { .. }
         | Event::ProposalFailed { .. }
         | Event::Tick
@@ -427,6 +435,7 @@ fn error_reply(event: &Event, error: GroupError) -> ReplyBody {
         Event::Lead
         | Event::Resign
         | Event::Catalog(_)
+        | Event::TopicsChanged { .. }
         | Event::Committed { .. }
         | Event::ProposalFailed { .. }
         | Event::Tick

@@ -7,6 +7,7 @@ use duolog_types::{Acl, User, limits};
 use super::catalog::bump_version;
 use super::context::Context;
 use crate::command::Response;
+use crate::event::CatalogChange;
 use crate::rows::{AclRow, CatalogUser};
 use crate::tables::TableId;
 use crate::{StateError, keys, reader};
@@ -34,7 +35,7 @@ pub(super) fn put_user(
     if found == 0 && reader::users(&context.tables)?.len() >= limits::USERS_MAX {
         return Ok(Response::Invalid(format!("the limit of {} users is reached", limits::USERS_MAX)));
     }
-    let version = bump_version(context)?;
+    let version = bump_version(context, CatalogChange::Access)?;
     context.put(TableId::Catalog, keys::user(name), &CatalogUser { user, version });
     Ok(Response::AccessChanged { version })
 }
@@ -48,7 +49,7 @@ pub(super) fn delete_user(context: &mut Context<'_>, name: &str) -> Result<Respo
     for acl in reader::user_acls(&context.tables, &Acl::principal_of(name))? {
         context.tables.delete(TableId::Catalog, keys::acl(&acl));
     }
-    let version = bump_version(context)?;
+    let version = bump_version(context, CatalogChange::Access)?;
     Ok(Response::AccessChanged { version })
 }
 
@@ -73,7 +74,7 @@ pub(super) fn add_acls(context: &mut Context<'_>, acls: Vec<Acl>) -> Result<Resp
     for acl in new {
         context.put(TableId::Catalog, keys::acl(&acl), &AclRow(acl));
     }
-    Ok(Response::AccessChanged { version: bump_version(context)? })
+    Ok(Response::AccessChanged { version: bump_version(context, CatalogChange::Access)? })
 }
 
 pub(super) fn delete_acls(context: &mut Context<'_>, acls: &[Acl]) -> Result<Response, StateError> {
@@ -84,6 +85,10 @@ pub(super) fn delete_acls(context: &mut Context<'_>, acls: &[Acl]) -> Result<Res
             is_changed = true;
         }
     }
-    let version = if is_changed { bump_version(context)? } else { reader::catalog_version(&context.tables)? };
+    let version = if is_changed {
+        bump_version(context, CatalogChange::Access)?
+    } else {
+        reader::catalog_version(&context.tables)?
+    };
     Ok(Response::AccessChanged { version })
 }

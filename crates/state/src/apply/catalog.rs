@@ -6,7 +6,7 @@ use duolog_types::{BrokerGroupId, GroupConfig, ProducerId, TimestampMs, TopicCon
 use super::context::Context;
 use super::{access, partition_numbers};
 use crate::command::{CatalogCommand, ClusterNode, Response};
-use crate::event::StateEvent;
+use crate::event::{CatalogChange, StateEvent};
 use crate::rows::{
     CatalogGroup, CatalogTopic, ClusterRow, Counter, DeletedTopic, NameRow, QuotasRow, RetiredNodeRow, TopicDefaultsRow,
 };
@@ -57,7 +57,7 @@ pub(super) fn apply(context: &mut Context<'_>, command: CatalogCommand) -> Resul
                 return Ok(Response::Invalid(error.to_string()));
             }
             context.put(TableId::Catalog, keys::CLIENT_QUOTAS.to_vec(), &QuotasRow(quotas));
-            Ok(Response::AccessChanged { version: bump_version(context)? })
+            Ok(Response::AccessChanged { version: bump_version(context, CatalogChange::Access)? })
         }
     }
 }
@@ -70,7 +70,7 @@ fn init_cluster(context: &mut Context<'_>, row: ClusterRow) -> Result<Response, 
         return Ok(Response::Invalid(reason));
     }
     context.put(TableId::Catalog, keys::CLUSTER.to_vec(), &row);
-    bump_version(context)?;
+    bump_version(context, CatalogChange::Cluster)?;
     Ok(Response::ClusterInitialized { cluster_id: row.cluster_id })
 }
 
@@ -123,7 +123,7 @@ fn create_topic(
         Ok(numbers) => numbers,
         Err(reason) => return Ok(Response::Invalid(reason)),
     };
-    let version = bump_version(context)?;
+    let version = bump_version(context, CatalogChange::Topic(id))?;
     context.put(TableId::Catalog, keys::catalog_name(&name), &NameRow(id));
     let topic = CatalogTopic { name, partitions, numbers, config, created, version };
     context.put(TableId::Catalog, keys::catalog_topic(id), &topic);
@@ -157,7 +157,7 @@ fn delete_topic(context: &mut Context<'_>, id: TopicId) -> Result<Response, Stat
         let is_deleted = reader::deleted_topic(&context.tables, id)?.is_some();
         return Ok(if is_deleted { Response::TopicDeleted } else { Response::NoSuchTopic });
     };
-    let version = bump_version(context)?;
+    let version = bump_version(context, CatalogChange::Topic(id))?;
     context.tables.delete(TableId::Catalog, keys::catalog_topic(id));
     context.tables.delete(TableId::Catalog, keys::catalog_name(&topic.name));
     context.put(TableId::Catalog, keys::catalog_deleted(id), &DeletedTopic { version });
@@ -180,7 +180,7 @@ fn alter_topic_config(
         Ok(config) => config,
         Err(error) => return Ok(Response::Invalid(error.to_string())),
     };
-    let version = bump_version(context)?;
+    let version = bump_version(context, CatalogChange::Topic(id))?;
     context.put(TableId::Catalog, keys::catalog_topic(id), &CatalogTopic { config, version, ..topic });
     Ok(Response::TopicChanged { version })
 }
@@ -198,7 +198,7 @@ fn put_topic_defaults(context: &mut Context<'_>, defaults: TopicConfig, expected
             Err(error) => return Ok(Response::Invalid(format!("topic {}: {error}", topic.name))),
         }
     }
-    let version = bump_version(context)?;
+    let version = bump_version(context, CatalogChange::Cluster)?;
     for (id, topic) in changed {
         context.put(TableId::Catalog, keys::catalog_topic(id), &CatalogTopic { version, ..topic });
     }
@@ -228,7 +228,7 @@ fn add_partitions(
         Ok(numbers) => [topic.numbers.as_slice(), numbers.as_slice()].concat(),
         Err(reason) => return Ok(Response::Invalid(reason)),
     };
-    let version = bump_version(context)?;
+    let version = bump_version(context, CatalogChange::Topic(id))?;
     context.put(TableId::Catalog, keys::catalog_topic(id), &CatalogTopic { partitions, numbers, version, ..topic });
     Ok(Response::TopicChanged { version })
 }
@@ -243,7 +243,7 @@ fn put_group_config(
     if found != expected {
         return Ok(Response::VersionConflict { found, expected });
     }
-    let version = bump_version(context)?;
+    let version = bump_version(context, CatalogChange::GroupConfigs)?;
     let key = keys::catalog_group(group);
     if config.is_empty() {
         context.tables.delete(TableId::Catalog, key);
@@ -261,9 +261,9 @@ fn allocate_producer_ids(context: &mut Context<'_>) -> Result<Response, StateErr
     Ok(Response::ProducerIds { first: ProducerId(first), count })
 }
 
-pub(super) fn bump_version(context: &mut Context<'_>) -> Result<u64, StateError> {
+pub(super) fn bump_version(context: &mut Context<'_>, change: CatalogChange) -> Result<u64, StateError> {
     let version = reader::catalog_version(&context.tables)? + 1;
     context.put(TableId::Catalog, keys::CATALOG_VERSION.to_vec(), &Counter(version));
-    context.emit(StateEvent::CatalogChanged { version });
+    context.emit(StateEvent::CatalogChanged { version, change });
     Ok(version)
 }

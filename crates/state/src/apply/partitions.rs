@@ -45,12 +45,12 @@ fn upsert_topic(
         if partitions.insert(partition) {
             let partition = TopicPartition { topic: topic_id, partition };
             context.put(TableId::Topics, keys::topic_partition(partition), &PartitionRow::default());
-            context.emit(StateEvent::PartitionCreated { partition });
         }
     }
-    let row = TopicRow::Live { catalog_version, partitions: partitions.into_iter().collect(), config };
+    let partitions: Vec<u32> = partitions.into_iter().collect();
+    let row = TopicRow::Live { catalog_version, partitions: partitions.clone(), config };
     context.put(TableId::Topics, keys::topic(topic_id), &row);
-    context.emit(StateEvent::TopicConfigChanged { topic_id, catalog_version });
+    context.emit(StateEvent::TopicUpserted { topic_id, catalog_version, partitions });
     Ok(Response::Ok)
 }
 

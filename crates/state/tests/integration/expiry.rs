@@ -3,7 +3,9 @@
 use duolog_record::consumer_group::{ConsumerGroupHeader, ConsumerGroupUpdate, ConsumerMember};
 use duolog_record::group::{CommittedOffset, GroupId, GroupMetadata, GroupRecord, GroupState, MemberId, OffsetCommit};
 use duolog_state::command::{CatalogCommand, ClusterNode, Command, GroupCommand, Progress};
-use duolog_state::{AppliedEntry, EntryKind, Machine, MemoryTables, Response, StateEvent, TableReader, reader};
+use duolog_state::{
+    AppliedEntry, CatalogChange, EntryKind, Machine, MemoryTables, Response, StateEvent, TableReader, reader,
+};
 use duolog_types::{BrokerGroupId, LogIndex, NodeId, Offset, Term, TimestampMs, TopicConfig, TopicId, TopicPartition};
 
 const TOPIC: TopicId = TopicId([4; 16]);
@@ -144,7 +146,7 @@ fn adding_partitions_requires_expected_version() {
     let Response::TopicCreated { version, .. } = created.0 else { panic!("{created:?}") };
     let (grown, events) = log.apply(add(&[1, 2], version));
     assert_eq!(grown, Response::TopicChanged { version: version + 1 });
-    assert_eq!(events, [StateEvent::CatalogChanged { version: version + 1 }]);
+    assert_eq!(events, [StateEvent::CatalogChanged { version: version + 1, change: CatalogChange::Topic(TOPIC) }]);
     let topic = reader::topic_by_id(log.tables(), TOPIC).unwrap().unwrap();
     assert_eq!((topic.partitions, topic.version), ([2, 1, 2].map(BrokerGroupId).to_vec(), version + 1));
     let again = log.apply(add(&[1, 2], version)).0;

@@ -82,7 +82,9 @@ impl World {
                 .topics
                 .insert(name.to_owned(), CatalogTopic { id: at(name.as_bytes()[0], 0).topic, partitions });
         }
-        self.publish_catalog();
+        self.catalog.version += 1;
+        let topics = vec![(name.to_owned(), self.catalog.topics.get(name).cloned())];
+        self.on(Event::TopicsChanged { version: self.catalog.version, topics });
     }
 
     /// Lets a user read a topic.
