@@ -250,9 +250,12 @@ impl Sequencer {
 
     /// Reports deleted partitions. Their queued items are rejected when they are sequenced.
     pub fn partitions_deleted(&mut self, deleted: &BTreeSet<TopicPartition>) {
-        self.partitions.retain(|tp, _| !deleted.contains(tp));
-        self.windows.retain(|(tp, _), _| !deleted.contains(tp));
-        self.seen_in_term.retain(|(tp, _), _| !deleted.contains(tp));
+        for &tp in deleted {
+            let producers = (tp, ProducerId(i64::MIN))..=(tp, ProducerId(i64::MAX));
+            self.partitions.remove(&tp);
+            self.windows.extract_if(producers.clone(), |_, _| true).for_each(drop);
+            self.seen_in_term.extract_if(producers, |_, _| true).for_each(drop);
+        }
     }
 
     fn run(&self) -> Option<RunBarrier> {

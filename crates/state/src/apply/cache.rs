@@ -100,8 +100,10 @@ impl Caches {
 
     /// Evicts a deleted topic.
     pub(super) fn evict_topic(&mut self, topic: TopicId) {
-        self.partitions.retain(|tp, _| tp.topic != topic);
-        self.producers.retain(|(tp, _), _| tp.topic != topic);
+        let [first, last] = [0, u32::MAX].map(|partition| TopicPartition { topic, partition });
+        let producers = (first, ProducerId(i64::MIN))..=(last, ProducerId(i64::MAX));
+        self.partitions.extract_if(first..=last, |_, _| true).for_each(drop);
+        self.producers.extract_if(producers, |_, _| true).for_each(drop);
         self.dirty_producers.retain(|(tp, _)| tp.topic != topic);
     }
 

@@ -4,10 +4,11 @@ use std::ops::RangeInclusive;
 
 use duolog_types::LogIndex;
 
+use crate::StateError;
 use crate::apply::cache::Caches;
 use crate::codec::{self, Versioned};
 use crate::event::StateEvent;
-use crate::tables::{Overlay, TableId, WriteSet};
+use crate::tables::{Overlay, TableId, TableReader, WriteSet};
 
 pub(super) struct Context<'a> {
     /// The tables as the run sees them. Producer rows may be stale; see [`Caches`].
@@ -25,6 +26,14 @@ impl<'a> Context<'a> {
 
     pub(super) fn put<V: Versioned>(&mut self, table: TableId, key: Vec<u8>, value: &V) {
         self.tables.put(table, key, codec::encode(value));
+    }
+
+    /// Deletes the rows of `from .. end`. Each range deletion slows later reads, so there is none without a row.
+    pub(super) fn delete_rows(&mut self, table: TableId, from: Vec<u8>, end: Vec<u8>) -> Result<(), StateError> {
+        if !self.tables.scan(table, &from, Some(&end), 1)?.is_empty() {
+            self.tables.delete_range(table, from, end);
+        }
+        Ok(())
     }
 
     pub(super) fn emit(&mut self, event: StateEvent) {

@@ -97,7 +97,7 @@ pub(super) fn delete_topic(context: &mut Context<'_>, topic: TopicId) -> Result<
         delete_timer(context, address, &row);
     }
     for table in [TableId::DeferredMessages, TableId::References] {
-        context.tables.delete_range(table, topic.0.to_vec(), keys::topic_end(topic));
+        context.delete_rows(table, topic.0.to_vec(), keys::topic_end(topic))?;
     }
     Ok(())
 }

@@ -69,11 +69,11 @@ fn delete_topic(context: &mut Context<'_>, topic: TopicId, catalog_version: u64)
         TableId::Compaction,
         TableId::QueueLocks,
     ] {
-        context.tables.delete_range(table, topic.0.to_vec(), keys::topic_end(topic));
+        context.delete_rows(table, topic.0.to_vec(), keys::topic_end(topic))?;
     }
     context.tables.note_emptied_partition();
     for keys in keys::transactions::of_topic(topic) {
-        context.tables.delete_range(TableId::Transactions, keys.start, keys.end);
+        context.delete_rows(TableId::Transactions, keys.start, keys.end)?;
     }
     deferred::delete_topic(context, topic)?;
     for partition in partitions {
@@ -138,13 +138,10 @@ fn advance_log_start(context: &mut Context<'_>, tp: TopicPartition, offset: Offs
     Ok(Response::LogStart { offset: log_start })
 }
 
-/// Deletes the aborted transactions whose marker is deleted. Range deletions slow reads, so there is none without a row.
+/// Deletes the aborted transactions whose marker is deleted.
 fn trim_aborted(context: &mut Context<'_>, tp: TopicPartition, log_start: Offset) -> Result<(), StateError> {
     let [from, end] = [Offset(0), log_start].map(|offset| keys::transactions::aborted(tp, offset));
-    if !context.tables.scan(TableId::Transactions, &from, Some(&end), 1)?.is_empty() {
-        context.tables.delete_range(TableId::Transactions, from, end);
-    }
-    Ok(())
+    context.delete_rows(TableId::Transactions, from, end)
 }
 
 /// Deletes the rows of deleted batches. Time and offset grow together, so the scan stops at the first retained row.
