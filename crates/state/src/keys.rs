@@ -6,6 +6,7 @@
 //!                 'v'                       catalog version
 //!                 'p'                       next producer id
 //!                 'r'                       partition numbers passed, over all wrap-arounds
+//!                 'm' last number u32       range of partition numbers in use
 //!                 'f'                       topic defaults
 //!                 'q'                       client quotas
 //!                 't' topic id[16]          topic
@@ -85,6 +86,12 @@ pub const PARTITION_BYTES: usize = 20;
 #[must_use]
 pub fn catalog_topic(id: TopicId) -> Vec<u8> {
     tagged(b't', &id.0)
+}
+
+/// Catalog: a range of partition numbers that a topic uses, by its last number.
+#[must_use]
+pub fn used_numbers(last: u32) -> Vec<u8> {
+    tagged(b'm', &last.to_be_bytes())
 }
 
 /// Catalog: a decommissioned node.

@@ -70,6 +70,10 @@ pub struct ClusterRow {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counter(pub u64);
 
+/// Consecutive partition numbers that one topic uses.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UsedNumbers(pub std::ops::Range<u32>);
+
 /// A topic in the catalog.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CatalogTopic {
@@ -369,6 +373,7 @@ versioned!(
     MembershipRow = 1,
     ClusterRow = 1,
     Counter = 1,
+    UsedNumbers = 1,
     CatalogTopic = 2,
     DeletedTopic = 1,
     TopicDefaultsRow = 1,

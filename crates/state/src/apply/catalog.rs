@@ -158,6 +158,7 @@ fn delete_topic(context: &mut Context<'_>, id: TopicId) -> Result<Response, Stat
         return Ok(if is_deleted { Response::TopicDeleted } else { Response::NoSuchTopic });
     };
     let version = bump_version(context, CatalogChange::Topic(id))?;
+    partition_numbers::release(context, &topic.numbers)?;
     context.tables.delete(TableId::Catalog, keys::catalog_topic(id));
     context.tables.delete(TableId::Catalog, keys::catalog_name(&topic.name));
     context.put(TableId::Catalog, keys::catalog_deleted(id), &DeletedTopic { version });

@@ -80,7 +80,8 @@ fn partition_numbers_are_stable_and_not_reused_early() {
 fn partition_numbers_wrap_around_until_all_are_used() {
     let mut log = Log::new();
     log.create(1, 2);
-    log.create(2, 2);
+    log.create(2, 1);
+    log.grow(2, 1);
     let (mut left, mut id) = (limits::PARTITION_NUMBERS - 5, 10);
     while left > 0 {
         let count = left.min(limits::PARTITIONS_PER_TOPIC_MAX);
