@@ -11,7 +11,7 @@ use duolog_record::group::{
 };
 use duolog_record::{BatchBuilder, Compression, RecordBatch, RecordHeader};
 use duolog_state::Command;
-use duolog_state::command::{CheckBack, DeferredCommand, GroupCommand, Rewrite};
+use duolog_state::command::{CatalogCommand, CheckBack, DeferredCommand, GroupCommand, PartitionCommand, Rewrite};
 use duolog_state::run::RunBarrier;
 use duolog_types::{
     Durability, LeaderEpoch, LogIndex, Offset, ProducerEpoch, ProducerId, Term, TimestampMs, TopicId, TopicPartition,
@@ -188,5 +188,9 @@ fn commands() -> Vec<Command> {
     rewrite.replace(&batch(Compression::Lz4, 3).emptied());
     rewrite.delete(Offset(3));
     let groups = commands.into_iter().map(Command::Groups);
-    groups.chain(deferred.map(Command::Deferred)).chain([Command::Rewrite(rewrite)]).collect()
+    let batches = [
+        Command::CatalogBatch(vec![CatalogCommand::DeleteTopic { id: partition.topic }]),
+        Command::PartitionsBatch(vec![PartitionCommand::DeleteTopic { topic_id: partition.topic, catalog_version: 2 }]),
+    ];
+    groups.chain(deferred.map(Command::Deferred)).chain([Command::Rewrite(rewrite)]).chain(batches).collect()
 }

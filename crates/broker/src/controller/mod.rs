@@ -1,6 +1,7 @@
 //! The controller: every operation that writes the catalog, and the reconciliation of broker groups with it.
 
 pub(crate) mod access;
+mod batch;
 pub(crate) mod configs;
 pub(crate) mod elections;
 pub(crate) mod group_configs;

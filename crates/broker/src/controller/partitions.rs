@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use duolog_state::Response;
 use duolog_state::command::CatalogCommand;
-use duolog_types::{BrokerGroupId, limits};
+use duolog_types::{BrokerGroupId, TopicId, limits};
 use futures_util::future::BoxFuture;
-use tokio::time::Instant;
 
-use crate::api::{ItemResult, NewPartitions, TopicRef};
+use crate::api::{ItemResult, NewPartitions};
 use crate::clock::deadline;
+use crate::controller::batch::{self, Plan, Scope, TopicChange};
 use crate::controller::placement::{self, Voters};
 use crate::controller::topics::{place_partitions, wait_hosted};
 use crate::controller::{Controller, unexpected};
@@ -25,61 +25,65 @@ impl Controller {
         validate_only: bool,
     ) -> BoxFuture<'_, Vec<ItemResult<()>>> {
         Box::pin(async move {
-            let deadline = deadline(timeout);
-            let mut results = Vec::with_capacity(topics.len());
-            let newest = self.metadata.catch_up_catalog(deadline).await;
-            for topic in topics {
-                results.push(match newest.clone() {
-                    Ok(()) => create_one(self, topic, deadline, validate_only).await,
-                    Err(error) => Err(error),
-                });
-            }
-            results
+            batch::run(Scope { controller: self, deadline: deadline(timeout), validate_only }, topics).await
         })
     }
 }
 
-async fn create_one(
-    controller: &Controller,
-    request: NewPartitions,
-    deadline: Instant,
-    validate_only: bool,
-) -> ItemResult<()> {
-    let groups = placement::voters(controller, &controller.metadata.wait_data_groups(deadline).await?)?;
-    let mut proposed: Option<Vec<BrokerGroupId>> = None;
-    loop {
-        let catalog = controller.metadata.catalog();
-        let topic = controller
-            .metadata
-            .retriable_if_loading(&catalog, catalog.find(&TopicRef::Name(request.topic.clone())))?
-            .clone();
-        // The command was applied, but its response was lost.
-        if proposed.as_ref() == Some(&topic.row.partitions) {
-            return wait_hosted(controller, topic.id, topic.row.version, deadline).await;
-        }
-        // The rejection implies that the partitions exist, so wait for them.
-        if usize::try_from(request.count) == Ok(topic.row.partitions.len()) {
-            wait_hosted(controller, topic.id, topic.row.version, deadline).await?;
-        }
-        let partitions = grown(&topic, &request, &groups)?;
-        if validate_only {
-            return Ok(());
-        }
-        let command = CatalogCommand::AddPartitions {
-            id: topic.id,
-            added: partitions[topic.row.partitions.len()..].to_vec(),
-            expected_version: topic.row.version,
-        };
-        proposed = Some(partitions);
-        match controller.propose(command, deadline).await? {
-            Response::TopicChanged { version } => return wait_hosted(controller, topic.id, version, deadline).await,
-            Response::VersionConflict { found, .. } => {
-                controller.metadata.wait_topic_version(topic.id, found, deadline).await?
+impl TopicChange for NewPartitions {
+    type Output = ();
+    /// The topic, and all its partitions after the change.
+    type Proposed = (TopicId, Vec<BrokerGroupId>);
+
+    fn plan<'a>(&'a self, scope: Scope<'a>) -> BoxFuture<'a, ItemResult<Plan<Self>>> {
+        let Scope { controller, deadline, validate_only } = scope;
+        Box::pin(async move {
+            let groups = placement::voters(controller, &controller.metadata.wait_data_groups(deadline).await?)?;
+            let catalog = controller.metadata.catalog();
+            let topic = controller.metadata.retriable_if_loading(&catalog, catalog.by_name(&self.topic))?;
+            // The rejection implies that the partitions exist, so wait for them.
+            if usize::try_from(self.count) == Ok(topic.row.partitions.len()) {
+                wait_hosted(controller, topic.id, topic.row.version, deadline).await?;
             }
-            Response::NoSuchTopic | Response::TopicDeleted => return Err(BrokerError::UnknownTopic(request.topic)),
-            Response::Invalid(reason) => return Err(BrokerError::InvalidPartitions(reason)),
-            other => return Err(unexpected(&other)),
-        }
+            let partitions = grown(topic, self, &groups)?;
+            if validate_only {
+                return Ok(Plan::Done(()));
+            }
+            let command = CatalogCommand::AddPartitions {
+                id: topic.id,
+                added: partitions[topic.row.partitions.len()..].to_vec(),
+                expected_version: topic.row.version,
+            };
+            Ok(Plan::Propose(Box::new(command), (topic.id, partitions)))
+        })
+    }
+
+    fn finish<'a>(
+        &'a self,
+        scope: Scope<'a>,
+        (id, partitions): Self::Proposed,
+        response: Response,
+    ) -> BoxFuture<'a, ItemResult<Option<Self::Output>>> {
+        let Scope { controller, deadline, .. } = scope;
+        Box::pin(async move {
+            let version = match response {
+                Response::TopicChanged { version } => version,
+                Response::VersionConflict { found, .. } => {
+                    controller.metadata.wait_topic_version(id, found, deadline).await?;
+                    match controller.metadata.catalog().by_id(id) {
+                        // The command was applied, but its response was lost.
+                        Some(topic) if topic.row.partitions == partitions => topic.row.version,
+                        Some(_) | None => return Ok(None),
+                    }
+                }
+                Response::NoSuchTopic | Response::TopicDeleted => {
+                    return Err(BrokerError::UnknownTopic(self.topic.clone()));
+                }
+                Response::Invalid(reason) => return Err(BrokerError::InvalidPartitions(reason)),
+                other => return Err(unexpected(&other)),
+            };
+            wait_hosted(controller, id, version, deadline).await.map(Some)
+        })
     }
 }
 
@@ -117,7 +121,7 @@ fn grown(topic: &Topic, request: &NewPartitions, groups: &[Voters]) -> ItemResul
 #[cfg(test)]
 mod tests {
     use duolog_state::rows::CatalogTopic;
-    use duolog_types::{NodeId, TimestampMs, TopicConfig, TopicId};
+    use duolog_types::{NodeId, TimestampMs, TopicConfig};
 
     use super::*;
 

@@ -11,6 +11,7 @@ use duolog_state::{StateError, reader};
 use duolog_types::{BrokerGroupId, DEFAULT_LISTENER, Endpoint, FlushPolicy, Protocol, Term, limits};
 
 use crate::controller::Controller;
+use crate::controller::batch::CommandBatch;
 use crate::metadata::image::MetadataImage;
 use crate::replica::Replica;
 use crate::replica::catalog_journal::CatalogDelta;
@@ -106,8 +107,15 @@ fn missing(
 
 /// Proposes commands in order, and waits until they are applied.
 async fn propagate(group: &Replica, commands: Vec<PartitionCommand>) -> Result<(), ProposeError> {
-    for command in commands {
-        group.group().propose_command(Command::Partitions(command).encode(), FlushPolicy::Now).await?;
+    let mut commands = commands.into_iter().peekable();
+    while commands.peek().is_some() {
+        let mut batch = CommandBatch::new(Command::PartitionsBatch);
+        while !batch.is_full()
+            && let Some(command) = commands.next()
+        {
+            batch.push(command);
+        }
+        group.group().propose_command(batch.finish().encode(), FlushPolicy::Now).await?;
     }
     Ok(())
 }

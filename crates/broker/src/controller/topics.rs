@@ -12,11 +12,14 @@ use tokio::time::Instant;
 
 use crate::api::{ConfigEdit, CreatedTopic, ItemResult, NewTopic, TopicRef, TopicView};
 use crate::clock::deadline;
+use crate::controller::batch::{self, Plan, Scope, TopicChange};
 use crate::controller::{Controller, configs, placement, unexpected};
 use crate::error::BrokerError;
 use crate::metadata::describe;
 use crate::metadata::routing::slot_of;
 use crate::replica::storage;
+
+const ALTER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Kafka's rule for names. A dead-letter topic is named after its group behind RocketMQ's prefix. It, and any topic that is created with
 /// a `message.type`, may also have the characters that only RocketMQ allows.
@@ -136,126 +139,210 @@ impl Controller {
         validate_only: bool,
     ) -> BoxFuture<'_, Vec<ItemResult<CreatedTopic>>> {
         Box::pin(async move {
-            let deadline = deadline(timeout);
-            let mut results = Vec::with_capacity(topics.len());
-            let newest = self.metadata.catch_up_catalog(deadline).await;
-            for topic in topics {
-                results.push(match newest.clone() {
-                    Ok(()) => create_one(self, topic, deadline, validate_only).await,
-                    Err(error) => Err(error),
-                });
-            }
-            results
+            batch::run(Scope { controller: self, deadline: deadline(timeout), validate_only }, topics).await
         })
     }
 
     /// Deletes topics. Results in order.
     pub fn delete_topics(&self, topics: Vec<TopicRef>, timeout: Duration) -> BoxFuture<'_, Vec<ItemResult<TopicView>>> {
+        let deletions: Vec<Deletion> = topics.into_iter().map(Deletion).collect();
         Box::pin(async move {
-            let deadline = deadline(timeout);
-            let mut results = Vec::with_capacity(topics.len());
-            let newest = self.metadata.catch_up_catalog(deadline).await;
-            for topic in topics {
-                results.push(match newest.clone() {
-                    Ok(()) => delete_one(self, &topic, deadline).await,
-                    Err(error) => Err(error),
-                });
-            }
-            results
+            batch::run(Scope { controller: self, deadline: deadline(timeout), validate_only: false }, deletions).await
         })
     }
 
-    /// Changes a topic's configs and returns once every hosting group has committed them.
+    /// Changes the configs of topics, by name, and returns once every hosting group has committed them. Results in order.
+    pub fn alter_topic_configs(
+        &self,
+        edits: Vec<(String, ConfigEdit)>,
+        validate_only: bool,
+    ) -> BoxFuture<'_, Vec<ItemResult<()>>> {
+        let edits: Vec<Alteration> = edits.into_iter().map(|(name, edit)| Alteration { name, edit }).collect();
+        Box::pin(async move {
+            batch::run(Scope { controller: self, deadline: deadline(ALTER_TIMEOUT), validate_only }, edits).await
+        })
+    }
+
+    /// As [`Self::alter_topic_configs`], for one topic.
     pub fn alter_topic_config(
         &self,
         name: String,
         edit: ConfigEdit,
         validate_only: bool,
     ) -> BoxFuture<'_, ItemResult<()>> {
+        Box::pin(async move { self.alter_topic_configs(vec![(name, edit)], validate_only).await.swap_remove(0) })
+    }
+}
+
+impl TopicChange for NewTopic {
+    type Output = CreatedTopic;
+    type Proposed = CreatedTopic;
+
+    fn plan<'a>(&'a self, scope: Scope<'a>) -> BoxFuture<'a, ItemResult<Plan<Self>>> {
+        let Scope { controller, deadline, validate_only } = scope;
         Box::pin(async move {
-            if name.is_empty() {
-                return Err(BrokerError::InvalidRequest(
-                    "the topic name is empty: name a topic, or change the defaults of all topics on the default broker"
-                        .to_owned(),
-                ));
+            let topic = check(controller, self.clone())?;
+            let catalog = controller.metadata.catalog();
+            if let Ok(found) = catalog.find(&TopicRef::Name(topic.name.clone())) {
+                wait_hosted(controller, found.id, found.row.version, deadline).await?;
+                return Err(BrokerError::TopicExists(topic.name));
             }
-            let deadline = Instant::now() + Duration::from_secs(30);
-            self.metadata.catch_up_catalog(deadline).await?;
-            loop {
-                let catalog = self.metadata.catalog();
-                let topic =
-                    self.metadata.retriable_if_loading(&catalog, catalog.find(&TopicRef::Name(name.clone())))?.clone();
-                let config = configs::apply(&edit, &topic.row.config)?;
-                let config = config.inheriting(&catalog.topic_defaults.config).map_err(configs::invalid)?;
-                if validate_only {
-                    return Ok(());
+            let created = |id: TopicId| CreatedTopic {
+                id,
+                partitions: i32::try_from(topic.partitions).unwrap_or(i32::MAX),
+                replication_factor: topic.replication_factor,
+                configs: topic.config.describe(controller.replicas.topic_environment()),
+            };
+            let groups = controller.metadata.wait_data_groups(deadline).await?;
+            let id = TopicId(*uuid::Uuid::new_v4().as_bytes());
+            let partitions = match topic.assignments.is_empty() {
+                true => place_partitions(&topic.name, topic.partitions, &groups),
+                false => placement::assigned(&topic.assignments, 0, &placement::voters(controller, &groups)?)?,
+            };
+            if validate_only {
+                return Ok(Plan::Done(created(id)));
+            }
+            let command = CatalogCommand::CreateTopic {
+                name: topic.name.clone(),
+                id,
+                partitions,
+                config: topic.config.clone(),
+                timestamp: controller.replicas.clock().now(),
+            };
+            Ok(Plan::Propose(Box::new(command), created(id)))
+        })
+    }
+
+    fn finish<'a>(
+        &'a self,
+        scope: Scope<'a>,
+        created: Self::Proposed,
+        response: Response,
+    ) -> BoxFuture<'a, ItemResult<Option<Self::Output>>> {
+        let Scope { controller, deadline, .. } = scope;
+        Box::pin(async move {
+            match response {
+                Response::TopicCreated { id, version } => {
+                    wait_hosted(controller, id, version, deadline).await?;
+                    Ok(Some(created))
                 }
-                let command =
-                    CatalogCommand::AlterTopicConfig { id: topic.id, config, expected_version: topic.row.version };
-                match self.propose(command, deadline).await? {
-                    Response::TopicChanged { version } => return wait_hosted(self, topic.id, version, deadline).await,
-                    Response::Unchanged | Response::Ok => return Ok(()),
-                    Response::VersionConflict { found, .. } => {
-                        self.metadata.wait_topic_version(topic.id, found, deadline).await?
+                Response::TopicExists { id: found } => {
+                    controller.metadata.wait_topic(found, true, deadline).await?;
+                    let version = controller.metadata.catalog().by_id(found).map_or(0, |topic| topic.row.version);
+                    wait_hosted(controller, found, version, deadline).await?;
+                    // The same id means that this command was applied, lost its response and was resent.
+                    if found == created.id {
+                        Ok(Some(created))
+                    } else {
+                        Err(BrokerError::TopicExists(self.name.clone()))
                     }
-                    Response::NoSuchTopic | Response::TopicDeleted => return Err(BrokerError::UnknownTopic(name)),
-                    Response::Invalid(reason) => return Err(BrokerError::InvalidConfig(reason)),
-                    other => return Err(unexpected(&other)),
                 }
+                Response::ClusterNotInitialized => {
+                    Err(BrokerError::RequestTimedOut("the cluster is not ready yet".to_owned()))
+                }
+                Response::Invalid(reason) => Err(BrokerError::InvalidRequest(reason)),
+                other => Err(unexpected(&other)),
             }
         })
     }
 }
 
-async fn create_one(
-    controller: &Controller,
-    topic: NewTopic,
-    deadline: Instant,
-    validate_only: bool,
-) -> ItemResult<CreatedTopic> {
-    let topic = check(controller, topic)?;
-    let catalog = controller.metadata.catalog();
-    if let Ok(found) = catalog.find(&TopicRef::Name(topic.name.clone())) {
-        wait_hosted(controller, found.id, found.row.version, deadline).await?;
-        return Err(BrokerError::TopicExists(topic.name));
+struct Alteration {
+    name: String,
+    edit: ConfigEdit,
+}
+
+impl TopicChange for Alteration {
+    type Output = ();
+    type Proposed = TopicId;
+
+    fn plan<'a>(&'a self, scope: Scope<'a>) -> BoxFuture<'a, ItemResult<Plan<Self>>> {
+        let Scope { controller, validate_only, .. } = scope;
+        Box::pin(async move {
+            if self.name.is_empty() {
+                return Err(BrokerError::InvalidRequest(
+                    "the topic name is empty: name a topic, or change the defaults of all topics on the default broker"
+                        .to_owned(),
+                ));
+            }
+            let catalog = controller.metadata.catalog();
+            let topic = controller.metadata.retriable_if_loading(&catalog, catalog.by_name(&self.name))?;
+            let config = configs::apply(&self.edit, &topic.row.config)?;
+            let config = config.inheriting(&catalog.topic_defaults.config).map_err(configs::invalid)?;
+            if validate_only {
+                return Ok(Plan::Done(()));
+            }
+            let command =
+                CatalogCommand::AlterTopicConfig { id: topic.id, config, expected_version: topic.row.version };
+            Ok(Plan::Propose(Box::new(command), topic.id))
+        })
     }
-    let created = |id: TopicId| CreatedTopic {
-        id,
-        partitions: i32::try_from(topic.partitions).unwrap_or(i32::MAX),
-        replication_factor: topic.replication_factor,
-        configs: topic.config.describe(controller.replicas.topic_environment()),
-    };
-    let groups = controller.metadata.wait_data_groups(deadline).await?;
-    let id = TopicId(*uuid::Uuid::new_v4().as_bytes());
-    let partitions = match topic.assignments.is_empty() {
-        true => place_partitions(&topic.name, topic.partitions, &groups),
-        false => placement::assigned(&topic.assignments, 0, &placement::voters(controller, &groups)?)?,
-    };
-    if validate_only {
-        return Ok(created(id));
+
+    fn finish<'a>(
+        &'a self,
+        scope: Scope<'a>,
+        id: Self::Proposed,
+        response: Response,
+    ) -> BoxFuture<'a, ItemResult<Option<Self::Output>>> {
+        let Scope { controller, deadline, .. } = scope;
+        Box::pin(async move {
+            match response {
+                Response::TopicChanged { version } => wait_hosted(controller, id, version, deadline).await.map(Some),
+                Response::VersionConflict { found, .. } => {
+                    controller.metadata.wait_topic_version(id, found, deadline).await.map(|()| None)
+                }
+                Response::NoSuchTopic | Response::TopicDeleted => Err(BrokerError::UnknownTopic(self.name.clone())),
+                Response::Invalid(reason) => Err(BrokerError::InvalidConfig(reason)),
+                other => Err(unexpected(&other)),
+            }
+        })
     }
-    let command = CatalogCommand::CreateTopic {
-        name: topic.name.clone(),
-        id,
-        partitions,
-        config: topic.config.clone(),
-        timestamp: controller.replicas.clock().now(),
-    };
-    match controller.propose(command, deadline).await? {
-        Response::TopicCreated { id, version } => {
-            wait_hosted(controller, id, version, deadline).await?;
-            Ok(created(id))
-        }
-        Response::TopicExists { id: found } => {
-            controller.metadata.wait_topic(found, true, deadline).await?;
-            let version = controller.metadata.catalog().by_id(found).map_or(0, |topic| topic.row.version);
-            wait_hosted(controller, found, version, deadline).await?;
-            // The same id means that this command was applied, lost its response and was resent.
-            if found == id { Ok(created(id)) } else { Err(BrokerError::TopicExists(topic.name)) }
-        }
-        Response::ClusterNotInitialized => Err(BrokerError::RequestTimedOut("the cluster is not ready yet".to_owned())),
-        Response::Invalid(reason) => Err(BrokerError::InvalidRequest(reason)),
-        other => Err(unexpected(&other)),
+}
+
+struct Deletion(TopicRef);
+
+impl TopicChange for Deletion {
+    type Output = TopicView;
+    type Proposed = TopicView;
+
+    fn plan<'a>(&'a self, scope: Scope<'a>) -> BoxFuture<'a, ItemResult<Plan<Self>>> {
+        let Scope { controller, .. } = scope;
+        Box::pin(async move {
+            let catalog = controller.metadata.catalog();
+            let found = controller.metadata.retriable_if_loading(&catalog, catalog.find(&self.0))?;
+            let view = describe::topic_view(&controller.metadata, found);
+            Ok(Plan::Propose(Box::new(CatalogCommand::DeleteTopic { id: found.id }), view))
+        })
+    }
+
+    fn finish<'a>(
+        &'a self,
+        scope: Scope<'a>,
+        view: Self::Proposed,
+        response: Response,
+    ) -> BoxFuture<'a, ItemResult<Option<Self::Output>>> {
+        let Scope { controller, deadline, .. } = scope;
+        Box::pin(async move {
+            let version = match response {
+                Response::TopicChanged { version } => version,
+                // Deleted by this request, whose first response was lost, or by another one.
+                Response::TopicDeleted => {
+                    controller.metadata.wait_topic(view.id, false, deadline).await?;
+                    if controller.metadata.catalog().find(&self.0).is_ok() {
+                        // Only the client knows whether it means the new topic.
+                        let message = format!("topic {} was deleted and recreated", view.name);
+                        return Err(BrokerError::RequestTimedOut(message));
+                    }
+                    let deleted =
+                        reader::deleted_topic(&*controller.replicas.system().tables(), view.id).map_err(storage)?;
+                    deleted.map_or(0, |row| row.version)
+                }
+                Response::NoSuchTopic => return Err(BrokerError::UnknownTopic(view.name.clone())),
+                other => return Err(unexpected(&other)),
+            };
+            wait_hosted(controller, view.id, version, deadline).await?;
+            Ok(Some(view))
+        })
     }
 }
 
@@ -307,31 +394,6 @@ pub(crate) async fn wait_hosted(
         }
     }
     Ok(())
-}
-
-async fn delete_one(controller: &Controller, topic: &TopicRef, deadline: Instant) -> ItemResult<TopicView> {
-    let catalog = controller.metadata.catalog();
-    let found = controller.metadata.retriable_if_loading(&catalog, catalog.find(topic))?.clone();
-    let view = describe::topic_view(&controller.metadata, &found);
-    let command = CatalogCommand::DeleteTopic { id: found.id };
-    let version = match controller.propose(command, deadline).await? {
-        Response::TopicChanged { version } => version,
-        // Deleted by this request, whose first response was lost, or by another one.
-        Response::TopicDeleted => {
-            controller.metadata.wait_topic(found.id, false, deadline).await?;
-            if controller.metadata.catalog().find(topic).is_ok() {
-                // Only the client knows whether it means the new topic.
-                let message = format!("topic {} was deleted and recreated", found.row.name);
-                return Err(BrokerError::RequestTimedOut(message));
-            }
-            let deleted = reader::deleted_topic(&*controller.replicas.system().tables(), found.id).map_err(storage)?;
-            deleted.map_or(0, |row| row.version)
-        }
-        Response::NoSuchTopic => return Err(BrokerError::UnknownTopic(found.row.name.clone())),
-        other => return Err(unexpected(&other)),
-    };
-    wait_hosted(controller, found.id, version, deadline).await?;
-    Ok(view)
 }
 
 #[cfg(test)]

@@ -113,8 +113,15 @@ impl AppendHook {
     fn command(&self, term: Term, body: &Bytes) {
         let mut leader = self.0.leader().lock();
         let Some(log) = leader.as_mut().filter(|log| log.term() == term) else { return };
-        if let Ok(Command::Partitions(PartitionCommand::DeleteTopic { topic_id, .. })) = Command::decode(body) {
-            log.delete_topic(topic_id);
+        let commands = match Command::decode(body) {
+            Ok(Command::Partitions(command)) => vec![command],
+            Ok(Command::PartitionsBatch(commands)) => commands,
+            _ => return,
+        };
+        for command in commands {
+            if let PartitionCommand::DeleteTopic { topic_id, .. } = command {
+                log.delete_topic(topic_id);
+            }
         }
     }
 }

@@ -172,6 +172,14 @@ fn apply_entry(
             Command::Transactions(command) => transactions::apply(context, command),
             Command::Rewrite(rewrite) => compaction::apply(context, entry, &rewrite),
             Command::Locks(changes) => locks::apply(context, changes),
+            Command::CatalogBatch(commands) => {
+                let responses = commands.into_iter().map(|command| catalog::apply(context, command));
+                responses.collect::<Result<_, _>>().map(Response::Each)
+            }
+            Command::PartitionsBatch(commands) => {
+                let responses = commands.into_iter().map(|command| partitions::apply(context, command));
+                responses.collect::<Result<_, _>>().map(Response::Each)
+            }
         },
         EntryKind::RunBarrier => {
             let barrier = RunBarrier::decode(&entry.body).map_err(bad)?;

@@ -48,6 +48,10 @@ pub enum Command {
     Rewrite(Rewrite),
     /// To the data group that hosts the partitions, in order.
     Locks(Vec<LockChange>),
+    /// Several `Catalog` commands, in order. Each succeeds or fails on its own.
+    CatalogBatch(Vec<CatalogCommand>),
+    /// Several `Partitions` commands, in order. Each succeeds or fails on its own.
+    PartitionsBatch(Vec<PartitionCommand>),
 }
 versioned!(Command = 1);
 
@@ -69,8 +73,8 @@ impl Command {
     /// Whether applying an encoded command may touch thousands of rows. It is cheaper than decoding the command.
     #[must_use]
     pub fn may_be_slow(body: &[u8]) -> bool {
-        // The byte after the version is the variant: `Catalog`, `Partitions` or `Rewrite`.
-        matches!(body.get(1), Some(0 | 1 | 6)) || body.len() > 64 << 10
+        // The byte after the version is the variant: `Catalog`, `Partitions`, `Rewrite` or a batch.
+        matches!(body.get(1), Some(0 | 1 | 6 | 8 | 9)) || body.len() > 64 << 10
     }
 }
 
@@ -157,6 +161,8 @@ pub enum Response {
     NoSuchUser,
     /// The result of each update of a transactional id, in order.
     Transactions(Vec<TransactionResult>),
+    /// The response to each command of a `CatalogBatch` or `PartitionsBatch`, in order.
+    Each(Vec<Response>),
 }
 
 /// Describes a response that the proposer did not expect.
@@ -207,6 +213,8 @@ mod tests {
             }),
             Command::Partitions(PartitionCommand::DeleteTopic { topic_id: topic, catalog_version: 9 }),
             Command::Rewrite(Rewrite::new(TopicPartition { topic, partition: 0 }, Term(1), LogIndex(1))),
+            Command::CatalogBatch(Vec::new()),
+            Command::PartitionsBatch(Vec::new()),
         ] {
             assert!(Command::may_be_slow(&command.encode()), "{command:?}");
         }

@@ -35,20 +35,22 @@ impl Handler for AlterConfigsRequest {
 
     async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
         let mut alteration = Alteration::new(&server, context, request.validate_only);
-        let mut responses = Vec::with_capacity(request.resources.len());
-        for resource in request.resources {
-            let response = AlterConfigsResourceResponse::default()
-                .with_resource_type(resource.resource_type)
-                .with_resource_name(resource.resource_name.clone());
+        for resource in &request.resources {
             let configs: Vec<_> =
                 resource.configs.iter().map(|config| (config.name.as_str(), config.value.as_deref())).collect();
             let edit = || replacement(&configs).map(ConfigEdit::Replacement);
-            responses.push(
-                match alteration.alter(resource.resource_type, &resource.resource_name, &configs, edit).await {
-                    Ok(()) => response.with_error_message(None),
-                    Err(Failure { code, message }) => response.with_error_code(code).with_error_message(message),
-                },
-            );
+            alteration.push(resource.resource_type, &resource.resource_name, &configs, edit).await;
+        }
+        let results = alteration.finish().await;
+        let mut responses = Vec::with_capacity(results.len());
+        for (resource, result) in request.resources.into_iter().zip(results) {
+            let response = AlterConfigsResourceResponse::default()
+                .with_resource_type(resource.resource_type)
+                .with_resource_name(resource.resource_name);
+            responses.push(match result {
+                Ok(()) => response.with_error_message(None),
+                Err(Failure { code, message }) => response.with_error_code(code).with_error_message(message),
+            });
         }
         AlterConfigsResponse::default().with_responses(responses)
     }

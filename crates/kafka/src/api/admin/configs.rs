@@ -27,15 +27,41 @@ pub(super) struct Alteration<'a> {
     context: &'a RequestContext,
     validate_only: bool,
     seen: BTreeSet<(i8, StrBytes)>,
+    /// One per resource. That of a topic is final only after `finish`.
+    results: Vec<Result<(), Failure>>,
+    /// The edits of topics, by position in `results`. They are made together.
+    topics: Vec<(usize, (String, ConfigEdit))>,
 }
 
 impl<'a> Alteration<'a> {
     pub(super) fn new(server: &'a ServerState, context: &'a RequestContext, validate_only: bool) -> Self {
-        Self { server, context, validate_only, seen: BTreeSet::new() }
+        Self { server, context, validate_only, seen: BTreeSet::new(), results: Vec::new(), topics: Vec::new() }
     }
 
-    /// Authorizes and changes one resource. `configs` are the names and new values, which `edit` validates.
-    pub(super) async fn alter(
+    /// Adds the change of one resource. `configs` are the names and new values, which `edit` validates.
+    pub(super) async fn push(
+        &mut self,
+        resource_type: i8,
+        name: &StrBytes,
+        configs: &[(&str, Option<&str>)],
+        edit: impl FnOnce() -> Result<ConfigEdit, String>,
+    ) {
+        let result = self.alter(resource_type, name, configs, edit).await;
+        self.results.push(result);
+    }
+
+    /// Changes the topics, and returns the result of each resource in order.
+    pub(super) async fn finish(self) -> Vec<Result<(), Failure>> {
+        let Self { server, validate_only, mut results, topics, .. } = self;
+        let (positions, edits): (Vec<_>, Vec<_>) = topics.into_iter().unzip();
+        let altered = server.broker.controller().alter_topic_configs(edits, validate_only).await;
+        for (at, result) in positions.into_iter().zip(altered) {
+            results[at] = result.map_err(|error| server.failure(&error));
+        }
+        results
+    }
+
+    async fn alter(
         &mut self,
         resource_type: i8,
         name: &StrBytes,
@@ -52,7 +78,8 @@ impl<'a> Alteration<'a> {
         let (controller, edit) = (server.broker.controller(), || edit().map_err(reject));
         match resource_type {
             RESOURCE_TOPIC => {
-                controller.alter_topic_config(name.to_string(), edit()?, validate_only).await.map_err(failure)
+                self.topics.push((self.results.len(), (name.to_string(), edit()?)));
+                Ok(())
             }
             RESOURCE_GROUP => {
                 controller.alter_group_config(GroupId(name.to_string()), edit()?, validate_only).await.map_err(failure)

@@ -44,27 +44,29 @@ impl Handler for IncrementalAlterConfigsRequest {
     };
     type Output = IncrementalAlterConfigsResponse;
 
-    async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
+    async fn handle(server: ServerState, context: &mut RequestContext, mut request: Self) -> Self::Output {
         let mut alteration = Alteration::new(&server, context, request.validate_only);
-        let mut responses = Vec::with_capacity(request.resources.len());
-        for mut resource in request.resources {
+        for resource in &mut request.resources {
             // As in Kafka, deleting a config that is not set succeeds.
             resource.configs.retain(|config| {
                 config.config_operation != DELETE
                     || can_be_set(resource.resource_type, &resource.resource_name, &config.name)
             });
-            let response = AlterConfigsResourceResponse::default()
-                .with_resource_type(resource.resource_type)
-                .with_resource_name(resource.resource_name.clone());
             let configs: Vec<_> =
                 resource.configs.iter().map(|config| (config.name.as_str(), config.value.as_deref())).collect();
             let edit = || changes(&resource.configs).map(ConfigEdit::Changes);
-            responses.push(
-                match alteration.alter(resource.resource_type, &resource.resource_name, &configs, edit).await {
-                    Ok(()) => response.with_error_message(None),
-                    Err(Failure { code, message }) => response.with_error_code(code).with_error_message(message),
-                },
-            );
+            alteration.push(resource.resource_type, &resource.resource_name, &configs, edit).await;
+        }
+        let results = alteration.finish().await;
+        let mut responses = Vec::with_capacity(results.len());
+        for (resource, result) in request.resources.into_iter().zip(results) {
+            let response = AlterConfigsResourceResponse::default()
+                .with_resource_type(resource.resource_type)
+                .with_resource_name(resource.resource_name);
+            responses.push(match result {
+                Ok(()) => response.with_error_message(None),
+                Err(Failure { code, message }) => response.with_error_code(code).with_error_message(message),
+            });
         }
         IncrementalAlterConfigsResponse::default().with_responses(responses)
     }
