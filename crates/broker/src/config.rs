@@ -12,6 +12,8 @@ pub struct Settings {
     pub num_partitions: u32,
     /// Whether topics are created on first use (`auto.create.topics.enable`).
     pub auto_create_topics: bool,
+    /// Whether topics can be deleted through this node (`delete.topic.enable`).
+    pub delete_topics: bool,
     /// Interval of the retention check, in milliseconds.
     pub retention_check_interval_ms: u64,
     /// Interval of the check for partitions to compact, in milliseconds (`log.cleaner.backoff.ms`).

@@ -174,6 +174,12 @@ pub enum BrokerError {
     /// A call to the leader or the coordinator has no result.
     #[error(transparent)]
     Call(#[from] duolog_replication::CallError),
+    /// The node deletes no topics.
+    #[error("topic deletion is disabled: set broker.delete_topic_enable = true in the node config")]
+    TopicDeletionDisabled,
+    /// The topic with this name is protected from deletion.
+    #[error("topic {0} is protected from deletion: first set its config duolog.deletion.protection=false")]
+    TopicProtected(String),
 }
 
 impl BrokerError {

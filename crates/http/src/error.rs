@@ -131,6 +131,8 @@ impl From<BrokerError> for ApiError {
             | E::InvalidProducerEpoch { .. }
             | E::Group(_)
             | E::Transaction(_)
+            | E::TopicDeletionDisabled
+            | E::TopicProtected(_)
             | E::InvalidReceipt(_) => ErrorCode::Conflict,
             E::Unauthorized(_) => ErrorCode::Forbidden,
             E::Call(error) => return Self::from(*error),

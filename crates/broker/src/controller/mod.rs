@@ -33,6 +33,7 @@ pub struct Controller {
     pub(crate) metadata: Arc<MetadataCache>,
     /// Partitions of a topic that is created without a count.
     pub(crate) default_partitions: u32,
+    pub(crate) is_deletion_enabled: bool,
     pub(crate) producer_ids: Arc<producer_ids::ProducerIds>,
 }
 

@@ -143,8 +143,11 @@ impl Controller {
         })
     }
 
-    /// Deletes topics. Results in order.
+    /// Deletes topics, except protected ones. Results in order.
     pub fn delete_topics(&self, topics: Vec<TopicRef>, timeout: Duration) -> BoxFuture<'_, Vec<ItemResult<TopicView>>> {
+        if !self.is_deletion_enabled {
+            return Box::pin(std::future::ready(vec![Err(BrokerError::TopicDeletionDisabled); topics.len()]));
+        }
         let deletions: Vec<Deletion> = topics.into_iter().map(Deletion).collect();
         Box::pin(async move {
             batch::run(Scope { controller: self, deadline: deadline(timeout), validate_only: false }, deletions).await
@@ -337,6 +340,7 @@ impl TopicChange for Deletion {
                         reader::deleted_topic(&*controller.replicas.system().tables(), view.id).map_err(storage)?;
                     deleted.map_or(0, |row| row.version)
                 }
+                Response::TopicProtected => return Err(BrokerError::TopicProtected(view.name)),
                 Response::NoSuchTopic => return Err(BrokerError::UnknownTopic(view.name.clone())),
                 other => return Err(unexpected(&other)),
             };

@@ -129,6 +129,7 @@ impl Broker {
             replicas: replicas.clone(),
             metadata: metadata.clone(),
             default_partitions: settings.num_partitions,
+            is_deletion_enabled: settings.delete_topics,
             producer_ids: Arc::default(),
         };
         let partitions =

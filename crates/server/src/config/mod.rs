@@ -147,6 +147,8 @@ pub struct Broker {
     pub num_partitions: u32,
     /// Whether topics are created on first use (Kafka's `auto.create.topics.enable`).
     pub auto_create_topics_enable: bool,
+    /// Whether topics can be deleted through this node, in any protocol (Kafka's `delete.topic.enable`). Set it on all nodes.
+    pub delete_topic_enable: bool,
     /// How long the first rebalance of an empty consumer group waits for more members, in milliseconds (Kafka's
     /// `group.initial.rebalance.delay.ms`).
     pub group_initial_rebalance_delay_ms: u64,
@@ -285,6 +287,7 @@ impl Default for Broker {
         Self {
             num_partitions: 4,
             auto_create_topics_enable: true,
+            delete_topic_enable: true,
             group_initial_rebalance_delay_ms: 3_000,
             retention_check_interval_ms: 300_000,
             compaction_check_interval_ms: 15_000,

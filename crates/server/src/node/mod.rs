@@ -275,6 +275,7 @@ fn settings(config: &NodeConfig) -> Settings {
     Settings {
         num_partitions: config.broker.num_partitions,
         auto_create_topics: config.broker.auto_create_topics_enable,
+        delete_topics: config.broker.delete_topic_enable,
         retention_check_interval_ms: config.broker.retention_check_interval_ms,
         compaction_check_interval_ms: config.broker.compaction_check_interval_ms,
         compaction_bytes_per_second: config.broker.compaction_bytes_per_second,
@@ -318,6 +319,11 @@ fn broker_configs(config: &NodeConfig) -> Vec<BrokerConfigValue> {
         value_of("broker.id", config.node_id.to_string(), None),
         value_of("auto.create.topics.enable", auto_create.0.to_string(), Some(auto_create.1.to_string())),
         fixed("default.replication.factor", &nodes),
+        value_of(
+            "delete.topic.enable",
+            broker.delete_topic_enable.to_string(),
+            Some(default.delete_topic_enable.to_string()),
+        ),
         set(
             "group.initial.rebalance.delay.ms",
             broker.group_initial_rebalance_delay_ms,

@@ -157,6 +157,9 @@ fn delete_topic(context: &mut Context<'_>, id: TopicId) -> Result<Response, Stat
         let is_deleted = reader::deleted_topic(&context.tables, id)?.is_some();
         return Ok(if is_deleted { Response::TopicDeleted } else { Response::NoSuchTopic });
     };
+    if topic.config.is_protected() {
+        return Ok(Response::TopicProtected);
+    }
     let version = bump_version(context, CatalogChange::Topic(id))?;
     partition_numbers::release(context, &topic.numbers)?;
     context.tables.delete(TableId::Catalog, keys::catalog_topic(id));

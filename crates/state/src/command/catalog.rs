@@ -37,7 +37,7 @@ pub enum CatalogCommand {
         /// The leader's clock.
         timestamp: TimestampMs,
     },
-    /// Deletes a topic and leaves a tombstone for its id.
+    /// Deletes a topic, unless it is protected, and leaves a tombstone for its id.
     DeleteTopic {
         /// Its id.
         id: TopicId,

@@ -163,6 +163,8 @@ pub enum Response {
     Transactions(Vec<TransactionResult>),
     /// The response to each command of a `CatalogBatch` or `PartitionsBatch`, in order.
     Each(Vec<Response>),
+    /// The topic is protected from deletion.
+    TopicProtected,
 }
 
 /// Describes a response that the proposer did not expect.

@@ -56,6 +56,13 @@ pub const TOPIC_CONFIG_KEYS: &[ConfigKey] = &[
         kind: NOT_NEGATIVE,
     },
     ConfigKey {
+        name: "duolog.deletion.protection",
+        default: "false",
+        doc: "Whether requests to delete the topic are rejected, in all protocols. Retention, compaction and DeleteRecords still delete its records.",
+        expected: "true or false",
+        kind: Kind::Boolean,
+    },
+    ConfigKey {
         name: "duolog.flush",
         default: "sync",
         doc: "Whether an acknowledgement waits for the disk. When it is not set, flush.messages decides.",

@@ -249,6 +249,12 @@ impl TopicConfig {
         }
     }
 
+    /// Whether the topic is protected from deletion.
+    #[must_use]
+    pub fn is_protected(&self) -> bool {
+        self.value("duolog.deletion.protection") == "true"
+    }
+
     /// Whether message tracing is enabled.
     #[must_use]
     pub fn is_traced(&self) -> bool {

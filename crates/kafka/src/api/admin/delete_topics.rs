@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use duolog_broker::BrokerError;
 use duolog_broker::api::{ItemResult, TopicRef};
 use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::ResponseError;
@@ -66,6 +67,10 @@ impl Handler for DeleteTopicsRequest {
                     response.with_name(Some(topic_name(topic.name))).with_topic_id(uuid(topic.id))
                 }
                 Some(Some(Ok(_))) => response,
+                // Clients of older versions do not know TOPIC_DELETION_DISABLED.
+                Some(Some(Err(error @ BrokerError::TopicDeletionDisabled))) if version < 3 => {
+                    failed(response, version, server.rejection(ResponseError::InvalidRequest, error.to_string()))
+                }
                 Some(Some(Err(error))) => failed(response, version, server.failure(&error)),
                 Some(None) => {
                     let failure = server

@@ -110,6 +110,8 @@ fn code_of(error: &BrokerError) -> Code {
         | BrokerError::InvalidTimestamp { .. }
         | BrokerError::MissingKeys { .. }
         | BrokerError::PolicyViolation(_)
+        | BrokerError::TopicDeletionDisabled
+        | BrokerError::TopicProtected(_)
         | BrokerError::TopicExists(_)
         | BrokerError::InvalidPartitions(_)
         | BrokerError::InvalidReplicationFactor(_)

@@ -60,7 +60,10 @@ fn code_of(error: &BrokerError) -> i32 {
         | BrokerError::InvalidRecord(_)
         | BrokerError::InvalidTimestamp { .. }
         | BrokerError::MissingKeys { .. } => codes::MESSAGE_ILLEGAL,
-        BrokerError::Unauthorized(_) | BrokerError::PolicyViolation(_) => codes::NO_PERMISSION,
+        BrokerError::Unauthorized(_)
+        | BrokerError::PolicyViolation(_)
+        | BrokerError::TopicDeletionDisabled
+        | BrokerError::TopicProtected(_) => codes::NO_PERMISSION,
         BrokerError::UnknownPartition { .. }
         | BrokerError::OffsetOutOfRange { .. }
         | BrokerError::InvalidTopicName(_)
