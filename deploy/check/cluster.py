@@ -181,7 +181,7 @@ class Cluster:
         self.ids[0] = 10
         self.deployment.set_id(0, 10)
         self.await_log(self.start(0), "not a member yet")
-        self.administer("replace", "--old", "0", "--new", "10")
+        self.administer("replace", "--old", "0", "--new", "10", "--yes")
         self.await_health()
 
     def scale(self):
@@ -190,7 +190,7 @@ class Cluster:
         self.administer("add-node", "--id", "3")
         self.ids.append(3)
         self.await_health()
-        self.administer("remove-node", "--id", "3")
+        self.administer("remove-node", "--id", "3", "--yes")
         self.ids.pop()
         self.deployment.set_replicas(3)
         self.engine.remove(self.nodes.pop(3))

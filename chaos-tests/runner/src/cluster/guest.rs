@@ -85,6 +85,9 @@ impl Guest {
             return self.step(operator);
         }
         let mut command = operator.command(&[verb, "--id", &self.node.id.to_string()])?;
+        if self.membership == Membership::Leaving {
+            command.arg("--yes");
+        }
         let command = command.spawn().with_context(|| format!("cannot run duolog cluster {verb}"))?;
         self.command = Some(Running(command));
         Ok(if exit.is_some() { Step::Retried } else { Step::Pending })

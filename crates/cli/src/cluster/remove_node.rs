@@ -5,6 +5,7 @@ use clap::Args;
 
 use super::steps::{Steps, fewest_voters, worth};
 use super::{CommonArgs, member};
+use crate::terminal::run::confirm;
 
 /// Fewer voters tolerate no node failure.
 const VOTERS_MIN: usize = 3;
@@ -24,10 +25,13 @@ pub struct RemoveNodeCommand {
     /// Proceed even if fewer than three voters remain, so that one more failure stops the cluster.
     #[arg(long)]
     force: bool,
+    /// Do not ask for confirmation.
+    #[arg(short, long)]
+    yes: bool,
 }
 
 pub async fn run(command: RemoveNodeCommand) -> anyhow::Result<()> {
-    let RemoveNodeCommand { common, id, force } = command;
+    let RemoveNodeCommand { common, id, force, yes } = command;
     let (mut steps, cluster) = Steps::begin(&common, Some(id)).await?;
     member(&cluster, id)?;
     let remain = fewest_voters(&cluster, id);
@@ -39,6 +43,12 @@ pub async fn run(command: RemoveNodeCommand) -> anyhow::Result<()> {
             "too few voters would remain ({}). Add a node first (duolog cluster add-node, or replace), or use --force",
             worth(remain)
         );
+    }
+    if !yes {
+        confirm(
+            &format!("this permanently removes node {id}; its id cannot be used again. {}", worth(remain)),
+            "remove",
+        )?;
     }
     steps.retire(id).await?;
     steps.change(None, Some(id)).await?;

@@ -5,6 +5,7 @@ use clap::Args;
 
 use super::steps::Steps;
 use super::{CommonArgs, member};
+use crate::terminal::run::confirm;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -22,10 +23,13 @@ pub struct ReplaceCommand {
     /// Id of the node to add.
     #[arg(long)]
     new: u64,
+    /// Do not ask for confirmation.
+    #[arg(short, long)]
+    yes: bool,
 }
 
 pub async fn run(command: ReplaceCommand) -> anyhow::Result<()> {
-    let ReplaceCommand { common, old, new } = command;
+    let ReplaceCommand { common, old, new, yes } = command;
     if old == new {
         bail!(
             "--old {old} and --new {new}: expected different ids; a node whose disk was wiped must rejoin with a new id"
@@ -35,6 +39,12 @@ pub async fn run(command: ReplaceCommand) -> anyhow::Result<()> {
     if member(&cluster, old).is_err() {
         let hint = if member(&cluster, new).is_ok() { format!(", but node {new} is") } else { String::new() };
         bail!("node {old} is not a member of the cluster{hint}; see: duolog cluster status");
+    }
+    if !yes {
+        confirm(
+            &format!("this adds node {new} and permanently removes node {old}, whose id cannot be used again"),
+            "replace",
+        )?;
     }
     steps.join(new).await?;
     steps.retire(old).await?;

@@ -172,7 +172,7 @@ fn a_node_that_lost_its_disk_is_replaced_by_a_new_one() {
         let address = cluster_ref.node(0).http_address();
         // The command asks for a retry until the new node has announced itself and the leaders are stable.
         let output = loop {
-            let output = duolog(&["cluster", "replace", "-b", &address, "--old", "2", "--new", "3"]);
+            let output = duolog(&["cluster", "replace", "-b", &address, "--old", "2", "--new", "3", "--yes"]);
             if output.status.success() || Instant::now() > end {
                 break output;
             }

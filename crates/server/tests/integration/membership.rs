@@ -71,6 +71,8 @@ fn nodes_join_and_leave_under_load() {
     is_rejected(&cluster, &["add-node", "--id", "3"], "node 3 is unknown to the cluster: start it first");
     is_rejected(&cluster, &["remove-node", "--id", "9"], "node 9 is not a member");
     is_rejected(&cluster, &["remove-node", "--id", "1"], "2 voters: a quorum is 2");
+    is_rejected(&cluster, &["remove-node", "--id", "1", "--force"], "use --yes in scripts");
+    is_rejected(&cluster, &["replace", "--old", "1", "--new", "3"], "use --yes in scripts");
     cluster.add(3, &[0, 1]);
     cluster.node_mut(3).start();
     let (stop, shared) = (AtomicBool::new(false), &cluster);
@@ -85,7 +87,7 @@ fn nodes_join_and_leave_under_load() {
         succeeds(shared, &["add-node", "--id", "3"], "its voters are 0, 1, 2, 3 already");
         // An interrupted removal resumes at the next broker group, even through the node that has already left one.
         leave(shared, 1, 1);
-        let (done, text) = command_at(shared, 1, &["remove-node", "--id", "1"]);
+        let (done, text) = command_at(shared, 1, &["remove-node", "--id", "1", "--yes"]);
         assert!(done && text.contains("done: node 1 was removed. 3 voters"), "{text}");
         assert_eq!(voters(shared), [0, 2, 3]);
         drop(ending);
