@@ -23,6 +23,8 @@ pub struct Topic {
     pub id: String,
     /// Whether the broker created it for dead letters or traces.
     pub internal: bool,
+    /// Whether its deletion is rejected, because it has `duolog.deletion.protection=true`.
+    pub protected: bool,
     pub partitions: u32,
     pub replicas: u32,
     /// `REPLICATION/FLUSH`, such as `sync/async`.

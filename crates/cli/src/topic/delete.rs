@@ -1,5 +1,6 @@
 //! `duolog topic delete`.
 
+use anyhow::ensure;
 use clap::Args;
 use duolog_admin_api::TopicDetails;
 use serde_json::json;
@@ -13,7 +14,9 @@ use crate::terminal::run::confirm;
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   duolog topic delete payments
-  duolog topic delete payments orders --yes")]
+  duolog topic delete payments orders --yes
+
+A topic with the config duolog.deletion.protection=true cannot be deleted.")]
 pub struct DeleteCommand {
     #[command(flatten)]
     connection: ConnectionArgs,
@@ -29,9 +32,13 @@ pub struct DeleteCommand {
 
 pub async fn run(command: DeleteCommand) -> anyhow::Result<()> {
     let api = command.connection.api().await?;
-    // All must exist before the first is deleted.
+    // All must exist and be unprotected before the first is deleted.
     for name in &command.names {
-        api.get::<TopicDetails>(&format!("{}?limit=1", path(name))).await?;
+        let details: TopicDetails = api.get(&format!("{}?limit=1", path(name))).await?;
+        ensure!(
+            !details.topic.protected,
+            "topic {name} is protected from deletion; first run: duolog topic alter {name} --delete-config duolog.deletion.protection"
+        );
     }
     if !command.yes {
         let prompt = format!("this permanently deletes {} and all records", command.names.join(", "));

@@ -1,6 +1,6 @@
 import { button, dialog, expect, row, submit, tab, test } from "./support/test";
 
-test("a topic is created, configured, grown and deleted", async ({ page, cluster }) => {
+test("a topic is created, configured, grown, protected and deleted", async ({ page, cluster }) => {
   await page.goto(cluster.url("topics"));
   await button(page, "Create topic").click();
   await dialog(page).getByLabel("Name").fill("no spaces");
@@ -22,6 +22,13 @@ test("a topic is created, configured, grown and deleted", async ({ page, cluster
   await tab(page, "Partitions");
   await button(page, "Next").click();
   await expect(row(page, "Partition 59")).toContainText(/Node \d/);
+
+  await button(page, "Protect").click();
+  await submit(page, "Protect topic");
+  await expect(button(page, "Delete")).toHaveCount(0);
+  await expect(cluster.api("DELETE", "/topics/invoices")).rejects.toThrow("409");
+  await button(page, "Remove protection").click();
+  await submit(page, "Remove protection");
 
   await button(page, "Delete").click();
   await dialog(page).getByRole("textbox").fill("another");

@@ -141,6 +141,9 @@ fn topics_are_created_listed_described_altered_and_deleted() {
     assert_eq!(config("duolog.replication")["source"], "topic");
     assert_eq!(config("retention.ms")["source"], "default");
 
+    commands.json(&["topic", "alter", "orders", "--config", "duolog.deletion.protection=true"]);
+    assert!(commands.fails(&["topic", "delete", "orders", "--yes"]).contains("first run: duolog topic alter orders"));
+    commands.json(&["topic", "alter", "orders", "--delete-config", "duolog.deletion.protection"]);
     assert!(commands.fails(&["topic", "delete", "orders"]).contains("use --yes in scripts"));
     assert_eq!(commands.json(&["topic", "delete", "orders", "--yes"]), json!({"deleted": ["orders"]}));
     assert_eq!(commands.json(&["topic", "list"]).as_array().map(Vec::len), Some(1));

@@ -12,7 +12,7 @@ import { Card, Figures, Page, Tabs } from "../ui/layout";
 import { href } from "../ui/route";
 import { Badge, known, Loaded, Warnings } from "../ui/status";
 import { type Column, PAGE_ROWS, Pager, Table } from "../ui/Table";
-import { DeleteTopic, GrowTopic } from "./dialogs";
+import { DeleteTopic, GrowTopic, ProtectTopic } from "./dialogs";
 import { TopicHealth } from "./TopicsPage";
 
 const TABS = { messages: "Messages", partitions: "Partitions", groups: "Consumer groups", configs: "Configuration" };
@@ -33,8 +33,13 @@ export function TopicPage({ name, tab = "messages" }: { name: string; tab?: stri
       actions={
         topic && (
           <>
-            <DialogButton class="danger" dialog={<DeleteTopic topic={topic} />}>
-              Delete
+            {!topic.protected && (
+              <DialogButton class="danger" dialog={<DeleteTopic topic={topic} />}>
+                Delete
+              </DialogButton>
+            )}
+            <DialogButton dialog={<ProtectTopic topic={topic} />}>
+              {topic.protected ? "Remove protection" : "Protect"}
             </DialogButton>
             <DialogButton dialog={<GrowTopic topic={topic} />}>Add partitions</DialogButton>
             <DialogButton class="primary" dialog={<SendMessage topic={topic} />}>

@@ -28,7 +28,8 @@ const COLUMNS: Column<Topic>[] = [
     sort: (topic) => topic.name,
     cell: (topic) => (
       <>
-        <a href={href(["topics", topic.name])}>{topic.name}</a> {topic.internal && <Badge>internal</Badge>}
+        <a href={href(["topics", topic.name])}>{topic.name}</a> {topic.internal && <Badge>internal</Badge>}{" "}
+        {topic.protected && <Badge>protected</Badge>}
       </>
     ),
   },

@@ -1,4 +1,4 @@
-// The dialogs that create, grow and delete a topic.
+// The dialogs that create, grow, protect and delete a topic.
 
 import { api, call, topicPath } from "../api/client";
 import type { Topic } from "../api/schema";
@@ -83,6 +83,23 @@ export function GrowTopic({ topic }: { topic: Topic }) {
         defaultValue={String(topic.partitions + 1)}
         required
       />
+    </FormDialog>
+  );
+}
+
+export function ProtectTopic({ topic }: { topic: Topic }) {
+  async function submit() {
+    const key = "duolog.deletion.protection";
+    const body = topic.protected ? { delete: [key] } : { set: { [key]: "true" } };
+    await call(api.PATCH("/api/v1/topics/{topic}/configs", { params: topicPath(topic.name), body }));
+    return `The topic ${topic.name} is ${topic.protected ? "no longer" : "now"} protected`;
+  }
+  const [title, action] = topic.protected
+    ? [`Remove the protection of ${topic.name}?`, "Remove protection"]
+    : [`Protect ${topic.name}?`, "Protect topic"];
+  return (
+    <FormDialog title={title} action={action} onSubmit={submit}>
+      <p>No client can delete a protected topic. Its records still expire, and can still be deleted.</p>
     </FormDialog>
   );
 }

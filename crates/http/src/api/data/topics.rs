@@ -51,6 +51,7 @@ fn summary(view: &TopicView, ranges: &Ranges) -> Topic {
         name: view.name.clone(),
         id: view.id.to_string(),
         internal: view.name == TRACE_TOPIC || view.name.starts_with(DEAD_LETTER_TOPIC_PREFIX),
+        protected: view.config.is_protected(),
         partitions: view.partitions.len() as u32,
         replicas: view.partitions.iter().map(|partition| partition.replicas.len() as u32).max().unwrap_or(0),
         durability: view.config.durability().to_string(),
