@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::common::{Node, TIMEOUT, until};
 use duolog_broker::BrokerError;
-use duolog_broker::api::{NewPartitions, NewTopic, TopicRef};
+use duolog_broker::api::{ConfigChange, ConfigEdit, NewPartitions, NewTopic, TopicRef};
 use duolog_commit_log::SimDisk;
 use duolog_types::BrokerGroupId;
 
@@ -28,6 +28,21 @@ fn recreated_topic_keeps_its_placement() {
         node.create_topic("t", &[]);
         assert_eq!(node.hosts(&topic), hosts);
     }
+}
+
+/// Both edits are planned on the same version of the topic, so the second one is planned again.
+#[test]
+fn conflicting_edits_of_one_request_all_apply() {
+    let node = Node::with_topic(&[]);
+    let configs = [("retention.bytes", "5"), ("retention.ms", "7")];
+    let edits = configs
+        .map(|(key, value)| ("t".to_owned(), ConfigEdit::Changes(vec![ConfigChange::Set(key.into(), value.into())])));
+    assert_eq!(
+        node.runtime.block_on(node.broker.controller().alter_topic_configs(edits.into(), false)),
+        [Ok(()), Ok(())]
+    );
+    let view = node.broker.metadata().topic(&TopicRef::Name("t".to_owned())).unwrap();
+    assert_eq!(view.config.explicit().collect::<Vec<_>>(), configs);
 }
 
 /// Requests a partition count for topic `t`, and again once the catalog has it. Returns the second response, a

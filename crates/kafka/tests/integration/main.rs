@@ -13,5 +13,6 @@ mod login;
 mod quotas;
 mod routing;
 mod support;
+mod topic_changes;
 mod topic_defaults;
 mod transactions;
