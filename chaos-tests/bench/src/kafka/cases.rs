@@ -22,6 +22,8 @@ pub enum Case {
     Tool(ToolLoad, Payload, Topic),
     /// From `transaction_load.go`.
     Transactions(TransactionLoad),
+    /// From `topic_load.go`, which leaves its topics in the cluster.
+    CreateTopics { per_request: u32 },
 }
 
 #[derive(Clone, Copy)]
@@ -89,6 +91,8 @@ pub fn suites() -> Vec<Suite> {
         Suite { is_secure: true, ..suite(WarmPeer, secure) },
         suite(WarmPeer, transactions),
         suite(FreshPeer, [("txn-coordinator-kill", Case::Transactions(TransactionLoad::CoordinatorKill))]),
+        suite(FreshPeer, [("create-topics-at-once", Case::CreateTopics { per_request: 2_000 })]),
+        suite(FreshPeer, [("create-topics-one-by-one", Case::CreateTopics { per_request: 1 })]),
         Suite { nodes: 1, ..suite(WarmPeer, one_node()) },
     ]
 }

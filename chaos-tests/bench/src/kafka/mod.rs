@@ -10,12 +10,14 @@ mod tools;
 mod transactions;
 
 use std::path::Path;
+use std::process::Command;
 use std::time::SystemTime;
 
 use anyhow::{Context, Result};
 use duolog_local_cluster::SecurityFiles;
 
 use super::figures::Figures;
+use super::load::LoadProcess;
 use super::report::Report;
 use super::round::{self, Against, Bench};
 use super::script::Script;
@@ -88,6 +90,7 @@ impl Bench for KafkaBench<'_> {
         match *case {
             Case::HotPath(case) => self.hot_path().measure(case),
             Case::Tool(load, payload, topic) => self.with_topic(&topic, |topic| self.tool(load, payload, topic)),
+            Case::CreateTopics { per_request } => self.create_topics(per_request),
             Case::Transactions(load) => {
                 self.with_topic(&cases::TRANSACTION_TOPIC, |topic| self.transactions(load, topic))
             }
@@ -149,6 +152,13 @@ impl KafkaBench<'_> {
         let (_, figures) = run()?;
         self.side.restart(killed.context("the load program ended before the kill")?)?;
         Ok(figures)
+    }
+
+    /// A topic counts as one record.
+    fn create_topics(&self, per_request: u32) -> Result<Figures> {
+        let mut command = Command::new(go::build("topic_load", &self.lab.dir)?);
+        command.args([self.side.bootstrap()?, per_request.to_string()]);
+        LoadProcess::spawn(&mut command)?.measure(&self.side.pids()?)
     }
 
     /// Creates a topic, passes its name to `load`, and deletes it.
