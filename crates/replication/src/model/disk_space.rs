@@ -1,7 +1,7 @@
 //! Disk space monitor (ADR 0047). The free space below the low-water mark is a reserve for the work that frees space:
 //!
 //! ```text
-//!  free bytes ──│ mark + ¼ ──│ mark ───────────│ mark / 2 ────────│ mark / 16 ──────── 0
+//!  free bytes ──│ mark + ¼ ──│ mark ───────────│ mark / 2 ────────│ mark / 32 ──────── 0
 //!               │  back to   │  no produce,    │  as a follower:  │  the reserve file
 //!               │  writing   │  unfit to lead  │  only commands   │  is deleted
 //! ```
@@ -175,7 +175,7 @@ impl DiskMonitor {
     }
 
     fn reserve_bytes(&self) -> u64 {
-        self.free_bytes_min / 16
+        self.free_bytes_min / 32
     }
 
     /// The file is not flushed, because every start creates it again.
@@ -217,14 +217,14 @@ mod tests {
         let disk = SimDisk::new();
         let (monitor, mut has_reserve) = (open(&disk), None);
         for (free_bytes, reserved, is_fit) in
-            [(2_000, 100, true), (100, 100, false), (99, 0, false), (1_700, 0, false), (2_000, 100, true)]
+            [(2_000, 50, true), (50, 50, false), (49, 0, false), (1_699, 0, false), (2_000, 50, true)]
         {
             leave_free(&disk, free_bytes);
             monitor.poll(&mut has_reserve).await.unwrap();
             assert_eq!((disk.used_bytes(), monitor.fitness.is_fit()), (reserved, is_fit), "{free_bytes} free");
         }
         leave_free(&disk, 0);
-        assert_eq!(open(&disk).space().usage.free_bytes, 100, "a start deletes it too");
+        assert_eq!(open(&disk).space().usage.free_bytes, 50, "a start deletes it too");
     }
 
     #[test]

@@ -8,7 +8,7 @@ use crate::common::nodes::{admin_request, body};
 use crate::common::{GROUP, Nodes, Settings};
 use crate::snapshot::assert_no_holes;
 
-pub const MARK_BYTES: u64 = 64 << 20;
+pub const MARK_BYTES: u64 = 128 << 20;
 /// A command of this size counts as records.
 const RECORDS_BYTES: usize = 128 << 10;
 
