@@ -48,10 +48,10 @@ pub(crate) async fn send_one(
     let deadline = started_at + timeout.max(Duration::from_millis(1));
     let location = service.metadata.locate(&message.topic, message.partition)?;
     let replica = service.replicas.get(location.group)?;
-    let now = replica.clock().now();
-    let deferred = deferred(message.delivery, now)?;
+    let (now, uncertainty_ms) = (replica.clock().now(), replica.clock().uncertainty_ms());
+    let deferred = deferred(message.delivery, now, uncertainty_ms)?;
     let rules = match origin {
-        Origin::Producer => rocketmq_rules(&location.topic.row.config, now, replica.clock().uncertainty_ms()),
+        Origin::Producer => rocketmq_rules(&location.topic.row.config, now, uncertainty_ms),
         Origin::Broker => ValidationRules::default(),
     };
     let batch = validate_batch(service, &replica, message.batch, &rules)?;
@@ -70,10 +70,10 @@ pub(crate) async fn send_one(
 }
 
 /// The deferral of a message; `None` if it is already due.
-fn deferred(delivery: Delivery, now: TimestampMs) -> ItemResult<Option<Deferred>> {
+fn deferred(delivery: Delivery, now: TimestampMs, uncertainty_ms: i64) -> ItemResult<Option<Deferred>> {
     match delivery {
         Delivery::Now => Ok(None),
-        Delivery::At(time) => delayed(time, now).map_err(BrokerError::InvalidRecord),
+        Delivery::At(time) => delayed(time, now, uncertainty_ms).map_err(BrokerError::InvalidRecord),
         // A later first check would let the message outlive the maximum age and pin the log.
         Delivery::OnCommit { check_at } => {
             let time = check_at.min(TimestampMs(now.0.saturating_add(AGE_MS_MAX)));
@@ -105,16 +105,16 @@ mod tests {
     fn due_message_is_not_deferred_and_delay_is_limited() {
         let (now, max) = (TimestampMs(1_000), limits::DELAY_MS_MAX);
         for due in [Delivery::Now, Delivery::At(TimestampMs(-5)), Delivery::At(now)] {
-            assert_eq!(deferred(due, now), Ok(None), "{due:?}");
+            assert_eq!(deferred(due, now, 0), Ok(None), "{due:?}");
         }
-        let at = |time| deferred(Delivery::At(TimestampMs(time)), now);
+        let at = |time| deferred(Delivery::At(TimestampMs(time)), now, 0);
         assert_eq!(at(1_001), Ok(Some(Deferred { reason: DeferredReason::Delayed, time: TimestampMs(1_001) })));
         assert!(at(1_000 + max).is_ok());
         assert!(matches!(at(1_001 + max), Err(BrokerError::InvalidRecord(_))));
         let check_at = TimestampMs(7);
         let half = Deferred { reason: DeferredReason::Half, time: check_at };
-        assert_eq!(deferred(Delivery::OnCommit { check_at }, now), Ok(Some(half)));
+        assert_eq!(deferred(Delivery::OnCommit { check_at }, now, 0), Ok(Some(half)));
         let far = Deferred { reason: DeferredReason::Half, time: TimestampMs(1_000 + AGE_MS_MAX) };
-        assert_eq!(deferred(Delivery::OnCommit { check_at: TimestampMs(i64::MAX) }, now), Ok(Some(far)));
+        assert_eq!(deferred(Delivery::OnCommit { check_at: TimestampMs(i64::MAX) }, now, 0), Ok(Some(far)));
     }
 }

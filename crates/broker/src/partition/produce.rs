@@ -97,10 +97,10 @@ impl ValidBatch {
     pub(crate) fn new(service: &PartitionService, request: ProducePartition) -> ItemResult<Self> {
         let location = service.metadata.locate(&request.topic, request.partition)?;
         let (replica, config) = (service.replicas.get(location.group)?, &location.topic.row.config);
-        let arrival = replica.clock().now();
-        let rules = kafka_rules(config, arrival, replica.clock().uncertainty_ms());
+        let (arrival, uncertainty_ms) = (replica.clock().now(), replica.clock().uncertainty_ms());
+        let rules = kafka_rules(config, arrival, uncertainty_ms);
         let batch = validate_batch(service, &replica, request.records, &rules)?;
-        let split = split(&batch, config, arrival)?;
+        let split = split(&batch, config, arrival, uncertainty_ms)?;
         if batch.view().is_transactional() {
             let invalid = |reason: &str| Err(BrokerError::InvalidRecord(reason.to_owned()));
             if batch.view().producer_id() < ProducerId(0) {
