@@ -26,6 +26,8 @@ const BROKER_GROUPS_LIGHT: u32 = 3;
 
 /// The free space below which a node is read-only. It is small, because a simulated power loss copies the reserve file.
 pub const DISK_FREE_BYTES_MIN: u64 = 128 << 20;
+/// Every clock jump lasts long enough for a check of what has expired.
+const EXPIRY_INTERVAL_MS: u64 = 1_000;
 
 /// The fault injection mechanisms that a run needs.
 #[derive(Debug, Clone, Copy, Default)]
@@ -66,6 +68,11 @@ impl Plan {
         config.merge(json!({
             "broker_groups": if self.load == Load::Light { BROKER_GROUPS_LIGHT } else { BROKER_GROUPS },
             "boot_id_path": node.path(BOOT_ID_FILE),
+            "broker": {
+                "retention_check_interval_ms": EXPIRY_INTERVAL_MS,
+                "offsets_retention_check_interval_ms": EXPIRY_INTERVAL_MS,
+                "producer_id_expiration_check_interval_ms": EXPIRY_INTERVAL_MS,
+            },
             "log": {
                 "segment_size_bytes": SEGMENT_SIZE_BYTES,
                 "cleaner_interval_ms": self.load.interval(CLEANER_INTERVAL).as_millis(),

@@ -72,7 +72,7 @@ pub enum Kind {
     Power,
     /// A bit flips in a sealed segment, an archive or a pack of a running node.
     FlippedBit,
-    /// The wall clock of a node jumps, and jumps back.
+    /// The wall clock of one node or of all jumps by days, and jumps back.
     Clock,
 }
 

@@ -44,7 +44,7 @@ fn check_offsets(
         findings.at(
             "dense",
             partition_key,
-            format!("starts at offset {log_start_offset}, but no retention was configured"),
+            format!("starts at offset {log_start_offset}, but no record was old enough to expire"),
         );
     }
     let mut expected = log_start_offset;

@@ -1,6 +1,6 @@
 //! Checks that a delayed message is not delivered early, and is eventually stored unless it may have been recalled.
 //!
-//! Early delivery is allowed if a node's clock was wrong after the send, because a visible message stays visible.
+//! A wrong wall clock excuses nothing.
 
 use super::view::MessageView;
 use crate::check::Findings;
@@ -13,10 +13,8 @@ const ROUNDING_MS: u64 = 2;
 
 pub fn check(view: &MessageView, findings: &mut Findings) {
     for (time_ms, spot, value, by) in view.given() {
-        if let Some((Form::Delayed { due_ms }, sent_ms)) =
-            view.sends.get(&value).map(|sends| (sends.form, sends.first_ms()))
+        if let Some(Form::Delayed { due_ms }) = view.sends.get(&value).map(|sends| sends.form)
             && time_ms + ROUNDING_MS < due_ms
-            && !view.clock_may_be_wrong_within(sent_ms.min(time_ms)..=time_ms)
         {
             let text = format!("{by} received {value} at {time_ms} ms, {} ms too early", due_ms - time_ms);
             findings.at_spot(PROPERTY, view, spot, text);
@@ -37,44 +35,30 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
 #[cfg(test)]
 mod tests {
     use crate::check::fixture::messages::{DELAY, spot_of};
-    use crate::check::fixture::{Fixture, finds, passes};
+    use crate::check::fixture::{Fixture, finds};
     use crate::history::Fault;
     use crate::history::messages::{Form, MessageEvent};
 
-    /// Delivers the first delayed message 10 ms early. Returns its send time and due time.
-    fn deliver_early(fixture: &mut Fixture, by_kafka: bool) -> (u64, u64) {
+    /// Delivers the first delayed message 10 ms early. Returns its due time.
+    fn deliver_early(fixture: &mut Fixture, by_kafka: bool) -> u64 {
         let (of, value) = fixture.first_final(DELAY);
-        let (sent_ms, due_ms) = fixture.find_message(|event| match event {
-            MessageEvent::Sent { value: sent, time_ms, form: Form::Delayed { due_ms }, .. } if *sent == value => {
-                Some((*time_ms, *due_ms))
-            }
+        let due_ms = fixture.find_message(|event| match event {
+            MessageEvent::Sent { value: sent, form: Form::Delayed { due_ms }, .. } if *sent == value => Some(*due_ms),
             _ => None,
         });
         fixture.move_first_sight(of, by_kafka, due_ms - 10);
-        (sent_ms, due_ms)
+        due_ms
     }
 
     #[test]
     fn delayed_message_delivered_early() {
         for by_kafka in [true, false] {
             let mut fixture = Fixture::clean();
-            let (_, due_ms) = deliver_early(&mut fixture, by_kafka);
+            let due_ms = deliver_early(&mut fixture, by_kafka);
             finds(&fixture, "message_delays");
             fixture.fault_of_leader(due_ms - 50, Fault::Clock);
-            passes(&fixture);
+            finds(&fixture, "message_delays");
         }
-    }
-
-    #[test]
-    fn message_made_visible_by_clock_skew_stays_visible() {
-        let clock_wrong_from = |choose: fn((u64, u64)) -> u64| {
-            let mut fixture = Fixture::clean();
-            let begin_ms = choose(deliver_early(&mut fixture, false));
-            fixture.fault_of_leader(begin_ms, Fault::Clock);
-            fixture
-        };
-        passes(&clock_wrong_from(|(sent_ms, _)| sent_ms));
-        finds(&clock_wrong_from(|(_, due_ms)| due_ms), "message_delays");
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::history::messages::{End, Form, MessageEvent, MessagePosition, MessageTopic, Outcome};
 use crate::history::remoting::RemotingEvent;
-use crate::history::{Event, Fault, History, Run, Value};
+use crate::history::{Event, History, Run, Value};
 
 pub struct MessageView<'a> {
     pub run: &'a Run,
@@ -38,8 +38,6 @@ pub struct MessageView<'a> {
     pub dead_letters: BTreeMap<MessagePosition, Value>,
     /// (duration of the drain phase, outstanding items at its end).
     pub drained: Option<(u64, u64)>,
-    /// The periods in which a node's wall clock was wrong.
-    wrong_clocks: Vec<std::ops::Range<u64>>,
 }
 
 pub struct Sends<'a> {
@@ -102,11 +100,6 @@ pub struct Read {
 }
 
 impl Sends<'_> {
-    /// The time at which the first attempt finished.
-    pub fn first_ms(&self) -> u64 {
-        self.attempts.iter().map(|attempt| attempt.time_ms).min().unwrap_or(0)
-    }
-
     pub fn acked_ms(&self) -> Option<u64> {
         self.attempts.iter().find(|attempt| *attempt.outcome == Outcome::Ok).map(|attempt| attempt.time_ms)
     }
@@ -121,31 +114,7 @@ impl Sends<'_> {
     }
 }
 
-/// A decision based on a wrong clock may reach the client this much later.
-const LATE_MS: u64 = 2_000;
-
-fn wrong_clocks(history: &History) -> Vec<std::ops::Range<u64>> {
-    let mut ranges: Vec<(u32, std::ops::Range<u64>)> = Vec::new();
-    for event in &history.events {
-        match *event {
-            Event::FaultBegan { time_ms, node, fault: Fault::Clock, .. } => ranges.push((node, time_ms..u64::MAX)),
-            Event::FaultEnded { time_ms, node } => {
-                let open = ranges.iter_mut().filter(|(of, range)| *of == node && range.end == u64::MAX);
-                open.for_each(|(_, range)| range.end = time_ms + LATE_MS);
-            }
-            _ => {}
-        }
-    }
-    ranges.into_iter().map(|(_, range)| range).collect()
-}
-
 impl<'a> MessageView<'a> {
-    /// Whether a wall clock may have been wrong in this period. Delays and invisible times depend on it.
-    pub fn clock_may_be_wrong_within(&self, times_ms: std::ops::RangeInclusive<u64>) -> bool {
-        let overlaps = |range: &std::ops::Range<u64>| range.start <= *times_ms.end() && *times_ms.start() < range.end;
-        self.wrong_clocks.iter().any(overlaps)
-    }
-
     pub fn new(history: &'a History) -> MessageView<'a> {
         let mut view = MessageView {
             run: &history.run,
@@ -161,7 +130,6 @@ impl<'a> MessageView<'a> {
             remoting: Vec::new(),
             pulls: BTreeMap::new(),
             copies: BTreeMap::new(),
-            wrong_clocks: wrong_clocks(history),
             finals: BTreeMap::new(),
             spots: BTreeMap::new(),
             whole: (0..history.message_topics.len() as u16).collect(),

@@ -1,5 +1,5 @@
-//! Checks that a delivered message is not redelivered within its invisible time, as last changed by its consumer. The
-//! check does not apply if a node's clock was wrong at one of the deliveries.
+//! Checks that a delivered message is not redelivered within its invisible time, as last changed by its consumer.
+//! A wrong wall clock excuses nothing.
 //!
 //! The broker delivers between request and response. The time is therefore measured from the request of the earlier
 //! delivery or change to the response of the later delivery. A change with an unknown outcome allows both times.
@@ -18,10 +18,7 @@ pub fn check(view: &MessageView, findings: &mut Findings) {
         for pair in ordered.windows(2) {
             let (first, second) = (pair[0], pair[1]);
             let until_ms = until_ms(view, &first);
-            let by_wrong_clock = [first, second]
-                .iter()
-                .any(|of| view.clock_may_be_wrong_within(of.start_ms.min(of.time_ms)..=of.time_ms));
-            if first.receipt != second.receipt && second.time_ms + ROUNDING_MS < until_ms && !by_wrong_clock {
+            if first.receipt != second.receipt && second.time_ms + ROUNDING_MS < until_ms {
                 let text = format!(
                     "{} was delivered at {} ms (attempt {}) and at {} ms (attempt {}), though invisible until {until_ms} ms",
                     first.value, first.time_ms, first.attempt, second.time_ms, second.attempt
@@ -68,7 +65,7 @@ mod tests {
             if is_early {
                 finds(&fixture, "message_invisible");
                 fixture.fault_of_leader(start_ms + later_ms - 10, Fault::Clock);
-                passes(&fixture);
+                finds(&fixture, "message_invisible");
             } else {
                 passes(&fixture);
             }
