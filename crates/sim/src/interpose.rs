@@ -126,13 +126,11 @@ pub unsafe extern "C" fn clock_gettime(clock: clockid_t, time: *mut timespec) ->
         // SAFETY: guaranteed by the caller.
         return unsafe { libc::syscall(libc::SYS_clock_gettime, clock, time) } as c_int;
     }
-    let mut now = NOW.get();
+    let mut now = EPOCH_S * 1_000_000_000 + NOW.get().cast_signed();
     if matches!(clock, libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE) {
-        // Faults start only after the simulated time exceeds the maximum offset.
-        now = now.saturating_add_signed(wall_offset_ns());
+        now += wall_offset_ns();
     }
-    let (seconds, nanos) = ((now / 1_000_000_000).cast_signed(), (now % 1_000_000_000).cast_signed());
     // SAFETY: guaranteed by the caller.
-    unsafe { *time = timespec { tv_sec: EPOCH_S + seconds, tv_nsec: nanos } };
+    unsafe { *time = timespec { tv_sec: now / 1_000_000_000, tv_nsec: now % 1_000_000_000 } };
     0
 }

@@ -539,7 +539,7 @@ fn settings(profile: LoadProfile) -> Settings {
         // Slow enough for faults to hit a pass between its steps.
         compaction_bytes_per_second: 64 << 10,
         offsets_retention_ms: 604_800_000,
-        offsets_retention_check_interval_ms: 600_000,
+        offsets_retention_check_interval_ms: 5_000,
         // Longer than a late request is in flight, plus the clock errors of two nodes.
         producer_id_expiration_ms: if expires_early { 12_000 } else { 86_400_000 },
         transaction_max_timeout_ms: 900_000,

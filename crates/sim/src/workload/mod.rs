@@ -19,6 +19,7 @@ mod log_files;
 mod messages;
 mod producers;
 mod replicas;
+mod retention;
 mod short_lived;
 mod transactions;
 
@@ -85,7 +86,7 @@ pub struct Clients {
     next_number: Rc<Cell<u64>>,
     /// Violations that clients observed and that no history checker covers.
     broken: Rc<RefCell<Vec<String>>>,
-    /// The maximum wall clock error of a node.
+    /// The maximum error of a node's cluster time.
     skew: Duration,
 }
 
@@ -168,6 +169,7 @@ pub async fn run(clients: Clients, mut random: Random) -> turmoil::Result {
     tasks.push(spawn_local(transactions::run(clients.clone(), random.fork())));
     tasks.push(spawn_local(compaction::run(clients.clone(), random.fork())));
     tasks.push(spawn_local(cluster_calls::run(clients.clone(), random.fork())));
+    tasks.push(spawn_local(retention::run(clients.clone(), random.fork())));
     for task in tasks {
         task.await?;
     }

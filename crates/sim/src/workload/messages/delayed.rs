@@ -106,8 +106,8 @@ async fn recall(clients: Clients, topic: u16, value: Value, handle: DeferredHand
 }
 
 impl Clients {
-    /// The earliest allowed delivery time on the history's clock. It allows for skew, because a leader delivers by its
-    /// own clock.
+    /// The earliest allowed delivery time on the history's clock. It allows for skew, because the clocks of a quorum
+    /// may be wrong.
     fn due_ms(&self, delay: Duration) -> u64 {
         (self.recorder.now_ms() + super::ms(delay)).saturating_sub(super::ms(self.skew))
     }
