@@ -84,6 +84,32 @@ tests:
         exp_samples:
           - { labels: '{alertname="DuologNodeUnfit", job="duolog", instance="a", reason="disk"}', value: 1 }
 
+  - name: DuologClockSkew
+    interval: 1m
+    input_series:
+      - { series: 'duolog_node_clock_skew_seconds{job="duolog", instance="a"}', values: -2x60 }
+      - { series: 'duolog_node_clock_skew_seconds{job="duolog", instance="b"}', values: 0.5x60 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 4m
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="DuologClockSkew", job="duolog", instance="a"}', value: 1 }
+
+  - name: DuologClockUnconfirmed
+    interval: 1m
+    input_series:
+      - { series: 'duolog_node_clock_confirmed{job="duolog", instance="a"}', values: 0+0x60 }
+      - { series: 'duolog_node_clock_confirmed{job="duolog", instance="b"}', values: 1x60 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 0m
+      - expr: *firing
+        eval_time: 1m
+        exp_samples:
+          - { labels: '{alertname="DuologClockUnconfirmed", job="duolog", instance="a"}', value: 1 }
+
   - name: DuologNodeRestarting
     interval: 1m
     input_series:

@@ -51,6 +51,22 @@ groups:
           summary: "{{ $labels.instance }} is unfit to lead because of its {{ $labels.reason }}."
           runbook_url: docs/operations/runbook.md#when-a-node-is-unwell
 
+      - alert: DuologClockSkew
+        expr: abs(duolog_node_clock_skew_seconds) > 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The clock of {{ $labels.instance }} is {{ $value | humanizeDuration }} from the cluster time."
+          runbook_url: docs/operations/runbook.md#when-a-node-is-unwell
+
+      - alert: DuologClockUnconfirmed
+        expr: duolog_node_clock_confirmed == 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "No quorum confirms the time of {{ $labels.instance }}, so expiry and delayed delivery are paused."
+          runbook_url: docs/operations/runbook.md#when-a-node-is-unwell
+
       - alert: DuologNodeRestarting
         expr: resets(duolog_node_uptime_seconds[1h]) > 2
         labels: { severity: warning }
