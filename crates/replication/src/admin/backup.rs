@@ -438,12 +438,9 @@ pub fn restore(
             )?;
         }
         let file = NodeFile {
-            format_version: FORMAT_VERSION,
-            cluster_name: cluster_name.to_owned(),
             cluster_id: Some(cluster_id.clone()),
-            node_id: NodeId(*id),
-            incarnation: Incarnation(member.incarnation.clone()),
             restored_from: Some(manifest.cluster_id.clone().unwrap_or_default()),
+            ..NodeFile::new(cluster_name, NodeId(*id), Incarnation(member.incarnation.clone()))
         };
         // Written last, so that no node starts on an incomplete directory.
         files::write_json(&dir.join("node.json"), &file)?;

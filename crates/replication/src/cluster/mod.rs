@@ -10,6 +10,7 @@ pub(crate) mod guard_release;
 pub(crate) mod leader_balancer;
 pub(crate) mod member_cache;
 pub(crate) mod peer_client;
+pub(crate) mod rollback;
 pub(crate) mod stop_notice;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -225,6 +226,13 @@ impl Shared {
         self.groups.values().any(|group| group.log().vote().is_some() || group.log().last().is_some())
     }
 
+    pub(crate) fn probe_request(&self) -> proto::ProbeRequest {
+        proto::ProbeRequest {
+            announced: Some(codec::member_to_wire(self.node_id(), self.own_member())),
+            directories: Some(rollback::directories(self)),
+        }
+    }
+
     pub(crate) fn probe_reply(&self) -> proto::ProbeReply {
         let file = self.identity.get();
         let members = self.groups.get(&BrokerGroupId::SYSTEM).map(|group| group.members()).unwrap_or_default();
@@ -237,6 +245,7 @@ impl Shared {
             members: members.into_iter().map(|view| codec::member_to_wire(view.node_id, view.member)).collect(),
             broker_groups: self.options.broker_groups,
             own: Some(codec::member_to_wire(self.node_id(), self.own_member())),
+            directories: Some(rollback::directories(self)),
             retired: self.retired_nodes().into_iter().map(|node| node.0).collect(),
         }
     }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use duolog_types::{BrokerGroupId, FlushPolicy, LogIndex, NodeId};
 use tonic::Request;
 
-use crate::cluster::Shared;
+use crate::cluster::{Shared, rollback};
 use crate::model::clock::monotonic_us;
 use crate::model::type_config::{CommandResponse, Member};
 use crate::raft::group::{ProposeError, RaftGroup};
@@ -66,10 +66,8 @@ impl Shared {
     /// # Errors
     /// The node is unreachable.
     pub(crate) async fn probe(&self, host: &str, grpc_port: u16) -> Result<proto::ProbeReply, String> {
-        let announced = Some(codec::member_to_wire(self.node_id(), self.own_member()));
-        let request = proto::ProbeRequest { announced };
         let address = (host.to_owned(), grpc_port);
-        let reply = client::probe(self.dialer.connect_to(address.clone()), request).await;
+        let reply = client::probe(self.dialer.connect_to(address.clone()), self.probe_request()).await;
         if reply.is_err()
             && let Some(reason) = self.dialer.tls_mismatch(host, grpc_port).await
         {
@@ -80,6 +78,9 @@ impl Shared {
         }
         self.tls_mismatches.lock().remove(&address);
         let reply = reply.map_err(|status| format!("{host}:{grpc_port} is unreachable: {}", status.message()))?;
+        if let (Some(peer), Some(directories)) = (&reply.own, &reply.directories) {
+            rollback::compare(self, peer, directories);
+        }
         self.dialer.learn_from(&self.identity.get(), &reply, self.known_member(NodeId(reply.node_id)).as_ref()).await;
         Ok(reply)
     }

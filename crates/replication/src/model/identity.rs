@@ -1,16 +1,20 @@
 //! Node identity: cluster, node id and incarnation of the data directory. Every inter-node RPC carries it.
 //!
 //! Invariant: a data directory's incarnation never changes. A wiped directory gets a new one and is rejected under its
-//! old node id, because it has lost acknowledged entries.
+//! old node id, because it has lost acknowledged entries. An older copy of a directory has the same incarnation, and is
+//! recognized by its [generations](super::generations).
 
+use std::collections::BTreeMap;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use duolog_types::{Incarnation, NodeId};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Status};
 
+use crate::model::generations::{Generation, History};
 use crate::util::files;
 
 /// Version of the layout of data directories and backups.
@@ -33,6 +37,32 @@ pub struct NodeFile {
     /// Id of the cluster whose backup this directory was restored from. That cluster may still be running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_from: Option<String>,
+    /// The directory's generations.
+    #[serde(default)]
+    pub(crate) history: History,
+    /// The newest known generation of each peer's directory, by incarnation.
+    #[serde(default)]
+    pub(crate) peers: BTreeMap<String, Generation>,
+    /// The node that remembered more than this directory holds. No node starts on it again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) rollback_reported_by: Option<NodeId>,
+}
+
+impl NodeFile {
+    /// The file of a new directory that belongs to no cluster yet.
+    pub(crate) fn new(cluster_name: &str, node_id: NodeId, incarnation: Incarnation) -> Self {
+        Self {
+            format_version: FORMAT_VERSION,
+            cluster_name: cluster_name.to_owned(),
+            cluster_id: None,
+            node_id,
+            incarnation,
+            restored_from: None,
+            history: History::default(),
+            peers: BTreeMap::new(),
+            rollback_reported_by: None,
+        }
+    }
 }
 
 /// Why a data directory cannot be used.
@@ -68,20 +98,42 @@ pub enum IdentityError {
         /// Version in it.
         found: u32,
     },
+    /// It is an older copy of the node's directory.
+    #[error(
+        "the data directory of node {node} went back in time: node {witness} remembers a later state of it. It may be a restored \
+         volume snapshot or a copy, and it lacks acknowledged entries or votes. Start the node on its current directory if that \
+         still exists. Otherwise give it a new node_id and an empty data_dir, start it, and run: duolog cluster replace --old \
+         {node} --new NEW_ID"
+    )]
+    RolledBack {
+        /// The directory's node.
+        node: NodeId,
+        /// The node that remembers more.
+        witness: NodeId,
+    },
     /// It cannot be read or written.
     #[error(transparent)]
-    Io(#[from] std::io::Error),
+    Io(#[from] io::Error),
 }
 
 /// The identity of this node.
 pub struct Identity {
     path: PathBuf,
+    /// Never locked during a write, because shards read it.
     file: RwLock<NodeFile>,
+    /// Serializes the writes of the file.
+    writing: Mutex<()>,
+    /// The id of this run, and the number of the generation at its start.
+    start: Generation,
+    /// As [`NodeFile::peers`], with the generations that are not saved yet.
+    peers: Mutex<BTreeMap<String, Generation>>,
 }
 
 const CLUSTER: &str = "duolog-cluster";
 const FROM: &str = "duolog-from";
 const FROM_INCARNATION: &str = "duolog-from-incarnation";
+const FROM_START: &str = "duolog-from-start";
+const TO_GENERATION: &str = "duolog-to-generation";
 const TO: &str = "duolog-to";
 const TO_INCARNATION: &str = "duolog-to-incarnation";
 
@@ -98,7 +150,7 @@ impl Identity {
     /// Reads `node.json`, or writes a new one with a new incarnation into an empty directory.
     ///
     /// # Errors
-    /// The directory is another node's, another cluster's, of a newer version, or cannot be used.
+    /// The directory is another node's, another cluster's, of a newer version, rolled back, or cannot be used.
     pub fn open(data_dir: &Path, cluster_name: &str, node_id: NodeId) -> Result<Self, IdentityError> {
         let path = data_dir.join("node.json");
         let file = match files::read_json::<NodeFile>(&path)? {
@@ -116,22 +168,22 @@ impl Identity {
                         expected: cluster_name.to_owned(),
                     });
                 }
+                if let Some(witness) = file.rollback_reported_by {
+                    return Err(IdentityError::RolledBack { node: node_id, witness });
+                }
+                // The previous run may have ended before its last generation was durable.
+                files::sync_dir(data_dir)?;
                 file
             }
             None => {
-                let file = NodeFile {
-                    format_version: FORMAT_VERSION,
-                    cluster_name: cluster_name.to_owned(),
-                    cluster_id: None,
-                    node_id,
-                    incarnation: Incarnation(uuid::Uuid::new_v4().to_string()),
-                    restored_from: None,
-                };
+                let file = NodeFile::new(cluster_name, node_id, Incarnation(uuid::Uuid::new_v4().to_string()));
                 files::write_json(&path, &file)?;
                 file
             }
         };
-        Ok(Self { path, file: RwLock::new(file) })
+        let start = Generation { run: uuid::Uuid::new_v4().as_u64_pair().1, number: file.history.number() };
+        let peers = Mutex::new(file.peers.clone());
+        Ok(Self { path, file: RwLock::new(file), writing: Mutex::default(), start, peers })
     }
 
     /// A copy of the identity.
@@ -151,18 +203,69 @@ impl Identity {
     /// # Errors
     /// Another cluster id is known already, or the file cannot be written.
     pub fn adopt(&self, cluster_id: &str) -> Result<(), String> {
-        let mut file = self.file.write();
+        let _writing = self.writing.lock();
+        let mut file = self.get();
         match &file.cluster_id {
             Some(known) if known == cluster_id => Ok(()),
             Some(known) => Err(format!("this node belongs to cluster {known}, not to {cluster_id}")),
             None => {
-                let mut next = file.clone();
-                next.cluster_id = Some(cluster_id.to_owned());
-                files::write_json(&self.path, &next).map_err(|error| error.to_string())?;
-                *file = next;
-                Ok(())
+                file.cluster_id = Some(cluster_id.to_owned());
+                self.save(file).map_err(|error| error.to_string())
             }
         }
+    }
+
+    /// The caller holds `writing`.
+    fn save(&self, file: NodeFile) -> io::Result<()> {
+        files::write_json(&self.path, &file)?;
+        *self.file.write() = file;
+        Ok(())
+    }
+
+    /// Saves the peers' generations, and optionally begins this directory's next one. Blocks.
+    pub(crate) fn save_generations(&self, advances: bool) -> io::Result<()> {
+        let _writing = self.writing.lock();
+        let mut file = NodeFile { peers: self.peer_generations(), ..self.get() };
+        if advances && file.rollback_reported_by.is_none() {
+            file.history.advance(self.start.run);
+        }
+        self.save(file)
+    }
+
+    /// The newest known generation of each peer's directory, by incarnation.
+    pub(crate) fn peer_generations(&self) -> BTreeMap<String, Generation> {
+        self.peers.lock().clone()
+    }
+
+    pub(crate) fn has_unsaved_peers(&self) -> bool {
+        self.file.read().peers != *self.peers.lock()
+    }
+
+    /// Remembers a peer's generation, unless its history is outdated or that of an older copy.
+    pub(crate) fn remember(&self, incarnation: &str, history: &History) {
+        let mut peers = self.peers.lock();
+        if let Some(newest) = history.0.last()
+            && peers.get(incarnation).is_none_or(|known| history.contains(*known))
+        {
+            peers.insert(incarnation.to_owned(), *newest);
+        }
+    }
+
+    /// The node that proves this directory to be an older copy: an earlier one, or the sender of this request.
+    pub(crate) fn rollback_witness(&self, caller: &Caller, metadata: &MetadataMap) -> Option<NodeId> {
+        let file = self.file.read();
+        let remembers_more = generation(metadata, TO_GENERATION).is_some_and(|known| !file.history.contains(known));
+        file.rollback_reported_by.or(remembers_more.then_some(caller.node_id))
+    }
+
+    /// Records that this directory is an older copy, and returns the error with which its node exits. Blocks.
+    pub(crate) fn mark_rolled_back(&self, witness: NodeId) -> IdentityError {
+        let _writing = self.writing.lock();
+        let is_first = self.file.write().rollback_reported_by.replace(witness).is_none();
+        if is_first && let Err(error) = self.save(self.get()) {
+            tracing::warn!(%error, "failed to record the rollback in node.json");
+        }
+        IdentityError::RolledBack { node: self.node_id(), witness }
     }
 
     /// Adds the identities of the sender and the target to a request.
@@ -179,9 +282,13 @@ impl Identity {
         put(FROM_INCARNATION, &file.incarnation.0);
         put(TO, &to.to_string());
         put(TO_INCARNATION, to_incarnation);
+        put(FROM_START, &self.start.to_string());
+        if let Some(known) = self.peers.lock().get(to_incarnation) {
+            put(TO_GENERATION, &known.to_string());
+        }
     }
 
-    /// Checks that a request targets this node and comes from this cluster.
+    /// Checks that a request targets this node, and comes from this cluster and from no older copy of a directory.
     ///
     /// # Errors
     /// `failed_precondition` with the mismatch and the remedy.
@@ -213,8 +320,18 @@ impl Identity {
         }
         let node_id =
             text(FROM).parse().map_err(|_| Status::invalid_argument("inter-node request has no valid sender id"))?;
-        Ok(Caller { node_id: NodeId(node_id), incarnation: text(FROM_INCARNATION) })
+        let caller = Caller { node_id: NodeId(node_id), incarnation: text(FROM_INCARNATION) };
+        let known = self.peers.lock().get(&caller.incarnation).copied();
+        if known.zip(generation(metadata, FROM_START)).is_some_and(|(known, start)| known.is_missing_from_run(start)) {
+            let error = IdentityError::RolledBack { node: caller.node_id, witness: file.node_id };
+            return Err(Status::failed_precondition(error.to_string()));
+        }
+        Ok(caller)
     }
+}
+
+fn generation(metadata: &MetadataMap, key: &str) -> Option<Generation> {
+    Generation::parse(metadata.get(key)?.to_str().ok()?)
 }
 
 /// Checks a caller's incarnation against the membership.
@@ -267,6 +384,33 @@ mod tests {
         b.adopt("x").unwrap();
         assert!(call(2, &incarnation).unwrap_err().message().contains("belongs to cluster"));
         b.adopt("y").unwrap_err();
+    }
+
+    #[test]
+    fn first_rpc_in_either_direction_reveals_an_older_copy() {
+        let [dir, copy_dir, peer_dir] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+        let (original, peer) = (identity(dir.path(), 1), identity(peer_dir.path(), 2));
+        let incarnation = original.get().incarnation.0;
+        original.save_generations(true).unwrap();
+        std::fs::copy(dir.path().join("node.json"), copy_dir.path().join("node.json")).unwrap();
+        original.save_generations(true).unwrap();
+        peer.remember(&incarnation, &original.get().history);
+        peer.save_generations(false).unwrap();
+
+        // The peer restarts, and the copy overtakes the original's number.
+        let (copy, peer) = (identity(copy_dir.path(), 1), identity(peer_dir.path(), 2));
+        (0..2).for_each(|_| copy.save_generations(true).unwrap());
+        peer.remember(&incarnation, &copy.get().history);
+        let call = |from: &Identity, to: &Identity| {
+            let mut request = Request::new(());
+            from.sign(&mut request, to.node_id(), &to.get().incarnation.0);
+            to.verify(request.metadata()).map(|caller| to.rollback_witness(&caller, request.metadata()))
+        };
+        assert_eq!(call(&peer, &copy).unwrap(), Some(NodeId(2)));
+        assert!(call(&copy, &peer).unwrap_err().message().contains("node 1 went back in time"));
+        for current in [original, identity(dir.path(), 1)] {
+            assert_eq!((call(&peer, &current).unwrap(), call(&current, &peer).unwrap()), (None, None));
+        }
     }
 
     #[test]

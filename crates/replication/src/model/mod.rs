@@ -4,6 +4,7 @@ pub(crate) mod clock;
 pub(crate) mod disk_space;
 pub(crate) mod drain;
 pub(crate) mod fitness;
+pub(crate) mod generations;
 pub(crate) mod identity;
 pub(crate) mod in_sync;
 pub(crate) mod injected_bugs;

@@ -6,7 +6,7 @@ use duolog_types::BrokerGroupId;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 
-use crate::cluster::Shared;
+use crate::cluster::{Shared, rollback};
 use crate::model::identity::{Caller, verify_member};
 use crate::raft::group::RaftGroup;
 
@@ -15,9 +15,12 @@ pub(super) fn find_group(shared: &Shared, id: u32) -> Result<Arc<RaftGroup>, Sta
     shared.group(BrokerGroupId(id)).ok_or_else(missing)
 }
 
-/// Checks the caller's identity against the local membership.
+/// Checks the caller's identity against the local membership. Stops this node if the caller remembers more of it.
 pub(super) fn verify_caller(shared: &Shared, metadata: &MetadataMap) -> Result<Caller, Status> {
     let caller = shared.identity.verify(metadata)?;
+    if let Some(witness) = shared.identity.rollback_witness(&caller, metadata) {
+        return Err(Status::failed_precondition(rollback::stop(shared, witness)));
+    }
     let known = shared.known_incarnation(caller.node_id);
     verify_member(&caller, known.as_deref())?;
     if known.is_none() && shared.retired_nodes().contains(&caller.node_id) {

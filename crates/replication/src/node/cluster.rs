@@ -17,7 +17,7 @@ use tokio::sync::watch;
 
 use crate::admin::{self, GroupStatus};
 use crate::cluster::calls::Calls;
-use crate::cluster::{ClusterOptions, Shared, StartError, context, leader_balancer, stop_notice};
+use crate::cluster::{ClusterOptions, Shared, StartError, context, leader_balancer, rollback, stop_notice};
 use crate::model::clock::ClusterClock;
 use crate::model::disk_space::{DiskSpace, DiskState};
 use crate::model::fitness::Fitness;
@@ -288,6 +288,7 @@ impl Cluster {
         Box::pin(async move {
             self.shared.drain.stop();
             leader_balancer::transfer_all_leaderships(&self.shared).await;
+            rollback::finish(&self.shared).await;
             for group in self.shared.groups.values() {
                 group.close().await?;
             }

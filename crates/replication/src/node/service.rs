@@ -13,7 +13,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use duolog_types::{LogIndex, NodeId};
 
-use crate::cluster::{Shared, StartError};
+use crate::cluster::{Shared, StartError, rollback};
 use crate::model::identity::Caller;
 use crate::model::type_config::TypeConfig;
 use crate::model::watermarks::Mark;
@@ -289,8 +289,12 @@ impl proto::cluster_server::Cluster for ClusterService {
     }
 
     async fn probe(&self, request: Request<proto::ProbeRequest>) -> Result<Response<proto::ProbeReply>, Status> {
+        let request = request.into_inner();
+        if let (Some(peer), Some(directories)) = (&request.announced, &request.directories) {
+            rollback::compare(&self.0, peer, directories);
+        }
         // A node of another cluster is recorded too: probing it reveals whether this node has wrongly formed its own cluster.
-        if let Some(announced) = request.into_inner().announced {
+        if let Some(announced) = request.announced {
             let (shared, known) = (self.0.clone(), self.0.known_member(NodeId(announced.node_id)));
             // Checking the previous address can take longer than the caller waits.
             self.0.tasks.spawn(

@@ -13,7 +13,9 @@ use parking_lot::Mutex;
 use crate::cluster::calls::CallRegistry;
 use crate::cluster::guard_release::{self, PeerLogIds};
 use crate::cluster::{ClusterOptions, Shared, StartError, context};
-use crate::cluster::{addresses, bootstrap, clock_monitor, decommission, group_count, leader_balancer, member_cache};
+use crate::cluster::{
+    addresses, bootstrap, clock_monitor, decommission, group_count, leader_balancer, member_cache, rollback,
+};
 use crate::maintenance::scrubber::Scrubber;
 use crate::maintenance::{cleaner, holes};
 use crate::model::clock::ClusterClock;
@@ -140,6 +142,7 @@ pub(crate) async fn start(
     tasks.spawn("announcement", None, addresses::announce(shared.clone()));
     tasks.spawn("address-updater", None, addresses::update_members(shared.clone()));
     tasks.spawn("removal-watcher", None, decommission::watch(shared.clone()));
+    tasks.spawn("generations", None, rollback::run(shared.clone()));
     tasks.spawn("guard-release", None, guard_release::run(shared.clone()));
     tasks.spawn("leader-balancer", None, leader_balancer::run(shared.clone()));
     Ok((shared, lock))

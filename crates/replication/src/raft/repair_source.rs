@@ -180,7 +180,7 @@ impl<'a> Sources<'a> {
     /// Discovers new members and backs off. Called when no node could provide `what`.
     ///
     /// # Errors
-    /// This node was removed from the cluster, so no node will serve it.
+    /// This node was removed from the cluster or its data directory went back in time, so no node will serve it.
     pub(crate) async fn next_round(&mut self, what: &str, last_failure: &str) -> io::Result<()> {
         let dialer = &self.options.dialer;
         let known = self.nodes.iter().map(|(node, member)| dialer.address(*node, member));
@@ -193,6 +193,10 @@ impl<'a> Sources<'a> {
             let own = self.options.identity.get();
             if let Some(reason) = client::removal(&own, &reply) {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
+            }
+            if reply.directories.as_ref().is_some_and(|directories| client::remembers_more(&own, directories)) {
+                let error = self.options.identity.mark_rolled_back(NodeId(reply.node_id));
+                return Err(io::Error::new(io::ErrorKind::InvalidData, error));
             }
             dialer.learn_from(&own, &reply, self.nodes.get(&NodeId(reply.node_id))).await;
             // A node that joined after the config was written may be the only one that can help.

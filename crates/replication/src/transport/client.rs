@@ -110,3 +110,11 @@ pub(crate) fn removal(own: &NodeFile, peer: &proto::ProbeReply) -> Option<String
         )
     })
 }
+
+/// Whether a peer remembers a generation of this node's data directory that the directory lacks.
+pub(crate) fn remembers_more(own: &NodeFile, peer: &proto::Directories) -> bool {
+    let known = peer.peers.iter().find(|known| known.incarnation == own.incarnation.0);
+    known
+        .and_then(|known| known.generation)
+        .is_some_and(|known| !own.history.contains(codec::generation_from_wire(known)))
+}

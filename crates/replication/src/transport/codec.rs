@@ -13,6 +13,7 @@ use tonic::Status;
 use crate::model::clock::ClockReport;
 use crate::model::disk_space::DiskState;
 use crate::model::fitness::{UnfitReason, UnfitReasons};
+use crate::model::generations::Generation;
 use crate::model::type_config::{
     Member, Proposal, RaftEntry, RaftLogId, RaftMembership, RaftVote, TypeConfig, raft_log_id, term_of,
 };
@@ -258,6 +259,14 @@ pub(crate) fn member_from_wire(member: &proto::Member) -> Member {
         endpoints: member.endpoints.iter().filter_map(endpoint_from_wire).collect(),
         incarnation: member.incarnation.clone(),
     }
+}
+
+pub(crate) fn generation_to_wire(Generation { run, number }: Generation) -> proto::Generation {
+    proto::Generation { run, number }
+}
+
+pub(crate) fn generation_from_wire(proto::Generation { run, number }: proto::Generation) -> Generation {
+    Generation { run, number }
 }
 
 fn endpoint_to_wire(Endpoint { protocol, listener, host, port }: Endpoint) -> proto::Endpoint {

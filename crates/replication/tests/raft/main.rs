@@ -23,6 +23,7 @@ mod missing_files;
 mod ordering;
 mod panics;
 mod reset_streams;
+mod rollback;
 mod scrub;
 mod slow_disk;
 mod snapshot;

@@ -22,7 +22,9 @@ use duolog_broker::{BootstrapUser, Broker, Settings};
 use duolog_commit_log::LogOptions;
 use duolog_http::{HttpConfig, HttpState};
 use duolog_kafka::{KafkaConfig, KafkaServer};
-use duolog_replication::{CleanerOptions, ClusterOptions, NodeAddress, NodeTls, RaftTimes, ScrubOptions, StartError};
+use duolog_replication::{
+    CleanerOptions, ClusterOptions, IdentityError, NodeAddress, NodeTls, RaftTimes, ScrubOptions, StartError,
+};
 use duolog_rocketmq::{
     AccessConfig, RemotingConfig, RemotingServer, RocketmqConfig, RocketmqServer, check_transactions,
 };
@@ -102,10 +104,12 @@ pub fn run(loaded: Loaded) -> anyhow::Result<()> {
     result
 }
 
-/// Marks configuration errors, which a restart cannot fix.
+/// Marks the errors that a restart with the same config cannot fix.
 fn start_error(error: StartError) -> anyhow::Error {
     match error {
-        StartError::NotListed(_) | StartError::GroupCount { .. } => config::Invalid(error.into()).into(),
+        StartError::NotListed(_)
+        | StartError::GroupCount { .. }
+        | StartError::Identity(IdentityError::RolledBack { .. }) => config::Invalid(error.into()).into(),
         error => error.into(),
     }
 }

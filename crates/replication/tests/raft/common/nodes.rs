@@ -94,6 +94,12 @@ struct Node {
     boot: u32,
 }
 
+/// See [`Nodes::copy_volume`].
+pub struct Volume {
+    pub node_file: Vec<u8>,
+    pub disk: SimDisk,
+}
+
 /// The leaders that the nodes observed.
 pub type Elections = Arc<Mutex<Vec<(u64, Leadership)>>>;
 /// The outcome of a proposal.
@@ -316,6 +322,20 @@ impl Nodes {
         assert!(node.running.is_none());
         std::fs::remove_dir_all(node.dir.join("data")).unwrap();
         node.disk = SimDisk::new();
+    }
+
+    /// Copies a node's logs and its `node.json`, as a volume snapshot does. The node may be running.
+    pub fn copy_volume(&self, id: u64) -> Volume {
+        Volume { node_file: std::fs::read(self.data_dir(id).join("node.json")).unwrap(), disk: self.disk(id).fork() }
+    }
+
+    /// Gives a node that is down a copied volume. It rebuilds its state from the log.
+    pub fn restore_volume(&mut self, id: u64, volume: Volume) {
+        self.empty(id);
+        std::fs::create_dir(self.data_dir(id)).unwrap();
+        std::fs::write(self.data_dir(id).join("node.json"), volume.node_file).unwrap();
+        volume.disk.kill();
+        self.node_mut(id).disk = volume.disk;
     }
 
     /// Simulates a reboot.
