@@ -4,6 +4,7 @@ pub(crate) mod addresses;
 pub(crate) mod bootstrap;
 pub(crate) mod calls;
 pub(crate) mod clock_monitor;
+pub(crate) mod config_check;
 pub(crate) mod decommission;
 pub(crate) mod group_count;
 pub(crate) mod guard_release;
@@ -164,6 +165,7 @@ pub(crate) struct Shared {
     pub(crate) started: Instant,
     pub(crate) had_data: bool,
     pub(crate) peer_log_ids: Mutex<PeerLogIds>,
+    pub(crate) probe_replies: Mutex<config_check::ProbeReplies>,
     pub(crate) dialer: Arc<Dialer>,
     /// Why TLS fails with a peer, by its address.
     pub(crate) tls_mismatches: Mutex<BTreeMap<Address, String>>,
@@ -236,6 +238,7 @@ impl Shared {
     pub(crate) fn probe_reply(&self) -> proto::ProbeReply {
         let file = self.identity.get();
         let members = self.groups.get(&BrokerGroupId::SYSTEM).map(|group| group.members()).unwrap_or_default();
+        let configured = |node: &NodeAddress| codec::member_to_wire(node.id, node.member(String::new()));
         proto::ProbeReply {
             cluster_name: file.cluster_name,
             cluster_id: file.cluster_id.unwrap_or_default(),
@@ -246,6 +249,8 @@ impl Shared {
             broker_groups: self.options.broker_groups,
             own: Some(codec::member_to_wire(self.node_id(), self.own_member())),
             directories: Some(rollback::directories(self)),
+            times: Some(codec::times_to_wire(self.options.times)),
+            configured: self.options.nodes.iter().map(configured).collect(),
             retired: self.retired_nodes().into_iter().map(|node| node.0).collect(),
         }
     }

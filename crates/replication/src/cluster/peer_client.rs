@@ -81,6 +81,9 @@ impl Shared {
         if let (Some(peer), Some(directories)) = (&reply.own, &reply.directories) {
             rollback::compare(self, peer, directories);
         }
+        if self.identity.get().cluster_id.is_none_or(|id| id == reply.cluster_id) {
+            self.probe_replies.lock().insert(NodeId(reply.node_id), (reply.clone(), tokio::time::Instant::now()));
+        }
         self.dialer.learn_from(&self.identity.get(), &reply, self.known_member(NodeId(reply.node_id)).as_ref()).await;
         Ok(reply)
     }

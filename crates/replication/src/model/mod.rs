@@ -1,6 +1,7 @@
 //! The types and the node-local state that the other folders share.
 
 pub(crate) mod clock;
+pub(crate) mod config_conflicts;
 pub(crate) mod disk_space;
 pub(crate) mod drain;
 pub(crate) mod fitness;

@@ -14,7 +14,8 @@ use crate::cluster::calls::CallRegistry;
 use crate::cluster::guard_release::{self, PeerLogIds};
 use crate::cluster::{ClusterOptions, Shared, StartError, context};
 use crate::cluster::{
-    addresses, bootstrap, clock_monitor, decommission, group_count, leader_balancer, member_cache, rollback,
+    addresses, bootstrap, clock_monitor, config_check, decommission, group_count, leader_balancer, member_cache,
+    rollback,
 };
 use crate::maintenance::scrubber::Scrubber;
 use crate::maintenance::{cleaner, holes};
@@ -117,6 +118,7 @@ pub(crate) async fn start(
         had_data,
         peer_log_ids: Mutex::new(PeerLogIds::default()),
         dialer,
+        probe_replies: Mutex::default(),
         stopping_peers: Mutex::default(),
         tls_mismatches: Mutex::default(),
         disk_monitor,
@@ -142,6 +144,7 @@ pub(crate) async fn start(
     tasks.spawn("announcement", None, addresses::announce(shared.clone()));
     tasks.spawn("address-updater", None, addresses::update_members(shared.clone()));
     tasks.spawn("removal-watcher", None, decommission::watch(shared.clone()));
+    tasks.spawn("config-check", None, config_check::run(shared.clone()));
     tasks.spawn("generations", None, rollback::run(shared.clone()));
     tasks.spawn("guard-release", None, guard_release::run(shared.clone()));
     tasks.spawn("leader-balancer", None, leader_balancer::run(shared.clone()));

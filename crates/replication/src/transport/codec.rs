@@ -14,6 +14,7 @@ use crate::model::clock::ClockReport;
 use crate::model::disk_space::DiskState;
 use crate::model::fitness::{UnfitReason, UnfitReasons};
 use crate::model::generations::Generation;
+use crate::model::raft_times::RaftTimes;
 use crate::model::type_config::{
     Member, Proposal, RaftEntry, RaftLogId, RaftMembership, RaftVote, TypeConfig, raft_log_id, term_of,
 };
@@ -267,6 +268,16 @@ pub(crate) fn generation_to_wire(Generation { run, number }: Generation) -> prot
 
 pub(crate) fn generation_from_wire(proto::Generation { run, number }: proto::Generation) -> Generation {
     Generation { run, number }
+}
+
+pub(crate) fn times_to_wire(times: RaftTimes) -> proto::RaftTimes {
+    let RaftTimes { heartbeat_interval_ms, election_timeout_min_ms, election_timeout_max_ms } = times;
+    proto::RaftTimes { heartbeat_interval_ms, election_timeout_min_ms, election_timeout_max_ms }
+}
+
+pub(crate) fn times_from_wire(times: proto::RaftTimes) -> RaftTimes {
+    let proto::RaftTimes { heartbeat_interval_ms, election_timeout_min_ms, election_timeout_max_ms } = times;
+    RaftTimes { heartbeat_interval_ms, election_timeout_min_ms, election_timeout_max_ms }
 }
 
 fn endpoint_to_wire(Endpoint { protocol, listener, host, port }: Endpoint) -> proto::Endpoint {

@@ -72,3 +72,15 @@ fn remoting_listener_needs_the_port_of_every_broker_group() {
     let is_open = |broker_group| TcpStream::connect(cluster.node(0).remoting_address(broker_group)).is_ok();
     assert_eq!([0, 1, 2, 3].map(is_open), [true, true, true, false]);
 }
+
+#[test]
+fn node_that_advertises_a_wrong_port_is_unfit() {
+    let mut cluster = Cluster::down(Layout { broker_groups: 1, ..LAYOUT });
+    let (path, port) = (cluster.node(2).config(), cluster.node(2).ports.kafka);
+    let config = std::fs::read_to_string(&path).expect("node.toml");
+    std::fs::write(&path, config.replace(&format!("kafka_port = {port}"), "kafka_port = 1")).expect("node.toml");
+    (0..3).for_each(|id| cluster.node_mut(id).start());
+    let says = "unfit to lead: it cannot reach itself at its advertised address 127.0.0.1:1,";
+    wait_for("the node reports its address", LIMIT, || cluster.node(2).output().contains(says));
+    assert!((0..2).all(|id| !cluster.node(id).output().contains("this node is unfit")));
+}

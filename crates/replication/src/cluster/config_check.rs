@@ -1,0 +1,111 @@
+//! The monitor that makes this node unfit while its config contradicts the cluster's (ADR 0049).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use duolog_security::net::connect_tcp;
+use duolog_types::{BrokerGroupId, Endpoint, NodeId};
+use tokio::time::{Instant, sleep};
+
+use crate::cluster::Shared;
+use crate::model::config_conflicts::{Configs, PeerConfig};
+use crate::model::fitness::UnfitReason;
+use crate::transport::client;
+use crate::transport::codec::{member_from_wire, proto, times_from_wire};
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Consecutive checks that must fail to reach an address. The client ports open after the node has caught up.
+const FAILED_CHECKS_MIN: u32 = 3;
+/// A peer counts as running for this long after a response. Longer than a round of probes.
+const RUNNING_TIME: Duration = Duration::from_secs(20);
+
+/// The latest probe reply of each peer, and when it arrived.
+pub(crate) type ProbeReplies = BTreeMap<NodeId, (proto::ProbeReply, Instant)>;
+
+/// Runs until shutdown.
+pub(crate) async fn run(shared: Arc<Shared>) {
+    let (mut reached, mut failed_checks) = (Reached::default(), 0_u32);
+    loop {
+        sleep(CHECK_INTERVAL).await;
+        let configs = configs(&shared);
+        let mut conflict = configs.conflict();
+        if conflict.is_none() {
+            let unreachable = reached.find_unreachable(&shared, &configs).await;
+            failed_checks = if unreachable.is_some() { failed_checks.saturating_add(1) } else { 0 };
+            conflict = unreachable.filter(|_| failed_checks >= FAILED_CHECKS_MIN);
+        }
+        match conflict {
+            Some(conflict) => shared.fitness.set(UnfitReason::Config, conflict),
+            None => shared.fitness.clear(UnfitReason::Config),
+        }
+    }
+}
+
+fn configs(shared: &Shared) -> Configs {
+    let members = shared.group(BrokerGroupId::SYSTEM).map(|group| group.members()).unwrap_or_default();
+    let replies = shared.probe_replies.lock();
+    let peers = members.iter().filter(|view| view.node_id != shared.node_id()).filter_map(|view| {
+        let (reply, at) =
+            replies.get(&view.node_id).filter(|(reply, _)| reply.incarnation == view.member.incarnation)?;
+        Some(PeerConfig {
+            node: view.node_id,
+            times: times_from_wire(reply.times?),
+            advertised: member_from_wire(reply.own.as_ref()?),
+            expected: reply.configured.iter().find(|node| node.node_id == shared.node_id().0).map(member_from_wire),
+            is_running: at.elapsed() < RUNNING_TIME,
+        })
+    });
+    Configs {
+        own: shared.own_member(),
+        times: shared.options.times,
+        peers: peers.collect(),
+        member_count: members.len(),
+    }
+}
+
+/// The advertised addresses at which this node has reached itself.
+#[derive(Default)]
+struct Reached {
+    node_address: bool,
+    endpoints: BTreeSet<Endpoint>,
+}
+
+impl Reached {
+    /// Tries the addresses that a peer's config disputes, which tells a mistake from a move. Other addresses are not tried,
+    /// because a node behind NAT may be unable to reach them.
+    async fn find_unreachable(&mut self, shared: &Shared, configs: &Configs) -> Option<String> {
+        let own = &configs.own;
+        if !self.node_address
+            && let Some((peer, listed)) = configs.disputed_node_address()
+        {
+            let connection = shared.dialer.connect_to((own.host.clone(), own.grpc_port));
+            let reply = client::probe(connection, proto::ProbeRequest::default()).await;
+            self.node_address = reply.is_ok_and(|reply| reply.incarnation == own.incarnation);
+            if !self.node_address {
+                return Some(describe(&own.to_string(), peer, &listed.to_string()));
+            }
+        }
+        if !shared.groups().all(|group| group.has_caught_up()) {
+            return None;
+        }
+        for endpoint in &own.endpoints {
+            if !self.endpoints.contains(endpoint)
+                && let Some((peer, listed)) = configs.disputed_endpoint(endpoint)
+            {
+                if connect_tcp(&endpoint.host, endpoint.port).await.is_err() {
+                    return Some(describe(&endpoint.address(), peer, &listed.address()));
+                }
+                self.endpoints.insert(endpoint.clone());
+            }
+        }
+        None
+    }
+}
+
+fn describe(advertised: &str, peer: NodeId, listed: &str) -> String {
+    format!(
+        "it cannot reach itself at its advertised address {advertised}, and node {peer} lists it at {listed}; correct its entry in \
+         [[nodes]], on this node or on the others"
+    )
+}
