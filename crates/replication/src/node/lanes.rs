@@ -142,7 +142,11 @@ fn send(lane: &mut Lane, kind: Kind) {
 }
 
 fn reply(shared: &Shared, response: &AppendEntriesResponse<TypeConfig>) -> proto::AppendReply {
-    proto::AppendReply { is_full: shared.disk_monitor.is_full(), ..codec::response_to_wire(response) }
+    proto::AppendReply {
+        is_full: shared.disk_monitor.is_full(),
+        rejects_votes_ms: shared.options.times.election_timeout_max_ms,
+        ..codec::response_to_wire(response)
+    }
 }
 
 /// Handles appends in order, and sends *received* marks as the log is written.

@@ -240,6 +240,7 @@ impl RaftGroup {
             marks: marks.clone(),
             lease: lease.clone(),
             in_sync: in_sync.clone(),
+            lease_length: Duration::from_millis(options.times.election_timeout_min_ms),
             snapshots: cell.clone(),
             sources: sources.clone(),
             dialer: options.dialer.clone(),

@@ -1,8 +1,8 @@
-//! Raft rules 4 and 5: one leader per term, and bounded reads.
+//! Raft rules 4 and 5: one leader per term, and bounded reads. Nodes with different timeouts.
 
 use std::collections::BTreeMap;
 
-use duolog_replication::TypeConfig;
+use duolog_replication::{RaftTimes, TypeConfig, UnfitReason};
 use duolog_types::{LeaderEpoch, Term};
 use openraft::type_config::alias::LeaderIdOf;
 
@@ -36,4 +36,24 @@ fn raft_must_04_the_term_alone_is_the_leader_epoch() {
 fn raft_must_04_term_overflowing_leader_epoch_is_detected() {
     assert_eq!(Term(i32::MAX as u64).leader_epoch(), LeaderEpoch(i32::MAX));
     std::panic::catch_unwind(|| Term(i32::MAX as u64 + 1).leader_epoch()).unwrap_err();
+}
+
+#[test]
+fn node_with_longer_timeouts_is_unfit_and_gets_no_longer_lease() {
+    let mut nodes = Nodes::start();
+    nodes.write_everywhere("first");
+    nodes.stop(3);
+    let usual = nodes.settings.times;
+    nodes.settings.times = RaftTimes { election_timeout_min_ms: 60_000, election_timeout_max_ms: 70_000, ..usual };
+    nodes.start_node(3);
+    nodes.write_everywhere("second");
+    nodes.make_leader(3);
+    let (group, term) = (nodes.group(3), Term(nodes.term(3)));
+    nodes.links.isolate(3);
+    nodes.until_true("a later term", || nodes.term(nodes.successor_of(3)) >= term.0);
+    assert!(!group.lease_is_valid(term));
+
+    let reason = nodes.until("node 3 is unfit", || nodes.node(3).fitness().reasons().remove(&UnfitReason::Config));
+    assert!(reason.contains("60000 to 70000 ms"), "{reason}");
+    assert!(nodes.node(1).fitness().is_fit() && nodes.node(2).fitness().is_fit());
 }

@@ -57,6 +57,7 @@ pub(crate) struct GroupNetwork {
     pub(crate) marks: Arc<ReceivedMarks>,
     pub(crate) lease: Arc<Lease>,
     pub(crate) in_sync: Arc<InSyncTracker>,
+    pub(crate) lease_length: Duration,
     pub(crate) snapshots: Arc<dyn SnapshotSource>,
     pub(crate) sources: BatchSources,
     pub(crate) dialer: Arc<Dialer>,
@@ -91,10 +92,13 @@ impl GroupNetwork {
         let response = codec::response_from_wire(reply).map_err(|status| rpc_error(&status))?;
         assert!(sent_at <= Instant::now(), "the lease of term {term} would start in the future, at {sent_at:?}");
         let support = if reply.is_full { Support::Follows } else { Support::TakesEntries };
+        // The lease must not outlast the promise of a follower with shorter timeouts.
+        let shortfall = self.lease_length.saturating_sub(Duration::from_millis(reply.rejects_votes_ms));
+        let Some(lease_start) = sent_at.checked_sub(shortfall) else { return Ok(response) };
         match response {
             AppendEntriesResponse::Success
             | AppendEntriesResponse::PartialSuccess(_)
-            | AppendEntriesResponse::Conflict => self.lease.confirmed(term, node, sent_at, support),
+            | AppendEntriesResponse::Conflict => self.lease.confirmed(term, node, lease_start, support),
             AppendEntriesResponse::HigherVote(_) => {}
         }
         Ok(response)

@@ -113,7 +113,8 @@ pub struct Nodes {
     pub hooks: Hooks,
     /// The other nodes that each node's config lists.
     pub listed: Vec<u64>,
-    settings: Settings,
+    /// Applies to nodes started later.
+    pub settings: Settings,
     nodes: BTreeMap<u64, Node>,
     _root: tempfile::TempDir,
     _ports: PortBlock,
