@@ -43,7 +43,8 @@ pub struct NodeConfig {
     /// File whose content changes with every boot of the machine. The power-loss guard uses it to detect reboots.
     #[serde(default = "default_boot_id_path")]
     pub boot_id_path: PathBuf,
-    /// Directory below which `duolog cluster backup` may write. If unset, the node rejects backups.
+    /// Directory below which `duolog cluster backup` may write. If unset, the node rejects backups. The node does not
+    /// start if it cannot write there.
     #[serde(default)]
     pub backup_dir: Option<PathBuf>,
     pub listen: Listen,

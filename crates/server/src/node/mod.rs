@@ -3,6 +3,7 @@
 mod allocator;
 mod certificate_hosts;
 mod certificate_metrics;
+mod directories;
 pub(crate) mod disk_faults;
 mod logging;
 pub(crate) mod open_files;
@@ -72,6 +73,7 @@ pub fn run(loaded: Loaded) -> anyhow::Result<()> {
     {
         tracing::warn!("{warning}");
     }
+    directories::check(&config.data_dir, config.backup_dir.as_deref())?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().thread_name("client").build()?;
     let bind = |protocol| BoundPorts::bind(&config, protocol);
     let (kafka, rocketmq, http) = (bind(Protocol::Kafka)?, bind(Protocol::Rocketmq)?, bind(Protocol::Http)?);
