@@ -139,11 +139,14 @@ pub fn main() -> ExitCode {
         Ok(exit) => exit.into(),
         // The reader closed the pipe.
         Err(error) if error.is::<OutputClosed>() => ExitCode::SUCCESS,
-        Err(error) => {
-            duolog_cli::note!("duolog: {error:#}\n");
-            ExitCode::from(if error.is::<config::Invalid>() { Exit::CONFIG } else { Exit::FAILURE })
-        }
+        Err(error) => report(&error).into(),
     }
+}
+
+/// Prints an error, and returns its exit code.
+fn report(error: &anyhow::Error) -> u8 {
+    duolog_cli::note!("duolog: {error:#}\n");
+    if error.is::<config::Invalid>() { Exit::CONFIG } else { Exit::FAILURE }
 }
 
 fn run(command: Command) -> anyhow::Result<Exit> {
@@ -153,7 +156,7 @@ fn run(command: Command) -> anyhow::Result<Exit> {
     match command {
         Command::Start { config } => {
             let loaded = config::Loaded::read(config.as_deref()).map_err(config::Invalid)?;
-            node::run(loaded).map(|()| Exit::Success)
+            node::exit::now(node::run(loaded).map_or_else(|error| report(&error), |()| 0))
         }
         Command::Dev(command) => command.run(),
         Command::Ready(command) => command.run(),

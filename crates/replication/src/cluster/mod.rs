@@ -19,7 +19,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU32;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use duolog_commit_log::{Disk, LogOptions};
@@ -164,6 +164,8 @@ pub(crate) struct Shared {
     pub(crate) groups: BTreeMap<BrokerGroupId, Arc<RaftGroup>>,
     pub(crate) started: Instant,
     pub(crate) had_data: bool,
+    /// Whether a peer has reported this node as removed.
+    pub(crate) is_removed: AtomicBool,
     pub(crate) peer_log_ids: Mutex<PeerLogIds>,
     pub(crate) probe_replies: Mutex<config_check::ProbeReplies>,
     pub(crate) dialer: Arc<Dialer>,
@@ -316,6 +318,7 @@ impl Shared {
         match client::removal(&self.identity.get(), peer) {
             None => Ok(()),
             Some(reason) => {
+                self.is_removed.store(true, Ordering::Release);
                 self.fail(reason.clone());
                 Err(reason)
             }

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -167,6 +168,12 @@ impl Cluster {
         self.shared.tasks.fatal()
     }
 
+    /// Whether this node was removed while it ran as a member. [`Cluster::fatal`] then reports a planned end.
+    #[must_use]
+    pub fn has_left(&self) -> bool {
+        self.shared.is_removed.load(Ordering::Acquire) && self.groups().any(|group| group.has_caught_up())
+    }
+
     /// Proposes a command to the leader of a broker group. Retries until the leader has applied it or `deadline`
     /// passes.
     ///
@@ -270,13 +277,20 @@ impl Cluster {
     /// # Errors
     /// A flush failed. The next start is treated as a start after a crash.
     pub fn stop(&self) -> io::Result<()> {
-        let runtimes = self.take_runtimes();
-        let Some(runtime) = runtimes.first() else { return Ok(()) };
+        let result = self.close();
+        self.take_runtimes().into_iter().for_each(|runtime| runtime.shutdown_timeout(Duration::from_secs(2)));
+        result
+    }
+
+    /// Like [`Cluster::stop`], but leaves the threads running, for a process that is about to exit. Call it at most once.
+    ///
+    /// # Errors
+    /// A flush failed.
+    pub fn close(&self) -> io::Result<()> {
+        let Some(runtime) = self.runtimes.lock().first().map(|runtime| runtime.handle().clone()) else { return Ok(()) };
         self.shared.drain.stop();
         runtime.block_on(stop_notice::send(&self.shared));
-        let result = runtime.block_on(self.stop_here());
-        runtimes.into_iter().for_each(|runtime| runtime.shutdown_timeout(Duration::from_secs(2)));
-        result
+        runtime.block_on(self.stop_here())
     }
 
     /// Like [`Cluster::stop`], but on the caller's runtime, for simulations. The tasks end with that runtime.

@@ -116,6 +116,7 @@ pub(crate) async fn start(
         groups,
         started: Instant::now(),
         had_data,
+        is_removed: false.into(),
         peer_log_ids: Mutex::new(PeerLogIds::default()),
         dialer,
         probe_replies: Mutex::default(),

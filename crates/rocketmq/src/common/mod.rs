@@ -7,6 +7,7 @@ pub(crate) mod pop;
 pub(crate) mod quotas;
 pub(crate) mod receipt_handle;
 pub(crate) mod sending;
+pub(crate) mod tasks;
 pub(crate) mod transaction_checks;
 
 /// Dummy secret for unknown users, so that rejecting them takes the same time.

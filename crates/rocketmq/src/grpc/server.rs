@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Server;
 
+use crate::common::tasks;
 use crate::common::transaction_checks::Producers;
 use crate::config::RocketmqConfig;
 use crate::grpc::auth::access::admit;
@@ -82,8 +83,7 @@ impl RocketmqServer {
             let listener =
                 Listener::new("RocketMQ", ports, server.config.connections_max, self.state.metrics.connections.clone());
             let begin = |accepted| begin_connection(server.clone(), accepted, established.clone());
-            // `join_all` resumes the panic of a task as soon as it occurs.
-            tokio::join!(listener.serve(shutdown, &server.stop, grace, begin), tasks.join_all());
+            tokio::join!(listener.serve(shutdown, &server.stop, grace, begin), tasks::join(tasks));
         })
     }
 }

@@ -5,6 +5,7 @@ mod certificate_hosts;
 mod certificate_metrics;
 mod directories;
 pub(crate) mod disk_faults;
+pub(crate) mod exit;
 mod logging;
 pub(crate) mod open_files;
 pub(crate) mod ports;
@@ -32,6 +33,7 @@ use duolog_rocketmq::{
 use duolog_security::scram;
 use duolog_types::{NodeId, Protocol, User, UserType, VERSION, quick_build_notice};
 use prometheus_client::registry::Registry;
+use tokio::runtime::Runtime;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
@@ -57,7 +59,15 @@ struct ClientPorts {
     certificates: CertificateMetrics,
 }
 
-/// Runs the node until a shutdown signal or a fatal error.
+/// A planned end of a node.
+enum Stop {
+    /// It received this shutdown signal.
+    Signal(&'static str),
+    /// It was removed from the cluster while it ran.
+    Removed,
+}
+
+/// Runs the node until a shutdown signal, its removal or a fatal error. Its threads run on, until [`exit::now`].
 pub fn run(loaded: Loaded) -> anyhow::Result<()> {
     let Loaded { config, environment, warnings } = loaded;
     logging::init(&config.logging).map_err(config::Invalid)?;
@@ -75,6 +85,7 @@ pub fn run(loaded: Loaded) -> anyhow::Result<()> {
     }
     directories::check(&config.data_dir, config.backup_dir.as_deref())?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().thread_name("client").build()?;
+    let runtime: &Runtime = Box::leak(Box::new(runtime));
     let bind = |protocol| BoundPorts::bind(&config, protocol);
     let (kafka, rocketmq, http) = (bind(Protocol::Kafka)?, bind(Protocol::Rocketmq)?, bind(Protocol::Http)?);
     let remoting = bind(Protocol::Remoting)?;
@@ -90,20 +101,19 @@ pub fn run(loaded: Loaded) -> anyhow::Result<()> {
     let (signals, early_exit) = (listen()?, runtime.spawn(listen()?.exit_during_recovery()));
     let http = runtime.spawn(duolog_http::serve(listener, limits.http, http_state.clone()));
     let broker = Broker::start(settings(&config), options, runtime.handle()).map_err(start_error)?;
+    let broker: &Broker = Box::leak(Box::new(broker));
     early_exit.abort();
     let ports = ClientPorts { kafka, rocketmq, remoting, certificates };
     let result = runtime.block_on(serve(&config, limits, broker.clone(), signals, ports, &http_state, http));
-    let result = match result {
-        Ok(()) => broker.stop().context("failed to shut down cleanly").inspect(|()| tracing::info!("stopped cleanly")),
-        // The node can no longer keep its guarantees: exit immediately, without flushing.
-        Err(error) => {
-            tracing::error!(reason = %error, "fatal error, exiting");
-            Err(error)
+    // After a fatal error the node can no longer keep its guarantees, so it exits without flushing.
+    match result.inspect_err(|error| tracing::error!(reason = %error, "fatal error, exiting"))? {
+        Stop::Signal(_) => {
+            broker.replication().close().context("failed to shut down cleanly")?;
+            tracing::info!("stopped cleanly");
         }
-    };
-    // Admin requests may take minutes, so do not wait for them.
-    runtime.shutdown_background();
-    result
+        Stop::Removed => tracing::info!("node {} was removed from the cluster, exiting", config.node_id),
+    }
+    Ok(())
 }
 
 /// Marks the errors that a restart with the same config cannot fix.
@@ -124,7 +134,7 @@ async fn serve(
     ports: ClientPorts,
     http_state: &HttpState,
     mut http: JoinHandle<()>,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<Stop> {
     let (stop, stopped) = watch::channel(false);
     let authenticator = Arc::new(config.auth.authenticator().map_err(anyhow::Error::msg)?);
     let kafka_config = KafkaConfig {
@@ -207,9 +217,10 @@ async fn serve(
     tracing::info!(node_id = config.node_id, kafka = %config.listen.kafka, rocketmq = rocketmq_listen, remoting = remoting_listen, http = %config.listen.http, grpc = %config.listen.grpc, "node started");
     let mut fatal = broker.fatal();
     let outcome = tokio::select! {
-        signal = signals.next() => Ok(signal),
+        signal = signals.next() => Ok(Stop::Signal(signal)),
         reason = fatal.wait_for(Option::is_some) => {
-            Err(anyhow::anyhow!(reason.ok().and_then(|reason| reason.clone()).unwrap_or_default()))
+            let reason = reason.ok().and_then(|reason| reason.clone()).unwrap_or_default();
+            if broker.replication().has_left() { Ok(Stop::Removed) } else { Err(anyhow::anyhow!(reason)) }
         }
         Some(result) = serving.join_next() => Err(match result {
             Ok(Ok(())) => anyhow::anyhow!("the client listeners stopped unexpectedly"),
@@ -218,7 +229,7 @@ async fn serve(
         }),
         Err(panic) = &mut http => Err(anyhow::anyhow!("the HTTP server failed: {panic}")),
     };
-    if let Ok(signal) = &outcome {
+    if let Ok(Stop::Signal(signal)) = &outcome {
         tracing::info!(signal, "received a shutdown signal");
         // Transfer leadership first, so that no current leader rejects requests and long polls complete.
         tracing::info!("transferring leadership to other nodes before shutdown");
@@ -226,11 +237,12 @@ async fn serve(
     }
     stop.send_replace(true);
     http.abort();
-    if outcome.is_ok() {
+    // A removed node can complete no request.
+    if matches!(outcome, Ok(Stop::Signal(_))) {
         // Connections that are still open after the timeout are dropped.
-        let _ = tokio::time::timeout(Duration::from_secs(5), serving.join_all()).await;
+        let _ = tokio::time::timeout(Duration::from_secs(5), serving.join_next()).await;
     }
-    outcome.map(drop)
+    outcome
 }
 
 fn http_config(config: &NodeConfig) -> HttpConfig {

@@ -27,6 +27,6 @@ impl ShutdownSignals {
     pub async fn exit_during_recovery(mut self) {
         let signal = self.next().await;
         tracing::info!(signal, "received a shutdown signal during recovery");
-        std::process::exit(0);
+        super::exit::now(0);
     }
 }

@@ -105,8 +105,9 @@ fn nodes_join_and_leave_under_load() {
 
     // The removed node has exited and cannot rejoin, with or without its data.
     let says = "node 1 was removed from the cluster";
-    assert!(!cluster.node_mut(1).wait_for_end().success());
-    assert!(cluster.node(1).output().contains(says), "{}", cluster.node(1).output());
+    let (status, text) = (cluster.node_mut(1).wait_for_end(), cluster.node(1).output());
+    assert!(status.success() && text.contains(says), "{status}: {text}");
+    assert!(!text.contains("fatal error") && !text.contains("panicked"), "{text}");
     for emptied in [false, true] {
         if emptied {
             fs::remove_dir_all(cluster.node(1).data()).expect("the directory of a node that is down");

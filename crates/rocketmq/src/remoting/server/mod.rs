@@ -16,6 +16,7 @@ use self::connection_task::Budgets;
 use super::api::transaction::RemotingProducers;
 use super::server_state::{Server, ServerState};
 use super::{api, members};
+use crate::common::tasks;
 use crate::common::transaction_checks::Producers;
 use crate::config::RemotingConfig;
 use crate::metrics::RemotingMetrics;
@@ -76,8 +77,7 @@ impl RemotingServer {
                 server.config.connections_max,
                 self.state.metrics.connections.clone(),
             );
-            // `join_all` resumes the panic of a task as soon as it occurs.
-            tokio::join!(listener.serve(shutdown, &server.stop, SHUTDOWN_GRACE, serve_connection), tasks.join_all());
+            tokio::join!(listener.serve(shutdown, &server.stop, SHUTDOWN_GRACE, serve_connection), tasks::join(tasks));
         })
     }
 }
