@@ -3,12 +3,14 @@
 
 use std::time::Duration;
 
+use duolog_replication::{Call, CallResult, CallService, DiskState};
 use duolog_state::command::CatalogCommand;
 use duolog_state::rows::TopicRow;
 use duolog_state::{Response, reader};
 use duolog_types::{BrokerGroupId, ConfigValue, TopicConfig, TopicId, limits};
 use futures_util::future::BoxFuture;
-use tokio::time::Instant;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, timeout_at};
 
 use crate::api::{ConfigEdit, CreatedTopic, ItemResult, NewTopic, TopicRef, TopicView};
 use crate::clock::deadline;
@@ -20,6 +22,7 @@ use crate::metadata::routing::slot_of;
 use crate::replica::storage;
 
 const ALTER_TIMEOUT: Duration = Duration::from_secs(30);
+const HOSTED_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Kafka's rule for names. A dead-letter topic is named after its group behind RocketMQ's prefix. It, and any topic that is created with
 /// a `message.type`, may also have the characters that only RocketMQ allows.
@@ -357,7 +360,8 @@ pub(crate) fn place_partitions(name: &str, partitions: u32, groups: &[BrokerGrou
     (0..partitions).map(|number| groups[(first + number as usize) % groups.len()]).collect()
 }
 
-/// Waits until the local replicas of all hosting groups have the topic at this version.
+/// Waits until the local replicas of all hosting groups have the topic at this version. In place of a replica that may lag
+/// for long, it asks the leader.
 ///
 /// Until then, their leaders may accept records for a deleted topic of the same name. "Already exists" also waits,
 /// because a client that retries after a timeout treats it as success.
@@ -380,24 +384,64 @@ pub(crate) async fn wait_hosted(
         let mut topics = replica.subscribe_topics();
         loop {
             topics.mark_unchanged();
-            let known = match reader::hosted_topic(&*replica.tables(), id).map_err(storage)? {
-                Some(TopicRow::Live { catalog_version, .. }) => catalog_version >= version,
-                // Deletion is final.
-                Some(TopicRow::Deleted { .. }) => true,
-                None => controller.metadata.catalog().by_id(id).is_none(),
+            let cluster = &controller.replicas.cluster;
+            let lags = cluster.disk_space().state == DiskState::Exhausted || replica.group().is_out_of_sync();
+            let query = HostedVersion { group, id };
+            let hosted = match lags {
+                true => {
+                    timeout_at(deadline, cluster.calls().call_leader_once(group, query)).await.ok().and_then(Result::ok)
+                }
+                false => Some(query.serve(controller).await?),
             };
-            if known {
-                break;
+            match hosted {
+                Some(Some(found)) if found >= version => break,
+                Some(None) if controller.metadata.catalog().by_id(id).is_none() => break,
+                _ => {}
             }
-            tokio::time::timeout_at(deadline, topics.changed())
-                .await
-                .map_err(|_| {
-                    BrokerError::RequestTimedOut(format!("broker group {group} has not applied the topic change yet"))
-                })?
-                .map_err(storage)?;
+            if Instant::now() >= deadline {
+                return Err(BrokerError::RequestTimedOut(format!(
+                    "broker group {group} has not applied the topic change yet"
+                )));
+            }
+            if let Ok(changed) = timeout_at(deadline.min(Instant::now() + HOSTED_POLL_INTERVAL), topics.changed()).await
+            {
+                changed.map_err(storage)?;
+            }
         }
     }
     Ok(())
+}
+
+/// Returns the catalog version of a topic in a node's replica of a broker group, or `None` if the replica never had the topic.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct HostedVersion {
+    group: BrokerGroupId,
+    id: TopicId,
+}
+
+impl Call for HostedVersion {
+    const NAME: &'static str = "controller.hosted_version";
+    type Service = Controller;
+    type Response = Option<u64>;
+
+    async fn serve(self, controller: &Controller) -> CallResult<Self> {
+        let replica = controller.replicas.get(self.group)?;
+        let row = reader::hosted_topic(&*replica.tables(), self.id).map_err(storage)?;
+        Ok(row.map(|row| match row {
+            TopicRow::Live { catalog_version, .. } => catalog_version,
+            // Deletion is final.
+            TopicRow::Deleted { .. } => u64::MAX,
+        }))
+    }
+}
+
+impl CallService for Controller {
+    type Error = BrokerError;
+
+    /// [`wait_hosted`] retries by itself.
+    fn is_transient(_: &BrokerError) -> bool {
+        false
+    }
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use tokio::sync::mpsc;
 
 use crate::config::Settings;
 use crate::controller::access::create_bootstrap_user;
+use crate::controller::topics::HostedVersion;
 use crate::controller::{Controller, reconciler};
 use crate::deferred::{self, DeferredService, Timers};
 use crate::group::{self, Coordinator, GroupCoordinator};
@@ -203,6 +204,7 @@ impl Broker {
         calls.register::<ListGroups>(&broker);
         calls.register::<DescribeGroup>(&broker);
         calls.register::<FindBoundary>(&Arc::new(self.partitions().clone()));
+        calls.register::<HostedVersion>(&Arc::new(self.controller().clone()));
         self.groups().register_calls();
         self.replication().serve_calls();
     }

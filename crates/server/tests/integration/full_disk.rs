@@ -13,11 +13,11 @@ const MARK_BYTES: u64 = 1 << 30;
 
 /// A cluster whose nodes read their free disk space from a file. Initially all have enough.
 fn start(nodes: u64) -> Cluster {
-    start_with(nodes, "")
+    start_with(nodes, 1, "")
 }
 
-fn start_with(nodes: u64, tables: &str) -> Cluster {
-    let mut cluster = Cluster::down(Layout { nodes, broker_groups: 1, tables: "" });
+fn start_with(nodes: u64, broker_groups: u32, tables: &str) -> Cluster {
+    let mut cluster = Cluster::down(Layout { nodes, broker_groups, tables: "" });
     for id in 0..nodes {
         let path = free_bytes_path(&cluster, id);
         cluster.node(id).configure(&format!("{tables}[testing]\ndisk_free_bytes_path = {path:?}\n"));
@@ -80,7 +80,7 @@ fn cleaning_makes_a_read_only_node_writable_again() {
     const BULKY: &str = "bulky";
     let tables = "[log]\nsegment_size_bytes = 1048576\ndisk_free_bytes_min = 4194304\ncleaner_interval_ms = 100\n\
                   [broker]\nretention_check_interval_ms = 100\n";
-    let cluster = start_with(1, tables);
+    let cluster = start_with(1, 1, tables);
     let node = cluster.node(0);
     node.client().create_topic(BULKY, &[]);
     let mut kept: Vec<String> = (0..20).map(|value| value.to_string()).collect();
@@ -108,20 +108,21 @@ fn cleaning_makes_a_read_only_node_writable_again() {
 }
 
 #[test]
-fn nearly_full_leader_hands_over_and_full_disks_still_delete() {
-    let cluster = start(3);
+fn full_leader_hands_over_and_full_disks_still_delete() {
+    let cluster = start_with(3, 2, "");
     assert_eq!(produce(&cluster, "before"), 0);
     let leader = cluster.node(0).client().leader(TOPIC).expect("a leader");
-    set_free_bytes(&cluster, leader, MARK_BYTES - 1);
+    set_free_bytes(&cluster, leader, MARK_BYTES / 4);
     wait_for("the node is unfit", LIMIT, || says(&cluster, leader, "duolog_node_unfit{reason=\"disk\"} 1"));
     wait_for("another node accepts records", LIMIT, || produce(&cluster, "after") == 0);
+    // The full node lacks that record, and so cannot apply the change itself.
+    let bootstrap = format!("127.0.0.1:{}", cluster.node(leader).ports.kafka);
+    let altered = duolog(&["topic", "alter", TOPIC, "--config", "retention.ms=1", "--bootstrap", &bootstrap]);
+    assert!(altered.status.success(), "{altered:?}");
 
     (0..3).for_each(|id| set_free_bytes(&cluster, id, MARK_BYTES / 4));
     wait_for("all disks are full", LIMIT, || (0..3).all(|id| cluster.node(id).output().contains("the disk is full")));
     assert_eq!(produce(&cluster, "refused"), STORAGE_ERROR);
-    let bootstrap = format!("127.0.0.1:{}", cluster.node(0).ports.kafka);
-    let altered = duolog(&["topic", "alter", TOPIC, "--config", "retention.ms=1", "--bootstrap", &bootstrap]);
-    assert!(altered.status.success(), "{altered:?}");
     let deleted = duolog(&["topic", "delete", TOPIC, "--yes", "--bootstrap", &bootstrap]);
     assert!(deleted.status.success(), "{deleted:?}");
     assert_eq!(cluster.node(leader).output().matches("unfit to lead: the disk").count(), 1);
