@@ -1,7 +1,6 @@
 //! Acknowledgements and changes of the invisible time.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use duolog_coordinator::pop::{ConnectionId, PopQueue, Renewal};
 use duolog_record::group::GroupId;
@@ -14,6 +13,7 @@ use super::trace::TraceKind;
 use super::{bad_receipt, start_position};
 use crate::api::ItemResult;
 use crate::api::messages::{Consumer, ReceiptHandle};
+use crate::partition::reader::PartitionReader;
 use crate::pop::PopService;
 use crate::replica::{PARK_MAX, Replica};
 
@@ -137,7 +137,7 @@ pub(super) async fn acknowledge_partition(
     partition: TopicPartition,
     receipts: &[ReceiptHandle],
 ) -> ItemResult<Vec<bool>> {
-    let LedQueue { replica, handle } = led(service, group, partition).await?;
+    let LedQueue { reader: PartitionReader { replica, .. }, handle } = led(service, group, partition).await?;
     let receipts: Vec<_> = receipts.iter().map(|receipt| (receipt.delivery, receipt.offset)).collect();
     let mut queue = handle.lock().await;
     let has_orders = queue.pop.has_orders();
@@ -195,7 +195,7 @@ async fn move_to_new_delivery(
     receipt: ReceiptHandle,
     change: impl FnOnce(&mut Queue, (DeliveryId, Offset), DeliveryId) -> Option<PopUpdate>,
 ) -> ItemResult<ReceiptHandle> {
-    let LedQueue { replica, handle } = led(service, group, receipt.partition).await?;
+    let LedQueue { reader: PartitionReader { replica, .. }, handle } = led(service, group, receipt.partition).await?;
     let delivery = DeliveryId(rand::random());
     let mut queue = handle.lock().await;
     if !queue.pop.is_out(receipt.delivery, receipt.offset) {
@@ -236,7 +236,7 @@ async fn change_all(service: &PopService, change: impl Fn(&mut PopQueue, &Replic
 
 /// A queue of a partition that this node leads.
 pub(super) struct LedQueue {
-    pub(super) replica: Arc<Replica>,
+    pub(super) reader: PartitionReader,
     pub(super) handle: QueueHandle,
 }
 
@@ -244,5 +244,5 @@ pub(super) async fn led(service: &PopService, group: &GroupId, partition: TopicP
     let reader = service.partitions.reader_by_id(partition)?;
     let term = reader.check_leader().await?.term;
     let handle = start_position::queue(service, &reader, term, group, Instant::now() + PARK_MAX).await?;
-    Ok(LedQueue { replica: reader.replica, handle })
+    Ok(LedQueue { reader, handle })
 }

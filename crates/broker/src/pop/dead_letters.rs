@@ -32,11 +32,10 @@ impl PopService {
     /// `InvalidReceipt`.
     pub async fn dead_letter(&self, consumer: Consumer, receipt: ReceiptHandle) -> ItemResult<()> {
         let group = &self.metadata.group_of(&consumer);
-        let LedQueue { handle, .. } = led(self, group, receipt.partition).await?;
+        let LedQueue { reader, handle } = led(self, group, receipt.partition).await?;
         if !handle.lock().await.pop.is_out(receipt.delivery, receipt.offset) {
             return Err(bad_receipt());
         }
-        let reader = self.partitions.reader_by_id(receipt.partition)?;
         let high_watermark = reader.check_leader().await?.high_watermark;
         match reader.run(receipt.offset, || reader.record_at(receipt.offset, high_watermark)).await? {
             Some(record) => move_to_dead_letters(self, group, receipt, record).await,

@@ -191,8 +191,8 @@ async fn expire_idle(service: &PopService, replica: &Replica) -> ItemResult<()> 
     }
     for (group, partition) in idle {
         tracing::info!(consumer_group = %group, %partition, "expiring an idle consumer of a broadcasting group");
-        let LedQueue { replica, handle } = led(service, &group, partition).await?;
-        service.queues(&replica).delete(&mut *handle.lock().await).await?;
+        let LedQueue { reader, handle } = led(service, &group, partition).await?;
+        service.queues(&reader.replica).delete(&mut *handle.lock().await).await?;
     }
     Ok(())
 }
