@@ -45,6 +45,9 @@ struct Options {
     /// A second Duolog binary to compare with, such as that of an earlier commit.
     #[arg(long, value_name = "FILE")]
     baseline: Option<PathBuf>,
+    /// Compare only with --baseline, and start no peer. The first rounds also warm up the Java load tools.
+    #[arg(long, requires = "baseline")]
+    no_peer: bool,
     /// The JSON file of the results. Its cases are kept unless they are measured again. Default: a new file in the cache.
     #[arg(long, value_name = "FILE")]
     results: Option<PathBuf>,
@@ -84,6 +87,7 @@ enum Peer {
 struct Lab {
     server: PathBuf,
     baseline: Option<PathBuf>,
+    has_peer: bool,
     dir: PathBuf,
     rounds: u32,
     seconds: u32,
@@ -161,6 +165,7 @@ fn measure(options: &Options, dir: PathBuf, report: &mut Report) -> Result<()> {
     let lab = Lab {
         server,
         baseline: options.baseline.as_ref().map(std::path::absolute).transpose()?,
+        has_peer: !options.no_peer,
         dir,
         rounds: options.rounds,
         seconds: options.seconds,

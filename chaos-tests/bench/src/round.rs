@@ -72,7 +72,7 @@ pub fn sides(
 ) -> Vec<(&'static str, Side)> {
     let duolog = |name, binary| (name, Side::Duolog(Duolog::new(binary, &lab.dir, nodes).secured_by(secure)));
     let mut sides = Vec::new();
-    if matches!(against, Against::WarmPeer | Against::FreshPeer) {
+    if lab.has_peer && matches!(against, Against::WarmPeer | Against::FreshPeer) {
         sides.push((PEER, Side::Peer { script: script.clone(), nodes }));
     }
     sides.push(duolog(DUOLOG, &lab.server));
@@ -97,8 +97,9 @@ pub fn compare<'a, B: Bench>(
         })
     };
     let rounds = if against == Against::Nothing { 1 } else { lab.rounds };
-    let ([(name, peer), others @ ..], Against::WarmPeer) = (sides, against) else {
-        return (0..rounds).flat_map(|_| sides).try_for_each(|(name, side)| while_running(side, || turn(name, side)));
+    let ([(name, peer @ Side::Peer { .. }), others @ ..], Against::WarmPeer) = (sides, against) else {
+        let mut turns = (0..rounds).flat_map(|round| in_order(sides, round));
+        return turns.try_for_each(|(name, side)| while_running(side, || turn(name, side)));
     };
     while_running(peer, || {
         warm_up(lab, peer, || {
@@ -111,10 +112,15 @@ pub fn compare<'a, B: Bench>(
             }
             turn(name, peer)?;
             peer.pause()?;
-            others.iter().try_for_each(|(name, side)| while_running(side, || turn(name, side)))?;
+            in_order(others, round).try_for_each(|(name, side)| while_running(side, || turn(name, side)))?;
         }
         Ok(())
     })
+}
+
+/// Each round begins with the next side, so that a load tool that is still warming up favours none.
+fn in_order<T>(sides: &[T], round: u32) -> impl Iterator<Item = &T> {
+    sides.iter().cycle().skip(round as usize).take(sides.len())
 }
 
 fn while_running(side: &Side, work: impl FnOnce() -> Result<()>) -> Result<()> {
