@@ -101,7 +101,7 @@ pub enum DiskState {
     Writable,
     /// The node rejects records as a leader.
     NearlyFull,
-    /// The node has also stopped replicating.
+    /// The node also falls behind on records.
     Full,
 }
 

@@ -72,7 +72,7 @@ impl Finding {
                 let what = match (is_follower, is_full) {
                     (false, _) => format!("is the leader and rejects writes to {groups}"),
                     (true, false) => format!("is a follower, and is unfit to lead {groups}"),
-                    (true, true) => format!("has stopped replicating {groups}"),
+                    (true, true) => format!("falls behind on the records of {groups}"),
                 };
                 format!("the disk of {node} is {how}: it {what}")
             }
@@ -261,7 +261,7 @@ pub(crate) mod tests {
         let full = |nodes: &[usize]| {
             [group(0, |group| nodes.iter().for_each(|node| group.replicas[*node].disk = DiskState::Exhausted))]
         };
-        check(&full(&[1]), Degraded, &["the disk of node 1 (h1) is full: it has stopped replicating"]);
+        check(&full(&[1]), Degraded, &["the disk of node 1 (h1) is full: it falls behind"]);
         check(&full(&[0]), Unavailable, &["the disk of node 0 (h0) is full: it is the leader"]);
         check(&full(&[1, 2]), Unavailable, &["broker group 0 is read-only: 1 of 3", "the disk", "the disk"]);
     }

@@ -147,7 +147,7 @@ fn follower_with_full_disk_lags_and_catches_up() {
     assert!(applied(&cluster, follower) <= before + 1, "the follower took entries: {}", applied(&cluster, follower));
     assert!(cluster.node_mut(follower).is_running());
     let (code, text) = health(&cluster);
-    assert!(code == Some(1) && text.contains("is full: it has stopped replicating"), "{code:?} {text}");
+    assert!(code == Some(1) && text.contains("is full: it falls behind"), "{code:?} {text}");
 
     set_free_bytes(&cluster, follower, 10 * MARK_BYTES);
     wait_for("the follower has caught up", LIMIT, || {
