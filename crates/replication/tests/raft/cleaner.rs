@@ -80,10 +80,13 @@ fn a_lagging_replica_holds_back_all_nodes_that_are_not_read_only() {
         assert!(nodes.clean(id).problem.is_some_and(|problem| problem.contains("lagging replica")), "node {id}");
         assert_eq!(packs(&nodes, id), [], "node {id}");
     }
-    nodes.gate(1).set_free_bytes(Some(FREE_BYTES_MIN - 1));
-    nodes.until_true("cleaned while read-only", || nodes.clean(1).problem.is_none());
-    assert!(file_bytes(&nodes, 1) < kept_bytes + (8 << 10));
-    nodes.gate(1).set_free_bytes(None);
+    // The follower comes first, or the read-only leader would hand over to it.
+    for id in [2, 1] {
+        nodes.gate(id).set_free_bytes(Some(FREE_BYTES_MIN - 1));
+        nodes.until_true("cleaned while read-only", || nodes.clean(id).problem.is_none());
+        assert!(file_bytes(&nodes, id) < kept_bytes + (8 << 10), "node {id}");
+    }
+    [1, 2].into_iter().for_each(|id| nodes.gate(id).set_free_bytes(None));
     nodes.recorder(3).release("short");
     nodes.start_node(3);
     nodes.write_everywhere("after");
