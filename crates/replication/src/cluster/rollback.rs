@@ -82,7 +82,8 @@ pub(crate) fn directories(shared: &Shared) -> proto::Directories {
     }
 }
 
-/// Empty unless this node leads the group.
+/// Empty unless this node leads the group. Omits a member that may get a snapshot: its installation first truncates flushed
+/// entries, and a crash can interrupt it.
 fn flushed_by_members(group: &RaftGroup) -> Vec<proto::PeerFlushed> {
     let metrics = group.raft.metrics();
     let metrics = metrics.borrow_watched();
@@ -94,7 +95,8 @@ fn flushed_by_members(group: &RaftGroup) -> Vec<proto::PeerFlushed> {
             leader_term: metrics.vote.leader_id.term,
         })
     });
-    flushed.collect()
+    let purgeable = metrics.snapshot.iter().chain(&metrics.purged).map(|id| id.index).max();
+    flushed.filter(|flushed| Some(flushed.index) >= purgeable).collect()
 }
 
 /// Stops this node if the peer remembers more of it. Otherwise remembers the generation of a peer that is a member.
@@ -116,13 +118,17 @@ pub(crate) fn compare(shared: &Shared, peer: &proto::Member, directories: &proto
 fn has_lost(shared: &Shared, flushed: &proto::PeerFlushed) -> bool {
     let Some(group) = shared.group(BrokerGroupId(flushed.group)) else { return false };
     let log = group.log();
-    let last = log.last().or(log.purged()).map(|(term, index)| (term.0, index.0));
+    // A snapshot can shorten the log while the probe is in flight, so only the log of the start is judged.
+    let last = group.recovered().last;
+    let is_unchanged = log.last().or(log.purged()) == last;
+    let last = last.map(|(term, index)| (term.0, index.0));
     // A snapshot reaches the state before the log.
     let applied = group.applied().borrow().map(|mark| (mark.term, mark.index));
     // Read last, because a vote precedes the truncations of its leader.
     let vote = log.vote().and_then(|vote| decode_vote(&vote).ok());
     // Recovery takes a corrupt last write for an incomplete one.
     group.recovered().torn.is_none()
+        && is_unchanged
         && vote.is_none_or(|vote| vote.leader_id.term <= flushed.leader_term)
         && last.into_iter().chain(applied).all(|(term, index)| term <= flushed.leader_term && index < flushed.index)
 }
