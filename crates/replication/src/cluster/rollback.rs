@@ -118,7 +118,7 @@ pub(crate) fn compare(shared: &Shared, peer: &proto::Member, directories: &proto
 fn has_lost(shared: &Shared, flushed: &proto::PeerFlushed) -> bool {
     let Some(group) = shared.group(BrokerGroupId(flushed.group)) else { return false };
     let log = group.log();
-    // A snapshot can shorten the log while the probe is in flight, so only the log of the start is judged.
+    // A snapshot can shorten the log while the probe is in flight, so only an unchanged log is compared.
     let last = group.recovered().last;
     let is_unchanged = log.last().or(log.purged()) == last;
     let last = last.map(|(term, index)| (term.0, index.0));
