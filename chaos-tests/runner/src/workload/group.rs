@@ -9,7 +9,7 @@ use anyhow::Result;
 use duolog_checker::history::{Event, PartitionKey, Value};
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext, Rebalance};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
-use rdkafka::message::Message;
+use rdkafka::message::{BorrowedMessage, Message};
 use rdkafka::{ClientContext, Offset, TopicPartitionList, config::FromClientConfigAndContext};
 
 use super::{Shared, Stop};
@@ -33,8 +33,7 @@ pub fn run_member(shared: &Arc<Shared>, topic: u16, reader: u32, stop: &Stop) ->
     let mut positions = BTreeMap::new();
     let mut commit_at = Instant::now() + shared.load.interval(COMMIT_EVERY);
     while !stop.is_requested() {
-        // The client retries errors such as timeouts or an unavailable coordinator.
-        if let Some(Ok(message)) = consumer.poll(POLL) {
+        if let Some(message) = poll(&consumer, shared.name(topic))? {
             let partition_key = PartitionKey { topic, partition: message.partition() };
             let value = Value::of_payload(message.payload().unwrap_or_default());
             let (time_ms, offset) = (shared.recorder.now_ms(), message.offset());
@@ -52,6 +51,17 @@ pub fn run_member(shared: &Arc<Shared>, topic: u16, reader: u32, stop: &Stop) ->
     consumer.context().give_up();
     consumer.unsubscribe();
     Ok(())
+}
+
+/// Polls once. librdkafka 2.12 retries most errors, but not an OffsetFetch that reached a former coordinator. It reports
+/// that error and starts the partitions only with the next assignment, so the member rejoins.
+fn poll<'a, C: ConsumerContext>(consumer: &'a BaseConsumer<C>, topic: &str) -> Result<Option<BorrowedMessage<'a>>> {
+    let result = consumer.poll(POLL);
+    if let Some(Err(KafkaError::MessageConsumption(RDKafkaErrorCode::NotCoordinator))) = result {
+        consumer.unsubscribe();
+        consumer.subscribe(&[topic])?;
+    }
+    Ok(result.and_then(KafkaResult::ok))
 }
 
 /// Commits the new positions of the partitions that the member still owns. Only one commit is in flight, because the
@@ -185,5 +195,32 @@ impl ConsumerContext for Assignments {
             let partition_key = PartitionKey { topic: self.topic, partition: element.partition() };
             self.shared.recorder.record(Event::Assigned { time_ms, reader: self.reader, partition_key });
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rdkafka::mocking::MockCluster;
+    use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
+    use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
+
+    use super::*;
+
+    #[test]
+    fn a_member_reads_after_its_offset_fetch_reached_a_former_coordinator() {
+        let cluster = MockCluster::new(1).unwrap();
+        let bootstrap = cluster.bootstrap_servers();
+        cluster.create_topic("orders", 1, 1).unwrap();
+        let producer: BaseProducer = client::base(&bootstrap).create().unwrap();
+        producer.send(BaseRecord::<(), _>::to("orders").payload("first")).unwrap();
+        producer.flush(COMMIT_LIMIT).unwrap();
+        cluster.request_errors(RDKafkaApiKey::OffsetFetch, &[RDKafkaRespErr::RD_KAFKA_RESP_ERR_NOT_COORDINATOR]);
+
+        // A rebalance of the mock cluster takes about one session timeout.
+        let consumer: BaseConsumer =
+            client::member(&bootstrap, "billing").set("session.timeout.ms", "3000").create().unwrap();
+        consumer.subscribe(&["orders"]).unwrap();
+        let offset = (0..300).find_map(|_| poll(&consumer, "orders").unwrap().map(|message| message.offset()));
+        assert_eq!(offset, Some(0));
     }
 }
