@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use duolog_replication::ThreadSafe;
 use duolog_replication::{CallService, Calls};
-use duolog_types::{BrokerGroupId, NodeId};
+use duolog_types::NodeId;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -176,7 +176,7 @@ impl Broker {
     /// A local replica. The simulation uses it to move leaders.
     #[cfg(feature = "test-util")]
     #[must_use]
-    pub fn replica(&self, group: BrokerGroupId) -> Option<Arc<duolog_replication::RaftGroup>> {
+    pub fn replica(&self, group: duolog_types::BrokerGroupId) -> Option<Arc<duolog_replication::RaftGroup>> {
         self.0.replicas.cluster.group(group).cloned()
     }
 
