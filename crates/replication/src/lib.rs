@@ -28,7 +28,7 @@ mod util;
 pub use admin::backup::restore;
 pub use cluster::calls::{Call, CallError, CallOptions, CallResult, CallService, Calls, Gathered};
 pub use cluster::{ClusterOptions, NodeAddress, StartError};
-pub use model::clock::ClusterClock;
+pub use model::clock::{ClusterClock, TimeEstimate};
 pub use model::disk_space::{DiskSpace, DiskState};
 pub use model::fitness::{Fitness, UnfitReason, UnfitReasons};
 pub use model::identity::{Identity, IdentityError, NodeFile};

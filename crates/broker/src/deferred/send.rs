@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use duolog_record::entry::{Deferred, DeferredReason};
 use duolog_record::{RecordBatch, ValidationRules};
+use duolog_replication::TimeEstimate;
 use duolog_types::{ProducerId, TimestampMs};
 use futures_util::future::join_all;
 use tokio::time::Instant;
@@ -48,10 +49,10 @@ pub(crate) async fn send_one(
     let deadline = started_at + timeout.max(Duration::from_millis(1));
     let location = service.metadata.locate(&message.topic, message.partition)?;
     let replica = service.replicas.get(location.group)?;
-    let (now, uncertainty_ms) = (replica.clock().now(), replica.clock().uncertainty_ms());
-    let deferred = deferred(message.delivery, now, uncertainty_ms)?;
+    let now = replica.clock().estimate();
+    let deferred = deferred(message.delivery, now)?;
     let rules = match origin {
-        Origin::Producer => rocketmq_rules(&location.topic.row.config, now, uncertainty_ms),
+        Origin::Producer => rocketmq_rules(&location.topic.row.config, now),
         Origin::Broker => ValidationRules::default(),
     };
     let batch = validate_batch(service, &replica, message.batch, &rules)?;
@@ -70,13 +71,13 @@ pub(crate) async fn send_one(
 }
 
 /// The deferral of a message; `None` if it is already due.
-fn deferred(delivery: Delivery, now: TimestampMs, uncertainty_ms: i64) -> ItemResult<Option<Deferred>> {
+fn deferred(delivery: Delivery, now: TimeEstimate) -> ItemResult<Option<Deferred>> {
     match delivery {
         Delivery::Now => Ok(None),
-        Delivery::At(time) => delayed(time, now, uncertainty_ms).map_err(BrokerError::InvalidRecord),
+        Delivery::At(time) => delayed(time, now).map_err(BrokerError::InvalidRecord),
         // A later first check would let the message outlive the maximum age and pin the log.
         Delivery::OnCommit { check_at } => {
-            let time = check_at.min(TimestampMs(now.0.saturating_add(AGE_MS_MAX)));
+            let time = check_at.min(TimestampMs(now.time.0.saturating_add(AGE_MS_MAX)));
             Ok(Some(Deferred { reason: DeferredReason::Half, time }))
         }
     }
@@ -104,17 +105,18 @@ mod tests {
     #[test]
     fn due_message_is_not_deferred_and_delay_is_limited() {
         let (now, max) = (TimestampMs(1_000), limits::DELAY_MS_MAX);
+        let estimate = TimeEstimate { time: now, uncertainty_ms: 0 };
         for due in [Delivery::Now, Delivery::At(TimestampMs(-5)), Delivery::At(now)] {
-            assert_eq!(deferred(due, now, 0), Ok(None), "{due:?}");
+            assert_eq!(deferred(due, estimate), Ok(None), "{due:?}");
         }
-        let at = |time| deferred(Delivery::At(TimestampMs(time)), now, 0);
+        let at = |time| deferred(Delivery::At(TimestampMs(time)), estimate);
         assert_eq!(at(1_001), Ok(Some(Deferred { reason: DeferredReason::Delayed, time: TimestampMs(1_001) })));
         assert!(at(1_000 + max).is_ok());
         assert!(matches!(at(1_001 + max), Err(BrokerError::InvalidRecord(_))));
         let check_at = TimestampMs(7);
         let half = Deferred { reason: DeferredReason::Half, time: check_at };
-        assert_eq!(deferred(Delivery::OnCommit { check_at }, now, 0), Ok(Some(half)));
+        assert_eq!(deferred(Delivery::OnCommit { check_at }, estimate), Ok(Some(half)));
         let far = Deferred { reason: DeferredReason::Half, time: TimestampMs(1_000 + AGE_MS_MAX) };
-        assert_eq!(deferred(Delivery::OnCommit { check_at: TimestampMs(i64::MAX) }, now, 0), Ok(Some(far)));
+        assert_eq!(deferred(Delivery::OnCommit { check_at: TimestampMs(i64::MAX) }, estimate), Ok(Some(far)));
     }
 }

@@ -97,10 +97,10 @@ impl ValidBatch {
     pub(crate) fn new(service: &PartitionService, request: ProducePartition) -> ItemResult<Self> {
         let location = service.metadata.locate(&request.topic, request.partition)?;
         let (replica, config) = (service.replicas.get(location.group)?, &location.topic.row.config);
-        let (arrival, uncertainty_ms) = (replica.clock().now(), replica.clock().uncertainty_ms());
-        let rules = kafka_rules(config, arrival, uncertainty_ms);
+        let now = replica.clock().estimate();
+        let rules = kafka_rules(config, now);
         let batch = validate_batch(service, &replica, request.records, &rules)?;
-        let split = split(&batch, config, arrival, uncertainty_ms)?;
+        let split = split(&batch, config, now)?;
         if batch.view().is_transactional() {
             let invalid = |reason: &str| Err(BrokerError::InvalidRecord(reason.to_owned()));
             if batch.view().producer_id() < ProducerId(0) {

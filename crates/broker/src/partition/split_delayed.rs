@@ -6,6 +6,7 @@
 use duolog_record::entry::Deferred;
 use duolog_record::entry::DeferredReason;
 use duolog_record::{BatchBuilder, Record, RecordBatch, RecordHeader};
+use duolog_replication::TimeEstimate;
 use duolog_state::sequence;
 use duolog_types::limits;
 use duolog_types::{MessageType, ProducerId, TimestampMs, TopicConfig};
@@ -34,12 +35,7 @@ pub(crate) struct Part {
 ///
 /// # Errors
 /// `InvalidRecord` if a delivery time is malformed or too far ahead, or the batch is too large to split.
-pub(crate) fn split(
-    batch: &RecordBatch,
-    config: &TopicConfig,
-    now: TimestampMs,
-    uncertainty_ms: i64,
-) -> ItemResult<Option<Vec<Part>>> {
+pub(crate) fn split(batch: &RecordBatch, config: &TopicConfig, now: TimeEstimate) -> ItemResult<Option<Vec<Part>>> {
     if !matches!(config.message_type(), MessageType::Delay | MessageType::Mixed) {
         return Ok(None);
     }
@@ -54,19 +50,13 @@ pub(crate) fn split(
     }
     let mut parts = Vec::new();
     for (record, position) in batch.records(BYTES_MAX).map_err(batch_error)?.zip(0..) {
-        parts.push(part(batch, &record.map_err(batch_error)?, position, now, uncertainty_ms)?);
+        parts.push(part(batch, &record.map_err(batch_error)?, position, now)?);
     }
     Ok(Some(parts))
 }
 
-fn part(
-    batch: &RecordBatch,
-    record: &Record,
-    position: u32,
-    now: TimestampMs,
-    uncertainty_ms: i64,
-) -> ItemResult<Part> {
-    let deferred = deliver_at(&record.headers).map(|value| deferred(value, now, uncertainty_ms)).transpose();
+fn part(batch: &RecordBatch, record: &Record, position: u32, now: TimeEstimate) -> ItemResult<Part> {
+    let deferred = deliver_at(&record.headers).map(|value| deferred(value, now)).transpose();
     let deferred = deferred
         .map_err(|reason| {
             BrokerError::InvalidRecord(format!("record {position}: header {DELIVER_AT_HEADER}: {reason}"))
@@ -91,24 +81,24 @@ fn deliver_at(headers: &[RecordHeader]) -> Option<&[u8]> {
 }
 
 /// The deferral of a record; `None` if it is already due.
-fn deferred(value: &[u8], now: TimestampMs, uncertainty_ms: i64) -> Result<Option<Deferred>, String> {
+fn deferred(value: &[u8], now: TimeEstimate) -> Result<Option<Deferred>, String> {
     let time = std::str::from_utf8(value).ok().and_then(|text| text.parse().ok()).ok_or_else(|| {
         let found = String::from_utf8_lossy(value);
         format!("expected milliseconds since the epoch in decimal digits, found {found:?}")
     })?;
-    delayed(TimestampMs(time), now, uncertainty_ms)
+    delayed(TimestampMs(time), now)
 }
 
-/// The deferral of a delayed message; `None` if it is already due, even if `now` is `uncertainty_ms` ahead.
+/// The deferral of a delayed message; `None` if it is certainly due.
 ///
 /// # Errors
 /// The delay exceeds the limit.
-pub(crate) fn delayed(time: TimestampMs, now: TimestampMs, uncertainty_ms: i64) -> Result<Option<Deferred>, String> {
-    let (max, found) = (limits::DELAY_MS_MAX, time.0.saturating_sub(now.0));
-    if found > max + uncertainty_ms {
+pub(crate) fn delayed(time: TimestampMs, now: TimeEstimate) -> Result<Option<Deferred>, String> {
+    let (max, found) = (limits::DELAY_MS_MAX, time.0.saturating_sub(now.time.0));
+    if found > max + now.uncertainty_ms {
         return Err(format!("a message can be delayed for {max} ms at most, found {found}"));
     }
-    Ok((found > -uncertainty_ms).then_some(Deferred { reason: DeferredReason::Delayed, time }))
+    Ok((found > -now.uncertainty_ms).then_some(Deferred { reason: DeferredReason::Delayed, time }))
 }
 
 #[cfg(test)]
@@ -118,7 +108,7 @@ mod tests {
 
     use super::*;
 
-    const NOW: TimestampMs = TimestampMs(1_000);
+    const NOW: TimeEstimate = TimeEstimate { time: TimestampMs(1_000), uncertainty_ms: 0 };
 
     fn config(message_type: &str) -> TopicConfig {
         TopicConfig::new([("message.type", message_type)]).unwrap()
@@ -137,23 +127,23 @@ mod tests {
     }
 
     fn times(batch: &RecordBatch) -> Vec<Option<i64>> {
-        let parts = split(batch, &config("DELAY"), NOW, 0).unwrap().unwrap();
+        let parts = split(batch, &config("DELAY"), NOW).unwrap().unwrap();
         parts.iter().map(|part| part.deferred.map(|deferred| deferred.time.0)).collect()
     }
 
     #[test]
     fn message_is_not_due_by_an_uncertain_time() {
-        assert!(delayed(TimestampMs(600), NOW, 400).unwrap().is_none());
-        assert!(delayed(TimestampMs(601), NOW, 400).unwrap().is_some());
+        assert!(delayed(TimestampMs(600), TimeEstimate { uncertainty_ms: 400, ..NOW }).unwrap().is_none());
+        assert!(delayed(TimestampMs(601), TimeEstimate { uncertainty_ms: 400, ..NOW }).unwrap().is_some());
     }
 
     #[test]
     fn batch_without_delayed_records_is_not_split() {
         let delayed = batch(&[Some("5000")]);
         for kind in ["NORMAL", "FIFO", "TRANSACTION", "PRIORITY"] {
-            assert!(split(&delayed, &config(kind), NOW, 0).unwrap().is_none(), "{kind}");
+            assert!(split(&delayed, &config(kind), NOW).unwrap().is_none(), "{kind}");
         }
-        assert!(split(&batch(&[None, None]), &config("MIXED"), NOW, 0).unwrap().is_none());
+        assert!(split(&batch(&[None, None]), &config("MIXED"), NOW).unwrap().is_none());
     }
 
     #[test]
@@ -165,7 +155,7 @@ mod tests {
     #[test]
     fn split_record_keeps_contents_and_gets_own_sequence() {
         let batch = batch(&[Some("5000"), None]);
-        let parts = split(&batch, &config("MIXED"), NOW, 0).unwrap().unwrap();
+        let parts = split(&batch, &config("MIXED"), NOW).unwrap().unwrap();
         let whole = batch.records(1 << 20).unwrap().map(Result::unwrap);
         for ((part, record), sequence) in parts.iter().zip(whole).zip([i32::MAX, 0]) {
             let view = part.batch.view();
@@ -183,7 +173,7 @@ mod tests {
         assert_eq!(times(&batch(&[Some(&(1_000 + max).to_string())])), [Some(1_000 + max)]);
         for (time, what) in [("soon", "found \"soon\""), ("", "found \"\""), (&(1_001 + max).to_string(), "ms at most")]
         {
-            match split(&batch(&[None, Some(time)]), &config("DELAY"), NOW, 0) {
+            match split(&batch(&[None, Some(time)]), &config("DELAY"), NOW) {
                 Err(BrokerError::InvalidRecord(reason)) => {
                     assert!(reason.starts_with("record 1: ") && reason.contains(what), "{reason}");
                 }
@@ -195,9 +185,9 @@ mod tests {
     #[test]
     fn decompressed_batch_size_is_limited() {
         let many = vec![Some("5000"); usize::try_from(RECORDS_MAX).unwrap() + 1];
-        assert!(matches!(split(&batch(&many), &config("DELAY"), NOW, 0), Err(BrokerError::InvalidRecord(_))));
+        assert!(matches!(split(&batch(&many), &config("DELAY"), NOW), Err(BrokerError::InvalidRecord(_))));
         assert_eq!(times(&batch(&many[1..])).len(), many.len() - 1);
         let plain = vec![None; many.len()];
-        assert!(split(&batch(&plain), &config("DELAY"), NOW, 0).unwrap().is_none());
+        assert!(split(&batch(&plain), &config("DELAY"), NOW).unwrap().is_none());
     }
 }

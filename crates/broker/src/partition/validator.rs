@@ -1,20 +1,23 @@
 //! Applies a topic's configs to the validation of a produced batch.
 
 use duolog_record::{BatchError, BatchErrorKind, Compression, ValidationRules};
-use duolog_types::{TimestampMs, TimestampType, TopicConfig};
+use duolog_replication::TimeEstimate;
+use duolog_types::{TimestampType, TopicConfig};
 
 use crate::error::BrokerError;
 
-/// The rules for a Kafka producer's batch that arrives at `now`, give or take `uncertainty_ms`.
-pub(crate) fn kafka_rules(config: &TopicConfig, now: TimestampMs, uncertainty_ms: i64) -> ValidationRules {
+/// The rules for a Kafka producer's batch that arrives at `now`.
+pub(crate) fn kafka_rules(config: &TopicConfig, now: TimeEstimate) -> ValidationRules {
     let (before_ms, after_ms) = config.timestamp_window_ms();
-    let (before_ms, after_ms) = (before_ms.saturating_add(uncertainty_ms), after_ms.saturating_add(uncertainty_ms));
+    let (before_ms, after_ms) =
+        (before_ms.saturating_add(now.uncertainty_ms), after_ms.saturating_add(now.uncertainty_ms));
     let has_create_time = config.timestamp_type() == TimestampType::CreateTime;
     let compression = config.compression();
     ValidationRules {
         batch_bytes_max: config.max_message_bytes(),
         record_bytes_max: config.max_decompressed_message_bytes(),
-        create_times: has_create_time.then(|| now.0.saturating_sub(before_ms)..=now.0.saturating_add(after_ms)),
+        create_times: has_create_time
+            .then(|| now.time.0.saturating_sub(before_ms)..=now.time.0.saturating_add(after_ms)),
         compression: compression.and_then(|(codec, _)| Compression::from_config(codec)),
         compression_level: compression.and_then(|(_, level)| level),
         requires_keys: config.compacts(),
@@ -22,8 +25,8 @@ pub(crate) fn kafka_rules(config: &TopicConfig, now: TimestampMs, uncertainty_ms
 }
 
 /// The rules for a RocketMQ message. The front end enforces RocketMQ's size limit, so Kafka's default does not apply.
-pub(crate) fn rocketmq_rules(config: &TopicConfig, now: TimestampMs, uncertainty_ms: i64) -> ValidationRules {
-    let rules = kafka_rules(config, now, uncertainty_ms);
+pub(crate) fn rocketmq_rules(config: &TopicConfig, now: TimeEstimate) -> ValidationRules {
+    let rules = kafka_rules(config, now);
     // By value, so that a topic does not change when a tool writes back the configs that it was shown.
     match rules.batch_bytes_max == TopicConfig::default().max_message_bytes() {
         true => ValidationRules { batch_bytes_max: ValidationRules::default().batch_bytes_max, ..rules },
@@ -52,19 +55,22 @@ pub(crate) fn batch_error(error: BatchError) -> BrokerError {
 
 #[cfg(test)]
 mod tests {
+    use duolog_types::TimestampMs;
+
     use super::*;
+
+    const NOW: TimeEstimate = TimeEstimate { time: TimestampMs(1_000), uncertainty_ms: 500 };
 
     #[test]
     fn uncertain_time_widens_the_timestamp_window() {
         let config = TopicConfig::new([("message.timestamp.before.max.ms", "10")]).unwrap();
-        assert_eq!(kafka_rules(&config, TimestampMs(1_000), 500).create_times, Some(490..=3_601_500));
+        assert_eq!(kafka_rules(&config, NOW).create_times, Some(490..=3_601_500));
     }
 
     #[test]
     fn default_kafka_size_limit_exempts_rocketmq_even_if_set() {
         let limit = |bytes: &str| {
-            rocketmq_rules(&TopicConfig::new([("max.message.bytes", bytes)]).unwrap(), TimestampMs(0), 0)
-                .batch_bytes_max
+            rocketmq_rules(&TopicConfig::new([("max.message.bytes", bytes)]).unwrap(), NOW).batch_bytes_max
         };
         assert!(limit("1048588") > 4 << 20);
         assert_eq!(limit("2000"), 2_000);

@@ -26,6 +26,16 @@ pub struct ClusterClock {
     injected_bugs: InjectedBugs,
 }
 
+/// The cluster time with its error bound.
+#[derive(Debug, Clone, Copy)]
+pub struct TimeEstimate {
+    /// As [`ClusterClock::now`].
+    pub time: TimestampMs,
+    /// How far a right clock may be from `time`. It is 0, except before the first agreement and after a quorum's clocks
+    /// have jumped.
+    pub uncertainty_ms: i64,
+}
+
 /// What a node tells others about its clocks, in microseconds since 1970.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ClockReport {
@@ -62,11 +72,10 @@ impl ClusterClock {
         agreement.is_confirmed(monotonic_us()).then_some(now)
     }
 
-    /// How far a right clock may be from the cluster time. Checks of a client's clock must allow for it. It is 0, except
-    /// before the first agreement and after a quorum's clocks have jumped.
+    /// The cluster time, for checks of a client's clock.
     #[must_use]
-    pub fn uncertainty_ms(&self) -> i64 {
-        self.uncertainty_ms.load(Ordering::Relaxed)
+    pub fn estimate(&self) -> TimeEstimate {
+        TimeEstimate { time: self.now(), uncertainty_ms: self.uncertainty_ms.load(Ordering::Relaxed) }
     }
 
     /// How far this node's wall clock is ahead of the cluster time, or behind it if negative.

@@ -135,9 +135,9 @@ fn check_age(server: &ServerState, date_time: &str) -> Result<(), RequestError> 
         return Ok(());
     }
     let signed_at = SignedAt::parse(date_time);
-    let clock = server.broker.clock();
-    let allowed_ms = age_ms_max.saturating_add(clock.uncertainty_ms());
-    if signed_at.is_some_and(|at| at.is_recent(clock.now().0, allowed_ms, access.any_time_zone)) {
+    let now = server.broker.clock().estimate();
+    let allowed_ms = age_ms_max.saturating_add(now.uncertainty_ms);
+    if signed_at.is_some_and(|at| at.is_recent(now.time.0, allowed_ms, access.any_time_zone)) {
         return Ok(());
     }
     let message = format!(
