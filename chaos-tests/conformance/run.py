@@ -50,6 +50,7 @@ PARTS = {
     "rocketmq-classic-4": Part("suites/driver.py", JAVA),
     "rocketmq-classic-binary": Part("suites/driver.py", JAVA),
     "rocketmq-classic-clients": Part("clients/rocketmq-classic/driver.py", (*JAVA, "go", "kcat"), needs_duolog=True),
+    "rocketmq-cpp": Part("suites/driver.py"),
     "mqadmin": Part("suites/driver.py", JAVA),
     "mqadmin-4": Part("suites/driver.py", JAVA),
     "exchange": Part("suites/driver.py", JAVA),

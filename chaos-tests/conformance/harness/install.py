@@ -28,13 +28,13 @@ def cached(name, manifest, download):
     return directory
 
 
-def python_environment():
-    """Returns the directory of the virtual environment."""
+def python_environment(name="python", requirements="requirements.txt"):
+    """Returns the directory of a virtual environment."""
     def download(directory):
         run(Path(sys.executable).resolve(), "-m", "venv", directory)
-        run(directory / "bin/pip", "install", "-q", "-r", "requirements.txt")
+        run(directory / "bin/pip", "install", "-q", "-r", requirements)
 
-    return cached("python", "requirements.txt", download)
+    return cached(name, requirements, download)
 
 
 def python_source(package):

@@ -154,6 +154,7 @@ pub struct RemotingMetrics {
     requests: Indexed<Counter, REQUEST_SERIES_MAX>,
     latency: Indexed<Histogram, REQUEST_SERIES_MAX>,
     responses: Indexed<Counter, { OTHER_RESPONSE_CODE + 1 }>,
+    pub(crate) unreadable_requests: Counter,
     pub(crate) sent_messages: Counter,
     pub(crate) delivered_messages: Counter,
     pub(crate) forwarded: Counter,
@@ -175,6 +176,7 @@ impl RemotingMetrics {
             requests: Indexed::default(),
             latency: Indexed::default(),
             responses: Indexed::default(),
+            unreadable_requests: Counter::default(),
             sent_messages: Counter::default(),
             delivered_messages: Counter::default(),
             forwarded: Counter::default(),
@@ -216,6 +218,7 @@ impl RemotingMetrics {
         registry.register("responses", "Results of requests, by code", self.responses.labelled("code", code));
         self.connections.register(registry);
         for (name, help, counter) in [
+            ("unreadable_requests", "Malformed or unsupported requests", &self.unreadable_requests),
             ("sent_messages", "Messages stored by this node", &self.sent_messages),
             ("delivered_messages", "Messages delivered by this node", &self.delivered_messages),
             ("forwarded_requests", "Requests forwarded to the leader", &self.forwarded),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use duolog_types::AclOperation;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::time::Instant;
 
 use crate::remoting::access;
@@ -13,7 +13,7 @@ use crate::remoting::members::{self, Unregister};
 use crate::remoting::protocol::codes;
 use crate::remoting::protocol::command::Command;
 use crate::remoting::protocol::error::{RemotingError, Result};
-use crate::remoting::protocol::json::Subscription;
+use crate::remoting::protocol::json::{Subscription, variant_name};
 use crate::remoting::request::{Request, check_client_id, group_named};
 use crate::remoting::routing::call_reachable;
 use crate::remoting::server_state::Server;
@@ -22,6 +22,18 @@ use crate::remoting::server_state::Server;
 const HEARTBEAT_BYTES_MAX: usize = 256 << 10;
 /// What a group or a subscription counts in addition to its part of the heartbeat.
 const ITEM_BYTES: usize = 200;
+
+/// The variants of RocketMQ's enums, in their order.
+const CONSUME_TYPES: [&str; 3] = ["CONSUME_ACTIVELY", "CONSUME_PASSIVELY", "CONSUME_POP"];
+const MESSAGE_MODELS: [&str; 2] = ["BROADCASTING", "CLUSTERING"];
+const START_POSITIONS: [&str; 6] = [
+    "CONSUME_FROM_LAST_OFFSET",
+    "CONSUME_FROM_LAST_OFFSET_AND_FROM_MIN_WHEN_BOOT_FIRST",
+    "CONSUME_FROM_MIN_OFFSET",
+    "CONSUME_FROM_MAX_OFFSET",
+    "CONSUME_FROM_FIRST_OFFSET",
+    "CONSUME_FROM_TIMESTAMP",
+];
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -43,11 +55,11 @@ struct ProducerData {
 struct ConsumerData {
     group_name: String,
     #[serde(default)]
-    consume_type: Value,
+    consume_type: String,
     #[serde(default)]
-    message_model: Value,
+    message_model: String,
     #[serde(default)]
-    consume_from_where: Value,
+    consume_from_where: String,
     subscription_data_set: Option<Vec<Subscription>>,
 }
 
@@ -101,12 +113,10 @@ pub(super) async fn heartbeat(server: &Server, request: &Request) -> Result<Comm
 }
 
 fn consumption(data: ConsumerData) -> Consumption {
-    // These are only shown to operators.
-    let name = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     Consumption {
-        consume_type: name(&data.consume_type),
-        message_model: name(&data.message_model).to_ascii_uppercase(),
-        consume_from_where: name(&data.consume_from_where),
+        consume_type: variant_name(data.consume_type, &CONSUME_TYPES),
+        message_model: variant_name(data.message_model, &MESSAGE_MODELS).to_ascii_uppercase(),
+        consume_from_where: variant_name(data.consume_from_where, &START_POSITIONS),
         subscriptions: data.subscription_data_set.unwrap_or_default(),
     }
 }

@@ -20,6 +20,7 @@ use crate::remoting::server_state::Server;
 struct Body {
     consumer_group: String,
     client_id: String,
+    #[serde(default)]
     mq_set: Vec<MessageQueue>,
 }
 

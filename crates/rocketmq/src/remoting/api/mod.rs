@@ -42,7 +42,7 @@ macro_rules! requests {
                 $($code => $handler(server, request).boxed(),)*
                 code => {
                     let remark = format!("request code {code} is not supported");
-                    ready(Err(RemotingError::new(codes::REQUEST_CODE_NOT_SUPPORTED, remark))).boxed()
+                    ready(Err(RemotingError { code: codes::REQUEST_CODE_NOT_SUPPORTED, ..RemotingError::unreadable(remark) })).boxed()
                 }
             }
         }

@@ -53,7 +53,7 @@ fn search_of(command: &Command, partitions: Vec<TopicPartition>) -> Result<Searc
         return Err(RemotingError::invalid("queries by tag and paging are not supported: query by key or unique key"));
     }
     let key = command.text("key")?.to_owned();
-    let is_unique = index_type == Some("U") || command.optional::<bool>("_UNIQUE_KEY_QUERY")? == Some(true);
+    let is_unique = index_type == Some("U") || command.flag("_UNIQUE_KEY_QUERY");
     // Clients invent the time range for a unique key. Java 4 reads it from the id, also if the id has no time.
     let (criterion, times) =
         if is_unique { (Criterion::Id(key), None) } else { (Criterion::Key(key), times_of(command)?) };

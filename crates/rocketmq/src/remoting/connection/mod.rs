@@ -3,6 +3,7 @@
 mod outbox;
 
 use std::collections::HashMap;
+use std::sync::Once;
 use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -33,6 +34,8 @@ pub(super) struct Connection {
     pub(super) throttled_sends: tokio::sync::Mutex<()>,
     /// Whether each request must be signed. If not, the client is anonymous or has a certificate.
     pub(super) requires_signature: bool,
+    /// Limits the log to the first unreadable request.
+    pub(super) unreadable_warning: Once,
     pub(super) outbox: Mutex<Outbox>,
     /// Wakes the connection's task when another task has added to the outbox.
     pub(super) writer: AtomicWaker,
@@ -60,6 +63,7 @@ impl Connection {
             releases: tokio::sync::RwLock::new(()),
             throttled_sends: tokio::sync::Mutex::new(()),
             requires_signature,
+            unreadable_warning: Once::new(),
             outbox: Mutex::new(Outbox::new(unread_on_node)),
             writer: AtomicWaker::new(),
             calls: Mutex::default(),

@@ -20,6 +20,8 @@ use serde::de::{self, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::command::{Command, Kind};
+use super::json::variant_name;
+use super::lenient;
 
 /// The size of a frame's length field.
 pub(crate) const LENGTH_BYTES: usize = 4;
@@ -161,12 +163,17 @@ fn decode_json(header: &[u8]) -> Result<Command, FrameError> {
         remark: Option<String>,
         version: Option<i32>,
     }
-    let header: Header = serde_json::from_str(&text(header)).map_err(|error| FrameError::Json(error.to_string()))?;
+    // The strict parser needs only one pass.
+    let header: Header = serde_json::from_str(&text(header))
+        .or_else(|_| lenient::from_slice(header))
+        .map_err(|error| FrameError::Json(error.to_string()))?;
     Ok(Command {
         code: header.code,
         kind: kind_of(header.flag.unwrap_or(0)),
         opaque: header.opaque.unwrap_or(0),
-        language: header.language.map_or_else(|| LANGUAGES[OTHER_LANGUAGE].to_owned(), |language| language.0),
+        language: header
+            .language
+            .map_or_else(|| LANGUAGES[OTHER_LANGUAGE].to_owned(), |language| variant_name(language.0, &LANGUAGES)),
         version: header.version.unwrap_or(0),
         remark: header.remark.filter(|remark| !remark.is_empty()),
         fields: header.ext_fields.map(|fields| fields.0).unwrap_or_default(),
@@ -381,6 +388,7 @@ mod tests {
         assert_eq!(from_json(go), Ok(expected));
         let loose = from_json(r#"{"code":1,"x":[{}],"extFields":{"a":-1,"b":2,"c":true,"d":null}}"#).unwrap();
         assert_eq!(loose.fields, Command::success().with("a", -1).with("b", 2).with("c", true).fields);
+        assert_eq!(from_json(r#"{"code":"106","language":9,"version":"317","opaque":"3","flag":"0"}"#), from_json(go));
         for invalid in ["", "{}", r#"{"code":"x"}"#, r#"{"code":1,"extFields":{"a":{}}}"#] {
             assert!(matches!(from_json(invalid), Err(FrameError::Json(_))), "{invalid}");
         }

@@ -7,11 +7,13 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::codes;
 use super::error::{RemotingError, Result};
+use super::{codes, lenient};
 
 /// The version in this server's commands: that of RocketMQ 5.5.0.
 pub(crate) const VERSION: i32 = 513;
+/// The largest JSON body of a request. It has room for the locks of 10,000 queues with the longest topic name.
+const JSON_BYTES_MAX: usize = 4 << 20;
 
 /// What a command expects from its receiver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -83,22 +85,37 @@ impl Command {
         self.optional_text(name).ok_or_else(|| missing(name))
     }
 
-    /// A number or a boolean, unless the field is missing or empty.
+    /// A number, unless the field is missing or empty.
     pub(crate) fn optional<T: FromStr>(&self, name: &str) -> Result<Option<T>> {
         let invalid = |text: &str| {
-            RemotingError::invalid(format!("field {name} is \"{text:.80}\": expected {}", std::any::type_name::<T>()))
+            RemotingError::unreadable(format!(
+                "field {name} is \"{text:.80}\": expected {}",
+                std::any::type_name::<T>()
+            ))
         };
         self.optional_text(name).map(|text| text.parse().map_err(|_| invalid(text))).transpose()
     }
 
-    /// A required number or boolean.
+    /// A required number.
     pub(crate) fn field<T: FromStr>(&self, name: &str) -> Result<T> {
         self.optional(name)?.ok_or_else(|| missing(name))
     }
 
-    /// The body, as JSON.
+    /// A boolean. As in RocketMQ, the case is ignored, and any other text than `true` is false.
+    pub(crate) fn flag(&self, name: &str) -> bool {
+        self.optional_text(name).is_some_and(|text| text.eq_ignore_ascii_case("true"))
+    }
+
+    /// The body, as [`lenient`] JSON.
     pub(crate) fn json<T: DeserializeOwned>(&self) -> Result<T> {
-        serde_json::from_slice(&self.body).map_err(|error| RemotingError::invalid(format!("invalid body: {error}")))
+        let found = self.body.len();
+        if found > JSON_BYTES_MAX {
+            return Err(RemotingError::unreadable(format!(
+                "the body has {found} bytes: expected at most {JSON_BYTES_MAX}"
+            )));
+        }
+        lenient::from_slice(&self.body)
+            .map_err(|error| RemotingError::unreadable(format!("invalid body: {:.200}", error.to_string())))
     }
 }
 
@@ -109,5 +126,5 @@ impl From<RemotingError> for Command {
 }
 
 fn missing(name: &str) -> RemotingError {
-    RemotingError::invalid(format!("the request has no field {name}"))
+    RemotingError::unreadable(format!("the request has no field {name}"))
 }

@@ -13,14 +13,21 @@ pub(crate) type Result<T, E = RemotingError> = std::result::Result<T, E>;
 pub(crate) struct RemotingError {
     pub(crate) code: i32,
     pub(crate) remark: String,
+    /// Whether the form of the request is the cause.
+    pub(crate) is_unreadable: bool,
 }
 
 impl RemotingError {
     pub(crate) fn new(code: i32, remark: impl Into<String>) -> Self {
-        Self { code, remark: remark.into() }
+        Self { code, remark: remark.into(), is_unreadable: false }
     }
 
-    /// A malformed request, or one that names something impossible.
+    /// A request with a missing or malformed part.
+    pub(crate) fn unreadable(remark: String) -> Self {
+        Self { is_unreadable: true, ..Self::invalid(remark) }
+    }
+
+    /// A request that names something impossible.
     pub(crate) fn invalid(remark: impl Into<String>) -> Self {
         Self::new(codes::INVALID_PARAMETER, remark)
     }

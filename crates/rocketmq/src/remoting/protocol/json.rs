@@ -21,6 +21,11 @@ pub(crate) fn broker_group_of(name: &str) -> Option<BrokerGroupId> {
     name.strip_prefix(BROKER_NAME_PREFIX)?.parse().ok().map(BrokerGroupId)
 }
 
+/// The name of an enum's variant, which a client may give by its position. An unknown name is kept.
+pub(crate) fn variant_name(text: String, variants: &[&str]) -> String {
+    text.parse().ok().and_then(|position: usize| variants.get(position)).map_or(text, |name| (*name).to_owned())
+}
+
 /// A queue as clients name it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

@@ -6,6 +6,7 @@ pub(crate) mod codes;
 pub(crate) mod command;
 pub(crate) mod error;
 pub(crate) mod json;
+mod lenient;
 pub(crate) mod message;
 pub(crate) mod offset_id;
 pub(crate) mod send_header;

@@ -59,7 +59,7 @@ impl<'a> SendHeader<'a> {
             properties: text(name("i", "properties")),
             reconsume_times: command.optional::<i32>(name("j", "reconsumeTimes"))?.and_then(unsigned).unwrap_or(0),
             reconsume_times_max: command.optional::<i32>(name("l", "maxReconsumeTimes"))?.and_then(unsigned),
-            is_batch: command.code == SEND_BATCH_MESSAGE || text(name("m", "batch")) == "true",
+            is_batch: command.code == SEND_BATCH_MESSAGE || command.flag(name("m", "batch")),
         };
         check_size("body", command.body.len(), BODY_BYTES_MAX)?;
         check_size("properties string", header.properties.len(), PROPERTIES_BYTES_MAX)?;
@@ -112,7 +112,7 @@ mod tests {
             ("i", "properties", "p"),
             ("j", "reconsumeTimes", "2"),
             ("l", "maxReconsumeTimes", "16"),
-            ("m", "batch", "true"),
+            ("m", "batch", "True"),
         ];
         let (mut short, mut long) = (Command::new(Kind::Request, 310), Command::new(Kind::Request, 10));
         for (letter, name, value) in fields {

@@ -308,7 +308,12 @@ impl<'a, W: AsyncWrite + Unpin> Task<'a, W> {
             hold_left: None,
         };
         let serve = async move {
-            let response = api::handle(server, &request).await.unwrap_or_else(Command::from);
+            let response = api::handle(server, &request).await.unwrap_or_else(|error| {
+                if error.is_unreadable {
+                    report_unreadable(server, connection, &request, &error.remark);
+                }
+                error.into()
+            });
             server.metrics.observe_latency(metric_index(request.command.code), started_at.elapsed());
             respond(server, connection, &request.command, response);
             reservation.release()
@@ -382,6 +387,16 @@ impl<W: AsyncWrite + Unpin> Pipeline for Task<'_, W> {
         }
         Poll::Pending
     }
+}
+
+/// Clients often hide such an error from their application.
+fn report_unreadable(server: &Server, connection: &Connection, request: &Request, reason: &str) {
+    server.metrics.unreadable_requests.inc();
+    connection.unreadable_warning.call_once(|| {
+        let (peer, Command { code, language, version, .. }) = (request.origin.client, &request.command);
+        let language = format!("{language:.20}");
+        tracing::warn!(%peer, language, version, code, reason, "cannot read a request; further ones of this connection are only counted");
+    });
 }
 
 /// Counts a response, and queues it unless the request is one-way or the client would misread it.

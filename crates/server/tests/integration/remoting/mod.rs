@@ -4,5 +4,6 @@ mod access;
 mod client;
 mod connections;
 mod consumers;
+mod reading;
 mod setup;
 mod withheld_errors;

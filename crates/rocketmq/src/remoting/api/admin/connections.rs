@@ -95,7 +95,7 @@ pub(in crate::remoting) async fn producers(server: &Server, request: &Request) -
 pub(in crate::remoting) async fn running_info(server: &Server, request: &Request) -> Result<Command> {
     let (command, group) = (&request.command, request.group("consumerGroup")?);
     access::require_group(server, request, AclOperation::Describe, &group)?;
-    let with_stacks = command.optional::<bool>("jstackEnable")? == Some(true);
+    let with_stacks = command.flag("jstackEnable");
     if with_stacks {
         // The stack traces are those of the whole application.
         access::require_cluster(server, request, AclOperation::Describe)?;

@@ -131,8 +131,7 @@ pub(in crate::remoting) async fn delete(server: &Server, request: &Request) -> R
         access::require_group(server, request, AclOperation::AlterConfigs, &group)?;
     }
     // Version 4 has another name for the field.
-    let deletes_offsets = command.optional::<bool>("cleanOffset")?.or(command.optional("removeOffset")?);
-    if deletes_offsets == Some(true) {
+    if command.flag("cleanOffset") || command.flag("removeOffset") {
         match server.broker.groups().delete_at_coordinator(&group).await {
             Err(BrokerError::Group(GroupError::GroupIdNotFound)) => {}
             Err(BrokerError::Group(GroupError::NonEmptyGroup)) => {

@@ -44,7 +44,7 @@ impl Reset {
             (None, time) => Target::Time(TimestampMs(time)),
         };
         // `mqadmin` never sets `isForce` together with an offset.
-        let may_skip = offset.is_some() || command.optional::<bool>("isForce")? == Some(true);
+        let may_skip = offset.is_some() || command.flag("isForce");
         Ok(Self { queue_id, target, may_skip })
     }
 

@@ -78,7 +78,7 @@ fn receive_of(
             format!("group {group} is broadcasting, and a pop names no client: set consumption.mode=clustering");
         return Err(RemotingError::invalid(remark));
     }
-    if command.optional::<bool>("order")? == Some(true) && config.order() != ConsumptionOrder::Fifo {
+    if command.flag("order") && config.order() != ConsumptionOrder::Fifo {
         let remark = format!("the pop is orderly, but group {group} is not: set consumption.order=fifo");
         return Err(RemotingError::invalid(remark));
     }

@@ -31,7 +31,7 @@ pub(in crate::remoting) async fn acknowledge(server: &Server, request: &Request)
 pub(in crate::remoting) async fn change_invisible_time(server: &Server, request: &Request) -> Result<Command> {
     let (consumer, receipt, broker_group) = authorize(server, request)?;
     let duration_ms = invisible_ms(&request.command, 0)?;
-    let is_suspended = request.command.optional::<bool>("suspend")? == Some(true);
+    let is_suspended = request.command.flag("suspend");
     let serve_locally = || async {
         if is_suspended {
             server.broker.pop().suspend(consumer.clone(), receipt, duration_ms).await?;
