@@ -650,6 +650,15 @@ public class RocketMqClassic {
             long time = c.producer.earliestMsgStoreTime(c.queues.get(0));
             check(before <= time && time <= after, time + " is not between " + before + " and " + after);
         });
+        all.put("size_limit_applies_to_the_compressed_body", c -> {
+            String body = "0123456789".repeat(1_500_000);
+            var producer = c.producer(p -> p.setMaxMessageSize(16 << 20));
+            for (int i = 0; i < 2; i++) producer.send(c.message(body), c.queues.get(0));
+            Inbox in = c.inbox();
+            in.reach(2, 60);
+            check(in.all.stream().allMatch(m -> text(m).equals(body)), "the body changed");
+            in.all.clear();
+        });
         all.put("delay_level", c -> {
             Inbox in = c.inbox();
             Message m = c.message("late");

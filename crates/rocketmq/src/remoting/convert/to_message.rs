@@ -21,11 +21,12 @@ use duolog_broker::api::queues::Queue;
 use duolog_record::{BodyCodec, Record};
 use duolog_types::{MessageType, limits};
 
-use crate::common::message::{BODY_BYTES_MAX, derived_id};
+use crate::common::message::derived_id;
 use crate::proto::Encoding;
 use crate::proto::MessageType as Kind;
 use crate::remoting::protocol::message::{Message, TOPIC_BYTES_MAX, is_representable, property};
 use crate::remoting::protocol::offset_id::Position;
+use crate::remoting::protocol::send_header::PLAIN_BODY_BYTES_MAX;
 
 /// RocketMQ's default. The Java client traces the consumption of a message only if it has a region.
 const REGION: &str = "DefaultRegion";
@@ -58,7 +59,7 @@ pub(in crate::remoting) fn to_message(record: &Record, queue: &Queue, store_host
     add_system_properties(&mut properties, &own, record, queue);
     let mut body = record.value.clone().unwrap_or_default();
     if own.encoding == Some(Encoding::Gzip.as_str_name()) {
-        match BodyCodec::Gzip.decompress(&body, BODY_BYTES_MAX) {
+        match BodyCodec::Gzip.decompress(&body, PLAIN_BODY_BYTES_MAX) {
             Ok(plain) => body = plain,
             Err(_) => put(&mut properties, ENCODING_HEADER, Encoding::Gzip.as_str_name().as_bytes()),
         }

@@ -14,6 +14,10 @@ use crate::common::message::BODY_BYTES_MAX;
 const CODES_WITH_LONG_NAMES: [i32; 2] = [10, 324];
 const SEND_BATCH_MESSAGE: i32 = 320;
 
+/// The largest body after decompression. Consumers get plain bodies, so it must fit in a frame with its properties.
+pub(crate) const PLAIN_BODY_BYTES_MAX: usize = 15 << 20;
+const _: () = assert!(PLAIN_BODY_BYTES_MAX + 2 * PROPERTIES_BYTES_MAX < super::codec::BODY_BYTES_MAX);
+
 /// Bits of the system flag.
 const COMPRESSED: i32 = 1;
 const CODEC_BITS: i32 = 0x700;
@@ -79,7 +83,7 @@ impl<'a> SendHeader<'a> {
             2 => BodyCodec::Zstd,
             other => return Err(illegal(format!("compression type {other} is unknown: use zlib, LZ4 or zstd"))),
         };
-        let decompressed = codec.decompress(body, BODY_BYTES_MAX);
+        let decompressed = codec.decompress(body, if self.is_batch { BODY_BYTES_MAX } else { PLAIN_BODY_BYTES_MAX });
         decompressed.map(Some).map_err(|error| illegal(format!("cannot decompress the body with {codec:?}: {error}")))
     }
 }
@@ -143,6 +147,16 @@ mod tests {
         for large in [least.clone().with_body(vec![0_u8; BODY_BYTES_MAX + 1]), least.with("i", "x".repeat(32_768))] {
             assert_eq!(SendHeader::of(&large).unwrap_err().code, codes::MESSAGE_ILLEGAL);
         }
+    }
+
+    #[test]
+    fn compressed_body_may_be_as_large_as_a_consumer_can_read() {
+        // A zstd frame of run-length blocks with 128 KiB each, and an empty last block.
+        let frame =
+            |bytes: usize| hex::decode(format!("28b52ffd0038{}010000", "02001078".repeat(bytes >> 17))).unwrap();
+        let header = SendHeader { system_flag: 0x201, ..SendHeader::default() };
+        assert_eq!(header.decompress(&frame(15 << 20)).unwrap().unwrap().len(), 15 << 20);
+        assert_eq!(header.decompress(&frame(16 << 20)).unwrap_err().code, codes::MESSAGE_ILLEGAL);
     }
 
     #[test]
