@@ -112,10 +112,10 @@ async fn store(service: &PopService, message: SendMessage) -> ItemResult<Sent> {
     send_one(&service.partitions, message, Origin::Broker, TIMEOUT).await
 }
 
-/// The most retries of a message.
+/// The most retries of a message. As in RocketMQ 5.5.0, the group's limit applies only if the client sends none.
 fn limit(service: &PopService, group: &GroupId, of_client: Option<u32>) -> u32 {
     let attempts_max = service.metadata.catalog().group(&group.0).and_then(|row| row.config.attempts_max());
-    attempts_max.map(|attempts| attempts - 1).or(of_client).unwrap_or(RETRIES_MAX_DEFAULT)
+    of_client.or(attempts_max.map(|attempts| attempts - 1)).unwrap_or(RETRIES_MAX_DEFAULT)
 }
 
 /// Whether a consumer group holds the lock of its retry queue in a broker group. Only orderly consumers lock queues.

@@ -209,18 +209,19 @@ fn send_back_rejects_a_deleted_message_and_a_future_one() {
 #[test]
 fn resent_message_is_a_dead_letter_beyond_the_limit_or_from_an_orderly_group() {
     let (node, broker_group) = (Node::start(), BrokerGroupId(2));
-    let resend = |retries| {
+    let resend = |retries, retries_max| {
         let (batch, deliver_at) = (batch_at(now(), b"a"), Some(after(3_600_000)));
-        let request = Resend { group: group(), broker_group, batch, retries, retries_max: Some(2), deliver_at };
+        let request = Resend { group: group(), broker_group, batch, retries, retries_max, deliver_at };
         let sent = node.runtime.block_on(node.broker.pop().resend(request)).unwrap();
         let queue = node.broker.metadata().queue_of(sent.partition).unwrap();
         assert_eq!((queue.broker_group, sent.handle.is_some()), (broker_group, &*queue.topic == RETRIES));
         queue.topic.to_string()
     };
-    assert_eq!([resend(2), resend(3)], [RETRIES, DEAD_LETTERS]);
+    assert_eq!([resend(2, Some(2)), resend(3, Some(2))], [RETRIES, DEAD_LETTERS]);
     let edit = ConfigEdit::Replacement(vec![("retry.max.times".to_owned(), "3".to_owned())]);
     node.runtime.block_on(node.broker.controller().alter_group_config(group(), edit, false)).unwrap();
-    assert_eq!([resend(3), resend(4)], [RETRIES, DEAD_LETTERS]);
+    assert_eq!([resend(3, None), resend(4, None)], [RETRIES, DEAD_LETTERS]);
+    assert_eq!([resend(4, Some(4)), resend(3, Some(2))], [RETRIES, DEAD_LETTERS], "the client's limit comes first");
     lock(&node, "a", &[node.broker.metadata().queue(RETRIES, broker_group, 0).unwrap().partition]);
-    assert_eq!(resend(1), DEAD_LETTERS);
+    assert_eq!(resend(1, None), DEAD_LETTERS);
 }

@@ -16,7 +16,7 @@ use crate::remoting::request::{Request, group_named};
 use crate::remoting::routing::call_reachable;
 use crate::remoting::server_state::Server;
 
-/// Tools send this when the operator gave no limit. It is not stored, because it would override the consumers' own.
+/// Tools send this when the operator gave no limit. It is not stored, because it would override that of gRPC consumers.
 const RETRIES_DEFAULT: i64 = 16;
 
 /// The fields of `SubscriptionGroupConfig` that have an effect. Version 4 has neither an order nor a retry policy.
