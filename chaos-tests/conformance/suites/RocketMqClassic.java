@@ -333,6 +333,7 @@ public class RocketMqClassic {
             in.reach(3, 120);
             MessageExt dead = c.deadLetter();
             check(seen.equals(numbers(c.topic + "/T/", 3)), "deliveries " + seen);
+            check(in.all.get(1).getDelayTimeLevel() == 1, "retry " + in.all.get(1));
             check(in.all.stream().allMatch(x -> x.getMsgId().equals(r.getMsgId())), "the id changed");
             check(
                     text(dead).equals("bad")
@@ -668,6 +669,7 @@ public class RocketMqClassic {
             in.exactly(List.of("late"), 40);
             long took = in.times.get(0) - sent;
             check(took >= 4900 && took < 15000, "level 2 is 5 s, took " + took + " ms");
+            check(in.all.get(0).getDelayTimeLevel() == 2 && in.all.get(0).getProperty("TIMER_DELIVER_MS") == null, "got " + in.all);
             check(in.all.get(0).getMsgId().equals(r.getMsgId()), "the id changed");
         });
         all.put("timer", c -> {
@@ -681,6 +683,12 @@ public class RocketMqClassic {
             }
             in.exactly(List.of("TIMER_DELIVER_MS", "TIMER_DELAY_SEC", "TIMER_DELAY_MS"), 40);
             for (long at : in.times) check(at - sent >= 6900 && at - sent < 17000, "took " + (at - sent) + " ms");
+            for (MessageExt m : in.all)
+                for (String name : in.texts()) check((m.getProperty(name) != null) == name.equals(text(m)), name + " in " + m);
+            // A message whose timer has fired ignores a new one.
+            MessageAccessor.putProperty(in.all.get(0), "TIMER_DELAY_SEC", "3600");
+            c.producer.send(in.all.get(0));
+            in.reach(4, 30);
         });
         all.put("recall", c -> {
             Method recall = method(c.producer, "recallMessage", 2);

@@ -3,7 +3,7 @@
 use duolog_security::secrets::SecretsKey;
 use duolog_types::User;
 
-use crate::api::BrokerConfigValue;
+use crate::api::{BrokerConfigValue, DelayLevels};
 
 /// Settings of a node's broker.
 #[derive(Debug, Clone)]
@@ -36,6 +36,8 @@ pub struct Settings {
     pub consumer_offset_interval_ms: u64,
     /// How long a delivery is renewed for a live consumer, at most, in milliseconds.
     pub renew_max_ms: u64,
+    /// The delay levels of classic clients (`messageDelayLevel`).
+    pub delay_levels: DelayLevels,
     /// Bytes of all RocksDB write buffers.
     pub write_buffer_bytes: usize,
     /// Bytes of all RocksDB block caches.

@@ -534,6 +534,7 @@ fn settings(profile: LoadProfile) -> Settings {
         num_partitions: 1,
         auto_create_topics: false,
         delete_topics: true,
+        delay_levels: Default::default(),
         retention_check_interval_ms: 1_000,
         compaction_check_interval_ms: 300,
         // Slow enough for faults to hit a pass between its steps.

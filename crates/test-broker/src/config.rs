@@ -16,6 +16,7 @@ pub fn settings() -> Settings {
         num_partitions: 4,
         auto_create_topics: true,
         delete_topics: true,
+        delay_levels: Default::default(),
         retention_check_interval_ms: 300_000,
         compaction_check_interval_ms: 15_000,
         compaction_bytes_per_second: 64 << 20,

@@ -5,6 +5,7 @@
 
 mod access;
 mod configs;
+mod delay_levels;
 mod groups;
 pub mod messages;
 pub mod properties;
@@ -24,6 +25,7 @@ use crate::error::BrokerError;
 
 pub use access::{Signer, UserError, VerifierChanges};
 pub use configs::{BrokerConfigValue, ConfigChange, ConfigEdit};
+pub use delay_levels::DelayLevels;
 pub use duolog_coordinator::groups::{
     ConsumerGroupDescription, ConsumerHeartbeatReply, ConsumerHeartbeatRequest, ConsumerPhase, GroupDescription,
     GroupError, GroupListing, GroupStatus, HeartbeatRequest, JoinReply, JoinRequest, JoinedMember, LEAVE_EPOCH,

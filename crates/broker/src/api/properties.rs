@@ -30,6 +30,12 @@ pub const RETRIES_HEADER: &str = "__RECONSUME_TIMES";
 pub const FLAG_HEADER: &str = "__FLAG";
 /// Header of a classic producer's half message with its producer group, which receives the transaction checks.
 pub const PRODUCER_GROUP_HEADER: &str = "__PRODUCER_GROUP";
+/// Header with the delay level of a classic producer's message or of a retry.
+pub const DELAY_LEVEL_HEADER: &str = "__DELAY_LEVEL";
+/// Header with a classic producer's `TIMER_DELAY_SEC`.
+pub const TIMER_DELAY_SEC_HEADER: &str = "__TIMER_DELAY_SEC";
+/// Header with a classic producer's `TIMER_DELAY_MS`.
+pub const TIMER_DELAY_MS_HEADER: &str = "__TIMER_DELAY_MS";
 
 /// Property with the message group.
 pub const SHARDING_KEY: &str = "__SHARDINGKEY";
@@ -43,7 +49,7 @@ pub const CHECK_IMMUNITY: &str = "CHECK_IMMUNITY_TIME_IN_SECONDS";
 pub const CHECK_TIMES: &str = "TRANSACTION_CHECK_TIMES";
 
 /// Headers that are not user properties.
-const OWN_HEADERS: [&str; 17] = [
+const OWN_HEADERS: [&str; 20] = [
     TAG_HEADER,
     KEYS_HEADER,
     MESSAGE_ID_HEADER,
@@ -58,6 +64,9 @@ const OWN_HEADERS: [&str; 17] = [
     PRIORITY_HEADER,
     ORIGIN_TOPIC_HEADER,
     DELIVER_AT_HEADER,
+    DELAY_LEVEL_HEADER,
+    TIMER_DELAY_SEC_HEADER,
+    TIMER_DELAY_MS_HEADER,
     RETRIES_HEADER,
     FLAG_HEADER,
     PRODUCER_GROUP_HEADER,

@@ -67,12 +67,3 @@ pub struct Resend {
 pub fn retry_topic(group: &GroupId) -> String {
     format!("{}{}", limits::RETRY_TOPIC_PREFIX, group.0)
 }
-
-/// The delay of a RocketMQ delay level, in milliseconds: `messageDelayLevel` of RocketMQ 5.5.0. Levels begin at 1, and
-/// those beyond the last one are the last one.
-#[must_use]
-pub fn delay_of_level_ms(level: u32) -> i64 {
-    const SECONDS: [i64; 18] =
-        [1, 5, 10, 30, 60, 120, 180, 240, 300, 360, 420, 480, 540, 600, 1_200, 1_800, 3_600, 7_200];
-    1_000 * SECONDS[(level as usize).clamp(1, SECONDS.len()) - 1]
-}

@@ -10,8 +10,11 @@ use duolog_types::{BrokerGroupId, TimestampMs, limits};
 
 use super::dead_letters;
 use crate::api::messages::{DELIVER_AT_HEADER, Delivery, MESSAGE_ID_HEADER, STORE_TIME_HEADER, SendMessage, Sent};
-use crate::api::properties::{KIND_HEADER, ORIGIN_TOPIC_HEADER, PRODUCER_GROUP_HEADER, RETRIES_HEADER, text};
-use crate::api::queues::{Resend, SendBack, delay_of_level_ms, retry_topic};
+use crate::api::properties::{
+    DELAY_LEVEL_HEADER, KIND_HEADER, ORIGIN_TOPIC_HEADER, PRODUCER_GROUP_HEADER, RETRIES_HEADER, TIMER_DELAY_MS_HEADER,
+    TIMER_DELAY_SEC_HEADER, text,
+};
+use crate::api::queues::{Resend, SendBack, retry_topic};
 use crate::api::{ItemResult, TopicRef};
 use crate::clock::deadline;
 use crate::controller::internal_topics::{TIMEOUT, ensure_colocated_partition};
@@ -28,8 +31,16 @@ const FIRST_DELAY_LEVEL: u32 = 3;
 /// Compaction as a cluster default would remove retries. The message type permits the `%` in the name.
 const CONFIGS: &[(&str, &str)] = &[("cleanup.policy", "delete"), ("message.type", "MIXED")];
 /// Headers that describe how the original was stored, and are untrue of a copy.
-const DROPPED_HEADERS: [&str; 5] =
-    [RETRIES_HEADER, STORE_TIME_HEADER, DELIVER_AT_HEADER, KIND_HEADER, PRODUCER_GROUP_HEADER];
+const DROPPED_HEADERS: [&str; 8] = [
+    RETRIES_HEADER,
+    STORE_TIME_HEADER,
+    DELIVER_AT_HEADER,
+    DELAY_LEVEL_HEADER,
+    TIMER_DELAY_SEC_HEADER,
+    TIMER_DELAY_MS_HEADER,
+    KIND_HEADER,
+    PRODUCER_GROUP_HEADER,
+];
 
 impl PopService {
     /// Creates a consumer group's [retry topic](retry_topic), with a queue in each data group, unless it has one. Works
@@ -68,13 +79,16 @@ impl PopService {
             dead_letters::add_origin(&mut record, &origin);
         }
         let retries = count_retry(&mut record, message_id);
-        let delay_ms = delay_ms(retries, limit(self, &group, retries_max), delay_level);
-        let (topic, partition) = match delay_ms {
+        let levels = &self.settings.delay_levels;
+        let level =
+            next_level(retries, limit(self, &group, retries_max), delay_level).map(|level| levels.nearest(level));
+        record.headers.extend(level.map(|level| RecordHeader::text(DELAY_LEVEL_HEADER, level.to_string())));
+        let (topic, partition) = match level {
             Some(_) => ensure_partition(self, &group, origin.replica.id()).await?,
             None => dead_letters::ensure_partition(self, &group, origin.replica.id()).await?,
         };
         let now = self.replicas.clock().now();
-        let delivery = delay_ms.map_or(Delivery::Now, |delay_ms| Delivery::At(TimestampMs(now.0 + delay_ms)));
+        let delivery = level.map_or(Delivery::Now, |level| Delivery::At(TimestampMs(now.0 + levels.delay_ms(level))));
         store(self, SendMessage { topic, partition, batch: dead_letters::copy(record, now)?, delivery }).await.map(drop)
     }
 
@@ -138,18 +152,19 @@ fn count_retry(record: &mut Record, message_id: String) -> u32 {
     retries
 }
 
-/// The delay of a message's next retry; `None` if it becomes a dead letter.
-fn delay_ms(earlier_retries: u32, retries_max: u32, level: i32) -> Option<i64> {
+/// The delay level of a message's next retry; `None` if it becomes a dead letter.
+fn next_level(earlier_retries: u32, retries_max: u32, level: i32) -> Option<u32> {
     let level = match u32::try_from(level).ok()? {
         0 => FIRST_DELAY_LEVEL.saturating_add(earlier_retries),
         level => level,
     };
-    (earlier_retries < retries_max).then(|| delay_of_level_ms(level))
+    (earlier_retries < retries_max).then_some(level)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::DelayLevels;
 
     #[test]
     fn delay_grows_with_each_retry_until_the_limit() {
@@ -163,7 +178,8 @@ mod tests {
             (0, 0, 0, None),
             (0, 16, -1, None),
         ] {
-            assert_eq!(delay_ms(retries, retries_max, level), expected, "{retries} of {retries_max}, level {level}");
+            let delay_ms = next_level(retries, retries_max, level).map(|level| DelayLevels::default().delay_ms(level));
+            assert_eq!(delay_ms, expected, "{retries} of {retries_max}, level {level}");
         }
     }
 }

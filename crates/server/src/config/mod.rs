@@ -150,6 +150,9 @@ pub struct Broker {
     pub auto_create_topics_enable: bool,
     /// Whether topics can be deleted through this node, in any protocol (Kafka's `delete.topic.enable`). Set it on all nodes.
     pub delete_topic_enable: bool,
+    /// The delays of the levels 1, 2, … for classic RocketMQ producers and retries, in s, m, h or d (RocketMQ's
+    /// `messageDelayLevel`). Set it on all nodes. A change does not affect stored messages.
+    pub message_delay_level: String,
     /// How long the first rebalance of an empty consumer group waits for more members, in milliseconds (Kafka's
     /// `group.initial.rebalance.delay.ms`).
     pub group_initial_rebalance_delay_ms: u64,
@@ -289,6 +292,7 @@ impl Default for Broker {
             num_partitions: 4,
             auto_create_topics_enable: true,
             delete_topic_enable: true,
+            message_delay_level: duolog_broker::api::DelayLevels::DEFAULT.to_owned(),
             group_initial_rebalance_delay_ms: 3_000,
             retention_check_interval_ms: 300_000,
             compaction_check_interval_ms: 15_000,

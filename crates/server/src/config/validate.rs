@@ -1,5 +1,6 @@
 //! Config validation: value ranges and constraints between keys.
 
+use duolog_broker::api::DelayLevels;
 use duolog_types::limits;
 
 use super::listeners::is_reachable;
@@ -85,6 +86,10 @@ impl Broker {
         if !(1..=max).contains(&self.num_partitions) {
             return Err(format!("broker.num_partitions = {}: expected 1 to {max}", self.num_partitions));
         }
+        let levels = &self.message_delay_level;
+        levels
+            .parse::<DelayLevels>()
+            .map_err(|expected| format!("broker.message_delay_level = {levels:?}: {expected}"))?;
         for (name, interval) in [
             ("retention_check_interval_ms", self.retention_check_interval_ms),
             ("compaction_check_interval_ms", self.compaction_check_interval_ms),

@@ -294,6 +294,7 @@ fn settings(config: &NodeConfig) -> Settings {
         num_partitions: config.broker.num_partitions,
         auto_create_topics: config.broker.auto_create_topics_enable,
         delete_topics: config.broker.delete_topic_enable,
+        delay_levels: config.broker.message_delay_level.parse().expect("the config was validated"),
         retention_check_interval_ms: config.broker.retention_check_interval_ms,
         compaction_check_interval_ms: config.broker.compaction_check_interval_ms,
         compaction_bytes_per_second: config.broker.compaction_bytes_per_second,

@@ -53,7 +53,11 @@ fn shown(message: &Message) -> String {
 
 fn convert(header: &SendHeader<'_>, body: &[u8], topic: Option<TopicHead>) -> Result<Converted> {
     let session = Session::new(Principal::User("ann".into()), CLIENT, "default".into());
-    to_batch(header, body, Arrival { session: &session, cluster: "c", now: NOW, topic })
+    to_batch(
+        header,
+        body,
+        Arrival { session: &session, cluster: "c", now: NOW, delay_levels: &Default::default(), topic },
+    )
 }
 
 fn send(properties: &str, topic: Option<TopicHead>) -> Result<Converted> {
@@ -172,6 +176,8 @@ fn properties_determine_the_delivery() {
     for (properties, expected) in [
         ("DELAY=0;TRAN_MSG=false", Ok(Delivery::Now)),
         ("DELAY=2;TIMER_DELAY_SEC=7", after(5_000)),
+        ("TIMER_OUT_MS=1;TIMER_DELAY_SEC=7", Ok(Delivery::Now)),
+        ("TIMER_OUT_MS=1;DELAY=2", after(5_000)),
         ("DELAY=30", after(7_200_000)),
         ("TIMER_DELAY_SEC=7;TIMER_DELAY_MS=8", after(7_000)),
         ("TIMER_DELAY_MS=8;TIMER_DELIVER_MS=1000009", after(8)),
@@ -191,7 +197,11 @@ fn properties_determine_the_delivery() {
 #[test]
 fn consumer_gets_the_system_properties_that_it_needs() {
     for (sent, topic, expected) in [
-        ("DELAY=1;MAX_OFFSET=4;POP_CK=old", mixed(), "TIMER_DELIVER_MS=1001000;UNIQ_KEY=ID"),
+        ("DELAY=1;MAX_OFFSET=4;POP_CK=old", mixed(), "DELAY=1;UNIQ_KEY=ID"),
+        ("DELAY=30;TIMER_DELAY_SEC=7", mixed(), "DELAY=18;UNIQ_KEY=ID"),
+        ("TIMER_DELAY_SEC=7", mixed(), "TIMER_DELAY_SEC=7;TIMER_OUT_MS=1007000;UNIQ_KEY=ID"),
+        ("TIMER_DELAY_MS=8", mixed(), "TIMER_DELAY_MS=8;TIMER_OUT_MS=1000008;UNIQ_KEY=ID"),
+        ("TIMER_DELIVER_MS=1000009", mixed(), "TIMER_DELIVER_MS=1000009;TIMER_OUT_MS=1000009;UNIQ_KEY=ID"),
         ("TRAN_MSG=true;PGROUP=p", mixed(), "PGROUP=p;TRAN_MSG=true;UNIQ_KEY=ID;__transactionId__=ID"),
         ("TRAN_MSG=true", mixed(), "PGROUP=g;TRAN_MSG=true;UNIQ_KEY=ID;__transactionId__=ID"),
         ("REPLY_TO_CLIENT=app@1;TTL=3", mixed(), "CLUSTER=c;REPLY_TO_CLIENT=User:ann/app@1;TTL=3;UNIQ_KEY=ID"),

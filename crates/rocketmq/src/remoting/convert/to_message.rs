@@ -13,9 +13,9 @@ use duolog_broker::api::messages::{
     BORN_TIME_HEADER, DELIVER_AT_HEADER, KEYS_HEADER, MESSAGE_ID_HEADER, STORE_TIME_HEADER, TAG_HEADER,
 };
 use duolog_broker::api::properties::{
-    BORN_HOST_HEADER, ENCODING_HEADER, FLAG_HEADER, KIND_HEADER, ORIGIN_TOPIC_HEADER, PRIORITY_HEADER,
-    PRODUCER_GROUP_HEADER, RETRIES_HEADER, SHARDING_KEY, TRACE_CONTEXT, TRACE_HEADER, TRANSACTION_ID, message_group,
-    property_of,
+    BORN_HOST_HEADER, DELAY_LEVEL_HEADER, ENCODING_HEADER, FLAG_HEADER, KIND_HEADER, ORIGIN_TOPIC_HEADER,
+    PRIORITY_HEADER, PRODUCER_GROUP_HEADER, RETRIES_HEADER, SHARDING_KEY, TIMER_DELAY_MS_HEADER,
+    TIMER_DELAY_SEC_HEADER, TRACE_CONTEXT, TRACE_HEADER, TRANSACTION_ID, message_group, property_of,
 };
 use duolog_broker::api::queues::Queue;
 use duolog_record::{BodyCodec, Record};
@@ -45,6 +45,9 @@ struct OwnHeaders<'a> {
     born_time: Option<&'a str>,
     store_time: Option<&'a str>,
     deliver_at: Option<&'a str>,
+    delay_level: Option<&'a str>,
+    delay_s: Option<&'a str>,
+    delay_ms: Option<&'a str>,
     priority: Option<&'a str>,
     trace: Option<&'a str>,
     encoding: Option<&'a str>,
@@ -102,6 +105,9 @@ fn split_headers(record: &Record) -> (OwnHeaders<'_>, Properties) {
             BORN_TIME_HEADER => &mut own.born_time,
             STORE_TIME_HEADER => &mut own.store_time,
             DELIVER_AT_HEADER => &mut own.deliver_at,
+            DELAY_LEVEL_HEADER => &mut own.delay_level,
+            TIMER_DELAY_SEC_HEADER => &mut own.delay_s,
+            TIMER_DELAY_MS_HEADER => &mut own.delay_ms,
             PRIORITY_HEADER => &mut own.priority,
             TRACE_HEADER => &mut own.trace,
             ENCODING_HEADER => &mut own.encoding,
@@ -128,11 +134,16 @@ fn add_system_properties(properties: &mut Properties, own: &OwnHeaders<'_>, reco
     let key = record.key.as_deref().filter(|_| group.is_none());
     let is_transactional = own.kind == Some(Kind::Transaction.as_str_name());
     let is_first_copy = own.origin_topic.is_some() && !properties.contains_key(property::ORIGIN_MESSAGE_ID);
+    let timer = own.deliver_at.filter(|_| own.delay_level.is_none());
     for (name, value) in [
         (property::TAGS, own.tag),
         (property::KEYS, own.keys.or_else(|| text_of(key?))),
         (property::REGION, Some(REGION)),
-        (property::TIMER_DELIVER_MS, own.deliver_at),
+        (property::DELAY_LEVEL, own.delay_level),
+        (property::TIMER_DELAY_SEC, own.delay_s),
+        (property::TIMER_DELAY_MS, own.delay_ms),
+        (property::TIMER_DELIVER_MS, timer.filter(|_| own.delay_s.or(own.delay_ms).is_none())),
+        (property::TIMER_OUT_MS, timer),
         (property::PRIORITY, own.priority),
         (property::RETRY_TOPIC, own.origin_topic),
         (property::ORIGIN_MESSAGE_ID, is_first_copy.then_some(id.as_str())),

@@ -4,15 +4,16 @@ use std::borrow::Cow;
 use std::str::FromStr;
 
 use bytes::Bytes;
+use duolog_broker::api::DelayLevels;
 use duolog_broker::api::messages::{
     BORN_TIME_HEADER, DELIVER_AT_HEADER, Delivery, FIFO_HEADER, KEYS_HEADER, MESSAGE_ID_HEADER, STORE_TIME_HEADER,
     TAG_HEADER, TopicHead,
 };
 use duolog_broker::api::properties::{
-    BORN_HOST_HEADER, CHECK_IMMUNITY, CHECK_TIMES, FLAG_HEADER, KIND_HEADER, ORIGIN_TOPIC_HEADER, PRIORITY_HEADER,
-    PRODUCER_GROUP_HEADER, RETRIES_HEADER, SHARDING_KEY, TRACE_CONTEXT, TRACE_HEADER, TRANSACTION_ID, header_of,
+    BORN_HOST_HEADER, CHECK_IMMUNITY, CHECK_TIMES, DELAY_LEVEL_HEADER, FLAG_HEADER, KIND_HEADER, ORIGIN_TOPIC_HEADER,
+    PRIORITY_HEADER, PRODUCER_GROUP_HEADER, RETRIES_HEADER, SHARDING_KEY, TIMER_DELAY_MS_HEADER,
+    TIMER_DELAY_SEC_HEADER, TRACE_CONTEXT, TRACE_HEADER, TRANSACTION_ID, header_of,
 };
-use duolog_broker::api::queues::delay_of_level_ms;
 use duolog_record::{BatchBuilder, Compression};
 use duolog_types::{MessageType, Principal, Session, TimestampMs, TimestampType};
 
@@ -54,6 +55,7 @@ pub(in crate::remoting) struct Arrival<'a> {
     pub(in crate::remoting) session: &'a Session,
     pub(in crate::remoting) cluster: &'a str,
     pub(in crate::remoting) now: TimestampMs,
+    pub(in crate::remoting) delay_levels: &'a DelayLevels,
     /// The target topic; `None` for a retry topic.
     pub(in crate::remoting) topic: Option<TopicHead>,
 }
@@ -101,7 +103,8 @@ fn push(
 ) -> Result<Delivery> {
     let is_retry = arrival.topic.is_none();
     let (system, mut headers) = split_properties(&message.properties, is_retry);
-    let delivery = system.delivery(header.is_batch, is_retry, arrival.now)?;
+    let delay = system.delay(arrival.now, arrival.delay_levels)?;
+    let delivery = system.delivery(delay.map(|delay| delay.until), header.is_batch, is_retry, arrival.now)?;
     let born = header.born.unwrap_or(arrival.now);
     let timestamp = record_timestamp(born, arrival.now);
     let has_own_time = arrival.topic.is_none_or(|topic| topic.timestamp_type == TimestampType::LogAppendTime);
@@ -139,6 +142,9 @@ fn push(
         (RETRIES_HEADER, (header.reconsume_times != 0).then_some(i64::from(header.reconsume_times))),
     ];
     headers.extend(numbers.into_iter().filter_map(|(name, n)| Some((Cow::from(name), Cow::from(n?.to_string())))));
+    if let (Kind::Delay, Some(Delay { header: Some((name, value)), .. })) = (kind, delay) {
+        headers.push((Cow::from(name), Cow::from(value.to_string())));
+    }
     if let Some(client) = system.reply_to {
         // A request that an application passes on to another topic keeps its requester.
         let address = match client.starts_with(REPLY_ADDRESS_PREFIX) {
@@ -175,7 +181,15 @@ struct SystemProperties<'a> {
     delay_s: Option<&'a str>,
     delay_ms: Option<&'a str>,
     deliver_at_ms: Option<&'a str>,
+    fired_timer: Option<&'a str>,
     cancelled_timer: Option<&'a str>,
+}
+
+#[derive(Clone, Copy)]
+struct Delay {
+    until: TimestampMs,
+    /// What the producer asked for, unless that was the time itself.
+    header: Option<(&'static str, i64)>,
 }
 
 /// Returns the system properties, and the headers of all others.
@@ -198,6 +212,7 @@ fn split_properties(text: &str, is_retry: bool) -> (SystemProperties<'_>, Vec<He
             property::TIMER_DELAY_SEC => &mut system.delay_s,
             property::TIMER_DELAY_MS => &mut system.delay_ms,
             property::TIMER_DELIVER_MS => &mut system.deliver_at_ms,
+            property::TIMER_OUT_MS => &mut system.fired_timer,
             property::TIMER_DELETE_KEY => &mut system.cancelled_timer,
             _ if TRANSIENT.contains(&name) => continue,
             _ => {
@@ -215,14 +230,20 @@ fn split_properties(text: &str, is_retry: bool) -> (SystemProperties<'_>, Vec<He
 
 impl SystemProperties<'_> {
     /// A message in a batch and a retry are never half messages, even if they are copies of one.
-    fn delivery(&self, is_in_batch: bool, is_retry: bool, now: TimestampMs) -> Result<Delivery> {
+    fn delivery(
+        &self,
+        deliver_at: Option<TimestampMs>,
+        is_in_batch: bool,
+        is_retry: bool,
+        now: TimestampMs,
+    ) -> Result<Delivery> {
         if self.cancelled_timer.is_some() {
             let name = property::TIMER_DELETE_KEY;
             return Err(illegal(format!("{name} is not supported: cancel a delayed message with `recallMessage`")));
         }
         let is_marked = self.transactional.is_some_and(|value| value.eq_ignore_ascii_case("true"));
         let is_half = is_marked && !is_in_batch && !is_retry;
-        match self.deliver_at(now)? {
+        match deliver_at {
             Some(time) if !is_half && !is_in_batch => Ok(Delivery::At(time)),
             Some(time) if time > now => {
                 let what = if is_half { "a transactional message" } else { "a message in a batch" };
@@ -234,15 +255,24 @@ impl SystemProperties<'_> {
     }
 
     /// The first of several delays counts, in RocketMQ's order of precedence.
-    fn deliver_at(&self, now: TimestampMs) -> Result<Option<TimestampMs>> {
-        let level = number::<i32>(property::DELAY_LEVEL, self.delay_level)?.filter(|level| *level > 0);
-        let seconds = number::<i64>(property::TIMER_DELAY_SEC, self.delay_s)?;
-        let delay_ms = level
-            .map(|level| delay_of_level_ms(level.cast_unsigned()))
-            .or(seconds.map(|seconds| seconds.saturating_mul(1_000)))
-            .or(number::<i64>(property::TIMER_DELAY_MS, self.delay_ms)?);
-        let absolute = number::<i64>(property::TIMER_DELIVER_MS, self.deliver_at_ms)?;
-        Ok(delay_ms.map(|delay_ms| now.0.saturating_add(delay_ms)).or(absolute).map(TimestampMs))
+    fn delay(&self, now: TimestampMs, levels: &DelayLevels) -> Result<Option<Delay>> {
+        let after =
+            |delay_ms, header| Delay { until: TimestampMs(now.0.saturating_add(delay_ms)), header: Some(header) };
+        if let Some(level @ 1..) = number::<i32>(property::DELAY_LEVEL, self.delay_level)? {
+            let level = levels.nearest(level.cast_unsigned());
+            return Ok(Some(after(levels.delay_ms(level), (DELAY_LEVEL_HEADER, i64::from(level)))));
+        }
+        if self.fired_timer.is_some() {
+            return Ok(None);
+        }
+        if let Some(seconds) = number::<i64>(property::TIMER_DELAY_SEC, self.delay_s)? {
+            return Ok(Some(after(seconds.saturating_mul(1_000), (TIMER_DELAY_SEC_HEADER, seconds))));
+        }
+        if let Some(delay_ms) = number(property::TIMER_DELAY_MS, self.delay_ms)? {
+            return Ok(Some(after(delay_ms, (TIMER_DELAY_MS_HEADER, delay_ms))));
+        }
+        let time = number(property::TIMER_DELIVER_MS, self.deliver_at_ms)?;
+        Ok(time.map(|time| Delay { until: TimestampMs(time), header: None }))
     }
 }
 

@@ -32,6 +32,8 @@ pub(crate) mod property {
     pub(crate) const TIMER_DELAY_SEC: &str = "TIMER_DELAY_SEC";
     pub(crate) const TIMER_DELAY_MS: &str = "TIMER_DELAY_MS";
     pub(crate) const TIMER_DELIVER_MS: &str = "TIMER_DELIVER_MS";
+    /// The time at which a timer has fired. A message that is sent again with it is not delayed by a timer.
+    pub(crate) const TIMER_OUT_MS: &str = "TIMER_OUT_MS";
     /// Marks a message that cancels an earlier timer message.
     pub(crate) const TIMER_DELETE_KEY: &str = "TIMER_DEL_UNIQKEY";
     pub(crate) const TRANSACTIONAL: &str = "TRAN_MSG";

@@ -119,6 +119,7 @@ fn convert(server: &Server, request: &Request, header: &SendHeader<'_>, topic: O
         session: &request.origin.session,
         cluster: &server.config.cluster_name,
         now: server.broker.clock().now(),
+        delay_levels: &server.broker.settings().delay_levels,
         topic,
     };
     to_batch(header, &request.command.body, arrival)
