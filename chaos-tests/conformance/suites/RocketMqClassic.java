@@ -660,6 +660,14 @@ public class RocketMqClassic {
             check(in.all.stream().allMatch(m -> text(m).equals(body)), "the body changed");
             in.all.clear();
         });
+        all.put("system_topics", c -> {
+            var api = c.producer.getDefaultMQProducerImpl().getMqClientFactory().getMQClientAPIImpl();
+            Set<String> topics = api.getSystemTopicList(10000).getTopicList();
+            String broker = c.queues.get(0).getBrokerName();
+            check(topics.containsAll(List.of(broker, "TBW102", "RMQ_SYS_TRACE_TOPIC")) && !topics.contains(c.topic), "got " + topics);
+            var route = admin.examineTopicRouteInfo(broker).getBrokerDatas();
+            check(route.size() == 1 && route.get(0).getBrokerName().equals(broker), "route " + route);
+        });
         all.put("delay_level", c -> {
             Inbox in = c.inbox();
             Message m = c.message("late");

@@ -65,6 +65,8 @@ requests! {
     106 GET_BROKER_CLUSTER_INFO => name_server::cluster_info;
     206 GET_ALL_TOPIC_LIST_FROM_NAMESERVER => name_server::topic_list;
     224 GET_TOPICS_BY_CLUSTER => name_server::topic_list;
+    304 GET_SYSTEM_TOPIC_LIST_FROM_NS => name_server::system_topics;
+    305 GET_SYSTEM_TOPIC_LIST_FROM_BROKER => name_server::system_topics;
 
     34 HEART_BEAT => heartbeat::heartbeat;
     35 UNREGISTER_CLIENT => heartbeat::unregister;

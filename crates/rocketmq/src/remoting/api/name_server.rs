@@ -34,6 +34,8 @@ pub(super) async fn route(server: &Server, request: &Request) -> Result<Command>
         (Some(count), Err(BrokerError::UnknownTopic(_))) => {
             server.broker.metadata().data_groups()?.into_iter().map(|group| (group, count)).collect()
         }
+        // Tools find a broker by the route of its name.
+        (None, Err(BrokerError::UnknownTopic(_))) if let Some(group) = broker_named(server, topic) => vec![(group, 1)],
         (Some(_), counts) => counts?,
         (None, counts) => {
             access::require_topic(server, request, AclOperation::Describe, topic)?;
@@ -105,6 +107,19 @@ fn queues_of_virtual_topic(server: &Server, topic: &str) -> Option<u32> {
     }
     let is_of_cluster = topic.strip_suffix(REPLY_TOPIC_SUFFIX).unwrap_or(topic) == cluster;
     (is_of_cluster || topic.starts_with(limits::RETRY_TOPIC_PREFIX)).then_some(1)
+}
+
+fn broker_named(server: &Server, name: &str) -> Option<BrokerGroupId> {
+    server.broker.metadata().data_groups().ok()?.into_iter().find(|group| broker_name(*group) == name)
+}
+
+/// The names that tools do not show as topics of applications. The list is complete, so it names no broker to ask next.
+pub(super) async fn system_topics(server: &Server, _: &Request) -> Result<Command> {
+    let cluster = &server.config.cluster_name;
+    let mut topics: Vec<String> = server.broker.metadata().data_groups()?.into_iter().map(broker_name).collect();
+    topics.extend([cluster.clone(), format!("{cluster}{REPLY_TOPIC_SUFFIX}")]);
+    topics.extend([TEMPLATE_TOPIC, limits::TRACE_TOPIC].map(str::to_owned));
+    Ok(Command::success().with_json(&json!({ "topicList": topics })))
 }
 
 pub(super) async fn cluster_info(server: &Server, request: &Request) -> Result<Command> {
