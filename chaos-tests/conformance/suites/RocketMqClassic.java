@@ -668,6 +668,15 @@ public class RocketMqClassic {
             var route = admin.examineTopicRouteInfo(broker).getBrokerDatas();
             check(route.size() == 1 && route.get(0).getBrokerName().equals(broker), "route " + route);
         });
+        all.put("resend_to_one_consumer", c -> {
+            var in = new Inbox();
+            String client = c.push(c.group, in, x -> {}).buildMQClientId();
+            SendResult sent = c.producer.send(c.message("again"));
+            in.reach(1, 40);
+            var result = admin.consumeMessageDirectly(c.group, client, c.topic, sent.getOffsetMsgId());
+            check(result.getConsumeResult().name().equals("CR_SUCCESS"), "result " + result);
+            in.exactly(List.of("again", "again"), 10);
+        });
         all.put("delay_level", c -> {
             Inbox in = c.inbox();
             Message m = c.message("late");

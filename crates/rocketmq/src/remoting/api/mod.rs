@@ -121,6 +121,7 @@ requests! {
     203 GET_CONSUMER_CONNECTION_LIST => admin::connections::consumers;
     204 GET_PRODUCER_CONNECTION_LIST => admin::connections::producers;
     307 GET_CONSUMER_RUNNING_INFO => admin::connections::running_info;
+    309 CONSUME_MESSAGE_DIRECTLY => admin::connections::consume_directly;
     26 GET_BROKER_CONFIG => admin::brokers::config;
     28 GET_BROKER_RUNTIME_INFO => admin::brokers::runtime_info;
     315 VIEW_BROKER_STATS_DATA => admin::brokers::statistic;
@@ -137,7 +138,7 @@ pub(super) fn register_calls(server: &Server) {
     calls.register::<reply::PushReply>(server);
     calls.register::<admin::groups::FindGroups>(server);
     calls.register::<admin::connections::FindClients>(server);
-    calls.register::<admin::connections::QueryConsumer>(server);
+    calls.register::<admin::connections::CallConsumer>(server);
 }
 
 impl Call for routing::Forwarded {

@@ -59,6 +59,11 @@ impl Position {
     }
 }
 
+/// The commit-log offset in an [offset id](Position::offset_id).
+pub(crate) fn commit_log_offset(offset_id: &str) -> Option<i64> {
+    i64::from_str_radix(offset_id.get(offset_id.len().checked_sub(16)?..)?, 16).ok()
+}
+
 /// The queue offset that a producer gets for a deferred message, and returns when it ends the transaction. It holds the
 /// parts of the handle that the [`Position`] lacks.
 pub(crate) fn deferred_queue_offset(handle: &DeferredHandle) -> i64 {
@@ -96,6 +101,7 @@ mod tests {
         let position = Position::Visible { partition_number: 1, offset: Offset(255) };
         assert_eq!(position.offset_id(([127, 0, 0, 1], 10_911).into()), "7F00000100002A9F00000400000000FF");
         assert_eq!(position.offset_id("[::1]:1".parse().unwrap()).len(), 56);
+        assert_eq!(["7F00000100002A9F00000400000000FF", "FF"].map(commit_log_offset), [Some(position.encode()), None]);
         assert_eq!(Position::decode(-1), None);
     }
 }

@@ -4,25 +4,28 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use duolog_broker::api::messages::Filter;
-use duolog_broker::{Call, CallOptions, CallResult};
+use duolog_broker::{Call, CallOptions, CallResult, Traffic};
 use duolog_record::group::GroupId;
 use duolog_types::AclOperation;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::remoting::access;
+use crate::remoting::api::query;
 use crate::remoting::clients::{Client, Identity};
 use crate::remoting::members;
 use crate::remoting::protocol::codes::{self, to_client};
 use crate::remoting::protocol::command::{Command, Kind};
 use crate::remoting::protocol::error::{RemotingError, Result};
-use crate::remoting::protocol::json::Subscription;
+use crate::remoting::protocol::json::{Subscription, broker_name};
+use crate::remoting::protocol::offset_id::commit_log_offset;
 use crate::remoting::request::Request;
 use crate::remoting::routing::call_reachable;
 use crate::remoting::server_state::Server;
 
-/// How long a consumer may take to describe itself.
+/// How long a consumer may take to describe itself, or to consume a message.
 const CLIENT_WAIT: Duration = Duration::from_secs(10);
+const VIEW_MESSAGE_BY_ID: i32 = 33;
 
 pub(in crate::remoting) async fn consumers(server: &Server, request: &Request) -> Result<Command> {
     let group = request.group("consumerGroup")?;
@@ -101,11 +104,30 @@ pub(in crate::remoting) async fn running_info(server: &Server, request: &Request
         access::require_cluster(server, request, AclOperation::Describe)?;
     }
     let consumer = Consumer { group, client_id: command.text("clientId")?.to_owned() };
-    let replies = call_reachable(server, FindClients::Consumer(consumer.clone())).await;
-    let Some((node, _)) = replies.into_iter().find(|(_, identities)| !identities.is_empty()) else {
-        return Err(consumer.offline());
-    };
-    server.broker.calls().call(node, QueryConsumer { consumer, with_stacks }).await
+    consumer
+        .call(
+            server,
+            Command::new(Kind::Request, to_client::GET_CONSUMER_RUNNING_INFO).with("jstackEnable", with_stacks),
+        )
+        .await
+}
+
+/// Delivers a stored message to one consumer, and returns the result of its listener. No offset changes.
+pub(in crate::remoting) async fn consume_directly(server: &Server, request: &Request) -> Result<Command> {
+    let (command, group) = (&request.command, request.group("consumerGroup")?);
+    access::require_group(server, request, AclOperation::Read, &group)?;
+    // The listener gets the message even if its group does not subscribe to the topic.
+    access::require_cluster(server, request, AclOperation::Alter)?;
+    let consumer = Consumer { group, client_id: command.text("clientId")?.to_owned() };
+    let id = command.text("msgId")?;
+    let offset = commit_log_offset(id)
+        .ok_or_else(|| RemotingError::unreadable(format!("msgId is \"{id:.80}\": expected an offset id")))?;
+    let view = Command::new(Kind::Request, VIEW_MESSAGE_BY_ID).with("offset", offset);
+    let message = query::view(server, &Request { command: view, ..request.clone() }).await?.body;
+    let delivery = Command::new(Kind::Request, to_client::CONSUME_MESSAGE_DIRECTLY)
+        .with("msgId", id)
+        .with("brokerName", broker_name(request.broker_group()));
+    consumer.call(server, delivery.with_body(message)).await
 }
 
 /// One member of a consumer group.
@@ -116,6 +138,16 @@ pub(in crate::remoting) struct Consumer {
 }
 
 impl Consumer {
+    /// Sends a request to the consumer, on any node. It must be a new request, without the operator's signature.
+    async fn call(self, server: &Server, request: Command) -> Result<Command> {
+        let replies = call_reachable(server, FindClients::Consumer(self.clone())).await;
+        let Some((node, _)) = replies.into_iter().find(|(_, identities)| !identities.is_empty()) else {
+            return Err(self.offline());
+        };
+        let request = request.with("consumerGroup", &self.group.0).with("clientId", &self.client_id);
+        server.broker.calls().call(node, CallConsumer { consumer: self, request }).await
+    }
+
     fn is(&self, client: &Client) -> bool {
         client.identity.client_id == self.client_id && client.consumer_groups.contains_key(&self.group)
     }
@@ -148,30 +180,25 @@ impl Call for FindClients {
     }
 }
 
-/// Queries a consumer on a node for its `ConsumerRunningInfo`.
+/// Sends a request to a consumer on a node.
 #[derive(Clone, Serialize, Deserialize)]
-pub(in crate::remoting) struct QueryConsumer {
+pub(in crate::remoting) struct CallConsumer {
     consumer: Consumer,
-    with_stacks: bool,
+    request: Command,
 }
 
-impl Call for QueryConsumer {
-    const NAME: &'static str = "remoting.query_consumer";
+impl Call for CallConsumer {
+    const NAME: &'static str = "remoting.call_consumer";
     type Service = Server;
     type Response = Command;
 
     fn options(&self) -> CallOptions {
-        CallOptions::idempotent(CLIENT_WAIT + Duration::from_secs(1))
+        CallOptions::at_most_once(CLIENT_WAIT + Duration::from_secs(1)).with_traffic(Traffic::Messages)
     }
 
     async fn serve(self, server: &Server) -> CallResult<Self> {
-        let Self { consumer, with_stacks } = self;
+        let Self { consumer, request } = self;
         let client = server.clients.matching(|client| consumer.is(client)).pop().ok_or_else(|| consumer.offline())?;
-        // The consumer gets a new request, so that it does not see the operator's signature.
-        let request = Command::new(Kind::Request, to_client::GET_CONSUMER_RUNNING_INFO)
-            .with("consumerGroup", &consumer.group.0)
-            .with("clientId", &consumer.client_id)
-            .with("jstackEnable", with_stacks);
         let Command { code, remark, body, .. } = client.connection.call(request, CLIENT_WAIT).await?;
         Ok(Command { remark, body, ..Command::response(code) })
     }
