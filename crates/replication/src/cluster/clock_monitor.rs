@@ -93,6 +93,11 @@ fn log(shared: &Shared, verdict: Verdict) {
                 "no quorum of clocks agrees, so expiry and delayed delivery are paused; synchronize the clocks with NTP"
             );
         }
+        Verdict::LongDowntime { until_us } => tracing::warn!(
+            follows_in_seconds = (until_us - monotonic_us()) / SECOND_US,
+            "the clocks show a long downtime, so expiry and delayed delivery are paused until all voters agree; correct the clocks if \
+             the cluster was not down"
+        ),
         Verdict::Jump { by_us, until_us } => tracing::warn!(
             jump_seconds = by_us / SECOND_US,
             follows_in_seconds = (until_us - monotonic_us()) / SECOND_US,

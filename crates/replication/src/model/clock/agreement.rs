@@ -14,6 +14,8 @@ pub(crate) const SKEW_US_MAX: i64 = 5 * SECOND_US;
 const CORRECTION_US_MAX: i64 = SECOND_US;
 /// A jump is followed once it has lasted as long as its size, or this long.
 const HOLD_US_MAX: i64 = 300 * SECOND_US;
+/// After a longer downtime, a start needs the clocks of all voters, or the hold.
+const DOWNTIME_US_MAX: i64 = 3_600 * SECOND_US;
 /// How long a reading counts.
 const READING_TTL_US: i64 = 5 * SECOND_US;
 
@@ -58,6 +60,8 @@ pub(crate) enum Verdict {
     Disagreement,
     /// A quorum agrees on another time, which is followed from the monotonic time `until_us`.
     Jump { by_us: i64, until_us: i64 },
+    /// A quorum has started long after the saved time, but a voter is silent or disagrees. The time is confirmed from `until_us`.
+    LongDowntime { until_us: i64 },
 }
 
 /// One node's view of the cluster time.
@@ -118,7 +122,9 @@ impl Agreement {
         }
         let quorum = self.voters.len() / 2 + 1;
         self.verdict = match agreed(&readings, quorum) {
-            Some(agreed) => self.follow(agreed, &readings, now_us),
+            Some(agreed) => {
+                self.hold_start(agreed, &readings, now_us).unwrap_or_else(|| self.follow(agreed, &readings, now_us))
+            }
             None if readings.len() < quorum => Verdict::NoQuorum,
             None => Verdict::Disagreement,
         };
@@ -141,6 +147,21 @@ impl Agreement {
 
     fn has_gone_back(&self, wall: Bounds) -> bool {
         self.saved_us.is_some_and(|saved_us| wall.ahead_of(saved_us) < -SKEW_US_MAX)
+    }
+
+    /// Nodes that start with clocks far ahead see a long downtime. Another voter may have been running all the time.
+    fn hold_start(&mut self, time: Bounds, readings: &[Reading], now_us: i64) -> Option<Verdict> {
+        let is_long = !self.is_synchronized && time.ahead_of(self.saved_us?) > DOWNTIME_US_MAX;
+        if !is_long || agreed(readings, self.voters.len()).is_some() {
+            return None;
+        }
+        // After a real downtime, an earlier timestamp would make new records expire early.
+        self.offset_us = time.keep_or_low(self.offset_us);
+        let until_us = match self.verdict {
+            Verdict::LongDowntime { until_us } => until_us,
+            _ => now_us + HOLD_US_MAX,
+        };
+        (now_us < until_us).then_some(Verdict::LongDowntime { until_us })
     }
 
     fn follow(&mut self, agreed: Bounds, readings: &[Reading], now_us: i64) -> Verdict {
@@ -265,7 +286,10 @@ mod tests {
     fn cold_start_finds_the_right_time() {
         for (voters, saved, walls, expected) in [
             (1, Some(-30 * DAY), vec![0], (0, true)),
-            (3, Some(-30 * DAY), vec![-8 * DAY, 0, 0], (0, true)),
+            (3, Some(-30 * DAY), vec![0, 0, 0], (0, true)),
+            (3, Some(-30 * DAY), vec![-8 * DAY, 0, 0], (0, false)),
+            (3, Some(-600 * SECOND_US), vec![0, 0], (0, true)),
+            (3, Some(0), vec![8 * DAY, 8 * DAY, 0], (8 * DAY, false)),
             (3, None, vec![8 * DAY, 0, 0], (0, true)),
             (3, Some(-DAY), vec![8 * DAY, 0], (0, false)),
             (3, Some(-DAY), vec![-8 * DAY, 0], (0, false)),
@@ -285,6 +309,17 @@ mod tests {
             node.readings.insert(NodeId(1), peer);
             assert_eq!(compare(&mut node, 0, &[8 * DAY]), (0, false));
         }
+    }
+
+    #[test]
+    fn quorum_that_starts_far_ahead_waits_for_the_silent_voter() {
+        let [mut alone, mut joined] = [(); 2].map(|()| started(3, 8 * DAY, Some(0)));
+        assert_eq!([0, 299, 300].map(|at_s| compare(&mut alone, at_s, &[8 * DAY; 2]).1), [false, false, true]);
+
+        assert_eq!(compare(&mut joined, 0, &[8 * DAY; 2]), (8 * DAY, false));
+        let running = Reading { at_us: 0, wall: exact(0), cluster: Some(exact(0)), is_confirmed: false };
+        joined.readings.insert(NodeId(2), running);
+        assert_eq!(compare(&mut joined, 2, &[8 * DAY; 2]), (0, false));
     }
 
     #[test]
