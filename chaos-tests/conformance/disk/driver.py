@@ -32,11 +32,11 @@ client = KafkaClient(Scenario("disk"), duolog.bootstrap)
 
 
 def disk_use(data_dir):
-    """Returns the allocated MiB of a node: in total, and in its active segments."""
+    """Returns the allocated MiB of a node: in total, and in its active segments. The reserve file counts as free space."""
     total = active = 0
     for directory, _, names in os.walk(data_dir):
         newest_segment = max((name for name in names if name.endswith(".segment")), default=None)
-        for name in names:
+        for name in set(names) - {"reserve"}:
             with suppress(FileNotFoundError):
                 size = Path(directory, name).stat().st_blocks * 512 / MIB
                 total += size

@@ -1,7 +1,7 @@
 //! Disk space monitor (ADR 0047). The free space below the low-water mark is a reserve for the work that frees space:
 //!
 //! ```text
-//!  free bytes ──│ mark + ¼ ──│ mark ───────────│ mark / 2 ────────│ mark / 32 ──────── 0
+//!  free bytes ──│ mark + ¼ ──│ mark ───────────│ mark / 2 ────────│ mark / 8 ───────── 0
 //!               │  back to   │  no produce,    │  as a follower:  │  the reserve file
 //!               │  writing   │  unfit to lead  │  only commands   │  is deleted
 //! ```
@@ -25,6 +25,8 @@ use crate::util::blocking::blocking;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A file without content in the data directory. It holds space that no other process can take.
 const RESERVE_FILE: &str = "reserve";
+/// What a broker group allocates when it starts: 2 MiB of log, and the files of its state.
+const START_BYTES_PER_GROUP: u64 = 4 << 20;
 
 /// The writes that a node accepts, given its free disk space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
@@ -65,6 +67,7 @@ pub(crate) struct DiskMonitor {
     disk: Arc<dyn Disk>,
     data_dir: PathBuf,
     free_bytes_min: u64,
+    broker_groups: u32,
     fitness: Fitness,
     space: RwLock<DiskSpace>,
     /// The bytes of records that were admitted since the disk became full.
@@ -77,10 +80,12 @@ impl DiskMonitor {
         disk: Arc<dyn Disk>,
         data_dir: PathBuf,
         free_bytes_min: u64,
+        broker_groups: u32,
         fitness: Fitness,
     ) -> io::Result<Self> {
         let space = RwLock::new(DiskSpace { usage: DiskUsage::default(), state: DiskState::Writable });
-        let monitor = Self { disk, data_dir, free_bytes_min, fitness, space, admitted_bytes: AtomicU64::new(0) };
+        let monitor =
+            Self { disk, data_dir, free_bytes_min, broker_groups, fitness, space, admitted_bytes: AtomicU64::new(0) };
         if monitor.measure()?.usage.free_bytes < monitor.reserve_bytes() {
             monitor.delete_reserve()?;
         }
@@ -161,7 +166,7 @@ impl DiskMonitor {
             self.fitness.clear(UnfitReason::Disk);
         } else {
             let description = format!(
-                "the disk is nearly full ({} MiB are free, log.disk_free_bytes_min is {} MiB); delete records or add space",
+                "the disk is nearly full ({} MiB are free, log.disk_free_bytes_min is {} MiB); delete records or add space, until 125 % of that is free",
                 usage.free_bytes >> 20,
                 self.free_bytes_min >> 20
             );
@@ -175,7 +180,7 @@ impl DiskMonitor {
     }
 
     fn reserve_bytes(&self) -> u64 {
-        self.free_bytes_min / 32
+        (START_BYTES_PER_GROUP * u64::from(self.broker_groups)).clamp(self.free_bytes_min / 8, self.free_bytes_min / 4)
     }
 
     /// The file is not flushed, because every start creates it again.
@@ -205,7 +210,7 @@ mod tests {
     use super::*;
 
     fn open(disk: &SimDisk) -> Arc<DiskMonitor> {
-        Arc::new(DiskMonitor::open(Arc::new(disk.process()), "/data".into(), 1_600, Fitness::default()).unwrap())
+        Arc::new(DiskMonitor::open(Arc::new(disk.process()), "/data".into(), 1_600, 1, Fitness::default()).unwrap())
     }
 
     fn leave_free(disk: &SimDisk, bytes: u64) {
@@ -216,15 +221,31 @@ mod tests {
     async fn reserve_file_is_deleted_last_and_returns_with_the_space() {
         let disk = SimDisk::new();
         let (monitor, mut has_reserve) = (open(&disk), None);
-        for (free_bytes, reserved, is_fit) in
-            [(2_000, 50, true), (50, 50, false), (49, 0, false), (1_699, 0, false), (2_000, 50, true)]
-        {
+        for (free_bytes, reserved, is_fit) in [
+            (2_400, 400, true),
+            (400, 400, false),
+            (399, 0, false),
+            (1_999, 0, false),
+            (2_399, 0, true),
+            (2_400, 400, true),
+        ] {
             leave_free(&disk, free_bytes);
             monitor.poll(&mut has_reserve).await.unwrap();
             assert_eq!((disk.used_bytes(), monitor.fitness.is_fit()), (reserved, is_fit), "{free_bytes} free");
         }
         leave_free(&disk, 0);
-        assert_eq!(open(&disk).space().usage.free_bytes, 50, "a start deletes it too");
+        assert_eq!(open(&disk).space().usage.free_bytes, 400, "a start deletes it too");
+    }
+
+    #[test]
+    fn reserve_covers_the_start_of_every_broker_group() {
+        for (mark_mib, groups, reserve_mib) in
+            [(1_024, 4, 128), (1_024, 64, 256), (256, 4, 32), (256, 12, 48), (0, 4, 0)]
+        {
+            let disk = Arc::new(SimDisk::new().process());
+            let monitor = DiskMonitor::open(disk, "/data".into(), mark_mib << 20, groups, Fitness::default()).unwrap();
+            assert_eq!(monitor.reserve_bytes(), reserve_mib << 20);
+        }
     }
 
     #[test]

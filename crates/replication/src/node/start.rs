@@ -73,8 +73,13 @@ pub(crate) async fn start(
     let lock = lock_data_dir(&options.data_dir)?;
     let fitness = Fitness::default();
     // This comes before the first write, which may need the space of the reserve file.
-    let disk_monitor =
-        DiskMonitor::open(options.disk.clone(), options.data_dir.clone(), options.disk_free_bytes_min, fitness.clone());
+    let disk_monitor = DiskMonitor::open(
+        options.disk.clone(),
+        options.data_dir.clone(),
+        options.disk_free_bytes_min,
+        options.broker_groups,
+        fitness.clone(),
+    );
     let disk_monitor = Arc::new(disk_monitor.map_err(context("failed to check free disk space"))?);
     group_count::check(&options)?;
     let identity = Arc::new(Identity::open(&options.data_dir, &options.cluster_name, options.node_id)?);

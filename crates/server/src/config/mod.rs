@@ -106,7 +106,7 @@ pub struct Log {
     /// The log is flushed when this many bytes are unflushed, regardless of the topics' flush modes.
     pub flush_bytes: u64,
     /// Minimum free disk space, in bytes. Below it, the node transfers its leaderships and rejects new records. Below half
-    /// of it, the node also falls behind on the records of other leaders. It recovers at 125% of this value. 1/32 of it is
+    /// of it, the node also falls behind on the records of other leaders. It recovers at 125% of this value. 1/8 to 1/4 of it is
     /// allocated as a reserve file.
     pub disk_free_bytes_min: u64,
     /// Milliseconds between two passes of the log cleaner, which frees the disk space of deleted records. With 0, it runs only on
