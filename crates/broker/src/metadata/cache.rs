@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use duolog_replication::DiskState;
 use duolog_state::reader;
 use duolog_types::{BrokerGroupId, NodeId, TopicId, TopicPartition};
 use parking_lot::RwLock;
@@ -183,6 +184,15 @@ impl MetadataCache {
     /// Waits until the local catalog has caught up with its leader, so that a change is not rejected on stale state.
     pub(crate) async fn catch_up_catalog(&self, deadline: Instant) -> ItemResult<()> {
         let system = self.replicas.system();
+        if self.replicas.cluster.disk_space().state == DiskState::Exhausted
+            && system.group().is_out_of_sync()
+            && system.leadership().leader.is_some()
+        {
+            let node = self.replicas.node_id;
+            return Err(BrokerError::Storage(format!(
+                "the catalog of node {node} is behind, because its disk is full: send the request to another node"
+            )));
+        }
         if self.replicas.catch_up(&system, deadline).await.is_none() {
             return Err(BrokerError::RequestTimedOut("this node's catalog is behind".to_owned()));
         }

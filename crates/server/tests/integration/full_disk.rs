@@ -148,6 +148,10 @@ fn follower_with_full_disk_lags_and_catches_up() {
     assert!(cluster.node_mut(follower).is_running());
     let (code, text) = health(&cluster);
     assert!(code == Some(1) && text.contains("is full: it falls behind"), "{code:?} {text}");
+    wait_for("the follower is not in sync", LIMIT, || !cluster.node(follower).is_healthy());
+    let bootstrap = cluster.node(follower).http_address();
+    let altered = duolog(&["topic", "alter", TOPIC, "--config", "retention.ms=86400000", "--bootstrap", &bootstrap]);
+    assert!(altered.status.success(), "the full node rejects the change, and another one takes it: {altered:?}");
 
     set_free_bytes(&cluster, follower, 10 * MARK_BYTES);
     wait_for("the follower has caught up", LIMIT, || {
