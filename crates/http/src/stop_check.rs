@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use duolog_admin_api::StopCheck;
-use duolog_replication::DiskState;
 use duolog_replication::admin::{GroupStatus, ReplicaStatus};
+use duolog_replication::{DiskState, UnfitReason};
 
 use crate::NodeHandles;
 use crate::health::{leader, named, quorum, voters};
@@ -59,12 +59,23 @@ fn obstacle(node_id: u64, group: &GroupStatus, needed: usize) -> Option<String> 
         others().filter_map(|voter| Some(format!("node {} {}", voter.node_id, fault(voter)?))).collect();
     let (count, left) = (voters(group).count(), others().count() - faults.len());
     if left >= needed {
-        return None;
+        return unusable_successor(node_id, group);
     }
     let rule = if needed > quorum(count) { "a topic's min.insync.replicas" } else { "a quorum" };
     let cause =
         if faults.is_empty() { "only three or more nodes tolerate a stop".to_owned() } else { faults.join(", ") };
     Some(format!("{left} of {count} voters would be left, and {rule} needs {needed}: {cause}"))
+}
+
+/// Clients may be unable to reach a node with a wrong config. Stopping such a node makes nothing worse.
+fn unusable_successor(node_id: u64, group: &GroupStatus) -> Option<String> {
+    let (wrong, usable): (Vec<_>, Vec<_>) = voters(group)
+        .filter(|voter| !voter.drained && fault(voter).is_none())
+        .partition(|voter| voter.unfit.contains_key(&UnfitReason::Config));
+    let successor = wrong.first()?.node_id;
+    matches!(usable[..], [last] if last.node_id == node_id).then(|| {
+        format!("node {successor} would lead, but its config is wrong: correct it, or undo the drain of another node")
+    })
 }
 
 /// Why a broker group cannot rely on a voter.
@@ -105,6 +116,16 @@ mod tests {
         for (number, fault) in faults.into_iter().enumerate() {
             let groups = [group(0, |_| {}), group(1, |group| fault(&mut group.replicas[2]))];
             assert_eq!(stoppable(&groups, &Minimums::new()), [2], "fault {number}");
+        }
+    }
+
+    #[test]
+    fn last_usable_leader_cannot_stop() {
+        for (drained, expected) in [(false, vec![0, 1, 2]), (true, vec![0, 1])] {
+            let mut group = group(0, |_| {});
+            group.replicas[0].drained = drained;
+            group.replicas[1].unfit = [(UnfitReason::Config, String::new())].into();
+            assert_eq!(stoppable(&[group], &Minimums::new()), expected);
         }
     }
 
