@@ -476,6 +476,7 @@ impl SimNode {
                 ..LogOptions::default()
             },
             disk: Arc::new(WatchedDisk { disk: disk.process(), cold_files: self.cold_files.clone() }),
+            mapped_endpoints: Vec::new(),
             disk_free_bytes_min: DISK_FREE_BYTES_MIN,
             scrub: ScrubOptions { bytes_per_second: 1 << 20, interval_ms: 3_000 },
             cleaner,

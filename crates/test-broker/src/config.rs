@@ -53,6 +53,7 @@ pub fn cluster_options(data_dir: &Path) -> ClusterOptions {
         nodes: vec![address(0, 1)],
         log: LogOptions { segment_size_bytes: 16 << 20, allocation_step_bytes: 1 << 20, ..LogOptions::default() },
         disk: Arc::new(RealDisk),
+        mapped_endpoints: Vec::new(),
         disk_free_bytes_min: 1 << 20,
         scrub: ScrubOptions::default(),
         cleaner: CleanerOptions::default(),

@@ -1,6 +1,7 @@
 //! The monitor that makes this node unfit while its config contradicts the cluster's (ADR 0049).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use duolog_types::{BrokerGroupId, Endpoint, NodeId};
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::Shared;
-use crate::model::config_conflicts::{Configs, PeerConfig};
+use crate::model::config_conflicts::{Configs, PeerConfig, same_listener};
 use crate::model::fitness::UnfitReason;
 use crate::transport::client;
 use crate::transport::codec::{member_from_wire, proto, times_from_wire};
@@ -64,7 +65,7 @@ fn configs(shared: &Shared) -> Configs {
     }
 }
 
-/// The advertised addresses at which this node has reached itself.
+/// The advertised addresses that need no further attempt.
 #[derive(Default)]
 struct Reached {
     node_address: bool,
@@ -72,8 +73,7 @@ struct Reached {
 }
 
 impl Reached {
-    /// Tries the addresses that a peer's config disputes, which tells a mistake from a move. Other addresses are not tried,
-    /// because a node behind NAT may be unable to reach them.
+    /// Tries the addresses that a peer's config disputes, which tells a mistake from a move. Then tries the mapped ports.
     async fn find_unreachable(&mut self, shared: &Shared, configs: &Configs) -> Option<String> {
         let own = &configs.own;
         if !self.node_address
@@ -97,6 +97,36 @@ impl Reached {
                     return Some(describe(&endpoint.address(), peer, &listed.address()));
                 }
                 self.endpoints.insert(endpoint.clone());
+            }
+        }
+        self.find_missing_mapping(shared, configs).await
+    }
+
+    /// A node behind NAT may be unable to reach a right address. So only a refused connection counts, and only if the node reaches
+    /// the same listener of a majority.
+    async fn find_missing_mapping(&mut self, shared: &Shared, configs: &Configs) -> Option<String> {
+        for own in &shared.options.mapped_endpoints {
+            if self.endpoints.contains(own) {
+                continue;
+            }
+            if !connect_tcp(&own.host, own.port).await.is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
+            {
+                self.endpoints.insert(own.clone());
+                continue;
+            }
+            for theirs in configs.peers.iter().filter_map(|peer| same_listener(&peer.advertised, own)) {
+                if !self.endpoints.contains(theirs) && connect_tcp(&theirs.host, theirs.port).await.is_ok() {
+                    self.endpoints.insert(theirs.clone());
+                }
+            }
+            let is_reached = |peer: &PeerConfig| {
+                same_listener(&peer.advertised, own).is_some_and(|theirs| self.endpoints.contains(theirs))
+            };
+            if configs.majority(is_reached).is_some() {
+                return Some(format!(
+                    "it cannot reach itself at its advertised address {}, and listens on another port; correct the listener or its port mapping",
+                    own.address()
+                ));
             }
         }
         None

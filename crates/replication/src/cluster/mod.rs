@@ -90,6 +90,8 @@ pub struct ClusterOptions {
     pub nodes: Vec<NodeAddress>,
     /// The commit logs' options.
     pub log: LogOptions,
+    /// The advertised endpoints whose listener has another port, and which therefore need a port mapping.
+    pub mapped_endpoints: Vec<Endpoint>,
     /// The file layer.
     pub disk: Arc<dyn Disk>,
     /// The node is read-only while the data directory's disk has fewer free bytes.

@@ -56,7 +56,7 @@ impl Configs {
     }
 
     /// One of the peers that disagree, if they are a majority of the members.
-    fn majority(&self, disagrees: impl Fn(&PeerConfig) -> bool) -> Option<&PeerConfig> {
+    pub(crate) fn majority(&self, disagrees: impl Fn(&PeerConfig) -> bool) -> Option<&PeerConfig> {
         let peers: Vec<&PeerConfig> = self.peers.iter().filter(|peer| disagrees(peer)).collect();
         peers.first().copied().filter(|_| 2 * peers.len() > self.member_count)
     }
@@ -116,7 +116,7 @@ impl Configs {
     }
 }
 
-fn same_listener<'a>(member: &'a Member, endpoint: &Endpoint) -> Option<&'a Endpoint> {
+pub(crate) fn same_listener<'a>(member: &'a Member, endpoint: &Endpoint) -> Option<&'a Endpoint> {
     Endpoint::find(&member.endpoints, endpoint.protocol, &endpoint.listener)
 }
 

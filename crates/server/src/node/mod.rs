@@ -415,6 +415,8 @@ pub fn log_options(config: &NodeConfig) -> LogOptions {
 fn cluster_options(config: &NodeConfig) -> Result<ClusterOptions, config::Invalid> {
     let tls =
         config.tls.files().as_ref().map(NodeTls::new).transpose().map_err(|error| config::Invalid(error.into()))?;
+    let mapped =
+        config.client_listeners().into_iter().filter(|listener| listener.address.port() != listener.endpoint.port);
     Ok(ClusterOptions {
         cluster_name: config.cluster_name.clone(),
         node_id: NodeId(config.node_id),
@@ -425,6 +427,7 @@ fn cluster_options(config: &NodeConfig) -> Result<ClusterOptions, config::Invali
         tls,
         backup_dir: config.backup_dir.clone(),
         nodes: node_addresses(config),
+        mapped_endpoints: mapped.map(|listener| listener.endpoint).collect(),
         log: log_options(config),
         disk: disk_faults::disk(&config.testing),
         disk_free_bytes_min: config.log.disk_free_bytes_min,

@@ -84,3 +84,14 @@ fn node_that_advertises_a_wrong_port_is_unfit() {
     wait_for("the node reports its address", LIMIT, || cluster.node(2).output().contains(says));
     assert!((0..2).all(|id| !cluster.node(id).output().contains("this node is unfit")));
 }
+
+#[test]
+fn node_that_listens_on_a_wrong_port_is_unfit_until_it_is_mapped() {
+    let mut cluster = Cluster::down(Layout { broker_groups: 1, ..LAYOUT });
+    cluster.node(2).configure(&format!("[listen]\nkafka = \"127.0.0.1:{}\"\n", cluster.node(2).spare_port()));
+    (0..3).for_each(|id| cluster.node_mut(id).start());
+    let node = cluster.node(2);
+    wait_for("the node reports its port", LIMIT, || node.output().contains("and listens on another port"));
+    let _mapping = TcpListener::bind(("127.0.0.1", node.ports.kafka)).expect("a free port");
+    wait_for("the node is fit", LIMIT, || node.metric("duolog_node_unfit{reason=\"config\"}") == 0);
+}

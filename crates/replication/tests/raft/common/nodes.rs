@@ -243,6 +243,7 @@ impl Nodes {
                 .collect(),
             log: self.settings.log.clone(),
             disk: Arc::new(gated(node.disk.process(), node.gate.clone())),
+            mapped_endpoints: Vec::new(),
             disk_free_bytes_min: self.settings.disk_free_bytes_min,
             scrub: self.settings.scrub,
             cleaner: self.settings.cleaner,
