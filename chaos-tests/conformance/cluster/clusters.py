@@ -1,9 +1,9 @@
 """Three Kafka nodes and three Duolog nodes with the same topic, consumer groups and open transaction."""
 import wire
 from batches import Batch, Record
-from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from harness import brokers, options
-from harness.waits import eventually
+from harness.waits import eventually, wait_until
 from session import Session
 from subjects import log
 from values import DUOLOG, KAFKA, SIDES, Clock, Symbol
@@ -84,8 +84,10 @@ class Clusters:
         assert producer.flush(LIMIT_S) == 0
         for group in GROUPS:
             consumer = Consumer(config | {"group.id": group})
-            consumer.committed([TopicPartition(TOPIC, 0)], LIMIT_S)  # It waits for the coordinator.
-            consumer.commit(offsets=[TopicPartition(TOPIC, index, 1) for index in NODES], asynchronous=False)
+            offsets = [TopicPartition(TOPIC, index, 1) for index in NODES]
+            # A new cluster's coordinators may still be starting or moving, and librdkafka does not retry NOT_COORDINATOR.
+            wait_until("the coordinator", lambda: consumer.committed(offsets[:1], LIMIT_S), LIMIT_S, retried=KafkaException)
+            wait_until("the commit", lambda: consumer.commit(offsets=offsets, asynchronous=False), LIMIT_S, retried=KafkaException)
             consumer.close()
         return producer
 
