@@ -28,6 +28,7 @@ struct Inner {
     paid: BTreeSet<(Obligation, Value)>,
     delivered_at: Instant,
     paid_at: Instant,
+    is_closed: bool,
 }
 
 impl Ledger {
@@ -37,6 +38,7 @@ impl Ledger {
             paid: BTreeSet::new(),
             delivered_at: Instant::now(),
             paid_at: Instant::now(),
+            is_closed: false,
         };
         Ledger(Mutex::new(inner))
     }
@@ -54,6 +56,22 @@ impl Ledger {
             inner.paid_at = Instant::now();
         }
         inner.paid.insert((debt, value));
+    }
+
+    /// Adds optional work. Returns false if the ledger is closed; the work must not start then.
+    pub fn owe_if_open(&self, debt: Obligation, value: Value) -> bool {
+        let mut inner = self.lock();
+        if !inner.is_closed && !inner.paid.contains(&(debt, value)) {
+            inner.owed.insert((debt, value));
+        }
+        !inner.is_closed
+    }
+
+    /// Closes the ledger if nothing is outstanding. Returns whether it is closed.
+    pub fn try_close(&self) -> bool {
+        let mut inner = self.lock();
+        inner.is_closed |= inner.owed.is_empty();
+        inner.is_closed
     }
 
     /// Notes a delivery.
@@ -83,5 +101,23 @@ impl Ledger {
 impl Default for Ledger {
     fn default() -> Self {
         Ledger::new()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Chaos seed 441438: a check committed an unacknowledged half message while the consumers stopped.
+    #[test]
+    fn no_transaction_ends_while_the_run_ends() {
+        let ledger = Ledger::new();
+        let [early, late] = [0, 1].map(|sequence| Value::Sent { producer: 1, sequence });
+        assert!(ledger.owe_if_open(Obligation::End, early));
+        assert!(!ledger.try_close());
+        ledger.pay(Obligation::End, early);
+        assert!(ledger.try_close());
+        assert!(!ledger.owe_if_open(Obligation::End, late));
+        assert_eq!(ledger.owed(), 0);
     }
 }

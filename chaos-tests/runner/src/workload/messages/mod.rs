@@ -142,7 +142,7 @@ impl Messages {
         producers_ended.recv_timeout(PRODUCERS_LIMIT).context("the RocketMQ producers did not stop")?;
         let begin = Instant::now();
         wait_until(DRAIN_LIMIT, || {
-            let is_paid = context.ledger.owed() == 0 && context.ledger.silence() >= SILENCE;
+            let is_paid = context.ledger.silence() >= SILENCE && context.ledger.try_close();
             is_paid || (context.ledger.stands_still() >= STANDSTILL_MAX && begin.elapsed() >= STANDSTILL_MAX)
         });
         let waited_ms = begin.elapsed().as_millis() as u64;

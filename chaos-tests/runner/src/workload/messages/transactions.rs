@@ -106,7 +106,10 @@ pub async fn respond_to_checks(
         let Some((topic, _)) = topics().find(|(_, topic)| topic.name == name) else { continue };
         let message_id = message.system_properties.as_ref().map(|system| system.message_id.clone()).unwrap_or_default();
         let value = codec::value(&message);
-        finish(&context, &mut client, Open { topic, value, message_id, transaction_id, checked: true }).await;
+        // The ledger does not know a half message whose send had an unknown outcome.
+        if context.ledger.owe_if_open(Obligation::End, value) {
+            finish(&context, &mut client, Open { topic, value, message_id, transaction_id, checked: true }).await;
+        }
     }
 }
 
