@@ -29,7 +29,6 @@ use duolog_broker::{Broker, CallOptions, CallService, Calls};
 use duolog_frontend::listener::Port;
 use duolog_rocketmq::RemotingConsumers;
 use duolog_security::login::Authenticator;
-use duolog_security::secrets::SecretsKey;
 use duolog_types::NodeId;
 use futures_util::future::BoxFuture;
 use prometheus_client::registry::Registry;
@@ -43,8 +42,6 @@ use crate::routes::Routes;
 pub struct HttpConfig {
     /// The directory whose disk the diagnostics describe.
     pub data_dir: PathBuf,
-    /// The key that encrypts the secrets of users.
-    pub secrets_key: Option<SecretsKey>,
     /// Whether `/metrics` needs no login.
     pub has_public_metrics: bool,
     /// The user that a new cluster creates.

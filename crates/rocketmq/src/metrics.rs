@@ -142,7 +142,7 @@ impl RocketmqMetrics {
 }
 
 /// The most request codes that [`RemotingMetrics`] tells apart.
-pub(crate) const REQUEST_SERIES_MAX: usize = 80;
+pub(crate) const REQUEST_SERIES_MAX: usize = 96;
 /// Response codes from this one on share a series.
 const OTHER_RESPONSE_CODE: usize = 255;
 

@@ -6,11 +6,11 @@ use duolog_record::group::GroupId;
 use duolog_security::audit;
 use duolog_security::secrets::WrongKey;
 use duolog_types::{
-    Acl, AclFilter, AclOperation, AclResourceType, Action, PatternType, Principal, Session, User, UserStatus, UserType,
-    is_allowed_on_any,
+    Acl, AclFilter, AclOperation, AclResourceType, Action, EncryptedSecret, PatternType, Principal, Secret, Session,
+    User, UserStatus, UserType, is_allowed_on_any,
 };
 
-use crate::api::{ItemResult, Signer};
+use crate::api::{ItemResult, Signer, UserError};
 use crate::config::Settings;
 use crate::error::BrokerError;
 use crate::metadata::cache::MetadataCache;
@@ -51,6 +51,32 @@ impl Authorizer {
             BrokerError::InvalidConfig(error.to_string())
         })?;
         Ok(Some(Signer { secret, status }))
+    }
+
+    /// Encrypts a user's signing secret for the catalog.
+    ///
+    /// # Errors
+    /// `Invalid` if this node has no `auth.secrets_key`.
+    pub fn encrypt_secret(&self, name: &str, secret: &Secret) -> Result<EncryptedSecret, UserError> {
+        let missing = "this node cannot store a signing secret: set auth.secrets_key to the same value on every node";
+        let key = self.settings.secrets_key.as_ref().ok_or_else(|| UserError::Invalid(missing.to_owned()))?;
+        Ok(key.encrypt(name, secret))
+    }
+
+    /// Checks that a user may be deleted or demoted. It guards against a mistake, not against a race.
+    ///
+    /// # Errors
+    /// ACLs are enforced, and this is the only enabled super user.
+    pub async fn keep_a_super_user(&self, name: &str) -> Result<(), String> {
+        let catalog = self.metadata.loaded_catalog().await;
+        let is_super = |user: &User| user.user_type == UserType::Super && user.status == UserStatus::Enabled;
+        let super_users = catalog.users().filter(|(_, row)| is_super(&row.user)).map(|(name, _)| name.as_str());
+        if super_users.eq([name]) && self.enforces_acls() {
+            return Err(format!(
+                "user {name:?} is the only enabled super user; create another first: duolog user create NAME --type super"
+            ));
+        }
+        Ok(())
     }
 
     /// Decides an action. Everything is allowed while authorization is off, and to nodes and super users. A

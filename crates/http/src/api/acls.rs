@@ -51,16 +51,8 @@ async fn create(node: NodeHandles, caller: Caller, Json(list): Json<AclList>) ->
 /// Deletes exactly these ACLs, and returns those that existed.
 #[utoipa::path(post, path = "/acls/delete", request_body = AclList, responses((status = 200, body = AclList)))]
 async fn delete(node: NodeHandles, caller: Caller, Json(list): Json<AclList>) -> ApiResult<Json<AclList>> {
-    let filters = list.acls.into_iter().map(|acl| AclFilter {
-        resource_type: Some(acl.resource_type),
-        name: Some(acl.name),
-        pattern: AclPatternFilter::Only(acl.pattern),
-        principal: Some(acl.principal),
-        host: Some(acl.host),
-        operation: Some(acl.operation),
-        permission: Some(acl.permission),
-    });
-    let results = node.broker.controller().delete_acls(filters.collect()).await;
+    let acls: Vec<Acl> = list.acls.into_iter().map(Into::into).collect();
+    let results = node.broker.controller().delete_acls(acls.into_iter().map(AclFilter::from).collect()).await;
     for acl in results.iter().flatten().flatten() {
         caller.changed(format_args!("deleted the ACL {acl}"));
     }

@@ -7,7 +7,7 @@ use duolog_admin_api::{self as api, UserChange, UserList};
 use duolog_broker::UserEdit;
 use duolog_security::scram;
 use duolog_types::AclOperation::{Alter, Describe};
-use duolog_types::{Acl, AclFilter, User, UserStatus, UserType};
+use duolog_types::{Acl, AclFilter, User};
 
 use crate::NodeHandles;
 use crate::access::Caller;
@@ -48,7 +48,7 @@ async fn create(
     SecretJson(change): SecretJson<UserChange>,
 ) -> ApiResult<NoContent> {
     let edit = protect(&node, &name, change).await?;
-    let (changes, user) = (describe(&edit), edit.applied_to(User::default()));
+    let (changes, user) = (edit.to_string(), edit.applied_to(User::default()));
     node.broker.controller().create_user(&name, user).await?;
     caller.changed(format_args!("created user {name}: {changes}"));
     Ok(NoContent)
@@ -63,10 +63,10 @@ async fn alter(
     SecretJson(change): SecretJson<UserChange>,
 ) -> ApiResult<NoContent> {
     let edit = protect(&node, &name, change).await?;
-    if edit.user_type == Some(UserType::Normal) || edit.status == Some(UserStatus::Disabled) {
-        keep_a_super_user(&node, &name).await?;
+    if edit.is_demotion() {
+        node.broker.authorizer().keep_a_super_user(&name).await.map_err(ApiError::conflict)?;
     }
-    let changes = describe(&edit);
+    let changes = edit.to_string();
     node.broker.controller().alter_user(&name, edit).await?;
     caller.changed(format_args!("altered user {name}: {changes}"));
     Ok(NoContent)
@@ -75,34 +75,10 @@ async fn alter(
 /// Deletes a user and its ACLs.
 #[utoipa::path(delete, path = "/users/{name}", responses((status = 204)))]
 async fn delete(node: NodeHandles, caller: Caller, Path(Name(name)): Path<Name>) -> ApiResult<NoContent> {
-    keep_a_super_user(&node, &name).await?;
+    node.broker.authorizer().keep_a_super_user(&name).await.map_err(ApiError::conflict)?;
     node.broker.controller().delete_user(&name).await?;
     caller.changed(format_args!("deleted user {name}"));
     Ok(NoContent)
-}
-
-/// Rejects the loss of the only enabled super user while ACLs are enforced. It guards against a mistake, not against a race.
-async fn keep_a_super_user(node: &NodeHandles, name: &str) -> ApiResult<()> {
-    let mut users = node.broker.controller().users().await;
-    users.retain(|(_, user)| user.user_type == UserType::Super && user.status == UserStatus::Enabled);
-    match &users[..] {
-        [(only, _)] if only == name && node.broker.authorizer().enforces_acls() => Err(ApiError::conflict(format!(
-            "user {name:?} is the only enabled super user; create another first: duolog user create NAME --type super"
-        ))),
-        _ => Ok(()),
-    }
-}
-
-/// The fields that an edit sets, for the audit log.
-fn describe(edit: &UserEdit) -> String {
-    let credential = |is_set: bool| if is_set { "set" } else { "removed" };
-    let fields = [
-        edit.user_type.map(|user_type| format!("type {user_type:?}").to_lowercase()),
-        edit.status.map(|status| format!("status {status:?}").to_lowercase()),
-        edit.scram.as_ref().map(|verifiers| format!("password {}", credential(!verifiers.is_empty()))),
-        edit.signing_secret.as_ref().map(|secret| format!("signing secret {}", credential(secret.is_some()))),
-    ];
-    fields.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
 /// Replaces the password by verifiers and encrypts the secret, so that neither is ever proposed.
@@ -110,11 +86,7 @@ async fn protect(node: &NodeHandles, name: &str, change: UserChange) -> ApiResul
     let signing_secret = match change.secret {
         Some(secret) => {
             secret.check().map_err(ApiError::invalid)?;
-            let missing =
-                "this node cannot store a signing secret: set auth.secrets_key to the same value on every node";
-            Some(Some(
-                node.config.secrets_key.as_ref().ok_or_else(|| ApiError::invalid(missing))?.encrypt(name, &secret),
-            ))
+            Some(Some(node.broker.authorizer().encrypt_secret(name, &secret)?))
         }
         None => change.remove_secret.then_some(None),
     };

@@ -249,7 +249,6 @@ fn http_config(config: &NodeConfig) -> HttpConfig {
     let config = config.clone();
     HttpConfig {
         data_dir: config.data_dir.clone(),
-        secrets_key: config.auth.secrets_key(),
         has_public_metrics: config.auth.public_metrics,
         init_user: config.auth.init_user.clone(),
         node_config: config.redacted().map_err(|error| error.to_string()),

@@ -246,6 +246,21 @@ pub struct AclFilter {
     pub permission: Option<AclPermission>,
 }
 
+/// The filter that finds exactly this ACL.
+impl From<Acl> for AclFilter {
+    fn from(acl: Acl) -> Self {
+        Self {
+            resource_type: Some(acl.resource_type),
+            name: Some(acl.name),
+            pattern: AclPatternFilter::Only(acl.pattern),
+            principal: Some(acl.principal),
+            host: Some(acl.host),
+            operation: Some(acl.operation),
+            permission: Some(acl.permission),
+        }
+    }
+}
+
 impl AclFilter {
     /// Whether the filter matches the ACL.
     #[must_use]

@@ -1,6 +1,7 @@
 //! User administration.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::time::Duration;
 
 use duolog_state::Response;
@@ -37,6 +38,26 @@ impl UserEdit {
             user_type: self.user_type.unwrap_or(user.user_type),
             status: self.status.unwrap_or(user.status),
         }
+    }
+
+    /// Whether it takes the rights of a super user away.
+    #[must_use]
+    pub fn is_demotion(&self) -> bool {
+        self.user_type == Some(UserType::Normal) || self.status == Some(UserStatus::Disabled)
+    }
+}
+
+/// The fields that it sets, for the audit log.
+impl fmt::Display for UserEdit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let credential = |is_set: bool| if is_set { "set" } else { "removed" };
+        let fields = [
+            self.user_type.map(|user_type| format!("type {user_type:?}").to_lowercase()),
+            self.status.map(|status| format!("status {status:?}").to_lowercase()),
+            self.scram.as_ref().map(|verifiers| format!("password {}", credential(!verifiers.is_empty()))),
+            self.signing_secret.as_ref().map(|secret| format!("signing secret {}", credential(secret.is_some()))),
+        ];
+        f.write_str(&fields.into_iter().flatten().collect::<Vec<_>>().join(", "))
     }
 }
 

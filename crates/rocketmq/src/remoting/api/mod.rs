@@ -103,6 +103,18 @@ requests! {
     12 QUERY_MESSAGE => query::query;
     33 VIEW_MESSAGE_BY_ID => query::view;
 
+    // Users and ACLs.
+    3001 AUTH_CREATE_USER => admin::users::create;
+    3002 AUTH_UPDATE_USER => admin::users::update;
+    3003 AUTH_DELETE_USER => admin::users::delete;
+    3004 AUTH_GET_USER => admin::users::get;
+    3005 AUTH_LIST_USER => admin::users::list;
+    3006 AUTH_CREATE_ACL => admin::acls::put;
+    3007 AUTH_UPDATE_ACL => admin::acls::put;
+    3008 AUTH_DELETE_ACL => admin::acls::delete;
+    3009 AUTH_GET_ACL => admin::acls::get;
+    3010 AUTH_LIST_ACL => admin::acls::list;
+
     // Administration.
     17 UPDATE_AND_CREATE_TOPIC => admin::topics::update;
     215 DELETE_TOPIC_IN_BROKER => admin::topics::delete;

@@ -98,3 +98,42 @@ fn acl_for_the_anonymous_user_admits_only_unsigned_routes() {
         assert_denied(&client.call(request), "not signed");
     }
 }
+
+#[test]
+fn users_and_acls_of_mqadmin_take_effect() {
+    let (_cluster, mut client) = start();
+    let request = |code, body: &str| Frame {
+        body: body.into(),
+        ..Frame::new(code, &[("username", "new"), ("subject", "User:new")])
+    };
+    let as_admin = |request: Frame| request.signed("admin", "the-first-secret");
+    for code in 3001..=3010 {
+        assert_denied(&client.call(request(code, "{}").signed("shop", SECRET)), "lacks");
+    }
+    let create = |secret: &str| as_admin(request(3001, &format!(r#"{{"password":"{secret}"}}"#)));
+    assert_eq!([SECRET, SECRET].map(|secret| client.call(create(secret)).code), [SUCCESS; 2], "once per broker");
+    assert!(client.call(create("another-secret")).remark.contains("already exists"));
+    let shown = client.call(as_admin(request(3004, "")));
+    assert!(shown.body_contains("Normal") && !shown.body_contains(SECRET));
+    assert_eq!(client.call(as_admin(request(3002, &shown.json().to_string()))).code, SUCCESS, "it keeps the secret");
+
+    let allow = |action: &str| {
+        let entry = format!(r#"{{"resource":"Topic:t*","actions":["{action}"],"decision":"Allow"}}"#);
+        request(3007, &format!(r#"{{"policies":[{{"entries":[{entry}]}}]}}"#))
+    };
+    let send = Frame::send("t", "body").signed("new", SECRET);
+    for (change, expected) in [
+        (allow("Pub"), SUCCESS),
+        (allow("Sub"), NO_PERMISSION),
+        (allow("All"), SUCCESS),
+        (request(3008, "").with("resource", "Topic:t"), SUCCESS),
+        (request(3008, ""), NO_PERMISSION),
+        (allow("Pub"), SUCCESS),
+        (request(3003, ""), NO_PERMISSION),
+    ] {
+        assert_eq!(client.call(as_admin(change.clone())).code, SUCCESS, "{change:?}");
+        assert_eq!(client.call(send.clone()).code, expected, "{change:?}");
+    }
+    let last = client.call(as_admin(request(3003, "").with("username", "admin")));
+    assert!(last.remark.contains("only enabled super user"), "{last:?}");
+}

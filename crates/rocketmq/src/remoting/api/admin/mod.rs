@@ -5,12 +5,14 @@
 //!
 //! Each request needs the permissions of the matching Kafka request.
 
+pub(super) mod acls;
 pub(super) mod brokers;
 pub(super) mod connections;
 pub(super) mod groups;
 pub(super) mod progress;
 pub(super) mod reset;
 pub(super) mod topics;
+pub(super) mod users;
 
 use duolog_broker::api::queues::Queue;
 use duolog_types::BrokerGroupId;
@@ -20,6 +22,23 @@ use crate::remoting::protocol::error::{RemotingError, Result};
 use crate::remoting::protocol::json::{MessageQueue, queue_map};
 use crate::remoting::request::Request;
 use crate::remoting::server_state::Server;
+
+/// What a kind of value is called, and RocketMQ's name of each value.
+struct Names<T: 'static>(&'static str, &'static [(&'static str, T)]);
+
+impl<T: Copy + PartialEq> Names<T> {
+    /// The case is ignored.
+    fn parse(&self, text: &str) -> Result<T> {
+        self.1.iter().find(|(name, _)| name.eq_ignore_ascii_case(text)).map(|(_, value)| *value).ok_or_else(|| {
+            let names: Vec<&str> = self.1.iter().map(|(name, _)| *name).collect();
+            RemotingError::invalid(format!("{} \"{text:.80}\": expected {}", self.0, names.join(", ")))
+        })
+    }
+
+    fn name(&self, value: T) -> Option<&'static str> {
+        self.1.iter().find(|(_, known)| *known == value).map(|(name, _)| *name)
+    }
+}
 
 /// The broker of a request that the name server's port cannot serve.
 fn data_group(server: &Server, request: &Request) -> Result<BrokerGroupId> {
