@@ -37,12 +37,20 @@ pub struct Record {
     pub offset: Offset,
     /// Its own timestamp, or the batch's with log append time.
     pub timestamp: TimestampMs,
+    /// When its batch got its offsets, which is RocketMQ's store time. A batch does not hold that time, so it is
+    /// [`Self::NO_ARRIVAL`] unless the broker has read the record from a partition.
+    pub arrival: TimestampMs,
     /// The key; `None` is null.
     pub key: Option<Bytes>,
     /// The value; `None` is null (a tombstone).
     pub value: Option<Bytes>,
     /// The headers, in order; names may repeat.
     pub headers: Vec<RecordHeader>,
+}
+
+impl Record {
+    /// An unknown arrival time.
+    pub const NO_ARRIVAL: TimestampMs = TimestampMs(-1);
 }
 
 /// Iterates over a batch's records. After an error, or the last record, it ends.
@@ -155,6 +163,13 @@ impl Iterator for RecordIter {
             .map(|_| RecordHeader { key: blob().expect("the parser rejects null header keys"), value: blob() })
             .collect();
         let (key, value) = (self.slice(frame.key), self.slice(frame.value));
-        Some(Ok(Record { offset: frame.offset, timestamp: frame.timestamp, key, value, headers }))
+        Some(Ok(Record {
+            offset: frame.offset,
+            timestamp: frame.timestamp,
+            arrival: Record::NO_ARRIVAL,
+            key,
+            value,
+            headers,
+        }))
     }
 }

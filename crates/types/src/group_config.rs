@@ -77,7 +77,7 @@ pub const GROUP_CONFIG_KEYS: &[ConfigKey] = &[
     ConfigKey {
         name: "consumption.start",
         default: "first",
-        doc: "Where a group starts in a topic that it has never consumed: at the earliest retained record, at the end, or at a time in milliseconds since the epoch. Partitions added later are read from their first record.",
+        doc: "Where a group starts in a topic that it has never consumed: at the earliest retained record, at the end, or at a store time in milliseconds since the epoch. Partitions added later are read from their first record.",
         expected: "first, last or milliseconds since the epoch",
         kind: Kind::OneOfOrInteger(&["first", "last"]),
     },
@@ -165,7 +165,7 @@ pub enum ConsumptionStart {
     First,
     /// At the end.
     Last,
-    /// At the first record with this timestamp or a later one.
+    /// At the first record that arrived at this time or later.
     At(TimestampMs),
 }
 

@@ -275,6 +275,8 @@ pub enum OffsetQuery {
     MaxTimestamp,
     /// The first record whose timestamp is at or after this.
     AtOrAfter(TimestampMs),
+    /// The first record that arrived at or after this, with its arrival time. Without one, the last stable offset.
+    ArrivedSince(TimestampMs),
     /// The first offset, from a start offset, that may hold a record with a name, or the offset where the scan stopped.
     MayHold(NameSearch),
 }

@@ -5,6 +5,7 @@
 use std::borrow::Cow;
 
 use duolog_record::Record;
+use duolog_types::TimestampMs;
 
 use crate::api::messages::{
     BORN_TIME_HEADER, DELIVER_AT_HEADER, FIFO_HEADER, KEYS_HEADER, MESSAGE_ID_HEADER, STORE_TIME_HEADER, TAG_HEADER,
@@ -137,16 +138,41 @@ fn utf8(bytes: &[u8]) -> Option<&str> {
     std::str::from_utf8(bytes).ok().filter(|text| !text.is_empty())
 }
 
+/// RocketMQ's store time: the arrival of the record. A half message has not arrived yet, so it has the time at which a
+/// front end received it.
+#[must_use]
+pub fn store_time(record: &Record) -> TimestampMs {
+    if record.arrival != Record::NO_ARRIVAL {
+        return record.arrival;
+    }
+    text(record, STORE_TIME_HEADER).and_then(|text| text.parse().ok()).map_or(record.timestamp, TimestampMs)
+}
+
 #[cfg(test)]
 mod tests {
     use duolog_record::RecordHeader;
-    use duolog_types::{Offset, TimestampMs};
+    use duolog_types::Offset;
 
     use super::*;
 
     fn record(headers: &[(&'static str, &'static str)]) -> Record {
         let headers = headers.iter().map(|(name, value)| RecordHeader::text(name, *value)).collect();
-        Record { offset: Offset(0), timestamp: TimestampMs(5), key: Some("key".into()), value: None, headers }
+        Record {
+            offset: Offset(0),
+            timestamp: TimestampMs(5),
+            arrival: Record::NO_ARRIVAL,
+            key: Some("key".into()),
+            value: None,
+            headers,
+        }
+    }
+
+    #[test]
+    fn store_time_is_the_arrival_or_else_the_receipt() {
+        for (arrival, header, expected) in [(90, "70", 90), (-1, "70", 70), (-1, "soon", 5)] {
+            let record = Record { arrival: TimestampMs(arrival), ..record(&[(STORE_TIME_HEADER, header)]) };
+            assert_eq!(store_time(&record), TimestampMs(expected), "{arrival} {header}");
+        }
     }
 
     #[test]

@@ -46,7 +46,7 @@ pub struct Search {
     pub partitions: Vec<TopicPartition>,
     /// The criterion. A search for an id ends soon after its first match.
     pub criterion: Criterion,
-    /// The record timestamps that match; `None` means all.
+    /// The arrival times that match; `None` means all.
     pub times: Option<RangeInclusive<TimestampMs>>,
     /// Maximum number of matches.
     pub count_max: usize,
@@ -75,8 +75,14 @@ mod tests {
     #[test]
     fn messages_are_found_by_id_and_by_any_key() {
         let headers = vec![RecordHeader::text("UNIQ_KEY", "01A"), RecordHeader::text("KEYS", "k1 k2")];
-        let record =
-            Record { offset: Offset(7), timestamp: TimestampMs(1), key: Some("plain".into()), value: None, headers };
+        let record = Record {
+            offset: Offset(7),
+            timestamp: TimestampMs(1),
+            arrival: Record::NO_ARRIVAL,
+            key: Some("plain".into()),
+            value: None,
+            headers,
+        };
         for (criterion, expected) in [
             (Criterion::Id("01A".to_owned()), true),
             (Criterion::Id("01".to_owned()), false),

@@ -59,7 +59,11 @@ impl DeferredService {
 
 /// The record of a deferred batch.
 fn record(replica: &Replica, handle: DeferredHandle, row: &DeferredRow) -> ItemResult<Record> {
-    let batch = BatchRef { stored: StoredBatch::of_deferred(handle.partition, handle.index, row), delivered_as: None };
+    let batch = BatchRef {
+        stored: StoredBatch::of_deferred(handle.partition, handle.index, row),
+        delivered_as: None,
+        arrival: Record::NO_ARRIVAL,
+    };
     let batch = read::read(replica, batch)?;
     let first = batch.records(RECORD_BYTES_MAX).map_err(storage)?.next();
     first.ok_or_else(|| storage("a half or delayed message has no record"))?.map_err(storage)

@@ -28,7 +28,8 @@ use tokio::time::timeout;
 use super::end_transaction::{end_deferred, locate};
 use super::record;
 use crate::api::ItemResult;
-use crate::api::messages::{DeferredHandle, STORE_TIME_HEADER, TransactionCheck};
+use crate::api::messages::{DeferredHandle, TransactionCheck};
+use crate::api::properties::store_time;
 use crate::deferred::DeferredService;
 use crate::error::BrokerError;
 use crate::replica::{Replica, disk_read, storage};
@@ -132,7 +133,7 @@ async fn of_group(service: &DeferredService, replica: &Arc<Replica>) -> ItemResu
     let (mut due_checks, mut too_old, mut unreadable) = (Vec::new(), Vec::new(), Vec::new());
     for due in due {
         match disk_read::cold(|| record(replica, due.handle, &due.row)).await {
-            Ok(record) if now.0.saturating_sub(stored_at(&record).0) > AGE_MS_MAX => too_old.push(due),
+            Ok(record) if now.0.saturating_sub(store_time(&record).0) > AGE_MS_MAX => too_old.push(due),
             Ok(record) => due_checks.extend(due_check(service, &due, record)),
             Err(error) => {
                 let DeferredHandle { partition, index, .. } = due.handle;
@@ -146,13 +147,6 @@ async fn of_group(service: &DeferredService, replica: &Arc<Replica>) -> ItemResu
     // Unreadable messages cannot be checked, but counting them makes them expire.
     count(service, replica, unreadable).await?;
     Ok(due_checks)
-}
-
-/// The time at which a front end received the message.
-fn stored_at(record: &Record) -> TimestampMs {
-    let header = record.headers.iter().find(|header| header.key == STORE_TIME_HEADER.as_bytes());
-    let text = header.and_then(|header| std::str::from_utf8(header.value.as_deref()?).ok());
-    text.and_then(|text| text.parse().ok()).map_or(record.timestamp, TimestampMs)
 }
 
 /// Due half messages, oldest first, up to the limits of one scan.
@@ -221,23 +215,4 @@ async fn propose(
 fn due_check(service: &DeferredService, due: &Due, record: Record) -> Option<TransactionCheck> {
     let topic = service.metadata.catalog().by_id(due.handle.partition.topic)?.row.name.clone();
     Some(TransactionCheck { handle: due.handle, topic, record, checks: due.checks })
-}
-
-#[cfg(test)]
-mod tests {
-    use duolog_record::RecordHeader;
-    use duolog_types::Offset;
-
-    use super::*;
-
-    #[test]
-    fn age_starts_when_front_end_received_message() {
-        let stored = |value: Option<&'static str>| {
-            let headers = value.map(|value| RecordHeader::text(STORE_TIME_HEADER, value)).into_iter().collect();
-            stored_at(&Record { offset: Offset(-1), timestamp: TimestampMs(5), key: None, value: None, headers })
-        };
-        for (value, expected) in [(Some("70"), 70), (Some("soon"), 5), (None, 5)] {
-            assert_eq!(stored(value), TimestampMs(expected), "{value:?}");
-        }
-    }
 }

@@ -17,9 +17,9 @@ pub enum Boundary {
     First,
     /// The end, before any open Kafka transaction.
     End,
-    /// The first message at or after a time, or else the end.
+    /// The first message that arrived at or after a time, or else the end.
     AtOrAfter(TimestampMs),
-    /// The last message at or before a time, or else the first offset.
+    /// The last message that arrived at or before a time, or else the first offset.
     AtOrBefore(TimestampMs),
 }
 
@@ -48,7 +48,7 @@ impl Call for FindBoundary {
 
     async fn serve(self, service: &PartitionService) -> CallResult<Self> {
         let reader = service.reader_by_id(self.0)?;
-        let at_or_after = |time: i64| reader.stable_offset(OffsetQuery::AtOrAfter(TimestampMs(time.max(0))));
+        let at_or_after = |time: i64| reader.stable_offset(OffsetQuery::ArrivedSince(TimestampMs(time.max(0))));
         match self.1 {
             Boundary::First => reader.stable_offset(OffsetQuery::Earliest).await,
             Boundary::End => reader.stable_offset(OffsetQuery::LastStable).await,

@@ -106,15 +106,37 @@ impl PartitionReader {
             OffsetQuery::AtOrAfter(time) => {
                 return disk_read::cold(|| self.at_or_after(time, &self.tail(offsets)?)).await;
             }
+            OffsetQuery::ArrivedSince(time) => {
+                match disk_read::cold(|| self.arrived_since(time, &self.tail(offsets)?)).await? {
+                    Some(stamp) => return Ok(Some(stamp)),
+                    None => offsets.last_stable_offset.max(self.log_start()?),
+                }
+            }
             OffsetQuery::MaxTimestamp => return disk_read::cold(|| self.greatest(&self.tail(offsets)?)).await,
         };
         Ok(Some((offset, TimestampMs(-1))))
     }
 
-    /// The first applied record before `end` that is at or after a timestamp. Works on any replica.
-    pub(crate) fn applied_at_or_after(&self, time: TimestampMs, end: Offset) -> ItemResult<Option<Offset>> {
+    /// The first applied record before `end` that arrived at or after a time. Works on any replica.
+    pub(crate) fn applied_since(&self, time: TimestampMs, end: Offset) -> ItemResult<Option<Offset>> {
         let tail = Tail { term: self.replica.leadership().term, batches: Vec::new(), high_watermark: end };
-        Ok(self.at_or_after(time, &tail)?.map(|(offset, _)| offset))
+        Ok(self.arrived_since(time, &tail)?.map(|(offset, _)| offset))
+    }
+
+    /// The first retained, visible record that arrived at or after a time, and its arrival time. It reads no batch.
+    fn arrived_since(&self, time: TimestampMs, tail: &Tail) -> ItemResult<Option<Stamp>> {
+        let (tables, start, end) = (self.replica.tables(), self.log_start()?, tail.high_watermark);
+        // A row that is applied during the search must not be taken for its result.
+        let applied_end = reader::log_end(&*tables, self.partition).map_err(storage)?.unwrap_or(start).min(end);
+        let from = reader::partition_point(&*tables, self.partition, start..applied_end, |row| row.arrival < time)
+            .map_err(storage)?;
+        if from < applied_end
+            && let Some(batch) = reader::scan_batches(&*tables, self.partition, from, 1).map_err(storage)?.pop()
+        {
+            return Ok(Some((batch.base_offset.max(from), batch.row.arrival)));
+        }
+        let batch = tail.batches.iter().find(|batch| batch.end_offset > from && batch.arrival >= time);
+        Ok(batch.map(|batch| (batch.base_offset.max(from), batch.arrival)))
     }
 
     /// The first retained, visible record at or after a timestamp.

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use duolog_record::BatchView;
 use duolog_record::group::GroupId;
 use duolog_state::reader;
-use duolog_types::{Offset, Term, TopicPartition};
+use duolog_types::{Offset, Term, TimestampMs, TopicPartition};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
@@ -170,6 +170,16 @@ impl PartitionReader {
 
     /// Reads from the batch that holds the first offset. The range ends at the high watermark at most.
     pub(super) fn read_batches(&self, offsets: Range<Offset>, limits: ReadLimits) -> ItemResult<Batches> {
+        self.read_batches_with(offsets, limits, &mut |_| {})
+    }
+
+    /// As [`Self::read_batches`]. `on_read` gets the arrival time of each returned batch, in order.
+    pub(super) fn read_batches_with(
+        &self,
+        offsets: Range<Offset>,
+        limits: ReadLimits,
+        on_read: &mut dyn FnMut(TimestampMs),
+    ) -> ItemResult<Batches> {
         let mut read = Batches::default();
         let (mut next, mut total) = (offsets.start, 0_usize);
         while next < offsets.end && read.records.len() < limits.batches_max {
@@ -193,13 +203,14 @@ impl PartitionReader {
                 }
                 (count, total) = (count + 1, total + batch.size_bytes());
             }
-            for bytes in read::read_all(&self.replica, &batches[..count]) {
+            for (bytes, batch) in read::read_all(&self.replica, &batches[..count]).zip(&batches) {
                 match bytes {
                     Ok(bytes) => read.records.push(bytes),
                     // Serve the batches before a corrupt one. The next fetch starts at it and fails.
                     Err(_) if !read.records.is_empty() => return Ok(Batches { is_truncated: false, ..read }),
                     Err(error) => return Err(error),
                 }
+                on_read(batch.arrival);
             }
             if read.is_truncated || end <= next {
                 return Ok(read);

@@ -113,10 +113,11 @@ fn read_page(
     let limits = ReadLimits { bytes_max: READ_BYTES, batches_max, at_least_one: true, applied_only: false };
     let mut page = Page { records: Vec::new(), end: offsets.start, batch_records: 1 };
     let (mut decoded_bytes, mut has_transactions) = (0, false);
-    let batches = reader.read_batches(offsets.start..stable_end, limits)?.records;
+    let mut arrivals = Vec::new();
+    let batches = reader.read_batches_with(offsets.start..stable_end, limits, &mut |time| arrivals.push(time))?.records;
     let aborted = reader.aborted_in(offsets.start, &batches)?;
     let mut record_count = 0_usize;
-    for (bytes, batch_count) in batches.into_iter().zip(1_usize..) {
+    for ((bytes, arrival), batch_count) in batches.into_iter().zip(arrivals).zip(1_usize..) {
         if decoded_bytes > DECOMPRESSED_BYTES_MAX {
             break;
         }
@@ -137,9 +138,9 @@ fn read_page(
             let offset = batch.view().base_offset().plus(i64::from(index));
             tracing::warn!(%partition, %offset, size_bytes, "skipped a record that is too large for RocketMQ consumers");
         };
-        let (mut records, bytes) = decode_records(&batch, offsets.clone(), skip).map_err(storage)?;
+        let (records, bytes) = decode_records(&batch, offsets.clone(), skip).map_err(storage)?;
         decoded_bytes += bytes + skipped_bytes;
-        page.records.append(&mut records);
+        page.records.extend(records.into_iter().map(|record| Record { arrival, ..record }));
     }
     // The outcomes of transactions are deleted with their records, which may have happened after those were read.
     if has_transactions {

@@ -47,9 +47,7 @@ impl PartitionService {
             if Instant::now() >= deadline {
                 return Ok(Searched { records: Vec::new(), is_late: true });
             }
-            for range in ranges(&self.reader_by_id(*partition)?, search).await? {
-                unread.push((*partition, range));
-            }
+            unread.push((*partition, range_of(&self.reader_by_id(*partition)?, search).await?));
         }
         let (mut matches, mut size) = (Matches::default(), FIRST_WINDOW);
         while !unread.is_empty() && !matches.is_enough(search) {
@@ -67,17 +65,17 @@ impl PartitionService {
     }
 }
 
-/// The offsets to search: those before the first record that is too new, and the rest. The rest can have matches,
-/// because timestamps may decrease.
-async fn ranges(reader: &PartitionReader, search: &Search) -> ItemResult<[Range<Offset>; 2]> {
-    let end = reader.stable_offset(OffsetQuery::LastStable).await?;
-    let Some(times) = &search.times else {
-        return Ok([reader.stable_offset(OffsetQuery::Earliest).await?.min(end)..end, end..end]);
+/// The offsets to search.
+async fn range_of(reader: &PartitionReader, search: &Search) -> ItemResult<Range<Offset>> {
+    let (first, end) = match &search.times {
+        None => (OffsetQuery::Earliest, OffsetQuery::LastStable),
+        Some(times) => {
+            let too_new = TimestampMs(times.end().0.saturating_add(1));
+            (OffsetQuery::ArrivedSince(*times.start()), OffsetQuery::ArrivedSince(too_new))
+        }
     };
-    let first = reader.stable_offset(OffsetQuery::AtOrAfter(*times.start())).await?.min(end);
-    let too_new = OffsetQuery::AtOrAfter(TimestampMs(times.end().0.saturating_add(1)));
-    let split = reader.stable_offset(too_new).await?.clamp(first, end);
-    Ok([first..split, split..end])
+    let end = reader.stable_offset(end).await?;
+    Ok(reader.stable_offset(first).await?.min(end)..end)
 }
 
 /// Adds the matches in a window. Returns false if the time ran out.
@@ -107,8 +105,7 @@ async fn scan(
             break;
         }
         for record in records {
-            let is_in_time = search.times.as_ref().is_none_or(|times| times.contains(&record.timestamp));
-            if record.offset < window.end && is_in_time && search.criterion.matches(&record) {
+            if record.offset < window.end && search.criterion.matches(&record) {
                 matches.insert(search, reader.partition, record);
             }
         }
@@ -128,7 +125,7 @@ struct Matches {
 impl Matches {
     fn insert(&mut self, search: &Search, partition: TopicPartition, record: Record) {
         self.size_bytes += records::size_bytes(&record);
-        self.records.insert((record.timestamp, partition, record.offset), record);
+        self.records.insert((record.arrival, partition, record.offset), record);
         while (self.records.len() > search.count_max || (self.size_bytes > search.bytes_max && self.records.len() > 1))
             && let Some((_, oldest)) = self.records.pop_first()
         {

@@ -140,7 +140,7 @@ fn start_offset(reader: &PartitionReader, start: ConsumptionStart) -> ItemResult
     match start {
         ConsumptionStart::First => Ok(log_start),
         ConsumptionStart::Last => Ok(stable_end),
-        ConsumptionStart::At(time) => Ok(reader.applied_at_or_after(time, end)?.unwrap_or(stable_end)),
+        ConsumptionStart::At(time) => Ok(reader.applied_since(time, end)?.unwrap_or(stable_end)),
     }
 }
 

@@ -9,7 +9,7 @@ use duolog_replication::AppendListener;
 use duolog_state::command::{Command, PartitionCommand};
 use duolog_state::run::{LogEnds, RunBarrier, Verdict};
 use duolog_state::{EntryKind, StateError, TableReader, reader};
-use duolog_types::{AckPoint, LogIndex, Offset, Term, TopicPartition};
+use duolog_types::{AckPoint, LogIndex, Offset, Term, TimestampMs, TopicPartition};
 
 use crate::replica::leader_log::{ExposedBatch, LeaderLog, TailBatch, TailReference};
 use crate::replica::sequencer::SequencerEvent;
@@ -79,7 +79,7 @@ impl AppendHook {
         drop(validator);
         let event = match verdict {
             Ok(Verdict::Accepted { skipped_slots }) => {
-                let now_ms = self.0.now_ms();
+                let (now_ms, arrival) = (self.0.now_ms(), view.arrival());
                 let accepted = || {
                     let slots = view.slots().zip(0_u32..);
                     slots.filter(|(_, number)| skipped_slots.binary_search(number).is_err()).map(|(slot, _)| slot)
@@ -91,7 +91,7 @@ impl AppendHook {
                 );
                 log.appended(
                     index,
-                    accepted().filter_map(|slot| Some((slot.partition, tail_batch(index, &slot, now_ms)?))),
+                    accepted().filter_map(|slot| Some((slot.partition, tail_batch(index, &slot, arrival, now_ms)?))),
                 );
                 SequencerEvent::Appended(header, index)
             }
@@ -133,7 +133,7 @@ fn deferred_exposure(index: LogIndex, slot: &Slot, appended_ms: u64) -> Option<E
 }
 
 /// The batch that the slot adds to its partition; `None` for a deferred batch or a close.
-fn tail_batch(index: LogIndex, slot: &Slot, now_ms: u64) -> Option<TailBatch> {
+fn tail_batch(index: LogIndex, slot: &Slot, arrival: TimestampMs, now_ms: u64) -> Option<TailBatch> {
     let (reference, start, end) = match slot.kind {
         SlotKind::Batch | SlotKind::Marker(_) => (None, slot.start, slot.end),
         SlotKind::Reference(payload) => {
@@ -150,6 +150,7 @@ fn tail_batch(index: LogIndex, slot: &Slot, now_ms: u64) -> Option<TailBatch> {
         start,
         end,
         durability: slot.durability,
+        arrival,
         appended_ms: now_ms,
     })
 }

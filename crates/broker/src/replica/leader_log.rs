@@ -35,6 +35,8 @@ pub(crate) struct TailBatch {
     pub(crate) start: u32,
     pub(crate) end: u32,
     pub(crate) durability: Durability,
+    /// The arrival time of its entry.
+    pub(crate) arrival: TimestampMs,
     /// When it was appended, in milliseconds of a local clock; for exposure.
     pub(crate) appended_ms: u64,
 }
@@ -383,6 +385,7 @@ mod tests {
         let batch = TailBatch {
             base_offset: Offset(base),
             end_offset: Offset(base + 1),
+            arrival: TimestampMs(1),
             index: LogIndex(index),
             reference: None,
             start: 0,

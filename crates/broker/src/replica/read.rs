@@ -6,7 +6,7 @@ use duolog_record::RecordBatch;
 use duolog_record::entry::NO_OFFSET;
 use duolog_record::patch::{body_after_header, patched_header};
 use duolog_state::reader::{Batch, StoredBatch};
-use duolog_types::{BatchLocation, LeaderEpoch, Offset, Term, TopicPartition};
+use duolog_types::{BatchLocation, LeaderEpoch, Offset, Term, TimestampMs, TopicPartition};
 
 use crate::api::ItemResult;
 use crate::error::BrokerError;
@@ -19,6 +19,8 @@ pub(crate) struct BatchRef {
     pub(crate) stored: StoredBatch,
     /// For a delivered deferred batch, the base offset and the leader epoch that are patched in on read.
     pub(crate) delivered_as: Option<(Offset, LeaderEpoch)>,
+    /// See [`duolog_record::Record::arrival`].
+    pub(crate) arrival: TimestampMs,
 }
 
 impl BatchRef {
@@ -35,13 +37,13 @@ impl BatchRef {
             Some(_) => StoredBatch { location, base_offset: NO_OFFSET, leader_epoch: None },
             None => StoredBatch { location, base_offset, leader_epoch: Some(leader_epoch) },
         };
-        Self { stored, delivered_as: batch.reference.map(|_| (base_offset, leader_epoch)) }
+        Self { stored, delivered_as: batch.reference.map(|_| (base_offset, leader_epoch)), arrival: batch.arrival }
     }
 
     /// A batch of the consume queue.
     pub(crate) fn of_row(partition: TopicPartition, batch: &Batch) -> Self {
         let delivered_as = batch.row.is_reference().then(|| (batch.base_offset, batch.row.term.leader_epoch()));
-        Self { stored: StoredBatch::of_row(partition, batch), delivered_as }
+        Self { stored: StoredBatch::of_row(partition, batch), delivered_as, arrival: batch.row.arrival }
     }
 
     pub(crate) fn size_bytes(&self) -> usize {
@@ -98,7 +100,7 @@ fn with_offset(batch: &RecordBatch, base_offset: Offset, leader_epoch: LeaderEpo
 #[cfg(test)]
 mod tests {
     use duolog_record::BatchBuilder;
-    use duolog_types::{LogIndex, TimestampMs, TopicId};
+    use duolog_types::{LogIndex, TopicId};
 
     use super::*;
 

@@ -118,6 +118,7 @@ pub fn due_check(topic: &str, index: u64, checks: u32) -> TransactionCheck {
     let record = Record {
         offset: Offset(-1),
         timestamp: TimestampMs(1),
+        arrival: Record::NO_ARRIVAL,
         key: None,
         value: Some(Bytes::from_static(b"half")),
         headers: Vec::new(),

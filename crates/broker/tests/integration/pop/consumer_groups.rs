@@ -99,9 +99,9 @@ fn broadcast_consumers_receive_all_and_resume() {
 #[test]
 fn group_starts_at_configured_position() {
     let node = Node::with_topic(&[]);
-    for (value, born) in [("a", 1_000), ("b", 2_000), ("c", 3_000)] {
-        node.send_at(TimestampMs(born), value, None, &[]);
-    }
+    node.send_at(TimestampMs(3_000), "a", None, &[]);
+    let between = node.next_millisecond();
+    node.send_each(&["b", "c"]);
     let start = |name: &str, at: &str| {
         let group = GroupId(name.to_owned());
         let edit = ConfigEdit::Replacement(vec![("consumption.start".to_owned(), at.to_owned())]);
@@ -109,8 +109,8 @@ fn group_starts_at_configured_position() {
         node.receive_with(|request| request.consumer.group = group).unwrap()
     };
     assert_eq!(values(&start("first", "first")), ["a", "b", "c"]);
-    assert_eq!(values(&start("by-time", "1500")), ["b", "c"]);
-    assert!(start("later", "9000").is_empty());
+    assert_eq!(values(&start("by-time", &between.0.to_string())), ["b", "c"]);
+    assert!(start("later", &node.next_millisecond().0.to_string()).is_empty());
     assert!(start("last", "last").is_empty());
 
     let node = node.restart();

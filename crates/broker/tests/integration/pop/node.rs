@@ -9,7 +9,7 @@ use duolog_record::{BatchBuilder, RecordHeader};
 use duolog_types::TimestampMs;
 
 pub use crate::common::topic;
-use crate::common::{Node, TIMEOUT};
+use crate::common::{Node, TIMEOUT, until};
 
 /// Longer than any test.
 pub const HOUR_MS: u64 = 3_600_000;
@@ -39,6 +39,13 @@ pub fn request() -> Receive {
 }
 
 impl Node {
+    /// A time after the arrival of all earlier messages, and not after that of any later one.
+    pub fn next_millisecond(&self) -> TimestampMs {
+        let next = TimestampMs(self.broker.clock().now().0 + 1);
+        until("the clock advances", || self.broker.clock().now() >= next);
+        next
+    }
+
     /// Sends a message to partition 0; the key is its message group.
     pub fn send(&self, value: &str, key: Option<&str>, headers: &[(&str, &str)]) {
         self.send_at(TimestampMs(1), value, key, headers);

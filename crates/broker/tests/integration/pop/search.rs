@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use duolog_broker::Boundary;
 use duolog_broker::api::messages::{Delivery, SendMessage};
 use duolog_broker::api::search::{Criterion, Search};
 use duolog_record::{BatchBuilder, Record};
 use duolog_types::{Offset, TimestampMs, TopicPartition};
 
-use super::node::topic;
-use crate::common::{Node, TIMEOUT};
+use super::node::{HOUR_MS, topic};
+use crate::common::{Node, TIMEOUT, until};
 
 fn partition(node: &Node, partition: u32) -> TopicPartition {
     TopicPartition { topic: node.broker.metadata().topic_head(&topic()).unwrap().id, partition }
@@ -44,16 +45,19 @@ fn search_finds_the_newest_matches_within_its_limits() {
     let batch = builder.build().unwrap().into_bytes();
     let others = vec![SendMessage { topic: topic(), partition: 0, batch, delivery: Delivery::Now }; 1_100];
     assert!(node.runtime.block_on(node.broker.deferred().send_messages(others, TIMEOUT)).iter().all(Result::is_ok));
-    node.send_to(1, TimestampMs(30), "c", Some("k"), &[]);
-    node.send_to(0, TimestampMs(40), "d", Some("k"), &[]);
-    node.send_to(0, TimestampMs(20), "b", Some("k"), &[]);
+    // The timestamps contradict the order of arrival.
+    let [since, _, too_new] = [(0, 40, "b"), (1, 30, "c"), (0, 20, "d")].map(|(partition, born_ms, value)| {
+        let before = node.next_millisecond();
+        node.send_to(partition, TimestampMs(born_ms), value, Some("k"), &[]);
+        before
+    });
 
     let found = |values: &str| (values.to_owned(), false);
     assert_eq!(search(&node, |_| {}), found("dcba"));
     assert_eq!(search(&node, |search| search.count_max = 2), found("dc"));
     assert_eq!(search(&node, |search| search.bytes_max = 1), found("d"));
     assert_eq!(search(&node, |search| search.partitions.truncate(1)), found("dba"));
-    assert_eq!(search(&node, |search| search.times = Some(TimestampMs(11)..=TimestampMs(30))), found("cb"));
+    assert_eq!(search(&node, |search| search.times = Some(since..=TimestampMs(too_new.0 - 1))), found("cb"));
     assert_eq!(search(&node, |search| search.criterion = Criterion::Id("first".to_owned())), found("a"));
     assert_eq!(search(&node, |search| search.criterion = Criterion::Id("k".to_owned())), found(""));
     assert_eq!(search(&node, |search| search.time_max = Duration::ZERO), (String::new(), true));
@@ -68,4 +72,32 @@ fn only_an_offset_in_the_partition_has_a_message() {
     };
     let values = [-1, 0, 1, 2].map(|offset| at(offset).as_ref().map(value).unwrap_or_default());
     assert_eq!(values, ["", "a", "b", ""]);
+}
+
+#[test]
+fn seek_to_the_store_time_of_a_message_finds_it() {
+    let node = Node::with_topic(&[("duolog.flush", "async")]);
+    let queue = node.broker.metadata().queue_of(partition(&node, 0)).unwrap();
+    let partitions = node.broker.partitions();
+    let check = |offset: i64| {
+        let find = |boundary| node.runtime.block_on(partitions.boundary(&queue, boundary)).unwrap().0;
+        let record = node.runtime.block_on(partitions.message_at(queue.partition, Offset(offset))).unwrap().unwrap();
+        let (time, later) = (record.arrival, TimestampMs(record.arrival.0 + 1));
+        let found = [Boundary::AtOrAfter(time), Boundary::AtOrBefore(time), Boundary::AtOrAfter(later)].map(find);
+        assert_eq!(found, [offset, offset, offset + 1]);
+        time
+    };
+    let of_tail = [0, 1, 2].map(|offset| {
+        let before = node.next_millisecond();
+        node.send_at(TimestampMs(9 - offset), "late", None, &[]);
+        until("the message is visible", || {
+            node.runtime.block_on(partitions.boundary(&queue, Boundary::End)) == Ok(Offset(offset + 1))
+        });
+        let time = check(offset);
+        assert!(time >= before);
+        time
+    });
+    // A delivery is applied after its messages.
+    assert_eq!(node.receive(16, HOUR_MS).len(), 3);
+    assert_eq!([0, 1, 2].map(check), of_tail);
 }

@@ -23,7 +23,7 @@ impl Node {
 /// The partitions span three broker groups. RocketMQ 5.5.0 also delivers all messages of added queues.
 #[test]
 fn unpolled_and_added_partitions_skip_no_messages() {
-    for start in ["last", "5000"] {
+    for start in ["last", "99999999999999"] {
         let node = Node::start();
         node.create_topic_of("t", 3, &[]);
         node.configure(&[("consumption.start", start)]).unwrap();

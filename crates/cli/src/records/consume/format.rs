@@ -161,6 +161,7 @@ mod tests {
         Record {
             offset: Offset(7),
             timestamp: TimestampMs(1234),
+            arrival: Record::NO_ARRIVAL,
             key: None,
             value: Some("vä".into()),
             headers: vec![header("a", Some("1")), header("b", None)],

@@ -108,6 +108,7 @@ mod tests {
         Record {
             offset: Offset(7),
             timestamp: TimestampMs(1),
+            arrival: Record::NO_ARRIVAL,
             key: Some(Bytes::from_static(key.as_bytes())),
             value: Some(Bytes::from_static("b\u{f6}dy".as_bytes())),
             headers: headers.iter().map(|&(key, value)| RecordHeader::text(key, value)).collect(),

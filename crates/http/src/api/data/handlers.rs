@@ -157,7 +157,14 @@ async fn produce_raw(
     RawBody(body): RawBody,
 ) -> ApiResult<Json<Produced>> {
     let key = query.key.map(Bytes::from);
-    let record = Record { offset: Offset(0), timestamp: now(&context), key, value: Some(body), headers: Vec::new() };
+    let record = Record {
+        offset: Offset(0),
+        timestamp: now(&context),
+        arrival: Record::NO_ARRIVAL,
+        key,
+        value: Some(body),
+        headers: Vec::new(),
+    };
     produce::produce(&context, &topic, vec![(query.partition, record)]).await.map(Json)
 }
 

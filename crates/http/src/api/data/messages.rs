@@ -188,7 +188,14 @@ mod tests {
     fn resent_message_has_new_timestamp_and_keeps_born_time() {
         let (origin, born) = (RecordHeader::text(ORIGIN_TOPIC_HEADER, "t"), RecordHeader::text(BORN_TIME_HEADER, "5"));
         for (headers, born) in [(vec![origin], "1"), (vec![born], "5")] {
-            let dead = Record { offset: Offset(3), timestamp: TimestampMs(1), key: None, value: None, headers };
+            let dead = Record {
+                offset: Offset(3),
+                timestamp: TimestampMs(1),
+                arrival: Record::NO_ARRIVAL,
+                key: None,
+                value: None,
+                headers,
+            };
             let sent = copy(dead, TimestampMs(7));
             assert_eq!(
                 (sent.timestamp, sent.headers),

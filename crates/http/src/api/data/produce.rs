@@ -48,7 +48,7 @@ pub(super) fn decode(index: usize, record: NewRecord, now: TimestampMs) -> ApiRe
         return Err(ApiError::invalid(format!("record {index}: timestamp_ms is {timestamp}, expected 0 or more")));
     }
     let (key, value) = (bytes(record.key)?, bytes(record.value)?);
-    Ok((record.partition, Record { offset: Offset(0), timestamp, key, value, headers }))
+    Ok((record.partition, Record { offset: Offset(0), timestamp, arrival: Record::NO_ARRIVAL, key, value, headers }))
 }
 
 /// Stores records, each in the partition that it names or else by its key.

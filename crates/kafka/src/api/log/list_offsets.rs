@@ -148,7 +148,9 @@ async fn stable_offset(
             let found = find(query).await?;
             Ok(if found.offset < find(OffsetQuery::LastStable).await?.offset { found } else { NOT_FOUND })
         }
-        OffsetQuery::Earliest | OffsetQuery::LastStable | OffsetQuery::MayHold(_) => find(query).await,
+        OffsetQuery::Earliest | OffsetQuery::LastStable | OffsetQuery::ArrivedSince(_) | OffsetQuery::MayHold(_) => {
+            find(query).await
+        }
     }
 }
 

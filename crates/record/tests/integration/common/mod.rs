@@ -29,6 +29,7 @@ pub fn records() -> impl Strategy<Value = Vec<Record>> {
             .map(|(n, (timestamp, key, value, headers))| Record {
                 offset: Offset(n as i64),
                 timestamp: TimestampMs(timestamp),
+                arrival: Record::NO_ARRIVAL,
                 key,
                 value,
                 headers,
@@ -58,6 +59,7 @@ pub fn stamped(codec: Compression, timestamps: &[i64]) -> RecordBatch {
         .map(|(n, timestamp)| Record {
             offset: Offset(n),
             timestamp: TimestampMs(*timestamp),
+            arrival: Record::NO_ARRIVAL,
             key: Some(Bytes::from(format!("key-{n}"))),
             value: Some(Bytes::from(format!("value-{n}"))),
             headers: vec![RecordHeader { key: Bytes::from_static(b"h"), value: None }],

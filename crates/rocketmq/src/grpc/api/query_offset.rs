@@ -1,4 +1,4 @@
-//! QueryOffset: a queue's first offset, its end offset, or the first offset at or after a timestamp.
+//! QueryOffset: a queue's first offset, its end offset, or the first offset at or after a store time.
 //!
 //! The end is the last stable offset, so that a consumer that starts there gets all records of open Kafka transactions.
 
@@ -19,16 +19,9 @@ pub(crate) async fn handle(
 ) -> Result<QueryOffsetResponse, RequestError> {
     let queue = Queue::find(&server, request.message_queue.as_ref())?;
     let query = query(&request)?;
-    let list = |query| {
-        let topic = TopicRef::Id(queue.topic.id);
-        server.broker.partitions().list_offset(topic, queue.id, query, EpochCheck::default())
-    };
     let serve_locally = || async {
-        let mut found = list(query).await?;
-        if found.offset.0 < 0 {
-            // No message is that recent. Return the end offset, as RocketMQ does.
-            found = list(OffsetQuery::LastStable).await?;
-        }
+        let topic = TopicRef::Id(queue.topic.id);
+        let found = server.broker.partitions().list_offset(topic, queue.id, query, EpochCheck::default()).await?;
         Ok(QueryOffsetResponse { status: None, offset: found.offset.0 })
     };
     at_leader(&server, &context, queue.partition, request, serve_locally).await
@@ -41,7 +34,7 @@ fn query(request: &QueryOffsetRequest) -> Result<OffsetQuery, RequestError> {
         QueryOffsetPolicy::Timestamp => {
             let time = request.timestamp.as_ref().map(from_timestamp);
             let time = time.ok_or_else(|| RequestError::new(Code::BadRequest, "the request has no timestamp"))?;
-            Ok(OffsetQuery::AtOrAfter(time))
+            Ok(OffsetQuery::ArrivedSince(time))
         }
     }
 }

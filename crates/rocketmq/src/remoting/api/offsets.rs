@@ -77,7 +77,7 @@ pub(super) async fn max_offset(server: &Server, request: &Request) -> Result<Com
     queue_offset(server, request, Boundary::End).await
 }
 
-/// The first offset at or after a time, or with `boundaryType` UPPER the last one at or before it.
+/// The first offset at or after a store time, or with `boundaryType` UPPER the last one at or before it.
 pub(super) async fn search_offset(server: &Server, request: &Request) -> Result<Command> {
     let time: i64 = request.command.field("timestamp")?;
     let is_upper = request.command.optional_text("boundaryType").is_some_and(|name| name.eq_ignore_ascii_case("upper"));
@@ -85,13 +85,13 @@ pub(super) async fn search_offset(server: &Server, request: &Request) -> Result<
     queue_offset(server, request, boundary(TimestampMs(time))).await
 }
 
-/// The timestamp of the queue's first message, or −1 if it is empty.
+/// The store time of the queue's first message, or −1 if it is empty.
 pub(super) async fn earliest_time(server: &Server, request: &Request) -> Result<Command> {
     access::require_topic(server, request, AclOperation::Describe, request.command.text("topic")?)?;
     let queue = request.queue(server)?;
     let serve_locally = || async {
         let (topic, number) = (TopicRef::Id(queue.partition.topic), queue.partition.partition.cast_signed());
-        let query = OffsetQuery::AtOrAfter(TimestampMs(0));
+        let query = OffsetQuery::ArrivedSince(TimestampMs(0));
         let first = server.broker.partitions().list_offset(topic, number, query, EpochCheck::default()).await?;
         Ok(Command::success().with("timestamp", first.timestamp.0))
     };

@@ -149,7 +149,14 @@ mod tests {
         let queue = queue_at(BrokerGroupId(2), 0);
         let handle = DeferredHandle { partition: queue.partition, index: LogIndex(77), term: Term(3), slot: 4 };
         let headers = vec![RecordHeader::text(MESSAGE_ID_HEADER, "ID"), RecordHeader::text(PRODUCER_GROUP_HEADER, "g")];
-        let record = Record { offset: Offset(0), timestamp: TimestampMs(1), key: None, value: None, headers };
+        let record = Record {
+            offset: Offset(0),
+            timestamp: TimestampMs(1),
+            arrival: Record::NO_ARRIVAL,
+            key: None,
+            value: None,
+            headers,
+        };
         let mut check = TransactionCheck { handle, topic: "t".to_owned(), record, checks: 1 };
 
         let SendCheck { producer_group, turn, command, .. } = SendCheck::new(&check, &queue).unwrap();

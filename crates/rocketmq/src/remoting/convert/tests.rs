@@ -83,7 +83,14 @@ fn received_by_grpc(record: &Record) -> proto::Message {
 }
 
 fn of_kafka(key: Option<&'static str>, headers: Vec<RecordHeader>) -> Record {
-    Record { offset: Offset(3), timestamp: TimestampMs(7), key: key.map(Bytes::from), value: None, headers }
+    Record {
+        offset: Offset(3),
+        timestamp: TimestampMs(7),
+        arrival: Record::NO_ARRIVAL,
+        key: key.map(Bytes::from),
+        value: None,
+        headers,
+    }
 }
 
 #[test]

@@ -9,13 +9,11 @@ use std::str::FromStr;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use duolog_broker::api::messages::{
-    BORN_TIME_HEADER, DELIVER_AT_HEADER, KEYS_HEADER, MESSAGE_ID_HEADER, STORE_TIME_HEADER, TAG_HEADER,
-};
+use duolog_broker::api::messages::{BORN_TIME_HEADER, DELIVER_AT_HEADER, KEYS_HEADER, MESSAGE_ID_HEADER, TAG_HEADER};
 use duolog_broker::api::properties::{
     BORN_HOST_HEADER, DELAY_LEVEL_HEADER, ENCODING_HEADER, FLAG_HEADER, KIND_HEADER, ORIGIN_TOPIC_HEADER,
     PRIORITY_HEADER, PRODUCER_GROUP_HEADER, RETRIES_HEADER, SHARDING_KEY, TIMER_DELAY_MS_HEADER,
-    TIMER_DELAY_SEC_HEADER, TRACE_CONTEXT, TRACE_HEADER, TRANSACTION_ID, message_group, property_of,
+    TIMER_DELAY_SEC_HEADER, TRACE_CONTEXT, TRACE_HEADER, TRANSACTION_ID, message_group, property_of, store_time,
 };
 use duolog_broker::api::queues::Queue;
 use duolog_record::{BodyCodec, Record};
@@ -43,7 +41,6 @@ struct OwnHeaders<'a> {
     flag: Option<&'a str>,
     born_host: Option<&'a str>,
     born_time: Option<&'a str>,
-    store_time: Option<&'a str>,
     deliver_at: Option<&'a str>,
     delay_level: Option<&'a str>,
     delay_s: Option<&'a str>,
@@ -81,7 +78,7 @@ pub(in crate::remoting) fn to_message(record: &Record, queue: &Queue, store_host
         commit_log_offset: Position::Visible { partition_number: queue.number, offset: record.offset }.encode(),
         born_timestamp: parsed(own.born_time).unwrap_or(record.timestamp.0),
         born_host: SocketAddr::new(born_address.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED)), 0),
-        store_timestamp: parsed(own.store_time).unwrap_or(record.timestamp.0),
+        store_timestamp: store_time(record).0,
         store_host,
         reconsume_times: parsed::<i32>(own.retries).unwrap_or(0).max(0),
         properties,
@@ -103,7 +100,6 @@ fn split_headers(record: &Record) -> (OwnHeaders<'_>, Properties) {
             FLAG_HEADER => &mut own.flag,
             BORN_HOST_HEADER => &mut own.born_host,
             BORN_TIME_HEADER => &mut own.born_time,
-            STORE_TIME_HEADER => &mut own.store_time,
             DELIVER_AT_HEADER => &mut own.deliver_at,
             DELAY_LEVEL_HEADER => &mut own.delay_level,
             TIMER_DELAY_SEC_HEADER => &mut own.delay_s,

@@ -122,6 +122,7 @@ fn of_kafka(key: Option<&'static str>, value: Option<&'static str>, headers: &[(
     Record {
         offset: Offset(41),
         timestamp: TimestampMs(3_000),
+        arrival: Record::NO_ARRIVAL,
         key: key.map(bytes),
         value: value.map(bytes),
         headers: headers.iter().map(header).collect(),

@@ -9,12 +9,10 @@ use std::collections::HashMap;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use duolog_broker::api::messages::{
-    BORN_TIME_HEADER, DELIVER_AT_HEADER, KEYS_HEADER, MESSAGE_ID_HEADER, STORE_TIME_HEADER, TAG_HEADER,
-};
+use duolog_broker::api::messages::{BORN_TIME_HEADER, DELIVER_AT_HEADER, KEYS_HEADER, MESSAGE_ID_HEADER, TAG_HEADER};
 use duolog_broker::api::properties::{
     BORN_HOST_HEADER, ENCODING_HEADER, KIND_HEADER, ORIGIN_TOPIC_HEADER, PRIORITY_HEADER, SHARDING_KEY,
-    STORE_HOST_HEADER, TRACE_CONTEXT, TRACE_HEADER, TRANSACTION_ID, message_group, property_of,
+    STORE_HOST_HEADER, TRACE_CONTEXT, TRACE_HEADER, TRANSACTION_ID, message_group, property_of, store_time,
 };
 use duolog_record::Record;
 use duolog_types::{TimestampMs, TopicPartition};
@@ -56,7 +54,7 @@ pub(crate) fn to_message(record: &Record, location: RecordLocation<'_>) -> Messa
         body_digest: Some(digest::of(&body)),
         born_timestamp: Some(to_timestamp(parsed.time(BORN_TIME_HEADER).unwrap_or(record.timestamp))),
         born_host: parsed.text(BORN_HOST_HEADER).unwrap_or_default(),
-        store_timestamp: Some(to_timestamp(parsed.time(STORE_TIME_HEADER).unwrap_or(record.timestamp))),
+        store_timestamp: Some(to_timestamp(store_time(record))),
         store_host: parsed.text(STORE_HOST_HEADER).unwrap_or_else(|| location.host.to_owned()),
         delivery_timestamp: parsed.time(DELIVER_AT_HEADER).map(to_timestamp),
         queue_id: i32::try_from(location.partition.partition).unwrap_or(i32::MAX),

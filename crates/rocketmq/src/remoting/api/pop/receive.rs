@@ -192,7 +192,14 @@ mod tests {
         let (partition, offset) = (TopicPartition { topic: TopicId([1; 16]), partition: 0 }, Offset(0));
         let message = |mebibytes: &usize| {
             let value = Some(Bytes::from(vec![0_u8; *mebibytes << 20]));
-            let record = Record { offset, timestamp: TimestampMs(1), key: None, value, headers: Vec::new() };
+            let record = Record {
+                offset,
+                timestamp: TimestampMs(1),
+                arrival: Record::NO_ARRIVAL,
+                key: None,
+                value,
+                headers: Vec::new(),
+            };
             let receipt = ReceiptHandle { partition, offset, delivery: DeliveryId(1) };
             DeliveredMessage { partition, record, attempt: 1, receipt }
         };
