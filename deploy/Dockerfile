@@ -36,8 +36,8 @@ ENV DUOLOG_DATA_DIR=/var/lib/duolog/data \
     DUOLOG_LISTEN_HTTP=0.0.0.0:8090 \
     DUOLOG_LISTEN_GRPC=0.0.0.0:7070
 USER 10001:10001
-# The remoting listener has one port per broker group.
-EXPOSE 9092 8081 9876-9879 8090 7070
+# The remoting listener has three ports per broker group.
+EXPOSE 9092 8081 9876-9887 8090 7070
 HEALTHCHECK --interval=5s --timeout=5s --start-period=5m CMD ["duolog", "ready"]
 ENTRYPOINT ["duolog"]
 CMD ["start"]

@@ -92,7 +92,8 @@ class Cluster:
 
     def connect(self):
         context = ssl.create_default_context(cafile=self.deployment.ca)
-        remoting = [(host, port + group) for host, port in self.deployment.addresses("remoting") for group in range(BROKER_GROUPS)]
+        distances = [distance for group in range(BROKER_GROUPS) for distance in (3 * group, 3 * group + 2)]
+        remoting = [(host, port + distance) for host, port in self.deployment.addresses("remoting") for distance in distances]
         for host, port in self.deployment.addresses("rocketmq") + remoting:
             context.wrap_socket(socket.create_connection((host, port), 10), server_hostname=host).close()
         host, port = self.deployment.addresses("kafka")[0]

@@ -22,7 +22,7 @@ VALID_VALUES = [
         "serviceMonitor": {"enabled": True},
         "prometheusRule": {"enabled": True, "runbookUrl": "https://example.com/runbook", "labels": {"a": "b"}},
         "grafanaDashboard": {"enabled": True},
-        "config": {"auth.public_metrics": True},
+        "config": {"auth.public_metrics": True, "broker_groups": 33},
     },
     {
         "image": {"repository": "registry.example/duolog", "tag": "1", "pullSecrets": ["pull"]},
@@ -58,7 +58,8 @@ INVALID_VALUES = [
     (SECRET | {"nodeIds": {"0": 10, "1": 10}}, "two pods"),
     (SECRET | {"external": {"enabled": True}}, "external.host"),
     (SECRET | {"external": {"nodePorts": {"kafka": 30092}}}, "multipleOf"),
-    (SECRET | {"external": {"enabled": True, "host": "h", "remoting": True}, "config": {"broker_groups": 11}}, "10 broker groups"),
+    (SECRET | {"external": {"enabled": True, "host": "h", "remoting": True}, "config": {"broker_groups": 34}}, "102 node ports"),
+    (SECRET | {"external": {"enabled": True, "host": "h", "remoting": True, "nodePorts": {"remoting": 30100}}}, "000 to 099"),
     (SECRET | {"serviceMonitor": {"enabled": True}}, "credentialsSecret"),
 ]
 

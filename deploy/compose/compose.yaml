@@ -52,7 +52,7 @@ x-environment: &environment
   DUOLOG_LISTENERS_2_NAME: external
   DUOLOG_LISTENERS_2_PROTOCOL: http
   DUOLOG_LISTENERS_2_ADDRESS: 0.0.0.0:18090
-  # It has one port per broker group.
+  # It has three ports per broker group.
   DUOLOG_LISTENERS_3_NAME: external
   DUOLOG_LISTENERS_3_PROTOCOL: remoting
   DUOLOG_LISTENERS_3_ADDRESS: 0.0.0.0:19876
@@ -102,7 +102,7 @@ services:
       - ${BIND_ADDRESS:-127.0.0.1}:9092:19092
       - ${BIND_ADDRESS:-127.0.0.1}:8081:18081
       - ${BIND_ADDRESS:-127.0.0.1}:8090:18090
-      - ${BIND_ADDRESS:-127.0.0.1}:9876-9879:19876-19879
+      - ${BIND_ADDRESS:-127.0.0.1}:9876-9887:19876-19887
     volumes: ["data-0:/var/lib/duolog", "backups:/var/backups/duolog", "tls:/etc/duolog/tls:ro"]
 
   duolog-1:
@@ -118,7 +118,7 @@ services:
       - ${BIND_ADDRESS:-127.0.0.1}:9192:19092
       - ${BIND_ADDRESS:-127.0.0.1}:8181:18081
       - ${BIND_ADDRESS:-127.0.0.1}:8190:18090
-      - ${BIND_ADDRESS:-127.0.0.1}:9976-9979:19876-19879
+      - ${BIND_ADDRESS:-127.0.0.1}:9976-9987:19876-19887
     volumes: ["data-1:/var/lib/duolog", "backups:/var/backups/duolog", "tls:/etc/duolog/tls:ro"]
 
   duolog-2:
@@ -134,7 +134,7 @@ services:
       - ${BIND_ADDRESS:-127.0.0.1}:9292:19092
       - ${BIND_ADDRESS:-127.0.0.1}:8281:18081
       - ${BIND_ADDRESS:-127.0.0.1}:8290:18090
-      - ${BIND_ADDRESS:-127.0.0.1}:10076-10079:19876-19879
+      - ${BIND_ADDRESS:-127.0.0.1}:10076-10087:19876-19887
     volumes: ["data-2:/var/lib/duolog", "backups:/var/backups/duolog", "tls:/etc/duolog/tls:ro"]
 
 volumes:

@@ -9,7 +9,7 @@ from raw import MUTUAL
 
 # Offsets from a node's first port. The relay of a listener has the next port.
 HTTP, GRPC, ROCKETMQ, OUTSIDE, BALANCED, BALANCED_ROCKETMQ = 1, 2, 3, 5, 7, 9
-REMOTING, PLAINTEXT_REMOTING, MUTUAL_REMOTING = 60, 70, 80
+REMOTING, PLAINTEXT_REMOTING, MUTUAL_REMOTING = 60, 72, 84
 JWKS = f"file://{KEYS}/jwks.json"
 
 

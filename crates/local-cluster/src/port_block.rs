@@ -10,41 +10,50 @@ use crate::ports::{Ports, address};
 
 /// Below the kernel's ephemeral ports, so that no client connection takes the port of a node that is down.
 const FREE_PORTS: Range<u16> = 21_000..32_000;
-const BLOCK_PORTS: u16 = 20;
+/// A block consists of whole units. One unit holds the default number of broker groups.
+const UNIT_PORTS: u16 = 25;
+/// The distance of the remoting ports from a block's first port.
+const REMOTING_DISTANCE: u16 = 10;
+const PORTS_PER_BROKER_GROUP: u16 = 3;
 
 /// Free ports for one node. Until it is dropped, no other block on this machine has them, even while the node is down.
 pub struct PortBlock {
     first: u16,
-    /// The UDP port with the number of the first port. Binding it is atomic, and the kernel releases it with the process.
-    _lock: UdpSocket,
+    /// The UDP port with the number of each unit's first port. Binding it is atomic, and the kernel releases it with the process.
+    _locks: Vec<UdpSocket>,
 }
 
 impl PortBlock {
-    /// The number of remoting ports in a block.
-    pub const BROKER_GROUPS_MAX: u16 = 10;
-
+    /// Reserves the ports of a node with up to five broker groups.
     pub fn reserve() -> Result<Self> {
+        Self::reserve_for(5)
+    }
+
+    pub fn reserve_for(broker_groups: u8) -> Result<Self> {
         // The search rotates, so that the clients of a stopped cluster do not reach the next one.
         static NEXT: AtomicU32 = AtomicU32::new(0);
-        let block_count = FREE_PORTS.len() as u32 / u32::from(BLOCK_PORTS);
-        for _ in 0..block_count {
-            let index = std::process::id().wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed)) % block_count;
-            let first = FREE_PORTS.start + index as u16 * BLOCK_PORTS;
-            if let Ok(lock) = UdpSocket::bind(address(first))
-                && (first..first + BLOCK_PORTS).all(|port| TcpListener::bind(address(port)).is_ok())
+        let count =
+            (REMOTING_DISTANCE + PORTS_PER_BROKER_GROUP * u16::from(broker_groups)).next_multiple_of(UNIT_PORTS);
+        let positions = u32::from((FREE_PORTS.end - FREE_PORTS.start - count) / UNIT_PORTS) + 1;
+        for _ in 0..positions {
+            let index = std::process::id().wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed)) % positions;
+            let first = FREE_PORTS.start + index as u16 * UNIT_PORTS;
+            let units = (first..first + count).step_by(UNIT_PORTS.into());
+            if let Ok(locks) = units.map(|port| UdpSocket::bind(address(port))).collect::<Result<Vec<_>, _>>()
+                && (first..first + count).all(|port| TcpListener::bind(address(port)).is_ok())
             {
-                return Ok(Self { first, _lock: lock });
+                return Ok(Self { first, _locks: locks });
             }
         }
         bail!(
-            "there are no {BLOCK_PORTS} consecutive free ports between {} and {}: stop other local clusters",
+            "there are no {count} consecutive free ports between {} and {}: stop other local clusters",
             FREE_PORTS.start,
             FREE_PORTS.end
         )
     }
 
     pub fn ports(&self) -> Ports {
-        Ports::consecutive(self.first, BLOCK_PORTS - Self::BROKER_GROUPS_MAX)
+        Ports::consecutive(self.first, REMOTING_DISTANCE)
     }
 
     /// The other ports of the block, for relays and further listeners.
@@ -69,9 +78,10 @@ mod tests {
 
     #[test]
     fn a_reserved_block_is_skipped_although_its_ports_are_unused() {
-        let reserved = PortBlock::reserve().unwrap();
-        for _ in FREE_PORTS.step_by(BLOCK_PORTS.into()) {
-            assert_ne!(PortBlock::reserve().unwrap().ports(), reserved.ports());
+        let reserved = PortBlock::reserve_for(13).unwrap();
+        let taken = reserved.first..reserved.ports().remoting + 39;
+        for _ in FREE_PORTS.step_by(UNIT_PORTS.into()) {
+            assert!(!taken.contains(&PortBlock::reserve().unwrap().first));
         }
     }
 }

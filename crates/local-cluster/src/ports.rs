@@ -15,7 +15,7 @@ const NODE_DISTANCE: u16 = 100;
 pub struct Ports {
     pub kafka: u16,
     pub rocketmq: u16,
-    /// The name server's port. Each further broker group has the next one.
+    /// The name server's port. It is the first of three ports per broker group.
     pub remoting: u16,
     pub http: u16,
     /// The port between nodes.
@@ -40,7 +40,7 @@ impl Ports {
         Self { kafka, rocketmq, remoting, http, grpc }
     }
 
-    /// The gap before the remoting ports is for further listeners.
+    /// The gap before the remoting ports is for further listeners. The 40 ports after it hold 13 broker groups.
     pub(crate) fn from_base(base: u16, node: u16) -> Self {
         Self::consecutive(base + NODE_DISTANCE * node, 60)
     }

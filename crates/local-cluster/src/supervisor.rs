@@ -20,6 +20,8 @@ use crate::status::ClusterStatus;
 
 /// How long a node may take to become ready.
 pub const READY_LIMIT: Duration = Duration::from_secs(120);
+/// Free ports have room for as many broker groups as those from a base port.
+const BROKER_GROUPS_MAX: u8 = 13;
 const STOP_LIMIT: Duration = Duration::from_secs(30);
 const REQUEST_LIMIT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -55,7 +57,7 @@ impl Supervisor {
             let ports = match settings.ports {
                 PortChoice::Default => Ports::default_of(id),
                 PortChoice::Base(base) => Ports::from_base(base, id),
-                PortChoice::Free => port_blocks.push_mut(PortBlock::reserve()?).ports(),
+                PortChoice::Free => port_blocks.push_mut(PortBlock::reserve_for(BROKER_GROUPS_MAX)?).ports(),
             };
             ports.check_free().map_err(|error| anyhow::anyhow!("node {id} {error}. Or use --free-ports"))?;
             members.push((u64::from(id), ports));

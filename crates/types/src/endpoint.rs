@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::BrokerGroupId;
+
 /// The name of the listeners in `[listen]`.
 pub const DEFAULT_LISTENER: &str = "default";
 
@@ -19,9 +21,35 @@ pub enum Protocol {
     Rocketmq,
     /// The HTTP API.
     Http,
-    /// The remoting protocol of RocketMQ's classic clients. A listener also uses the port after its own for each further
-    /// broker group: see [`Endpoint::of_broker_group`].
+    /// The remoting protocol of RocketMQ's classic clients. A listener has [`BrokerPorts`] for each broker group.
     Remoting,
+}
+
+/// The ports at which a remoting listener serves one broker group (ADR 0051).
+///
+/// ```text
+/// group 0             │ group 1             │ …
+/// 9876  9877    9878  │ 9879  9880    9881  │
+/// VIP   unused  main  │ VIP   unused  main  │
+/// ```
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct BrokerPorts {
+    /// The port of the VIP channel. Clients derive it by subtracting 2 from the main port.
+    pub vip: u16,
+    /// The port in routes and offset ids.
+    pub main: u16,
+}
+
+impl BrokerPorts {
+    /// The distance between the ports of consecutive broker groups.
+    pub const STRIDE: u32 = 3;
+
+    /// The ports of a group at a listener whose first port is `first`. They saturate, which a valid config rules out.
+    #[must_use]
+    pub fn of(first: u16, group: BrokerGroupId) -> Self {
+        let vip = first.saturating_add(u16::try_from(group.0.saturating_mul(Self::STRIDE)).unwrap_or(u16::MAX));
+        Self { vip, main: vip.saturating_add(2) }
+    }
 }
 
 /// The advertised address of a listener.
@@ -50,10 +78,10 @@ impl Endpoint {
         endpoints.iter().find(|endpoint| endpoint.protocol == protocol && endpoint.listener == listener)
     }
 
-    /// The address at which a remoting listener serves a broker group: its port plus the group's id.
+    /// The main address at which a remoting listener serves a broker group.
     #[must_use]
-    pub fn of_broker_group(&self, group: crate::BrokerGroupId) -> Self {
-        Self { port: self.port.saturating_add(u16::try_from(group.0).unwrap_or(u16::MAX)), ..self.clone() }
+    pub fn of_broker_group(&self, group: BrokerGroupId) -> Self {
+        Self { port: BrokerPorts::of(self.port, group).main, ..self.clone() }
     }
 
     /// `HOST:PORT`, with an IPv6 address in brackets.

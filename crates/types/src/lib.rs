@@ -28,7 +28,7 @@ pub use access::{
 pub use access::{EncryptedSecret, Password, ScramMechanism, ScramVerifier, check_access_key};
 pub use config::{ConfigError, ConfigKey, ConfigSource, ConfigValue};
 pub use durability::{AckPoint, Durability, FlushMode, FlushPolicy, ReplicationMode, VisibilityPoint};
-pub use endpoint::{DEFAULT_LISTENER, Endpoint, HTTP_ADDRESSES_TAG, Protocol};
+pub use endpoint::{BrokerPorts, DEFAULT_LISTENER, Endpoint, HTTP_ADDRESSES_TAG, Protocol};
 pub use group_config::{
     AssignmentStrategy, ConsumptionMode, ConsumptionOrder, ConsumptionStart, GROUP_CONFIG_KEYS, GroupConfig,
     RequestMode, RetryPolicy,

@@ -41,14 +41,14 @@ external:
   type: NodePort
   # NodePort: a name or address that leads to the Kubernetes nodes. LoadBalancer: a domain; clients connect to POD.DOMAIN.
   host: ""
-  # Whether it also serves RocketMQ's classic clients. Each Service then has one more port per broker group.
+  # Whether it also serves RocketMQ's classic clients. Each Service then has two more ports per broker group.
   remoting: false
   # The ports of pod 0, which must be multiples of 10. Each further pod takes the next port.
   nodePorts:
     kafka: 30090
     rocketmq: 30080
-    # A multiple of 100. Each pod takes the next ten ports, for up to ten broker groups.
-    remoting: 30100
+    # The first of three ports per broker group, which must all end in 000 to 099. Each further pod adds 100.
+    remoting: 31000
   # With Local, ACLs and the audit log see the client's address. A NodePort then works only on the pod's own machine.
   externalTrafficPolicy: Cluster
   loadBalancerSourceRanges: []

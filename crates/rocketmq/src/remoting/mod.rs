@@ -1,6 +1,6 @@
 //! The server of RocketMQ's remoting protocol: name server and brokers for the classic clients (ADR 0039).
 //!
-//! Each data broker group is one broker, with its own port on every node. Routes name the group's leader. Any other node
+//! Each data broker group is one broker, with its own ports on every node. Routes name the group's leader. Any other node
 //! forwards what it cannot serve, over the inter-node port.
 
 mod access;

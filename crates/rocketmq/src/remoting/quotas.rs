@@ -20,7 +20,7 @@ const SEND_WAIT_MAX: Duration = Duration::from_millis(1_500);
 /// Half of the clients' default timeout for a pull that is not held.
 const POLL_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// The client id is empty until the connection's first heartbeat.
+/// The client id is empty until the connection's first heartbeat. A VIP channel carries no heartbeats.
 fn quota(server: &Server, request: &Request, kind: QuotaKind) -> Option<Quota> {
     let connection = request.connection.as_ref()?;
     let client_id = || server.clients.get(connection.id).map_or_else(String::new, |c| c.identity.client_id.clone());

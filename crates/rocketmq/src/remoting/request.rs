@@ -30,7 +30,7 @@ pub(super) struct Origin {
     pub(super) client: SocketAddr,
     /// The broker group of the port that accepted the connection.
     pub(super) broker_group: BrokerGroupId,
-    /// The address of that port, for offset ids.
+    /// That group's main address, for offset ids.
     pub(super) store_host: SocketAddr,
 }
 

@@ -25,7 +25,7 @@ pub struct Listen {
     #[serde(default, deserialize_with = "some_address")]
     pub rocketmq: Option<SocketAddr>,
     /// IP address and first port for RocketMQ's classic clients (the remoting protocol), such as `0.0.0.0:9876`. Clients use
-    /// it as `namesrvAddr`. The listener occupies one consecutive port per broker group: 9876 to 9879 with four. Without
+    /// it as `namesrvAddr`. The listener occupies three consecutive ports per broker group: 9876 to 9887 with four. Without
     /// `[tls]`, it accepts plaintext, and TLS with a self-signed certificate. Set it on all nodes or on none.
     #[serde(default, deserialize_with = "some_address")]
     pub remoting: Option<SocketAddr>,
@@ -51,7 +51,7 @@ pub struct Listener {
     /// In each `[[listeners]]`: `kafka`, `rocketmq`, `remoting` or `http`.
     #[schemars(with = "String")]
     pub protocol: Protocol,
-    /// In each `[[listeners]]`: the IP address and port to listen on. A `remoting` listener occupies one consecutive port
+    /// In each `[[listeners]]`: the IP address and port to listen on. A `remoting` listener occupies three consecutive ports
     /// per broker group, here and at `listeners.advertised`.
     #[serde(deserialize_with = "address")]
     pub address: SocketAddr,

@@ -1,9 +1,9 @@
-//! The settings of the remoting protocol. Its listeners occupy one consecutive port per broker group.
+//! The settings of the remoting protocol. Its listeners occupy three consecutive ports per broker group.
 
 use std::net::{IpAddr, SocketAddr};
 use std::ops::Range;
 
-use duolog_types::{BrokerGroupId, Protocol};
+use duolog_types::{BrokerGroupId, BrokerPorts, Protocol};
 
 use super::{NodeConfig, ResolvedListener};
 
@@ -21,18 +21,23 @@ impl NodeConfig {
     /// The addresses that a listener binds, each with the broker group that it serves. Only a remoting listener has more
     /// than one.
     pub fn socket_addresses(&self, listener: &ResolvedListener) -> Vec<(BrokerGroupId, SocketAddr)> {
-        let ports = self.ports_from(listener.endpoint.protocol, listener.address.port());
-        let at = |port: u32| {
-            let mut address = listener.address;
-            address.set_port(u16::try_from(port).expect("validation checked the last port"));
-            address
+        if listener.endpoint.protocol != Protocol::Remoting {
+            return vec![(BrokerGroupId::SYSTEM, listener.address)];
+        }
+        let of_group = |group| {
+            let BrokerPorts { vip, main } = BrokerPorts::of(listener.address.port(), group);
+            [vip, main].map(|port| {
+                let mut address = listener.address;
+                address.set_port(port);
+                (group, address)
+            })
         };
-        (0..).map(BrokerGroupId).zip(ports.map(at)).collect()
+        (0..self.broker_groups).map(BrokerGroupId).flat_map(of_group).collect()
     }
 
     /// The ports that a listener at `first` occupies. They may exceed 65535.
     fn ports_from(&self, protocol: Protocol, first: u16) -> Range<u32> {
-        let count = if protocol == Protocol::Remoting { self.broker_groups } else { 1 };
+        let count = if protocol == Protocol::Remoting { BrokerPorts::STRIDE * self.broker_groups } else { 1 };
         u32::from(first)..u32::from(first) + count
     }
 
@@ -92,8 +97,8 @@ impl NodeConfig {
 
     /// The ports of a remoting listener at `first`, if all of them exist.
     fn remoting_ports(&self, first: u16) -> Result<Range<u32>, String> {
-        let (ports, first_max) =
-            (self.ports_from(Protocol::Remoting, first), u32::from(u16::MAX) + 1 - self.broker_groups);
+        let ports = self.ports_from(Protocol::Remoting, first);
+        let first_max = u32::from(u16::MAX) + 1 - (ports.end - ports.start);
         if ports.start > first_max {
             return Err(format!("expected a port of at most {first_max}, because {}", occupation(&ports)));
         }
@@ -102,7 +107,7 @@ impl NodeConfig {
 }
 
 fn occupation(ports: &Range<u32>) -> String {
-    format!("a remoting listener occupies one port per broker group, here {} to {}", ports.start, ports.end - 1)
+    format!("a remoting listener occupies three ports per broker group, here {} to {}", ports.start, ports.end - 1)
 }
 
 fn overlap(left: &Range<u32>, right: &Range<u32>) -> bool {
@@ -145,9 +150,9 @@ mod tests {
             ("127.0.0.1:9876", 0, "expected nodes.remoting_port of node 0"),
             ("127.0.0.1:0", 9876, "listen.remoting = 127.0.0.1:0: expected a port of 1 to 65535"),
             ("0.0.0.0:9876", 9876, "listen.remoting = 0.0.0.0:9876: other machines"),
-            ("127.0.0.1:65533", 9876, "listen.remoting = 127.0.0.1:65533: expected a port of at most 65532"),
-            ("127.0.0.1:9876", 65533, "nodes.remoting_port = 65533 of node 0: expected a port of at most 65532"),
-            ("127.0.0.1:9089", 9089, "here 9089 to 9092, which overlap listen.kafka = 127.0.0.1:9092"),
+            ("127.0.0.1:65525", 9876, "listen.remoting = 127.0.0.1:65525: expected a port of at most 65524"),
+            ("127.0.0.1:9876", 65525, "nodes.remoting_port = 65525 of node 0: expected a port of at most 65524"),
+            ("127.0.0.1:9081", 9081, "here 9081 to 9092, which overlap listen.kafka = 127.0.0.1:9092"),
             ("127.0.0.1:7070", 7070, "which overlap listen.grpc"),
         ] {
             let error = parse(address, port, "").unwrap_err();
@@ -158,18 +163,18 @@ mod tests {
     #[test]
     fn invalid_named_listener_or_peer_is_reported() {
         for (tables, expected) in [
-            (named("http", "127.0.0.1:9879", ""), "which overlap listeners[0].address"),
-            (named("remoting", "127.0.0.1:9873", ""), "which overlap listeners[0].address"),
-            (named("remoting", "0.0.0.0:8088", ""), "here 8088 to 8091, which overlap listen.http"),
-            (named("remoting", "[::]:8088", ""), "which overlap listen.http"),
+            (named("http", "127.0.0.1:9887", ""), "which overlap listeners[0].address"),
+            (named("remoting", "127.0.0.1:9865", ""), "which overlap listeners[0].address"),
+            (named("remoting", "0.0.0.0:8079", ""), "here 8079 to 8090, which overlap listen.http"),
+            (named("remoting", "[::]:8079", ""), "which overlap listen.http"),
             (
-                named("remoting", "127.0.0.1:1", "advertised = 'b:65533'"),
-                "listeners[0].advertised = \"b:65533\": expected a port",
+                named("remoting", "127.0.0.1:1", "advertised = 'b:65525'"),
+                "listeners[0].advertised = \"b:65525\": expected a port",
             ),
             (named("remoting", "127.0.0.1:1", "advertise_client_address = true"), "Set advertised on each node"),
-            (node("b1", 65533), "nodes.remoting_port = 65533 of node 1: expected a port"),
-            (node("127.0.0.1", 9879), "of node 0: a remoting listener occupies"),
-            (node("127.0.0.1", 9873), "which overlap those of node 0 on the same host"),
+            (node("b1", 65525), "nodes.remoting_port = 65525 of node 1: expected a port"),
+            (node("127.0.0.1", 9887), "of node 0: a remoting listener occupies"),
+            (node("127.0.0.1", 9865), "which overlap those of node 0 on the same host"),
         ] {
             let error = parse("127.0.0.1:9876", 9876, &tables).unwrap_err();
             assert!(error.contains(expected), "{error}");
@@ -178,13 +183,13 @@ mod tests {
 
     #[test]
     fn adjacent_ports_and_other_addresses_are_valid() {
-        for port in [9088, 9093, 65532] {
+        for port in [9080, 9093, 65524] {
             parse(&format!("127.0.0.1:{port}"), port, "").unwrap();
         }
         for tables in [
-            named("remoting", "127.0.0.1:9880", ""),
+            named("remoting", "127.0.0.1:9888", ""),
             named("remoting", "127.0.0.2:9876", ""),
-            node("127.0.0.1", 9880),
+            node("127.0.0.1", 9888),
             node("b1", 9877),
         ] {
             parse("127.0.0.1:9876", 9876, &tables).unwrap();
@@ -192,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn listener_from_the_environment_has_a_port_per_broker_group() {
+    fn listener_from_the_environment_has_two_sockets_per_broker_group() {
         let variables = [
             ("DUOLOG_BROKER_GROUPS", "2"),
             ("DUOLOG_LISTEN_REMOTING", "127.0.0.1:19876"),
@@ -205,13 +210,32 @@ mod tests {
             let listener = listeners.iter().find(|listener| listener.key == key).unwrap();
             config.socket_addresses(listener).into_iter().map(|(group, address)| (group.0, address.port())).collect()
         };
-        assert_eq!(ports("listen.remoting"), [(0, 19876), (1, 19877)]);
+        assert_eq!(ports("listen.remoting"), [(0, 19876), (0, 19878), (1, 19879), (1, 19881)]);
         assert_eq!(ports("listen.kafka"), [(0, 9092)]);
         assert!(config.endpoints(config.own_node()).contains(&Endpoint::of_default(
             Protocol::Remoting,
             "127.0.0.1",
             9876
         )));
+    }
+
+    #[test]
+    fn routed_port_and_its_vip_port_serve_the_same_group() {
+        let config = parse("127.0.0.1:9876", 9876, "").unwrap();
+        for broker_groups in [1, 4, 13, 64] {
+            let config = NodeConfig { broker_groups, ..config.clone() };
+            let listeners = config.client_listeners();
+            let listener = listeners.iter().find(|listener| listener.key == "listen.remoting").unwrap();
+            let sockets = config.socket_addresses(listener);
+            for group in (0..broker_groups).map(BrokerGroupId) {
+                let routed = listener.endpoint.of_broker_group(group).port;
+                for port in [routed, routed - 2] {
+                    let served = sockets.iter().filter(|(_, address)| address.port() == port).map(|(group, _)| *group);
+                    assert_eq!(served.collect::<Vec<_>>(), [group], "port {port}");
+                    assert!(config.ports_from(Protocol::Remoting, 9876).contains(&u32::from(port)));
+                }
+            }
+        }
     }
 
     /// A restore takes the addresses of all nodes from one config.

@@ -61,7 +61,7 @@ fn bind(ResolvedListener { key, endpoint, .. }: &ResolvedListener, address: Sock
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.set_reuseaddr(true)?;
     socket.bind(address).with_context(|| {
-        let note = if endpoint.protocol == Protocol::Remoting { ", with one port per broker group" } else { "" };
+        let note = if endpoint.protocol == Protocol::Remoting { ", with three ports per broker group" } else { "" };
         format!("cannot listen on {address} ({key} in node.toml{note}): check that the port is free and the address is local")
     })?;
     // Otherwise another process could bind the address before `listen`.

@@ -19,7 +19,7 @@ fn wait_for_current_ports(cluster: &mut Cluster) {
     }
     let kafka: Vec<i32> = (0..3).map(|id| cluster.node(id).ports.kafka.into()).collect();
     let grpc: Vec<String> = (0..3).map(|id| cluster.node(id).grpc_address()).collect();
-    let remoting: Vec<String> = (0..3).map(|id| cluster.node(id).remoting_address(0)).collect();
+    let remoting: Vec<String> = (0..3).map(|id| cluster.node(id).vip_address(0)).collect();
     for node in (0..3).map(|id| cluster.node(id)) {
         wait_for("the metadata has the new ports", LIMIT, || {
             let metadata = node.client().metadata(TOPIC);

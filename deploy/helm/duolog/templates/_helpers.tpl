@@ -35,11 +35,11 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- required "set external.host to the name at which clients outside Kubernetes reach the nodes" .Values.external.host -}}
 {{- end }}
 
-{{/* The ports of a remoting listener, one per broker group: each name with its distance from the first port. */}}
+{{/* The VIP port and the main port of each broker group: each name with its distance from the listener's first port. */}}
 {{- define "duolog.remotingPorts" -}}
-remoting: 0
-{{- range $group := untilStep 1 (dig "broker_groups" 4 .Values.config | int) 1 }}
-remoting-{{ $group }}: {{ $group }}
+{{- range $group := until (dig "broker_groups" 4 .Values.config | int) }}
+{{ ternary "remoting" (printf "vip-%d" $group) (eq $group 0) }}: {{ mul 3 $group }}
+broker-{{ $group }}: {{ mul 3 $group | add 2 }}
 {{- end }}
 {{- end }}
 
@@ -49,11 +49,12 @@ remoting-{{ $group }}: {{ $group }}
 kafka: {container: 19092, service: 9092, node: {{ $external.nodePorts.kafka }}, step: 1}
 rocketmq: {container: 18081, service: 8081, node: {{ $external.nodePorts.rocketmq }}, step: 1}
 {{- if $external.remoting }}
-{{- range $name, $group := include "duolog.remotingPorts" . | fromYaml }}
-{{- if and $external.enabled (eq $external.type "NodePort") (ge (int $group) 10) }}
-{{- fail "external.remoting: node ports have room for 10 broker groups; use external.type LoadBalancer" }}
+{{- $count := mul 3 (dig "broker_groups" 4 .Values.config) }}
+{{- if and $external.enabled (eq $external.type "NodePort") (gt (add (mod $external.nodePorts.remoting 1000) $count) 100) }}
+{{- fail (printf "external.nodePorts.remoting: pod 0 needs %d node ports that end in 000 to 099; use a multiple of 1000, or external.type LoadBalancer for more than 33 broker groups" $count) }}
 {{- end }}
-{{ $name }}: {container: {{ add 19876 $group }}, service: {{ add 9876 $group }}, node: {{ add $external.nodePorts.remoting $group }}, step: 10}
+{{- range $name, $distance := include "duolog.remotingPorts" . | fromYaml }}
+{{ $name }}: {container: {{ add 19876 $distance }}, service: {{ add 9876 $distance }}, node: {{ add $external.nodePorts.remoting $distance }}, step: 100}
 {{- end }}
 {{- end }}
 {{- end }}

@@ -16,8 +16,8 @@ spec:
   ports:
     - { name: kafka, port: 9092, targetPort: kafka }
     - { name: rocketmq, port: 8081, targetPort: rocketmq }
-    {{- range $port, $group := include "duolog.remotingPorts" . | fromYaml }}
-    - { name: {{ $port }}, port: {{ add 9876 $group }}, targetPort: {{ $port }} }
+    {{- range $port, $distance := include "duolog.remotingPorts" . | fromYaml }}
+    - { name: {{ $port }}, port: {{ add 9876 $distance }}, targetPort: {{ $port }} }
     {{- end }}
     - { name: https, port: 8090, targetPort: https }
     - { name: nodes, port: 7070, targetPort: nodes }

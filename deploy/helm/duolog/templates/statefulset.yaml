@@ -15,8 +15,8 @@
   {{- $host := include "duolog.externalHost" $ }}
   {{- $advertised := printf "$(POD_NAME).%s:%v" $host $port.service }}
   {{- if eq $.Values.external.type "NodePort" }}
-    {{- /* Kubernetes cannot add, so the ordinal becomes a digit: the last one, or the one before the broker group's. */}}
-    {{- $digits := ternary "$(POD_INDEX)0" "$(POD_INDEX)" (eq $protocol "remoting") }}
+    {{- /* Kubernetes cannot add, so the ordinal becomes a digit: the last one, or the hundreds for remoting. */}}
+    {{- $digits := ternary (printf "$(POD_INDEX)%02d" (mod $port.node 100)) "$(POD_INDEX)" (eq $protocol "remoting") }}
     {{- $advertised = printf "%s:%d%s" $host (div $port.node (mul $port.step 10)) $digits }}
   {{- end }}
   {{- $address := printf "0.0.0.0:%v" $port.container }}
@@ -122,8 +122,8 @@ spec:
           ports:
             - { name: kafka, containerPort: 9092 }
             - { name: rocketmq, containerPort: 8081 }
-            {{- range $port, $group := include "duolog.remotingPorts" . | fromYaml }}
-            - { name: {{ $port }}, containerPort: {{ add 9876 $group }} }
+            {{- range $port, $distance := include "duolog.remotingPorts" . | fromYaml }}
+            - { name: {{ $port }}, containerPort: {{ add 9876 $distance }} }
             {{- end }}
             - { name: https, containerPort: 8090 }
             - { name: nodes, containerPort: 7070 }

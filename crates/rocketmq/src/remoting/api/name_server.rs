@@ -62,7 +62,7 @@ pub(super) async fn route(server: &Server, request: &Request) -> Result<Command>
 /// The response to a request that failed authentication.
 ///
 /// A producer hides the error of a route request, and then requests the route of [`TEMPLATE_TOPIC`]. That route leads it
-/// back to this node's name server port, where its send fails with the reason. The route names no other node.
+/// back to the system group's ports on this node, where its send fails with the reason. The route names no other node.
 pub(in crate::remoting) fn rejection(
     server: &Server,
     origin: &Origin,
@@ -78,8 +78,8 @@ pub(in crate::remoting) fn rejection(
     let Some(endpoint) = node.and_then(|node| node.endpoint(Protocol::Remoting, &origin.session.listener)) else {
         return error.into();
     };
-    let broker =
-        json!({ "cluster": "", "brokerName": UNAUTHENTICATED_BROKER, "brokerAddrs": { "0": endpoint.address() } });
+    let address = endpoint.of_broker_group(BrokerGroupId::SYSTEM).address();
+    let broker = json!({ "cluster": "", "brokerName": UNAUTHENTICATED_BROKER, "brokerAddrs": { "0": address } });
     let queues =
         json!({ "brokerName": UNAUTHENTICATED_BROKER, "perm": WRITE_ONLY, "readQueueNums": 1, "writeQueueNums": 1 });
     Command::success().with_json(&json!({ "brokerDatas": [broker], "queueDatas": [queues], "filterServerTable": {} }))

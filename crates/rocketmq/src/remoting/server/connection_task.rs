@@ -156,7 +156,7 @@ async fn open(
     None
 }
 
-/// The advertised address of a port. An offset id cannot hold a host name, so the socket's address replaces one.
+/// The broker's advertised address. An offset id cannot hold a host name, so the socket's address replaces one.
 fn store_host(server: &Server, listener: &ListenerConfig, local: SocketAddr) -> SocketAddr {
     let (nodes, own) = (server.broker.metadata().cluster().nodes, server.broker.node_id());
     let advertised = nodes

@@ -59,7 +59,7 @@ impl RemotingServer {
         Arc::new(RemotingProducers(self.state.clone()))
     }
 
-    /// Serves one port per listener and broker group until `shutdown` resolves. It then stops accepting and reading, ends
+    /// Serves the ports of all listeners and broker groups until `shutdown` resolves. It then stops accepting and reading, ends
     /// long polls, waits up to five seconds for other requests, and closes all connections. Call it at most once.
     ///
     /// # Panics

@@ -27,7 +27,6 @@ pub struct Cluster {
 impl Cluster {
     /// Nodes 0.. of the layout, all of them down.
     pub fn down(layout: Layout) -> Self {
-        assert!(layout.broker_groups <= u32::from(PortBlock::BROKER_GROUPS_MAX), "too few remoting ports");
         let dir = tempfile::tempdir().expect("a temporary directory");
         let mut cluster = Self { nodes: Vec::new(), layout, dir };
         cluster.create(&Vec::from_iter(0..cluster.layout.nodes), &[]);
@@ -58,7 +57,8 @@ impl Cluster {
 
     /// Adds stopped nodes on new ports. They list each other and `others`.
     fn create(&mut self, ids: &[u64], others: &[u64]) {
-        let blocks: Vec<_> = ids.iter().map(|id| (*id, PortBlock::reserve().expect("free ports"))).collect();
+        let groups = u8::try_from(self.layout.broker_groups).expect("a valid number of broker groups");
+        let blocks: Vec<_> = ids.iter().map(|id| (*id, PortBlock::reserve_for(groups).expect("free ports"))).collect();
         let mut members: Vec<_> = others.iter().map(|id| (*id, self.node(*id).ports)).collect();
         members.extend(blocks.iter().map(|(id, block)| (*id, block.ports())));
         for (id, block) in blocks {

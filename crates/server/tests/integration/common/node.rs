@@ -133,9 +133,14 @@ impl Node {
         format!("127.0.0.1:{}", self.ports.grpc)
     }
 
-    /// The address at which classic clients reach a broker group. That of group 0 is the name server address.
+    /// A broker group's address in the routes of classic clients.
     pub fn remoting_address(&self, broker_group: u32) -> String {
-        format!("127.0.0.1:{}", u32::from(self.ports.remoting) + broker_group)
+        format!("127.0.0.1:{}", u32::from(self.ports.remoting) + 3 * broker_group + 2)
+    }
+
+    /// The address two ports below [`Self::remoting_address`]. That of group 0 is the name server address.
+    pub fn vip_address(&self, broker_group: u32) -> String {
+        format!("127.0.0.1:{}", u32::from(self.ports.remoting) + 3 * broker_group)
     }
 
     pub fn http_address(&self) -> String {

@@ -64,10 +64,12 @@ fn rejected_producer_is_routed_to_a_port_that_gives_the_reason() {
     assert_eq!(route["brokerDatas"].as_array().map(Vec::len), Some(1), "{route}");
     assert_eq!(route["brokerDatas"][0]["brokerAddrs"]["0"].as_str(), Some(address.as_str()), "{route}");
 
-    let mut routed = Client::connect(&address);
-    assert_denied(&routed.call(wrong(Frame::send("t", "body"))), "wrong secret");
-    let admitted = routed.call(Frame::send("t", "body").signed("admin", "the-first-secret"));
-    assert!(admitted.code != SUCCESS && admitted.remark.contains("has no queue 0"), "{admitted:?}");
+    for address in [address, cluster.node(0).vip_address(0)] {
+        let mut routed = Client::connect(&address);
+        assert_denied(&routed.call(wrong(Frame::send("t", "body"))), "wrong secret");
+        let admitted = routed.call(Frame::send("t", "body").signed("admin", "the-first-secret"));
+        assert!(admitted.code != SUCCESS && admitted.remark.contains("has no queue 0"), "{admitted:?}");
+    }
 }
 
 #[test]

@@ -6,7 +6,8 @@ use serde_json::json;
 
 use super::client::{Client, Frame, LIMIT, SUCCESS};
 use super::setup::{broker, send_first, start};
-use crate::common::{wait_for, wait_for_some};
+use crate::cli::Commands;
+use crate::common::{Cluster, Layout, wait_for, wait_for_some};
 
 const NOT_SUPPORTED: i32 = 3;
 const SERVICE_NOT_AVAILABLE: i32 = 14;
@@ -16,7 +17,7 @@ const POLLS_BYTES: &str = "duolog_remoting_polls_bytes";
 #[test]
 fn responses_have_the_form_of_the_request() {
     let cluster = start(1);
-    let mut client = Client::connect(&cluster.node(0).remoting_address(0));
+    let mut client = Client::connect(&cluster.node(0).vip_address(0));
     for is_binary in [false, true, false] {
         let unknown = client.call(Frame { is_binary, ..Frame::new(9_999, &[]) });
         assert_eq!((unknown.code, unknown.is_binary), (NOT_SUPPORTED, is_binary));
@@ -27,6 +28,22 @@ fn responses_have_the_form_of_the_request() {
         assert_eq!(client.call(Frame { is_binary, ..Frame::route("missing") }).code, TOPIC_NOT_EXIST);
     }
     assert_eq!(cluster.node(0).metric("duolog_remoting_requests_total{request=\"UNSUPPORTED\"}"), 3);
+}
+
+#[test]
+fn vip_port_reaches_the_same_broker() {
+    let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 4, tables: "" });
+    Commands::of(&cluster).run(&["topic", "create", "t", "--partitions", "3"]);
+    for group in 1..4 {
+        let (address, body) = (cluster.node(0).remoting_address(group), format!("for broker {group}"));
+        let sent = Client::connect(&cluster.node(0).vip_address(group)).call(Frame::send("t", &body));
+        assert_eq!(sent.code, SUCCESS, "{sent:?}");
+        let pulled = Client::connect(&address).call(Frame::pull("g", "t", 0));
+        assert!(pulled.messages().len() == 1 && pulled.body_contains(&body), "{pulled:?}");
+        // A client subtracts 2 from the port in an offset id too.
+        let port = u32::from_str_radix(&sent.fields["msgId"][8..16], 16).unwrap();
+        assert_eq!(format!("127.0.0.1:{port}"), address);
+    }
 }
 
 #[test]

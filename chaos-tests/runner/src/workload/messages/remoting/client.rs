@@ -1,13 +1,14 @@
 //! A client of one broker, with one request in flight.
 //!
 //! Like the Java client, it refreshes its route only periodically, so it keeps using a former leader. After a failure it
-//! uses the broker's port on the next node. In both cases a node must forward its requests.
+//! uses the broker's VIP port on the next node. In both cases a node must forward its requests.
 
 use std::io;
 use std::time::{Duration, Instant};
 
 use duolog_checker::history::messages::Outcome;
 use duolog_rocketmq::testing::{Frame, SUCCESS};
+use duolog_types::{BrokerGroupId, BrokerPorts};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
@@ -80,10 +81,11 @@ impl Client {
         self.socket = None;
     }
 
-    /// A broker group's port on the next node.
+    /// A broker group's VIP port on the next node. That of group 0 is the name server's.
     fn next_address(&mut self, broker_group: u16) -> String {
         self.turn += 1;
-        format!("127.0.0.1:{}", self.name_servers[self.turn % self.name_servers.len()] + broker_group)
+        let first = self.name_servers[self.turn % self.name_servers.len()];
+        format!("127.0.0.1:{}", BrokerPorts::of(first, BrokerGroupId(broker_group.into())).vip)
     }
 }
 
