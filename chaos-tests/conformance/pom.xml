@@ -52,6 +52,23 @@
       </dependencies>
     </profile>
     <profile>
+      <id>vip</id>
+      <dependencies>
+        <dependency>
+          <groupId>org.apache.rocketmq</groupId>
+          <artifactId>rocketmq-tools</artifactId>
+          <version>4.4.0</version>
+          <exclusions>
+            <!-- It would log to standard output. -->
+            <exclusion>
+              <groupId>ch.qos.logback</groupId>
+              <artifactId>*</artifactId>
+            </exclusion>
+          </exclusions>
+        </dependency>
+      </dependencies>
+    </profile>
+    <profile>
       <id>connect</id>
       <dependencies>
         <dependency>

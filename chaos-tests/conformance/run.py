@@ -49,6 +49,7 @@ PARTS = {
     "rocketmq-classic": Part("suites/driver.py", JAVA),
     "rocketmq-classic-4": Part("suites/driver.py", JAVA),
     "rocketmq-classic-binary": Part("suites/driver.py", JAVA),
+    "rocketmq-classic-vip": Part("suites/driver.py", JAVA),
     "rocketmq-classic-clients": Part("clients/rocketmq-classic/driver.py", (*JAVA, "go", "kcat"), needs_duolog=True),
     "rocketmq-cpp": Part("suites/driver.py"),
     "mqadmin": Part("suites/driver.py", JAVA),

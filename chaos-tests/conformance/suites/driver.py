@@ -68,6 +68,10 @@ match options.part:
     case "rocketmq-classic-binary":
         # The request code of version 5's pop does not fit into a binary header.
         run_classic("classic-4", "RocketMqClassic.java", "ROCKETMQ")
+    case "rocketmq-classic-vip":
+        # The client's Netty predates Java's modules.
+        opens = [f"--add-opens=java.base/{package}=ALL-UNNAMED" for package in ("java.nio", "sun.nio.ch")]
+        run_suite(*install.java("vip", "suites/RocketMqVip.java"), *opens, "RocketMqVip", brokers.for_rocketmq_clients(3).name_servers)
     case "rocketmq-cpp":
         python = install.python_environment("python-cpp", "suites/requirements-cpp.txt") / "bin/python"
         run_suite("env", f"HOME={options.directory}", python, SUITES / "rocketmq_cpp.py", brokers.for_rocketmq_clients(3).name_servers)
