@@ -30,6 +30,8 @@ pub struct StopCheck {
     pub reasons: Vec<String>,
     /// What a stop interrupts even in a healthy cluster.
     pub warnings: Vec<String>,
+    /// The time until RocketMQ clients have routes without the node; 0 without such clients. It decreases once the node is drained.
+    pub route_refresh_wait_ms: u64,
 }
 
 /// Writes a backup on a node. The response is sent when the backup is complete.

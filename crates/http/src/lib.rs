@@ -42,6 +42,8 @@ use crate::routes::Routes;
 pub struct HttpConfig {
     /// The directory whose disk the diagnostics describe.
     pub data_dir: PathBuf,
+    /// How often RocketMQ clients refresh their routes.
+    pub route_refresh_interval: Duration,
     /// Whether `/metrics` needs no login.
     pub has_public_metrics: bool,
     /// The user that a new cluster creates.

@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use duolog_admin_api::StopCheck;
 use duolog_replication::admin::{GroupStatus, ReplicaStatus};
 use duolog_replication::{DiskState, UnfitReason};
+use duolog_types::NodeId;
+use futures_util::future::join;
 
 use crate::NodeHandles;
 use crate::health::{leader, named, quorum, voters};
@@ -21,7 +23,10 @@ pub(crate) async fn check(node: &NodeHandles, id: u64) -> StopCheck {
             minimums.extend(topic.partitions.iter().map(|partition| (partition.broker_group.0, minimum)));
         }
     }
-    evaluate(id, &survey(node).await.1, &minimums)
+    let wait = node.broker.metadata().route_refresh_wait(NodeId(id), node.config.route_refresh_interval);
+    let (surveyed, wait) = join(survey(node), wait).await;
+    let route_refresh_wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
+    StopCheck { route_refresh_wait_ms, ..evaluate(id, &surveyed.1, &minimums) }
 }
 
 fn evaluate(node_id: u64, groups: &[GroupStatus], minimums: &Minimums) -> StopCheck {
@@ -42,7 +47,13 @@ fn evaluate(node_id: u64, groups: &[GroupStatus], minimums: &Minimums) -> StopCh
             warnings.entry(warning).or_default().push(group.id);
         }
     }
-    StopCheck { node_id, can_stop: reasons.is_empty(), reasons: lines(&reasons), warnings: lines(&warnings) }
+    StopCheck {
+        node_id,
+        can_stop: reasons.is_empty(),
+        reasons: lines(&reasons),
+        warnings: lines(&warnings),
+        route_refresh_wait_ms: 0,
+    }
 }
 
 fn lines(found: &BTreeMap<String, Vec<u32>>) -> Vec<String> {

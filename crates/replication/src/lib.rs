@@ -36,7 +36,7 @@ pub use model::power_loss_guard::PowerLossGuard;
 pub use model::raft_times::RaftTimes;
 pub use model::type_config::{CommandResponse, Member, Proposal, TypeConfig};
 pub use model::watermarks::{Mark, Watermarks, quorum_received_next};
-pub use node::cluster::Cluster;
+pub use node::cluster::{Cluster, PeerStatus};
 pub use node::start::lock_data_dir;
 pub use raft::group::{Leadership, MemberView, ProposalResult, ProposeError, RaftGroup, outcome};
 pub use storage::cleaning::{CleanerOptions, CleanerStatus};

@@ -16,7 +16,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 pub fn drain(context: &mut FaultContext) -> Result<()> {
     let node = context.victim();
     context.begin(node, Fault::Transfer, "drained");
-    send_request(context, node, &[])?;
+    send_request(context, node, &["--no-wait"])?;
     context.wait_random(DRAINED_MS)?;
     send_request(context, node, &["--undo"])?;
     context.end(node);

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use duolog_replication::DiskState;
+use duolog_replication::{DiskState, PeerStatus};
 use duolog_state::reader;
 use duolog_types::{BrokerGroupId, NodeId, TopicId, TopicPartition};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -17,6 +17,7 @@ use crate::clock::POLL_INTERVAL;
 use crate::error::BrokerError;
 use crate::metadata::image::{MetadataImage, PartitionLocation};
 use crate::metadata::liveness::{LEADER_MISSED_MAX, UNREACHABLE_AFTER_PROBES};
+use crate::metadata::route_refresh::RouteHistory;
 use crate::quota::QuotaLimiter;
 use crate::replica::catalog_journal::CatalogDelta;
 use crate::replica::manager::ReplicaManager;
@@ -31,6 +32,9 @@ pub struct MetadataCache {
     recovered_version: OnceLock<u64>,
     /// Consecutive missed probes of each node that missed the last one.
     unreachable: RwLock<BTreeMap<NodeId, u32>>,
+    /// The last response of each node to a probe.
+    pub(super) peers: RwLock<BTreeMap<NodeId, PeerStatus>>,
+    pub(super) route_history: Mutex<RouteHistory>,
     /// Enforces the quotas of `image`.
     pub(crate) quota_limiter: QuotaLimiter,
 }
@@ -44,6 +48,8 @@ impl MetadataCache {
             version,
             recovered_version: OnceLock::new(),
             unreachable: RwLock::default(),
+            peers: RwLock::default(),
+            route_history: Mutex::default(),
             quota_limiter: QuotaLimiter::default(),
         }
     }
@@ -51,6 +57,20 @@ impl MetadataCache {
     /// Whether the node has missed too few probes to be left out of Metadata responses.
     pub fn is_reachable(&self, node: NodeId) -> bool {
         self.unreachable.read().get(&node).is_none_or(|missed| *missed < UNREACHABLE_AFTER_PROBES)
+    }
+
+    /// Whether a node was drained or stopping when it last responded to a probe.
+    pub fn avoids_leadership(&self, node: NodeId) -> bool {
+        self.peers.read().get(&node).is_some_and(|peer| peer.avoids_leadership)
+    }
+
+    /// Whether the other voters that are reachable and not stopping are a majority.
+    pub fn has_majority_without_this_node(&self) -> bool {
+        let members = self.replicas.system().group().members();
+        let voters = || members.iter().filter(|view| view.voter).map(|view| view.node_id);
+        let is_stopping = |node: &NodeId| self.peers.read().get(node).is_some_and(|peer| peer.is_stopping);
+        let others = voters().filter(|node| *node != self.replicas.node_id);
+        2 * others.filter(|node| self.is_reachable(*node) && !is_stopping(node)).count() > voters().count()
     }
 
     /// This node's quota limiter, which all front ends share.

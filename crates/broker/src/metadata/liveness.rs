@@ -39,7 +39,9 @@ pub(crate) async fn watch(metadata: Arc<MetadataCache>) {
         let members = metadata.replicas.system().group().members();
         let silent = members.into_iter().map(|view| view.node_id).filter(|id| !reachable.contains_key(id)).collect();
         metadata.set_unreachable(silent);
-        disks.extend(reachable.into_iter().map(|(node, disk)| (node, (disk, Instant::now()))));
+        disks.extend(reachable.iter().map(|(node, status)| (*node, (status.disk, Instant::now()))));
+        metadata.peers.write().extend(reachable);
+        metadata.observe_routes();
         disks.retain(|_, (_, received_at)| received_at.elapsed() < DISK_STATE_TTL);
         let is_time_for_leaders = turn.is_multiple_of(LEADER_PROBE_ROUNDS);
         let probes = metadata.replicas.all().map(|replica| {

@@ -9,4 +9,5 @@ pub(crate) mod image;
 pub(crate) mod liveness;
 pub(crate) mod loader;
 mod queues;
+pub(crate) mod route_refresh;
 pub(crate) mod routing;

@@ -22,6 +22,7 @@ use crate::group::{self, Coordinator, GroupCoordinator};
 use crate::locks::LockService;
 use crate::metadata::authorizer::Authorizer;
 use crate::metadata::cache::MetadataCache;
+use crate::metadata::route_refresh::GetRouteAges;
 use crate::metadata::{liveness, loader};
 use crate::node::broker::{Broker, Services};
 use crate::node::group_overview::{DescribeGroup, ListGroups};
@@ -203,6 +204,7 @@ impl Broker {
         calls.register::<ListRanges>(&broker);
         calls.register::<ListGroups>(&broker);
         calls.register::<DescribeGroup>(&broker);
+        calls.register::<GetRouteAges>(&self.0.metadata);
         calls.register::<FindBoundary>(&Arc::new(self.partitions().clone()));
         calls.register::<HostedVersion>(&Arc::new(self.controller().clone()));
         self.groups().register_calls();

@@ -35,6 +35,17 @@ use crate::transport::hooks::Hooks;
 use crate::util::tasks::Tasks;
 use crate::util::thread_safe::ThreadSafe;
 
+/// A member's response to a liveness probe.
+#[derive(Debug, Clone, Copy)]
+pub struct PeerStatus {
+    /// The state of its disk.
+    pub disk: DiskState,
+    /// Whether it is drained or stopping.
+    pub avoids_leadership: bool,
+    /// Whether its shutdown has started.
+    pub is_stopping: bool,
+}
+
 /// The replication layer of one node.
 pub struct Cluster {
     pub(crate) shared: ThreadSafe<Arc<Shared>>,
@@ -228,8 +239,8 @@ impl Cluster {
         Box::pin(async move { self.shared.leader_last(self.group(group)?).await })
     }
 
-    /// Returns the reachable members of the system group and their disk states.
-    pub fn reachable(&self) -> BoxFuture<'_, BTreeMap<NodeId, DiskState>> {
+    /// Returns the reachable members of the system group.
+    pub fn reachable(&self) -> BoxFuture<'_, BTreeMap<NodeId, PeerStatus>> {
         Box::pin(async move {
             let Some(group) = self.shared.group(BrokerGroupId::SYSTEM) else { return BTreeMap::new() };
             let shared = &self.shared;
@@ -240,7 +251,10 @@ impl Cluster {
                 if had_announced_stop && response.as_ref().is_some_and(|status| !status.stopping) {
                     shared.stopping_peers.lock().remove(&view.node_id);
                 }
-                response.map(|status| (view.node_id, codec::disk_from_wire(status.disk())))
+                response.map(|status| {
+                    let disk = codec::disk_from_wire(status.disk());
+                    (view.node_id, PeerStatus { disk, avoids_leadership: status.drained, is_stopping: status.stopping })
+                })
             });
             join_all(requested).await.into_iter().flatten().collect()
         })

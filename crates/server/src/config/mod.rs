@@ -186,6 +186,12 @@ pub struct Broker {
     /// Maximum time that automatic renewal keeps a message invisible while its consumer is alive, in milliseconds
     /// (RocketMQ's `renewMaxTimeMillis`).
     pub renew_max_ms: u64,
+    /// How often RocketMQ clients refresh their routes, in milliseconds (their `pollNameServerInterval`). If the cluster has such
+    /// clients, a drain and a shutdown wait for this time plus a sixth.
+    pub route_refresh_interval_ms: u64,
+    /// Maximum time that a node keeps serving after SIGTERM until RocketMQ clients have refreshed their routes, in milliseconds.
+    /// `duolog dev` sets 0. The stop timeout of the service manager must be longer.
+    pub shutdown_wait_max_ms: u64,
 }
 
 /// Memory budgets.
@@ -305,6 +311,8 @@ impl Default for Broker {
             transactional_id_expiration_ms: 604_800_000,
             consumer_offset_interval_ms: 5_000,
             renew_max_ms: 10_800_000,
+            route_refresh_interval_ms: 30_000,
+            shutdown_wait_max_ms: 60_000,
         }
     }
 }

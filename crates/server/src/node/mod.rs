@@ -12,6 +12,7 @@ pub(crate) mod ports;
 pub(crate) mod private_files;
 mod process_metrics;
 mod recent_log;
+mod shutdown;
 mod signals;
 
 use std::sync::Arc;
@@ -61,8 +62,8 @@ struct ClientPorts {
 
 /// A planned end of a node.
 enum Stop {
-    /// It received this shutdown signal.
-    Signal(&'static str),
+    /// It received a shutdown signal.
+    Signal,
     /// It was removed from the cluster while it ran.
     Removed,
 }
@@ -107,7 +108,7 @@ pub fn run(loaded: Loaded) -> anyhow::Result<()> {
     let result = runtime.block_on(serve(&config, limits, broker.clone(), signals, ports, &http_state, http));
     // After a fatal error the node can no longer keep its guarantees, so it exits without flushing.
     match result.inspect_err(|error| tracing::error!(reason = %error, "fatal error, exiting"))? {
-        Stop::Signal(_) => {
+        Stop::Signal => {
             broker.replication().close().context("failed to shut down cleanly")?;
             tracing::info!("stopped cleanly");
         }
@@ -217,7 +218,7 @@ async fn serve(
     tracing::info!(node_id = config.node_id, kafka = %config.listen.kafka, rocketmq = rocketmq_listen, remoting = remoting_listen, http = %config.listen.http, grpc = %config.listen.grpc, "node started");
     let mut fatal = broker.fatal();
     let outcome = tokio::select! {
-        signal = signals.next() => Ok(Stop::Signal(signal)),
+        () = shutdown::prepare_on_signal(config, &broker, &mut signals) => Ok(Stop::Signal),
         reason = fatal.wait_for(Option::is_some) => {
             let reason = reason.ok().and_then(|reason| reason.clone()).unwrap_or_default();
             if broker.replication().has_left() { Ok(Stop::Removed) } else { Err(anyhow::anyhow!(reason)) }
@@ -229,16 +230,10 @@ async fn serve(
         }),
         Err(panic) = &mut http => Err(anyhow::anyhow!("the HTTP server failed: {panic}")),
     };
-    if let Ok(Stop::Signal(signal)) = &outcome {
-        tracing::info!(signal, "received a shutdown signal");
-        // Transfer leadership first, so that no current leader rejects requests and long polls complete.
-        tracing::info!("transferring leadership to other nodes before shutdown");
-        broker.transfer_leaderships().await;
-    }
     stop.send_replace(true);
     http.abort();
     // A removed node can complete no request.
-    if matches!(outcome, Ok(Stop::Signal(_))) {
+    if matches!(outcome, Ok(Stop::Signal)) {
         // Connections that are still open after the timeout are dropped.
         let _ = tokio::time::timeout(Duration::from_secs(5), serving.join_next()).await;
     }
@@ -249,6 +244,7 @@ fn http_config(config: &NodeConfig) -> HttpConfig {
     let config = config.clone();
     HttpConfig {
         data_dir: config.data_dir.clone(),
+        route_refresh_interval: Duration::from_millis(config.broker.route_refresh_interval_ms),
         has_public_metrics: config.auth.public_metrics,
         init_user: config.auth.init_user.clone(),
         node_config: config.redacted().map_err(|error| error.to_string()),

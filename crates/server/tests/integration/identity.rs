@@ -47,7 +47,7 @@ fn second_process_on_same_directory_is_rejected() {
 #[test]
 fn unknown_key_is_reported_with_line() {
     let mut cluster = Cluster::down(ONE);
-    edit_config(&cluster, 0, "[listen]", "flush_everything = true\n[listen]");
+    edit_config(&cluster, 0, "[broker]", "flush_everything = true\n[broker]");
     let text = fs::read_to_string(cluster.node(0).config()).expect("node.toml");
     let line = text.lines().position(|line| line.starts_with("flush_everything")).expect("just written") + 1;
     is_rejected(

@@ -55,7 +55,8 @@ spec:
       automountServiceAccountToken: false
       # The variables for a Service named duolog-… would start with DUOLOG_, like those of the config.
       enableServiceLinks: false
-      terminationGracePeriodSeconds: {{ ternary 1 (add 60 .Values.stopWaitSeconds) .Values.maintenance }}
+      {{- $shutdownWaitSeconds := div (dig "broker.shutdown_wait_max_ms" 60000 $config) 1000 }}
+      terminationGracePeriodSeconds: {{ ternary 1 (add 60 .Values.stopWaitSeconds $shutdownWaitSeconds) .Values.maintenance }}
       securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
       {{- with .Values.image.pullSecrets }}
       imagePullSecrets:
@@ -145,7 +146,7 @@ spec:
             timeoutSeconds: 3
           lifecycle:
             # The pod first leaves the bootstrap Service. On the SIGTERM that follows, the node drains: it transfers every
-            # leadership, and only then disconnects its clients. `duolog cluster drain` would outlast the restart.
+            # leadership, and waits for the route refresh of RocketMQ clients. `duolog cluster drain` would outlast the restart.
             preStop:
               {{- if ge (int .Values.replicas) 3 }}
               # Before that, it waits until the cluster can do without it. A hook can delay a stop, but cannot prevent it.

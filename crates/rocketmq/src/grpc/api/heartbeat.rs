@@ -10,6 +10,7 @@ pub(crate) async fn handle(
     context: RequestContext,
     request: HeartbeatRequest,
 ) -> Result<HeartbeatResponse, RequestError> {
+    server.broker.metadata().record_rocketmq_client();
     server.clients.record_heartbeat(&context.client_id, request.client_type())?;
     if let Some(connection) = context.connection {
         server.broker.pop().renew(&context.client_id, connection).await;

@@ -18,6 +18,7 @@ pub(crate) async fn handle(
     request: QueryRouteRequest,
 ) -> Result<QueryRouteResponse, RequestError> {
     let topic = server.broker.metadata().topic(&TopicRef::Name(names::topic(request.topic.as_ref())?))?;
+    server.broker.metadata().record_rocketmq_client();
     let addresses = Addresses::new(&server.broker.metadata().cluster().nodes, &context, request.endpoints);
     let resource = request.topic.unwrap_or_default();
     let queues = topic.partitions.iter().map(|partition| queue(&server, &addresses, &resource, &topic, partition));
@@ -35,8 +36,9 @@ fn fallback_queue(
 ) -> Option<MessageQueue> {
     let first = topic.partitions.first()?;
     let leader = first.leader.filter(|leader| topic.partitions.iter().all(|one| one.leader == Some(*leader)))?;
-    let mut others = first.reachable_replicas().filter(|node| *node != leader);
-    let other = others.find(|node| addresses.of(*node).is_some())?;
+    let others = first.reachable_replicas().filter(|node| *node != leader && addresses.of(*node).is_some());
+    // A message group may hash to this queue, so it avoids a node that is about to stop.
+    let other = others.min_by_key(|node| server.broker.metadata().avoids_leadership(*node))?;
     let id = i32::try_from(first.partition).unwrap_or(i32::MAX);
     Some(queue_of(server, addresses, resource, topic, id, other))
 }

@@ -29,6 +29,7 @@ const UNAUTHENTICATED_BROKER: &str = "unauthenticated";
 
 pub(super) async fn route(server: &Server, request: &Request) -> Result<Command> {
     let topic = request.command.text("topic")?;
+    server.broker.metadata().record_rocketmq_client();
     check_quorum(server)?;
     let counts = match (queues_of_virtual_topic(server, topic), server.broker.metadata().queue_counts(topic)) {
         (Some(count), Err(BrokerError::UnknownTopic(_))) => {

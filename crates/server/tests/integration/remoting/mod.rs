@@ -6,4 +6,5 @@ mod connections;
 mod consumers;
 mod reading;
 mod setup;
+mod shutdown;
 mod withheld_errors;

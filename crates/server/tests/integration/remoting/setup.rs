@@ -6,7 +6,12 @@ use crate::common::{Cluster, Layout, wait_for};
 
 /// A cluster whose topic `t` has one queue, in broker group 1.
 pub fn start(nodes: u64) -> Cluster {
-    let cluster = Cluster::start(Layout { nodes, broker_groups: 2, tables: "" });
+    start_with(nodes, "")
+}
+
+/// As [`start`], with further tables of `node.toml`.
+pub fn start_with(nodes: u64, tables: &'static str) -> Cluster {
+    let cluster = Cluster::start(Layout { nodes, broker_groups: 2, tables });
     Commands::of(&cluster).run(&["topic", "create", "t", "--partitions", "1"]);
     for id in 0..nodes {
         let mut client = broker(&cluster, id);
