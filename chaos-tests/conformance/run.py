@@ -51,6 +51,7 @@ PARTS = {
     "rocketmq-classic-binary": Part("suites/driver.py", JAVA),
     "rocketmq-classic-vip": Part("suites/driver.py", JAVA),
     "rocketmq-classic-clients": Part("clients/rocketmq-classic/driver.py", (*JAVA, "go", "kcat"), needs_duolog=True),
+    "rocketmq-restart": Part("restart/driver.py", JAVA, needs_duolog=True),
     "rocketmq-cpp": Part("suites/driver.py"),
     "mqadmin": Part("suites/driver.py", JAVA),
     "mqadmin-4": Part("suites/driver.py", JAVA),
