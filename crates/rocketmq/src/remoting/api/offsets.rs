@@ -47,11 +47,15 @@ pub(super) async fn query_consumer_offset(server: &Server, request: &Request) ->
 
 /// The offset for a group without a committed one. `None` lets the client apply its own start position.
 async fn start_offset(server: &Server, group: &GroupId, queue: &Queue) -> Result<Option<Offset>> {
+    let end = server.broker.partitions().boundary(queue, Boundary::End).await?;
+    // The client would request the end next, and skip the messages that arrive in between.
+    if end == Offset(0) {
+        return Ok(Some(end));
+    }
     if server.broker.partitions().boundary(queue, Boundary::First).await? > Offset(0) {
         return Ok(None);
     }
-    let is_young =
-        (1..=YOUNG_QUEUE_MESSAGES_MAX).contains(&server.broker.partitions().boundary(queue, Boundary::End).await?.0);
+    let is_young = end.0 <= YOUNG_QUEUE_MESSAGES_MAX;
     // The queue may have been added to a topic that the group consumes.
     let is_read = is_young || server.broker.pop().missed_from(group, queue.partition).await?.is_some();
     Ok(is_read.then_some(Offset(0)))

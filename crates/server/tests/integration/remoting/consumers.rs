@@ -64,6 +64,15 @@ fn assert_served_in_order(client: &mut Client, requests: Vec<Frame>) {
 }
 
 #[test]
+fn new_group_starts_at_zero_in_an_empty_queue() {
+    let cluster = start(1);
+    let mut client = broker(&cluster, 0);
+    let query = Frame::query_offset("g", "t").with("setZeroIfNotFound", true);
+    wait_for("an offset", LIMIT, || client.call(query.clone()).code == SUCCESS);
+    assert_eq!(client.call(query).fields["offset"], "0");
+}
+
+#[test]
 fn unlock_waits_for_the_earlier_commits_of_its_connection() {
     let (cluster, mut owner) = start_with_messages();
     let mut successor = broker(&cluster, 0);
