@@ -363,6 +363,24 @@ public class RocketMqClassic {
                             && new HashSet<>(in.texts().subList(16, 24)).equals(new HashSet<>(numbers("new", 8))),
                     "got " + in.texts());
         });
+        all.put("reset_offset_of_suspended_consumer", c -> {
+            Inbox in = new Inbox();
+            var consumer = c.push(c.group, in, x -> {});
+            int n = c.queues.size();
+            c.spread("first", n);
+            c.awaitCommitted(n);
+            consumer.suspend();
+            // These end the held pulls.
+            c.spread("held", n);
+            in.reach(2 * n, 40);
+            c.spread("skipped", n);
+            for (var q : c.queues) await(20, () -> c.producer.maxOffset(q) == 3, () -> "not stored");
+            admin.resetOffsetByTimestamp(c.topic, c.group, -1, true);
+            consumer.getOffsetStore().persistAll(new HashSet<>(c.queues));
+            in.all.clear();
+            consumer.resume();
+            in.exactly(c.spread("later", n), 90);
+        });
         all.put("pop_mode_push_consumer", c -> {
             Method setMode = method(admin, "setMessageRequestMode", 6);
             Object pop = setMode.getParameterTypes()[3].getField("POP").get(null);

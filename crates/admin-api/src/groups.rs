@@ -137,7 +137,7 @@ pub enum ResetTarget {
     Earliest,
     Latest,
     Offset(i64),
-    /// The first record at or after this time, or the end if there is none.
+    /// The first record at or after this time, or the end if there is none. A RocketMQ group goes by the store time.
     TimeMs(i64),
     /// Relative to the committed offset.
     By(i64),

@@ -145,6 +145,22 @@ pub struct CommittedOffset {
 }
 
 impl CommittedOffset {
+    /// The metadata of the commits of RocketMQ's pull consumers. Such a commit does not replace a pending reset.
+    pub const PULL_METADATA: &str = "duolog.pull";
+    const RESET_PREFIX: &str = "duolog.reset:";
+
+    /// The metadata of a pending reset that has redirected this many pulls (ADR 0053).
+    #[must_use]
+    pub fn reset_metadata(redirects: u32) -> String {
+        format!("{}{redirects}", Self::RESET_PREFIX)
+    }
+
+    /// If this is a pending reset, the number of pulls that it has redirected.
+    #[must_use]
+    pub fn redirects(&self) -> Option<u32> {
+        self.metadata.strip_prefix(Self::RESET_PREFIX)?.parse().ok()
+    }
+
     /// An offset without a leader epoch and with the broker's retention time.
     #[must_use]
     pub fn new(offset: Offset, metadata: String, commit_timestamp: TimestampMs) -> Self {

@@ -1,7 +1,7 @@
 //! Consumer group types of the broker API, in addition to the coordinator's own.
 
 use duolog_record::group::{CommittedOffset, GroupId, InstanceId, MemberId};
-use duolog_types::{LeaderEpoch, Offset};
+use duolog_types::{LeaderEpoch, Offset, TopicPartition};
 
 use super::TopicRef;
 use crate::error::BrokerError;
@@ -60,4 +60,35 @@ pub struct GroupOffset {
     pub committed: Option<CommittedOffset>,
     /// Whether an open transaction commits another offset (KIP-447).
     pub is_unstable: bool,
+}
+
+/// The classic RocketMQ consumers of a group that run at the time of a reset.
+#[derive(Debug, Clone, Default)]
+pub struct RunningConsumers {
+    /// Whether any of them shares the group's offsets.
+    pub has_clustering: bool,
+    /// The client ids of those that keep their own offsets.
+    pub broadcasting: Vec<String>,
+}
+
+/// The position from which a RocketMQ consumer pulls.
+#[derive(Debug, Clone, Copy)]
+pub struct PullPosition<'a> {
+    /// The group that holds its offsets.
+    pub group: &'a GroupId,
+    /// The client id of a classic consumer that keeps its own offsets.
+    pub broadcasting_client: Option<&'a str>,
+    /// The partition.
+    pub partition: TopicPartition,
+    /// The first offset to read.
+    pub offset: Offset,
+}
+
+/// The answer to a pull while a reset is pending.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Redirect {
+    /// The offset of the next pull.
+    pub to: Offset,
+    /// Whether this is the reset's first redirect.
+    pub is_first: bool,
 }

@@ -37,7 +37,7 @@ pub use duolog_record::group::{CommittedOffset, GroupId, InstanceId, MemberId, M
 pub use duolog_record::{NameFilter, NameSearch};
 pub use duolog_state::rows::{AbortedTransaction, TransactionPhase};
 pub use duolog_types::ProducerIdentity;
-pub use groups::{GroupOffset, JoinError, OffsetCommits, PartitionOffset};
+pub use groups::{GroupOffset, JoinError, OffsetCommits, PartitionOffset, PullPosition, Redirect, RunningConsumers};
 pub use transactions::{TransactionView, TransactionalProducer};
 
 /// The result of an operation on one item.

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_record::group::GroupId;
+use duolog_record::group::{CommittedOffset, GroupId};
 use duolog_replication::{Call, CallOptions, CallResult, CallService};
 use duolog_types::{Offset, TopicPartition};
 use futures_util::future::BoxFuture;
@@ -18,9 +18,9 @@ use crate::group::GroupCoordinator;
 /// Consumers commit every queue every five seconds. An unchanged offset is stored this often, so that it does not expire.
 const REFRESH_MS: u64 = 60_000;
 /// The options of an operator's change.
-const CHANGE: CallOptions = CallOptions::at_most_once(Duration::from_secs(15));
+pub(super) const CHANGE: CallOptions = CallOptions::at_most_once(Duration::from_secs(15));
 
-type Offsets = Vec<(TopicPartition, Offset)>;
+pub(super) type Offsets = Vec<(TopicPartition, Offset)>;
 
 impl GroupCoordinator {
     /// The committed offsets of these partitions, or of all. Partitions without one are left out.
@@ -33,16 +33,9 @@ impl GroupCoordinator {
     }
 
     /// Commits a consumer's progress, and returns once it is replicated. It skips offsets that were committed recently.
+    /// A pending reset stays.
     pub fn commit_at_coordinator(&self, group: &GroupId, offsets: Offsets) -> BoxFuture<'_, ItemResult<()>> {
         self.call_coordinator(group, CommitOffsets(group.clone(), offsets))
-    }
-
-    /// Commits an operator's offsets, at most once.
-    ///
-    /// # Errors
-    /// After `RequestTimedOut` and `CallError::OutcomeUnknown`, offsets may have changed. After other errors, none has.
-    pub fn reset_at_coordinator(&self, group: &GroupId, offsets: Offsets) -> BoxFuture<'_, ItemResult<()>> {
-        self.call_coordinator(group, ResetOffsets(group.clone(), offsets))
     }
 
     /// [`Self::delete_group`] on any node.
@@ -67,8 +60,8 @@ impl GroupCoordinator {
         let (calls, service) = (self.replicas.cluster.calls(), Arc::new(self.clone()));
         calls.register::<FetchOffsets>(&service);
         calls.register::<CommitOffsets>(&service);
-        calls.register::<ResetOffsets>(&service);
         calls.register::<DeleteGroup>(&service);
+        self.register_reset_calls();
     }
 }
 
@@ -117,39 +110,19 @@ impl Call for CommitOffsets {
         let now = service.replicas.clock().now();
         let changed = offsets.into_iter().zip(stored).filter(|((_, offset), stored)| {
             stored.committed.as_ref().is_none_or(|stored| {
-                stored.offset != *offset || stored.commit_timestamp.0.abs_diff(now.0) >= REFRESH_MS
+                (stored.offset != *offset && stored.redirects().is_none())
+                    || stored.commit_timestamp.0.abs_diff(now.0) >= REFRESH_MS
             })
         });
         let changed: Offsets = changed.map(|(offset, _)| offset).collect();
         if changed.is_empty() {
             return Ok(());
         }
-        service.commit_offsets(commit_request(group, changed)).await.into_iter().collect()
-    }
-}
-
-#[derive(Serialize, Deserialize)]
-struct ResetOffsets(GroupId, Offsets);
-
-impl Call for ResetOffsets {
-    const NAME: &'static str = "groups.reset_offsets";
-    type Service = GroupCoordinator;
-    type Response = ();
-
-    fn options(&self) -> CallOptions {
-        CHANGE
-    }
-
-    async fn serve(self, service: &GroupCoordinator) -> CallResult<Self> {
-        let results = service.commit_offsets(commit_request(self.0, self.1)).await;
-        let is_partial = results.iter().any(Result::is_ok);
-        match results.into_iter().collect::<ItemResult<()>>() {
-            // A deposed coordinator's proposal may still commit.
-            Err(error) if is_partial || error.is_transient() || matches!(error, BrokerError::Storage(_)) => {
-                Err(BrokerError::RequestTimedOut(error.to_string()))
-            }
-            result => result,
-        }
+        service
+            .commit_offsets(commit_request(group, changed, CommittedOffset::PULL_METADATA))
+            .await
+            .into_iter()
+            .collect()
     }
 }
 
@@ -174,10 +147,10 @@ fn by_id(partition: TopicPartition) -> (TopicRef, i32) {
     (TopicRef::Id(partition.topic), partition.partition.cast_signed())
 }
 
-fn commit_request(group: GroupId, offsets: Offsets) -> OffsetCommits {
+pub(super) fn commit_request(group: GroupId, offsets: Offsets, metadata: &str) -> OffsetCommits {
     let partitions = offsets.into_iter().map(|(partition, offset)| {
         let (topic, partition) = by_id(partition);
-        PartitionOffset { topic, partition, offset, leader_epoch: None, metadata: String::new() }
+        PartitionOffset { topic, partition, offset, leader_epoch: None, metadata: metadata.to_owned() }
     });
     OffsetCommits {
         group,

@@ -17,6 +17,7 @@ mod offset_commit;
 mod offset_expiry;
 mod offset_fetch;
 mod offset_truncation;
+mod resets;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,7 +29,7 @@ use duolog_coordinator::groups::{
 };
 use duolog_record::group::GroupId;
 use duolog_types::BrokerGroupId;
-use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, oneshot};
 
 pub(crate) use offset_commit::commit;
 pub(crate) use offset_expiry::expire;
@@ -52,6 +53,8 @@ pub struct GroupCoordinator {
     pub(crate) replicas: Arc<ReplicaManager>,
     pub(crate) metadata: Arc<MetadataCache>,
     pub(crate) shards: Arc<BTreeMap<BrokerGroupId, Arc<Coordinator>>>,
+    /// Wakes the held pulls after a reset.
+    pub(crate) reset_applied: Arc<Notify>,
 }
 
 /// The coordinator of the consumer groups that hash to one broker group. Active only on its leader.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use duolog_record::consumer_protocol::decode_assignment;
-use duolog_record::group::GroupId;
+use duolog_record::group::{CommittedOffset, GroupId};
 use duolog_replication::{Call, CallResult};
 use duolog_state::reader;
 use duolog_types::{BrokerGroupId, NodeId};
@@ -68,6 +68,8 @@ pub struct GroupProgress {
     pub committed: BTreeMap<String, Vec<(u32, i64)>>,
     /// Whether a partition leader committed an offset for RocketMQ consumers.
     pub is_rocketmq: bool,
+    /// Whether an offset is the commit of a RocketMQ pull consumer, or a pending reset.
+    pub is_pulled: bool,
 }
 
 impl Broker {
@@ -102,6 +104,8 @@ impl Broker {
         for (at, committed) in reader::committed_offsets(&*replica.tables(), group).map_err(storage)? {
             let Some(topic) = catalog.by_id(at.topic) else { continue };
             progress.is_rocketmq |= committed.metadata == MARK;
+            progress.is_pulled |=
+                committed.metadata == CommittedOffset::PULL_METADATA || committed.redirects().is_some();
             progress.committed.entry(topic.row.name.clone()).or_default().push((at.partition, committed.offset.0));
         }
         Ok(progress)
@@ -114,6 +118,7 @@ pub(crate) struct ListGroups;
 
 impl Call for ListGroups {
     const NAME: &'static str = "groups.list";
+    const VERSION: u32 = 2;
     type Service = Broker;
     type Response = (Vec<BrokerGroupId>, Vec<GroupOverview>);
 
@@ -142,6 +147,7 @@ pub(crate) struct DescribeGroup(GroupId);
 
 impl Call for DescribeGroup {
     const NAME: &'static str = "groups.describe";
+    const VERSION: u32 = 2;
     type Service = Broker;
     type Response = Option<GroupOverview>;
 

@@ -142,7 +142,12 @@ impl Broker {
         };
         let start = |replica: &Arc<Replica>| Coordinator::start(replica.clone(), &replicas, &metadata, config.clone());
         let shards = Arc::new(replicas.all().map(|replica| (replica.id(), start(replica))).collect());
-        let groups = GroupCoordinator { replicas: replicas.clone(), metadata: metadata.clone(), shards };
+        let groups = GroupCoordinator {
+            replicas: replicas.clone(),
+            metadata: metadata.clone(),
+            shards,
+            reset_applied: Arc::default(),
+        };
         let transactions = start_transactions(&settings, &controller, &partitions, &groups);
         let deferred = DeferredService {
             replicas: replicas.clone(),

@@ -13,6 +13,7 @@ mod produce;
 mod queues;
 mod quotas;
 mod races;
+mod resets;
 mod topic_defaults;
 mod topics;
 mod transactions;

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use duolog_broker::api::queues::retry_topic;
 use duolog_record::group::GroupId;
-use duolog_types::{Offset, TopicPartition};
 
 use super::clients::{Consumption, Identity};
 use super::server::RemotingServer;
@@ -58,16 +57,6 @@ impl RemotingConsumers {
             }
         }
         consumers
-    }
-
-    /// Moves a group's running consumers to offsets that were just committed, in the partitions that this node leads.
-    /// Returns the number of those partitions.
-    #[must_use]
-    pub fn seek(&self, group: &GroupId, mut offsets: Vec<(TopicPartition, Offset)>) -> usize {
-        let broker = &self.0.broker;
-        offsets.retain(|(partition, _)| broker.metadata().leader(*partition).ok().flatten() == Some(broker.node_id()));
-        self.0.resets.insert(group, &offsets);
-        offsets.len()
     }
 }
 

@@ -13,7 +13,6 @@ mod members;
 pub(crate) mod protocol;
 mod quotas;
 mod request;
-mod resets;
 mod routing;
 pub(crate) mod server;
 mod server_state;

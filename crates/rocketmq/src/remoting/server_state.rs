@@ -11,7 +11,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::clients::Clients;
 use super::protocol::error::RemotingError;
-use super::resets::Resets;
 use crate::config::RemotingConfig;
 use crate::metrics::RemotingMetrics;
 
@@ -38,7 +37,6 @@ pub(super) struct ServerState {
     /// is named by a certificate.
     pub(super) signers: Mutex<HashSet<String>>,
     pub(super) clients: Clients,
-    pub(super) resets: Resets,
     /// Cancelled on shutdown, which ends long polls.
     pub(super) stop: CancellationToken,
 }

@@ -3,7 +3,7 @@
 //! A round reads an offset range, commits its end for a new consumer group, fetches it, lists the group and deletes it. A write
 //! that fails ends the round, because it may still take effect.
 
-use duolog_broker::api::{GroupId, ItemResult, TopicRef};
+use duolog_broker::api::{GroupId, ItemResult, RunningConsumers, TopicRef};
 use duolog_broker::{Broker, BrokerError};
 use duolog_checker::history::{Event, PartitionKey, WatermarkSource};
 use duolog_types::{Offset, TopicPartition};
@@ -45,6 +45,9 @@ impl Client {
             }
         })
         .await?;
+        if !is_reset {
+            self.commit_during_reset(end).await?;
+        }
         self.check_offsets(&[end]).await?;
         self.check_listed(true).await?;
         self.attempt(|broker, group| async move { broker.groups().delete_at_coordinator(&group).await }).await?;
@@ -54,6 +57,17 @@ impl Client {
             self.check_listed(false).await?;
         }
         Some(())
+    }
+
+    /// Resets a RocketMQ group to `end`. Its consumer then commits another offset, which must have no effect.
+    async fn commit_during_reset(&mut self, end: (TopicPartition, Offset)) -> Option<()> {
+        self.attempt(|broker, group| async move {
+            broker.groups().reset_consumers(&group, vec![end], &RunningConsumers::default()).await
+        })
+        .await?;
+        let stale = (end.0, end.1.plus(1));
+        self.attempt(|broker, group| async move { broker.groups().commit_at_coordinator(&group, vec![stale]).await })
+            .await
     }
 
     /// Reads the high watermark of a random partition. The checker compares it with those of the consumers.

@@ -25,7 +25,10 @@ pub(super) fn apply(context: &mut Context<'_>, command: GroupCommand) -> Result<
             consumer_groups::delete(context, &group)?;
             Ok(delete_group(context, group))
         }
-        GroupCommand::CommitOffsets(commit) => commit_offsets(context, commit),
+        GroupCommand::CommitOffsets(mut commit) => {
+            keep_resets(context, &mut commit)?;
+            commit_offsets(context, commit)
+        }
         GroupCommand::TruncateOffset(truncation) => truncate_offset(context, truncation),
         GroupCommand::DeleteOffsets { group, partitions } => Ok(delete_offsets(context, group, partitions)),
         GroupCommand::EmptyGroup { metadata, since } => {
@@ -50,6 +53,19 @@ fn delete_group(context: &mut Context<'_>, group: GroupId) -> Response {
     context.tables.delete(TableId::Groups, keys::group(&group));
     context.emit(StateEvent::GroupDeleted { group });
     Response::Ok
+}
+
+/// A pull consumer commits its old position until it learns of a reset. That only keeps the reset from expiring.
+fn keep_resets(context: &Context<'_>, commit: &mut OffsetCommit) -> Result<(), StateError> {
+    for (tp, new) in &mut commit.offsets {
+        if new.metadata == CommittedOffset::PULL_METADATA
+            && let Some(stored) = reader::committed_offset(&context.tables, &commit.group, *tp)?
+            && stored.redirects().is_some()
+        {
+            *new = CommittedOffset { commit_timestamp: new.commit_timestamp, ..stored };
+        }
+    }
+    Ok(())
 }
 
 fn commit_offsets(context: &mut Context<'_>, commit: OffsetCommit) -> Result<Response, StateError> {

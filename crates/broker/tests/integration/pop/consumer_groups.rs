@@ -97,6 +97,23 @@ fn broadcast_consumers_receive_all_and_resume() {
 }
 
 #[test]
+fn reset_of_a_broadcasting_group_moves_each_consumer() {
+    let node = Node::with_topic(&[]);
+    node.configure(&[("consumption.mode", "broadcasting")]).unwrap();
+    node.send_each(&["a", "b"]);
+    let [partition, _] = ["one", "two"].map(|client_id| {
+        let got = node.receive_as(client_id, |_| {});
+        node.wait_committed(&format!("g@{client_id}"), 0);
+        got[1].partition
+    });
+    let reset = node.broker.groups().reset_consumers(&group(), vec![(partition, Offset(1))], &Default::default());
+    node.runtime.block_on(reset).unwrap();
+    for client_id in ["one", "two"] {
+        until("the consumer has moved", || values(&node.receive_as(client_id, |_| {})) == ["b"]);
+    }
+}
+
+#[test]
 fn group_starts_at_configured_position() {
     let node = Node::with_topic(&[]);
     node.send_at(TimestampMs(3_000), "a", None, &[]);

@@ -50,7 +50,6 @@ pub(in crate::api) fn add(routes: &mut Routes) {
     routes.call::<scan::ScanRequest>();
     routes.call::<produce::Append>();
     routes.call::<remoting::ListConsumers>();
-    routes.call::<remoting::SeekConsumers>();
 }
 
 /// Lists the topics.

@@ -2,16 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use duolog_admin_api::{ErrorCode, Member, RemotingMember};
+use duolog_admin_api::{Member, RemotingMember};
 use duolog_broker::api::GroupId;
 use duolog_broker::{Call, CallResult};
 use duolog_rocketmq::RemotingConsumer;
-use duolog_types::{Offset, Protocol, TopicPartition};
+use duolog_types::Protocol;
 use serde::{Deserialize, Serialize};
 
 use super::Context;
 use crate::NodeHandles;
-use crate::error::{ApiError, ApiResult};
 
 /// The members of one group or of all, by group and client id.
 ///
@@ -36,18 +35,6 @@ fn by_group(members: impl IntoIterator<Item = (String, Member)>) -> BTreeMap<Str
         groups.entry(group).or_default().entry(member.client_id.clone()).or_insert(member);
     }
     groups.into_iter().map(|(group, members)| (group, members.into_values().collect())).collect()
-}
-
-/// Moves a group's running consumers to the offsets that were just committed.
-pub(super) async fn seek(context: &Context, group: &str, offsets: Vec<(TopicPartition, Offset)>) -> ApiResult<()> {
-    let count = offsets.len();
-    let responses = context.node.calls.call_all(SeekConsumers { group: group.to_owned(), offsets }).await.responses;
-    if responses.into_values().sum::<usize>() < count {
-        let message = "the offsets were committed, but a partition has no leader, so running consumers may overwrite \
-                       them: check the offsets and repeat the reset";
-        return Err(ApiError::new(ErrorCode::TimedOut, message));
-    }
-    Ok(())
 }
 
 /// Returns a node's members of one group, or of all.
@@ -77,24 +64,6 @@ fn member(consumer: RemotingConsumer) -> (String, Member) {
         remoting: Some(RemotingMember { language, version, broadcasting: is_broadcasting, subscriptions }),
     };
     (group.0, member)
-}
-
-/// Makes a node move a group's consumers in the partitions that it leads.
-#[derive(Clone, Serialize, Deserialize)]
-pub(super) struct SeekConsumers {
-    group: String,
-    offsets: Vec<(TopicPartition, Offset)>,
-}
-
-impl Call for SeekConsumers {
-    const NAME: &'static str = "http.seek_remoting_consumers";
-    type Service = NodeHandles;
-    /// The number of those partitions.
-    type Response = usize;
-
-    async fn serve(self, node: &NodeHandles) -> CallResult<Self> {
-        Ok(node.remoting.as_ref().map_or(0, |consumers| consumers.seek(&GroupId(self.group), self.offsets)))
-    }
 }
 
 #[cfg(test)]

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use duolog_admin_api::{ErrorCode, OffsetChange, OffsetReset, ResetOffsets, ResetTarget};
-use duolog_broker::api::{GroupError, GroupId, TopicView};
-use duolog_broker::{BrokerError, Ranges};
-use duolog_types::{AclOperation, Action, Offset, TopicPartition};
+use duolog_admin_api::{ErrorCode, Member, OffsetChange, OffsetReset, ResetOffsets, ResetTarget};
+use duolog_broker::api::{GroupError, GroupId, RunningConsumers, TopicView};
+use duolog_broker::{Boundary, BrokerError, Ranges};
+use duolog_types::{AclOperation, Action, Offset, TimestampMs, TopicPartition};
 
 use super::cursor::Position;
 use super::group_state::GroupState;
@@ -44,13 +44,8 @@ pub(super) async fn reset(context: &Context, id: &str, request: ResetOffsets) ->
         return Err(ApiError::invalid(format!("offset {offset}: expected 0 or more")));
     }
     let state = memberless(context, id).await?;
-    let running = remoting::members(context, id).await;
-    if running.iter().filter_map(|member| member.remoting.as_ref()).any(|member| member.broadcasting) {
-        let message = format!(
-            "consumer group {id:?} is broadcasting: each consumer keeps its offsets in a local file, so change them there"
-        );
-        return Err(ApiError::new(ErrorCode::Conflict, message));
-    }
+    let (group, members) = (GroupId(id.to_owned()), remoting::members(context, id).await);
+    let is_rocketmq = !members.is_empty() || state.progress.is_rocketmq || state.progress.is_pulled;
     let names: BTreeSet<&String> = match request.topics.is_empty() {
         true => state.progress.committed.keys().collect(),
         false => request.topics.iter().collect(),
@@ -64,19 +59,35 @@ pub(super) async fn reset(context: &Context, id: &str, request: ResetOffsets) ->
     for view in &views {
         let committed: BTreeMap<u32, i64> =
             state.progress.committed.get(&view.name).into_iter().flatten().copied().collect();
-        for change in changes(context, view, &request, &committed, &ranges).await? {
+        for change in changes(context, view, &request, &committed, &ranges, is_rocketmq).await? {
             commits.push((TopicPartition { topic: view.id, partition: change.partition }, Offset(change.new)));
             offsets.push(change);
         }
     }
     if request.execute {
-        let reset = context.node.broker.groups().reset_at_coordinator(&GroupId(id.to_owned()), commits.clone());
+        let groups = context.node.broker.groups();
+        let reset = match is_rocketmq {
+            true => groups.reset_consumers(&group, commits, &running(members, &views)),
+            false => groups.reset_at_coordinator(&group, commits),
+        };
         reset.await.map_err(|error| reset_error(id, error))?;
-        if !running.is_empty() {
-            remoting::seek(context, id, commits).await?;
-        }
     }
     Ok(OffsetReset { executed: request.execute, offsets })
+}
+
+/// The classic RocketMQ consumers that a reset of these topics moves.
+fn running(members: Vec<Member>, views: &[TopicView]) -> RunningConsumers {
+    let mut running = RunningConsumers::default();
+    for member in members {
+        let Some(consumer) = member.remoting else { continue };
+        let topics = &consumer.subscriptions;
+        if !consumer.broadcasting {
+            running.has_clustering = true;
+        } else if topics.is_empty() || views.iter().any(|view| topics.contains_key(&view.name)) {
+            running.broadcasting.push(member.client_id);
+        }
+    }
+    running
 }
 
 fn reset_error(group: &str, error: BrokerError) -> ApiError {
@@ -114,6 +125,7 @@ async fn changes(
     request: &ResetOffsets,
     committed: &BTreeMap<u32, i64>,
     ranges: &Ranges,
+    is_rocketmq: bool,
 ) -> ApiResult<Vec<OffsetChange>> {
     let partitions: BTreeSet<u32> = match (request.topics.is_empty(), request.partitions.is_empty()) {
         // Without a topic, only partitions with a committed offset are reset.
@@ -122,19 +134,11 @@ async fn changes(
         (false, false) => request.partitions.iter().copied().collect(),
     };
     partitions.iter().try_for_each(|partition| check_partition(view, *partition))?;
-    let mut at_time = BTreeMap::new();
-    if let ResetTarget::TimeMs(time_ms) = request.to {
-        let mut positions = vec![Position::Skipped; view.partitions.len()];
-        for partition in &partitions {
-            positions[*partition as usize] = Position::Time(time_ms.max(0));
-        }
-        let found =
-            Reader { context, view, positions, read_committed: false, time_max: TIME_MAX }.scan(&Goal::Resolve).await;
-        if let Some(missing) = partitions.iter().find(|partition| !found.next.contains_key(partition)) {
-            return Err(no_leader(&view.name, *missing));
-        }
-        at_time = found.next;
-    }
+    let at_time = match request.to {
+        ResetTarget::TimeMs(time_ms) if is_rocketmq => at_store_time(context, view, &partitions, time_ms).await?,
+        ResetTarget::TimeMs(time_ms) => at_timestamp(context, view, &partitions, time_ms).await?,
+        _ => BTreeMap::new(),
+    };
     let change = |partition: u32| -> ApiResult<OffsetChange> {
         let range = ranges.get(&view.name, partition).ok_or_else(|| no_leader(&view.name, partition))?;
         let old = committed.get(&partition).copied();
@@ -150,6 +154,42 @@ async fn changes(
         Ok(OffsetChange { topic: view.name.clone(), partition, old, new })
     };
     partitions.into_iter().map(change).collect()
+}
+
+/// The first offset of each partition whose record has this timestamp or a later one.
+async fn at_timestamp(
+    context: &Context,
+    view: &TopicView,
+    partitions: &BTreeSet<u32>,
+    time_ms: i64,
+) -> ApiResult<BTreeMap<u32, i64>> {
+    let mut positions = vec![Position::Skipped; view.partitions.len()];
+    for partition in partitions {
+        positions[*partition as usize] = Position::Time(time_ms.max(0));
+    }
+    let found =
+        Reader { context, view, positions, read_committed: false, time_max: TIME_MAX }.scan(&Goal::Resolve).await;
+    match partitions.iter().find(|partition| !found.next.contains_key(partition)) {
+        Some(missing) => Err(no_leader(&view.name, *missing)),
+        None => Ok(found.next),
+    }
+}
+
+/// The first offset of each partition whose record arrived at this time or later.
+async fn at_store_time(
+    context: &Context,
+    view: &TopicView,
+    partitions: &BTreeSet<u32>,
+    time_ms: i64,
+) -> ApiResult<BTreeMap<u32, i64>> {
+    let (broker, mut offsets) = (&context.node.broker, BTreeMap::new());
+    for &partition in partitions {
+        let queue = broker.metadata().queue_of(TopicPartition { topic: view.id, partition });
+        let queue = queue.ok_or_else(|| no_leader(&view.name, partition))?;
+        let offset = broker.partitions().boundary(&queue, Boundary::AtOrAfter(TimestampMs(time_ms))).await?;
+        offsets.insert(partition, offset.0);
+    }
+    Ok(offsets)
 }
 
 /// The offset to commit, clamped to the partition's range; `None` for a shift without a committed offset.

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use duolog_broker::BrokerError;
-use duolog_broker::api::TopicRef;
 use duolog_broker::api::messages::Pull;
+use duolog_broker::api::{PullPosition, TopicRef};
 use duolog_types::{MessageType, Offset};
 use tokio::time::Instant;
 
@@ -42,7 +42,7 @@ pub(crate) async fn handle(
     loop {
         let left = until.saturating_duration_since(Instant::now());
         let result = match leader_of(&server, &context, queue.partition) {
-            Ok(Leader::Local) => pull_locally(&server, &request, &queue, left).await,
+            Ok(Leader::Local) => pull_locally(&server, &context, &request, &queue, left).await,
             Ok(Leader::Remote(node)) => {
                 let deadline = Instant::now() + left + server.retry();
                 forward::pull(&server, node, &context, request.clone(), deadline).await
@@ -60,6 +60,7 @@ pub(crate) async fn handle(
 
 async fn pull_locally(
     server: &ServerState,
+    context: &RequestContext,
     request: &PullMessageRequest,
     queue: &Queue,
     wait: Duration,
@@ -73,9 +74,14 @@ async fn pull_locally(
         filter: filter_of(request.filter_expression.as_ref())?,
         wait_max: wait,
     };
-    let pulled = tokio::select! {
-        pulled = server.broker.partitions().pull(pull) => pulled,
-        () = server.stop.cancelled() => Err(BrokerError::LeaderNotAvailable),
+    let group = names::group(request.group.as_ref())?;
+    let own = server.broker.metadata().member_group(&group, &context.client_id);
+    let position =
+        PullPosition { group: &own, broadcasting_client: None, partition: queue.partition, offset: pull.offset };
+    let reading = server.broker.groups().unless_reset(position, Box::pin(server.broker.partitions().pull(pull)));
+    let pulled = match server.stop.run_until_cancelled(reading).await.ok_or(BrokerError::LeaderNotAvailable)?? {
+        Ok(pulled) => pulled,
+        Err(redirect) => return Ok(vec![Content::Status(nothing()), Content::NextOffset(redirect.to.0)]),
     };
     let pulled = pulled.map_err(|error| match error {
         BrokerError::InvalidRequest(reason) => RequestError::Own(Code::IllegalFilterExpression, reason),

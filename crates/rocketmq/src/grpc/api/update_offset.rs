@@ -1,8 +1,9 @@
 //! UpdateOffset: commits a group's offset for a queue. The group's Kafka consumers and other RocketMQ consumers resume
-//! from it too.
+//! from it too. A pending reset stays.
 
 use duolog_broker::BrokerError;
 use duolog_broker::api::{OffsetCommits, PartitionOffset, TopicRef};
+use duolog_record::group::CommittedOffset;
 use duolog_types::Offset;
 
 use super::queue::Queue;
@@ -37,7 +38,7 @@ pub(crate) async fn handle(
             partition: queue.id,
             offset: Offset(request.offset),
             leader_epoch: None,
-            metadata: String::new(),
+            metadata: CommittedOffset::PULL_METADATA.to_owned(),
         }],
     };
     let serve_locally = || async {

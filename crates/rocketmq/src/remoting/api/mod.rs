@@ -130,6 +130,7 @@ requests! {
     202 GET_TOPIC_STATS_INFO => admin::progress::topic_stats;
     208 GET_CONSUME_STATS => admin::progress::consume_stats;
     222 INVOKE_BROKER_TO_RESET_OFFSET => admin::reset::reset;
+    314 CLONE_GROUP_OFFSET => admin::reset::clone_offsets;
     203 GET_CONSUMER_CONNECTION_LIST => admin::connections::consumers;
     204 GET_PRODUCER_CONNECTION_LIST => admin::connections::producers;
     307 GET_CONSUMER_RUNNING_INFO => admin::connections::running_info;

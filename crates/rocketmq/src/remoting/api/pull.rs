@@ -5,13 +5,14 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::pin::pin;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use duolog_broker::BrokerError;
-use duolog_broker::api::TopicRef;
 use duolog_broker::api::messages::{Pull, Pulled};
 use duolog_broker::api::queues::Queue;
+use duolog_broker::api::{PullPosition, Redirect, TopicRef};
 use duolog_record::Record;
 use duolog_record::group::GroupId;
 use duolog_types::{Offset, TopicPartition};
@@ -33,6 +34,8 @@ use crate::remoting::{access, convert, members, quotas};
 /// Bits of the field `sysFlag`.
 const MAY_HOLD: i32 = 2;
 const HAS_SUBSCRIPTION: i32 = 4;
+/// The field in which the node that received a pull names its broadcasting consumer.
+const BROADCASTING_CLIENT: &str = "duologBroadcastingClient";
 
 /// Clients wait 30 s for a response.
 const HOLD_MAX: Duration = Duration::from_secs(20);
@@ -62,6 +65,8 @@ pub(super) async fn pull(server: &Server, request: &Request) -> Result<Command> 
     };
     let completed = subscription.as_ref().map(|subscription| with_subscription(request, subscription, flags));
     let request = completed.as_ref().unwrap_or(request);
+    let identified = with_broadcasting_client(server, request, &group);
+    let request = identified.as_ref().unwrap_or(request);
     let hold_ms: Option<i64> = request.command.optional("suspendTimeoutMillis")?.filter(|_| flags & MAY_HOLD != 0);
     let requested_hold = Duration::from_millis(hold_ms.unwrap_or(0).max(0).cast_unsigned());
     let hold = request.hold_left.unwrap_or(requested_hold).min(HOLD_MAX);
@@ -132,6 +137,15 @@ fn with_subscription(request: &Request, subscription: &Subscription, flags: i32)
     Request { command, origin: request.origin.clone(), connection: request.connection.clone(), ..*request }
 }
 
+/// Adds the client id to the pull of a broadcasting consumer, because each one has its own resets.
+fn with_broadcasting_client(server: &Server, request: &Request, group: &GroupId) -> Option<Request> {
+    let client = server.clients.get(request.connection.as_ref()?.id)?;
+    client.consumer_groups.get(group)?.is_broadcasting().then(|| {
+        let command = request.command.clone().with(BROADCASTING_CLIENT, &client.identity.client_id);
+        Request { command, origin: request.origin.clone(), connection: request.connection.clone(), ..*request }
+    })
+}
+
 /// Serves a pull at the queue's leader.
 async fn read(
     server: &Server,
@@ -152,12 +166,17 @@ async fn read(
         filter: filter_of(command.optional_text("expressionType"), command.optional_text("subscription"))?,
         wait_max: until.saturating_duration_since(Instant::now()),
     };
-    let pulled = tokio::select! {
-        biased;
-        to = server.resets.next(group, queue.partition, offset) => {
-            return Ok(response(codes::PULL_OFFSET_MOVED, to, to..to));
+    let broadcasting_client = command.optional_text(BROADCASTING_CLIENT);
+    let position = PullPosition { group, broadcasting_client, partition: queue.partition, offset };
+    // Pinned here, so that the outer future holds no second copy.
+    let reading = pin!(server.broker.partitions().pull(pull));
+    let pulled = match server.broker.groups().unless_reset(position, reading).await? {
+        Ok(pulled) => pulled,
+        // A broadcasting consumer of Java 4 drops the queue after code 21, and then forgets the new offset.
+        Err(Redirect { to, is_first: false }) if broadcasting_client.is_some() => {
+            return Ok(response(codes::PULL_RETRY_IMMEDIATELY, to, to..to));
         }
-        pulled = server.broker.partitions().pull(pull) => pulled,
+        Err(Redirect { to, .. }) => return Ok(response(codes::PULL_OFFSET_MOVED, to, to..to)),
     };
     match pulled {
         Ok(pulled) => encode_response(server, request, queue, offset, &pulled),

@@ -41,7 +41,6 @@ impl RemotingServer {
             metrics: Arc::new(RemotingMetrics::new(connection_task::metric_label)),
             clients: Default::default(),
             signers: Default::default(),
-            resets: Default::default(),
             stop: CancellationToken::new(),
         };
         Self { state: Server(Arc::new(state)), budgets }

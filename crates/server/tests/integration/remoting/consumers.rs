@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::client::{Client, Frame, LIMIT, SUCCESS};
 use super::setup::{broker, send_first, start};
+use crate::cli::Commands;
 use crate::common::{Cluster, Layout, wait_for};
 
 const LOCK: i32 = 41;
@@ -122,6 +123,7 @@ fn reset_moves_pulls_until_one_arrives_at_its_offset() {
     let held = consumer.write(Frame::pull("g", "t", 3));
     let mut other = broker(&cluster, 0);
     assert_eq!(other.call(reset(1)).code, SUCCESS);
+    assert_eq!(other.call(commit(3)).code, SUCCESS);
     assert_eq!(committed(&mut other), "1");
 
     let first = consumer.response();
@@ -134,6 +136,32 @@ fn reset_moves_pulls_until_one_arrives_at_its_offset() {
 
     assert!(consumer.call(Frame::pull("g", "t", 1)).body_contains("second"));
     assert!(consumer.call(Frame::pull("g", "t", 2)).body_contains("third"), "the reset has ended");
+}
+
+#[test]
+fn reset_moves_each_broadcasting_consumer() {
+    let (cluster, mut operator) = start_with_messages();
+    let mut consumers = ["a", "b"].map(|id| {
+        let body = json!({ "clientID": id, "consumerDataSet": [{ "groupName": "g", "messageModel": "BROADCASTING" }] });
+        let mut consumer = broker(&cluster, 0);
+        assert_eq!(consumer.call(Frame { body: body.to_string().into(), ..Frame::heartbeat(id, "g") }).code, SUCCESS);
+        consumer
+    });
+    let mut assert_moved = |to: i64| {
+        for consumer in &mut consumers {
+            for expected in [PULL_OFFSET_MOVED, PULL_RETRY_IMMEDIATELY] {
+                let Frame { code, fields, .. } = consumer.call(Frame::pull("g", "t", 3));
+                assert_eq!((code, &fields["nextBeginOffset"]), (expected, &to.to_string()));
+            }
+            for offset in [to, 2] {
+                assert!(consumer.call(Frame::pull("g", "t", offset)).body_contains("third"));
+            }
+        }
+    };
+    assert_eq!(operator.call(reset(1)).code, SUCCESS);
+    assert_moved(1);
+    Commands::of(&cluster).run(&["group", "seek", "g", "--topic", "t", "--to-time", "1700000000000", "--execute"]);
+    assert_moved(0);
 }
 
 #[test]

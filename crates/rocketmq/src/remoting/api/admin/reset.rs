@@ -1,11 +1,12 @@
-//! Resetting the offsets of a consumer group, with or without running consumers.
+//! Resetting and copying the offsets of a consumer group in one broker's queues.
 
 use std::collections::BTreeMap;
 
 use duolog_broker::Boundary;
-use duolog_broker::api::queues::Queue;
+use duolog_broker::api::RunningConsumers;
+use duolog_broker::api::queues::{Queue, retry_topic};
 use duolog_record::group::GroupId;
-use duolog_types::{BrokerGroupId, Offset, TimestampMs, TopicPartition};
+use duolog_types::{AclOperation, BrokerGroupId, Offset, TimestampMs, TopicPartition};
 
 use super::{data_group, offset_table, queues_in};
 use crate::remoting::protocol::command::Command;
@@ -40,7 +41,7 @@ impl Reset {
         let offset = command.optional::<i64>("offset")?.filter(|offset| *offset != -1 && queue_id.is_some());
         let target = match (offset, command.field::<i64>("timestamp")?) {
             (Some(offset), _) => Target::Offset(Offset(offset)),
-            (None, -1) => Target::End,
+            (None, ..0) => Target::End,
             (None, time) => Target::Time(TimestampMs(time)),
         };
         // `mqadmin` never sets `isForce` together with an offset.
@@ -61,7 +62,7 @@ pub(in crate::remoting) async fn reset(server: &Server, request: &Request) -> Re
     at_leader(server, request, broker_group, || apply(server, &group, topic, broker_group, reset)).await
 }
 
-/// Runs at the leader, which holds the pulls of these queues.
+/// Runs at the leader, which has the offsets of these queues.
 async fn apply(
     server: &Server,
     group: &GroupId,
@@ -73,12 +74,6 @@ async fn apply(
         Some(id) => vec![server.broker.metadata().queue(topic, broker_group, id)?],
         None => queues_in(server, topic, broker_group)?,
     };
-    let members = members::list(server, group).await;
-    if members.iter().any(|member| member.consumption.is_broadcasting()) {
-        return Err(RemotingError::invalid(format!(
-            "consumer group {group} is broadcasting: each consumer keeps its offsets in a local file, so change them there"
-        )));
-    }
     let partitions: Vec<TopicPartition> = queues.iter().map(|queue| queue.partition).collect();
     let committed: BTreeMap<TopicPartition, Offset> =
         server.broker.groups().fetch_at_coordinator(group, Some(partitions)).await?.into_iter().collect();
@@ -92,11 +87,44 @@ async fn apply(
         }
         entries.push((MessageQueue::from(queue), new.0));
     }
-    server.broker.groups().commit_at_coordinator(group, moved.clone()).await?;
-    if !members.is_empty() {
-        server.resets.insert(group, &moved);
+    if !moved.is_empty() {
+        let running = running(server, group, topic).await;
+        server.broker.groups().reset_consumers(group, moved, &running).await?;
     }
     Ok(offset_table(entries))
+}
+
+async fn running(server: &Server, group: &GroupId, topic: &str) -> RunningConsumers {
+    let mut running = RunningConsumers::default();
+    for member in members::list(server, group).await {
+        // A pull consumer with assigned queues has no subscriptions.
+        let subscriptions = &member.consumption.subscriptions;
+        if !member.consumption.is_broadcasting() {
+            running.has_clustering = true;
+        } else if subscriptions.is_empty() || subscriptions.iter().any(|known| known.topic == topic) {
+            running.broadcasting.push(member.identity.client_id);
+        }
+    }
+    running
+}
+
+/// Copies a group's offsets on this broker to another group, for one topic or for all.
+pub(in crate::remoting) async fn clone_offsets(server: &Server, request: &Request) -> Result<Command> {
+    let (source, target) = (request.group("srcGroup")?, request.group("destGroup")?);
+    access::require_group(server, request, AclOperation::Describe, &source)?;
+    access::require_group(server, request, AclOperation::Read, &target)?;
+    let topic = request.command.optional_text("topic").filter(|topic| !topic.trim().is_empty());
+    let (broker_group, mut offsets) = (data_group(server, request)?, Vec::new());
+    for (partition, offset) in server.broker.groups().fetch_at_coordinator(&source, None).await? {
+        let Some(queue) = server.broker.metadata().queue_of(partition) else { continue };
+        let is_selected = topic.map_or_else(|| *queue.topic != retry_topic(&source), |topic| *queue.topic == *topic);
+        if queue.broker_group == broker_group && is_selected {
+            access::require_consumer(server, request, &target, &queue.topic)?;
+            offsets.push((partition, offset));
+        }
+    }
+    server.broker.groups().commit_at_coordinator(&target, offsets).await?;
+    Ok(Command::success())
 }
 
 async fn resolve(server: &Server, queue: &Queue, target: Target) -> Result<Offset> {
