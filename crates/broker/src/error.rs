@@ -183,6 +183,13 @@ pub enum BrokerError {
 }
 
 impl BrokerError {
+    /// The error for an action, such as "reading", that a topic's permission or queue counts forbid.
+    pub(crate) fn switched_off(action: &str, topic: &str) -> Self {
+        Self::PolicyViolation(format!(
+            "{action} topic {topic} is switched off: check its permission and its queues with `duolog topic describe`"
+        ))
+    }
+
     /// Whether the leader or the coordinator is missing, not ready or another node. A call is then retried.
     pub(crate) fn is_transient(&self) -> bool {
         match self {

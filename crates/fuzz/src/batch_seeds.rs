@@ -189,6 +189,7 @@ fn commands() -> Vec<Command> {
     rewrite.delete(Offset(3));
     let groups = commands.into_iter().map(Command::Groups);
     let batches = [
+        Command::Catalog(CatalogCommand::DeleteUnchangedTopic { id: partition.topic, expected_version: 1 }),
         Command::CatalogBatch(vec![CatalogCommand::DeleteTopic { id: partition.topic }]),
         Command::PartitionsBatch(vec![PartitionCommand::DeleteTopic { topic_id: partition.topic, catalog_version: 2 }]),
     ];

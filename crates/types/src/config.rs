@@ -1,6 +1,6 @@
 //! Named topic and group configs: value types, validation and errors.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 /// A rejected config.
@@ -69,6 +69,10 @@ pub(crate) enum Kind {
     Delays,
     /// Machine rooms and their hosts.
     MachineRooms,
+    /// A comma-separated list of broker group ids; it may be empty.
+    BrokerGroups,
+    /// One value of this kind, or a comma-separated list of `GROUP:VALUE` that names no broker group twice.
+    PerBrokerGroup(&'static Kind),
 }
 
 pub(crate) const MINUS_ONE_OR_MORE: Kind = Kind::Integer { min: -1, max: i64::MAX };
@@ -106,12 +110,35 @@ impl Kind {
                 word("*").or_else(|| list(&|item| item.is_empty() || is_replica(item)))
             }
             Self::MachineRooms => as_is(crate::MachineRooms::parse(value).is_some()),
+            Self::BrokerGroups if value.is_empty() => as_is(true),
+            Self::BrokerGroups => {
+                let groups: BTreeSet<u32> = value.split(',').map(broker_group).collect::<Option<_>>()?;
+                Some(groups.iter().map(u32::to_string).collect::<Vec<_>>().join(","))
+            }
+            Self::PerBrokerGroup(kind) => kind.normalize(value).or_else(|| kind.normalize_per_broker_group(value)),
             Self::Delays => {
                 let is_one = |item: &str| item.trim().parse().is_ok_and(|ms| (1..=43_200_000).contains(&ms));
                 as_is(value.split(',').count() <= 32 && value.split(',').all(is_one))
             }
         }
     }
+
+    fn normalize_per_broker_group(self, list: &str) -> Option<String> {
+        let mut items = BTreeMap::new();
+        for item in list.split(',') {
+            let (group, value) = item.split_once(':')?;
+            let (group, value) = (broker_group(group)?, self.normalize(value.trim())?);
+            if items.insert(group, format!("{group}:{value}")).is_some() {
+                return None;
+            }
+        }
+        Some(items.into_values().collect::<Vec<_>>().join(","))
+    }
+}
+
+/// The id of a broker group in a list. No cluster reaches its limit, which bounds the list.
+fn broker_group(id: &str) -> Option<u32> {
+    id.trim().parse::<u32>().ok().filter(|id| *id < 1_024)
 }
 
 /// A known config.
@@ -135,6 +162,7 @@ impl ConfigKey {
         match self.kind {
             Kind::Boolean | Kind::False => 1,
             Kind::OneOf(_) | Kind::OneOfOrInteger(_) | Kind::MachineRooms => 2,
+            Kind::BrokerGroups | Kind::PerBrokerGroup(_) => 2,
             Kind::GzipLevel => 3,
             Kind::Integer { max, .. } if max <= i64::from(i32::MAX) => 3,
             Kind::Integer { .. } => 5,

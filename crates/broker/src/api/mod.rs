@@ -17,8 +17,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use duolog_types::{
-    BrokerGroupId, ConfigValue, Endpoint, IsolationLevel, LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId,
-    Protocol, Term, TimestampMs, TopicConfig, TopicId,
+    BrokerGroupId, ConfigValue, Endpoint, IsolationLevel, LeaderEpoch, NodeId, Offset, PartitionAccess, ProducerEpoch,
+    ProducerId, Protocol, Term, TimestampMs, TopicConfig, TopicId,
 };
 
 use crate::error::BrokerError;
@@ -90,6 +90,8 @@ pub struct PartitionView {
     pub in_sync_replicas: Vec<NodeId>,
     /// Voters that missed this node's last probe.
     pub unreachable_replicas: Vec<NodeId>,
+    /// What the topic's permission and queue counts allow.
+    pub access: PartitionAccess,
 }
 
 impl PartitionView {
@@ -110,6 +112,17 @@ pub struct TopicView {
     pub partitions: Vec<PartitionView>,
     /// Its explicit and inherited configs.
     pub config: TopicConfig,
+}
+
+impl TopicView {
+    /// Keeps only the partitions that RocketMQ consumers may read. A position is then no partition number.
+    ///
+    /// # Errors
+    /// `PolicyViolation` if there is none.
+    pub fn into_readable(mut self) -> ItemResult<Self> {
+        self.partitions.retain(|partition| partition.access.rocketmq.may_read);
+        if self.partitions.is_empty() { Err(BrokerError::switched_off("reading", &self.name)) } else { Ok(self) }
+    }
 }
 
 /// A topic reference, by name or by id.

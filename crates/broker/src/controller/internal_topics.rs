@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use duolog_types::BrokerGroupId;
+use duolog_types::{BrokerGroupId, QueueSettings};
 use tokio::time::{Instant, sleep};
 
-use crate::api::{ItemResult, NewPartitions, NewTopic, TopicRef};
+use crate::api::{ItemResult, NewTopic, TopicRef};
 use crate::clock::deadline;
 use crate::controller::Controller;
-use crate::controller::topics::{place_partitions, wait_hosted};
+use crate::controller::topics::wait_hosted;
 use crate::error::BrokerError;
 use crate::metadata::image::Topic;
 
@@ -17,7 +17,7 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 /// Backoff while another node is creating the topic.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Returns a partition of the topic in this broker group. Creates the topic with `configs`, or adds partitions, if
+/// Returns a partition of the topic in this broker group. Creates the topic with `configs`, or opens a queue, if
 /// needed.
 ///
 /// # Errors
@@ -39,19 +39,21 @@ pub(crate) async fn ensure_colocated_partition(
         };
         let changed = match found {
             Some(found) => {
-                if let Some(beside) = found.row.partitions.iter().position(|host| *host == group) {
+                if let Some(beside) = found.open_queue(group, 0) {
                     // Another request may have just created it.
                     wait_hosted(controller, found.id, found.row.version, deadline).await?;
-                    return Ok(i32::try_from(beside).unwrap_or(i32::MAX));
+                    return Ok(beside.partition.partition.cast_signed());
                 }
-                grow(controller, &found, group, &groups).await
+                open(controller, &found, group).await
             }
             None => create(controller, topic, configs, groups.len()).await,
         };
         match changed {
             Ok(()) => {}
             // Lost a race; the local catalog may not show the change yet.
-            Err(BrokerError::TopicExists(_) | BrokerError::InvalidPartitions(_)) => sleep(PAUSE).await,
+            Err(BrokerError::TopicExists(_) | BrokerError::UnknownTopic(_) | BrokerError::InvalidPartitions(_)) => {
+                sleep(PAUSE).await
+            }
             Err(error) => return Err(error),
         }
     }
@@ -69,20 +71,11 @@ async fn create(controller: &Controller, topic: &str, configs: &[(&str, &str)], 
     controller.create_topics(vec![new], TIMEOUT, false).await.swap_remove(0).map(drop)
 }
 
-/// Adds partitions until one is placed in the broker group.
-async fn grow(
-    controller: &Controller,
-    topic: &Topic,
-    group: BrokerGroupId,
-    groups: &[BrokerGroupId],
-) -> ItemResult<()> {
-    let old = topic.row.partitions.len();
-    let placed = place_partitions(&topic.row.name, u32::try_from(old + groups.len()).unwrap_or(u32::MAX), groups);
-    let beside = placed.iter().skip(old).position(|host| *host == group);
-    let beside =
-        beside.ok_or_else(|| BrokerError::InvalidRequest(format!("broker group {group} cannot host partitions")))?;
-    let count = i32::try_from(old + beside + 1).unwrap_or(i32::MAX);
-    tracing::info!(topic = topic.row.name, count, "adding partitions to an internal topic");
-    let more = NewPartitions { topic: topic.row.name.clone(), count, assignments: Vec::new() };
-    controller.create_partitions(vec![more], TIMEOUT, false).await.swap_remove(0)
+/// Opens the topic's closed queues in the broker group, or adds its first one there.
+async fn open(controller: &Controller, topic: &Topic, group: BrokerGroupId) -> ItemResult<()> {
+    let count = topic.partition_counts().find(|(host, _)| *host == group).map_or(1, |(_, count)| count);
+    let permission = topic.row.config.queue_settings(group, count).permission;
+    let settings = QueueSettings { read_count: count, write_count: count, permission };
+    tracing::info!(topic = topic.row.name, broker_group = %group, "adding a queue to an internal topic");
+    controller.set_queues(&topic.row.name, group, settings, TIMEOUT).await
 }

@@ -9,6 +9,7 @@ pub(crate) mod internal_topics;
 pub(crate) mod partitions;
 pub(crate) mod placement;
 pub(crate) mod producer_ids;
+mod queues;
 pub(crate) mod quotas;
 pub(crate) mod reconciler;
 pub(crate) mod topic_defaults;

@@ -141,8 +141,22 @@ impl Controller {
         timeout: Duration,
         validate_only: bool,
     ) -> BoxFuture<'_, Vec<ItemResult<CreatedTopic>>> {
+        let topics: Vec<Creation> = topics.into_iter().map(|topic| Creation { topic, group: None }).collect();
         Box::pin(async move {
             batch::run(Scope { controller: self, deadline: deadline(timeout), validate_only }, topics).await
+        })
+    }
+
+    /// As [`Self::create_topics`], for one topic with all partitions in one data group.
+    pub fn create_topic_in(
+        &self,
+        group: BrokerGroupId,
+        topic: NewTopic,
+        timeout: Duration,
+    ) -> BoxFuture<'_, ItemResult<CreatedTopic>> {
+        Box::pin(async move {
+            let scope = Scope { controller: self, deadline: deadline(timeout), validate_only: false };
+            batch::run(scope, vec![Creation { topic, group: Some(group) }]).await.swap_remove(0)
         })
     }
 
@@ -180,14 +194,20 @@ impl Controller {
     }
 }
 
-impl TopicChange for NewTopic {
+struct Creation {
+    topic: NewTopic,
+    /// The only broker group that gets partitions; `None` means all data groups.
+    group: Option<BrokerGroupId>,
+}
+
+impl TopicChange for Creation {
     type Output = CreatedTopic;
     type Proposed = CreatedTopic;
 
     fn plan<'a>(&'a self, scope: Scope<'a>) -> BoxFuture<'a, ItemResult<Plan<Self>>> {
         let Scope { controller, deadline, validate_only } = scope;
         Box::pin(async move {
-            let topic = check(controller, self.clone())?;
+            let topic = check(controller, self.topic.clone())?;
             let catalog = controller.metadata.catalog();
             if let Ok(found) = catalog.find(&TopicRef::Name(topic.name.clone())) {
                 wait_hosted(controller, found.id, found.row.version, deadline).await?;
@@ -200,6 +220,7 @@ impl TopicChange for NewTopic {
                 configs: topic.config.describe(controller.replicas.topic_environment()),
             };
             let groups = controller.metadata.wait_data_groups(deadline).await?;
+            let groups = self.group.map_or(groups, |group| vec![group]);
             let id = TopicId(*uuid::Uuid::new_v4().as_bytes());
             let partitions = match topic.assignments.is_empty() {
                 true => place_partitions(&topic.name, topic.partitions, &groups),
@@ -240,7 +261,7 @@ impl TopicChange for NewTopic {
                     if found == created.id {
                         Ok(Some(created))
                     } else {
-                        Err(BrokerError::TopicExists(self.name.clone()))
+                        Err(BrokerError::TopicExists(self.topic.name.clone()))
                     }
                 }
                 Response::ClusterNotInitialized => {

@@ -24,7 +24,7 @@ use crate::replica::Sequenced;
 /// The source of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// A client. The topic's size and timestamp limits apply.
+    /// A client. The topic's permission, and its size and timestamp limits apply.
     Producer,
     /// The broker itself. A record that one topic accepted must not be rejected by another topic's limits.
     Broker,
@@ -48,6 +48,9 @@ pub(crate) async fn send_one(
     let started_at = Instant::now();
     let deadline = started_at + timeout.max(Duration::from_millis(1));
     let location = service.metadata.locate(&message.topic, message.partition)?;
+    if origin == Origin::Producer {
+        location.topic.check_send(location.partition.partition)?;
+    }
     let replica = service.replicas.get(location.group)?;
     let now = replica.clock().estimate();
     let deferred = deferred(message.delivery, now)?;

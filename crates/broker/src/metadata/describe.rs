@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use duolog_types::{BrokerGroupId, ClientQuotas, ConfigValue, LeaderEpoch, NodeId, TopicId};
+use duolog_types::{BrokerGroupId, ClientQuotas, ConfigValue, LeaderEpoch, NodeId, PartitionAccess, TopicId};
 
 use crate::api::messages::TopicHead;
 use crate::api::{ClusterView, ItemResult, NodeView, PartitionView, TopicRef, TopicView};
@@ -84,7 +84,7 @@ pub(crate) fn topic_view(metadata: &MetadataCache, topic: &Topic) -> TopicView {
     let mut hosts: BTreeMap<BrokerGroupId, PartitionView> = BTreeMap::new();
     let partitions = topic.row.partitions.iter().zip(0_u32..).map(|(group, partition)| {
         let host = hosts.entry(*group).or_insert_with(|| hosted_by(metadata, *group));
-        PartitionView { partition, ..host.clone() }
+        PartitionView { partition, access: topic.access(partition), ..host.clone() }
     });
     let partitions = partitions.collect();
     TopicView { name: topic.row.name.clone(), id: topic.id, partitions, config: topic.row.config.clone() }
@@ -100,6 +100,7 @@ fn hosted_by(metadata: &MetadataCache, group: BrokerGroupId) -> PartitionView {
         replicas: Vec::new(),
         in_sync_replicas: Vec::new(),
         unreachable_replicas: Vec::new(),
+        access: PartitionAccess::UNRESTRICTED,
     };
     let Ok(replica) = metadata.replicas.get(group) else { return unknown };
     let leadership = replica.leadership();

@@ -10,7 +10,9 @@ use duolog_record::group::GroupId;
 use duolog_state::reader;
 use duolog_state::rows::{CatalogGroup, CatalogTopic, CatalogUser, TopicDefaultsRow, TopicRow};
 use duolog_state::{StateError, TableReader};
-use duolog_types::{Acl, BrokerGroupId, ClientQuotas, Durability, FlushPolicy, TopicId, TopicPartition};
+use duolog_types::{
+    Acl, BrokerGroupId, ClientQuotas, Durability, FlushPolicy, PartitionAccess, QueueSettings, TopicId, TopicPartition,
+};
 use rpds::RedBlackTreeMapSync;
 
 use crate::activity::TopicCounters;
@@ -31,6 +33,10 @@ pub(crate) struct Topic {
     name: Arc<str>,
     /// The partitions in each broker group that has any, ascending. A position is a queue id.
     queues: BTreeMap<BrokerGroupId, Vec<u32>>,
+    /// By partition. Empty if no partition is restricted.
+    access: Vec<PartitionAccess>,
+    /// The partitions that routes offer to RocketMQ producers, ascending. `None` if no partition is restricted.
+    pub(crate) write_partitions: Option<Arc<[u32]>>,
 }
 
 impl Topic {
@@ -39,7 +45,34 @@ impl Topic {
         for (group, partition) in row.partitions.iter().zip(0_u32..) {
             queues.entry(*group).or_default().push(partition);
         }
-        Self { id, name: row.name.as_str().into(), row, counters, queues }
+        let access = restrictions(&row, &queues);
+        let written = access.iter().zip(0_u32..).filter(|(access, _)| access.rocketmq.may_write);
+        let write_partitions = (!access.is_empty()).then(|| written.map(|(_, partition)| partition).collect());
+        Self { id, name: row.name.as_str().into(), row, counters, queues, access, write_partitions }
+    }
+
+    pub(crate) fn access(&self, partition: u32) -> PartitionAccess {
+        self.access.get(partition as usize).copied().unwrap_or(PartitionAccess::UNRESTRICTED)
+    }
+
+    /// Checks that a partition accepts the message of a RocketMQ producer. The producer's route may be 30 s old. So, as in
+    /// RocketMQ, an open partition accepts it while producers move to other queues.
+    pub(crate) fn check_send(&self, partition: u32) -> Result<(), BrokerError> {
+        match &self.write_partitions {
+            Some(written) if written.is_empty() || !self.access(partition).is_open => {
+                Err(self.forbids("writing", partition))
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Checks that RocketMQ consumers may read a partition.
+    pub(crate) fn check_readable(&self, partition: u32) -> Result<(), BrokerError> {
+        if self.access(partition).rocketmq.may_read { Ok(()) } else { Err(self.forbids("reading", partition)) }
+    }
+
+    pub(crate) fn forbids(&self, action: &str, partition: u32) -> BrokerError {
+        BrokerError::switched_off(&format!("{action} partition {partition} of"), &self.name)
     }
 
     pub(crate) fn head(&self) -> TopicHead {
@@ -51,8 +84,20 @@ impl Topic {
         }
     }
 
-    /// The number of queues in each broker group that has any, by broker group.
+    /// The settings in each broker group that has the topic, by broker group.
+    pub(crate) fn queue_settings(&self) -> impl Iterator<Item = (BrokerGroupId, QueueSettings)> {
+        let config = &self.row.config;
+        let hosts = self.partition_counts().filter(move |(group, _)| !config.is_deleted_in(*group));
+        hosts.map(move |(group, count)| (group, config.queue_settings(group, count)))
+    }
+
+    /// The number of open queues in each broker group that has any, by broker group.
     pub(crate) fn queue_counts(&self) -> impl Iterator<Item = (BrokerGroupId, u32)> {
+        self.queue_settings().map(|(group, settings)| (group, settings.open_count())).filter(|(_, count)| *count > 0)
+    }
+
+    /// The number of partitions in each broker group that has any, by broker group.
+    pub(crate) fn partition_counts(&self) -> impl Iterator<Item = (BrokerGroupId, u32)> {
         self.queues.iter().map(|(group, partitions)| (*group, u32::try_from(partitions.len()).unwrap_or(u32::MAX)))
     }
 
@@ -80,12 +125,33 @@ impl Topic {
         })
     }
 
+    /// As [`Self::queue`], unless the queue is closed.
+    pub(crate) fn open_queue(&self, broker_group: BrokerGroupId, id: u32) -> Option<Queue> {
+        self.queue(broker_group, id).filter(|queue| self.access(queue.partition.partition).is_open)
+    }
+
     /// The queue of a partition.
     pub(crate) fn queue_of(&self, partition: u32) -> Option<Queue> {
         let broker_group = *self.row.partitions.get(partition as usize)?;
         let id = self.queues.get(&broker_group)?.binary_search(&partition).ok()?;
         self.queue(broker_group, u32::try_from(id).ok()?)
     }
+}
+
+/// The access to each partition; empty if none is restricted.
+fn restrictions(row: &CatalogTopic, queues: &BTreeMap<BrokerGroupId, Vec<u32>>) -> Vec<PartitionAccess> {
+    let mut access = Vec::new();
+    for (group, partitions) in queues {
+        let count = u32::try_from(partitions.len()).unwrap_or(u32::MAX);
+        let settings = row.config.queue_settings(*group, count);
+        if settings != QueueSettings::unrestricted(count) {
+            access.resize(row.partitions.len(), PartitionAccess::UNRESTRICTED);
+            for (partition, id) in partitions.iter().zip(0_u32..) {
+                access[*partition as usize] = settings.access(id);
+            }
+        }
+    }
+    access
 }
 
 /// All topics, configs of consumer groups, users and ACLs, at one version of the catalog.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use duolog_types::{BrokerGroupId, TopicPartition};
+use duolog_types::{BrokerGroupId, QueueSettings, TopicId, TopicPartition};
 
 use crate::api::ItemResult;
 use crate::api::queues::Queue;
@@ -20,18 +20,22 @@ impl MetadataCache {
         catalog.initialized.then(|| catalog.data_groups.clone()).ok_or(BrokerError::LeaderNotAvailable)
     }
 
-    /// One queue. The cost is independent of the partition count.
+    /// One open queue. The cost is independent of the partition count.
     ///
     /// # Errors
-    /// `UnknownTopic`; `UnknownPartition` with the queue id; `LeaderNotAvailable` while the catalog is loading.
+    /// `UnknownTopic`, also if the broker group has no open queue; `UnknownPartition` with the queue id;
+    /// `LeaderNotAvailable` while the catalog is loading.
     pub fn queue(&self, topic: &str, group: BrokerGroupId, id: u32) -> ItemResult<Queue> {
         let catalog = self.catalog();
-        let unknown = || BrokerError::UnknownPartition { topic: topic.to_owned(), partition: id.cast_signed() };
-        let queue = catalog.by_name(topic).and_then(|found| found.queue(group, id).ok_or_else(unknown));
+        let unknown = |found: &Topic| match found.open_queue(group, 0) {
+            Some(_) => BrokerError::UnknownPartition { topic: topic.to_owned(), partition: id.cast_signed() },
+            None => BrokerError::UnknownTopic(format!("{topic} in broker group {group}")),
+        };
+        let queue = catalog.by_name(topic).and_then(|found| found.open_queue(group, id).ok_or_else(|| unknown(found)));
         self.retriable_if_loading(&catalog, queue)
     }
 
-    /// All queues of a topic, by broker group and id.
+    /// All open queues of a topic, by broker group and id.
     ///
     /// # Errors
     /// `UnknownTopic`; `LeaderNotAvailable` while the catalog is loading.
@@ -44,7 +48,7 @@ impl MetadataCache {
         Ok(queues)
     }
 
-    /// The number of queues in each broker group that has any, by broker group.
+    /// The number of open queues in each broker group that has any, by broker group.
     ///
     /// # Errors
     /// As [`Self::queues`].
@@ -53,7 +57,29 @@ impl MetadataCache {
         Ok(topic.queue_counts().collect())
     }
 
-    /// The queue of a partition; `None` if it does not exist.
+    /// The settings in each broker group that has the topic, by broker group.
+    ///
+    /// # Errors
+    /// As [`Self::queues`].
+    pub fn queue_settings(&self, topic: &str) -> ItemResult<Vec<(BrokerGroupId, QueueSettings)>> {
+        let topic = self.topic_named(topic)?;
+        Ok(topic.queue_settings().collect())
+    }
+
+    /// The partitions that routes offer to RocketMQ producers, ascending. `None` means all.
+    pub fn write_partitions(&self, topic: TopicId) -> Option<Arc<[u32]>> {
+        self.catalog().by_id(topic)?.write_partitions.clone()
+    }
+
+    /// Checks that RocketMQ consumers may read a partition.
+    ///
+    /// # Errors
+    /// `PolicyViolation`. An unknown partition is no error.
+    pub fn check_readable(&self, partition: TopicPartition) -> ItemResult<()> {
+        self.catalog().by_id(partition.topic).map_or(Ok(()), |topic| topic.check_readable(partition.partition))
+    }
+
+    /// The queue of a partition, open or closed; `None` if it does not exist.
     pub fn queue_of(&self, partition: TopicPartition) -> Option<Queue> {
         self.catalog().by_id(partition.topic)?.queue_of(partition.partition)
     }
@@ -63,7 +89,7 @@ impl MetadataCache {
         self.queue_of(self.catalog().by_number(number)?)
     }
 
-    fn topic_named(&self, name: &str) -> ItemResult<Arc<Topic>> {
+    pub(crate) fn topic_named(&self, name: &str) -> ItemResult<Arc<Topic>> {
         let catalog = self.catalog();
         self.retriable_if_loading(&catalog, catalog.by_name(name).cloned())
     }

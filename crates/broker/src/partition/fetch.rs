@@ -18,15 +18,33 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum batches per partition in a response. Small batches are costly and delay other requests.
 const BATCHES_MAX: usize = 1_024;
 
+/// Who fetches.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    Consumer,
+    /// The topic's permission does not apply.
+    Operator,
+}
+
 impl PartitionService {
-    /// Fetches, waiting up to `wait_max` for `bytes_min`. Results in order.
-    pub async fn fetch(&self, fetch: Fetch) -> Vec<ItemResult<Fetched>> {
+    /// Fetches, waiting up to `wait_max` for `bytes_min`. Results in order. A partition without read permission returns
+    /// no records and no error, so that its consumers wait.
+    pub fn fetch(&self, fetch: Fetch) -> impl Future<Output = Vec<ItemResult<Fetched>>> {
+        self.fetch_for(Origin::Consumer, fetch)
+    }
+
+    /// As [`Self::fetch`], whatever the topic's permission is.
+    pub fn inspect(&self, fetch: Fetch) -> impl Future<Output = Vec<ItemResult<Fetched>>> {
+        self.fetch_for(Origin::Operator, fetch)
+    }
+
+    async fn fetch_for(&self, origin: Origin, fetch: Fetch) -> Vec<ItemResult<Fetched>> {
         let mut poll = LongPoll::new(fetch.wait_max, None);
         let started_at = Instant::now();
         let readers: Vec<_> =
             fetch.partitions.iter().map(|request| self.reader(&request.topic, request.partition)).collect();
         loop {
-            let (responses, ready_bytes) = collect(&fetch, &readers).await;
+            let (responses, ready_bytes) = collect(origin, &fetch, &readers).await;
             let has_error = responses.iter().any(Result::is_err);
             if responses.iter().any(is_final)
                 || ready_bytes >= usize::try_from(fetch.bytes_min).unwrap_or(0)
@@ -60,7 +78,11 @@ fn is_final(response: &ItemResult<Fetched>) -> bool {
 
 /// Fills the response in request order. Also returns the available bytes within the limits, which exceed the returned
 /// bytes if the next batch does not fit.
-async fn collect(fetch: &Fetch, readers: &[ItemResult<PartitionReader>]) -> (Vec<ItemResult<Fetched>>, usize) {
+async fn collect(
+    origin: Origin,
+    fetch: &Fetch,
+    readers: &[ItemResult<PartitionReader>],
+) -> (Vec<ItemResult<Fetched>>, usize) {
     // One deadline for all partitions, so that their waits do not add up.
     let parked_until = Instant::now() + PARK_MAX;
     let (mut total_bytes, mut ready_bytes) = (0, 0);
@@ -75,7 +97,9 @@ async fn collect(fetch: &Fetch, readers: &[ItemResult<PartitionReader>]) -> (Vec
             let offsets = reader.check_replica(request.epoch, parked_until).await?;
             let limits =
                 ReadLimits { bytes_max, batches_max: BATCHES_MAX, at_least_one, applied_only: offsets.is_follower };
-            reader.run(request.fetch_offset, || read_partition(reader, request, fetch.isolation, offsets, limits)).await
+            reader
+                .run(request.fetch_offset, || read_partition(origin, reader, request, fetch.isolation, offsets, limits))
+                .await
         };
         let response = read.await.map(|(fetched, is_truncated)| {
             let bytes: usize = fetched.records.iter().map(Bytes::len).sum();
@@ -94,6 +118,7 @@ async fn collect(fetch: &Fetch, readers: &[ItemResult<PartitionReader>]) -> (Vec
 
 /// Also returns whether the limits ended the read.
 fn read_partition(
+    origin: Origin,
     reader: &PartitionReader,
     request: &FetchPartition,
     isolation: IsolationLevel,
@@ -120,7 +145,8 @@ fn read_partition(
     };
     let last_stable_offset = last_stable_offset.max(log_start_offset);
     let mut fetched = Fetched { high_watermark, last_stable_offset, log_start_offset, diverging, ..Fetched::default() };
-    if diverging.is_some() || offset >= end {
+    let may_read = origin == Origin::Operator || reader.topic.access(reader.partition.partition).kafka.may_read;
+    if diverging.is_some() || offset >= end || !may_read {
         return Ok((fetched, false));
     }
     let read = reader.read_batches(offset..end, limits);

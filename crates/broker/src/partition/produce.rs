@@ -96,6 +96,9 @@ pub(crate) struct ValidBatch {
 impl ValidBatch {
     pub(crate) fn new(service: &PartitionService, request: ProducePartition) -> ItemResult<Self> {
         let location = service.metadata.locate(&request.topic, request.partition)?;
+        if !location.topic.access(location.partition.partition).kafka.may_write {
+            return Err(location.topic.forbids("writing", location.partition.partition));
+        }
         let (replica, config) = (service.replicas.get(location.group)?, &location.topic.row.config);
         let now = replica.clock().estimate();
         let rules = kafka_rules(config, now);

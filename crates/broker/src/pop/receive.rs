@@ -117,15 +117,20 @@ fn count_max(request: &Receive) -> usize {
     usize::try_from(request.count_max).unwrap_or(COUNT_MAX).clamp(1, COUNT_MAX)
 }
 
-/// The partitions of the request that this node leads.
+/// The partitions of the request that this node leads, and that may be read.
 fn led_partitions(service: &PopService, request: &Receive) -> ItemResult<Vec<PartitionReader>> {
     let first = service.partitions.reader(&request.topic, request.partition.unwrap_or(0))?;
     if request.partition.is_some() {
+        first.topic.check_readable(first.partition.partition)?;
         return Ok(vec![first]);
     }
     let mut readers = Vec::new();
     for (partition, _) in (0..).zip(&first.topic.row.partitions) {
         readers.push(service.partitions.reader_by_id(TopicPartition { topic: first.topic.id, partition })?);
+    }
+    readers.retain(|reader| reader.topic.access(reader.partition.partition).rocketmq.may_read);
+    if readers.is_empty() {
+        return Err(BrokerError::switched_off("reading", &first.topic.row.name));
     }
     readers.retain(|reader| reader.replica.leadership().is_self);
     if readers.is_empty() { Err(first.replica.not_leader()) } else { Ok(readers) }

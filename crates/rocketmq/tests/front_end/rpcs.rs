@@ -81,6 +81,26 @@ async fn a_route_has_a_queue_per_partition() {
 }
 
 #[tokio::test]
+async fn routes_sends_and_receives_follow_the_switches_of_a_topic() {
+    let (node, mut client) = one(&[]).await;
+    node.broker.create_topic("closed", 1, &[("duolog.permission", "none")]);
+    assert_eq!(code(&send(&mut client, vec![message("closed", "01A", 0)]).await.status), Code::Forbidden);
+    assert_eq!(receive(&mut client, receive_request("closed", -1, WAIT_MS)).await.0.code(), Code::Forbidden);
+
+    let groups = node.broker.metadata().data_groups().unwrap().len();
+    let last = 3 * groups as i32 - 1;
+    node.broker.create_topic("t", last + 1, &[("duolog.read.queues", "2"), ("duolog.write.queues", "1")]);
+    let route =
+        client.query_route(QueryRouteRequest { topic: resource("t"), endpoints: None }).await.unwrap().into_inner();
+    let permissions: Vec<_> = route.message_queues.iter().step_by(groups).map(MessageQueue::permission).collect();
+    assert_eq!(permissions, [Permission::ReadWrite, Permission::Read, Permission::None]);
+    // Both requests name a closed queue, as after an outdated route.
+    assert_eq!(code(&send(&mut client, vec![message("t", "01B", last)]).await.status), Code::Ok);
+    let (_, messages) = receive(&mut client, receive_request("t", last, WAIT_MS)).await;
+    assert!(messages[0].system_properties.as_ref().unwrap().queue_id < groups as i32);
+}
+
+#[tokio::test]
 async fn assignments_are_brokers_or_partitions() {
     let nodes = start_two_leaders().await;
     create_topic(&nodes, "n", "NORMAL", &[0, 0, 1]);

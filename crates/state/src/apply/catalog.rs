@@ -22,6 +22,12 @@ pub(super) fn apply(context: &mut Context<'_>, command: CatalogCommand) -> Resul
             create_topic(context, name, id, partitions, config, timestamp)
         }
         CatalogCommand::DeleteTopic { id } => delete_topic(context, id),
+        CatalogCommand::DeleteUnchangedTopic { id, expected_version: expected } => {
+            match reader::topic_by_id(&context.tables, id)?.map(|topic| topic.version) {
+                Some(found) if found != expected => Ok(Response::VersionConflict { found, expected }),
+                Some(_) | None => delete_topic(context, id),
+            }
+        }
         CatalogCommand::AlterTopicConfig { id, config, expected_version } => {
             alter_topic_config(context, id, config, expected_version)
         }

@@ -124,4 +124,11 @@ pub enum CatalogCommand {
         /// The changes, in order.
         changes: Vec<QuotaChange>,
     },
+    /// As `DeleteTopic`, unless the topic has changed.
+    DeleteUnchangedTopic {
+        /// Its id.
+        id: TopicId,
+        /// The topic version that the decision is based on.
+        expected_version: u64,
+    },
 }

@@ -354,6 +354,9 @@ impl SampleLog {
                 data_groups: vec![BrokerGroupId(1)],
                 coordinator_slots: vec![BrokerGroupId(1); 64],
             },
+            1 if self.next_index.is_multiple_of(4) => {
+                CatalogCommand::DeleteUnchangedTopic { id: topic_id(topic), expected_version: 2 }
+            }
             1 => CatalogCommand::DeleteTopic { id: topic_id(topic) },
             2 => CatalogCommand::AlterTopicConfig {
                 id: topic_id(topic),

@@ -65,6 +65,17 @@ impl Log {
 }
 
 #[test]
+fn deletion_for_the_last_broker_fails_after_a_concurrent_change() {
+    let mut log = Log::new();
+    let Response::TopicCreated { id, version: expected } = log.create(1, 1) else { panic!("not created") };
+    let Response::TopicChanged { version: found } = log.grow(1, 1) else { panic!("not grown") };
+    let mut delete =
+        |expected_version| log.apply(Command::Catalog(CatalogCommand::DeleteUnchangedTopic { id, expected_version }));
+    assert_eq!(delete(expected), Response::VersionConflict { found, expected });
+    assert_eq!([delete(found), delete(found)], [Response::TopicChanged { version: found + 1 }, Response::TopicDeleted]);
+}
+
+#[test]
 fn partition_numbers_are_stable_and_not_reused_early() {
     let mut log = Log::new();
     log.create(1, 2);

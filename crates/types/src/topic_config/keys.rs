@@ -6,6 +6,9 @@ use crate::config::{ConfigKey, Kind, MINUS_ONE_OR_MORE, NOT_NEGATIVE};
 
 const INT_MAX: i64 = i32::MAX as i64;
 
+const QUEUE_COUNT: Kind = Kind::PerBrokerGroup(&Kind::OneOfOrInteger(&["all"]));
+const QUEUE_COUNT_EXPECTED: &str = "all or an integer of at least 0; or a list by broker group, such as 1:2,3:4";
+
 const SEGMENTS: &str = "No effect: all topics of a broker group share their segments.";
 const THROTTLING: &str =
     "No effect: replication is not throttled per partition, since a broker group replicates one log.";
@@ -56,6 +59,13 @@ pub const TOPIC_CONFIG_KEYS: &[ConfigKey] = &[
         kind: NOT_NEGATIVE,
     },
     ConfigKey {
+        name: "duolog.deleted.broker.groups",
+        default: "",
+        doc: "The broker groups in which a RocketMQ tool has deleted the topic. Their partitions are in no route and reject records. Changing this config deletes no records.",
+        expected: "a list of broker groups, such as 1,3",
+        kind: Kind::BrokerGroups,
+    },
+    ConfigKey {
         name: "duolog.deletion.protection",
         default: "false",
         doc: "Whether requests to delete the topic are rejected, in all protocols. Retention, compaction and DeleteRecords still delete its records.",
@@ -70,6 +80,20 @@ pub const TOPIC_CONFIG_KEYS: &[ConfigKey] = &[
         kind: Kind::OneOf(&["sync", "async"]),
     },
     ConfigKey {
+        name: "duolog.permission",
+        default: "read-write",
+        doc: "RocketMQ's perm, for all clients. Without write, producers get an error. Without read, consumers get no messages and keep their offsets.",
+        expected: "read-write, read-only, write-only or none; or a list by broker group, such as 1:read-only,3:none",
+        kind: Kind::PerBrokerGroup(&Kind::OneOf(&["read-write", "read-only", "write-only", "none"])),
+    },
+    ConfigKey {
+        name: "duolog.read.queues",
+        default: "all",
+        doc: "How many partitions of each broker group RocketMQ consumers read. Kafka consumers read all partitions.",
+        expected: QUEUE_COUNT_EXPECTED,
+        kind: QUEUE_COUNT,
+    },
+    ConfigKey {
         name: "duolog.replication",
         default: "sync",
         doc: "Whether an acknowledgement waits for a quorum, whatever the producer's acks. When it is not set, min.insync.replicas decides.",
@@ -82,6 +106,13 @@ pub const TOPIC_CONFIG_KEYS: &[ConfigKey] = &[
         doc: "Whether each delivery, acknowledgement and dead letter of RocketMQ consumers is recorded in the topic RMQ_SYS_TRACE_TOPIC.",
         expected: "true or false",
         kind: Kind::Boolean,
+    },
+    ConfigKey {
+        name: "duolog.write.queues",
+        default: "all",
+        doc: "How many partitions of each broker group RocketMQ producers choose from. A partition beyond both this count and duolog.read.queues rejects the records of all clients.",
+        expected: QUEUE_COUNT_EXPECTED,
+        kind: QUEUE_COUNT,
     },
     ConfigKey {
         name: "errors.deadletterqueue.group.enable",

@@ -5,6 +5,7 @@
 
 mod broker_names;
 mod keys;
+mod queues;
 
 use std::collections::BTreeMap;
 
@@ -12,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::broker_names::{broker_config_name, topic_config_name};
 pub use self::keys::TOPIC_CONFIG_KEYS;
+pub use self::queues::{PartitionAccess, QueueSettings, TopicPermission};
 use crate::config::{ConfigError, ConfigKey, ConfigKeys, ConfigSource, ConfigValue};
 use crate::{Durability, FlushMode, FlushPolicy, ReplicationMode};
 

@@ -319,7 +319,7 @@ impl Scan<'_> {
             wait_max: Duration::from_millis(wait_ms.into()),
             isolation: self.isolation,
         };
-        let results = self.broker.partitions().fetch(fetch).await;
+        let results = self.broker.partitions().inspect(fetch).await;
         if wait_ms > 0 {
             self.deadline = Instant::now() + self.time_max;
         }

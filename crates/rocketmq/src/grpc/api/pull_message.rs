@@ -31,6 +31,7 @@ pub(crate) async fn handle(
 ) -> Result<Vec<Content>, RequestError> {
     names::group(request.group.as_ref())?;
     let queue = Queue::find(&server, request.message_queue.as_ref())?;
+    server.broker.metadata().check_readable(queue.partition)?;
     let nothing_yet = || Ok(vec![Content::Status(nothing()), Content::NextOffset(request.offset)]);
     if !quotas::admit_poll(&server, &context).await || !server.responses.wait_for_capacity(&context).await {
         return nothing_yet();
@@ -87,6 +88,8 @@ async fn pull_locally(
         BrokerError::InvalidRequest(reason) => RequestError::Own(Code::IllegalFilterExpression, reason),
         error => error.into(),
     })?;
+    // The permission may have changed while the pull was held.
+    server.broker.metadata().check_readable(queue.partition)?;
     server.metrics.delivered_messages.inc_by(pulled.records.len() as u64);
     let resource = request.message_queue.as_ref().and_then(|queue| queue.topic.clone()).unwrap_or_default();
     let is_fifo = queue.topic.config.message_type() == MessageType::Fifo;

@@ -26,7 +26,8 @@ pub(crate) async fn handle(
     request: QueryAssignmentRequest,
 ) -> Result<QueryAssignmentResponse, RequestError> {
     let group = names::group(request.group.as_ref())?;
-    let topic = server.broker.metadata().topic(&TopicRef::Name(names::topic(request.topic.as_ref())?))?;
+    let topic =
+        server.broker.metadata().topic(&TopicRef::Name(names::topic(request.topic.as_ref())?))?.into_readable()?;
     let resource = request.topic.unwrap_or_default();
     let config = server.broker.metadata().group_config(&group);
     let strategy = config.strategy();
@@ -40,11 +41,10 @@ pub(crate) async fn handle(
         AssignmentStrategy::MachineRoom => in_rooms(&server, &config.rooms(), &topic, &consumers, &context),
         _ => assigned(strategy, topic.partitions.len(), &consumers, &context.client_id),
     };
-    let own: BTreeSet<usize> = own.into_iter().collect();
+    let own = own.into_iter().filter_map(|position| topic.partitions.get(position));
     // A leaderless partition is omitted until the client's next query, a few seconds later.
-    let led = topic.partitions.iter().filter_map(|partition| Some((partition.leader?, partition.partition)));
+    let led = own.filter_map(|partition| Some((partition.leader?, partition.partition)));
     let queues: BTreeSet<_> = led
-        .filter(|(_, partition)| own.contains(&(*partition as usize)))
         .map(|(leader, partition)| match any {
             true => (leader, ANY_QUEUE),
             false => (leader, i32::try_from(partition).unwrap_or(i32::MAX)),

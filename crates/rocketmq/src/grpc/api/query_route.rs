@@ -2,7 +2,7 @@
 //! topic.
 
 use duolog_broker::api::{PartitionView, TopicRef, TopicView};
-use duolog_types::NodeId;
+use duolog_types::{NodeId, TopicPermission};
 
 use crate::grpc::names;
 use crate::grpc::protocol::error_codes::RequestError;
@@ -26,7 +26,7 @@ pub(crate) async fn handle(
     Ok(QueryRouteResponse { message_queues, status: None })
 }
 
-/// If one node leads the whole topic, lists the first queue at a second node too. Clients refresh the route only every
+/// If one node leads all write queues, lists the first of them at a second node too. Clients refresh the route only every
 /// 30 seconds and would otherwise have no node to fail over to.
 fn fallback_queue(
     server: &ServerState,
@@ -34,8 +34,9 @@ fn fallback_queue(
     resource: &Resource,
     topic: &TopicView,
 ) -> Option<MessageQueue> {
-    let first = topic.partitions.first()?;
-    let leader = first.leader.filter(|leader| topic.partitions.iter().all(|one| one.leader == Some(*leader)))?;
+    let mut written = topic.partitions.iter().filter(|partition| partition.access.rocketmq.may_write);
+    let first = written.next().or(topic.partitions.first())?;
+    let leader = first.leader.filter(|leader| written.all(|one| one.leader == Some(*leader)))?;
     let others = first.reachable_replicas().filter(|node| *node != leader && addresses.of(*node).is_some());
     // A message group may hash to this queue, so it avoids a node that is about to stop.
     let other = others.min_by_key(|node| server.broker.metadata().avoids_leadership(*node))?;
@@ -78,7 +79,14 @@ pub(super) fn queue_of(
         accept_message_types: accepted(topic.config.message_type()).iter().map(|kind| i32::from(*kind)).collect(),
         ..MessageQueue::default()
     };
-    queue.set_permission(Permission::ReadWrite);
+    let position = topic.partitions.binary_search_by_key(&id, |partition| partition.partition.cast_signed());
+    let permission = position.map_or(TopicPermission::READ_WRITE, |at| topic.partitions[at].access.rocketmq);
+    queue.set_permission(match (permission.may_read, permission.may_write) {
+        (true, true) => Permission::ReadWrite,
+        (true, false) => Permission::Read,
+        (false, true) => Permission::Write,
+        (false, false) => Permission::None,
+    });
     queue
 }
 

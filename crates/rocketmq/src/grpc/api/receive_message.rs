@@ -57,7 +57,7 @@ pub(crate) async fn handle(
     }
     let mut queue = request.message_queue.clone().unwrap_or_default();
     let name = names::topic(queue.topic.as_ref())?;
-    let topic = server.broker.metadata().topic(&TopicRef::Name(name.clone()))?;
+    let topic = server.broker.metadata().topic(&TopicRef::Name(name.clone()))?.into_readable()?;
     let resource = queue.topic.clone().unwrap_or_default();
     let config = server.broker.metadata().group_config(&names::group(request.group.as_ref())?);
     let is_assigned = config.strategy() != AssignmentStrategy::Shared || settings::is_in_order(&config, &topic);
@@ -221,7 +221,7 @@ pub(super) fn filter_of(expression: Option<&FilterExpression>) -> Result<Filter,
 }
 
 /// Returns the leader of the queue's partition. For "any queue" it prefers the named broker, then this node, then any
-/// leader.
+/// leader. It does the same for a queue that may not be read, which an outdated route can name.
 fn leader(
     server: &ServerState,
     context: &RequestContext,
@@ -233,13 +233,12 @@ fn leader(
         return Ok(Leader::Local);
     }
     let topic = server.broker.metadata().topic(&TopicRef::Name(topic.to_owned()))?;
-    let leader = match usize::try_from(queue) {
-        Ok(partition) => {
-            let view = topic.partitions.get(partition);
-            let unknown = || BrokerError::UnknownPartition { topic: topic.name.clone(), partition: queue };
-            view.ok_or_else(unknown)?.leader
-        }
-        Err(_) => {
+    let unknown = || BrokerError::UnknownPartition { topic: topic.name.clone(), partition: queue };
+    let view = usize::try_from(queue).ok().map(|at| topic.partitions.get(at).ok_or_else(unknown)).transpose()?;
+    let leader = match view.filter(|view| view.access.rocketmq.may_read) {
+        Some(view) => view.leader,
+        None => {
+            let topic = topic.into_readable()?;
             let leads = |node: &NodeId| topic.partitions.iter().any(|partition| partition.leader == Some(*node));
             let own = server.broker.node_id();
             let any = || topic.partitions.iter().find_map(|partition| partition.leader);
@@ -282,7 +281,7 @@ async fn receive_locally(
 #[cfg(test)]
 mod tests {
     use duolog_broker::api::PartitionView;
-    use duolog_types::{BrokerGroupId, LeaderEpoch, TopicConfig, TopicId};
+    use duolog_types::{BrokerGroupId, LeaderEpoch, PartitionAccess, TopicConfig, TopicId};
 
     use super::*;
 
@@ -300,6 +299,7 @@ mod tests {
             replicas: Vec::new(),
             in_sync_replicas: Vec::new(),
             unreachable_replicas: Vec::new(),
+            access: PartitionAccess::UNRESTRICTED,
         };
         let order = |message_type: &str, leaders: &[Option<u64>]| {
             let config = TopicConfig::new([("message.type", message_type)]).unwrap();

@@ -7,11 +7,11 @@ use duolog_broker::api::TopicRef;
 use duolog_broker::api::messages::{Delivery, SendMessage, Sent};
 use duolog_broker::api::properties::CHECK_IMMUNITY;
 use duolog_types::limits::DELAY_MS_MAX;
-use duolog_types::{NodeId, TimestampMs, TimestampType, TopicPartition, partition_of_message_group};
+use duolog_types::{NodeId, SplitMix64, TimestampMs, TimestampType, TopicPartition, fnv1a, partition_of_message_group};
 use tokio::time::Instant;
 
 use crate::common::receipt_handle;
-use crate::common::sending::{confirm_lease, on_commit};
+use crate::common::sending::{confirm_lease, nearest_priority, on_commit};
 use crate::grpc::names;
 use crate::grpc::protocol::convert::{Stamp, to_batch};
 use crate::grpc::protocol::error_codes::{RequestError, ok, overall};
@@ -105,6 +105,8 @@ fn prepare(
     let own = || server.broker.metadata().own_partition(topic.id, turn);
     let partition =
         choose_partition(system, topic.partitions, context.is_forwarded, own).unwrap_or(turn % topic.partitions.max(1));
+    let written = server.broker.metadata().write_partitions(topic.id);
+    let partition = written.and_then(|written| redirect(system, partition, &written, turn)).unwrap_or(partition);
     // Pin the choice, so that a remote leader selects the same partition.
     system.queue_id = i32::try_from(partition).unwrap_or(i32::MAX);
     let now = server.broker.clock().now();
@@ -146,6 +148,21 @@ fn choose_partition(
         None if is_forwarded => None,
         None => own(),
     }
+}
+
+/// The substitute for a chosen partition that is not among `written`, which is ascending. The message groups of the other
+/// partitions do not move, so they keep their order.
+fn redirect(system: &SystemProperties, chosen: u32, written: &[u32], turn: u32) -> Option<u32> {
+    if written.is_empty() || written.binary_search(&chosen).is_ok() {
+        return None;
+    }
+    // Mixing makes this choice independent of the first one, so all substitutes get a share.
+    let hash = match (&system.message_group, system.priority) {
+        (Some(group), _) => fnv1a(group.as_bytes()),
+        (None, Some(_)) => return nearest_priority(written, chosen),
+        (None, None) => u64::from(turn),
+    };
+    Some(written[(SplitMix64::mix(hash) % written.len() as u64) as usize])
 }
 
 /// `immunity` is the value of the property [`CHECK_IMMUNITY`]. One that is not a positive number is ignored.
@@ -266,6 +283,20 @@ mod tests {
         assert_eq!(choose(&grouped, false), choose(&grouped, true));
         let urgent = |priority| SystemProperties { priority: Some(priority), ..free(1) };
         assert_eq!([0, 2, 3, 9].map(|priority| choose(&urgent(priority), false)), [0, 2, 3, 3].map(Some));
+    }
+
+    #[test]
+    fn only_messages_for_other_than_write_queues_are_redirected() {
+        let (plain, written) = (SystemProperties::default(), [1, 2, 5]);
+        let targets = |system: &SystemProperties, chosen| -> std::collections::BTreeSet<u32> {
+            (0..64).filter_map(|round| redirect(system, chosen, &written, 6 * round)).collect()
+        };
+        assert!(targets(&plain, 2).is_empty());
+        assert!(targets(&plain, 3).into_iter().eq(written));
+        let grouped = SystemProperties { message_group: Some("abc".to_owned()), ..plain.clone() };
+        assert_eq!(targets(&grouped, 3).len(), 1);
+        let urgent = SystemProperties { priority: Some(0), ..plain };
+        assert_eq!([0, 4, 6].map(|chosen| redirect(&urgent, chosen, &written, 0)), [1, 2, 5].map(Some));
     }
 
     #[test]

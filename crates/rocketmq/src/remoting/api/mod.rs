@@ -117,6 +117,7 @@ requests! {
 
     // Administration.
     17 UPDATE_AND_CREATE_TOPIC => admin::topics::update;
+    18 UPDATE_AND_CREATE_TOPIC_LIST => admin::topics::update_list;
     215 DELETE_TOPIC_IN_BROKER => admin::topics::delete;
     216 DELETE_TOPIC_IN_NAMESRV => admin::topics::delete_from_name_server;
     100 PUT_KV_CONFIG => admin::topics::put_in_name_server;

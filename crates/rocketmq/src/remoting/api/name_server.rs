@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use duolog_broker::BrokerError;
-use duolog_types::{AclOperation, BrokerGroupId, Protocol, limits};
+use duolog_types::{AclOperation, BrokerGroupId, Protocol, QueueSettings, TopicPermission, limits};
 use serde_json::{Value, json};
 
 use crate::remoting::access;
@@ -20,9 +20,9 @@ pub(super) const TEMPLATE_TOPIC: &str = "TBW102";
 pub(super) const TEMPLATE_QUEUES: u32 = 8;
 /// A requester's reply topic is the cluster's name with this suffix. Nothing is stored in it.
 pub(super) const REPLY_TOPIC_SUFFIX: &str = "_REPLY_TOPIC";
-/// The permission bits of a queue that can be read and written.
-pub(super) const READ_WRITE: u8 = 6;
-const WRITE_ONLY: u8 = 2;
+/// The bits of RocketMQ's `perm`.
+pub(super) const PERM_READ: u8 = 4;
+pub(super) const PERM_WRITE: u8 = 2;
 const GET_ROUTEINFO_BY_TOPIC: i32 = 105;
 /// The only broker in the route of [`rejection`].
 const UNAUTHENTICATED_BROKER: &str = "unauthenticated";
@@ -31,33 +31,43 @@ pub(super) async fn route(server: &Server, request: &Request) -> Result<Command>
     let topic = request.command.text("topic")?;
     server.broker.metadata().record_rocketmq_client();
     check_quorum(server)?;
-    let counts = match (queues_of_virtual_topic(server, topic), server.broker.metadata().queue_counts(topic)) {
-        (Some(count), Err(BrokerError::UnknownTopic(_))) => {
-            server.broker.metadata().data_groups()?.into_iter().map(|group| (group, count)).collect()
-        }
+    let hosts = match (queues_of_virtual_topic(server, topic), server.broker.metadata().queue_settings(topic)) {
+        (Some(count), Err(BrokerError::UnknownTopic(_))) => server
+            .broker
+            .metadata()
+            .data_groups()?
+            .into_iter()
+            .map(|group| (group, QueueSettings::unrestricted(count)))
+            .collect(),
         // Tools find a broker by the route of its name.
-        (None, Err(BrokerError::UnknownTopic(_))) if let Some(group) = broker_named(server, topic) => vec![(group, 1)],
-        (Some(_), counts) => counts?,
-        (None, counts) => {
+        (None, Err(BrokerError::UnknownTopic(_))) if let Some(group) = broker_named(server, topic) => {
+            vec![(group, QueueSettings::unrestricted(1))]
+        }
+        (Some(_), hosts) => hosts?,
+        (None, hosts) => {
             access::require_topic(server, request, AclOperation::Describe, topic)?;
-            counts?
+            hosts?
         }
     };
-    let queues = |(group, count): &(BrokerGroupId, u32)| {
+    let queues = |(group, settings): &(BrokerGroupId, QueueSettings)| {
         json!({
             "brokerName": broker_name(*group),
-            "perm": READ_WRITE,
-            "readQueueNums": count,
-            "writeQueueNums": count,
+            "perm": perm_of(settings.permission),
+            "readQueueNums": settings.read_count,
+            "writeQueueNums": settings.write_count,
             "topicSysFlag": 0,
         })
     };
-    let brokers = brokers(server, request, counts.iter().map(|(group, _)| *group))?;
+    let brokers = brokers(server, request, hosts.iter().map(|(group, _)| *group))?;
     Ok(Command::success().with_json(&json!({
         "brokerDatas": brokers.into_values().collect::<Vec<_>>(),
-        "queueDatas": counts.iter().map(queues).collect::<Vec<_>>(),
+        "queueDatas": hosts.iter().map(queues).collect::<Vec<_>>(),
         "filterServerTable": {},
     })))
+}
+
+pub(super) fn perm_of(permission: TopicPermission) -> u8 {
+    u8::from(permission.may_read) * PERM_READ + u8::from(permission.may_write) * PERM_WRITE
 }
 
 /// The response to a request that failed authentication.
@@ -82,7 +92,7 @@ pub(in crate::remoting) fn rejection(
     let address = endpoint.of_broker_group(BrokerGroupId::SYSTEM).address();
     let broker = json!({ "cluster": "", "brokerName": UNAUTHENTICATED_BROKER, "brokerAddrs": { "0": address } });
     let queues =
-        json!({ "brokerName": UNAUTHENTICATED_BROKER, "perm": WRITE_ONLY, "readQueueNums": 1, "writeQueueNums": 1 });
+        json!({ "brokerName": UNAUTHENTICATED_BROKER, "perm": PERM_WRITE, "readQueueNums": 1, "writeQueueNums": 1 });
     Command::success().with_json(&json!({ "brokerDatas": [broker], "queueDatas": [queues], "filterServerTable": {} }))
 }
 

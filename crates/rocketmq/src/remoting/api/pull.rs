@@ -51,6 +51,7 @@ const MESSAGE_OVERHEAD_BYTES: usize = 256;
 
 pub(super) async fn pull(server: &Server, request: &Request) -> Result<Command> {
     let (group, queue) = consumed_queue(server, request).await?;
+    server.broker.metadata().check_readable(queue.partition)?;
     let flags: i32 = request.command.field("sysFlag")?;
     let offset = Offset(request.command.field("queueOffset")?);
     if offset < Offset(0) {
@@ -83,6 +84,7 @@ pub(super) async fn pull(server: &Server, request: &Request) -> Result<Command> 
     };
     // A permission may have been revoked while the pull was held.
     access::require_consumer(server, request, &group, &queue.topic)?;
+    server.broker.metadata().check_readable(queue.partition)?;
     // The former filter may have skipped messages that the new one matches.
     if let Some(used) = &subscription
         && own_subscription(server, request, &group).is_some_and(|current| !current.has_filter_of(used))

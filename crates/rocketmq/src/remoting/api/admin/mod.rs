@@ -1,7 +1,7 @@
 //! The requests of `mqadmin` and of the clients' admin APIs.
 //!
-//! A tool queries every broker and merges the responses, so a broker reports only its own queues. Topics and consumer
-//! groups belong to the whole cluster. A tool sends a change to every broker, so each change is idempotent.
+//! A tool queries every broker and merges the responses, so a broker reports only its own queues. A tool
+//! sends a change to every broker that it means, and each change is idempotent.
 //!
 //! Each request needs the permissions of the matching Kafka request.
 

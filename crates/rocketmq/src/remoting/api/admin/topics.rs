@@ -1,78 +1,98 @@
-//! Creating, growing, deleting and describing topics.
+//! Creating, changing, deleting and describing a topic on one broker (ADR 0052).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use duolog_broker::BrokerError;
-use duolog_broker::api::{ConfigChange, ConfigEdit, NewPartitions, NewTopic, TopicRef};
-use duolog_types::{AclOperation, Action, BrokerGroupId, MessageType, limits};
+use duolog_broker::api::{ConfigChange, ConfigEdit, ItemResult, NewTopic, TopicRef, TopicView};
+use duolog_types::{
+    AclOperation, Action, BrokerGroupId, MessageType, QueueSettings, TopicConfig, TopicPermission, limits,
+};
+use futures_util::future::try_join_all;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::data_group;
 use crate::common::names;
 use crate::remoting::access;
-use crate::remoting::api::name_server::READ_WRITE;
+use crate::remoting::api::name_server::{PERM_READ, PERM_WRITE, perm_of};
 use crate::remoting::protocol::codes;
 use crate::remoting::protocol::command::Command;
 use crate::remoting::protocol::error::{RemotingError, Result};
 use crate::remoting::protocol::json::broker_name;
 use crate::remoting::request::Request;
+use crate::remoting::routing::at_leader;
 use crate::remoting::server_state::Server;
 
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The topics of a list that change at the same time.
+const TOPICS_AT_ONCE: usize = 64;
 /// A delivered message has one signed byte for the length of its topic.
 const TOPIC_NAME_BYTES_MAX: usize = 127;
 const MESSAGE_TYPE: &str = "message.type";
 /// The name server's namespace for the fixed queue lists of ordered topics.
 const ORDER_NAMESPACE: &str = "ORDER_TOPIC_CONFIG";
 
-/// The settings of a topic in a request.
+/// A topic in a request.
 #[derive(Debug, PartialEq, Eq)]
 struct TopicSpec {
-    /// On all brokers together.
-    partitions: u32,
-    /// `None` keeps the type of an existing topic.
-    message_type: Option<String>,
+    name: String,
+    /// On the broker of the request.
+    queues: QueueSettings,
+    /// The configs that its attributes set. They apply on all brokers.
+    configs: BTreeMap<String, String>,
 }
 
 impl TopicSpec {
-    fn of(command: &Command, brokers: usize) -> Result<Self> {
-        let (read, write): (i64, i64) = (command.field("readQueueNums")?, command.field("writeQueueNums")?);
-        if read != write {
-            return Err(RemotingError::invalid(format!(
-                "{read} read queues and {write} write queues: every queue is read and written, so set both to one number"
-            )));
-        }
-        if let Some(perm) = command.optional::<i64>("perm")?.filter(|perm| *perm != i64::from(READ_WRITE)) {
-            return Err(RemotingError::invalid(format!(
-                "perm {perm}: expected {READ_WRITE} (read and write); restrict a topic with `duolog acl`"
-            )));
-        }
-        let brokers = u32::try_from(brokers).unwrap_or(u32::MAX).max(1);
-        let queues_max = limits::PARTITIONS_PER_TOPIC_MAX / brokers;
-        let Some(queues) = u32::try_from(write).ok().filter(|queues| (1..=queues_max).contains(queues)) else {
-            return Err(RemotingError::invalid(format!("{write} queues per broker: expected 1 to {queues_max}")));
-        };
-        let message_type = message_type_in(command.optional_text("attributes").unwrap_or_default())?;
-        Ok(Self { partitions: queues * brokers, message_type })
+    fn of(command: &Command) -> Result<Self> {
+        let perm = command.optional::<i64>("perm")?;
+        let queues = queue_settings(command.field("readQueueNums")?, command.field("writeQueueNums")?, perm)?;
+        let attributes = command.optional_text("attributes").unwrap_or_default().split(',');
+        let attributes = attributes.filter(|one| !one.is_empty()).map(|one| one.split_once('=').unwrap_or((one, "")));
+        Self::new(command.text("topic")?, queues, attribute_configs(attributes)?)
+    }
+
+    fn new(name: &str, queues: QueueSettings, configs: BTreeMap<String, String>) -> Result<Self> {
+        names::check(name, "topic", TOPIC_NAME_BYTES_MAX).map_err(RemotingError::invalid)?;
+        Ok(Self { name: name.to_owned(), queues, configs })
     }
 }
 
-/// The message type in a list such as `+key=value,-key`. The broker validates it.
-fn message_type_in(attributes: &str) -> Result<Option<String>> {
-    let mut message_type = None;
-    for attribute in attributes.split(',').filter(|attribute| !attribute.is_empty()) {
-        message_type = Some(match attribute.split_once('=').unwrap_or((attribute, "")) {
-            ("-message.type", _) | ("+message.type", "UNSPECIFIED") => type_name(MessageType::Mixed).to_owned(),
-            ("+message.type", name) => name.to_owned(),
+/// The lowest bit of `perm` makes a topic a template for others. It is ignored.
+fn queue_settings(read: i64, write: i64, perm: Option<i64>) -> Result<QueueSettings> {
+    let max = limits::PARTITIONS_PER_TOPIC_MAX;
+    let count = |count: i64| {
+        let valid = u32::try_from(count).ok().filter(|count| *count <= max);
+        valid.ok_or_else(|| RemotingError::invalid(format!("{count} queues: expected 0 to {max}")))
+    };
+    let permission = match perm {
+        None => TopicPermission::READ_WRITE,
+        Some(perm @ 0..=7) => {
+            TopicPermission { may_read: perm & i64::from(PERM_READ) != 0, may_write: perm & i64::from(PERM_WRITE) != 0 }
+        }
+        Some(perm) => {
+            return Err(RemotingError::invalid(format!("perm {perm}: expected 2 (write), 4 (read), 6 (both) or 0")));
+        }
+    };
+    Ok(QueueSettings { read_count: count(read)?, write_count: count(write)?, permission })
+}
+
+/// The topic configs for attributes, whose keys are `+key` to set one and `-key` to reset it. The broker validates the values.
+fn attribute_configs<'a>(attributes: impl Iterator<Item = (&'a str, &'a str)>) -> Result<BTreeMap<String, String>> {
+    let mut configs = BTreeMap::new();
+    for attribute in attributes {
+        let (key, value) = match attribute {
+            ("-message.type", _) | ("+message.type", "UNSPECIFIED") => (MESSAGE_TYPE, type_name(MessageType::Mixed)),
+            ("+message.type", name) => (MESSAGE_TYPE, name),
             (key, _) => {
                 return Err(RemotingError::invalid(format!(
                     "attribute \"{key:.80}\" is not supported: expected +message.type; set other configs with `duolog topic alter`"
                 )));
             }
-        });
+        };
+        configs.insert(key.to_owned(), value.to_owned());
     }
-    Ok(message_type)
+    Ok(configs)
 }
 
 fn type_name(message_type: MessageType) -> &'static str {
@@ -86,71 +106,136 @@ fn type_name(message_type: MessageType) -> &'static str {
     }
 }
 
-/// Creates or changes a topic on all brokers.
+/// Creates or changes a topic on one broker.
 pub(in crate::remoting) async fn update(server: &Server, request: &Request) -> Result<Command> {
-    let topic = request.command.text("topic")?;
-    names::check(topic, "topic", TOPIC_NAME_BYTES_MAX).map_err(RemotingError::invalid)?;
-    let spec = TopicSpec::of(&request.command, server.broker.metadata().data_groups()?.len())?;
-    let is_visible = access::is_topic_allowed(server, &request.origin.session, AclOperation::Describe, topic)
-        && server.broker.metadata().topic_head(&TopicRef::Name(topic.to_owned())).is_ok();
-    if !is_visible {
-        require_on_topic_or_cluster(server, request, AclOperation::Create, topic)?;
-        let message_type = spec.message_type.as_deref().unwrap_or(type_name(MessageType::Mixed));
-        let new = NewTopic {
-            name: topic.to_owned(),
-            partitions: Some(spec.partitions.cast_signed()),
-            replication_factor: None,
-            assignments: Vec::new(),
-            configs: vec![(MESSAGE_TYPE.to_owned(), Some(message_type.to_owned()))],
-        };
-        match server.broker.controller().create_topics(vec![new], CHANGE_TIMEOUT, false).await.pop() {
-            Some(Ok(_)) => return Ok(Command::success()),
-            Some(Err(BrokerError::TopicExists(_))) | None => {}
-            Some(Err(error)) => return Err(error.into()),
-        }
-    }
-    change(server, request, topic, spec).await?;
+    put(server, request, TopicSpec::of(&request.command)?).await?;
     Ok(Command::success())
 }
 
-/// Changes what differs in an existing topic. A repeated request changes nothing, and needs no further permission.
-async fn change(server: &Server, request: &Request, topic: &str, spec: TopicSpec) -> Result<()> {
-    let name = TopicRef::Name(topic.to_owned());
-    let (head, partitions) = (server.broker.metadata().topic_head(&name)?, spec.partitions);
-    if head.partitions != partitions {
-        access::require_topic(server, request, AclOperation::Alter, topic)?;
+/// As [`update`], for the topics of `mqadmin updateTopicList`. It stops at the first error.
+pub(in crate::remoting) async fn update_list(server: &Server, request: &Request) -> Result<Command> {
+    /// The default of RocketMQ's `TopicConfig`.
+    const QUEUES: i64 = 16;
+    #[derive(Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Body {
+        topic_config_list: Vec<Listed>,
     }
-    if head.partitions > partitions {
-        return Err(RemotingError::invalid(format!(
-            "topic {topic} has {} queues on all brokers together, and the request leaves {partitions}: queues cannot be removed",
-            head.partitions
-        )));
+    #[derive(Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Listed {
+        topic_name: String,
+        read_queue_nums: Option<i64>,
+        write_queue_nums: Option<i64>,
+        perm: Option<i64>,
+        attributes: Option<BTreeMap<String, String>>,
     }
-    if let Some(message_type) = spec.message_type.filter(|spec| spec != type_name(head.message_type)) {
-        access::require_topic(server, request, AclOperation::AlterConfigs, topic)?;
-        let edit = ConfigEdit::Changes(vec![ConfigChange::Set(MESSAGE_TYPE.to_owned(), message_type)]);
-        server.broker.controller().alter_topic_config(topic.to_owned(), edit, false).await?;
+    let Body { topic_config_list } = request.command.json()?;
+    let mut specs = Vec::new();
+    for Listed { topic_name, read_queue_nums: read, write_queue_nums: write, perm, attributes } in topic_config_list {
+        let queues = queue_settings(read.unwrap_or(QUEUES), write.unwrap_or(QUEUES), perm)?;
+        let pairs = attributes.iter().flatten().map(|(key, value)| (key.as_str(), value.as_str()));
+        specs.push(TopicSpec::new(&topic_name, queues, attribute_configs(pairs)?)?);
     }
-    if head.partitions < partitions {
-        let new = NewPartitions { topic: topic.to_owned(), count: partitions.cast_signed(), assignments: Vec::new() };
-        match server.broker.controller().create_partitions(vec![new], CHANGE_TIMEOUT, false).await.pop() {
-            // The same request to another broker was faster.
-            Some(Err(BrokerError::InvalidPartitions(_)))
-                if server.broker.metadata().topic_head(&name)?.partitions == partitions => {}
-            Some(Err(error)) => return Err(error.into()),
-            Some(Ok(())) | None => {}
+    // The tool waits only a few seconds for the whole list.
+    while !specs.is_empty() {
+        let mut puts = Vec::new();
+        for spec in specs.drain(..specs.len().min(TOPICS_AT_ONCE)) {
+            puts.push(put(server, request, spec));
         }
+        try_join_all(puts).await?;
+    }
+    Ok(Command::success())
+}
+
+async fn put(server: &Server, request: &Request, spec: TopicSpec) -> Result<()> {
+    let (group, topic) = (data_group(server, request)?, spec.name.as_str());
+    let is_visible = access::is_topic_allowed(server, &request.origin.session, AclOperation::Describe, topic);
+    // Another node may have served the tool's previous request.
+    server.broker.controller().catch_up(CHANGE_TIMEOUT).await?;
+    if !is_visible || server.broker.metadata().topic_head(&TopicRef::Name(topic.to_owned())).is_err() {
+        require_on_topic_or_cluster(server, request, AclOperation::Create, topic)?;
+        match server.broker.controller().create_topic_in(group, new_topic(&spec, group)?, CHANGE_TIMEOUT).await {
+            Ok(_) => return Ok(()),
+            Err(BrokerError::TopicExists(_)) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    change(server, request, group, spec).await
+}
+
+fn new_topic(spec: &TopicSpec, group: BrokerGroupId) -> Result<NewTopic> {
+    let (partitions, mut configs) = (spec.queues.open_count().max(1), spec.configs.clone());
+    configs.entry(MESSAGE_TYPE.to_owned()).or_insert_with(|| type_name(MessageType::Mixed).to_owned());
+    let config = TopicConfig::new(configs)
+        .and_then(|config| config.with_queue_settings(&BTreeMap::from([(group, partitions)]), group, Some(spec.queues)))
+        .map_err(|error| RemotingError::invalid(error.to_string()))?;
+    let configs = config.explicit().map(|(key, value)| (key.to_owned(), Some(value.to_owned()))).collect();
+    Ok(NewTopic { name: spec.name.clone(), partitions: Some(partitions.cast_signed()), configs, ..NewTopic::default() })
+}
+
+/// Changes what differs in an existing topic. A repeated request changes nothing, and needs no further permission.
+async fn change(server: &Server, request: &Request, group: BrokerGroupId, spec: TopicSpec) -> Result<()> {
+    let TopicSpec { name, queues, mut configs } = spec;
+    let view = server.broker.metadata().topic(&TopicRef::Name(name.clone()))?;
+    let described = server.broker.controller().topic_configs(&TopicRef::Id(view.id))?;
+    configs.retain(|key, value| !described.iter().any(|old| old.key.name == key.as_str() && old.value == *value));
+    let operations = operations_to_set(&view, group, queues);
+    for &operation in &operations {
+        match operation {
+            AclOperation::Create => require_on_topic_or_cluster(server, request, operation, &name)?,
+            _ => access::require_topic(server, request, operation, &name)?,
+        }
+    }
+    if !configs.is_empty() {
+        access::require_topic(server, request, AclOperation::AlterConfigs, &name)?;
+        let edit = ConfigEdit::Changes(configs.into_iter().map(|(key, value)| ConfigChange::Set(key, value)).collect());
+        server.broker.controller().alter_topic_config(name.clone(), edit, false).await?;
+    }
+    if !operations.is_empty() {
+        server.broker.controller().set_queues(&name, group, queues, CHANGE_TIMEOUT).await?;
     }
     Ok(())
 }
 
-/// Deletes a topic on all brokers, if it exists.
+/// The permissions that a client needs to set the queues on one broker; empty if nothing changes.
+///
+/// `mqadmin updateTopic -c` creates a topic broker by broker, so CREATE covers a further broker. It does not cover a topic
+/// without a `message.type`, which no RocketMQ tool created: more partitions would move the keys of its Kafka producers.
+fn operations_to_set(topic: &TopicView, group: BrokerGroupId, new: QueueSettings) -> Vec<AclOperation> {
+    let partitions = topic.partitions.iter().filter(|partition| partition.broker_group == group).count() as u32;
+    let is_deleted = topic.config.is_deleted_in(group);
+    if (partitions == 0 || is_deleted) && topic.config.explicit().any(|(key, _)| key == MESSAGE_TYPE) {
+        return vec![AclOperation::Create];
+    }
+    let grown = new.open_count().max(partitions).max(1);
+    let switches = is_deleted || topic.config.queue_settings(group, grown) != new;
+    let needed = [(grown > partitions).then_some(AclOperation::Alter), switches.then_some(AclOperation::AlterConfigs)];
+    needed.into_iter().flatten().collect()
+}
+
+/// Deletes a topic's queues and messages on one broker, if it has any. The topic goes with its last broker.
 pub(in crate::remoting) async fn delete(server: &Server, request: &Request) -> Result<Command> {
-    let topic = request.command.text("topic")?;
+    let (topic, group) = (request.command.text("topic")?, data_group(server, request)?);
     require_on_topic_or_cluster(server, request, AclOperation::Delete, topic)?;
-    match server.broker.controller().delete_topics(vec![TopicRef::Name(topic.to_owned())], CHANGE_TIMEOUT).await.pop() {
-        Some(Ok(_) | Err(BrokerError::UnknownTopic(_))) | None => Ok(Command::success()),
-        Some(Err(error)) => Err(error.into()),
+    // The first node changes the catalog, so that its routes have changed when it responds.
+    if !request.is_forwarded() {
+        let response = deleted(server.broker.controller().delete_queues(topic, group, CHANGE_TIMEOUT).await)?;
+        if server.broker.metadata().topic_head(&TopicRef::Name(topic.to_owned())).is_err() {
+            return Ok(response);
+        }
+    }
+    at_leader(server, request, group, || purge(server, topic, group)).await
+}
+
+async fn purge(server: &Server, topic: &str, group: BrokerGroupId) -> Result<Command> {
+    deleted(server.broker.partitions().purge_deleted_queues(topic, group, CHANGE_TIMEOUT).await)
+}
+
+fn deleted(result: ItemResult<()>) -> Result<Command> {
+    match result {
+        Ok(()) | Err(BrokerError::UnknownTopic(_) | BrokerError::UnknownTopicId(_)) => Ok(Command::success()),
+        Err(error) => Err(error.into()),
     }
 }
 
@@ -200,16 +285,17 @@ pub(in crate::remoting) async fn all_configs(server: &Server, request: &Request)
 /// A topic's `TopicConfig` on one broker.
 fn config_in(server: &Server, topic: &str, group: BrokerGroupId) -> Result<Value> {
     let head = server.broker.metadata().topic_head(&TopicRef::Name(topic.to_owned()))?;
-    let Some((_, queues)) = server.broker.metadata().queue_counts(topic)?.into_iter().find(|(host, _)| *host == group)
+    let Some((_, queues)) =
+        server.broker.metadata().queue_settings(topic)?.into_iter().find(|(host, _)| *host == group)
     else {
         let remark = format!("topic {topic} has no queues on {}", broker_name(group));
         return Err(RemotingError::new(codes::TOPIC_NOT_EXIST, remark));
     };
     Ok(json!({
         "topicName": topic,
-        "readQueueNums": queues,
-        "writeQueueNums": queues,
-        "perm": READ_WRITE,
+        "readQueueNums": queues.read_count,
+        "writeQueueNums": queues.write_count,
+        "perm": perm_of(queues.permission),
         "order": false,
         "topicFilterType": "SINGLE_TAG",
         "topicSysFlag": 0,
@@ -219,35 +305,65 @@ fn config_in(server: &Server, topic: &str, group: BrokerGroupId) -> Result<Value
 
 #[cfg(test)]
 mod tests {
+    use duolog_broker::api::PartitionView;
+    use duolog_types::{LeaderEpoch, PartitionAccess, TopicId};
+
     use super::*;
     use crate::remoting::protocol::command::Kind;
 
     fn spec(read: i64, write: i64, perm: i64, attributes: &str) -> Result<TopicSpec> {
         let command = Command::new(Kind::Request, 17).with("readQueueNums", read).with("writeQueueNums", write);
-        TopicSpec::of(&command.with("perm", perm).with("attributes", attributes), 3)
+        TopicSpec::of(&command.with("topic", "t").with("perm", perm).with("attributes", attributes))
     }
 
     #[test]
-    fn queues_count_per_broker_and_attributes_name_the_type() {
+    fn attributes_name_the_type() {
         for (attributes, message_type) in [
             ("", None),
             ("+message.type=FIFO", Some("FIFO")),
             ("+message.type=UNSPECIFIED", Some("MIXED")),
             ("-message.type", Some("MIXED")),
         ] {
-            let message_type = message_type.map(str::to_owned);
-            assert_eq!(spec(4, 4, 6, attributes), Ok(TopicSpec { partitions: 12, message_type }), "{attributes}");
+            let configs = spec(4, 4, 6, attributes).unwrap().configs;
+            assert_eq!(configs.get(MESSAGE_TYPE).map(String::as_str), message_type, "{attributes}");
+        }
+    }
+
+    #[test]
+    fn create_covers_only_a_further_broker_of_a_rocketmq_topic() {
+        use AclOperation::{Alter, AlterConfigs, Create};
+        let partition = PartitionView {
+            partition: 0,
+            broker_group: BrokerGroupId(1),
+            leader: None,
+            leader_epoch: LeaderEpoch(1),
+            replicas: Vec::new(),
+            in_sync_replicas: Vec::new(),
+            unreachable_replicas: Vec::new(),
+            access: PartitionAccess::UNRESTRICTED,
+        };
+        let typed = Some((MESSAGE_TYPE, "FIFO"));
+        for (config, group, (read, write, perm), expected) in [
+            (typed, 1, (1, 1, 7), vec![]),
+            (typed, 1, (2, 2, 6), vec![Alter]),
+            (typed, 1, (1, 1, 4), vec![AlterConfigs]),
+            (typed, 1, (2, 1, 6), vec![Alter, AlterConfigs]),
+            (typed, 2, (2, 1, 6), vec![Create]),
+            (None, 2, (1, 1, 6), vec![Alter]),
+        ] {
+            let (partitions, config) = (vec![partition.clone()], TopicConfig::new(config).unwrap());
+            let topic = TopicView { name: "t".to_owned(), id: TopicId([1; 16]), partitions, config };
+            let queues = spec(read, write, perm, "").unwrap().queues;
+            assert_eq!(operations_to_set(&topic, BrokerGroupId(group), queues), expected, "{queues:?}");
         }
     }
 
     #[test]
     fn settings_that_cannot_be_honoured_are_rejected() {
         for (result, expected) in [
-            (spec(8, 4, 6, ""), "8 read queues and 4 write queues"),
-            (spec(4, 4, 2, ""), "perm 2"),
-            (spec(0, 0, 6, ""), "expected 1 to 3333"),
-            (spec(3_334, 3_334, 6, ""), "expected 1 to 3333"),
-            (spec(-1, -1, 6, ""), "expected 1 to 3333"),
+            (spec(4, 4, 8, ""), "perm 8"),
+            (spec(4, 10_001, 6, ""), "expected 0 to 10000"),
+            (spec(-1, 4, 6, ""), "expected 0 to 10000"),
             (spec(4, 4, 6, "+message.type=FIFO,+reserve.time=1"), "\"+reserve.time\" is not supported"),
         ] {
             let remark = result.unwrap_err().remark;

@@ -46,12 +46,16 @@ pub(in crate::remoting) async fn query_assignment(server: &Server, request: &Req
         return Ok(response(Some(Vec::new()), Mode::Pull));
     }
     access::require_consumer(server, request, &group, topic)?;
-    let counts: Vec<(BrokerGroupId, u32)> = match server.broker.metadata().queue_counts(topic) {
+    let counts: Vec<(BrokerGroupId, u32)> = match server.broker.metadata().queue_settings(topic) {
         // The first pull creates it.
         Err(BrokerError::UnknownTopic(_)) if topic == retry_topic(&group) => {
             server.broker.metadata().data_groups()?.into_iter().map(|broker_group| (broker_group, 1)).collect()
         }
-        counts => counts?,
+        settings => settings?
+            .into_iter()
+            .filter(|(_, settings)| settings.access(0).rocketmq.may_read)
+            .map(|(broker_group, settings)| (broker_group, settings.read_count))
+            .collect(),
     };
     let mode = mode_of(&server.broker.metadata().group_config(&group), topic);
     let queues = match mode {

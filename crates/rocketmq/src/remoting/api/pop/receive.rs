@@ -41,6 +41,7 @@ pub(in crate::remoting) async fn pop(server: &Server, request: &Request) -> Resu
     // A negative id means any queue.
     let id = u32::try_from(command.field::<i32>("queueId")?).ok();
     let queue = server.broker.metadata().queue(topic, request.broker_group(), id.unwrap_or(0))?;
+    server.broker.metadata().check_readable(queue.partition)?;
     let partition = id.map(|_| queue.partition.partition.cast_signed());
     let config = server.broker.metadata().group_config(&group);
     let receive =

@@ -8,12 +8,14 @@
 use std::time::Duration;
 
 use duolog_broker::BrokerError;
-use duolog_broker::api::NewTopic;
 use duolog_broker::api::queues::Queue;
+use duolog_broker::api::{CreatedTopic, ItemResult, NewTopic};
 use duolog_types::{AclOperation, BrokerGroupId, MessageType, TopicPartition, limits};
 
+use crate::common::sending::nearest_priority;
 use crate::remoting::access;
 use crate::remoting::api::name_server::{REPLY_TOPIC_SUFFIX, TEMPLATE_QUEUES, TEMPLATE_TOPIC};
+use crate::remoting::protocol::codes;
 use crate::remoting::protocol::error::{RemotingError, Result};
 use crate::remoting::protocol::json::broker_name;
 use crate::remoting::protocol::message::{find_property, property};
@@ -29,11 +31,7 @@ pub(super) fn find(server: &Server, request: &Request, header: &SendHeader<'_>) 
     let found = match header.queue_id {
         Some(id) => server.broker.metadata().queue(header.topic, group, id).map(Some),
         // A client counts its requests, so they take turns.
-        None => server
-            .broker
-            .metadata()
-            .queues(header.topic)
-            .map(|all| any_of(all, group, request.command.opaque.cast_unsigned())),
+        None => candidates(server, header.topic).map(|all| any_of(all, group, request.command.opaque.cast_unsigned())),
     };
     match found {
         Ok(queue) => Ok(queue.map(|queue| by_priority(server, header, &queue).unwrap_or(queue))),
@@ -45,28 +43,48 @@ pub(super) fn find(server: &Server, request: &Request, header: &SendHeader<'_>) 
 /// The queue of a send for which [`find`] has none. Creates the topic if that is allowed.
 pub(super) async fn find_missing(server: &Server, request: &Request, header: &SendHeader<'_>) -> Result<Queue> {
     let has_template = header.template == TEMPLATE_TOPIC && server.broker.settings().auto_create_topics;
+    let (group, id) = (request.broker_group(), header.queue_id.unwrap_or(0));
+    // A producer that was rejected may still have a route to the name server's port. Any queue would break its order.
+    let is_broker = server.broker.metadata().data_groups()?.contains(&group);
     let topic = new_topic(header, server.broker.metadata().data_groups()?.len());
     // Validating the creation also updates this node's catalog, which may lag behind the producer's route.
     if !create(server, topic.clone(), true).await? {
-        if !has_template || is_reserved(header.topic, &server.config.cluster_name) {
+        // Tools probe a broker by sending to its name.
+        let is_probe = is_broker && header.topic == broker_name(group);
+        if !(has_template || is_probe) || is_reserved(header.topic, &server.config.cluster_name) {
             return Err(BrokerError::UnknownTopic(header.topic.to_owned()).into());
         }
         require_create(server, request, header.topic)?;
-        create(server, topic, false).await?;
+        if is_probe {
+            let topic = NewTopic { partitions: Some(1), ..topic };
+            existed(server.broker.controller().create_topic_in(group, topic, CREATE_TIMEOUT).await)?;
+        } else {
+            create(server, topic, false).await?;
+        }
     }
     if let Some(queue) = find(server, request, header)? {
         return Ok(queue);
     }
-    let (group, id) = (request.broker_group(), header.queue_id.unwrap_or(0));
-    // A producer that was rejected may still have a route to the name server's port. Any queue would break its order.
-    let is_broker = server.broker.metadata().data_groups()?.contains(&group);
     let is_of_template = has_template && is_broker && id < queues_per_broker(header);
-    let substitute = any_of(server.broker.metadata().queues(header.topic)?, group, id).filter(|_| is_of_template);
+    let substitute = any_of(candidates(server, header.topic)?, group, id).filter(|_| is_of_template);
     let queue = substitute.ok_or_else(|| {
         let (topic, broker) = (header.topic, broker_name(group));
-        RemotingError::invalid(format!("topic {topic} has no queue {id} on {broker}: choose one from its route"))
+        // After TOPIC_NOT_EXIST, a synchronous send is repeated at another broker.
+        let is_absent = is_broker && server.broker.metadata().queue(topic, group, 0).is_err();
+        let code = if is_absent { codes::TOPIC_NOT_EXIST } else { codes::INVALID_PARAMETER };
+        RemotingError::new(code, format!("topic {topic} has no queue {id} on {broker}: choose one from its route"))
     })?;
     Ok(by_priority(server, header, &queue).unwrap_or(queue))
+}
+
+/// The queues that the broker chooses from: the write queues, if there are any. Otherwise the send fails with the reason.
+fn candidates(server: &Server, topic: &str) -> ItemResult<Vec<Queue>> {
+    let mut queues = server.broker.metadata().queues(topic)?;
+    let written = queues.first().and_then(|queue| server.broker.metadata().write_partitions(queue.head.id));
+    if let Some(written) = written.filter(|written| !written.is_empty()) {
+        queues.retain(|queue| written.binary_search(&queue.partition.partition).is_ok());
+    }
+    Ok(queues)
 }
 
 /// In a PRIORITY topic, a message's priority is its partition, capped at the last one.
@@ -75,7 +93,10 @@ fn by_priority(server: &Server, header: &SendHeader<'_>, queue: &Queue) -> Optio
         return None;
     }
     let priority: u32 = find_property(header.properties, property::PRIORITY)?.parse().ok()?;
-    let partition = priority.min(queue.head.partitions.saturating_sub(1));
+    let partition = match server.broker.metadata().write_partitions(queue.head.id) {
+        Some(written) => nearest_priority(&written, priority)?,
+        None => priority.min(queue.head.partitions.saturating_sub(1)),
+    };
     server.broker.metadata().queue_of(TopicPartition { topic: queue.head.id, partition })
 }
 
@@ -123,10 +144,14 @@ fn require_create(server: &Server, request: &Request, topic: &str) -> Result<()>
 
 /// Returns whether the topic existed already. This node's catalog then has it.
 async fn create(server: &Server, topic: NewTopic, validate_only: bool) -> Result<bool> {
-    match server.broker.controller().create_topics(vec![topic], CREATE_TIMEOUT, validate_only).await.pop() {
-        Some(Err(BrokerError::TopicExists(_))) => Ok(true),
-        Some(Err(error)) => Err(error.into()),
-        Some(Ok(_)) | None => Ok(false),
+    existed(server.broker.controller().create_topics(vec![topic], CREATE_TIMEOUT, validate_only).await.swap_remove(0))
+}
+
+fn existed(created: ItemResult<CreatedTopic>) -> Result<bool> {
+    match created {
+        Ok(_) => Ok(false),
+        Err(BrokerError::TopicExists(_)) => Ok(true),
+        Err(error) => Err(error.into()),
     }
 }
 

@@ -1,0 +1,133 @@
+//! Changes of a topic in one broker group, as RocketMQ's tools request them (ADR 0052).
+//!
+//! Each command names the version of the topic that it is based on. So requests for several broker groups may run at the same time.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use duolog_state::Response;
+use duolog_state::command::CatalogCommand;
+use duolog_types::{BrokerGroupId, QueueSettings, limits};
+use futures_util::future::BoxFuture;
+
+use crate::api::ItemResult;
+use crate::clock::deadline;
+use crate::controller::topics::wait_hosted;
+use crate::controller::{Controller, configs, unexpected};
+use crate::error::BrokerError;
+use crate::metadata::image::Topic;
+
+impl Controller {
+    /// Waits until this node's catalog has all changes that were acknowledged before the call.
+    ///
+    /// # Errors
+    /// `RequestTimedOut`.
+    pub fn catch_up(&self, timeout: Duration) -> BoxFuture<'_, ItemResult<()>> {
+        Box::pin(self.metadata.catch_up_catalog(deadline(timeout)))
+    }
+
+    /// Sets the queues of an existing topic in a data group. Missing partitions are added at the end of the topic.
+    ///
+    /// # Errors
+    /// `UnknownTopic`, `InvalidPartitions`, `RequestTimedOut`.
+    pub fn set_queues<'a>(
+        &'a self,
+        topic: &'a str,
+        group: BrokerGroupId,
+        settings: QueueSettings,
+        timeout: Duration,
+    ) -> BoxFuture<'a, ItemResult<()>> {
+        Box::pin(async move { converge(self, topic, &|topic| next_to_set(topic, group, settings), timeout).await })
+    }
+
+    /// Closes the queues of a topic in a broker group, or deletes the topic if no other group has it.
+    /// [`crate::PartitionService::purge_deleted_queues`] then deletes the records of the closed queues.
+    ///
+    /// # Errors
+    /// `UnknownTopic`, `TopicProtected`, `TopicDeletionDisabled`, `RequestTimedOut`.
+    pub fn delete_queues<'a>(
+        &'a self,
+        topic: &'a str,
+        group: BrokerGroupId,
+        timeout: Duration,
+    ) -> BoxFuture<'a, ItemResult<()>> {
+        Box::pin(async move {
+            if !self.is_deletion_enabled {
+                return Err(BrokerError::TopicDeletionDisabled);
+            }
+            converge(self, topic, &|topic| next_to_delete(topic, group), timeout).await
+        })
+    }
+}
+
+/// The next command of a change, and whether it is the last. `None` if the change is complete.
+type Step = ItemResult<Option<(CatalogCommand, bool)>>;
+
+/// Proposes the steps of a change, and waits until the hosting groups have applied it.
+async fn converge(
+    controller: &Controller,
+    name: &str,
+    next: &(dyn Fn(&Topic) -> Step + Sync),
+    timeout: Duration,
+) -> ItemResult<()> {
+    let (metadata, deadline) = (&controller.metadata, deadline(timeout));
+    metadata.catch_up_catalog(deadline).await?;
+    // A topic that is recreated meanwhile is not the one that the client means.
+    let id = metadata.topic_named(name)?.id;
+    let unknown = || BrokerError::UnknownTopic(name.to_owned());
+    let version = loop {
+        let topic = metadata.catalog().by_id(id).cloned().ok_or_else(unknown)?;
+        let Some((command, is_last)) = next(&topic)? else { break topic.row.version };
+        match controller.propose(command, deadline).await? {
+            Response::TopicChanged { version } if is_last => break version,
+            Response::TopicChanged { version } | Response::VersionConflict { found: version, .. } => {
+                metadata.wait_topic_version(id, version, deadline).await?;
+            }
+            Response::NoSuchTopic | Response::TopicDeleted => {
+                metadata.wait_topic(id, false, deadline).await?;
+                return Err(unknown());
+            }
+            Response::Invalid(reason) => return Err(BrokerError::InvalidPartitions(reason)),
+            other => return Err(unexpected(&other)),
+        }
+    };
+    wait_hosted(controller, id, version, deadline).await
+}
+
+/// The configs change first, so that a new partition never has a wider permission than the requested one.
+fn next_to_set(topic: &Topic, group: BrokerGroupId, settings: QueueSettings) -> Step {
+    let (id, expected_version, config) = (topic.id, topic.row.version, &topic.row.config);
+    let mut hosts: BTreeMap<BrokerGroupId, u32> = topic.partition_counts().collect();
+    let old = hosts.get(&group).copied().unwrap_or(0);
+    let new = settings.open_count().max(old).max(1);
+    let (missing, max) = ((new - old) as usize, limits::PARTITIONS_PER_TOPIC_MAX);
+    if topic.row.partitions.len() + missing > max as usize {
+        return Err(BrokerError::InvalidPartitions(format!(
+            "topic {} cannot have {missing} more queues: a topic has at most {max} on all brokers together",
+            topic.row.name
+        )));
+    }
+    if config.is_deleted_in(group) || config.queue_settings(group, new) != settings {
+        hosts.insert(group, new);
+        let config = config.with_queue_settings(&hosts, group, Some(settings)).map_err(configs::invalid)?;
+        return Ok(Some((CatalogCommand::AlterTopicConfig { id, config, expected_version }, missing == 0)));
+    }
+    let added = vec![group; missing];
+    Ok((missing > 0).then_some((CatalogCommand::AddPartitions { id, added, expected_version }, true)))
+}
+
+fn next_to_delete(topic: &Topic, group: BrokerGroupId) -> Step {
+    let (id, expected_version, config) = (topic.id, topic.row.version, &topic.row.config);
+    if config.is_protected() {
+        return Err(BrokerError::TopicProtected(topic.row.name.clone()));
+    }
+    let hosts: BTreeMap<BrokerGroupId, u32> = topic.partition_counts().collect();
+    if hosts.keys().all(|host| *host == group || config.is_deleted_in(*host)) {
+        return Ok(Some((CatalogCommand::DeleteUnchangedTopic { id, expected_version }, true)));
+    }
+    if !hosts.contains_key(&group) || config.is_deleted_in(group) {
+        return Ok(None);
+    }
+    let config = config.with_queue_settings(&hosts, group, None).map_err(configs::invalid)?;
+    Ok(Some((CatalogCommand::AlterTopicConfig { id, config, expected_version }, true)))
+}
