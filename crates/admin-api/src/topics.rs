@@ -25,6 +25,8 @@ pub struct Topic {
     pub internal: bool,
     /// Whether its deletion is rejected, because it has `duolog.deletion.protection=true`.
     pub protected: bool,
+    /// Whether its permission or its queue counts restrict any partition.
+    pub restricted: bool,
     pub partitions: u32,
     pub replicas: u32,
     /// `REPLICATION/FLUSH`, such as `sync/async`.
@@ -57,6 +59,10 @@ pub struct TopicDetails {
 pub struct Partition {
     pub partition: u32,
     pub broker_group: u32,
+    /// What Kafka clients may do: `read-write`, `read-only`, `write-only` or `none`.
+    pub kafka_access: String,
+    /// What a route offers to RocketMQ clients, with the same values.
+    pub rocketmq_access: String,
     pub leader: Option<u64>,
     pub leader_epoch: i32,
     pub replicas: Vec<u64>,

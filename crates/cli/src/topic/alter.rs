@@ -14,6 +14,7 @@ use crate::terminal::arguments::{ConfigChangeArgs, OutputArgs, TopicArgs};
   duolog topic alter payments --durability sync/sync
   duolog topic alter payments --config retention.ms=3600000 --delete-config flush.ms
   duolog topic alter payments --config duolog.deletion.protection=true
+  duolog topic alter payments --config duolog.permission=read-only
   duolog topic alter payments --partitions 24")]
 pub struct AlterCommand {
     #[command(flatten)]

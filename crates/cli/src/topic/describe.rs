@@ -46,6 +46,10 @@ pub async fn run(command: DescribeCommand) -> anyhow::Result<()> {
     let retained = or_unknown(topic.retained_bytes.map(size));
     out.line(&format!("topic {}, durability {}, size {retained}\nid {}\n", topic.name, topic.durability, topic.id))?;
     out.table(&partition_table(&partitions))?;
+    if topic.restricted {
+        out.line("")?;
+        out.table(&access_table(&partitions))?;
+    }
     let Some(mut configs) = configs else { return Ok(()) };
     configs.retain(|config| command.all_configs || config.source != ConfigSource::Default);
     out.line("")?;
@@ -57,6 +61,19 @@ pub async fn run(command: DescribeCommand) -> anyhow::Result<()> {
         table.row(vec![config.name, config.value, word(config.source)]);
     }
     out.table(&table)
+}
+
+fn access_table(rows: &[Partition]) -> Table {
+    let mut table = Table::new(&[">PARTITION", ">BROKER GROUP", "KAFKA ACCESS", "ROCKETMQ ACCESS"]);
+    for row in rows {
+        table.row(vec![
+            row.partition.to_string(),
+            row.broker_group.to_string(),
+            row.kafka_access.clone(),
+            row.rocketmq_access.clone(),
+        ]);
+    }
+    table
 }
 
 fn partition_table(rows: &[Partition]) -> Table {

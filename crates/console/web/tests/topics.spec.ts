@@ -17,11 +17,16 @@ test("a topic is created, configured, grown, protected and deleted", async ({ pa
   await submit(page, "Reset");
   await expect(row(page, "7200000")).toHaveCount(0);
 
+  await button(page, "Edit duolog.permission").click();
+  await submit(page, "Save", { Value: "read-only" });
+  await expect(page.getByText("Restricted", { exact: true })).toBeVisible();
+
   await button(page, "Add partitions").click();
   await submit(page, "Add partitions", { "New total": "60" });
   await tab(page, "Partitions");
   await button(page, "Next").click();
   await expect(row(page, "Partition 59")).toContainText(/Node \d/);
+  await expect(row(page, "Partition 59")).toContainText("read-only");
 
   await button(page, "Protect").click();
   await submit(page, "Protect topic");

@@ -60,7 +60,7 @@ export function TopicPage({ name, tab = "messages" }: { name: string; tab?: stri
               <Card>
                 <Table
                   label="Partitions"
-                  columns={partitionColumns(name)}
+                  columns={partitionColumns(topic)}
                   rows={partitions}
                   rowKey={(row) => row.partition}
                   empty={null}
@@ -101,7 +101,8 @@ function TopicFigures({ topic }: { topic: Topic }) {
         [
           "Partitions",
           <>
-            {count(topic.partitions)} <TopicHealth topic={topic} />
+            {count(topic.partitions)} <TopicHealth topic={topic} />{" "}
+            {topic.restricted && <Badge tone="warn">Restricted</Badge>}
           </>,
         ],
         ["Offsets", known(topic.retained_offsets, count)],
@@ -113,12 +114,20 @@ function TopicFigures({ topic }: { topic: Topic }) {
   );
 }
 
-const partitionColumns = (topic: string): Column<Partition>[] => [
+const access = (value: string) => (value === "read-write" ? value : <Badge tone="warn">{value}</Badge>);
+
+const ACCESS_COLUMNS: Column<Partition>[] = [
+  { title: "Kafka access", cell: (row) => access(row.kafka_access) },
+  { title: "RocketMQ access", cell: (row) => access(row.rocketmq_access) },
+];
+
+const partitionColumns = ({ name, restricted }: Topic): Column<Partition>[] => [
   {
     title: "Partition",
-    cell: ({ partition }) => <a href={href(["topics", topic, "messages"], { partition })}>Partition {partition}</a>,
+    cell: ({ partition }) => <a href={href(["topics", name, "messages"], { partition })}>Partition {partition}</a>,
   },
   { title: "Broker group", cell: (row) => row.broker_group },
+  ...(restricted ? ACCESS_COLUMNS : []),
   { title: "Leader", cell: (row) => (row.leader == null ? <Badge tone="bad">Offline</Badge> : `Node ${row.leader}`) },
   {
     title: "Replicas",

@@ -4,7 +4,7 @@ use duolog_admin_api::{CreateTopic, CreatedTopic, Page, Partition, Rates, Topic,
 use duolog_broker::Ranges;
 use duolog_broker::api::{NewPartitions, NewTopic, PartitionView, TopicRef, TopicView};
 use duolog_types::limits::{DEAD_LETTER_TOPIC_PREFIX, ROCKETMQ_NAME_CHARACTERS, TRACE_TOPIC};
-use duolog_types::{AclOperation, Action};
+use duolog_types::{AclOperation, Action, PartitionAccess};
 
 use super::configs::{durability_of, with_durability};
 use super::{CHANGE_TIMEOUT, Context, authorize_or, only, page_of, topic};
@@ -25,6 +25,8 @@ pub(super) async fn describe(context: &Context, name: &str, page: &Page) -> ApiR
         Partition {
             partition: partition.partition,
             broker_group: partition.broker_group.0,
+            kafka_access: partition.access.kafka.name().to_owned(),
+            rocketmq_access: partition.access.rocketmq.name().to_owned(),
             leader: ranges.leaders.get(&partition.broker_group).map(|node| node.0),
             leader_epoch: partition.leader_epoch.0,
             replicas: partition.replicas.iter().map(|node| node.0).collect(),
@@ -52,6 +54,7 @@ fn summary(view: &TopicView, ranges: &Ranges) -> Topic {
         id: view.id.to_string(),
         internal: view.name == TRACE_TOPIC || view.name.starts_with(DEAD_LETTER_TOPIC_PREFIX),
         protected: view.config.is_protected(),
+        restricted: view.partitions.iter().any(|partition| partition.access != PartitionAccess::UNRESTRICTED),
         partitions: view.partitions.len() as u32,
         replicas: view.partitions.iter().map(|partition| partition.replicas.len() as u32).max().unwrap_or(0),
         durability: view.config.durability().to_string(),

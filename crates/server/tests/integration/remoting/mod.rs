@@ -7,4 +7,5 @@ mod consumers;
 mod reading;
 mod setup;
 mod shutdown;
+mod topics;
 mod withheld_errors;
