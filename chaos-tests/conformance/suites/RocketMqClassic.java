@@ -256,6 +256,23 @@ public class RocketMqClassic {
         return queues;
     }
 
+    /** Waits for a route whose brokers have these settings, each as READ/WRITE/PERM. */
+    static void awaitRoute(String topic, List<String> want) throws Exception {
+        await(
+                30,
+                () -> admin.examineTopicRouteInfo(topic).getQueueDatas().stream()
+                        .map(d -> d.getReadQueueNums() + "/" + d.getWriteQueueNums() + "/" + d.getPerm())
+                        .collect(Collectors.toList())
+                        .equals(want),
+                () -> "the route of " + topic + " is not " + want);
+    }
+
+    static void updateTopic(String topic, int read, int write, int perm) throws Exception {
+        for (String master : MASTERS)
+            admin.createAndUpdateTopicConfig(master, new TopicConfig(topic, read, write, perm));
+        awaitRoute(topic, Collections.nCopies(MASTERS.size(), read + "/" + write + "/" + perm));
+    }
+
     static String makeGroup(String name) throws Exception {
         GROUPS.add(name);
         Method create = method(admin, "createAndUpdateSubscriptionGroupConfig", 2);
@@ -865,6 +882,37 @@ public class RocketMqClassic {
                             == 4,
                     () -> "no route with 4 queues");
             c.inbox(x -> x.subscribe(fresh, "*")).exactly(List.of("x"), 30);
+        });
+        all.put("topic_on_one_broker", c -> {
+            String single = c.topic + "-one";
+            TOPICS.add(single);
+            var others = new TreeSet<>(MASTERS);
+            admin.createAndUpdateTopicConfig(others.pollFirst(), new TopicConfig(single, 1, 1, 6));
+            awaitRoute(single, List.of("1/1/6"));
+            var sent = c.producer.send(new Message(single, "x".getBytes(StandardCharsets.UTF_8)));
+            updateTopic(single, 1, 1, 6);
+            admin.deleteTopicInBroker(others, single);
+            await(10, () -> c.producer.maxOffset(sent.getMessageQueue()) == 1, () -> "the message is lost");
+        });
+        all.put("queues_are_retired", c -> {
+            var sent = new ArrayList<>(c.spread("before", c.queues.size()));
+            updateTopic(c.topic, 4, 2, 6);
+            sent.addAll(c.spread("old route", c.queues.size()));
+            var offered = c.producer.fetchPublishMessageQueues(c.topic);
+            check(offered.size() == 2 * MASTERS.size(), "write queues " + offered);
+            c.inbox().exactly(sent, 40);
+            updateTopic(c.topic, 2, 2, 6);
+        });
+        all.put("write_only_topic_holds_messages", c -> {
+            Inbox in = c.inbox(x -> x.setPollNameServerInterval(600_000));
+            var sent = new ArrayList<>(c.spread("before", c.queues.size()));
+            in.reach(sent.size(), 40);
+            updateTopic(c.topic, 4, 4, 2);
+            var held = c.spread("held", c.queues.size());
+            in.exactly(sent, 1);
+            updateTopic(c.topic, 4, 4, 6);
+            sent.addAll(held);
+            await(60, () -> in.texts().containsAll(sent), () -> "got " + in.texts());
         });
         all.put("namespace", c -> {
             makeTopic("ns%" + c.topic);
