@@ -42,6 +42,7 @@ pub use metadata::cache::MetadataCache;
 pub use node::broker::Broker;
 pub use node::exposure::{LedExposure, TopicDurability};
 pub use node::group_overview::{GroupOverview, GroupProgress, MemberOverview, RebalanceProtocol};
+pub use node::log_status::LogStatus;
 pub use node::ranges::{PartitionRange, Ranges};
 pub use partition::PartitionService;
 pub use partition::boundary::Boundary;

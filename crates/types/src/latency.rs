@@ -20,6 +20,12 @@ const LIMITS_US: [u64; 61] = {
 /// The last bucket counts the durations above the highest limit.
 const BUCKETS: usize = LIMITS_US.len() + 1;
 
+/// The bucket of a duration, and its microseconds.
+fn bucket_of(took: Duration) -> (usize, u64) {
+    let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+    (LIMITS_US.partition_point(|limit| *limit < us), us)
+}
+
 /// Counts durations. An update is two relaxed atomic additions.
 #[derive(Debug)]
 pub struct LatencyHistogram {
@@ -36,8 +42,8 @@ impl Default for LatencyHistogram {
 impl LatencyHistogram {
     /// Counts a duration.
     pub fn observe(&self, took: Duration) {
-        let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-        self.buckets[LIMITS_US.partition_point(|limit| *limit < us)].fetch_add(1, Ordering::Relaxed);
+        let (bucket, us) = bucket_of(took);
+        self.buckets[bucket].fetch_add(1, Ordering::Relaxed);
         self.sum_us.fetch_add(us, Ordering::Relaxed);
     }
 
@@ -63,6 +69,13 @@ impl Default for LatencyCounts {
 }
 
 impl LatencyCounts {
+    /// Counts a duration.
+    pub fn observe(&mut self, took: Duration) {
+        let (bucket, us) = bucket_of(took);
+        self.buckets[bucket] += 1;
+        self.sum_us = self.sum_us.wrapping_add(us);
+    }
+
     /// The number of durations.
     #[must_use]
     pub fn count(&self) -> u64 {
@@ -75,7 +88,7 @@ impl LatencyCounts {
         Duration::from_micros(self.sum_us)
     }
 
-    /// The number of durations up to `limit`. It is exact if `limit` is 1, 2 or 5 times a power of ten.
+    /// The number of durations up to `limit`. It is exact if `limit` is 1 to 6 times a power of ten.
     #[must_use]
     pub fn count_within(&self, limit: Duration) -> u64 {
         let end = LIMITS_US.partition_point(|us| Duration::from_micros(*us) <= limit);
@@ -101,7 +114,13 @@ impl LatencyCounts {
     /// `None` without durations.
     #[must_use]
     pub fn percentile(&self, percent: u64) -> Option<Duration> {
-        let mut rank = (self.count() * percent).div_ceil(100).max(1);
+        self.quantile(10 * percent)
+    }
+
+    /// As [`Self::percentile`], in thousandths.
+    #[must_use]
+    pub fn quantile(&self, per_mille: u64) -> Option<Duration> {
+        let mut rank = (self.count() * per_mille).div_ceil(1_000).max(1);
         let mut lower = 0;
         for (index, &count) in self.buckets.iter().enumerate() {
             let upper = LIMITS_US.get(index).copied().unwrap_or(lower);

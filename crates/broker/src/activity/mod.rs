@@ -6,12 +6,19 @@
 //! - *Out* is what consumers read: record batches for a Kafka fetch, and keys, values and headers for RocketMQ.
 //! - *Produce latency* is the time from the arrival of a batch at the broker to its ack point. Failed batches do not count.
 
-use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU64, Ordering};
+mod statistics;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use duolog_record::Record;
-use duolog_types::{Durability, LatencyCounts, LatencyHistogram, TimestampMs};
+use duolog_record::group::GroupId;
+use duolog_types::{BrokerGroupId, Durability, LatencyCounts, LatencyHistogram, TimestampMs};
+use parking_lot::Mutex;
+
+pub(crate) use self::statistics::Statistics;
+pub use self::statistics::{Statistic, Subject, Tally, Window};
 
 /// The time between two samples.
 pub const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -154,22 +161,55 @@ impl VolumeCounter {
     }
 }
 
+/// A topic's traffic in one broker group since the last sample.
+#[derive(Debug, Default)]
+pub(crate) struct Unsampled {
+    produced: Tally,
+    consumed: Tally,
+    empty_reads: Tally,
+    consumed_by: BTreeMap<GroupId, Tally>,
+    sent_back_by: BTreeMap<GroupId, Tally>,
+    pub(crate) produce_latency: LatencyCounts,
+}
+
+impl Unsampled {
+    pub(crate) fn traffic(&self) -> Traffic {
+        Traffic { produced: self.produced.volume(), consumed: self.consumed.volume() }
+    }
+}
+
 /// The counters of a topic on this node. The metadata image owns them, so they end with the topic.
 #[derive(Debug, Default)]
-pub(crate) struct TopicCounters {
-    produced: VolumeCounter,
-    consumed: VolumeCounter,
-    /// Allocated by the first batch.
-    produce_latency: OnceLock<Box<LatencyHistogram>>,
+pub(crate) struct TopicCounters(Mutex<TopicCounts>);
+
+#[derive(Debug, Default)]
+struct TopicCounts {
+    sampled: Traffic,
+    unsampled: Vec<(BrokerGroupId, Unsampled)>,
+}
+
+impl TopicCounts {
+    fn traffic(&self) -> Traffic {
+        self.unsampled.iter().fold(self.sampled, |sum, (_, part)| sum.plus(part.traffic()))
+    }
 }
 
 impl TopicCounters {
+    /// The traffic since the start of the node.
     pub(crate) fn traffic(&self) -> Traffic {
-        Traffic { produced: self.produced.get(), consumed: self.consumed.get() }
+        self.0.lock().traffic()
     }
 
-    pub(crate) fn produce_latency(&self) -> LatencyCounts {
-        self.produce_latency.get().map(|histogram| histogram.counts()).unwrap_or_default()
+    /// Returns the traffic since the previous call.
+    pub(crate) fn sample(&self) -> Vec<(BrokerGroupId, Unsampled)> {
+        let mut counts = self.0.lock();
+        counts.sampled = counts.traffic();
+        std::mem::take(&mut counts.unsampled)
+    }
+
+    /// Whether a consumer group has read records since the last sample.
+    pub(crate) fn has_unsampled_reads(&self, broker_group: BrokerGroupId, group: &GroupId) -> bool {
+        self.0.lock().unsampled.iter().any(|(id, part)| *id == broker_group && part.consumed_by.contains_key(group))
     }
 }
 
@@ -180,23 +220,76 @@ pub(crate) struct NodeCounters {
     consumed: VolumeCounter,
     /// By [`Durability::to_bits`].
     produce_latency: [LatencyHistogram; 4],
+    /// Whether any topic has unsampled traffic.
+    has_news: AtomicBool,
 }
 
 impl NodeCounters {
     /// Counts an acknowledged batch.
-    pub(crate) fn count_produced(&self, topic: &TopicCounters, volume: Volume, mode: Durability, took: Duration) {
-        topic.produced.add(volume);
-        topic.produce_latency.get_or_init(Box::default).observe(took);
+    pub(crate) fn count_produced(
+        &self,
+        topic: &TopicCounters,
+        broker_group: BrokerGroupId,
+        volume: Volume,
+        mode: Durability,
+        took: Duration,
+    ) {
+        self.update(topic, broker_group, |part| {
+            part.produced += Tally::of_request(volume);
+            part.produce_latency.observe(took);
+        });
         self.produced.add(volume);
         self.produce_latency[usize::from(mode.to_bits())].observe(took);
     }
 
-    /// Counts what a consumer has read.
-    pub(crate) fn count_consumed(&self, topic: &TopicCounters, volumes: impl IntoIterator<Item = Volume>) {
-        if let Some(volume) = volumes.into_iter().reduce(Volume::plus) {
-            topic.consumed.add(volume);
-            self.consumed.add(volume);
+    /// Counts one read. `group` is `None` for a Kafka fetch, whose idle partitions do not count as empty reads.
+    pub(crate) fn count_consumed(
+        &self,
+        topic: &TopicCounters,
+        broker_group: BrokerGroupId,
+        group: Option<&GroupId>,
+        volumes: impl IntoIterator<Item = Volume>,
+    ) {
+        let Some(volume) = volumes.into_iter().reduce(Volume::plus) else {
+            if group.is_some() {
+                self.update(topic, broker_group, |part| part.empty_reads.requests += 1);
+            }
+            return;
+        };
+        self.update(topic, broker_group, |part| {
+            part.consumed += Tally::of_request(volume);
+            if let Some(group) = group {
+                count_request(&mut part.consumed_by, group, volume);
+            }
+        });
+        self.consumed.add(volume);
+    }
+
+    /// Counts a message of `topic` that a consumer has sent back.
+    pub(crate) fn count_sent_back(
+        &self,
+        topic: &TopicCounters,
+        broker_group: BrokerGroupId,
+        group: &GroupId,
+        volume: Volume,
+    ) {
+        self.update(topic, broker_group, |part| count_request(&mut part.sent_back_by, group, volume));
+    }
+
+    fn update(&self, topic: &TopicCounters, broker_group: BrokerGroupId, change: impl FnOnce(&mut Unsampled)) {
+        let mut counts = topic.0.lock();
+        let parts = &mut counts.unsampled;
+        let at = parts.iter().position(|(id, _)| *id == broker_group).unwrap_or(parts.len());
+        if at == parts.len() {
+            parts.push((broker_group, Unsampled::default()));
+            self.has_news.store(true, Ordering::Release);
         }
+        change(&mut parts[at].1);
+    }
+
+    /// Whether a topic has unsampled traffic. If so, the caller must sample all topics.
+    pub(crate) fn take_news(&self) -> bool {
+        self.has_news.swap(false, Ordering::AcqRel)
     }
 
     pub(crate) fn traffic(&self) -> Traffic {
@@ -205,5 +298,14 @@ impl NodeCounters {
 
     pub(crate) fn produce_latency(&self, mode: Durability) -> LatencyCounts {
         self.produce_latency[usize::from(mode.to_bits())].counts()
+    }
+}
+
+/// Copies the group's name only for its first request.
+fn count_request(tallies: &mut BTreeMap<GroupId, Tally>, group: &GroupId, volume: Volume) {
+    if let Some(tally) = tallies.get_mut(group) {
+        *tally += Tally::of_request(volume);
+    } else {
+        tallies.insert(group.clone(), Tally::of_request(volume));
     }
 }

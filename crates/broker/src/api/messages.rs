@@ -161,6 +161,8 @@ pub struct Receive {
 /// A request of a consumer that keeps its own offsets.
 #[derive(Debug, Clone)]
 pub struct Pull {
+    /// The consumer group, for the statistics.
+    pub group: GroupId,
     /// The topic.
     pub topic: TopicRef,
     /// The partition.

@@ -66,7 +66,7 @@ pub(crate) async fn send_one(
     let Sequenced { base_offset, lease, entry, deferred_slot, .. } = wait(&replica, response, deadline).await?;
     extra_replicas.wait(&replica, entry, deadline).await?;
     let (durability, _) = effective_durability(&location, acks, false);
-    service.counters.count_produced(&location.topic.counters, volume, durability, started_at.elapsed());
+    service.counters.count_produced(&location.topic.counters, location.group, volume, durability, started_at.elapsed());
     let partition = location.partition;
     let handle = entry.zip(deferred_slot).map(|((term, index), slot)| DeferredHandle { partition, index, term, slot });
     let offset = handle.is_none().then_some(base_offset);

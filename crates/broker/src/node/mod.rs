@@ -3,6 +3,7 @@
 pub(crate) mod broker;
 pub(crate) mod exposure;
 pub(crate) mod group_overview;
+pub(crate) mod log_status;
 pub(crate) mod metrics;
 pub(crate) mod ranges;
 mod sampler;

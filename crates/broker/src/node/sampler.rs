@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_types::{Durability, LatencyCounts, TimestampMs, TopicId};
+use duolog_types::{BrokerGroupId, Durability, LatencyCounts, TimestampMs, TopicId};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::activity::{
-    HISTORY_SAMPLES, Latency, SAMPLE_INTERVAL, Sample, TOPIC_WINDOW_SAMPLES, TopicActivity, Traffic,
+    HISTORY_SAMPLES, Latency, SAMPLE_INTERVAL, Sample, Statistic, Statistics, Subject, TOPIC_WINDOW_SAMPLES,
+    TopicActivity, Traffic,
 };
 use crate::metadata::image::MetadataImage;
 use crate::node::broker::Broker;
@@ -20,6 +21,9 @@ use crate::partition::PartitionService;
 pub(super) struct History {
     samples: VecDeque<Sample>,
     topics: Option<Arc<BTreeMap<TopicId, TopicActivity>>>,
+    pub(super) statistics: Statistics,
+    /// The start of this node.
+    pub(super) started_at: TimestampMs,
 }
 
 impl Broker {
@@ -38,8 +42,22 @@ impl Broker {
         self.0.history.lock().topics.clone()
     }
 
+    /// This node's part of a broker group's statistic, up to the last sample. `None` if the subject had no traffic here,
+    /// or is a topic or a consumer group that has been idle for a day.
+    #[must_use]
+    pub fn statistic(&self, broker_group: BrokerGroupId, subject: &Subject) -> Option<Statistic> {
+        // The lock keeps the sampler from moving a group's first reads between the two lookups.
+        let history = self.0.history.lock();
+        history.statistics.get(broker_group, subject).or_else(|| {
+            let Subject::ConsumedBy(topic, group) = subject else { return None };
+            let catalog = self.0.metadata.catalog();
+            catalog.by_id(*topic)?.counters.has_unsampled_reads(broker_group, group).then(Statistic::default)
+        })
+    }
+
     /// Starts the sampler. The simulation runs without it, because it depends on the wall clock.
     pub(super) fn start_sampler(&self) {
+        self.0.history.lock().started_at = self.clock().now();
         let sampler = run(self.0.partitions.clone(), self.0.history.clone());
         self.0.replicas.cluster.tasks().spawn("activity-sampler", None, sampler);
     }
@@ -62,19 +80,36 @@ async fn run(service: PartitionService, history: Arc<Mutex<History>>) {
             disk_free_bytes: disk.free_bytes,
             disk_total_bytes: disk.total_bytes,
         };
-        // An idle node does not look at its topics.
-        let catalog = (traffic != Traffic::default()).then(|| service.metadata.catalog());
-        window.advance(elapsed, catalog.as_deref());
-        let topics = Arc::new(window.activity());
         before = totals;
 
         let mut history = history.lock();
+        history.statistics.advance(elapsed, sample.time);
+        // An idle node does not look at its topics.
+        let catalog = service.counters.take_news().then(|| service.metadata.catalog());
+        let interval = catalog.map(|catalog| sample_topics(&catalog, &mut history.statistics));
+        window.advance(elapsed, interval.unwrap_or_default());
         if history.samples.len() == HISTORY_SAMPLES {
             history.samples.pop_front();
         }
         history.samples.push_back(sample);
-        history.topics = Some(topics);
+        history.topics = Some(Arc::new(window.activity()));
     }
+}
+
+/// Adds the topics' traffic since the last sample to the statistics, and returns it.
+fn sample_topics(catalog: &MetadataImage, statistics: &mut Statistics) -> TopicCounts {
+    let mut interval = TopicCounts::new();
+    for topic in catalog.topics() {
+        for (broker_group, part) in topic.counters.sample() {
+            statistics.record(topic.id, broker_group, &part);
+            if part.traffic() != Traffic::default() {
+                let sum = interval.entry(topic.id).or_default();
+                sum.0 = sum.0.plus(part.traffic());
+                sum.1.merge(&part.produce_latency);
+            }
+        }
+    }
+    interval
 }
 
 /// The time to the next full second that is at least half a second away. The samples of all nodes then line up.
@@ -118,31 +153,12 @@ type TopicCounts = BTreeMap<TopicId, (Traffic, LatencyCounts)>;
 /// The topics' traffic in the last intervals.
 #[derive(Default)]
 struct TopicWindow {
-    /// The counters at the end of the last interval.
-    totals: TopicCounts,
     /// The length and the traffic of each interval.
     intervals: VecDeque<(Duration, TopicCounts)>,
 }
 
 impl TopicWindow {
-    /// Ends an interval. `catalog` is `None` if the node had no traffic in it.
-    fn advance(&mut self, elapsed: Duration, catalog: Option<&MetadataImage>) {
-        let mut interval = TopicCounts::new();
-        if let Some(catalog) = catalog {
-            self.totals.retain(|id, _| catalog.by_id(*id).is_some());
-            for topic in catalog.topics() {
-                let traffic = topic.counters.traffic();
-                if traffic == Traffic::default() {
-                    continue;
-                }
-                let before = self.totals.entry(topic.id).or_default();
-                if traffic != before.0 {
-                    let latency = topic.counters.produce_latency();
-                    interval.insert(topic.id, (traffic.since(before.0), latency.since(&before.1)));
-                    *before = (traffic, latency);
-                }
-            }
-        }
+    fn advance(&mut self, elapsed: Duration, interval: TopicCounts) {
         if self.intervals.len() == TOPIC_WINDOW_SAMPLES {
             self.intervals.pop_front();
         }

@@ -54,7 +54,7 @@ impl PartitionService {
                 for (reader, response) in readers.iter().zip(&responses) {
                     if let (Ok(reader), Ok(fetched)) = (reader, response) {
                         let volumes = fetched.records.iter().map(|batch| Volume::of_batch(batch));
-                        self.counters.count_consumed(&reader.topic.counters, volumes);
+                        self.count_consumed(reader, None, volumes);
                     }
                 }
                 return responses;

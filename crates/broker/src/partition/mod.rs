@@ -19,8 +19,11 @@ pub(crate) mod validator;
 
 use std::sync::Arc;
 
-use crate::activity::NodeCounters;
+use duolog_record::group::GroupId;
+
+use crate::activity::{NodeCounters, Volume};
 use crate::metadata::cache::MetadataCache;
+use crate::partition::reader::PartitionReader;
 use crate::replica::manager::ReplicaManager;
 
 /// The service that writes and reads partitions.
@@ -29,4 +32,16 @@ pub struct PartitionService {
     pub(crate) replicas: Arc<ReplicaManager>,
     pub(crate) metadata: Arc<MetadataCache>,
     pub(crate) counters: Arc<NodeCounters>,
+}
+
+impl PartitionService {
+    /// Counts one read of a partition. See [`NodeCounters::count_consumed`].
+    pub(crate) fn count_consumed(
+        &self,
+        reader: &PartitionReader,
+        group: Option<&GroupId>,
+        volumes: impl IntoIterator<Item = Volume>,
+    ) {
+        self.counters.count_consumed(&reader.topic.counters, reader.replica.id(), group, volumes);
+    }
 }

@@ -169,7 +169,8 @@ impl PendingBatch {
             let lease = lease.or(kept.and_then(|produced| produced.lease));
             kept = Some(Produced { base_offset, log_append_time, log_start_offset: self.log_start, lease });
         }
-        service.counters.count_produced(&self.topic.counters, self.volume, self.durability, started_at.elapsed());
+        let (counters, took) = (&self.topic.counters, started_at.elapsed());
+        service.counters.count_produced(counters, self.replica.id(), self.volume, self.durability, took);
         Ok(kept.expect("a valid batch has a record"))
     }
 }

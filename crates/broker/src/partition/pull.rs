@@ -32,7 +32,7 @@ impl PartitionService {
             };
             reader.run(offset, || fill(&mut pulled, &reader, &pull, &filter)).await?;
             if !pulled.records.is_empty() || poll.has_expired() {
-                self.counters.count_consumed(&reader.topic.counters, pulled.records.iter().map(Volume::of_record));
+                self.count_consumed(&reader, Some(&pull.group), pulled.records.iter().map(Volume::of_record));
                 return Ok(pulled);
             }
             let has_more = offset < pulled.next_offset && pulled.next_offset < pulled.last_stable_offset;

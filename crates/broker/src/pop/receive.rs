@@ -90,11 +90,7 @@ impl PopService {
             }
             if !popped.delivered.is_empty() || poll.has_expired() {
                 undelivered.disarm();
-                // All partitions belong to one topic.
-                if let Some(reader) = readers.first() {
-                    let volumes = popped.delivered.iter().map(|message| Volume::of_record(&message.record));
-                    self.partitions.counters.count_consumed(&reader.topic.counters, volumes);
-                }
+                count(self, &readers, &request.consumer.group, &popped.delivered);
                 for message in &popped.delivered {
                     let (consumer, attempt) = (&request.consumer, message.attempt);
                     let kind = || TraceKind::Delivered { client_id: consumer.client_id.clone(), attempt };
@@ -105,6 +101,19 @@ impl PopService {
             let until_due =
                 popped.next_due.map_or(SLEEP_MAX, |due| until(due, self.replicas.clock().now()).min(SLEEP_MAX));
             poll.wait(&readers, Some(if popped.has_more { Duration::ZERO } else { until_due })).await;
+        }
+    }
+}
+
+/// Counts a read of each partition that has delivered messages, or else one empty read.
+fn count(service: &PopService, readers: &[PartitionReader], group: &GroupId, delivered: &[DeliveredMessage]) {
+    if let ([], [reader, ..]) = (delivered, readers) {
+        service.partitions.count_consumed(reader, Some(group), []);
+    }
+    for messages in delivered.chunk_by(|a, b| a.partition == b.partition) {
+        if let Some(reader) = readers.iter().find(|reader| reader.partition == messages[0].partition) {
+            let volumes = messages.iter().map(|message| Volume::of_record(&message.record));
+            service.partitions.count_consumed(reader, Some(group), volumes);
         }
     }
 }

@@ -9,6 +9,7 @@ use duolog_state::reader;
 use duolog_types::{BrokerGroupId, TimestampMs, limits};
 
 use super::dead_letters;
+use crate::activity::Volume;
 use crate::api::messages::{DELIVER_AT_HEADER, Delivery, MESSAGE_ID_HEADER, STORE_TIME_HEADER, SendMessage, Sent};
 use crate::api::properties::{
     DELAY_LEVEL_HEADER, KIND_HEADER, ORIGIN_TOPIC_HEADER, PRODUCER_GROUP_HEADER, RETRIES_HEADER, TIMER_DELAY_MS_HEADER,
@@ -89,7 +90,12 @@ impl PopService {
         };
         let now = self.replicas.clock().now();
         let delivery = level.map_or(Delivery::Now, |level| Delivery::At(TimestampMs(now.0 + levels.delay_ms(level))));
-        store(self, SendMessage { topic, partition, batch: dead_letters::copy(record, now)?, delivery }).await.map(drop)
+        let (catalog, volume) = (self.metadata.catalog(), Volume::of_record(&record));
+        let original = text(&record, ORIGIN_TOPIC_HEADER).and_then(|name| catalog.by_name(name).ok());
+        store(self, SendMessage { topic, partition, batch: dead_letters::copy(record, now)?, delivery }).await?;
+        let counters = &original.unwrap_or(&origin.topic).counters;
+        self.partitions.counters.count_sent_back(counters, origin.replica.id(), &group, volume);
+        Ok(())
     }
 
     /// Stores a message in the group's retry topic or dead-letter topic. It is always a dead letter if the group holds

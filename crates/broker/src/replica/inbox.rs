@@ -82,6 +82,11 @@ impl Inbox {
         WaiterId(self.next_waiter.fetch_add(1, Ordering::Relaxed))
     }
 
+    /// The number of queued items, and the most that fit.
+    pub(crate) fn usage(&self) -> (usize, usize) {
+        (self.queue.lock().items.len(), QUEUED_BYTES_MAX / ITEM_BYTES_MIN)
+    }
+
     /// Queues an item. Never waits, so that pipelined batches keep their order. `None` if the queue is full or closed.
     pub(crate) fn submit(&self, item: Item, size_bytes: usize) -> Option<oneshot::Receiver<ItemResult<Sequenced>>> {
         let ack_point = match &item {

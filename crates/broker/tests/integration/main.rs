@@ -14,6 +14,7 @@ mod queues;
 mod quotas;
 mod races;
 mod resets;
+mod statistics;
 mod switches;
 mod topic_defaults;
 mod topics;

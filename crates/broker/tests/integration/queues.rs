@@ -28,6 +28,7 @@ fn first_queue(node: &Node) -> Queue {
 
 fn pull(node: &Node, queue: &Queue, offset: i64, bytes_max: usize) -> Pulled {
     let pull = Pull {
+        group: group(),
         topic: TopicRef::Id(queue.partition.topic),
         partition: queue.partition.partition.cast_signed(),
         offset: Offset(offset),

@@ -130,6 +130,7 @@ pub fn topic() -> TopicRef {
 /// An unfiltered pull from partition 0 of topic "t" that does not wait.
 pub fn pull_request(offset: Offset) -> Pull {
     Pull {
+        group: crate::pop::node::group(),
         topic: topic(),
         partition: 0,
         offset,

@@ -67,6 +67,7 @@ async fn pull_locally(
     wait: Duration,
 ) -> Result<Vec<Content>, RequestError> {
     let pull = Pull {
+        group: names::group(request.group.as_ref())?,
         topic: TopicRef::Id(queue.topic.id),
         partition: queue.id,
         offset: Offset(request.offset),

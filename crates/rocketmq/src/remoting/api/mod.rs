@@ -137,8 +137,8 @@ requests! {
     307 GET_CONSUMER_RUNNING_INFO => admin::connections::running_info;
     309 CONSUME_MESSAGE_DIRECTLY => admin::connections::consume_directly;
     26 GET_BROKER_CONFIG => admin::brokers::config;
-    28 GET_BROKER_RUNTIME_INFO => admin::brokers::runtime_info;
-    315 VIEW_BROKER_STATS_DATA => admin::brokers::statistic;
+    28 GET_BROKER_RUNTIME_INFO => admin::status::runtime_info;
+    315 VIEW_BROKER_STATS_DATA => admin::statistics::view;
 }
 
 /// Makes this node serve the calls of the remoting front ends.
@@ -150,6 +150,7 @@ pub(super) fn register_calls(server: &Server) {
     calls.register::<members::Unregister>(server);
     calls.register::<transaction::SendCheck>(server);
     calls.register::<reply::PushReply>(server);
+    calls.register::<admin::statistics::ReadStatistics>(server);
     calls.register::<admin::groups::FindGroups>(server);
     calls.register::<admin::connections::FindClients>(server);
     calls.register::<admin::connections::CallConsumer>(server);

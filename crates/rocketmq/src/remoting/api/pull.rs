@@ -160,6 +160,7 @@ async fn read(
     let command = &request.command;
     let bytes_max = command.optional::<i64>("maxMsgBytes")?.and_then(|bytes| usize::try_from(bytes).ok());
     let pull = Pull {
+        group: group.clone(),
         topic: TopicRef::Id(queue.partition.topic),
         partition: queue.partition.partition.cast_signed(),
         offset,

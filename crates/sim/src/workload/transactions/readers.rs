@@ -116,6 +116,7 @@ impl AccountReader {
 
     async fn pull(&mut self) -> Result<(), Failure> {
         let request = Pull {
+            group: GroupId("pull".to_owned()),
             topic: self.topic(),
             partition: self.account.partition,
             offset: Offset(self.position),

@@ -11,6 +11,8 @@ pub(super) mod connections;
 pub(super) mod groups;
 pub(super) mod progress;
 pub(super) mod reset;
+pub(super) mod statistics;
+pub(super) mod status;
 pub(super) mod topics;
 pub(super) mod users;
 

@@ -1,22 +1,21 @@
 //! The offsets of a topic's queues, and a consumer group's progress in them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use duolog_broker::Boundary;
-use duolog_broker::api::messages::{Filter, Pull};
+use duolog_broker::activity::Subject;
 use duolog_broker::api::queues::Queue;
 use duolog_broker::api::{EpochCheck, OffsetQuery, TopicRef};
 use duolog_record::group::GroupId;
 use duolog_types::{AclOperation, BrokerGroupId, Offset, TopicId, TopicPartition};
 use serde_json::{Value, json};
 
-use super::{data_group, offset_table, queues_in};
+use super::{data_group, offset_table, queues_in, statistics};
 use crate::remoting::access;
 use crate::remoting::protocol::codes;
 use crate::remoting::protocol::command::Command;
 use crate::remoting::protocol::error::Result;
-use crate::remoting::protocol::json::MessageQueue;
+use crate::remoting::protocol::json::{MessageQueue, queue_map};
 use crate::remoting::request::Request;
 use crate::remoting::routing::at_leader;
 use crate::remoting::server_state::Server;
@@ -30,7 +29,9 @@ pub(in crate::remoting) async fn topic_stats(server: &Server, request: &Request)
 
 async fn topic_table(server: &Server, topic: &str, broker_group: BrokerGroupId) -> Result<Command> {
     let mut entries = Vec::new();
-    for queue in queues_in(server, topic, broker_group)? {
+    let queues = queues_in(server, topic, broker_group)?;
+    let subjects = Vec::from_iter(queues.first().map(|queue| Subject::ProducedTo(queue.partition.topic)));
+    for queue in queues {
         let first = server.broker.partitions().boundary(&queue, Boundary::First).await?;
         let end = server.broker.partitions().boundary(&queue, Boundary::End).await?;
         let (id, partition) = (TopicRef::Id(queue.partition.topic), queue.partition.partition.cast_signed());
@@ -43,7 +44,11 @@ async fn topic_table(server: &Server, topic: &str, broker_group: BrokerGroupId) 
             json!({ "minOffset": first.0, "maxOffset": end.0, "lastUpdateTimestamp": latest.timestamp.0.max(0) });
         entries.push((MessageQueue::from(&queue), stats));
     }
-    Ok(offset_table(entries))
+    Ok(table_with_rate(entries, "topicPutTps", statistics::message_rate(server, broker_group, subjects).await))
+}
+
+fn table_with_rate(entries: Vec<(MessageQueue, Value)>, field: &str, rate: f64) -> Command {
+    Command::success().with_body(format!("{{\"{field}\":{rate:.3},\"offsetTable\":{}}}", queue_map(entries)))
 }
 
 /// The progress in the named topics, or else in those with a committed offset that the client may describe.
@@ -73,19 +78,20 @@ async fn group_table(
         topics.extend(ids.into_iter().filter_map(|id| server.broker.metadata().topic_name(id).ok()));
         topics.retain(|topic| access::is_topic_allowed(server, &request.origin.session, AclOperation::Describe, topic));
     }
-    let mut entries = Vec::new();
+    let (mut entries, mut subjects) = (Vec::new(), Vec::new());
     for topic in topics {
         let queues = match queues_in(server, &topic, broker_group) {
             // A retry topic has a route before it exists.
             Err(error) if error.code == codes::TOPIC_NOT_EXIST => continue,
             queues => queues?,
         };
+        subjects.extend(queues.first().map(|queue| Subject::ConsumedBy(queue.partition.topic, group.clone())));
         for queue in queues {
             let progress = progress(server, &queue, committed.get(&queue.partition).copied()).await?;
             entries.push((MessageQueue::from(&queue), progress));
         }
     }
-    Ok(offset_table(entries))
+    Ok(table_with_rate(entries, "consumeTps", statistics::message_rate(server, broker_group, subjects).await))
 }
 
 /// A queue's `OffsetWrapper`. Without a committed offset, all retained messages count as lag.
@@ -104,15 +110,7 @@ async fn progress(server: &Server, queue: &Queue, committed: Option<Offset>) -> 
 
 /// The timestamp of the message just before an offset, in milliseconds; `None` if it cannot be read.
 async fn time_before(server: &Server, queue: &Queue, next: Offset) -> Option<i64> {
-    let pull = Pull {
-        topic: TopicRef::Id(queue.partition.topic),
-        partition: queue.partition.partition.cast_signed(),
-        offset: Offset(next.0.checked_sub(1).filter(|offset| *offset >= 0)?),
-        count_max: 1,
-        bytes_max: 1,
-        filter: Filter::All,
-        wait_max: Duration::ZERO,
-    };
-    let record = server.broker.partitions().pull(pull).await.ok()?.records.pop()?;
-    (record.offset < next).then_some(record.timestamp.0.max(0))
+    let record =
+        server.broker.partitions().message_at(queue.partition, Offset(next.0.checked_sub(1)?)).await.ok()??;
+    Some(record.timestamp.0.max(0))
 }
