@@ -55,6 +55,7 @@ PARTS = {
     "rocketmq-cpp": Part("suites/driver.py"),
     "mqadmin": Part("suites/driver.py", JAVA),
     "mqadmin-4": Part("suites/driver.py", JAVA),
+    "rocketmq-monitoring": Part("suites/driver.py", JAVA),
     "exchange": Part("suites/driver.py", JAVA),
     "disk": Part("disk/driver.py", needs_duolog=True),
 }

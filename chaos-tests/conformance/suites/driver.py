@@ -79,6 +79,8 @@ match options.part:
         run_classic("classic", "Mqadmin.java")
     case "mqadmin-4":
         run_classic("classic-4", "Mqadmin.java")
+    case "rocketmq-monitoring":
+        run_classic("classic", "Monitoring.java")
     case "exchange":
         java, broker = install.java("clients,classic", "suites/Exchange.java", heap_mib=512), brokers.for_rocketmq_clients(3)
         run_suite(*java, "Exchange", broker.name_servers, broker.nodes[0]["rocketmq"], broker.bootstrap)
