@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::clients::RocketmqMember;
+
 /// The consumer groups that the user may describe.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct GroupList {
@@ -21,7 +23,7 @@ pub struct Group {
     pub protocol: GroupProtocol,
     /// Kafka's name of the state, such as `Stable` or `Empty`.
     pub state: String,
-    /// Null if the coordinator does not track the members.
+    /// Null without DESCRIBE on the group.
     pub members: Option<u32>,
     /// The topics with a committed offset, an assignment or a subscription.
     pub topics: Vec<String>,
@@ -74,23 +76,10 @@ pub struct Member {
     pub instance_id: Option<String>,
     pub client_id: String,
     pub host: String,
-    /// Its partitions, by topic. Empty for the remoting protocol, whose consumers divide the partitions themselves.
+    /// Its partitions, by topic. Empty for a RocketMQ consumer, which has no assignment at the coordinator.
     pub assignment: BTreeMap<String, Vec<u32>>,
-    /// Set for a member that uses RocketMQ's remoting protocol.
-    pub remoting: Option<RemotingMember>,
-}
-
-/// What a consumer of RocketMQ's remoting protocol reports about itself.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct RemotingMember {
-    /// Such as `JAVA` or `GO`.
-    pub language: String,
-    /// A RocketMQ version, such as `4.9.8`.
-    pub version: String,
-    /// Whether it gets every message and keeps its own offsets.
-    pub broadcasting: bool,
-    /// Filter expressions, by topic.
-    pub subscriptions: BTreeMap<String, String>,
+    /// Set for a RocketMQ consumer.
+    pub rocketmq: Option<RocketmqMember>,
 }
 
 /// The position of a consumer group in a partition.

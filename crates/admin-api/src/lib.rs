@@ -46,6 +46,8 @@
 //! | `GET /topics/{topic}/messages` | ?[`SearchQuery`] | [`SearchResult`] |
 //! | `GET /topics/{topic}/partitions/{partition}/records/{offset}/trace` | | [`Trace`] |
 //! | `POST /topics/{topic}/partitions/{partition}/records/{offset}/resend` | [`Resend`] | [`Resent`] |
+//! | `POST /topics/{topic}/partitions/{partition}/records/{offset}/deliver` | [`Deliver`] | [`Delivered`] |
+//! | `GET /producers` | | [`ProducerList`] |
 //! | `GET /groups` | | [`GroupList`] |
 //! | `GET /groups/{group}` | ?[`Page`] | [`GroupDetails`] |
 //! | `DELETE /groups/{group}` | | |
@@ -68,6 +70,7 @@
 //! | `PATCH /quotas` | [`QuotaUpdate`] | [`QuotaList`] |
 //! | `POST /quotas/delete` | [`QuotaEntity`] | [`QuotaList`] |
 
+mod clients;
 mod cluster;
 mod common;
 mod diagnostics;
@@ -79,6 +82,7 @@ mod security;
 mod topics;
 mod transactions;
 
+pub use clients::*;
 pub use cluster::*;
 pub use common::*;
 pub use diagnostics::*;

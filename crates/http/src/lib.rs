@@ -27,7 +27,6 @@ use axum::http::request;
 use duolog_admin_api::ErrorCode;
 use duolog_broker::{Broker, CallOptions, CallService, Calls};
 use duolog_frontend::listener::Port;
-use duolog_rocketmq::RemotingConsumers;
 use duolog_security::login::Authenticator;
 use duolog_types::NodeId;
 use futures_util::future::BoxFuture;
@@ -74,8 +73,6 @@ pub fn openapi() -> &'static str {
 struct NodeHandles {
     broker: Broker,
     calls: Calls,
-    /// `None` without a remoting listener.
-    remoting: Option<RemotingConsumers>,
     config: Arc<HttpConfig>,
     registry: Arc<Registry>,
     node_id: NodeId,
@@ -120,7 +117,6 @@ impl HttpState {
         &self,
         config: HttpConfig,
         broker: Broker,
-        remoting: Option<RemotingConsumers>,
         registry: Arc<Registry>,
         authenticator: Arc<Authenticator>,
         is_accepting: Arc<AtomicBool>,
@@ -129,7 +125,6 @@ impl HttpState {
             calls: broker.calls().clone(),
             node_id: broker.node_id(),
             broker,
-            remoting,
             registry,
             started: Instant::now(),
             is_accepting,

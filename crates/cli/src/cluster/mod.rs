@@ -7,6 +7,7 @@ mod clean;
 pub(crate) mod debug;
 mod drain;
 mod health;
+mod producers;
 mod recover;
 mod remove_node;
 mod replace;
@@ -31,6 +32,8 @@ pub enum ClusterCommand {
     Status(status::StatusCommand),
     /// Checks cluster health. Exit code 0: healthy, 1: degraded, 2: unavailable.
     Health(health::HealthCommand),
+    /// Lists the connected RocketMQ producers.
+    Producers(producers::ProducersCommand),
     /// Checks whether a node can stop now without an outage. Exit code 0: yes, 1: no.
     CanStop(can_stop::CanStopCommand),
     /// Adds a node. Start it first, with a new id.
@@ -58,6 +61,7 @@ impl ClusterCommand {
         match self {
             Self::Status(command) => run::block_on(status::run(command))?,
             Self::Health(command) => return run::block_on(health::run(command)),
+            Self::Producers(command) => run::block_on(producers::run(command))?,
             Self::CanStop(command) => return run::block_on(can_stop::run(command)),
             Self::AddNode(command) => run::block_on(add_node::run(command))?,
             Self::RemoveNode(command) => run::block_on(remove_node::run(command))?,

@@ -1,7 +1,7 @@
 //! `duolog group describe`.
 
 use clap::Args;
-use duolog_admin_api::{GroupDetails, GroupOffset, Member, RemotingMember};
+use duolog_admin_api::{GroupDetails, GroupOffset, Member, RocketmqMember};
 
 use super::path;
 use crate::connection::ConnectionArgs;
@@ -40,11 +40,11 @@ pub async fn run(command: DescribeCommand) -> anyhow::Result<()> {
     }
     out.line("")?;
     out.table(&offset_table(&offsets, &members))?;
-    let (remoting, members): (Vec<Member>, Vec<Member>) =
-        members.into_iter().partition(|member| member.remoting.is_some());
-    if !remoting.is_empty() {
+    let (rocketmq, members): (Vec<Member>, Vec<Member>) =
+        members.into_iter().partition(|member| member.rocketmq.is_some());
+    if !rocketmq.is_empty() {
         out.line("")?;
-        out.table(&remoting_table(remoting))?;
+        out.table(&rocketmq_table(rocketmq))?;
     }
     if members.is_empty() {
         return Ok(());
@@ -58,14 +58,20 @@ pub async fn run(command: DescribeCommand) -> anyhow::Result<()> {
     out.table(&table)
 }
 
-/// The members that use RocketMQ's remoting protocol.
-fn remoting_table(members: Vec<Member>) -> Table {
-    let mut table = Table::new(&["CLIENT", "ADDRESS", "LANGUAGE", "VERSION", "MODE", "SUBSCRIPTIONS"]);
-    for Member { client_id, host, remoting, .. } in members {
-        let Some(RemotingMember { language, version, broadcasting, subscriptions }) = remoting else { continue };
+/// RocketMQ's consumers, with a line per subscription. No cell wraps, so that a client id can be copied.
+fn rocketmq_table(members: Vec<Member>) -> Table {
+    let titles = ["CLIENT", "HOST", "PROTOCOL", "VERSION", "MODE", "SUBSCRIPTIONS"];
+    let mut table = (0..titles.len()).fold(Table::new(&titles), Table::unwrapped);
+    for Member { client_id, host, rocketmq, .. } in members {
+        let Some(RocketmqMember { client, consumer_type, broadcasting, subscriptions }) = rocketmq else { continue };
         let mode = if broadcasting { "broadcasting" } else { "clustering" };
-        let topics: Vec<String> = subscriptions.iter().map(|(topic, filter)| format!("{topic} ({filter})")).collect();
-        table.row(vec![client_id, host, language, version, mode.to_owned(), topics.join(", ")]);
+        let (version, mode) =
+            (format!("{} {}", client.language, client.version), format!("{} {mode}", word(consumer_type)));
+        let mut topics = subscriptions.iter().map(|(topic, filter)| format!("{topic} ({filter})"));
+        table.row(vec![client_id, host, word(client.protocol), version, mode, or_dash(topics.next())]);
+        for topic in topics {
+            table.row([vec![String::new(); 5], vec![topic]].concat());
+        }
     }
     table
 }

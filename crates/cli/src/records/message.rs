@@ -1,9 +1,11 @@
 //! `duolog message`: query by id or key, trace, resend. It finds the messages of both kinds of client.
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
-use duolog_admin_api::{Payload, Resend, Resent, SearchQuery, SearchResult, Trace, TraceEvent, segment};
+use duolog_admin_api::{
+    Deliver, Delivered, Payload, Resend, Resent, SearchQuery, SearchResult, Trace, TraceEvent, segment,
+};
 
 use crate::connection::{Api, ConnectionArgs};
 use crate::terminal::arguments::OutputArgs;
@@ -19,7 +21,7 @@ pub enum MessageCommand {
     Query(QueryCommand),
     /// Shows a message's producer, location and deliveries, and which consumer groups have consumed it.
     Trace(TraceCommand),
-    /// Resends a message to its own or another topic. A dead letter returns to its original topic.
+    /// Resends a message to a topic, or to one consumer group. A dead letter returns to its original topic.
     Resend(ResendCommand),
 }
 
@@ -75,6 +77,7 @@ pub struct TraceCommand {
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   duolog message resend %DLQ%billing --partition 1 --offset 42
+  duolog message resend %DLQ%billing --partition 1 --offset 42 --group billing
   duolog message resend orders --partition 0 --offset 7 --to orders-again")]
 pub struct ResendCommand {
     #[command(flatten)]
@@ -92,6 +95,12 @@ pub struct ResendCommand {
     /// The target topic. Default: the original topic for a dead letter, otherwise the message's own topic.
     #[arg(long)]
     to: Option<String>,
+    /// Pass the message to one running RocketMQ push consumer of this group, and store no copy.
+    #[arg(short, long, conflicts_with = "to")]
+    group: Option<String>,
+    /// The client id of that consumer. Default: any member that subscribes to the topic.
+    #[arg(long, value_name = "CLIENT_ID", requires = "group")]
+    member: Option<String>,
 }
 
 impl MessageCommand {
@@ -252,7 +261,16 @@ fn described(event: &TraceEvent) -> String {
 }
 
 async fn resend(command: ResendCommand) -> anyhow::Result<()> {
-    let ResendCommand { connection, output, topic, partition, offset, to } = command;
+    let ResendCommand { connection, output, topic, partition, offset, to, group, member } = command;
+    if let Some(group) = group {
+        let path = format!("{}/deliver", record_path(&topic, partition, offset));
+        let delivered: Delivered = connection.api().await?.post(&path, &Deliver { group, client_id: member }).await?;
+        let client = printable(&delivered.client_id);
+        if let Some(failure) = &delivered.failure {
+            bail!("client {client} failed to consume the message, and will not retry it: {}", printable(failure));
+        }
+        return output.print(&delivered, &format!("client {client} has consumed the message"));
+    }
     let path = format!("{}/resend", record_path(&topic, partition, offset));
     let sent: Resent = connection.api().await?.post(&path, &Resend { to }).await?;
     let position = sent.offset.map_or("delayed".to_owned(), |offset| format!("offset {offset}"));

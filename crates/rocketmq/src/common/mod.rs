@@ -1,5 +1,6 @@
 //! The rules that the gRPC and remoting protocols share.
 
+pub mod clients;
 pub(crate) mod filter;
 pub(crate) mod message;
 pub(crate) mod names;

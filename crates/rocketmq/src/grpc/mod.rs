@@ -7,6 +7,7 @@ pub(crate) mod delivery;
 mod forwarded;
 pub(crate) mod handshake;
 pub(crate) mod limits;
+mod local_clients;
 pub(crate) mod names;
 pub(crate) mod protocol;
 mod quotas;

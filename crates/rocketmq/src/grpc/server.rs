@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Server;
 
+use crate::common::clients::LocalClients;
 use crate::common::tasks;
 use crate::common::transaction_checks::Producers;
 use crate::config::RocketmqConfig;
@@ -49,6 +50,12 @@ impl RocketmqServer {
     /// Creates a front end for a broker.
     pub fn new(broker: Broker, config: RocketmqConfig) -> Self {
         Self { state: ServerState::new(broker, config) }
+    }
+
+    /// This node's clients, for [`crate::clients::register_calls`].
+    #[must_use]
+    pub fn clients(&self) -> Box<dyn LocalClients> {
+        Box::new(self.state.clone())
     }
 
     /// Returns the metrics.

@@ -7,7 +7,6 @@ mod access;
 mod api;
 mod clients;
 mod connection;
-pub(crate) mod consumers;
 mod convert;
 mod members;
 pub(crate) mod protocol;

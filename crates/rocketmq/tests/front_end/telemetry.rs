@@ -10,11 +10,12 @@ use duolog_broker::api::messages::{DeferredHandle, TransactionCheck};
 use duolog_broker::api::properties::PRODUCER_GROUP_HEADER;
 use duolog_frontend::config::ListenerConfig;
 use duolog_record::{Record, RecordHeader};
+use duolog_rocketmq::clients::{self, DirectMessage, Role, Selection};
 use duolog_rocketmq::proto::settings::PubSub;
 use duolog_rocketmq::proto::telemetry_command::Command;
 use duolog_rocketmq::proto::*;
 use duolog_rocketmq::{Producers, check_transactions};
-use duolog_test_broker::{TIMEOUT, TestNode, eventually};
+use duolog_test_broker::{TIMEOUT, TestNode, batch, eventually};
 use duolog_types::{LogIndex, NodeId, Offset, TimestampMs, TopicId, TopicPartition};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -101,6 +102,43 @@ async fn settings_are_served_for_each_kind_of_client() {
     assert_eq!(settings(stream.exchange(producer(&["n"])).await).client_type(), ClientType::Producer);
     node.stop().await;
     assert!(!matches!(stream.from_node.message().await, Ok(Some(_))), "the stream ends with the node");
+}
+
+#[tokio::test]
+async fn client_of_another_node_is_listed_and_gets_a_direct_delivery() {
+    let nodes = start::<2>().await;
+    create_topic(&nodes, "t", "NORMAL", &[0]);
+    nodes[0].broker.produce("t", 0, batch("body"));
+    let (mut listener, mut sender) = (nodes[1].client("c").await, nodes[1].client("p").await);
+    let (mut listener, mut sender) = (Stream::open(&mut listener).await, Stream::open(&mut sender).await);
+    let agent = Ua { language: Language::Golang.into(), version: "5.1.2".to_owned(), ..Ua::default() };
+    settings(listener.exchange(Settings { user_agent: Some(agent), ..consumer(&["t"]) }).await);
+    settings(sender.exchange(producer(&["t"])).await);
+
+    let broker = &nodes[0].broker.broker;
+    let [producer] = &clients::list(broker, Selection::Producers).await.0[..] else { panic!("one producer") };
+    assert_eq!((producer.client_id.as_str(), producer.topics.contains_key("t")), ("p", true));
+    let [member] = &clients::list(broker, Selection::Consumers(None)).await.0[..] else { panic!("one consumer") };
+    assert_eq!((member.group.as_deref(), member.role), (Some("g"), Role::PushConsumer));
+    assert_eq!([&member.language, &member.version, &member.topics["t"].text], ["GO", "5.1.2", "*"]);
+
+    let partition = TopicPartition { topic: nodes[0].broker.topic_id("t"), partition: 0 };
+    let store_host = "127.0.0.1:1".parse().unwrap();
+    let message = DirectMessage { partition, offset: Offset(0), topic: "origin".to_owned(), store_host };
+    for code in [Code::FailedToConsumeMessage, Code::Ok] {
+        let respond = async {
+            let Some(Command::VerifyMessageCommand(verify)) = listener.next().await.unwrap().command else {
+                panic!("a message to verify")
+            };
+            let received = verify.message.unwrap();
+            assert_eq!((received.topic, received.body), (Some(topic("origin")), Bytes::from("body")));
+            let status = Some(Status { code: code.into(), message: String::new() });
+            let command = Some(Command::VerifyMessageResult(VerifyMessageResult { nonce: verify.nonce }));
+            listener.to_node.send(TelemetryCommand { status, command }).await.unwrap();
+        };
+        let (result, ()) = tokio::join!(clients::deliver(broker, member.clone(), message.clone()), respond);
+        assert_eq!(result.unwrap().is_success(), code == Code::Ok);
+    }
 }
 
 #[tokio::test]

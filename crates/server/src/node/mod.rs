@@ -163,14 +163,9 @@ async fn serve(
     if let Some(remoting) = &remoting {
         remoting.metrics().register(&mut registry);
     }
-    http_state.open(
-        http_config(config),
-        broker.clone(),
-        remoting.as_ref().map(RemotingServer::consumers),
-        Arc::new(registry),
-        authenticator,
-        is_accepting.clone(),
-    );
+    let front_ends = rocketmq.iter().map(RocketmqServer::clients).chain(remoting.iter().map(RemotingServer::clients));
+    duolog_rocketmq::clients::register_calls(&broker, front_ends.collect());
+    http_state.open(http_config(config), broker.clone(), Arc::new(registry), authenticator, is_accepting.clone());
     let shutdown = || {
         let mut stopped = stopped.clone();
         async move {

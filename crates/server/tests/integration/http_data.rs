@@ -236,6 +236,8 @@ fn user_reaches_only_what_acls_allow() {
         ("POST /topics/orders/partitions", r#"{"partitions": 2}"#),
         ("POST /topics/orders/records/raw", "x"),
         ("POST /topics/orders/partitions/0/records/0/resend", "{}"),
+        ("POST /topics/orders/partitions/0/records/0/deliver", r#"{"group":"g"}"#),
+        ("GET /producers", ""),
         ("DELETE /topics/orders", ""),
         ("GET /groups/g", ""),
         ("GET /groups/g/dead-letters", ""),

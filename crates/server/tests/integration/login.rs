@@ -110,6 +110,7 @@ fn every_route_needs_credentials_and_its_permission() {
             Some("topics") => r#"{"name":"new"}"#,
             Some("partitions") => r#"{"partitions":2}"#,
             Some("reset") => r#"{"to":"earliest"}"#,
+            Some("deliver") => r#"{"group":"g"}"#,
             _ => "",
         };
         let body = if request.starts_with("POST") { body } else { "" };

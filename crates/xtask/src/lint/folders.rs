@@ -18,7 +18,7 @@ const ORDER: &[(&str, &str)] = &[
     ("rocketmq", "proto config metrics common grpc remoting testing"),
     (
         "rocketmq/remoting",
-        "protocol convert connection clients server_state request access quotas routing members api server consumers",
+        "protocol convert connection clients server_state request access quotas routing members api server",
     ),
     ("server", "config node commands"),
 ];

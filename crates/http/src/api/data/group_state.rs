@@ -1,6 +1,6 @@
 //! A consumer group in the terms of the API.
 
-use duolog_admin_api::{ErrorCode, GroupProtocol, Member};
+use duolog_admin_api::{ErrorCode, GroupProtocol, Member, RocketmqProtocol};
 use duolog_broker::{GroupOverview, GroupProgress, MemberOverview, RebalanceProtocol};
 
 use crate::error::ApiError;
@@ -22,10 +22,16 @@ impl GroupState {
         Self { id, protocol, state, strategy: None, members: Vec::new(), progress: GroupProgress::default() }
     }
 
-    /// Adds the members that use RocketMQ's remoting protocol. Kafka members keep deciding the protocol and the state.
-    pub(super) fn add_remoting(&mut self, members: Vec<Member>) {
-        if self.members.is_empty() && !members.is_empty() {
-            (self.protocol, self.state, self.strategy) = (GroupProtocol::Remoting, "Stable".to_owned(), None);
+    /// Adds RocketMQ's members. Kafka members keep deciding the protocol and the state.
+    pub(super) fn add_rocketmq(&mut self, members: Vec<Member>) {
+        if self.members.is_empty()
+            && let Some(first) = members.iter().find_map(|member| member.rocketmq.as_ref())
+        {
+            self.protocol = match first.client.protocol {
+                RocketmqProtocol::Grpc => GroupProtocol::Rocketmq,
+                RocketmqProtocol::Remoting => GroupProtocol::Remoting,
+            };
+            (self.state, self.strategy) = ("Stable".to_owned(), None);
         }
         self.members.extend(members);
     }
@@ -46,7 +52,7 @@ impl From<GroupOverview> for GroupState {
             client_id,
             host,
             assignment,
-            remoting: None,
+            rocketmq: None,
         };
         let GroupOverview { id, state, strategy, members, progress, .. } = group;
         Self { id: id.0, protocol, state, strategy, members: members.into_iter().map(member).collect(), progress }

@@ -3,9 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use duolog_admin_api::{
-    DeadLetters, Group, GroupDetails, GroupList, GroupOffset, GroupProtocol, Page, ReadQuery, Records,
-};
+use duolog_admin_api::{DeadLetters, Group, GroupDetails, GroupList, GroupOffset, Page, ReadQuery, Records};
 use duolog_broker::api::messages::dead_letter_topic;
 use duolog_broker::api::{GroupError, GroupId, TopicRef};
 use duolog_broker::{BrokerError, Ranges};
@@ -14,7 +12,7 @@ use futures_util::future::join;
 use tokio::time::sleep;
 
 use super::group_state::{GroupState, non_empty_group, unknown_group};
-use super::{Context, PAUSE, page_of, read, remoting};
+use super::{Context, PAUSE, clients, page_of, read};
 use crate::error::ApiResult;
 
 /// The groups that the caller may describe, by id and with their coordinators, and why some may be missing.
@@ -26,13 +24,13 @@ pub(super) async fn visible(context: &Context) -> (Vec<(NodeId, GroupState)>, Ve
 
 async fn gather(context: &Context) -> (Vec<(NodeId, GroupState)>, Vec<String>) {
     let ((groups, warnings), members) =
-        join(context.node.broker.group_overviews(), remoting::members_by_group(context, None)).await;
+        join(context.node.broker.group_overviews(), clients::members_by_group(context)).await;
     let mut states: BTreeMap<_, _> =
         groups.into_iter().map(|group| (group.id.0.clone(), (group.coordinator, GroupState::from(group)))).collect();
     for (id, members) in members {
         // A group is unknown to its coordinator until it commits an offset.
         let Ok(node) = coordinator(context, &id) else { continue };
-        states.entry(id.clone()).or_insert_with(|| (node, GroupState::empty(id))).1.add_remoting(members);
+        states.entry(id.clone()).or_insert_with(|| (node, GroupState::empty(id))).1.add_rocketmq(members);
     }
     (states.into_values().collect(), warnings)
 }
@@ -47,16 +45,16 @@ pub(super) fn hide_topics(context: &Context, state: &mut GroupState) {
     state.progress.committed.retain(|topic, _| is_visible(topic));
     for member in &mut state.members {
         member.assignment.retain(|topic, _| is_visible(topic));
-        if let Some(remoting) = &mut member.remoting {
-            remoting.subscriptions.retain(|topic, _| is_visible(topic));
+        if let Some(rocketmq) = &mut member.rocketmq {
+            rocketmq.subscriptions.retain(|topic, _| is_visible(topic));
         }
     }
 }
 
 fn topics_of(state: &GroupState) -> BTreeSet<String> {
     let assigned = state.members.iter().flat_map(|member| member.assignment.keys());
-    let remoting = state.members.iter().filter_map(|member| member.remoting.as_ref());
-    let subscribed = remoting.flat_map(|member| member.subscriptions.keys());
+    let rocketmq = state.members.iter().filter_map(|member| member.rocketmq.as_ref());
+    let subscribed = rocketmq.flat_map(|member| member.subscriptions.keys());
     state.progress.committed.keys().chain(assigned).chain(subscribed).cloned().collect()
 }
 
@@ -100,7 +98,7 @@ fn summary(coordinator: NodeId, state: &GroupState, ranges: &Ranges) -> Group {
         id: state.id.clone(),
         protocol: state.protocol,
         state: state.state.clone(),
-        members: (state.protocol != GroupProtocol::Rocketmq).then_some(state.members.len() as u32),
+        members: Some(state.members.len() as u32),
         topics: topics_of(state).into_iter().collect(),
         lag: lags.sum::<Option<u64>>().filter(|_| !committed.is_empty()),
         coordinator: Some(coordinator.0),
@@ -119,14 +117,14 @@ fn coordinator(context: &Context, group: &str) -> ApiResult<NodeId> {
 pub(super) async fn describe(context: &Context, id: &str, page: &Page) -> ApiResult<GroupDetails> {
     let node = coordinator(context, id)?;
     let group = GroupId(id.to_owned());
-    let (state, members) = join(context.node.broker.group_overview(&group), remoting::members(context, id)).await;
+    let (state, members) = join(context.node.broker.group_overview(&group), clients::members(context, id)).await;
     let state = state?.map(GroupState::from);
     let config = context.node.broker.metadata().group_config(&group);
     if state.is_none() && members.is_empty() && config.is_empty() {
         return Err(unknown_group(id));
     }
     let mut state = state.unwrap_or_else(|| GroupState::empty(id.to_owned()));
-    state.add_remoting(members);
+    state.add_rocketmq(members);
     hide_topics(context, &mut state);
     let letters = context.node.broker.metadata().topic(&TopicRef::Name(dead_letter_topic(&group))).ok();
     let letters = letters.filter(|view| context.caller.may(Action::on_topic(AclOperation::Describe, &view.name)));
@@ -173,7 +171,7 @@ fn offsets(state: &GroupState, ranges: &Ranges, page: &Page) -> (Vec<GroupOffset
 }
 
 pub(super) async fn delete(context: &Context, id: &str) -> ApiResult<()> {
-    if !remoting::members(context, id).await.is_empty() {
+    if !clients::members(context, id).await.is_empty() {
         return Err(non_empty_group(id));
     }
     context.node.broker.groups().delete_at_coordinator(&GroupId(id.to_owned())).await.map_err(|error| match error {

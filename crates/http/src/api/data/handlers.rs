@@ -3,19 +3,19 @@
 use axum::response::NoContent;
 use bytes::Bytes;
 use duolog_admin_api::{
-    AlterConfigs, Configs, CreateTopic, CreatedTopic, GroupDetails, GroupList, GrowTopic, OffsetReset, Page, Produce,
-    Produced, RawRecord, ReadQuery, Records, Resend, Resent, ResetOffsets, SearchQuery, SearchResult, TopicDetails,
-    TopicList, Trace,
+    AlterConfigs, Configs, CreateTopic, CreatedTopic, Deliver, Delivered, GroupDetails, GroupList, GrowTopic,
+    OffsetReset, Page, Produce, Produced, ProducerList, RawRecord, ReadQuery, Records, Resend, Resent, ResetOffsets,
+    SearchQuery, SearchResult, TopicDetails, TopicList, Trace,
 };
 use duolog_record::Record;
 use duolog_types::AclOperation::{Delete, Describe, Read, Write};
 use duolog_types::Offset;
 
 use super::configs::{self, Owner};
-use super::{Context, groups, messages, now, produce, read, remoting, reset, scan, topics};
+use super::{Context, clients, groups, messages, now, produce, read, reset, scan, topics};
 use crate::error::ApiResult;
 use crate::extract::{Json, Name, Path, Query, RawBody};
-use crate::routes::Permission::{Group, InHandler, Topic};
+use crate::routes::Permission::{Cluster, Group, InHandler, Topic};
 use crate::routes::{Routes, route};
 
 pub(in crate::api) fn add(routes: &mut Routes) {
@@ -34,6 +34,8 @@ pub(in crate::api) fn add(routes: &mut Routes) {
     routes.api(Topic(Read), route!(search_messages));
     routes.api(Topic(Read), route!(trace_message));
     routes.api(InHandler("READ on the topic and WRITE on the target"), route!(resend_message));
+    routes.api(InHandler("READ on the topic and the group, and WRITE on the original topic"), route!(deliver_message));
+    routes.api(Cluster(Describe), route!(list_producers));
     routes.api(
         InHandler("any user; groups without DESCRIBE on the group or the cluster are omitted"),
         route!(list_groups),
@@ -49,7 +51,6 @@ pub(in crate::api) fn add(routes: &mut Routes) {
     routes.api(InHandler("READ on the dead-letter topic"), route!(read_dead_letters));
     routes.call::<scan::ScanRequest>();
     routes.call::<produce::Append>();
-    routes.call::<remoting::ListConsumers>();
 }
 
 /// Lists the topics.
@@ -218,6 +219,27 @@ async fn resend_message(
     Json(body): Json<Resend>,
 ) -> ApiResult<Json<Resent>> {
     messages::resend(&context, &topic, partition, offset, body).await.map(Json)
+}
+
+/// Resends a message to one consumer group, and returns the result of its listener.
+#[utoipa::path(
+    post,
+    path = "/topics/{topic}/partitions/{partition}/records/{offset}/deliver",
+    request_body = Deliver,
+    responses((status = 200, body = Delivered))
+)]
+async fn deliver_message(
+    context: Context,
+    Path((Name(topic), partition, offset)): Path<(Name, u32, i64)>,
+    Json(body): Json<Deliver>,
+) -> ApiResult<Json<Delivered>> {
+    messages::deliver(&context, &topic, partition, offset, body).await.map(Json)
+}
+
+/// Lists the connected RocketMQ producers. Topics without DESCRIBE are omitted.
+#[utoipa::path(get, path = "/producers", responses((status = 200, body = ProducerList)))]
+async fn list_producers(context: Context) -> Json<ProducerList> {
+    Json(clients::producers(&context).await)
 }
 
 /// Lists the consumer groups.

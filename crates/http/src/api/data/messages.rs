@@ -3,10 +3,12 @@
 //! Leaders know which batches may contain an id or key, so a search reads few batches. A RocketMQ message id contains its
 //! creation time, which narrows the search.
 
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use duolog_admin_api::{
-    self as api, ErrorCode, GroupProgress, Resend, Resent, SearchQuery, SearchResult, Trace, TraceEvent,
+    self as api, Deliver, Delivered, ErrorCode, GroupProgress, Resend, Resent, SearchQuery, SearchResult, Trace,
+    TraceEvent,
 };
 use duolog_broker::api::messages::{BORN_TIME_HEADER, FIFO_HEADER};
 use duolog_broker::api::properties::{ORIGIN_TOPIC_HEADER, RETRIES_HEADER};
@@ -14,15 +16,18 @@ use duolog_broker::api::search::Criterion;
 use duolog_broker::api::{TopicRef, TopicView};
 use duolog_broker::{BrokerError, PartitionRange};
 use duolog_record::{Record, RecordHeader};
-use duolog_types::limits::{DEAD_LETTER_TOPIC_PREFIX, TRACE_TOPIC};
-use duolog_types::{AclOperation, Action, QuotaKind, TimestampMs, partition_of_key, partition_of_message_group};
+use duolog_rocketmq::clients::DirectMessage;
+use duolog_types::limits::{DEAD_LETTER_TOPIC_PREFIX, RETRY_TOPIC_PREFIX, TRACE_TOPIC};
+use duolog_types::{
+    AclOperation, Action, Offset, QuotaKind, TimestampMs, TopicPartition, partition_of_key, partition_of_message_group,
+};
 
 use super::cursor::Position;
 use super::fields::{ORIGIN_PREFIX, header, made_ms};
 use super::partitions::no_leader;
 use super::read::{LIMIT_MAX, Reader};
 use super::scan::{Goal, Scanned};
-use super::{Context, at_most, check_partition, groups, now, produce, throttle, topic};
+use super::{Context, at_most, check_partition, clients, groups, now, produce, throttle, topic};
 use crate::error::{ApiError, ApiResult};
 
 /// A message's timestamp may precede its id's creation time because of clock skew. Delayed and half messages get the later
@@ -145,9 +150,7 @@ pub(super) async fn resend(
     request: Resend,
 ) -> ApiResult<Resent> {
     let view = topic(context, AclOperation::Read, name)?;
-    let api::Record { key, value, headers, timestamp_ms, .. } = record_at(context, &view, partition, offset).await?;
-    let stored = api::NewRecord { key, value, headers, partition: None, timestamp_ms: None };
-    let record = Record { timestamp: TimestampMs(timestamp_ms), ..produce::decode(0, stored, now(context))?.1 };
+    let record = decoded_at(context, &view, partition, offset).await?;
     let origin = header(&record, ORIGIN_TOPIC_HEADER).filter(|_| name.starts_with(DEAD_LETTER_TOPIC_PREFIX));
     let to = request.to.unwrap_or_else(|| origin.unwrap_or(name).to_owned());
     let target = topic(context, AclOperation::Write, &to).map_err(|failure| {
@@ -156,6 +159,41 @@ pub(super) async fn resend(
     let partition = partition_for(&record, partition, target.partitions.len() as u32);
     let stored = produce::store(context, &target, vec![(partition, copy(record, now(context)))]).await?;
     Ok(Resent { topic: to, partition, offset: stored.first().and_then(|position| position.offset) })
+}
+
+/// A dead letter or a retry reaches the listener under its original topic.
+pub(super) async fn deliver(
+    context: &Context,
+    name: &str,
+    partition: u32,
+    offset: i64,
+    Deliver { group, client_id }: Deliver,
+) -> ApiResult<Delivered> {
+    let view = topic(context, AclOperation::Read, name)?;
+    context.caller.authorize(Action::on_group(AclOperation::Read, &group))?;
+    let record = decoded_at(context, &view, partition, offset).await?;
+    let is_copy = name.starts_with(DEAD_LETTER_TOPIC_PREFIX) || name.starts_with(RETRY_TOPIC_PREFIX);
+    let origin = header(&record, ORIGIN_TOPIC_HEADER).filter(|_| is_copy).unwrap_or(name);
+    // The listener cannot tell the message from one that was sent to that topic.
+    context.caller.authorize(Action::on_topic(AclOperation::Write, origin))?;
+    let consumer = clients::listener(context, &group, client_id.as_deref(), origin).await?;
+    let client_id = consumer.client_id.clone();
+    let message = DirectMessage {
+        partition: TopicPartition { topic: view.id, partition },
+        offset: Offset(offset),
+        topic: origin.to_owned(),
+        store_host: (Ipv4Addr::UNSPECIFIED, 0).into(),
+    };
+    let result = duolog_rocketmq::clients::deliver(&context.node.broker, consumer, message).await?;
+    let remark = result.remark.as_ref().filter(|remark| !remark.is_empty()).map(|remark| format!(": {remark:.500}"));
+    let failure = format!("{:.80}{}", result.consume_result, remark.unwrap_or_default());
+    Ok(Delivered { client_id, failure: (!result.is_success()).then_some(failure) })
+}
+
+async fn decoded_at(context: &Context, view: &TopicView, partition: u32, offset: i64) -> ApiResult<Record> {
+    let api::Record { key, value, headers, timestamp_ms, .. } = record_at(context, view, partition, offset).await?;
+    let stored = api::NewRecord { key, value, headers, partition: None, timestamp_ms: None };
+    Ok(Record { timestamp: TimestampMs(timestamp_ms), ..produce::decode(0, stored, now(context))?.1 })
 }
 
 /// The partition that the original kind of producer would choose. A keyless record keeps its partition number modulo the count.
@@ -180,8 +218,6 @@ fn copy(mut record: Record, now: TimestampMs) -> Record {
 
 #[cfg(test)]
 mod tests {
-    use duolog_types::Offset;
-
     use super::*;
 
     #[test]

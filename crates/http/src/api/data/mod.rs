@@ -2,6 +2,7 @@
 //!
 //! Each operation needs the permissions of the matching Kafka request. A topic's permission is checked before its existence.
 
+mod clients;
 mod configs;
 mod cursor;
 mod fields;
@@ -12,7 +13,6 @@ mod messages;
 mod partitions;
 mod produce;
 mod read;
-mod remoting;
 mod reset;
 mod scan;
 mod topics;

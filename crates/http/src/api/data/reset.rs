@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use duolog_admin_api::{ErrorCode, Member, OffsetChange, OffsetReset, ResetOffsets, ResetTarget};
+use duolog_admin_api::{ErrorCode, Member, OffsetChange, OffsetReset, ResetOffsets, ResetTarget, RocketmqProtocol};
 use duolog_broker::api::{GroupError, GroupId, RunningConsumers, TopicView};
 use duolog_broker::{Boundary, BrokerError, Ranges};
 use duolog_types::{AclOperation, Action, Offset, TimestampMs, TopicPartition};
@@ -14,7 +14,7 @@ use super::groups::hide_topics;
 use super::partitions::no_leader;
 use super::read::Reader;
 use super::scan::Goal;
-use super::{Context, check_partition, remoting, topic};
+use super::{Context, check_partition, clients, topic};
 use crate::error::{ApiError, ApiResult};
 
 /// How long a leader may look up times.
@@ -44,7 +44,7 @@ pub(super) async fn reset(context: &Context, id: &str, request: ResetOffsets) ->
         return Err(ApiError::invalid(format!("offset {offset}: expected 0 or more")));
     }
     let state = memberless(context, id).await?;
-    let (group, members) = (GroupId(id.to_owned()), remoting::members(context, id).await);
+    let (group, members) = (GroupId(id.to_owned()), clients::members(context, id).await);
     let is_rocketmq = !members.is_empty() || state.progress.is_rocketmq || state.progress.is_pulled;
     let names: BTreeSet<&String> = match request.topics.is_empty() {
         true => state.progress.committed.keys().collect(),
@@ -79,7 +79,8 @@ pub(super) async fn reset(context: &Context, id: &str, request: ResetOffsets) ->
 fn running(members: Vec<Member>, views: &[TopicView]) -> RunningConsumers {
     let mut running = RunningConsumers::default();
     for member in members {
-        let Some(consumer) = member.remoting else { continue };
+        let classic = member.rocketmq.filter(|consumer| consumer.client.protocol == RocketmqProtocol::Remoting);
+        let Some(consumer) = classic else { continue };
         let topics = &consumer.subscriptions;
         if !consumer.broadcasting {
             running.has_clustering = true;

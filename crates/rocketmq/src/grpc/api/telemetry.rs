@@ -12,6 +12,7 @@ use tonic::{Status, Streaming};
 
 use crate::grpc::auth::access::{RequiredActions, authenticate, authorize, verify_signature};
 use crate::grpc::clients::client_registry::Commands;
+use crate::grpc::clients::profile::Profile;
 use crate::grpc::clients::settings;
 use crate::grpc::names;
 use crate::grpc::protocol::error_codes::{RequestError, ok};
@@ -81,6 +82,10 @@ async fn listen(
             }
         };
         let command = match command {
+            Ok(Some(TelemetryCommand { status, command: Some(Command::VerifyMessageResult(result)) })) => {
+                server.clients.verified(&context.client_id, &result.nonce, status.unwrap_or_default());
+                continue;
+            }
             Ok(Some(TelemetryCommand { command, .. })) => command,
             Ok(None) => return,
             // A broken stream ends like a closed one, and the client opens another. Report the error if it is still
@@ -144,6 +149,7 @@ fn describe(server: &ServerState, context: &RequestContext, requested: Settings)
     };
     let config = group.as_ref().map(|group| server.broker.metadata().group_config(group)).unwrap_or_default();
     server.clients.described(&context.client_id, &requested, topics, group)?;
+    server.clients.set_profile(&context.client_id, Profile::of(&requested, server.broker.clock().now()));
     Ok(settings::negotiate(requested, is_fifo, &config))
 }
 

@@ -7,14 +7,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_record::group::GroupId;
+use duolog_types::{NodeId, Protocol};
 use parking_lot::Mutex;
 use tokio::sync::mpsc::Sender;
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use crate::common::clients::{self, ConnectedClient, Selection};
+use crate::grpc::clients::profile::Profile;
 use crate::grpc::protocol::error_codes::RequestError;
 use crate::grpc::request_context::RequestContext;
 use crate::proto::settings::PubSub;
-use crate::proto::{ClientType, Code, Settings, TelemetryCommand};
+use crate::proto::telemetry_command::Command;
+use crate::proto::{ClientType, Code, Settings, Status, TelemetryCommand, VerifyMessageCommand};
 
 /// Sender half of a client's telemetry stream.
 pub(crate) type Commands = Sender<Result<TelemetryCommand, tonic::Status>>;
@@ -50,6 +55,8 @@ struct Stream {
     /// The caller that opened the stream.
     context: Arc<RequestContext>,
     commands: Commands,
+    /// Who waits for the result of a `VerifyMessageCommand`, by nonce.
+    verifications: HashMap<String, oneshot::Sender<Status>>,
 }
 
 struct Client {
@@ -67,6 +74,7 @@ struct Client {
     /// Telemetry streams, newest last. A client opens one per address of this node.
     streams: Vec<Stream>,
     next_stream: u64,
+    profile: Option<Profile>,
 }
 
 impl Client {
@@ -81,11 +89,37 @@ impl Client {
             group: None,
             streams: Vec::new(),
             next_stream: 0,
+            profile: None,
         }
     }
 
     fn is_producer_of(&self, topic: &str) -> bool {
         self.role == Role::Publishes && self.topics.contains(topic)
+    }
+
+    /// `None` unless it is selected, has sent its settings and has a stream.
+    fn listed(&self, id: &str, selection: &Selection, node: NodeId) -> Option<ConnectedClient> {
+        let role = match (self.role, self.kind) {
+            (Role::Publishes, _) if *selection == Selection::Producers => clients::Role::Producer,
+            _ if !selection.has_group(self.group.as_ref()?) => return None,
+            (_, ClientType::PushConsumer | ClientType::LitePushConsumer) => clients::Role::PushConsumer,
+            (_, ClientType::PullConsumer) => clients::Role::PullConsumer,
+            _ => clients::Role::SimpleConsumer,
+        };
+        let (profile, stream) = (self.profile.as_ref()?, self.streams.last()?);
+        Some(ConnectedClient {
+            protocol: Protocol::Rocketmq,
+            client_id: id.to_owned(),
+            group: self.group.as_ref().map(|group| group.0.clone()),
+            role,
+            session: stream.context.session().clone(),
+            language: profile.language.to_owned(),
+            version: profile.version.clone(),
+            is_broadcasting: false,
+            topics: self.topics.iter().map(|topic| (topic.clone(), profile.filter(topic))).collect(),
+            started_at: Some(profile.started_at),
+            nodes: vec![node],
+        })
     }
 
     fn set_role(&mut self, role: Role) {
@@ -156,7 +190,7 @@ impl Clients {
         self.change(&context.client_id, |client| {
             client.next_stream += 1;
             let number = client.next_stream;
-            client.streams.push(Stream { number, context: context.clone(), commands });
+            client.streams.push(Stream { number, context: context.clone(), commands, verifications: HashMap::new() });
             number
         })
     }
@@ -260,6 +294,39 @@ impl Clients {
         }
         let streams = producers.iter().flat_map(|(_, client)| client.streams.iter().rev());
         streams.map(|stream| (stream.context.clone(), stream.commands.clone())).collect()
+    }
+
+    /// Replaces the profile of a known client, except for its start time.
+    pub(crate) fn set_profile(&self, id: &str, mut profile: Profile) {
+        if let Some(client) = self.known.lock().clients.get_mut(id) {
+            profile.started_at = client.profile.as_ref().unwrap_or(&profile).started_at;
+            client.profile = Some(profile);
+        }
+    }
+
+    /// The selected clients of this node.
+    pub(crate) fn list(&self, selection: &Selection, node: NodeId) -> Vec<ConnectedClient> {
+        self.known.lock().clients.iter().filter_map(|(id, client)| client.listed(id, selection, node)).collect()
+    }
+
+    /// Queues a command for a client, and returns the receiver of its result. `None` if no stream takes it.
+    pub(crate) fn verify(&self, id: &str, command: VerifyMessageCommand) -> Option<oneshot::Receiver<Status>> {
+        let mut known = self.known.lock();
+        let stream = known.clients.get_mut(id)?.streams.last_mut()?;
+        let (sender, result) = oneshot::channel();
+        stream.verifications.retain(|_, waiting| !waiting.is_closed());
+        stream.verifications.insert(command.nonce.clone(), sender);
+        let command = TelemetryCommand { status: None, command: Some(Command::VerifyMessageCommand(command)) };
+        stream.commands.try_send(Ok(command)).is_ok().then_some(result)
+    }
+
+    /// Passes a client's result to the caller of [`Clients::verify`].
+    pub(crate) fn verified(&self, id: &str, nonce: &str, status: Status) {
+        if let Some(client) = self.known.lock().clients.get_mut(id)
+            && let Some(waiting) = client.streams.iter_mut().find_map(|stream| stream.verifications.remove(nonce))
+        {
+            drop(waiting.send(status));
+        }
     }
 
     /// Expires inactive clients. A client with an open stream never expires.

@@ -152,7 +152,7 @@ pub(super) fn register_calls(server: &Server) {
     calls.register::<reply::PushReply>(server);
     calls.register::<admin::statistics::ReadStatistics>(server);
     calls.register::<admin::groups::FindGroups>(server);
-    calls.register::<admin::connections::FindClients>(server);
+    calls.register::<admin::connections::FindProducers>(server);
     calls.register::<admin::connections::CallConsumer>(server);
 }
 

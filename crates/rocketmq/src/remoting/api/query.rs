@@ -123,14 +123,11 @@ async fn offset_of_derived(partition: TopicPartition, offsets: Range<i64>, id: &
     None
 }
 
-/// Any broker serves any commit-log offset.
-pub(super) async fn view(server: &Server, request: &Request) -> Result<Command> {
-    let number: i64 = request.command.field("offset")?;
-    let unknown =
-        || RemotingError::new(codes::QUERY_NOT_FOUND, format!("no message has the commit-log offset {number}"));
-    let (queue, offset) = match Position::decode(number).ok_or_else(unknown)? {
+/// The queue and the offset of a commit-log offset, if the client may read them.
+pub(super) fn locate(server: &Server, request: &Request, number: i64) -> Result<(Queue, Offset)> {
+    let (queue, offset) = match Position::decode(number).ok_or_else(|| unknown_offset(number))? {
         Position::Visible { partition_number, offset } => {
-            (server.broker.metadata().queue_by_number(partition_number).ok_or_else(unknown)?, offset)
+            (server.broker.metadata().queue_by_number(partition_number).ok_or_else(|| unknown_offset(number))?, offset)
         }
         // It names a log entry, which may hold several such messages.
         Position::Deferred { .. } => {
@@ -139,6 +136,18 @@ pub(super) async fn view(server: &Server, request: &Request) -> Result<Command> 
         }
     };
     access::require_topic(server, request, AclOperation::Read, &queue.topic)?;
+    Ok((queue, offset))
+}
+
+fn unknown_offset(number: i64) -> RemotingError {
+    RemotingError::new(codes::QUERY_NOT_FOUND, format!("no message has the commit-log offset {number}"))
+}
+
+/// Any broker serves any commit-log offset.
+pub(super) async fn view(server: &Server, request: &Request) -> Result<Command> {
+    let number: i64 = request.command.field("offset")?;
+    let (queue, offset) = locate(server, request, number)?;
+    let unknown = || unknown_offset(number);
     admit(server, request).await?;
     let serve_locally = || async {
         let record = server.broker.partitions().message_at(queue.partition, offset).await?.ok_or_else(unknown)?;

@@ -10,3 +10,4 @@ mod lenient;
 pub(crate) mod message;
 pub(crate) mod offset_id;
 pub(crate) mod send_header;
+pub(crate) mod version;

@@ -1,6 +1,7 @@
 //! The remoting server: it serves the connections of all ports and owns the background tasks.
 
 mod connection_task;
+mod local_clients;
 mod reader;
 
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use self::connection_task::Budgets;
 use super::api::transaction::RemotingProducers;
 use super::server_state::{Server, ServerState};
 use super::{api, members};
+use crate::common::clients::LocalClients;
 use crate::common::tasks;
 use crate::common::transaction_checks::Producers;
 use crate::config::RemotingConfig;
@@ -26,7 +28,7 @@ const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 
 /// The front end of RocketMQ's remoting protocol.
 pub struct RemotingServer {
-    pub(super) state: Server,
+    state: Server,
     budgets: Budgets,
 }
 
@@ -44,6 +46,12 @@ impl RemotingServer {
             stop: CancellationToken::new(),
         };
         Self { state: Server(Arc::new(state)), budgets }
+    }
+
+    /// This node's clients, for [`crate::clients::register_calls`].
+    #[must_use]
+    pub fn clients(&self) -> Box<dyn LocalClients> {
+        Box::new(self.state.clone())
     }
 
     /// Returns the metrics.

@@ -2,6 +2,7 @@
 
 mod access;
 mod client;
+mod clients;
 mod connections;
 mod consumers;
 mod reading;

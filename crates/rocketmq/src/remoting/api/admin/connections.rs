@@ -6,33 +6,36 @@ use std::time::Duration;
 use duolog_broker::api::messages::Filter;
 use duolog_broker::{Call, CallOptions, CallResult, Traffic};
 use duolog_record::group::GroupId;
-use duolog_types::AclOperation;
+use duolog_types::{AclOperation, Protocol};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::common::clients::{self, CLIENT_WAIT, ConnectedClient, DirectMessage, Role, Selection};
 use crate::remoting::access;
 use crate::remoting::api::query;
-use crate::remoting::clients::{Client, Identity};
+use crate::remoting::clients::{Client, Consumption, Identity, Member};
 use crate::remoting::members;
 use crate::remoting::protocol::codes::{self, to_client};
 use crate::remoting::protocol::command::{Command, Kind};
 use crate::remoting::protocol::error::{RemotingError, Result};
-use crate::remoting::protocol::json::{Subscription, broker_name};
+use crate::remoting::protocol::json::{SQL92, Subscription};
 use crate::remoting::protocol::offset_id::commit_log_offset;
+use crate::remoting::protocol::version;
 use crate::remoting::request::Request;
 use crate::remoting::routing::call_reachable;
 use crate::remoting::server_state::Server;
 
-/// How long a consumer may take to describe itself, or to consume a message.
-const CLIENT_WAIT: Duration = Duration::from_secs(10);
-const VIEW_MESSAGE_BY_ID: i32 = 33;
+/// The version number of a gRPC client whose release RocketMQ does not have: 5.0.0.
+const GRPC_VERSION: i32 = 413;
 
 pub(in crate::remoting) async fn consumers(server: &Server, request: &Request) -> Result<Command> {
     let group = request.group("consumerGroup")?;
     access::require_group(server, request, AclOperation::Describe, &group)?;
-    let members = members::list(server, &group).await;
+    let all = clients::list(&server.broker, Selection::Consumers(Some(group.clone())));
+    let (mut members, (all, _)) = tokio::join!(members::list(server, &group), all);
+    members.extend(all.iter().filter(|client| client.protocol == Protocol::Rocketmq).map(grpc_member));
     let Some(first) = members.first() else {
-        let remark = format!("consumer group {group} has no members that use the remoting protocol");
+        let remark = format!("consumer group {group} has no RocketMQ members");
         return Err(RemotingError::new(codes::CONSUMER_NOT_ONLINE, remark));
     };
     let mut subscriptions = subscription_table(members.iter().flat_map(|member| &member.consumption.subscriptions));
@@ -46,6 +49,32 @@ pub(in crate::remoting) async fn consumers(server: &Server, request: &Request) -
         "messageModel": first.consumption.message_model,
         "consumeFromWhere": first.consumption.consume_from_where,
     })))
+}
+
+/// A gRPC consumer in the terms of the remoting protocol.
+fn grpc_member(client: &ConnectedClient) -> Member {
+    let subscriptions = client.topics.iter().map(|(topic, filter)| Subscription {
+        topic: topic.clone(),
+        sub_string: Some(filter.text.clone()),
+        expression_type: filter.is_sql.then(|| SQL92.to_owned()),
+        sub_version: 0,
+    });
+    let is_push = client.role == Role::PushConsumer;
+    let identity = Identity {
+        client_id: client.client_id.clone(),
+        session: client.session.clone(),
+        address: client.session.host.to_string(),
+        language: client.language.clone(),
+        version: version::number(&client.version).unwrap_or(GRPC_VERSION),
+    };
+    let consumption = Consumption {
+        consume_type: if is_push { "CONSUME_PASSIVELY" } else { "CONSUME_ACTIVELY" }.to_owned(),
+        message_model: if client.is_broadcasting { "BROADCASTING" } else { "CLUSTERING" }.to_owned(),
+        // A gRPC client names no start position. RocketMQ's proxy reports this one.
+        consume_from_where: "CONSUME_FROM_LAST_OFFSET".to_owned(),
+        subscriptions: subscriptions.collect(),
+    };
+    Member { identity, consumption }
 }
 
 /// The newest `SubscriptionData` of each topic. `mqadmin` tells by `tagsSet` whether a message was filtered out.
@@ -83,7 +112,7 @@ fn connection(identity: &Identity) -> Value {
 pub(in crate::remoting) async fn producers(server: &Server, request: &Request) -> Result<Command> {
     access::require_cluster(server, request, AclOperation::Describe)?;
     let group = request.command.text("producerGroup")?;
-    let replies = call_reachable(server, FindClients::Producers(group.to_owned())).await;
+    let replies = call_reachable(server, FindProducers(group.to_owned())).await;
     let by_id: BTreeMap<&str, Value> =
         replies.values().flatten().map(|identity| (identity.client_id.as_str(), connection(identity))).collect();
     if by_id.is_empty() {
@@ -104,12 +133,33 @@ pub(in crate::remoting) async fn running_info(server: &Server, request: &Request
         access::require_cluster(server, request, AclOperation::Describe)?;
     }
     let consumer = Consumer { group, client_id: command.text("clientId")?.to_owned() };
-    consumer
-        .call(
-            server,
-            Command::new(Kind::Request, to_client::GET_CONSUMER_RUNNING_INFO).with("jstackEnable", with_stacks),
-        )
-        .await
+    let client = consumer.find(server).await?;
+    if client.protocol == Protocol::Rocketmq {
+        return Ok(grpc_running_info(server, request, client));
+    }
+    // A new request has no signature of the operator.
+    let request = Command::new(Kind::Request, to_client::GET_CONSUMER_RUNNING_INFO)
+        .with("jstackEnable", with_stacks)
+        .with("consumerGroup", &consumer.group.0)
+        .with("clientId", &consumer.client_id);
+    let node = *client.nodes.first().ok_or_else(|| consumer.offline())?;
+    server.broker.calls().call(node, CallConsumer { consumer, request }).await
+}
+
+/// gRPC has no such request, so the response has only the client's settings.
+fn grpc_running_info(server: &Server, request: &Request, mut client: ConnectedClient) -> Command {
+    let session = &request.origin.session;
+    client.topics.retain(|topic, _| access::is_topic_allowed(server, session, AclOperation::Describe, topic));
+    let Member { consumption, .. } = grpc_member(&client);
+    let subscriptions: Vec<Value> = subscription_table(consumption.subscriptions.iter()).into_values().collect();
+    Command::success().with_json(&json!({
+        "properties": {
+            "PROP_CLIENT_VERSION": client.version,
+            "PROP_CONSUME_TYPE": consumption.consume_type,
+            "PROP_CONSUMER_START_TIMESTAMP": client.started_at.map_or(0, |time| time.0).to_string(),
+        },
+        "subscriptionSet": subscriptions,
+    }))
 }
 
 /// Delivers a stored message to one consumer, and returns the result of its listener. No offset changes.
@@ -122,12 +172,12 @@ pub(in crate::remoting) async fn consume_directly(server: &Server, request: &Req
     let id = command.text("msgId")?;
     let offset = commit_log_offset(id)
         .ok_or_else(|| RemotingError::unreadable(format!("msgId is \"{id:.80}\": expected an offset id")))?;
-    let view = Command::new(Kind::Request, VIEW_MESSAGE_BY_ID).with("offset", offset);
-    let message = query::view(server, &Request { command: view, ..request.clone() }).await?.body;
-    let delivery = Command::new(Kind::Request, to_client::CONSUME_MESSAGE_DIRECTLY)
-        .with("msgId", id)
-        .with("brokerName", broker_name(request.broker_group()));
-    consumer.call(server, delivery.with_body(message)).await
+    let (queue, offset) = query::locate(server, request, offset)?;
+    let (topic, store_host) = (queue.topic.to_string(), request.origin.store_host);
+    let message = DirectMessage { partition: queue.partition, offset, topic, store_host };
+    let client = consumer.find(server).await?;
+    let result = clients::deliver(&server.broker, client, message).await?;
+    Ok(Command::success().with_json(&result))
 }
 
 /// One member of a consumer group.
@@ -138,14 +188,9 @@ pub(in crate::remoting) struct Consumer {
 }
 
 impl Consumer {
-    /// Sends a request to the consumer, on any node. It must be a new request, without the operator's signature.
-    async fn call(self, server: &Server, request: Command) -> Result<Command> {
-        let replies = call_reachable(server, FindClients::Consumer(self.clone())).await;
-        let Some((node, _)) = replies.into_iter().find(|(_, identities)| !identities.is_empty()) else {
-            return Err(self.offline());
-        };
-        let request = request.with("consumerGroup", &self.group.0).with("clientId", &self.client_id);
-        server.broker.calls().call(node, CallConsumer { consumer: self, request }).await
+    async fn find(&self, server: &Server) -> Result<ConnectedClient> {
+        let (members, _) = clients::list(&server.broker, Selection::Consumers(Some(self.group.clone()))).await;
+        members.into_iter().find(|member| member.client_id == self.client_id).ok_or_else(|| self.offline())
     }
 
     fn is(&self, client: &Client) -> bool {
@@ -158,24 +203,17 @@ impl Consumer {
     }
 }
 
-/// Lists clients of a node, once per connection.
+/// Lists a node's members of a producer group, once per connection.
 #[derive(Clone, Serialize, Deserialize)]
-pub(in crate::remoting) enum FindClients {
-    /// The members of this producer group.
-    Producers(String),
-    Consumer(Consumer),
-}
+pub(in crate::remoting) struct FindProducers(String);
 
-impl Call for FindClients {
-    const NAME: &'static str = "remoting.find_clients";
+impl Call for FindProducers {
+    const NAME: &'static str = "remoting.find_producers";
     type Service = Server;
     type Response = Vec<Identity>;
 
     async fn serve(self, server: &Server) -> CallResult<Self> {
-        let clients = server.clients.matching(|client| match &self {
-            Self::Producers(group) => client.producer_groups.contains(group),
-            Self::Consumer(consumer) => consumer.is(client),
-        });
+        let clients = server.clients.matching(|client| client.producer_groups.contains(&self.0));
         Ok(clients.iter().map(|client| client.identity.clone()).collect())
     }
 }
