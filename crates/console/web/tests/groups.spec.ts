@@ -1,4 +1,4 @@
-import { deadLetter, kafka, sendMessage } from "./support/clients";
+import { connectClient, deadLetter, kafka, sendMessage } from "./support/clients";
 import { button, dialog, expect, row, submit, tab, test } from "./support/test";
 
 test("a Kafka group shows its member, and its offsets are reset after a preview @short", async ({ page, cluster }) => {
@@ -52,4 +52,36 @@ test("a dead letter is traced and resent", async ({ page, cluster }) => {
   await page.goto(cluster.url(`topics/mails/messages?show=id&at=${id}`));
   await row(page, "undeliverable").first().getByRole("button").click();
   await expect(dialog(page).getByRole("region", { name: "Trace" })).toContainText(/Delivered.*Dead letter/);
+});
+
+test("gRPC clients are shown, and a dead letter is resent to its group only", async ({ page, cluster }) => {
+  const topic = { name: "parcels" };
+  await cluster.api("POST", "/topics", { ...topic, partitions: 1 });
+  await sendMessage(cluster, "parcels", "fragile");
+  await deadLetter(cluster, "courier", "parcels");
+  const subscriptions = [{ topic, expression: { type: "TAG", expression: "small || large" } }];
+  const subscription = { group: { name: "courier" }, subscriptions };
+  const consumer = await connectClient(cluster, "van-1", { clientType: "PUSH_CONSUMER", subscription });
+  const producer = await connectClient(cluster, "depot-1", { clientType: "PRODUCER", publishing: { topics: [topic] } });
+
+  await page.goto(cluster.url("producers"));
+  await expect(row(page, "depot-1")).toContainText(/JAVA 5.0.8, gRPC.*parcels/);
+  producer.end();
+  await expect(row(page, "depot-1")).toHaveCount(0);
+  await page.goto(cluster.url("groups/courier/members"));
+  await expect(row(page, "van-1")).toContainText("parcels small || large");
+
+  async function consume(code: string) {
+    const { nonce, message } = (await consumer.responses.next()).value.verifyMessageCommand;
+    expect([message.topic.name, String(message.body)]).toEqual(["parcels", "fragile"]);
+    consumer.write({ status: { code }, verifyMessageResult: { nonce } });
+  }
+  await tab(page, "Dead letters");
+  await button(row(page, "fragile"), "Resend").click();
+  await dialog(page).getByLabel("Send to").selectOption("One consumer group");
+  await Promise.all([button(dialog(page), "Resend").click(), consume("FAILED_TO_CONSUME_MESSAGE")]);
+  await expect(dialog(page)).toContainText("van-1 failed to consume");
+  await Promise.all([submit(page, "Resend"), consume("OK")]);
+  expect((await cluster.api("GET", "/topics/parcels/records?offset=0")).records).toHaveLength(1);
+  consumer.end();
 });

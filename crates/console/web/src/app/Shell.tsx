@@ -8,6 +8,7 @@ import { DurabilityPage } from "../durability/DurabilityPage";
 import { GroupPage } from "../groups/GroupPage";
 import { GroupsPage } from "../groups/GroupsPage";
 import { HEALTH, OverviewPage } from "../overview/OverviewPage";
+import { ProducersPage } from "../producers/ProducersPage";
 import { SecurityPage } from "../security/SecurityPage";
 import { TopicPage } from "../topics/TopicPage";
 import { TopicDefaultsPage, TopicsPage } from "../topics/TopicsPage";
@@ -23,6 +24,7 @@ const SECTIONS = [
   ["overview", "Overview"],
   ["durability", "Durability"],
   ["topics", "Topics"],
+  ["producers", "Producers"],
   ["groups", "Consumer groups"],
   ["transactions", "Transactions"],
   ["security", "Security"],
@@ -38,6 +40,8 @@ function page([section, name, tab]: string[], identity: Identity, cluster: Live<
       return name ? <TopicPage key={name} name={name} tab={tab} /> : <TopicsPage />;
     case "topic-defaults":
       return <TopicDefaultsPage />;
+    case "producers":
+      return <ProducersPage />;
     case "groups":
       return name === undefined ? <GroupsPage /> : <GroupPage key={name} id={name} tab={tab} />;
     case "transactions":

@@ -1,7 +1,8 @@
 import { useMemo } from "preact/hooks";
 import { api, call, groupPath, type Maybe } from "../api/client";
 import { type History, intervalFor, record, useLive, useReloadingState } from "../api/live";
-import type { GroupDetails, GroupOffset, Member, RemotingMember } from "../api/schema";
+import type { GroupDetails, GroupOffset, Member, RocketmqMember } from "../api/schema";
+import { software } from "../producers/ProducersPage";
 import { Chart } from "../ui/Chart";
 import { ConfigTable } from "../ui/Configs";
 import { DialogButton, FormDialog } from "../ui/dialog";
@@ -21,8 +22,8 @@ const SPAN_MIN_MS = 30_000;
 /** Kafka writes an address with a leading slash. */
 const host = (member: Member) => member.host.replace(/^\//, "");
 
-const clientKind = ({ language, version, broadcasting }: RemotingMember) =>
-  `${language} ${version}, ${broadcasting ? "broadcasting" : "clustering"}`;
+const clientKind = ({ client, consumer_type, broadcasting }: RocketmqMember) =>
+  `${software(client)}, ${consumer_type} consumer, ${broadcasting ? "broadcasting" : "clustering"}`;
 
 type Details = GroupDetails & { lags: History<Maybe<number>> };
 
@@ -87,12 +88,7 @@ export function GroupPage({ id, tab = "offsets" }: { id: string; tab?: string })
                   columns={memberColumns(members)}
                   rows={members}
                   rowKey={(member) => member.member_id}
-                  empty={
-                    <Empty
-                      icon="groups"
-                      title={group.members == null ? "gRPC consumers are not tracked" : "No consumer is connected"}
-                    />
-                  }
+                  empty={<Empty icon="groups" title="No consumer is connected" />}
                 />
               </Card>
             )}
@@ -167,11 +163,11 @@ const offsetColumns = (members: Member[]): Column<GroupOffset>[] => [
   { title: "Lag", kind: "number", cell: (row) => (row.committed == null ? NONE : known(row.lag, count)) },
 ];
 
-/** Consumers of the remoting protocol divide the partitions themselves, so only their subscriptions are known. */
+/** No coordinator assigns partitions to RocketMQ's consumers, so only their subscriptions are known. */
 const memberColumns = (members: Member[]): Column<Member>[] => [
   ...CLIENT_COLUMNS,
-  ...(members.some((member) => !member.remoting) ? [ASSIGNMENT_COLUMN] : []),
-  ...(members.some((member) => member.remoting) ? [SUBSCRIPTION_COLUMN] : []),
+  ...(members.some((member) => !member.rocketmq) ? [ASSIGNMENT_COLUMN] : []),
+  ...(members.some((member) => member.rocketmq) ? [SUBSCRIPTION_COLUMN] : []),
 ];
 
 const CLIENT_COLUMNS: Column<Member>[] = [
@@ -181,8 +177,8 @@ const CLIENT_COLUMNS: Column<Member>[] = [
     cell: (member) => (
       <>
         {member.client_id}
-        {member.remoting ? (
-          <small>{clientKind(member.remoting)}</small>
+        {member.rocketmq ? (
+          <small>{clientKind(member.rocketmq)}</small>
         ) : (
           <small class="mono">{member.instance_id ?? member.member_id}</small>
         )}
@@ -201,7 +197,7 @@ const ASSIGNMENT_COLUMN: Column<Member> = {
 const SUBSCRIPTION_COLUMN: Column<Member> = {
   title: "Subscriptions",
   kind: "wrap",
-  cell: (member) => byTopic<string>(member.remoting?.subscriptions ?? {}, (filter) => filter),
+  cell: (member) => byTopic<string>(member.rocketmq?.subscriptions ?? {}, (filter) => filter),
 };
 
 function byTopic<T>(values: Record<string, T>, text: (value: T) => string) {

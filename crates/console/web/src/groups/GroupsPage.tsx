@@ -16,14 +16,9 @@ export const PROTOCOLS: Record<GroupProtocol, string> = {
   none: "Offsets only",
 };
 
-/** No coordinator tracks RocketMQ's gRPC consumers, so their group has neither a state nor a number of members. */
-const NOT_TRACKED = <span class="muted">not tracked</span>;
+export const memberCount = (group: Group) => known(group.members, count);
 
-export const memberCount = (group: Group) =>
-  group.protocol === "rocketmq" ? NOT_TRACKED : known(group.members, count);
-
-export function GroupState({ group: { state, protocol } }: { group: Group }) {
-  if (protocol === "rocketmq") return NOT_TRACKED;
+export function GroupState({ group: { state } }: { group: Group }) {
   const tone = state === "Stable" ? "ok" : /Rebalanc|Assigning|Reconciling/.test(state) ? "warn" : "neutral";
   return <Badge tone={tone}>{state.replace(/(?<=[a-z])[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`)}</Badge>;
 }

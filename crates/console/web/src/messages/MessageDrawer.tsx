@@ -1,10 +1,11 @@
 // One message: its content, its trace, and sending it again.
 
+import { useState } from "preact/hooks";
 import { api, call, segment, topicPath } from "../api/client";
 import { useLive } from "../api/live";
 import type { Record, Trace } from "../api/schema";
 import { Dialog, DialogButton, type Fields, FormDialog } from "../ui/dialog";
-import { Input } from "../ui/fields";
+import { Input, Select } from "../ui/fields";
 import { capitalize, count, timestamp } from "../ui/format";
 import { Properties } from "../ui/layout";
 import { href } from "../ui/route";
@@ -142,18 +143,56 @@ function TraceView({ trace }: { trace: Trace }) {
 }
 
 export function Resend(props: MessageProps) {
-  async function submit(fields: Fields) {
+  const [audience, setAudience] = useState("topic");
+  async function toGroup(fields: Fields) {
+    const body = { group: fields("group").trim(), client_id: fields("client").trim() || undefined };
+    const path = "/api/v1/topics/{topic}/partitions/{partition}/records/{offset}/deliver";
+    const { client_id, failure } = await call(api.POST(path, { params: recordPath(props), body }));
+    if (failure != null) throw new Error(`The client ${client_id} failed to consume the message: ${failure}`);
+    return `${client_id} has consumed the message`;
+  }
+  async function toTopic(fields: Fields) {
     const request = { params: recordPath(props), body: { to: fields("to").trim() } };
     const copy = await call(api.POST("/api/v1/topics/{topic}/partitions/{partition}/records/{offset}/resend", request));
     return `Sent a copy to ${copy.topic}, partition ${copy.partition}`;
   }
   return (
-    <FormDialog title="Resend this message?" action="Resend" onSubmit={submit}>
-      <p>
-        Every consumer group of the target topic receives a copy, even if it has consumed the original. The original
-        stays where it is.
-      </p>
-      <Input label="Target topic" name="to" defaultValue={originOf(props.record) ?? props.topic} required />
+    <FormDialog title="Resend this message?" action="Resend" onSubmit={audience === "group" ? toGroup : toTopic}>
+      <Select
+        label="Send to"
+        name="audience"
+        options={{ topic: "All groups of a topic", group: "One consumer group" }}
+        initial="topic"
+        onChange={setAudience}
+      />
+      {audience === "group" && (
+        <>
+          <p>
+            One running RocketMQ push consumer of the group gets the message now. Nothing is stored, and a failure is
+            not retried.
+          </p>
+          <Input
+            label="Consumer group"
+            name="group"
+            defaultValue={/^%(?:DLQ|RETRY)%(.+)/.exec(props.topic)?.[1]}
+            required
+          />
+          <Input
+            label="Client id"
+            name="client"
+            hint="Optional. By default, any member that subscribes to the topic."
+          />
+        </>
+      )}
+      {audience === "topic" && (
+        <>
+          <p>
+            Every consumer group of the target topic receives a copy, even if it has consumed the original. The original
+            stays where it is.
+          </p>
+          <Input label="Target topic" name="to" defaultValue={originOf(props.record) ?? props.topic} required />
+        </>
+      )}
     </FormDialog>
   );
 }

@@ -3,6 +3,7 @@ const PATHS = {
   overview: "M2.5 2.5h4v4h-4zM9.5 2.5h4v4h-4zM2.5 9.5h4v4h-4zM9.5 9.5h4v4h-4z",
   durability: "M8 1.8 13.2 3.6v4.2c0 3-2.1 5.3-5.2 6.4C4.9 13.1 2.8 10.8 2.8 7.8V3.6zM5.8 8l1.6 1.6 2.9-3.1",
   topics: "M2.5 4h7m3 0h1M2.5 8h3m3 0h5M2.5 12h8m3 0h0",
+  producers: "M2.5 6h4v4h-4zM6.5 8h7M11 5.5 13.5 8 11 10.5",
   groups: "M2 8h4m0 0c2.5 0 1.5-4.5 4.5-4.5M6 8c2.5 0 1.5 4.5 4.5 4.5M10.5 2h3v3h-3zM10.5 11h3v3h-3z",
   transactions: "M2.5 5h11M11 2.5 13.5 5 11 7.5M13.5 11h-11M5 8.5 2.5 11 5 13.5",
   security: "M3.5 7h9v6.5h-9zM5.5 7V4.8a2.5 2.5 0 0 1 5 0V7M8 9.7v1.2",

@@ -2,7 +2,6 @@
 
 import { randomBytes } from "node:crypto";
 import { connect } from "node:http2";
-import { buffer } from "node:stream/consumers";
 import { fileURLToPath } from "node:url";
 import kafkajs from "kafkajs";
 import protobuf from "protobufjs";
@@ -25,29 +24,56 @@ const protocol = new protobuf.Root();
 protocol.resolvePath = (_origin, file) => fileURLToPath(new URL(`../../../../rocketmq/proto/${file}`, import.meta.url));
 protocol.loadSync("apache/rocketmq/v2/service.proto");
 
-/** Calls an RPC of RocketMQ, and returns its responses. */
-async function rocketmq(cluster: Cluster, method: string, request: object): Promise<any[]> {
-  const [requestType, responseType] = ["Request", "Response"].map((suffix) => protocol.lookupType(method + suffix));
-  const message = requestType!.encode(requestType!.fromObject(request)).finish();
-  const head = Buffer.alloc(5);
-  head.writeUInt32BE(message.length, 1);
+/** Starts an RPC of RocketMQ. */
+function open(cluster: Cluster, method: string, clientId: string) {
+  const typeOf = (part: string) => protocol.lookupType(method + (method === "Telemetry" ? "Command" : part));
+  const [requestType, responseType] = [typeOf("Request"), typeOf("Response")];
   const session = connect(`http://${cluster.address(0, "rocketmq")}`);
   const stream = session.request({
     ":method": "POST",
     ":path": `/apache.rocketmq.v2.MessagingService/${method}`,
     "content-type": "application/grpc",
-    "x-mq-client-id": "worker-1",
+    "x-mq-client-id": clientId,
   });
-  let frames = await buffer(stream.end(Buffer.concat([head, message]))).finally(() => session.close());
-  const responses = [];
-  while (frames.length > 0) {
-    const end = 5 + frames.readUInt32BE(1);
-    const response = responseType!.toObject(responseType!.decode(frames.subarray(5, end)), { enums: String });
-    if (response.status && response.status.code !== "OK") throw new Error(`${method}: ${JSON.stringify(response)}`);
-    responses.push(response);
-    frames = frames.subarray(end);
+  stream.on("close", () => session.close());
+  function write(request: object) {
+    const message = requestType.encode(requestType.fromObject(request)).finish();
+    const head = Buffer.alloc(5);
+    head.writeUInt32BE(message.length, 1);
+    stream.write(Buffer.concat([head, message]));
   }
+  async function* read(): AsyncGenerator<any> {
+    let frames = Buffer.alloc(0);
+    for await (const chunk of stream) {
+      frames = Buffer.concat([frames, chunk]);
+      while (frames.length >= 5 && frames.length >= 5 + frames.readUInt32BE(1)) {
+        const end = 5 + frames.readUInt32BE(1);
+        const response = responseType.toObject(responseType.decode(frames.subarray(5, end)), { enums: String });
+        if (response.status && response.status.code !== "OK") throw new Error(`${method}: ${JSON.stringify(response)}`);
+        yield response;
+        frames = frames.subarray(end);
+      }
+    }
+  }
+  return { write, responses: read(), end: () => stream.end() };
+}
+
+/** Calls an RPC of RocketMQ, and returns its responses. */
+async function rocketmq(cluster: Cluster, method: string, request: object): Promise<any[]> {
+  const rpc = open(cluster, method, "worker-1");
+  rpc.write(request);
+  rpc.end();
+  const responses = [];
+  for await (const response of rpc.responses) responses.push(response);
   return responses;
+}
+
+/** Connects a gRPC client with these settings, and returns its telemetry stream. */
+export async function connectClient(cluster: Cluster, clientId: string, settings: object) {
+  const telemetry = open(cluster, "Telemetry", clientId);
+  telemetry.write({ settings: { userAgent: { language: "JAVA", version: "5.0.8" }, ...settings } });
+  await telemetry.responses.next();
+  return telemetry;
 }
 
 /** Sends a RocketMQ message, and returns its id. `fields` are its system properties. */
