@@ -134,6 +134,7 @@ requests! {
     314 CLONE_GROUP_OFFSET => admin::reset::clone_offsets;
     203 GET_CONSUMER_CONNECTION_LIST => admin::connections::consumers;
     204 GET_PRODUCER_CONNECTION_LIST => admin::connections::producers;
+    328 GET_ALL_PRODUCER_INFO => admin::connections::all_producers;
     307 GET_CONSUMER_RUNNING_INFO => admin::connections::running_info;
     309 CONSUME_MESSAGE_DIRECTLY => admin::connections::consume_directly;
     26 GET_BROKER_CONFIG => admin::brokers::config;

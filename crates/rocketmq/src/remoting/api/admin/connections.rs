@@ -1,6 +1,6 @@
 //! The connected clients of a consumer group or a producer group, on all nodes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use duolog_broker::api::messages::Filter;
@@ -25,6 +25,8 @@ use crate::remoting::request::Request;
 use crate::remoting::routing::call_reachable;
 use crate::remoting::server_state::Server;
 
+/// A longer list of typical producers would be near the size limit of a frame.
+const LISTED_PRODUCERS_MAX: usize = 50_000;
 /// The version number of a gRPC client whose release RocketMQ does not have: 5.0.0.
 const GRPC_VERSION: i32 = 413;
 
@@ -112,15 +114,44 @@ fn connection(identity: &Identity) -> Value {
 pub(in crate::remoting) async fn producers(server: &Server, request: &Request) -> Result<Command> {
     access::require_cluster(server, request, AclOperation::Describe)?;
     let group = request.command.text("producerGroup")?;
-    let replies = call_reachable(server, FindProducers(group.to_owned())).await;
-    let by_id: BTreeMap<&str, Value> =
-        replies.values().flatten().map(|identity| (identity.client_id.as_str(), connection(identity))).collect();
+    let replies = call_reachable(server, FindProducers(Some(group.to_owned()))).await;
+    let by_id: BTreeMap<&str, Value> = replies
+        .values()
+        .flatten()
+        .map(|Producer { identity, .. }| (identity.client_id.as_str(), connection(identity)))
+        .collect();
     if by_id.is_empty() {
         let remark = format!("producer group {group:.255} has no members: a producer joins with its first heartbeat");
         return Err(RemotingError::new(codes::SYSTEM_ERROR, remark));
     }
     let connections: Vec<Value> = by_id.into_values().collect();
     Ok(Command::success().with_json(&json!({ "connectionSet": connections })))
+}
+
+/// The members of all producer groups. Every broker lists them all, because any can send them a transaction check.
+pub(in crate::remoting) async fn all_producers(server: &Server, request: &Request) -> Result<Command> {
+    access::require_cluster(server, request, AclOperation::Describe)?;
+    let replies = call_reachable(server, FindProducers(None)).await;
+    let mut members: BTreeMap<(&str, &str), &Producer> = BTreeMap::new();
+    for producer in replies.values().flatten() {
+        let id = producer.identity.client_id.as_str();
+        members.extend(producer.groups.iter().map(|group| ((group.as_str(), id), producer)));
+        if members.len() > LISTED_PRODUCERS_MAX {
+            let remark = format!("there are more than {LISTED_PRODUCERS_MAX} producers: list those of one group");
+            return Err(RemotingError::new(codes::SYSTEM_ERROR, remark));
+        }
+    }
+    let mut groups: BTreeMap<&str, Vec<Value>> = BTreeMap::new();
+    for ((group, id), Producer { identity, last_seen_ms, .. }) in members {
+        groups.entry(group).or_default().push(json!({
+            "clientId": id,
+            "remoteIP": format!("/{}", identity.address),
+            "language": format!("{:.32}", identity.language),
+            "version": identity.version,
+            "lastUpdateTimestamp": last_seen_ms,
+        }));
+    }
+    Ok(Command::success().with_json(&json!({ "data": groups })))
 }
 
 /// Passes the request to a consumer, and returns its response.
@@ -203,18 +234,36 @@ impl Consumer {
     }
 }
 
-/// Lists a node's members of a producer group, once per connection.
+/// A connection of a client with producer groups.
+#[derive(Serialize, Deserialize)]
+pub(in crate::remoting) struct Producer {
+    identity: Identity,
+    groups: BTreeSet<String>,
+    /// The time of its last heartbeat.
+    last_seen_ms: i64,
+}
+
+/// Lists a node's members of one producer group or of all, once per connection.
 #[derive(Clone, Serialize, Deserialize)]
-pub(in crate::remoting) struct FindProducers(String);
+pub(in crate::remoting) struct FindProducers(Option<String>);
 
 impl Call for FindProducers {
     const NAME: &'static str = "remoting.find_producers";
     type Service = Server;
-    type Response = Vec<Identity>;
+    type Response = Vec<Producer>;
 
     async fn serve(self, server: &Server) -> CallResult<Self> {
-        let clients = server.clients.matching(|client| client.producer_groups.contains(&self.0));
-        Ok(clients.iter().map(|client| client.identity.clone()).collect())
+        let clients = server.clients.matching(|client| match &self.0 {
+            Some(group) => client.producer_groups.contains(group),
+            None => !client.producer_groups.is_empty(),
+        });
+        let now = server.broker.clock().now();
+        let producers = clients.iter().map(|client| Producer {
+            identity: client.identity.clone(),
+            groups: client.producer_groups.clone(),
+            last_seen_ms: now.0 - i64::try_from(client.last_seen_at.elapsed().as_millis()).unwrap_or(0),
+        });
+        Ok(producers.collect())
     }
 }
 
