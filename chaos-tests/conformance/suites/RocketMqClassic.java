@@ -275,11 +275,16 @@ public class RocketMqClassic {
 
     static String makeGroup(String name) throws Exception {
         GROUPS.add(name);
+        for (String master : MASTERS) updateGroup(master, name, true);
+        return name;
+    }
+
+    static void updateGroup(String master, String name, boolean isEnabled) throws Exception {
         Method create = method(admin, "createAndUpdateSubscriptionGroupConfig", 2);
         Object config = create.getParameterTypes()[1].getConstructor().newInstance();
         method(config, "setGroupName", 1).invoke(config, name);
-        for (String master : MASTERS) create.invoke(admin, master, config);
-        return name;
+        method(config, "setConsumeEnable", 1).invoke(config, isEnabled);
+        create.invoke(admin, master, config);
     }
 
     static List<MessageExt> poll(DefaultLitePullConsumer c, int n, int seconds) throws Exception {
@@ -397,6 +402,18 @@ public class RocketMqClassic {
             in.all.clear();
             consumer.resume();
             in.exactly(c.spread("later", n), 90);
+        });
+        all.put("group_paused_at_one_broker", c -> {
+            String paused = MASTERS.iterator().next();
+            updateGroup(paused, c.group, false);
+            List<String> sent = c.spread("m", c.queues.size());
+            Inbox in = c.inbox();
+            int others = sent.size() - sent.size() / MASTERS.size();
+            in.reach(others, 40);
+            c.awaitCommitted(others);
+            check(in.all.size() == others, "got " + in.texts());
+            updateGroup(paused, c.group, true);
+            in.exactly(sent, 40);
         });
         all.put("pop_mode_push_consumer", c -> {
             Method setMode = method(admin, "setMessageRequestMode", 6);

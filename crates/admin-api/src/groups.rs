@@ -23,6 +23,8 @@ pub struct Group {
     pub protocol: GroupProtocol,
     /// Kafka's name of the state, such as `Stable` or `Empty`.
     pub state: String,
+    /// Whether `consumption.paused` stops its RocketMQ consumers, in any broker group.
+    pub paused: bool,
     /// Null without DESCRIBE on the group.
     pub members: Option<u32>,
     /// The topics with a committed offset, an assignment or a subscription.

@@ -180,6 +180,9 @@ pub enum BrokerError {
     /// The topic with this name is protected from deletion.
     #[error("topic {0} is protected from deletion: first set its config duolog.deletion.protection=false")]
     TopicProtected(String),
+    /// The consumer group with this name is paused.
+    #[error("consumer group {0} is paused: resume it with `duolog group resume` or `mqadmin updateSubGroup -s true`")]
+    GroupPaused(String),
 }
 
 impl BrokerError {

@@ -131,6 +131,7 @@ impl From<BrokerError> for ApiError {
             | E::InvalidProducerEpoch { .. }
             | E::Group(_)
             | E::Transaction(_)
+            | E::GroupPaused(_)
             | E::TopicDeletionDisabled
             | E::TopicProtected(_)
             | E::InvalidReceipt(_) => ErrorCode::Conflict,

@@ -57,6 +57,8 @@ pub(crate) enum Kind {
     Factor,
     /// true or false, in any case.
     Boolean,
+    /// true, false, or a comma-separated list of broker groups.
+    BrokerSwitch,
     /// false, in any case: for an unsupported feature.
     False,
     /// A gzip level: 1..=9, or −1 for the default.
@@ -92,6 +94,7 @@ impl Kind {
         };
         match self {
             Self::Integer { min, max } => integer(min..=max),
+            Self::BrokerSwitch => crate::BrokerSwitch::parse(value).map(|switch| switch.to_string()),
             Self::GzipLevel => integer(1..=9).or_else(|| integer(-1..=-1)),
             Self::OneOf(words) => as_is(words.contains(&value)),
             Self::OneOfOrInteger(words) => as_is(words.contains(&value)).or_else(|| integer(0..=i64::MAX)),
@@ -161,7 +164,7 @@ impl ConfigKey {
     pub fn kafka_type(&self) -> i8 {
         match self.kind {
             Kind::Boolean | Kind::False => 1,
-            Kind::OneOf(_) | Kind::OneOfOrInteger(_) | Kind::MachineRooms => 2,
+            Kind::OneOf(_) | Kind::OneOfOrInteger(_) | Kind::BrokerSwitch | Kind::MachineRooms => 2,
             Kind::BrokerGroups | Kind::PerBrokerGroup(_) => 2,
             Kind::GzipLevel => 3,
             Kind::Integer { max, .. } if max <= i64::from(i32::MAX) => 3,

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::config::{ConfigError, ConfigKey, ConfigKeys, ConfigSource, ConfigValue, Kind};
-use crate::{MachineRooms, TimestampMs};
+use crate::{BrokerSwitch, MachineRooms, TimestampMs};
 
 /// All accepted consumer group configs, in describe order.
 pub const GROUP_CONFIG_KEYS: &[ConfigKey] = &[
@@ -68,6 +68,13 @@ pub const GROUP_CONFIG_KEYS: &[ConfigKey] = &[
         kind: Kind::OneOf(&["topic", "fifo", "concurrent"]),
     },
     ConfigKey {
+        name: GroupConfig::PAUSED,
+        default: "false",
+        doc: "Whether RocketMQ consumers get no messages, or the broker groups from which they get none. Kafka consumers are not affected, because a fetch names no group.",
+        expected: "true, false or broker groups such as 1,3",
+        kind: Kind::BrokerSwitch,
+    },
+    ConfigKey {
         name: "consumption.request.mode",
         default: "pull",
         doc: "How the broker tells classic RocketMQ push consumers with client rebalance turned off to consume. With pull, each queue has one consumer. With pop, the consumers share the messages of all queues.",
@@ -122,6 +129,13 @@ pub const GROUP_CONFIG_KEYS: &[ConfigKey] = &[
         doc: "The backoff between deliveries of a message.",
         expected: "customized or exponential",
         kind: Kind::OneOf(&["customized", "exponential"]),
+    },
+    ConfigKey {
+        name: GroupConfig::CREATED,
+        default: "false",
+        doc: "Whether a RocketMQ tool has created the group, or on which broker groups. Such a group is listed before its first use.",
+        expected: "true, false or broker groups such as 1,3",
+        kind: Kind::BrokerSwitch,
     },
 ];
 
@@ -233,6 +247,11 @@ pub struct GroupConfig {
 }
 
 impl GroupConfig {
+    /// The key of [`Self::paused`].
+    pub const PAUSED: &str = "consumption.paused";
+    /// The key of [`Self::created`].
+    pub const CREATED: &str = "rocketmq.created";
+
     /// Validates explicit configs.
     ///
     /// # Errors
@@ -270,6 +289,30 @@ impl GroupConfig {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.explicit.is_empty()
+    }
+
+    /// Whether anything is set that affects consumers.
+    #[must_use]
+    pub fn has_settings(&self) -> bool {
+        self.explicit.keys().any(|key| key != Self::CREATED)
+    }
+
+    /// Where RocketMQ consumers get no messages.
+    #[must_use]
+    pub fn paused(&self) -> BrokerSwitch {
+        self.switch(Self::PAUSED)
+    }
+
+    /// Where a RocketMQ tool has created the group.
+    #[must_use]
+    pub fn created(&self) -> BrokerSwitch {
+        self.switch(Self::CREATED)
+    }
+
+    fn switch(&self, key: &str) -> BrokerSwitch {
+        self.explicit
+            .get(key)
+            .map_or(BrokerSwitch::Off, |value| BrokerSwitch::parse(value).expect("checked to be a switch"))
     }
 
     /// Every config with its effective value.

@@ -4,6 +4,7 @@
 
 mod access;
 pub mod allocation;
+mod broker_switch;
 mod config;
 mod durability;
 mod endpoint;
@@ -26,6 +27,7 @@ pub use access::{
     Principal, Secret, Session, User, UserStatus, UserType, check_user_name, is_allowed, is_allowed_on_any,
 };
 pub use access::{EncryptedSecret, Password, ScramMechanism, ScramVerifier, check_access_key};
+pub use broker_switch::BrokerSwitch;
 pub use config::{ConfigError, ConfigKey, ConfigSource, ConfigValue};
 pub use durability::{AckPoint, Durability, FlushMode, FlushPolicy, ReplicationMode, VisibilityPoint};
 pub use endpoint::{BrokerPorts, DEFAULT_LISTENER, Endpoint, HTTP_ADDRESSES_TAG, Protocol};

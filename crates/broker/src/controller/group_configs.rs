@@ -5,7 +5,7 @@ use std::time::Duration;
 use duolog_record::group::GroupId;
 use duolog_state::Response;
 use duolog_state::command::CatalogCommand;
-use duolog_types::limits;
+use duolog_types::{GroupConfig, limits};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
@@ -25,6 +25,16 @@ impl Controller {
         edit: ConfigEdit,
         validate_only: bool,
     ) -> BoxFuture<'_, ItemResult<()>> {
+        self.update_group_config(group, Box::new(move |_: &GroupConfig| edit.clone()), validate_only)
+    }
+
+    /// As [`Self::alter_group_config`], with an edit that depends on the current configs. No concurrent change is lost.
+    pub fn update_group_config<'a>(
+        &'a self,
+        group: GroupId,
+        edit: Box<dyn Fn(&GroupConfig) -> ConfigEdit + Send + Sync + 'a>,
+        validate_only: bool,
+    ) -> BoxFuture<'a, ItemResult<()>> {
         Box::pin(async move {
             check_name(&group)?;
             let deadline = Instant::now() + TIMEOUT;
@@ -32,7 +42,7 @@ impl Controller {
                 let catalog = self.metadata.catalog();
                 let found = catalog.group(&group.0).cloned();
                 let (before, expected_version) = found.map_or((Default::default(), 0), |row| (row.config, row.version));
-                let config = configs::apply(&edit, &before)?;
+                let config = configs::apply(&edit(&before), &before)?;
                 // Propose even an apparent no-op, because the local catalog may be stale.
                 if !config.is_empty() {
                     check_capacity(&catalog, &group)?;

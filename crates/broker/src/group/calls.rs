@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use duolog_record::group::{CommittedOffset, GroupId};
 use duolog_replication::{Call, CallOptions, CallResult, CallService};
-use duolog_types::{Offset, TopicPartition};
+use duolog_types::{BrokerGroupId, Offset, TopicPartition};
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
@@ -43,6 +43,15 @@ impl GroupCoordinator {
         self.call_coordinator(group, DeleteGroup(group.clone()))
     }
 
+    /// Deletes the committed offsets of a consumer group in the partitions of one broker group. A group without other
+    /// offsets is deleted.
+    ///
+    /// # Errors
+    /// `GroupError::NonEmptyGroup` or `GroupSubscribedToTopic` because of Kafka members; `GroupIdNotFound`.
+    pub fn delete_in_broker_group(&self, group: &GroupId, host: BrokerGroupId) -> BoxFuture<'_, ItemResult<()>> {
+        self.call_coordinator(group, DeleteHostedOffsets(group.clone(), host))
+    }
+
     pub(crate) fn call_coordinator<C: Call<Service: CallService<Error = BrokerError>>>(
         &self,
         group: &GroupId,
@@ -61,6 +70,7 @@ impl GroupCoordinator {
         calls.register::<FetchOffsets>(&service);
         calls.register::<CommitOffsets>(&service);
         calls.register::<DeleteGroup>(&service);
+        calls.register::<DeleteHostedOffsets>(&service);
         self.register_reset_calls();
     }
 }
@@ -140,6 +150,31 @@ impl Call for DeleteGroup {
 
     async fn serve(self, service: &GroupCoordinator) -> CallResult<Self> {
         service.delete_group(self.0).await
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct DeleteHostedOffsets(GroupId, BrokerGroupId);
+
+impl Call for DeleteHostedOffsets {
+    const NAME: &'static str = "groups.delete_hosted_offsets";
+    type Service = GroupCoordinator;
+    type Response = ();
+
+    fn options(&self) -> CallOptions {
+        CHANGE
+    }
+
+    async fn serve(self, service: &GroupCoordinator) -> CallResult<Self> {
+        let Self(group, host) = self;
+        let offsets = FetchOffsets(group.clone(), None).serve(service).await?;
+        let is_hosted =
+            |at: &TopicPartition| service.metadata.locate_by_id(*at).is_ok_and(|location| location.group == host);
+        let hosted: Vec<_> = offsets.iter().map(|(at, _)| *at).filter(is_hosted).map(by_id).collect();
+        if hosted.len() == offsets.len() {
+            return service.delete_group(group).await;
+        }
+        service.delete_offsets(group, hosted).await?.into_iter().collect()
     }
 }
 

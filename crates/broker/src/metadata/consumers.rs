@@ -9,9 +9,11 @@
 //! contain `@`.
 
 use duolog_record::group::GroupId;
-use duolog_types::{ConsumptionMode, GroupConfig};
+use duolog_types::{BrokerGroupId, ConsumptionMode, GroupConfig};
 
+use crate::api::ItemResult;
 use crate::api::messages::Consumer;
+use crate::error::BrokerError;
 use crate::metadata::cache::MetadataCache;
 use crate::metadata::image::MetadataImage;
 
@@ -21,6 +23,17 @@ impl MetadataCache {
     /// The configs of a consumer group, or the defaults if it has none.
     pub fn group_config(&self, group: &GroupId) -> GroupConfig {
         self.catalog().group(&group.0).map(|row| row.config.clone()).unwrap_or_default()
+    }
+
+    /// Checks that the RocketMQ consumers of a group may get the messages of a broker group.
+    ///
+    /// # Errors
+    /// `GroupPaused`.
+    pub fn check_not_paused(&self, group: &GroupId, broker_group: BrokerGroupId) -> ItemResult<()> {
+        match self.catalog().group(&group.0).is_some_and(|row| row.config.paused().is_on(broker_group)) {
+            true => Err(BrokerError::GroupPaused(group.0.clone())),
+            false => Ok(()),
+        }
     }
 
     /// The group that holds a client's state. In broadcasting mode (`consumption.mode`) each client has its own group,

@@ -17,7 +17,8 @@ use std::time::Duration;
 use duolog_record::group::{CommittedOffset, GroupId};
 use duolog_state::command::{Command, GroupCommand, PopUpdate, Progress};
 use duolog_state::{Response, reader};
-use duolog_types::{FlushPolicy, Offset, TopicPartition};
+use duolog_types::{BrokerGroupId, FlushPolicy, Offset, TopicPartition};
+use futures_util::future::BoxFuture;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
@@ -28,7 +29,7 @@ use crate::api::ItemResult;
 use crate::group::resume_offset;
 use crate::metadata::consumers;
 use crate::pop::PopService;
-use crate::replica::{Replica, storage};
+use crate::replica::{PARK_MAX, Replica, storage};
 
 const TIMEOUT: Duration = Duration::from_secs(4);
 /// Poll interval during a seek. Until the seek is published, a new leader would repeat it.
@@ -167,6 +168,27 @@ async fn commit(service: &PopService, group: GroupId, published: Vec<Published>)
         Err(error) => {
             tracing::debug!(consumer_group = %group, %error, "failed to publish consumer group progress; will retry");
         }
+    }
+}
+
+impl PopService {
+    /// Deletes a group's cursors and deliveries in a broker group that this node leads.
+    ///
+    /// # Errors
+    /// `NotLeader`, `LeaderNotAvailable`, `Storage`.
+    pub fn delete_progress<'a>(&'a self, group: &'a GroupId, host: BrokerGroupId) -> BoxFuture<'a, ItemResult<()>> {
+        Box::pin(async move {
+            let replica = self.replicas.get(host)?;
+            replica.served_term(Instant::now() + PARK_MAX).await?;
+            for partition in replica.hosted_partitions() {
+                let cursor = reader::pop_cursor(&*replica.tables(), partition, group).map_err(storage)?;
+                if cursor.is_some() {
+                    let handle = led(self, group, partition).await?.handle;
+                    self.queues(&replica).delete(&mut *handle.lock().await).await?;
+                }
+            }
+            Ok(())
+        })
     }
 }
 

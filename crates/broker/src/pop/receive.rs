@@ -47,7 +47,7 @@ impl PopService {
     /// Delivers messages and makes them invisible to the group's other consumers. Empty on timeout.
     ///
     /// # Errors
-    /// `InvalidRequest` for a filter that cannot be parsed.
+    /// `GroupPaused`; `InvalidRequest` for a filter that cannot be parsed.
     pub async fn receive(&self, request: Receive) -> ItemResult<Vec<DeliveredMessage>> {
         let filter = CompiledFilter::new(&request.filter)?;
         let group = self.metadata.group_of(&request.consumer);
@@ -57,7 +57,8 @@ impl PopService {
         let mut undelivered = Undelivered::new(self, &group);
         let mut attempt_id = request.attempt_id.as_deref();
         loop {
-            let mut readers = poll_order(led_partitions(self, &request)?);
+            let mut readers =
+                poll_order(without_paused(self, &request.consumer.group, led_partitions(self, &request)?)?);
             if let Some(attempt_id) = attempt_id.take() {
                 retried_first(self, &mut readers, &group, attempt_id);
             }
@@ -143,6 +144,18 @@ fn led_partitions(service: &PopService, request: &Receive) -> ItemResult<Vec<Par
     }
     readers.retain(|reader| reader.replica.leadership().is_self);
     if readers.is_empty() { Err(first.replica.not_leader()) } else { Ok(readers) }
+}
+
+/// Leaves out the partitions in which a group is paused. Fails if those are all.
+fn without_paused(
+    service: &PopService,
+    group: &GroupId,
+    mut readers: Vec<PartitionReader>,
+) -> ItemResult<Vec<PartitionReader>> {
+    let paused = service.metadata.catalog().group(&group.0).map(|row| row.config.paused());
+    let Some(paused) = paused.filter(|paused| paused.is_on_anywhere()) else { return Ok(readers) };
+    readers.retain(|reader| !paused.is_on(reader.replica.id()));
+    if readers.is_empty() { Err(BrokerError::GroupPaused(group.0.clone())) } else { Ok(readers) }
 }
 
 /// The poll order: highest priority first for priority topics, otherwise round-robin.

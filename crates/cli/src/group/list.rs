@@ -39,7 +39,8 @@ fn table(groups: Vec<Group>) -> Table {
             true => (or_dash(group.lag), "-".to_owned()),
             false => (or_unknown(group.lag), group.topics.join(" ")),
         };
-        table.row(vec![group.id, word(group.protocol), group.state, or_unknown(group.members), lag, topics]);
+        let state = if group.paused { format!("{},Paused", group.state) } else { group.state };
+        table.row(vec![group.id, word(group.protocol), state, or_unknown(group.members), lag, topics]);
     }
     table
 }

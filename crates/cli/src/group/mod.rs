@@ -1,9 +1,10 @@
-//! `duolog group`: list, describe, alter, seek, delete.
+//! `duolog group`: list, describe, alter, pause, resume, seek, delete.
 
 mod alter;
 mod delete;
 mod describe;
 mod list;
+mod pause;
 mod seek;
 
 use clap::Subcommand;
@@ -22,6 +23,10 @@ pub enum GroupCommand {
     Describe(describe::DescribeCommand),
     /// Changes consumer group configs: KIP-848 timeouts, and RocketMQ's consumption mode, start position and retries.
     Alter(alter::AlterCommand),
+    /// Stops the delivery of messages to a group's RocketMQ consumers.
+    Pause(pause::PauseCommand),
+    /// Resumes a paused group.
+    Resume(pause::PauseCommand),
     /// Resets the committed offsets of a group without members. This is a dry run without `--execute`.
     #[command(visible_alias = "reset-offsets")]
     Seek(seek::SeekCommand),
@@ -39,6 +44,8 @@ impl GroupCommand {
             Self::List(command) => run::block_on(list::run(command))?,
             Self::Describe(command) => run::block_on(describe::run(command))?,
             Self::Alter(command) => run::block_on(alter::run(command))?,
+            Self::Pause(command) => run::block_on(pause::run(command, true))?,
+            Self::Resume(command) => run::block_on(pause::run(command, false))?,
             Self::Seek(command) => run::block_on(seek::run(command))?,
             Self::Delete(command) => run::block_on(delete::run(command))?,
         }

@@ -34,6 +34,17 @@ test("a Kafka group shows its member, and its offsets are reset after a preview 
   await expect(cluster.api("GET", "/groups/ledger")).rejects.toThrow("404");
 });
 
+test("a group is paused and resumed", async ({ page, cluster }) => {
+  await cluster.api("PATCH", "/groups/audit/configs", { set: { "retry.max.times": "3" } });
+  await page.goto(cluster.url("groups/audit"));
+  await button(page, "Pause").click();
+  await submit(page, "Pause group");
+  await expect(page.getByText("Paused", { exact: true })).toBeVisible();
+  await button(page, "Resume").click();
+  await submit(page, "Resume group");
+  expect((await cluster.api("GET", "/groups/audit")).group.paused).toBe(false);
+});
+
 test("a dead letter is traced and resent", async ({ page, cluster }) => {
   await cluster.api("POST", "/topics", { name: "mails", partitions: 1, configs: { "duolog.trace": "true" } });
   const id = await sendMessage(cluster, "mails", "undeliverable");

@@ -19,7 +19,9 @@ pub(crate) fn response_error(error: &BrokerError) -> ResponseError {
         BrokerError::CorruptMessage(_) => ResponseError::CorruptMessage,
         BrokerError::InvalidRecord(_) | BrokerError::MissingKeys { .. } => ResponseError::InvalidRecord,
         BrokerError::TopicDeletionDisabled => ResponseError::TopicDeletionDisabled,
-        BrokerError::PolicyViolation(_) | BrokerError::TopicProtected(_) => ResponseError::PolicyViolation,
+        BrokerError::PolicyViolation(_) | BrokerError::GroupPaused(_) | BrokerError::TopicProtected(_) => {
+            ResponseError::PolicyViolation
+        }
         BrokerError::MessageTooLarge { .. } => ResponseError::MessageTooLarge,
         BrokerError::InvalidTimestamp { .. } => ResponseError::InvalidTimestamp,
         BrokerError::NotEnoughReplicas { .. } => ResponseError::NotEnoughReplicas,

@@ -3,13 +3,14 @@
 use std::time::{Duration, Instant};
 
 use crate::support::{
-    Client, Node, WAIT_MS, attempts, code, committed, create_topic, delete_topic, message, millis, resource, start,
-    start_two_leaders, step_down,
+    Client, Node, WAIT_MS, attempts, code, committed, configure_group, create_topic, delete_topic, message, millis,
+    resource, start, start_two_leaders, step_down,
 };
+use duolog_broker::api::GroupId;
 use duolog_rocketmq::proto::receive_message_response::Content;
 use duolog_rocketmq::proto::*;
 use duolog_test_broker::{TIMEOUT, batch, eventually, topic_ref};
-use duolog_types::partition_of_message_group;
+use duolog_types::{Offset, TopicPartition, partition_of_message_group};
 use tonic::IntoRequest;
 
 async fn send(client: &mut Client, messages: Vec<Message>) -> SendMessageResponse {
@@ -483,6 +484,25 @@ async fn unsupported_rpcs_return_not_implemented() {
     let (_node, mut client) = one(&[]).await;
     let lite = client.sync_lite_subscription(SyncLiteSubscriptionRequest::default()).await.unwrap().into_inner();
     assert_eq!(code(&lite.status), Code::NotImplemented);
+}
+
+#[tokio::test]
+async fn a_pull_follows_a_reset_and_fails_while_its_group_is_paused() {
+    use pull_message_response::Content;
+    let (node, mut client) = one(&[("t", "NORMAL", 1)]).await;
+    assert_eq!(code(&send(&mut client, vec![message("t", "a", 1)]).await.status), Code::Ok);
+    let (group, topic) = (GroupId("g".to_owned()), node.broker.topic_id("t"));
+    let offsets = vec![(TopicPartition { topic, partition: 0 }, Offset(0))];
+    node.broker.run(node.broker.groups().reset_consumers(&group, offsets, &Default::default())).unwrap();
+    let message_queue = Some(MessageQueue { topic: resource("t"), ..MessageQueue::default() });
+    let request = PullMessageRequest { group: resource("g"), message_queue, offset: 1, ..Default::default() };
+    let mut items = client.pull_message(request.clone()).await.unwrap().into_inner();
+    let _status = items.message().await.unwrap();
+    assert_eq!(items.message().await.unwrap().unwrap().content, Some(Content::NextOffset(0)));
+
+    configure_group(&node.broker, &[("consumption.paused", "true")]);
+    let first = client.pull_message(request).await.unwrap().into_inner().message().await.unwrap().unwrap();
+    assert!(matches!(first.content, Some(Content::Status(status)) if status.code() == Code::Forbidden));
 }
 
 #[tokio::test]

@@ -114,6 +114,23 @@ fn reset_of_a_broadcasting_group_moves_each_consumer() {
 }
 
 #[test]
+fn paused_group_only_acknowledges_and_deleted_progress_starts_over() {
+    let node = Node::start_with(|settings, _| settings.consumer_offset_interval_ms = 3_600_000);
+    node.create_topic("t", &[]);
+    node.send_each(&["a", "b"]);
+    let first = node.receive(1, HOUR_MS).remove(0);
+    node.configure(&[("consumption.paused", "true")]).unwrap();
+    assert_eq!(node.receive_with(|_| {}).err(), Some(BrokerError::GroupPaused("g".to_owned())));
+    node.acknowledge(first.receipt).unwrap();
+
+    let host = node.broker.metadata().queue_of(first.partition).unwrap().broker_group;
+    node.configure(&[("consumption.paused", (host.0 + 1).to_string().as_str())]).unwrap();
+    assert_eq!(values(&node.receive(16, HOUR_MS)), ["b"]);
+    node.runtime.block_on(node.broker.pop().delete_progress(&group(), host)).unwrap();
+    assert_eq!(values(&node.receive(16, HOUR_MS)), ["a", "b"]);
+}
+
+#[test]
 fn group_starts_at_configured_position() {
     let node = Node::with_topic(&[]);
     node.send_at(TimestampMs(3_000), "a", None, &[]);

@@ -1,7 +1,7 @@
 import { useMemo } from "preact/hooks";
 import { api, call, groupPath, type Maybe } from "../api/client";
 import { type History, intervalFor, record, useLive, useReloadingState } from "../api/live";
-import type { GroupDetails, GroupOffset, Member, RocketmqMember } from "../api/schema";
+import type { Group, GroupDetails, GroupOffset, Member, RocketmqMember } from "../api/schema";
 import { software } from "../producers/ProducersPage";
 import { Chart } from "../ui/Chart";
 import { ConfigTable } from "../ui/Configs";
@@ -16,6 +16,7 @@ import { GroupState, memberCount, PROTOCOLS } from "./GroupsPage";
 import { ResetOffsets } from "./ResetOffsets";
 
 const TABS = { offsets: "Offsets", members: "Members", "dead-letters": "Dead letters", configs: "Configuration" };
+const PAUSED = "consumption.paused";
 const SPAN_MS = 600_000;
 const SPAN_MIN_MS = 30_000;
 
@@ -46,6 +47,7 @@ export function GroupPage({ id, tab = "offsets" }: { id: string; tab?: string })
             <DialogButton class="danger" dialog={<DeleteGroup id={id} />}>
               Delete
             </DialogButton>
+            <PauseButton group={live.data.group} />
             <DialogButton class="primary" dialog={<ResetOffsets group={live.data.group} />}>
               Reset offsets
             </DialogButton>
@@ -207,6 +209,23 @@ function byTopic<T>(values: Record<string, T>, text: (value: T) => string) {
     </div>
   ));
   return topics.length > 0 ? topics : NONE;
+}
+
+/** A Kafka group cannot be paused. */
+function PauseButton({ group: { id, paused, protocol } }: { group: Group }) {
+  if (!paused && (protocol === "classic" || protocol === "consumer")) return null;
+  const verb = paused ? "Resume" : "Pause";
+  async function submit() {
+    const body = paused ? { delete: [PAUSED] } : { set: { [PAUSED]: "true" } };
+    await call(api.PATCH("/api/v1/groups/{group}/configs", { params: groupPath(id), body }));
+    return `${verb}d the group ${id}`;
+  }
+  const dialog = (
+    <FormDialog title={`${verb} ${id}?`} action={`${verb} group`} onSubmit={submit}>
+      <p>While the group is paused, its RocketMQ consumers get no new messages. Kafka consumers are not affected.</p>
+    </FormDialog>
+  );
+  return <DialogButton dialog={dialog}>{verb}</DialogButton>;
 }
 
 function DeleteGroup({ id }: { id: string }) {

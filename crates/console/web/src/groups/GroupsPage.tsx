@@ -18,7 +18,8 @@ export const PROTOCOLS: Record<GroupProtocol, string> = {
 
 export const memberCount = (group: Group) => known(group.members, count);
 
-export function GroupState({ group: { state } }: { group: Group }) {
+export function GroupState({ group: { state, paused } }: { group: Group }) {
+  if (paused) return <Badge tone="warn">Paused</Badge>;
   const tone = state === "Stable" ? "ok" : /Rebalanc|Assigning|Reconciling/.test(state) ? "warn" : "neutral";
   return <Badge tone={tone}>{state.replace(/(?<=[a-z])[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`)}</Badge>;
 }

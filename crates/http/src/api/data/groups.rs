@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use duolog_admin_api::{DeadLetters, Group, GroupDetails, GroupList, GroupOffset, Page, ReadQuery, Records};
 use duolog_broker::api::messages::dead_letter_topic;
-use duolog_broker::api::{GroupError, GroupId, TopicRef};
+use duolog_broker::api::{ConfigChange, ConfigEdit, GroupError, GroupId, TopicRef};
 use duolog_broker::{BrokerError, Ranges};
-use duolog_types::{AclOperation, Action, ConfigSource, NodeId};
+use duolog_types::{AclOperation, Action, ConfigSource, GroupConfig, NodeId};
 use futures_util::future::join;
 use tokio::time::sleep;
 
@@ -31,6 +31,17 @@ async fn gather(context: &Context) -> (Vec<(NodeId, GroupState)>, Vec<String>) {
         // A group is unknown to its coordinator until it commits an offset.
         let Ok(node) = coordinator(context, &id) else { continue };
         states.entry(id.clone()).or_insert_with(|| (node, GroupState::empty(id))).1.add_rocketmq(members);
+    }
+    let metadata = context.node.broker.metadata();
+    for group in metadata.configured_groups() {
+        let config = metadata.group_config(&group);
+        // With a warning, the group may have members and offsets that are missing.
+        if warnings.is_empty()
+            && (config.created().is_on_anywhere() || config.paused().is_on_anywhere())
+            && let Ok(node) = coordinator(context, &group.0)
+        {
+            states.entry(group.0.clone()).or_insert_with(|| (node, GroupState::empty(group.0)));
+        }
     }
     (states.into_values().collect(), warnings)
 }
@@ -73,7 +84,7 @@ pub(super) async fn list(context: &Context) -> GroupList {
         false => context.node.broker.ranges(Some(topics.into_iter().collect()), false).await,
     };
     let groups = states.iter().map(|(node, state)| {
-        let group = summary(*node, state, &ranges);
+        let group = summary(context, *node, state, &ranges);
         if may_describe(context, &state.id) {
             group
         } else {
@@ -87,7 +98,7 @@ pub(super) async fn list(context: &Context) -> GroupList {
     GroupList { groups, warnings }
 }
 
-fn summary(coordinator: NodeId, state: &GroupState, ranges: &Ranges) -> Group {
+fn summary(context: &Context, coordinator: NodeId, state: &GroupState, ranges: &Ranges) -> Group {
     let committed = &state.progress.committed;
     let lags = committed.iter().flat_map(|(topic, offsets)| {
         offsets
@@ -98,6 +109,7 @@ fn summary(coordinator: NodeId, state: &GroupState, ranges: &Ranges) -> Group {
         id: state.id.clone(),
         protocol: state.protocol,
         state: state.state.clone(),
+        paused: context.node.broker.metadata().group_config(&GroupId(state.id.clone())).paused().is_on_anywhere(),
         members: Some(state.members.len() as u32),
         topics: topics_of(state).into_iter().collect(),
         lag: lags.sum::<Option<u64>>().filter(|_| !committed.is_empty()),
@@ -136,7 +148,7 @@ pub(super) async fn describe(context: &Context, id: &str, page: &Page) -> ApiRes
     let configs =
         config.describe().into_iter().filter(|value| may_see_configs && value.source == ConfigSource::Explicit);
     Ok(GroupDetails {
-        group: summary(node, &state, &ranges),
+        group: summary(context, node, &state, &ranges),
         strategy: state.strategy,
         configs: configs.map(|value| (value.key.name.to_owned(), value.value)).collect(),
         members: state.members,
@@ -174,11 +186,19 @@ pub(super) async fn delete(context: &Context, id: &str) -> ApiResult<()> {
     if !clients::members(context, id).await.is_empty() {
         return Err(non_empty_group(id));
     }
-    context.node.broker.groups().delete_at_coordinator(&GroupId(id.to_owned())).await.map_err(|error| match error {
-        BrokerError::Group(GroupError::GroupIdNotFound) => unknown_group(id),
-        BrokerError::Group(GroupError::NonEmptyGroup) => non_empty_group(id),
-        error => error.into(),
-    })
+    let (broker, group) = (&context.node.broker, GroupId(id.to_owned()));
+    let is_created = broker.metadata().group_config(&group).created().is_on_anywhere();
+    match broker.groups().delete_at_coordinator(&group).await {
+        Err(BrokerError::Group(GroupError::GroupIdNotFound)) if is_created => {}
+        Err(BrokerError::Group(GroupError::GroupIdNotFound)) => return Err(unknown_group(id)),
+        Err(BrokerError::Group(GroupError::NonEmptyGroup)) => return Err(non_empty_group(id)),
+        result => result?,
+    }
+    if is_created {
+        let edit = ConfigEdit::Changes(vec![ConfigChange::Delete(GroupConfig::CREATED.to_owned())]);
+        broker.controller().alter_group_config(group, edit, false).await?;
+    }
+    Ok(())
 }
 
 pub(super) async fn dead_letters(context: &Context, id: &str, query: &ReadQuery) -> ApiResult<Records> {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use duolog_broker::BrokerError;
 use duolog_broker::api::messages::Pull;
-use duolog_broker::api::{PullPosition, TopicRef};
+use duolog_broker::api::{GroupId, PullPosition, TopicRef};
 use duolog_types::{MessageType, Offset};
 use tokio::time::Instant;
 
@@ -59,6 +59,11 @@ pub(crate) async fn handle(
     }
 }
 
+fn check_not_paused(server: &ServerState, group: &GroupId, queue: &Queue) -> Result<(), BrokerError> {
+    let metadata = server.broker.metadata();
+    metadata.queue_of(queue.partition).map_or(Ok(()), |queue| metadata.check_not_paused(group, queue.broker_group))
+}
+
 async fn pull_locally(
     server: &ServerState,
     context: &RequestContext,
@@ -77,6 +82,7 @@ async fn pull_locally(
         wait_max: wait,
     };
     let group = names::group(request.group.as_ref())?;
+    check_not_paused(server, &group, queue)?;
     let own = server.broker.metadata().member_group(&group, &context.client_id);
     let position =
         PullPosition { group: &own, broadcasting_client: None, partition: queue.partition, offset: pull.offset };
@@ -91,6 +97,8 @@ async fn pull_locally(
     })?;
     // The permission may have changed while the pull was held.
     server.broker.metadata().check_readable(queue.partition)?;
+    // The group may have been paused while the pull was held.
+    check_not_paused(server, &group, queue)?;
     server.metrics.delivered_messages.inc_by(pulled.records.len() as u64);
     let resource = request.message_queue.as_ref().and_then(|queue| queue.topic.clone()).unwrap_or_default();
     let is_fifo = queue.topic.config.message_type() == MessageType::Fifo;

@@ -105,7 +105,7 @@ fn code_of(error: &BrokerError) -> Code {
         BrokerError::MessageTooLarge { .. } => Code::MessageBodyTooLarge,
         BrokerError::InvalidTopicName(_) => Code::IllegalTopic,
         BrokerError::InvalidReceipt(_) => Code::InvalidReceiptHandle,
-        BrokerError::Unauthorized(_) | BrokerError::PolicyViolation(_) => Code::Forbidden,
+        BrokerError::Unauthorized(_) | BrokerError::GroupPaused(_) | BrokerError::PolicyViolation(_) => Code::Forbidden,
         BrokerError::InvalidRecord(_)
         | BrokerError::InvalidTimestamp { .. }
         | BrokerError::MissingKeys { .. }

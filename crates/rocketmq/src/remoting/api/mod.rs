@@ -125,6 +125,8 @@ requests! {
     351 GET_TOPIC_CONFIG => admin::topics::config;
     21 GET_ALL_TOPIC_CONFIG => admin::topics::all_configs;
     200 UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => admin::groups::update;
+    225 UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST => admin::groups::update_list;
+    352 GET_SUBSCRIPTIONGROUP_CONFIG => admin::groups::config;
     207 DELETE_SUBSCRIPTIONGROUP => admin::groups::delete;
     201 GET_ALL_SUBSCRIPTIONGROUP_CONFIG => admin::groups::all_configs;
     300 QUERY_TOPIC_CONSUME_BY_WHO => admin::groups::of_topic;

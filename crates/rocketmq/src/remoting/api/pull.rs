@@ -52,6 +52,7 @@ const MESSAGE_OVERHEAD_BYTES: usize = 256;
 pub(super) async fn pull(server: &Server, request: &Request) -> Result<Command> {
     let (group, queue) = consumed_queue(server, request).await?;
     server.broker.metadata().check_readable(queue.partition)?;
+    server.broker.metadata().check_not_paused(&group, queue.broker_group)?;
     let flags: i32 = request.command.field("sysFlag")?;
     let offset = Offset(request.command.field("queueOffset")?);
     if offset < Offset(0) {
@@ -82,9 +83,10 @@ pub(super) async fn pull(server: &Server, request: &Request) -> Result<Command> 
         Some(served) => served?,
         None => return Err(RemotingError::new(codes::SERVICE_NOT_AVAILABLE, "the node is shutting down")),
     };
-    // A permission may have been revoked while the pull was held.
+    // A permission may have been revoked, or the group paused, while the pull was held.
     access::require_consumer(server, request, &group, &queue.topic)?;
     server.broker.metadata().check_readable(queue.partition)?;
+    server.broker.metadata().check_not_paused(&group, queue.broker_group)?;
     // The former filter may have skipped messages that the new one matches.
     if let Some(used) = &subscription
         && own_subscription(server, request, &group).is_some_and(|current| !current.has_filter_of(used))

@@ -68,6 +68,7 @@ fn code_of(error: &BrokerError) -> i32 {
         | BrokerError::InvalidTimestamp { .. }
         | BrokerError::MissingKeys { .. } => codes::MESSAGE_ILLEGAL,
         BrokerError::Unauthorized(_)
+        | BrokerError::GroupPaused(_)
         | BrokerError::PolicyViolation(_)
         | BrokerError::TopicDeletionDisabled
         | BrokerError::TopicProtected(_) => codes::NO_PERMISSION,

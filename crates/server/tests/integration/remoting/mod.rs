@@ -5,6 +5,7 @@ mod client;
 mod clients;
 mod connections;
 mod consumers;
+mod groups;
 mod reading;
 mod setup;
 mod shutdown;

@@ -2,22 +2,27 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use duolog_broker::api::{ConfigChange, ConfigEdit, GroupError};
-use duolog_broker::{BrokerError, Call, CallResult};
+use duolog_broker::api::{ConfigChange, ConfigEdit, GroupError, TopicRef};
+use duolog_broker::{BrokerError, Call, CallResult, GroupOverview};
 use duolog_record::group::GroupId;
-use duolog_types::{AclOperation, ConsumptionOrder, GroupConfig, RetryPolicy};
+use duolog_types::{
+    AclOperation, BrokerGroupId, BrokerSwitch, ConsumptionOrder, GroupConfig, RetryPolicy, TopicPartition,
+};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::data_group;
 use crate::remoting::access;
 use crate::remoting::protocol::command::Command;
 use crate::remoting::protocol::error::{RemotingError, Result};
 use crate::remoting::request::{Request, group_named};
-use crate::remoting::routing::call_reachable;
+use crate::remoting::routing::{at_leader, call_reachable};
 use crate::remoting::server_state::Server;
 
 /// Tools send this when the operator gave no limit. It is not stored, because it would override that of gRPC consumers.
 const RETRIES_DEFAULT: i64 = 16;
+/// Every RocketMQ broker lists this group. The dashboard fails on an empty list.
+const TOOLS_GROUP: &str = "TOOLS_CONSUMER";
 
 /// The fields of `SubscriptionGroupConfig` that have an effect. Version 4 has neither an order nor a retry policy.
 #[derive(Deserialize)]
@@ -64,9 +69,7 @@ struct Customized {
 
 impl Settings {
     fn check(&self) -> Result<()> {
-        let reason = if self.consume_enable == Some(false) {
-            "consumeEnable=false is not supported: deny READ on the group with `duolog acl`".to_owned()
-        } else if let Some(count) = self.retry_queue_nums.filter(|count| *count < 1) {
+        let reason = if let Some(count) = self.retry_queue_nums.filter(|count| *count < 1) {
             format!("retryQueueNums={count} is not supported: set retryMaxTimes to 0 for a group without retries")
         } else if let Some(key) = self.attributes.iter().flat_map(BTreeMap::keys).next() {
             format!("attribute \"{key:.80}\" is not supported: set group configs with `duolog group alter`")
@@ -111,30 +114,92 @@ fn change(key: &str, value: Option<impl ToString>) -> ConfigChange {
     }
 }
 
-/// A group needs no creation, so this only changes its configs.
+/// The status of a group on one broker.
+#[derive(Clone, Copy, PartialEq)]
+enum Status {
+    Enabled,
+    Paused,
+    Deleted,
+}
+
+/// The brokers that have a group's configs. Those that another tool has set are on all brokers.
+fn presence(config: &GroupConfig) -> BrokerSwitch {
+    match config.created() {
+        BrokerSwitch::Off if config.has_settings() => BrokerSwitch::On,
+        created => created,
+    }
+}
+
+/// The changes that set a group's status on one of `all` brokers.
+fn switches(config: &GroupConfig, broker: BrokerGroupId, all: &[BrokerGroupId], status: Status) -> Vec<ConfigChange> {
+    let set = |key: &str, switch: BrokerSwitch, is_on: bool| {
+        let switch = switch.with(broker, is_on, all);
+        change(key, switch.is_on_anywhere().then_some(switch))
+    };
+    vec![
+        set(GroupConfig::CREATED, presence(config), status != Status::Deleted),
+        set(GroupConfig::PAUSED, config.paused(), status == Status::Paused),
+    ]
+}
+
 pub(in crate::remoting) async fn update(server: &Server, request: &Request) -> Result<Command> {
     let settings: Settings = request.command.json()?;
-    let group = group_named(&settings.group_name)?;
-    access::require_group(server, request, AclOperation::AlterConfigs, &group)?;
-    settings.check()?;
-    let changes = settings.changes(server.broker.metadata().group_config(&group).order());
-    server.broker.controller().alter_group_config(group, ConfigEdit::Changes(changes), false).await?;
+    store(server, request, vec![settings]).await
+}
+
+pub(in crate::remoting) async fn update_list(server: &Server, request: &Request) -> Result<Command> {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Body {
+        group_config_list: Vec<Settings>,
+    }
+    store(server, request, request.command.json::<Body>()?.group_config_list).await
+}
+
+/// Creates or changes groups. Their status changes on this broker, and their other settings on all.
+async fn store(server: &Server, request: &Request, list: Vec<Settings>) -> Result<Command> {
+    for settings in &list {
+        access::require_group(server, request, AclOperation::AlterConfigs, &group_named(&settings.group_name)?)?;
+        settings.check()?;
+    }
+    let (broker, all) = (data_group(server, request)?, server.broker.metadata().data_groups()?);
+    for settings in list {
+        let group = GroupId(settings.group_name.clone());
+        let status = if settings.consume_enable == Some(false) { Status::Paused } else { Status::Enabled };
+        let changes = settings.changes(server.broker.metadata().group_config(&group).order());
+        let edit = |config: &GroupConfig| {
+            ConfigEdit::Changes([changes.clone(), switches(config, broker, &all, status)].concat())
+        };
+        server.broker.controller().update_group_config(group, Box::new(edit), false).await?;
+    }
     Ok(Command::success())
 }
 
-/// Deletes a group's configs, and on request its committed offsets. An unknown group is not an error.
+/// Deletes a group on this broker, and on request its progress there. Its configs go with its last broker. An unknown
+/// group is not an error.
 pub(in crate::remoting) async fn delete(server: &Server, request: &Request) -> Result<Command> {
-    let (command, group) = (&request.command, request.group("groupName")?);
+    let group = request.group("groupName")?;
     access::require_group(server, request, AclOperation::Delete, &group)?;
-    let has_configs = !server.broker.metadata().group_config(&group).is_empty();
-    if has_configs {
+    if server.broker.metadata().group_config(&group).has_settings() {
         access::require_group(server, request, AclOperation::AlterConfigs, &group)?;
     }
+    let broker = data_group(server, request)?;
+    at_leader(server, request, broker, || delete_at_leader(server, &request.command, &group, broker)).await
+}
+
+async fn delete_at_leader(
+    server: &Server,
+    command: &Command,
+    group: &GroupId,
+    broker: BrokerGroupId,
+) -> Result<Command> {
     // Version 4 has another name for the field.
     if command.flag("cleanOffset") || command.flag("removeOffset") {
-        match server.broker.groups().delete_at_coordinator(&group).await {
+        // First, because pop's progress would be committed again.
+        server.broker.pop().delete_progress(group, broker).await?;
+        match server.broker.groups().delete_in_broker_group(group, broker).await {
             Err(BrokerError::Group(GroupError::GroupIdNotFound)) => {}
-            Err(BrokerError::Group(GroupError::NonEmptyGroup)) => {
+            Err(BrokerError::Group(GroupError::NonEmptyGroup | GroupError::GroupSubscribedToTopic)) => {
                 return Err(RemotingError::invalid(format!(
                     "consumer group {group} has Kafka members: stop them first"
                 )));
@@ -142,27 +207,52 @@ pub(in crate::remoting) async fn delete(server: &Server, request: &Request) -> R
             result => result?,
         }
     }
-    if has_configs {
-        server.broker.controller().alter_group_config(group, ConfigEdit::Replacement(Vec::new()), false).await?;
+    if !server.broker.metadata().group_config(group).is_empty() {
+        let all = server.broker.metadata().data_groups()?;
+        let edit = |config: &GroupConfig| match presence(config).with(broker, false, &all).is_on_anywhere() {
+            true => ConfigEdit::Changes(switches(config, broker, &all, Status::Deleted)),
+            false => ConfigEdit::Replacement(Vec::new()),
+        };
+        server.broker.controller().update_group_config(group.clone(), Box::new(edit), false).await?;
     }
     Ok(Command::success())
 }
 
-/// The groups with configs, committed offsets or members.
+/// An unknown group has the defaults, as in a RocketMQ broker that creates groups on first use.
+pub(in crate::remoting) async fn config(server: &Server, request: &Request) -> Result<Command> {
+    let group = request.group("group")?;
+    access::require_group(server, request, AclOperation::DescribeConfigs, &group)?;
+    let (broker, config) = (data_group(server, request)?, server.broker.metadata().group_config(&group));
+    Ok(Command::success().with_json(&describe(&group, &config, broker)))
+}
+
+/// The groups with members, and those with configs or committed offsets on this broker.
 pub(in crate::remoting) async fn all_configs(server: &Server, request: &Request) -> Result<Command> {
-    let mut groups = find(server, None).await;
-    groups.extend(server.broker.metadata().configured_groups());
+    let (broker, metadata) = (data_group(server, request)?, server.broker.metadata());
+    let mut groups =
+        find(server, None, |group| !group.members.is_empty() || has_offsets_on(server, group, broker)).await;
+    let configured = metadata.configured_groups().into_iter();
+    groups.extend(configured.filter(|group| presence(&metadata.group_config(group)).is_on(broker)));
+    groups.insert(GroupId(TOOLS_GROUP.to_owned()));
     let session = &request.origin.session;
     groups.retain(|group| access::is_group_allowed(server, session, AclOperation::DescribeConfigs, group));
-    let configs: BTreeMap<&str, Value> = groups
-        .iter()
-        .map(|group| (group.0.as_str(), describe(group, &server.broker.metadata().group_config(group))))
-        .collect();
+    let configs: BTreeMap<&str, Value> =
+        groups.iter().map(|group| (group.0.as_str(), describe(group, &metadata.group_config(group), broker))).collect();
     Ok(Command::success().with("totalGroupNum", configs.len()).with_json(&json!({ "subscriptionGroupTable": configs })))
 }
 
+fn has_offsets_on(server: &Server, group: &GroupOverview, broker: BrokerGroupId) -> bool {
+    group.progress.committed.iter().any(|(topic, offsets)| {
+        let Ok(head) = server.broker.metadata().topic_head(&TopicRef::Name(topic.clone())) else { return false };
+        offsets.iter().any(|&(partition, _)| {
+            let queue = server.broker.metadata().queue_of(TopicPartition { topic: head.id, partition });
+            queue.is_some_and(|queue| queue.broker_group == broker)
+        })
+    })
+}
+
 /// A group's `SubscriptionGroupConfig`.
-fn describe(group: &GroupId, config: &GroupConfig) -> Value {
+fn describe(group: &GroupId, config: &GroupConfig, broker: BrokerGroupId) -> Value {
     let policy = match config.retry_policy() {
         RetryPolicy::Customized(next) => json!({ "type": "CUSTOMIZED", "customizedRetryPolicy": { "next": next } }),
         RetryPolicy::Exponential { initial_ms, max_ms, multiplier } => json!({
@@ -172,7 +262,7 @@ fn describe(group: &GroupId, config: &GroupConfig) -> Value {
     };
     json!({
         "groupName": group.0,
-        "consumeEnable": true,
+        "consumeEnable": !config.paused().is_on(broker),
         "consumeFromMinEnable": true,
         "consumeBroadcastEnable": true,
         "consumeMessageOrderly": config.order() == ConsumptionOrder::Fifo,
@@ -187,15 +277,20 @@ fn describe(group: &GroupId, config: &GroupConfig) -> Value {
 pub(in crate::remoting) async fn of_topic(server: &Server, request: &Request) -> Result<Command> {
     let topic = request.command.text("topic")?;
     access::require_topic(server, request, AclOperation::Describe, topic)?;
-    let mut groups = find(server, Some(topic.to_owned())).await;
+    let mut groups = find(server, Some(topic.to_owned()), |group| group.progress.committed.contains_key(topic)).await;
     groups.retain(|group| access::is_group_allowed(server, &request.origin.session, AclOperation::Describe, group));
     Ok(Command::success().with_json(&json!({ "groupList": groups })))
 }
 
-async fn find(server: &Server, topic: Option<String>) -> BTreeSet<GroupId> {
-    let connected = call_reachable(server, FindGroups { topic: topic.clone() }).await.into_values().flatten();
+/// The groups with classic consumers of a topic, and those of the coordinators that are selected.
+async fn find(
+    server: &Server,
+    topic: Option<String>,
+    is_selected: impl Fn(&GroupOverview) -> bool,
+) -> BTreeSet<GroupId> {
+    let connected = call_reachable(server, FindGroups { topic }).await.into_values().flatten();
     let (mut groups, _) = server.broker.group_overviews().await;
-    groups.retain(|group| topic.as_ref().is_none_or(|topic| group.progress.committed.contains_key(topic)));
+    groups.retain(is_selected);
     groups.into_iter().map(|group| group.id).chain(connected).collect()
 }
 
@@ -260,7 +355,7 @@ mod tests {
         let config = updated(&GroupConfig::default(), body).unwrap();
         assert_eq!((config.order(), config.attempts_max()), (ConsumptionOrder::Fifo, Some(4)));
         assert_eq!(config.retry_policy(), RetryPolicy::Exponential { initial_ms: 100, max_ms: 900, multiplier: 3.0 });
-        let described = describe(&GroupId("g".to_owned()), &config).to_string();
+        let described = describe(&GroupId("g".to_owned()), &config, BrokerGroupId(1)).to_string();
         assert_eq!(updated(&GroupConfig::default(), &described).as_ref(), Ok(&config));
         assert_eq!(updated(&config, DEFAULTS), Ok(GroupConfig::default()));
 
@@ -270,7 +365,7 @@ mod tests {
 
     #[test]
     fn settings_that_cannot_be_honoured_are_rejected() {
-        for field in [r#""consumeEnable":false"#, r#""retryQueueNums":0"#, r#""attributes":{"+a":"b"}"#] {
+        for field in [r#""retryQueueNums":0"#, r#""attributes":{"+a":"b"}"#] {
             let error = updated(&GroupConfig::default(), &format!(r#"{{"groupName":"g",{field}}}"#)).unwrap_err();
             assert!(error.remark.contains("is not supported"), "{error}");
         }
