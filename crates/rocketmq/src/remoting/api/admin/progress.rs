@@ -34,14 +34,8 @@ async fn topic_table(server: &Server, topic: &str, broker_group: BrokerGroupId) 
     for queue in queues {
         let first = server.broker.partitions().boundary(&queue, Boundary::First).await?;
         let end = server.broker.partitions().boundary(&queue, Boundary::End).await?;
-        let (id, partition) = (TopicRef::Id(queue.partition.topic), queue.partition.partition.cast_signed());
-        let latest = server
-            .broker
-            .partitions()
-            .list_offset(id, partition, OffsetQuery::MaxTimestamp, EpochCheck::default())
-            .await?;
-        let stats =
-            json!({ "minOffset": first.0, "maxOffset": end.0, "lastUpdateTimestamp": latest.timestamp.0.max(0) });
+        let time_ms = last_store_time(server, &queue, end).await?;
+        let stats = json!({ "minOffset": first.0, "maxOffset": end.0, "lastUpdateTimestamp": time_ms });
         entries.push((MessageQueue::from(&queue), stats));
     }
     Ok(table_with_rate(entries, "topicPutTps", statistics::message_rate(server, broker_group, subjects).await))
@@ -49,6 +43,18 @@ async fn topic_table(server: &Server, topic: &str, broker_group: BrokerGroupId) 
 
 fn table_with_rate(entries: Vec<(MessageQueue, Value)>, field: &str, rate: f64) -> Command {
     Command::success().with_body(format!("{{\"{field}\":{rate:.3},\"offsetTable\":{}}}", queue_map(entries)))
+}
+
+/// In milliseconds; 0 for an empty queue.
+async fn last_store_time(server: &Server, queue: &Queue, end: Offset) -> Result<i64> {
+    if let Some(time_ms) = time_before(server, queue, end).await {
+        return Ok(time_ms);
+    }
+    // The queue may end with the marker of a Kafka transaction, whose timestamp is the broker's.
+    let (id, partition) = (TopicRef::Id(queue.partition.topic), queue.partition.partition.cast_signed());
+    let latest =
+        server.broker.partitions().list_offset(id, partition, OffsetQuery::MaxTimestamp, EpochCheck::default());
+    Ok(latest.await?.timestamp.0.max(0))
 }
 
 /// The progress in the named topics, or else in those with a committed offset that the client may describe.
@@ -108,9 +114,9 @@ async fn progress(server: &Server, queue: &Queue, committed: Option<Offset>) -> 
     )
 }
 
-/// The timestamp of the message just before an offset, in milliseconds; `None` if it cannot be read.
+/// The store time of the message just before an offset, in milliseconds; `None` if it cannot be read.
 async fn time_before(server: &Server, queue: &Queue, next: Offset) -> Option<i64> {
     let record =
         server.broker.partitions().message_at(queue.partition, Offset(next.0.checked_sub(1)?)).await.ok()??;
-    Some(record.timestamp.0.max(0))
+    Some(record.arrival.0.max(0))
 }
