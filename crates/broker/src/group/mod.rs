@@ -53,7 +53,7 @@ pub struct GroupCoordinator {
     pub(crate) replicas: Arc<ReplicaManager>,
     pub(crate) metadata: Arc<MetadataCache>,
     pub(crate) shards: Arc<BTreeMap<BrokerGroupId, Arc<Coordinator>>>,
-    /// Wakes the held pulls after a reset.
+    /// Wakes the held pulls and the offset sync of pop after a reset.
     pub(crate) reset_applied: Arc<Notify>,
 }
 

@@ -261,7 +261,7 @@ fn spawn_replica_tasks(services: &Services, (replica, sequencer_events, pop_upda
     let age = |age_ms: u64| i64::try_from(age_ms).unwrap_or(i64::MAX);
     replica.group().spawn("sequencer", sequencer::run(replica.clone(), sequencer_events));
     replica.group().spawn("pop-proposer", pop::propose(replica.clone(), pop.queues[&id].clone(), pop_updates));
-    tasks.spawn("pop-offset-sync", Some(id), pop::publish(pop.clone(), replica.clone()));
+    tasks.spawn("pop-offset-sync", Some(id), pop::publish(pop.clone(), replica.clone(), groups.reset_applied.clone()));
     tasks.spawn("state-corruption", Some(id), scrubber::watch(replica.clone()));
     tasks.spawn("state-scrubber", Some(id), scrubber::verify(replica.clone()));
     tasks.spawn("retention", Some(id), retention::run(replica.clone(), every(settings.retention_check_interval_ms)));

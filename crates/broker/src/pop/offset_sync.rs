@@ -11,6 +11,7 @@
 //! While a group has Kafka members, they own its committed offsets, and the sync is off in both directions.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ use duolog_state::command::{Command, GroupCommand, PopUpdate, Progress};
 use duolog_state::{Response, reader};
 use duolog_types::{BrokerGroupId, FlushPolicy, Offset, TopicPartition};
 use futures_util::future::BoxFuture;
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::ack::{LedQueue, led};
@@ -40,12 +41,17 @@ const ALIVE_MS: i64 = 3_600_000;
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Runs until the node stops.
-pub(crate) async fn publish(service: PopService, replica: Arc<Replica>) {
+pub(crate) async fn publish(service: PopService, replica: Arc<Replica>, reset_applied: Arc<Notify>) {
     let mut tick = interval(Duration::from_millis(service.settings.consumer_offset_interval_ms.max(1)));
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut expiry = Instant::now() + EXPIRY_INTERVAL;
+    let mut reset = pin!(reset_applied.notified());
     loop {
-        tick.tick().await;
+        tokio::select! {
+            biased;
+            () = &mut reset => reset.set(reset_applied.notified()),
+            _ = tick.tick() => {}
+        }
         let Some(term) = *replica.subscribe_serving().borrow() else { continue };
         let mut commits: BTreeMap<GroupId, Vec<Published>> = BTreeMap::new();
         let mut is_seeking = false;
@@ -112,6 +118,11 @@ fn sync_queue(
         let update = queue.pop.seek(resume_offset(replica, partition, sought)?, now);
         queue.published = PublishedOffset::nothing(queue.published.since, Some(sought), now);
         queue.seeking = Some(submit(service, replica, queue, update));
+        queue.is_used = false;
+        return Ok(None);
+    }
+    // The group may have changed from pop to pull. Its consumers then need the pending reset.
+    if !queue.is_used && seen.as_ref().is_some_and(|found| found.redirects().is_some()) {
         return Ok(None);
     }
     let alive_ms = ALIVE_MS.min(i64::try_from(service.settings.offsets_retention_ms / 4).unwrap_or(ALIVE_MS));

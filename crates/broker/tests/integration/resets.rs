@@ -1,4 +1,4 @@
-//! Offset resets of consumers that pull.
+//! Offset resets of RocketMQ groups.
 
 use std::future::ready;
 
@@ -9,7 +9,7 @@ use duolog_test_broker::TestNode;
 use duolog_types::{Offset, TopicPartition};
 
 use crate::common::{Node, topic, until};
-use crate::pop::node::group;
+use crate::pop::node::{HOUR_MS, group, values};
 
 const CLUSTERING: RunningConsumers = RunningConsumers { has_clustering: true, broadcasting: Vec::new() };
 
@@ -75,4 +75,14 @@ fn every_node_can_continue_a_reset() {
     for node in &nodes {
         assert_eq!(node.run(pull(&node.broker, 7)), None, "a lagging replica must not repeat the reset");
     }
+}
+
+#[test]
+fn pop_follows_a_reset_before_its_next_offset_sync() {
+    let node = Node::start_with(|settings, _| settings.consumer_offset_interval_ms = 3_600_000);
+    node.create_topic("t", &[]);
+    node.send_each(&["a", "b"]);
+    assert_eq!(values(&node.receive(16, HOUR_MS)), ["a", "b"]);
+    node.runtime.block_on(reset(&node.broker, 1, RunningConsumers::default()));
+    until("the group has moved", || values(&node.receive(16, HOUR_MS)) == ["b"]);
 }

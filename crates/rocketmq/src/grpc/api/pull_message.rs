@@ -81,7 +81,7 @@ async fn pull_locally(
         filter: filter_of(request.filter_expression.as_ref())?,
         wait_max: wait,
     };
-    let group = names::group(request.group.as_ref())?;
+    let group = pull.group.clone();
     check_not_paused(server, &group, queue)?;
     let own = server.broker.metadata().member_group(&group, &context.client_id);
     let position =
@@ -95,9 +95,8 @@ async fn pull_locally(
         BrokerError::InvalidRequest(reason) => RequestError::Own(Code::IllegalFilterExpression, reason),
         error => error.into(),
     })?;
-    // The permission may have changed while the pull was held.
+    // The permission may have changed, or the group been paused, while the pull was held.
     server.broker.metadata().check_readable(queue.partition)?;
-    // The group may have been paused while the pull was held.
     check_not_paused(server, &group, queue)?;
     server.metrics.delivered_messages.inc_by(pulled.records.len() as u64);
     let resource = request.message_queue.as_ref().and_then(|queue| queue.topic.clone()).unwrap_or_default();
