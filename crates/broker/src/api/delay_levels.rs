@@ -1,5 +1,6 @@
 //! RocketMQ's delay levels (`messageDelayLevel`).
 
+use std::fmt;
 use std::str::FromStr;
 
 use duolog_types::limits;
@@ -44,6 +45,17 @@ impl FromStr for DelayLevels {
     }
 }
 
+/// Each delay in its largest whole unit.
+impl fmt::Display for DelayLevels {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let text = |delay_ms: &i64| {
+            let (unit, ms) = UNITS_MS.into_iter().rfind(|(_, ms)| delay_ms % ms == 0).unwrap_or(UNITS_MS[0]);
+            format!("{}{unit}", delay_ms / ms)
+        };
+        f.write_str(&self.0.iter().map(text).collect::<Vec<_>>().join(" "))
+    }
+}
+
 fn parse_delay_ms(text: &str) -> Option<i64> {
     let (count, unit_ms) = UNITS_MS.iter().find_map(|(unit, ms)| Some((text.strip_suffix(*unit)?, ms)))?;
     Some(i64::from(count.parse::<u32>().ok()?) * unit_ms).filter(|delay_ms| *delay_ms <= limits::DELAY_MS_MAX)
@@ -57,6 +69,11 @@ mod tests {
     fn levels_beyond_the_list_are_its_last() {
         let levels: DelayLevels = "3s  2m 1h 40d".parse().unwrap();
         assert_eq!([1, 2, 3, 4, 5].map(|level| levels.delay_ms(level) / 1_000), [3, 120, 3_600, 3_456_000, 3_456_000]);
+    }
+
+    #[test]
+    fn levels_are_shown_as_they_are_configured() {
+        assert_eq!(DelayLevels::default().to_string(), DelayLevels::DEFAULT);
     }
 
     #[test]

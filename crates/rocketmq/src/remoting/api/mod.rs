@@ -40,10 +40,7 @@ macro_rules! requests {
         pub(super) fn handle<'a>(server: &'a Server, request: &'a Request) -> BoxFuture<'a, Result<Command>> {
             match request.command.code {
                 $($code => $handler(server, request).boxed(),)*
-                code => {
-                    let remark = format!("request code {code} is not supported");
-                    ready(Err(RemotingError { code: codes::REQUEST_CODE_NOT_SUPPORTED, ..RemotingError::unreadable(remark) })).boxed()
-                }
+                code => ready(Err(unsupported(code))).boxed(),
             }
         }
 
@@ -58,6 +55,15 @@ macro_rules! requests {
             }
         }
     };
+}
+
+/// Only an unknown request counts as unreadable: `mqadmin` shows the error of the others.
+fn unsupported(code: i32) -> RemotingError {
+    let error = match admin::inapplicable::reason(code) {
+        Some(reason) => RemotingError::invalid(format!("request code {code} does not apply to Duolog: {reason}")),
+        None => RemotingError::unreadable(format!("request code {code} is not supported")),
+    };
+    RemotingError { code: codes::REQUEST_CODE_NOT_SUPPORTED, ..error }
 }
 
 requests! {
@@ -102,6 +108,7 @@ requests! {
     200_053 CHANGE_MESSAGE_INVISIBLETIME => pop::change_invisible_time;
     12 QUERY_MESSAGE => query::query;
     33 VIEW_MESSAGE_BY_ID => query::view;
+    321 QUERY_CONSUME_QUEUE => query::consume_queue;
 
     // Users and ACLs.
     3001 AUTH_CREATE_USER => admin::users::create;
@@ -132,6 +139,7 @@ requests! {
     300 QUERY_TOPIC_CONSUME_BY_WHO => admin::groups::of_topic;
     202 GET_TOPIC_STATS_INFO => admin::progress::topic_stats;
     208 GET_CONSUME_STATS => admin::progress::consume_stats;
+    317 GET_BROKER_CONSUME_STATS => admin::progress::broker_consume_stats;
     222 INVOKE_BROKER_TO_RESET_OFFSET => admin::reset::reset;
     314 CLONE_GROUP_OFFSET => admin::reset::clone_offsets;
     203 GET_CONSUMER_CONNECTION_LIST => admin::connections::consumers;
@@ -140,6 +148,11 @@ requests! {
     307 GET_CONSUMER_RUNNING_INFO => admin::connections::running_info;
     309 CONSUME_MESSAGE_DIRECTLY => admin::connections::consume_directly;
     26 GET_BROKER_CONFIG => admin::brokers::config;
+    319 GET_NAMESRV_CONFIG => admin::brokers::node_config;
+    1010 GET_CONTROLLER_CONFIG => admin::brokers::node_config;
+    907 GET_BROKER_HA_STATUS => admin::replicas::ha_status;
+    1005 CONTROLLER_GET_METADATA_INFO => admin::replicas::controller;
+    1006 CONTROLLER_GET_SYNC_STATE_DATA => admin::replicas::sync_state;
     28 GET_BROKER_RUNTIME_INFO => admin::status::runtime_info;
     315 VIEW_BROKER_STATS_DATA => admin::statistics::view;
 }

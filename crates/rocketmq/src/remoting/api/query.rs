@@ -9,12 +9,14 @@ use duolog_broker::api::queues::Queue;
 use duolog_broker::api::search::{Criterion, Search};
 use duolog_record::Record;
 use duolog_types::{AclOperation, Offset, TimestampMs, TopicPartition};
+use serde_json::json;
 use tokio::sync::Semaphore;
 
 use crate::common::message::derived_id;
 use crate::remoting::protocol::codes;
 use crate::remoting::protocol::command::Command;
 use crate::remoting::protocol::error::{RemotingError, Result};
+use crate::remoting::protocol::message::property;
 use crate::remoting::protocol::offset_id::Position;
 use crate::remoting::request::Request;
 use crate::remoting::routing::{at_leader, poll_at_leader};
@@ -156,6 +158,39 @@ pub(super) async fn view(server: &Server, request: &Request) -> Result<Command> 
     let response = at_leader(server, request, queue.broker_group, serve_locally).await?;
     quotas::charge_poll(server, request, response.body.len());
     Ok(response)
+}
+
+/// Describes the messages at some offsets of a queue, as RocketMQ's consume queue does.
+pub(super) async fn consume_queue(server: &Server, request: &Request) -> Result<Command> {
+    access::require_topic(server, request, AclOperation::Read, request.command.text("topic")?)?;
+    let queue = request.queue(server)?;
+    at_leader(server, request, queue.broker_group, || queue_entries(server, request, &queue)).await
+}
+
+async fn queue_entries(server: &Server, request: &Request, queue: &Queue) -> Result<Command> {
+    let (from, count): (i64, usize) = (request.command.field("index")?, request.command.field("count")?);
+    let first = server.broker.partitions().boundary(queue, Boundary::First).await?;
+    let end = server.broker.partitions().boundary(queue, Boundary::End).await?;
+    let mut entries = Vec::new();
+    for offset in (from.max(0)..end.0).take(count.min(MESSAGES_MAX)) {
+        let Some(record) = server.broker.partitions().message_at(queue.partition, Offset(offset)).await? else {
+            // `mqadmin` numbers the entries by their position.
+            entries.push(json!({ "physicOffset": -1, "msg": "no message is at this offset" }));
+            continue;
+        };
+        let (message, mut encoded) = (convert::to_message(&record, queue, request.origin.store_host), BytesMut::new());
+        let tag_hash = message.properties.get(property::TAGS).map_or(0, |tag| java_hash(tag));
+        message.encode(&mut encoded);
+        entries.push(
+            json!({ "physicOffset": message.commit_log_offset, "physicSize": encoded.len(), "tagsCode": tag_hash }),
+        );
+    }
+    Ok(Command::success().with_json(&json!({ "minQueueIndex": first.0, "maxQueueIndex": end.0, "queueData": entries })))
+}
+
+/// Java's `String.hashCode`.
+fn java_hash(text: &str) -> i32 {
+    text.encode_utf16().fold(0, |hash: i32, unit| hash.wrapping_mul(31).wrapping_add(unit.into()))
 }
 
 async fn admit(server: &Server, request: &Request) -> Result<()> {

@@ -1,8 +1,9 @@
 //! The configs of a broker.
 
-use duolog_types::AclOperation;
+use duolog_types::{AclOperation, limits};
 
 use super::data_group;
+use crate::common::message::BODY_BYTES_MAX;
 use crate::remoting::access;
 use crate::remoting::protocol::command::Command;
 use crate::remoting::protocol::error::Result;
@@ -10,18 +11,52 @@ use crate::remoting::protocol::json::broker_name;
 use crate::remoting::request::Request;
 use crate::remoting::server_state::Server;
 
-/// The broker's identity under RocketMQ's names, and this node's configs under Kafka's, as Java properties.
+/// What Duolog always does, by RocketMQ's configs.
+const FIXED: [(&str, &str); 8] = [
+    ("autoCreateSubscriptionGroup", "true"),
+    ("brokerId", "0"),
+    ("enablePropertyFilter", "true"),
+    ("filterServerNums", "0"),
+    ("msgTraceTopicName", limits::TRACE_TOPIC),
+    ("slaveReadEnable", "false"),
+    ("traceOn", "true"),
+    ("traceTopicEnable", "true"),
+];
+const HOUR_MS: u64 = 3_600_000;
+
+/// The configs that `mqadmin exportConfigs` reads, and those of [`node_config`]. Durability and retention are the
+/// defaults for topics.
 pub(in crate::remoting) async fn config(server: &Server, request: &Request) -> Result<Command> {
     access::require_cluster(server, request, AclOperation::DescribeConfigs)?;
-    let identity = [
+    let (settings, defaults) = (server.broker.settings(), server.broker.metadata().topic_defaults());
+    let default =
+        |name: &str| defaults.iter().find(|config| config.key.name == name).map_or("", |config| config.value.as_str());
+    let retention_hours = default("retention.ms").parse().map_or(-1, |ms: u64| ms.div_ceil(HOUR_MS).cast_signed());
+    let own = [
         ("brokerClusterName", server.config.cluster_name.clone()),
         ("brokerName", broker_name(data_group(server, request)?)),
-        ("brokerId", "0".to_owned()),
-        ("autoCreateTopicEnable", server.broker.settings().auto_create_topics.to_string()),
+        ("brokerRole", format!("{}_MASTER", default("duolog.replication").to_ascii_uppercase())),
+        ("flushDiskType", format!("{}_FLUSH", default("duolog.flush").to_ascii_uppercase())),
+        ("fileReservedTime", retention_hours.to_string()),
+        ("autoCreateTopicEnable", settings.auto_create_topics.to_string()),
+        ("maxMessageSize", BODY_BYTES_MAX.to_string()),
+        ("messageDelayLevel", settings.delay_levels.to_string()),
+        // It is about a broker's own remoting connections, and there are none.
+        ("useTLS", false.to_string()),
     ];
-    let configs = server.broker.settings().broker_configs.clone().into_iter().map(|config| (config.name, config.value));
-    let text: String = identity.into_iter().chain(configs).map(|(key, value)| property(key, &value)).collect();
-    Ok(Command::success().with_body(text))
+    let own = own.iter().map(|(key, value)| (*key, value.as_str()));
+    let text: String = own.chain(FIXED).map(|(key, value)| property(key, value)).collect();
+    Ok(Command::success().with_body(text + &node_properties(server)))
+}
+
+/// This node's configs under Kafka's names, as Java properties. A node is also name server and controller.
+pub(in crate::remoting) async fn node_config(server: &Server, request: &Request) -> Result<Command> {
+    access::require_cluster(server, request, AclOperation::DescribeConfigs)?;
+    Ok(Command::success().with_body(node_properties(server)))
+}
+
+fn node_properties(server: &Server) -> String {
+    server.broker.settings().broker_configs.iter().map(|config| property(config.name, &config.value)).collect()
 }
 
 /// A line of a Java properties file. Only the value is escaped.

@@ -7,14 +7,14 @@ use duolog_broker::activity::Subject;
 use duolog_broker::api::queues::Queue;
 use duolog_broker::api::{EpochCheck, OffsetQuery, TopicRef};
 use duolog_record::group::GroupId;
-use duolog_types::{AclOperation, BrokerGroupId, Offset, TopicId, TopicPartition};
+use duolog_types::{AclOperation, BrokerGroupId, MessageType, Offset, TopicId, TopicPartition};
 use serde_json::{Value, json};
 
 use super::{data_group, offset_table, queues_in, statistics};
 use crate::remoting::access;
 use crate::remoting::protocol::codes;
 use crate::remoting::protocol::command::Command;
-use crate::remoting::protocol::error::Result;
+use crate::remoting::protocol::error::{RemotingError, Result};
 use crate::remoting::protocol::json::{MessageQueue, queue_map};
 use crate::remoting::request::Request;
 use crate::remoting::routing::at_leader;
@@ -98,6 +98,43 @@ async fn group_table(
         }
     }
     Ok(table_with_rate(entries, "consumeTps", statistics::message_rate(server, broker_group, subjects).await))
+}
+
+/// The progress of all groups in a broker's queues, as far as the client may describe them.
+pub(in crate::remoting) async fn broker_consume_stats(server: &Server, request: &Request) -> Result<Command> {
+    access::require_cluster(server, request, AclOperation::Describe)?;
+    let broker_group = data_group(server, request)?;
+    at_leader(server, request, broker_group, || broker_table(server, request, broker_group)).await
+}
+
+async fn broker_table(server: &Server, request: &Request, broker_group: BrokerGroupId) -> Result<Command> {
+    let (mut groups, warnings) = server.broker.group_overviews().await;
+    if !warnings.is_empty() {
+        return Err(RemotingError::new(codes::SERVICE_NOT_AVAILABLE, warnings.join("; ")));
+    }
+    let (session, only_ordered) = (&request.origin.session, request.command.flag("isOrder"));
+    groups.retain(|group| access::is_group_allowed(server, session, AclOperation::Describe, &group.id));
+    let groups: BTreeMap<_, _> = groups.into_iter().map(|group| (group.id.0, group.progress.committed)).collect();
+    let (mut tables, mut lag) = (Vec::new(), 0_i64);
+    for (group, mut topics) in groups {
+        topics.retain(|topic, _| access::is_topic_allowed(server, session, AclOperation::Describe, topic));
+        let mut entries = Vec::new();
+        for (topic, committed) in topics {
+            let committed: BTreeMap<u32, i64> = committed.into_iter().collect();
+            // The topic may have just been deleted.
+            let mut queues = queues_in(server, &topic, broker_group).unwrap_or_default();
+            queues.retain(|queue| !only_ordered || queue.head.message_type == MessageType::Fifo);
+            for queue in queues {
+                let offset = committed.get(&queue.partition.partition).copied().map(Offset);
+                let progress = progress(server, &queue, offset).await?;
+                let [end, consumed] = ["brokerOffset", "consumerOffset"].map(|key| progress[key].as_i64().unwrap_or(0));
+                lag += (end - consumed.max(0)).max(0);
+                entries.push((MessageQueue::from(&queue), progress));
+            }
+        }
+        tables.push(format!("{{{}:[{{\"offsetTable\":{}}}]}}", Value::from(group), queue_map(entries)));
+    }
+    Ok(Command::success().with_body(format!("{{\"consumeStatsList\":[{}],\"totalDiff\":{lag}}}", tables.join(","))))
 }
 
 /// A queue's `OffsetWrapper`. Without a committed offset, all retained messages count as lag.
