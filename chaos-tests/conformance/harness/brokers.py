@@ -157,14 +157,17 @@ def for_rocketmq_clients(node_count=None):
     """Starts the broker under test, and sets the variables that provision.py and the test programs read."""
     os.environ["PROVISION"] = str(ROOT / "harness/provision.py")
     if options.peer:
+        # They hold users and ACLs, which are not enforced.
+        stores = (f"{part}MetadataProvider=org.apache.rocketmq.auth.{part}.provider.Local{part.title()}MetadataProvider"
+                  for part in ("authentication", "authorization"))
         # Only a separate proxy puts the address that the client used into routes. Fast failure would reject sends on a busy machine.
-        return rocketmq("enablePropertyFilter=true", "autoCreateTopicEnable=true", "brokerFastFailureEnable=false", proxy="cluster")
+        return rocketmq("enablePropertyFilter=true", "autoCreateTopicEnable=true", "brokerFastFailureEnable=false", *stores, proxy="cluster")
 
     def relay_listeners(node):
         return (listener("relay", "rocketmq", address(20, node), advertise_client_address=True)
                 + listener("proxy", "rocketmq", address(21, node), advertise_client_address=True, proxy_protocol=True))
 
-    duolog = Duolog(node_count, relay_listeners)
+    duolog = Duolog(node_count, relay_listeners, auth_secrets_key="0123456789abcdef" * 2)
     os.environ.update(PROVISION_BINARY=options.binary, PROVISION_BOOTSTRAP=duolog.bootstrap, HTTP_API=duolog.nodes[0]["url"] + "/api/v1",
                       RELAY_ENDPOINT=address(20), PROXY_PROTOCOL_ENDPOINT=address(21))
     return duolog

@@ -20,7 +20,7 @@ import org.apache.rocketmq.remoting.RPCHook;
 import org.apache.rocketmq.tools.command.MQAdminStartup;
 
 /**
- * Scenarios with mqadmin 4.9 or 5: Mqadmin.java NAME_SERVER [TEST]. They check what it prints, because it also exits with 0 after
+ * Scenarios with mqadmin 4.9 or 5: Mqadmin.java NAME_SERVER [TEST,...]. They check what it prints, because it also exits with 0 after
  * an error. All commands run in this JVM, in turn.
  *
  * <p>The working directory is mqadmin's home. If it has conf/tools.yml, every client signs with that key.
@@ -106,6 +106,12 @@ public class Mqadmin {
 
     static Output mqadmin(String format, Object... values) throws Exception {
         return attempt(format, values).has(0, ".*\\.\\w*Exception\\b.*");
+    }
+
+    /** The contents of the file that a command writes to the directory "export". */
+    static Output exported(String command, String file) throws Exception {
+        mqadmin("%s -c %s -f export", command, cluster).has("export export/%s success", file);
+        return new Output(command, Files.readString(Path.of("export", file)));
     }
 
     static Output duolog(String command) throws Exception {
@@ -373,6 +379,109 @@ public class Mqadmin {
             mqadmin("updateSubGroup -c %s -g %s", cluster, c.group);
             c.consume(1);
         });
+        all.put("one_queue", c -> {
+            String broker = BROKERS.lastKey();
+            long position = MessageDecoder.decodeMessageId(c.sendWanted().getOffsetMsgId()).getOffset();
+            eventually(() -> mqadmin("queryCq -t %s -b %s -q 1 -i 1 -c 1", c.topic, BROKERS.get(broker))
+                    .has("max: 3, min: 0").has(1, "idx: .*")
+                    .has(".*physicOffset=%d, physicSize=\\d{3}, tagsCode=%d,.*", position, "tag".hashCode()));
+            mqadmin("printMsgByQueue -t %s -a %s -i 1 -p true -d true", c.topic, broker).has(3, "MSGID: .*").has(".* BODY: wanted");
+            mqadmin("allocateMQ -t %s -i 10.0.0.1", c.topic).has(".*10.0.0.1.*\"brokerName\":\"%s\",\"queueId\":1.*", broker);
+            mqadmin("topicClusterList -t %s", c.topic).has(cluster);
+        });
+        all.put("send_latency", c -> {
+            mqadmin("checkMsgSendRT -t %s -a 4", c.topic).has(4, "\\S+ [01] true \\d+");
+            mqadmin("sendMsgStatus -b %s -c 1", BROKERS.lastKey()).has(".*SEND_OK.*brokerName=%s, queueId=0.*", BROKERS.lastKey());
+        });
+        all.put("consume_directly", c -> {
+            SendResult sent = c.sendWanted();
+            c.consume(3);
+            mqadmin("queryMsgByUniqueKey -t %s -i %s -g %s -d %s", c.topic, sent.getMsgId(), c.group, c.consumer.buildMQClientId())
+                    .has(".*consumeResult=CR_SUCCESS.*");
+            check(Collections.frequency(c.received, "wanted") == 2, "received " + c.received);
+        });
+        all.put("backlog_of_a_broker", c -> {
+            c.sendToEachQueue("read");
+            c.consume(c.queueCount);
+            c.stopConsumer();
+            c.sendWanted();
+            String broker = BROKERS.lastKey(), clone = c.group + "-clone";
+            eventually(() -> mqadmin("brokerConsumeStats -b %s", BROKERS.get(broker))
+                    .has(2, "%s %s .*", c.topic, c.group).has("%s %s %s 1 4 1 3 %s", c.topic, c.group, broker, TIME).has("Diff Total: [1-9]\\d*"));
+            mqadmin("updateSubGroup -c %s -g %s", cluster, clone);
+            mqadmin("cloneGroupOffset -s %s -d %s -t %s", c.group, clone, c.topic);
+            mqadmin("skipAccumulatedMessage -g %s -t %s", c.group, c.topic);
+            mqadmin("brokerConsumeStats -b %s", BROKERS.get(broker))
+                    .has("%s %s %s 1 4 4 0 .*", c.topic, c.group, broker).has("%s %s %s 1 4 1 3 .*", c.topic, clone, broker);
+            mqadmin("deleteSubGroup -c %s -g %s -r true", cluster, clone);
+        });
+        all.put("exports", c -> {
+            exported("exportMetadata", "metadata.json").has("\"topicName\":\"%s\",?", c.topic).has("\"groupName\":\"%s\",?", c.group);
+            exported("exportConfigs", "configs.json")
+                    .has(BROKERS.size(), "\"brokerRole\":\"A?SYNC_MASTER\",?").has("\"flushDiskType\":\"A?SYNC_FLUSH\",?")
+                    .has("\"fileReservedTime\":\"\\d+\",?").has("\"messageDelayLevel\":\"1s 5s .* 2h\",?");
+            mqadmin("getNamesrvConfig").has("\\S+ = \\S+");
+            // Version 4 needs a runtime figure that RocketMQ 5 has renamed.
+            if (!IS_VERSION_4) exported("exportMetrics", "metrics.json").has(BROKERS.size(), "\"topicSize\":[1-9]\\d*,?");
+        });
+        all.put("lists_of_topics_and_groups", c -> {
+            if (IS_VERSION_4) throw new Skip();
+            Files.writeString(Path.of("topics.json"), "[{\"topicName\":\"%s\",\"readQueueNums\":3,\"writeQueueNums\":3}]".formatted(c.topic));
+            Files.writeString(Path.of("groups.json"), "[{\"groupName\":\"%s\",\"retryMaxTimes\":7}]".formatted(c.group));
+            mqadmin("updateTopicList -c %s -f topics.json", cluster);
+            mqadmin("updateSubGroupList -c %s -f groups.json", cluster);
+            eventually(() -> mqadmin("topicRoute -t %s -l", c.topic).has(BROKERS.size(), ".* 3 3 6"));
+            mqadmin("updateTopicPerm -c %s -t %s -p 4", cluster, c.topic);
+            eventually(() -> mqadmin("topicRoute -t %s -l", c.topic).has(BROKERS.size(), ".* 3 3 4"));
+            mqadmin("getConsumerConfig -g %s", c.group).has(BROKERS.size(), "retryMaxTimes = 7");
+        });
+        all.put("users_and_acls", c -> {
+            if (IS_VERSION_4) throw new Skip();
+            String user = c.group + "-u", last = BROKERS.get(BROKERS.lastKey());
+            mqadmin("createUser -c %s -u %s -p a-new-secret", cluster, user).has(BROKERS.size(), "create user to \\S+ success.");
+            mqadmin("getUser -b %s -u %s", last, user).has("%s (\\S+ )?Normal enable", user);
+            mqadmin("updateUser -c %s -u %s -s disable", cluster, user);
+            mqadmin("listUser -b %s -f %s", last, user).has(1, ".*able").has("%s (\\S+ )?Normal disable", user);
+            mqadmin("createAcl -c %s -s User:%s -r Topic:a*,Group:g -a Sub -i 10.0.0.1 -d Allow", cluster, user);
+            mqadmin("updateAcl -c %s -s User:%s -r Topic:a* -a Pub,Get -i 10.0.0.2 -d Deny", cluster, user);
+            mqadmin("getAcl -b %s -s User:%s", last, user).has(2, "User:.*")
+                    .has("User:%s Custom Topic:a\\* \\[Pub, Get] \\[10.0.0.2] Deny", user).has(".* Group:g \\[Sub] \\[10.0.0.1] Allow");
+            mqadmin("copyUser -f %s -t %1$s -u %s", last, user).has("copy user .* success.");
+            mqadmin("copyAcl -f %s -t %1$s -s User:%s", last, user).has("copy acl .* success.");
+            mqadmin("deleteAcl -c %s -s User:%s -r Group:g", cluster, user);
+            mqadmin("listAcl -b %s", last).has(1, "User:%s .*", user).has("User:%s Custom Topic:a\\* .*", user);
+            mqadmin("deleteUser -c %s -u %s", cluster, user).has(BROKERS.size(), "delete user to \\S+ success.");
+            eventually(() -> mqadmin("getUser -b %s -u %s", last, user).has(0, "%s .*", user));
+            eventually(() -> mqadmin("listAcl -b %s", last).has(0, "User:%s .*", user));
+        });
+        all.put("replicas", c -> {
+            if (IS_VERSION_4) throw new Skip();
+            c.sendToEachQueue("m");
+            mqadmin("haStatus -c %s", cluster).has(BROKERS.size(), "#MasterCommitLogMaxOffset [1-9]\\d*");
+            // The peer has neither slaves nor a controller.
+            if (System.getenv("HTTP_API") == null) return;
+            String controller = nameServer.split(";")[0];
+            eventually(() -> mqadmin("haStatus -c %s", cluster).has(2 * BROKERS.size(), "\\S+:\\d+ [1-9]\\d* 0 \\S+ OK \\d+"));
+            mqadmin("getControllerMetaData -a %s", controller).has(3, "#Peer: .*").has("#Peer: \\d:%s", controller);
+            mqadmin("getControllerConfig -a %s", controller).has("\\S+ = \\S+");
+            eventually(() -> mqadmin("getSyncStateSet -a %s -b %s", controller, BROKERS.lastKey())
+                    .has(1, "#MasterAddr \\S+:\\d+").has(3, "InSyncReplica: .*'%s'.*alive=true}", BROKERS.lastKey()));
+        });
+        all.put("duolog_explains_what_does_not_apply", c -> {
+            if (IS_VERSION_4 || System.getenv("HTTP_API") == null) throw new Skip();
+            // The values are the cluster, and a broker's name and address.
+            for (String command : List.of(
+                    "updateBrokerConfig -b %3$s -k a -v b", "updateNamesrvConfig -k a -v b", "updateControllerConfig -a %3$s -k a -v b",
+                    "updateOrderConf -t t -m get", "wipeWritePerm -b %2$s", "addWritePerm -b %2$s",
+                    "cleanExpiredCQ -c %s", "cleanUnusedTopic -c %s", "deleteExpiredCommitLog -c %s",
+                    "checkRocksdbCqWriteProgress -c %s", "rocksDBConfigToJson -c %s -t topics", "updateStaticTopic -c %s -t static -qn 3",
+                    "addBroker -c %3$s -b file", "removeBroker -c %3$s -b %1$s:%2$s:0", "cleanBrokerMetadata -a %3$s -c %1$s -bn %2$s",
+                    "resetMasterFlushOffset -b %3$s -o 0", "getBrokerEpoch -b %2$s", "electMaster -a %3$s -c %1$s -bn %2$s -b 1",
+                    "getColdDataFlowCtrInfo -b %3$s", "updateColdDataFlowCtrGroupConfig -b %3$s -g g -v 1",
+                    "removeColdDataFlowCtrGroupConfig -b %3$s -g g", "setCommitLogReadAheadMode -b %3$s -m 1",
+                    "switchTimerEngine -b %3$s -e R", "exportPopRecord -b %3$s"))
+                attempt(command, cluster, BROKERS.lastKey(), BROKERS.get(BROKERS.lastKey())).has(".*CODE: 3 .* does not apply to Duolog: .+; .+");
+        });
         all.put("duolog_shows_the_consumer", c -> {
             if (System.getenv("HTTP_API") == null) throw new Skip();
             c.sendToEachQueue("m");
@@ -380,10 +489,13 @@ public class Mqadmin {
             String id = c.consumer.buildMQClientId();
             duolog("group list").has("%s remoting .*", c.group);
             duolog("group describe " + c.group)
-                    .has("%s 127.0.0.1\\S* JAVA %s\\S* clustering .*%s \\(tag \\|\\| other\\).*", id, IS_VERSION_4 ? "4.9" : "5", c.topic)
+                    .has("%s 127.0.0.1 remoting JAVA %s\\S* push clustering .*%s \\(tag \\|\\| other\\).*", id, IS_VERSION_4 ? "4.9" : "5", c.topic)
                     .has(c.queueCount, "%s \\d+ 1 1 0.*", c.topic);
             http("/groups").has(".*\"id\":\"%s\",\"protocol\":\"remoting\",[^}]*\"members\":1,.*", c.group);
             http("/groups/" + c.group).has(".*\"client_id\":\"%s\".*\"%s\":\"tag \\|\\| other\".*", id, c.topic);
+            eventually(() -> duolog("cluster producers").has("%s 127.0.0.1 remoting JAVA \\S+ %s-p -", c.producer.buildMQClientId(), c.group));
+            duolog("message resend " + c.topic + " --partition 0 --offset 0 --group " + c.group).has("client %s has consumed the message", id);
+            check(c.received.size() == c.queueCount + 1, "received " + c.received);
             c.stopConsumer();
             duolog("group describe " + c.group).has(0, "%s .*", id).has(c.queueCount, "%s \\d+ 1 1 0.*", c.topic);
         });
@@ -414,7 +526,7 @@ public class Mqadmin {
             BROKERS.put(columns[1], columns[3]);
         }
         for (var scenario : scenarios().entrySet()) {
-            if (args.length > 1 && !args[1].equals(scenario.getKey())) continue;
+            if (args.length > 1 && !List.of(args[1].split(",")).contains(scenario.getKey())) continue;
             var c = new Case("mq" + System.currentTimeMillis() % 100_000_000);
             try {
                 c.open();
