@@ -3,6 +3,7 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import java.nio.ByteBuffer;
 import java.time.Duration;
 import java.util.*;
+import java.util.concurrent.LinkedBlockingQueue;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
@@ -10,11 +11,14 @@ import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.*;
 import org.apache.rocketmq.client.apis.ClientConfiguration;
 import org.apache.rocketmq.client.apis.ClientServiceProvider;
+import org.apache.rocketmq.client.apis.consumer.ConsumeResult;
 import org.apache.rocketmq.client.apis.consumer.FilterExpression;
 import org.apache.rocketmq.client.consumer.DefaultLitePullConsumer;
 import org.apache.rocketmq.client.producer.DefaultMQProducer;
+import org.apache.rocketmq.client.producer.SendResult;
 import org.apache.rocketmq.common.consumer.ConsumeFromWhere;
 import org.apache.rocketmq.common.message.Message;
+import org.apache.rocketmq.remoting.protocol.body.*;
 
 /**
  * The classic, the gRPC and the Kafka client each send messages to one topic, and each reads those of the others:
@@ -181,6 +185,36 @@ public class Exchange {
         }
     }
 
+    /** The classic admin client finds a gRPC push consumer, and passes it a message that its filter excludes. */
+    static void resendToGrpc() throws Exception {
+        String group = TOPIC + "-push";
+        var received = new LinkedBlockingQueue<String>();
+        GRPC.newPushConsumerBuilder()
+                .setClientConfiguration(grpc)
+                .setConsumerGroup(group)
+                .setSubscriptionExpressions(Map.of(TOPIC, new FilterExpression("unused")))
+                .setMessageListener(message -> {
+                    received.add(message.getMessageId().toString());
+                    return ConsumeResult.SUCCESS;
+                })
+                .build();
+        var classic = new DefaultMQProducer(TOPIC + "-admin");
+        classic.setNamesrvAddr(nameServer);
+        classic.start();
+        var instance = classic.getDefaultMQProducerImpl().getMqClientFactory();
+        var admin = instance.getMQClientAPIImpl();
+        SendResult sent = classic.send(new Message(TOPIC, "other", new byte[1]), 10_000);
+        String broker = instance.findBrokerAddressInPublish(sent.getMessageQueue().getBrokerName());
+        ConsumerConnection members = admin.getConsumerConnectionList(broker, group, 10_000);
+        check(members.getConnectionSet().size() == 1, "members: " + members.toJson());
+        check(members.getSubscriptionTable().get(TOPIC).getSubString().equals("unused"), "members: " + members.toJson());
+        String client = members.getConnectionSet().iterator().next().getClientId();
+        ConsumerRunningInfo info = admin.getConsumerRunningInfo(broker, group, client, false, 10_000);
+        check(ConsumerRunningInfo.isPushType(info), info.formatString());
+        CMResult result = admin.consumeMessageDirectly(broker, group, client, TOPIC, sent.getOffsetMsgId(), 20_000).getConsumeResult();
+        check(result == CMResult.CR_SUCCESS && sent.getMsgId().equals(received.poll()), "result: " + result);
+    }
+
     public static void main(String[] args) {
         int status = 0;
         try {
@@ -223,5 +257,14 @@ public class Exchange {
                     System.out.println("FAIL " + test + "\n# " + error.getMessage());
                 }
             }
+
+        // RocketMQ's brokers do not know the clients of a separate proxy.
+        if (kafka.isEmpty() || args.length > 3 && !args[3].equals("resend_to_grpc")) return;
+        try {
+            resendToGrpc();
+            System.out.println("PASS resend_to_grpc");
+        } catch (Exception | AssertionError error) {
+            System.out.println("FAIL resend_to_grpc\n# " + error.toString().replace('\n', ' '));
+        }
     }
 }
