@@ -7,6 +7,7 @@
 //! - [`RecordBatch::retain`]: removing records, for compaction;
 //! - [`BodyCodec`]: decompressing the body of a RocketMQ message;
 //! - [`consumer_protocol`]: the subscriptions and assignments of Kafka's classic consumers;
+//! - [`light`]: the lite topics and light message queues that records name;
 //! - [`entry`]: the body of a log entry of kind "batches";
 //! - [`group`], [`consumer_group`]: the records of consumer groups and committed offsets.
 //!
@@ -22,6 +23,7 @@ pub mod consumer_protocol;
 pub mod entry;
 mod filter;
 pub mod group;
+pub mod light;
 mod lookup;
 mod merge;
 pub mod patch;

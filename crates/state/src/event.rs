@@ -2,6 +2,7 @@
 
 use duolog_record::entry::{Address, Deferred};
 use duolog_record::group::GroupId;
+use duolog_record::light::LightQueue;
 use duolog_types::{LogIndex, Offset, TopicId, TopicPartition};
 
 /// What one version of the catalog changed.
@@ -53,6 +54,13 @@ pub enum StateEvent {
         index: LogIndex,
         /// Its slot in the entry.
         slot: u32,
+    },
+    /// A message was added to a light queue.
+    LightMessageAdded {
+        /// The queue.
+        queue: LightQueue,
+        /// The message's offset in its partition.
+        offset: Offset,
     },
     /// A deferred message was stored.
     DeferredStored {

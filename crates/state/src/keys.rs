@@ -28,6 +28,7 @@
 //! offsets         length u16, group id, tp[20]   committed offset
 //! pop             tp[20] length u16, group id, 'c'                 cursor
 //!                 tp[20] length u16, group id, 'd' delivery u128   delivery
+//!                 tp[20] length u16, group id, 'l' name            cursor in a lite topic
 //! hidden_messages tp[20] index u64 slot u32 deferred message
 //! references      tp[20] offset u64         the deferred message that became visible there
 //! timers          'd' | 'h' | 'x' time u64* index u64 slot u32   partition of the deferred message
@@ -40,6 +41,7 @@
 //! compaction      tp[20]                    progress of compaction
 //!                 tp[20] index u64 slot u32 rewritten batch
 //! queue_locks     tp[20] group id           owner of the lock
+//! light_queues    see `light.rs`
 //!
 //! tp = topic id[16] partition u32;   * = sign bit flipped, so that negative timestamps sort first
 //! ```
@@ -53,6 +55,7 @@ use crate::StateError;
 
 mod access;
 mod deferred;
+pub mod light;
 pub mod transactions;
 
 pub use access::{acl, user, user_acls};
@@ -243,6 +246,12 @@ pub fn pop_cursor(tp: TopicPartition, id: &GroupId) -> Vec<u8> {
     key
 }
 
+/// Pop: a group's cursor in a lite topic.
+#[must_use]
+pub fn lite_cursor(tp: TopicPartition, id: &GroupId, name: &str) -> Vec<u8> {
+    [&pop_group(tp, id), b"l".as_slice(), name.as_bytes()].concat()
+}
+
 /// Pop: the prefix of a group's deliveries in a partition.
 #[must_use]
 pub fn pop_deliveries(tp: TopicPartition, id: &GroupId) -> Vec<u8> {
@@ -266,7 +275,7 @@ pub fn split_pop(key: &[u8]) -> Option<(TopicPartition, GroupId, Option<Delivery
     let (length, rest) = rest.split_at_checked(2)?;
     let (id, rest) = rest.split_at_checked(usize::from(u16::from_be_bytes(length.try_into().ok()?)))?;
     let delivery = match rest.split_first()? {
-        (b'c', []) => None,
+        (b'c', []) | (b'l', _) => None,
         (b'd', delivery) => Some(DeliveryId(u128::from_be_bytes(delivery.try_into().ok()?))),
         _ => return None,
     };

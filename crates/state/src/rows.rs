@@ -15,10 +15,12 @@ use crate::codec::versioned;
 
 mod compaction;
 mod deferred;
+mod light;
 mod transactions;
 
 pub use compaction::{CompactionRow, Horizon, RewrittenRow};
 pub use deferred::{DeferredRow, DeferredState, ReferenceRow, TimerRow};
+pub use light::{DeferredQueuesRow, LightCommitsRow, LightMessageRow, LightQueueRow, LiteCursorRow};
 pub use transactions::{
     AbortedTransaction, LastMarker, OffsetProducerRow, OpenTransaction, OpenTransactionsRow, Participant, Participants,
     PauseRow, PauseState, PendingOffset, PendingOffsetsRow, TransactionPhase, TransactionRow,

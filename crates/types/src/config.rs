@@ -71,6 +71,8 @@ pub(crate) enum Kind {
     Delays,
     /// Machine rooms and their hosts.
     MachineRooms,
+    /// Any text that is no longer than a topic name; it may be empty.
+    Name,
     /// A comma-separated list of broker group ids; it may be empty.
     BrokerGroups,
     /// One value of this kind, or a comma-separated list of `GROUP:VALUE` that names no broker group twice.
@@ -112,6 +114,7 @@ impl Kind {
                 let is_replica = |item: &str| item.split_once(':').is_some_and(|(a, b)| is_id(a) && is_id(b));
                 word("*").or_else(|| list(&|item| item.is_empty() || is_replica(item)))
             }
+            Self::Name => as_is(value.len() <= crate::limits::TOPIC_NAME_BYTES_MAX),
             Self::MachineRooms => as_is(crate::MachineRooms::parse(value).is_some()),
             Self::BrokerGroups if value.is_empty() => as_is(true),
             Self::BrokerGroups => {
@@ -164,7 +167,7 @@ impl ConfigKey {
     pub fn kafka_type(&self) -> i8 {
         match self.kind {
             Kind::Boolean | Kind::False => 1,
-            Kind::OneOf(_) | Kind::OneOfOrInteger(_) | Kind::BrokerSwitch | Kind::MachineRooms => 2,
+            Kind::OneOf(_) | Kind::OneOfOrInteger(_) | Kind::BrokerSwitch | Kind::MachineRooms | Kind::Name => 2,
             Kind::BrokerGroups | Kind::PerBrokerGroup(_) => 2,
             Kind::GzipLevel => 3,
             Kind::Integer { max, .. } if max <= i64::from(i32::MAX) => 3,

@@ -89,6 +89,48 @@ pub const GROUP_CONFIG_KEYS: &[ConfigKey] = &[
         kind: Kind::OneOfOrInteger(&["first", "last"]),
     },
     ConfigKey {
+        name: "lite.bind.topic",
+        default: "",
+        doc: "The topic with message.type=LITE whose lite topics the consumers subscribe to. From that topic, a consumer receives only its lite topics.",
+        expected: "a topic name",
+        kind: Kind::Name,
+    },
+    ConfigKey {
+        name: "lite.sub.client.quota",
+        default: "2000",
+        doc: "Maximum lite topics per consumer. The RocketMQ clients enforce it. -1 selects the default.",
+        expected: "an integer from -1 to 16384",
+        kind: Kind::Integer { min: -1, max: 16_384 },
+    },
+    ConfigKey {
+        name: "lite.sub.model",
+        default: "Shared",
+        doc: "With Shared, the subscribers of a lite topic share its messages. With Exclusive, a new subscriber replaces the previous one.",
+        expected: "Shared or Exclusive",
+        kind: Kind::OneOf(&["Shared", "Exclusive"]),
+    },
+    ConfigKey {
+        name: "lite.sub.reset.offset.exclusive",
+        default: "false",
+        doc: "Whether a subscriber that replaces another starts at the first message of the lite topic.",
+        expected: "true or false",
+        kind: Kind::Boolean,
+    },
+    ConfigKey {
+        name: "lite.sub.reset.offset.unsubscribe",
+        default: "false",
+        doc: "Whether unsubscribing resets the group to the first message of the lite topic.",
+        expected: "true or false",
+        kind: Kind::Boolean,
+    },
+    ConfigKey {
+        name: "lite.sub.wildcard",
+        default: "",
+        doc: "With any value, the consumers receive all lite topics of lite.bind.topic without subscribing.",
+        expected: "text of at most 249 bytes",
+        kind: Kind::Name,
+    },
+    ConfigKey {
         name: "retry.customized.next.ms",
         default: "1000,5000,10000,30000,60000,120000,180000,240000,300000,360000,420000,480000,540000,600000,1200000,1800000,3600000,7200000",
         doc: "With retry.policy=customized, the redelivery delay after each failed attempt.",
@@ -403,6 +445,43 @@ impl GroupConfig {
     pub fn attempts_max(&self) -> Option<u32> {
         let times = self.explicit.get("retry.max.times")?;
         times.parse::<u32>().ok().map(|times| times + 1)
+    }
+
+    /// The topic whose lite topics the group consumes.
+    #[must_use]
+    pub fn lite_parent(&self) -> Option<&str> {
+        self.explicit.get("lite.bind.topic").map(String::as_str).filter(|name| !name.is_empty())
+    }
+
+    /// Maximum lite topics per consumer.
+    #[must_use]
+    pub fn lite_quota(&self) -> i32 {
+        let quota = self.value("lite.sub.client.quota").parse().expect("checked to be a small integer");
+        if quota < 0 { Self::default().lite_quota() } else { quota }
+    }
+
+    /// Whether a lite topic has at most one subscriber.
+    #[must_use]
+    pub fn is_lite_exclusive(&self) -> bool {
+        self.value("lite.sub.model") == "Exclusive"
+    }
+
+    /// Whether the consumers receive all lite topics without subscribing.
+    #[must_use]
+    pub fn is_lite_wildcard(&self) -> bool {
+        !self.value("lite.sub.wildcard").is_empty()
+    }
+
+    /// Whether a lite topic is consumed from its start again after a subscriber replaced another.
+    #[must_use]
+    pub fn resets_lite_on_eviction(&self) -> bool {
+        self.value("lite.sub.reset.offset.exclusive") == "true"
+    }
+
+    /// Whether a lite topic is consumed from its start again after a consumer unsubscribed.
+    #[must_use]
+    pub fn resets_lite_on_unsubscribe(&self) -> bool {
+        self.value("lite.sub.reset.offset.unsubscribe") == "true"
     }
 
     /// The shortest time between two target assignments of a KIP-848 group.

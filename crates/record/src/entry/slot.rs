@@ -81,6 +81,16 @@ impl Slot {
     pub const CONTINUES_BATCH: u8 = 1 << 3;
     /// The flag of a batch that belongs to a Kafka transaction.
     pub const TRANSACTIONAL: u8 = 1 << 4;
+    /// The flag of a batch whose records are added to the lite topics that they name.
+    pub const LITE_TOPICS: u8 = 1 << 5;
+    /// The flag of a batch whose records are added to the light message queues that they name.
+    pub const LIGHT_MESSAGE_QUEUES: u8 = 1 << 6;
+
+    /// Whether its records are added to light queues.
+    #[must_use]
+    pub fn has_light_queues(&self) -> bool {
+        self.flags & (Self::LITE_TOPICS | Self::LIGHT_MESSAGE_QUEUES) != 0
+    }
 
     /// Whether it opens or continues a Kafka transaction.
     #[must_use]

@@ -11,7 +11,7 @@ use duolog_types::{LogIndex, Offset, Term, TimestampMs, TopicPartition};
 
 use super::cache::{Caches, PartitionEnd};
 use super::context::Context;
-use super::{deferred, producers};
+use super::{deferred, light, producers};
 use crate::command::{BatchesOutcome, Response};
 use crate::event::StateEvent;
 use crate::kinds::AppliedEntry;
@@ -81,11 +81,17 @@ fn apply_slot(
                 has_timestamp,
                 arrival,
             };
+            if slot.has_light_queues() {
+                light::add_batch(context, index, arrival, slot, &batch)?;
+            }
             index_records(context, own, term, slot, &location)
         }
         SlotKind::Deferred(of) => {
             let filter = BatchFilter::of_batch(&view.batch(slot));
             deferred::store(context, own, term, slot, of, filter);
+            if slot.has_light_queues() {
+                light::defer(context, own, slot, &view.batch(slot));
+            }
             producers::record_batch(context, slot)
         }
         SlotKind::Reference(payload) => {
@@ -96,6 +102,9 @@ fn apply_slot(
             let location = Location { address, start, size_bytes, flags, filter, has_timestamp: true, arrival };
             index_records(context, own, term, slot, &location)?;
             deferred::make_visible(context, slot, payload, before);
+            if before.is_some_and(|row| row.has_light_queues) {
+                light::add_deferred(context, index, arrival, slot, address)?;
+            }
             Ok(())
         }
         SlotKind::Close(close) => deferred::close(context, slot.partition, close),

@@ -60,7 +60,8 @@ pub(super) fn make_visible(context: &mut Context<'_>, slot: &Slot, payload: Payl
     let state = DeferredState::Visible { reason, offset: slot.base_offset, checks };
     let Payload { term, start, size_bytes, .. } = payload;
     let filter = before.map_or(BatchFilter::ANY, |row| row.filter);
-    put(context, tp, address, &DeferredRow { term, start, size_bytes, state, filter });
+    let has_light_queues = before.is_some_and(|row| row.has_light_queues);
+    put(context, tp, address, &DeferredRow { term, start, size_bytes, state, filter, has_light_queues });
     context.put(TableId::References, keys::reference(tp, slot.base_offset), &ReferenceRow(address));
 }
 
@@ -71,6 +72,9 @@ pub(super) fn close(context: &mut Context<'_>, tp: TopicPartition, close: Close)
         return Ok(());
     };
     delete_timer(context, address, &row);
+    if row.has_light_queues {
+        context.tables.delete(TableId::LightQueues, keys::light::deferred(tp, address));
+    }
     match closing {
         Closing::RolledBack => {
             put(context, tp, address, &DeferredRow { state: DeferredState::RolledBack { keep_until }, ..row })

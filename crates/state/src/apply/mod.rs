@@ -14,6 +14,7 @@ mod consumer_groups;
 mod context;
 mod deferred;
 mod groups;
+mod light;
 mod locks;
 mod partition_numbers;
 mod partitions;

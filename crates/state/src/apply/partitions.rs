@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use duolog_types::{LogIndex, Offset, ProducerId, Term, TopicConfig, TopicId, TopicPartition};
 
 use super::context::Context;
-use super::{compaction, deferred};
+use super::{compaction, deferred, light};
 use crate::command::{PartitionCommand, Response};
 use crate::event::StateEvent;
 use crate::rows::{EpochRow, PartitionRow, TimeRow, TopicRow};
@@ -23,6 +23,7 @@ pub(super) fn apply(context: &mut Context<'_>, command: PartitionCommand) -> Res
         PartitionCommand::DeleteTopic { topic_id, catalog_version } => delete_topic(context, topic_id, catalog_version),
         PartitionCommand::AdvanceLogStart { partition, offset } => advance_log_start(context, partition, offset),
         PartitionCommand::ExpireProducers { partition, seen } => expire_producers(context, partition, &seen),
+        PartitionCommand::LightQueues(changes) => light::apply(context, changes),
     }
 }
 
@@ -74,6 +75,9 @@ fn delete_topic(context: &mut Context<'_>, topic: TopicId, catalog_version: u64)
     context.tables.note_emptied_partition();
     for keys in keys::transactions::of_topic(topic) {
         context.delete_rows(TableId::Transactions, keys.start, keys.end)?;
+    }
+    for keys in keys::light::of_topic(topic) {
+        context.delete_rows(TableId::LightQueues, keys.start, keys.end)?;
     }
     deferred::delete_topic(context, topic)?;
     for partition in partitions {

@@ -1,8 +1,10 @@
 //! Applies pop updates.
 
+use duolog_record::light::LightQueue;
+
 use super::context::Context;
 use crate::command::{PopUpdate, Response};
-use crate::rows::DeliveryRow;
+use crate::rows::{DeliveryRow, LiteCursorRow};
 use crate::tables::TableId;
 use crate::{StateError, keys, reader};
 
@@ -17,7 +19,7 @@ pub(super) fn apply(context: &mut Context<'_>, updates: Vec<PopUpdate>) -> Resul
 }
 
 fn apply_update(context: &mut Context<'_>, update: PopUpdate) -> Result<(), StateError> {
-    let PopUpdate { group, partition, cursor, removed, extended, added, delete } = update;
+    let PopUpdate { group, partition, cursor, lite_cursors, removed, extended, added, delete } = update;
     if delete {
         let prefix = keys::pop_group(partition, &group);
         let end =
@@ -26,6 +28,12 @@ fn apply_update(context: &mut Context<'_>, update: PopUpdate) -> Result<(), Stat
     }
     if let Some(cursor) = cursor {
         context.put(TableId::Pop, keys::pop_cursor(partition, &group), &cursor);
+    }
+    for (name, offset) in lite_cursors {
+        // A cursor is deleted with its lite topic, so it must not exist without one.
+        if reader::light_queue(&context.tables, &LightQueue::lite(partition, &name))?.is_some() {
+            context.put(TableId::Pop, keys::lite_cursor(partition, &group, &name), &LiteCursorRow(offset));
+        }
     }
     for (id, offsets) in removed {
         let key = keys::pop_delivery(partition, &group, id);

@@ -22,7 +22,7 @@ pub use compaction::{Rewrite, RewriteItem};
 pub use deferred::{CheckBack, DeferredCommand};
 pub use groups::{GroupCommand, OffsetTruncation, Progress};
 pub use locks::LockChange;
-pub use partitions::PartitionCommand;
+pub use partitions::{LightAction, LightChange, PartitionCommand};
 pub use pop::PopUpdate;
 pub use transactions::{TransactionAction, TransactionCommand, TransactionResult, TransactionUpdate};
 

@@ -1,7 +1,11 @@
 //! Commands for the partitions that a data group hosts.
 
-use duolog_types::{Offset, ProducerId, TopicConfig, TopicId, TopicPartition};
+use duolog_record::group::GroupId;
+use duolog_record::light::LightQueue;
+use duolog_types::{Offset, ProducerId, TimestampMs, TopicConfig, TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
+
+use crate::rows::LightQueueRow;
 
 /// A change to a data group's partitions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,5 +41,38 @@ pub enum PartitionCommand {
         partition: TopicPartition,
         /// Producers, each with the base offset of its last batch or marker as the proposer saw it.
         seen: Vec<(ProducerId, Offset)>,
+    },
+    /// Changes light queues, in order.
+    LightQueues(Vec<LightChange>),
+}
+
+/// A change to a light queue. It is skipped if the queue was deleted since the proposer read it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LightChange {
+    /// The queue.
+    pub queue: LightQueue,
+    /// Its row as the proposer saw it.
+    pub seen: LightQueueRow,
+    /// What to do.
+    pub action: LightAction,
+}
+
+/// The content of a [`LightChange`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LightAction {
+    /// Deletes the index rows below this offset.
+    Trim(Offset),
+    /// Deletes the queue with the cursors and committed offsets of all groups, unless it has a new message.
+    Expire,
+    /// Commits the offset of a group of pull consumers.
+    Commit {
+        /// The group.
+        group: GroupId,
+        /// Its next offset in the queue.
+        offset: Offset,
+        /// The leader's clock.
+        now: TimestampMs,
+        /// The queue's commits from before this time are deleted.
+        keep_from: TimestampMs,
     },
 }

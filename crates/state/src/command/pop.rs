@@ -16,6 +16,8 @@ pub struct PopUpdate {
     pub partition: TopicPartition,
     /// Moves the cursor, or records that the group is active.
     pub cursor: Option<PopCursorRow>,
+    /// Moves the cursors of lite topics, by name, to offsets of the partition.
+    pub lite_cursors: Vec<(String, Offset)>,
     /// Messages that were acknowledged or moved to a new delivery. An empty delivery is deleted.
     pub removed: Vec<(DeliveryId, Vec<Offset>)>,
     /// Rescheduled deliveries.
@@ -34,6 +36,7 @@ impl PopUpdate {
             group,
             partition,
             cursor: None,
+            lite_cursors: Vec::new(),
             removed: Vec::new(),
             extended: Vec::new(),
             added: Vec::new(),
@@ -46,6 +49,7 @@ impl PopUpdate {
     pub fn is_empty(&self) -> bool {
         !self.delete
             && self.cursor.is_none()
+            && self.lite_cursors.is_empty()
             && self.removed.is_empty()
             && self.extended.is_empty()
             && self.added.is_empty()

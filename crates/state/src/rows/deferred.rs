@@ -21,6 +21,8 @@ pub struct DeferredRow {
     pub state: DeferredState,
     /// Bloom filters of its tags, ids and keys.
     pub filter: BatchFilter,
+    /// Whether it was stored with a [`super::DeferredQueuesRow`].
+    pub has_light_queues: bool,
 }
 
 /// The state of a deferred message.
@@ -75,7 +77,14 @@ impl DeferredRow {
             DeferredReason::Half => DeferredState::Half { check_at: deferred.time, checks: 0 },
             DeferredReason::Delayed => DeferredState::Delayed { deliver_at: deferred.time },
         };
-        Self { term, start: slot.start, size_bytes: slot.size_bytes(), state, filter }
+        Self {
+            term,
+            start: slot.start,
+            size_bytes: slot.size_bytes(),
+            state,
+            filter,
+            has_light_queues: slot.has_light_queues(),
+        }
     }
 
     /// The payload of a reference to this message.
@@ -117,4 +126,4 @@ impl DeferredState {
     }
 }
 
-versioned!(DeferredRow = 2, ReferenceRow = 1, TimerRow = 1);
+versioned!(DeferredRow = 3, ReferenceRow = 1, TimerRow = 1);

@@ -46,11 +46,13 @@ pub enum TableId {
     Compaction = 15,
     /// The owners of the queue locks of orderly consumers.
     QueueLocks = 16,
+    /// The indexes of lite topics and light message queues.
+    LightQueues = 17,
 }
 
 impl TableId {
     /// All tables, in the order of the state hash.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::Meta,
         Self::Catalog,
         Self::Topics,
@@ -68,6 +70,7 @@ impl TableId {
         Self::ConsumerGroups,
         Self::Compaction,
         Self::QueueLocks,
+        Self::LightQueues,
     ];
 
     /// The name on disk. Never change one.
@@ -91,6 +94,7 @@ impl TableId {
             Self::ConsumerGroups => "consumer_groups",
             Self::Compaction => "compaction",
             Self::QueueLocks => "queue_locks",
+            Self::LightQueues => "light_queues",
         }
     }
 }

@@ -164,6 +164,13 @@ pub const TOPIC_CONFIG_KEYS: &[ConfigKey] = &[
         kind: Kind::Replicas,
     },
     ConfigKey {
+        name: "lite.topic.expiration",
+        default: "-1",
+        doc: "With message.type=LITE, a lite topic is deleted after this many minutes without a new message, even if it is not consumed. Its records stay in this topic. With -1 or 0, only retention applies.",
+        expected: "an integer from -1 to 43200",
+        kind: Kind::Integer { min: -1, max: 43_200 },
+    },
+    ConfigKey {
         name: "local.retention.bytes",
         default: "-2",
         doc: TIERING,
@@ -222,9 +229,9 @@ pub const TOPIC_CONFIG_KEYS: &[ConfigKey] = &[
     ConfigKey {
         name: "message.type",
         default: "NORMAL",
-        doc: "The message type that RocketMQ clients may send. MIXED allows all types except PRIORITY. Kafka clients send normal messages. In DELAY and MIXED topics they can delay a message with the header duolog.deliver-at.",
-        expected: "NORMAL, FIFO, DELAY, TRANSACTION, PRIORITY or MIXED",
-        kind: Kind::OneOf(&["NORMAL", "FIFO", "DELAY", "TRANSACTION", "PRIORITY", "MIXED"]),
+        doc: "The message type that RocketMQ clients may send. MIXED allows all types except PRIORITY and LITE. Kafka clients send normal messages. In DELAY and MIXED topics they can delay a message with the header duolog.deliver-at. In LITE topics they name the lite topic in the header duolog.lite-topic.",
+        expected: "NORMAL, FIFO, DELAY, TRANSACTION, PRIORITY, LITE or MIXED",
+        kind: Kind::OneOf(&["NORMAL", "FIFO", "DELAY", "TRANSACTION", "PRIORITY", "LITE", "MIXED"]),
     },
     ConfigKey {
         name: "min.cleanable.dirty.ratio",

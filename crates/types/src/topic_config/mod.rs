@@ -41,7 +41,9 @@ pub enum MessageType {
     Transaction,
     /// With a priority, which is also the partition. Higher priorities are delivered first.
     Priority,
-    /// All types except `Priority`.
+    /// With the name of a lite topic, in which they are delivered in order.
+    Lite,
+    /// All types except `Priority` and `Lite`.
     Mixed,
 }
 
@@ -246,9 +248,16 @@ impl TopicConfig {
             Some("DELAY") => MessageType::Delay,
             Some("TRANSACTION") => MessageType::Transaction,
             Some("PRIORITY") => MessageType::Priority,
+            Some("LITE") => MessageType::Lite,
             Some("MIXED") => MessageType::Mixed,
             _ => MessageType::Normal,
         }
+    }
+
+    /// How long a lite topic lives without a new message, in milliseconds; `None` if only retention applies.
+    #[must_use]
+    pub fn lite_expiration_ms(&self) -> Option<i64> {
+        self.set_integer("lite.topic.expiration").filter(|minutes| *minutes > 0).map(|minutes| minutes * 60_000)
     }
 
     /// Whether the topic is protected from deletion.
@@ -342,6 +351,13 @@ impl TopicConfig {
         if self.value("duolog.flush") == "async" && self.set_integer("flush.messages") == Some(1) {
             let remedy = "asynchronous flush does not wait for the disk; delete one of the two";
             return conflict("duolog.flush", "flush.messages", remedy);
+        }
+        if self.message_type() == MessageType::Lite && self.compacts() {
+            return conflict(
+                "message.type",
+                "cleanup.policy",
+                "lite topics are not compacted; set cleanup.policy=delete",
+            );
         }
         if self.integer("min.compaction.lag.ms") > self.integer("max.compaction.lag.ms") {
             return conflict("min.compaction.lag.ms", "max.compaction.lag.ms", "lower the first or raise the second");

@@ -1,0 +1,135 @@
+//! Reads of light queues: lite topics and light message queues.
+
+use duolog_record::group::GroupId;
+use duolog_record::light::LightQueue;
+use duolog_types::{Offset, TopicPartition};
+
+use super::get;
+use crate::rows::{LightCommitsRow, LightMessageRow, LightQueueRow, LiteCursorRow};
+use crate::tables::{TableId, TableReader};
+use crate::{StateError, codec, keys};
+
+/// A queue; `None` if it never had a message, or has expired.
+///
+/// # Errors
+/// See [`super::applied`].
+pub fn light_queue(tables: &dyn TableReader, queue: &LightQueue) -> Result<Option<LightQueueRow>, StateError> {
+    get(tables, TableId::LightQueues, &keys::light::queue(queue))
+}
+
+/// At most `limit` queues of the broker group in order, starting at `from`.
+///
+/// # Errors
+/// See [`super::applied`].
+pub fn light_queues(
+    tables: &dyn TableReader,
+    from: &LightQueue,
+    limit: usize,
+) -> Result<Vec<(LightQueue, LightQueueRow)>, StateError> {
+    let rows = tables.scan(TableId::LightQueues, &keys::light::queue(from), Some(keys::light::QUEUES_END), limit)?;
+    rows.iter()
+        .map(|(key, value)| Ok((keys::light::parse_queue(key).ok_or_else(|| bad_key(key))?, codec::decode(value)?)))
+        .collect()
+}
+
+/// The message at an offset of a queue.
+///
+/// # Errors
+/// See [`super::applied`].
+pub fn light_message(
+    tables: &dyn TableReader,
+    queue: &LightQueue,
+    offset: Offset,
+) -> Result<Option<LightMessageRow>, StateError> {
+    get(tables, TableId::LightQueues, &keys::light::message(queue, offset))
+}
+
+/// At most `limit` messages of a queue with their offsets in it, starting at `from`.
+///
+/// # Errors
+/// See [`super::applied`].
+pub fn light_messages(
+    tables: &dyn TableReader,
+    queue: &LightQueue,
+    from: Offset,
+    limit: usize,
+) -> Result<Vec<(Offset, LightMessageRow)>, StateError> {
+    let [from, end] = [from, Offset(i64::MAX)].map(|offset| keys::light::message(queue, offset));
+    let rows = tables.scan(TableId::LightQueues, &from, Some(&end), limit)?;
+    rows.iter()
+        .map(|(key, value)| Ok((keys::light::parse_message(key).ok_or_else(|| bad_key(key))?, codec::decode(value)?)))
+        .collect()
+}
+
+/// The committed offsets of a queue's pull consumers.
+///
+/// # Errors
+/// See [`super::applied`].
+pub fn light_commits(tables: &dyn TableReader, queue: &LightQueue) -> Result<LightCommitsRow, StateError> {
+    Ok(get(tables, TableId::LightQueues, &keys::light::commits(queue))?.unwrap_or_default())
+}
+
+/// A group's pop cursor in a lite topic, as an offset of the partition.
+///
+/// # Errors
+/// See [`super::applied`].
+pub fn lite_cursor(
+    tables: &dyn TableReader,
+    tp: TopicPartition,
+    group: &GroupId,
+    name: &str,
+) -> Result<Option<Offset>, StateError> {
+    Ok(get::<LiteCursorRow>(tables, TableId::Pop, &keys::lite_cursor(tp, group, name))?.map(|row| row.0))
+}
+
+/// The offset within a lite topic of its first message at or after `parent_offset`, or else its end.
+///
+/// # Errors
+/// See [`super::applied`].
+pub fn lite_offset(
+    tables: &dyn TableReader,
+    queue: &LightQueue,
+    row: LightQueueRow,
+    parent_offset: Offset,
+) -> Result<Offset, StateError> {
+    // Most consumers are near the end, so the search steps back from there until it can bisect.
+    let (mut low, mut high, mut step) = (row.start, row.end, 1_i64);
+    while low < high {
+        let probe = low.plus((high.0 - low.0) / 2).max(high.plus(-step));
+        // A missing row was trimmed during the search.
+        if light_message(tables, queue, probe)?.is_none_or(|message| message.offset < parent_offset) {
+            low = probe.plus(1);
+        } else {
+            (high, step) = (probe, step.saturating_mul(2));
+        }
+    }
+    Ok(low)
+}
+
+/// The parent's offsets of at most `limit` messages of a lite topic, starting at the parent's offset `from`.
+///
+/// # Errors
+/// See [`super::applied`].
+pub fn lite_messages(
+    tables: &dyn TableReader,
+    queue: &LightQueue,
+    from: Offset,
+    limit: usize,
+) -> Result<Vec<Offset>, StateError> {
+    while let Some(row) = light_queue(tables, queue)? {
+        let first = lite_offset(tables, queue, row, from)?;
+        if first == row.end {
+            break;
+        }
+        let messages = light_messages(tables, queue, first, limit)?;
+        // The lite topic may have expired and started at 0 again during the search.
+        if light_queue(tables, queue)?.is_some_and(|now| now.created == row.created) {
+            return Ok(messages.into_iter().map(|(_, message)| message.offset).collect());
+        }
+    }
+    Ok(Vec::new())
+}
+
+fn bad_key(key: &[u8]) -> StateError {
+    StateError::BadKey { table: TableId::LightQueues.name(), found: key.len(), expected: "a key of a light queue" }
+}
