@@ -9,9 +9,13 @@ use duolog_record::group::{
     CommittedOffset, GroupId, GroupMember, GroupMetadata, GroupRecord, GroupState, InstanceId, MemberId,
     MemberProtocol, OffsetCommit,
 };
+use duolog_record::light::LightQueue;
 use duolog_record::{BatchBuilder, Compression, RecordBatch, RecordHeader};
 use duolog_state::Command;
-use duolog_state::command::{CatalogCommand, CheckBack, DeferredCommand, GroupCommand, PartitionCommand, Rewrite};
+use duolog_state::command::{
+    CatalogCommand, CheckBack, DeferredCommand, GroupCommand, LightAction, LightChange, PartitionCommand, Rewrite,
+};
+use duolog_state::rows::LightQueueRow;
 use duolog_state::run::RunBarrier;
 use duolog_types::{
     Durability, LeaderEpoch, LogIndex, Offset, ProducerEpoch, ProducerId, Term, TimestampMs, TopicId, TopicPartition,
@@ -190,6 +194,11 @@ fn commands() -> Vec<Command> {
     let groups = commands.into_iter().map(Command::Groups);
     let batches = [
         Command::Catalog(CatalogCommand::DeleteUnchangedTopic { id: partition.topic, expected_version: 1 }),
+        Command::Partitions(PartitionCommand::LightQueues(vec![LightChange {
+            queue: LightQueue::lite(partition, "a"),
+            seen: LightQueueRow::default(),
+            action: LightAction::Expire,
+        }])),
         Command::CatalogBatch(vec![CatalogCommand::DeleteTopic { id: partition.topic }]),
         Command::PartitionsBatch(vec![PartitionCommand::DeleteTopic { topic_id: partition.topic, catalog_version: 2 }]),
     ];

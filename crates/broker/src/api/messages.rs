@@ -54,6 +54,8 @@ pub struct SendMessage {
     pub batch: Bytes,
     /// When consumers may see it.
     pub delivery: Delivery,
+    /// Whether to add it to the light message queues in its [`super::lite::LIGHT_QUEUES_HEADER`].
+    pub has_light_queues: bool,
 }
 
 /// When consumers may see a message.
@@ -205,6 +207,8 @@ pub struct DeliveredMessage {
     pub attempt: u32,
     /// The receipt handle of this delivery.
     pub receipt: ReceiptHandle,
+    /// Its offset within its lite topic, if the group is bound to the parent and the lite topic has not expired.
+    pub lite_offset: Option<Offset>,
 }
 
 /// A receipt handle. It identifies one delivery and becomes invalid with the next.

@@ -7,6 +7,7 @@ mod access;
 mod configs;
 mod delay_levels;
 mod groups;
+pub mod lite;
 pub mod messages;
 pub mod properties;
 pub mod queues;

@@ -105,6 +105,9 @@ const IF_KNOWN: &[IfKnown] = &[
     IfKnown("broker_group_out_of_sync", "1 while this node is a voter that is not in sync.", |replica| {
         (replica.group().voter_count() > 0).then(|| u64::from(replica.group().is_out_of_sync()))
     }),
+    IfKnown("broker_group_light_queues", "Leader only: lite topics and light message queues.", |replica| {
+        replica.serves().then(|| replica.light_queue_count.load(Ordering::Relaxed))
+    }),
     IfKnown("broker_group_log_file_bytes", "Size of the log files.", |replica| Some(measured(replica)?.file_bytes)),
     IfKnown("broker_group_log_live_bytes", "Size of the live batches.", |replica| Some(measured(replica)?.live_bytes)),
     IfKnown("broker_group_log_reclaimable_bytes", "Bytes that a full cleaning would free.", |replica| {
@@ -192,6 +195,7 @@ impl Broker {
             ("node_disk_free_bytes", "Free bytes of the data directory's disk.", space.usage.free_bytes),
             ("node_disk_total_bytes", "Size of the data directory's disk.", space.usage.total_bytes),
             ("node_read_only", "1 while the disk is nearly full.", u64::from(space.state != DiskState::Writable)),
+            ("node_lite_subscriptions", "Subscriptions to lite topics.", self.0.pop.lite_subscription_count() as u64),
             ("node_drained", "1 while the node is drained of leaderships.", u64::from(cluster.is_drained())),
         ] {
             family(encoder, name, Gauge, help, [(Labels::new(), value)])?;

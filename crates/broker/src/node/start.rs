@@ -30,7 +30,7 @@ use crate::node::ranges::ListRanges;
 use crate::partition::boundary::FindBoundary;
 use crate::partition::{PartitionService, compaction, producer_expiry, retention};
 use crate::pop::trace::{self, Traces};
-use crate::pop::{self, PopQueues, PopService, Submitted};
+use crate::pop::{self, LiteSubscriptions, PopQueues, PopService, Submitted};
 use crate::replica::append_hook::AppendHook;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::sequencer::{self, SequencerEvent};
@@ -47,6 +47,7 @@ struct Parts {
     by_group: BTreeMap<BrokerGroupId, Arc<Replica>>,
     timers: BTreeMap<BrokerGroupId, Arc<Timers>>,
     queues: BTreeMap<BrokerGroupId, Arc<PopQueues>>,
+    lite: Arc<LiteSubscriptions>,
     inputs: Vec<TaskInputs>,
 }
 
@@ -57,16 +58,17 @@ impl Parts {
     fn new(options: &ClusterOptions) -> Self {
         let (mut by_group, mut timers, mut queues) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         let mut inputs = Vec::new();
+        let lite = Arc::new(LiteSubscriptions::default());
         for id in (0..options.broker_groups).map(BrokerGroupId) {
             let (pop_queues, pop_updates) = PopQueues::new();
             timers.insert(id, Arc::new(Timers::default()));
             queues.insert(id, Arc::new(pop_queues));
             let (replica, sequencer_events) =
-                Replica::new(id, options.node_id, vec![timers[&id].clone(), queues[&id].clone()]);
+                Replica::new(id, options.node_id, vec![timers[&id].clone(), queues[&id].clone(), lite.clone()]);
             inputs.push((replica.clone(), sequencer_events, pop_updates));
             by_group.insert(id, replica);
         }
-        Self { node_id: options.node_id, data_dir: options.data_dir.clone(), by_group, timers, queues, inputs }
+        Self { node_id: options.node_id, data_dir: options.data_dir.clone(), by_group, timers, queues, lite, inputs }
     }
 
     fn factory(&self, store: impl StateStore) -> Arc<dyn StateFactory> {
@@ -120,7 +122,7 @@ impl Broker {
 
     fn assemble(settings: Settings, parts: Parts, cluster: Cluster, handle: &tokio::runtime::Handle) -> Self {
         let _runtime = handle.enter();
-        let Parts { node_id, data_dir, by_group, timers, queues, inputs } = parts;
+        let Parts { node_id, data_dir, by_group, timers, queues, lite, inputs } = parts;
         for (id, replica) in &by_group {
             replica.attach(cluster.group(*id).expect("a replica per group").clone());
         }
@@ -162,6 +164,7 @@ impl Broker {
             controller: controller.clone(),
             partitions: partitions.clone(),
             queues: Arc::new(queues),
+            lite,
             traces: Arc::new(traces),
             settings: settings.clone(),
         };
@@ -262,6 +265,8 @@ fn spawn_replica_tasks(services: &Services, (replica, sequencer_events, pop_upda
     replica.group().spawn("sequencer", sequencer::run(replica.clone(), sequencer_events));
     replica.group().spawn("pop-proposer", pop::propose(replica.clone(), pop.queues[&id].clone(), pop_updates));
     tasks.spawn("pop-offset-sync", Some(id), pop::publish(pop.clone(), replica.clone(), groups.reset_applied.clone()));
+    let interval = every(settings.retention_check_interval_ms);
+    tasks.spawn("light-retention", Some(id), pop::trim_light_queues(pop.clone(), replica.clone(), interval));
     tasks.spawn("state-corruption", Some(id), scrubber::watch(replica.clone()));
     tasks.spawn("state-scrubber", Some(id), scrubber::verify(replica.clone()));
     tasks.spawn("retention", Some(id), retention::run(replica.clone(), every(settings.retention_check_interval_ms)));

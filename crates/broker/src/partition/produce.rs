@@ -19,9 +19,9 @@ use crate::activity::Volume;
 use crate::api::{Acks, ItemResult, ProducePartition, Produced};
 use crate::error::BrokerError;
 use crate::metadata::image::{PartitionLocation, Topic};
-use crate::partition::PartitionService;
 use crate::partition::split_delayed::{Part, split};
 use crate::partition::validator::{batch_error, kafka_rules};
+use crate::partition::{PartitionService, light_flags};
 use crate::replica::{Replica, Sequenced, outcome_unknown};
 
 /// Maximum flush delay for half messages in topics with asynchronous flush.
@@ -91,6 +91,7 @@ pub(crate) struct ValidBatch {
     pub(crate) batch: RecordBatch,
     /// Its records, if any of them is delayed.
     split: Option<Vec<Part>>,
+    light_flags: u8,
 }
 
 impl ValidBatch {
@@ -104,6 +105,7 @@ impl ValidBatch {
         let rules = kafka_rules(config, now);
         let batch = validate_batch(service, &replica, request.records, &rules)?;
         let split = split(&batch, config, now)?;
+        let light_flags = light_flags::of_kafka_batch(&location, &batch)?;
         if batch.view().is_transactional() {
             let invalid = |reason: &str| Err(BrokerError::InvalidRecord(reason.to_owned()));
             if batch.view().producer_id() < ProducerId(0) {
@@ -114,12 +116,12 @@ impl ValidBatch {
                 return invalid("a record of a transaction cannot be delayed: send it outside of the transaction");
             }
         }
-        Ok(Self { location, replica, batch, split })
+        Ok(Self { location, replica, batch, split, light_flags })
     }
 
     /// Submits the batch to the sequencer. A transactional batch needs its `transaction`.
     pub(crate) fn submit(self, acks: Acks, transaction: Option<TransactionalWrite>) -> ItemResult<PendingBatch> {
-        let Self { location, replica, batch, split } = self;
+        let Self { location, replica, batch, split, light_flags } = self;
         if batch.view().is_transactional() && transaction.is_none() {
             return Err(TransactionError::MissingTransactionalId.into());
         }
@@ -137,7 +139,7 @@ impl ValidBatch {
         let submit = |part| submit_batch(&location, &replica, part, acks, transaction);
         let responses = match split {
             Some(parts) => parts.into_iter().map(submit).collect::<ItemResult<Vec<_>>>()?,
-            None => vec![submit(Part { batch, deferred: None, split_position: None })?],
+            None => vec![submit(Part { batch, deferred: None, split_position: None, light_flags })?],
         };
         Ok(PendingBatch {
             replica,
@@ -257,7 +259,7 @@ pub(crate) fn submit_batch(
     acks: Acks,
     transaction: Option<TransactionalWrite>,
 ) -> ItemResult<PendingResponse> {
-    let (Part { batch, deferred, split_position }, config, arrival) =
+    let (Part { batch, deferred, split_position, light_flags }, config, arrival) =
         (part, &location.topic.row.config, replica.clock().now());
     let (durability, flush) = effective_durability(location, acks, transaction.is_some());
     let size_bytes = batch.size_bytes();
@@ -267,6 +269,7 @@ pub(crate) fn submit_batch(
         batch,
         deferred,
         split_position,
+        light_flags,
         transaction,
         arrival,
         durability,

@@ -13,6 +13,7 @@ use duolog_record::group::GroupId;
 use duolog_state::reader;
 use duolog_types::{Offset, Term, TimestampMs, TopicPartition};
 use tokio::sync::Notify;
+use tokio::sync::futures::Notified;
 use tokio::time::{Instant, timeout_at};
 
 use crate::api::{AbortedTransaction, EpochCheck, ItemResult, TopicRef};
@@ -334,6 +335,15 @@ impl<'a> LongPoll<'a> {
                 let _ = timeout_at(until, wakeup.notified()).await;
             }
         }
+    }
+
+    /// As [`Self::wait`], for a poll that has its own wakeup. The caller creates `wakeup` before it reads.
+    pub(crate) async fn wait_for(&self, wakeup: Notified<'_>, pause_max: Duration) {
+        if pause_max.is_zero() {
+            return tokio::task::yield_now().await;
+        }
+        // The caller reads again after a timeout too.
+        let _ = timeout_at(self.deadline.min(Instant::now() + pause_max), wakeup).await;
     }
 
     fn register<'r>(&mut self, readers: impl IntoIterator<Item = &'r PartitionReader>) {

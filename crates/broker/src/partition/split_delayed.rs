@@ -29,6 +29,8 @@ pub(crate) struct Part {
     pub(crate) deferred: Option<Deferred>,
     /// Its position in the producer's batch, if it was split off one.
     pub(crate) split_position: Option<u32>,
+    /// The slot flags that add its records to light queues, or 0.
+    pub(crate) light_flags: u8,
 }
 
 /// Splits a batch if a record has a delivery time and the topic accepts delayed messages; otherwise returns `None`.
@@ -71,7 +73,7 @@ fn part(batch: &RecordBatch, record: &Record, position: u32, now: TimeEstimate) 
     let (key, value) = (record.key.as_deref(), record.value.as_deref());
     let built = builder.push_with_headers(record.timestamp, key, value, &record.headers).map(|_| ());
     let batch = built.and_then(|()| builder.build()).map_err(|error| BrokerError::InvalidRecord(error.to_string()))?;
-    Ok(Part { batch, deferred, split_position: Some(position) })
+    Ok(Part { batch, deferred, split_position: Some(position), light_flags: 0 })
 }
 
 /// As with all headers, the last one with the name wins.

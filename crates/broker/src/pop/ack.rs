@@ -115,14 +115,16 @@ impl PopService {
     }
 
     /// Handles a consumer shutdown: its unsettled `auto_renew` deliveries in partitions that this node leads become
-    /// visible in one second.
+    /// visible in one second. Its subscriptions to lite topics end.
     pub async fn release(&self, client_id: &str) {
+        self.lite.remove_client(client_id);
         let due = self.after(RELEASE_MS);
         let release = |queue: &mut PopQueue, replica: &Replica| {
             let update = queue.release(client_id, due);
             if !update.is_empty() {
                 // Wake a waiting poll to pick up the new due time.
                 replica.purgatory().wake_one(queue.partition(), queue.group());
+                self.lite.wake_group(queue.partition().topic, queue.group());
             }
             update
         };
@@ -141,6 +143,7 @@ pub(super) async fn acknowledge_partition(
     let receipts: Vec<_> = receipts.iter().map(|receipt| (receipt.delivery, receipt.offset)).collect();
     let mut queue = handle.lock().await;
     let has_orders = queue.pop.has_orders();
+    let lite_orders = queue.pop.lite_orders(&receipts);
     let (mut validity, update) = queue.pop.acknowledge(&receipts);
     let acknowledged = receipts.iter().zip(&validity).filter(|(_, is_valid)| **is_valid);
     service.queues(&replica).record_acked(&queue, acknowledged.map(|(receipt, _)| *receipt));
@@ -157,6 +160,7 @@ pub(super) async fn acknowledge_partition(
     if has_orders {
         // Later messages may have waited for it.
         replica.purgatory().wake_one(partition, group);
+        service.lite.wake_subscribers(partition.topic, group, &lite_orders);
     }
     Ok(validity)
 }
@@ -206,12 +210,14 @@ async fn move_to_new_delivery(
             was_acked && acknowledge_partition(service, group, receipt.partition, &[receipt]).await? == [true];
         return if is_done { Ok(receipt) } else { Err(bad_receipt()) };
     }
+    let lite_orders = queue.pop.lite_orders(&[(receipt.delivery, receipt.offset)]);
     let update = change(&mut queue, (receipt.delivery, receipt.offset), delivery);
     let applied = service.queues(&replica).submit(&queue, update.ok_or_else(bad_receipt)?);
     drop(queue);
     applied.await.map_err(|_| replica.not_leader())??;
     // Wake a waiting poll to pick up the new due time.
     replica.purgatory().wake_one(receipt.partition, group);
+    service.lite.wake_subscribers(receipt.partition.topic, group, &lite_orders);
     Ok(ReceiptHandle { delivery, ..receipt })
 }
 

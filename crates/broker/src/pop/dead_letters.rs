@@ -66,8 +66,13 @@ async fn move_to_dead_letters(
     let (name, _) = consumers::configured(&service.metadata.catalog(), group);
     let (topic, partition) = ensure_partition(service, &name, origin.replica.id()).await?;
     add_origin(&mut record, &origin);
-    let message =
-        SendMessage { topic, partition, batch: copy(record, service.replicas.clock().now())?, delivery: Delivery::Now };
+    let message = SendMessage {
+        topic,
+        partition,
+        batch: copy(record, service.replicas.clock().now())?,
+        delivery: Delivery::Now,
+        has_light_queues: false,
+    };
     send_one(&service.partitions, message, Origin::Broker, internal_topics::TIMEOUT).await?;
     acknowledge_partition(service, group, receipt.partition, &[receipt]).await?;
     service.trace(&name, receipt, || TraceKind::DeadLetter);

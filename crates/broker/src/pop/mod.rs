@@ -10,7 +10,7 @@
 //!
 //! This file holds the service. Each other file imports only those listed before it:
 //!
-//! 1. State: `acked`, `committed`, `queues`, `proposer`, `start_position`.
+//! 1. State: `acked`, `committed`, `queues`, `proposer`, `start_position`, `lite`.
 //! 2. Outcomes of a delivery: `trace`, `ack`, `dead_letters`, `retries`, `undelivered`.
 //! 3. Consumption: `receive`, `offset_sync`.
 
@@ -18,6 +18,7 @@ mod ack;
 mod acked;
 pub(crate) mod committed;
 mod dead_letters;
+mod lite;
 mod offset_sync;
 mod proposer;
 mod queues;
@@ -41,6 +42,7 @@ use crate::partition::PartitionService;
 use crate::replica::Replica;
 use crate::replica::manager::ReplicaManager;
 
+pub(crate) use lite::{LiteSubscriptions, trim_light_queues};
 pub(crate) use offset_sync::publish;
 pub(crate) use proposer::run as propose;
 pub(crate) use queues::{PopQueues, Submitted};
@@ -53,6 +55,7 @@ pub struct PopService {
     pub(crate) controller: Controller,
     pub(crate) partitions: PartitionService,
     pub(crate) queues: Arc<BTreeMap<BrokerGroupId, Arc<PopQueues>>>,
+    pub(crate) lite: Arc<LiteSubscriptions>,
     pub(crate) traces: Arc<trace::Traces>,
     pub(crate) settings: Arc<Settings>,
 }

@@ -25,6 +25,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::ack::{LedQueue, led};
 use super::committed::{PublishedOffset, committed, has_members, own_commit};
+use super::lite;
 use super::queues::{Queue, QueueHandle};
 use crate::api::ItemResult;
 use crate::group::resume_offset;
@@ -52,6 +53,7 @@ pub(crate) async fn publish(service: PopService, replica: Arc<Replica>, reset_ap
             () = &mut reset => reset.set(reset_applied.notified()),
             _ = tick.tick() => {}
         }
+        service.lite.expire(Instant::now());
         let Some(term) = *replica.subscribe_serving().borrow() else { continue };
         let mut commits: BTreeMap<GroupId, Vec<Published>> = BTreeMap::new();
         let mut is_seeking = false;
@@ -125,6 +127,7 @@ fn sync_queue(
     if !queue.is_used && seen.as_ref().is_some_and(|found| found.redirects().is_some()) {
         return Ok(None);
     }
+    let progress = lite::progress(service, replica, queue, seen.as_ref())?.unwrap_or_else(|| queue.pop.progress());
     let alive_ms = ALIVE_MS.min(i64::try_from(service.settings.offsets_retention_ms / 4).unwrap_or(ALIVE_MS));
     if queue.is_used && now.0 - queue.published.alive.0 >= alive_ms {
         queue.is_used = false;
@@ -132,9 +135,8 @@ fn sync_queue(
         let update = queue.pop.touch(now);
         drop(submit(service, replica, queue, update));
         // Commit again, so that the offset does not expire while the group waits for messages.
-        return Ok(Some((seen, queue.pop.progress())));
+        return Ok(Some((seen, progress)));
     }
-    let progress = queue.pop.progress();
     if queue.published.offset == Some(progress) {
         return Ok(None);
     }
@@ -155,6 +157,7 @@ fn submit(
 ) -> oneshot::Receiver<ItemResult<()>> {
     let response = service.queues(replica).submit(queue, update);
     replica.purgatory().wake_one(queue.pop.partition(), queue.pop.group());
+    service.lite.wake_group(queue.pop.partition().topic, queue.pop.group());
     response
 }
 

@@ -46,6 +46,8 @@ pub(crate) struct Queue {
     pub(super) seeking: Option<oneshot::Receiver<ItemResult<()>>>,
     /// Whether a consumer has polled since the last refresh.
     pub(super) is_used: bool,
+    /// In a LITE topic: whether the newest catalog confirmed that the group does not consume by lite topic.
+    pub(super) is_unbound: bool,
     /// Mean number of records per batch in the last read, at least 1.
     pub(super) batch_records: usize,
 }
@@ -65,6 +67,7 @@ impl Queue {
             published,
             seeking,
             is_used: false,
+            is_unbound: false,
             batch_records: 1,
         }
     }

@@ -1,5 +1,7 @@
 //! Receive: redeliveries first, then new messages.
 
+mod lite_scan;
+
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,14 +15,16 @@ use duolog_types::{ConsumptionOrder, DeliveryId, MessageType, Offset, TimestampM
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::lite::Binding;
 use super::queues::{Queue, QueueHandle};
 use super::trace::TraceKind;
 use super::undelivered::Undelivered;
-use super::{dead_letters, start_position};
+use super::{dead_letters, lite, start_position};
 use crate::activity::Volume;
 use crate::api::ItemResult;
+use crate::api::lite::LITE_TOPIC_HEADER;
 use crate::api::messages::{DeliveredMessage, ReceiptHandle, Receive};
-use crate::api::properties::message_group;
+use crate::api::properties::{message_group, text};
 use crate::error::BrokerError;
 use crate::filter::CompiledFilter;
 use crate::metadata::consumers;
@@ -52,13 +56,17 @@ impl PopService {
         let filter = CompiledFilter::new(&request.filter)?;
         let group = self.metadata.group_of(&request.consumer);
         let (_, config) = consumers::configured(&self.metadata.catalog(), &group);
-        let consumer = PopRequest { group: &group, order: config.order(), request: &request, filter: &filter };
         let mut poll = LongPoll::new(request.wait_max, Some(&group));
         let mut undelivered = Undelivered::new(self, &group);
         let mut attempt_id = request.attempt_id.as_deref();
         loop {
             let mut readers =
                 poll_order(without_paused(self, &request.consumer.group, led_partitions(self, &request)?)?);
+            let binding = readers.first().map_or(Binding::None, |reader| Binding::of(&config, &reader.topic));
+            let consumer =
+                PopRequest { group: &group, order: config.order(), binding, request: &request, filter: &filter };
+            let wakeup =
+                (binding == Binding::Subscribed).then(|| self.lite.wakeup(&request.consumer.client_id).notified());
             if let Some(attempt_id) = attempt_id.take() {
                 retried_first(self, &mut readers, &group, attempt_id);
             }
@@ -90,6 +98,9 @@ impl PopService {
                 return Err(error);
             }
             if !popped.delivered.is_empty() || poll.has_expired() {
+                if binding != Binding::None {
+                    lite::add_offsets(&readers, &mut popped.delivered)?;
+                }
                 undelivered.disarm();
                 count(self, &readers, &request.consumer.group, &popped.delivered);
                 for message in &popped.delivered {
@@ -101,7 +112,11 @@ impl PopService {
             }
             let until_due =
                 popped.next_due.map_or(SLEEP_MAX, |due| until(due, self.replicas.clock().now()).min(SLEEP_MAX));
-            poll.wait(&readers, Some(if popped.has_more { Duration::ZERO } else { until_due })).await;
+            let pause_max = if popped.has_more { Duration::ZERO } else { until_due };
+            match wakeup {
+                Some(wakeup) => poll.wait_for(wakeup, pause_max).await,
+                None => poll.wait(&readers, Some(pause_max)).await,
+            }
         }
     }
 }
@@ -187,6 +202,7 @@ struct PopRequest<'a> {
     /// The group that holds the state.
     group: &'a GroupId,
     order: ConsumptionOrder,
+    binding: Binding,
     request: &'a Receive,
     filter: &'a CompiledFilter,
 }
@@ -255,6 +271,13 @@ async fn pop_partition(
     let handle = start_position::queue(service, reader, term, group, popped.parked_until).await?;
     let mut queue = handle.lock().await;
     queue.is_used = true;
+    let subscriber = if pop_request.binding == Binding::Subscribed {
+        let epoch = lite::enter(service, replica, &mut queue).await?;
+        Some(lite::Subscriber { group, client_id: &request.consumer.client_id, partition, epoch })
+    } else {
+        lite::leave(service, reader, &mut queue, popped.parked_until).await?;
+        None
+    };
     // Read under the lock: the previous holder may have acquired and released messages that are newer than this poll.
     let EndOffsets { high_watermark, last_stable_offset: stable_end, .. } = reader.leader_offsets(term)?;
     if let Some(again) = previous_delivery(&queue, request) {
@@ -277,8 +300,15 @@ async fn pop_partition(
         }
     }
     let (capacity, now) = (count_max(request) - popped.count(), replica.clock().now());
-    let first = queue.pop.first_to_take(now, capacity);
-    if first == queue.pop.cursor() && first >= high_watermark {
+    let first = match subscriber {
+        Some(subscriber) if !service.lite.has_ready(subscriber, lite_scan::is_ready(&queue, now, popped)) => {
+            return Ok(());
+        }
+        // The index is read too, and it may be on the disk.
+        Some(_) => Offset(0),
+        None => queue.pop.first_to_take(now, capacity),
+    };
+    if subscriber.is_none() && first == queue.pop.cursor() && first >= high_watermark {
         // No message is due again, and none is new.
         popped.next_due = popped.next_due.into_iter().chain(queue.pop.next_due(now)).min();
         return Ok(());
@@ -286,13 +316,20 @@ async fn pop_partition(
     let log_start = reader.log_start()?;
     // Nothing may await between `take` and `submit`: a cancelled request would lose the acquired messages.
     let acquire = || {
-        let acquisition = queue.pop.take(now, capacity, request.attempts_max.max(1));
+        let attempts_max = request.attempts_max.max(1);
+        let acquisition = match subscriber {
+            Some(_) => queue.pop.begin(now, capacity, attempts_max),
+            None => queue.pop.take(now, capacity, attempts_max),
+        };
         let mut scan =
             QueueScan { reader, request: pop_request, popped, stable_end, acquisition, records: HashMap::new() };
         scan.read_due(&mut queue, log_start);
         queue.pop.skip_to(log_start);
         // Deliver the readable records; report the error only if there are none.
-        let error = scan.read_new(&mut queue).err();
+        let error = match subscriber {
+            Some(subscriber) => scan.read_lite(&mut queue, &service.lite, subscriber, log_start, now).err(),
+            None => scan.read_new(&mut queue).err(),
+        };
         (scan.acquisition, scan.records, error)
     };
     let (acquisition, mut records, error) = reader.run(first, acquire).await;
@@ -326,7 +363,7 @@ async fn pop_partition(
     let messages = taken.into_iter().filter_map(|taken| {
         let record = records.remove(&taken.offset)?;
         let receipt = ReceiptHandle { partition, offset: taken.offset, delivery };
-        Some(DeliveredMessage { partition, record, attempt: taken.attempt, receipt })
+        Some(DeliveredMessage { partition, record, attempt: taken.attempt, receipt, lite_offset: None })
     });
     let messages = messages.collect();
     popped.proposed.push(ProposedDelivery { replica: replica.clone(), applied, messages, exhausted });
@@ -355,8 +392,8 @@ impl QueueScan<'_> {
     fn read_due(&mut self, queue: &mut Queue, log_start: Offset) {
         let Self { reader, request, popped, acquisition, records, .. } = self;
         // In order, so that any excess stays behind the delivered messages.
-        let due_again: Vec<Offset> =
-            acquisition.exhausted().chain(acquisition.taken().map(|taken| taken.offset)).collect();
+        let acquired = acquisition.exhausted().chain(acquisition.taken().map(|taken| taken.offset));
+        let due_again: Vec<Offset> = acquired.filter(|offset| !records.contains_key(offset)).collect();
         for offset in due_again {
             if offset < log_start {
                 // The record was deleted, although its batch may still exist.
@@ -411,7 +448,7 @@ impl QueueScan<'_> {
             queue.pop.skip_to(reached);
             for record in page {
                 let (offset, is_match) = (record.offset, request.filter.matches(&reader.topic.row.config, &record));
-                let order = ordering_key(&reader.topic.row.config, request.order, &record);
+                let order = ordering_key(&reader.topic.row.config, request, &record);
                 if queue.pop.offer(acquisition, offset, order, is_match) == Offer::Full {
                     return Ok(());
                 }
@@ -430,14 +467,21 @@ impl QueueScan<'_> {
 }
 
 /// The ordering key of a record; `None` if it is unordered.
-fn ordering_key(config: &TopicConfig, order: ConsumptionOrder, record: &Record) -> Option<u64> {
-    match order {
+fn ordering_key(config: &TopicConfig, request: &PopRequest<'_>, record: &Record) -> Option<u64> {
+    if request.binding == Binding::Wildcard {
+        return text(record, LITE_TOPIC_HEADER).map(|name| order_of(name.as_bytes()));
+    }
+    match request.order {
         ConsumptionOrder::Fifo => Some(QUEUE_ORDER),
         ConsumptionOrder::Concurrent => None,
         ConsumptionOrder::Topic => match config.message_type() {
             MessageType::Fifo => Some(message_group(record, true).map_or(QUEUE_ORDER, order_of)),
             MessageType::Mixed => message_group(record, false).map(order_of),
-            MessageType::Normal | MessageType::Delay | MessageType::Transaction | MessageType::Priority => None,
+            MessageType::Normal
+            | MessageType::Delay
+            | MessageType::Transaction
+            | MessageType::Priority
+            | MessageType::Lite => None,
         },
     }
 }
@@ -461,7 +505,7 @@ fn read_again(
     for message in queue.pop.delivery(before) {
         if let Some(record) = reader.record_at(message.offset, stable_end)? {
             let receipt = ReceiptHandle { partition, offset: message.offset, delivery };
-            again.push(DeliveredMessage { partition, record, attempt: message.attempts, receipt });
+            again.push(DeliveredMessage { partition, record, attempt: message.attempts, receipt, lite_offset: None });
         }
     }
     Ok((!again.is_empty()).then_some((delivery, again)))

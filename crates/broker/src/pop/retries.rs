@@ -92,7 +92,17 @@ impl PopService {
         let delivery = level.map_or(Delivery::Now, |level| Delivery::At(TimestampMs(now.0 + levels.delay_ms(level))));
         let (catalog, volume) = (self.metadata.catalog(), Volume::of_record(&record));
         let original = text(&record, ORIGIN_TOPIC_HEADER).and_then(|name| catalog.by_name(name).ok());
-        store(self, SendMessage { topic, partition, batch: dead_letters::copy(record, now)?, delivery }).await?;
+        store(
+            self,
+            SendMessage {
+                topic,
+                partition,
+                batch: dead_letters::copy(record, now)?,
+                delivery,
+                has_light_queues: false,
+            },
+        )
+        .await?;
         let counters = &original.unwrap_or(&origin.topic).counters;
         self.partitions.counters.count_sent_back(counters, origin.replica.id(), &group, volume);
         Ok(())
@@ -111,7 +121,7 @@ impl PopService {
             false => (ensure_partition(self, &group, broker_group).await?, deliver_at),
         };
         let delivery = deliver_at.map_or(Delivery::Now, Delivery::At);
-        store(self, SendMessage { topic, partition, batch, delivery }).await
+        store(self, SendMessage { topic, partition, batch, delivery, has_light_queues: false }).await
     }
 }
 

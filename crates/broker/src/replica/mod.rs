@@ -22,6 +22,7 @@ use std::time::Instant;
 
 use duolog_record::entry::Deferred;
 use duolog_record::group::GroupId;
+use duolog_record::light::LightQueue;
 use duolog_replication::{ClusterClock, Leadership, RaftGroup, ThreadSafe};
 use duolog_state::rows::TopicRow;
 use duolog_state::run::EntryValidator;
@@ -70,6 +71,10 @@ pub(crate) struct Waiter {
 pub(crate) trait ReplicaListener: Send + Sync {
     /// This node is about to serve a new term as leader.
     fn term_started(&self) {}
+    /// This node has stopped serving as leader.
+    fn term_ended(&self) {}
+    /// A message with this offset in its partition was added to a light queue.
+    fn light_message_added(&self, _: &LightQueue, _: Offset) {}
     /// A half or delayed message was applied.
     fn deferred_stored(&self, _: Deferred) {}
     /// The deletion of these partitions was applied.
@@ -108,6 +113,8 @@ pub(crate) struct Replica {
     expired_offsets: AtomicU64,
     expired_producers: AtomicU64,
     compaction_counts: CompactionCounts,
+    /// The light queues that the last retention check of this node found.
+    pub(crate) light_queue_count: AtomicU64,
     /// The newest catalog version of a topic that this broker group hosts.
     topics_version: AtomicU64,
     /// Consumer groups that have committed offsets since the coordinator last checked.
@@ -166,6 +173,7 @@ impl Replica {
             expired_offsets: AtomicU64::new(0),
             expired_producers: AtomicU64::new(0),
             compaction_counts: CompactionCounts::default(),
+            light_queue_count: AtomicU64::new(0),
             topics_version: AtomicU64::new(0),
             committing: Mutex::default(),
             // Assume healthy peers until the first probe.
@@ -259,6 +267,7 @@ impl Replica {
         self.serving.send_replace(None);
         let ended = self.leader.lock().take();
         if let Some(log) = ended {
+            self.listeners.iter().for_each(|listener| listener.term_ended());
             for waiter in log.end() {
                 // The connection may be closed.
                 let _ = waiter.reply.send(Err(outcome_unknown()));
@@ -518,6 +527,9 @@ impl StateSink for Replica {
                 }
                 StateEvent::DeferredStored { deferred, .. } => {
                     self.listeners.iter().for_each(|listener| listener.deferred_stored(*deferred));
+                }
+                StateEvent::LightMessageAdded { queue, offset } => {
+                    self.listeners.iter().for_each(|listener| listener.light_message_added(queue, *offset));
                 }
                 StateEvent::OffsetsExpired { count, .. } => self.count_expired(&self.expired_offsets, *count),
                 StateEvent::ProducersExpired { count, .. } => self.count_expired(&self.expired_producers, *count),

@@ -136,7 +136,13 @@ fn a_delayed_message_supersedes_and_is_superseded_at_its_offset() {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap();
     node.send("first", Some("a"), &[]);
     let (batch, due) = (keyed(BatchBuilder::new(), 1, &[("a", Some("delayed"))]), now.as_millis() as i64 + 500);
-    let message = SendMessage { topic: topic(), partition: 0, batch, delivery: Delivery::At(TimestampMs(due)) };
+    let message = SendMessage {
+        topic: topic(),
+        partition: 0,
+        batch,
+        delivery: Delivery::At(TimestampMs(due)),
+        has_light_queues: false,
+    };
     node.runtime.block_on(node.broker.deferred().send_messages(vec![message], TIMEOUT)).remove(0).unwrap();
     until_offsets(&node, 0, &[1]);
     let delivered = node.receive(1, HOUR_MS);

@@ -36,8 +36,8 @@ impl Default for Bounds {
 /// must serve no other request in between.
 #[derive(Debug)]
 pub struct Acquisition {
-    update: PopUpdate,
-    now: TimestampMs,
+    pub(super) update: PopUpdate,
+    pub(super) now: TimestampMs,
     /// By offset.
     messages: Vec<PendingMessage>,
     exhausted: Vec<PendingMessage>,
@@ -112,7 +112,11 @@ impl Acquisition {
         behind.into_iter().for_each(|offset| self.release_message(offset));
     }
 
-    fn is_taken(&self, offset: Offset) -> bool {
+    pub(super) fn add(&mut self, message: PendingMessage) {
+        self.messages.insert(self.messages.partition_point(|known| known.offset < message.offset), message);
+    }
+
+    pub(super) fn is_taken(&self, offset: Offset) -> bool {
         self.messages.binary_search_by_key(&offset, |message| message.offset).is_ok()
     }
 }
@@ -121,17 +125,7 @@ impl PopQueue {
     /// Starts acquiring at most `count_max` messages, beginning with those due for redelivery. Messages delivered
     /// `attempts_max` times are [`Acquisition::exhausted`].
     pub fn take(&mut self, now: TimestampMs, count_max: usize, attempts_max: u32) -> Acquisition {
-        let mut acquisition = Acquisition {
-            update: PopUpdate::new(self.group.clone(), self.partition),
-            now,
-            messages: Vec::new(),
-            exhausted: Vec::new(),
-            missed: Vec::new(),
-            held: Vec::new(),
-            released: Vec::new(),
-            count_max,
-            attempts_max,
-        };
+        let mut acquisition = self.begin(now, count_max, attempts_max);
         let mut again = self.due_messages(now, count_max);
         again.sort_unstable_by_key(|(message, _)| message.offset);
         for (message, id) in again {
@@ -141,6 +135,22 @@ impl PopQueue {
             self.take_again(&mut acquisition, id, message);
         }
         acquisition
+    }
+
+    /// As [`PopQueue::take`], but acquires nothing yet.
+    #[must_use]
+    pub fn begin(&self, now: TimestampMs, count_max: usize, attempts_max: u32) -> Acquisition {
+        Acquisition {
+            update: PopUpdate::new(self.group.clone(), self.partition),
+            now,
+            messages: Vec::new(),
+            exhausted: Vec::new(),
+            missed: Vec::new(),
+            held: Vec::new(),
+            released: Vec::new(),
+            count_max,
+            attempts_max,
+        }
     }
 
     /// A lower bound of the offsets that an acquisition with these arguments needs to read.
@@ -167,7 +177,7 @@ impl PopQueue {
         again
     }
 
-    fn take_again(&mut self, acquisition: &mut Acquisition, id: DeliveryId, message: PendingMessage) {
+    pub(super) fn take_again(&mut self, acquisition: &mut Acquisition, id: DeliveryId, message: PendingMessage) {
         let offset = message.offset;
         // An exhausted message is acquired but not consumed yet, so it still blocks its message group.
         if self.orders.is_blocked(message.order, offset, |earlier| acquisition.is_taken(earlier)) {
@@ -177,10 +187,10 @@ impl PopQueue {
         if message.attempts >= acquisition.attempts_max {
             acquisition.exhausted.push(message);
         } else {
-            acquisition.messages.push(PendingMessage { attempts: message.attempts + 1, ..message });
+            acquisition.add(PendingMessage { attempts: message.attempts + 1, ..message });
         }
         // The message stays pending until the acquisition completes.
-        self.orders.insert(message.order, offset);
+        self.orders.insert(message.order, offset, None);
     }
 
     /// Whether a pending message blocks a new message with this ordering key.
@@ -213,7 +223,7 @@ impl PopQueue {
         } else {
             return Offer::Full;
         }
-        self.orders.insert(order, offset);
+        self.orders.insert(order, offset, None);
         self.cursor = Offset(offset.0 + 1);
         Offer::Done
     }

@@ -13,6 +13,7 @@
 //! term and is reloaded from the applied state in the next.
 
 mod acquisition;
+mod lite;
 mod order;
 mod queue;
 

@@ -1,8 +1,8 @@
 //! FIFO ordering within a message group.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use duolog_types::{Offset, fnv1a};
+use duolog_types::{DeliveryId, Offset, fnv1a};
 
 /// The ordering key used when a whole queue is delivered in order. It is stored and must not change.
 pub const QUEUE_ORDER: u64 = 0;
@@ -13,35 +13,37 @@ pub fn order_of(message_group: &[u8]) -> u64 {
     fnv1a(message_group)
 }
 
-/// Pending offsets per message group.
+/// The pending messages of each message group, with their deliveries. A message has none during its acquisition.
 #[derive(Debug, Default)]
-pub(super) struct Orders(BTreeMap<u64, BTreeSet<Offset>>);
+pub(super) struct Orders(BTreeMap<(u64, Offset), Option<DeliveryId>>);
 
 impl Orders {
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    pub(super) fn insert(&mut self, order: Option<u64>, offset: Offset) {
+    pub(super) fn insert(&mut self, order: Option<u64>, offset: Offset, delivery: Option<DeliveryId>) {
         if let Some(order) = order {
-            self.0.entry(order).or_default().insert(offset);
+            self.0.insert((order, offset), delivery);
         }
     }
 
     pub(super) fn remove(&mut self, order: Option<u64>, offset: Offset) {
-        if let Some(order) = order
-            && let Some(out) = self.0.get_mut(&order)
-        {
-            out.remove(&offset);
-            if out.is_empty() {
-                self.0.remove(&order);
-            }
+        if let Some(order) = order {
+            self.0.remove(&(order, offset));
         }
+    }
+
+    /// The pending messages of one message group, by offset.
+    pub(super) fn of(&self, order: u64) -> impl Iterator<Item = (Offset, Option<DeliveryId>)> + '_ {
+        let pending = self.0.range((order, Offset(i64::MIN))..=(order, Offset(i64::MAX)));
+        pending.map(|((_, offset), delivery)| (*offset, *delivery))
     }
 
     /// Whether an earlier message of the group is pending, ignoring those for which `is_taken` is true.
     pub(super) fn is_blocked(&self, order: Option<u64>, offset: Offset, is_taken: impl Fn(Offset) -> bool) -> bool {
-        let out = order.and_then(|order| self.0.get(&order));
-        out.is_some_and(|out| out.range(..offset).any(|earlier| !is_taken(*earlier)))
+        order.is_some_and(|order| {
+            self.of(order).take_while(|(earlier, _)| *earlier < offset).any(|(earlier, _)| !is_taken(earlier))
+        })
     }
 }

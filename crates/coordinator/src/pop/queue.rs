@@ -9,6 +9,7 @@ use duolog_state::rows::{DeliveryRow, PendingMessage, PopCursorRow};
 use duolog_types::{DeliveryId, Offset, TimestampMs, TopicPartition};
 
 use super::acquisition::Bounds;
+use super::lite::LiteCursors;
 use super::order::Orders;
 
 /// The pseudo-delivery for messages held behind an earlier message of their group. It is always due.
@@ -20,7 +21,7 @@ const CROSSED_MS: i64 = 5_000;
 /// The pop state of a consumer group in a partition.
 ///
 /// Invariants: `due`, `lowest`, `orders` and `renewers` are indexes of `deliveries`; a message is in at most one
-/// delivery; all pending messages are below the cursor.
+/// delivery; all pending messages are below the cursor, or below that of their lite topic.
 #[derive(Debug)]
 pub struct PopQueue {
     pub(super) group: GroupId,
@@ -31,11 +32,13 @@ pub struct PopQueue {
     pub(super) deliveries: BTreeMap<DeliveryId, DeliveryRow>,
     pub(super) due: BTreeSet<(TimestampMs, DeliveryId)>,
     /// The first message of each delivery, by offset.
-    lowest: BTreeSet<(Offset, DeliveryId)>,
+    pub(super) lowest: BTreeSet<(Offset, DeliveryId)>,
     pub(super) orders: Orders,
     /// Auto-renewed deliveries, by the consumer whose heartbeats renew them.
     renewers: BTreeMap<String, BTreeMap<DeliveryId, ResponseStatus>>,
     pub(super) bounds: Bounds,
+    /// `Some` while the group consumes by lite topic.
+    pub(super) lite: Option<LiteCursors>,
 }
 
 /// A consumer connection; the number is unique within this process.
@@ -83,6 +86,7 @@ impl PopQueue {
             orders: Orders::default(),
             renewers: BTreeMap::new(),
             bounds: Bounds::default(),
+            lite: None,
         };
         for (id, row) in state.deliveries {
             queue.insert(id, row);
@@ -332,7 +336,7 @@ impl PopQueue {
         }
         self.lowest.extend(lowest(&row).map(|offset| (offset, id)));
         for message in &row.messages {
-            self.orders.insert(message.order, message.offset);
+            self.orders.insert(message.order, message.offset, Some(id));
         }
         if let Some(renewer) = &row.renewer {
             self.renewers.entry(renewer.clone()).or_default().insert(id, ResponseStatus::Unknown);

@@ -37,6 +37,8 @@ pub struct ProduceItem {
     pub deferred: Option<Deferred>,
     /// For a single record split off the producer's batch: its position in that batch, from 0.
     pub split_position: Option<u32>,
+    /// The slot flags that add its records to light queues, or 0.
+    pub light_flags: u8,
     /// Set for a batch of a Kafka transaction.
     pub transaction: Option<TransactionalWrite>,
     /// When it arrived, by the leader's clock.

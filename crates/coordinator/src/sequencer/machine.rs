@@ -643,7 +643,9 @@ fn claim_of(item: &ProduceItem) -> Option<(ProducerId, Claim)> {
 
 fn flags_of(item: &ProduceItem) -> u8 {
     let flag = |is_set, flag| if is_set { flag } else { 0 };
-    flag(item.split_position > Some(0), Slot::CONTINUES_BATCH) | flag(item.transaction.is_some(), Slot::TRANSACTIONAL)
+    flag(item.split_position > Some(0), Slot::CONTINUES_BATCH)
+        | flag(item.transaction.is_some(), Slot::TRANSACTIONAL)
+        | item.light_flags
 }
 
 fn out_of_order(claim: &Claim, last: i32) -> ProduceError {

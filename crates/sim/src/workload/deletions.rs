@@ -35,7 +35,13 @@ pub async fn delay(clients: Clients, mut random: Random) {
         clients.recorder.record(Event::ProducerEnded { topic: partition_key.topic, producer, sent: 1 });
         let delivery = Delivery::At(TimestampMs(wall_now().0 + random.below(DELAY_MS_MAX) as i64));
         let topic = TopicRef::Name(clients.cluster.topic_name(partition_key).to_owned());
-        let message = SendMessage { topic, partition: partition_key.partition, batch: batch(value), delivery };
+        let message = SendMessage {
+            topic,
+            partition: partition_key.partition,
+            batch: batch(value),
+            delivery,
+            has_light_queues: false,
+        };
         let sent = clients.cluster.attempt(node, |broker| async move {
             broker.deferred().send_messages(vec![message], TIMEOUT).await.remove(0).map(drop)
         });

@@ -10,10 +10,11 @@ mod deferred;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use duolog_record::BatchBuilder;
 use duolog_record::consumer_group::{ConsumerGroupHeader, ConsumerGroupUpdate, ConsumerMember};
-use duolog_record::entry::{Address, BatchMeta, EntryBuilder, EntryHeader};
+use duolog_record::entry::{Address, BatchMeta, EntryBuilder, EntryHeader, Slot};
 use duolog_record::group::{CommittedOffset, GroupId, GroupMetadata, GroupRecord, GroupState, MemberId, OffsetCommit};
+use duolog_record::light::LITE_TOPIC_HEADER;
+use duolog_record::{BatchBuilder, RecordHeader};
 use duolog_types::{
     BrokerGroupId, Durability, GroupConfig, LogIndex, NodeId, Offset, ProducerEpoch, ProducerId, Term, TimestampMs,
     TopicConfig, TopicId, TopicPartition,
@@ -271,14 +272,15 @@ impl SampleLog {
             batch = batch.producer(ProducerId(producer), ProducerEpoch(0), *sequence);
             *sequence += count.cast_signed();
         }
-        for _ in 0..count {
-            batch.push(TimestampMs(timestamp), None, Some(&value)).expect("a small record fits");
+        for number in 0..count {
+            let headers = [RecordHeader::text(LITE_TOPIC_HEADER, (number % 2).to_string())];
+            batch.push_with_headers(TimestampMs(timestamp), None, Some(&value), &headers).expect("a small record fits");
         }
         let meta = BatchMeta {
             partition,
             base_offset: Offset(base_offset),
             durability: Durability::ALL[self.below(4) as usize],
-            flags: 0,
+            flags: if count == 3 { Slot::LITE_TOPICS } else { 0 },
             log_append_time: None,
         };
         builder.push(meta, &batch.build().expect("it has records"));

@@ -73,13 +73,14 @@ impl Node {
             partition: 0,
             batch: batch(value.as_bytes()),
             delivery,
+            has_light_queues: false,
         };
         let sent = self.broker.deferred().send_messages(messages.into_iter().map(message).collect(), TIMEOUT);
         self.runtime.block_on(sent).into_iter().map(Result::unwrap).collect()
     }
 
     pub fn send_batch(&self, batch: Bytes, delivery: Delivery) -> ItemResult<Sent> {
-        let message = SendMessage { topic: topic(), partition: 0, batch, delivery };
+        let message = SendMessage { topic: topic(), partition: 0, batch, delivery, has_light_queues: false };
         self.runtime.block_on(self.broker.deferred().send_messages(vec![message], TIMEOUT)).swap_remove(0)
     }
 

@@ -4,6 +4,7 @@ mod consumer_groups;
 mod dead_letters;
 mod filters;
 mod in_flight;
+mod lite;
 pub mod node;
 mod search;
 mod start;

@@ -68,7 +68,8 @@ impl Node {
         let key = key.map(str::as_bytes);
         builder.push_with_headers(born, key, Some(value.as_bytes()), &headers).unwrap();
         let batch = builder.build().unwrap().into_bytes();
-        let message = SendMessage { topic: topic(), partition, batch, delivery: Delivery::Now };
+        let message =
+            SendMessage { topic: topic(), partition, batch, delivery: Delivery::Now, has_light_queues: false };
         let sent = self.runtime.block_on(self.broker.deferred().send_messages(vec![message], TIMEOUT));
         assert!(sent[0].is_ok(), "{sent:?}");
     }

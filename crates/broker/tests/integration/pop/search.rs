@@ -43,7 +43,11 @@ fn search_finds_the_newest_matches_within_its_limits() {
     let mut builder = BatchBuilder::new();
     builder.push(TimestampMs(15), Some(b"other".as_slice()), Some(b"x".as_slice())).unwrap();
     let batch = builder.build().unwrap().into_bytes();
-    let others = vec![SendMessage { topic: topic(), partition: 0, batch, delivery: Delivery::Now }; 1_100];
+    let others =
+        vec![
+            SendMessage { topic: topic(), partition: 0, batch, delivery: Delivery::Now, has_light_queues: false };
+            1_100
+        ];
     assert!(node.runtime.block_on(node.broker.deferred().send_messages(others, TIMEOUT)).iter().all(Result::is_ok));
     // The timestamps contradict the order of arrival.
     let [since, _, too_new] = [(0, 40, "b"), (1, 30, "c"), (0, 20, "d")].map(|(partition, born_ms, value)| {

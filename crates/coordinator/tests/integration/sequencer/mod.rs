@@ -243,6 +243,7 @@ fn a_sequence_gap_depends_on_the_topic_and_not_on_the_stamped_durability() {
         let output = cluster.sequencer.submit(ProduceItem {
             transaction: None,
             split_position: None,
+            light_flags: 0,
             arrival: TimestampMs(1),
             waiter,
             partition: tp(0),
@@ -363,6 +364,7 @@ fn flush_messages_requests_flush_every_nth_record() {
         let output = cluster.sequencer.submit(ProduceItem {
             transaction: None,
             split_position: None,
+            light_flags: 0,
             arrival: TimestampMs(1),
             waiter: WaiterId(number),
             partition: tp(0),

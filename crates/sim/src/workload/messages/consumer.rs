@@ -128,7 +128,7 @@ impl Member {
         let delivered =
             clients.cluster.attempt(self.node, |broker| async move { broker.pop().receive(request).await }).await?;
         let mut held = Vec::new();
-        for DeliveredMessage { partition, record, attempt, receipt } in delivered {
+        for DeliveredMessage { partition, record, attempt, receipt, .. } in delivered {
             let (spot, value) = (spot(*topic, partition.partition, record.offset.0), value_of(&record));
             clients.ledger.delivered();
             clients.record(MessageEvent::Delivered {

@@ -46,7 +46,7 @@ pub async fn send(clients: &Clients, node: &mut usize, letter: &Letter) -> Attem
     builder.push_with_headers(wall_now(), key, Some(&value.payload()), &[tag]).expect("a small record");
     let batch = builder.build().expect("a small batch").into_bytes();
     let name = TopicRef::Name(clients.message_topic(topic).name.clone());
-    let message = SendMessage { topic: name, partition, batch, delivery };
+    let message = SendMessage { topic: name, partition, batch, delivery, has_light_queues: false };
     let start_ms = clients.recorder.now_ms();
     let response = clients
         .cluster

@@ -1,0 +1,227 @@
+//! Pulls, committed offsets and listings of light queues, at the leader of their broker group.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use duolog_record::group::GroupId;
+use duolog_state::command::{Command, LightAction, LightChange, PartitionCommand};
+use duolog_state::rows::LightQueueRow;
+use duolog_state::{Response, StateError, TableReader, reader};
+use duolog_types::{BrokerGroupId, FlushPolicy, Offset, Term, TimestampMs, TopicPartition};
+use futures_util::future::BoxFuture;
+use tokio::time::Instant;
+
+use crate::activity::Volume;
+use crate::api::ItemResult;
+use crate::api::lite::{LightMessage, LightPull, LightPulled, LightQueue, LightQueueView};
+use crate::error::BrokerError;
+use crate::filter::CompiledFilter;
+use crate::partition::reader::LongPoll;
+use crate::partition::records::{self, DECOMPRESSED_BYTES_MAX};
+use crate::pop::PopService;
+use crate::replica::{PARK_MAX, Replica, disk_read, storage};
+
+/// Maximum index rows per read.
+const ROWS_MAX: usize = 1_024;
+/// Poll interval behind an open Kafka transaction, whose end wakes no pull.
+const UNSTABLE_PAUSE: Duration = Duration::from_millis(20);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(4);
+/// An unchanged offset is committed again after this time, so that it does not expire.
+const REFRESH_MS: u64 = 3_600_000;
+
+impl PopService {
+    /// Reads a light queue without storing any state. Empty on timeout. A queue that does not exist is empty.
+    ///
+    /// # Errors
+    /// `OffsetOutOfRange`; `InvalidRequest` for a filter that cannot be parsed.
+    pub async fn pull_light(&self, pull: LightPull) -> ItemResult<LightPulled> {
+        let filter = CompiledFilter::new(&pull.filter)?;
+        let poll = LongPoll::new(pull.wait_max, None);
+        let mut offset = pull.offset;
+        loop {
+            let wakeup = self.lite.wakeup(&pull.queue.name).notified();
+            let (replica, term) = led(self, pull.broker_group).await?;
+            let Range { start, end } = offsets(&replica, &pull.queue)?;
+            if !(start..=end).contains(&offset) {
+                return Err(BrokerError::OffsetOutOfRange { found: offset.0, start: start.0, end_inclusive: end.0 });
+            }
+            let mut pulled = LightPulled { messages: Vec::new(), next_offset: offset, offsets: start..end };
+            if offset < end {
+                let filled = disk_read::cold(|| fill(self, &replica, term, &pull, &filter, &mut pulled)).await;
+                // Return the messages before an unreadable one.
+                if pulled.messages.is_empty() {
+                    filled?;
+                }
+            }
+            if !pulled.messages.is_empty() || poll.has_expired() {
+                return Ok(pulled);
+            }
+            let pause_max = match pulled.next_offset {
+                next if next >= end => pull.wait_max,
+                next if next > offset => Duration::ZERO,
+                _ => UNSTABLE_PAUSE,
+            };
+            offset = pulled.next_offset;
+            poll.wait_for(wakeup, pause_max).await;
+        }
+    }
+
+    /// The retained offsets of a light queue.
+    ///
+    /// # Errors
+    /// `NotLeader`.
+    pub async fn light_offsets(&self, broker_group: BrokerGroupId, queue: &LightQueue) -> ItemResult<Range<Offset>> {
+        offsets(&led(self, broker_group).await?.0, queue)
+    }
+
+    /// The offset that a group of pull consumers has committed in a light queue.
+    ///
+    /// # Errors
+    /// `NotLeader`.
+    pub async fn light_committed(
+        &self,
+        broker_group: BrokerGroupId,
+        queue: &LightQueue,
+        group: &GroupId,
+    ) -> ItemResult<Option<Offset>> {
+        let (replica, _) = led(self, broker_group).await?;
+        Ok(committed(&*replica.tables(), queue, group).map_err(storage)?.map(|(offset, _)| offset))
+    }
+
+    /// Commits the offset of a group of pull consumers. It stores nothing for a queue that does not exist, and ignores an
+    /// offset beyond the end, which belongs to an expired queue with this name.
+    ///
+    /// # Errors
+    /// `NotLeader`; `InvalidRequest` if the queue has too many groups.
+    pub async fn commit_light(
+        &self,
+        broker_group: BrokerGroupId,
+        queue: &LightQueue,
+        group: &GroupId,
+        offset: Offset,
+    ) -> ItemResult<()> {
+        let (replica, _) = led(self, broker_group).await?;
+        let row = reader::light_queue(&*replica.tables(), queue).map_err(storage)?;
+        let Some(seen) = row.filter(|row| (Offset(0)..=row.end).contains(&offset)) else { return Ok(()) };
+        let (now, retention_ms) = (replica.clock().now(), self.settings.offsets_retention_ms);
+        let fresh_from = TimestampMs(now.0.saturating_sub_unsigned(REFRESH_MS.min(retention_ms / 4)));
+        let known = committed(&*replica.tables(), queue, group).map_err(storage)?;
+        if known.is_some_and(|(known, time)| known == offset && time >= fresh_from) {
+            return Ok(());
+        }
+        let keep_from =
+            TimestampMs(replica.clock().confirmed().map_or(0, |now| now.0.saturating_sub_unsigned(retention_ms)));
+        let action = LightAction::Commit { group: group.clone(), offset, now, keep_from };
+        let change = LightChange { queue: queue.clone(), seen, action };
+        let command = Command::Partitions(PartitionCommand::LightQueues(vec![change]));
+        let proposed = self.replicas.propose(broker_group, &command, FlushPolicy::Now, Instant::now() + COMMIT_TIMEOUT);
+        match Box::pin(proposed).await? {
+            Response::Invalid(reason) => Err(BrokerError::InvalidRequest(reason)),
+            _ => Ok(()),
+        }
+    }
+
+    /// At most `limit` lite topics of a partition, or light message queues, by name and starting at `from`.
+    ///
+    /// # Errors
+    /// `NotLeader`.
+    pub fn light_queues<'a>(
+        &'a self,
+        broker_group: BrokerGroupId,
+        parent: Option<TopicPartition>,
+        from: &'a str,
+        limit: usize,
+        group: Option<&'a GroupId>,
+    ) -> BoxFuture<'a, ItemResult<Vec<LightQueueView>>> {
+        Box::pin(async move {
+            let tables = led(self, broker_group).await?.0.tables();
+            let list = || -> Result<Vec<LightQueueView>, StateError> {
+                let queues = reader::light_queues(&*tables, &LightQueue { parent, name: from.to_owned() }, limit)?;
+                let queues = queues.into_iter().take_while(|(queue, _)| queue.parent == parent);
+                queues.map(|(queue, row)| view(&*tables, queue, row, group)).collect()
+            };
+            disk_read::cold(list).await.map_err(storage)
+        })
+    }
+}
+
+/// The replica of a broker group that this node leads under a valid lease, and its term.
+async fn led(service: &PopService, broker_group: BrokerGroupId) -> ItemResult<(Arc<Replica>, Term)> {
+    let replica = service.replicas.get(broker_group)?;
+    let term = replica.served_term(Instant::now() + PARK_MAX).await?;
+    if replica.group().lease_is_valid(term) { Ok((replica, term)) } else { Err(replica.not_leader()) }
+}
+
+fn offsets(replica: &Replica, queue: &LightQueue) -> ItemResult<Range<Offset>> {
+    let row = reader::light_queue(&*replica.tables(), queue).map_err(storage)?.unwrap_or_default();
+    Ok(row.start..row.end)
+}
+
+fn committed(
+    tables: &dyn TableReader,
+    queue: &LightQueue,
+    group: &GroupId,
+) -> Result<Option<(Offset, TimestampMs)>, StateError> {
+    Ok(reader::light_commits(tables, queue)?.0.remove(group))
+}
+
+fn view(
+    tables: &dyn TableReader,
+    queue: LightQueue,
+    row: LightQueueRow,
+    group: Option<&GroupId>,
+) -> Result<LightQueueView, StateError> {
+    let consumed = if let (Some(group), Some(parent)) = (group, queue.parent)
+        && let Some(cursor) = reader::lite_cursor(tables, parent, group, &queue.name)?
+    {
+        Some(reader::lite_offset(tables, &queue, row, cursor)?)
+    } else if let Some(group) = group {
+        committed(tables, &queue, group)?.map(|(offset, _)| offset)
+    } else {
+        None
+    };
+    Ok(LightQueueView { name: queue.name, offsets: row.start..row.end, last_arrival: row.appended, consumed })
+}
+
+/// Adds the matching messages of one page of the index.
+fn fill(
+    service: &PopService,
+    replica: &Replica,
+    term: Term,
+    pull: &LightPull,
+    filter: &CompiledFilter,
+    pulled: &mut LightPulled,
+) -> ItemResult<()> {
+    let (tables, limit) = (replica.tables(), (pull.count_max as usize).clamp(1, ROWS_MAX));
+    let mut pulled_bytes = 0;
+    for (queue_offset, row) in
+        reader::light_messages(&*tables, &pull.queue, pulled.next_offset, limit).map_err(storage)?
+    {
+        // The index outlives deleted records until the next retention check.
+        if super::retention::is_retained(&*tables, row).map_err(storage)? {
+            let source = service.partitions.reader_by_id(row.partition)?;
+            source.topic.check_readable(row.partition.partition)?;
+            let stable_end = source.leader_offsets(term)?.last_stable_offset;
+            if row.offset >= stable_end || queue_offset >= pulled.offsets.end {
+                break;
+            }
+            let record = source.record_at(row.offset, stable_end)?;
+            if let Some(record) = record.filter(|record| filter.matches(&source.topic.row.config, record)) {
+                pulled_bytes += records::size_bytes(&record);
+                service.partitions.count_consumed(
+                    &source,
+                    Some(&pull.group),
+                    std::iter::once(Volume::of_record(&record)),
+                );
+                let topic = source.topic.row.name.clone();
+                pulled.messages.push(LightMessage { queue_offset, topic, partition: row.partition, record });
+            }
+        }
+        pulled.next_offset = queue_offset.plus(1);
+        if pulled_bytes >= pull.bytes_max.min(DECOMPRESSED_BYTES_MAX) {
+            break;
+        }
+    }
+    Ok(())
+}

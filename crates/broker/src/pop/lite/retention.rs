@@ -1,0 +1,95 @@
+//! Retention of light queues: the leader trims the index rows of deleted records, and expires idle queues.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use duolog_record::light::LightQueue;
+use duolog_state::command::{Command, LightAction, LightChange, PartitionCommand};
+use duolog_state::rows::{LightMessageRow, LightQueueRow, TopicRow};
+use duolog_state::{StateError, TableReader, reader};
+use duolog_types::{FlushPolicy, Offset};
+use tokio::time::{Instant, sleep};
+
+use crate::api::ItemResult;
+use crate::pop::PopService;
+use crate::replica::{Replica, disk_read, storage};
+
+/// Queues per read and per command.
+const PAGE_QUEUES: usize = 128;
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Runs until the node stops.
+pub(crate) async fn run(service: PopService, replica: Arc<Replica>, interval: Duration) {
+    loop {
+        sleep(interval).await;
+        if let Err(error) = check_all(&service, &replica).await {
+            tracing::debug!(%error, "failed to trim light queues; will retry");
+        }
+    }
+}
+
+async fn check_all(service: &PopService, replica: &Replica) -> ItemResult<()> {
+    let (mut from, mut count) = (LightQueue { parent: None, name: String::new() }, 0);
+    while replica.serves() {
+        let page = reader::light_queues(&*replica.tables(), &from, PAGE_QUEUES).map_err(storage)?;
+        let Some((last, _)) = page.last() else {
+            replica.light_queue_count.store(count, Ordering::Relaxed);
+            break;
+        };
+        from = LightQueue { parent: last.parent, name: format!("{}\0", last.name) };
+        count += page.len() as u64;
+        let check = || -> Result<Vec<LightChange>, StateError> {
+            page.into_iter().filter_map(|(queue, row)| change(service, replica, queue, row).transpose()).collect()
+        };
+        let changes = disk_read::cold(check).await.map_err(storage)?;
+        if !changes.is_empty() {
+            count -= changes.iter().filter(|change| change.action == LightAction::Expire).count() as u64;
+            let command = Command::Partitions(PartitionCommand::LightQueues(changes));
+            service.replicas.propose(replica.id(), &command, FlushPolicy::Now, Instant::now() + TIMEOUT).await?;
+        }
+    }
+    Ok(())
+}
+
+/// The change that is due for a queue. An empty queue keeps its offsets for as long as committed offsets are kept.
+fn change(
+    service: &PopService,
+    replica: &Replica,
+    queue: LightQueue,
+    seen: LightQueueRow,
+) -> Result<Option<LightChange>, StateError> {
+    let tables = replica.tables();
+    let start = first_retained(&*tables, &queue, seen)?;
+    let if_empty_ms = i64::try_from(service.settings.offsets_retention_ms).ok().filter(|_| start == seen.end);
+    let configured_ms = match queue.parent.map(|parent| reader::hosted_topic(&*tables, parent.topic)).transpose()? {
+        Some(Some(TopicRow::Live { config, .. })) => config.lite_expiration_ms(),
+        _ => None,
+    };
+    let idle_ms = replica.clock().confirmed().map(|now| now.0 - seen.appended.0);
+    let action = match configured_ms.or(if_empty_ms).zip(idle_ms) {
+        Some((ms_max, idle_ms)) if idle_ms >= ms_max => LightAction::Expire,
+        _ if start > seen.start => LightAction::Trim(start),
+        _ => return Ok(None),
+    };
+    Ok(Some(LightChange { queue, seen, action }))
+}
+
+fn first_retained(tables: &dyn TableReader, queue: &LightQueue, row: LightQueueRow) -> Result<Offset, StateError> {
+    let mut start = row.start;
+    while start < row.end
+        && let Some(message) = reader::light_message(tables, queue, start)?
+        && !is_retained(tables, message)?
+    {
+        if let Some(parent) = queue.parent {
+            return reader::lite_offset(tables, queue, row, reader::log_start(tables, parent)?);
+        }
+        start = start.plus(1);
+    }
+    Ok(start)
+}
+
+/// Whether a message's topic exists, and the log start has not passed the message.
+pub(super) fn is_retained(tables: &dyn TableReader, message: LightMessageRow) -> Result<bool, StateError> {
+    Ok(reader::partition_row(tables, message.partition)?.is_some_and(|row| row.log_start <= message.offset))
+}

@@ -1,0 +1,231 @@
+//! Lite topics and light message queues. The first letter of a value is the name of its lite topic.
+
+use std::ops::Range;
+use std::pin::pin;
+use std::time::Duration;
+
+use bytes::Bytes;
+use duolog_broker::BrokerError;
+use duolog_broker::api::lite::{
+    LIGHT_QUEUES_HEADER, LITE_TOPIC_HEADER, LightPull, LightQueue, LiteAction, LiteStart, LiteSync, LiteSynced,
+};
+use duolog_broker::api::messages::{DeliveredMessage, Delivery, Filter, Receive, Resolution, SendMessage, Sent};
+use duolog_broker::api::{Acks, GroupId, ItemResult, ProducePartition};
+use duolog_record::{BatchBuilder, Compression, RecordHeader};
+use duolog_types::{BrokerGroupId, Offset, TimestampMs, TopicPartition};
+use futures_util::FutureExt;
+
+use super::node::{HOUR_MS, consumer, group, request, topic, values};
+use crate::common::{Node, TIMEOUT, pull_request, until};
+
+const ADD: LiteAction = LiteAction::Add(None);
+
+fn start(group_configs: &[(&str, &str)]) -> Node {
+    let node = Node::with_topic(&[("message.type", "LITE")]);
+    node.configure(&[group_configs, &[("lite.bind.topic", "t")]].concat()).unwrap();
+    node
+}
+
+fn first_partition(node: &Node) -> (BrokerGroupId, TopicPartition) {
+    let partition = node.runtime.block_on(node.broker.partitions().pull(pull_request(Offset(0)))).unwrap().partition;
+    (node.broker.metadata().queue_of(partition).unwrap().broker_group, partition)
+}
+
+fn offsets(node: &Node, host: BrokerGroupId, queue: &LightQueue) -> Range<i64> {
+    let offsets = node.runtime.block_on(node.broker.pop().light_offsets(host, queue)).unwrap();
+    offsets.start.0..offsets.end.0
+}
+
+/// A batch with a record for each pair of a value and a header value.
+fn batch<'a>(header: &'static str, records: impl IntoIterator<Item = (&'a str, &'a str)>) -> Bytes {
+    let mut builder = BatchBuilder::new().compression(Compression::Lz4);
+    for (value, name) in records {
+        let headers = [RecordHeader::text(header, name), RecordHeader::text("TAGS", value)];
+        builder.push_with_headers(TimestampMs(-1), None, Some(value.as_bytes()), &headers).unwrap();
+    }
+    builder.build().unwrap().into_bytes()
+}
+
+/// Produces as a Kafka client, and waits for the index.
+fn produce(node: &Node, values: &[&str]) {
+    let (host, partition) = first_partition(node);
+    let queue = LightQueue::lite(partition, &values[0][..1]);
+    let before = offsets(node, host, &queue);
+    node.produce_to_first_partition(batch(LITE_TOPIC_HEADER, values.iter().map(|value| (*value, &value[..1]))));
+    until("the batch is applied", || offsets(node, host, &queue) != before);
+}
+
+fn sync(node: &Node, client_id: &str, action: LiteAction, names: &[&str]) -> ItemResult<LiteSynced> {
+    let names = names.iter().map(|name| (*name).to_owned()).collect();
+    let sync = LiteSync { group: group(), client_id: client_id.to_owned(), topic: "t".to_owned(), action, names };
+    node.runtime.block_on(node.broker.pop().sync_lite(sync))
+}
+
+fn receive(node: &Node, client_id: &str) -> Vec<DeliveredMessage> {
+    node.receive_with(|request| request.consumer.client_id = client_id.to_owned()).unwrap()
+}
+
+fn acknowledge(node: &Node, messages: &[DeliveredMessage]) {
+    messages.iter().for_each(|message| node.acknowledge(message.receipt).unwrap());
+}
+
+fn fail(node: &Node, message: &DeliveredMessage) {
+    node.runtime.block_on(node.broker.pop().change_invisible(consumer(), message.receipt, 0)).unwrap();
+}
+
+#[test]
+fn lite_topics_are_delivered_in_order_to_their_subscribers_across_a_restart() {
+    let node = start(&[]);
+    produce(&node, &["a0", "b0", "x0", "a1"]);
+    assert!(receive(&node, "c").is_empty());
+    assert_eq!(sync(&node, "c", ADD, &["a", "b"]).unwrap().partitions, [0, 1]);
+    let first = receive(&node, "c");
+    assert_eq!(values(&first), ["a0", "b0", "a1"]);
+    assert_eq!(first.iter().map(|message| message.lite_offset.unwrap().0).collect::<Vec<_>>(), [0, 0, 1]);
+    acknowledge(&node, &first[..2]);
+    produce(&node, &["a2", "b1"]);
+
+    let node = node.restart();
+    sync(&node, "c", LiteAction::Replace, &["a", "b"]).unwrap();
+    assert_eq!(values(&receive(&node, "c")), ["b1"], "a2 waits for a1");
+    until("the progress is at a1", || node.committed("g") == Some(Offset(3)));
+    fail(&node, &first[2]);
+    sync(&node, "c", LiteAction::Replace, &["x"]).unwrap();
+    assert_eq!(values(&receive(&node, "c")), ["x0"]);
+    sync(&node, "d", ADD, &["a"]).unwrap();
+    let again = receive(&node, "d");
+    assert_eq!((values(&again), again[0].attempt, again[0].lite_offset), (vec!["a1", "a2"], 2, Some(Offset(1))));
+
+    let plain = node.receive_with(|request| request.consumer.group = GroupId("plain".to_owned())).unwrap();
+    assert_eq!((plain.len(), plain[0].lite_offset), (6, None));
+    node.commit(4);
+    until("a reset of the group moves its lite topics", || values(&receive(&node, "d")) == ["a2"]);
+}
+
+#[test]
+fn filtered_messages_and_dead_letters_do_not_block_a_lite_topic() {
+    let node = start(&[]);
+    sync(&node, "c", ADD, &["a"]).unwrap();
+    produce(&node, &["a0", "a1", "a2"]);
+    let filter = Filter::Tags(vec!["a1".to_owned()]);
+    let got = node.receive_with(|request| (request.filter, request.count_max) = (filter, 1)).unwrap();
+    assert_eq!(values(&got), ["a1"]);
+    fail(&node, &got[0]);
+    let next = node.receive_with(|request| (request.attempts_max, request.wait_max) = (1, TIMEOUT)).unwrap();
+    assert_eq!(values(&next), ["a2"]);
+
+    // A lite topic is received from whichever partition its producer chose.
+    let mut waiting = pin!(node.broker.pop().receive(Receive { wait_max: TIMEOUT, ..request() }));
+    assert!(node.runtime.block_on(async { waiting.as_mut().now_or_never() }).is_none());
+    node.send_to(1, TimestampMs(1), "a3", None, &[(LITE_TOPIC_HEADER, "a")]);
+    assert_eq!(values(&node.runtime.block_on(waiting).unwrap()), ["a3"]);
+}
+
+#[test]
+fn subscription_starts_where_it_asks_and_an_exclusive_one_evicts() {
+    let resets = [("lite.sub.reset.offset.exclusive", "true"), ("lite.sub.reset.offset.unsubscribe", "true")];
+    let node = start(&[("lite.sub.model", "Exclusive"), resets[0], resets[1]]);
+    produce(&node, &["a0", "b0", "a1", "a2"]);
+    for (start, count) in [
+        (LiteStart::End, 0),
+        (LiteStart::Rewind(1), 1),
+        (LiteStart::At(Offset(1)), 2),
+        (LiteStart::Rewind(u64::MAX), 3),
+        (LiteStart::At(Offset(i64::MAX)), 0),
+        (LiteStart::First, 3),
+    ] {
+        sync(&node, "c", LiteAction::Add(Some(start)), &["a"]).unwrap();
+        assert_eq!(values(&receive(&node, "c")), ["a0", "a1", "a2"][3 - count..], "{start:?}");
+    }
+    assert_eq!(sync(&node, "d", ADD, &["a"]).unwrap().evicted, [("c".to_owned(), "a".to_owned())]);
+    sync(&node, "c", LiteAction::Replace, &["a"]).unwrap();
+    assert_eq!([receive(&node, "c").len(), receive(&node, "d").len()], [0, 3]);
+    sync(&node, "d", LiteAction::Remove, &["a"]).unwrap();
+    sync(&node, "c", LiteAction::Replace, &["a"]).unwrap();
+    assert_eq!([receive(&node, "d").len(), receive(&node, "c").len()], [0, 3]);
+}
+
+#[test]
+fn changing_the_binding_loses_no_message() {
+    let node = Node::with_topic(&[("message.type", "LITE")]);
+    for records in [batch(LITE_TOPIC_HEADER, [("v", "a b")]), batch("other", [("v", "a")])] {
+        let request = ProducePartition { topic: topic(), partition: 0, records };
+        let produced = node.runtime.block_on(node.broker.partitions().produce(vec![request], Acks::Leader));
+        assert!(matches!(produced[0], Err(BrokerError::InvalidRecord(_))), "{produced:?}");
+    }
+    produce(&node, &["a0", "b0", "a1", "b1"]);
+    assert!(matches!(sync(&node, "c", ADD, &["a"]), Err(BrokerError::InvalidRequest(_))));
+    acknowledge(&node, &receive(&node, "c")[..1]);
+
+    node.configure(&[("lite.bind.topic", "t")]).unwrap();
+    sync(&node, "c", ADD, &["a"]).unwrap();
+    assert_eq!(values(&receive(&node, "c")), ["a1"]);
+
+    node.configure(&[("lite.bind.topic", "t"), ("lite.sub.wildcard", "true")]).unwrap();
+    assert_eq!(values(&node.receive(1, HOUR_MS)), ["b0"]);
+    let next = receive(&node, "d");
+    assert_eq!((values(&next), next[0].lite_offset), (vec!["a1"], Some(Offset(1))), "b1 waits for b0");
+}
+
+fn dispatch(node: &Node, value: &str, queues: &str, delivery: Delivery) -> Sent {
+    let batch = batch(LIGHT_QUEUES_HEADER, [(value, queues)]);
+    let message = SendMessage { topic: topic(), partition: 0, batch, delivery, has_light_queues: true };
+    node.runtime.block_on(node.broker.deferred().send_messages(vec![message], TIMEOUT)).remove(0).unwrap()
+}
+
+#[test]
+fn light_message_queue_follows_commits_and_retention() {
+    let node = Node::start_with(|settings, _| settings.retention_check_interval_ms = 10);
+    node.create_topic("t", &[]);
+    let (pop, (host, _)) = (node.broker.pop(), first_partition(&node));
+    let queue = LightQueue { parent: None, name: "%LMQ%a".to_owned() };
+    let pull = |offset| {
+        let pull = LightPull {
+            group: group(),
+            broker_group: host,
+            queue: queue.clone(),
+            offset: Offset(offset),
+            count_max: 9,
+            bytes_max: usize::MAX,
+            filter: Filter::All,
+            wait_max: Duration::from_millis(HOUR_MS),
+        };
+        pop.pull_light(pull).map(|pulled| pulled.map(|pulled| pulled.messages[0].record.value.clone().unwrap()))
+    };
+    let half = dispatch(&node, "half", "%LMQ%a", Delivery::OnCommit { check_at: TimestampMs(i64::MAX) });
+    dispatch(&node, "other", "%LMQ%b", Delivery::Now);
+    dispatch(&node, "both", "%LMQ%b,%LMQ%a", Delivery::Now);
+    assert_eq!(node.runtime.block_on(pull(0)).unwrap(), "both");
+    let mut waiting = pin!(pull(1));
+    assert!(node.runtime.block_on(async { waiting.as_mut().now_or_never() }).is_none());
+    node.end(half.handle.unwrap(), Resolution::Commit).unwrap();
+    assert_eq!(node.runtime.block_on(async { tokio::time::timeout(TIMEOUT, waiting).await }).unwrap().unwrap(), "half");
+
+    for offset in [1, 3] {
+        node.runtime.block_on(pop.commit_light(host, &queue, &group(), Offset(offset))).unwrap();
+    }
+    assert_eq!(node.runtime.block_on(pop.light_committed(host, &queue, &group())), Ok(Some(Offset(1))));
+    node.runtime.block_on(node.broker.partitions().delete_records(topic(), 0, Some(Offset(2)), TIMEOUT)).unwrap();
+    until("the index is trimmed", || offsets(&node, host, &queue) == (1..2));
+    assert!(matches!(node.runtime.block_on(pull(0)), Err(BrokerError::OffsetOutOfRange { start: 1, .. })));
+}
+
+#[test]
+fn empty_lite_topic_expires_and_its_subscriber_gets_the_next_one() {
+    let node =
+        Node::start_with(|settings, _| (settings.retention_check_interval_ms, settings.offsets_retention_ms) = (10, 1));
+    node.create_topic("t", &[("message.type", "LITE")]);
+    node.configure(&[("lite.bind.topic", "t")]).unwrap();
+    let (host, partition) = first_partition(&node);
+    produce(&node, &["a0", "a1", "b0"]);
+    sync(&node, "c", ADD, &["a"]).unwrap();
+    fail(&node, &node.receive(1, HOUR_MS)[0]);
+    node.runtime.block_on(node.broker.partitions().delete_records(topic(), 0, Some(Offset(2)), TIMEOUT)).unwrap();
+    until("only b is left", || {
+        let listed = node.runtime.block_on(node.broker.pop().light_queues(host, Some(partition), "", 9, None));
+        listed.unwrap().iter().map(|queue| queue.name.as_str()).eq(["b"])
+    });
+    node.produce_to_first_partition(batch(LITE_TOPIC_HEADER, [("a2", "a")]));
+    let got = node.receive_with(|request| request.wait_max = TIMEOUT).unwrap();
+    assert_eq!((values(&got), got[0].lite_offset), (vec!["a2"], Some(Offset(0))));
+}
