@@ -4,7 +4,7 @@ use duolog_record::TagFilter;
 use duolog_record::entry::{Address, DeferredReason};
 use duolog_replication::testing::InjectedBugs;
 use duolog_state::keys::{self, TimerKind};
-use duolog_state::rows::{BatchRow, DeferredRow, DeferredState};
+use duolog_state::rows::{BatchRow, DeferredRow, DeferredState, LightMessageRow, LiteCursorRow};
 use duolog_state::{StateError, TableId, WriteSet, codec};
 use duolog_types::{LogIndex, TimestampMs};
 
@@ -41,6 +41,10 @@ pub enum InjectedBug {
     ForgottenDecision,
     /// The consume queue marks some tagged batches as untagged.
     LostTags,
+    /// The stored cursors of lite topics are too far ahead, so a new leader skips messages.
+    EarlyLiteCursors,
+    /// The index of a lite topic lacks some messages.
+    LostLiteMessages,
     /// The log cleaner drops the batches of half and delayed messages.
     LostDeferredBatches,
     /// A new transaction coordinator does not repeat the markers of prepared transactions.
@@ -88,6 +92,28 @@ pub fn lose_tags(changes: &WriteSet) -> WriteSet {
             }
             (None, Some(value)) => left.put(table, key.to_owned(), value.to_owned()),
             (None, None) => left.delete(table, key.to_owned()),
+        }
+    }
+    left
+}
+
+/// Rewrites a write set so that the cursors of lite topics are ahead.
+pub fn advance_lite_cursors(changes: &WriteSet) -> WriteSet {
+    let mut changed = changes.clone();
+    for (table, key, value) in changes.rows().filter(|(table, ..)| *table == TableId::Pop) {
+        if let Some(Ok(LiteCursorRow(offset))) = value.map(codec::decode::<LiteCursorRow>) {
+            changed.put(table, key.to_owned(), codec::encode(&LiteCursorRow(offset.plus(8))));
+        }
+    }
+    changed
+}
+
+/// Drops some index rows of lite topics from a write set. Every replica picks the same messages.
+pub fn lose_lite_messages(changes: &WriteSet) -> WriteSet {
+    let mut left = changes.clone();
+    for (table, key, value) in changes.rows().filter(|(table, ..)| *table == TableId::LightQueues) {
+        if matches!(value.map(codec::decode::<LightMessageRow>), Some(Ok(row)) if row.offset.0 % 8 == 7) {
+            left.delete(table, key.to_owned());
         }
     }
     left

@@ -225,6 +225,8 @@ impl TableWriter for SimTables {
     fn write(&mut self, changes: &WriteSet) -> Result<(), StateError> {
         match self.store.bug {
             Some(InjectedBug::ForgottenDecision) => self.tables.write(&injected_bug::forget_decisions(changes))?,
+            Some(InjectedBug::EarlyLiteCursors) => self.tables.write(&injected_bug::advance_lite_cursors(changes))?,
+            Some(InjectedBug::LostLiteMessages) => self.tables.write(&injected_bug::lose_lite_messages(changes))?,
             Some(InjectedBug::LostTags) => self.tables.write(&injected_bug::lose_tags(changes))?,
             _ => self.tables.write(changes)?,
         }

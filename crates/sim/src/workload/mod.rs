@@ -15,6 +15,7 @@ mod consumers;
 mod deletions;
 mod final_read;
 mod groups;
+mod lite;
 mod log_files;
 mod messages;
 mod producers;
@@ -83,6 +84,8 @@ pub struct Clients {
     is_transacting: Rc<Cell<bool>>,
     /// Whether the client of the compacted topic is running.
     is_compacting: Rc<Cell<bool>>,
+    /// Whether the clients of lite topics are running.
+    has_lite_clients: Rc<Cell<bool>>,
     next_number: Rc<Cell<u64>>,
     /// Violations that clients observed and that no history checker covers.
     broken: Rc<RefCell<Vec<String>>>,
@@ -113,6 +116,7 @@ impl Clients {
             producers: Rc::default(),
             is_transacting: Rc::default(),
             is_compacting: Rc::default(),
+            has_lite_clients: Rc::default(),
             next_number: Rc::default(),
             broken: Rc::default(),
             skew,
@@ -170,6 +174,7 @@ pub async fn run(clients: Clients, mut random: Random) -> turmoil::Result {
     tasks.push(spawn_local(compaction::run(clients.clone(), random.fork())));
     tasks.push(spawn_local(cluster_calls::run(clients.clone(), random.fork())));
     tasks.push(spawn_local(retention::run(clients.clone(), random.fork())));
+    tasks.push(spawn_local(lite::run(clients.clone(), random.fork())));
     for task in tasks {
         task.await?;
     }
