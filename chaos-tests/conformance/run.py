@@ -43,6 +43,7 @@ PARTS = {
     "security-differential": Part("security/lockstep.py", (*JAVA, "openssl"), needs_duolog=True),
     "rocketmq-cases": Part("cases/driver.py", ("go",)),
     "rocketmq-java": Part("suites/driver.py", JAVA),
+    "rocketmq-lite": Part("suites/driver.py", JAVA),
     "rocketmq-python": Part("suites/driver.py"),
     "rocketmq-clients": Part("clients/rocketmq/driver.py", (*JAVA, *NODE, "go", "kcat", "cargo")),
     "rocketmq-probe": Part("clients/rocketmq/driver.py", JAVA, needs_duolog=True),

@@ -161,7 +161,8 @@ def for_rocketmq_clients(node_count=None):
         stores = (f"{part}MetadataProvider=org.apache.rocketmq.auth.{part}.provider.Local{part.title()}MetadataProvider"
                   for part in ("authentication", "authorization"))
         # Only a separate proxy puts the address that the client used into routes. Fast failure would reject sends on a busy machine.
-        return rocketmq("enablePropertyFilter=true", "autoCreateTopicEnable=true", "brokerFastFailureEnable=false", *stores, proxy="cluster")
+        return rocketmq("enablePropertyFilter=true", "autoCreateTopicEnable=true", "brokerFastFailureEnable=false",
+                        "enableLmq=true", "enableMultiDispatch=true", *stores, proxy="cluster")
 
     def relay_listeners(node):
         return (listener("relay", "rocketmq", address(20, node), advertise_client_address=True)

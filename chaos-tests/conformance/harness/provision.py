@@ -6,12 +6,15 @@ Each argument is one of:
     "group NAME"               creates a consumer group
     "group NAME fifo"          creates an ordered group
     "group NAME last"          creates a group that starts at the end of a topic, as RocketMQ's groups do
+    "group NAME KEY=VALUE…"    creates a group with these attributes, which may follow `fifo`
 """
 import os
 import subprocess
 import sys
 
 from harness import ROCKETMQ_SH
+
+GROUP_CONFIGS = {"fifo": "consumption.order=fifo", "last": "consumption.start=last"}
 
 
 def duolog(*arguments, check=True):
@@ -26,10 +29,8 @@ def on_duolog(*lines):
                 duolog("topic", "alter", name, "--partitions", queues)
             case ["topic", name, message_type, queues]:
                 duolog("topic", "create", name, "--partitions", queues, "--config", f"message.type={message_type}")
-            case ["group", name, "fifo"]:
-                duolog("group", "alter", name, "--config", "consumption.order=fifo")
-            case ["group", name, "last"]:
-                duolog("group", "alter", name, "--config", "consumption.start=last")
+            case ["group", name, *attributes] if attributes:
+                duolog("group", "alter", name, *(f"--config={GROUP_CONFIGS.get(attribute, attribute)}" for attribute in attributes))
 
 
 def on_rocketmq(*lines):

@@ -59,6 +59,9 @@ match options.part:
         run_suite(SUITES / "kafka-tools.sh", bootstrap)
     case "rocketmq-java":
         run_grpc(*install.peer(ROCKETMQ_SH, "grpc"), "-XX:TieredStopAtLevel=1", SUITES / "RocketMqGrpc.java")
+    case "rocketmq-lite":
+        java, broker = install.java("clients,classic", "suites/RocketMqLite.java", heap_mib=512), brokers.for_rocketmq_clients(3)
+        run_suite(*java, "RocketMqLite", *install.peer(ROCKETMQ_SH), broker.name_servers, broker.nodes[0]["rocketmq"], broker.bootstrap)
     case "rocketmq-python":
         run_grpc(*install.python("suites/rocketmq_python.py"))
     case "rocketmq-classic":

@@ -11,7 +11,9 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "cases" / "rocketmq"))
 from common import CONFIG, NAME, bodies, message, provision, start_consumer, start_producer, started
-from rocketmq import ConsumeResult, FilterExpression, MessageListener, PushConsumer, TransactionChecker, TransactionResolution
+from harness.waits import wait_until
+from rocketmq import (ConsumeResult, FilterExpression, LitePushConsumer, LiteSimpleConsumer, MessageListener, PushConsumer,
+                      TransactionChecker, TransactionResolution)
 
 TESTS = {}
 
@@ -195,6 +197,31 @@ def wrong_message_type_rejected(name):
     expect_error("message type", lambda: start_producer(topic=name).send(message("x", topic=name, message_group="g")))
 
 
+def send_to_lite_topics(name, consumer):
+    """Returns the bodies that the consumer must get. Version 5.1.2 subscribes to each character of a name, so the names have one."""
+    producer = start_producer(topic=name)
+    for lite_topic in "abcd":
+        consumer.subscribe_lite(lite_topic)
+    for lite_topic in "xyabcd":
+        producer.send(message(lite_topic, topic=name, lite_topic=lite_topic))
+    return list("abcd")
+
+
+@test("LITE")
+def lite_push_consumer(name):
+    listener = Listener(1)
+    sent = send_to_lite_topics(name, started(LitePushConsumer(CONFIG, name, name, listener)))
+    wait_until("the messages", lambda: len(listener.deliveries) >= len(sent), 30)
+    expect([(body, 1) for body in sent], sorted(listener.deliveries))
+
+
+@test("LITE")
+def lite_simple_consumer(name):
+    consumer = started(LiteSimpleConsumer(name, CONFIG, name, 5))
+    sent = send_to_lite_topics(name, consumer)
+    expect(sent, sorted(received.lite_topic for received in take(consumer, len(sent), 30)))
+
+
 def run(test_name):
     try:
         TESTS[test_name][0](f"{NAME}-{test_name}")
@@ -206,7 +233,7 @@ def run(test_name):
 
 names = [name for name in TESTS if name in (sys.argv[2:] or TESTS)]
 provision(*(f"topic {NAME}-{name} {TESTS[name][1]} 4" for name in names),
-          *(f"group {NAME}-{name}" + " fifo" * (TESTS[name][1] == "FIFO") for name in names))
+          *(f"group {NAME}-{name}" + {"FIFO": " fifo", "LITE": f" lite.bind.topic={NAME}-{name}"}.get(TESTS[name][1], "") for name in names))
 for result in ThreadPoolExecutor(4).map(run, names):
     print(result, flush=True)
 os._exit(0)  # The clients' threads would keep the process alive.

@@ -6,7 +6,7 @@ import org.apache.rocketmq.tools.admin.DefaultMQAdminExt;
 
 /**
  * Creates or changes topics and groups on every master, all in one JVM. The argument is the name server. Standard input has lines
- * "topic NAME TYPE QUEUES" and "group NAME [fifo]".
+ * "topic NAME TYPE QUEUES" and "group NAME [fifo] [ATTRIBUTE=VALUE ...]".
  */
 public final class Setup {
     public static void main(String[] arguments) {
@@ -45,6 +45,12 @@ public final class Setup {
                 SubscriptionGroupConfig group = new SubscriptionGroupConfig();
                 group.setGroupName(words[1]);
                 group.setConsumeMessageOrderly(words.length > 2 && words[2].equals("fifo"));
+                for (String word : words) {
+                    String[] attribute = word.split("=", 2);
+                    if (attribute.length == 2) {
+                        group.getAttributes().put("+" + attribute[0], attribute[1]);
+                    }
+                }
                 admin.createAndUpdateSubscriptionGroupConfig(master, group);
             }
             default -> throw new IllegalArgumentException("expected topic or group, found " + words[0]);

@@ -7,7 +7,8 @@
 #   rocketmq.sh stop               stops it and deletes its data
 #   rocketmq.sh pids               prints "NAME PID" for each running process
 #   rocketmq.sh master             prints the process id of the master
-#   rocketmq.sh setup              creates or changes topics and groups; reads "topic NAME TYPE QUEUES" and "group NAME [fifo]" lines
+#   rocketmq.sh setup              creates or changes topics and groups; Setup.java describes the input
+#   rocketmq.sh mqadmin ARGS…      runs mqadmin
 #   rocketmq.sh grpc ARGS…         runs java with the gRPC client; `grpc Load` is the load tool, see Load.java
 #   rocketmq.sh classic ARGS…      runs java with the classic client and the administration API
 #   rocketmq.sh classic-4 ARGS…    the same with version 4.9
@@ -180,7 +181,7 @@ master() {
 }
 
 case ${1:-} in
-  install | start | settle | stop | pids | master | classic) "$@" ;;
+  install | start | settle | stop | pids | master | classic | mqadmin) "$@" ;;
   classic-4) exec java -Xmx400m $quick_jvm "${client_jvm[@]}" -cp "$classic_4_libs/*" "${@:2}" ;;
   setup) classic Setup "$name_server" ;;
   classic-load) exec java "${load_jvm[@]}" -cp "$classes:$server_libs/*" ClassicLoad ;;
