@@ -107,6 +107,10 @@ impl Duolog {
         self.topic_command(&[&fixed[..], &configs].concat()).map(drop)
     }
 
+    pub fn configure_group(&self, name: &str, config: &str) -> Result<()> {
+        self.command(&["group", "alter", name, "--bootstrap", &self.bootstrap(), "--config", config]).map(drop)
+    }
+
     pub fn delete_topic(&self, name: &str) -> Result<()> {
         self.topic_command(&["delete", name, "--yes"]).map(drop)
     }

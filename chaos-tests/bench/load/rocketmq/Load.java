@@ -1,14 +1,21 @@
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
 import java.util.Locale;
 import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicLong;
 import org.apache.rocketmq.client.apis.ClientConfiguration;
 import org.apache.rocketmq.client.apis.ClientException;
 import org.apache.rocketmq.client.apis.ClientServiceProvider;
 import org.apache.rocketmq.client.apis.consumer.ConsumeResult;
 import org.apache.rocketmq.client.apis.consumer.FilterExpression;
+import org.apache.rocketmq.client.apis.consumer.LitePushConsumer;
 import org.apache.rocketmq.client.apis.consumer.MessageListener;
 import org.apache.rocketmq.client.apis.consumer.SimpleConsumer;
 import org.apache.rocketmq.client.apis.message.Message;
@@ -25,6 +32,7 @@ import org.apache.rocketmq.client.apis.producer.TransactionResolution;
  * send endpoints= topic= seconds= inflight= [type=normal|fifo|transaction] [rate=]
  * push|simple endpoints= topic= seconds= inflight=
  * delay endpoints= topic= seconds= inflight= rate=
+ * lite endpoints= topic= topics= inflight=
  * </pre>
  *
  * The topic must be empty. Its consumer group has the same name.
@@ -34,6 +42,10 @@ public final class Load extends LoadRun {
     private static final long DELAY_MS = 2_000;
     private static final int MESSAGE_GROUPS = 64;
     private static final int SIMPLE_CONSUMER_THREADS = 8;
+    /** The default quota of a consumer. */
+    private static final int LITE_TOPICS_PER_CONSUMER = 2_000;
+    private static final long SUBSCRIPTION_INTERVAL_MS = 30_000;
+    private static final int ATTEMPTS_MAX = 10;
 
     public static void main(String[] arguments) {
         serve(Load::new);
@@ -46,7 +58,8 @@ public final class Load extends LoadRun {
             case "push" -> push();
             case "simple" -> simple();
             case "delay" -> delay();
-            default -> throw new IllegalArgumentException("expected send, push, simple or delay, found " + load);
+            case "lite" -> lite();
+            default -> throw new IllegalArgumentException("expected send, push, simple, delay or lite, found " + load);
         };
     }
 
@@ -125,6 +138,74 @@ public final class Load extends LoadRun {
             threads.execute(receive);
         }
         return measureConsumer(acknowledged, backlog) + " failed=" + failed.get();
+    }
+
+    /** Sends one message to each lite topic, twice. The first pass creates them. The second is measured until its last message has arrived. */
+    private String lite() throws Exception {
+        int topics = number("topics");
+        Set<String> received = ConcurrentHashMap.newKeySet();
+        AtomicLong lastNs = new AtomicLong();
+        subscribeLite(topics, message -> {
+            if (received.add(message.getMessageId().toString())) {
+                lastNs.set(System.nanoTime());
+            }
+            return ConsumeResult.SUCCESS;
+        });
+        byte[] body = randomBody();
+        Producer producer = producer();
+        LoadSender sender = new LoadSender(number("inflight"), 0, sequence ->
+            producer.sendAsync(CLIENTS.newMessageBuilder().setTopic(topic).setLiteTopic("session-" + sequence).setBody(body).build()));
+        Callable<Double> pass = () -> {
+            long before = received.size(), startNs = System.nanoTime();
+            sender.run(Integer.MAX_VALUE, topics);
+            for (int seen = -1; seen < received.size(); ) {
+                seen = received.size();
+                await(PATIENCE_MS, () -> received.size() >= sender.acknowledged());
+            }
+            return (received.size() - before) * 1e9 / (lastNs.get() - startNs);
+        };
+        double createdPerSecond = pass.call();
+        int leadIn = received.size();
+        System.out.println("measuring");
+        double perSecond = pass.call();
+        return String.format(Locale.ROOT, "records=%d records_per_s=%.0f created_per_s=%.0f failed=%d missing=%d", received.size() - leadIn,
+            perSecond, createdPerSecond, 2 * topics - sender.acknowledged(), Math.max(0, sender.acknowledged() - received.size()));
+    }
+
+    private void subscribeLite(int topics, MessageListener listener) throws Exception {
+        List<Callable<Void>> subscribers = new ArrayList<>();
+        for (int next = 0; next < topics; next += LITE_TOPICS_PER_CONSUMER) {
+            LitePushConsumer consumer = CLIENTS.newLitePushConsumerBuilder().setClientConfiguration(configuration()).setConsumerGroup(topic)
+                .bindTopic(topic).setConsumptionThreadCount(2).setMessageListener(listener).build();
+            clients.add(consumer);
+            int first = next, end = Math.min(topics, first + LITE_TOPICS_PER_CONSUMER);
+            subscribers.add(() -> {
+                for (int number = first; number < end; number++) {
+                    subscribeWithRetries(consumer, "session-" + number);
+                }
+                return null;
+            });
+        }
+        for (Future<Void> subscribed : threads.invokeAll(subscribers)) {
+            subscribed.get();
+        }
+        // A client's periodic list of subscriptions may overtake a new one. The next list restores it.
+        Thread.sleep(SUBSCRIPTION_INTERVAL_MS);
+    }
+
+    /** RocketMQ's proxy limits the rate of subscriptions. */
+    private static void subscribeWithRetries(LitePushConsumer consumer, String name) throws Exception {
+        for (int attempt = 1; ; attempt++) {
+            try {
+                consumer.subscribeLite(name);
+                return;
+            } catch (ClientException | RuntimeException error) {
+                if (attempt == ATTEMPTS_MAX) {
+                    throw error;
+                }
+                Thread.sleep(100L * attempt);
+            }
+        }
     }
 
     /** Sends delayed messages at a fixed rate, and measures how long after their delivery time they arrive. */

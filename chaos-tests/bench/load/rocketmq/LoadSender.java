@@ -29,7 +29,11 @@ final class LoadSender {
 
     /** Sends for {@code seconds}, waits for the acknowledgements, and returns the figures. */
     String run(int seconds) throws InterruptedException {
-        int count = seconds * (perSecond == 0 ? PER_SECOND_MAX : perSecond);
+        return run(seconds, seconds * (perSecond == 0 ? PER_SECOND_MAX : perSecond));
+    }
+
+    /** The same, but it ends after {@code count} messages at the latest. */
+    String run(int seconds, int count) throws InterruptedException {
         Samples latencies = new Samples(count);
         Semaphore permits = new Semaphore(inFlight);
         Map<String, Integer> errors = new ConcurrentHashMap<>();

@@ -17,6 +17,8 @@ pub enum Load {
     Delay,
     /// kill -9 of the leader under a steady rate of sends.
     LeaderKill,
+    /// Sends to this many lite topics, each of which has a subscriber.
+    Lite { topics: u32 },
 }
 
 pub struct Case {
@@ -38,7 +40,7 @@ pub struct Suite {
 const TOPIC: Topic = Topic { message_type: MessageType::Normal, partitions: 8, durability: Durability::SyncSync };
 
 pub fn suites() -> Vec<Suite> {
-    grpc_suites().into_iter().chain(classic_suites()).collect()
+    grpc_suites().into_iter().chain(classic_suites()).chain([2_000, 100_000].map(lite_suite)).collect()
 }
 
 fn grpc_suites() -> Vec<Suite> {
@@ -76,6 +78,13 @@ fn classic_suites() -> Vec<Suite> {
         // The client has no other broker to turn to.
         suite(Against::FreshPeer, Flush::Async, leader_kill("classic-leader-kill-1-partition", 1)),
     ]
+}
+
+/// Each run has a new cluster, so that its memory holds only these lite topics.
+fn lite_suite(topics: u32) -> Suite {
+    let topic = Topic { message_type: MessageType::Lite, ..TOPIC };
+    let cases = vec![case(&format!("lite-{topics}"), Load::Lite { topics }, topic)];
+    Suite { against: Against::FreshPeer, client: Client::Grpc, nodes: 3, flush: Flush::Async, cases }
 }
 
 fn case(name: &str, load: Load, topic: Topic) -> (String, Case) {

@@ -28,6 +28,12 @@ brokerNotActiveTimeoutMillis=3600000
 haMaxTimeSlaveNotCatchup=3600000
 haHousekeepingInterval=3600000";
 
+/// The properties for lite topics. The default store maps a file for each, and Linux allows a process 65,530 mappings.
+const LITE: &str = "enableLmq=true
+enableMultiDispatch=true
+storeType=defaultRocksDB
+maxLiteSubscriptionCount=200000";
+
 const LEADER_KILL_SETTINGS: &str = "seconds=40 rate=500";
 const KILL_AFTER: Duration = Duration::from_secs(6);
 
@@ -51,6 +57,8 @@ pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
         let mut script = script.clone().with("ROCKETMQ_FLUSH", flush.config());
         if against == Against::WarmPeer {
             script = script.with("ROCKETMQ_EXTRA", PAUSABLE);
+        } else if cases.iter().any(|(_, case)| matches!(case.load, Load::Lite { .. })) {
+            script = script.with("ROCKETMQ_EXTRA", LITE);
         }
         if client == Client::Classic {
             // An idle proxy would add to RocketMQ's CPU time.
@@ -100,7 +108,7 @@ impl Bench for RocketMqBench<'_> {
         let seconds = match case.load {
             Load::Send { .. } => 25,
             Load::Receive | Load::Push => 8,
-            Load::Delay | Load::LeaderKill => 4,
+            Load::Delay | Load::LeaderKill | Load::Lite { .. } => 4,
         };
         RocketMqBench { seconds, ..*self }.measure(case).map(drop)
     }
@@ -112,6 +120,7 @@ impl Bench for RocketMqBench<'_> {
             Load::Receive => format!("simple seconds={seconds} inflight=256"),
             Load::Push => format!("push seconds={seconds} inflight=256"),
             Load::Delay => format!("delay seconds={seconds} inflight=256 rate=1000"),
+            Load::Lite { topics } => format!("lite topics={topics} inflight=256"),
             // Each send in flight is a thread. Thousands of them would overload a RocketMQ that has just started.
             Load::LeaderKill if self.client == Client::Classic => {
                 format!("send {LEADER_KILL_SETTINGS} inflight=32 call=sync")

@@ -37,6 +37,7 @@ pub enum MessageType {
     Fifo,
     Delay,
     Transaction,
+    Lite,
 }
 
 impl MessageType {
@@ -46,6 +47,7 @@ impl MessageType {
             MessageType::Fifo => "fifo",
             MessageType::Delay => "delay",
             MessageType::Transaction => "transaction",
+            MessageType::Lite => "lite",
         }
     }
 
@@ -62,6 +64,13 @@ pub struct Topic {
     pub partitions: u32,
     /// Applies to Duolog only: RocketMQ sets it per broker.
     pub durability: Durability,
+}
+
+impl Topic {
+    /// What its consumer group needs, on both sides.
+    fn group_config(&self, name: &str) -> Option<String> {
+        (self.message_type == MessageType::Lite).then(|| format!("lite.bind.topic={name}"))
+    }
 }
 
 impl Flush {
@@ -89,7 +98,8 @@ impl Side {
             // Duolog creates groups on first use.
             Side::Duolog(cluster) => topics.iter().try_for_each(|(name, topic)| {
                 let config = format!("message.type={}", topic.message_type.config());
-                cluster.create_topic(name, topic.partitions, topic.durability, &[&config])
+                cluster.create_topic(name, topic.partitions, topic.durability, &[&config])?;
+                topic.group_config(name).map_or(Ok(()), |config| cluster.configure_group(name, &config))
             }),
         }
     }
@@ -117,8 +127,9 @@ fn create_at_rocketmq(script: &Script, topics: &[(String, Topic)]) -> Result<()>
         .spawn()
         .context("cannot run rocketmq.sh")?;
     let mut input = child.stdin.take().context("the input is piped")?;
-    for (name, Topic { message_type, partitions, .. }) in topics {
-        writeln!(input, "topic {name} {} {partitions}\ngroup {name}", message_type.config())?;
+    for (name, topic) in topics {
+        let (partitions, attribute) = (topic.partitions, topic.group_config(name).unwrap_or_default());
+        writeln!(input, "topic {name} {} {partitions}\ngroup {name} {attribute}", topic.message_type.config())?;
     }
     drop(input);
     let output = child.wait_with_output()?;
