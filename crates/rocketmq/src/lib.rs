@@ -17,8 +17,6 @@
 //! - `remoting`: [`RemotingServer`], the name server and the brokers of the classic clients. Its folders are `protocol`
 //!   (wire formats), `connection` (reading, writing and their limits) and `api` (one file per family of requests).
 //! - [`testing`]: a client's frames of the remoting protocol.
-//!
-//! Not supported: lite topics.
 #![warn(missing_docs)]
 
 mod common;

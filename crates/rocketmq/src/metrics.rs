@@ -27,7 +27,7 @@ calls! {
 }
 
 /// Codes that this front end returns. Others are counted under the first.
-const CODES: [Code; 34] = [
+const CODES: [Code; 35] = [
     Code::Unspecified,
     Code::Ok,
     Code::MultipleResults,
@@ -48,6 +48,7 @@ const CODES: [Code; 34] = [
     Code::MessageCorrupted,
     Code::ClientIdRequired,
     Code::IllegalOffset,
+    Code::IllegalLiteTopic,
     Code::Unauthorized,
     Code::Forbidden,
     Code::NotFound,
@@ -56,10 +57,10 @@ const CODES: [Code; 34] = [
     Code::MessageBodyTooLarge,
     Code::MessageBodyEmpty,
     Code::TooManyRequests,
+    Code::LiteSubscriptionQuotaExceeded,
     Code::MessagePropertiesTooLarge,
     Code::InternalServerError,
     Code::HaNotAvailable,
-    Code::NotImplemented,
     Code::ProxyTimeout,
     Code::MasterPersistenceTimeout,
 ];

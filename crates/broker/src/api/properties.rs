@@ -5,6 +5,7 @@
 use std::borrow::Cow;
 
 use duolog_record::Record;
+use duolog_record::light::LITE_TOPIC_HEADER;
 use duolog_types::TimestampMs;
 
 use crate::api::messages::{
@@ -117,6 +118,7 @@ pub(crate) fn for_filter<'a>(record: &'a Record, is_fifo_topic: bool, name: &str
         "TRAN_MSG" => is_transactional(record).then_some("true"),
         "TIMER_DELIVER_MS" => text(record, DELIVER_AT_HEADER),
         "_SYS_MSG_PRIORITY_" => text(record, PRIORITY_HEADER),
+        "__LITE_TOPIC" => text(record, LITE_TOPIC_HEADER),
         "RETRY_TOPIC" => text(record, ORIGIN_TOPIC_HEADER),
         "__BORNHOST" => text(record, BORN_HOST_HEADER),
         "BORN_TIMESTAMP" => {

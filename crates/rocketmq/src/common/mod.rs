@@ -2,6 +2,7 @@
 
 pub mod clients;
 pub(crate) mod filter;
+pub(crate) mod lite;
 pub(crate) mod message;
 pub(crate) mod names;
 pub(crate) mod pop;

@@ -17,6 +17,7 @@ use crate::common::clients::LocalClients;
 use crate::common::tasks;
 use crate::common::transaction_checks::Producers;
 use crate::config::RocketmqConfig;
+use crate::grpc::api::sync_lite_subscription::{NotifyEvicted, SyncLite};
 use crate::grpc::auth::access::admit;
 use crate::grpc::handshake::{self, Connection};
 use crate::grpc::limits::request_budget::{Budgeted, Budgets};
@@ -81,6 +82,8 @@ impl RocketmqServer {
             let service = Arc::new(server.clone());
             server.broker.calls().register::<transaction_check::RelayCheck>(&service);
             server.broker.calls().register::<Forwarded>(&service);
+            server.broker.calls().register::<SyncLite>(&service);
+            server.broker.calls().register::<NotifyEvicted>(&service);
             let (established, incoming) = mpsc::channel(ESTABLISHED_MAX);
             let mut tasks = JoinSet::new();
             tasks.spawn(serve_http2(server.clone(), incoming));

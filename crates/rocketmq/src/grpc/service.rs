@@ -231,7 +231,6 @@ impl MessagingService for Service {
         &self,
         request: Request<SyncLiteSubscriptionRequest>,
     ) -> Result<Response<SyncLiteSubscriptionResponse>, Status> {
-        let reject = |_, _, _| async { Err(api::not_implemented("SyncLiteSubscription")) };
-        self.unary(Call::SyncLiteSubscription, request, reject).await
+        self.unary(Call::SyncLiteSubscription, request, api::sync_lite_subscription::handle).await
     }
 }

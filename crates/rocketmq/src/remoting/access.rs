@@ -23,6 +23,7 @@ use super::protocol::error::{RemotingError, Result};
 use super::request::{Origin, Request};
 use super::server_state::Server;
 use crate::common::NO_SECRET;
+use crate::common::lite::split_queue_name;
 
 const ACCESS_KEY: &str = "AccessKey";
 const SIGNATURE: &str = "Signature";
@@ -186,7 +187,8 @@ fn topic_action(operation: AclOperation, topic: &str) -> Action<'_> {
     match (topic.strip_prefix(limits::RETRY_TOPIC_PREFIX), operation) {
         (Some(group), AclOperation::Write) => Action::on_group(AclOperation::Read, group),
         (Some(group), _) => Action::on_group(operation, group),
-        (None, _) => Action::on_topic(operation, topic),
+        // A lite topic has the permissions of its parent.
+        (None, _) => Action::on_topic(operation, split_queue_name(topic).map_or(topic, |(parent, _)| parent)),
     }
 }
 

@@ -433,3 +433,15 @@ async fn certificate_of_a_disabled_user_is_rejected_without_acls() {
         assert_eq!(response.unwrap().into_inner().status.unwrap().code(), code);
     }
 }
+
+#[tokio::test]
+async fn send_needs_permission_for_each_light_message_queue() {
+    let [node] = cluster::<1>(AccessConfig::default()).await;
+    create_acl(&node, allow(AclResourceType::Topic, PatternType::Literal, "%LMQ%a", AclOperation::Write));
+    let mut client = signing(node.port, "c@1", Credentials::new("ann", SECRET)).await;
+    for (queues, expected) in [("%LMQ%a,%LMQ%b", Code::Forbidden), ("%LMQ%a", Code::Ok)] {
+        let user_properties = [("INNER_MULTI_DISPATCH".to_owned(), queues.to_owned())].into();
+        let request = SendMessageRequest { messages: vec![Message { user_properties, ..message("t-1", "01A", 0) }] };
+        assert_eq!(client.send_message(request).await.unwrap().into_inner().status.unwrap().code(), expected);
+    }
+}

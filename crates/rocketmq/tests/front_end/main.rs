@@ -4,6 +4,7 @@ mod access;
 mod budget;
 mod forwarding;
 mod listener;
+mod lite;
 mod quotas;
 mod rpcs;
 mod support;

@@ -480,13 +480,6 @@ async fn heartbeats_renew_and_require_client_id() {
 }
 
 #[tokio::test]
-async fn unsupported_rpcs_return_not_implemented() {
-    let (_node, mut client) = one(&[]).await;
-    let lite = client.sync_lite_subscription(SyncLiteSubscriptionRequest::default()).await.unwrap().into_inner();
-    assert_eq!(code(&lite.status), Code::NotImplemented);
-}
-
-#[tokio::test]
 async fn a_pull_follows_a_reset_and_fails_while_its_group_is_paused() {
     use pull_message_response::Content;
     let (node, mut client) = one(&[("t", "NORMAL", 1)]).await;

@@ -65,7 +65,7 @@ pub fn producer(topics: &[&str]) -> Settings {
     settings
 }
 
-fn consumer(topics: &[&str]) -> Settings {
+pub fn consumer(topics: &[&str]) -> Settings {
     let entry = |name: &&str| SubscriptionEntry { topic: Some(topic(name)), expression: None };
     let subscriptions = topics.iter().map(entry).collect();
     let subscription = Subscription { group: Some(topic("g")), subscriptions, ..Subscription::default() };

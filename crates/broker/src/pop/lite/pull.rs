@@ -75,6 +75,35 @@ impl PopService {
         offsets(&led(self, broker_group).await?.0, queue)
     }
 
+    /// When the message at an offset of a light queue arrived; `None` if consumers cannot read it.
+    ///
+    /// # Errors
+    /// `NotLeader`.
+    pub async fn light_arrival(
+        &self,
+        broker_group: BrokerGroupId,
+        queue: &LightQueue,
+        offset: Offset,
+    ) -> ItemResult<Option<TimestampMs>> {
+        let (replica, term) = led(self, broker_group).await?;
+        if !offsets(&replica, queue)?.contains(&offset) {
+            return Ok(None);
+        }
+        let find = || -> ItemResult<Option<TimestampMs>> {
+            let tables = replica.tables();
+            match reader::light_message(&*tables, queue, offset).map_err(storage)? {
+                Some(row) if super::retention::is_retained(&*tables, row).map_err(storage)? => {
+                    let source = self.partitions.reader_by_id(row.partition)?;
+                    let stable_end = source.leader_offsets(term)?.last_stable_offset;
+                    let record = if row.offset < stable_end { source.record_at(row.offset, stable_end)? } else { None };
+                    Ok(record.map(|record| record.arrival))
+                }
+                Some(_) | None => Ok(None),
+            }
+        };
+        disk_read::cold(find).await
+    }
+
     /// The offset that a group of pull consumers has committed in a light queue.
     ///
     /// # Errors

@@ -15,17 +15,13 @@ mod queue;
 pub(crate) mod recall_message;
 pub(crate) mod receive_message;
 pub(crate) mod send_message;
+pub(crate) mod sync_lite_subscription;
 pub(crate) mod telemetry;
 pub(crate) mod update_offset;
 
 use crate::common::pop::INVISIBLE_MS_MAX;
 use crate::grpc::protocol::error_codes::RequestError;
 use crate::proto::Code;
-
-/// Error for the lite topic RPCs.
-pub(crate) fn not_implemented(call: &str) -> RequestError {
-    RequestError::new(Code::NotImplemented, format!("{call} is not supported by this broker"))
-}
 
 /// Validates an invisible duration and returns it in milliseconds.
 fn invisible_ms(duration: Option<&prost_types::Duration>, ms_min: u64) -> Result<u64, RequestError> {

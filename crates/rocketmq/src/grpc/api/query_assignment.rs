@@ -30,8 +30,9 @@ pub(crate) async fn handle(
         server.broker.metadata().topic(&TopicRef::Name(names::topic(request.topic.as_ref())?))?.into_readable()?;
     let resource = request.topic.unwrap_or_default();
     let config = server.broker.metadata().group_config(&group);
-    let strategy = config.strategy();
-    let any = strategy == AssignmentStrategy::Shared && !settings::is_in_order(&config, &topic);
+    let is_lite = settings::is_lite(&config, &topic);
+    let strategy = if is_lite { AssignmentStrategy::Shared } else { config.strategy() };
+    let any = is_lite || (strategy == AssignmentStrategy::Shared && !settings::is_in_order(&config, &topic));
     let consumers = match strategy {
         // Other consumers do not affect the result.
         AssignmentStrategy::Shared => vec![context.client_id.clone()],

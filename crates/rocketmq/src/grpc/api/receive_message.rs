@@ -60,7 +60,8 @@ pub(crate) async fn handle(
     let topic = server.broker.metadata().topic(&TopicRef::Name(name.clone()))?.into_readable()?;
     let resource = queue.topic.clone().unwrap_or_default();
     let config = server.broker.metadata().group_config(&names::group(request.group.as_ref())?);
-    let is_assigned = config.strategy() != AssignmentStrategy::Shared || settings::is_in_order(&config, &topic);
+    let is_assigned = (config.strategy() != AssignmentStrategy::Shared || settings::is_in_order(&config, &topic))
+        && !settings::is_lite(&config, &topic);
     let is_fifo = topic.config.message_type() == MessageType::Fifo;
     let named = queue.broker.as_ref().and_then(|broker| node_named(&broker.name));
     let queue_id = queue.id;
@@ -270,6 +271,7 @@ async fn receive_locally(
         let location = RecordLocation { topic: resource, partition: delivered.partition, is_fifo, host };
         let mut message = to_message(&delivered.record, location);
         let system = message.system_properties.get_or_insert_default();
+        system.queue_offset = Some(delivered.lite_offset.unwrap_or(delivered.record.offset).0);
         system.receipt_handle = Some(receipt_handle::write_receipt(&delivered.receipt));
         system.delivery_attempt = Some(i32::try_from(delivered.attempt).unwrap_or(i32::MAX));
         system.invisible_duration = Some(to_duration(invisible_ms));

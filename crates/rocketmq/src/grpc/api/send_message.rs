@@ -4,14 +4,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use duolog_broker::api::TopicRef;
+use duolog_broker::api::lite::LIGHT_QUEUES_HEADER;
 use duolog_broker::api::messages::{Delivery, SendMessage, Sent};
 use duolog_broker::api::properties::CHECK_IMMUNITY;
 use duolog_types::limits::DELAY_MS_MAX;
 use duolog_types::{NodeId, SplitMix64, TimestampMs, TimestampType, TopicPartition, fnv1a, partition_of_message_group};
 use tokio::time::Instant;
 
-use crate::common::receipt_handle;
 use crate::common::sending::{confirm_lease, nearest_priority, on_commit};
+use crate::common::{lite, receipt_handle};
 use crate::grpc::names;
 use crate::grpc::protocol::convert::{Stamp, to_batch};
 use crate::grpc::protocol::error_codes::{RequestError, ok, overall};
@@ -102,11 +103,16 @@ fn prepare(
     let kind = validator::message(&message, topic.message_type)?;
     let system = message.system_properties.get_or_insert_default();
     let turn = server.next_turn();
-    let own = || server.broker.metadata().own_partition(topic.id, turn);
-    let partition =
-        choose_partition(system, topic.partitions, context.is_forwarded, own).unwrap_or(turn % topic.partitions.max(1));
-    let written = server.broker.metadata().write_partitions(topic.id);
-    let partition = written.and_then(|written| redirect(system, partition, &written, turn)).unwrap_or(partition);
+    let partition = match system.lite_topic.as_ref().filter(|_| kind == Kind::Lite) {
+        Some(name) => lite::partition_of(&server.broker, &topic, name),
+        None => {
+            let own = || server.broker.metadata().own_partition(topic.id, turn);
+            let partition = choose_partition(system, topic.partitions, context.is_forwarded, own)
+                .unwrap_or(turn % topic.partitions.max(1));
+            let written = server.broker.metadata().write_partitions(topic.id);
+            written.and_then(|written| redirect(system, partition, &written, turn)).unwrap_or(partition)
+        }
+    };
     // Pin the choice, so that a remote leader selects the same partition.
     system.queue_id = i32::try_from(partition).unwrap_or(i32::MAX);
     let now = server.broker.clock().now();
@@ -199,6 +205,7 @@ async fn store(server: &ServerState, messages: Vec<Ready>, deadline: Instant) ->
         partition: i32::try_from(ready.partition).unwrap_or(i32::MAX),
         batch: ready.batch,
         delivery: ready.delivery,
+        has_light_queues: ready.message.user_properties.contains_key(LIGHT_QUEUES_HEADER),
     });
     let sent = server.broker.deferred().send_messages(messages.collect(), left).await;
     server.metrics.sent_messages.inc_by(sent.iter().filter(|result| result.is_ok()).count() as u64);

@@ -6,19 +6,21 @@
 
 use duolog_broker::BrokerError;
 use duolog_broker::api::TopicRef;
+use duolog_broker::api::lite::LIGHT_QUEUES_HEADER;
 use duolog_types::{AclOperation, AclResourceType, TopicId};
 
-use crate::common::receipt_handle;
+use crate::common::{lite, receipt_handle};
 use crate::grpc::auth::access::{Action, RequiredActions};
 use crate::grpc::names;
 use crate::grpc::protocol::error_codes::RequestError;
 use crate::grpc::server_state::ServerState;
 use crate::proto::settings::PubSub;
 use crate::proto::{
-    AckMessageRequest, ChangeInvisibleDurationRequest, EndTransactionRequest, ForwardMessageToDeadLetterQueueRequest,
-    GetOffsetRequest, HeartbeatRequest, MessageQueue, NotifyClientTerminationRequest, PullMessageRequest,
-    QueryAssignmentRequest, QueryOffsetRequest, QueryRouteRequest, RecallMessageRequest, ReceiveMessageRequest,
-    Resource, SendMessageRequest, Settings, SyncLiteSubscriptionRequest, UpdateOffsetRequest,
+    AckMessageRequest, ChangeInvisibleDurationRequest, Code, EndTransactionRequest,
+    ForwardMessageToDeadLetterQueueRequest, GetOffsetRequest, HeartbeatRequest, MessageQueue,
+    NotifyClientTerminationRequest, PullMessageRequest, QueryAssignmentRequest, QueryOffsetRequest, QueryRouteRequest,
+    RecallMessageRequest, ReceiveMessageRequest, Resource, SendMessageRequest, Settings, SyncLiteSubscriptionRequest,
+    UpdateOffsetRequest,
 };
 
 type ActionsResult = Result<Vec<Action>, RequestError>;
@@ -26,6 +28,8 @@ type ActionsResult = Result<Vec<Action>, RequestError>;
 const PUB: &[AclOperation] = &[AclOperation::Write];
 const SUB: &[AclOperation] = &[AclOperation::Read];
 const PUB_OR_SUB: &[AclOperation] = &[AclOperation::Write, AclOperation::Read];
+/// The most topics and light message queues in one send.
+const SEND_ACTIONS_MAX: usize = 10_000;
 
 fn topic(any_of: &'static [AclOperation], resource: Option<&Resource>) -> Result<Action, RequestError> {
     Ok(Action { any_of, resource_type: AclResourceType::Topic, name: names::topic(resource)? })
@@ -34,6 +38,23 @@ fn topic(any_of: &'static [AclOperation], resource: Option<&Resource>) -> Result
 /// Permission to publish to a topic, which also allows receiving its transaction checks.
 pub(crate) fn publishing(topic: &str) -> Action {
     Action { any_of: PUB, resource_type: AclResourceType::Topic, name: topic.to_owned() }
+}
+
+/// A light message queue has the permissions of a topic with its name.
+fn sending(request: &SendMessageRequest) -> ActionsResult {
+    let mut needs = Vec::new();
+    for message in &request.messages {
+        needs.push(topic(PUB, message.topic.as_ref())?);
+        if let Some(list) = message.user_properties.get(LIGHT_QUEUES_HEADER) {
+            needs.extend(lite::dispatched_to(list).take(SEND_ACTIONS_MAX).map(publishing));
+        }
+        if needs.len() > SEND_ACTIONS_MAX {
+            let reason =
+                format!("the request names more than {SEND_ACTIONS_MAX} queues: send fewer messages at a time");
+            return Err(RequestError::new(Code::BadRequest, reason));
+        }
+    }
+    Ok(needs)
 }
 
 fn group(resource: Option<&Resource>) -> Result<Action, RequestError> {
@@ -114,7 +135,7 @@ macro_rules! guarded {
 
 guarded! {
     QueryRouteRequest: |request, _context| Ok(vec![topic(PUB_OR_SUB, request.topic.as_ref())?]);
-    SendMessageRequest: |request, _context| request.messages.iter().map(|message| topic(PUB, message.topic.as_ref())).collect();
+    SendMessageRequest: |request, _context| sending(request);
     EndTransactionRequest: |request, server| sent(server, request.topic.as_ref(), &request.transaction_id);
     RecallMessageRequest: |request, server| sent(server, request.topic.as_ref(), &request.recall_handle);
     HeartbeatRequest: |request, _context| if_named(request.group.as_ref());

@@ -230,12 +230,12 @@ impl Clients {
 
     /// Whether the client is a known simple consumer, which receives without a queue assignment.
     pub(crate) fn is_simple_consumer(&self, id: &str) -> bool {
-        self.kind(id) == Some(ClientType::SimpleConsumer)
+        matches!(self.kind(id), Some(ClientType::SimpleConsumer | ClientType::LiteSimpleConsumer))
     }
 
     /// Whether the client is a known push consumer, which polls each node in its assignment.
     pub(crate) fn is_push_consumer(&self, id: &str) -> bool {
-        self.kind(id) == Some(ClientType::PushConsumer)
+        matches!(self.kind(id), Some(ClientType::PushConsumer | ClientType::LitePushConsumer))
     }
 
     fn kind(&self, id: &str) -> Option<ClientType> {
@@ -256,6 +256,12 @@ impl Clients {
     /// Source address of the client's newest telemetry stream.
     pub(crate) fn host(&self, id: &str) -> Option<String> {
         self.known.lock().clients.get(id)?.streams.last().map(|stream| stream.context.session().host.to_string())
+    }
+
+    /// Sends a command to a client, on its newest stream that has room. Returns whether it was queued.
+    pub(crate) fn send_to(&self, id: &str, command: &TelemetryCommand) -> bool {
+        let takes = |stream: &Stream| stream.commands.try_send(Ok(command.clone())).is_ok();
+        self.known.lock().clients.get(id).is_some_and(|client| client.streams.iter().rev().any(takes))
     }
 
     /// Whether a producer of the topic can receive a transaction check. `may` authorizes a stream's caller.

@@ -1,6 +1,7 @@
 //! Client settings negotiation: the client's own settings with the server's values filled in.
 
 use duolog_broker::api::TopicView;
+use duolog_broker::api::lite::LITE_TOPIC_BYTES_MAX;
 use duolog_types::{ConsumptionOrder, GroupConfig, MessageType};
 
 use crate::common::message::BODY_BYTES_MAX;
@@ -32,6 +33,8 @@ pub(crate) fn negotiate(mut settings: Settings, is_fifo: bool, group: &GroupConf
             subscription.fifo = Some(is_fifo);
             subscription.receive_batch_size = i32::try_from(RECEIVE_BATCH_MAX).ok();
             subscription.long_polling_timeout = Some(to_duration(POLL_MS));
+            subscription.lite_subscription_quota = Some(group.lite_quota());
+            subscription.max_lite_topic_size = i32::try_from(LITE_TOPIC_BYTES_MAX).ok();
             let client_max = settings.backoff_policy.as_ref().map(|policy| policy.max_attempts);
             let client_max =
                 client_max.and_then(|attempts| u32::try_from(attempts).ok()).filter(|attempts| *attempts > 0);
@@ -91,6 +94,11 @@ pub(crate) fn is_in_order(group: &GroupConfig, topic: &TopicView) -> bool {
         ConsumptionOrder::Fifo => true,
         ConsumptionOrder::Concurrent => false,
     }
+}
+
+/// Whether a group subscribes to the lite topics of a topic. Each of its consumers then polls all partitions.
+pub(crate) fn is_lite(group: &GroupConfig, topic: &TopicView) -> bool {
+    group.lite_parent() == Some(topic.name.as_str()) && topic.config.message_type() == MessageType::Lite
 }
 
 #[cfg(test)]

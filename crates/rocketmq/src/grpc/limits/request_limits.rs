@@ -13,7 +13,7 @@ use tonic::Status;
 /// Limit on a request's messages, entries, topics, subscriptions and addresses. Clients send one message or one batch
 /// of receipt handles.
 const ELEMENTS_MAX: usize = 1_024;
-/// Limit on user properties and keys across all messages of a request.
+/// Limit on user properties and keys across all messages of a request, and on the lite topics of a subscription.
 const PROPERTIES_MAX: usize = 16_384;
 /// Maximum length of a protobuf varint.
 const VARINT_BYTES_MAX: u32 = 10;
@@ -53,7 +53,7 @@ enum Field {
     One(MessageSchema),
     /// An item of a repeated field.
     Element(MessageSchema),
-    /// A property or key of a message.
+    /// A property or key of a message, or a lite topic.
     Property,
     /// Packed small integers; each byte may be one element.
     Numbers,
@@ -80,10 +80,9 @@ impl MessageSchema {
         match (self, number) {
             (Self::SendMessage, 1) => Field::Element(Self::Message),
             (Self::AckMessage, 3)
-            | (Self::SyncLiteSubscription, 4)
             | (Self::CustomizedBackoff | Self::Publishing, 1)
             | (Self::Subscription | Self::Endpoints, 2) => Field::Element(Self::Plain),
-            (Self::Message | Self::SystemProperties, 2) => Field::Property,
+            (Self::Message | Self::SystemProperties, 2) | (Self::SyncLiteSubscription, 4) => Field::Property,
             (Self::MessageQueue, 5) => Field::Numbers,
             (Self::RecoverOrphanedTransaction, 1) | (Self::VerifyMessage, 2) => Field::One(Self::Message),
             (Self::Message, 3) => Field::One(Self::SystemProperties),
@@ -260,7 +259,7 @@ impl Scanner {
 
     fn count_property(&mut self) -> Result<(), Status> {
         self.properties += 1;
-        check_limit(PROPERTIES_MAX, self.properties, "properties and keys")
+        check_limit(PROPERTIES_MAX, self.properties, "lite topics, properties and keys")
     }
 
     fn malformed(&self, why: &str) -> Status {
@@ -339,11 +338,6 @@ mod tests {
                     .encode_to_vec(),
             ),
             (
-                MessageSchema::SyncLiteSubscription,
-                SyncLiteSubscriptionRequest { lite_topic_set: vec![String::new(); count], ..Default::default() }
-                    .encode_to_vec(),
-            ),
-            (
                 MessageSchema::QueryRoute,
                 QueryRouteRequest { endpoints: Some(endpoints(count)), ..Default::default() }.encode_to_vec(),
             ),
@@ -416,6 +410,19 @@ mod tests {
         let (_, recover, verify) = request(PROPERTIES_MAX + 1, PROPERTIES_MAX + 1);
         for bytes in [recover, verify] {
             assert!(walk(MessageSchema::Telemetry, &bytes).unwrap_err().1.contains("properties and keys"));
+        }
+    }
+
+    #[test]
+    fn subscription_may_fill_the_greatest_quota() {
+        for (count, is_accepted) in [(PROPERTIES_MAX, true), (PROPERTIES_MAX + 1, false)] {
+            let request =
+                SyncLiteSubscriptionRequest { lite_topic_set: vec![String::new(); count], ..Default::default() };
+            assert_eq!(walk(MessageSchema::SyncLiteSubscription, &request.encode_to_vec()).is_ok(), is_accepted);
+            assert_eq!(
+                duolog_types::GroupConfig::new([("lite.sub.client.quota", count.to_string())]).is_ok(),
+                is_accepted
+            );
         }
     }
 

@@ -3,8 +3,10 @@
 use std::collections::HashSet;
 use std::sync::LazyLock;
 
+use duolog_broker::api::lite::LIGHT_QUEUES_HEADER;
 use duolog_types::MessageType;
 
+use crate::common::lite;
 use crate::common::message::BODY_BYTES_MAX;
 use crate::grpc::protocol::digest;
 use crate::grpc::protocol::error_codes::RequestError;
@@ -36,6 +38,7 @@ pub(crate) fn accepted(topic: MessageType) -> &'static [Kind] {
         MessageType::Delay => &[Kind::Delay],
         MessageType::Transaction => &[Kind::Transaction],
         MessageType::Priority => &[Kind::Priority],
+        MessageType::Lite => &[Kind::Lite],
         MessageType::Mixed => &[Kind::Normal, Kind::Fifo, Kind::Delay, Kind::Transaction],
     }
 }
@@ -83,7 +86,12 @@ fn names(system: &SystemProperties) -> Result<(), RequestError> {
         let reason = format!("message group {group:?}: expected 1 to {MESSAGE_GROUP_BYTES_MAX} bytes");
         return Err(RequestError::new(Code::IllegalMessageGroup, reason));
     }
-    Ok(())
+    system.lite_topic.as_deref().map_or(Ok(()), lite_topic)
+}
+
+/// Validates the name of a lite topic.
+pub(crate) fn lite_topic(name: &str) -> Result<(), RequestError> {
+    lite::check_name(name).map_err(|why| RequestError::new(Code::IllegalLiteTopic, why))
 }
 
 fn properties(message: &Message) -> Result<(), RequestError> {
@@ -109,7 +117,7 @@ fn properties(message: &Message) -> Result<(), RequestError> {
     if let Some((name, _)) = properties.iter().find(|(_, value)| value.chars().any(char::is_control)) {
         return illegal(format!("property {name:?}: its value has control characters"));
     }
-    Ok(())
+    properties.get(LIGHT_QUEUES_HEADER).map_or(Ok(()), |list| lite::check_dispatch(list).or_else(illegal))
 }
 
 /// As in RocketMQ, the properties determine the type. The declared type matters only if it is TRANSACTION.
@@ -170,6 +178,7 @@ mod tests {
             (with(|_, s| s.tag = Some("a|b".to_owned())), Code::IllegalMessageTag),
             (with(|_, s| s.keys.push(" ".to_owned())), Code::IllegalMessageKey),
             (with(|_, s| s.message_group = Some("g".repeat(65))), Code::IllegalMessageGroup),
+            (with(|_, s| s.lite_topic = Some("a.b".to_owned())), Code::IllegalLiteTopic),
             (with(|m, _| m.user_properties = [("TAGS".into(), "x".into())].into()), Code::IllegalMessagePropertyKey),
             (with(|m, _| m.user_properties = [("DELAY".into(), "3".into())].into()), Code::IllegalMessagePropertyKey),
             (with(|m, _| m.user_properties = [("a".into(), "x\ty".into())].into()), Code::IllegalMessagePropertyKey),
@@ -228,6 +237,8 @@ mod tests {
             (with(|_, s| s.lite_topic = Some("l".to_owned())), MessageType::Mixed),
             (with(|_, s| s.set_message_type(Kind::Fifo)), MessageType::Fifo),
             (good(), MessageType::Priority),
+            (good(), MessageType::Lite),
+            (with(|_, s| (s.lite_topic, s.delivery_timestamp) = (Some("l".to_owned()), at)), MessageType::Lite),
             (with(|_, s| s.set_message_type(Kind::Priority)), MessageType::Priority),
             (urgent(Kind::Normal, 1), MessageType::Normal),
             (urgent(Kind::Priority, 1), MessageType::Normal),

@@ -6,6 +6,7 @@ mod admin;
 #[cfg(test)]
 mod fixtures;
 mod heartbeat;
+mod light;
 mod locks;
 pub(super) mod name_server;
 mod offsets;
@@ -121,6 +122,14 @@ requests! {
     3008 AUTH_DELETE_ACL => admin::acls::delete;
     3009 AUTH_GET_ACL => admin::acls::get;
     3010 AUTH_LIST_ACL => admin::acls::list;
+
+    // Lite topics.
+    200_074 GET_BROKER_LITE_INFO => admin::lite::broker_info;
+    200_075 GET_PARENT_TOPIC_INFO => admin::lite::parent_info;
+    200_076 GET_LITE_TOPIC_INFO => admin::lite::topic_info;
+    200_077 GET_LITE_CLIENT_INFO => admin::lite::client_info;
+    200_078 GET_LITE_GROUP_INFO => admin::lite::group_info;
+    200_079 TRIGGER_LITE_DISPATCH => admin::lite::trigger_dispatch;
 
     // Administration.
     17 UPDATE_AND_CREATE_TOPIC => admin::topics::update;

@@ -6,6 +6,7 @@ use duolog_broker::api::{EpochCheck, OffsetQuery, TopicRef};
 use duolog_record::group::GroupId;
 use duolog_types::{AclOperation, Offset, TimestampMs};
 
+use super::light::Light;
 use crate::remoting::access;
 use crate::remoting::protocol::codes;
 use crate::remoting::protocol::command::Command;
@@ -18,10 +19,19 @@ use crate::remoting::server_state::Server;
 /// while the first message is in memory, so applications may start their producers before their consumers.
 const YOUNG_QUEUE_MESSAGES_MAX: i64 = 100_000;
 
+/// What a consumer reads.
+pub(super) enum Source {
+    Queue(Queue),
+    Light(Light),
+}
+
 /// Authorizes a consumer's request, and returns its group and queue. The group's retry topic is created on first use.
-pub(super) async fn consumed_queue(server: &Server, request: &Request) -> Result<(GroupId, Queue)> {
+pub(super) async fn consumed_queue(server: &Server, request: &Request) -> Result<(GroupId, Source)> {
     let (group, topic) = (request.group("consumerGroup")?, request.command.text("topic")?);
     access::require_consumer(server, request, &group, topic)?;
+    if let Some(light) = Light::named(server, topic, request.broker_group())? {
+        return Ok((group, Source::Light(light)));
+    }
     let queue = match request.queue(server) {
         Err(error) if error.code == codes::TOPIC_NOT_EXIST && topic == retry_topic(&group) => {
             Box::pin(server.broker.pop().ensure_retry_topic(&group)).await?;
@@ -29,11 +39,17 @@ pub(super) async fn consumed_queue(server: &Server, request: &Request) -> Result
         }
         queue => queue?,
     };
-    Ok((group, queue))
+    Ok((group, Source::Queue(queue)))
 }
 
 pub(super) async fn query_consumer_offset(server: &Server, request: &Request) -> Result<Command> {
-    let (group, queue) = consumed_queue(server, request).await?;
+    let (group, queue) = match consumed_queue(server, request).await? {
+        (group, Source::Queue(queue)) => (group, queue),
+        (group, Source::Light(light)) => {
+            return at_leader(server, request, light.broker_group, || query_light(server, request, &group, &light))
+                .await;
+        }
+    };
     let mut offset =
         server.broker.groups().fetch_at_coordinator(&group, Some(vec![queue.partition])).await?.pop().map(|(_, at)| at);
     if offset.is_none() && request.command.optional("setZeroIfNotFound")? != Some(false) {
@@ -42,6 +58,18 @@ pub(super) async fn query_consumer_offset(server: &Server, request: &Request) ->
     offset.map(with_offset).ok_or_else(|| {
         let remark = format!("group {group} has no committed offset for queue {} of topic {}", queue.id, queue.topic);
         RemotingError::new(codes::QUERY_NOT_FOUND, remark)
+    })
+}
+
+async fn query_light(server: &Server, request: &Request, group: &GroupId, light: &Light) -> Result<Command> {
+    let offsets = light.offsets(server).await?;
+    let is_young = offsets.start == Offset(0) && offsets.end.0 <= YOUNG_QUEUE_MESSAGES_MAX;
+    let start = (is_young && request.command.optional("setZeroIfNotFound")? != Some(false)).then_some(Offset(0));
+    light.committed(server, group).await?.or(start).map(with_offset).ok_or_else(|| {
+        RemotingError::new(
+            codes::QUERY_NOT_FOUND,
+            format!("group {group} has no committed offset in {}", light.queue.name),
+        )
     })
 }
 
@@ -64,13 +92,24 @@ async fn start_offset(server: &Server, group: &GroupId, queue: &Queue) -> Result
 /// The sender need not be a member: a consumer's last commit may follow its leaving.
 pub(super) async fn update_consumer_offset(server: &Server, request: &Request) -> Result<Command> {
     let _order = request.before_later_releases().await;
-    let (group, queue) = consumed_queue(server, request).await?;
+    let (group, source) = consumed_queue(server, request).await?;
     let offset: i64 = request.command.field("commitOffset")?;
     if offset < 0 {
         return Err(RemotingError::invalid(format!("offset {offset}: expected 0 or greater")));
     }
-    server.broker.groups().commit_at_coordinator(&group, vec![(queue.partition, Offset(offset))]).await?;
-    Ok(Command::success())
+    match &source {
+        Source::Queue(queue) => {
+            server.broker.groups().commit_at_coordinator(&group, vec![(queue.partition, Offset(offset))]).await?;
+            Ok(Command::success())
+        }
+        Source::Light(light) => {
+            let serve_locally = || async {
+                server.broker.pop().commit_light(light.broker_group, &light.queue, &group, Offset(offset)).await?;
+                Ok(Command::success())
+            };
+            Box::pin(at_leader(server, request, light.broker_group, serve_locally)).await
+        }
+    }
 }
 
 pub(super) async fn min_offset(server: &Server, request: &Request) -> Result<Command> {
@@ -91,7 +130,15 @@ pub(super) async fn search_offset(server: &Server, request: &Request) -> Result<
 
 /// The store time of the queue's first message, or −1 if it is empty.
 pub(super) async fn earliest_time(server: &Server, request: &Request) -> Result<Command> {
-    access::require_topic(server, request, AclOperation::Describe, request.command.text("topic")?)?;
+    let topic = request.command.text("topic")?;
+    access::require_topic(server, request, AclOperation::Describe, topic)?;
+    if let Some(light) = Light::named(server, topic, request.broker_group())? {
+        let serve_locally = || async {
+            let first = light.offsets(server).await?.start;
+            Ok(Command::success().with("timestamp", light.time_at(server, first).await?.unwrap_or(-1)))
+        };
+        return at_leader(server, request, light.broker_group, serve_locally).await;
+    }
     let queue = request.queue(server)?;
     let serve_locally = || async {
         let (topic, number) = (TopicRef::Id(queue.partition.topic), queue.partition.partition.cast_signed());
@@ -105,6 +152,10 @@ pub(super) async fn earliest_time(server: &Server, request: &Request) -> Result<
 async fn queue_offset(server: &Server, request: &Request, boundary: Boundary) -> Result<Command> {
     let topic = request.command.text("topic")?;
     access::require_topic(server, request, AclOperation::Describe, topic)?;
+    if let Some(light) = Light::named(server, topic, request.broker_group())? {
+        let serve_locally = || async { light.boundary(server, boundary).await.map(with_offset) };
+        return at_leader(server, request, light.broker_group, serve_locally).await;
+    }
     match request.queue(server) {
         // As in RocketMQ. A retry topic has a route before it exists.
         Err(error) if error.code == codes::TOPIC_NOT_EXIST => Ok(with_offset(Offset(0))),

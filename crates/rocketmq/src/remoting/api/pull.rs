@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use duolog_broker::BrokerError;
-use duolog_broker::api::messages::{Pull, Pulled};
+use duolog_broker::api::lite::{LightMessage, LightPull};
+use duolog_broker::api::messages::{Filter, Pull};
 use duolog_broker::api::queues::Queue;
 use duolog_broker::api::{PullPosition, Redirect, TopicRef};
 use duolog_record::Record;
@@ -19,13 +20,15 @@ use duolog_types::{Offset, TopicPartition};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::offsets::consumed_queue;
+use super::light::{self, Light};
+use super::offsets::{Source, consumed_queue};
 use crate::remoting::clients::Consumption;
 use crate::remoting::protocol::codec::BODY_BYTES_MAX;
 use crate::remoting::protocol::codes;
 use crate::remoting::protocol::command::Command;
 use crate::remoting::protocol::error::{RemotingError, Result};
 use crate::remoting::protocol::json::{SQL92, Subscription, broker_name, filter_of};
+use crate::remoting::protocol::message::Message;
 use crate::remoting::request::Request;
 use crate::remoting::routing::poll_at_leader;
 use crate::remoting::server_state::Server;
@@ -50,12 +53,21 @@ const OVERSIZED_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 const MESSAGE_OVERHEAD_BYTES: usize = 256;
 
 pub(super) async fn pull(server: &Server, request: &Request) -> Result<Command> {
-    let (group, queue) = consumed_queue(server, request).await?;
-    server.broker.metadata().check_readable(queue.partition)?;
-    server.broker.metadata().check_not_paused(&group, queue.broker_group)?;
+    let (group, source) = consumed_queue(server, request).await?;
+    let (broker_group, partition) = match &source {
+        Source::Queue(queue) => (queue.broker_group, Some(queue.partition)),
+        Source::Light(light) => (light.broker_group, light.queue.parent),
+    };
+    let check_switches = || {
+        partition.map_or(Ok(()), |partition| server.broker.metadata().check_readable(partition))?;
+        server.broker.metadata().check_not_paused(&group, broker_group)
+    };
+    check_switches()?;
     let flags: i32 = request.command.field("sysFlag")?;
     let offset = Offset(request.command.field("queueOffset")?);
-    if offset < Offset(0) {
+    if offset < Offset(0)
+        && let Source::Queue(queue) = &source
+    {
         // An orderly consumer of Java 4 does so after it failed to read its offset. It commits the one that it is sent to.
         let committed = server.broker.groups().fetch_at_coordinator(&group, Some(vec![queue.partition])).await?.pop();
         let to = committed.map_or(Offset(0), |(_, offset)| offset);
@@ -76,17 +88,19 @@ pub(super) async fn pull(server: &Server, request: &Request) -> Result<Command> 
     if !quotas::admit_poll(server, request).await {
         return Ok(response(codes::PULL_NOT_FOUND, offset, offset..offset));
     }
-    let polled = poll_at_leader(server, request, queue.broker_group, hold, || {
-        read(server, request, &group, &queue, offset, until)
+    let polled = poll_at_leader(server, request, broker_group, hold, || async {
+        match &source {
+            Source::Queue(queue) => read(server, request, &group, queue, offset, until).await,
+            Source::Light(light) => Box::pin(read_light(server, request, &group, light, offset, until)).await,
+        }
     });
     let served = match server.stop.run_until_cancelled(polled).await {
         Some(served) => served?,
         None => return Err(RemotingError::new(codes::SERVICE_NOT_AVAILABLE, "the node is shutting down")),
     };
     // A permission may have been revoked, or the group paused, while the pull was held.
-    access::require_consumer(server, request, &group, &queue.topic)?;
-    server.broker.metadata().check_readable(queue.partition)?;
-    server.broker.metadata().check_not_paused(&group, queue.broker_group)?;
+    access::require_consumer(server, request, &group, request.command.text("topic")?)?;
+    check_switches()?;
     // The former filter may have skipped messages that the new one matches.
     if let Some(used) = &subscription
         && own_subscription(server, request, &group).is_some_and(|current| !current.has_filter_of(used))
@@ -160,15 +174,15 @@ async fn read(
     until: Instant,
 ) -> Result<Command> {
     let command = &request.command;
-    let bytes_max = command.optional::<i64>("maxMsgBytes")?.and_then(|bytes| usize::try_from(bytes).ok());
+    let (count_max, bytes_max, filter) = selection(command)?;
     let pull = Pull {
         group: group.clone(),
         topic: TopicRef::Id(queue.partition.topic),
         partition: queue.partition.partition.cast_signed(),
         offset,
-        count_max: command.field::<i32>("maxMsgNums")?.max(1).cast_unsigned().min(MESSAGES_MAX),
-        bytes_max: bytes_max.filter(|bytes| *bytes > 0).unwrap_or(BYTES_MAX).min(BYTES_MAX),
-        filter: filter_of(command.optional_text("expressionType"), command.optional_text("subscription"))?,
+        count_max,
+        bytes_max,
+        filter,
         wait_max: until.saturating_duration_since(Instant::now()),
     };
     let broadcasting_client = command.optional_text(BROADCASTING_CLIENT);
@@ -183,48 +197,107 @@ async fn read(
         }
         Err(Redirect { to, .. }) => return Ok(response(codes::PULL_OFFSET_MOVED, to, to..to)),
     };
-    match pulled {
-        Ok(pulled) => encode_response(server, request, queue, offset, &pulled),
-        Err(BrokerError::OffsetOutOfRange { found, start, end_inclusive }) => {
+    let pulled = match pulled {
+        Ok(pulled) => pulled,
+        Err(error) => return failed(error),
+    };
+    let expected_bytes = |record: &Record| record.value.as_ref().map_or(0, Bytes::len) + MESSAGE_OVERHEAD_BYTES;
+    let body = BytesMut::with_capacity(pulled.records.iter().map(expected_bytes).sum());
+    let messages = pulled.records.iter().map(|record| convert::to_message(record, queue, request.origin.store_host));
+    let retained = pulled.log_start_offset..pulled.last_stable_offset;
+    encode_response(server, body, messages, offset..pulled.next_offset, retained)
+        .map_err(|(offset, size_bytes)| oversized(request, queue, offset, size_bytes))
+}
+
+/// Serves a pull of a light message queue at its leader.
+async fn read_light(
+    server: &Server,
+    request: &Request,
+    group: &GroupId,
+    source: &Light,
+    offset: Offset,
+    until: Instant,
+) -> Result<Command> {
+    let (count_max, bytes_max, filter) = selection(&request.command)?;
+    let pull = LightPull {
+        group: group.clone(),
+        broker_group: source.broker_group,
+        queue: source.queue.clone(),
+        offset,
+        count_max,
+        bytes_max,
+        filter,
+        wait_max: until.saturating_duration_since(Instant::now()),
+    };
+    let pulled = match server.broker.pop().pull_light(pull).await {
+        Ok(pulled) => pulled,
+        Err(error) => return failed(error),
+    };
+    let topic = request.command.text("topic")?;
+    let convert = |found: &LightMessage| light::to_message(server, topic, found, request.origin.store_host);
+    let messages = pulled.messages.iter().filter_map(convert);
+    let encoded = encode_response(server, BytesMut::new(), messages, offset..pulled.next_offset, pulled.offsets);
+    encoded.map_err(|(offset, size_bytes)| {
+        let remark = format!(
+            "the message at offset {offset} of {topic} has {size_bytes} bytes: classic clients read at most \
+             {BODY_BYTES_MAX}. Pull from the next offset"
+        );
+        RemotingError::new(codes::SYSTEM_ERROR, remark)
+    })
+}
+
+/// The most messages, the most bytes and the filter of a pull.
+fn selection(command: &Command) -> Result<(u32, usize, Filter)> {
+    let bytes_max = command.optional::<i64>("maxMsgBytes")?.and_then(|bytes| usize::try_from(bytes).ok());
+    Ok((
+        command.field::<i32>("maxMsgNums")?.max(1).cast_unsigned().min(MESSAGES_MAX),
+        bytes_max.filter(|bytes| *bytes > 0).unwrap_or(BYTES_MAX).min(BYTES_MAX),
+        filter_of(command.optional_text("expressionType"), command.optional_text("subscription"))?,
+    ))
+}
+
+/// The response to a pull that the broker rejected.
+fn failed(error: BrokerError) -> Result<Command> {
+    match error {
+        BrokerError::OffsetOutOfRange { found, start, end_inclusive } => {
             let next = Offset(found.clamp(start, end_inclusive.max(start)));
             Ok(response(codes::PULL_OFFSET_MOVED, next, Offset(start)..Offset(end_inclusive)))
         }
-        Err(BrokerError::InvalidRequest(why)) => Err(RemotingError::new(codes::SUBSCRIPTION_PARSE_FAILED, why)),
-        Err(error) => Err(error.into()),
+        BrokerError::InvalidRequest(why) => Err(RemotingError::new(codes::SUBSCRIPTION_PARSE_FAILED, why)),
+        error => Err(error.into()),
     }
 }
 
+/// Encodes the messages that were found in `scanned`. The error has the offset and the size of one that fits in no frame.
 fn encode_response(
     server: &Server,
-    request: &Request,
-    queue: &Queue,
-    offset: Offset,
-    pulled: &Pulled,
-) -> Result<Command> {
-    let expected_bytes = |record: &Record| record.value.as_ref().map_or(0, Bytes::len) + MESSAGE_OVERHEAD_BYTES;
-    let mut body = BytesMut::with_capacity(pulled.records.iter().map(expected_bytes).sum());
-    let mut next = pulled.next_offset;
+    mut body: BytesMut,
+    messages: impl Iterator<Item = Message>,
+    scanned: Range<Offset>,
+    retained: Range<Offset>,
+) -> Result<Command, (Offset, usize)> {
+    let mut next = scanned.end;
     let mut count = 0;
-    for record in &pulled.records {
-        let before_bytes = body.len();
-        convert::to_message(record, queue, request.origin.store_host).encode(&mut body);
+    for message in messages {
+        let (offset, before_bytes) = (Offset(message.queue_offset), body.len());
+        message.encode(&mut body);
         if body.len() > DECOMPRESSED_BYTES_MAX && count > 0 {
             body.truncate(before_bytes);
-            next = record.offset;
+            next = offset;
             break;
         }
         if body.len() > BODY_BYTES_MAX {
-            return Err(oversized(request, queue, record.offset, body.len()));
+            return Err((offset, body.len()));
         }
         count += 1;
     }
     server.metrics.delivered_messages.inc_by(count);
-    let code = match (body.is_empty(), next > offset) {
+    let code = match (body.is_empty(), next > scanned.start) {
         (false, _) => codes::SUCCESS,
         (true, true) => codes::PULL_RETRY_IMMEDIATELY,
         (true, false) => codes::PULL_NOT_FOUND,
     };
-    Ok(response(code, next, pulled.log_start_offset..pulled.last_stable_offset).with_body(body))
+    Ok(response(code, next, retained).with_body(body))
 }
 
 /// The error for a message that fits in no frame. Consumers repeat their pull, so the warning is limited per queue.

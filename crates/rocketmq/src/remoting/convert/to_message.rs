@@ -9,6 +9,7 @@ use std::str::FromStr;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use duolog_broker::api::lite::LITE_TOPIC_HEADER;
 use duolog_broker::api::messages::{BORN_TIME_HEADER, DELIVER_AT_HEADER, KEYS_HEADER, MESSAGE_ID_HEADER, TAG_HEADER};
 use duolog_broker::api::properties::{
     BORN_HOST_HEADER, DELAY_LEVEL_HEADER, ENCODING_HEADER, FLAG_HEADER, KIND_HEADER, ORIGIN_TOPIC_HEADER,
@@ -46,6 +47,7 @@ struct OwnHeaders<'a> {
     delay_s: Option<&'a str>,
     delay_ms: Option<&'a str>,
     priority: Option<&'a str>,
+    lite_topic: Option<&'a str>,
     trace: Option<&'a str>,
     encoding: Option<&'a str>,
     origin_topic: Option<&'a str>,
@@ -105,6 +107,7 @@ fn split_headers(record: &Record) -> (OwnHeaders<'_>, Properties) {
             TIMER_DELAY_SEC_HEADER => &mut own.delay_s,
             TIMER_DELAY_MS_HEADER => &mut own.delay_ms,
             PRIORITY_HEADER => &mut own.priority,
+            LITE_TOPIC_HEADER => &mut own.lite_topic,
             TRACE_HEADER => &mut own.trace,
             ENCODING_HEADER => &mut own.encoding,
             ORIGIN_TOPIC_HEADER => &mut own.origin_topic,
@@ -141,6 +144,7 @@ fn add_system_properties(properties: &mut Properties, own: &OwnHeaders<'_>, reco
         (property::TIMER_DELIVER_MS, timer.filter(|_| own.delay_s.or(own.delay_ms).is_none())),
         (property::TIMER_OUT_MS, timer),
         (property::PRIORITY, own.priority),
+        (property::LITE_TOPIC, own.lite_topic),
         (property::RETRY_TOPIC, own.origin_topic),
         (property::ORIGIN_MESSAGE_ID, is_first_copy.then_some(id.as_str())),
         (property::PRODUCER_GROUP, own.producer_group),

@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use bytes::Bytes;
 use duolog_broker::api::DelayLevels;
+use duolog_broker::api::lite::{LIGHT_QUEUES_HEADER, LITE_TOPIC_HEADER};
 use duolog_broker::api::messages::{
     BORN_TIME_HEADER, DELIVER_AT_HEADER, Delivery, FIFO_HEADER, KEYS_HEADER, MESSAGE_ID_HEADER, STORE_TIME_HEADER,
     TAG_HEADER, TopicHead,
@@ -25,7 +26,7 @@ use crate::remoting::protocol::message::{PROPERTIES_BYTES_MAX, SentMessage, deco
 use crate::remoting::protocol::send_header::{SendHeader, check_size};
 
 /// Properties that describe one transfer or delivery. An application that sends a received message again includes them.
-const TRANSIENT: [&str; 15] = [
+const TRANSIENT: [&str; 16] = [
     "WAIT",
     "MIN_OFFSET",
     "MAX_OFFSET",
@@ -38,6 +39,7 @@ const TRANSIENT: [&str; 15] = [
     "__CRC32#",
     property::POP_RECEIPT,
     property::REGION,
+    property::LIGHT_QUEUE_OFFSETS,
     property::BORN_HOST,
     TRANSACTION_ID,
     CHECK_TIMES,
@@ -67,6 +69,8 @@ pub(in crate::remoting) struct Converted {
     /// The number of records.
     pub(in crate::remoting) count: u32,
     pub(in crate::remoting) delivery: Delivery,
+    /// The values of the property `INNER_MULTI_DISPATCH`.
+    pub(in crate::remoting) light_queues: Vec<String>,
 }
 
 /// Converts the message or the batch of a send request. What the producer compressed is stored in an LZ4 batch.
@@ -75,18 +79,19 @@ pub(in crate::remoting) fn to_batch(header: &SendHeader<'_>, body: &[u8], arriva
     let codec = if decompressed.is_some() { Compression::Lz4 } else { Compression::None };
     let body = decompressed.as_deref().unwrap_or(body);
     let (mut builder, mut delivery) = (BatchBuilder::new().compression(codec), Delivery::Now);
+    let mut light_queues = Vec::new();
     if header.is_batch {
         for message in decode_batch(body)? {
             check_size("properties string", message.properties.len(), PROPERTIES_BYTES_MAX)?;
-            push(&mut builder, header, &message, arrival)?;
+            push(&mut builder, &mut light_queues, header, &message, arrival)?;
         }
     } else {
         let message = SentMessage { flag: header.flag, body, properties: header.properties.into() };
-        delivery = push(&mut builder, header, &message, arrival)?;
+        delivery = push(&mut builder, &mut light_queues, header, &message, arrival)?;
     }
     let count = builder.record_count().cast_unsigned();
     let batch = builder.build().map_err(|error| illegal(error.to_string()))?.into_bytes();
-    Ok(Converted { batch, count, delivery })
+    Ok(Converted { batch, count, delivery, light_queues })
 }
 
 /// The value of `REPLY_TO_CLIENT` in a stored request. It includes the user, because any client can claim any id.
@@ -97,12 +102,14 @@ pub(in crate::remoting) fn reply_address(principal: &Principal, client_id: &str)
 /// Adds the record of a message, and returns when it becomes visible.
 fn push(
     builder: &mut BatchBuilder,
+    light_queues: &mut Vec<String>,
     header: &SendHeader<'_>,
     message: &SentMessage<'_>,
     arrival: Arrival<'_>,
 ) -> Result<Delivery> {
     let is_retry = arrival.topic.is_none();
     let (system, mut headers) = split_properties(&message.properties, is_retry);
+    light_queues.extend(system.light_queues.map(str::to_owned));
     let delay = system.delay(arrival.now, arrival.delay_levels)?;
     let delivery = system.delivery(delay.map(|delay| delay.until), header.is_batch, is_retry, arrival.now)?;
     let born = header.born.unwrap_or(arrival.now);
@@ -126,6 +133,8 @@ fn push(
         (FIFO_HEADER, system.message_group.map(|_| "1")),
         (KIND_HEADER, (kind != Kind::Normal).then(|| kind.as_str_name())),
         (PRIORITY_HEADER, system.priority),
+        (LITE_TOPIC_HEADER, system.lite_topic),
+        (LIGHT_QUEUES_HEADER, system.light_queues),
         (TRACE_HEADER, system.trace),
         (ORIGIN_TOPIC_HEADER, system.origin_topic),
         (PRODUCER_GROUP_HEADER, producer_group),
@@ -163,7 +172,7 @@ fn push(
     pushed.map(|_| delivery).map_err(|error| illegal(error.to_string()))
 }
 
-/// The system properties that are not stored under their own name.
+/// The system properties that are not stored under their own name, or that affect the send.
 #[derive(Default)]
 struct SystemProperties<'a> {
     id: Option<&'a str>,
@@ -171,6 +180,8 @@ struct SystemProperties<'a> {
     keys: Option<&'a str>,
     message_group: Option<&'a str>,
     priority: Option<&'a str>,
+    lite_topic: Option<&'a str>,
+    light_queues: Option<&'a str>,
     trace: Option<&'a str>,
     origin_topic: Option<&'a str>,
     reply_to: Option<&'a str>,
@@ -202,6 +213,8 @@ fn split_properties(text: &str, is_retry: bool) -> (SystemProperties<'_>, Vec<He
             property::KEYS => &mut system.keys,
             SHARDING_KEY => &mut system.message_group,
             property::PRIORITY => &mut system.priority,
+            property::LITE_TOPIC => &mut system.lite_topic,
+            LIGHT_QUEUES_HEADER => &mut system.light_queues,
             TRACE_CONTEXT => &mut system.trace,
             // Elsewhere, gRPC consumers would take the message for a dead letter.
             property::RETRY_TOPIC if is_retry => &mut system.origin_topic,

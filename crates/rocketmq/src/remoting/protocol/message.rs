@@ -39,6 +39,8 @@ pub(crate) mod property {
     pub(crate) const TRANSACTIONAL: &str = "TRAN_MSG";
     pub(crate) const PRODUCER_GROUP: &str = "PGROUP";
     pub(crate) const PRIORITY: &str = "_SYS_MSG_PRIORITY_";
+    pub(crate) const LITE_TOPIC: &str = "__LITE_TOPIC";
+    pub(crate) const LIGHT_QUEUE_OFFSETS: &str = "INNER_MULTI_QUEUE_OFFSET";
     pub(crate) const RETRY_TOPIC: &str = "RETRY_TOPIC";
     pub(crate) const ORIGIN_MESSAGE_ID: &str = "ORIGIN_MESSAGE_ID";
     pub(crate) const REPLY_TO_CLIENT: &str = "REPLY_TO_CLIENT";

@@ -139,3 +139,24 @@ fn users_and_acls_of_mqadmin_take_effect() {
     let last = client.call(as_admin(request(3003, "").with("username", "admin")));
     assert!(last.remark.contains("only enabled super user"), "{last:?}");
 }
+
+#[test]
+fn light_message_queue_has_its_own_permissions_and_a_lite_topic_those_of_its_parent() {
+    let (cluster, mut client) = start();
+    let allow = |kind: &str, name: &str| {
+        commands(&cluster).run(&["acl", "create", "--user", "shop", "--operation", "all", kind, name]);
+    };
+    let mut call = |request: Frame| client.call(request.signed("shop", SECRET));
+    commands(&cluster).run(&["topic", "create", "chats", "--partitions", "1", "--config", "message.type=LITE"]);
+    allow("--group", "g");
+    assert_denied(&call(Frame::pull("g", "%LMQ%$chats$a", 0)), "chats");
+    allow("--topic", "chats");
+    let send = Frame::send("chats", "hello").with("i", "__LITE_TOPIC\u{1}a\u{2}INNER_MULTI_DISPATCH\u{1}%LMQ%q\u{2}");
+    assert_denied(&call(send.clone()), "%LMQ%q");
+    assert_denied(&call(Frame::pull("g", "%LMQ%q", 0)), "%LMQ%q");
+    allow("--topic", "%LMQ%q");
+    assert_eq!(call(send).code, SUCCESS);
+    for queue in ["%LMQ%q", "%LMQ%$chats$a"] {
+        assert_eq!(call(Frame::pull("g", queue, 0)).messages().len(), 1, "{queue}");
+    }
+}

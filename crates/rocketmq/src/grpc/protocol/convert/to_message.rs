@@ -9,6 +9,7 @@ use std::collections::HashMap;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use duolog_broker::api::lite::LITE_TOPIC_HEADER;
 use duolog_broker::api::messages::{BORN_TIME_HEADER, DELIVER_AT_HEADER, KEYS_HEADER, MESSAGE_ID_HEADER, TAG_HEADER};
 use duolog_broker::api::properties::{
     BORN_HOST_HEADER, ENCODING_HEADER, KIND_HEADER, ORIGIN_TOPIC_HEADER, PRIORITY_HEADER, SHARDING_KEY,
@@ -61,6 +62,7 @@ pub(crate) fn to_message(record: &Record, location: RecordLocation<'_>) -> Messa
         queue_offset: Some(record.offset.0),
         message_group: group.map(|group| text_of(group).unwrap_or_else(|| STANDARD.encode(group))),
         priority: parsed.text(PRIORITY_HEADER).and_then(|priority| priority.parse().ok()),
+        lite_topic: parsed.text(LITE_TOPIC_HEADER),
         trace_context: parsed.text(TRACE_HEADER),
         ..SystemProperties::default()
     };
@@ -68,6 +70,7 @@ pub(crate) fn to_message(record: &Record, location: RecordLocation<'_>) -> Messa
     system.set_message_type(kind.unwrap_or(match (&system.message_group, &system.delivery_timestamp) {
         (Some(_), _) => Kind::Fifo,
         (None, Some(_)) => Kind::Delay,
+        (None, None) if system.lite_topic.is_some() => Kind::Lite,
         (None, None) => Kind::Normal,
     }));
     let letter = |topic| DeadLetterQueue { topic, message_id: system.message_id.clone() };

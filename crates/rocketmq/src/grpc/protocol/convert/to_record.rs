@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
+use duolog_broker::api::lite::LITE_TOPIC_HEADER;
 use duolog_broker::api::messages::{
     BORN_TIME_HEADER, DELIVER_AT_HEADER, FIFO_HEADER, KEYS_HEADER, MESSAGE_ID_HEADER, STORE_TIME_HEADER, TAG_HEADER,
 };
@@ -64,6 +65,7 @@ fn headers_of<'a>(system: &'a SystemProperties, kind: Kind, stamp: Stamp<'a>) ->
     put(KIND_HEADER, (kind != Kind::Normal).then(|| kind.as_str_name().into()));
     put(DELIVER_AT_HEADER, system.delivery_timestamp.as_ref().map(|time| from_timestamp(time).0.to_string().into()));
     put(PRIORITY_HEADER, system.priority.map(|priority| priority.to_string().into()));
+    put(LITE_TOPIC_HEADER, system.lite_topic.as_ref().map(Cow::from));
     put(BORN_HOST_HEADER, Some(Cow::from(&system.born_host)));
     put(STORE_HOST_HEADER, Some(stamp.host.into()));
     put(STORE_TIME_HEADER, Some(stamp.now.0.to_string().into()));

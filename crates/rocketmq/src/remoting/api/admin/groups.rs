@@ -6,7 +6,7 @@ use duolog_broker::api::{ConfigChange, ConfigEdit, GroupError, TopicRef};
 use duolog_broker::{BrokerError, Call, CallResult, GroupOverview};
 use duolog_record::group::GroupId;
 use duolog_types::{
-    AclOperation, BrokerGroupId, BrokerSwitch, ConsumptionOrder, GroupConfig, RetryPolicy, TopicPartition,
+    AclOperation, BrokerGroupId, BrokerSwitch, ConfigSource, ConsumptionOrder, GroupConfig, RetryPolicy, TopicPartition,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -21,6 +21,8 @@ use crate::remoting::server_state::Server;
 
 /// Tools send this when the operator gave no limit. It is not stored, because it would override that of gRPC consumers.
 const RETRIES_DEFAULT: i64 = 16;
+/// It sizes a queue inside RocketMQ's broker, and has no effect here.
+const EVENT_QUEUE_ATTRIBUTE: &str = "lite.sub.client.max.event.cnt";
 /// Every RocketMQ broker lists this group. The dashboard fails on an empty list.
 const TOOLS_GROUP: &str = "TOOLS_CONSUMER";
 
@@ -34,7 +36,7 @@ struct Settings {
     retry_queue_nums: Option<i64>,
     retry_max_times: Option<i64>,
     group_retry_policy: Option<Policy>,
-    attributes: Option<BTreeMap<String, Value>>,
+    attributes: Option<BTreeMap<String, Option<String>>>,
 }
 
 #[derive(Deserialize)]
@@ -71,7 +73,8 @@ impl Settings {
     fn check(&self) -> Result<()> {
         let reason = if let Some(count) = self.retry_queue_nums.filter(|count| *count < 1) {
             format!("retryQueueNums={count} is not supported: set retryMaxTimes to 0 for a group without retries")
-        } else if let Some(key) = self.attributes.iter().flat_map(BTreeMap::keys).next() {
+        } else if let Some(key) = self.attributes.iter().flat_map(BTreeMap::keys).find(|key| lite_config(key).is_none())
+        {
             format!("attribute \"{key:.80}\" is not supported: set group configs with `duolog group alter`")
         } else {
             return Ok(());
@@ -82,6 +85,11 @@ impl Settings {
     /// The changes to a group's configs. As in RocketMQ, a field with its default value resets an earlier setting.
     fn changes(self, order: ConsumptionOrder) -> Vec<ConfigChange> {
         let mut changes = Vec::new();
+        for (key, value) in self.attributes.unwrap_or_default() {
+            if let Some(name) = lite_config(&key).filter(|name| *name != EVENT_QUEUE_ATTRIBUTE) {
+                changes.push(change(name, value.filter(|_| !key.starts_with('-'))));
+            }
+        }
         if let Some(times) = self.retry_max_times {
             changes.push(change("retry.max.times", (times != RETRIES_DEFAULT).then_some(times)));
         }
@@ -104,6 +112,11 @@ impl Settings {
         }
         changes
     }
+}
+
+/// The group config of an attribute for lite topics. The prefix `-` deletes an attribute.
+fn lite_config(attribute: &str) -> Option<&str> {
+    Some(attribute.trim_start_matches(['+', '-'])).filter(|name| name.starts_with("lite."))
 }
 
 /// Sets a config, or with `None` resets it.
@@ -260,8 +273,14 @@ fn describe(group: &GroupId, config: &GroupConfig, broker: BrokerGroupId) -> Val
             "exponentialRetryPolicy": { "initial": initial_ms, "max": max_ms, "multiplier": multiplier.round() as u32 },
         }),
     };
+    let configs = config
+        .describe()
+        .into_iter()
+        .filter(|config| config.source == ConfigSource::Explicit && lite_config(config.key.name).is_some());
+    let attributes: BTreeMap<_, _> = configs.map(|config| (config.key.name, config.value)).collect();
     json!({
         "groupName": group.0,
+        "attributes": attributes,
         "consumeEnable": !config.paused().is_on(broker),
         "consumeFromMinEnable": true,
         "consumeBroadcastEnable": true,
@@ -361,6 +380,17 @@ mod tests {
 
         let of_version_4 = updated(&config, r#"{"groupName":"g","retryMaxTimes":16}"#).unwrap();
         assert_eq!((of_version_4.order(), of_version_4.attempts_max()), (ConsumptionOrder::Fifo, None));
+    }
+
+    #[test]
+    fn lite_attributes_are_set_described_and_deleted() {
+        let body = r#"{"groupName":"g","attributes":{"+lite.bind.topic":"t","+lite.sub.client.max.event.cnt":"10"}}"#;
+        let config = updated(&GroupConfig::default(), body).unwrap();
+        assert_eq!(updated(&config, DEFAULTS).unwrap().lite_parent(), Some("t"));
+        let described = describe(&GroupId("g".to_owned()), &config, BrokerGroupId(1));
+        assert_eq!(described["attributes"], json!({ "lite.bind.topic": "t" }));
+        let deletion = r#"{"groupName":"g","attributes":{"-lite.bind.topic":""}}"#;
+        assert_eq!(updated(&config, deletion), Ok(GroupConfig::default()));
     }
 
     #[test]

@@ -10,6 +10,7 @@ pub(super) mod brokers;
 pub(super) mod connections;
 pub(super) mod groups;
 pub(super) mod inapplicable;
+pub(super) mod lite;
 pub(super) mod progress;
 pub(super) mod replicas;
 pub(super) mod reset;

@@ -12,10 +12,11 @@ use serde_json::{Value, json};
 
 use super::{data_group, offset_table, queues_in, statistics};
 use crate::remoting::access;
+use crate::remoting::api::light::Light;
 use crate::remoting::protocol::codes;
 use crate::remoting::protocol::command::Command;
 use crate::remoting::protocol::error::{RemotingError, Result};
-use crate::remoting::protocol::json::{MessageQueue, queue_map};
+use crate::remoting::protocol::json::{MessageQueue, broker_name, queue_map};
 use crate::remoting::request::Request;
 use crate::remoting::routing::at_leader;
 use crate::remoting::server_state::Server;
@@ -28,6 +29,11 @@ pub(in crate::remoting) async fn topic_stats(server: &Server, request: &Request)
 }
 
 async fn topic_table(server: &Server, topic: &str, broker_group: BrokerGroupId) -> Result<Command> {
+    if let Some(light) = Light::named(server, topic, broker_group)? {
+        let offsets = light.offsets(server).await?;
+        let stats = topic_offset(offsets.start, offsets.end, light.time_before(server, offsets.end).await?);
+        return Ok(offset_table(vec![(only_queue(topic, broker_group), stats)]));
+    }
     let mut entries = Vec::new();
     let queues = queues_in(server, topic, broker_group)?;
     let subjects = Vec::from_iter(queues.first().map(|queue| Subject::ProducedTo(queue.partition.topic)));
@@ -35,14 +41,23 @@ async fn topic_table(server: &Server, topic: &str, broker_group: BrokerGroupId) 
         let first = server.broker.partitions().boundary(&queue, Boundary::First).await?;
         let end = server.broker.partitions().boundary(&queue, Boundary::End).await?;
         let time_ms = last_store_time(server, &queue, end).await?;
-        let stats = json!({ "minOffset": first.0, "maxOffset": end.0, "lastUpdateTimestamp": time_ms });
-        entries.push((MessageQueue::from(&queue), stats));
+        entries.push((MessageQueue::from(&queue), topic_offset(first, end, time_ms)));
     }
     Ok(table_with_rate(entries, "topicPutTps", statistics::message_rate(server, broker_group, subjects).await))
 }
 
 fn table_with_rate(entries: Vec<(MessageQueue, Value)>, field: &str, rate: f64) -> Command {
     Command::success().with_body(format!("{{\"{field}\":{rate:.3},\"offsetTable\":{}}}", queue_map(entries)))
+}
+
+/// RocketMQ's `TopicOffset`.
+pub(super) fn topic_offset(first: Offset, end: Offset, time_ms: i64) -> Value {
+    json!({ "minOffset": first.0, "maxOffset": end.0, "lastUpdateTimestamp": time_ms })
+}
+
+/// The queue by which clients name a light message queue.
+fn only_queue(topic: &str, broker_group: BrokerGroupId) -> MessageQueue {
+    MessageQueue { broker_name: broker_name(broker_group), queue_id: 0, topic: topic.to_owned() }
 }
 
 /// In milliseconds; 0 for an empty queue.
@@ -86,6 +101,13 @@ async fn group_table(
     }
     let (mut entries, mut subjects) = (Vec::new(), Vec::new());
     for topic in topics {
+        if let Some(light) = Light::named(server, &topic, broker_group)? {
+            let offsets = light.offsets(server).await?;
+            let consumed = light.committed(server, group).await?.unwrap_or(offsets.start);
+            let time_ms = light.time_before(server, consumed).await?;
+            entries.push((only_queue(&topic, broker_group), offset_wrapper(consumed, offsets.end, time_ms)));
+            continue;
+        }
         let queues = match queues_in(server, &topic, broker_group) {
             // A retry topic has a route before it exists.
             Err(error) if error.code == codes::TOPIC_NOT_EXIST => continue,
@@ -145,10 +167,12 @@ async fn progress(server: &Server, queue: &Queue, committed: Option<Offset>) -> 
     };
     let end = server.broker.partitions().boundary(queue, Boundary::End).await?;
     let time_ms = time_before(server, queue, consumed).await.unwrap_or(0);
+    Ok(offset_wrapper(consumed, end, time_ms))
+}
+
+pub(super) fn offset_wrapper(consumed: Offset, end: Offset, time_ms: i64) -> Value {
     // Pulls are not tracked. `mqadmin` shows the distance between the two consumer offsets as messages in flight.
-    Ok(
-        json!({ "brokerOffset": end.0, "consumerOffset": consumed.0, "pullOffset": consumed.0, "lastTimestamp": time_ms }),
-    )
+    json!({ "brokerOffset": end.0, "consumerOffset": consumed.0, "pullOffset": consumed.0, "lastTimestamp": time_ms })
 }
 
 /// The store time of the message just before an offset, in milliseconds; `None` if it cannot be read.

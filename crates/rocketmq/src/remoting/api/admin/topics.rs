@@ -30,6 +30,7 @@ const TOPICS_AT_ONCE: usize = 64;
 /// A delivered message has one signed byte for the length of its topic.
 const TOPIC_NAME_BYTES_MAX: usize = 127;
 const MESSAGE_TYPE: &str = "message.type";
+const LITE_EXPIRATION: &str = "lite.topic.expiration";
 /// The name server's namespace for the fixed queue lists of ordered topics.
 const ORDER_NAMESPACE: &str = "ORDER_TOPIC_CONFIG";
 
@@ -84,9 +85,11 @@ fn attribute_configs<'a>(attributes: impl Iterator<Item = (&'a str, &'a str)>) -
         let (key, value) = match attribute {
             ("-message.type", _) | ("+message.type", "UNSPECIFIED") => (MESSAGE_TYPE, type_name(MessageType::Mixed)),
             ("+message.type", name) => (MESSAGE_TYPE, name),
+            ("+lite.topic.expiration", minutes) => (LITE_EXPIRATION, minutes),
+            ("-lite.topic.expiration", _) => (LITE_EXPIRATION, "-1"),
             (key, _) => {
                 return Err(RemotingError::invalid(format!(
-                    "attribute \"{key:.80}\" is not supported: expected +message.type; set other configs with `duolog topic alter`"
+                    "attribute \"{key:.80}\" is not supported: expected +message.type or +lite.topic.expiration; set other configs with `duolog topic alter`"
                 )));
             }
         };
@@ -102,6 +105,7 @@ fn type_name(message_type: MessageType) -> &'static str {
         MessageType::Delay => "DELAY",
         MessageType::Transaction => "TRANSACTION",
         MessageType::Priority => "PRIORITY",
+        MessageType::Lite => "LITE",
         MessageType::Mixed => "MIXED",
     }
 }
@@ -291,6 +295,11 @@ fn config_in(server: &Server, topic: &str, group: BrokerGroupId) -> Result<Value
         let remark = format!("topic {topic} has no queues on {}", broker_name(group));
         return Err(RemotingError::new(codes::TOPIC_NOT_EXIST, remark));
     };
+    let mut attributes = BTreeMap::from([(MESSAGE_TYPE, type_name(head.message_type).to_owned())]);
+    if head.message_type == MessageType::Lite {
+        let expiration_ms = server.broker.metadata().topic(&TopicRef::Id(head.id))?.config.lite_expiration_ms();
+        attributes.extend(expiration_ms.map(|ms| (LITE_EXPIRATION, (ms / 60_000).to_string())));
+    }
     Ok(json!({
         "topicName": topic,
         "readQueueNums": queues.read_count,
@@ -299,7 +308,7 @@ fn config_in(server: &Server, topic: &str, group: BrokerGroupId) -> Result<Value
         "order": false,
         "topicFilterType": "SINGLE_TAG",
         "topicSysFlag": 0,
-        "attributes": { "message.type": type_name(head.message_type) },
+        "attributes": attributes,
     }))
 }
 

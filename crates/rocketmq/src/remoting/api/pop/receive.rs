@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use duolog_broker::BrokerError;
 use duolog_broker::api::TopicRef;
+use duolog_broker::api::lite::LIGHT_QUEUE_PREFIX;
 use duolog_broker::api::messages::{Consumer, DeliveredMessage, Receive};
 use duolog_types::{ConsumptionMode, ConsumptionOrder, GroupConfig};
 use tokio::time::Instant;
@@ -38,6 +39,9 @@ pub(in crate::remoting) async fn pop(server: &Server, request: &Request) -> Resu
     let (command, group) = (&request.command, request.group("consumerGroup")?);
     let topic = command.text("topic")?;
     access::require_consumer(server, request, &group, topic)?;
+    if topic.starts_with(LIGHT_QUEUE_PREFIX) {
+        return Err(RemotingError::invalid("a light message queue cannot be popped: use the request mode PULL"));
+    }
     // A negative id means any queue.
     let id = u32::try_from(command.field::<i32>("queueId")?).ok();
     let queue = server.broker.metadata().queue(topic, request.broker_group(), id.unwrap_or(0))?;
@@ -202,7 +206,7 @@ mod tests {
                 headers: Vec::new(),
             };
             let receipt = ReceiptHandle { partition, offset, delivery: DeliveryId(1) };
-            DeliveredMessage { partition, record, attempt: 1, receipt }
+            DeliveredMessage { partition, record, attempt: 1, receipt, lite_offset: None }
         };
         for (sizes, expected) in [(vec![], (0, 0)), (vec![2, 2], (4, 2)), (vec![1, 4, 1], (1, 1)), (vec![5, 1], (5, 1))]
         {

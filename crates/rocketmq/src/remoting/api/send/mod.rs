@@ -16,6 +16,7 @@ use duolog_types::{AclOperation, Offset, limits};
 use tokio::time::Instant;
 
 use super::recall;
+use crate::common::lite;
 use crate::common::sending::confirm_lease;
 use crate::remoting::convert::{Arrival, Converted, to_batch};
 use crate::remoting::protocol::codes;
@@ -62,12 +63,17 @@ async fn store(
     queue: &Queue,
     deadline: Instant,
 ) -> Result<Command> {
-    let Converted { batch, count, delivery } = convert(server, request, header, Some(queue.head))?;
+    let Converted { batch, count, delivery, light_queues } = convert(server, request, header, Some(queue.head))?;
+    for list in &light_queues {
+        lite::check_dispatch(list).map_err(|why| RemotingError::new(codes::MESSAGE_ILLEGAL, why))?;
+        lite::dispatched_to(list)
+            .try_for_each(|name| access::require_topic(server, request, AclOperation::Write, name))?;
+    }
     let (topic, partition) = (TopicRef::Id(queue.partition.topic), queue.partition.partition.cast_signed());
     let left = deadline.saturating_duration_since(Instant::now());
     let timeout = left.max(TIMEOUT_MIN);
-    let mut results =
-        server.broker.deferred().send_messages(vec![SendMessage { topic, partition, batch, delivery }], timeout).await;
+    let message = SendMessage { topic, partition, batch, delivery, has_light_queues: !light_queues.is_empty() };
+    let mut results = server.broker.deferred().send_messages(vec![message], timeout).await;
     let sent = results.pop().expect("the broker returns a result per message")?;
     confirm_lease(&server.broker, &sent)?;
     server.metrics.sent_messages.inc_by(u64::from(count));

@@ -12,6 +12,7 @@ use duolog_broker::api::queues::Queue;
 use duolog_broker::api::{CreatedTopic, ItemResult, NewTopic};
 use duolog_types::{AclOperation, BrokerGroupId, MessageType, TopicPartition, limits};
 
+use crate::common::lite;
 use crate::common::sending::nearest_priority;
 use crate::remoting::access;
 use crate::remoting::api::name_server::{REPLY_TOPIC_SUFFIX, TEMPLATE_QUEUES, TEMPLATE_TOPIC};
@@ -34,7 +35,7 @@ pub(super) fn find(server: &Server, request: &Request, header: &SendHeader<'_>) 
         None => candidates(server, header.topic).map(|all| any_of(all, group, request.command.opaque.cast_unsigned())),
     };
     match found {
-        Ok(queue) => Ok(queue.map(|queue| by_priority(server, header, &queue).unwrap_or(queue))),
+        Ok(queue) => Ok(queue.map(|queue| by_properties(server, header, &queue).unwrap_or(queue))),
         Err(BrokerError::UnknownTopic(_) | BrokerError::UnknownPartition { .. }) => Ok(None),
         Err(error) => Err(error.into()),
     }
@@ -74,7 +75,7 @@ pub(super) async fn find_missing(server: &Server, request: &Request, header: &Se
         let code = if is_absent { codes::TOPIC_NOT_EXIST } else { codes::INVALID_PARAMETER };
         RemotingError::new(code, format!("topic {topic} has no queue {id} on {broker}: choose one from its route"))
     })?;
-    Ok(by_priority(server, header, &queue).unwrap_or(queue))
+    Ok(by_properties(server, header, &queue).unwrap_or(queue))
 }
 
 /// The queues that the broker chooses from: the write queues, if there are any. Otherwise the send fails with the reason.
@@ -87,11 +88,21 @@ fn candidates(server: &Server, topic: &str) -> ItemResult<Vec<Queue>> {
     Ok(queues)
 }
 
+/// The queue that replaces the producer's choice in a PRIORITY or LITE topic.
+fn by_properties(server: &Server, header: &SendHeader<'_>, queue: &Queue) -> Option<Queue> {
+    match queue.head.message_type {
+        MessageType::Priority => by_priority(server, header, queue),
+        MessageType::Lite => {
+            let name = find_property(header.properties, property::LITE_TOPIC)?;
+            let partition = lite::partition_of(&server.broker, &queue.head, name);
+            server.broker.metadata().queue_of(TopicPartition { topic: queue.head.id, partition })
+        }
+        _ => None,
+    }
+}
+
 /// In a PRIORITY topic, a message's priority is its partition, capped at the last one.
 fn by_priority(server: &Server, header: &SendHeader<'_>, queue: &Queue) -> Option<Queue> {
-    if queue.head.message_type != MessageType::Priority {
-        return None;
-    }
     let priority: u32 = find_property(header.properties, property::PRIORITY)?.parse().ok()?;
     let partition = match server.broker.metadata().write_partitions(queue.head.id) {
         Some(written) => nearest_priority(&written, priority)?,
