@@ -37,6 +37,7 @@
 //! | `POST /topics` | [`CreateTopic`] | [`CreatedTopic`] |
 //! | `GET /topics/{topic}` | ?[`Page`] | [`TopicDetails`] |
 //! | `DELETE /topics/{topic}` | | |
+//! | `GET /topics/{topic}/lite-topics` | ?[`LiteTopicQuery`] | [`LiteTopics`] |
 //! | `POST /topics/{topic}/partitions` | [`GrowTopic`] | |
 //! | `GET`, `PATCH /topics/{topic}/configs` | [`AlterConfigs`] | [`Configs`] |
 //! | `GET`, `PATCH /topic-defaults` | [`AlterConfigs`] | [`Configs`], by their names as topic configs |

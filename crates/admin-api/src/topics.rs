@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 
 use crate::Rates;
 
@@ -25,6 +25,8 @@ pub struct Topic {
     pub internal: bool,
     /// Whether its deletion is rejected, because it has `duolog.deletion.protection=true`.
     pub protected: bool,
+    /// Whether it holds lite topics, because it has `message.type=LITE`.
+    pub lite: bool,
     /// Whether its permission or its queue counts restrict any partition.
     pub restricted: bool,
     pub partitions: u32,
@@ -103,4 +105,42 @@ pub struct CreatedTopic {
 pub struct GrowTopic {
     /// The new total.
     pub partitions: i32,
+}
+
+/// Selects a page of lite topics.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct LiteTopicQuery {
+    /// The page starts at this name, or else at the next one.
+    pub from: Option<String>,
+    /// The maximum number of names. Default: 100. At most 1,000.
+    pub limit: Option<u32>,
+    /// The consumer group whose lag and subscribers are reported. It needs DESCRIBE.
+    pub group: Option<String>,
+}
+
+/// A page of lite topics.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct LiteTopics {
+    /// By name.
+    pub lite_topics: Vec<LiteTopic>,
+    /// The value of `from` for the next page. Null on the last page.
+    pub next: Option<String>,
+    /// Why rows are missing.
+    pub warnings: Vec<String>,
+}
+
+/// A lite topic in one partition of its parent. Its offsets count only its own messages.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct LiteTopic {
+    pub name: String,
+    pub partition: u32,
+    pub first_offset: i64,
+    pub end_offset: i64,
+    pub last_message_ms: i64,
+    /// The consumers that subscribe to it by name.
+    pub subscribers: u32,
+    /// The messages that the group has not consumed. Null without a group.
+    pub lag: Option<i64>,
 }

@@ -1,4 +1,4 @@
-//! `duolog topic`: create, list, describe, alter, delete, defaults.
+//! `duolog topic`: create, list, describe, lite, alter, delete, defaults.
 
 mod alter;
 mod create;
@@ -7,6 +7,7 @@ mod delete;
 mod describe;
 pub(crate) mod durability;
 mod list;
+mod lite;
 
 use clap::Subcommand;
 use duolog_admin_api::segment;
@@ -26,6 +27,8 @@ pub enum TopicCommand {
     List(list::ListCommand),
     /// Shows one topic: its partitions with leaders, offsets and retained bytes, and its configs.
     Describe(describe::DescribeCommand),
+    /// Lists the lite topics of a topic, with their offsets, subscribers and lag.
+    Lite(lite::LiteCommand),
     /// Changes the configs, durability or partition count of a live topic.
     Alter(alter::AlterCommand),
     /// Deletes a topic with all its records.
@@ -48,6 +51,7 @@ impl TopicCommand {
             Self::Create(command) => run::block_on(create::run(command))?,
             Self::List(command) => run::block_on(list::run(command))?,
             Self::Describe(command) => run::block_on(describe::run(command))?,
+            Self::Lite(command) => run::block_on(lite::run(command))?,
             Self::Alter(command) => run::block_on(alter::run(command))?,
             Self::Delete(command) => run::block_on(delete::run(command))?,
             Self::Defaults(command) => run::block_on(defaults::run(command))?,

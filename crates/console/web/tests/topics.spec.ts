@@ -1,3 +1,4 @@
+import { sendMessage } from "./support/clients";
 import { button, dialog, expect, row, submit, tab, test } from "./support/test";
 
 test("a topic is created, configured, grown, protected and deleted", async ({ page, cluster }) => {
@@ -133,4 +134,16 @@ test("the keyboard suffices, a reload keeps the focus, and a hidden tab is silen
   await page.clock.runFor(60_000);
   expect(requests).toEqual([]);
   await Promise.all([page.waitForRequest("**/api/v1/topics"), setHidden(false)]);
+});
+
+test("lite topics are listed from a name, with a group's lag", async ({ page, cluster }) => {
+  await cluster.api("POST", "/topics", { name: "chats", partitions: 3, configs: { "message.type": "LITE" } });
+  for (const liteTopic of ["anna", "boris", "boris"]) await sendMessage(cluster, "chats", "hello", { liteTopic });
+  await page.goto(cluster.url("topics/chats"));
+  await tab(page, "Lite topics");
+  await expect(row(page, "anna")).toBeVisible();
+  await page.getByLabel("Start at name").fill("b");
+  await expect(row(page, "anna")).toHaveCount(0);
+  await page.getByLabel("Lag of group").fill("gateways");
+  await expect(row(page, "boris").getByRole("cell").last()).toHaveText("2");
 });

@@ -87,6 +87,7 @@ fn follower_serves_topics_records_and_groups() {
     let http = Http::of(&cluster, follower);
     wait_for("the follower knows the topic", LIMIT, || http.send("GET /topics/t", "").0 == 200);
 
+    lists_lite_topics(http);
     produces_and_reads(http);
     finds_and_resends(http);
     resets_and_deletes_group(http);
@@ -122,6 +123,23 @@ fn follower_serves_topics_records_and_groups() {
     }
     // The outcome is unknown (504) until the node has noticed that its connection to the leader is gone.
     wait_for("a definite rejection", LIMIT, || http.send("POST /topics/t/records/raw", "lost").0 == 503);
+}
+
+fn lists_lite_topics(http: Http) {
+    http.ok("POST /topics", r#"{"name": "chats", "partitions": 2, "configs": {"message.type": "LITE"}}"#);
+    let records = [("a", 1), ("b", 0), ("b", 1), ("c", 0), ("c", 0)].map(
+        |(name, partition)| json!({"partition": partition, "headers": [{"name": "duolog.lite-topic", "value": name}]}),
+    );
+    http.ok("POST /topics/chats/records", &json!({ "records": records }).to_string());
+    let page = |query: &str, field: &str| {
+        let page = http.get(&format!("/topics/chats/lite-topics?{query}"));
+        json!([column(&page["lite_topics"], field), page["next"]])
+    };
+    wait_for("the lite topics", LIMIT, || page("group=readers", "lag") == json!([[1, 1, 1, 2], null]));
+    assert_eq!(page("limit=2", "name"), json!([["a", "b", "b"], "c"]));
+    assert_eq!(page("limit=1&from=c", "name"), json!([["c"], null]));
+    http.fails("GET /topics/t/lite-topics", "", 400, "not LITE");
+    http.ok("DELETE /topics/chats", "");
 }
 
 fn produces_and_reads(http: Http) {
@@ -229,6 +247,8 @@ fn user_reaches_only_what_acls_allow() {
         ("GET /topics/salaries/records", ""),
         ("GET /topics/salaries/messages?key=k", ""),
         ("GET /topics/salaries/partitions/0/records/0/trace", ""),
+        ("GET /topics/salaries/lite-topics", ""),
+        ("GET /topics/orders/lite-topics?group=g", ""),
         ("GET /topics/orders/configs", ""),
         ("PATCH /topics/orders/configs", r#"{"durability": "async/async"}"#),
         ("PATCH /topic-defaults", r#"{"durability": "async/async"}"#),

@@ -13,9 +13,11 @@ import { href } from "../ui/route";
 import { Badge, known, Loaded, Warnings } from "../ui/status";
 import { type Column, PAGE_ROWS, Pager, Table } from "../ui/Table";
 import { DeleteTopic, GrowTopic, ProtectTopic } from "./dialogs";
+import { LiteTopics } from "./LiteTopics";
 import { TopicHealth } from "./TopicsPage";
 
 const TABS = { messages: "Messages", partitions: "Partitions", groups: "Consumer groups", configs: "Configuration" };
+const LITE_TABS = { ...TABS, lite: "Lite topics" };
 
 export function TopicPage({ name, tab = "messages" }: { name: string; tab?: string }) {
   const params = topicPath(name);
@@ -54,7 +56,7 @@ export function TopicPage({ name, tab = "messages" }: { name: string; tab?: stri
           <>
             <Warnings of={warnings} />
             <TopicFigures topic={topic} />
-            <Tabs tabs={TABS} current={tab} href={(tab) => href(["topics", name, tab])} />
+            <Tabs tabs={topic.lite ? LITE_TABS : TABS} current={tab} href={(tab) => href(["topics", name, tab])} />
             {tab === "messages" && <MessageBrowser topic={topic} />}
             {tab === "partitions" && (
               <Card>
@@ -68,6 +70,7 @@ export function TopicPage({ name, tab = "messages" }: { name: string; tab?: stri
                 <Pager skip={skip} total={topic.partitions} onChange={setSkip} />
               </Card>
             )}
+            {tab === "lite" && <LiteTopics topic={name} />}
             {tab === "groups" && <GroupTable topic={name} />}
             {tab === "configs" && (
               <ConfigTable

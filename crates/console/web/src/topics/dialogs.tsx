@@ -23,6 +23,7 @@ const MESSAGE_TYPES = {
   TRANSACTION: "Transactional",
   MIXED: "Mixed",
   PRIORITY: "Priority",
+  LITE: "Lite topics",
 };
 
 export function CreateTopic() {

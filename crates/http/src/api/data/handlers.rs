@@ -4,15 +4,15 @@ use axum::response::NoContent;
 use bytes::Bytes;
 use duolog_admin_api::{
     AlterConfigs, Configs, CreateTopic, CreatedTopic, Deliver, Delivered, GroupDetails, GroupList, GrowTopic,
-    OffsetReset, Page, Produce, Produced, ProducerList, RawRecord, ReadQuery, Records, Resend, Resent, ResetOffsets,
-    SearchQuery, SearchResult, TopicDetails, TopicList, Trace,
+    LiteTopicQuery, LiteTopics, OffsetReset, Page, Produce, Produced, ProducerList, RawRecord, ReadQuery, Records,
+    Resend, Resent, ResetOffsets, SearchQuery, SearchResult, TopicDetails, TopicList, Trace,
 };
 use duolog_record::Record;
 use duolog_types::AclOperation::{Delete, Describe, Read, Write};
 use duolog_types::Offset;
 
 use super::configs::{self, Owner};
-use super::{Context, clients, groups, messages, now, produce, read, reset, scan, topics};
+use super::{Context, clients, groups, lite_topics, messages, now, produce, read, reset, scan, topics};
 use crate::error::ApiResult;
 use crate::extract::{Json, Name, Path, Query, RawBody};
 use crate::routes::Permission::{Cluster, Group, InHandler, Topic};
@@ -22,6 +22,7 @@ pub(in crate::api) fn add(routes: &mut Routes) {
     routes.api(InHandler("any user; topics without DESCRIBE are omitted"), route!(list_topics));
     routes.api(InHandler("CREATE on the topic or the cluster"), route!(create_topic));
     routes.api(Topic(Describe), route!(describe_topic));
+    routes.api(Topic(Describe), route!(list_lite_topics));
     routes.api(InHandler("DELETE on the topic or the cluster"), route!(delete_topic));
     routes.api(InHandler("ALTER on the topic"), route!(grow_topic));
     routes.api(InHandler("DESCRIBE_CONFIGS on the topic"), route!(topic_configs));
@@ -51,6 +52,7 @@ pub(in crate::api) fn add(routes: &mut Routes) {
     routes.api(InHandler("READ on the dead-letter topic"), route!(read_dead_letters));
     routes.call::<scan::ScanRequest>();
     routes.call::<produce::Append>();
+    routes.call::<lite_topics::ListLiteTopics>();
 }
 
 /// Lists the topics.
@@ -73,6 +75,16 @@ async fn describe_topic(
     Query(query): Query<Page>,
 ) -> ApiResult<Json<TopicDetails>> {
     topics::describe(&context, &topic, &query).await.map(Json)
+}
+
+/// Lists the lite topics of a topic.
+#[utoipa::path(get, path = "/topics/{topic}/lite-topics", params(LiteTopicQuery), responses((status = 200, body = LiteTopics)))]
+async fn list_lite_topics(
+    context: Context,
+    Path(Name(topic)): Path<Name>,
+    Query(query): Query<LiteTopicQuery>,
+) -> ApiResult<Json<LiteTopics>> {
+    lite_topics::list(&context, &topic, query).await.map(Json)
 }
 
 /// Deletes a topic and its records.

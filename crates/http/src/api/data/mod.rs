@@ -9,6 +9,7 @@ mod fields;
 mod group_state;
 mod groups;
 mod handlers;
+mod lite_topics;
 mod messages;
 mod partitions;
 mod produce;

@@ -4,7 +4,7 @@ use duolog_admin_api::{CreateTopic, CreatedTopic, Page, Partition, Rates, Topic,
 use duolog_broker::Ranges;
 use duolog_broker::api::{NewPartitions, NewTopic, PartitionView, TopicRef, TopicView};
 use duolog_types::limits::{DEAD_LETTER_TOPIC_PREFIX, ROCKETMQ_NAME_CHARACTERS, TRACE_TOPIC};
-use duolog_types::{AclOperation, Action, PartitionAccess};
+use duolog_types::{AclOperation, Action, MessageType, PartitionAccess};
 
 use super::configs::{durability_of, with_durability};
 use super::{CHANGE_TIMEOUT, Context, authorize_or, only, page_of, topic};
@@ -54,6 +54,7 @@ fn summary(view: &TopicView, ranges: &Ranges) -> Topic {
         id: view.id.to_string(),
         internal: view.name == TRACE_TOPIC || view.name.starts_with(DEAD_LETTER_TOPIC_PREFIX),
         protected: view.config.is_protected(),
+        lite: view.config.message_type() == MessageType::Lite,
         restricted: view.partitions.iter().any(|partition| partition.access != PartitionAccess::UNRESTRICTED),
         partitions: view.partitions.len() as u32,
         replicas: view.partitions.iter().map(|partition| partition.replicas.len() as u32).max().unwrap_or(0),
