@@ -81,7 +81,13 @@ fn acls_apply_to_the_user_of_each_request() {
     };
     assert_denied(&call(Frame::route("t")), "DESCRIBE");
     assert_denied(&call(Frame::pull("g", "t", 0)), "\"g\"");
+    let statistic = |name: &str, key: &str| Frame::new(315, &[("statsName", name), ("statsKey", key)]);
+    assert_denied(&call(statistic("GROUP_GET_NUMS", "t@g")), "\"g\"");
     allow_read("--group", "g");
+    assert_denied(&call(statistic("GROUP_GET_NUMS", "t@g")), "\"t\"");
+    for request in [statistic("BROKER_PUT_NUMS", "any"), Frame::new(28, &[]), Frame::new(328, &[])] {
+        assert_denied(&call(request), "DESCRIBE");
+    }
     assert_denied(&call(Frame::pull("g", "t", 0)), "\"t\"");
     assert_denied(&call(Frame::pull("g", "%RETRY%other", 0)), "\"other\"");
     allow_read("--topic", "t");

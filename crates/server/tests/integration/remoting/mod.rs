@@ -9,5 +9,6 @@ mod groups;
 mod reading;
 mod setup;
 mod shutdown;
+mod statistics;
 mod topics;
 mod withheld_errors;
