@@ -32,7 +32,7 @@ pub struct LiteSync {
 /// How a [`LiteSync`] changes a consumer's set of lite topics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LiteAction {
-    /// Adds to the set. With a start, the group is first reset in these lite topics.
+    /// Adds to the set. With a start, the group is first reset in these lite topics, unless the request is a repetition.
     Add(Option<LiteStart>),
     /// Removes from the set.
     Remove,
@@ -99,8 +99,6 @@ pub struct LightPulled {
 pub struct LightMessage {
     /// Its offset within the queue.
     pub queue_offset: Offset,
-    /// The name of the topic that stores it.
-    pub topic: String,
     /// The partition that stores it.
     pub partition: TopicPartition,
     /// The record, with its offset in that partition.

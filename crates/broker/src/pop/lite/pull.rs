@@ -243,8 +243,7 @@ fn fill(
                     Some(&pull.group),
                     std::iter::once(Volume::of_record(&record)),
                 );
-                let topic = source.topic.row.name.clone();
-                pulled.messages.push(LightMessage { queue_offset, topic, partition: row.partition, record });
+                pulled.messages.push(LightMessage { queue_offset, partition: row.partition, record });
             }
         }
         pulled.next_offset = queue_offset.plus(1);

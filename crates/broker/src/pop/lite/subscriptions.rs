@@ -17,6 +17,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::api::ItemResult;
+use crate::api::lite::LiteStart;
 use crate::error::BrokerError;
 use crate::replica::ReplicaListener;
 
@@ -26,6 +27,8 @@ const SUBSCRIPTIONS_MAX: usize = 1_000_000;
 const CLIENTS_MAX: usize = 100_000;
 /// A subscriber is removed after this long without a sync or a receive, as in RocketMQ.
 const IDLE_MAX: Duration = Duration::from_secs(180);
+/// How long an applied start is remembered. Clients send one request to several nodes, and nodes retry it.
+const REPETITION_MAX: Duration = Duration::from_secs(10);
 /// Long polls share this many wakeups by hash, so they need no registration.
 const WAKEUPS: u64 = 4_096;
 /// The first offset of a lite topic that no receive has looked up yet.
@@ -63,6 +66,16 @@ pub(super) struct Group {
     clients: BTreeMap<Arc<str>, Client>,
     /// An index of `clients`.
     subscribers: BTreeSet<(u64, Arc<str>)>,
+    /// The recent resets, by lite topic and partition.
+    resets: BTreeMap<(u64, u32), (Reset, Instant)>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Reset {
+    client_hash: u64,
+    /// A reset that fails ends this epoch.
+    epoch: u64,
+    start: LiteStart,
 }
 
 struct Client {
@@ -183,11 +196,16 @@ impl LiteSubscriptions {
         lowest.filter(|offset| *offset != UNKNOWN)
     }
 
-    /// Adds lite topics to the backlogs of their subscribers, after the group was reset in them.
-    pub(super) fn note_reset(&self, group: &GroupId, partition: TopicPartition, names: &[String]) {
+    /// Records that a consumer resets its group in a lite topic, and adds that to the backlogs. Returns `false` for a
+    /// repetition, which would skip or redeliver further messages. Call it with the pop queue locked.
+    pub(super) fn note_reset(&self, subscriber: Subscriber<'_>, name: &str, start: LiteStart) -> bool {
+        let Subscriber { group, client_id, partition, epoch } = subscriber;
+        let reset = Reset { client_hash: fnv1a(client_id.as_bytes()), epoch, start };
         self.with_group(partition.topic, group, |group| {
-            names.iter().for_each(|name| self.add_to_backlogs(group, partition, name, UNKNOWN));
-        });
+            self.add_to_backlogs(group, partition, name, UNKNOWN);
+            let key = (order_of(name.as_bytes()), partition.partition);
+            group.resets.insert(key, (reset, Instant::now())).is_none_or(|(last, _)| last != reset)
+        })
     }
 
     pub(crate) fn wake_subscribers(&self, topic: TopicId, group: &GroupId, orders: &[u64]) {
@@ -232,7 +250,8 @@ impl LiteSubscriptions {
                         group.subscribers.remove(&(order, id.clone()));
                     }
                 }
-                !group.clients.is_empty()
+                group.resets.retain(|_, (_, at)| at.elapsed() < REPETITION_MAX);
+                !group.clients.is_empty() || !group.resets.is_empty()
             });
             !groups.is_empty()
         });
@@ -288,6 +307,7 @@ impl Group {
     pub(super) fn unsubscribe(&mut self, client_id: &str, name: &str) -> bool {
         let (Some(client), order) = (self.clients.get_mut(client_id), order_of(name.as_bytes())) else { return false };
         client.names.remove(&order);
+        self.resets.extract_if((order, 0)..=(order, u32::MAX), |_, _| true).for_each(drop);
         for backlog in client.backlogs.values_mut() {
             backlog.firsts.remove(&order);
         }

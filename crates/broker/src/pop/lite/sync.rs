@@ -10,7 +10,7 @@ use duolog_types::{GroupConfig, MessageType, Offset, TopicId, TopicPartition};
 use futures_util::future::{BoxFuture, join_all};
 use tokio::time::Instant;
 
-use super::subscriptions::Group;
+use super::subscriptions::{Group, Subscriber};
 use super::{Binding, cursor, enter};
 use crate::api::ItemResult;
 use crate::api::lite::{LiteAction, LiteStart, LiteSync, LiteSynced};
@@ -51,8 +51,9 @@ impl PopService {
                 LiteAction::Remove if config.resets_lite_on_unsubscribe() => (removed, LiteStart::First),
                 LiteAction::Add(None) | LiteAction::Remove | LiteAction::Replace => (Vec::new(), LiteStart::First),
             };
-            let resets = (0..topic.head().partitions)
-                .map(|partition| reset(self, &id, TopicPartition { topic: topic.id, partition }, &names, start));
+            let resets = (0..topic.head().partitions).map(|partition| {
+                reset(self, &id, &sync.client_id, TopicPartition { topic: topic.id, partition }, &names, start)
+            });
             let results = join_all(resets).await;
             let partitions =
                 (0..).zip(results).filter_map(|(partition, result)| result.ok().and(Some(partition))).collect();
@@ -142,6 +143,7 @@ fn add(group: &mut Group, sync: &LiteSync, config: &GroupConfig) {
 async fn reset(
     service: &PopService,
     group: &GroupId,
+    client_id: &str,
     partition: TopicPartition,
     names: &[String],
     start: LiteStart,
@@ -153,17 +155,18 @@ async fn reset(
     }
     let handle = start_position::queue(service, &reader, ends.term, group, Instant::now() + PARK_MAX).await?;
     let mut queue = handle.lock().await;
-    enter(service, replica, &mut queue).await?;
+    let subscriber = Subscriber { group, client_id, partition, epoch: enter(service, replica, &mut queue).await? };
     let find = || -> Result<Vec<Offset>, StateError> {
         names.iter().map(|name| position(&*replica.tables(), &queue.pop, name, start, ends.log_end)).collect()
     };
     let offsets = disk_read::cold(find).await.map_err(storage)?;
     let mut update = PopUpdate::new(group.clone(), partition);
     for (name, offset) in names.iter().zip(offsets) {
-        queue.pop.seek_lite(&mut update, name, offset);
+        if service.lite.note_reset(subscriber, name, start) {
+            queue.pop.seek_lite(&mut update, name, offset);
+        }
     }
     let applied = service.queues(replica).submit(&queue, update);
-    service.lite.note_reset(group, partition, names);
     drop(queue);
     applied.await.map_err(|_| replica.not_leader())?
 }

@@ -129,6 +129,8 @@ fn subscription_starts_where_it_asks_and_an_exclusive_one_evicts() {
     for (start, count) in [
         (LiteStart::End, 0),
         (LiteStart::Rewind(1), 1),
+        // A repetition has no effect.
+        (LiteStart::Rewind(1), 0),
         (LiteStart::At(Offset(1)), 2),
         (LiteStart::Rewind(u64::MAX), 3),
         (LiteStart::At(Offset(i64::MAX)), 0),
