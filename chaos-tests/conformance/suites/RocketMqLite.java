@@ -206,8 +206,15 @@ public class RocketMqLite {
             rejected(40020, c, x -> c.send("a.b", "0"));
             rejected(40020, c, x -> c.send("a".repeat(65), "0"));
             rejected(40020, c, x -> c.subscribe("a.b"));
-            rejected(40002, c, x -> c.subscribe(c.plain(), m -> true, "a"));
             rejected(42902, c, x -> c.subscribe("a", "b", "c"));
+        });
+        lite("unbound_group", "", c -> {
+            try {
+                c.subscribe(c.plain(), m -> true);
+            } catch (IllegalStateException failedStart) {
+                return;
+            }
+            throw new AssertionError("a lite consumer has started in an ordinary group");
         });
         lite("ordinary_group", "", c -> {
             var consumer = GRPC.newSimpleConsumerBuilder().setClientConfiguration(grpc).setConsumerGroup(c.plain())

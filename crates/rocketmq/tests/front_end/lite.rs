@@ -53,8 +53,13 @@ async fn subscription_at_one_node_holds_at_every_leader() {
     assert_eq!(sync(&mut older, "unbound", PartialAdd, "a").await, Code::IllegalTopic);
     assert_eq!(sync(&mut older, "g", PartialAdd, "a.b").await, Code::IllegalLiteTopic);
 
+    let lite = |topic: &str| Settings { client_type: Some(ClientType::LitePushConsumer.into()), ..consumer(&[topic]) };
+    for unsuited in [consumer(&["t"]), lite("other")] {
+        let response = Stream::open(&mut newer).await.exchange(unsuited).await;
+        assert_eq!(code(&response.status), Code::IllegalConsumerGroup);
+    }
     let mut stream = Stream::open(&mut older).await;
-    stream.exchange(consumer(&["t"])).await;
+    assert_eq!(code(&stream.exchange(lite("t")).await.status), Code::Ok);
     assert_eq!(sync(&mut older, "g", PartialAdd, &taken).await, Code::Ok);
     for (action, name) in
         [(PartialAdd, &taken), (PartialAdd, &later), (PartialAdd, &dropped), (PartialRemove, &dropped)]

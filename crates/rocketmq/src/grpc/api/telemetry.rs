@@ -20,7 +20,7 @@ use crate::grpc::request_context::RequestContext;
 use crate::grpc::server_state::ServerState;
 use crate::proto::settings::PubSub;
 use crate::proto::telemetry_command::Command;
-use crate::proto::{Code, Settings, TelemetryCommand};
+use crate::proto::{ClientType, Code, Settings, TelemetryCommand};
 
 /// Maximum commands queued for a client.
 const COMMANDS_MAX: usize = 64;
@@ -148,9 +148,29 @@ fn describe(server: &ServerState, context: &RequestContext, requested: Settings)
         }
     };
     let config = group.as_ref().map(|group| server.broker.metadata().group_config(group)).unwrap_or_default();
+    if let Some(group) = &group {
+        check_binding(requested.client_type(), group, config.lite_parent(), &topics)?;
+    }
     server.clients.described(&context.client_id, &requested, topics, group)?;
     server.clients.set_profile(&context.client_id, Profile::of(&requested, server.broker.clock().now()));
     Ok(settings::negotiate(requested, is_fifo, &config))
+}
+
+/// A lite consumer would receive all lite topics of a topic that its group is not bound to. Another consumer would receive
+/// none of a topic that it is bound to.
+fn check_binding(
+    kind: ClientType,
+    group: &GroupId,
+    parent: Option<&str>,
+    topics: &[String],
+) -> Result<(), RequestError> {
+    let is_lite = matches!(kind, ClientType::LitePushConsumer | ClientType::LiteSimpleConsumer);
+    let reason = match topics.iter().find(|topic| (parent == Some(topic.as_str())) != is_lite) {
+        None => return Ok(()),
+        Some(topic) if is_lite => format!("group {group} is not bound to topic {topic}: set its lite.bind.topic"),
+        Some(topic) => format!("group {group} has lite.bind.topic={topic}: use a lite consumer, or another group"),
+    };
+    Err(RequestError::new(Code::IllegalConsumerGroup, reason))
 }
 
 fn is_fifo(server: &ServerState, group: Option<&GroupId>, topic: &str) -> bool {
