@@ -114,6 +114,6 @@ pub struct LightQueueView {
     pub offsets: Range<Offset>,
     /// When its last message was added.
     pub last_arrival: TimestampMs,
-    /// The next offset that the requested group receives or has committed; `None` if it has not consumed the queue.
+    /// The first offset that the requested group has not acknowledged, or the one that it has committed; `None` if it has no position.
     pub consumed: Option<Offset>,
 }

@@ -1,9 +1,11 @@
 //! Pulls, committed offsets and listings of light queues, at the leader of their broker group.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use duolog_coordinator::pop::order_of;
 use duolog_record::group::GroupId;
 use duolog_state::command::{Command, LightAction, LightChange, PartitionCommand};
 use duolog_state::rows::LightQueueRow;
@@ -168,7 +170,8 @@ impl PopService {
             let list = || -> Result<Vec<LightQueueView>, StateError> {
                 let queues = reader::light_queues(&*tables, &LightQueue { parent, name: from.to_owned() }, limit)?;
                 let queues = queues.into_iter().take_while(|(queue, _)| queue.parent == parent);
-                queues.map(|(queue, row)| view(&*tables, queue, row, group)).collect()
+                let progress = group.map(|group| Progress::read(&*tables, parent, group)).transpose()?;
+                queues.map(|(queue, row)| view(&*tables, queue, row, progress.as_ref())).collect()
             };
             disk_read::cold(list).await.map_err(storage)
         })
@@ -195,21 +198,50 @@ fn committed(
     Ok(reader::light_commits(tables, queue)?.0.remove(group))
 }
 
+/// A group's stored pop state in a partition, with the partition's offsets.
+struct Progress<'a> {
+    group: &'a GroupId,
+    /// It applies to the lite topics without their own cursor.
+    cursor: Option<Offset>,
+    /// The first unacknowledged delivery of each lite topic, by the hash of its name.
+    first_pending: BTreeMap<u64, Offset>,
+}
+
+impl<'a> Progress<'a> {
+    fn read(tables: &dyn TableReader, parent: Option<TopicPartition>, group: &'a GroupId) -> Result<Self, StateError> {
+        let state = parent.map(|parent| reader::pop_state(tables, parent, group)).transpose()?.unwrap_or_default();
+        let mut first_pending: BTreeMap<u64, Offset> = BTreeMap::new();
+        for message in state.deliveries.iter().flat_map(|(_, row)| &row.messages) {
+            if let Some(order) = message.order {
+                let first = first_pending.entry(order).or_insert(message.offset);
+                *first = message.offset.min(*first);
+            }
+        }
+        Ok(Self { group, cursor: state.cursor.map(|row| row.offset), first_pending })
+    }
+
+    fn consumed(
+        &self,
+        tables: &dyn TableReader,
+        queue: &LightQueue,
+        row: LightQueueRow,
+    ) -> Result<Option<Offset>, StateError> {
+        let own =
+            queue.parent.map_or(Ok(None), |parent| reader::lite_cursor(tables, parent, self.group, &queue.name))?;
+        match self.first_pending.get(&order_of(queue.name.as_bytes())).copied().or(own).or(self.cursor) {
+            Some(position) => reader::lite_offset(tables, queue, row, position).map(Some),
+            None => Ok(committed(tables, queue, self.group)?.map(|(offset, _)| offset)),
+        }
+    }
+}
+
 fn view(
     tables: &dyn TableReader,
     queue: LightQueue,
     row: LightQueueRow,
-    group: Option<&GroupId>,
+    progress: Option<&Progress<'_>>,
 ) -> Result<LightQueueView, StateError> {
-    let consumed = if let (Some(group), Some(parent)) = (group, queue.parent)
-        && let Some(cursor) = reader::lite_cursor(tables, parent, group, &queue.name)?
-    {
-        Some(reader::lite_offset(tables, &queue, row, cursor)?)
-    } else if let Some(group) = group {
-        committed(tables, &queue, group)?.map(|(offset, _)| offset)
-    } else {
-        None
-    };
+    let consumed = progress.map_or(Ok(None), |progress| progress.consumed(tables, &queue, row))?;
     Ok(LightQueueView { name: queue.name, offsets: row.start..row.end, last_arrival: row.appended, consumed })
 }
 

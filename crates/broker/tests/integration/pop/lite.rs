@@ -89,6 +89,10 @@ fn lite_topics_are_delivered_in_order_to_their_subscribers_across_a_restart() {
     sync(&node, "c", LiteAction::Replace, &["a", "b"]).unwrap();
     assert_eq!(values(&receive(&node, "c")), ["b1"], "a2 waits for a1");
     until("the progress is at a1", || node.committed("g") == Some(Offset(3)));
+    let (host, partition) = first_partition(&node);
+    let listed = node.runtime.block_on(node.broker.pop().light_queues(host, Some(partition), "", 2, Some(&group())));
+    let consumed: Vec<_> = listed.unwrap().iter().map(|queue| queue.consumed).collect();
+    assert_eq!(consumed, [Some(Offset(1)); 2], "a1 and b1 are delivered, but not acknowledged");
     fail(&node, &first[2]);
     sync(&node, "c", LiteAction::Replace, &["x"]).unwrap();
     assert_eq!(values(&receive(&node, "c")), ["x0"]);
