@@ -42,6 +42,11 @@ impl RaftGroup {
         let _handing_over = TransferGuard::begin(&self.transferring_leadership);
         // Let in-flight proposals reach the log.
         tokio::time::sleep(DRAIN_MIN).await;
+        // On a busy machine, the shard thread may not have run meanwhile. After one request to the Raft core, the sequencer has
+        // ended its turn on that thread. After a second one, the core has appended the proposals of that turn.
+        for _ in 0..2 {
+            let _ = tokio::time::timeout(DRAIN_MAX, self.raft.with_raft_state(|_| ())).await;
+        }
         let mut watermarks = self.watermarks.clone();
         let is_drained = |marks: &Watermarks| {
             marks.term == 0 || self.log().last().is_none_or(|(_, last)| last.0 < marks.committed_next)
