@@ -170,7 +170,10 @@ public class Monitoring {
     /** The tests of the last minute's traffic come first, and those that add traffic last. */
     static Map<String, Step> tests() {
         Map<String, Step> all = new LinkedHashMap<>();
-        all.put("topic_traffic", () -> eventually(() -> checkTraffic("TOPIC_PUT", TOPIC)));
+        all.put("topic_traffic", () -> eventually(() -> {
+            checkTraffic("TOPIC_PUT", TOPIC);
+            check(admin.examineTopicStats(busyBroker, TOPIC).getTopicPutTps() > 0, "the topic has no rate");
+        }));
         all.put("group_traffic", () -> eventually(() -> {
             checkTraffic("GROUP_GET", BOTH);
             same(1L, minute(busyBroker, "SNDBCK_PUT_NUMS", BOTH).getSum());
@@ -236,6 +239,11 @@ public class Monitoring {
             same(0L, admin.resetOffsetByTimestamp(TOPIC, GROUP, STARTED_AT, true).get(last.getMessageQueue()));
             eventually(() -> check(Collections.frequency(RECEIVED, "key-2") > 1, RECEIVED));
             same((long) MESSAGES, admin.resetOffsetByTimestamp(TOPIC, GROUP, -1, true).get(last.getMessageQueue()));
+        });
+        all.put("topic_without_a_type", () -> {
+            String topic = TOPIC + "-untyped";
+            admin.createAndUpdateTopicConfig(busyBroker, new TopicConfig(topic, 1, 1, 6));
+            same(Map.of(), admin.getAllTopicConfig(busyBroker, 20_000).getTopicConfigTable().get(topic).getAttributes());
         });
         all.put("create_and_delete", () -> {
             String topic = TOPIC + "-new", group = GROUP + "-new";

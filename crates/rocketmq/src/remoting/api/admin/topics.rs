@@ -295,7 +295,11 @@ fn config_in(server: &Server, topic: &str, group: BrokerGroupId) -> Result<Value
         let remark = format!("topic {topic} has no queues on {}", broker_name(group));
         return Err(RemotingError::new(codes::TOPIC_NOT_EXIST, remark));
     };
-    let mut attributes = BTreeMap::from([(MESSAGE_TYPE, type_name(head.message_type).to_owned())]);
+    let mut attributes = BTreeMap::new();
+    // MIXED stands for RocketMQ's topic without a type. The dashboard lists such a topic, but none of the type MIXED.
+    if head.message_type != MessageType::Mixed {
+        attributes.insert(MESSAGE_TYPE, type_name(head.message_type).to_owned());
+    }
     if head.message_type == MessageType::Lite {
         let expiration_ms = server.broker.metadata().topic(&TopicRef::Id(head.id))?.config.lite_expiration_ms();
         attributes.extend(expiration_ms.map(|ms| (LITE_EXPIRATION, (ms / 60_000).to_string())));
