@@ -103,8 +103,10 @@ fn full_disk_and_the_lag_that_it_causes_are_logged_once() {
         cluster.node(2).configure(tables);
         cluster.node_mut(2).start();
     };
-    // No disk has this much space, so the node responds but accepts no entries.
-    restart(&mut cluster, &format!("{TABLES}[log]\ndisk_free_bytes_min = {}\n", 1_u64 << 60));
+    // With any free space, the node would admit a small record that arrives before the leader knows of the full disk.
+    let free_bytes = cluster.node(2).config().with_file_name("free-bytes");
+    std::fs::write(&free_bytes, "0").unwrap();
+    restart(&mut cluster, &format!("{TABLES}[testing]\ndisk_free_bytes_path = {free_bytes:?}\n"));
     assert_eq!(cluster.produce(TOPIC, "second").error_code, 0);
     let (lagging, caught_up) = ([" WARN ", "replica is lagging", "peer=2"], [" INFO ", "has caught up", "peer=2"]);
     wait_for_line(cluster.node(0), &lagging);
