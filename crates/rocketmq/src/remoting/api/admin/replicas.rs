@@ -77,7 +77,9 @@ pub(in crate::remoting) async fn sync_state(server: &Server, request: &Request) 
     let (names, mut table): (BTreeSet<String>, _) = (request.command.json()?, BTreeMap::new());
     for group in server.broker.metadata().data_groups()? {
         let name = broker_name(group);
-        let Some(replica) = server.broker.replica(group).filter(|_| names.contains(&name)) else { continue };
+        let Some(replica) = server.broker.replication().group(group).filter(|_| names.contains(&name)) else {
+            continue;
+        };
         let describe = |node: &NodeId| {
             json!({
                 "brokerName": name,
