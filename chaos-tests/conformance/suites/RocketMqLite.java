@@ -20,9 +20,15 @@ import org.apache.rocketmq.client.consumer.DefaultMQPushConsumer;
 import org.apache.rocketmq.client.consumer.PullResult;
 import org.apache.rocketmq.client.consumer.PullStatus;
 import org.apache.rocketmq.client.consumer.listener.ConsumeConcurrentlyStatus;
+import org.apache.rocketmq.client.consumer.listener.ConsumeOrderlyStatus;
 import org.apache.rocketmq.client.consumer.listener.MessageListenerConcurrently;
+import org.apache.rocketmq.client.consumer.listener.MessageListenerOrderly;
+import org.apache.rocketmq.client.exception.OffsetNotFoundException;
+import org.apache.rocketmq.client.impl.factory.MQClientInstance;
 import org.apache.rocketmq.client.producer.DefaultMQProducer;
+import org.apache.rocketmq.common.consumer.ConsumeFromWhere;
 import org.apache.rocketmq.common.message.*;
+import org.apache.rocketmq.remoting.protocol.header.QueryConsumerOffsetRequestHeader;
 
 /**
  * Lite topics and light message queues: RocketMqLite.java ROCKETMQ_SH NAME_SERVER GRPC_ENDPOINT KAFKA_BOOTSTRAP [TEST]. An empty
@@ -42,6 +48,8 @@ public class RocketMqLite {
     interface Scenario {
         void run(Case c) throws Exception;
     }
+
+    enum Push { CONCURRENT, ORDERLY, POP }
 
     /** A lite push consumer, with the messages that it got. */
     record Subscriber(LitePushConsumer client, List<MessageView> messages) {
@@ -111,6 +119,58 @@ public class RocketMqLite {
             consumer.getDefaultMQPullConsumerImpl().getRebalanceImpl().getmQClientFactory().updateTopicRouteInfoFromNameServer(name());
             return consumer;
         }
+
+        /** Starts a push consumer with a route to the queue's broker, and returns the bodies that it gets. */
+        List<String> push(MessageQueue queue, Push mode) throws Exception {
+            List<String> seen = new CopyOnWriteArrayList<>();
+            if (mode == Push.POP)
+                client().getMQClientAPIImpl().setMessageRequestMode(address(queue), queue.getTopic(), plain(), MessageRequestMode.POP, 8, 10_000);
+            var consumer = new DefaultMQPushConsumer(plain());
+            consumer.setNamesrvAddr(nameServer);
+            consumer.setClientRebalance(mode != Push.POP);
+            if (mode == Push.POP) consumer.setConsumeFromWhere(ConsumeFromWhere.CONSUME_FROM_FIRST_OFFSET);
+            consumer.subscribe(queue.getTopic(), "*");
+            if (mode == Push.ORDERLY) consumer.registerMessageListener((MessageListenerOrderly) (messages, context) -> {
+                messages.forEach(message -> seen.add(new String(message.getBody(), UTF_8)));
+                return ConsumeOrderlyStatus.SUCCESS;
+            });
+            else consumer.registerMessageListener((MessageListenerConcurrently) (messages, context) -> {
+                messages.forEach(message -> seen.add(new String(message.getBody(), UTF_8)));
+                return ConsumeConcurrentlyStatus.CONSUME_SUCCESS;
+            });
+            consumer.start();
+            var client = consumer.getDefaultMQPushConsumerImpl().getmQClientFactory();
+            client.updateTopicRouteInfoFromNameServer(name());
+            var route = client.getTopicRouteTable().get(name()).cloneTopicRouteData();
+            route.getBrokerDatas().removeIf(broker -> !broker.getBrokerName().equals(queue.getBrokerName()));
+            client.getTopicRouteTable().put(queue.getTopic(), route);
+            if (mode != Push.POP) consumer.getDefaultMQPushConsumerImpl().updateTopicSubscribeInfo(queue.getTopic(), Set.of(queue));
+            client.sendHeartbeatToAllBrokerWithLock();
+            client.rebalanceImmediately();
+            return seen;
+        }
+
+        /** The offset of the group plain(), or -1. */
+        long committed(MessageQueue queue) throws Exception {
+            var query = new QueryConsumerOffsetRequestHeader();
+            query.setConsumerGroup(plain());
+            query.setTopic(queue.getTopic());
+            query.setQueueId(0);
+            query.setSetZeroIfNotFound(false);
+            try {
+                return client().getMQClientAPIImpl().queryConsumerOffset(address(queue), query, 10_000);
+            } catch (OffsetNotFoundException none) {
+                return -1;
+            }
+        }
+    }
+
+    static MQClientInstance client() {
+        return classic.getDefaultMQProducerImpl().getMqClientFactory();
+    }
+
+    static String address(MessageQueue queue) {
+        return client().findBrokerAddressInPublish(queue.getBrokerName());
     }
 
     static void lite(String test, String attributes, Scenario scenario) {
@@ -246,7 +306,7 @@ public class RocketMqLite {
         });
         lite("mqadmin", "", c -> {
             String name = c.name(), group = c.plain(), both = " -p " + name + " -g " + group;
-            var api = classic.getDefaultMQProducerImpl().getMqClientFactory().getMQClientAPIImpl();
+            var api = client().getMQClientAPIImpl();
             String cluster = api.getTopicRouteInfoFromNameServer(name, 10_000).getBrokerDatas().get(0).getCluster();
             mqadmin("updateTopic -c " + cluster + " -r 6 -w 6 -a +message.type=LITE,+lite.topic.expiration=90 -t " + name, "success");
             mqadmin("updateSubGroup -c " + cluster + " -o true --attributes +lite.bind.topic=" + name + " -g " + group, "success");
@@ -303,29 +363,40 @@ public class RocketMqLite {
             puller.getOffsetStore().updateConsumeOffsetToBroker(a, 2, false);
             expect(2L, puller.fetchConsumeOffset(a, true));
         });
-        light("light_push", c -> {
+        for (Push mode : Push.values()) light("light_push_" + mode.name().toLowerCase(Locale.ROOT), c -> {
             MessageQueue a = c.light("a");
             c.dispatch(0, "0", a);
-            List<String> seen = new CopyOnWriteArrayList<>();
-            var consumer = new DefaultMQPushConsumer(c.plain());
-            consumer.setNamesrvAddr(nameServer);
-            consumer.subscribe(a.getTopic(), "*");
-            consumer.registerMessageListener((MessageListenerConcurrently) (messages, context) -> {
-                messages.forEach(message -> seen.add(new String(message.getBody(), UTF_8)));
-                return ConsumeConcurrentlyStatus.CONSUME_SUCCESS;
-            });
-            consumer.start();
-            var client = consumer.getDefaultMQPushConsumerImpl().getmQClientFactory();
-            client.updateTopicRouteInfoFromNameServer(c.name());
-            client.getTopicRouteTable().put(a.getTopic(), client.getTopicRouteTable().get(c.name()));
-            consumer.getDefaultMQPushConsumerImpl().updateTopicSubscribeInfo(a.getTopic(), Set.of(a));
-            client.sendHeartbeatToAllBrokerWithLock();
-            client.doRebalance();
+            var seen = c.push(a, mode);
             eventually(List.of("0"), () -> seen);
             c.dispatch(0, "1", a);
             eventually(List.of("0", "1"), () -> seen);
+            if (mode != Push.POP) eventually(2L, () -> c.committed(a));
+        });
+        light("light_reset", c -> {
+            MessageQueue a = c.light("a");
+            c.dispatch(0, "0", a);
+            Thread.sleep(50);
+            long between = System.currentTimeMillis();
+            Thread.sleep(50);
+            c.dispatch(0, "1", a);
             var puller = c.puller();
-            eventually(2L, () -> puller.fetchConsumeOffset(a, true));
+            eventually(List.of("0", "1"), () -> bodies(puller.pull(a, "*", 0, 32)));
+            puller.getOffsetStore().updateConsumeOffsetToBroker(a, 2, false);
+            mqadmin("resetOffsetByTime -c " + c.name() + " -g " + c.plain() + " -t " + a.getTopic() + " -s " + between, a.getBrokerName() + " 0 1");
+            var moved = puller.pull(a, "*", 2, 32);
+            expect(List.of(PullStatus.OFFSET_ILLEGAL, 1L), List.of(moved.getPullStatus(), moved.getNextBeginOffset()));
+            expect(List.of("1"), bodies(puller.pull(a, "*", 1, 32)));
+        });
+        light("light_group_deletion", c -> {
+            MessageQueue a = c.light("a");
+            c.dispatch(0, "0", a);
+            var puller = c.puller();
+            eventually(1L, () -> puller.maxOffset(a));
+            puller.getOffsetStore().updateConsumeOffsetToBroker(a, 1, false);
+            puller.shutdown();
+            expect(1L, c.committed(a));
+            client().getMQClientAPIImpl().deleteSubscriptionGroup(address(a), c.plain(), true, 10_000);
+            expect(-1L, c.committed(a));
         });
     }
 

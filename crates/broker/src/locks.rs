@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use duolog_coordinator::locks::{Decision, LOCKS_MAX, LOCKS_PER_PARTITION_MAX, LockTable};
 use duolog_record::group::GroupId;
+use duolog_record::light::lock_host;
 use duolog_replication::{Proposal, outcome};
 use duolog_state::command::{Command, LockChange};
 use duolog_state::reader;
@@ -29,7 +30,7 @@ use crate::api::ItemResult;
 use crate::clock::POLL_INTERVAL;
 use crate::error::BrokerError;
 use crate::partition::PartitionService;
-use crate::replica::Replica;
+use crate::replica::{PARK_MAX, Replica};
 
 /// Maximum queued requests of a broker group, and maximum requests of a round.
 const REQUESTS_MAX: usize = 1_024;
@@ -76,10 +77,10 @@ impl LockService {
     }
 
     /// Locks queues for a consumer, or renews its locks. Returns those that it holds now. Queues that this node does
-    /// not lead are an error.
+    /// not lead are an error. A light queue is given by its [`duolog_record::light::lock_key`], and need not exist.
     ///
     /// A lock expires 60 s after its last renewal. Its owner is replicated, and a new leader counts that time from the
-    /// start of its term. A queue that does not exist is not held, and neither is one beyond the limits of
+    /// start of its term. A partition that does not exist is not held, and neither is one beyond the limits of
     /// [`duolog_coordinator::locks`].
     ///
     /// # Errors
@@ -142,6 +143,11 @@ impl LockService {
         partitions.dedup();
         let mut served = BTreeMap::<BrokerGroupId, Vec<TopicPartition>>::new();
         for partition in partitions {
+            if let Some(host) = lock_host(partition) {
+                self.partitions.replicas.get(host)?.served_term(Instant::now() + PARK_MAX).await?;
+                served.entry(host).or_default().push(partition);
+                continue;
+            }
             let reader = match self.partitions.reader_by_id(partition) {
                 Err(BrokerError::UnknownTopicId(_) | BrokerError::UnknownPartition { .. }) => continue,
                 reader => reader?,

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use duolog_types::TopicPartition;
+use duolog_types::{BrokerGroupId, TopicId, TopicPartition, fnv1a};
 use serde::{Deserialize, Serialize};
 
 use crate::entry::Slot;
@@ -41,6 +41,22 @@ impl LightQueue {
     pub fn lite(parent: TopicPartition, name: &str) -> Self {
         Self { parent: Some(parent), name: name.to_owned() }
     }
+}
+
+/// The key of a light queue in the table of queue locks. No topic has this partition.
+///
+/// The upper half of the topic id is the broker group, and the lower half a hash of the name that clients use.
+#[must_use]
+pub fn lock_key(host: BrokerGroupId, name: &str) -> TopicPartition {
+    let id = (u128::from(host.0) << 64) | u128::from(fnv1a(name.as_bytes()));
+    TopicPartition { topic: TopicId(id.to_be_bytes()), partition: u32::MAX }
+}
+
+/// The broker group in a [`lock_key`]; `None` for a partition of a topic.
+#[must_use]
+pub fn lock_host(key: TopicPartition) -> Option<BrokerGroupId> {
+    let host = (u128::from_be_bytes(key.topic.0) >> 64).try_into().ok()?;
+    (key.partition == u32::MAX).then_some(BrokerGroupId(host))
 }
 
 /// Whether a lite topic may have this name.

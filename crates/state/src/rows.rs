@@ -20,7 +20,7 @@ mod transactions;
 
 pub use compaction::{CompactionRow, Horizon, RewrittenRow};
 pub use deferred::{DeferredRow, DeferredState, ReferenceRow, TimerRow};
-pub use light::{DeferredQueuesRow, LightCommitsRow, LightMessageRow, LightQueueRow, LiteCursorRow};
+pub use light::{DeferredQueuesRow, LightCommit, LightCommitsRow, LightMessageRow, LightQueueRow, LiteCursorRow};
 pub use transactions::{
     AbortedTransaction, LastMarker, OffsetProducerRow, OpenTransaction, OpenTransactionsRow, Participant, Participants,
     PauseRow, PauseState, PendingOffset, PendingOffsetsRow, TransactionPhase, TransactionRow,

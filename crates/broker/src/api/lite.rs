@@ -65,8 +65,10 @@ pub struct LiteSynced {
 /// A read of a light queue by a consumer that keeps its own offsets.
 #[derive(Debug, Clone)]
 pub struct LightPull {
-    /// The consumer group, for statistics.
+    /// The consumer group.
     pub group: GroupId,
+    /// The client id of a classic broadcasting consumer, which has its own resets.
+    pub broadcasting_client: Option<String>,
     /// The broker group that holds the queue.
     pub broker_group: BrokerGroupId,
     /// The queue.

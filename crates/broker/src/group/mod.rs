@@ -34,6 +34,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, oneshot};
 pub(crate) use offset_commit::commit;
 pub(crate) use offset_expiry::expire;
 pub(crate) use offset_truncation::resume_offset;
+pub(crate) use resets::{holder_of, holders_of, redirect_of};
 
 use self::driver::GroupRequest;
 use self::offset_truncation::CheckedOffsets;

@@ -52,12 +52,8 @@ impl GroupCoordinator {
         offsets: Offsets,
         running: &RunningConsumers,
     ) -> BoxFuture<'_, ItemResult<()>> {
-        let mut holders: Vec<GroupId> = running.broadcasting.iter().map(|client| holder_of(group, client)).collect();
-        // A consumer that starts later has no prefetched messages to drop, so it needs no first redirect.
-        let metadata = CommittedOffset::reset_metadata(u32::from(!running.has_clustering && holders.is_empty()));
-        if running.has_clustering || holders.is_empty() {
-            holders.push(group.clone());
-        }
+        let (holders, redirects) = holders_of(group, running);
+        let metadata = CommittedOffset::reset_metadata(redirects);
         Box::pin(async move {
             let (mut resets, mut coordinators) = (Vec::new(), BTreeSet::new());
             for group in &holders {
@@ -135,9 +131,20 @@ impl GroupCoordinator {
     }
 }
 
+/// The groups that get a reset, and the number of redirects that it starts with.
+pub(crate) fn holders_of(group: &GroupId, running: &RunningConsumers) -> (Vec<GroupId>, u32) {
+    let mut holders: Vec<GroupId> = running.broadcasting.iter().map(|client| holder_of(group, client)).collect();
+    // A consumer that starts later has no prefetched messages to drop, so it needs no first redirect.
+    let redirects = u32::from(!running.has_clustering && holders.is_empty());
+    if running.has_clustering || holders.is_empty() {
+        holders.push(group.clone());
+    }
+    (holders, redirects)
+}
+
 /// The group that holds the pending resets of a classic broadcasting consumer. The suffix keeps a client from choosing the
 /// name of another group.
-fn holder_of(group: &GroupId, client_id: &str) -> GroupId {
+pub(crate) fn holder_of(group: &GroupId, client_id: &str) -> GroupId {
     GroupId(format!("{}@{client_id}@duolog.reset", group.0))
 }
 
@@ -150,7 +157,7 @@ fn pending(coordinator: &Replica, position: PullPosition<'_>) -> ItemResult<Opti
 
 /// `None` ends the reset. The first pull is redirected even at the right offset, so that its consumer drops the messages
 /// that it has prefetched. A redirect is repeated, because it may be lost or go to the queue's former owner.
-fn redirect_of(to: Offset, redirects: u32, pulled: Offset) -> Option<Redirect> {
+pub(crate) fn redirect_of(to: Offset, redirects: u32, pulled: Offset) -> Option<Redirect> {
     let is_first = redirects == 0;
     (is_first || (pulled != to && redirects < REDIRECTS_MAX)).then_some(Redirect { to, is_first })
 }

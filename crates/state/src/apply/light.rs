@@ -11,7 +11,7 @@ use duolog_types::{LogIndex, Offset, TimestampMs};
 use super::context::Context;
 use crate::command::{LightAction, LightChange, Response};
 use crate::event::StateEvent;
-use crate::rows::{DeferredQueuesRow, LightMessageRow, LightQueueRow};
+use crate::rows::{DeferredQueuesRow, LightCommit, LightCommitsRow, LightMessageRow, LightQueueRow};
 use crate::tables::TableId;
 use crate::{StateError, keys, reader};
 
@@ -94,18 +94,36 @@ pub(super) fn apply(context: &mut Context<'_>, changes: Vec<LightChange>) -> Res
             LightAction::Expire => {}
             LightAction::Commit { group, offset, now, keep_from } => {
                 let mut commits = reader::light_commits(&context.tables, &queue)?;
-                commits.0.retain(|_, (_, time)| *time >= keep_from);
-                commits.0.insert(group, (offset, now));
-                if commits.0.len() <= GROUPS_MAX {
-                    context.put(TableId::LightQueues, keys::light::commits(&queue), &commits);
+                commits.0.retain(|_, commit| commit.at >= keep_from);
+                let commit = match commits.0.get(&group) {
+                    Some(reset) if reset.redirects.is_some() => LightCommit { at: now, ..*reset },
+                    Some(_) | None => LightCommit { offset, at: now, redirects: None },
+                };
+                commits.0.insert(group, commit);
+                response = put_commits(context, &queue, &commits).unwrap_or(response);
+            }
+            LightAction::Replace { group, expected, new } => {
+                let mut commits = reader::light_commits(&context.tables, &queue)?;
+                let old = commits.0.remove(&group);
+                if expected.is_none() || expected == old {
+                    commits.0.extend(new.map(|new| (group, new)));
+                    response = put_commits(context, &queue, &commits).unwrap_or(response);
                 } else {
-                    let name = queue.name;
-                    response = Response::Invalid(format!("{name} has offsets of {GROUPS_MAX} groups: use one of them"));
+                    response = Response::Unchanged;
                 }
             }
         }
     }
     Ok(response)
+}
+
+/// Stores the row, or returns why it is rejected.
+fn put_commits(context: &mut Context<'_>, queue: &LightQueue, commits: &LightCommitsRow) -> Option<Response> {
+    if commits.0.len() > GROUPS_MAX {
+        return Some(Response::Invalid(format!("{} has offsets of {GROUPS_MAX} groups: use one of them", queue.name)));
+    }
+    context.put(TableId::LightQueues, keys::light::commits(queue), commits);
+    None
 }
 
 fn delete(context: &mut Context<'_>, queue: &LightQueue, row: LightQueueRow) -> Result<(), StateError> {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// in its term and starts from the applied state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockChange {
-    /// The partition.
+    /// The partition, or a [`duolog_record::light::lock_key`].
     pub partition: TopicPartition,
     /// The consumer group.
     pub group: GroupId,

@@ -5,7 +5,7 @@ use duolog_record::light::LightQueue;
 use duolog_types::{Offset, ProducerId, TimestampMs, TopicConfig, TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
 
-use crate::rows::LightQueueRow;
+use crate::rows::{LightCommit, LightQueueRow};
 
 /// A change to a data group's partitions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,7 +64,7 @@ pub enum LightAction {
     Trim(Offset),
     /// Deletes the queue with the cursors and committed offsets of all groups, unless it has a new message.
     Expire,
-    /// Commits the offset of a group of pull consumers.
+    /// Commits the offset of a group of pull consumers. A pending reset stays.
     Commit {
         /// The group.
         group: GroupId,
@@ -74,5 +74,14 @@ pub enum LightAction {
         now: TimestampMs,
         /// The queue's commits from before this time are deleted.
         keep_from: TimestampMs,
+    },
+    /// Replaces the committed offset of a group, even if it is a pending reset.
+    Replace {
+        /// The group.
+        group: GroupId,
+        /// If the group has another one, the response is `Unchanged`. `None` accepts any.
+        expected: Option<LightCommit>,
+        /// `None` deletes it.
+        new: Option<LightCommit>,
     },
 }

@@ -19,6 +19,8 @@ use super::{PARTITION_BYTES, parse_partition, partition, topic_end};
 
 /// A key above all [`queue`] keys.
 pub const QUEUES_END: &[u8] = b"r";
+/// The range of all [`commits`] keys.
+pub const COMMITS: Range<&[u8]> = b"c".as_slice()..b"d".as_slice();
 
 /// A queue. The keys sort as the queues do.
 #[must_use]
@@ -26,12 +28,12 @@ pub fn queue(queue: &LightQueue) -> Vec<u8> {
     tagged(b'q', queue)
 }
 
-/// The inverse of [`queue`].
+/// The inverse of [`queue`] and of [`commits`].
 #[must_use]
 pub fn parse_queue(key: &[u8]) -> Option<LightQueue> {
     let (parent, name) = match key {
-        [b'q', 0, name @ ..] => (None, name),
-        [b'q', 1, rest @ ..] => {
+        [b'q' | b'c', 0, name @ ..] => (None, name),
+        [b'q' | b'c', 1, rest @ ..] => {
             let (parent, name) = rest.split_at_checked(PARTITION_BYTES)?;
             (Some(parse_partition(parent)?), name)
         }

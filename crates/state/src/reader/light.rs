@@ -4,7 +4,7 @@ use duolog_record::group::GroupId;
 use duolog_record::light::LightQueue;
 use duolog_types::{Offset, TopicPartition};
 
-use super::get;
+use super::{for_each, get};
 use crate::rows::{LightCommitsRow, LightMessageRow, LightQueueRow, LiteCursorRow};
 use crate::tables::{TableId, TableReader};
 use crate::{StateError, codec, keys};
@@ -67,6 +67,26 @@ pub fn light_messages(
 /// See [`super::applied`].
 pub fn light_commits(tables: &dyn TableReader, queue: &LightQueue) -> Result<LightCommitsRow, StateError> {
     Ok(get(tables, TableId::LightQueues, &keys::light::commits(queue))?.unwrap_or_default())
+}
+
+/// The queues in which a group has a committed offset.
+///
+/// # Errors
+/// See [`super::applied`].
+pub fn light_queues_of_group(
+    tables: &dyn TableReader,
+    group: &GroupId,
+) -> Result<Vec<(LightQueue, LightQueueRow)>, StateError> {
+    let (mut queues, range) = (Vec::new(), keys::light::COMMITS);
+    for_each(tables, TableId::LightQueues, range.start.to_vec(), Some(range.end), |key, value| {
+        if codec::decode::<LightCommitsRow>(value)?.0.contains_key(group) {
+            let queue = keys::light::parse_queue(key).ok_or_else(|| bad_key(key))?;
+            let row = light_queue(tables, &queue)?;
+            queues.extend(row.map(|row| (queue, row)));
+        }
+        Ok(())
+    })?;
+    Ok(queues)
 }
 
 /// A group's pop cursor in a lite topic, as an offset of the partition.

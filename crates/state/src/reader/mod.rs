@@ -27,7 +27,8 @@ pub(crate) use epochs::last_epoch;
 pub use epochs::{CurrentEpoch, EpochEnd, epoch_end_offset, epoch_of, leader_epochs};
 pub use groups::{committed_offset, committed_offsets, group, groups, groups_with_offsets, has_offsets, stored_group};
 pub use light::{
-    light_commits, light_message, light_messages, light_queue, light_queues, lite_cursor, lite_messages, lite_offset,
+    light_commits, light_message, light_messages, light_queue, light_queues, light_queues_of_group, lite_cursor,
+    lite_messages, lite_offset,
 };
 pub use live::{StoredBatch, live_batches};
 pub use locks::{queue_lock, queue_locks};

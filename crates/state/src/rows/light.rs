@@ -31,9 +31,20 @@ pub struct LightMessageRow {
     pub offset: Offset,
 }
 
-/// The committed offsets of a light queue's pull consumers, each with the time of its commit.
+/// The committed offsets of a light queue's pull consumers.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct LightCommitsRow(pub BTreeMap<GroupId, (Offset, TimestampMs)>);
+pub struct LightCommitsRow(pub BTreeMap<GroupId, LightCommit>);
+
+/// The committed offset of a group in a light queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LightCommit {
+    /// The group's next offset.
+    pub offset: Offset,
+    /// When it was last committed, by the leader's clock.
+    pub at: TimestampMs,
+    /// The redirected pulls of a pending reset (ADR 0053); `None` if none is pending.
+    pub redirects: Option<u32>,
+}
 
 /// The queues that a deferred message is added to when it becomes visible.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -44,4 +55,4 @@ pub struct DeferredQueuesRow(pub BTreeSet<LightQueue>);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LiteCursorRow(pub Offset);
 
-versioned!(LightQueueRow = 1, LightMessageRow = 1, LightCommitsRow = 1, DeferredQueuesRow = 1, LiteCursorRow = 1);
+versioned!(LightQueueRow = 1, LightMessageRow = 1, LightCommitsRow = 2, DeferredQueuesRow = 1, LiteCursorRow = 1);

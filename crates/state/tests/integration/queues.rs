@@ -1,6 +1,7 @@
 //! The state for RocketMQ's classic clients: cluster-wide partition numbers and queue locks.
 
 use duolog_record::group::GroupId;
+use duolog_record::light::lock_key;
 use duolog_state::command::{CatalogCommand, ClusterNode, Command, LockChange, PartitionCommand, Response};
 use duolog_state::{AppliedEntry, EntryKind, Machine, MemoryTables, reader};
 use duolog_types::{BrokerGroupId, LogIndex, NodeId, Term, TimestampMs, TopicConfig, TopicId, TopicPartition, limits};
@@ -62,6 +63,15 @@ impl Log {
         let locks = reader::queue_locks(self.0.tables()).unwrap();
         locks.iter().map(|(tp, group, row)| format!("{} {} {}", tp.topic.0[0], group.0, row.owner)).collect()
     }
+}
+
+#[test]
+fn lock_of_a_light_queue_is_stored_without_a_topic() {
+    let mut log = Log::new();
+    let partition = lock_key(BrokerGroupId(1), "%LMQ%a");
+    let change = LockChange { partition, group: GroupId("g".to_owned()), owner: Some("c".to_owned()) };
+    assert_eq!(log.apply(Command::Locks(vec![change])), Response::Ok);
+    assert_eq!(log.change_locks(&[]), ["0 g c"]);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Pulls, committed offsets and listings of light queues, at the leader of their broker group.
+//! Pulls, committed offsets, resets and listings of light queues, at the leader of their broker group.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -8,23 +8,24 @@ use std::time::Duration;
 use duolog_coordinator::pop::order_of;
 use duolog_record::group::GroupId;
 use duolog_state::command::{Command, LightAction, LightChange, PartitionCommand};
-use duolog_state::rows::LightQueueRow;
+use duolog_state::rows::{LightCommit, LightQueueRow};
 use duolog_state::{Response, StateError, TableReader, reader};
 use duolog_types::{BrokerGroupId, FlushPolicy, Offset, Term, TimestampMs, TopicPartition};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::activity::Volume;
-use crate::api::ItemResult;
 use crate::api::lite::{LightMessage, LightPull, LightPulled, LightQueue, LightQueueView};
+use crate::api::{ItemResult, Redirect, RunningConsumers};
 use crate::error::BrokerError;
 use crate::filter::CompiledFilter;
+use crate::group::{holder_of, holders_of, redirect_of};
 use crate::partition::reader::LongPoll;
 use crate::partition::records::{self, DECOMPRESSED_BYTES_MAX};
 use crate::pop::PopService;
 use crate::replica::{PARK_MAX, Replica, disk_read, storage};
 
-/// Maximum index rows per read.
+/// Maximum index rows per read, and maximum deletions per command.
 const ROWS_MAX: usize = 1_024;
 /// Poll interval behind an open Kafka transaction, whose end wakes no pull.
 const UNSTABLE_PAUSE: Duration = Duration::from_millis(20);
@@ -33,10 +34,10 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(4);
 const REFRESH_MS: u64 = 3_600_000;
 
 impl PopService {
-    /// Reads a light queue without storing any state. Empty on timeout. A queue that does not exist is empty.
+    /// Reads a light queue. Empty on timeout. A queue that does not exist is empty.
     ///
     /// # Errors
-    /// `OffsetOutOfRange`; `InvalidRequest` for a filter that cannot be parsed.
+    /// `OffsetOutOfRange`, also with the offset of a pending reset as the range; `InvalidRequest` for a filter that cannot be parsed.
     pub async fn pull_light(&self, pull: LightPull) -> ItemResult<LightPulled> {
         let filter = CompiledFilter::new(&pull.filter)?;
         let poll = LongPoll::new(pull.wait_max, None);
@@ -45,6 +46,16 @@ impl PopService {
             let wakeup = self.lite.wakeup(&pull.queue.name).notified();
             let (replica, term) = led(self, pull.broker_group).await?;
             let Range { start, end } = offsets(&replica, &pull.queue)?;
+            match advance_reset(self, &replica, &pull).await? {
+                // A broadcasting consumer of Java 4 forgets the offset that an error names.
+                Some(Redirect { to, is_first: false }) if pull.broadcasting_client.is_some() => {
+                    return Ok(LightPulled { messages: Vec::new(), next_offset: to, offsets: start..end });
+                }
+                Some(Redirect { to, .. }) => {
+                    return Err(BrokerError::OffsetOutOfRange { found: offset.0, start: to.0, end_inclusive: to.0 });
+                }
+                None => {}
+            }
             if !(start..=end).contains(&offset) {
                 return Err(BrokerError::OffsetOutOfRange { found: offset.0, start: start.0, end_inclusive: end.0 });
             }
@@ -117,7 +128,7 @@ impl PopService {
         group: &GroupId,
     ) -> ItemResult<Option<Offset>> {
         let (replica, _) = led(self, broker_group).await?;
-        Ok(committed(&*replica.tables(), queue, group).map_err(storage)?.map(|(offset, _)| offset))
+        Ok(committed(&*replica.tables(), queue, group).map_err(storage)?.map(|commit| commit.offset))
     }
 
     /// Commits the offset of a group of pull consumers. It stores nothing for a queue that does not exist, and ignores an
@@ -138,19 +149,65 @@ impl PopService {
         let (now, retention_ms) = (replica.clock().now(), self.settings.offsets_retention_ms);
         let fresh_from = TimestampMs(now.0.saturating_sub_unsigned(REFRESH_MS.min(retention_ms / 4)));
         let known = committed(&*replica.tables(), queue, group).map_err(storage)?;
-        if known.is_some_and(|(known, time)| known == offset && time >= fresh_from) {
+        if known.is_some_and(|known| known.offset == offset && known.at >= fresh_from) {
             return Ok(());
         }
         let keep_from =
             TimestampMs(replica.clock().confirmed().map_or(0, |now| now.0.saturating_sub_unsigned(retention_ms)));
         let action = LightAction::Commit { group: group.clone(), offset, now, keep_from };
         let change = LightChange { queue: queue.clone(), seen, action };
-        let command = Command::Partitions(PartitionCommand::LightQueues(vec![change]));
-        let proposed = self.replicas.propose(broker_group, &command, FlushPolicy::Now, Instant::now() + COMMIT_TIMEOUT);
-        match Box::pin(proposed).await? {
-            Response::Invalid(reason) => Err(BrokerError::InvalidRequest(reason)),
-            _ => Ok(()),
+        propose(self, broker_group, vec![change]).await.map(drop)
+    }
+
+    /// Resets a group of pull consumers. The reset is pending until they have followed it (ADR 0053).
+    ///
+    /// # Errors
+    /// As [`Self::commit_light`].
+    pub async fn reset_light(
+        &self,
+        broker_group: BrokerGroupId,
+        queue: &LightQueue,
+        group: &GroupId,
+        offset: Offset,
+        running: &RunningConsumers,
+    ) -> ItemResult<()> {
+        let (replica, _) = led(self, broker_group).await?;
+        let Some(seen) = reader::light_queue(&*replica.tables(), queue).map_err(storage)? else { return Ok(()) };
+        let (holders, redirects) = holders_of(group, running);
+        let new = Some(LightCommit { offset, at: replica.clock().now(), redirects: Some(redirects) });
+        let mut changes = Vec::new();
+        for group in holders {
+            let action = LightAction::Replace { group, expected: None, new };
+            changes.push(LightChange { queue: queue.clone(), seen, action });
         }
+        propose(self, broker_group, changes).await?;
+        self.lite.wakeup(&queue.name).notify_waiters();
+        Ok(())
+    }
+
+    /// Deletes a group's committed offsets in the light queues of a broker group, on any node. Returns whether it had any.
+    ///
+    /// # Errors
+    /// `LeaderNotAvailable`, `RequestTimedOut`.
+    pub fn delete_light_commits<'a>(
+        &'a self,
+        group: &'a GroupId,
+        host: BrokerGroupId,
+    ) -> BoxFuture<'a, ItemResult<bool>> {
+        Box::pin(async move {
+            let (replica, deadline) = (self.replicas.get(host)?, Instant::now() + COMMIT_TIMEOUT);
+            self.replicas.catch_up(&replica, deadline).await.ok_or(BrokerError::LeaderNotAvailable)?;
+            let find = || reader::light_queues_of_group(&*replica.tables(), group);
+            let mut changes = Vec::new();
+            for (queue, seen) in disk_read::cold(find).await.map_err(storage)? {
+                let action = LightAction::Replace { group: group.clone(), expected: None, new: None };
+                changes.push(LightChange { queue, seen, action });
+            }
+            for chunk in changes.chunks(ROWS_MAX) {
+                propose(self, host, chunk.to_vec()).await?;
+            }
+            Ok(!changes.is_empty())
+        })
     }
 
     /// At most `limit` lite topics of a partition, or light message queues, by name and starting at `from`.
@@ -185,16 +242,39 @@ async fn led(service: &PopService, broker_group: BrokerGroupId) -> ItemResult<(A
     if replica.group().lease_is_valid(term) { Ok((replica, term)) } else { Err(replica.not_leader()) }
 }
 
+async fn propose(service: &PopService, host: BrokerGroupId, changes: Vec<LightChange>) -> ItemResult<Response> {
+    let command = Command::Partitions(PartitionCommand::LightQueues(changes));
+    match Box::pin(service.replicas.propose(host, &command, FlushPolicy::Now, Instant::now() + COMMIT_TIMEOUT)).await? {
+        Response::Invalid(reason) => Err(BrokerError::InvalidRequest(reason)),
+        response => Ok(response),
+    }
+}
+
+/// Counts a redirect of the consumer's pending reset, or ends the reset.
+async fn advance_reset(service: &PopService, replica: &Replica, pull: &LightPull) -> ItemResult<Option<Redirect>> {
+    let own = pull.broadcasting_client.as_deref().map(|client| holder_of(&pull.group, client));
+    let group = own.as_ref().unwrap_or(&pull.group);
+    let expected = committed(&*replica.tables(), &pull.queue, group).map_err(storage)?;
+    let Some(LightCommit { offset, at, redirects: Some(count) }) = expected else { return Ok(None) };
+    let Some(seen) = reader::light_queue(&*replica.tables(), &pull.queue).map_err(storage)? else { return Ok(None) };
+    let redirect = redirect_of(offset, count, pull.offset);
+    let redirects = redirect.map(|_| count + 1);
+    // A broadcasting consumer never commits, so its offset goes with the reset.
+    let new = (redirect.is_some() || own.is_none()).then_some(LightCommit { offset, at, redirects });
+    let action = LightAction::Replace { group: group.clone(), expected, new };
+    match propose(service, pull.broker_group, vec![LightChange { queue: pull.queue.clone(), seen, action }]).await? {
+        // Another request came first. The error is transient, so the pull is repeated.
+        Response::Unchanged => Err(BrokerError::LeaderNotAvailable),
+        _ => Ok(redirect),
+    }
+}
+
 fn offsets(replica: &Replica, queue: &LightQueue) -> ItemResult<Range<Offset>> {
     let row = reader::light_queue(&*replica.tables(), queue).map_err(storage)?.unwrap_or_default();
     Ok(row.start..row.end)
 }
 
-fn committed(
-    tables: &dyn TableReader,
-    queue: &LightQueue,
-    group: &GroupId,
-) -> Result<Option<(Offset, TimestampMs)>, StateError> {
+fn committed(tables: &dyn TableReader, queue: &LightQueue, group: &GroupId) -> Result<Option<LightCommit>, StateError> {
     Ok(reader::light_commits(tables, queue)?.0.remove(group))
 }
 
@@ -230,7 +310,7 @@ impl<'a> Progress<'a> {
             queue.parent.map_or(Ok(None), |parent| reader::lite_cursor(tables, parent, self.group, &queue.name))?;
         match self.first_pending.get(&order_of(queue.name.as_bytes())).copied().or(own).or(self.cursor) {
             Some(position) => reader::lite_offset(tables, queue, row, position).map(Some),
-            None => Ok(committed(tables, queue, self.group)?.map(|(offset, _)| offset)),
+            None => Ok(committed(tables, queue, self.group)?.map(|commit| commit.offset)),
         }
     }
 }

@@ -188,6 +188,7 @@ fn light_message_queue_follows_commits_and_retention() {
     let pull = |offset| {
         let pull = LightPull {
             group: group(),
+            broadcasting_client: None,
             broker_group: host,
             queue: queue.clone(),
             offset: Offset(offset),

@@ -188,11 +188,16 @@ pub(super) async fn delete(context: &Context, id: &str) -> ApiResult<()> {
     }
     let (broker, group) = (&context.node.broker, GroupId(id.to_owned()));
     let is_created = broker.metadata().group_config(&group).created().is_on_anywhere();
-    match broker.groups().delete_at_coordinator(&group).await {
-        Err(BrokerError::Group(GroupError::GroupIdNotFound)) if is_created => {}
-        Err(BrokerError::Group(GroupError::GroupIdNotFound)) => return Err(unknown_group(id)),
+    let mut is_known = match broker.groups().delete_at_coordinator(&group).await {
+        Err(BrokerError::Group(GroupError::GroupIdNotFound)) => is_created,
         Err(BrokerError::Group(GroupError::NonEmptyGroup)) => return Err(non_empty_group(id)),
-        result => result?,
+        result => result.map(|()| true)?,
+    };
+    for host in broker.metadata().data_groups()? {
+        is_known |= broker.pop().delete_light_commits(&group, host).await?;
+    }
+    if !is_known {
+        return Err(unknown_group(id));
     }
     if is_created {
         let edit = ConfigEdit::Changes(vec![ConfigChange::Delete(GroupConfig::CREATED.to_owned())]);

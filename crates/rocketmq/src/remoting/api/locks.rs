@@ -1,9 +1,12 @@
 //! The queue locks of orderly consumers. A request names queues of one broker.
 
+use std::collections::BTreeMap;
+
 use duolog_broker::BrokerError;
-use duolog_broker::api::queues::{Queue, retry_topic};
+use duolog_broker::api::queues::retry_topic;
 use duolog_record::group::GroupId;
-use duolog_types::{AclOperation, TopicPartition};
+use duolog_record::light::{is_light_queue_name, lock_key};
+use duolog_types::{AclOperation, BrokerGroupId, TopicPartition};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -29,8 +32,8 @@ struct Locks {
     group: GroupId,
     /// The user and the client id, so that no user can release another's locks.
     owner: String,
-    /// Those that exist.
-    queues: Vec<Queue>,
+    /// Those that exist, and light queues, by the key of their lock.
+    queues: BTreeMap<TopicPartition, (BrokerGroupId, MessageQueue)>,
 }
 
 impl Locks {
@@ -44,13 +47,24 @@ impl Locks {
         if mq_set.iter().any(|queue| queue.topic == retry_topic) {
             server.broker.pop().ensure_retry_topic(&group).await?;
         }
-        let mut queues = Vec::new();
+        let mut queues = BTreeMap::new();
         for MessageQueue { broker_name, queue_id, topic } in mq_set {
             access::require_consumer(server, request, &group, &topic)?;
             let broker_group = broker_group_of(&broker_name).unwrap_or(request.origin.broker_group);
+            if queue_id == 0
+                && is_light_queue_name(&topic)
+                && server.broker.metadata().data_groups()?.contains(&broker_group)
+            {
+                let key = lock_key(broker_group, &topic);
+                queues.insert(key, (broker_group, MessageQueue { broker_name, queue_id, topic }));
+                continue;
+            }
             match server.broker.metadata().queue(&topic, broker_group, queue_id.cast_unsigned()) {
                 Err(BrokerError::UnknownTopic(_) | BrokerError::UnknownPartition { .. }) => {}
-                queue => queues.push(queue?),
+                queue => {
+                    let queue = queue?;
+                    queues.insert(queue.partition, (queue.broker_group, MessageQueue::from(&queue)));
+                }
             }
         }
         let owner = format!("{}\n{client_id}", request.origin.session.principal.name());
@@ -58,7 +72,7 @@ impl Locks {
     }
 
     fn partitions(&self) -> Vec<TopicPartition> {
-        self.queues.iter().map(|queue| queue.partition).collect()
+        self.queues.keys().copied().collect()
     }
 }
 
@@ -67,27 +81,26 @@ pub(super) async fn lock(server: &Server, request: &Request) -> Result<Command> 
     let _order = request.before_later_releases().await;
     let locks = &Locks::of(server, request).await?;
     let response = |held: &[TopicPartition]| {
-        let queues = held.iter().filter_map(|partition| server.broker.metadata().queue_of(*partition));
-        let queues: Vec<MessageQueue> = queues.map(|queue| MessageQueue::from(&queue)).collect();
+        let queues: Vec<&MessageQueue> = held.iter().map(|key| &locks.queues[key].1).collect();
         Command::success().with_json(&json!({ "lockOKMQSet": queues }))
     };
-    let Some(first) = locks.queues.first() else { return Ok(response(&[])) };
+    let Some(&(broker_group, _)) = locks.queues.values().next() else { return Ok(response(&[])) };
     let serve_locally = || async {
         Ok(response(
             &server.broker.locks().lock_queues(locks.group.clone(), locks.owner.clone(), locks.partitions()).await?,
         ))
     };
-    at_leader(server, request, first.broker_group, serve_locally).await
+    at_leader(server, request, broker_group, serve_locally).await
 }
 
 pub(super) async fn unlock(server: &Server, request: &Request) -> Result<Command> {
     // The consumer has sent its last offsets without waiting for them. The next owner must find them.
     let _order = request.as_release().await;
     let locks = &Locks::of(server, request).await?;
-    let Some(first) = locks.queues.first() else { return Ok(Command::success()) };
+    let Some(&(broker_group, _)) = locks.queues.values().next() else { return Ok(Command::success()) };
     let serve_locally = || async {
         server.broker.locks().unlock_queues(locks.group.clone(), locks.owner.clone(), locks.partitions()).await?;
         Ok(Command::success())
     };
-    at_leader(server, request, first.broker_group, serve_locally).await
+    at_leader(server, request, broker_group, serve_locally).await
 }

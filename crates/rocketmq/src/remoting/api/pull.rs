@@ -221,6 +221,7 @@ async fn read_light(
     let (count_max, bytes_max, filter) = selection(&request.command)?;
     let pull = LightPull {
         group: group.clone(),
+        broadcasting_client: request.command.optional_text(BROADCASTING_CLIENT).map(str::to_owned),
         broker_group: source.broker_group,
         queue: source.queue.clone(),
         offset,

@@ -6,6 +6,7 @@ mod clients;
 mod connections;
 mod consumers;
 mod groups;
+mod light;
 mod reading;
 mod setup;
 mod shutdown;

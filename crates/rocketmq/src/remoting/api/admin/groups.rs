@@ -219,6 +219,7 @@ async fn delete_at_leader(
             }
             result => result?,
         }
+        server.broker.pop().delete_light_commits(group, broker).await?;
     }
     if !server.broker.metadata().group_config(group).is_empty() {
         let all = server.broker.metadata().data_groups()?;

@@ -56,7 +56,7 @@ pub(super) fn topic_offset(first: Offset, end: Offset, time_ms: i64) -> Value {
 }
 
 /// The queue by which clients name a light message queue.
-fn only_queue(topic: &str, broker_group: BrokerGroupId) -> MessageQueue {
+pub(super) fn only_queue(topic: &str, broker_group: BrokerGroupId) -> MessageQueue {
     MessageQueue { broker_name: broker_name(broker_group), queue_id: 0, topic: topic.to_owned() }
 }
 

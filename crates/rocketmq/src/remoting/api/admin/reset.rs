@@ -8,7 +8,9 @@ use duolog_broker::api::queues::{Queue, retry_topic};
 use duolog_record::group::GroupId;
 use duolog_types::{AclOperation, BrokerGroupId, Offset, TimestampMs, TopicPartition};
 
+use super::progress::only_queue;
 use super::{data_group, offset_table, queues_in};
+use crate::remoting::api::light::Light;
 use crate::remoting::protocol::command::Command;
 use crate::remoting::protocol::error::{RemotingError, Result};
 use crate::remoting::protocol::json::MessageQueue;
@@ -70,6 +72,9 @@ async fn apply(
     broker_group: BrokerGroupId,
     reset: Reset,
 ) -> Result<Command> {
+    if let Some(light) = Light::named(server, topic, broker_group)? {
+        return Box::pin(apply_light(server, group, topic, &light, reset)).await;
+    }
     let queues = match reset.queue_id {
         Some(id) => vec![server.broker.metadata().queue(topic, broker_group, id)?],
         None => queues_in(server, topic, broker_group)?,
@@ -92,6 +97,25 @@ async fn apply(
         server.broker.groups().reset_consumers(group, moved, &running).await?;
     }
     Ok(offset_table(entries))
+}
+
+async fn apply_light(server: &Server, group: &GroupId, topic: &str, light: &Light, reset: Reset) -> Result<Command> {
+    if light.queue.parent.is_some() && server.broker.metadata().group_config(group).lite_parent().is_some() {
+        let remark = format!("group {group} has lite consumers: reset the parent, or subscribe with an offset option");
+        return Err(RemotingError::invalid(remark));
+    }
+    let offsets = light.offsets(server).await?;
+    let target = match reset.target {
+        Target::End => offsets.end,
+        Target::Time(time) => light.boundary(server, Boundary::AtOrAfter(time)).await?,
+        Target::Offset(offset) => within(offset, offsets.start, offsets.end)?,
+    };
+    let new = reset.limited(target, light.committed(server, group).await?);
+    if new == target {
+        let running = running(server, group, topic).await;
+        server.broker.pop().reset_light(light.broker_group, &light.queue, group, new, &running).await?;
+    }
+    Ok(offset_table(vec![(only_queue(topic, light.broker_group), new.0)]))
 }
 
 async fn running(server: &Server, group: &GroupId, topic: &str) -> RunningConsumers {
@@ -134,11 +158,15 @@ async fn resolve(server: &Server, queue: &Queue, target: Target) -> Result<Offse
         Target::Offset(offset) => {
             let first = server.broker.partitions().boundary(queue, Boundary::First).await?;
             let end = server.broker.partitions().boundary(queue, Boundary::End).await?;
-            match (first..=end).contains(&offset) {
-                true => Ok(offset),
-                false => Err(RemotingError::invalid(format!("offset {offset}: expected {first} to {end}"))),
-            }
+            within(offset, first, end)
         }
+    }
+}
+
+fn within(offset: Offset, first: Offset, end: Offset) -> Result<Offset> {
+    match (first..=end).contains(&offset) {
+        true => Ok(offset),
+        false => Err(RemotingError::invalid(format!("offset {offset}: expected {first} to {end}"))),
     }
 }
 

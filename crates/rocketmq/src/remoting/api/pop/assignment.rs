@@ -11,6 +11,7 @@ use duolog_types::{
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::remoting::api::light::Light;
 use crate::remoting::protocol::command::Command;
 use crate::remoting::protocol::error::{RemotingError, Result};
 use crate::remoting::protocol::json::{MessageQueue, broker_name};
@@ -46,6 +47,13 @@ pub(in crate::remoting) async fn query_assignment(server: &Server, request: &Req
         return Ok(response(Some(Vec::new()), Mode::Pull));
     }
     access::require_consumer(server, request, &group, topic)?;
+    if let Some(light) = Light::named(server, topic, request.broker_group())? {
+        // It cannot be popped, so one of its subscribers pulls it.
+        let mut members = members::list(server, &group).await;
+        members.retain(|member| member.consumption.subscriptions.iter().any(|known| known.topic == topic));
+        let ids: Vec<String> = members.into_iter().map(|member| member.identity.client_id).collect();
+        return Ok(response(share(&query, &[(light.broker_group, 1)], &ids), Mode::Pull));
+    }
     let counts: Vec<(BrokerGroupId, u32)> = match server.broker.metadata().queue_settings(topic) {
         // The first pull creates it.
         Err(BrokerError::UnknownTopic(_)) if topic == retry_topic(&group) => {

@@ -40,7 +40,7 @@ pub(in crate::remoting) async fn pop(server: &Server, request: &Request) -> Resu
     let topic = command.text("topic")?;
     access::require_consumer(server, request, &group, topic)?;
     if topic.starts_with(LIGHT_QUEUE_PREFIX) {
-        return Err(RemotingError::invalid("a light message queue cannot be popped: use the request mode PULL"));
+        return Err(RemotingError::invalid("a light message queue cannot be popped: use a push or pull consumer"));
     }
     // A negative id means any queue.
     let id = u32::try_from(command.field::<i32>("queueId")?).ok();
