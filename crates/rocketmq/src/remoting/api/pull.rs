@@ -35,6 +35,7 @@ use crate::remoting::server_state::Server;
 use crate::remoting::{access, convert, members, quotas};
 
 /// Bits of the field `sysFlag`.
+const HAS_COMMIT: i32 = 1;
 const MAY_HOLD: i32 = 2;
 const HAS_SUBSCRIPTION: i32 = 4;
 /// The field in which the node that received a pull names its broadcasting consumer.
@@ -72,6 +73,9 @@ pub(super) async fn pull(server: &Server, request: &Request) -> Result<Command> 
         let committed = server.broker.groups().fetch_at_coordinator(&group, Some(vec![queue.partition])).await?.pop();
         let to = committed.map_or(Offset(0), |(_, offset)| offset);
         return Ok(response(codes::PULL_OFFSET_MOVED, to, to..to));
+    }
+    if matches!(source, Source::Queue(_)) && may_be_broadcasting(flags, offset) {
+        require_heartbeat(server, request, &group)?;
     }
     let subscription = match flags & HAS_SUBSCRIPTION {
         0 => Some(find_subscription(server, request, &group).await?),
@@ -153,6 +157,21 @@ fn with_subscription(request: &Request, subscription: &Subscription, flags: i32)
         .with("expressionType", subscription.expression_type.as_deref().unwrap_or_default())
         .with("subscription", subscription.sub_string.as_deref().unwrap_or_default());
     Request { command, origin: request.origin.clone(), connection: request.connection.clone(), ..*request }
+}
+
+/// Whether a push consumer has advanced without an offset to commit. A broadcasting consumer never has one.
+fn may_be_broadcasting(flags: i32, offset: Offset) -> bool {
+    flags & (HAS_COMMIT | HAS_SUBSCRIPTION) == 0 && offset > Offset(0)
+}
+
+/// Only a heartbeat names the client of a connection. Before it, a broadcasting consumer would pass its pending reset.
+fn require_heartbeat(server: &Server, request: &Request, group: &GroupId) -> Result<()> {
+    let client = request.connection.as_ref().and_then(|connection| server.clients.get(connection.id));
+    if client.is_some_and(|client| client.consumer_groups.contains_key(group)) {
+        return Ok(());
+    }
+    let remark = format!("this consumer of group {group} is not known yet: its pulls resume after its next heartbeat");
+    Err(RemotingError::new(codes::SUBSCRIPTION_NOT_LATEST, remark))
 }
 
 /// Adds the client id to the pull of a broadcasting consumer, because each one has its own resets.

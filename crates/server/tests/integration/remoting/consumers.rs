@@ -17,6 +17,7 @@ const SYSTEM_ERROR: i32 = 1;
 const SERVICE_NOT_AVAILABLE: i32 = 14;
 const PULL_RETRY_IMMEDIATELY: i32 = 20;
 const PULL_OFFSET_MOVED: i32 = 21;
+const SUBSCRIPTION_NOT_LATEST: i32 = 25;
 
 /// A node with the offsets 0 to 2 in topic `t`, for which group `g` has committed offset 0.
 fn start_with_messages() -> (Cluster, Client) {
@@ -162,6 +163,23 @@ fn reset_moves_each_broadcasting_consumer() {
     assert_moved(1);
     Commands::of(&cluster).run(&["group", "seek", "g", "--topic", "t", "--to-time", "1700000000000", "--execute"]);
     assert_moved(0);
+}
+
+#[test]
+fn reconnected_broadcasting_consumer_does_not_pass_its_reset() {
+    let (cluster, mut former) = start_with_messages();
+    let body = json!({ "clientID": "c", "consumerDataSet": [{ "groupName": "g", "messageModel": "BROADCASTING" }] });
+    let heartbeat = Frame { body: body.to_string().into(), ..Frame::heartbeat("c", "g") };
+    assert_eq!(former.call(heartbeat.clone()).code, SUCCESS);
+    assert_eq!(former.call(reset(3)).code, SUCCESS);
+    drop(former);
+
+    let mut consumer = broker(&cluster, 0);
+    let pull = Frame::pull("g", "t", 1).with("sysFlag", 2);
+    assert_eq!(consumer.call(pull.clone()).code, SUBSCRIPTION_NOT_LATEST);
+    assert!(consumer.call(Frame::pull("clustering", "t", 1).with("sysFlag", 3)).body_contains("second"));
+    assert_eq!(consumer.call(heartbeat).code, SUCCESS);
+    assert_eq!(consumer.call(pull).code, PULL_OFFSET_MOVED);
 }
 
 #[test]
