@@ -18,6 +18,8 @@ use crate::remoting::server_state::Server;
 /// A new group starts at offset 0 of a queue that has its first message and no more than this many. RocketMQ does so
 /// while the first message is in memory, so applications may start their producers before their consumers.
 const YOUNG_QUEUE_MESSAGES_MAX: i64 = 100_000;
+/// A running consumer finds a new queue within this time: it refreshes its route, and then rebalances.
+const DISCOVERY_MS_MAX: i64 = 120_000;
 
 /// What a consumer reads.
 pub(super) enum Source {
@@ -76,17 +78,22 @@ async fn query_light(server: &Server, request: &Request, group: &GroupId, light:
 /// The offset for a group without a committed one. `None` lets the client apply its own start position.
 async fn start_offset(server: &Server, group: &GroupId, queue: &Queue) -> Result<Option<Offset>> {
     let end = server.broker.partitions().boundary(queue, Boundary::End).await?;
+    let first = server.broker.partitions().boundary(queue, Boundary::First).await?;
     // The client would request the end next, and skip the messages that arrive in between.
-    if end == Offset(0) {
-        return Ok(Some(end));
+    if first >= end {
+        return Ok(Some(first));
     }
-    if server.broker.partitions().boundary(queue, Boundary::First).await? > Offset(0) {
+    let is_short = end.0 - first.0 <= YOUNG_QUEUE_MESSAGES_MAX;
+    if first == Offset(0) && is_short {
+        return Ok(Some(first));
+    }
+    // The queue may have been added to a topic that the group consumes, or created again with its offsets continued.
+    if server.broker.pop().missed_from(group, queue.partition).await?.is_none() {
         return Ok(None);
     }
-    let is_young = end.0 <= YOUNG_QUEUE_MESSAGES_MAX;
-    // The queue may have been added to a topic that the group consumes.
-    let is_read = is_young || server.broker.pop().missed_from(group, queue.partition).await?.is_some();
-    Ok(is_read.then_some(Offset(0)))
+    let recent = Boundary::AtOrAfter(TimestampMs(server.broker.clock().now().0 - DISCOVERY_MS_MAX));
+    let is_new = first == Offset(0) || (is_short && server.broker.partitions().boundary(queue, recent).await? == first);
+    Ok(is_new.then_some(first))
 }
 
 /// The sender need not be a member: a consumer's last commit may follow its leaving.

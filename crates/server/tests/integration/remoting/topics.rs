@@ -8,6 +8,7 @@ use crate::common::{Cluster, Layout, wait_for};
 
 const NO_PERMISSION: i32 = 16;
 const TOPIC_NOT_EXIST: i32 = 17;
+const QUERY_NOT_FOUND: i32 = 22;
 
 fn update(read: u32, write: u32, perm: u32) -> Frame {
     Frame::new(17, &[("topic", "t")]).with("readQueueNums", read).with("writeQueueNums", write).with("perm", perm)
@@ -61,4 +62,23 @@ fn topic_request_acts_on_its_broker_only() {
 
     accepted(two, Frame::send("broker-2", "the probe of a tool"));
     assert_eq!(route(one, "broker-2"), json!([["broker-2", 1, 1, 6]]));
+}
+
+#[test]
+fn running_group_misses_nothing_in_a_queue_that_is_created_again() {
+    let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 3, tables: "" });
+    let [one, two] = &mut [1, 2].map(|group| Client::connect(&cluster.node(0).remoting_address(group)));
+    wait_for("the topic", LIMIT, || two.call(update(1, 1, 6)).code == SUCCESS);
+    accepted(one, update(1, 1, 6));
+    accepted(one, Frame::send("t", "deleted"));
+    accepted(one, Frame::new(215, &[("topic", "t")]));
+    let commit = Frame::new(15, &[("consumerGroup", "g"), ("topic", "t"), ("queueId", "0"), ("commitOffset", "0")]);
+    wait_for("the commit", LIMIT, || two.call(commit.clone()).code == SUCCESS);
+
+    let query = |group: &str| Frame::query_offset(group, "t").with("setZeroIfNotFound", true);
+    accepted(one, update(1, 1, 6));
+    assert_eq!(accepted(one, query("new")).fields["offset"], "1", "the queue is empty");
+    accepted(one, Frame::send("t", "precedes the rebalance"));
+    assert_eq!(accepted(one, query("g")).fields["offset"], "1");
+    assert_eq!(one.call(query("new")).code, QUERY_NOT_FOUND);
 }
