@@ -87,6 +87,8 @@ fn attribute_configs<'a>(attributes: impl Iterator<Item = (&'a str, &'a str)>) -
             ("+message.type", name) => (MESSAGE_TYPE, name),
             ("+lite.topic.expiration", minutes) => (LITE_EXPIRATION, minutes),
             ("-lite.topic.expiration", _) => (LITE_EXPIRATION, "-1"),
+            // RocketMQ's default, its choice of an index format, and the retention of its tiered store.
+            ("+cleanup.policy", "DELETE") | ("+queue.type" | "+reserve.time" | "-reserve.time", _) => continue,
             (key, _) => {
                 return Err(RemotingError::invalid(format!(
                     "attribute \"{key:.80}\" is not supported: expected +message.type or +lite.topic.expiration; set other configs with `duolog topic alter`"
@@ -343,6 +345,12 @@ mod tests {
     }
 
     #[test]
+    fn attributes_without_an_effect_are_accepted() {
+        let attributes = "+cleanup.policy=DELETE,+queue.type=SimpleCQ,+reserve.time=48";
+        assert!(spec(4, 4, 6, attributes).unwrap().configs.is_empty());
+    }
+
+    #[test]
     fn create_covers_only_a_further_broker_of_a_rocketmq_topic() {
         use AclOperation::{Alter, AlterConfigs, Create};
         let partition = PartitionView {
@@ -377,7 +385,7 @@ mod tests {
             (spec(4, 4, 8, ""), "perm 8"),
             (spec(4, 10_001, 6, ""), "expected 0 to 10000"),
             (spec(-1, 4, 6, ""), "expected 0 to 10000"),
-            (spec(4, 4, 6, "+message.type=FIFO,+reserve.time=1"), "\"+reserve.time\" is not supported"),
+            (spec(4, 4, 6, "+message.type=FIFO,+cleanup.policy=COMPACTION"), "\"+cleanup.policy\" is not supported"),
         ] {
             let remark = result.unwrap_err().remark;
             assert!(remark.contains(expected), "{remark}");
