@@ -2,7 +2,7 @@
 //!
 //! | expected | also accepted |
 //! |---|---|
-//! | integer | a string with an integer |
+//! | integer | a string with an integer; the suffix `.0`; an empty string for 0 |
 //! | boolean | 0 and 1, and a string with either form |
 //! | string | a number or a boolean |
 //! | enum | the position of a variant, so variants must have the order of RocketMQ's |
@@ -16,9 +16,11 @@ use serde::{Deserialize, Deserializer, forward_to_deserialize_any};
 use serde_json::value::RawValue;
 use serde_json::{Error, Result};
 
-/// Reads a document. Invalid UTF-8 is replaced. `T` must not be recursive, because only its depth bounds the recursion.
+/// Reads a document. Invalid UTF-8 is replaced, and the terminator of a C string is ignored.
+///
+/// `T` must not be recursive, because only its depth bounds the recursion.
 pub(crate) fn from_slice<T: DeserializeOwned>(json: &[u8]) -> Result<T> {
-    T::deserialize(Lenient(serde_json::from_str(&String::from_utf8_lossy(json))?))
+    T::deserialize(Lenient(serde_json::from_str(String::from_utf8_lossy(json).trim_end_matches('\0'))?))
 }
 
 struct Lenient<'de>(&'de RawValue);
@@ -65,8 +67,9 @@ impl<'de> Deserializer<'de> for Lenient<'de> {
     }
 
     fn deserialize_i64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        match self.unquoted().parse() {
+        match self.unquoted().trim_end_matches(".0").parse() {
             Ok(number) => visitor.visit_i64(number),
+            Err(_) if self.unquoted().is_empty() => visitor.visit_i64(0),
             Err(_) => self.deserialize_any(visitor),
         }
     }
@@ -84,6 +87,11 @@ impl<'de> Deserializer<'de> for Lenient<'de> {
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         visitor.visit_seq(SeqDeserializer::new(Vec::<&RawValue>::deserialize(self.0)?.into_iter().map(Lenient)))
+    }
+
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        let entries = BTreeMap::<String, &RawValue>::deserialize(self.0)?;
+        visitor.visit_map(MapDeserializer::new(entries.into_iter().map(|(key, value)| (key, Lenient(value)))))
     }
 
     fn deserialize_struct<V: Visitor<'de>>(self, _: &str, _: &[&str], visitor: V) -> Result<V::Value> {
@@ -106,7 +114,7 @@ impl<'de> Deserializer<'de> for Lenient<'de> {
     }
 
     forward_to_deserialize_any! {
-        i8 i16 u8 u16 u32 u64 f32 f64 char str bytes byte_buf unit unit_struct newtype_struct tuple tuple_struct map identifier
+        i8 i16 u8 u16 u32 u64 f32 f64 char str bytes byte_buf unit unit_struct newtype_struct tuple tuple_struct identifier
     }
 }
 
@@ -144,6 +152,12 @@ mod tests {
             assert_eq!(read(members).unwrap(), expected, "{members}");
         }
         assert_eq!(read(r#""id":null,"name":null,"on":null"#).unwrap(), Item::default());
+    }
+
+    #[test]
+    fn map_values_are_converted_in_a_c_string() {
+        let map: BTreeMap<String, i64> = from_slice(concat!(r#"{"a":"7","b":30.0,"c":""}"#, "\0").as_bytes()).unwrap();
+        assert_eq!(map.into_values().collect::<Vec<_>>(), [7, 30, 0]);
     }
 
     #[test]
