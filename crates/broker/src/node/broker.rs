@@ -173,8 +173,7 @@ impl Broker {
         self.0.replicas.cluster.stop_here().await
     }
 
-    /// A local replica. The simulation uses it to move leaders.
-    #[cfg(feature = "test-util")]
+    /// A local replica.
     #[must_use]
     pub fn replica(&self, group: duolog_types::BrokerGroupId) -> Option<Arc<duolog_replication::RaftGroup>> {
         self.0.replicas.cluster.group(group).cloned()
@@ -187,7 +186,6 @@ impl Broker {
     }
 
     /// Whether the power-loss guard keeps a local replica from voting. For the simulation.
-    #[cfg(feature = "test-util")]
     #[must_use]
     pub fn is_guarded(&self) -> bool {
         !self.0.replicas.cluster.guard().guarded().is_empty()
