@@ -21,6 +21,8 @@ use crate::remoting::server_state::Server;
 
 /// Tools send this when the operator gave no limit. It is not stored, because it would override that of gRPC consumers.
 const RETRIES_DEFAULT: i64 = 16;
+/// The upper bound of `retry.max.times`. Scripts give the largest integer for "no limit".
+const RETRIES_MAX: i64 = 10_000;
 /// It sizes a queue inside RocketMQ's broker, and has no effect here.
 const EVENT_QUEUE_ATTRIBUTE: &str = "lite.sub.client.max.event.cnt";
 /// Every RocketMQ broker lists this group. The dashboard fails on an empty list.
@@ -90,7 +92,7 @@ impl Settings {
                 changes.push(change(name, value.filter(|_| !key.starts_with('-'))));
             }
         }
-        if let Some(times) = self.retry_max_times {
+        if let Some(times) = self.retry_max_times.map(|times| times.clamp(0, RETRIES_MAX)) {
             changes.push(change("retry.max.times", (times != RETRIES_DEFAULT).then_some(times)));
         }
         match self.consume_message_orderly {
@@ -381,6 +383,14 @@ mod tests {
 
         let of_version_4 = updated(&config, r#"{"groupName":"g","retryMaxTimes":16}"#).unwrap();
         assert_eq!((of_version_4.order(), of_version_4.attempts_max()), (ConsumptionOrder::Fifo, None));
+    }
+
+    #[test]
+    fn any_retry_limit_is_accepted() {
+        for (times, attempts) in [(-1, 1), (i32::MAX, 10_001)] {
+            let body = format!(r#"{{"groupName":"g","retryMaxTimes":{times}}}"#);
+            assert_eq!(updated(&GroupConfig::default(), &body).unwrap().attempts_max(), Some(attempts));
+        }
     }
 
     #[test]

@@ -59,7 +59,7 @@ impl TopicSpec {
     }
 }
 
-/// The lowest bit of `perm` makes a topic a template for others. It is ignored.
+/// Of the four bits of `perm`, those for templates and for priority are ignored.
 fn queue_settings(read: i64, write: i64, perm: Option<i64>) -> Result<QueueSettings> {
     let max = limits::PARTITIONS_PER_TOPIC_MAX;
     let count = |count: i64| {
@@ -68,7 +68,7 @@ fn queue_settings(read: i64, write: i64, perm: Option<i64>) -> Result<QueueSetti
     };
     let permission = match perm {
         None => TopicPermission::READ_WRITE,
-        Some(perm @ 0..=7) => {
+        Some(perm @ 0..=15) => {
             TopicPermission { may_read: perm & i64::from(PERM_READ) != 0, may_write: perm & i64::from(PERM_WRITE) != 0 }
         }
         Some(perm) => {
@@ -382,7 +382,7 @@ mod tests {
     #[test]
     fn settings_that_cannot_be_honoured_are_rejected() {
         for (result, expected) in [
-            (spec(4, 4, 8, ""), "perm 8"),
+            (spec(4, 4, 16, ""), "perm 16"),
             (spec(4, 10_001, 6, ""), "expected 0 to 10000"),
             (spec(-1, 4, 6, ""), "expected 0 to 10000"),
             (spec(4, 4, 6, "+message.type=FIFO,+cleanup.policy=COMPACTION"), "\"+cleanup.policy\" is not supported"),
