@@ -10,6 +10,8 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 pub use hooked::{DiskHook, HookedDisk};
 pub use real::RealDisk;
 #[cfg(feature = "test-util")]
@@ -86,6 +88,16 @@ pub trait DiskFile: Send + Sync {
     /// # Errors
     /// [`io::ErrorKind::UnexpectedEof`] when the file is shorter, and other file system errors.
     fn read_exact_at(&self, buffer: &mut [u8], position_bytes: u64) -> io::Result<()>;
+
+    /// Reads `length_bytes` from `position_bytes` on into a new buffer. Every returned byte comes from the file.
+    ///
+    /// # Errors
+    /// As [`Self::read_exact_at`].
+    fn read_bytes_at(&self, position_bytes: u64, length_bytes: usize) -> io::Result<Bytes> {
+        let mut bytes = vec![0; length_bytes];
+        self.read_exact_at(&mut bytes, position_bytes)?;
+        Ok(bytes.into())
+    }
 
     /// Announces reads of these byte ranges, so that the disk can work on all of them at once. Only a hint.
     fn prefetch(&self, _ranges: &[Range<u64>]) {}

@@ -11,8 +11,10 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
+use bytes::Bytes;
+use rustix::buffer::spare_capacity;
 use rustix::fs::{Advice, fadvise};
-use rustix::io::{Errno, ReadWriteFlags, preadv2};
+use rustix::io::{Errno, ReadWriteFlags, pread, preadv2, retry_on_intr};
 
 use super::{Disk, DiskFile, DiskUsage};
 
@@ -85,6 +87,19 @@ struct RealFile(File);
 impl DiskFile for RealFile {
     fn read_exact_at(&self, buffer: &mut [u8], position_bytes: u64) -> io::Result<()> {
         self.0.read_exact_at(buffer, position_bytes)
+    }
+
+    /// The buffer is not zeroed. Its length grows only by the bytes that the kernel has written.
+    fn read_bytes_at(&self, position_bytes: u64, length_bytes: usize) -> io::Result<Bytes> {
+        let mut bytes = Vec::<u8>::with_capacity(length_bytes);
+        while bytes.len() < length_bytes {
+            let next_bytes = position_bytes + bytes.len() as u64;
+            if retry_on_intr(|| pread(&self.0, spare_capacity(&mut bytes), next_bytes))? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+        }
+        bytes.truncate(length_bytes);
+        Ok(bytes.into())
     }
 
     /// The advice costs a system call per range. It is skipped if the page cache has the first and the last range.
@@ -162,6 +177,16 @@ fn pwritev(file: &File, slices: &[IoSlice<'_>], position_bytes: u64) -> io::Resu
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn read_returns_all_requested_bytes_or_fails() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = RealDisk.create(&dir.path().join("f")).unwrap();
+        file.write_all_at(&[IoSlice::new(b"abcdef")], 0).unwrap();
+        assert_eq!(file.read_bytes_at(1, 3).unwrap(), "bcd");
+        assert_eq!(file.read_bytes_at(6, 0).unwrap(), "");
+        assert_eq!(file.read_bytes_at(4, 3).unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
+    }
 
     #[test]
     fn writes_beyond_iovec_limit_keep_order() {

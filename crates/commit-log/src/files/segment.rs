@@ -133,10 +133,9 @@ impl Segment {
 
     /// Reads bytes from the record of `row` on.
     fn read_bytes(&self, disk: &dyn Disk, range: &Range<u64>, row: Row) -> Result<Bytes, LogError> {
-        let mut bytes = vec![0; usize::try_from(range.end - range.start).expect("a read fits the memory")];
-        let read = self.file(disk)?.read_exact_at(&mut bytes, range.start);
-        read.map_err(|error| read_error(&self.path, row.position_bytes, error))?;
-        Ok(bytes.into())
+        let length_bytes = usize::try_from(range.end - range.start).expect("a read fits the memory");
+        let read = self.file(disk)?.read_bytes_at(range.start, length_bytes);
+        read.map_err(|error| read_error(&self.path, row.position_bytes, error))
     }
 }
 
