@@ -164,6 +164,10 @@ impl<T: StoredTables> ReplicatedState for StoredState<T> {
         std::mem::take(&mut self.released)
     }
 
+    fn take_recent_batches(&mut self, range: Range<LogIndex>) -> Option<Vec<BatchLocation>> {
+        self.machine.take_recent_batches(range)
+    }
+
     fn files(&self) -> Arc<dyn StateFiles> {
         self.machine.tables().files()
     }

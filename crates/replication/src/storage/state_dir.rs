@@ -50,6 +50,11 @@ pub trait ReplicatedState: Send + 'static {
     }
     /// The entries that may have lost a live batch since the last call, or since the state was opened.
     fn take_released(&mut self) -> Vec<RangeInclusive<LogIndex>>;
+    /// The live batches of recently applied entries, in any order, if they are known without reading the tables. Later
+    /// calls get only later entries.
+    fn take_recent_batches(&mut self, _: Range<LogIndex>) -> Option<Vec<BatchLocation>> {
+        None
+    }
     /// A handle for writing the state to disk.
     fn files(&self) -> Arc<dyn StateFiles>;
 }
@@ -252,6 +257,11 @@ impl StateDir {
     /// See [`ReplicatedState::take_released`].
     pub(crate) fn take_released(&self) -> Vec<RangeInclusive<LogIndex>> {
         self.inner.lock().state.take_released()
+    }
+
+    /// See [`ReplicatedState::take_recent_batches`].
+    pub(crate) fn take_recent_batches(&self, range: Range<LogIndex>) -> Option<Vec<BatchLocation>> {
+        self.inner.lock().state.take_recent_batches(range)
     }
 
     /// Makes the state durable, and records the position before the flush as the snapshot. Blocks.

@@ -123,6 +123,15 @@ fn concurrent_checkpoint_matches_its_reported_position() {
 }
 
 #[test]
+fn reopened_state_has_no_recent_batches() {
+    let (directory, log) = (TempDir::new().unwrap(), log(20));
+    apply_all(&mut open(directory.path()), &log);
+    let mut machine = open(directory.path());
+    assert_eq!(index(machine.applied()), Some(LogIndex(19)));
+    assert_eq!(machine.take_recent_batches(LogIndex(19)..LogIndex(20)), None);
+}
+
+#[test]
 fn two_groups_share_one_budget() {
     let directory = TempDir::new().unwrap();
     let budget = StoreBudget::new(4 << 20, 1 << 20);

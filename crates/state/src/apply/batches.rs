@@ -7,7 +7,7 @@
 
 use duolog_record::BatchFilter;
 use duolog_record::entry::{Address, EntryView, Payload, Slot, SlotKind};
-use duolog_types::{LogIndex, Offset, Term, TimestampMs, TopicPartition};
+use duolog_types::{BatchLocation, LogIndex, Offset, Term, TimestampMs, TopicPartition};
 
 use super::cache::{Caches, PartitionEnd};
 use super::context::Context;
@@ -66,6 +66,10 @@ fn apply_slot(
     number: u32,
 ) -> Result<(), StateError> {
     let (own, arrival) = (Address { index, slot: number }, view.arrival());
+    if matches!(slot.kind, SlotKind::Batch | SlotKind::Marker(_) | SlotKind::Deferred(_)) {
+        let (partition, start, size_bytes) = (slot.partition, slot.start, slot.size_bytes());
+        context.caches.recent.push(BatchLocation { partition, index, start, size_bytes });
+    }
     match slot.kind {
         SlotKind::Batch | SlotKind::Marker(_) => {
             let flags = slot.flags & !BatchRow::REFERENCE;

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use duolog_types::{ProducerId, Term, TopicId, TopicPartition};
 
+use super::recent::RecentBatches;
 use crate::rows::{ProducerRow, Tail};
 use crate::tables::{Overlay, TableId, TableReader};
 use crate::{StateError, codec, keys, reader};
@@ -22,6 +23,7 @@ pub(super) struct Caches {
     partitions: BTreeMap<TopicPartition, PartitionEnd>,
     producers: BTreeMap<(TopicPartition, ProducerId), ProducerRow>,
     dirty_producers: BTreeSet<(TopicPartition, ProducerId)>,
+    pub(super) recent: RecentBatches,
 }
 
 /// The end of a partition, for the next batch.

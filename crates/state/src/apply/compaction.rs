@@ -5,7 +5,7 @@
 
 use duolog_record::RecordBatch;
 use duolog_record::entry::Address;
-use duolog_types::{Offset, TimestampMs, TopicPartition};
+use duolog_types::{BatchLocation, Offset, TimestampMs, TopicPartition};
 
 use super::context::Context;
 use super::deferred;
@@ -123,6 +123,8 @@ fn replace(context: &mut Context<'_>, tp: TopicPartition, base_offset: Offset, r
     context.put(TableId::ConsumeQueue, keys::batch(tp, base_offset), row);
     let rewritten = RewrittenRow { base_offset, term: row.term, start: row.start, size_bytes: row.size_bytes };
     context.put(TableId::Compaction, keys::rewritten(tp, Address { index: row.index, slot: row.slot }), &rewritten);
+    let BatchRow { index, start, size_bytes, .. } = *row;
+    context.caches.recent.push(BatchLocation { partition: tp, index, start, size_bytes });
 }
 
 /// Deletes a batch's row, its time index row and, for an abort marker, its aborted transaction.

@@ -20,11 +20,12 @@ mod partition_numbers;
 mod partitions;
 mod pop;
 mod producers;
+mod recent;
 mod transactions;
 
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 
-use duolog_types::LogIndex;
+use duolog_types::{BatchLocation, LogIndex};
 
 use crate::codec;
 use crate::command::{Command, Response};
@@ -66,7 +67,9 @@ impl<T: TableWriter> Machine<T> {
     pub fn open(tables: T) -> Result<Self, StateError> {
         let applied = reader::applied(&tables)?;
         let validator = EntryValidator::new(reader::open_run(&tables)?);
-        Ok(Self { tables, applied, validator, caches: Caches::default(), has_failed: false })
+        let mut caches = Caches::default();
+        caches.recent.drop_below(next_index(applied));
+        Ok(Self { tables, applied, validator, caches, has_failed: false })
     }
 
     /// The last applied entry; `None` when nothing was applied.
@@ -93,6 +96,17 @@ impl<T: TableWriter> Machine<T> {
     #[must_use]
     pub fn validator(&self) -> EntryValidator {
         self.validator
+    }
+
+    /// The locations of the [`reader::live_batches`] of a non-empty range, in log order and without reading the tables.
+    ///
+    /// `None` unless the entries were applied recently and neither they nor later ones have lost a batch. Later calls
+    /// get only later entries.
+    pub fn take_recent_batches(&mut self, range: Range<LogIndex>) -> Option<Vec<BatchLocation>> {
+        if range.is_empty() || range.end > next_index(self.applied) {
+            return None;
+        }
+        self.caches.recent.take(range)
     }
 
     /// Applies entries in order and writes all their changes atomically.
@@ -131,13 +145,20 @@ impl<T: TableWriter> Machine<T> {
         let (changes, events) = context.finish();
         self.tables.write(&changes)?;
         self.caches.trim();
+        if let Some(newest) = released.iter().map(|entries| *entries.end()).max() {
+            self.caches.recent.drop_below(LogIndex(newest.min(last.index).0 + 1));
+        }
         self.applied = Some(position);
         Ok(AppliedRun { responses, events, released })
     }
 }
 
+fn next_index(applied: Option<Applied>) -> LogIndex {
+    applied.map_or(LogIndex(0), |applied| LogIndex(applied.index.0 + 1))
+}
+
 fn check_follows(applied: Option<Applied>, entry: &AppliedEntry) -> Result<(), StateError> {
-    let expected = applied.map_or(LogIndex(0), |applied| LogIndex(applied.index.0 + 1));
+    let expected = next_index(applied);
     if entry.index != expected {
         return Err(StateError::Gap { found: entry.index, expected });
     }

@@ -67,4 +67,28 @@ proptest! {
             prop_assert_eq!(paged(machine.tables(), &range, limit), expected, "{:?} by {}", range, limit);
         }
     }
+
+    #[test]
+    fn recent_batches_equal_the_rows(seed in any::<u64>(), runs in prop::collection::vec((1_usize..6, 0_u64..4), 1..80)) {
+        let (mut sample, mut machine) = (SampleLog::new(seed), Machine::open(MemoryTables::new()).unwrap());
+        let (mut start, mut next, mut newest_released) = (0_u64, 0_u64, None);
+        for (length, lag) in runs {
+            let run: Vec<_> = sample.by_ref().take(length).collect();
+            next += length as u64;
+            for released in machine.apply(&run).unwrap().released {
+                newest_released = Some(released.end().0.min(next - 1)).max(newest_released);
+            }
+            prop_assert_eq!(machine.take_recent_batches(LogIndex(start)..LogIndex(next + 1)), None);
+            if start + lag >= next {
+                continue;
+            }
+            let range = LogIndex(start)..LogIndex(next - lag);
+            let mut rows: Vec<_> = paged(machine.tables(), &range, 1_000).iter().map(|batch| batch.location).collect();
+            rows.sort_by_key(|location| (location.index, location.start));
+            let expected = (newest_released < Some(start)).then_some(rows);
+            prop_assert_eq!(machine.take_recent_batches(range.clone()), expected);
+            prop_assert_eq!(machine.take_recent_batches(range), None);
+            start = next - lag;
+        }
+    }
 }

@@ -1,4 +1,5 @@
-//! The live size of each log file. A file is measured from the state's rows, and again only after apply has released some of its entries.
+//! The live size of each log file. New entries are measured by apply's list of recent batches, and others by the state's rows.
+//! A file is measured again only after apply has released some of its entries.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,6 +12,7 @@ use tokio::time::Instant;
 
 use super::plan::MeasuredFile;
 use crate::raft::group::RaftGroup;
+use crate::util::blocking::blocking;
 
 /// A periodic survey reads about this many rows at most, so that cleaning starts before a large log is measured.
 const ROWS_MAX: u64 = 2 << 20;
@@ -86,7 +88,7 @@ impl Survey {
         let prefix = self.known.range((start, start)..(start, end)).next_back();
         let prefix = prefix.filter(|(_, known)| !known.is_stale && file.role != SegmentRole::Pack);
         let from = prefix.map_or(start, |((_, end), _)| *end);
-        let added = group.live_batches().measure(from..end, u64::MAX).await?;
+        let (added, rows) = measure_entries(group, from..end).await?;
         let live = prefix.map_or(added, |(_, known)| {
             let mut live = known.live;
             live.extend(&added);
@@ -94,11 +96,25 @@ impl Survey {
         });
         let now = Instant::now();
         let seen_at = self.known.get(&key(file)).map_or(now, |known| known.seen_at);
-        Ok((
-            Measurement { live, is_stale: false, is_estimate: prefix.is_some(), measured_at: now, seen_at },
-            added.batches,
-        ))
+        Ok((Measurement { live, is_stale: false, is_estimate: prefix.is_some(), measured_at: now, seen_at }, rows))
     }
+}
+
+/// The size of a pack of applied entries, and the number of rows that were read for it.
+async fn measure_entries(group: &RaftGroup, range: Range<LogIndex>) -> io::Result<(PackSize, u64)> {
+    let Some(mut recent) = group.cell.take_recent_batches(range.clone()) else {
+        let size = group.live_batches().measure(range, u64::MAX).await?;
+        return Ok((size, size.batches));
+    };
+    blocking(move || {
+        let mut size = PackSize::default();
+        recent.sort_unstable();
+        for location in &recent {
+            size.add(location);
+        }
+        Ok((size, 0))
+    })
+    .await
 }
 
 fn key(file: &SegmentInfo) -> (LogIndex, LogIndex) {
