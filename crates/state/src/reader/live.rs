@@ -16,6 +16,10 @@ use crate::rows::{DeferredRow, RewrittenRow};
 use crate::tables::{Row, TableId, TableReader};
 use crate::{StateError, codec, keys};
 
+/// The partitions of a call's first page. Many calls may resume in them, so they are searched without [`has_rows`], which steps
+/// over the deleted rows of all entries.
+const FIRST_PARTITIONS: usize = 2;
+
 /// A batch in the log, and what its header must hold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StoredBatch {
@@ -79,22 +83,52 @@ pub fn live_batches(
     after: Option<BatchLocation>,
     limit: usize,
 ) -> Result<Vec<StoredBatch>, StateError> {
-    let mut found = Vec::new();
-    let from = after.map_or_else(|| b"p".to_vec(), |after| keys::topic_partition(after.partition));
-    scan_while(tables, TableId::Topics, from, b"q", |(key, _)| {
+    let (mut found, mut page_rows) = (Vec::new(), FIRST_PARTITIONS);
+    let mut from = after.map_or_else(|| b"p".to_vec(), |after| keys::topic_partition(after.partition));
+    loop {
+        let page = tables.scan(TableId::Topics, &from, Some(b"q"), page_rows)?;
+        let partitions = partitions_of(&page)?;
+        // Most partitions have no row in these tables, and one seek shows that for the whole page.
+        let is_first = page_rows == FIRST_PARTITIONS;
+        let has_deferred = is_first || has_rows(tables, TableId::DeferredMessages, &partitions)?;
+        let has_rewritten = is_first || has_rows(tables, TableId::Compaction, &partitions)?;
+        for partition in partitions {
+            let after = after.filter(|after| after.partition == partition);
+            let range = after.map_or(range.start, |after| after.index)..range.end;
+            let search = Search { tables, partition, range, after, limit: limit - found.len() };
+            let mut own = search.sequenced()?;
+            if has_deferred {
+                own.extend(search.deferred()?);
+            }
+            if has_rewritten {
+                own.extend(search.rewritten()?);
+            }
+            own.sort_by_key(|batch| batch.location);
+            found.extend(own.into_iter().take(search.limit));
+            if found.len() == limit {
+                return Ok(found);
+            }
+        }
+        let Some((last, _)) = page.into_iter().nth(page_rows - 1) else { return Ok(found) };
+        from = last;
+        from.push(0);
+        page_rows = (page_rows * 4).min(PAGE_ROWS);
+    }
+}
+
+fn partitions_of(page: &[Row]) -> Result<Vec<TopicPartition>, StateError> {
+    let mut partitions = Vec::with_capacity(page.len());
+    for (key, _) in page {
         let bad_key = StateError::BadKey { table: TableId::Topics.name(), found: key.len(), expected: "21 bytes" };
-        let partition = keys::parse_partition(&key[1..]).ok_or(bad_key)?;
-        let after = after.filter(|after| after.partition == partition);
-        let range = after.map_or(range.start, |after| after.index)..range.end;
-        let search = Search { tables, partition, range, after, limit: limit - found.len() };
-        let mut own = search.sequenced()?;
-        own.extend(search.deferred()?);
-        own.extend(search.rewritten()?);
-        own.sort_by_key(|batch| batch.location);
-        found.extend(own.into_iter().take(search.limit));
-        Ok(if found.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
-    })?;
-    Ok(found)
+        partitions.push(keys::parse_partition(&key[1..]).ok_or(bad_key)?);
+    }
+    Ok(partitions)
+}
+
+/// Whether a table has a row from the first to the last of these partitions.
+fn has_rows(tables: &dyn TableReader, table: TableId, partitions: &[TopicPartition]) -> Result<bool, StateError> {
+    let (Some(first), Some(last)) = (partitions.first(), partitions.last()) else { return Ok(false) };
+    Ok(!tables.scan(table, &keys::partition(*first), Some(&keys::partition_end(*last)), 1)?.is_empty())
 }
 
 /// The search for live batches in one partition.
