@@ -176,6 +176,8 @@ pub struct PartitionRow {
     pub deleted_bytes: i64,
     /// Compaction has changed no batch from this offset on. Below it, offsets have gaps and positions do not tell sizes.
     pub gaps_end: Offset,
+    /// The log entry that created the partition. All its batches are in later entries.
+    pub created_at: LogIndex,
 }
 
 /// The end of a partition; `end` is the log end offset.
@@ -382,7 +384,7 @@ versioned!(
     QuotasRow = 1,
     NameRow = 1,
     TopicRow = 1,
-    PartitionRow = 2,
+    PartitionRow = 3,
     BatchRow = 6,
     TimeRow = 1,
     EpochRow = 1,

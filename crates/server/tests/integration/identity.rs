@@ -100,11 +100,11 @@ fn newer_format_is_rejected_and_unmodified() {
 
     let path = cluster.node(0).data().join("node.json");
     let known = fs::read_to_string(&path).expect("node.json");
-    fs::write(&path, known.replacen("\"format_version\": 8", "\"format_version\": 9", 1)).expect("node.json");
+    fs::write(&path, known.replacen("\"format_version\": 9", "\"format_version\": 10", 1)).expect("node.json");
     is_rejected(
         &mut cluster,
         0,
-        &["node.json has format version 9", "reads version 8 only", "use the duolog that wrote it"],
+        &["node.json has format version 10", "reads version 9 only", "use the duolog that wrote it"],
     );
     fs::write(&path, known).expect("node.json");
 

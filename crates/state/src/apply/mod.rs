@@ -187,7 +187,7 @@ fn apply_entry(
         EntryKind::Batches => batches::apply(context, validator, entry),
         EntryKind::Command => match codec::decode(&entry.body).map_err(bad)? {
             Command::Catalog(command) => catalog::apply(context, command),
-            Command::Partitions(command) => partitions::apply(context, command),
+            Command::Partitions(command) => partitions::apply(context, entry.index, command),
             Command::Groups(command) => groups::apply(context, command),
             Command::Pop(updates) => pop::apply(context, updates),
             Command::Deferred(command) => deferred::apply(context, command),
@@ -199,7 +199,7 @@ fn apply_entry(
                 responses.collect::<Result<_, _>>().map(Response::Each)
             }
             Command::PartitionsBatch(commands) => {
-                let responses = commands.into_iter().map(|command| partitions::apply(context, command));
+                let responses = commands.into_iter().map(|command| partitions::apply(context, entry.index, command));
                 responses.collect::<Result<_, _>>().map(Response::Each)
             }
         },

@@ -15,10 +15,14 @@ use crate::{StateError, codec, keys, reader};
 /// Time index rows per scan.
 const TIME_ROWS: usize = 64;
 
-pub(super) fn apply(context: &mut Context<'_>, command: PartitionCommand) -> Result<Response, StateError> {
+pub(super) fn apply(
+    context: &mut Context<'_>,
+    index: LogIndex,
+    command: PartitionCommand,
+) -> Result<Response, StateError> {
     match command {
         PartitionCommand::UpsertTopic { topic_id, catalog_version, partitions, config } => {
-            upsert_topic(context, topic_id, catalog_version, &partitions, config)
+            upsert_topic(context, index, topic_id, catalog_version, &partitions, config)
         }
         PartitionCommand::DeleteTopic { topic_id, catalog_version } => delete_topic(context, topic_id, catalog_version),
         PartitionCommand::AdvanceLogStart { partition, offset } => advance_log_start(context, partition, offset),
@@ -29,6 +33,7 @@ pub(super) fn apply(context: &mut Context<'_>, command: PartitionCommand) -> Res
 
 fn upsert_topic(
     context: &mut Context<'_>,
+    created_at: LogIndex,
     topic_id: TopicId,
     catalog_version: u64,
     requested: &[u32],
@@ -45,7 +50,8 @@ fn upsert_topic(
     for &partition in requested {
         if partitions.insert(partition) {
             let partition = TopicPartition { topic: topic_id, partition };
-            context.put(TableId::Topics, keys::topic_partition(partition), &PartitionRow::default());
+            let row = PartitionRow { created_at, ..PartitionRow::default() };
+            context.put(TableId::Topics, keys::topic_partition(partition), &row);
         }
     }
     let partitions: Vec<u32> = partitions.into_iter().collect();
@@ -80,13 +86,15 @@ fn delete_topic(context: &mut Context<'_>, topic: TopicId, catalog_version: u64)
         context.delete_rows(TableId::LightQueues, keys.start, keys.end)?;
     }
     deferred::delete_topic(context, topic)?;
+    let mut created = Vec::new();
     for partition in partitions {
         let partition = TopicPartition { topic, partition };
+        created.extend(reader::partition_row(&context.tables, partition)?.map(|row| row.created_at));
         context.tables.delete(TableId::Topics, keys::topic_partition(partition));
         context.emit(StateEvent::PartitionDeleted { partition });
     }
     context.put(TableId::Topics, keys::topic(topic), &TopicRow::Deleted { catalog_version });
-    context.released.push(LogIndex(0)..=LogIndex(u64::MAX));
+    context.released.extend(created.into_iter().min().map(|first| first..=LogIndex(u64::MAX)));
     context.caches.evict_topic(topic);
     Ok(Response::Ok)
 }

@@ -12,7 +12,7 @@ use duolog_types::{BatchLocation, LeaderEpoch, LogIndex, Offset, TopicPartition}
 
 use super::PAGE_ROWS;
 use super::partitions::{Batch, decode_batch, last_batch};
-use crate::rows::{DeferredRow, RewrittenRow};
+use crate::rows::{DeferredRow, PartitionRow, RewrittenRow};
 use crate::tables::{Row, TableId, TableReader};
 use crate::{StateError, codec, keys};
 
@@ -87,7 +87,7 @@ pub fn live_batches(
     let mut from = after.map_or_else(|| b"p".to_vec(), |after| keys::topic_partition(after.partition));
     loop {
         let page = tables.scan(TableId::Topics, &from, Some(b"q"), page_rows)?;
-        let partitions = partitions_of(&page)?;
+        let partitions = created_before(&page, range.end)?;
         // Most partitions have no row in these tables, and one seek shows that for the whole page.
         let is_first = page_rows == FIRST_PARTITIONS;
         let has_deferred = is_first || has_rows(tables, TableId::DeferredMessages, &partitions)?;
@@ -116,11 +116,14 @@ pub fn live_batches(
     }
 }
 
-fn partitions_of(page: &[Row]) -> Result<Vec<TopicPartition>, StateError> {
+/// The partitions of a page that may have batches below `end`.
+fn created_before(page: &[Row], end: LogIndex) -> Result<Vec<TopicPartition>, StateError> {
     let mut partitions = Vec::with_capacity(page.len());
-    for (key, _) in page {
+    for (key, value) in page {
         let bad_key = StateError::BadKey { table: TableId::Topics.name(), found: key.len(), expected: "21 bytes" };
-        partitions.push(keys::parse_partition(&key[1..]).ok_or(bad_key)?);
+        if codec::decode::<PartitionRow>(value)?.created_at < end {
+            partitions.push(keys::parse_partition(&key[1..]).ok_or(bad_key)?);
+        }
     }
     Ok(partitions)
 }

@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use duolog_state::command::{Command, PartitionCommand};
 use duolog_state::conformance::SampleLog;
 use duolog_state::reader::{self, StoredBatch};
-use duolog_state::{Machine, MemoryTables, TableReader};
-use duolog_types::{BatchLocation, LogIndex, Offset};
+use duolog_state::{AppliedEntry, EntryKind, Machine, MemoryTables, TableReader};
+use duolog_types::{BatchLocation, LogIndex, Offset, Term, TopicConfig, TopicId};
 use proptest::prelude::*;
 
 /// The batches that a consumer or a deferred message needs.
@@ -32,6 +33,28 @@ fn paged(tables: &dyn TableReader, range: &Range<LogIndex>, limit: usize) -> Vec
             return all;
         }
     }
+}
+
+#[test]
+fn deleted_topic_releases_no_entry_before_its_creation() {
+    let [other, topic_id] = [1, 2].map(|id| TopicId([id; 16]));
+    let upsert = |topic_id, catalog_version, partition| PartitionCommand::UpsertTopic {
+        topic_id,
+        catalog_version,
+        partitions: vec![partition],
+        config: TopicConfig::default(),
+    };
+    let delete = PartitionCommand::DeleteTopic { topic_id, catalog_version: 4 };
+    let commands = [upsert(other, 1, 0), upsert(topic_id, 2, 1), upsert(topic_id, 3, 0), delete];
+    let entry = |(command, index)| AppliedEntry {
+        index: LogIndex(index),
+        term: Term(1),
+        kind: EntryKind::Command,
+        body: Command::Partitions(command).encode(),
+    };
+    let log: Vec<_> = commands.into_iter().zip(0_u64..).map(entry).collect();
+    let released = Machine::open(MemoryTables::new()).unwrap().apply(&log).unwrap().released;
+    assert_eq!(released, [LogIndex(1)..=LogIndex(u64::MAX)]);
 }
 
 proptest! {
