@@ -6,7 +6,7 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
-use duolog_types::{ProducerId, Term, TopicId, TopicPartition};
+use duolog_types::{Offset, ProducerId, Term, TopicId, TopicPartition};
 
 use super::recent::RecentBatches;
 use crate::rows::{ProducerRow, Tail};
@@ -49,11 +49,11 @@ impl Caches {
         let Some(tail) = reader::tail(tables, tp)? else {
             return Ok(None);
         };
-        let end = PartitionEnd {
-            tail,
-            last_term: reader::last_epoch(tables, tp)?.map(|(term, _)| term),
-            last_time_position_bytes: reader::last_time_row(tables, tp)?.map(|row| row.position_bytes),
-        };
+        let mut end = PartitionEnd { tail, last_term: None, last_time_position_bytes: None };
+        if tail.end > Offset(0) {
+            end.last_term = reader::last_epoch(tables, tp)?.map(|(term, _)| term);
+            end.last_time_position_bytes = reader::last_time_row(tables, tp)?.map(|row| row.position_bytes);
+        }
         self.partitions.insert(tp, end);
         Ok(Some(end))
     }
