@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_replication::blocking;
+use duolog_state::rows::TopicRow;
 use duolog_state::{StateError, reader};
 use duolog_types::{Offset, TimestampMs, TopicPartition};
 use futures_util::{StreamExt, TryFutureExt, TryStreamExt, stream};
@@ -38,19 +39,22 @@ pub(crate) async fn run(replica: Arc<Replica>, interval: Duration) {
 fn overdue(replica: &Replica) -> Result<Vec<(TopicPartition, Offset)>, StateError> {
     let (tables, now) = (replica.tables(), replica.clock().confirmed());
     let mut log_starts = Vec::new();
-    for partition in replica.hosted_partitions() {
-        let Some(state) = reader::partition_state(&*tables, partition)? else { continue };
-        let by_time = match state.config.retention_ms().zip(now) {
-            Some((ms, now)) => reader::expired_end(&*tables, partition, TimestampMs(now.0.saturating_sub(ms)))?,
-            None => None,
-        };
-        let by_size = match state.config.retention_bytes().and_then(|bytes| u64::try_from(bytes).ok()) {
-            Some(bytes) => reader::oversize_end(&*tables, partition, bytes)?,
-            None => None,
-        };
-        // `None` is below every offset.
-        if let Some(offset) = by_time.max(by_size).filter(|offset| *offset > state.log_start) {
-            log_starts.push((partition, offset));
+    for (topic, row) in reader::hosted_topics(&*tables)? {
+        let TopicRow::Live { partitions, config, .. } = row else { continue };
+        for partition in partitions.into_iter().map(|partition| TopicPartition { topic, partition }) {
+            let Some(row) = reader::partition_row(&*tables, partition)? else { continue };
+            let by_time = match config.retention_ms().zip(now) {
+                Some((ms, now)) => reader::expired_end(&*tables, partition, TimestampMs(now.0.saturating_sub(ms)))?,
+                None => None,
+            };
+            let by_size = match config.retention_bytes().and_then(|bytes| u64::try_from(bytes).ok()) {
+                Some(bytes) => reader::oversize_end(&*tables, partition, bytes)?,
+                None => None,
+            };
+            // `None` is below every offset.
+            if let Some(offset) = by_time.max(by_size).filter(|offset| *offset > row.log_start) {
+                log_starts.push((partition, offset));
+            }
         }
     }
     Ok(log_starts)
