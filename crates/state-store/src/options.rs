@@ -13,6 +13,8 @@ const ARENA_BLOCK_BYTES: usize = 64 << 10;
 /// Writes stop while a table has this many unflushed memtables. With three, a memtable can fill up during a flush
 /// without a stop.
 pub(crate) const WRITE_BUFFERS_MAX: u8 = 3;
+/// The Bloom filter of a producers' memtable.
+const MEMTABLE_FILTER_BYTES: usize = 64 << 10;
 const OPEN_FILES_MAX: i32 = 256;
 const BACKGROUND_JOBS: i32 = 2;
 
@@ -35,8 +37,15 @@ pub(crate) fn database(budget: &StoreBudget) -> Options {
 }
 
 pub(crate) fn tables(budget: &StoreBudget) -> Vec<ColumnFamilyDescriptor> {
-    let descriptor =
-        |table: TableId| ColumnFamilyDescriptor::new(table.name(), table_options(budget, hint_bytes(table)));
+    let descriptor = |table: TableId| {
+        let mut options = table_options(budget, hint_bytes(table));
+        if table == TableId::Producers {
+            // A producer is read when it is not cached, and such a producer is rarely in the memtable.
+            options.set_memtable_whole_key_filtering(true);
+            options.set_memtable_prefix_bloom_ratio(MEMTABLE_FILTER_BYTES as f64 / WRITE_BUFFER_BYTES as f64);
+        }
+        ColumnFamilyDescriptor::new(table.name(), options)
+    };
     // RocksDB always has "default"; it stays empty, but its memtable belongs to the budget too.
     let default = ColumnFamilyDescriptor::new("default", table_options(budget, None));
     std::iter::once(default).chain(TableId::ALL.into_iter().map(descriptor)).collect()
@@ -47,10 +56,10 @@ pub(crate) fn tables(budget: &StoreBudget) -> Vec<ColumnFamilyDescriptor> {
 /// takes about 250 bytes of the memtable.
 fn hint_bytes(table: TableId) -> Option<usize> {
     match table {
-        // The keys of a partition ascend.
-        TableId::ConsumeQueue => Some(keys::PARTITION_BYTES),
+        // The batches of a partition ascend. A hint per producer would be larger than its row.
+        TableId::ConsumeQueue | TableId::Producers => Some(keys::PARTITION_BYTES),
         // The same keys are overwritten, so each whole key has a hint.
-        TableId::Meta | TableId::Producers => Some(keys::PARTITION_BYTES + size_of::<u64>()),
+        TableId::Meta => Some(keys::PARTITION_BYTES + size_of::<u64>()),
         _ => None,
     }
 }
