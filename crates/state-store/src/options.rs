@@ -1,7 +1,7 @@
 //! RocksDB options.
 
 use duolog_state::{TableId, keys};
-use rocksdb::{BlockBasedOptions, ColumnFamilyDescriptor, DBCompressionType, Options};
+use rocksdb::{BlockBasedIndexType, BlockBasedOptions, ColumnFamilyDescriptor, DBCompressionType, Options};
 
 use crate::StoreBudget;
 
@@ -70,6 +70,9 @@ fn table_options(budget: &StoreBudget, hint_bytes: Option<usize>) -> Options {
     // Index and filter blocks count against the budget as well.
     blocks.set_cache_index_and_filter_blocks(true);
     blocks.set_pin_l0_filter_and_index_blocks_in_cache(true);
+    // The whole index or filter of a large file exceeds a shard of the cache, so every read would load it again.
+    blocks.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+    blocks.set_partition_filters(true);
     // Whole-key filters serve `get` of producers, offsets and topics. There is no prefix extractor: the consume queue
     // is read by seeks in partitions that exist, which a prefix filter does not speed up.
     blocks.set_bloom_filter(10.0, false);
