@@ -23,6 +23,8 @@ pub(super) struct Caches {
     partitions: BTreeMap<TopicPartition, PartitionEnd>,
     producers: BTreeMap<(TopicPartition, ProducerId), ProducerRow>,
     dirty_producers: BTreeSet<(TopicPartition, ProducerId)>,
+    /// The last evicted producer.
+    eviction_cursor: Option<(TopicPartition, ProducerId)>,
     pub(super) recent: RecentBatches,
 }
 
@@ -119,12 +121,38 @@ impl Caches {
 
     /// Keeps the caches within their limits, between two runs.
     pub(super) fn trim(&mut self) {
-        // The tables have everything, so a full cache is simply cleared.
-        if self.producers.len() > PRODUCERS_MAX {
-            self.producers.clear();
+        // The cursor descends. Producers tend to visit partitions in ascending order, and an ascending cursor could stay just
+        // ahead of them.
+        while self.producers.len() > PRODUCERS_MAX {
+            let below = self.eviction_cursor.and_then(|cursor| self.producers.range(..cursor).next_back());
+            let key = *below.or_else(|| self.producers.last_key_value()).expect("the cache is not empty").0;
+            self.producers.remove(&key);
+            self.eviction_cursor = Some(key);
         }
         if self.partitions.len() > PARTITIONS_MAX {
             self.partitions.clear();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use duolog_types::ProducerEpoch;
+
+    use super::*;
+
+    #[test]
+    fn most_producers_stay_cached_just_above_the_limit() {
+        let row =
+            ProducerRow { epoch: ProducerEpoch(0), batches: Vec::new(), transaction_start: None, last_marker: None };
+        let (mut caches, mut hits) = (Caches::default(), 0);
+        let partitions = 0..PRODUCERS_MAX as u32 + 100;
+        for partition in partitions.clone().chain(partitions) {
+            let key = (TopicPartition { topic: TopicId([1; 16]), partition }, ProducerId(1));
+            hits += usize::from(caches.producers.insert(key, row.clone()).is_some());
+            caches.trim();
+        }
+        assert_eq!(caches.producers.len(), PRODUCERS_MAX);
+        assert!(hits > PRODUCERS_MAX - 1_000, "{hits}");
     }
 }
