@@ -13,9 +13,9 @@ pub struct StoreBudget {
 
 impl StoreBudget {
     /// Default write buffer budget of a node, in bytes.
-    pub const WRITE_BUFFER_BYTES: usize = 48 << 20;
+    pub const WRITE_BUFFER_BYTES: usize = 32 << 20;
     /// Default block cache size of a node, in bytes.
-    pub const BLOCK_CACHE_BYTES: usize = 32 << 20;
+    pub const BLOCK_CACHE_BYTES: usize = 16 << 20;
 
     /// Creates an independent budget.
     #[must_use]

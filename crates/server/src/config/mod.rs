@@ -320,8 +320,8 @@ impl Default for Broker {
 impl Default for Memory {
     fn default() -> Self {
         Self {
-            write_buffer_bytes: 48 << 20,
-            block_cache_bytes: 32 << 20,
+            write_buffer_bytes: 32 << 20,
+            block_cache_bytes: 16 << 20,
             log_tail_bytes: 48 << 20,
             connection_bytes: 32 << 20,
             rocketmq_request_bytes: 64 << 20,
