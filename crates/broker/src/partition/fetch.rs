@@ -97,9 +97,12 @@ async fn collect(
             let offsets = reader.check_replica(request.epoch, parked_until).await?;
             let limits =
                 ReadLimits { bytes_max, batches_max: BATCHES_MAX, at_least_one, applied_only: offsets.is_follower };
-            reader
-                .run(request.fetch_offset, || read_partition(origin, reader, request, fetch.isolation, offsets, limits))
-                .await
+            let read = || read_partition(origin, reader, request, fetch.isolation, offsets, limits);
+            if request.fetch_offset < offsets.high_watermark {
+                reader.run(request.fetch_offset, read).await
+            } else {
+                read()
+            }
         };
         let response = read.await.map(|(fetched, is_truncated)| {
             let bytes: usize = fetched.records.iter().map(Bytes::len).sum();
@@ -138,7 +141,11 @@ fn read_partition(
         None => None,
     };
     let check_range = || reader.check_range(offset, log_end, high_watermark);
-    let log_start_offset = if diverging.is_some() { reader.log_start()? } else { check_range()? };
+    // Most partitions of a fetch have no new records, and need no lookup in the tables.
+    let mut log_start_offset = reader.replica.log_start(reader.partition)?;
+    if diverging.is_none() && !(log_start_offset..=log_end).contains(&offset) {
+        log_start_offset = check_range()?;
+    }
     let end = match isolation {
         IsolationLevel::ReadUncommitted => high_watermark,
         IsolationLevel::ReadCommitted => last_stable_offset,

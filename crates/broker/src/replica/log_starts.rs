@@ -1,4 +1,4 @@
-//! A cache of log start offsets. Every produce response carries one.
+//! A cache of log start offsets. Every produce and fetch response carries one per partition.
 
 use std::collections::BTreeMap;
 

@@ -284,8 +284,12 @@ impl Replica {
 
     /// Whether this node serves the present term.
     pub(crate) fn serves(&self) -> bool {
+        self.serving_term().is_some()
+    }
+
+    fn serving_term(&self) -> Option<Term> {
         let leadership = self.leadership();
-        leadership.is_self && *self.serving.borrow() == Some(leadership.term)
+        (leadership.is_self && *self.serving.borrow() == Some(leadership.term)).then_some(leadership.term)
     }
 
     /// Waits until this node serves a term and returns it. Parked requests resume in any order.
@@ -293,6 +297,9 @@ impl Replica {
     /// # Errors
     /// `NotLeader` if this node is not the leader or the deadline passes.
     pub(crate) async fn served_term(&self, deadline: tokio::time::Instant) -> Result<Term, BrokerError> {
+        if let Some(term) = self.serving_term() {
+            return Ok(term);
+        }
         let mut serving = self.serving.subscribe();
         let mut leadership = self.group().leadership();
         loop {

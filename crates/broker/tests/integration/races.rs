@@ -21,9 +21,11 @@ use duolog_types::{BatchLocation, BrokerGroupId, LogIndex, Offset, TimestampMs};
 thread_local! {
     /// Runs once, before this thread's next scan of the consume queue.
     static BEFORE_SCAN: Cell<Option<Box<dyn FnOnce()>>> = Cell::default();
+    /// The single rows that this thread has looked up.
+    static LOOKUPS: Cell<usize> = const { Cell::new(0) };
 }
 
-/// Tables in memory that call [`BEFORE_SCAN`].
+/// Tables in memory that call [`BEFORE_SCAN`] and count [`LOOKUPS`].
 #[derive(Clone, Default)]
 struct Tables(MemoryTables);
 
@@ -75,6 +77,7 @@ impl TableWriter for Tables {
 
 impl TableReader for Tables {
     fn get(&self, table: TableId, key: &[u8]) -> Result<Option<Vec<u8>>, StateError> {
+        LOOKUPS.set(LOOKUPS.get() + 1);
         self.0.get(table, key)
     }
     fn last(&self, table: TableId, from: &[u8], to_exclusive: &[u8]) -> Result<Option<Row>, StateError> {
@@ -90,20 +93,38 @@ impl TableReader for Tables {
     }
 }
 
-/// A consumer that got later records instead would never notice the gap.
-#[test]
-fn fetch_overtaken_by_log_start_is_out_of_range() {
+/// A node on [`Tables`]. The first of the two partitions of its topic has three applied batches.
+fn node_with_batches() -> Node {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     let node = Node::start_by(runtime, |settings, mut options, runtime| {
         options.broker_groups = 1;
         runtime.block_on(Broker::join_here(settings, options, Tables::default(), Hooks::default())).unwrap()
     });
-    node.create_topic_of("t", 1, &[]);
+    node.create_topic("t", &[]);
     for _ in 0..3 {
         node.produce_to_first_partition(batch_at(TimestampMs(1), b"value"));
     }
     node.until_applied();
+    node
+}
 
+#[test]
+fn fetch_at_the_end_looks_up_the_log_start_only_after_it_moved() {
+    let node = node_with_batches();
+    let partitions = node.broker.partitions();
+    let log_start =
+        || node.runtime.block_on(partitions.fetch(fetch_request(0, 3, 1 << 20, 0))).remove(0).unwrap().log_start_offset;
+    assert_eq!(log_start(), Offset(0));
+    node.runtime.block_on(partitions.delete_records(topic(), 0, Some(Offset(2)), TIMEOUT)).unwrap();
+    assert_eq!(log_start(), Offset(2));
+    LOOKUPS.set(0);
+    assert_eq!((log_start(), LOOKUPS.get()), (Offset(2), 0));
+}
+
+/// A consumer that got later records instead would never notice the gap.
+#[test]
+fn fetch_overtaken_by_log_start_is_out_of_range() {
+    let node = node_with_batches();
     let (broker, handle) = (node.broker.clone(), node.runtime.handle().clone());
     BEFORE_SCAN.set(Some(Box::new(move || {
         let delete = move || handle.block_on(broker.partitions().delete_records(topic(), 0, Some(Offset(2)), TIMEOUT));
