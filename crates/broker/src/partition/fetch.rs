@@ -1,4 +1,6 @@
 //! Fetch: Kafka's read of several partitions. Batches are sent as stored.
+//!
+//! A fetch keeps its results while it waits. After a wakeup it reads only the partitions that have changed or failed.
 
 use std::time::Duration;
 
@@ -26,6 +28,14 @@ enum Origin {
     Operator,
 }
 
+/// The latest read of a partition.
+struct PartitionRead {
+    response: ItemResult<Fetched>,
+    size_bytes: usize,
+    /// The available bytes within the limits. They exceed `size_bytes` if the next batch does not fit.
+    ready_bytes: usize,
+}
+
 impl PartitionService {
     /// Fetches, waiting up to `wait_max` for `bytes_min`. Results in order. A partition without read permission returns
     /// no records and no error, so that its consumers wait.
@@ -43,14 +53,18 @@ impl PartitionService {
         let started_at = Instant::now();
         let readers: Vec<_> =
             fetch.partitions.iter().map(|request| self.reader(&request.topic, request.partition)).collect();
+        let mut reads: Vec<Option<PartitionRead>> = readers.iter().map(|_| None).collect();
         loop {
-            let (responses, ready_bytes) = collect(origin, &fetch, &readers).await;
-            let has_error = responses.iter().any(Result::is_err);
-            if responses.iter().any(is_final)
+            read_missing(origin, &fetch, &readers, &mut reads).await;
+            let has_error = reads.iter().flatten().any(|read| read.response.is_err());
+            let ready_bytes: usize = reads.iter().flatten().map(|read| read.ready_bytes).sum();
+            if reads.iter().flatten().any(|read| is_final(&read.response))
                 || ready_bytes >= usize::try_from(fetch.bytes_min).unwrap_or(0)
                 || poll.has_expired()
                 || (has_error && started_at.elapsed() >= PARK_MAX)
             {
+                let responses: Vec<_> =
+                    reads.into_iter().map(|read| read.expect("every partition was read").response).collect();
                 for (reader, response) in readers.iter().zip(&responses) {
                     if let (Ok(reader), Ok(fetched)) = (reader, response) {
                         let volumes = fetched.records.iter().map(|batch| Volume::of_batch(batch));
@@ -59,7 +73,12 @@ impl PartitionService {
                 }
                 return responses;
             }
-            poll.wait(readers.iter().flatten(), has_error.then_some(POLL_INTERVAL)).await;
+            let changed = poll.wait_for_changes(readers.iter().flatten(), has_error.then_some(POLL_INTERVAL)).await;
+            let has_changed =
+                |reader: &PartitionReader| changed.as_ref().is_none_or(|changed| changed.contains(&reader.partition));
+            for (reader, read) in readers.iter().zip(&mut reads) {
+                read.take_if(|read| read.response.is_err() || reader.as_ref().is_ok_and(has_changed));
+            }
         }
     }
 }
@@ -76,18 +95,20 @@ fn is_final(response: &ItemResult<Fetched>) -> bool {
     }
 }
 
-/// Fills the response in request order. Also returns the available bytes within the limits, which exceed the returned
-/// bytes if the next batch does not fit.
-async fn collect(
+/// Reads the partitions that have no result, in request order. They share the bytes that the other results leave.
+async fn read_missing(
     origin: Origin,
     fetch: &Fetch,
     readers: &[ItemResult<PartitionReader>],
-) -> (Vec<ItemResult<Fetched>>, usize) {
+    reads: &mut [Option<PartitionRead>],
+) {
     // One deadline for all partitions, so that their waits do not add up.
     let parked_until = Instant::now() + PARK_MAX;
-    let (mut total_bytes, mut ready_bytes) = (0, 0);
-    let mut responses = Vec::with_capacity(readers.len());
-    for (request, reader) in fetch.partitions.iter().zip(readers) {
+    let mut total_bytes: usize = reads.iter().flatten().map(|read| read.size_bytes).sum();
+    for ((request, reader), slot) in fetch.partitions.iter().zip(readers).zip(reads) {
+        if slot.is_some() {
+            continue;
+        }
         let remaining_bytes = usize::try_from(fetch.bytes_max).unwrap_or(0).saturating_sub(total_bytes);
         let bytes_max = remaining_bytes.min(usize::try_from(request.bytes_max).unwrap_or(0));
         // The first batch of the response is always returned, so that a consumer never gets stuck.
@@ -104,19 +125,21 @@ async fn collect(
                 read()
             }
         };
-        let response = read.await.map(|(fetched, is_truncated)| {
-            let bytes: usize = fetched.records.iter().map(Bytes::len).sum();
-            total_bytes += bytes;
-            ready_bytes += if is_truncated { bytes.max(bytes_max) } else { bytes };
-            fetched
-        });
-        if response.as_ref().is_ok_and(|fetched| fetched.records.len() > FIRST_ROWS) {
+        let read = match read.await {
+            Ok((fetched, is_truncated)) => {
+                let size_bytes: usize = fetched.records.iter().map(Bytes::len).sum();
+                let ready_bytes = if is_truncated { size_bytes.max(bytes_max) } else { size_bytes };
+                PartitionRead { response: Ok(fetched), size_bytes, ready_bytes }
+            }
+            Err(error) => PartitionRead { response: Err(error), size_bytes: 0, ready_bytes: 0 },
+        };
+        total_bytes += read.size_bytes;
+        if read.response.as_ref().is_ok_and(|fetched| fetched.records.len() > FIRST_ROWS) {
             // Many small batches are slow to read: yield to other tasks.
             tokio::task::yield_now().await;
         }
-        responses.push(response);
+        *slot = Some(read);
     }
-    (responses, ready_bytes)
 }
 
 /// Also returns whether the limits ended the read.

@@ -2,7 +2,7 @@
 //!
 //! It reads the leader's tail first, then the consume queue and the segments. [`super::records`] decodes its batches.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -335,6 +335,19 @@ impl<'a> LongPoll<'a> {
                 let _ = timeout_at(until, wakeup.notified()).await;
             }
         }
+    }
+
+    /// As [`Self::wait`], for a poll without a group. Returns the partitions that have changed, or `None` if any may have.
+    /// The result is `None` at the deadline, because a lost lease or a new log start offset wakes no poll.
+    pub(super) async fn wait_for_changes<'r>(
+        &mut self,
+        readers: impl IntoIterator<Item = &'r PartitionReader>,
+        pause_max: Option<Duration>,
+    ) -> Option<BTreeSet<TopicPartition>> {
+        let was_registered = self.registered.is_some();
+        self.wait(readers, pause_max).await;
+        let (_, registrations) = self.registered.as_ref().filter(|_| was_registered && !self.has_expired())?;
+        Some(registrations.iter().flat_map(Registration::take_changed).collect())
     }
 
     /// As [`Self::wait`], for a poll that has its own wakeup. The caller creates `wakeup` before it reads.

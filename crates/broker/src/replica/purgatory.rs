@@ -5,7 +5,7 @@
 //! Members of a pop group compete for messages, so only one is woken. No wakeup is lost, because a poll that ends wakes
 //! the next.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
 use duolog_record::group::GroupId;
@@ -21,7 +21,11 @@ pub(crate) struct FetchPurgatory(Arc<Mutex<Waiting>>);
 struct Waiting {
     next_id: u64,
     polls: HashMap<TopicPartition, Polls>,
+    changed: Changed,
 }
+
+/// The partitions that have woken a poll, by its id.
+type Changed = BTreeMap<u64, BTreeSet<TopicPartition>>;
 
 type Poll = (u64, Arc<Notify>);
 
@@ -66,13 +70,13 @@ impl FetchPurgatory {
 
     /// Wakes the polls of partitions with new records.
     pub(crate) fn wake(&self, partitions: &[TopicPartition]) {
-        let mut waiting = self.0.lock();
+        let waiting = &mut *self.0.lock();
         if waiting.polls.is_empty() {
             return;
         }
         for partition in partitions {
             if let Some(polls) = waiting.polls.get_mut(partition) {
-                polls.readers.iter().for_each(notify);
+                polls.wake_readers(*partition, &mut waiting.changed);
                 polls.members.values_mut().for_each(wake_next);
             }
         }
@@ -87,13 +91,18 @@ impl FetchPurgatory {
 
     /// Wakes all polls of these partitions, after a change of their topics.
     pub(crate) fn wake_all_of(&self, partitions: &[TopicPartition]) {
-        let waiting = self.0.lock();
-        partitions.iter().filter_map(|partition| waiting.polls.get(partition)).for_each(Polls::wake_all);
+        let waiting = &mut *self.0.lock();
+        for (partition, polls) in partitions.iter().filter_map(|partition| waiting.polls.get_key_value(partition)) {
+            polls.wake_all(*partition, &mut waiting.changed);
+        }
     }
 
     /// Wakes all polls, after a change of term.
     pub(crate) fn wake_all(&self) {
-        self.0.lock().polls.values().for_each(Polls::wake_all);
+        let waiting = &mut *self.0.lock();
+        for (partition, polls) in &waiting.polls {
+            polls.wake_all(*partition, &mut waiting.changed);
+        }
     }
 }
 
@@ -108,8 +117,16 @@ fn wake_next(members: &mut VecDeque<Poll>) {
 }
 
 impl Polls {
-    fn wake_all(&self) {
-        self.readers.iter().chain(self.members.values().flatten()).for_each(notify);
+    fn wake_readers(&self, partition: TopicPartition, changed: &mut Changed) {
+        for poll in &self.readers {
+            changed.entry(poll.0).or_default().insert(partition);
+            notify(poll);
+        }
+    }
+
+    fn wake_all(&self, partition: TopicPartition, changed: &mut Changed) {
+        self.wake_readers(partition, changed);
+        self.members.values().flatten().for_each(notify);
     }
 
     fn remove(&mut self, id: u64, group: Option<&GroupId>) {
@@ -127,9 +144,18 @@ impl Polls {
     }
 }
 
+impl Registration {
+    /// The partitions that have changed since the last call. They are not recorded for a member of a group. The lock keeps the
+    /// partitions of one wakeup together, so that they share a response.
+    pub(crate) fn take_changed(&self) -> BTreeSet<TopicPartition> {
+        self.waiting.lock().changed.remove(&self.id).unwrap_or_default()
+    }
+}
+
 impl Drop for Registration {
     fn drop(&mut self) {
         let mut waiting = self.waiting.lock();
+        waiting.changed.remove(&self.id);
         for partition in &self.partitions {
             if let Some(polls) = waiting.polls.get_mut(partition) {
                 polls.remove(self.id, self.group.as_ref());
@@ -172,6 +198,21 @@ mod tests {
         purgatory.wake_all();
         assert_eq!((is_woken(&first), is_woken(&second)), (false, true));
         assert_eq!(purgatory.0.lock().polls.len(), 1, "partitions without polls are removed");
+    }
+
+    #[test]
+    fn every_wakeup_names_its_partitions() {
+        let (purgatory, poll) = (FetchPurgatory::default(), Arc::new(Notify::new()));
+        let registration = purgatory.register(vec![partition(0), partition(1)], None, &poll);
+        purgatory.wake(&[partition(1), partition(2)]);
+        assert_eq!(registration.take_changed(), BTreeSet::from([partition(1)]));
+        purgatory.wake_all_of(&[partition(0)]);
+        assert_eq!(registration.take_changed(), BTreeSet::from([partition(0)]));
+        purgatory.wake_all();
+        assert_eq!(registration.take_changed(), BTreeSet::from([partition(0), partition(1)]));
+        purgatory.wake_all();
+        drop(registration);
+        assert!(purgatory.0.lock().changed.is_empty());
     }
 
     #[test]

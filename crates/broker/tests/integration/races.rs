@@ -4,10 +4,11 @@ use std::cell::Cell;
 use std::io;
 use std::ops::Range;
 use std::path::Path;
+use std::pin::pin;
 use std::sync::Arc;
 
 use crate::common::{Node, TIMEOUT, batch_at, fetch_request, topic, until};
-use duolog_broker::api::{AckLease, Produced};
+use duolog_broker::api::{AckLease, Acks, Fetch, ProducePartition, Produced};
 use duolog_broker::{Broker, BrokerError, StateReader, StateStore, StoredTables};
 use duolog_replication::testing::Hooks;
 use duolog_replication::{Mark, StateFiles};
@@ -17,6 +18,7 @@ use duolog_state::tables::{MemoryTables, Row};
 use duolog_state::{StateError, TableId, TableReader, TableWriter, WriteSet, reader};
 use duolog_test_broker::TestNode;
 use duolog_types::{BatchLocation, BrokerGroupId, LogIndex, Offset, TimestampMs};
+use futures_util::FutureExt;
 
 thread_local! {
     /// Runs once, before this thread's next scan of the consume queue.
@@ -119,6 +121,28 @@ fn fetch_at_the_end_looks_up_the_log_start_only_after_it_moved() {
     assert_eq!(log_start(), Offset(2));
     LOOKUPS.set(0);
     assert_eq!((log_start(), LOOKUPS.get()), (Offset(2), 0));
+}
+
+#[test]
+fn woken_fetch_keeps_the_records_of_other_partitions_and_counts_their_bytes() {
+    let node = node_with_batches();
+    let partitions = node.broker.partitions();
+    let records = batch_at(TimestampMs(1), b"value");
+    // The three stored batches leave too little room for a fourth.
+    let bytes_max = 4 * i32::try_from(records.len()).unwrap() - 1;
+    let mut fetch = Fetch { bytes_min: bytes_max, ..fetch_request(1, 0, bytes_max, 60_000) };
+    fetch.partitions.extend(fetch_request(0, 0, bytes_max, 0).partitions);
+    let fetched = node.runtime.block_on(async {
+        let mut waiting = pin!(partitions.fetch(fetch));
+        assert!(waiting.as_mut().now_or_never().is_none());
+        let request = ProducePartition { topic: topic(), partition: 1, records };
+        partitions.produce(vec![request], Acks::All { timeout: TIMEOUT }).await.remove(0).unwrap();
+        waiting.await
+    });
+    let found: Vec<_> =
+        fetched.iter().flatten().map(|fetched| (fetched.high_watermark, fetched.records.len())).collect();
+    // A new read of both partitions would return one batch of the first and two of the second.
+    assert_eq!(found, [(Offset(1), 0), (Offset(3), 3)]);
 }
 
 /// A consumer that got later records instead would never notice the gap.
