@@ -101,14 +101,15 @@ struct Session {
     epoch: i32,
     used: Instant,
     next_position: u64,
-    order: BTreeMap<u64, Key>,
-    partitions: HashMap<Key, Cached>,
+    /// By position in the fill order.
+    partitions: BTreeMap<u64, Cached>,
+    /// Only partitions that change are looked up here.
+    positions: HashMap<Key, u64>,
 }
 
 type Key = (TopicRef, i32);
 
 struct Cached {
-    position: u64,
     fetch: FetchPartition,
     reported: Option<Offsets>,
 }
@@ -177,8 +178,7 @@ impl FetchSessions {
             return Err(ResponseError::InvalidFetchSessionEpoch);
         }
         session.used = now;
-        let reported = partitions.iter().zip(results).map(|(partition, result)| session.record_sent(partition, result));
-        Ok(ResponseSelection { session_id: id, partitions: reported.collect() })
+        Ok(ResponseSelection { session_id: id, partitions: session.record_sent(partitions, results) })
     }
 
     /// Returns the new session's id, or [`NO_SESSION`] if the cache is full.
@@ -281,68 +281,77 @@ impl Session {
             epoch: next_epoch(EPOCH_FIRST),
             used: now,
             next_position: 0,
-            order: BTreeMap::new(),
-            partitions: HashMap::new(),
+            partitions: BTreeMap::new(),
+            positions: HashMap::new(),
         };
         session.update(partitions.to_vec(), &[]);
-        for (partition, result) in partitions.iter().zip(results) {
-            session.record_sent(partition, result);
-        }
+        session.record_sent(partitions, results);
         session
     }
 
     fn update(&mut self, changed: Vec<FetchPartition>, forgotten: &[Key]) {
         for fetch in changed {
-            let key = (fetch.topic.clone(), fetch.partition);
-            match self.partitions.get_mut(&key) {
+            let position = self.positions.get(&(fetch.topic.clone(), fetch.partition)).copied();
+            match position.and_then(|position| self.partitions.get_mut(&position)) {
                 Some(cached) => cached.fetch = fetch,
-                None => {
-                    let position = self.push_back(key.clone());
-                    self.partitions.insert(key, Cached { position, fetch, reported: None });
-                }
+                None => self.push_back(Cached { fetch, reported: None }),
             }
         }
         for key in forgotten {
-            if let Some(gone) = self.partitions.remove(key) {
-                self.order.remove(&gone.position);
+            if let Some(position) = self.positions.remove(key) {
+                self.partitions.remove(&position);
             }
         }
     }
 
-    /// Appends a partition to the fill order and returns its position.
-    fn push_back(&mut self, key: Key) -> u64 {
-        let position = self.next_position;
+    /// Appends a partition to the fill order.
+    fn push_back(&mut self, cached: Cached) {
+        self.positions.insert((cached.fetch.topic.clone(), cached.fetch.partition), self.next_position);
+        self.partitions.insert(self.next_position, cached);
         self.next_position += 1;
-        self.order.insert(position, key);
-        position
     }
 
     fn fetch_order(&self) -> Vec<FetchPartition> {
-        self.order.values().map(|key| self.partitions[key].fetch.clone()).collect()
+        self.partitions.values().map(|cached| cached.fetch.clone()).collect()
     }
 
-    /// Returns whether a result must be sent, and records it as sent.
-    fn record_sent(&mut self, partition: &FetchPartition, result: &Option<ItemResult<Fetched>>) -> bool {
-        let key = (partition.topic.clone(), partition.partition);
-        let Some(cached) = self.partitions.get_mut(&key) else { return true };
-        let reported = match result {
-            Some(Ok(fetched)) if fetched.diverging.is_none() => Some(Offsets {
+    /// Returns whether each result must be sent, and records it as sent. `partitions` are in the fill order, which does not change
+    /// during a fetch. Any that are not in that order are sent.
+    fn record_sent(&mut self, partitions: &[FetchPartition], results: &[Option<ItemResult<Fetched>>]) -> Vec<bool> {
+        let mut must_send = vec![true; results.len()];
+        let mut served = Vec::new();
+        let fetched = partitions.iter().zip(results).zip(&mut must_send);
+        for ((position, cached), ((partition, result), must_send)) in self.partitions.iter_mut().zip(fetched) {
+            if (&cached.fetch.topic, cached.fetch.partition) != (&partition.topic, partition.partition) {
+                continue;
+            }
+            let reported = Offsets::of(result);
+            let has_records =
+                matches!(result, Some(Ok(fetched)) if fetched.records.iter().any(|piece| !piece.is_empty()));
+            *must_send = has_records || reported.is_none() || cached.reported != reported;
+            cached.reported = reported;
+            if has_records {
+                served.push(*position);
+            }
+        }
+        for position in served {
+            let cached = self.partitions.remove(&position).expect("it was found above");
+            self.push_back(cached);
+        }
+        must_send
+    }
+}
+
+impl Offsets {
+    fn of(result: &Option<ItemResult<Fetched>>) -> Option<Self> {
+        match result {
+            Some(Ok(fetched)) if fetched.diverging.is_none() => Some(Self {
                 high_watermark: fetched.high_watermark,
                 last_stable: fetched.last_stable_offset,
                 log_start: fetched.log_start_offset,
             }),
             Some(Ok(_) | Err(_)) | None => None,
-        };
-        let has_records = matches!(result, Some(Ok(fetched)) if fetched.records.iter().any(|piece| !piece.is_empty()));
-        let has_changed = has_records || reported.is_none() || cached.reported != reported;
-        cached.reported = reported;
-        if has_records {
-            let position = cached.position;
-            self.order.remove(&position);
-            let position = self.push_back(key.clone());
-            self.partitions.get_mut(&key).expect("it was found above").position = position;
         }
-        has_changed
     }
 }
 
