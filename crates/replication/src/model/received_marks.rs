@@ -1,21 +1,27 @@
 //! The followers' *received* marks, reported to the leader on the lanes.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::model::watermarks::Mark;
+
+/// After a producer has waited for more marks than a quorum, others are expected to do so for this long.
+const ALL_AWAITED_FOR: Duration = Duration::from_secs(60);
 
 /// Last mark of each follower. A new mark replaces the old one: a follower's log may have been truncated.
 pub(crate) struct ReceivedMarks {
     marks: Mutex<BTreeMap<u64, Mark>>,
     changed: watch::Sender<()>,
+    all_awaited_at: Mutex<Option<Instant>>,
 }
 
 impl ReceivedMarks {
     pub(crate) fn new() -> Self {
-        Self { marks: Mutex::new(BTreeMap::new()), changed: watch::channel(()).0 }
+        Self { marks: Mutex::new(BTreeMap::new()), changed: watch::channel(()).0, all_awaited_at: Mutex::default() }
     }
 
     /// Records a follower's received position. A flushed position also counts as received.
@@ -31,6 +37,16 @@ impl ReceivedMarks {
         if is_news {
             self.changed.send_replace(());
         }
+    }
+
+    /// Notes that a producer waits for more marks than a quorum.
+    pub(crate) fn await_all(&self, now: Instant) {
+        *self.all_awaited_at.lock() = Some(now);
+    }
+
+    /// Whether producers are expected to wait for more marks than a quorum.
+    pub(crate) fn are_all_awaited(&self, now: Instant) -> bool {
+        self.all_awaited_at.lock().is_some_and(|at| now < at + ALL_AWAITED_FOR)
     }
 
     /// Clears the marks for a new term. Followers report them again on the new streams.

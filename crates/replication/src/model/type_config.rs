@@ -106,6 +106,12 @@ pub(crate) fn has_records(entry: &RaftEntry) -> bool {
     proposal.kind == EntryKind::Batches || proposal.body.len() > SMALL_COMMAND_BYTES_MAX
 }
 
+/// The size of an entry's proposal; 0 if it has none.
+pub(crate) fn entry_bytes(entry: &RaftEntry) -> usize {
+    let openraft::EntryPayload::Normal(proposal) = &entry.payload else { return 0 };
+    proposal.body.len()
+}
+
 /// Builds an openraft log id.
 pub(crate) fn raft_log_id(term: u64, index: u64) -> RaftLogId {
     RaftLogId::new(CommittedLeaderId::new(term), index)

@@ -240,6 +240,7 @@ impl RaftGroup {
             marks: marks.clone(),
             lease: lease.clone(),
             in_sync: in_sync.clone(),
+            log_observer: observer.clone(),
             lease_length: Duration::from_millis(options.times.election_timeout_min_ms),
             snapshots: cell.clone(),
             sources: sources.clone(),
@@ -489,6 +490,7 @@ impl RaftGroup {
     /// Waits until `count` voters, this leader among them, have written the entry at `index` of its `term` to their logs.
     /// Returns `false` when the term ends first.
     pub async fn received_by(&self, count: usize, term: Term, index: LogIndex) -> bool {
+        self.marks.await_all(tokio::time::Instant::now());
         let (mut marks, mut leadership) = (self.marks.subscribe(), self.leadership());
         loop {
             let current = *leadership.borrow_and_update();

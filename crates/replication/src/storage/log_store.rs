@@ -71,6 +71,11 @@ impl ProgressObserver {
         (Arc::new(Self { written, flushed, failed, awaited: Mutex::default() }), progress)
     }
 
+    /// Whether this appended entry or a later one is acknowledged before its flush, or has a delayed flush.
+    pub(crate) fn is_awaited(&self, log_id: &RaftLogId) -> bool {
+        *self.awaited.lock() >= Some(Mark { term: term_of(log_id), index: log_id.index })
+    }
+
     /// Marks the recovered entries as written and flushed. Recovery has rewritten and flushed them.
     pub(crate) fn recovered(&self, last: Option<Mark>) {
         self.written.send_replace(last);

@@ -19,7 +19,9 @@ use openraft::{EntryPayload, OptionalSend, Snapshot, SnapshotMeta};
 use tokio::sync::Notify;
 
 use crate::model::injected_bugs::InjectedBugs;
-use crate::model::type_config::{CommittedLeaderId, Member, RaftLogId, StoredMembership, TypeConfig, term_of};
+use crate::model::type_config::{
+    CommittedLeaderId, Member, RaftLogId, StoredMembership, TypeConfig, entry_bytes, term_of,
+};
 use crate::model::watermarks::Mark;
 use crate::storage::log_store::LogProgress;
 use crate::storage::snapshot::{SnapshotHandle, SnapshotSource};
@@ -110,13 +112,6 @@ fn applied_entry(entry: &crate::model::type_config::RaftEntry) -> AppliedEntry {
         EntryPayload::Normal(proposal) => (proposal.kind, proposal.body.clone()),
     };
     AppliedEntry { index: LogIndex(entry.log_id.index), term: Term(term_of(&entry.log_id)), kind, body }
-}
-
-fn entry_bytes(entry: &crate::model::type_config::RaftEntry) -> usize {
-    match &entry.payload {
-        EntryPayload::Normal(proposal) => proposal.body.len(),
-        EntryPayload::Blank | EntryPayload::Membership(_) => 0,
-    }
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {

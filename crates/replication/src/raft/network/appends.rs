@@ -2,6 +2,7 @@
 //!
 //! openraft sends a request for each move of the commit index. Here the commit index rides on a later append instead,
 //! at most once per [`COMMIT_INTERVAL`]. That saves two messages per entry, and followers apply entries in runs.
+//! Each request then passes the [`Coalescer`].
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -17,6 +18,7 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendRe
 use tokio::sync::watch;
 use tokio::time::{Instant, Sleep, sleep_until};
 
+use super::coalescer::Coalescer;
 use super::{GroupNetwork, unreachable};
 use crate::model::type_config::{RaftEntry, RaftLogId, TypeConfig, term_of};
 use crate::model::watermarks::Mark;
@@ -80,7 +82,7 @@ impl CommitPacer {
         if request.leader_commit <= sent {
             return Some(request);
         }
-        if sent < self.urgent || !request.entries.is_empty() && now >= sent_at + COMMIT_INTERVAL {
+        if self.is_urgent() || !request.entries.is_empty() && now >= sent_at + COMMIT_INTERVAL {
             self.delayed = None;
             self.sent = (request.leader_commit, now);
             return Some(request);
@@ -93,6 +95,11 @@ impl CommitPacer {
         };
         self.delayed = Some((alone, self.due().unwrap_or(now + COMMIT_DELAY_MAX)));
         (!request.entries.is_empty()).then_some(request)
+    }
+
+    /// Whether the commit of a change of metadata is still to be sent.
+    fn is_urgent(&self) -> bool {
+        self.sent.0 < self.urgent
     }
 
     fn due(&self) -> Option<Instant> {
@@ -116,7 +123,11 @@ pub(super) struct Session<S> {
     /// In send order, which is also the response order.
     in_flight: VecDeque<Sent>,
     pacer: CommitPacer,
-    commit_timer: Pin<Box<Sleep>>,
+    coalescer: Coalescer,
+    /// Expires when the pacer or the coalescer is due.
+    timer: Pin<Box<Sleep>>,
+    /// The leader's commit index, as of openraft's last request.
+    committed: Option<RaftLogId>,
     /// The last index that the follower acknowledged.
     acknowledged: u64,
     purging: watch::Receiver<u64>,
@@ -156,7 +167,9 @@ impl<S: Stream<Item = Request> + Unpin> Session<S> {
             lane,
             input: Some(input),
             in_flight: VecDeque::new(),
-            commit_timer: Box::pin(sleep_until(now)),
+            coalescer: Coalescer::new(now),
+            timer: Box::pin(sleep_until(now)),
+            committed: first.leader_commit,
             acknowledged: first.prev_log_id.map_or(0, |id| id.index),
             purging,
             is_rejected: false,
@@ -191,30 +204,30 @@ impl<S: Stream<Item = Request> + Unpin> Session<S> {
     }
 
     async fn step(&mut self) -> Result<Option<StreamAppendResult<TypeConfig>>, RPCError<TypeConfig>> {
-        let due = self.pacer.due();
-        if let Some(due) = due.filter(|due| *due != self.commit_timer.deadline()) {
-            self.commit_timer.as_mut().reset(due);
+        let due = self.pacer.due().into_iter().chain(self.coalescer.due()).min();
+        if let Some(due) = due.filter(|due| *due != self.timer.deadline()) {
+            self.timer.as_mut().reset(due);
         }
         let takes_requests = self.input.is_some() && self.lane.has_room();
         let input = &mut self.input;
         tokio::select! {
             biased;
-            request = async { input.as_mut()?.next().await }, if takes_requests => {
-                let request = match request {
-                    Some(request) => {
-                        self.shared.check_disk_space(self.target, &request)?;
-                        self.pacer.pace(request, Instant::now())
-                    }
-                    None => {
-                        self.input = None;
-                        self.pacer.take_delayed(Instant::now())
-                    }
-                };
-                self.send(request);
-            }
-            () = &mut self.commit_timer, if due.is_some() => {
-                let request = self.pacer.take_delayed(Instant::now());
-                self.send(request);
+            request = async { input.as_mut()?.next().await }, if takes_requests => match request {
+                Some(request) => {
+                    self.shared.check_disk_space(self.target, &request)?;
+                    self.on_request(request);
+                }
+                None => {
+                    self.input = None;
+                    self.release_commit();
+                    self.release_entries();
+                }
+            },
+            () = &mut self.timer, if due.is_some() => {
+                self.release_commit();
+                if due == self.coalescer.due() {
+                    self.release_entries();
+                }
             }
             () = left_behind(&mut self.purging, self.acknowledged) => {
                 return Err(network_error(format!("node {} is behind the purge mark and needs a snapshot", self.target)));
@@ -225,6 +238,28 @@ impl<S: Stream<Item = Request> + Unpin> Session<S> {
             },
         }
         Ok(None)
+    }
+
+    fn on_request(&mut self, request: Request) {
+        let now = Instant::now();
+        self.committed = request.leader_commit;
+        let is_sync = |entry: &RaftEntry| has_batches(entry) && !self.shared.log_observer.is_awaited(&entry.log_id);
+        let may_wait =
+            request.entries.iter().all(is_sync) && !self.pacer.is_urgent() && !self.shared.marks.are_all_awaited(now);
+        let request = self.pacer.pace(request, now).and_then(|request| self.coalescer.push(request, may_wait, now));
+        self.send(request);
+    }
+
+    /// Sends the delayed commit index, or adds it to the held entries.
+    fn release_commit(&mut self) {
+        let now = Instant::now();
+        let request = self.pacer.take_delayed(now).and_then(|request| self.coalescer.push(request, true, now));
+        self.send(request);
+    }
+
+    fn release_entries(&mut self) {
+        let request = self.coalescer.take();
+        self.send(request);
     }
 
     fn send(&mut self, request: Option<Request>) {
@@ -255,6 +290,10 @@ impl<S: Stream<Item = Request> + Unpin> Session<S> {
         if let Ok(Some(flushed)) = &result {
             self.shared.marks.update(self.target, Mark { term: term_of(flushed), index: flushed.index });
             self.acknowledged = self.acknowledged.max(flushed.index);
+        }
+        if is_success && last != prev {
+            let request = self.coalescer.flushed(last, self.committed);
+            self.send(request);
         }
         self.is_rejected = !is_success;
         Ok(Some(result))

@@ -4,6 +4,7 @@
 //! use gRPC.
 
 mod appends;
+mod coalescer;
 pub(crate) mod heartbeats;
 
 use std::future::Future;
@@ -37,6 +38,7 @@ use crate::model::received_marks::ReceivedMarks;
 use crate::model::type_config::{Member, RaftVote, TypeConfig, has_records};
 use crate::model::watermarks::Mark;
 use crate::storage::copy::BatchSources;
+use crate::storage::log_store::ProgressObserver;
 use crate::storage::snapshot::{self, SnapshotHandle, SnapshotSource};
 use crate::transport::client::Client;
 use crate::transport::codec::{self, proto};
@@ -57,6 +59,7 @@ pub(crate) struct GroupNetwork {
     pub(crate) marks: Arc<ReceivedMarks>,
     pub(crate) lease: Arc<Lease>,
     pub(crate) in_sync: Arc<InSyncTracker>,
+    pub(crate) log_observer: Arc<ProgressObserver>,
     pub(crate) lease_length: Duration,
     pub(crate) snapshots: Arc<dyn SnapshotSource>,
     pub(crate) sources: BatchSources,
