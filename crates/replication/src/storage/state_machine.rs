@@ -5,9 +5,11 @@
 //! The state has no write-ahead log, so a restart after a crash applies every entry since the state's last flush. A flush
 //! after each segment's worth of entries limits that work.
 
+use std::future::poll_fn;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::task::Poll;
 
 use bytes::Bytes;
 use duolog_commit_log::CommitLog;
@@ -105,6 +107,20 @@ impl StateMachine {
     }
 }
 
+/// Moves this task to the end of the run queue. `tokio::task::yield_now` would also poll the sockets, and on a busy shard
+/// new commits would then outrun apply.
+async fn run_after_ready_tasks() {
+    let mut has_yielded = false;
+    poll_fn(|context| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}
+
 fn applied_entry(entry: &crate::model::type_config::RaftEntry) -> AppliedEntry {
     let (kind, body) = match &entry.payload {
         EntryPayload::Blank => (EntryKind::Blank, Bytes::new()),
@@ -126,6 +142,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     where
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
+        // The same commit releases producers, who do not wait for apply.
+        run_after_ready_tasks().await;
         let mut run = Vec::new();
         let mut bytes = 0;
         while let Some(item) = entries.next().await {
