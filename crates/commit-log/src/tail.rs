@@ -49,8 +49,12 @@ impl Tail {
     }
 
     pub(crate) fn get(&self, index: LogIndex) -> Option<&LogEntry> {
-        let at = self.entries.partition_point(|(_, entry)| entry.index < index);
-        self.entries.get(at).map(|(_, entry)| entry).filter(|entry| entry.index == index)
+        let entry_at = |at: usize| self.entries.get(at).map(|(_, entry)| entry).filter(|entry| entry.index == index);
+        let (_, last) = self.entries.back()?;
+        let distance = usize::try_from(last.index.0.checked_sub(index.0)?).unwrap_or(usize::MAX);
+        // Only an entry before a gap needs the search.
+        let counted = (self.entries.len() - 1).checked_sub(distance).and_then(entry_at);
+        counted.or_else(|| entry_at(self.entries.partition_point(|(_, entry)| entry.index < index)))
     }
 
     pub(crate) fn log_id(&self, index: LogIndex) -> Option<LogId> {
@@ -77,6 +81,18 @@ mod tests {
     fn entry(index: u64) -> LogEntry {
         let body = Bytes::from(vec![0; 36]);
         LogEntry { index: LogIndex(index), term: Term(1), kind: 0, flush: FlushPolicy::Now, body }
+    }
+
+    #[test]
+    fn entries_are_found_on_both_sides_of_a_gap() {
+        let (mut tail, indexes) = (Tail::new(0), [2, 3, 4, 7, 8]);
+        for index in indexes {
+            tail.push(entry(index));
+        }
+        for index in 0..10 {
+            let found = tail.get(LogIndex(index)).map(|entry| entry.index.0);
+            assert_eq!(found, indexes.contains(&index).then_some(index));
+        }
     }
 
     #[test]
