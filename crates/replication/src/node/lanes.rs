@@ -111,23 +111,23 @@ async fn open(
         find_group(&shared, hello.group)
     };
     match admit() {
-        Err(status) => end(lane, status.into()).await,
+        Err(status) => end(lane, hello.group, status.into()).await,
         Ok(group) => group.clone().spawn("lane", async move {
             let reason = match lane.admit() {
                 Err(error) => error.into(),
                 Ok(()) if hello.for_heartbeats => serve_heartbeats(&shared, &identity, &mut lane).await.unwrap_err(),
                 Ok(()) => serve_appends(&shared, &group, &mut lane).await.unwrap_err(),
             };
-            end(lane, reason).await;
+            end(lane, group.id().0, reason).await;
         }),
     }
     Ok(())
 }
 
-async fn end(mut lane: Lane, reason: End) {
+async fn end(mut lane: Lane, broker_group: u32, reason: End) {
     match reason {
         End::Failed(error) if error.kind() == io::ErrorKind::InvalidData => {
-            tracing::warn!(%error, "closed a connection from the leader after corrupt data; the leader sends it again");
+            tracing::warn!(broker_group, %error, "closed a connection from the leader after corrupt data; the leader sends it again");
         }
         End::Failed(error) => tracing::debug!(%error, "a lane has ended"),
         End::Rejected(status) => {

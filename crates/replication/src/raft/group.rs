@@ -311,10 +311,10 @@ impl RaftGroup {
     }
 
     /// Spawns a supervised task on this group's shard; see [`Tasks::spawn`]. The task must never block, because the
-    /// shard's thread also serves heartbeats.
+    /// shard's thread also serves heartbeats. Its span has the level DEBUG, so its log lines must name the broker group.
     pub fn spawn(&self, name: &'static str, future: impl Future<Output = ()> + Send + 'static) {
         let _shard = self.shard.enter();
-        self.tasks.spawn(name, Some(self.id), future);
+        self.tasks.spawn_busy(name, self.id, Box::pin(future));
     }
 
     /// Reports a fatal error, which stops the node. Only the first reason is kept.

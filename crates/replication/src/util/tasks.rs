@@ -6,12 +6,16 @@ use duolog_types::BrokerGroupId;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
-use tracing::Instrument;
+use tracing::{Instrument, Span};
 
 /// Spawns the long-lived tasks of a node, and holds the reason why the node must stop. Clones share that reason.
 #[derive(Debug, Clone, Default)]
 pub struct Tasks {
     fatal: watch::Sender<Option<String>>,
+}
+
+fn span_of(name: &'static str, broker_group: Option<BrokerGroupId>) -> Span {
+    tracing::info_span!(parent: None, "task", name, broker_group = broker_group.map(|id| id.0))
 }
 
 impl Tasks {
@@ -26,12 +30,23 @@ impl Tasks {
         broker_group: Option<BrokerGroupId>,
         future: impl Future<Output = ()> + Send + 'static,
     ) {
-        self.spawn_boxed(name, broker_group, future.boxed());
+        self.spawn_boxed(name, broker_group, span_of(name, broker_group), future.boxed());
+    }
+
+    /// Like [`Tasks::spawn`], for a task that runs for every log entry. Each poll enters the span, so it has the level DEBUG.
+    pub(crate) fn spawn_busy(&self, name: &'static str, broker_group: BrokerGroupId, future: BoxFuture<'static, ()>) {
+        let span = tracing::debug_span!(parent: None, "task", name, broker_group = broker_group.0);
+        self.spawn_boxed(name, Some(broker_group), span, future);
     }
 
     /// Not generic, so that tokio's task is compiled once.
-    fn spawn_boxed(&self, name: &'static str, broker_group: Option<BrokerGroupId>, future: BoxFuture<'static, ()>) {
-        let span = tracing::info_span!(parent: None, "task", name, broker_group = broker_group.map(|id| id.0));
+    fn spawn_boxed(
+        &self,
+        name: &'static str,
+        broker_group: Option<BrokerGroupId>,
+        span: Span,
+        future: BoxFuture<'static, ()>,
+    ) {
         let tasks = self.clone();
         // The node stops after a panic, so it does not rely on the state that the task leaves behind.
         let supervised = AssertUnwindSafe(future).catch_unwind().map(move |result| {
