@@ -146,10 +146,11 @@ impl CommitLog {
                 handle.steps = Some(steps);
             }
             LogDriver::Threads => {
-                for _ in 0..threads::THREADS {
+                for number in 0..threads::THREADS {
                     let (shared, steps) = (shared.clone(), steps.clone());
-                    let thread =
-                        thread::Builder::new().name("log".to_owned()).spawn(move || run_or_fail(&shared, &steps));
+                    let thread = thread::Builder::new()
+                        .name("log".to_owned())
+                        .spawn(move || run_or_fail(&shared, &steps, number));
                     handle.threads.lock().push(thread.map_err(|e| LogError::io("start a thread for", dir, e))?);
                 }
             }
@@ -438,8 +439,8 @@ fn queued_bytes(entries: &[LogEntry]) -> u64 {
 }
 
 /// Fails the log if its thread panics. Otherwise writes or flushes would stall without an error.
-fn run_or_fail(shared: &Shared, steps: &LogSteps) {
-    if panic::catch_unwind(AssertUnwindSafe(|| threads::run(steps))).is_err() {
+fn run_or_fail(shared: &Shared, steps: &LogSteps, thread: usize) {
+    if panic::catch_unwind(AssertUnwindSafe(|| threads::run(steps, thread))).is_err() {
         shared.fail(&LogError::io("keep writing to", &shared.dir, io::Error::other("a commit log thread panicked")));
     }
 }

@@ -17,7 +17,8 @@ pub(crate) const THREADS: usize = 2;
 #[derive(Default)]
 pub(crate) struct Changes {
     count: Mutex<u64>,
-    changed: Condvar,
+    /// One per thread.
+    changed: [Condvar; THREADS],
 }
 
 impl Changes {
@@ -26,32 +27,39 @@ impl Changes {
         *self.count.lock() += 1;
     }
 
+    /// Wakes the first idle thread. If the threads took turns, each would find its stack and its heap cold.
     pub(crate) fn notify_one(&self) {
         self.record();
-        self.changed.notify_one();
+        for changed in &self.changed {
+            if changed.notify_one() {
+                break;
+            }
+        }
     }
 
     pub(crate) fn notify_all(&self) {
         self.record();
-        self.changed.notify_all();
+        for changed in &self.changed {
+            changed.notify_one();
+        }
     }
 
     fn count(&self) -> u64 {
         *self.count.lock()
     }
 
-    fn wait(&self, seen: u64, until: Option<Instant>) {
+    fn wait(&self, thread: usize, seen: u64, until: Option<Instant>) {
         let mut count = self.count.lock();
         match until {
             _ if *count != seen => {}
-            Some(until) => drop(self.changed.wait_until(&mut count, until)),
-            None => self.changed.wait(&mut count),
+            Some(until) => drop(self.changed[thread].wait_until(&mut count, until)),
+            None => self.changed[thread].wait(&mut count),
         }
     }
 }
 
-/// Runs until the log stops.
-pub(crate) fn run(steps: &LogSteps) {
+/// Runs until the log stops. Each thread has its own number below [`THREADS`].
+pub(crate) fn run(steps: &LogSteps, thread: usize) {
     let shared = steps.shared();
     loop {
         let seen = shared.changes.count();
@@ -68,7 +76,7 @@ pub(crate) fn run(steps: &LogSteps) {
                 shared.changes.record();
             }
             (Step::Wait(write_at), Err(Step::Wait(flush_at))) => {
-                shared.changes.wait(seen, write_at.into_iter().chain(flush_at).min());
+                shared.changes.wait(thread, seen, write_at.into_iter().chain(flush_at).min());
             }
             (Step::Done, Err(_)) | (_, Err(Step::Done)) => {}
         }
