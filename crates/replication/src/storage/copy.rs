@@ -81,13 +81,22 @@ impl LiveBatches {
 
     /// The range of the first pack of `range`: a prefix that fits a segment, or one entry. `None` without a live batch.
     pub(crate) async fn next_pack(&self, range: Range<LogIndex>) -> io::Result<Option<Range<LogIndex>>> {
+        Ok(self.next_pack_with_size(range).await?.map(|(range, _)| range))
+    }
+
+    /// As [`Self::next_pack`], and returns the bytes of the pack.
+    pub(crate) async fn next_pack_with_size(
+        &self,
+        range: Range<LogIndex>,
+    ) -> io::Result<Option<(Range<LogIndex>, u64)>> {
         let bytes_max = self.sources.log.segment_size_bytes();
         let mut prefix = range.clone();
         while !prefix.is_empty() {
-            let (size, entries) = (self.measure(prefix.clone(), bytes_max).await?, prefix.end.0 - prefix.start.0);
+            let entries = prefix.end.0 - prefix.start.0;
+            let size = self.measure(prefix.clone(), if entries == 1 { u64::MAX } else { bytes_max }).await?;
             match size.file_bytes() {
                 0 => prefix = prefix.end..range.end,
-                bytes if bytes <= bytes_max || entries == 1 => return Ok(Some(prefix)),
+                bytes if bytes <= bytes_max || entries == 1 => return Ok(Some((prefix, bytes))),
                 _ => prefix.end = LogIndex(prefix.start.0 + entries / 2),
             }
         }

@@ -174,7 +174,11 @@ async fn rewrite(group: &RaftGroup, range: Range<LogIndex>) -> io::Result<u64> {
     let mut live = group.live_batches();
     live.sources.scrub = None;
     let (mut packs, mut next) = (Vec::new(), range.start);
-    while let Some(part) = live.next_pack(next..range.end).await? {
+    while let Some((part, needed)) = live.next_pack_with_size(next..range.end).await? {
+        // The pack must leave space for the log and the state.
+        if needed > group.cleaner.disk_monitor.free_bytes_now()? / 2 {
+            return Err(no_room(needed));
+        }
         next = part.end;
         packs.extend(write_pack(group, &live, part).await?);
     }
@@ -191,12 +195,6 @@ async fn rewrite(group: &RaftGroup, range: Range<LogIndex>) -> io::Result<u64> {
 
 async fn write_pack(group: &RaftGroup, live: &LiveBatches, range: Range<LogIndex>) -> io::Result<Option<WrittenPack>> {
     let cleaner = &group.cleaner;
-    // The pack must leave space for the log and the state.
-    let (needed, free) =
-        (live.measure(range.clone(), u64::MAX).await?.file_bytes(), cleaner.disk_monitor.free_bytes_now()?);
-    if needed > free / 2 {
-        return Err(no_room(needed));
-    }
     let (mut reader, mut writer) = (live.read(range.clone()), group.log().pack_writer(range));
     while let Some(mut page) = reader.next().await? {
         if group.injected_bugs().deferred_batches() {
@@ -283,10 +281,9 @@ pub(crate) async fn repair(group: &RaftGroup, index: LogIndex) -> io::Result<()>
         (None, Some(hole)) if hole.end <= applied_next => {
             // A hole may be large, so each pack is kept as soon as it is written.
             let mut next = hole.start;
-            while let Some(part) = group.live_batches().next_pack(next..hole.end).await? {
+            while let Some((part, needed)) = group.live_batches().next_pack_with_size(next..hole.end).await? {
                 next = part.end;
                 // Unlike other packs, this one replaces no file.
-                let needed = group.live_batches().measure(part.clone(), u64::MAX).await?.file_bytes();
                 let monitor = &group.cleaner.disk_monitor;
                 if monitor.is_full() || needed > monitor.room_bytes() {
                     return Err(no_room(needed));
