@@ -522,8 +522,10 @@ impl SimNode {
 
 /// Each start of a node cleans at another pace. At the lower rates, many faults begin during a step.
 fn cleaner_options(random: &mut Random) -> CleanerOptions {
+    let interval_ms = random.within(500..4_000);
     CleanerOptions {
-        interval_ms: random.within(500..4_000),
+        interval_ms,
+        pack_idle_ms: interval_ms % 3 * 2_000,
         bytes_per_second: (512 << 10) << random.below(5),
         pack_after_ms: if random.one_in(3) { 3_600_000 } else { random.within(1_000..15_000) },
     }

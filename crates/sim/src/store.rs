@@ -168,6 +168,10 @@ impl StateFiles for SimTables {
         Ok(reader::live_batches(&self.tables, range, after, limit)?)
     }
 
+    fn short_lived_bytes(&self, range: Range<LogIndex>, lifetime_ms: u64) -> io::Result<u64> {
+        Ok(reader::short_lived_bytes(&self.tables, range, lifetime_ms)?)
+    }
+
     /// `table u8, key length u32, key, value length u32, value`, each row.
     fn checkpoint(&self, dir: &Path) -> io::Result<Option<Mark>> {
         let mut bytes = Vec::new();

@@ -218,6 +218,10 @@ impl StateFiles for Files {
     ) -> io::Result<Vec<StoredBatch>> {
         Ok(reader::live_batches(&self.1, range, after, limit)?)
     }
+
+    fn short_lived_bytes(&self, range: Range<LogIndex>, lifetime_ms: u64) -> io::Result<u64> {
+        Ok(reader::short_lived_bytes(&self.1, range, lifetime_ms)?)
+    }
 }
 
 impl StateReader for RocksReader {

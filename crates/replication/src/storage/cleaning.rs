@@ -16,13 +16,15 @@ pub struct CleanerOptions {
     pub interval_ms: u64,
     /// The copy rate of the node; 0 for no limit.
     pub bytes_per_second: u64,
-    /// The age at which a sealed segment of small batches is packed for faster reads, in milliseconds.
+    /// The age at which a segment of small batches is packed for faster reads, in milliseconds.
     pub pack_after_ms: u64,
+    /// How long a log must be idle before such segments are packed early, in milliseconds. 0 disables early packing.
+    pub pack_idle_ms: u64,
 }
 
 impl Default for CleanerOptions {
     fn default() -> Self {
-        Self { interval_ms: 15_000, bytes_per_second: 64 << 20, pack_after_ms: 3_600_000 }
+        Self { interval_ms: 15_000, bytes_per_second: 64 << 20, pack_after_ms: 3_600_000, pack_idle_ms: 10_000 }
     }
 }
 

@@ -82,6 +82,13 @@ pub trait StateFiles: Send + Sync {
         after: Option<BatchLocation>,
         limit: usize,
     ) -> io::Result<Vec<StoredBatch>>;
+    /// An estimate of the live bytes of `range` that may die within `lifetime_ms`; see [`duolog_state::reader::short_lived_bytes`].
+    ///
+    /// # Errors
+    /// It cannot be read.
+    fn short_lived_bytes(&self, _range: Range<LogIndex>, _lifetime_ms: u64) -> io::Result<u64> {
+        Ok(0)
+    }
     /// Checks the bytes of a live batch.
     ///
     /// # Errors

@@ -11,7 +11,7 @@ use crate::snapshot::{assert_no_holes, load, purge};
 const RECORD_BYTES: u64 = 4 << 10;
 
 fn periodic() -> Settings {
-    let cleaner = CleanerOptions { interval_ms: 20, bytes_per_second: 0, ..CleanerOptions::default() };
+    let cleaner = CleanerOptions { interval_ms: 20, bytes_per_second: 0, pack_idle_ms: 0, ..CleanerOptions::default() };
     Settings { cleaner, ..Settings::small_segments() }
 }
 
@@ -49,6 +49,20 @@ fn dead_batches_are_freed_behind_live_segments_which_are_not_copied() {
         nodes.lose_power(id, id);
         nodes.start_node(id);
         nodes.write_everywhere(&format!("after {id}"));
+        assert_no_holes(&nodes, id);
+    }
+}
+
+#[test]
+fn an_idle_log_of_small_batches_is_packed_early() {
+    let mut settings = periodic();
+    settings.cleaner.pack_idle_ms = 20;
+    let nodes = Nodes::led_by(1, settings);
+    load(&nodes, 1, "kept", 60);
+    nodes.until_everywhere("kept 59");
+    for id in [1, 2, 3] {
+        let packed_bytes = || packs(&nodes, id).iter().map(|pack| pack.size_bytes).sum::<u64>();
+        nodes.until_true("packed", || packed_bytes() >= 40 * RECORD_BYTES);
         assert_no_holes(&nodes, id);
     }
 }

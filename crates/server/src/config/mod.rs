@@ -117,6 +117,9 @@ pub struct Log {
     /// Age in milliseconds at which a sealed segment of small batches is sorted by partition, which speeds up catch-up reads.
     /// The age restarts with the node.
     pub pack_after_ms: u64,
+    /// Milliseconds for which a log must be nearly idle before its small batches are sorted ahead of `log.pack_after_ms`.
+    /// A sealed segment waits at most five minutes for that. 0 disables early sorting.
+    pub pack_idle_ms: u64,
     /// Scrubber read rate, applied separately to log files and to the state. A corrupt entry is repaired from
     /// another node. A node with a corrupt state exits and copies the state on restart. 0 disables scrubbing;
     /// corruption that readers find is still repaired.
@@ -280,6 +283,7 @@ impl Default for Log {
             cleaner_interval_ms: 15_000,
             cleaner_bytes_per_second: 64 << 20,
             pack_after_ms: 3_600_000,
+            pack_idle_ms: 10_000,
             scrub_bytes_per_second: 4 << 20,
             scrub_interval_ms: 86_400_000,
         }

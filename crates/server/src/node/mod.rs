@@ -429,6 +429,7 @@ fn cluster_options(config: &NodeConfig) -> Result<ClusterOptions, config::Invali
             interval_ms: config.log.cleaner_interval_ms,
             bytes_per_second: config.log.cleaner_bytes_per_second,
             pack_after_ms: config.log.pack_after_ms,
+            pack_idle_ms: config.log.pack_idle_ms,
         },
         times: RaftTimes {
             heartbeat_interval_ms: config.raft.heartbeat_interval_ms,

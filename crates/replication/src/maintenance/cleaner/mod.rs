@@ -4,9 +4,10 @@
 //!  survey ─▶ plan ─▶ per step: purge and archive ─▶ copy the live batches ─▶ flush the state ─▶ add the packs, delete the files
 //! ```
 //!
-//! Each replica cleans by itself, and never changes the state. It knows nothing of retention, topics or keys: those delete rows.
+//! Each replica cleans by itself, and never changes the state. Retention, topic deletion and compaction only delete rows.
 //! A crash at any point leaves the old files, the new ones, or both.
 
+mod early;
 mod plan;
 mod survey;
 
@@ -20,6 +21,7 @@ use duolog_commit_log::{SegmentRole, WrittenPack};
 use duolog_types::LogIndex;
 use tokio::time::{Instant, sleep, timeout};
 
+use self::early::EarlyPacking;
 use self::plan::{Effort, MeasuredFile, Step};
 use self::survey::Survey;
 use crate::raft::group::RaftGroup;
@@ -46,7 +48,8 @@ fn effort(cleaner: &Cleaner) -> Effort {
 pub(crate) async fn run(group: Arc<RaftGroup>) {
     let cleaner = &group.cleaner;
     let interval = Duration::from_millis(cleaner.options.interval_ms);
-    let mut task = Task { group: &group, survey: Survey::default(), failed: BTreeMap::new() };
+    let mut task =
+        Task { group: &group, survey: Survey::default(), early: EarlyPacking::default(), failed: BTreeMap::new() };
     // The sizes are known from the start. The first pass reports a failure.
     let _ = task.measure(Effort::Normal).await;
     loop {
@@ -77,6 +80,7 @@ pub(crate) async fn run(group: Arc<RaftGroup>) {
 struct Task<'a> {
     group: &'a RaftGroup,
     survey: Survey,
+    early: EarlyPacking,
     /// The failed steps by first index, with the time of the next attempt and the cause.
     failed: BTreeMap<LogIndex, (Instant, String)>,
 }
@@ -86,7 +90,9 @@ impl Task<'_> {
     async fn pass(&mut self, effort: Effort) -> io::Result<Option<io::Error>> {
         let (group, segment_size_bytes) = (self.group, self.group.log().segment_size_bytes());
         self.failed.retain(|_, (retry_at, _)| effort != Effort::Full && *retry_at > Instant::now());
+        self.early.observe(group);
         let mut survey = self.measure(effort).await?;
+        self.mark_early(&mut survey.0, effort).await?;
         let is_active = |file: &MeasuredFile| file.info.role == SegmentRole::Active;
         let mut unapplied = None;
         // A sealed segment cannot be cleaned while a lagging replica needs it, so sealing would only add small files.
@@ -98,6 +104,7 @@ impl Task<'_> {
                 unapplied = Some(io::Error::new(POSTPONED, "the entries of the newest segment are not applied yet"));
             }
             survey = self.measure(effort).await?;
+            self.mark_early(&mut survey.0, effort).await?;
         }
         loop {
             let (mut files, has_unmeasured) = survey;
@@ -124,6 +131,23 @@ impl Task<'_> {
             status.reclaimable_bytes = files.iter().map(MeasuredFile::reclaimable_bytes).sum();
         });
         Ok((files, has_unmeasured))
+    }
+
+    /// Marks the files to pack early. That is optional, so a nearly full disk or a lagging replica postpones it without a report.
+    async fn mark_early(&mut self, files: &mut [MeasuredFile], effort: Effort) -> io::Result<()> {
+        if effort == Effort::Full || self.group.cleaner.is_read_only() {
+            return Ok(());
+        }
+        let room_bytes = self.group.cleaner.disk_monitor.room_bytes();
+        let selected = self.early.select(self.group, files).await?;
+        if !selected.is_empty()
+            && let Ok(limit) = purge_limit(self.group).await
+        {
+            for file in selected {
+                file.is_due = file.info.range.end <= limit && file.live.file_bytes() <= room_bytes / 2;
+            }
+        }
+        Ok(())
     }
 
     async fn execute(&mut self, steps: Vec<Step>) -> Option<io::Error> {

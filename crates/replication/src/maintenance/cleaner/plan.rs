@@ -5,10 +5,12 @@ use std::ops::Range;
 use duolog_commit_log::{PackSize, SegmentInfo, SegmentRole};
 use duolog_types::LogIndex;
 
-/// The active segment is sealed only to free this many bytes, or a quarter of a segment.
+/// The active segment is sealed only to free or to sort this many bytes, or a quarter of a segment.
 const SEAL_BYTES_MIN: u64 = 16 << 20;
 /// Smaller batches of several partitions are slow to read from a segment.
 const SMALL_BATCH_BYTES: u64 = 16 << 10;
+/// With fewer batches per partition, a pack saves too few reads to be written early.
+const EARLY_BATCHES_MIN: u64 = 4;
 /// The least number of small files that are merged.
 const MERGED_FILES_MIN: usize = 4;
 
@@ -17,8 +19,8 @@ const MERGED_FILES_MIN: usize = 4;
 pub(super) struct MeasuredFile {
     pub(super) info: SegmentInfo,
     pub(super) live: PackSize,
-    /// Whether it has existed for `log.pack_after_ms`.
-    pub(super) is_old: bool,
+    /// Whether it has existed for `log.pack_after_ms`, or is selected for early packing.
+    pub(super) is_due: bool,
 }
 
 /// How much the cleaner may copy to free a byte.
@@ -61,17 +63,28 @@ impl MeasuredFile {
     /// Whether packing it speeds up catch-up reads.
     fn is_scattered(&self) -> bool {
         let PackSize { batches, batch_bytes, partitions, .. } = self.live;
-        self.is_old
-            && self.info.role != SegmentRole::Pack
-            && partitions > 1
-            && batch_bytes < batches * SMALL_BATCH_BYTES
+        self.info.role != SegmentRole::Pack && partitions > 1 && batch_bytes < batches * SMALL_BATCH_BYTES
+    }
+
+    /// Whether packing it before it is due speeds up catch-up reads enough.
+    pub(super) fn is_worth_packing_early(&self, segment_size_bytes: u64) -> bool {
+        !self.is_due
+            && self.is_scattered()
+            && self.live.batches >= self.live.partitions * EARLY_BATCHES_MIN
+            && (self.info.role != SegmentRole::Active || self.live.batch_bytes >= seal_bytes_min(segment_size_bytes))
     }
 
     /// Whether to seal the active segment, so that it can be cleaned.
     pub(super) fn is_worth_sealing(&self, effort: Effort, segment_size_bytes: u64) -> bool {
-        let is_enough = self.reclaimable_bytes() >= SEAL_BYTES_MIN.min(segment_size_bytes / 4);
-        effort == Effort::Full || is_enough && self.is_worth_cleaning(effort)
+        let bytes_min = seal_bytes_min(segment_size_bytes);
+        let frees_enough = self.reclaimable_bytes() >= bytes_min && self.is_worth_cleaning(effort);
+        let sorts_enough = self.live.batch_bytes >= bytes_min && self.is_due && self.is_scattered();
+        effort == Effort::Full || frees_enough || sorts_enough
     }
+}
+
+fn seal_bytes_min(segment_size_bytes: u64) -> u64 {
+    SEAL_BYTES_MIN.min(segment_size_bytes / 4)
 }
 
 /// The steps for sealed and cold files, which are sorted by first index. Steps that copy least per byte come first.
@@ -84,7 +97,7 @@ pub(super) fn plan(mut files: &[MeasuredFile], effort: Effort, segment_size_byte
                 let end = first.info.range.end.max(files[1].info.range.end);
                 files.iter().take_while(|file| file.info.range.end <= end).count()
             }
-            0 if first.is_worth_cleaning(effort) || first.is_scattered() => 1,
+            0 if first.is_worth_cleaning(effort) || first.is_due && first.is_scattered() => 1,
             0 => mergeable(files, segment_size_bytes),
             dead => dead,
         };
@@ -140,7 +153,7 @@ mod tests {
         let size_bytes = if size == 0 { pack.file_bytes() } else { size * KIB };
         let info =
             SegmentInfo { path: "f".into(), role, range: LogIndex(range.start)..LogIndex(range.end), size_bytes };
-        MeasuredFile { info, live: pack, is_old: false }
+        MeasuredFile { info, live: pack, is_due: false }
     }
 
     fn ranges(files: &[MeasuredFile], effort: Effort) -> Vec<(u64, u64)> {
@@ -164,7 +177,7 @@ mod tests {
     #[test]
     fn a_new_pack_is_left_alone_however_small() {
         for effort in [Effort::Normal, Effort::High, Effort::Full] {
-            assert_eq!(ranges(&[MeasuredFile { is_old: true, ..file(Pack, 0..9, 0, 1) }], effort), []);
+            assert_eq!(ranges(&[MeasuredFile { is_due: true, ..file(Pack, 0..9, 0, 1) }], effort), []);
         }
     }
 
@@ -180,8 +193,37 @@ mod tests {
     #[test]
     fn old_segments_of_small_batches_are_packed() {
         let young = file(Sealed, 0..9, 1_000, 900);
-        assert_eq!(ranges(&[MeasuredFile { is_old: true, ..young.clone() }], Effort::Normal), [(0, 9)]);
+        assert_eq!(ranges(&[MeasuredFile { is_due: true, ..young.clone() }], Effort::Normal), [(0, 9)]);
         assert_eq!(ranges(&[young], Effort::Normal), []);
+    }
+
+    #[test]
+    fn early_packing_needs_several_batches_per_partition_and_seals_no_small_segment() {
+        let is_early = |role, live| file(role, 0..9, 0, live).is_worth_packing_early(SEGMENT_BYTES);
+        assert_eq!([is_early(Sealed, 7), is_early(Sealed, 8), is_early(Pack, 8)], [false, true, false]);
+        assert_eq!([is_early(Active, 249), is_early(Active, 250)], [false, true]);
+        let is_sealed = |is_due, live| {
+            MeasuredFile { is_due, ..file(Active, 0..9, 0, live) }.is_worth_sealing(Effort::Normal, SEGMENT_BYTES)
+        };
+        assert_eq!([is_sealed(true, 249), is_sealed(true, 250), is_sealed(false, 250)], [false, true, false]);
+    }
+
+    /// Each new pack has a sixteenth of a segment, as with the default sizes.
+    #[test]
+    fn a_trickle_of_early_packs_leaves_few_files_and_is_merged_few_times() {
+        const PACKS: u64 = 320;
+        let (mut files, mut merged) = (Vec::new(), 0);
+        for at in 0..PACKS {
+            files.push(file(Pack, at..at + 1, 0, 63));
+            for (start, end) in ranges(&files, Effort::Normal) {
+                assert!(at - start < 32, "an old pack is rewritten");
+                files.retain(|file| !(start..end).contains(&file.info.range.start.0));
+                files.push(file(Pack, start..end, 0, 63 * (end - start) as u32));
+                files.sort_by_key(|file| file.info.range.start);
+                merged += end - start;
+            }
+        }
+        assert!(files.len() as u64 <= PACKS / 7 && merged <= 2 * PACKS, "{} files, {merged} merged", files.len());
     }
 
     #[test]

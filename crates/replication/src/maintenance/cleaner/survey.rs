@@ -68,7 +68,7 @@ impl Survey {
         let (count, old_after) = (files.len(), Duration::from_millis(group.cleaner.options.pack_after_ms));
         let measured = |info: SegmentInfo| {
             let known = self.known.get(&key(&info))?;
-            Some(MeasuredFile { live: known.live, is_old: known.seen_at.elapsed() >= old_after, info })
+            Some(MeasuredFile { live: known.live, is_due: known.seen_at.elapsed() >= old_after, info })
         };
         let mut files: Vec<MeasuredFile> = files.into_iter().filter_map(measured).collect();
         files.sort_by_key(|file| key(&file.info));

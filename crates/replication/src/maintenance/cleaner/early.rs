@@ -1,0 +1,123 @@
+//! Early packing (ADR 0055): the choice of the segments of small batches that are packed before `log.pack_after_ms`.
+//!
+//! They would be packed at that age anyway. Early packing reads them from the page cache, and prefers a pause of the writes.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::time::Duration;
+
+use duolog_commit_log::SegmentRole;
+use duolog_types::LogIndex;
+use tokio::time::Instant;
+
+use super::plan::MeasuredFile;
+use crate::raft::group::RaftGroup;
+use crate::util::blocking::blocking;
+
+/// A log that grows no faster is idle. Offset commits and a trickle of records never stop.
+const IDLE_BYTES_PER_SECOND: f64 = 65_536.0;
+/// A sealed segment waits at most this long for an idle log. A shorter burst of writes has the disk to itself.
+const BURST_MAX: Duration = Duration::from_secs(300);
+
+#[derive(Default)]
+pub(super) struct EarlyPacking {
+    activity: Activity,
+    /// The segments that are worth packing, by first index.
+    candidates: BTreeMap<LogIndex, Candidate>,
+}
+
+struct Candidate {
+    /// When it was first seen, or last seen active.
+    written_at: Instant,
+    /// Its live bytes when most of them were found to be short-lived, or 0. It is checked again once they have doubled.
+    rejected_bytes: u64,
+}
+
+impl EarlyPacking {
+    /// Samples the growth of the log. Call it before each pass.
+    pub(super) fn observe(&mut self, group: &RaftGroup) {
+        if let Some(active) = group.log().segments().pop() {
+            let window = Duration::from_millis(group.cleaner.options.pack_idle_ms);
+            self.activity.observe(Instant::now(), window, active.range.start, active.size_bytes);
+        }
+    }
+
+    /// The files that should be packed now, although they are not due.
+    pub(super) async fn select<'a>(
+        &mut self,
+        group: &RaftGroup,
+        files: &'a mut [MeasuredFile],
+    ) -> io::Result<Vec<&'a mut MeasuredFile>> {
+        let (options, now) = (group.cleaner.options, Instant::now());
+        let (mut known, mut selected) = (std::mem::take(&mut self.candidates), Vec::new());
+        for file in files {
+            if options.pack_idle_ms == 0 || !file.is_worth_packing_early(group.log().segment_size_bytes()) {
+                continue;
+            }
+            let (first, live_bytes) = (file.info.range.start, file.live.batch_bytes);
+            let mut candidate = known.remove(&first).unwrap_or(Candidate { written_at: now, rejected_bytes: 0 });
+            if file.info.role == SegmentRole::Active {
+                candidate.written_at = now;
+            }
+            let is_time = self.activity.is_idle || now - candidate.written_at >= BURST_MAX;
+            if is_time && live_bytes >= 2 * candidate.rejected_bytes {
+                let (state, range) = (group.live_batches().state, file.info.range.clone());
+                let short_lived_bytes = blocking(move || state.short_lived_bytes(range, options.pack_after_ms)).await?;
+                if 2 * short_lived_bytes < live_bytes {
+                    selected.push(file);
+                } else {
+                    candidate.rejected_bytes = live_bytes;
+                }
+            }
+            self.candidates.insert(first, candidate);
+        }
+        Ok(selected)
+    }
+}
+
+/// The growth of a log.
+#[derive(Default)]
+struct Activity {
+    /// The time of the last sample, and the first index and the bytes of the active segment then.
+    sample: Option<(Instant, LogIndex, u64)>,
+    /// Whether the log was idle between the last two samples.
+    is_idle: bool,
+}
+
+impl Activity {
+    /// Samples are at least `window` apart. Writes end an idle period before the next sample.
+    fn observe(&mut self, now: Instant, window: Duration, first: LogIndex, size_bytes: u64) {
+        let (sampled_at, first_before, bytes_before) = *self.sample.get_or_insert((now, first, size_bytes));
+        let elapsed = now - sampled_at;
+        let bytes_max = (elapsed.max(window).as_secs_f64() * IDLE_BYTES_PER_SECOND) as u64;
+        let is_slow = first == first_before && size_bytes.saturating_sub(bytes_before) <= bytes_max;
+        if elapsed >= window || !is_slow {
+            (self.sample, self.is_idle) = (Some((now, first, size_bytes)), is_slow);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_log_is_idle_after_a_whole_window_of_slow_growth() {
+        let (mut activity, start) = (Activity::default(), Instant::now());
+        // The second, the first index and the KiB of the active segment, and whether the log is idle.
+        let samples = [
+            (0, 0, 0, false),
+            (9, 0, 0, false),
+            (10, 0, 600, true),
+            (11, 0, 700, true),
+            (12, 0, 2_000, false),
+            (21, 0, 2_000, false),
+            (22, 0, 2_000, true),
+            (40, 7, 2_000, false),
+        ];
+        for (second, first, kib, is_idle) in samples {
+            activity.observe(start + Duration::from_secs(second), Duration::from_secs(10), LogIndex(first), kib << 10);
+            assert_eq!(activity.is_idle, is_idle, "second {second}");
+        }
+    }
+}
