@@ -345,9 +345,8 @@ impl Pack {
     }
 
     fn read_bytes(&self, range: Range<u64>) -> Result<Bytes, LogError> {
-        let mut bytes = vec![0; usize::try_from(range.end - range.start).expect("a few blocks fit the memory")];
-        self.file.read_exact_at(&mut bytes, range.start).map_err(|error| read_error(&self.path, range.start, error))?;
-        Ok(bytes.into())
+        let length_bytes = usize::try_from(range.end - range.start).expect("a few blocks fit the memory");
+        self.file.read_bytes_at(range.start, length_bytes).map_err(|error| read_error(&self.path, range.start, error))
     }
 
     /// The position of a block, or the end of the last one.
