@@ -31,7 +31,7 @@ pub use disk::SimDisk;
 pub use disk::{Disk, DiskFile, DiskHook, DiskUsage, HookedDisk, RealDisk};
 pub use entry::{BODY_BYTES_MAX, LogEntry, LogId, VOTE_BYTES_MAX};
 pub use error::LogError;
-pub use files::pack::{PackScan, PackSize, PackWriter, WrittenPack};
+pub use files::pack::{PackRange, PackScan, PackSize, PackWriter, WrittenPack};
 pub use files::segment::BatchRead;
 pub use log::CommitLog;
 pub use log::repair::Repair;

@@ -38,6 +38,10 @@ const BUFFER_BYTES: usize = 1 << 20;
 const SYNC_BYTES: u64 = 8 << 20;
 /// Blocks that a scan verifies at a time.
 const SCAN_BLOCKS: usize = 8;
+/// A range is read in pieces of about this size, so that the CPU cache still holds a piece when it is verified.
+const PIECE_BYTES: u64 = 256 << 10;
+/// The most that a range requests from the disk in advance.
+const PREFETCH_BYTES_MAX: u64 = 4 << 20;
 
 /// A location without its size: the sort key.
 type Key = (TopicPartition, LogIndex, u32);
@@ -393,6 +397,69 @@ impl Pack {
             }
         }
         Ok(None)
+    }
+}
+
+/// The batches of one partition in a pack, from a location on. They may be dead, and the caller **must verify** them. Blocks.
+///
+/// It ends early at an unreadable block or a corrupt head. [`crate::CommitLog::read_batches`] reports the cause.
+pub struct PackRange {
+    pack: Arc<Pack>,
+    first: BatchLocation,
+    /// The unread blocks of the partition.
+    blocks: Range<usize>,
+    /// The rest of the last read.
+    piece: Bytes,
+    expected_bytes: u64,
+    returned_bytes: u64,
+}
+
+impl PackRange {
+    pub(crate) fn new(pack: Arc<Pack>, first: BatchLocation, expected_bytes: u64) -> Option<Self> {
+        let start = pack.blocks.partition_point(|(key, _)| *key <= key_of(&first)).checked_sub(1)?;
+        if pack.blocks[start].0.0 != first.partition {
+            return None;
+        }
+        let end = pack.blocks.partition_point(|(key, _)| key.0 <= first.partition);
+        // The disk reads the next range while the consumer processes this one.
+        let from = pack.position(start);
+        let to = pack.position(end).min(from + expected_bytes.saturating_mul(2).min(PREFETCH_BYTES_MAX));
+        let pieces: Vec<_> = (from..to).step_by(PIECE_BYTES as usize).map(|at| at..to.min(at + PIECE_BYTES)).collect();
+        pack.file.prefetch(&pieces);
+        Some(Self { pack, first, blocks: start..end, piece: Bytes::new(), expected_bytes, returned_bytes: 0 })
+    }
+
+    /// Reads the next blocks. The first read takes only one, because the caller may stop at once.
+    fn read_piece(&mut self) -> Option<Bytes> {
+        let from = self.pack.position(self.blocks.start);
+        let (_, later) = self.pack.blocks[self.blocks.clone()].split_first()?;
+        let wanted_bytes = match self.returned_bytes {
+            0 => 0,
+            returned => self.expected_bytes.saturating_sub(returned).min(PIECE_BYTES),
+        };
+        let end = self.blocks.start + 1 + later.partition_point(|(_, position)| *position < from + wanted_bytes);
+        let piece = self.pack.read_bytes(from..self.pack.position(end)).ok()?;
+        self.blocks.start = end;
+        Some(piece)
+    }
+}
+
+impl Iterator for PackRange {
+    type Item = (BatchLocation, Bytes);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        loop {
+            if self.piece.is_empty() {
+                self.piece = self.read_piece()?;
+            }
+            let Head { index, start, size_bytes, .. } = Head::decode(&self.piece).ok()?;
+            self.piece.advance(HEAD_BYTES);
+            let batch = self.piece.split_to(size_bytes);
+            if (index, start) >= (self.first.index, self.first.start) {
+                self.returned_bytes += size_bytes as u64;
+                return Some((BatchLocation { index, start, size_bytes: size_bytes as u32, ..self.first }, batch));
+            }
+        }
     }
 }
 

@@ -9,6 +9,7 @@ use crate::cold::Content;
 use crate::entry::{LogEntry, LogId};
 use crate::error::LogError;
 use crate::files::index_file::Row;
+use crate::files::pack::PackRange;
 use crate::files::segment::{BatchRead, Segment, body_range};
 use crate::log::CommitLog;
 use crate::report::{SegmentInfo, SegmentRole};
@@ -125,6 +126,17 @@ impl CommitLog {
             }
         }
         reads
+    }
+
+    /// The batches of a partition from `first` on, if a readable pack covers that location. `expected_bytes` sizes the reads, and
+    /// is no limit.
+    #[must_use]
+    pub fn read_pack_range(&self, first: BatchLocation, expected_bytes: u64) -> Option<PackRange> {
+        let files = self.shared().cold.read().overlapping(&(first.index..LogIndex(first.index.0.saturating_add(1))));
+        let file = files.first().filter(|file| file.role == SegmentRole::Pack)?;
+        check_alive(&self.shared().front.lock()).ok()?;
+        let Ok(Content::Pack(pack)) = self.load(file) else { return None };
+        PackRange::new(pack, first, expected_bytes)
     }
 
     fn read_from_chain(&self, locations: &[BatchLocation]) -> Vec<BatchRead> {

@@ -223,3 +223,29 @@ proptest! {
         }
     }
 }
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(16))]
+
+    #[test]
+    fn a_range_of_a_pack_has_the_later_batches_of_its_partition(
+        sizes in prop::collection::vec(prop_oneof![0_u32..2, 0_u32..3_000, 0_u32..70_000], 1..END as usize),
+        expected_bytes in 0_u64..400_000,
+    ) {
+        let disk = SimDisk::new();
+        let log = purged_log(&disk);
+        let batch = |(size, index): (u32, u64)| (location(index, 0..size), bytes::Bytes::from(vec![index as u8; size as usize]));
+        let mut batches: Vec<_> = sizes.into_iter().zip(0..).map(batch).collect();
+        batches.sort();
+        prop_assert!(log.read_pack_range(batches[0].0, expected_bytes).is_none());
+        let mut writer = log.pack_writer(LogIndex(0)..LogIndex(END));
+        for (location, bytes) in &batches {
+            writer.append(*location, bytes).unwrap();
+        }
+        log.add_packs(writer.finish().unwrap().as_slice()).unwrap();
+        for (number, (first, _)) in batches.iter().enumerate() {
+            let later = batches[number..].iter().filter(|(location, _)| location.partition == first.partition).cloned();
+            prop_assert!(log.read_pack_range(*first, expected_bytes).unwrap().eq(later), "from {:?}", first);
+        }
+    }
+}

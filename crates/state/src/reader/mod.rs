@@ -14,6 +14,7 @@ mod locks;
 mod partitions;
 mod pop;
 mod producers;
+mod range;
 mod times;
 mod transactions;
 
@@ -39,6 +40,7 @@ pub use partitions::{
 };
 pub use pop::{PopState, pop_cursor, pop_groups, pop_state};
 pub use producers::{producer, producers};
+pub use range::verified_range;
 pub(crate) use times::last_time_row;
 pub use times::{expired_end, find_batch_by_time, max_timestamp_batch, older_end};
 pub use transactions::{

@@ -9,6 +9,7 @@ mod light_queues;
 mod live;
 mod overlay;
 mod queues;
+mod ranges;
 mod retention;
 mod transaction_pause;
 mod transactions;
