@@ -184,13 +184,15 @@ impl PartitionReader {
         let mut read = Batches::default();
         let (mut next, mut total) = (offsets.start, 0_usize);
         while next < offsets.end && read.records.len() < limits.batches_max {
-            let batches_max = limits.batches_max - read.records.len();
+            let (bytes_max, batches_max) =
+                (limits.bytes_max.saturating_sub(total), limits.batches_max - read.records.len());
+            let left = ReadLimits { bytes_max, batches_max, ..limits };
             // The more rows a page has, the fewer seeks and reads it takes.
             let rows = match total.checked_div(read.records.len()) {
-                Some(batch_bytes) => limits.bytes_max.saturating_sub(total) / batch_bytes.max(1) + 1,
+                Some(batch_bytes) => bytes_max / batch_bytes.max(1) + 1,
                 None => FIRST_ROWS,
             };
-            let (batches, end) = match self.next_batches(next..offsets.end, batches_max, rows, limits.applied_only) {
+            let (batches, end) = match self.next_batches(next..offsets.end, left, rows) {
                 Ok(page) => page,
                 Err(_) if !read.records.is_empty() => return Ok(read),
                 Err(error) => return Err(error),
@@ -227,21 +229,26 @@ impl PartitionReader {
     fn next_batches(
         &self,
         offsets: Range<Offset>,
-        batches_max: usize,
+        limits: ReadLimits,
         rows_max: usize,
-        applied_only: bool,
     ) -> ItemResult<(Vec<BatchRef>, Offset)> {
         let (offset, partition) = (offsets.start, self.partition);
-        if !applied_only {
-            let (term, mut tail) = self.visible_tail(offset, batches_max)?;
+        if !limits.applied_only {
+            let (term, mut tail) = self.visible_tail(offset, limits.batches_max)?;
             tail.retain(|batch| batch.end_offset <= offsets.end);
             if tail.first().is_some_and(|batch| batch.base_offset <= offset) {
                 let end = tail.last().map_or(offset, |batch| batch.end_offset);
                 return Ok((tail.iter().map(|batch| BatchRef::of_tail(partition, term, batch)).collect(), end));
             }
         }
-        let mut rows = reader::scan_batches(&*self.replica.tables(), partition, offset, batches_max.min(rows_max))
-            .map_err(storage)?;
+        let tables = self.replica.tables();
+        let first = reader::find_batch(&*tables, partition, offset).map_err(storage)?;
+        let (from, fitting) = match first {
+            Some(first) => (first.base_offset, limits.bytes_max / first.row.size_bytes.max(1) as usize + 1),
+            None => (offset, rows_max),
+        };
+        let limit = rows_max.min(fitting).min(limits.batches_max);
+        let mut rows = reader::batches_from(&*tables, partition, from, limit).map_err(storage)?;
         rows.retain(|batch| batch.end_offset() <= offsets.end);
         let end = rows.last().map_or(offset, reader::Batch::end_offset);
         Ok((rows.iter().map(|batch| BatchRef::of_row(partition, batch)).collect(), end))

@@ -34,8 +34,8 @@ pub use light::{
 pub use live::{StoredBatch, live_batches};
 pub use locks::{queue_lock, queue_locks};
 pub use partitions::{
-    Batch, PartitionState, compaction, find_batch, hosted_topic, hosted_topics, last_batch, log_end, log_start,
-    oversize_end, partition_point, partition_row, partition_size_bytes, partition_state, scan_batches,
+    Batch, PartitionState, batches_from, compaction, find_batch, hosted_topic, hosted_topics, last_batch, log_end,
+    log_start, oversize_end, partition_point, partition_row, partition_size_bytes, partition_state, scan_batches,
     short_lived_bytes, tail,
 };
 pub use pop::{PopState, pop_cursor, pop_groups, pop_state};

@@ -211,6 +211,20 @@ pub fn scan_batches(
 ) -> Result<Vec<Batch>, StateError> {
     let from = from.max(Offset(0));
     let first = find_batch(tables, tp, from)?.map_or(from, |batch| batch.base_offset);
+    batches_from(tables, tp, first, limit)
+}
+
+/// Batches whose base offset is at least `first`, in order, at most `limit`.
+///
+/// # Errors
+/// See [`super::applied`].
+pub fn batches_from(
+    tables: &dyn TableReader,
+    tp: TopicPartition,
+    first: Offset,
+    limit: usize,
+) -> Result<Vec<Batch>, StateError> {
+    let first = first.max(Offset(0));
     let rows = tables.scan(TableId::ConsumeQueue, &keys::batch(tp, first), Some(&keys::partition_end(tp)), limit)?;
     rows.into_iter().map(decode_batch).collect()
 }
