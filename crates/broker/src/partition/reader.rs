@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use duolog_record::BatchView;
 use duolog_record::group::GroupId;
-use duolog_state::reader;
+use duolog_state::{TableReader, reader};
 use duolog_types::{Offset, Term, TimestampMs, TopicPartition};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
@@ -27,6 +27,8 @@ use crate::replica::{PARK_MAX, Replica, disk_read, storage};
 
 /// Rows of the consume queue that are read before the size of the batches is known.
 pub(super) const FIRST_ROWS: usize = 64;
+/// A range of a pack starts only at a smaller batch. It reads one batch too many, which would cost more than the rows.
+const RANGE_BATCH_BYTES: usize = 16 << 10;
 /// Rows per page of a scan that reads only the consume queue.
 const PAGE_ROWS: usize = 1_024;
 
@@ -66,6 +68,14 @@ pub(super) struct Batches {
     pub(super) records: Vec<Bytes>,
     /// Whether the limits ended the read.
     pub(super) is_truncated: bool,
+}
+
+/// Consecutive batches of a read.
+enum Page {
+    /// Still to be read. They may exceed the byte limit.
+    Located(Vec<BatchRef>),
+    /// A verified range of a pack, within the limits.
+    Packed { batches: Vec<Bytes>, has_reached_pack_end: bool },
 }
 
 impl PartitionService {
@@ -171,18 +181,19 @@ impl PartitionReader {
 
     /// Reads from the batch that holds the first offset. The range ends at the high watermark at most.
     pub(super) fn read_batches(&self, offsets: Range<Offset>, limits: ReadLimits) -> ItemResult<Batches> {
-        self.read_batches_with(offsets, limits, &mut |_| {})
+        self.read_batches_with(offsets, limits, None)
     }
 
-    /// As [`Self::read_batches`]. `on_read` gets the arrival time of each returned batch, in order.
+    /// As [`Self::read_batches`]. `arrivals` gets the arrival time of each returned batch, which takes a row per batch.
     pub(super) fn read_batches_with(
         &self,
         offsets: Range<Offset>,
         limits: ReadLimits,
-        on_read: &mut dyn FnMut(TimestampMs),
+        mut arrivals: Option<&mut Vec<TimestampMs>>,
     ) -> ItemResult<Batches> {
         let mut read = Batches::default();
         let (mut next, mut total) = (offsets.start, 0_usize);
+        let mut tries_pack = arrivals.is_none();
         while next < offsets.end && read.records.len() < limits.batches_max {
             let (bytes_max, batches_max) =
                 (limits.bytes_max.saturating_sub(total), limits.batches_max - read.records.len());
@@ -192,8 +203,15 @@ impl PartitionReader {
                 Some(batch_bytes) => bytes_max / batch_bytes.max(1) + 1,
                 None => FIRST_ROWS,
             };
-            let (batches, end) = match self.next_batches(next..offsets.end, left, rows) {
-                Ok(page) => page,
+            let (batches, end) = match self.next_batches(next..offsets.end, left, rows, tries_pack) {
+                Ok((Page::Located(batches), end)) => (batches, end),
+                Ok((Page::Packed { batches, has_reached_pack_end }, end)) => {
+                    total += batches.iter().map(Bytes::len).sum::<usize>();
+                    read.records.extend(batches);
+                    // A range that ends early has read bytes in vain, so the rest is read by rows.
+                    (next, tries_pack) = (end, has_reached_pack_end);
+                    continue;
+                }
                 Err(_) if !read.records.is_empty() => return Ok(read),
                 Err(error) => return Err(error),
             };
@@ -213,12 +231,14 @@ impl PartitionReader {
                     Err(_) if !read.records.is_empty() => return Ok(Batches { is_truncated: false, ..read }),
                     Err(error) => return Err(error),
                 }
-                on_read(batch.arrival);
+                if let Some(arrivals) = &mut arrivals {
+                    arrivals.push(batch.arrival);
+                }
             }
             if read.is_truncated || end <= next {
                 return Ok(read);
             }
-            next = end;
+            (next, tries_pack) = (end, false);
         }
         read.is_truncated = next < offsets.end;
         Ok(read)
@@ -231,18 +251,26 @@ impl PartitionReader {
         offsets: Range<Offset>,
         limits: ReadLimits,
         rows_max: usize,
-    ) -> ItemResult<(Vec<BatchRef>, Offset)> {
+        tries_pack: bool,
+    ) -> ItemResult<(Page, Offset)> {
         let (offset, partition) = (offsets.start, self.partition);
         if !limits.applied_only {
             let (term, mut tail) = self.visible_tail(offset, limits.batches_max)?;
             tail.retain(|batch| batch.end_offset <= offsets.end);
             if tail.first().is_some_and(|batch| batch.base_offset <= offset) {
                 let end = tail.last().map_or(offset, |batch| batch.end_offset);
-                return Ok((tail.iter().map(|batch| BatchRef::of_tail(partition, term, batch)).collect(), end));
+                let batches = tail.iter().map(|batch| BatchRef::of_tail(partition, term, batch)).collect();
+                return Ok((Page::Located(batches), end));
             }
         }
         let tables = self.replica.tables();
         let first = reader::find_batch(&*tables, partition, offset).map_err(storage)?;
+        if tries_pack
+            && let Some(first) = &first
+            && let Some(page) = self.read_packed(&*tables, first, offsets.end, limits)?
+        {
+            return Ok(page);
+        }
         let (from, fitting) = match first {
             Some(first) => (first.base_offset, limits.bytes_max / first.row.size_bytes.max(1) as usize + 1),
             None => (offset, rows_max),
@@ -251,7 +279,33 @@ impl PartitionReader {
         let mut rows = reader::batches_from(&*tables, partition, from, limit).map_err(storage)?;
         rows.retain(|batch| batch.end_offset() <= offsets.end);
         let end = rows.last().map_or(offset, reader::Batch::end_offset);
-        Ok((rows.iter().map(|batch| BatchRef::of_row(partition, batch)).collect(), end))
+        Ok((Page::Located(rows.iter().map(|batch| BatchRef::of_row(partition, batch)).collect()), end))
+    }
+
+    /// Reads a range of a pack from `first` on (ADR 0055). It ends before a corrupt batch, which the read by rows then reports.
+    fn read_packed(
+        &self,
+        tables: &dyn TableReader,
+        first: &reader::Batch,
+        end: Offset,
+        ReadLimits { bytes_max, batches_max, .. }: ReadLimits,
+    ) -> ItemResult<Option<(Page, Offset)>> {
+        let first_bytes = first.row.size_bytes as usize;
+        if first_bytes >= RANGE_BATCH_BYTES || first_bytes > bytes_max {
+            return Ok(None);
+        }
+        let location = reader::StoredBatch::of_row(self.partition, first).location;
+        let expected_bytes = bytes_max.min(batches_max.saturating_mul(first_bytes)) as u64;
+        let Some(mut range) = self.replica.group().log().read_pack_range(location, expected_bytes) else {
+            return Ok(None);
+        };
+        let mut total = 0;
+        let fitting = range.by_ref().take(batches_max).take_while(|(_, batch)| {
+            total += batch.len();
+            total <= bytes_max
+        });
+        let verified = reader::verified_range(tables, self.partition, first, end, fitting).map_err(storage)?;
+        Ok(verified.map(|(batches, end)| (Page::Packed { batches, has_reached_pack_end: range.is_exhausted() }, end)))
     }
 
     /// The first offset of a batch that may match, or the offset reached after `pages_max` pages of the consume queue.

@@ -114,7 +114,7 @@ fn read_page(
     let mut page = Page { records: Vec::new(), end: offsets.start, batch_records: 1 };
     let (mut decoded_bytes, mut has_transactions) = (0, false);
     let mut arrivals = Vec::new();
-    let batches = reader.read_batches_with(offsets.start..stable_end, limits, &mut |time| arrivals.push(time))?.records;
+    let batches = reader.read_batches_with(offsets.start..stable_end, limits, Some(&mut arrivals))?.records;
     let aborted = reader.aborted_in(offsets.start, &batches)?;
     let mut record_count = 0_usize;
     for ((bytes, arrival), batch_count) in batches.into_iter().zip(arrivals).zip(1_usize..) {

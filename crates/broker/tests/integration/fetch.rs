@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use crate::common::{Node, TIMEOUT, fetch_request, topic};
+use crate::common::{Node, TIMEOUT, fetch_request, topic, until};
 use bytes::Bytes;
 use duolog_broker::api::{Acks, Fetch, ProducePartition};
 use duolog_record::BatchBuilder;
-use duolog_types::{ProducerEpoch, ProducerId, TimestampMs};
+use duolog_types::{BrokerGroupId, ProducerEpoch, ProducerId, TimestampMs};
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
@@ -57,4 +57,29 @@ fn fetch_returns_available_data_up_to_limits() {
         let (fetched, _) = tokio::join!(fetch(&node, (BATCHES + 1) * size, 1 << 20), one_more);
         assert_eq!(fetched, BATCHES + 1);
     });
+}
+
+#[test]
+fn packs_give_the_same_responses_as_segments() {
+    const PER_PACK: usize = 40;
+    let node = Node::start_with(|_, options| options.broker_groups = 1);
+    node.create_topic_of("t", 1, &[]);
+    let group = node.broker.replica(BrokerGroupId::SYSTEM).unwrap();
+    let size = batch(0).len();
+    let read = |(from, bytes_max): (i64, usize)| {
+        let fetch = fetch_request(0, from, bytes_max as i32, 1_000);
+        node.runtime.block_on(node.broker.partitions().fetch(fetch)).remove(0).unwrap().records
+    };
+    let reads = [(0, 1 << 20), (7, 1), (7, 10 * size), (7, 11 * size - 1), (39, 2 * size), (30, 60 * size)];
+    for packs in 1..=3 {
+        let producers = (packs - 1) * PER_PACK..packs * PER_PACK;
+        node.runtime.block_on(join_all(producers.map(|producer| one(&node, producer))));
+        node.until_applied();
+        let before = reads.map(read);
+        assert_eq!([0, 1, 2, 3].map(|number| before[number].len()), [packs * PER_PACK, 1, 10, 10]);
+        let request = group.request_cleaning();
+        until("cleaned", || group.cleaner_status().borrow().completed >= request);
+        assert_eq!(group.cleaner_status().borrow().problem, None);
+        assert_eq!(reads.map(read), before);
+    }
 }

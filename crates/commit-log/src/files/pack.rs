@@ -429,6 +429,12 @@ impl PackRange {
         Some(Self { pack, first, blocks: start..end, piece: Bytes::new(), expected_bytes, returned_bytes: 0 })
     }
 
+    /// Whether it has returned the partition's last batch in the pack.
+    #[must_use]
+    pub fn is_exhausted(&self) -> bool {
+        self.blocks.is_empty() && self.piece.is_empty()
+    }
+
     /// Reads the next blocks. The first read takes only one, because the caller may stop at once.
     fn read_piece(&mut self) -> Option<Bytes> {
         let from = self.pack.position(self.blocks.start);
