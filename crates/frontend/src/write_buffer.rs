@@ -11,8 +11,10 @@ use bytes::{Buf, Bytes};
 use tokio::io::AsyncWrite;
 use tokio::time::{Sleep, sleep};
 
-/// Buffers per system call.
+/// Buffers per system call that need no allocation.
 pub const SLICES_MAX: usize = 64;
+/// Linux's limit on buffers per system call.
+const IOV_MAX: usize = 1_024;
 
 /// The first allocation of a run of small frames.
 const TAIL_BYTES_MIN: usize = 1 << 10;
@@ -103,6 +105,11 @@ impl WriteBuffer {
     }
 
     fn poll_write_once<W: AsyncWrite>(&self, cx: &mut Context<'_>, output: Pin<&mut W>) -> Poll<io::Result<usize>> {
+        // A fetch of small batches has a piece per batch.
+        if self.pieces.len() > SLICES_MAX {
+            let slices: Vec<_> = self.pieces.iter().take(IOV_MAX).map(|piece| IoSlice::new(piece)).collect();
+            return output.poll_write_vectored(cx, &slices);
+        }
         let count = SLICES_MAX.min(self.pieces.len() + usize::from(!self.tail.is_empty()));
         if count == 1 {
             return output.poll_write(cx, &self.pieces[0]);
