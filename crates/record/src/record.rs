@@ -58,6 +58,8 @@ impl Record {
 pub struct RecordIter {
     records: Bytes,
     parser: Parser<Cursor<Bytes>>,
+    /// Records before this offset are skipped.
+    from: Option<Offset>,
 }
 
 impl RecordBatch {
@@ -68,7 +70,7 @@ impl RecordBatch {
     /// itself yields [`BatchError::Record`].
     pub fn records(&self, limit: usize) -> Result<RecordIter, BatchError> {
         let records = self.view().compression()?.decompress(&self.record_bytes(), limit)?;
-        Ok(RecordIter { parser: Parser::new(self.view(), Cursor::new(records.clone())), records })
+        Ok(RecordIter { parser: Parser::new(self.view(), Cursor::new(records.clone())), records, from: None })
     }
 
     /// Whether a record has a header named `name`. The records are decompressed into at most `limit` bytes.
@@ -125,7 +127,9 @@ impl RecordBatch {
             }
             body.read_to_end(&mut bytes).map_err(|error| codec.failure(&error))?;
             let records = Bytes::from(bytes);
-            RecordIter { parser: Parser::of_one(view, index, Cursor::new(records.clone())), records }.next().transpose()
+            RecordIter { parser: Parser::of_one(view, index, Cursor::new(records.clone())), records, from: None }
+                .next()
+                .transpose()
         };
         Ok((0..u32::try_from(view.record_count()).unwrap_or(0)).filter_map(move |index| next(index).transpose()))
     }
@@ -138,6 +142,12 @@ fn offset_delta(record_head: &[u8]) -> Option<u32> {
 }
 
 impl RecordIter {
+    /// Skips the records before `offset` without building them. Their framing is still checked.
+    #[must_use]
+    pub fn starting_at(self, offset: Offset) -> Self {
+        Self { from: Some(offset), ..self }
+    }
+
     /// Size of the buffer that the batch's records share. Any one record keeps it alive.
     #[must_use]
     pub fn shared_bytes(&self) -> usize {
@@ -153,9 +163,12 @@ impl Iterator for RecordIter {
     type Item = Result<Record, BatchError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let frame = match self.parser.next()? {
-            Ok(frame) => frame,
-            Err(error) => return Some(Err(error)),
+        let frame = loop {
+            match self.parser.next()? {
+                Ok(frame) if self.from.is_some_and(|from| frame.offset < from) => {}
+                Ok(frame) => break frame,
+                Err(error) => return Some(Err(error)),
+            }
         };
         let mut input = Input::at(&self.records[frame.headers_start..], frame.headers_start);
         let mut blob = || self.slice(input.blob().expect("the parser checked the headers"));

@@ -116,8 +116,13 @@ async fn read_missing(
         let read = async {
             let reader = reader.as_ref().map_err(BrokerError::clone)?;
             let offsets = reader.check_replica(request.epoch, parked_until).await?;
-            let limits =
-                ReadLimits { bytes_max, batches_max: BATCHES_MAX, at_least_one, applied_only: offsets.is_follower };
+            let limits = ReadLimits {
+                bytes_max,
+                batches_max: BATCHES_MAX,
+                needed_end: offsets.high_watermark,
+                at_least_one,
+                applied_only: offsets.is_follower,
+            };
             let read = || read_partition(origin, reader, request, fetch.isolation, offsets, limits);
             if request.fetch_offset < offsets.high_watermark {
                 reader.run(request.fetch_offset, read).await

@@ -56,6 +56,8 @@ pub(crate) struct EndOffsets {
 pub(super) struct ReadLimits {
     pub(super) bytes_max: usize,
     pub(super) batches_max: usize,
+    /// The read may end with the batch that reaches this offset, which is above the first one.
+    pub(super) needed_end: Offset,
     /// Whether the first batch is read however large it is.
     pub(super) at_least_one: bool,
     /// Whether to read without the leader's tail.
@@ -194,7 +196,7 @@ impl PartitionReader {
         let mut read = Batches::default();
         let (mut next, mut total) = (offsets.start, 0_usize);
         let mut tries_pack = arrivals.is_none();
-        while next < offsets.end && read.records.len() < limits.batches_max {
+        while next < offsets.end.min(limits.needed_end) && read.records.len() < limits.batches_max {
             let (bytes_max, batches_max) =
                 (limits.bytes_max.saturating_sub(total), limits.batches_max - read.records.len());
             let left = ReadLimits { bytes_max, batches_max, ..limits };
@@ -256,7 +258,7 @@ impl PartitionReader {
         let (offset, partition) = (offsets.start, self.partition);
         if !limits.applied_only {
             let (term, mut tail) = self.visible_tail(offset, limits.batches_max)?;
-            tail.retain(|batch| batch.end_offset <= offsets.end);
+            tail.retain(|batch| batch.end_offset <= offsets.end && batch.base_offset < limits.needed_end);
             if tail.first().is_some_and(|batch| batch.base_offset <= offset) {
                 let end = tail.last().map_or(offset, |batch| batch.end_offset);
                 let batches = tail.iter().map(|batch| BatchRef::of_tail(partition, term, batch)).collect();
@@ -271,12 +273,17 @@ impl PartitionReader {
         {
             return Ok(page);
         }
-        let (from, fitting) = match first {
-            Some(first) => (first.base_offset, limits.bytes_max / first.row.size_bytes.max(1) as usize + 1),
-            None => (offset, rows_max),
+        let rows_max = rows_max.min(limits.batches_max);
+        let (rest, limit) = match &first {
+            Some(first) => {
+                let fitting = limits.bytes_max / first.row.size_bytes.max(1) as usize;
+                (first.end_offset()..limits.needed_end, fitting.min(rows_max - 1))
+            }
+            // The gap may extend beyond the needed offsets.
+            None => (offset..offsets.end, rows_max),
         };
-        let limit = rows_max.min(fitting).min(limits.batches_max);
-        let mut rows = reader::batches_from(&*tables, partition, from, limit).map_err(storage)?;
+        let rest = reader::batches_in(&*tables, partition, rest, limit).map_err(storage)?;
+        let mut rows: Vec<reader::Batch> = first.into_iter().chain(rest).collect();
         rows.retain(|batch| batch.end_offset() <= offsets.end);
         let end = rows.last().map_or(offset, reader::Batch::end_offset);
         Ok((Page::Located(rows.iter().map(|batch| BatchRef::of_row(partition, batch)).collect()), end))

@@ -40,14 +40,11 @@ pub(crate) struct RecordScan<'a> {
     filter: &'a CompiledFilter,
     stable_end: Offset,
     scanned_bytes: usize,
-    /// The expected number of records per batch, at least 1. It limits the first unfiltered read. Each read sets it to
-    /// the mean of its batches.
-    pub(crate) batch_records: usize,
 }
 
 impl<'a> RecordScan<'a> {
     pub(crate) fn new(reader: &'a PartitionReader, filter: &'a CompiledFilter, stable_end: Offset) -> Self {
-        Self { reader, filter, stable_end, scanned_bytes: 0, batch_records: 1 }
+        Self { reader, filter, stable_end, scanned_bytes: 0 }
     }
 
     /// Whether a caller that holds `held_bytes` of records may read on. Otherwise it must respond or yield.
@@ -58,9 +55,23 @@ impl<'a> RecordScan<'a> {
     /// Skips the batches that the filter excludes, then reads for a caller that needs `capacity` records. Returns the
     /// offset reached and the records there, which the caller still has to filter.
     pub(crate) fn read(&mut self, offset: Offset, capacity: usize) -> ItemResult<(Offset, Vec<Record>)> {
+        // A second read shows that the caller needs more records than it can take, or that offsets have no record.
+        let records_max = if self.scanned_bytes == 0 { capacity.max(RECORDS_MIN) } else { usize::MAX };
+        self.read_at_most(offset, capacity, records_max)
+    }
+
+    /// As [`Self::read`], for a caller that expects to discard most records. It decodes its batches to their end.
+    pub(super) fn read_whole_batches(&mut self, offset: Offset, capacity: usize) -> ItemResult<(Offset, Vec<Record>)> {
+        self.read_at_most(offset, capacity, usize::MAX)
+    }
+
+    fn read_at_most(
+        &mut self,
+        offset: Offset,
+        capacity: usize,
+        records_max: usize,
+    ) -> ItemResult<(Offset, Vec<Record>)> {
         let Self { reader, filter, stable_end, .. } = *self;
-        // A second read shows that the expected number of batches was not enough.
-        let batch_records = if self.scanned_bytes == 0 { self.batch_records } else { 1 };
         self.scanned_bytes += READ_BYTES;
         let start = match filter {
             CompiledFilter::Tags(..) => {
@@ -70,11 +81,10 @@ impl<'a> RecordScan<'a> {
         };
         let batches_max = match filter {
             // One more, because the first batch may be partly consumed.
-            CompiledFilter::All => capacity.max(RECORDS_MIN).div_ceil(batch_records) + 1,
+            CompiledFilter::All => capacity.max(RECORDS_MIN) + 1,
             CompiledFilter::Tags(..) | CompiledFilter::Sql(_) => capacity.max(BATCHES_MIN_FILTERED),
         };
-        let page = read_page(reader, start..stable_end, stable_end, batches_max)?;
-        self.batch_records = page.batch_records;
+        let page = read_page(reader, start..stable_end, stable_end, batches_max, records_max)?;
         self.scanned_bytes += page.records.len() * filter.cost_bytes();
         // If no batch has records, continue after them.
         Ok((if page.records.is_empty() { page.end } else { start }, page.records))
@@ -87,7 +97,7 @@ impl PartitionReader {
         if offset >= stable_end {
             return Err(BrokerError::LeaderNotAvailable);
         }
-        let mut record = read_page(self, offset..offset.plus(1), stable_end, 1)?.records.into_iter().next();
+        let mut record = read_page(self, offset..offset.plus(1), stable_end, 1, 1)?.records.into_iter().next();
         record.iter_mut().for_each(detach);
         Ok(record)
     }
@@ -96,35 +106,33 @@ impl PartitionReader {
 /// The records of one read.
 struct Page {
     records: Vec<Record>,
-    /// End of the last batch read, or the start of the range if there is none.
+    /// Where to continue if there are no records. It is the start of the range if there is no batch.
     end: Offset,
-    /// Mean number of records per batch, at least 1.
-    batch_records: usize,
 }
 
-/// The records in a range, of at most `batches_max` batches below the last stable offset.
+/// At most `records_max` records in a range, of at most `batches_max` batches below the last stable offset.
 fn read_page(
     reader: &PartitionReader,
     offsets: Range<Offset>,
     stable_end: Offset,
     batches_max: usize,
+    records_max: usize,
 ) -> ItemResult<Page> {
     let (replica, partition) = (&reader.replica, reader.partition);
-    let limits = ReadLimits { bytes_max: READ_BYTES, batches_max, at_least_one: true, applied_only: false };
-    let mut page = Page { records: Vec::new(), end: offsets.start, batch_records: 1 };
+    let needed_end = Offset(offsets.start.0.saturating_add_unsigned(records_max as u64));
+    let limits = ReadLimits { bytes_max: READ_BYTES, batches_max, needed_end, at_least_one: true, applied_only: false };
+    let mut page = Page { records: Vec::new(), end: offsets.start };
     let (mut decoded_bytes, mut has_transactions) = (0, false);
     let mut arrivals = Vec::new();
     let batches = reader.read_batches_with(offsets.start..stable_end, limits, Some(&mut arrivals))?.records;
     let aborted = reader.aborted_in(offsets.start, &batches)?;
-    let mut record_count = 0_usize;
-    for ((bytes, arrival), batch_count) in batches.into_iter().zip(arrivals).zip(1_usize..) {
-        if decoded_bytes > DECOMPRESSED_BYTES_MAX {
+    for (bytes, arrival) in batches.into_iter().zip(arrivals) {
+        let room = records_max - page.records.len();
+        if room == 0 || decoded_bytes > DECOMPRESSED_BYTES_MAX {
             break;
         }
         let batch = RecordBatch::parse(bytes).map_err(storage)?;
         page.end = page.end.max(batch.end_offset());
-        record_count += usize::try_from(batch.view().record_count()).unwrap_or(0);
-        page.batch_records = (record_count / batch_count).max(1);
         has_transactions |= batch.view().is_transactional();
         let (producer_id, base_offset) = (batch.view().producer_id(), batch.view().base_offset());
         let mut of_producer = aborted.iter().filter(|transaction| transaction.producer_id == producer_id);
@@ -138,13 +146,15 @@ fn read_page(
             let offset = batch.view().base_offset().plus(i64::from(index));
             tracing::warn!(%partition, %offset, size_bytes, "skipped a record that is too large for RocketMQ consumers");
         };
-        let (records, bytes) = decode_records(&batch, offsets.clone(), skip).map_err(storage)?;
+        let (records, bytes) = decode_records(&batch, offsets.clone(), room, skip).map_err(storage)?;
         decoded_bytes += bytes + skipped_bytes;
         page.records.extend(records.into_iter().map(|record| Record { arrival, ..record }));
     }
     // The outcomes of transactions are deleted with their records, which may have happened after those were read.
     if has_transactions {
         let log_start = reader.log_start()?;
+        // If no record remains, the caller continues at `end`. The rest of the last batch may not have been decoded.
+        page.end = page.records.last().map_or(page.end, |last| last.offset.plus(1));
         page.records.retain(|record| record.offset >= log_start);
     }
     for record in page.records.iter_mut().filter(|record| is_transactional(record)) {
@@ -172,11 +182,12 @@ pub(crate) fn size_bytes(record: &Record) -> usize {
     size_of::<Record>() + length(&record.key) + length(&record.value) + headers.sum::<usize>()
 }
 
-/// Decodes a batch's records in a range, up to the memory limit, and returns them with their size. `skip` gets the
-/// position and size of each oversized record.
+/// Decodes a batch's records in a range, up to `records_max` and the memory limit, and returns them with their size.
+/// `skip` gets the position and size of each oversized record.
 fn decode_records(
     batch: &RecordBatch,
     Range { start: from, end }: Range<Offset>,
+    records_max: usize,
     mut skip: impl FnMut(u32, usize),
 ) -> Result<(Vec<Record>, usize), BatchError> {
     let (mut decoded, mut bytes) = (Vec::new(), 0);
@@ -186,7 +197,7 @@ fn decode_records(
     let (records, is_large): (Box<dyn Iterator<Item = _>>, _) = match batch.records(SHARED_BYTES_MAX) {
         Ok(records) => {
             let is_large = records.shared_bytes() > SHARED_BYTES_MAX;
-            (Box::new(records), is_large)
+            (Box::new(records.starting_at(from)), is_large)
         }
         Err(BatchError::OutputTooLarge { .. }) => (Box::new(batch.stream_records(from, RECORD_BYTES_MAX)?), false),
         Err(error) => return Err(error),
@@ -199,9 +210,6 @@ fn decode_records(
             }
             record => record?,
         };
-        if record.offset < from {
-            continue;
-        }
         if record.offset >= end {
             break;
         }
@@ -210,7 +218,7 @@ fn decode_records(
             detach(&mut record);
         }
         decoded.push(record);
-        if bytes > DECOMPRESSED_BYTES_MAX {
+        if decoded.len() == records_max || bytes > DECOMPRESSED_BYTES_MAX {
             break;
         }
     }

@@ -97,7 +97,7 @@ async fn scan(
             break;
         }
         let capacity = if candidate > from { 1 } else { UNFILTERED_RECORDS };
-        let read = || RecordScan::new(reader, &CompiledFilter::All, stable_end).read(candidate, capacity);
+        let read = || RecordScan::new(reader, &CompiledFilter::All, stable_end).read_whole_batches(candidate, capacity);
         let (reached, records) = reader.run(candidate, read).await?;
         from = records.last().map_or(reached, |last| Offset(last.offset.0 + 1));
         if from <= candidate {

@@ -48,8 +48,6 @@ pub(crate) struct Queue {
     pub(super) is_used: bool,
     /// In a LITE topic: whether the newest catalog confirmed that the group does not consume by lite topic.
     pub(super) is_unbound: bool,
-    /// Mean number of records per batch in the last read, at least 1.
-    pub(super) batch_records: usize,
 }
 
 impl Queue {
@@ -68,7 +66,6 @@ impl Queue {
             seeking,
             is_used: false,
             is_unbound: false,
-            batch_records: 1,
         }
     }
 

@@ -436,7 +436,6 @@ impl QueueScan<'_> {
             return Ok(());
         }
         let mut scan = RecordScan::new(reader, request.filter, self.stable_end);
-        scan.batch_records = queue.batch_records;
         while acquisition.has_capacity() && queue.pop.cursor() < self.stable_end {
             if !scan.has_budget(popped.held_bytes) {
                 popped.has_more = true;
@@ -444,7 +443,6 @@ impl QueueScan<'_> {
             }
             let from = queue.pop.cursor();
             let (reached, page) = scan.read(from, acquisition.room())?;
-            queue.batch_records = scan.batch_records;
             queue.pop.skip_to(reached);
             for record in page {
                 let (offset, is_match) = (record.offset, request.filter.matches(&reader.topic.row.config, &record));

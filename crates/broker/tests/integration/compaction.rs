@@ -99,6 +99,25 @@ fn readers_pass_over_gaps_in_every_codec() {
     }
 }
 
+/// A pull takes 16 records. Batches and gaps are both shorter and longer than that.
+#[test]
+fn pull_is_full_from_every_offset() {
+    let node = node_with(&EAGER);
+    for keys in [0..40, 100..140, 40..41, 41..44, 100..140, 10..15] {
+        let keys: Vec<String> = keys.map(|key: u32| key.to_string()).collect();
+        let records: Vec<_> = keys.iter().map(|key| (key.as_str(), Some("value"))).collect();
+        produce(&node, keyed(BatchBuilder::new(), 1, &records)).unwrap();
+    }
+    let kept: Vec<i64> = (0..10).chain(15..40).chain(80..129).collect();
+    until_offsets(&node, 0, &kept);
+    for from in 0..129 {
+        let pulled = node.runtime.block_on(node.broker.partitions().pull(pull_request(Offset(from)))).unwrap();
+        let expected: Vec<i64> = kept.iter().copied().filter(|offset| *offset >= from).take(16).collect();
+        assert_eq!(pulled.records.iter().map(|record| record.offset.0).collect::<Vec<_>>(), expected, "from {from}");
+        assert_eq!(pulled.next_offset.0, expected.last().unwrap() + 1, "from {from}");
+    }
+}
+
 #[test]
 fn a_live_change_compacts_an_idle_partition_until_its_tombstone_is_gone() {
     let node = node_with(&[("retention.ms", "-1"), ("max.compaction.lag.ms", "1"), ("delete.retention.ms", "0")]);

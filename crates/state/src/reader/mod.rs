@@ -34,7 +34,7 @@ pub use light::{
 pub use live::{StoredBatch, live_batches};
 pub use locks::{queue_lock, queue_locks};
 pub use partitions::{
-    Batch, PartitionState, batches_from, compaction, find_batch, hosted_topic, hosted_topics, last_batch, log_end,
+    Batch, PartitionState, batches_in, compaction, find_batch, hosted_topic, hosted_topics, last_batch, log_end,
     log_start, oversize_end, partition_point, partition_row, partition_size_bytes, partition_state, scan_batches,
     short_lived_bytes, tail,
 };

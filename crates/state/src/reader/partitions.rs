@@ -211,21 +211,25 @@ pub fn scan_batches(
 ) -> Result<Vec<Batch>, StateError> {
     let from = from.max(Offset(0));
     let first = find_batch(tables, tp, from)?.map_or(from, |batch| batch.base_offset);
-    batches_from(tables, tp, first, limit)
+    batches_in(tables, tp, first..Offset(i64::MAX), limit)
 }
 
-/// Batches whose base offset is at least `first`, in order, at most `limit`.
+/// Batches whose base offset is in `offsets`, in order, at most `limit`.
 ///
 /// # Errors
 /// See [`super::applied`].
-pub fn batches_from(
+pub fn batches_in(
     tables: &dyn TableReader,
     tp: TopicPartition,
-    first: Offset,
+    offsets: Range<Offset>,
     limit: usize,
 ) -> Result<Vec<Batch>, StateError> {
-    let first = first.max(Offset(0));
-    let rows = tables.scan(TableId::ConsumeQueue, &keys::batch(tp, first), Some(&keys::partition_end(tp)), limit)?;
+    let first = offsets.start.max(Offset(0));
+    if first >= offsets.end || limit == 0 {
+        return Ok(Vec::new());
+    }
+    let rows =
+        tables.scan(TableId::ConsumeQueue, &keys::batch(tp, first), Some(&keys::batch(tp, offsets.end)), limit)?;
     rows.into_iter().map(decode_batch).collect()
 }
 
