@@ -324,6 +324,10 @@ impl PartitionReader {
         may_match: &dyn Fn(&reader::Batch) -> bool,
     ) -> ItemResult<Offset> {
         let (tables, mut reached) = (self.replica.tables(), offsets.start);
+        // Many filters match most batches, and then one row decides.
+        if reader::find_batch(&*tables, self.partition, reached).map_err(storage)?.as_ref().is_some_and(may_match) {
+            return Ok(reached);
+        }
         for _ in 0..pages_max {
             let page = reader::scan_batches(&*tables, self.partition, reached, PAGE_ROWS).map_err(storage)?;
             for batch in &page {
