@@ -248,11 +248,12 @@ mod tests {
                 store_timestamp: 7,
                 store_host: host.parse().unwrap(),
                 reconsume_times: 9,
-                properties: BTreeMap::from([("a".to_owned(), "b".to_owned())]),
+                properties: BTreeMap::from([("a".into(), "b".into())]),
                 body: Bytes::from_static(b"abcd"),
             };
             message.encode(&mut body);
             let (body, properties) = (message.body, message.properties);
+            let properties = properties.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
             expected.push(PulledMessage { queue_offset, commit_log_offset: 70, body, properties });
         }
         assert_eq!(Frame { body: body.to_vec(), ..Frame::default() }.messages(), expected);

@@ -94,12 +94,17 @@ impl Light {
 /// Converts a message of the queue `topic`; `None` if the topic that stores it was deleted.
 ///
 /// Its queue offset is that in the light message queue, because a push consumer commits it.
-pub(super) fn to_message(server: &Server, topic: &str, found: &LightMessage, host: SocketAddr) -> Option<Message> {
+pub(super) fn to_message<'a>(
+    server: &Server,
+    topic: &'a str,
+    found: &'a LightMessage,
+    host: SocketAddr,
+) -> Option<Message<'a>> {
     let mut message = convert::to_message(&found.record, &server.broker.metadata().queue_of(found.partition)?, host);
     message.queue_offset = found.queue_offset.0;
-    let names = message.properties.entry(LIGHT_QUEUES_HEADER.to_owned()).or_insert_with(|| topic.to_owned());
+    let names = message.properties.entry(LIGHT_QUEUES_HEADER.into()).or_insert_with(|| topic.into());
     let offset_in = |name: &str| if name == topic { found.queue_offset.to_string() } else { "-1".to_owned() };
     let offsets: Vec<String> = names.split(',').map(offset_in).collect();
-    message.properties.insert(property::LIGHT_QUEUE_OFFSETS.to_owned(), offsets.join(","));
+    message.properties.insert(property::LIGHT_QUEUE_OFFSETS.into(), offsets.join(",").into());
     Some(message)
 }

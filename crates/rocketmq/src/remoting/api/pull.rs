@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use duolog_broker::BrokerError;
-use duolog_broker::api::lite::{LightMessage, LightPull};
+use duolog_broker::api::lite::LightPull;
 use duolog_broker::api::messages::{Filter, Pull};
 use duolog_broker::api::queues::Queue;
 use duolog_broker::api::{PullPosition, Redirect, TopicRef};
@@ -254,8 +254,8 @@ async fn read_light(
         Err(error) => return failed(error),
     };
     let topic = request.command.text("topic")?;
-    let convert = |found: &LightMessage| light::to_message(server, topic, found, request.origin.store_host);
-    let messages = pulled.messages.iter().filter_map(convert);
+    let messages =
+        pulled.messages.iter().filter_map(|found| light::to_message(server, topic, found, request.origin.store_host));
     let encoded = encode_response(server, BytesMut::new(), messages, offset..pulled.next_offset, pulled.offsets);
     encoded.map_err(|(offset, size_bytes)| {
         let remark = format!(
@@ -289,10 +289,10 @@ fn failed(error: BrokerError) -> Result<Command> {
 }
 
 /// Encodes the messages that were found in `scanned`. The error has the offset and the size of one that fits in no frame.
-fn encode_response(
+fn encode_response<'a>(
     server: &Server,
     mut body: BytesMut,
-    messages: impl Iterator<Item = Message>,
+    messages: impl Iterator<Item = Message<'a>>,
     scanned: Range<Offset>,
     retained: Range<Offset>,
 ) -> Result<Command, (Offset, usize)> {

@@ -93,7 +93,7 @@ impl SendCheck {
         let position = Position::Deferred { partition_number: queue.number, index: check.handle.index };
         message.commit_log_offset = position.encode();
         message.queue_offset = deferred_queue_offset(&check.handle);
-        message.properties.insert(CHECK_TIMES.to_owned(), (check.checks + 1).to_string());
+        message.properties.insert(CHECK_TIMES.into(), (check.checks + 1).to_string().into());
         let id = message.properties.get(property::UNIQ_KEY)?;
         let mut body = BytesMut::new();
         message.encode(&mut body);
@@ -106,7 +106,7 @@ impl SendCheck {
             .with("transactionId", id)
             .with_body(body);
         Some(Self {
-            producer_group: message.properties.get(property::PRODUCER_GROUP)?.clone(),
+            producer_group: message.properties.get(property::PRODUCER_GROUP)?.to_string(),
             topic: check.topic.clone(),
             turn: check.handle.index.0 + u64::from(check.checks),
             command,

@@ -19,7 +19,7 @@ use crate::proto;
 use crate::proto::MessageType as Kind;
 use crate::remoting::protocol::codes;
 use crate::remoting::protocol::error::Result;
-use crate::remoting::protocol::message::tests::encode_batch;
+use crate::remoting::protocol::message::tests::{encode_batch, owned};
 use crate::remoting::protocol::message::{Message, SentMessage};
 use crate::remoting::protocol::offset_id::Position;
 use crate::remoting::protocol::send_header::SendHeader;
@@ -45,7 +45,7 @@ fn encoded(properties: &str) -> String {
 }
 
 /// The inverse of [`encoded`], by name, without the region that every message has.
-fn shown(message: &Message) -> String {
+fn shown(message: &Message<'_>) -> String {
     assert_eq!(message.properties["MSG_REGION"], "DefaultRegion");
     let properties = message.properties.iter().filter(|(name, _)| *name != "MSG_REGION");
     properties.map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(";")
@@ -73,7 +73,7 @@ fn stored(properties: &str, topic: Option<TopicHead>) -> Record {
     records(send(properties, topic).unwrap().batch).remove(0)
 }
 
-fn received(record: &Record) -> Message {
+fn received(record: &Record) -> Message<'_> {
     to_message(record, &queue(MessageType::Mixed), SocketAddr::new(CLIENT, 9))
 }
 
@@ -131,13 +131,15 @@ fn grpc_message_reaches_classic_consumer_without_gzip() {
         let (body, system_properties) = (Bytes::from(body), Some(system.clone()));
         let sent = proto::Message { body, system_properties, ..proto::Message::default() };
         let stamp = grpc::Stamp { host: "node", now: NOW, is_log_append_time: false };
-        received(&records(grpc::to_batch(&sent, Kind::Fifo, stamp).unwrap())[0])
+        records(grpc::to_batch(&sent, Kind::Fifo, stamp).unwrap()).remove(0)
     };
-    let message = through(hex::decode("1f8b0800000000000203cb48cdc9c957c84090008088f9e511000000").unwrap());
+    let record = through(hex::decode("1f8b0800000000000203cb48cdc9c957c84090008088f9e511000000").unwrap());
+    let message = received(&record);
     assert_eq!(shown(&message), "KEYS=k1 k2;TAGS=T;UNIQ_KEY=ID;__BORNHOST=laptop;__SHARDINGKEY=s");
     assert_eq!(&message.body[..], TEXT);
-    let corrupt = through(TEXT.to_vec());
-    assert_eq!((&corrupt.body[..], corrupt.properties["__ENCODING"].as_str()), (TEXT, "GZIP"));
+    let record = through(TEXT.to_vec());
+    let corrupt = received(&record);
+    assert_eq!((&corrupt.body[..], &*corrupt.properties["__ENCODING"]), (TEXT, "GZIP"));
 }
 
 #[test]
@@ -162,8 +164,9 @@ fn kafka_record_has_the_id_that_grpc_consumers_see() {
 #[test]
 fn key_in_fifo_topic_is_only_ever_a_message_group() {
     let fifo = queue(MessageType::Fifo);
-    let message = to_message(&of_kafka(Some("key"), Vec::new()), &fifo, SocketAddr::new(CLIENT, 9));
-    assert_eq!((message.properties["__SHARDINGKEY"].as_str(), message.properties.get("KEYS")), ("key", None));
+    let record = of_kafka(Some("key"), Vec::new());
+    let message = to_message(&record, &fifo, SocketAddr::new(CLIENT, 9));
+    assert_eq!((&*message.properties["__SHARDINGKEY"], message.properties.get("KEYS")), ("key", None));
     assert_eq!(stored("KEYS=k1 k2", Some(fifo.head)).key, None);
     assert_eq!(stored("KEYS=k1 k2", mixed()).key, Some(Bytes::from("k1")));
 }
@@ -249,7 +252,8 @@ fn batch_has_a_record_per_message_and_no_delay() {
     let body = encode_batch(&[entry(1, "UNIQ_KEY=A"), entry(2, ""), entry(3, "TRAN_MSG=true")]);
     let converted = convert(&header, &body, mixed()).unwrap();
     assert_eq!((converted.count, converted.delivery), (3, Delivery::Now));
-    let messages: Vec<Message> = records(converted.batch).iter().map(received).collect();
+    let batch = records(converted.batch);
+    let messages: Vec<Message<'_>> = batch.iter().map(received).collect();
     assert_eq!(messages.iter().map(|message| message.flag).collect::<Vec<_>>(), [1, 2, 3]);
     let derived = |offset| crate::common::message::derived_id(queue(MessageType::Mixed).partition, Offset(offset));
     let expected = ["A".to_owned(), derived(1), derived(2)].map(|id| format!("UNIQ_KEY={id}"));
@@ -271,7 +275,7 @@ proptest! {
 
         let mut message = received(&record);
         message.properties.retain(|name, _| name != "UNIQ_KEY" && name != "MSG_REGION");
-        prop_assert_eq!((message.body.to_vec(), message.properties), (body.clone(), sent.clone()));
+        prop_assert_eq!((message.body.to_vec(), message.properties), (body.clone(), owned(sent.clone())));
         let message = received_by_grpc(&record);
         let properties: BTreeMap<String, String> = message.user_properties.into_iter().collect();
         prop_assert_eq!((message.body.to_vec(), properties), (body, sent));

@@ -3,7 +3,7 @@
 //! A header value that cannot be a property is base64-encoded under the name plus `.base64`. A header with an empty value
 //! or an unusable name is dropped.
 
-use std::collections::BTreeMap;
+use std::borrow::Cow;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::str::FromStr;
 
@@ -23,14 +23,12 @@ use duolog_types::{MessageType, limits};
 use crate::common::message::derived_id;
 use crate::proto::Encoding;
 use crate::proto::MessageType as Kind;
-use crate::remoting::protocol::message::{Message, TOPIC_BYTES_MAX, is_representable, property};
+use crate::remoting::protocol::message::{Message, Properties, TOPIC_BYTES_MAX, is_representable, property};
 use crate::remoting::protocol::offset_id::Position;
 use crate::remoting::protocol::send_header::PLAIN_BODY_BYTES_MAX;
 
 /// RocketMQ's default. The Java client traces the consumption of a message only if it has a region.
 const REGION: &str = "DefaultRegion";
-
-type Properties = BTreeMap<String, String>;
 
 /// The headers of the broker. One that is empty or not UTF-8 counts as missing.
 #[derive(Default)]
@@ -56,7 +54,7 @@ struct OwnHeaders<'a> {
 }
 
 /// Converts a record of a queue. `store_host` becomes part of the message's offset id.
-pub(in crate::remoting) fn to_message(record: &Record, queue: &Queue, store_host: SocketAddr) -> Message {
+pub(in crate::remoting) fn to_message<'a>(record: &'a Record, queue: &Queue, store_host: SocketAddr) -> Message<'a> {
     let (own, mut properties) = split_headers(record);
     add_system_properties(&mut properties, &own, record, queue);
     let mut body = record.value.clone().unwrap_or_default();
@@ -89,7 +87,7 @@ pub(in crate::remoting) fn to_message(record: &Record, queue: &Queue, store_host
 }
 
 /// Separates the broker's headers from the user properties. The last of duplicates wins.
-fn split_headers(record: &Record) -> (OwnHeaders<'_>, Properties) {
+fn split_headers(record: &Record) -> (OwnHeaders<'_>, Properties<'_>) {
     let (mut own, mut properties) = (OwnHeaders::default(), Properties::new());
     for header in &record.headers {
         let Ok(name) = std::str::from_utf8(&header.key) else { continue };
@@ -126,9 +124,9 @@ fn split_headers(record: &Record) -> (OwnHeaders<'_>, Properties) {
     (own, properties)
 }
 
-fn add_system_properties(properties: &mut Properties, own: &OwnHeaders<'_>, record: &Record, queue: &Queue) {
+fn add_system_properties<'a>(properties: &mut Properties<'a>, own: &OwnHeaders<'a>, record: &'a Record, queue: &Queue) {
     let id = own.id.filter(|id| is_representable(id));
-    let id = id.map_or_else(|| derived_id(queue.partition, record.offset), str::to_owned);
+    let id = id.map_or_else(|| Cow::Owned(derived_id(queue.partition, record.offset)), Cow::Borrowed);
     let group = message_group(record, queue.head.message_type == MessageType::Fifo);
     let key = record.key.as_deref().filter(|_| group.is_none());
     let is_transactional = own.kind == Some(Kind::Transaction.as_str_name());
@@ -146,10 +144,8 @@ fn add_system_properties(properties: &mut Properties, own: &OwnHeaders<'_>, reco
         (property::PRIORITY, own.priority),
         (property::LITE_TOPIC, own.lite_topic),
         (property::RETRY_TOPIC, own.origin_topic),
-        (property::ORIGIN_MESSAGE_ID, is_first_copy.then_some(id.as_str())),
         (property::PRODUCER_GROUP, own.producer_group),
         (property::TRANSACTIONAL, is_transactional.then_some("true")),
-        (TRANSACTION_ID, is_transactional.then_some(id.as_str())),
         (TRACE_CONTEXT, own.trace),
     ] {
         if let Some(value) = value {
@@ -158,16 +154,22 @@ fn add_system_properties(properties: &mut Properties, own: &OwnHeaders<'_>, reco
     }
     if let Some(group) = group.filter(|group| !group.is_empty()) {
         let text = text_of(group).filter(|text| is_representable(text));
-        properties.insert(SHARDING_KEY.to_owned(), text.map_or_else(|| STANDARD.encode(group), str::to_owned));
+        properties.insert(SHARDING_KEY.into(), text.map_or_else(|| Cow::Owned(STANDARD.encode(group)), Cow::Borrowed));
     }
-    properties.insert(property::UNIQ_KEY.to_owned(), id);
+    if is_first_copy {
+        properties.insert(property::ORIGIN_MESSAGE_ID.into(), id.clone());
+    }
+    if is_transactional {
+        properties.insert(TRANSACTION_ID.into(), id.clone());
+    }
+    properties.insert(property::UNIQ_KEY.into(), id);
 }
 
-fn put(properties: &mut Properties, name: &str, value: &[u8]) {
+fn put<'a>(properties: &mut Properties<'a>, name: &'a str, value: &'a [u8]) {
     match text_of(value).filter(|text| is_representable(text)) {
-        Some(text) => properties.insert(name.to_owned(), text.to_owned()),
+        Some(text) => properties.insert(name.into(), text.into()),
         None if value.is_empty() => properties.remove(name),
-        None => properties.insert(format!("{name}.base64"), STANDARD.encode(value)),
+        None => properties.insert(format!("{name}.base64").into(), STANDARD.encode(value).into()),
     };
 }
 

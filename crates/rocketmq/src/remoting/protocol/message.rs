@@ -68,9 +68,12 @@ const VALUE_END: u8 = 2;
 const ESSENTIAL: [&str; 5] =
     [property::UNIQ_KEY, property::TAGS, property::RETRY_TOPIC, property::PRODUCER_GROUP, property::POP_RECEIPT];
 
+/// The properties of a message. Most names and values are borrowed from its record.
+pub(crate) type Properties<'a> = BTreeMap<Cow<'a, str>, Cow<'a, str>>;
+
 /// A message as a consumer gets it (`MessageExt`).
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Message {
+pub(crate) struct Message<'a> {
     /// Cut to [`TOPIC_BYTES_MAX`] when encoded.
     pub(crate) topic: String,
     pub(crate) queue_id: i32,
@@ -88,12 +91,12 @@ pub(crate) struct Message {
     pub(crate) reconsume_times: i32,
     /// The encoding omits those that are not [representable](is_representable), and the largest ones beyond
     /// [`PROPERTIES_BYTES_MAX`].
-    pub(crate) properties: BTreeMap<String, String>,
+    pub(crate) properties: Properties<'a>,
     /// Uncompressed.
     pub(crate) body: Bytes,
 }
 
-impl Message {
+impl Message<'_> {
     /// Appends the stored form.
     pub(crate) fn encode(&self, out: &mut BytesMut) {
         let topic = &self.topic.as_bytes()[..self.topic.len().min(TOPIC_BYTES_MAX)];
@@ -120,11 +123,12 @@ impl Message {
         out.put_slice(&self.body);
         out.put_u8(topic.len() as u8);
         out.put_slice(topic);
+        let properties = self.properties.iter().map(|(name, value)| (&**name, &**value));
         if properties_bytes <= PROPERTIES_BYTES_MAX {
-            put_properties(out, self.properties.iter());
+            put_properties(out, properties);
         } else {
-            let mut ranked: Vec<(&String, &String)> = self.properties.iter().collect();
-            ranked.sort_by_key(|(name, value)| (!ESSENTIAL.contains(&name.as_str()), property_bytes(name, value)));
+            let mut ranked: Vec<(&str, &str)> = properties.collect();
+            ranked.sort_by_key(|(name, value)| (!ESSENTIAL.contains(name), property_bytes(name, value)));
             put_properties(out, ranked.into_iter());
         }
         let size = (out.len() - start) as u32;
@@ -141,7 +145,7 @@ fn put_host(out: &mut BytesMut, host: SocketAddr) {
 }
 
 /// Writes the length and the properties. It skips each one that no longer fits.
-fn put_properties<'a>(out: &mut BytesMut, properties: impl Iterator<Item = (&'a String, &'a String)>) {
+fn put_properties<'a>(out: &mut BytesMut, properties: impl Iterator<Item = (&'a str, &'a str)>) {
     let (start, mut length) = (out.len(), 0);
     out.put_u16(0);
     for (name, value) in properties {
@@ -245,7 +249,11 @@ pub(crate) mod tests {
         out
     }
 
-    fn message() -> Message {
+    pub(crate) fn owned(properties: impl IntoIterator<Item = (String, String)>) -> Properties<'static> {
+        properties.into_iter().map(|(name, value)| (Cow::Owned(name), Cow::Owned(value))).collect()
+    }
+
+    fn message() -> Message<'static> {
         Message {
             topic: "t".to_owned(),
             queue_id: 1,
@@ -257,13 +265,13 @@ pub(crate) mod tests {
             store_timestamp: 7,
             store_host: ([10, 0, 0, 2], 8).into(),
             reconsume_times: 9,
-            properties: BTreeMap::from([("a".to_owned(), "b".to_owned())]),
+            properties: owned([("a".to_owned(), "b".to_owned())]),
             body: Bytes::from_static(b"abcd"),
         }
     }
 
     /// Encodes a message after another one. Reads its body, topic and properties with Java's signed lengths.
-    fn as_received(sent: &Message) -> (Bytes, Bytes, BTreeMap<String, String>) {
+    fn as_received(sent: &Message<'_>) -> (Bytes, Bytes, BTreeMap<String, String>) {
         let mut out = BytesMut::new();
         message().encode(&mut out);
         let start = out.len();
@@ -301,7 +309,7 @@ pub(crate) mod tests {
     fn oversized_properties_lose_the_largest_but_never_the_tag() {
         let small = (0..3_000).map(|number| (format!("p{number:04}"), "value".to_owned()));
         let large = [("TAGS", 100), ("UNIQ_KEY", 100), ("large", 100), ("huge", 70_000)];
-        let properties = small.chain(large.map(|(name, bytes)| (name.to_owned(), "x".repeat(bytes)))).collect();
+        let properties = owned(small.chain(large.map(|(name, bytes)| (name.to_owned(), "x".repeat(bytes)))));
         let (_, _, received) = as_received(&Message { properties, ..message() });
         let kept = ["TAGS", "UNIQ_KEY", "p0000", "large", "huge"].map(|name| received.contains_key(name));
         assert_eq!(kept, [true, true, true, false, false]);
@@ -336,7 +344,8 @@ pub(crate) mod tests {
         ) {
             let [born_host, store_host] = hosts.map(|address| SocketAddr::new(address, 1));
             let body = Bytes::from(body);
-            let sent = Message { topic, body, properties: properties.clone(), born_host, store_host, ..message() };
+            let sent =
+                Message { topic, body, properties: owned(properties.clone()), born_host, store_host, ..message() };
             properties.retain(|name, value| is_representable(name) && is_representable(value));
             let topic = Bytes::from(sent.topic.bytes().take(127).collect::<Vec<u8>>());
             prop_assert_eq!(as_received(&sent), (sent.body.clone(), topic, properties));

@@ -123,7 +123,7 @@ async fn deliver(server: &Server, request: &Request, receive: &Receive, until: I
         // The retries of a dead letter do not count: the client discards a message with too many.
         message.reconsume_times = i32::try_from(delivered.attempt.saturating_sub(1)).unwrap_or(i32::MAX);
         let text = checkpoint::write(&queue, &delivered.receipt, invisibility);
-        message.properties.insert(checkpoint::PROPERTY.to_owned(), text);
+        message.properties.insert(checkpoint::PROPERTY.into(), text.into());
         message.encode(body);
     });
     // In reverse, so that no remaining message follows a released one.
