@@ -1,4 +1,4 @@
-//! The process's allocator, which counts its allocations.
+//! The process's allocator: its settings, and the count of its allocations.
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
@@ -54,6 +54,33 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for Counting<A> {
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
         // SAFETY: as in `alloc`.
         unsafe { self.0.dealloc(pointer, layout) }
+    }
+}
+
+/// Makes glibc reuse the buffers of requests, entries and reads (ADR 0056). Call it before the node starts its threads.
+#[cfg(target_env = "gnu")]
+pub(super) fn configure() {
+    /// A smaller block comes from an arena. By itself, glibc gets to this threshold only after it has freed such a block.
+    const MAPPED_BYTES_MIN: libc::c_int = 32 << 20;
+    /// The free space that an arena keeps at its end. It holds a fetch response of Kafka's default limit, 50 MiB.
+    const KEPT_BYTES_MAX: libc::c_int = 64 << 20;
+
+    // The operator's settings take precedence.
+    if std::env::var("GLIBC_TUNABLES").is_ok_and(|tunables| tunables.contains("glibc.malloc.")) {
+        return;
+    }
+    // A free block serves only the threads of its arena, and cold reads move from thread to thread.
+    let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+    let arenas = libc::c_int::try_from(cores).unwrap_or(libc::c_int::MAX);
+    for (variable, parameter, value) in [
+        ("MALLOC_MMAP_THRESHOLD_", libc::M_MMAP_THRESHOLD, MAPPED_BYTES_MIN),
+        ("MALLOC_TRIM_THRESHOLD_", libc::M_TRIM_THRESHOLD, KEPT_BYTES_MAX),
+        ("MALLOC_ARENA_MAX", libc::M_ARENA_MAX, arenas),
+    ] {
+        if std::env::var_os(variable).is_none() {
+            // SAFETY: only numbers are passed. A rejected value changes nothing.
+            unsafe { libc::mallopt(parameter, value) };
+        }
     }
 }
 

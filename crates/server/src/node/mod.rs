@@ -70,6 +70,8 @@ enum Stop {
 
 /// Runs the node until a shutdown signal, its removal or a fatal error. Its threads run on, until [`exit::now`].
 pub fn run(loaded: Loaded) -> anyhow::Result<()> {
+    #[cfg(target_env = "gnu")]
+    allocator::configure();
     let Loaded { config, environment, warnings } = loaded;
     logging::init(&config.logging).map_err(config::Invalid)?;
     if let Some(notice) = quick_build_notice(VERSION) {
