@@ -1,6 +1,7 @@
 //! The kinds of log entries, and an entry as the state machine receives it.
 
 use bytes::Bytes;
+use duolog_record::entry::EntryView;
 use duolog_types::{LogIndex, Term};
 
 /// The kind of a log entry. The numbers are part of the log format and must never be reused.
@@ -51,6 +52,14 @@ pub struct AppliedEntry {
     pub kind: EntryKind,
     /// The body.
     pub body: Bytes,
+}
+
+impl AppliedEntry {
+    /// The number of slots that its header declares. `None` unless it is an entry of batches.
+    #[must_use]
+    pub fn slot_count(&self) -> Option<u32> {
+        EntryView::peek_slot_count(&self.body).filter(|_| self.kind == EntryKind::Batches)
+    }
 }
 
 #[cfg(test)]

@@ -17,6 +17,9 @@ pub trait DiskHook: Send + Sync {
         Ok(())
     }
 
+    /// Called before [`DiskFile::evict`], with its range.
+    fn before_evict(&self, _: &Range<u64>) {}
+
     /// Called before each write.
     fn before_write(&self) {}
 
@@ -121,6 +124,11 @@ impl DiskFile for HookedFile {
 
     fn prefetch(&self, ranges: &[Range<u64>]) {
         self.inner.prefetch(ranges);
+    }
+
+    fn evict(&self, range: Range<u64>) {
+        self.hook.before_evict(&range);
+        self.inner.evict(range);
     }
 
     fn write_all_at(&self, slices: &[IoSlice<'_>], position_bytes: u64) -> io::Result<()> {

@@ -102,6 +102,9 @@ pub trait DiskFile: Send + Sync {
     /// Announces reads of these byte ranges, so that the disk can work on all of them at once. Only a hint.
     fn prefetch(&self, _ranges: &[Range<u64>]) {}
 
+    /// Announces that this flushed byte range will not be read soon, so that the page cache can drop it. Only a hint.
+    fn evict(&self, _range: Range<u64>) {}
+
     /// Writes all slices, one after the other, from `position_bytes` on.
     ///
     /// # Errors

@@ -20,6 +20,8 @@ use super::{Disk, DiskFile, DiskUsage};
 
 /// Linux's limit on slices per call.
 const IOV_MAX: usize = 1024;
+/// The largest unit of the page cache, with pages of 4 KiB.
+const FOLIO_BYTES_MAX: u64 = 2 << 20;
 
 /// Files of the operating system.
 #[derive(Debug, Default, Clone, Copy)]
@@ -112,6 +114,16 @@ impl DiskFile for RealFile {
                 // The read that follows reports a failure.
                 let _ = fadvise(&self.0, range.start, NonZeroU64::new(range.end - range.start), Advice::WillNeed);
             }
+        }
+    }
+
+    /// Linux keeps a folio that is partly outside the range. Both ends are rounded down, so that adjacent ranges leave none
+    /// between them, and the folio that the writer is filling stays.
+    fn evict(&self, range: Range<u64>) {
+        let [start, end] = [range.start, range.end].map(|bytes| bytes - bytes % FOLIO_BYTES_MAX);
+        if start < end {
+            // After a failure the pages stay cached.
+            let _ = fadvise(&self.0, start, NonZeroU64::new(end - start), Advice::DontNeed);
         }
     }
 

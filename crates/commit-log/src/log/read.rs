@@ -8,6 +8,7 @@ use duolog_types::{BatchLocation, LogIndex, Term};
 use crate::cold::Content;
 use crate::entry::{LogEntry, LogId};
 use crate::error::LogError;
+use crate::files::format::record_bytes;
 use crate::files::index_file::Row;
 use crate::files::pack::PackRange;
 use crate::files::segment::{BatchRead, Segment, body_range};
@@ -196,6 +197,24 @@ impl CommitLog {
     #[must_use]
     pub fn is_cached(&self, index: LogIndex) -> bool {
         self.shared().front.lock().tail.get(index).is_some()
+    }
+
+    /// Lets the page cache drop these flushed entries. They stay readable. This is only a hint, so it skips entries that it
+    /// cannot locate. It may block.
+    pub fn evict_pages(&self, range: Range<LogIndex>) {
+        let shared = self.shared();
+        let locate = |index: u64| {
+            let found = shared.table.read().find(LogIndex(index))?;
+            let row = found.row(&*shared.disk).ok()?;
+            Some((found.segment, row))
+        };
+        let rows: Vec<(Arc<Segment>, Row)> = (range.start.0..range.end.0).filter_map(locate).collect();
+        for in_file in rows.chunk_by(|before, next| Arc::ptr_eq(&before.0, &next.0)) {
+            let ((segment, first), (_, last)) = (&in_file[0], &in_file[in_file.len() - 1]);
+            if let Ok(file) = segment.file(&*shared.disk) {
+                file.evict(first.position_bytes..last.position_bytes + record_bytes(last.body_bytes as usize));
+            }
+        }
     }
 
     fn read_at(&self, index: LogIndex) -> Result<Option<LogEntry>, LogError> {

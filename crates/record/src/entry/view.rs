@@ -44,6 +44,13 @@ impl EntryView {
         Ok(view)
     }
 
+    /// The slot count in a body's header, without any validation. `None` if the body is shorter than a header.
+    #[must_use]
+    pub fn peek_slot_count(body: &[u8]) -> Option<u32> {
+        let header: &[u8; ENTRY_HEADER_BYTES] = body.first_chunk()?;
+        Some(u32::from_be_bytes(field(header, 4)))
+    }
+
     fn check_slots(&self, table_end: u64) -> Result<(), EntryError> {
         let mut expected_start = table_end;
         for number in 0..self.slot_count {

@@ -251,7 +251,11 @@ impl RaftGroup {
         });
         spawn_scrubber(cell.clone(), peers.clone(), scrub.clone());
         let config = raft_config(&options.cluster_name, options.times, &options.hooks).map_err(io::Error::other)?;
-        let state_machine = StateMachine::new(cell.clone(), progress.clone(), options.hooks.injected_bugs);
+        let (leadership_tx, leadership) = watch::channel(Leadership::default());
+        let known = leadership.clone();
+        let is_follower =
+            Box::new(move || matches!(*known.borrow(), Leadership { leader: Some(_), is_self: false, .. }));
+        let state_machine = StateMachine::new(cell.clone(), progress.clone(), is_follower, options.hooks.injected_bugs);
         options.tasks.spawn("state-flusher", Some(options.id), state_machine.flusher());
         let log_store = LogStore::new(log.clone(), observer, options.append_hook, options.guard.clone(), scrub.clone());
         let shard = options.shard.runtime;
@@ -259,7 +263,6 @@ impl RaftGroup {
         let building = Raft::build(options.node_id.0, Arc::new(config), PeerFactory(network), log_store, state_machine);
         let raft = shard.spawn(building).await?.map_err(|error| io::Error::other(error_text::fatal(&error)))?;
         let (watermarks_tx, watermarks) = watch::channel(Watermarks::default());
-        let (leadership_tx, leadership) = watch::channel(Leadership::default());
         let tracker = ProgressTracker {
             node_id: options.node_id,
             raft: raft.clone(),

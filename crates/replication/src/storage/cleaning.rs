@@ -9,6 +9,9 @@ use tokio::time::sleep;
 
 use crate::model::disk_space::{DiskMonitor, DiskState};
 
+/// Smaller batches of several partitions are slow to read from a segment.
+pub(crate) const SMALL_BATCH_BYTES: u64 = 16 << 10;
+
 /// Options of the log cleaner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CleanerOptions {

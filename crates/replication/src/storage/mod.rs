@@ -3,6 +3,7 @@
 pub(crate) mod cleaning;
 pub(crate) mod copy;
 pub(crate) mod log_store;
+pub(crate) mod page_eviction;
 pub(crate) mod repair_queue;
 pub(crate) mod scrub;
 pub(crate) mod snapshot;

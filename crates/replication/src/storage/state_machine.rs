@@ -26,6 +26,7 @@ use crate::model::type_config::{
 };
 use crate::model::watermarks::Mark;
 use crate::storage::log_store::LogProgress;
+use crate::storage::page_eviction::PageEviction;
 use crate::storage::snapshot::{SnapshotHandle, SnapshotSource};
 use crate::storage::state_dir::StateDir;
 use crate::transport::codec::to_log_entry;
@@ -44,11 +45,30 @@ pub(crate) struct StateMachine {
     /// Bytes of the entries applied since the last flush request.
     unflushed_bytes: u64,
     flush_request: Arc<Notify>,
+    eviction: PageEviction,
+    /// Whether another node is known to lead.
+    is_follower: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
 impl StateMachine {
-    pub(crate) fn new(cell: Arc<StateDir>, progress: LogProgress, injected_bugs: InjectedBugs) -> Self {
-        Self { log: cell.log(), cell, progress, injected_bugs, unflushed_bytes: 0, flush_request: Arc::default() }
+    pub(crate) fn new(
+        cell: Arc<StateDir>,
+        progress: LogProgress,
+        is_follower: Box<dyn Fn() -> bool + Send + Sync>,
+        injected_bugs: InjectedBugs,
+    ) -> Self {
+        let log = cell.log();
+        let eviction = PageEviction::new(log.segment_size_bytes());
+        Self {
+            cell,
+            log,
+            progress,
+            injected_bugs,
+            unflushed_bytes: 0,
+            flush_request: Arc::default(),
+            eviction,
+            is_follower,
+        }
     }
 
     /// Returns the task that flushes the state on request. Apply never waits for it.
@@ -85,6 +105,7 @@ impl StateMachine {
         }
         let entries: Vec<AppliedEntry> = run.iter().map(|(entry, _)| applied_entry(entry)).collect();
         self.unflushed_bytes += entries.iter().map(|entry| entry.body.len() as u64).sum::<u64>();
+        let evicted = self.eviction.add(&entries).filter(|_| (self.is_follower)());
         let (cell, may_block) = (self.cell.clone(), self.cell.may_block(&entries));
         let apply = move || {
             // Otherwise openraft would notice the dead worker only at the next apply.
@@ -102,6 +123,15 @@ impl StateMachine {
             if let Some(responder) = responder {
                 responder.send(response);
             }
+        }
+        if let Some(indexes) = evicted {
+            let log = self.log.clone();
+            let evict = move || {
+                log.evict_pages(indexes);
+                Ok(())
+            };
+            // No producer waits for a follower's apply.
+            blocking(evict).await?;
         }
         Ok(())
     }

@@ -121,3 +121,19 @@ fn a_restart_after_a_crash_does_not_apply_the_whole_log() {
     nodes.start_node(2);
     assert!(nodes.recorder(2).opened_with(GROUP) > 50);
 }
+
+/// The entries fill several segments.
+#[test]
+fn only_followers_evict_large_entries_from_the_page_cache() {
+    let nodes = Nodes::led_by(1, Settings::patient());
+    for _ in 0..12 {
+        nodes.outcome(nodes.propose(1, body("large", 200_000), FlushPolicy::Now)).unwrap();
+    }
+    nodes.write_everywhere("after");
+    for follower in nodes.others(1) {
+        // The last entry may be in a window that is not full.
+        nodes.until_true("evicted", || nodes.gate(follower).evicted_bytes() >= 11 * 200_000);
+        assert!(nodes.gate(follower).evicted_bytes() < 13 * 200_000, "each entry is evicted once");
+    }
+    assert_eq!(nodes.gate(1).evicted_bytes(), 0);
+}

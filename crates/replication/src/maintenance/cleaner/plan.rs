@@ -5,10 +5,10 @@ use std::ops::Range;
 use duolog_commit_log::{PackSize, SegmentInfo, SegmentRole};
 use duolog_types::LogIndex;
 
+use crate::storage::cleaning::SMALL_BATCH_BYTES;
+
 /// The active segment is sealed only to free or to sort this many bytes, or a quarter of a segment.
 const SEAL_BYTES_MIN: u64 = 16 << 20;
-/// Smaller batches of several partitions are slow to read from a segment.
-const SMALL_BATCH_BYTES: u64 = 16 << 10;
 /// With fewer batches per partition, a pack saves too few reads to be written early.
 const EARLY_BATCHES_MIN: u64 = 4;
 /// The least number of small files that are merged.

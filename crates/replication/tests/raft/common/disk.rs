@@ -1,6 +1,7 @@
 //! A simulated disk that can block and count writes and flushes, and can report that it is full.
 
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use duolog_commit_log::{DiskFile, DiskHook, DiskUsage, HookedDisk, SimDisk};
@@ -19,6 +20,7 @@ struct State {
     flushes_held: bool,
     waiting: usize,
     free_bytes: Option<u64>,
+    evicted_bytes: u64,
 }
 
 /// The gates of one node's disk.
@@ -37,6 +39,11 @@ impl Gate {
     /// Overrides the reported free bytes; `None` restores the real value.
     pub fn set_free_bytes(&self, free_bytes: Option<u64>) {
         self.0.0.lock().free_bytes = free_bytes;
+    }
+
+    /// The bytes that the node has dropped from the page cache.
+    pub fn evicted_bytes(&self) -> u64 {
+        self.0.0.lock().evicted_bytes
     }
 
     fn set(&self, door: Door, held: bool) {
@@ -78,6 +85,10 @@ pub fn gated(inner: SimDisk, gate: Gate) -> HookedDisk {
 }
 
 impl DiskHook for Gate {
+    fn before_evict(&self, range: &Range<u64>) {
+        self.0.0.lock().evicted_bytes += range.end - range.start;
+    }
+
     fn before_write(&self) {
         self.pass(Door::Write);
     }
