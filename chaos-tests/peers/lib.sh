@@ -1,4 +1,4 @@
-# Helpers for kafka.sh and rocketmq.sh. Requires: $run, the cluster's directory.
+# Helpers for kafka.sh, nats.sh and rocketmq.sh. Requires: $run, the cluster's directory.
 
 peers_dir=${PEERS_DIR:-${XDG_CACHE_HOME:-$HOME/.cache}/broker-peers}
 start_limit_s=300
@@ -27,18 +27,18 @@ fetch() {
 
 is_listening() { (exec 3<> "/dev/tcp/127.0.0.1/$1") 2> /dev/null; }
 
-# launch NAME JAVA_ARGUMENTS…: starts a JVM in a new session, in the directory $run/NAME.
+# launch NAME COMMAND…: starts a server in a new session, in the directory $run/NAME.
 launch() {
   local dir=$run/$1
-  (cd "$dir" && exec setsid java "-Dpeer.dir=$dir" "${@:2}" >> out.log 2>&1 < /dev/null) &
+  (cd "$dir" && PEER_PROCESS=$dir exec setsid "${@:2}" >> out.log 2>&1 < /dev/null) &
   echo $! > "$dir/pid"
   wait_until "the start of $1; see $dir/out.log" pid_of "$1" > /dev/null
 }
 
-# pid_of NAME: fails unless the process runs. The command line is checked because process ids are reused.
+# pid_of NAME: fails unless the process runs. Its environment is checked because process ids are reused.
 pid_of() {
   local pid
-  pid=$(cat "$run/$1/pid" 2> /dev/null) && grep -qzxF -- "-Dpeer.dir=$run/$1" "/proc/$pid/cmdline" 2> /dev/null && echo "$pid"
+  pid=$(cat "$run/$1/pid" 2> /dev/null) && grep -qzxF -- "PEER_PROCESS=$run/$1" "/proc/$pid/environ" 2> /dev/null && echo "$pid"
 }
 
 # Prints "NAME PID" for each running process of the cluster.

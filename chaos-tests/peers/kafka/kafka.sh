@@ -83,7 +83,7 @@ EOF
 
 # The options are those of Kafka's own kafka-run-class.sh.
 launch_node() {
-  launch "node-$1" -Xms1g -Xmx1g -XX:+UseG1GC -XX:MaxGCPauseMillis=20 -XX:InitiatingHeapOccupancyPercent=35 \
+  launch "node-$1" java -Xms1g -Xmx1g -XX:+UseG1GC -XX:MaxGCPauseMillis=20 -XX:InitiatingHeapOccupancyPercent=35 \
     -XX:+ExplicitGCInvokesConcurrent "$logging" -Dlog.level=INFO -cp "$broker_libs/*" kafka.Kafka server.properties
 }
 

@@ -69,7 +69,7 @@ mqadmin() { classic "-Drocketmq.home.dir=$root" org.apache.rocketmq.tools.comman
 # launch_server NAME HEAP CLASS ARGUMENTS…
 launch_server() {
   local dir=$run/$1
-  ROCKETMQ_HOME=$dir NAMESRV_ADDR=$name_server launch "$1" "-Xms$2" "-Xmx$2" -XX:+UseG1GC "${jvm[@]}" \
+  ROCKETMQ_HOME=$dir NAMESRV_ADDR=$name_server launch "$1" java "-Xms$2" "-Xmx$2" -XX:+UseG1GC "${jvm[@]}" \
     "-Duser.home=$dir" "-Drocketmq.home.dir=$dir" "-Djava.io.tmpdir=$dir" -cp "$server_libs/*" "org.apache.rocketmq.$3" "${@:4}"
 }
 
