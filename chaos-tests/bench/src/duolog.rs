@@ -1,6 +1,7 @@
 //! The Duolog cluster under benchmark: its local nodes and its topics.
 
 use std::fs;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -29,22 +30,27 @@ impl Durability {
     }
 }
 
+/// How a cluster differs from the default one.
+#[derive(Clone, Default)]
+pub struct Setup {
+    pub secure: Option<SecurityFiles>,
+    /// A library for the nodes' `LD_PRELOAD`.
+    pub preload: Option<PathBuf>,
+}
+
 pub struct Duolog {
     binary: PathBuf,
     dir: PathBuf,
-    node_count: u16,
-    secure: Option<SecurityFiles>,
+    /// Each node has the default ports of one of these node ids.
+    port_ids: Range<u16>,
+    setup: Setup,
     /// Empty while the cluster is stopped.
     nodes: Mutex<Vec<Node>>,
 }
 
 impl Duolog {
-    pub fn new(binary: &Path, dir: &Path, node_count: u16) -> Duolog {
-        Duolog { binary: binary.to_owned(), dir: dir.join("duolog"), node_count, secure: None, nodes: Mutex::default() }
-    }
-
-    pub fn secured_by(self, secure: Option<&SecurityFiles>) -> Duolog {
-        Duolog { secure: secure.cloned(), ..self }
+    pub fn new(binary: &Path, dir: PathBuf, port_ids: Range<u16>, setup: Setup) -> Duolog {
+        Duolog { binary: binary.to_owned(), dir, port_ids, setup, nodes: Mutex::default() }
     }
 
     /// Starts an empty cluster and waits until every node is a leader.
@@ -55,15 +61,15 @@ impl Duolog {
         for (id, ports) in &members {
             let mut node = Node::create(&self.binary, &self.dir, *id, *ports)?;
             let mut config = Config::new("local", &node, &members);
-            if let Some(secure) = &self.secure {
+            if let Some(secure) = &self.setup.secure {
                 config.merge(secure.config()?);
             }
             config.write(&node)?;
-            node.start()?;
+            self.start_node(&mut node)?;
             self.nodes.lock().push(node);
         }
         self.wait_ready()?;
-        if self.secure.is_some() {
+        if self.setup.secure.is_some() {
             // The metrics of a secured node need TLS and a login.
             sleep(BALANCE_LIMIT);
             return Ok(());
@@ -157,7 +163,7 @@ impl Duolog {
         let node = &mut self.nodes.lock()[node as usize];
         // The exit may not have been noticed yet.
         node.kill();
-        node.start()
+        self.start_node(node)
     }
 
     pub fn restart(&self, node: u32) -> Result<()> {
@@ -170,8 +176,20 @@ impl Duolog {
         self.command(&["cluster", "clean", "--wait", "-b", &self.bootstrap()]).map(drop)
     }
 
+    /// What the cleaner has copied to sort or merge files.
+    pub fn packed_bytes_per_node(&self) -> Result<f64> {
+        let bytes = self.metrics()?.mean_of_nodes("duolog_broker_group_cleaner_repacked_bytes_total");
+        bytes.context("the metrics have no repacked bytes")
+    }
+
+    fn start_node(&self, node: &mut Node) -> Result<()> {
+        node.start_with(|command| {
+            command.envs(self.setup.preload.iter().map(|library| ("LD_PRELOAD", library)));
+        })
+    }
+
     fn ports(&self) -> impl Iterator<Item = Ports> {
-        (0..self.node_count).map(Ports::default_of)
+        self.port_ids.clone().map(Ports::default_of)
     }
 
     fn wait_ready(&self) -> Result<()> {
@@ -186,7 +204,7 @@ impl Duolog {
 
     /// Runs `duolog …` and returns its output.
     fn command(&self, arguments: &[&str]) -> Result<String> {
-        let login = self.secure.as_ref().map(SecurityFiles::client_environment).transpose()?;
+        let login = self.setup.secure.as_ref().map(SecurityFiles::client_environment).transpose()?;
         let output = client_command(&self.binary).envs(login.into_iter().flatten()).args(arguments).output();
         let output = output.with_context(|| format!("cannot run {}", self.binary.display()))?;
         let errors = String::from_utf8_lossy(&output.stderr);

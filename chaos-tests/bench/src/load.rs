@@ -40,8 +40,19 @@ impl LoadProcess {
     pub fn measure(&mut self, brokers: &[u32]) -> Result<Figures> {
         self.await_start()?;
         let before = Sample::take(brokers, Some(self.child.id()));
+        self.result_since(&before, brokers)
+    }
+
+    /// Like `measure`, for a measurement that begins when the program reads `line`.
+    pub fn request(&mut self, line: &str, brokers: &[u32]) -> Result<Figures> {
+        let before = Sample::take(brokers, Some(self.child.id()));
+        self.write_line(line)?;
+        self.result_since(&before, brokers)
+    }
+
+    fn result_since(&mut self, before: &Sample, brokers: &[u32]) -> Result<Figures> {
         let mut figures = self.await_result()?;
-        Sample::take(brokers, Some(self.child.id())).add_use_since(&before, &mut figures);
+        Sample::take(brokers, Some(self.child.id())).add_use_since(before, &mut figures);
         Ok(figures)
     }
 

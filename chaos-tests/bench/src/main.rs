@@ -1,7 +1,8 @@
-//! The benchmark driver. It measures Duolog, an earlier Duolog binary and a peer (Kafka or RocketMQ) in turns, with the
-//! peer's clients. Only the ratios are meaningful. `docs/internals/benchmarks.md` describes the method.
+//! The benchmark driver. It measures Duolog, an earlier Duolog binary and a peer (Kafka, NATS or RocketMQ) in turns.
+//! Only the ratios are meaningful. `docs/internals/benchmarks.md` describes the method.
 
 mod counts;
+mod disk;
 mod duolog;
 mod figures;
 mod kafka;
@@ -28,16 +29,16 @@ use duolog_local_cluster::user_dir;
 use report::Report;
 use script::Script;
 
-/// Benchmarks Duolog against Apache Kafka and Apache RocketMQ on this machine.
+/// Benchmarks Duolog against Apache Kafka, NATS and Apache RocketMQ on this machine.
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask bench")]
 struct Options {
-    /// Run only the cases that use this broker's protocol. Default: both, in sequence.
+    /// Run only the cases of this peer. Those without a peer count as Kafka's. Default: all, in sequence.
     #[arg(long)]
     peer: Option<Peer>,
     /// Run the case of this name, or else the cases whose name contains this text. Takes a comma-separated list.
-    /// Default: the table of docs/internals/benchmarks.md.
-    #[arg(long = "case", value_name = "NAME", value_delimiter = ',')]
+    /// `table` selects the first table of docs/internals/benchmarks.md, and `modes` its durability modes.
+    #[arg(long = "case", value_name = "NAME", default_value = "table", value_delimiter = ',')]
     cases: Vec<String>,
     /// The Duolog binary to measure. Default: build one.
     #[arg(long, value_name = "FILE")]
@@ -64,7 +65,7 @@ struct Options {
     #[arg(long, default_value_t = 4, value_parser = value_parser!(u32).range(1..))]
     seconds: u32,
     /// The warm-up of a peer starts no further pass over the cases after this many seconds.
-    #[arg(long, default_value_t = 150)]
+    #[arg(long, default_value_t = 600)]
     warm_up_seconds: u64,
     /// The duration of the case `elections`, in minutes.
     #[arg(long, default_value_t = 10, value_parser = value_parser!(u32).range(1..))]
@@ -80,6 +81,7 @@ struct Options {
 #[derive(Clone, Copy, ValueEnum)]
 enum Peer {
     Kafka,
+    Nats,
     Rocketmq,
 }
 
@@ -107,17 +109,18 @@ impl Lab {
     }
 }
 
-/// Returns the cases among `names` that the values of `--case` select; those of the table without a value.
+/// Returns the cases among `names` that the values of `--case` select.
 fn select(names: Vec<String>, selectors: &[String]) -> Result<Vec<String>> {
-    if selectors.is_empty() {
-        return Ok(names.into_iter().filter(|name| table::ROWS.iter().any(|row| row.case == name)).collect());
-    }
     let mut selected = Vec::new();
     for selector in selectors {
         let is_name = names.contains(selector);
+        let is_selected = |name: &&String| match selector.as_str() {
+            "table" => table::ROWS.iter().any(|row| row.case == name.as_str()),
+            _ if is_name => *name == selector,
+            text => name.contains(text),
+        };
         let before = selected.len();
-        selected
-            .extend(names.iter().filter(|name| *name == selector || (!is_name && name.contains(selector))).cloned());
+        selected.extend(names.iter().filter(is_selected).cloned());
         ensure!(selected.len() > before, "there is no case {selector}; available cases: {}", names.join(", "));
     }
     Ok(selected)
@@ -152,7 +155,7 @@ fn run(options: &Options) -> Result<()> {
 }
 
 fn measure(options: &Options, dir: PathBuf, report: &mut Report) -> Result<()> {
-    let peers = options.peer.map_or(vec![Peer::Kafka, Peer::Rocketmq], |peer| vec![peer]);
+    let peers = options.peer.map_or(vec![Peer::Kafka, Peer::Nats, Peer::Rocketmq], |peer| vec![peer]);
     let cases = select(peers.iter().flat_map(|peer| peer.case_names()).collect(), &options.cases)?;
     let peers = peers.into_iter().filter(|peer| peer.case_names().iter().any(|name| cases.contains(name)));
     // Install first, so that a missing dependency fails early.
@@ -188,6 +191,7 @@ impl Peer {
     fn name(self) -> &'static str {
         match self {
             Peer::Kafka => "Kafka",
+            Peer::Nats => "NATS",
             Peer::Rocketmq => "RocketMQ",
         }
     }
@@ -195,6 +199,7 @@ impl Peer {
     fn case_names(self) -> Vec<String> {
         match self {
             Peer::Kafka => kafka::case_names(),
+            Peer::Nats => kafka::nats::case_names(),
             Peer::Rocketmq => rocketmq::case_names(),
         }
     }
@@ -202,6 +207,7 @@ impl Peer {
     fn install(self) -> Result<Script> {
         match self {
             Peer::Kafka => kafka::install(),
+            Peer::Nats => Script::install("nats"),
             Peer::Rocketmq => rocketmq::install(),
         }
     }
@@ -209,6 +215,7 @@ impl Peer {
     fn run(self, script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
         match self {
             Peer::Kafka => kafka::run(script, lab, report),
+            Peer::Nats => kafka::nats::run(script, lab, report),
             Peer::Rocketmq => rocketmq::run(script, lab, report),
         }
     }
@@ -222,9 +229,10 @@ mod tests {
 
     #[test]
     fn names_are_unique_and_the_default_is_the_table() -> Result<()> {
-        let names = [kafka::case_names(), rocketmq::case_names()].concat();
+        let names = [kafka::case_names(), kafka::nats::case_names(), rocketmq::case_names()].concat();
         assert_eq!(names.iter().collect::<BTreeSet<_>>().len(), names.len());
-        let default: BTreeSet<String> = select(names.clone(), &[])?.into_iter().collect();
+        let default: BTreeSet<String> =
+            select(names.clone(), &Options::parse_from(["bench"]).cases)?.into_iter().collect();
         assert_eq!(default, table::ROWS.iter().map(|row| row.case.to_owned()).collect());
         assert_eq!(select(names, &["idle".into(), "counts".into()])?, ["idle", "counts-calls-1", "counts-calls-64"]);
         Ok(())

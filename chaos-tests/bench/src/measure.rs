@@ -60,6 +60,8 @@ impl Sample {
             figures.insert("tool_cpu_us_per_record", (tools_s(self) - tools_s(before)) * 1e6 / records);
         }
         figures.insert("broker_cpu_percent", self.broker_cpu_percent_since(before));
+        let busy_s = |sample: &Sample| sample.brokers.all_s + sample.tool.all_s + sample.exited_tools_cpu_s;
+        figures.insert("busy_cores", self.percent_since(before, busy_s(self) - busy_s(before)) / 100.0);
         figures.insert("jit_cpu_percent", self.jit_cpu_percent_since(before));
         figures.insert("other_cpu_percent", self.percent_since(before, other_s(self) - other_s(before)).max(0.0));
         figures.insert("rss_anon_mib", self.rss_anon_mib);

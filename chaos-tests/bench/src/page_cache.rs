@@ -23,15 +23,20 @@ pub fn touch_free_memory(dir: &Path, bytes: u64) -> Result<()> {
 
 /// Flushes the files below `path` and drops them from the page cache. Mapped pages stay.
 pub fn evict(path: &Path) -> Result<()> {
+    // Kafka has thousands of files, and a flush of each would take seconds.
+    rustix::fs::sync();
+    drop_pages(path)
+}
+
+fn drop_pages(path: &Path) -> Result<()> {
     let file = match File::open(path) {
         // A running broker deletes files.
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         opened => opened.with_context(|| format!("cannot open {}", path.display()))?,
     };
     if file.metadata()?.is_dir() {
-        return fs::read_dir(path)?.try_for_each(|entry| evict(&entry?.path()));
+        return fs::read_dir(path)?.try_for_each(|entry| drop_pages(&entry?.path()));
     }
-    file.sync_data()?;
     Ok(fadvise(&file, 0, None, Advice::DontNeed)?)
 }
 

@@ -4,13 +4,13 @@
 
 use anyhow::{Result, ensure};
 
-use super::report::{PEER, Report};
+use super::report::Report;
 use super::table::{RATE, ROWS};
 
 /// Lengths in pixels.
 const WIDTH: usize = 896;
 const TOP: usize = 96;
-const ROW_HEIGHT: usize = 30;
+const ROW_HEIGHT: usize = 26;
 const BAR_WIDTH_MAX: f64 = 230.0;
 
 /// The left edge, the title and the colour of each panel.
@@ -21,7 +21,10 @@ const PANELS: [(f64, &str, &str); 2] =
 pub fn draw(report: &Report) -> Result<String> {
     let rows: Vec<(&str, [Option<f64>; 2])> = ROWS
         .iter()
-        .filter_map(|row| Some((row.label, [RATE, row.cpu?.0].map(|figure| report.ratio(row.case, PEER, figure)))))
+        .filter_map(|row| {
+            let ratio = |figure: &str| row.medians(report, figure).map(|(ours, theirs)| ours / theirs);
+            Some((row.label, [ratio(RATE).filter(|_| row.speed.0 == RATE), ratio(row.cpu?.0)]))
+        })
         .filter(|(_, ratios)| ratios.iter().any(Option::is_some))
         .collect();
     ensure!(!rows.is_empty(), "there is nothing to plot: the results have no case of the table");
@@ -32,12 +35,12 @@ pub fn draw(report: &Report) -> Result<String> {
             r##"<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{height}" viewBox="0 0 {WIDTH} {height}" font-family="Helvetica, Arial, sans-serif" font-size="14" fill="#1f2328">"##
         ),
         format!(r##"<rect width="{WIDTH}" height="{height}" rx="8" fill="#ffffff"/>"##),
-        text(20.0, 30, r#"font-size="17" font-weight="bold""#, "Duolog relative to Kafka and RocketMQ"),
+        text(20.0, 30, r#"font-size="17" font-weight="bold""#, "Duolog relative to Kafka, NATS and RocketMQ"),
         text(
             20.0,
             51,
             "",
-            "Three nodes each. Duolog flushes on a quorum and the peers do not. CPU is per record, except when idle.",
+            "Three nodes each. Duolog and NATS flush; Kafka and RocketMQ do not. CPU is per record, except when idle.",
         ),
     ];
     elements.extend((0..).zip(&rows).map(|(index, (label, _))| text(20.0, TOP + index * ROW_HEIGHT + 20, "", label)));

@@ -6,27 +6,32 @@
 //! ```
 //! Duolog needs no warm-up, so it gets an empty cluster in each round. A JVM needs minutes, so the peer is kept.
 
+use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
-use duolog_local_cluster::SecurityFiles;
+use anyhow::{Context, Result, ensure};
 
 use super::Lab;
-use super::duolog::Duolog;
+use super::duolog::{Duolog, Setup};
 use super::figures::Figures;
 use super::measure::{Sample, fdatasync_ms};
 use super::report::{BASELINE, DUOLOG, PEER, Report};
 use super::script::Script;
 use super::side::Side;
+use super::table::RATE;
 
-/// A peer is warm when its JIT compilers use less than this during a pass over the cases, in percent of a core.
-const WARM_JIT_CPU_PERCENT: f64 = 5.0;
+/// A peer is warm when a pass over the cases exceeds the best earlier rate by less than this factor.
+const WARM_GAIN: f64 = 1.02;
+/// One slow pass may be noise, so the JIT compilers must also have used less than this, in percent of a core.
+const WARM_JIT_CPU_PERCENT: f64 = 10.0;
+/// The reads of one run take at least this long in all.
+const READ_SECONDS: f64 = 2.0;
 /// A run waits until the brokers use less than this, in percent of a core, but no longer than [`QUIET_LIMIT`].
 const QUIET_CPU_PERCENT: f64 = 50.0;
 const QUIET_LIMIT: Duration = Duration::from_secs(5);
 
-/// What Duolog is compared with. All but `Nothing` include the baseline, if there is one.
+/// What Duolog is compared with. The peers include the baseline, if there is one.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Against {
     /// A peer that is warmed up once and paused between its turns. Its failure detection must be off.
@@ -34,6 +39,8 @@ pub enum Against {
     /// A peer that is restarted in each round, for cases that kill nodes or depend on the stored data.
     FreshPeer,
     Baseline,
+    /// Duolog alone, for cases that are compared with other runs of Duolog.
+    Itself,
     /// Duolog alone, in one round.
     Nothing,
 }
@@ -47,8 +54,8 @@ pub trait Bench {
     fn measure(&self, case: &Self::Case) -> Result<Figures>;
 
     /// Runs the case for a peer's warm-up.
-    fn warm(&self, case: &Self::Case) -> Result<()> {
-        self.measure(case).map(drop)
+    fn warm(&self, case: &Self::Case) -> Result<Figures> {
+        self.measure(case)
     }
 
     /// Runs `load`, which returns its record count and results, and adds the resource usage.
@@ -63,20 +70,18 @@ pub trait Bench {
 }
 
 /// Returns the clusters to compare and their names. The peer is first, so its warm-up also warms a shared load tool.
-pub fn sides(
-    lab: &Lab,
-    against: Against,
-    script: &Script,
-    nodes: u16,
-    secure: Option<&SecurityFiles>,
-) -> Vec<(&'static str, Side)> {
-    let duolog = |name, binary| (name, Side::Duolog(Duolog::new(binary, &lab.dir, nodes).secured_by(secure)));
+pub fn sides(lab: &Lab, against: Against, script: &Script, nodes: u16, setup: Setup) -> Vec<(&'static str, Side)> {
+    let duolog = |name: &'static str, binary: &Path, first: u16| {
+        (name, Side::Duolog(Duolog::new(binary, lab.dir.join(name), first..first + nodes, setup.clone())))
+    };
     let mut sides = Vec::new();
     if lab.has_peer && matches!(against, Against::WarmPeer | Against::FreshPeer) {
         sides.push((PEER, Side::Peer { script: script.clone(), nodes }));
     }
-    sides.push(duolog(DUOLOG, &lab.server));
-    sides.extend(lab.baseline.as_ref().filter(|_| against != Against::Nothing).map(|binary| duolog(BASELINE, binary)));
+    sides.push(duolog(DUOLOG, &lab.server, 0));
+    if !matches!(against, Against::Itself | Against::Nothing) {
+        sides.extend(lab.baseline.as_deref().map(|binary| duolog(BASELINE, binary, nodes)));
+    }
     sides
 }
 
@@ -102,9 +107,9 @@ pub fn compare<'a, B: Bench>(
         return turns.try_for_each(|(name, side)| while_running(side, || turn(name, side)));
     };
     while_running(peer, || {
-        warm_up(lab, peer, || {
+        warm_up(lab.warm_up_limit, peer, || {
             let bench = prepare(peer)?;
-            cases.iter().try_for_each(|(_, case)| bench.warm(case))
+            cases.iter().map(|(_, case)| bench.warm(case)).collect()
         })?;
         for round in 0..rounds {
             if round > 0 {
@@ -128,19 +133,41 @@ fn while_running(side: &Side, work: impl FnOnce() -> Result<()>) -> Result<()> {
     result.and(side.stop())
 }
 
-/// Repeats `pass` until the peer is warm or the time is up.
-fn warm_up(lab: &Lab, peer: &Side, pass: impl Fn() -> Result<()>) -> Result<()> {
-    let (begin, brokers) = (Instant::now(), peer.pids()?);
-    while begin.elapsed() < lab.warm_up_limit {
+/// Repeats `pass` until the peer is warm or the time is up. The rate of a pass is the geometric mean over its runs.
+pub fn warm_up(limit: Duration, peer: &Side, mut pass: impl FnMut() -> Result<Vec<Figures>>) -> Result<()> {
+    let (begin, brokers, mut best_rate) = (Instant::now(), peer.pids()?, 0.0_f64);
+    while begin.elapsed() < limit {
         let before = Sample::take(&brokers, None);
-        pass().context("in the peer's warm-up")?;
+        let runs = pass().context("in the peer's warm-up")?;
         let percent = Sample::take(&brokers, None).jit_cpu_percent_since(&before);
-        eprintln!("warm-up after {} s: the JIT compilers used {percent:.0} % of a core", begin.elapsed().as_secs());
-        if percent < WARM_JIT_CPU_PERCENT {
-            break;
+        let rates: Vec<f64> = runs.iter().filter_map(|run| run.get(RATE)).collect();
+        let rate: f64 = rates.iter().map(|rate| rate.powf(1.0 / rates.len() as f64)).product();
+        let seconds = begin.elapsed().as_secs();
+        eprintln!("warm-up after {seconds} s: {rate:.0} records/s; the JIT compilers used {percent:.0} % of a core");
+        if rate < best_rate * WARM_GAIN && percent < WARM_JIT_CPU_PERCENT {
+            return Ok(());
         }
+        best_rate = best_rate.max(rate);
     }
+    eprintln!("the warm-up reached its limit of {} s before the peer was warm", limit.as_secs());
     Ok(())
+}
+
+/// Repeats a read until the reads have taken two seconds, and returns their medians. The rate is that of all reads together.
+pub fn repeat_read(mut read: impl FnMut() -> Result<Figures>) -> Result<Figures> {
+    let (mut reads, mut records, mut seconds) = (Vec::new(), 0.0, 0.0);
+    while seconds < READ_SECONDS {
+        let figures = read()?;
+        let count = figures.require("records")?;
+        ensure!(count > 0.0, "the consumer received no records");
+        records += count;
+        seconds += count / figures.require(RATE)?;
+        reads.push(figures);
+    }
+    let mut figures = Figures::medians(&reads);
+    figures.insert(RATE, records / seconds);
+    figures.insert("reads", reads.len() as f64);
+    Ok(figures)
 }
 
 /// Measures a case once the writes and the background work of earlier runs are done.
@@ -158,4 +185,17 @@ fn run<B: Bench>(lab: &Lab, bench: &B, case: &B::Case) -> Result<Figures> {
     let mut figures = bench.measure(case)?;
     figures.insert("fdatasync_ms", fdatasync_ms);
     Ok(figures)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_read_is_repeated_for_two_seconds_and_a_stall_lowers_its_rate() -> Result<()> {
+        let mut reads = [400.0, 400.0, 50.0].into_iter().map(|rate| Figures::from([("records", 100.0), (RATE, rate)]));
+        let figures = repeat_read(|| reads.next().context("too many reads"))?;
+        assert_eq!((figures.get("reads"), figures.get(RATE)), (Some(3.0), Some(120.0)));
+        Ok(())
+    }
 }

@@ -50,7 +50,7 @@ enum Command {
     Soak,
     /// Fuzz the parsers and log recovery.
     Fuzz(fuzz::Options),
-    /// Benchmark against Apache Kafka and Apache RocketMQ on this machine.
+    /// Benchmark against Apache Kafka, NATS and Apache RocketMQ on this machine.
     Bench(bench::Options),
     /// Test with real clients, and compare with Apache Kafka and Apache RocketMQ.
     Conformance(conformance::Options),

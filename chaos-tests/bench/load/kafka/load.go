@@ -5,12 +5,22 @@
 //
 //	calls   -producers producers; each sends one record to its partition and waits for the acknowledgement
 //	stream  one batching producer
+//	keyed   stream, with each record in the next partition, as with evenly spread keys
+//	behind  keyed, beside a consumer that stays five seconds behind it
+//	paced   -producers producers send 2,000 records per second in all to three consumer groups; latencies end at the consumer
 //	mixed   calls, beside a group with one consumer per partition that commits its offset after every poll
 //	spread  -producers producers; each sends -batch records to the next of all partitions and waits for the acknowledgement
 //	idle    no requests, on -connections open connections
+//
+// Two other loads write a backlog of -records records, and print "RESULT records=COUNT". For each line "FIRST STEP" of standard input,
+// a new consumer then reads the partitions FIRST, FIRST + STEP, … completely, and a result is printed.
+//
+//	large-batches  the batches of stream
+//	small-batches  one record per batch, from -producers producers
 package main
 
 import (
+	"bufio"
 	"context"
 	"crypto/rand"
 	"encoding/binary"
@@ -19,6 +29,7 @@ import (
 	"hash/crc32"
 	"io"
 	"log"
+	"maps"
 	"net"
 	"os"
 	"slices"
@@ -38,6 +49,10 @@ const (
 	backoff = 50 * time.Millisecond
 	// A load that takes this much longer than planned has stalled.
 	overtime = 2 * time.Minute
+
+	consumerLag         = 5 * time.Second
+	pacedRecordsPerS    = 2000
+	pacedConsumerGroups = 3
 )
 
 var (
@@ -45,7 +60,9 @@ var (
 	seconds         = flag.Int("seconds", 4, "the duration of the measurement")
 	partitionCount  = flag.Int("partitions", 8, "the partitions of the topic")
 	valueBytes      = flag.Int("bytes", 1024, "the size of a record's value")
-	producerCount   = flag.Int("producers", 1, "the producers of calls, mixed and spread")
+	producerCount   = flag.Int("producers", 1, "the number of producers")
+	backlogRecords  = flag.Int("records", 0, "the records of a backlog, a multiple of -partitions")
+	durability      = flag.String("durability", "", "Duolog's replication and flush, such as sync-async")
 	batchRecords    = flag.Int("batch", 1, "the records in a batch of spread")
 	connectionCount = flag.Int("connections", 0, "the connections of idle")
 )
@@ -62,21 +79,22 @@ var (
 	connections []net.Conn
 
 	// The clients that have not completed their first request, and the producers that have not completed their last.
-	starting, running sync.WaitGroup
-	isOver            atomic.Bool
-	records, commits  atomic.Int64
-	latencies         struct {
+	starting, running          sync.WaitGroup
+	isOver                     atomic.Bool
+	records, commits, consumed atomic.Int64
+	latencies                  struct {
 		sync.Mutex
 		ms []float64
 	}
 )
 
 func main() {
-	loads := map[string]func(){"calls": calls, "stream": stream, "mixed": mixed, "spread": spread, "idle": idle}
+	loads := map[string]func(){"calls": calls, "stream": func() { stream() }, "keyed": keyed, "behind": behind, "paced": paced,
+		"mixed": mixed, "spread": spread, "idle": idle, "large-batches": largeBatches, "small-batches": smallBatches}
 	flag.Parse()
 	start := loads[flag.Arg(0)]
 	if start == nil {
-		log.Fatal("usage: load [FLAGS] calls|stream|mixed|spread|idle")
+		log.Fatal("usage: load [FLAGS] ", strings.Join(slices.Sorted(maps.Keys(loads)), "|"))
 	}
 	duration := time.Duration(*seconds) * time.Second
 	watchdog := time.AfterFunc(duration+overtime, func() { log.Fatal("the load has stalled, or the cluster has not settled") })
@@ -84,13 +102,18 @@ func main() {
 	rand.Read(value)
 	admin = newClient()
 	createTopic()
+	defer deleteTopic()
 	start()
+	if *backlogRecords > 0 {
+		watchdog.Stop()
+		serveReads()
+		return
+	}
 	starting.Wait()
 	time.Sleep(leadIn)
 	measure(duration)
 	watchdog.Stop()
 	io.Copy(io.Discard, os.Stdin)
-	deleteTopic()
 }
 
 // The measurement ends when the requests in flight are acknowledged.
@@ -100,6 +123,7 @@ func measure(duration time.Duration) {
 	latencies.Unlock()
 	records.Store(0)
 	commits.Store(0)
+	consumed.Store(0)
 	begin := time.Now()
 	fmt.Printf("measuring leader=%d\n", layout.Partitions[0].Leader)
 	time.Sleep(duration)
@@ -112,6 +136,9 @@ func measure(duration time.Duration) {
 	}
 	if count := commits.Load(); count > 0 {
 		result += fmt.Sprintf(" offset_commits_per_s=%f", float64(count)/elapsed)
+	}
+	if count := consumed.Load(); count > 0 {
+		result += fmt.Sprintf(" consumed_per_s=%f", float64(count)/elapsed)
 	}
 	if ms := latencies.ms; len(ms) > 0 {
 		slices.Sort(ms)
@@ -140,27 +167,155 @@ func repeat(count int, send func()) {
 			begin := time.Now()
 			send()
 			records.Add(int64(count))
-			latencies.Lock()
-			latencies.ms = append(latencies.ms, time.Since(begin).Seconds()*1000)
-			latencies.Unlock()
+			addLatency(begin)
 		}
 	})
 }
 
-func stream() {
-	producer := newClient(kgo.ProducerLinger(5*time.Millisecond), kgo.ProducerBatchMaxBytes(256<<10),
-		kgo.MaxBufferedRecords((16<<20) / *valueBytes))
+func addLatency(begin time.Time) {
+	latencies.Lock()
+	defer latencies.Unlock()
+	latencies.ms = append(latencies.ms, time.Since(begin).Seconds()*1000)
+}
+
+func newBatchingProducer(options ...kgo.Opt) *kgo.Client {
+	return newClient(append(options, kgo.ProducerLinger(5*time.Millisecond), kgo.ProducerBatchMaxBytes(256<<10),
+		kgo.MaxBufferedRecords((16<<20) / *valueBytes))...)
+}
+
+func acknowledged(_ *kgo.Record, err error) {
+	check(err)
+	records.Add(1)
+}
+
+func stream(options ...kgo.Opt) {
+	producer := newBatchingProducer(options...)
 	check(producer.ProduceSync(ctx, &kgo.Record{Value: value}).FirstErr())
-	acknowledged := func(_ *kgo.Record, err error) {
-		check(err)
-		records.Add(1)
-	}
 	running.Go(func() {
 		for !isOver.Load() {
 			producer.Produce(ctx, &kgo.Record{Value: value}, acknowledged)
 		}
 		check(producer.Flush(ctx))
 	})
+}
+
+// Kafka reports a partition before its replicas exist, so each partition gets a record first.
+func keyed() {
+	writeEach(0, 1, 1)
+	stream(kgo.RecordPartitioner(kgo.RoundRobinPartitioner()))
+}
+
+// writeEach writes count batches of one record to each of the partitions first, first + step, …
+func writeEach(first, step, count int) {
+	producer := newClient(kgo.ProducerLinger(0), kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	defer producer.Close()
+	for range count {
+		var round []*kgo.Record
+		for partition := first; partition < *partitionCount; partition += step {
+			round = append(round, &kgo.Record{Value: value, Partition: int32(partition)})
+		}
+		check(producer.ProduceSync(ctx, round...).FirstErr())
+	}
+}
+
+// The partitions must grow evenly, because the consumer waits for the one that is furthest ahead.
+func behind() {
+	keyed()
+	time.Sleep(consumerLag)
+	consumer := newClient(kgo.ConsumeTopics(topic))
+	go func() {
+		for fetches := consumer.PollFetches(ctx); !isOver.Load(); fetches = consumer.PollFetches(ctx) {
+			check(fetches.Err())
+			fetches.EachPartition(func(partition kgo.FetchTopicPartition) {
+				if count := len(partition.Records); count > 0 {
+					time.Sleep(time.Until(partition.Records[count-1].Timestamp.Add(consumerLag)))
+					consumed.Add(int64(count))
+				}
+			})
+		}
+	}()
+}
+
+// A record's key is the time at which it was due, so a stalled producer does not hide a stall.
+func paced() {
+	// The deliveries that have not happened yet. The first records have no key, and show that the groups have formed.
+	var undelivered sync.WaitGroup
+	undelivered.Add(pacedConsumerGroups * *partitionCount)
+	writeEach(0, 1, 1)
+	for group := range pacedConsumerGroups {
+		consumer := newClient(kgo.ConsumerGroup(fmt.Sprint(topic, "-", group)), kgo.ConsumeTopics(topic))
+		go func() {
+			for {
+				for record := range consumer.PollFetches(ctx).RecordsAll() {
+					if len(record.Key) > 0 {
+						addLatency(time.Unix(0, int64(binary.BigEndian.Uint64(record.Key))))
+					}
+					undelivered.Done()
+				}
+			}
+		}()
+	}
+	undelivered.Wait()
+	var producers []*kgo.Client
+	for range *producerCount {
+		producers = append(producers, newClient(kgo.ProducerLinger(time.Millisecond), kgo.RecordPartitioner(kgo.RoundRobinPartitioner())))
+	}
+	running.Go(func() {
+		for sent, begin := 0, time.Now(); !isOver.Load(); sent++ {
+			due := begin.Add(time.Duration(sent) * time.Second / pacedRecordsPerS)
+			time.Sleep(time.Until(due))
+			undelivered.Add(pacedConsumerGroups)
+			record := &kgo.Record{Key: binary.BigEndian.AppendUint64(nil, uint64(due.UnixNano())), Value: value}
+			producers[sent%len(producers)].Produce(ctx, record, acknowledged)
+		}
+		undelivered.Wait()
+	})
+}
+
+func largeBatches() {
+	producer := newBatchingProducer(kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	defer producer.Close()
+	for index := range *backlogRecords {
+		producer.Produce(ctx, &kgo.Record{Value: value, Partition: int32(index % *partitionCount)}, acknowledged)
+	}
+	check(producer.Flush(ctx))
+}
+
+func smallBatches() {
+	for index := range *producerCount {
+		running.Go(func() { writeEach(index, *producerCount, *backlogRecords / *partitionCount) })
+	}
+	running.Wait()
+}
+
+func serveReads() {
+	fmt.Printf("RESULT records=%d\n", *backlogRecords)
+	for input := bufio.NewScanner(os.Stdin); input.Scan(); {
+		var first, step int
+		_, err := fmt.Sscan(input.Text(), &first, &step)
+		check(err)
+		read(first, step)
+	}
+}
+
+func read(first, step int) {
+	starts := map[int32]kgo.Offset{}
+	for partition := first; partition < *partitionCount; partition += step {
+		starts[int32(partition)] = kgo.NewOffset().AtStart()
+	}
+	limited, cancel := context.WithTimeout(ctx, overtime)
+	defer cancel()
+	begin, count := time.Now(), 0
+	// A fetch of finished partitions must not delay the others.
+	consumer := newClient(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: starts}), kgo.FetchMaxWait(100*time.Millisecond))
+	for count < len(starts)*(*backlogRecords / *partitionCount) {
+		fetches := consumer.PollFetches(limited)
+		check(fetches.Err())
+		count += fetches.NumRecords()
+	}
+	elapsed := time.Since(begin).Seconds()
+	consumer.Close()
+	fmt.Printf("RESULT records=%d records_per_s=%f\n", count, float64(count)/elapsed)
 }
 
 // When every consumer has committed, the group has its final assignment.
@@ -250,6 +405,10 @@ func createTopic() {
 	request := kmsg.NewPtrCreateTopicsRequest()
 	request.Topics = []kmsg.CreateTopicsRequestTopic{
 		{Topic: topic, NumPartitions: int32(*partitionCount), ReplicationFactor: int16(len(nodes))}}
+	if replication, flush, isSet := strings.Cut(*durability, "-"); isSet {
+		request.Topics[0].Configs = []kmsg.CreateTopicsRequestTopicConfig{
+			{Name: "duolog.replication", Value: &replication}, {Name: "duolog.flush", Value: &flush}}
+	}
 	response, err := request.RequestWith(ctx, admin)
 	check(err)
 	check(kerr.ErrorForCode(response.Topics[0].ErrorCode))

@@ -1,11 +1,9 @@
 // The load of the storage cases of `cargo xtask bench`: storage_load LOAD BOOTSTRAP TOPICS PARTITIONS COUNT.
 // It is built with chaos-tests/go.mod.
 //
-// Records have 1 KiB. PARTITIONS is a range, FIRST:END. Each result is a line "NAME VALUE". The loads are:
+// Records have 1 KiB. Each result is a line "NAME VALUE". The loads are:
 //
-//	trickle  COUNT records per partition, each in a batch of its own, from one producer per partition
 //	stream   COUNT records per partition, in large batches; the only load for which TOPICS may be a comma-separated list
-//	read     COUNT records per partition from the start
 //	paced    COUNT records per second; it prints "measuring 1" after a warm-up, and measures until standard input is closed
 package main
 
@@ -18,7 +16,6 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -27,7 +24,7 @@ import (
 const (
 	recordBytes = 1024
 	warmUp      = 2 * time.Second
-	// A record or a fetch that takes this long has stalled.
+	// A record that takes this long has stalled.
 	stallLimit = 5 * time.Minute
 	// The defaults of franz-go would notice a restarted node seconds late.
 	backoff = 50 * time.Millisecond
@@ -43,32 +40,19 @@ var (
 )
 
 func main() {
-	loads := map[string]func(){"trickle": trickle, "stream": stream, "read": read, "paced": paced}
+	loads := map[string]func(){"stream": stream, "paced": paced}
 	if len(os.Args) != 6 || loads[os.Args[1]] == nil {
-		log.Fatal("usage: storage_load trickle|stream|read|paced BOOTSTRAP TOPICS FIRST:END COUNT")
+		log.Fatal("usage: storage_load stream|paced BOOTSTRAP TOPICS PARTITIONS COUNT")
 	}
 	bootstrap, topics = os.Args[2], strings.Split(os.Args[3], ",")
-	var first, end int32
-	_, err := fmt.Sscanf(os.Args[4]+" "+os.Args[5], "%d:%d %d", &first, &end, &count)
+	var partitionCount int32
+	_, err := fmt.Sscanf(os.Args[4]+" "+os.Args[5], "%d %d", &partitionCount, &count)
 	check(err)
-	for partition := first; partition < end; partition++ {
+	for partition := range partitionCount {
 		partitions = append(partitions, partition)
 	}
 	rand.Read(value)
 	loads[os.Args[1]]()
-}
-
-func trickle() {
-	var running sync.WaitGroup
-	for _, partition := range partitions {
-		running.Go(func() {
-			producer := newClient(kgo.ProducerLinger(0))
-			for range count {
-				check(producer.ProduceSync(ctx, record(topics[0], partition)).FirstErr())
-			}
-		})
-	}
-	running.Wait()
 }
 
 func stream() {
@@ -81,25 +65,6 @@ func stream() {
 		}
 	}
 	check(producer.Flush(ctx))
-}
-
-func read() {
-	starts := map[int32]kgo.Offset{}
-	for _, partition := range partitions {
-		starts[partition] = kgo.NewOffset().AtStart()
-	}
-	limited, cancel := context.WithTimeout(ctx, stallLimit)
-	defer cancel()
-	begin := time.Now()
-	// A fetch of finished partitions must not delay the others.
-	consumer := newClient(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topics[0]: starts}), kgo.FetchMaxWait(100*time.Millisecond))
-	received := 0
-	for received < count*len(partitions) {
-		fetches := consumer.PollFetches(limited)
-		check(fetches.Err())
-		received += fetches.NumRecords()
-	}
-	fmt.Println("records_per_s", float64(received)/time.Since(begin).Seconds())
 }
 
 // A latency counts from the time at which the record was due, so a stalled producer does not hide a stall.

@@ -18,10 +18,12 @@ import org.apache.rocketmq.remoting.exception.RemotingException;
  *
  * <pre>
  * send endpoints= topic= seconds= inflight= [call=async|sync] [rate=]
- * push endpoints= topic= seconds= inflight=
+ * fill endpoints= topic= seconds= inflight=
+ * push endpoints= topic= seconds= group= backlog=
  * </pre>
  *
- * The endpoints are name servers, separated by semicolons. For `push` the topic must be empty. Its consumer group has the same name.
+ * The endpoints are name servers, separated by semicolons. `fill` sends a backlog to an empty topic, and prints only its count.
+ * `push` reads that backlog with a new consumer group.
  */
 public final class ClassicLoad extends LoadRun {
     /** The time to send the backlog, as a multiple of the measurement. A consumer is several times as fast as a producer. */
@@ -35,8 +37,9 @@ public final class ClassicLoad extends LoadRun {
     String measure(String load) throws Exception {
         return switch (load) {
             case "send" -> send();
+            case "fill" -> "records=" + fill(FILL_FACTOR * seconds);
             case "push" -> push();
-            default -> throw new IllegalArgumentException("expected send or push, found " + load);
+            default -> throw new IllegalArgumentException("expected send, fill or push, found " + load);
         };
     }
 
@@ -77,9 +80,8 @@ public final class ClassicLoad extends LoadRun {
     }
 
     private String push() throws Exception {
-        int backlog = fill(FILL_FACTOR * seconds);
         AtomicLong consumed = new AtomicLong();
-        DefaultMQPushConsumer consumer = new DefaultMQPushConsumer(topic);
+        DefaultMQPushConsumer consumer = new DefaultMQPushConsumer(settings.get("group"));
         consumer.setNamesrvAddr(settings.get("endpoints"));
         consumer.setConsumeFromWhere(ConsumeFromWhere.CONSUME_FROM_FIRST_OFFSET);
         // The client may skip the heartbeat that follows a rebalance. RocketMQ then rejects its pulls until the next one.
@@ -91,7 +93,7 @@ public final class ClassicLoad extends LoadRun {
         });
         consumer.start();
         clients.add(consumer::shutdown);
-        return measureConsumer(consumed, backlog);
+        return measureConsumer(consumed, number("backlog"));
     }
 
     /** A result that reports a missing flush or replica counts as a failure. */

@@ -1,11 +1,12 @@
 //! The Kafka benchmark cases.
 
-use super::hot_path::{CALLS_1, CALLS_64, Case as HotPath, IDLE, STREAM_1K, STREAM_100B};
+use super::hot_path::{CALLS_1, CALLS_64, Case as HotPath, IDLE, KEYED_1000, PACED, STREAM_1K, STREAM_100B};
 use super::payload::Payload;
 use super::side::{KafkaFlush, Topic};
 use super::transactions::{self, TransactionLoad};
 use crate::duolog::Durability;
 use crate::round::Against;
+use crate::table::{DISKS, MODES, mode_case};
 
 /// Records per second of the latency cases.
 pub const LATENCY_RECORDS_PER_SECOND: u32 = 3_000;
@@ -44,6 +45,8 @@ pub struct Suite {
     pub nodes: u16,
     /// Whether clients use TLS and SCRAM, and nodes mutual TLS.
     pub is_secure: bool,
+    /// Whether Duolog's flushes take 4 ms.
+    pub has_slow_flushes: bool,
     pub cases: Vec<(String, Case)>,
 }
 
@@ -53,25 +56,34 @@ const KIB: Payload = Payload::Random { bytes: 1_024 };
 const SIZES: [(&str, Payload); 2] = [("1k", KIB), ("100b", Payload::Random { bytes: 100 })];
 
 pub fn suites() -> Vec<Suite> {
-    use Against::{Baseline, FreshPeer, Nothing, WarmPeer};
+    use Against::{Baseline, FreshPeer, Itself, Nothing, WarmPeer};
     let hot_path = |against, cases: &[(&str, HotPath)]| {
         suite(against, cases.iter().map(|&(name, case)| (name, Case::HotPath(case))))
     };
-    // The streams are last, because the brokers delete their data in the background.
+    // The large loads are last, because the brokers delete their data in the background.
     let table = [
         ("idle", HotPath::Load(IDLE)),
         ("calls-1", HotPath::Load(CALLS_1)),
         ("calls-64", HotPath::Load(CALLS_64)),
+        ("paced", HotPath::Load(PACED)),
+        ("stream-1k", HotPath::StreamAndDisk),
+        ("keyed-1000", HotPath::Stream(KEYED_1000)),
+        ("read-warm", HotPath::ReadWarm),
         ("stream-100b", HotPath::Stream(STREAM_100B)),
-        ("stream-1k", HotPath::Stream(STREAM_1K)),
     ];
     let transactions = [
         ("txn-throughput", Case::Transactions(TransactionLoad::Throughput)),
         ("txn-commit-to-consumer", Case::Transactions(TransactionLoad::Latency)),
     ];
     let secure = [("tls-scram-1k-sync-sync", Case::Tool(ToolLoad::Produce, KIB, TOPIC))];
+    let async_streams = ["sync-async", "async-async"]
+        .map(|mode| (mode_case(DISKS[0].0, "stream-1k", mode), Case::HotPath(HotPath::Mode(STREAM_1K, mode))));
     vec![
         hot_path(WarmPeer, &table),
+        suite(Baseline, modes(DISKS[0].0).chain(async_streams)),
+        Suite { has_slow_flushes: true, ..suite(Itself, modes(DISKS[1].0)) },
+        hot_path(Baseline, &[("read-behind", HotPath::Stream("behind"))]),
+        hot_path(Itself, &[("packing", HotPath::Packing)]),
         hot_path(
             Baseline,
             &[
@@ -100,7 +112,13 @@ pub fn suites() -> Vec<Suite> {
 /// Three nodes without TLS.
 fn suite(against: Against, cases: impl IntoIterator<Item = (impl Into<String>, Case)>) -> Suite {
     let cases = cases.into_iter().map(|(name, case)| (name.into(), case)).collect();
-    Suite { against, nodes: 3, is_secure: false, cases }
+    Suite { against, nodes: 3, is_secure: false, has_slow_flushes: false, cases }
+}
+
+fn modes(disk: &'static str) -> impl Iterator<Item = (String, Case)> {
+    [("calls-1", CALLS_1), ("calls-64", CALLS_64)].into_iter().flat_map(move |(name, load)| {
+        MODES.map(|mode| (mode_case(disk, name, mode), Case::HotPath(HotPath::Mode(load, mode))))
+    })
 }
 
 fn java_tools() -> Vec<(String, Case)> {

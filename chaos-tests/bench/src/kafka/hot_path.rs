@@ -2,17 +2,19 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::thread::sleep;
+use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 
+use super::backlog::{self, Backlog};
 use crate::duolog::{Duolog, Metrics};
 use crate::figures::Figures;
 use crate::load::LoadProcess;
+use crate::round::{self, Bench};
 use crate::side::Side;
-use crate::table::RATE;
-use crate::{Lab, counts, page_cache};
+use crate::table::{CPU, RATE};
+use crate::{Lab, counts, disk, page_cache};
 
 /// The arguments of the program for a load.
 pub type Load = &'static str;
@@ -22,6 +24,8 @@ pub const CALLS_1: Load = "calls";
 pub const CALLS_64: Load = "-producers 64 calls";
 pub const STREAM_1K: Load = "stream";
 pub const STREAM_100B: Load = "-bytes 100 stream";
+pub const KEYED_1000: Load = "-partitions 1000 -bytes 200 keyed";
+pub const PACED: Load = "-partitions 100 -producers 4 paced";
 
 /// About what all replicas of a stream write.
 const STREAM_BYTES_PER_SECOND: u64 = 1 << 30;
@@ -33,6 +37,14 @@ pub enum Case {
     Load(Load),
     /// The same for a load that writes gigabytes.
     Stream(Load),
+    /// [`STREAM_1K`], and the bytes of Duolog's three replicas relative to the disk's best rate.
+    StreamAndDisk,
+    /// A load on a topic with this durability, such as `sync-async`.
+    Mode(Load, &'static str),
+    /// Reads of large batches from the page cache. The first read after the write has figures of its own.
+    ReadWarm,
+    /// [`CALLS_64`] before and while a backlog of small batches is packed.
+    Packing,
     /// The counts per entry and per record under a load. Counting slows the nodes down.
     Counts(Load),
     /// A load on 8 partitions, then on 10,000.
@@ -53,11 +65,22 @@ pub struct HotPath<'a> {
     pub program: &'a Path,
 }
 
-impl HotPath<'_> {
-    pub fn measure(&self, case: Case) -> Result<Figures> {
-        match case {
+impl Bench for HotPath<'_> {
+    type Case = Case;
+
+    fn side(&self) -> &Side {
+        self.side
+    }
+
+    fn measure(&self, case: &Case) -> Result<Figures> {
+        match *case {
             Case::Load(load) => self.run(load),
             Case::Stream(load) => self.stream(load),
+            Case::StreamAndDisk => self.stream_and_disk(),
+            Case::Mode(STREAM_1K, mode) => self.stream(&format!("-durability {mode} {STREAM_1K}")),
+            Case::Mode(load, mode) => self.run(&format!("-durability {mode} {load}")),
+            Case::ReadWarm => self.read_warm(),
+            Case::Packing => self.packing(),
             Case::Counts(load) => self.counts(load),
             Case::Partitions(load) => self.partitions(load),
             Case::Connections => self.connections(),
@@ -68,18 +91,25 @@ impl HotPath<'_> {
     }
 
     /// A JVM compiles what is called often, so the warm-up spends its time on small requests.
-    pub fn warm(&self, case: Case) -> Result<()> {
-        let (load, seconds) = match case {
-            Case::Load(CALLS_1) => (CALLS_1, 6),
-            Case::Stream(load) => (load, 1),
-            _ => (CALLS_64, 8),
-        };
-        self.spawn(load, seconds)?.finish()
+    fn warm(&self, case: &Case) -> Result<Figures> {
+        match *case {
+            Case::Load(IDLE) => self.run_for(CALLS_64, 8),
+            Case::Load(load) => self.run_for(load, 8),
+            Case::Stream(load) => self.run_for(load, 2),
+            Case::StreamAndDisk => self.run_for(STREAM_1K, 2),
+            _ => self.measure(case),
+        }
+    }
+}
+
+impl HotPath<'_> {
+    fn run(&self, load: &str) -> Result<Figures> {
+        self.run_for(load, self.lab.seconds)
     }
 
-    fn run(&self, load: &str) -> Result<Figures> {
+    fn run_for(&self, load: &str, seconds: u32) -> Result<Figures> {
         let brokers = self.side.pids()?;
-        let mut process = self.spawn(load, self.lab.seconds)?;
+        let mut process = self.spawn(load, seconds)?;
         let figures = process.measure(&brokers)?;
         process.finish()?;
         Ok(figures)
@@ -88,6 +118,46 @@ impl HotPath<'_> {
     fn stream(&self, load: &str) -> Result<Figures> {
         page_cache::touch_free_memory(&self.lab.dir, STREAM_BYTES_PER_SECOND * u64::from(self.lab.seconds + 1))?;
         self.run(load)
+    }
+
+    fn stream_and_disk(&self) -> Result<Figures> {
+        if matches!(self.side, Side::Peer { .. }) {
+            return self.stream(STREAM_1K);
+        }
+        let disk_bytes_per_s = disk::best_bytes_per_s(&self.lab.dir)?;
+        let mut figures = self.stream(STREAM_1K)?;
+        figures.insert("disk_best_mb_per_s", disk_bytes_per_s / 1e6);
+        figures.insert("rate_to_disk", 3.0 * 1024.0 * figures.require(RATE)? / disk_bytes_per_s);
+        Ok(figures)
+    }
+
+    fn read_warm(&self) -> Result<Figures> {
+        let mut backlog = Backlog::of_large_batches(self)?;
+        let first = backlog.read_all()?;
+        // Kafka's writeback must not run beside the other reads.
+        rustix::fs::sync();
+        let mut figures = round::repeat_read(|| backlog.read_all())?;
+        for name in [RATE, CPU, "disk_read_mib"] {
+            figures.insert(&format!("first_{name}"), first.require(name)?);
+        }
+        backlog.delete()?;
+        Ok(figures)
+    }
+
+    /// The packing is requested, because the cleaner would wait for a pause of the writes.
+    fn packing(&self) -> Result<Figures> {
+        let (cluster, _backlog) = (self.duolog()?, Backlog::of_small_batches(self)?);
+        let alone = self.run(CALLS_64)?;
+        let (mut figures, duration) = thread::scope(|scope| {
+            let begin = Instant::now();
+            let cleaning = scope.spawn(move || cluster.clean().map(|()| begin.elapsed()));
+            anyhow::Ok((self.run(CALLS_64)?, cleaning.join().expect("cleaning does not panic")?))
+        })?;
+        figures.insert("rate_to_alone", figures.require(RATE)? / alone.require(RATE)?);
+        figures.insert("p99_alone_ms", alone.require("p99_ms")?);
+        figures.insert("packing_s", duration.as_secs_f64());
+        figures.insert("packed_bytes_per_byte", cluster.packed_bytes_per_node()? / backlog::BYTES as f64);
+        Ok(figures)
     }
 
     fn counts(&self, load: Load) -> Result<Figures> {
@@ -102,7 +172,9 @@ impl HotPath<'_> {
     fn partitions(&self, load: Load) -> Result<Figures> {
         let few = self.stream(load)?;
         let mut many = self.stream(&format!("-partitions 10000 {load}"))?;
-        many.insert("records_per_s_with_8", few.require(RATE)?);
+        for name in [RATE, CPU, "busy_cores", "peak_rss_mib_per_node"] {
+            many.insert(&format!("{name}_with_8"), few.require(name)?);
+        }
         many.insert("rate_to_8_partitions", many.require(RATE)? / few.require(RATE)?);
         Ok(many)
     }
@@ -174,7 +246,7 @@ impl HotPath<'_> {
         Ok(figures)
     }
 
-    fn spawn(&self, load: &str, seconds: u32) -> Result<LoadProcess> {
+    pub fn spawn(&self, load: &str, seconds: u32) -> Result<LoadProcess> {
         let mut command = Command::new(self.program);
         command.args(["-bootstrap", &self.side.bootstrap()?, "-seconds", &seconds.to_string()]);
         LoadProcess::spawn(command.args(load.split(' ')))

@@ -1,8 +1,11 @@
 //! The cases that use Kafka's protocol, with franz-go programs and Kafka's own load tools.
 
+mod backlog;
 mod cases;
+mod catch_up;
 mod go;
 mod hot_path;
+pub mod nats;
 mod payload;
 mod side;
 mod storage;
@@ -16,13 +19,14 @@ use std::time::SystemTime;
 use anyhow::{Context, Result};
 use duolog_local_cluster::SecurityFiles;
 
+use super::duolog::Setup;
 use super::figures::Figures;
 use super::load::LoadProcess;
 use super::report::Report;
 use super::round::{self, Against, Bench};
 use super::script::Script;
 use super::side::Side;
-use super::{Lab, page_cache};
+use super::{Lab, disk, page_cache};
 use cases::{Case, END_TO_END_RECORDS, LATENCY_RECORDS_PER_SECOND, LATENCY_SECONDS, Suite, ToolLoad};
 use hot_path::HotPath;
 use payload::Payload;
@@ -39,7 +43,7 @@ log.segment.delete.delay.ms=100";
 
 pub fn case_names() -> Vec<String> {
     let cases = cases::suites().into_iter().flat_map(|suite| suite.cases);
-    cases.map(|(name, _)| name).chain(storage::case_names()).collect()
+    cases.map(|(name, _)| name).chain([catch_up::NAME.to_owned()]).chain(storage::case_names()).collect()
 }
 
 /// Returns the script for a cluster with a name and ports of its own.
@@ -48,8 +52,8 @@ pub fn install() -> Result<Script> {
 }
 
 pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
-    let program = go::build("load", &lab.dir)?;
-    for Suite { against, nodes, is_secure, cases } in cases::suites() {
+    let program = go::build("kafka", "load", &lab.dir)?;
+    for Suite { against, nodes, is_secure, has_slow_flushes, cases } in cases::suites() {
         let cases = lab.selected(cases);
         if cases.is_empty() {
             continue;
@@ -63,11 +67,15 @@ pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
             script = script.with("KAFKA_SECURITY", &secure.dir);
         }
         let tools = Tools::new(script.clone(), &lab.dir)?;
-        let sides = round::sides(lab, against, &script, nodes, secure.as_ref());
+        let preload = has_slow_flushes.then(|| disk::build_slow_flush(&lab.dir)).transpose()?;
+        let sides = round::sides(lab, against, &script, nodes, Setup { secure, preload });
         let prepare = |side| Ok(KafkaBench { side, lab, tools: &tools, program: &program });
         round::compare(lab, against, &sides, &cases, report, prepare)?;
     }
-    storage::run(script, lab, report)
+    if lab.cases.iter().any(|name| name == catch_up::NAME) {
+        catch_up::run(script, lab, &program, report).context("case catch-up")?;
+    }
+    storage::run(script, lab, &program, report)
 }
 
 /// One side in one round.
@@ -88,7 +96,7 @@ impl Bench for KafkaBench<'_> {
 
     fn measure(&self, case: &Case) -> Result<Figures> {
         match *case {
-            Case::HotPath(case) => self.hot_path().measure(case),
+            Case::HotPath(case) => self.hot_path().measure(&case),
             Case::Tool(load, payload, topic) => self.with_topic(&topic, |topic| self.tool(load, payload, topic)),
             Case::CreateTopics { per_request } => self.create_topics(per_request),
             Case::Transactions(load) => {
@@ -97,10 +105,10 @@ impl Bench for KafkaBench<'_> {
         }
     }
 
-    fn warm(&self, case: &Case) -> Result<()> {
+    fn warm(&self, case: &Case) -> Result<Figures> {
         match *case {
-            Case::HotPath(case) => self.hot_path().warm(case),
-            _ => self.measure(case).map(drop),
+            Case::HotPath(case) => self.hot_path().warm(&case),
+            _ => self.measure(case),
         }
     }
 }
@@ -156,7 +164,7 @@ impl KafkaBench<'_> {
 
     /// A topic counts as one record.
     fn create_topics(&self, per_request: u32) -> Result<Figures> {
-        let mut command = Command::new(go::build("topic_load", &self.lab.dir)?);
+        let mut command = Command::new(go::build("kafka", "topic_load", &self.lab.dir)?);
         command.args([self.side.bootstrap()?, per_request.to_string()]);
         LoadProcess::spawn(&mut command)?.measure(&self.side.pids()?)
     }

@@ -51,14 +51,6 @@ impl Side {
         }
     }
 
-    /// Makes Duolog's cleaner seal and pack the logs, and waits for it. Kafka's files are sorted by partition already.
-    pub fn clean(&self) -> Result<()> {
-        match self {
-            Side::Peer { .. } => Ok(()),
-            Side::Duolog(cluster) => cluster.clean(),
-        }
-    }
-
     /// The directory with the files of all nodes.
     pub fn data_dir(&self) -> Result<PathBuf> {
         match self {

@@ -30,7 +30,7 @@ pub struct LoadProgram {
 impl LoadProgram {
     /// Builds the program into `dir`.
     pub fn build(dir: &Path) -> Result<LoadProgram> {
-        Ok(LoadProgram { path: go::build("transaction_load", dir)? })
+        Ok(LoadProgram { path: go::build("kafka", "transaction_load", dir)? })
     }
 
     /// Runs a load and returns its figures. [`TransactionLoad::CoordinatorKill`] calls `kill` with the coordinator's node id.

@@ -69,7 +69,7 @@ pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
             Client::Classic => &["classic-load"],
         };
         let tool = RefCell::new(LoadProcess::spawn(script.command().args(arguments))?);
-        let (sides, passes) = (round::sides(lab, against, &script, nodes, None), Cell::new(0));
+        let (sides, passes) = (round::sides(lab, against, &script, nodes, Default::default()), Cell::new(0));
         round::compare(lab, against, &sides, &cases, report, |side| {
             let pass = passes.replace(passes.get() + 1);
             let bench = RocketMqBench { side, client, tool: &tool, seconds: lab.seconds, pass };
@@ -94,6 +94,19 @@ impl RocketMqBench<'_> {
     fn topic(&self, case: &Case) -> String {
         format!("{}-{}", case.name, self.pass)
     }
+
+    /// Each read has a new consumer group, which both sides create on first use.
+    fn classic_push(&self, topic: &str) -> Result<Figures> {
+        let (brokers, mut tool) = (self.side.pids()?, self.tool.borrow_mut());
+        let settings = format!("seconds={} topic={topic} endpoints={}", self.seconds, self.side.endpoints(self.client));
+        tool.write_line(&format!("fill {settings} inflight=256"))?;
+        let (backlog, mut group) = (tool.await_result()?.require("records")?, 0);
+        round::repeat_read(|| {
+            group += 1;
+            tool.write_line(&format!("push {settings} backlog={backlog} group={topic}-{group}"))?;
+            tool.measure(&brokers)
+        })
+    }
 }
 
 impl Bench for RocketMqBench<'_> {
@@ -104,13 +117,14 @@ impl Bench for RocketMqBench<'_> {
     }
 
     /// A JVM compiles what is called often, so the warm-up spends its time at the full rate.
-    fn warm(&self, case: &Case) -> Result<()> {
+    fn warm(&self, case: &Case) -> Result<Figures> {
         let seconds = match case.load {
             Load::Send { .. } => 25,
+            Load::Push if self.client == Client::Classic => self.seconds,
             Load::Receive | Load::Push => 8,
             Load::Delay | Load::LeaderKill | Load::Lite { .. } => 4,
         };
-        RocketMqBench { seconds, ..*self }.measure(case).map(drop)
+        RocketMqBench { seconds, ..*self }.measure(case)
     }
 
     fn measure(&self, case: &Case) -> Result<Figures> {
@@ -118,6 +132,7 @@ impl Bench for RocketMqBench<'_> {
         let load = match case.load {
             Load::Send { in_flight } => format!("send seconds={seconds} inflight={in_flight} type={message_type}"),
             Load::Receive => format!("simple seconds={seconds} inflight=256"),
+            Load::Push if self.client == Client::Classic => return self.classic_push(&topic),
             Load::Push => format!("push seconds={seconds} inflight=256"),
             Load::Delay => format!("delay seconds={seconds} inflight=256 rate=1000"),
             Load::Lite { topics } => format!("lite topics={topics} inflight=256"),
