@@ -77,6 +77,7 @@ var (
 	layout kmsg.MetadataResponseTopic
 	// The garbage collector closes a connection that nothing refers to.
 	connections []net.Conn
+	watchdog    *time.Timer
 
 	// The clients that have not completed their first request, and the producers that have not completed their last.
 	starting, running          sync.WaitGroup
@@ -97,7 +98,7 @@ func main() {
 		log.Fatal("usage: load [FLAGS] ", strings.Join(slices.Sorted(maps.Keys(loads)), "|"))
 	}
 	duration := time.Duration(*seconds) * time.Second
-	watchdog := time.AfterFunc(duration+overtime, func() { log.Fatal("the load has stalled, or the cluster has not settled") })
+	watchdog = time.AfterFunc(duration+overtime, func() { log.Fatal("the load has stalled, or the cluster has not settled") })
 	nodes, value = strings.Split(*bootstrap, ","), make([]byte, *valueBytes)
 	rand.Read(value)
 	admin = newClient()
@@ -215,6 +216,8 @@ func writeEach(first, step, count int) {
 			round = append(round, &kgo.Record{Value: value, Partition: int32(partition)})
 		}
 		check(producer.ProduceSync(ctx, round...).FirstErr())
+		// A backlog has no planned duration.
+		watchdog.Reset(time.Duration(*seconds)*time.Second + overtime)
 	}
 }
 
