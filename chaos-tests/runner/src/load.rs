@@ -1,4 +1,5 @@
 //! The intensity of a run. Both loads have the same faults and checkers.
+//! Only the full load continues until the last membership change has ended.
 
 use std::path::Path;
 use std::process::Command;

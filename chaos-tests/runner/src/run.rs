@@ -12,7 +12,7 @@ use duolog_checker::history::{Event, History, Run};
 use duolog_checker::recorder::{Recorder, wait_until};
 
 use crate::cluster::{Cluster, Plan};
-use crate::faults::{self, FaultContext, Kind};
+use crate::faults::{self, FaultContext, Kind, members};
 use crate::load::Load;
 use crate::observe::{self, Leaders};
 use crate::report::ReportNotes;
@@ -109,16 +109,24 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
     let load_begin_ms = shared.recorder.now_ms();
     let mut context = FaultContext::new(&shared, &leaders, &mut cluster, settings.seed, progress, on_fault);
     faults::run(&mut context, &settings.faults, settings.duration)?;
+    // Four nodes of the quick build can saturate a small machine, and each election then restarts the snapshot of a new node.
+    let must_join_under_load = settings.load == Load::Full;
+    if must_join_under_load {
+        members::finish(&mut context)?;
+    }
     let load_end_ms = shared.recorder.now_ms();
 
     progress("faults ended; waiting for recovery");
     messages.iter().for_each(Messages::end_load);
-    let recovered = recover(&shared, &mut cluster, producers, messages);
+    let recovered = recover(&shared, context.cluster, producers, messages);
     let finished = transactions.map_or(Ok(()), Transactions::finish);
     readers.join()?;
     observers.join()?;
     recovered?;
     finished?;
+    if !must_join_under_load {
+        members::finish(&mut context)?;
+    }
 
     progress("reading everything back");
     let mut remarks = ReportNotes::default();

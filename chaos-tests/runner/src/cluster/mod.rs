@@ -314,6 +314,15 @@ impl Cluster {
         Ok(Some((guest.id(), guest.step(&operator)?)))
     }
 
+    /// The output of the operator's commands, the cluster's status and the end of the guest's log.
+    pub fn guest_logs(&mut self) -> String {
+        let operator = self.operator();
+        // The log also gets the error of a failed command.
+        let _ = operator.command(&["status"]).map(|mut command| command.status());
+        let guest = self.guest.as_mut().map(|guest| guest.node.local.status().log_tail());
+        std::fs::read_to_string(&operator.log).unwrap_or_default() + &guest.unwrap_or_default()
+    }
+
     /// Waits up to `limit` for the removed guest to exit, and returns whether it did.
     pub fn wait_guest_exit(&mut self, limit: Duration) -> bool {
         let Some(mut guest) = self.guest.take() else { return true };

@@ -35,7 +35,7 @@ pub fn tend(context: &mut FaultContext) -> Result<bool> {
     if context.cluster.guest().is_some_and(|guest| !guest.is_member()) { poll(context) } else { Ok(false) }
 }
 
-/// Pending after the faults for the change in progress to complete.
+/// Waits after the faults for the change in progress to complete.
 pub fn finish(context: &mut FaultContext) -> Result<()> {
     let end = Instant::now() + LIMIT;
     while let Some(node) = context.cluster.guest().filter(|guest| !guest.is_member()).map(|guest| guest.id()) {
@@ -45,6 +45,8 @@ pub fn finish(context: &mut FaultContext) -> Result<()> {
         if Instant::now() >= end {
             let waited_ms = LIMIT.as_millis() as u64;
             context.shared.recorder.record(Event::NodeNotReady { node, waited_ms });
+            context
+                .note(&format!("the membership change of node {node} did not end:\n{}", context.cluster.guest_logs()));
             break;
         }
         context.wait(Duration::from_millis(100))?;

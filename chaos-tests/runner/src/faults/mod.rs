@@ -15,7 +15,7 @@ mod disk;
 mod drain;
 mod flip;
 mod kill;
-mod members;
+pub mod members;
 mod network;
 mod pause;
 mod transfer;
@@ -140,7 +140,8 @@ impl Kind {
     }
 }
 
-/// Injects faults for `duration`. On return, all faults have ended and the nodes are running, but may not be healthy.
+/// Injects faults for `duration`. On return, the nodes are running, but may not be healthy.
+/// All faults have ended, except a membership change: see [`members::finish`].
 ///
 /// Nodes with an older binary are upgraded one at a time, so that faults hit every mix of versions.
 pub fn run(context: &mut FaultContext, kinds: &[Kind], duration: Duration) -> Result<()> {
@@ -182,7 +183,7 @@ pub fn run(context: &mut FaultContext, kinds: &[Kind], duration: Duration) -> Re
         context.wait_healthy_within(UPGRADE_TIMEOUT, Instant::now() + UPGRADE_TIMEOUT)?;
         clean_stop::upgrade_one(context)?;
     }
-    members::finish(context)
+    Ok(())
 }
 
 /// Returns one upgrade time per node, evenly spaced.
