@@ -1,6 +1,6 @@
 //! `duolog-chaos`: runs a chaos test against a `duolog` binary, or checks a stored history.
 //!
-//! Exit codes: 0 passed, 1 violated or inconclusive, 2 the runner failed.
+//! Exit codes: 0 passed, 1 violated, 2 the runner failed, 3 inconclusive.
 
 use std::fs::File;
 use std::io::BufReader;
@@ -30,7 +30,7 @@ use duolog_chaos::workload::topics::ConfigNames;
   duolog chaos --target 10.0.0.1:9092,10.0.0.2:9092 --duration 60s
   duolog chaos --check history.jsonl --report chaos.html
 
-Exit codes: 0 passed, 1 violated or inconclusive, 2 the runner failed. See docs/operations/chaos.md."
+Exit codes: 0 passed, 1 violated, 2 the runner failed, 3 inconclusive. See docs/operations/chaos.md."
 )]
 struct Options {
     /// The duolog binary to test. Default: the one next to this program, or in PATH.
@@ -98,7 +98,8 @@ struct Options {
 fn main() -> ExitCode {
     match run(&Options::parse()) {
         Ok(Verdict::Passed) => ExitCode::SUCCESS,
-        Ok(_) => ExitCode::from(1),
+        Ok(Verdict::Violated) => ExitCode::from(1),
+        Ok(Verdict::Inconclusive) => ExitCode::from(3),
         Err(error) => {
             eprintln!("chaos: {error:#}");
             ExitCode::from(2)

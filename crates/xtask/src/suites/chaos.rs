@@ -7,6 +7,9 @@ use clap::Args;
 
 use crate::build::{self, ProfileArgs};
 
+/// An inconclusive run has no violation, but too few faults or messages. A busy machine causes that.
+const ATTEMPTS_MAX: u32 = 3;
+
 #[derive(Args)]
 pub struct Options {
     #[command(flatten)]
@@ -44,10 +47,14 @@ pub fn run(options: &Options) -> Result<()> {
     command.args(options.faults.as_ref().map(|names| format!("--faults={names}")));
     command.args(options.report.as_ref().map(|file| format!("--report={file}")));
     command.args(options.json.then_some("--json")).args(&options.rest);
-    let status = command.status().with_context(|| format!("cannot run {}", runner.display()))?;
-    match status.code() {
-        Some(0) => Ok(()),
-        Some(1) => bail!("chaos: the run found a violation or was inconclusive"),
-        _ => bail!("chaos: the runner failed ({status})"),
+    for attempt in 1..=ATTEMPTS_MAX {
+        let status = command.status().with_context(|| format!("cannot run {}", runner.display()))?;
+        match status.code() {
+            Some(0) => return Ok(()),
+            Some(1) => bail!("chaos: the run found a violation"),
+            Some(3) => eprintln!("chaos: attempt {attempt} of {ATTEMPTS_MAX} was inconclusive"),
+            _ => bail!("chaos: the runner failed ({status})"),
+        }
     }
+    bail!("chaos: every run was inconclusive; on a slow machine, use --release")
 }
