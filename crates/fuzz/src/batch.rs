@@ -7,6 +7,7 @@
 //! ```
 
 use bytes::Bytes;
+use duolog_checksum::crc32c;
 use duolog_record::entry::{BatchMeta, EntryBuilder, EntryHeader, EntryView};
 use duolog_record::patch::{body_after_header, patched_header, set_timestamp};
 use duolog_record::{
@@ -61,7 +62,7 @@ fn fix_crc(mut bytes: &mut [u8]) {
         if size < BATCH_HEADER_BYTES || size > bytes.len() {
             return;
         }
-        let crc = crc32c::crc32c(&bytes[21..size]);
+        let crc = crc32c(&bytes[21..size]);
         bytes[17..21].copy_from_slice(&crc.to_be_bytes());
         bytes = &mut bytes[size..];
     }

@@ -5,6 +5,7 @@
 //! that it makes anyway.
 
 use bytes::{Bytes, BytesMut};
+use duolog_checksum::crc32c;
 use duolog_types::{LeaderEpoch, Offset, TimestampMs};
 
 use crate::batch::header::{ATTRIBUTES_AT, CRC_AT, LEADER_EPOCH_AT, LOG_APPEND_TIME_BIT, MAX_TIMESTAMP_AT};
@@ -50,6 +51,6 @@ pub(crate) fn patch_timestamp(batch: &mut [u8], kind: TimestampKind, timestamp: 
     };
     batch[ATTRIBUTES_AT..ATTRIBUTES_AT + 2].copy_from_slice(&attributes.to_be_bytes());
     batch[MAX_TIMESTAMP_AT..MAX_TIMESTAMP_AT + 8].copy_from_slice(&timestamp.0.to_be_bytes());
-    let crc = crc32c::crc32c(&batch[ATTRIBUTES_AT..]);
+    let crc = crc32c(&batch[ATTRIBUTES_AT..]);
     batch[CRC_AT..ATTRIBUTES_AT].copy_from_slice(&crc.to_be_bytes());
 }

@@ -32,6 +32,7 @@
 //! ```
 
 use bytes::{BufMut, Bytes};
+use duolog_checksum::{crc32c, crc32c_append};
 use duolog_types::{FlushPolicy, LogIndex, Term};
 
 use crate::entry::{BODY_BYTES_MAX, LogId};
@@ -247,8 +248,8 @@ impl RecordHeader {
 }
 
 fn checksum(salt: u64, header: &[u8; RECORD_HEADER_BYTES], body: &[u8]) -> u32 {
-    let crc = crc32c::crc32c_append(crc32c::crc32c(&salt.to_le_bytes()), &header[8..]);
-    crc32c::crc32c_append(crc, body)
+    let crc = crc32c_append(crc32c(&salt.to_le_bytes()), &header[8..]);
+    crc32c_append(crc, body)
 }
 
 /// The body of a segment's first record. That record continues the chain: its `previous_crc` is the previous segment's

@@ -18,6 +18,7 @@ use std::io::IoSlice;
 use std::path::{Path, PathBuf};
 
 use bytes::BufMut;
+use duolog_checksum::crc32c;
 use duolog_types::{LogIndex, Term};
 
 use crate::disk::Disk;
@@ -75,7 +76,7 @@ pub(crate) fn encode(summary: &SegmentSummary, rows: &[Row]) -> [Vec<u8>; 3] {
     }
     let mut rest = Vec::with_capacity(HEAD_BYTES - 8);
     rest.put_u32_le(VERSION);
-    rest.put_u32_le(crc32c::crc32c(&table));
+    rest.put_u32_le(crc32c(&table));
     rest.put_u64_le(summary.salt);
     rest.put_u64_le(summary.sequence);
     rest.put_u64_le(summary.end_bytes);
@@ -86,7 +87,7 @@ pub(crate) fn encode(summary: &SegmentSummary, rows: &[Row]) -> [Vec<u8>; 3] {
     rest.put_u64_le(summary.cut_from.map_or(NONE, |index| index.0));
     let mut head = Vec::with_capacity(8);
     head.put_u32_le(MAGIC);
-    head.put_u32_le(crc32c::crc32c(&rest));
+    head.put_u32_le(crc32c(&rest));
     [head, rest, table]
 }
 
@@ -97,7 +98,7 @@ pub(crate) fn read_summary(disk: &dyn Disk, segment: &Path) -> Option<SegmentSum
     file.read_exact_at(&mut head, 0).ok()?;
     let u32_at = |at: usize| u32::from_le_bytes(head[at..at + 4].try_into().expect("4 bytes"));
     let u64_at = |at: usize| u64::from_le_bytes(head[at..at + 8].try_into().expect("8 bytes"));
-    let valid = u32_at(0) == MAGIC && u32_at(4) == crc32c::crc32c(&head[8..]) && u32_at(8) == VERSION;
+    let valid = u32_at(0) == MAGIC && u32_at(4) == crc32c(&head[8..]) && u32_at(8) == VERSION;
     let count = u64_at(56);
     // The rows are loaded on demand; only their total length is checked now.
     let is_complete = count.checked_mul(ROW_BYTES as u64)?.checked_add(HEAD_BYTES as u64)? == file.len().ok()?;
@@ -119,7 +120,7 @@ pub(crate) fn read_rows(disk: &dyn Disk, segment: &Path, count: u64) -> Option<V
     file.read_exact_at(&mut crc, 12).ok()?;
     let mut table = vec![0; usize::try_from(count).ok()?.checked_mul(ROW_BYTES)?];
     file.read_exact_at(&mut table, HEAD_BYTES as u64).ok()?;
-    if crc32c::crc32c(&table) != u32::from_le_bytes(crc) {
+    if crc32c(&table) != u32::from_le_bytes(crc) {
         return None;
     }
     let row = |bytes: &[u8]| Row {

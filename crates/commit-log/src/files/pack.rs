@@ -18,6 +18,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
+use duolog_checksum::crc32c;
 use duolog_types::{BatchLocation, LogIndex, TopicId, TopicPartition};
 
 use crate::disk::{Disk, DiskFile};
@@ -165,8 +166,8 @@ impl PackWriter {
         self.buffer.put_u64_le(location.index.0);
         self.buffer.put_u32_le(location.start);
         self.buffer.put_u32_le(size_bytes);
-        self.buffer.put_u32_le(crc32c::crc32c(batch));
-        self.buffer.put_u32_le(crc32c::crc32c(&self.buffer[head..]));
+        self.buffer.put_u32_le(crc32c(batch));
+        self.buffer.put_u32_le(crc32c(&self.buffer[head..]));
         self.buffer.put_slice(batch);
         if self.buffer.len() >= BUFFER_BYTES {
             self.write_buffer()?;
@@ -200,7 +201,7 @@ impl PackWriter {
         if self.size.batches == 0 {
             return Ok(None);
         }
-        let (range, index_crc) = (self.pack.range.clone(), crc32c::crc32c(&self.index));
+        let (range, index_crc) = (self.pack.range.clone(), crc32c(&self.index));
         let summary = Summary { range, data_end: self.size.data_end(), blocks: self.size.blocks, index_crc }.encode();
         self.buffer.extend([&self.index, &self.index, &summary].into_iter().flatten());
         let file = self.write_buffer()?;
@@ -247,7 +248,7 @@ impl Summary {
     fn encode(&self) -> Vec<u8> {
         let mut rest = [VERSION, self.index_crc].map(u32::to_le_bytes).concat();
         rest.extend([self.range.start.0, self.range.end.0, self.data_end, self.blocks].map(u64::to_le_bytes).concat());
-        [&MAGIC.to_le_bytes()[..], &crc32c::crc32c(&rest).to_le_bytes(), &rest].concat()
+        [&MAGIC.to_le_bytes()[..], &crc32c(&rest).to_le_bytes(), &rest].concat()
     }
 
     fn decode(mut bytes: &[u8]) -> Result<Self, Invalid> {
@@ -263,7 +264,7 @@ impl Summary {
 }
 
 fn check_crc(bytes: &[u8], expected: u32) -> Result<(), Invalid> {
-    let found = crc32c::crc32c(bytes);
+    let found = crc32c(bytes);
     if found == expected { Ok(()) } else { Err(Invalid::Checksum { expected, found }) }
 }
 

@@ -16,6 +16,7 @@
 //!
 //! Bytes 0–15 may be patched without a new CRC: base offset and leader epoch are the broker's.
 
+use duolog_checksum::{crc32c, crc32c_append};
 use duolog_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
 use crate::{BatchError, Compression};
@@ -236,7 +237,7 @@ impl HeaderFields {
         put(PRODUCER_EPOCH_AT, &self.producer_epoch.0.to_be_bytes());
         put(BASE_SEQUENCE_AT, &self.base_sequence.to_be_bytes());
         put(RECORD_COUNT_AT, &self.record_count.to_be_bytes());
-        let crc = crc32c::crc32c_append(crc32c::crc32c(&header[ATTRIBUTES_AT..]), records);
+        let crc = crc32c_append(crc32c(&header[ATTRIBUTES_AT..]), records);
         header[CRC_AT..ATTRIBUTES_AT].copy_from_slice(&crc.to_be_bytes());
         header
     }

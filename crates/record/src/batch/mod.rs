@@ -10,6 +10,7 @@ pub(crate) mod header;
 pub(crate) mod varint;
 
 use bytes::Bytes;
+use duolog_checksum::crc32c;
 use duolog_types::Offset;
 
 use crate::batch::header::{ATTRIBUTES_AT, LENGTH_AT, LENGTH_OVERHEAD_BYTES, MAGIC, MAGIC_AT};
@@ -81,7 +82,7 @@ impl RecordBatch {
     /// # Errors
     /// [`BatchError::Crc`].
     pub fn check_crc(&self) -> Result<(), BatchError> {
-        let (expected, found) = (self.view().crc(), crc32c::crc32c(&self.0[ATTRIBUTES_AT..]));
+        let (expected, found) = (self.view().crc(), crc32c(&self.0[ATTRIBUTES_AT..]));
         if expected == found { Ok(()) } else { Err(BatchError::Crc { expected, found }) }
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::common::{LIMIT, codec, filled, records, stamped, validate};
 use bytes::Bytes;
+use duolog_checksum::crc32c;
 use duolog_record::{
     BatchBuilder, BatchError, Compression, RecordBatch, TimestampKind, first_record_at_or_after, max_timestamp_record,
     patch,
@@ -99,7 +100,7 @@ proptest! {
             let at = at.index(bad.len());
             bad[at] = byte;
         }
-        let crc = crc32c::crc32c(&bad[21..]);
+        let crc = crc32c(&bad[21..]);
         bad[17..21].copy_from_slice(&crc.to_be_bytes());
         let bad = Bytes::from(bad);
         let _ = validate(bad.clone());

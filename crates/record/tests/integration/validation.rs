@@ -3,6 +3,7 @@
 use std::io::Write;
 
 use bytes::Bytes;
+use duolog_checksum::crc32c;
 use duolog_record::patch::set_timestamp;
 use duolog_record::{
     BatchBuilder, BatchError, BatchErrorKind, Compression, Record, RecordBatch, RecordHeader, TimestampKind,
@@ -16,7 +17,7 @@ use crate::common::{LIMIT, stamped, validate};
 fn patched(batch: &[u8], at: usize, bytes: &[u8]) -> Bytes {
     let mut copy = batch.to_vec();
     copy[at..at + bytes.len()].copy_from_slice(bytes);
-    let crc = crc32c::crc32c(&copy[21..]);
+    let crc = crc32c(&copy[21..]);
     copy[17..21].copy_from_slice(&crc.to_be_bytes());
     copy.into()
 }

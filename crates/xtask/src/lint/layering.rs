@@ -11,7 +11,8 @@ use crate::build::metadata::{Metadata, Package};
 /// Crate, and the crates directly below it (without the `duolog-` prefix).
 const BELOW: &[(&str, &[&str])] = &[
     ("types", &[]),
-    ("record", &["types"]),
+    ("checksum", &[]),
+    ("record", &["types", "checksum"]),
     ("state", &["record"]),
     ("commit-log", &["record"]),
     ("coordinator", &["state"]),
