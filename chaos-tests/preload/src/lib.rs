@@ -11,6 +11,7 @@
 //!
 //! After SIGKILL, the runner reverts the data to a state that a power loss could have left (the runner's `power.rs`). A
 //! page is marked after it is written and copied after it is flushed, so the shadow contains all flushed data.
+//! Pages are tracked by inode, so a write with `O_DIRECT` also stays unflushed until any handle of its file is flushed.
 //!
 //! The library has no dependencies, because the runner's build script compiles it standalone and embeds the result.
 

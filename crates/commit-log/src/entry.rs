@@ -18,6 +18,15 @@ pub struct LogEntry {
     pub body: Bytes,
 }
 
+/// Whether appended entries should be in the page cache. Their durability does not depend on it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Caching {
+    /// They may be read from the file soon, or somebody waits until they are written.
+    Keep,
+    /// A large write of them may bypass the page cache. It then waits for the disk.
+    Bypass,
+}
+
 /// Largest body of an entry.
 pub const BODY_BYTES_MAX: usize = 256 << 20;
 

@@ -23,6 +23,14 @@ pub trait DiskHook: Send + Sync {
     /// Called before each write.
     fn before_write(&self) {}
 
+    /// Called before each write that bypasses the page cache, after [`Self::before_write`].
+    ///
+    /// # Errors
+    /// The write fails with this error.
+    fn before_direct_write(&self) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Replaces [`DiskFile::sync_data`].
     ///
     /// # Errors
@@ -67,7 +75,7 @@ impl HookedDisk {
     }
 
     fn wrap(&self, inner: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
-        Arc::new(HookedFile { inner, hook: self.hook.clone() })
+        Arc::new(HookedFile { inner, hook: self.hook.clone(), is_direct: false })
     }
 }
 
@@ -114,6 +122,7 @@ impl Disk for HookedDisk {
 struct HookedFile {
     inner: Arc<dyn DiskFile>,
     hook: Arc<dyn DiskHook>,
+    is_direct: bool,
 }
 
 impl DiskFile for HookedFile {
@@ -133,7 +142,14 @@ impl DiskFile for HookedFile {
 
     fn write_all_at(&self, slices: &[IoSlice<'_>], position_bytes: u64) -> io::Result<()> {
         self.hook.before_write();
+        if self.is_direct {
+            self.hook.before_direct_write()?;
+        }
         self.inner.write_all_at(slices, position_bytes)
+    }
+
+    fn open_direct(&self) -> io::Result<Arc<dyn DiskFile>> {
+        Ok(Arc::new(Self { inner: self.inner.open_direct()?, hook: self.hook.clone(), is_direct: true }))
     }
 
     fn sync_data(&self) -> io::Result<()> {

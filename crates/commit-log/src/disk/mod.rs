@@ -17,6 +17,9 @@ pub use real::RealDisk;
 #[cfg(feature = "test-util")]
 pub use sim::SimDisk;
 
+/// A direct write's position, length and memory address are multiples of this.
+pub(crate) const DIRECT_ALIGNMENT_BYTES: usize = 4096;
+
 /// A file system. Only synced data is guaranteed to survive a power loss: a file's bytes and length after
 /// [`DiskFile::sync_data`], and its name after [`Disk::sync_dir`] on its directory.
 pub trait Disk: Send + Sync {
@@ -110,6 +113,13 @@ pub trait DiskFile: Send + Sync {
     /// # Errors
     /// File system errors; the write may be partial.
     fn write_all_at(&self, slices: &[IoSlice<'_>], position_bytes: u64) -> io::Result<()>;
+
+    /// Opens another handle, only for writes that bypass the page cache. Their positions, lengths and memory addresses
+    /// must be multiples of 4096. They are readable through this handle, and durable only after its [`Self::sync_data`].
+    ///
+    /// # Errors
+    /// File system errors, also if it does not support direct writes.
+    fn open_direct(&self) -> io::Result<Arc<dyn DiskFile>>;
 
     /// fdatasync: makes everything written before the call durable, the length too.
     ///

@@ -7,7 +7,7 @@ use std::io::{self, IoSlice, IoSliceMut};
 use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -139,6 +139,12 @@ impl DiskFile for RealFile {
             IoSlice::advance_slices(&mut rest, written);
         }
         Ok(())
+    }
+
+    /// Unlike the name of the file, its descriptor cannot lead to another inode.
+    fn open_direct(&self) -> io::Result<Arc<dyn DiskFile>> {
+        let path = format!("/proc/self/fd/{}", self.0.as_raw_fd());
+        Ok(Arc::new(Self(OpenOptions::new().write(true).custom_flags(libc::O_DIRECT).open(path)?)))
     }
 
     fn sync_data(&self) -> io::Result<()> {

@@ -17,7 +17,7 @@ use duolog_types::{FlushPolicy, LatencyCounts, LatencyHistogram, LogIndex, Term}
 use parking_lot::{Condvar, Mutex, RwLock};
 
 use crate::disk::Disk;
-use crate::entry::{BODY_BYTES_MAX, LogEntry, LogId, VOTE_BYTES_MAX};
+use crate::entry::{BODY_BYTES_MAX, Caching, LogEntry, LogId, VOTE_BYTES_MAX};
 use crate::error::LogError;
 use crate::files::format::record_bytes;
 use crate::recovery;
@@ -169,6 +169,19 @@ impl CommitLog {
     /// [`LogError::OutOfOrder`], [`LogError::TooLarge`] and [`LogError::NoSpace`] have no effect and drop `on_flushed`
     /// uncalled. `NoSpace` clears once there is free space. A failed log returns its fatal error.
     pub fn append(&self, entries: Vec<LogEntry>, on_flushed: Option<FlushCallback>) -> Result<(), LogError> {
+        self.append_with(entries, Caching::Keep, on_flushed)
+    }
+
+    /// As [`CommitLog::append`], with a hint for the page cache.
+    ///
+    /// # Errors
+    /// As [`CommitLog::append`].
+    pub fn append_with(
+        &self,
+        entries: Vec<LogEntry>,
+        caching: Caching,
+        on_flushed: Option<FlushCallback>,
+    ) -> Result<(), LogError> {
         if let Some(entry) = entries.iter().find(|entry| entry.body.len() > BODY_BYTES_MAX) {
             return Err(LogError::TooLarge { what: "body", bytes: entry.body.len(), bytes_max: BODY_BYTES_MAX });
         }
@@ -207,7 +220,12 @@ impl CommitLog {
         }
         let ticket = front.tail.last_ticket();
         front.queue_bytes += bytes;
-        front.queue.push_back(Queued { command: Command::Append { entries, ticket }, bytes, urgency, on_flushed });
+        front.queue.push_back(Queued {
+            command: Command::Append { entries, ticket, caching },
+            bytes,
+            urgency,
+            on_flushed,
+        });
         drop(front);
         shared.wake();
         Ok(())

@@ -81,7 +81,7 @@ impl Default for LogOptions {
 
 /// Observes the log's progress, in order, on the log's threads. Must not block or wait for the log.
 pub trait LogObserver: Send + Sync + 'static {
-    /// Entries up to `index` are in the page cache and survive a process crash.
+    /// Entries up to `index` are in the file and survive a process crash.
     fn written(&self, term: Term, index: LogIndex);
 
     /// Entries up to `index` are on disk. Not called for entries that were truncated during the flush.

@@ -20,7 +20,7 @@ use parking_lot::{Condvar, Mutex, RwLock};
 
 use crate::cold::ColdFiles;
 use crate::disk::{Disk, DiskFile};
-use crate::entry::{LogEntry, LogId};
+use crate::entry::{Caching, LogEntry, LogId};
 use crate::error::LogError;
 use crate::files::format::Extent;
 use crate::files::index_file::SegmentSummary;
@@ -107,6 +107,7 @@ pub(crate) enum Command {
     Append {
         entries: Vec<LogEntry>,
         ticket: u64,
+        caching: Caching,
     },
     Vote(Bytes),
     /// Removes entries from here on; `kept` is the last one left.

@@ -1,7 +1,7 @@
 //! The two threads of a log. Either one writes or flushes.
 //!
 //! The thread that wrote also flushes, so a lone append wakes one thread. The other one writes during a flush, so that
-//! a write never waits for the disk.
+//! a write never waits for a flush.
 
 use std::time::Instant;
 

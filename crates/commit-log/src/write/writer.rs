@@ -7,11 +7,12 @@ use bytes::Bytes;
 use duolog_types::LogIndex;
 
 use crate::disk::DiskFile;
-use crate::entry::{LogEntry, LogId};
+use crate::entry::{Caching, LogEntry, LogId};
 use crate::error::LogError;
 use crate::files::format::{Extent, Position, RecordHeader, RecordKind, SegmentHeader, record_bytes};
 use crate::files::index_file::Row;
 use crate::files::segment::{Segment, segment_path};
+use crate::write::direct::DirectWriter;
 use crate::write::shared::{
     Command, FlushCallback, FlushDeadline, Front, InFlight, Phase, Queued, SealedSegment, Shared, Space, complete,
     lesser,
@@ -21,6 +22,8 @@ use crate::write::steps::Step;
 
 /// The size limit of one write, unless it is a single command.
 const WRITE_BYTES_MAX: u64 = 8 << 20;
+/// A smaller direct write saves too little to wait for the disk.
+const DIRECT_BYTES_MIN: u64 = 256 << 10;
 /// Space reserved for votes, marks and similar records while entries are rejected.
 const SPACE_RESERVE_BYTES: u64 = 64 << 10;
 
@@ -55,6 +58,8 @@ pub(crate) struct Writer {
     recent_bytes: u64,
     busy_at: Instant,
     staged: Staged,
+    /// Belongs to the active segment.
+    direct: DirectWriter,
 }
 
 /// The records of the next pwritev, and their effects.
@@ -64,6 +69,8 @@ struct Staged {
     bytes: u64,
     /// The bytes that need a flush, which excludes marks.
     flush_bytes: u64,
+    /// The bytes of the bodies with [`Caching::Bypass`].
+    bypass_bytes: u64,
     changes: Vec<TableChange>,
     callbacks: Vec<FlushCallback>,
     urgency: Option<FlushDeadline>,
@@ -107,6 +114,7 @@ impl Writer {
             recent_bytes: 0,
             busy_at: Instant::now(),
             staged,
+            direct: DirectWriter::Unopened,
         }
     }
 
@@ -222,9 +230,9 @@ impl Writer {
     fn stage_command(&mut self, command: Command, flushed: Extent) -> Result<(), LogError> {
         let plain = |kind| RecordHeader::plain(kind, flushed);
         match command {
-            Command::Append { entries, ticket } => {
+            Command::Append { entries, ticket, caching } => {
                 for entry in entries {
-                    self.stage_entry(entry, flushed)?;
+                    self.stage_entry(entry, caching, flushed)?;
                 }
                 self.staged.ticket = ticket;
             }
@@ -268,7 +276,7 @@ impl Writer {
         Ok(())
     }
 
-    fn stage_entry(&mut self, entry: LogEntry, flushed: Extent) -> Result<(), LogError> {
+    fn stage_entry(&mut self, entry: LogEntry, caching: Caching, flushed: Extent) -> Result<(), LogError> {
         if self.run_end.is_some_and(|end| end != entry.index) {
             self.roll()?;
         }
@@ -284,6 +292,9 @@ impl Writer {
         let body_bytes = u32::try_from(entry.body.len()).expect("checked against BODY_BYTES_MAX");
         let position_bytes = self.stage(header, entry.body);
         self.staged.changes.push(TableChange::Push(entry.index, Row { position_bytes, term: entry.term, body_bytes }));
+        if caching == Caching::Bypass {
+            self.staged.bypass_bytes += u64::from(body_bytes);
+        }
         self.staged.last_entry = Some(log_id);
         self.last = Some(log_id);
         self.run_end = Some(LogIndex(entry.index.0 + 1));
@@ -326,13 +337,24 @@ impl Writer {
     fn write_staged(&mut self) -> Result<(), LogError> {
         if !self.staged.records.is_empty() {
             self.allocate_ahead(self.staged.bytes)?;
-            self.active
-                .file
-                .write_all_at(&slices(&self.staged.records), self.active.end_bytes)
-                .map_err(|e| LogError::io("write", &self.active.segment.path, e))?;
+            let (file, slices) = (&*self.active.file, slices(&self.staged.records));
+            let written = if self.is_direct() {
+                self.direct.write(file, &slices, self.active.end_bytes)
+            } else {
+                file.write_all_at(&slices, self.active.end_bytes)
+            };
+            written.map_err(|e| LogError::io("write", &self.active.segment.path, e))?;
         }
         self.publish();
         Ok(())
+    }
+
+    /// Whether the staged records bypass the page cache. A few other records among them do not prevent it. A backlog
+    /// does, because its entries leave the tail cache before they are applied.
+    fn is_direct(&self) -> bool {
+        let backlog_bytes_max = self.shared.options.tail_cache_bytes as u64 / 2;
+        self.staged.bypass_bytes >= DIRECT_BYTES_MIN.max(self.staged.bytes / 8 * 7)
+            && self.staged.bytes + self.shared.front.lock().queue_bytes <= backlog_bytes_max
     }
 
     /// Publishes a write: its entries become readable from the file and evictable, and wait for the flusher.
@@ -496,6 +518,7 @@ impl Writer {
             records: 0,
         };
         let old = std::mem::replace(&mut self.active, next);
+        self.direct = DirectWriter::Unopened;
         self.run_end = None;
         old.file.set_len(old.end_bytes).map_err(|e| LogError::io("truncate", &old.segment.path, e))?;
         let index = {

@@ -3,6 +3,7 @@
 mod cold;
 mod common;
 mod corruption;
+mod direct;
 mod inspect;
 mod log;
 mod missing;

@@ -253,11 +253,22 @@ impl RaftGroup {
         let config = raft_config(&options.cluster_name, options.times, &options.hooks).map_err(io::Error::other)?;
         let (leadership_tx, leadership) = watch::channel(Leadership::default());
         let known = leadership.clone();
-        let is_follower =
-            Box::new(move || matches!(*known.borrow(), Leadership { leader: Some(_), is_self: false, .. }));
-        let state_machine = StateMachine::new(cell.clone(), progress.clone(), is_follower, options.hooks.injected_bugs);
+        let is_follower = move || matches!(*known.borrow(), Leadership { leader: Some(_), is_self: false, .. });
+        let state_machine = StateMachine::new(
+            cell.clone(),
+            progress.clone(),
+            Box::new(is_follower.clone()),
+            options.hooks.injected_bugs,
+        );
         options.tasks.spawn("state-flusher", Some(options.id), state_machine.flusher());
-        let log_store = LogStore::new(log.clone(), observer, options.append_hook, options.guard.clone(), scrub.clone());
+        let log_store = LogStore::new(
+            log.clone(),
+            observer,
+            options.append_hook,
+            options.guard.clone(),
+            scrub.clone(),
+            Arc::new(is_follower),
+        );
         let shard = options.shard.runtime;
         // openraft spawns the task that applies entries on the runtime that builds it.
         let building = Raft::build(options.node_id.0, Arc::new(config), PeerFactory(network), log_store, state_machine);

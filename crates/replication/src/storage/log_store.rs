@@ -9,8 +9,8 @@ use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use duolog_commit_log::{CommitLog, LogError, LogObserver};
-use duolog_state::EntryKind;
+use duolog_commit_log::{Caching, CommitLog, LogEntry, LogError, LogObserver};
+use duolog_state::{AppliedEntry, EntryKind};
 use duolog_types::{FlushPolicy, LogIndex, Term};
 use futures_util::Stream;
 use openraft::OptionalSend;
@@ -21,6 +21,7 @@ use tokio::sync::{oneshot, watch};
 use crate::model::power_loss_guard::PowerLossGuard;
 use crate::model::type_config::{RaftEntry, RaftLogId, RaftVote, TypeConfig, raft_log_id, term_of};
 use crate::model::watermarks::Mark;
+use crate::storage::cleaning::SMALL_BATCH_BYTES;
 use crate::storage::scrub::Scrub;
 use crate::transport::codec::{from_log_entry, to_log_entry};
 use crate::util::blocking::blocking;
@@ -31,6 +32,8 @@ const READ_BYTES_MAX: usize = 1 << 20;
 const READ_ENTRIES_MAX: u64 = 1 << 16;
 /// Maximum retries of a failed read when no corrupt entry is found.
 const READ_RETRIES_MAX: u32 = 3;
+/// This many entries after an asynchronous one use the page cache, so that the next one does not wait behind a direct write.
+const CACHED_ENTRIES_AFTER_ASYNC: u64 = 1024;
 
 /// Listener that sees every entry of this replica in log order, as it is appended.
 pub trait AppendListener: Send + Sync + 'static {
@@ -106,6 +109,8 @@ pub(crate) struct LogStore {
     append_hook: Arc<dyn AppendListener>,
     guard: Arc<PowerLossGuard>,
     scrub: Arc<Scrub>,
+    /// Whether another node is known to lead.
+    is_follower: Arc<dyn Fn() -> bool + Send + Sync>,
 }
 
 impl LogStore {
@@ -115,8 +120,21 @@ impl LogStore {
         append_hook: Arc<dyn AppendListener>,
         guard: Arc<PowerLossGuard>,
         scrub: Arc<Scrub>,
+        is_follower: Arc<dyn Fn() -> bool + Send + Sync>,
     ) -> Self {
-        Self { log, observer, append_hook, guard, scrub }
+        Self { log, observer, append_hook, guard, scrub, is_follower }
+    }
+
+    /// A follower's large `sync/sync` batches need no page cache (ADR 0058).
+    fn caching(&self, entries: &[LogEntry]) -> Caching {
+        let bytes: u64 = entries.iter().map(|entry| entry.body.len() as u64).sum();
+        let is_recent =
+            |mark: Mark| entries.iter().any(|entry| entry.index.0 <= mark.index + CACHED_ENTRIES_AFTER_ASYNC);
+        let may_bypass = bytes >= SMALL_BATCH_BYTES
+            && (self.is_follower)()
+            && bytes / SMALL_BATCH_BYTES >= entries.iter().map(batch_count).sum::<u64>()
+            && !self.observer.awaited.lock().is_some_and(is_recent);
+        if may_bypass { Caching::Bypass } else { Caching::Keep }
     }
 
     /// The first corrupt entry in the range of one read.
@@ -124,6 +142,13 @@ impl LogStore {
         let (log, indexes) = (self.log.clone(), start..end.min(start + READ_ENTRIES_MAX));
         blocking(move || Ok(indexes.map(LogIndex).find(|index| log.verify_stored(*index).is_err()))).await
     }
+}
+
+/// An entry without batches counts as one.
+fn batch_count(entry: &LogEntry) -> u64 {
+    let kind = EntryKind::from_byte(entry.kind).expect("made by to_log_entry");
+    let entry = AppliedEntry { index: entry.index, term: entry.term, kind, body: entry.body.clone() };
+    u64::from(entry.slot_count().unwrap_or(1))
 }
 
 fn is_purged(error: &io::Error) -> bool {
@@ -322,11 +347,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             blocking(move || guard.expose()).await?;
         }
         let on_flushed = Box::new(move |result: Result<(), LogError>| callback.io_completed(result.map_err(io_error)));
+        let caching = self.caching(&log_entries);
         if self.log.has_room_for(&log_entries) {
-            return self.log.append(log_entries, Some(on_flushed)).map_err(io_error);
+            return self.log.append_with(log_entries, caching, Some(on_flushed)).map_err(io_error);
         }
         let log = self.log.clone();
-        blocking(move || log.append(log_entries, Some(on_flushed)).map_err(io_error)).await
+        blocking(move || log.append_with(log_entries, caching, Some(on_flushed)).map_err(io_error)).await
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<RaftLogId>) -> Result<(), io::Error> {
@@ -346,7 +372,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
 
-    use duolog_commit_log::{Disk, DiskHook, HookedDisk, LogEntry, LogOptions, SimDisk};
+    use duolog_commit_log::{Disk, DiskHook, HookedDisk, LogOptions, SimDisk};
     use duolog_types::BrokerGroupId;
     use openraft::EntryPayload;
 
@@ -389,7 +415,29 @@ mod tests {
             Arc::new(NoopListener),
             Arc::new(guard),
             Arc::new(Scrub::new(ScrubOptions::default())),
+            Arc::new(|| true),
         )
+    }
+
+    #[tokio::test]
+    async fn only_large_synchronous_batches_of_a_follower_bypass_the_page_cache() {
+        let mut store = store_on(Arc::new(SimDisk::new()), LogOptions::default(), &[1]);
+        for (is_follower, slots, last_async, expected) in [
+            (true, 4_u32, None, Caching::Bypass),
+            (false, 4, None, Caching::Keep),
+            (true, 5, None, Caching::Keep),
+            (true, 4, Some(2_000), Caching::Keep),
+            (true, 4, Some(1_000), Caching::Keep),
+            (true, 4, Some(900), Caching::Bypass),
+        ] {
+            store.is_follower = Arc::new(move || is_follower);
+            *store.observer.awaited.lock() = last_async.map(|index| Mark { term: 1, index });
+            let mut body = vec![0_u8; 64 << 10];
+            body[4..8].copy_from_slice(&slots.to_be_bytes());
+            let (index, kind) = (LogIndex(2_000), EntryKind::Batches.to_byte());
+            let entry = LogEntry { index, term: Term(1), kind, flush: FlushPolicy::Now, body: body.into() };
+            assert_eq!(store.caching(&[entry]), expected, "{is_follower} {slots} {last_async:?}");
+        }
     }
 
     async fn sizes(store: &mut LogStore, start: u64, end: u64) -> Vec<usize> {

@@ -3,7 +3,7 @@
 //! After a power loss, each unsynced 4096-byte page independently has its last synced or its last written contents. The
 //! same applies to each file's length, and to each creation, rename and removal in an unsynced directory. The random
 //! choices are seeded. A failed sync behaves as on Linux: the pages are marked clean, so a second sync succeeds without
-//! making them durable.
+//! making them durable. A direct write can be lost like any other, because it may be in the drive's cache.
 
 mod medium;
 
@@ -16,7 +16,7 @@ use std::time::Duration;
 use duolog_types::SplitMix64;
 use parking_lot::{Mutex, MutexGuard};
 
-use super::{Disk, DiskFile, DiskUsage};
+use super::{DIRECT_ALIGNMENT_BYTES, Disk, DiskFile, DiskUsage};
 
 const PAGE_BYTES: u64 = 4096;
 type Page = Arc<[u8]>;
@@ -238,7 +238,7 @@ impl State {
     }
 
     fn handle(&self, disk: &SimDisk, inode: u64) -> Arc<dyn DiskFile> {
-        Arc::new(SimFile { disk: disk.clone(), inode, life: self.life })
+        Arc::new(SimFile { disk: disk.clone(), inode, life: self.life, is_direct: false })
     }
 
     fn change_name(&mut self, change: NameChange) {
@@ -423,6 +423,7 @@ struct SimFile {
     disk: SimDisk,
     inode: u64,
     life: u64,
+    is_direct: bool,
 }
 
 impl SimFile {
@@ -453,6 +454,11 @@ impl DiskFile for SimFile {
     }
 
     fn write_all_at(&self, slices: &[IoSlice<'_>], position_bytes: u64) -> io::Result<()> {
+        if self.is_direct {
+            let mut numbers =
+                slices.iter().flat_map(|slice| [position_bytes as usize, slice.len(), slice.as_ptr().addr()]);
+            assert!(numbers.all(|bytes| bytes.is_multiple_of(DIRECT_ALIGNMENT_BYTES)), "a direct write is aligned");
+        }
         let mut bytes = slices.iter().map(|slice| &**slice).collect::<Vec<&[u8]>>().concat();
         self.with(|state, inode| {
             let mut outcome = state.operate();
@@ -480,6 +486,10 @@ impl DiskFile for SimFile {
             file.touch(position_bytes, bytes.len() as u64);
             outcome
         })
+    }
+
+    fn open_direct(&self) -> io::Result<Arc<dyn DiskFile>> {
+        Ok(Arc::new(Self { disk: self.disk.clone(), inode: self.inode, life: self.life, is_direct: true }))
     }
 
     fn sync_data(&self) -> io::Result<()> {
