@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use duolog_coordinator::sequencer::{Item, WaiterId};
-use duolog_types::AckPoint;
+use duolog_types::{AckPoint, limits};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
@@ -21,8 +21,8 @@ use crate::replica::Sequenced;
 const QUEUED_BYTES_MAX: usize = 64 << 20;
 /// Minimum size charged per item, for its queue slot.
 const ITEM_BYTES_MIN: usize = 256;
-/// This many queued bytes start a round even if they are held. A larger entry would save little.
-const ROUND_BYTES: usize = 256 << 10;
+/// This many queued bytes start a round even if they are held. They fill an entry, so a longer wait would save nothing.
+const ROUND_BYTES: usize = limits::ENTRY_BYTES_TARGET;
 
 /// A flag per ack point.
 pub(super) type AckPoints = [bool; 4];
