@@ -5,7 +5,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use duolog_types::IsolationLevel;
+use duolog_record::BatchView;
+use duolog_types::{IsolationLevel, Offset};
 use tokio::time::Instant;
 
 use crate::activity::Volume;
@@ -190,7 +191,21 @@ fn read_partition(
     }
     // The log start never decreases, and it moves in the same write that deletes rows. If it has not passed the fetch offset by now,
     // no row was deleted under the read. Otherwise the read may have skipped records, or failed on a deleted file.
-    fetched.log_start_offset = check_range()?;
+    // For a few batches, their headers answer this faster than the tables.
+    if !read.as_ref().is_ok_and(|read| read.records.len() <= FIRST_ROWS && is_complete(offset, &read.records)) {
+        fetched.log_start_offset = check_range()?;
+    }
     let Batches { records, is_truncated } = read?;
     Ok((Fetched { records, ..fetched }, is_truncated))
+}
+
+/// Whether no deleted row can have changed a read from `offset`: it has batches, and they skip no offset. A transactional batch
+/// also depends on the rows of aborted transactions.
+fn is_complete(offset: Offset, batches: &[Bytes]) -> bool {
+    let end = batches.iter().try_fold(offset, |next, batch| {
+        let view =
+            BatchView::parse(batch).ok().filter(|view| view.base_offset() <= next && !view.is_transactional())?;
+        Some(view.base_offset().plus(i64::from(view.last_offset_delta()) + 1))
+    });
+    end.is_some_and(|end| end > offset)
 }

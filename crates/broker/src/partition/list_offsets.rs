@@ -188,7 +188,7 @@ impl PartitionReader {
         if offsets.is_follower {
             return Ok(Tail { term: offsets.term, batches: Vec::new(), high_watermark: offsets.high_watermark });
         }
-        let (term, batches) = self.visible_tail(Offset(0), usize::MAX)?;
+        let (term, batches) = self.read_leader_log(|log| log.visible_tail(self.partition))?;
         Ok(Tail { term, batches, high_watermark: self.leader_offsets(term)?.high_watermark })
     }
 

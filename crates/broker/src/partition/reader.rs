@@ -20,10 +20,10 @@ use crate::api::{AbortedTransaction, EpochCheck, ItemResult, TopicRef};
 use crate::error::BrokerError;
 use crate::metadata::image::{PartitionLocation, Topic};
 use crate::partition::PartitionService;
-use crate::replica::leader_log::TailBatch;
+use crate::replica::leader_log::LeaderLog;
 use crate::replica::purgatory::Registration;
 use crate::replica::read::{self, BatchRef};
-use crate::replica::{PARK_MAX, Replica, disk_read, storage};
+use crate::replica::{PARK_MAX, Replica, Waiter, disk_read, storage};
 
 /// Rows of the consume queue that are read before the size of the batches is known.
 pub(super) const FIRST_ROWS: usize = 64;
@@ -257,10 +257,10 @@ impl PartitionReader {
     ) -> ItemResult<(Page, Offset)> {
         let (offset, partition) = (offsets.start, self.partition);
         if !limits.applied_only {
-            let (term, mut tail) = self.visible_tail(offset, limits.batches_max)?;
+            let (term, mut tail) =
+                self.read_leader_log(|log| log.visible_from(partition, offset, limits.batches_max))?;
             tail.retain(|batch| batch.end_offset <= offsets.end && batch.base_offset < limits.needed_end);
-            if tail.first().is_some_and(|batch| batch.base_offset <= offset) {
-                let end = tail.last().map_or(offset, |batch| batch.end_offset);
+            if let Some(end) = tail.last().map(|batch| batch.end_offset) {
                 let batches = tail.iter().map(|batch| BatchRef::of_tail(partition, term, batch)).collect();
                 return Ok((Page::Located(batches), end));
             }
@@ -343,11 +343,11 @@ impl PartitionReader {
         Ok(reached)
     }
 
-    /// The visible batches of the tail, and its term.
-    pub(super) fn visible_tail(&self, offset: Offset, batches_max: usize) -> ItemResult<(Term, Vec<TailBatch>)> {
+    /// Runs `read` under the lock of the leader log. Also returns the term of that log.
+    pub(super) fn read_leader_log<T>(&self, read: impl FnOnce(&LeaderLog<Waiter>) -> T) -> ItemResult<(Term, T)> {
         let leader = self.replica.leader().lock();
         let log = leader.as_ref().ok_or_else(|| self.replica.not_leader())?;
-        Ok((log.term(), log.visible_from(self.partition, offset, batches_max)))
+        Ok((log.term(), read(log)))
     }
 
     /// The aborted transactions among batches that were read from `offset` on, below the last stable offset. The state is

@@ -22,6 +22,8 @@ use crate::replica::open_transactions::OpenTransactions;
 
 /// Batches per partition whose entry is remembered. A consumer that lags further is treated as a cold reader.
 const RECENT_MAX: usize = 256;
+/// Applied batches per partition that are kept. Apply follows the commit at once, so it outruns a consumer at the log end.
+const APPLIED_MAX: usize = 8;
 
 /// A batch of the tail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -87,6 +89,8 @@ impl TailBatch {
 struct PartitionTail {
     log_end: Offset,
     high_watermark: Offset,
+    /// The newest batches that are applied and visible, in order. They equal their rows, and end where `batches` starts.
+    applied: VecDeque<TailBatch>,
     /// Batches that are not applied, in order.
     batches: VecDeque<TailBatch>,
     /// The newest batches, applied or not, in order: the base offset and the entry that holds the bytes.
@@ -302,10 +306,21 @@ impl<W> LeaderLog<W> {
     pub(crate) fn applied(&mut self, index: LogIndex, touched: impl IntoIterator<Item = TopicPartition>) {
         for partition in touched {
             if let Some(tail) = self.partitions.get_mut(&partition) {
-                while tail.batches.front().is_some_and(|b| b.index <= index && b.end_offset <= tail.high_watermark) {
-                    tail.batches.pop_front();
+                let end = tail.high_watermark;
+                while let Some(batch) = tail.batches.pop_front_if(|b| b.index <= index && b.end_offset <= end) {
+                    if tail.applied.len() == APPLIED_MAX {
+                        tail.applied.pop_front();
+                    }
+                    tail.applied.push_back(batch);
                 }
             }
+        }
+    }
+
+    /// Drops the applied batches of a partition whose rows were deleted or rewritten.
+    pub(crate) fn invalidate_applied(&mut self, partition: TopicPartition) {
+        if let Some(tail) = self.partitions.get_mut(&partition) {
+            tail.applied.clear();
         }
     }
 
@@ -337,12 +352,21 @@ impl<W> LeaderLog<W> {
         self.partitions.get(&partition).map(|tail| (tail.high_watermark, tail.log_end))
     }
 
-    /// Up to `limit` visible tail batches, starting with the one that holds `offset`.
+    /// The visible batches that are not applied.
+    pub(crate) fn visible_tail(&self, partition: TopicPartition) -> Vec<TailBatch> {
+        let Some(tail) = self.partitions.get(&partition) else { return Vec::new() };
+        tail.batches.iter().take_while(|batch| batch.end_offset <= tail.high_watermark).copied().collect()
+    }
+
+    /// Up to `limit` visible batches, applied or not, starting with the one that holds `offset`. Empty if that one is not kept.
     pub(crate) fn visible_from(&self, partition: TopicPartition, offset: Offset, limit: usize) -> Vec<TailBatch> {
         let Some(tail) = self.partitions.get(&partition) else { return Vec::new() };
         let from = tail.batches.partition_point(|batch| batch.end_offset <= offset);
-        let visible = tail.batches.range(from..).take_while(|batch| batch.end_offset <= tail.high_watermark);
-        visible.take(limit).copied().collect()
+        let batches = tail.applied.iter().filter(|batch| batch.end_offset > offset).chain(tail.batches.range(from..));
+        if batches.clone().next().is_none_or(|first| first.base_offset > offset) {
+            return Vec::new();
+        }
+        batches.take_while(|batch| batch.end_offset <= tail.high_watermark).take(limit).copied().collect()
     }
 
     /// The oldest entry that a read from `offset` to the log end needs. `None` if `offset` precedes the recent batches.
@@ -485,10 +509,21 @@ mod tests {
         let mut log = log(&[Durability::ALL[0]]);
         log.applied(LogIndex(0), [P]);
         log.advance(marks(1, 1, 1, 1));
-        assert_eq!(log.visible_from(P, Offset(0), 9).len(), 1);
+        assert_eq!(log.visible_tail(P).len(), 1);
         log.applied(LogIndex(0), [P]);
-        assert!(log.visible_from(P, Offset(0), 9).is_empty());
+        assert!(log.visible_tail(P).is_empty());
         assert_eq!(log.ends(P), Some((Offset(1), Offset(1))));
+    }
+
+    #[test]
+    fn the_newest_applied_batches_are_kept_until_their_rows_change() {
+        let mut log = log(&[Durability::SYNC_SYNC; 12]);
+        log.advance(marks(12, 12, 12, 11));
+        log.applied(LogIndex(9), [P]);
+        let counts = |log: &LeaderLog<u64>| [1, 2, 9, 10, 11].map(|from| log.visible_from(P, Offset(from), 99).len());
+        assert_eq!(counts(&log), [0, APPLIED_MAX + 1, 2, 1, 0]);
+        log.invalidate_applied(P);
+        assert_eq!(counts(&log), [0, 0, 0, 1, 0]);
     }
 
     #[test]

@@ -548,6 +548,13 @@ impl StateSink for Replica {
         let readable;
         if let Some(leader) = self.leader.lock().as_mut() {
             leader.applied(index, touched);
+            for event in events {
+                if let StateEvent::BatchesRewritten { partition } | StateEvent::LogStartAdvanced { partition, .. } =
+                    event
+                {
+                    leader.invalidate_applied(*partition);
+                }
+            }
             readable = leader.transactions.applied(index);
             for partition in &deleted {
                 leader.remove_partition(*partition);

@@ -83,6 +83,7 @@ impl TableReader for Tables {
         self.0.get(table, key)
     }
     fn last(&self, table: TableId, from: &[u8], to_exclusive: &[u8]) -> Result<Option<Row>, StateError> {
+        LOOKUPS.set(LOOKUPS.get() + 1);
         self.0.last(table, from, to_exclusive)
     }
     fn scan(&self, table: TableId, from: &[u8], to: Option<&[u8]>, limit: usize) -> Result<Vec<Row>, StateError> {
@@ -124,6 +125,20 @@ fn fetch_at_the_end_looks_up_the_log_start_only_after_it_moved() {
 }
 
 #[test]
+fn fetch_of_the_newest_applied_batches_looks_up_nothing() {
+    let node = node_with_batches();
+    let partitions = node.broker.partitions();
+    let fetch = |from| node.runtime.block_on(partitions.fetch(fetch_request(0, from, 1 << 20, 0))).remove(0).unwrap();
+    // This caches the log start offset.
+    fetch(3);
+    LOOKUPS.set(0);
+    let from_memory = fetch(1).records;
+    assert_eq!((from_memory.len(), LOOKUPS.get()), (2, 0));
+    node.runtime.block_on(partitions.delete_records(topic(), 0, Some(Offset(1)), TIMEOUT)).unwrap();
+    assert_eq!(fetch(1).records, from_memory);
+}
+
+#[test]
 fn woken_fetch_keeps_the_records_of_other_partitions_and_counts_their_bytes() {
     let node = node_with_batches();
     let partitions = node.broker.partitions();
@@ -149,6 +164,11 @@ fn woken_fetch_keeps_the_records_of_other_partitions_and_counts_their_bytes() {
 #[test]
 fn fetch_overtaken_by_log_start_is_out_of_range() {
     let node = node_with_batches();
+    // The leader finds its newest batches without a scan.
+    for _ in 0..16 {
+        node.produce_to_first_partition(batch_at(TimestampMs(1), b"value"));
+    }
+    node.until_applied();
     let (broker, handle) = (node.broker.clone(), node.runtime.handle().clone());
     BEFORE_SCAN.set(Some(Box::new(move || {
         let delete = move || handle.block_on(broker.partitions().delete_records(topic(), 0, Some(Offset(2)), TIMEOUT));
