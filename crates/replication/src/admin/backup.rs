@@ -344,7 +344,7 @@ async fn write_packs(
     files::create_dir_all(&dir).map_err(named(&dir))?;
     let (mut packs, mut bytes, mut lost) = (0, 0, Vec::new());
     for mut rest in live.split_by_files(LogIndex(0)..LogIndex(last.index + 1)) {
-        while let Some(range) = live.next_pack(rest.clone()).await? {
+        while let Some((range, _)) = live.next_pack(rest.clone()).await? {
             rest.start = range.end;
             let (mut reader, mut writer) = (live.read(range.clone()), PackWriter::new(Arc::new(RealDisk), &dir, range));
             reader.lost = with_uncommitted.then(Vec::new);

@@ -79,16 +79,8 @@ impl LiveBatches {
         Ok(self.measure(first..end, room_bytes).await?.file_bytes())
     }
 
-    /// The range of the first pack of `range`: a prefix that fits a segment, or one entry. `None` without a live batch.
-    pub(crate) async fn next_pack(&self, range: Range<LogIndex>) -> io::Result<Option<Range<LogIndex>>> {
-        Ok(self.next_pack_with_size(range).await?.map(|(range, _)| range))
-    }
-
-    /// As [`Self::next_pack`], and returns the bytes of the pack.
-    pub(crate) async fn next_pack_with_size(
-        &self,
-        range: Range<LogIndex>,
-    ) -> io::Result<Option<(Range<LogIndex>, u64)>> {
+    /// The range and the bytes of the first pack of `range`: a prefix that fits a segment, or one entry. `None` without a live batch.
+    pub(crate) async fn next_pack(&self, range: Range<LogIndex>) -> io::Result<Option<(Range<LogIndex>, u64)>> {
         let bytes_max = self.sources.log.segment_size_bytes();
         let mut prefix = range.clone();
         while !prefix.is_empty() {

@@ -230,7 +230,7 @@ async fn feed(sender: Chunks, header: proto::SnapshotHeader, dir: PathBuf, live:
     }
     let mut bytes = 0;
     for mut rest in live.split_by_files(entries) {
-        while let Some(range) = live.next_pack(rest.clone()).await? {
+        while let Some((range, _)) = live.next_pack(rest.clone()).await? {
             rest.start = range.end;
             put(&sender, Kind::Pack(proto::PackRange { first: range.start.0, end: range.end.0 })).await?;
             let mut reader = live.read(range);

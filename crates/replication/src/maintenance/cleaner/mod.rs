@@ -198,7 +198,7 @@ async fn rewrite(group: &RaftGroup, range: Range<LogIndex>) -> io::Result<u64> {
     let mut live = group.live_batches();
     live.sources.scrub = None;
     let (mut packs, mut next) = (Vec::new(), range.start);
-    while let Some((part, needed)) = live.next_pack_with_size(next..range.end).await? {
+    while let Some((part, needed)) = live.next_pack(next..range.end).await? {
         // The pack must leave space for the log and the state.
         if needed > group.cleaner.disk_monitor.free_bytes_now()? / 2 {
             return Err(no_room(needed));
@@ -305,7 +305,7 @@ pub(crate) async fn repair(group: &RaftGroup, index: LogIndex) -> io::Result<()>
         (None, Some(hole)) if hole.end <= applied_next => {
             // A hole may be large, so each pack is kept as soon as it is written.
             let mut next = hole.start;
-            while let Some((part, needed)) = group.live_batches().next_pack_with_size(next..hole.end).await? {
+            while let Some((part, needed)) = group.live_batches().next_pack(next..hole.end).await? {
                 next = part.end;
                 // Unlike other packs, this one replaces no file.
                 let monitor = &group.cleaner.disk_monitor;
