@@ -284,7 +284,8 @@ impl SimNode {
     /// missing entries from a peer. A hole in the log proves nothing: a snapshot or a state repair can also leave one.
     fn check_logs_reach(&self, broker: &Broker, applied: &[(BrokerGroupId, u64)]) {
         for &(group, index) in applied {
-            let last = broker.replica(group).and_then(|replica| replica.recovered().last).map(|(_, last)| last.0);
+            let last =
+                broker.replication().group(group).and_then(|replica| replica.recovered().last).map(|(_, last)| last.0);
             if last < Some(index) {
                 self.violations.lock().push(format!(
                     "node {} had applied entry {index} of broker group {group}, but its recovered log ends at {last:?}",
@@ -341,7 +342,7 @@ impl SimNode {
     /// Whether its current disk has a vote or a log entry; `None` if the node is down.
     pub fn has_taken_part(&self) -> Option<bool> {
         let NodeProcess { broker, .. } = self.life.lock().clone()?;
-        let replicas = (0..BROKER_GROUPS).filter_map(|group| broker.replica(BrokerGroupId(group)));
+        let replicas = (0..BROKER_GROUPS).filter_map(|group| broker.replication().group(BrokerGroupId(group)));
         let mut logs = replicas.map(|replica| replica.log().clone());
         Some(logs.any(|log| log.vote().is_some() || log.last().is_some()))
     }
@@ -349,8 +350,9 @@ impl SimNode {
     /// A broker group that is in a joint configuration on this node.
     pub fn between_voters(&self) -> Option<u32> {
         let NodeProcess { broker, .. } = self.life.lock().clone()?;
-        let is_between =
-            |group: &u32| broker.replica(BrokerGroupId(*group)).is_some_and(|replica| replica.voter_sets().len() > 1);
+        let is_between = |group: &u32| {
+            broker.replication().group(BrokerGroupId(*group)).is_some_and(|replica| replica.voter_sets().len() > 1)
+        };
         (0..BROKER_GROUPS).find(is_between)
     }
 
@@ -362,7 +364,7 @@ impl SimNode {
 
     /// Its replica of a broker group; `None` if the node is down.
     pub fn replica(&self, group: BrokerGroupId) -> Option<Arc<RaftGroup>> {
-        self.life.lock().as_ref()?.broker.replica(group)
+        self.life.lock().as_ref()?.broker.replication().group(group).cloned()
     }
 
     /// The tables of its replica of a broker group.
@@ -433,14 +435,14 @@ impl SimNode {
     /// Whether this node believes that it leads a broker group.
     pub fn leads(&self, group: BrokerGroupId) -> bool {
         let life = self.life.lock();
-        let replica = life.as_ref().and_then(|life| life.broker.replica(group));
+        let replica = life.as_ref().and_then(|life| life.broker.replication().group(group));
         replica.is_some_and(|replica| replica.leadership().borrow().is_self)
     }
 
     /// Starts a leadership transfer if this node leads the broker group. Returns whether it started one.
     pub fn transfer(&self, group: BrokerGroupId, to: NodeId) -> bool {
         let Some(NodeProcess { broker, runtime }) = self.life.lock().clone() else { return false };
-        let Some(replica) = broker.replica(group) else { return false };
+        let Some(replica) = broker.replication().group(group).cloned() else { return false };
         let leads = replica.leadership().borrow().is_self && replica.node_id() != to;
         if leads {
             // If the transfer fails, the leader stays or another node is elected.

@@ -173,12 +173,6 @@ impl Broker {
         self.0.replicas.cluster.stop_here().await
     }
 
-    /// A local replica.
-    #[must_use]
-    pub fn replica(&self, group: duolog_types::BrokerGroupId) -> Option<Arc<duolog_replication::RaftGroup>> {
-        self.0.replicas.cluster.group(group).cloned()
-    }
-
     /// The handle for calls between nodes.
     #[must_use]
     pub fn calls(&self) -> &Calls {

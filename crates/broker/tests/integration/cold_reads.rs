@@ -58,7 +58,7 @@ fn a_produce_completes_while_more_fetches_than_workers_wait_for_the_disk() {
     produce(&node, COLD);
     // Apply reads the entry too, and must not be blocked.
     node.until_applied();
-    let group = node.broker.replica(BrokerGroupId::SYSTEM).unwrap();
+    let group = node.broker.replication().group(BrokerGroupId::SYSTEM).unwrap();
     let term = group.leadership().borrow().term;
 
     let closed = reads.gate.write().unwrap();

@@ -22,7 +22,7 @@ fn unreadable_batch_fails_fetch_and_is_marked_suspect() {
     node.produce_to_first_partition(batch_at(TimestampMs(1), value.as_bytes()));
     // Wait for apply first: a read error there would stop the node.
     node.until_applied();
-    let group = node.broker.replica(BrokerGroupId::SYSTEM).unwrap();
+    let group = node.broker.replication().group(BrokerGroupId::SYSTEM).unwrap();
 
     let find = |path: &PathBuf| {
         let bytes = disk.file(path);

@@ -64,7 +64,7 @@ fn packs_give_the_same_responses_as_segments() {
     const PER_PACK: usize = 40;
     let node = Node::start_with(|_, options| options.broker_groups = 1);
     node.create_topic_of("t", 1, &[]);
-    let group = node.broker.replica(BrokerGroupId::SYSTEM).unwrap();
+    let group = node.broker.replication().group(BrokerGroupId::SYSTEM).unwrap();
     let size = batch(0).len();
     let read = |(from, bytes_max): (i64, usize)| {
         let fetch = fetch_request(0, from, bytes_max as i32, 1_000);

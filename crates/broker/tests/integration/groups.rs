@@ -276,7 +276,7 @@ fn coordinator_with_stale_metadata_never_reports_missing_offset() {
     };
     let commit = OffsetCommit { group: GroupId("g".to_owned()), offsets: vec![(partition, committed)] };
     let body = Command::Groups(GroupCommand::CommitOffsets(commit)).encode();
-    for group in (1..).map_while(|id| node.broker.replica(BrokerGroupId(id))) {
+    for group in (1..).map_while(|id| node.broker.replication().group(BrokerGroupId(id))) {
         let proposal = Proposal { kind: EntryKind::Command, flush: FlushPolicy::Now, body: body.clone() };
         node.runtime.block_on(async {
             let term = group.leadership().borrow().term;

@@ -183,7 +183,7 @@ fn fetch_overtaken_by_log_start_is_out_of_range() {
 #[test]
 fn early_ack_is_not_confirmed_without_writable_quorum() {
     let nodes: [_; 2] = TestNode::cluster(&|_, _| {});
-    let groups = nodes.each_ref().map(|node| node.broker.replica(BrokerGroupId::SYSTEM).unwrap());
+    let groups = nodes.each_ref().map(|node| node.broker.replication().group(BrokerGroupId::SYSTEM).unwrap());
     let term = |node: usize| groups[node].leadership().borrow().term;
     let confirm = |node: usize| {
         let lease = Some(AckLease { broker_group: BrokerGroupId::SYSTEM, term: term(node) });

@@ -57,7 +57,7 @@ fn request_twice(
     let node = Node::start_with(|_, options| options.disk = Arc::new(disk.process()));
     prepare(&node);
     let topic = TopicRef::Name("t".to_owned());
-    let replicas = [0, 1, 2].map(|id| node.broker.replica(BrokerGroupId(id)).unwrap());
+    let replicas = [0, 1, 2].map(|id| node.broker.replication().group(BrokerGroupId(id)).unwrap());
     let before = replicas.each_ref().map(|replica| replica.log().last());
     // The hosting groups are one flush behind the catalog.
     disk.set_flush_delay(Duration::from_millis(200));

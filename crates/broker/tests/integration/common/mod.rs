@@ -99,7 +99,7 @@ impl Node {
 
     /// Waits until the system group has applied its whole log.
     pub fn until_applied(&self) {
-        let group = self.broker.replica(BrokerGroupId::SYSTEM).unwrap();
+        let group = self.broker.replication().group(BrokerGroupId::SYSTEM).unwrap();
         until("applied", || {
             group.applied().borrow().map(|mark| mark.index) == group.log().last().map(|(_, index)| index.0)
         });
