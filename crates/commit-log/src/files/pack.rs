@@ -41,8 +41,6 @@ const SYNC_BYTES: u64 = 8 << 20;
 const SCAN_BLOCKS: usize = 8;
 /// A range is read in pieces of about this size, so that the CPU cache still holds a piece when it is verified.
 const PIECE_BYTES: u64 = 256 << 10;
-/// The most that a range requests from the disk in advance.
-const PREFETCH_BYTES_MAX: u64 = 4 << 20;
 
 /// A location without its size: the sort key.
 type Key = (TopicPartition, LogIndex, u32);
@@ -404,6 +402,7 @@ impl Pack {
 /// The batches of one partition in a pack, from a location on. They may be dead, and the caller **must verify** them. Blocks.
 ///
 /// It ends early at an unreadable block or a corrupt head. [`crate::CommitLog::read_batches`] reports the cause.
+/// It gives no prefetch advice, because the kernel's own read-ahead is cheaper (ADR 0055).
 pub struct PackRange {
     pack: Arc<Pack>,
     first: BatchLocation,
@@ -422,11 +421,6 @@ impl PackRange {
             return None;
         }
         let end = pack.blocks.partition_point(|(key, _)| key.0 <= first.partition);
-        // The disk reads the next range while the consumer processes this one.
-        let from = pack.position(start);
-        let to = pack.position(end).min(from + expected_bytes.saturating_mul(2).min(PREFETCH_BYTES_MAX));
-        let pieces: Vec<_> = (from..to).step_by(PIECE_BYTES as usize).map(|at| at..to.min(at + PIECE_BYTES)).collect();
-        pack.file.prefetch(&pieces);
         Some(Self { pack, first, blocks: start..end, piece: Bytes::new(), expected_bytes, returned_bytes: 0 })
     }
 
