@@ -136,8 +136,12 @@ impl Broker {
             is_deletion_enabled: settings.delete_topics,
             producer_ids: Arc::default(),
         };
-        let partitions =
-            PartitionService { replicas: replicas.clone(), metadata: metadata.clone(), counters: Arc::default() };
+        let partitions = PartitionService {
+            replicas: replicas.clone(),
+            metadata: metadata.clone(),
+            counters: Arc::default(),
+            read_ahead: Arc::default(),
+        };
         let config = GroupConfig {
             initial_rebalance_delay_ms: settings.group_initial_rebalance_delay_ms,
             ..GroupConfig::default()

@@ -11,6 +11,7 @@ pub(crate) mod log_start;
 pub(crate) mod produce;
 pub(crate) mod producer_expiry;
 mod pull;
+pub(crate) mod read_ahead;
 pub(crate) mod reader;
 pub(crate) mod records;
 pub(crate) mod retention;
@@ -24,6 +25,7 @@ use duolog_record::group::GroupId;
 
 use crate::activity::{NodeCounters, Volume};
 use crate::metadata::cache::MetadataCache;
+use crate::partition::read_ahead::ReadAhead;
 use crate::partition::reader::PartitionReader;
 use crate::replica::manager::ReplicaManager;
 
@@ -33,6 +35,7 @@ pub struct PartitionService {
     pub(crate) replicas: Arc<ReplicaManager>,
     pub(crate) metadata: Arc<MetadataCache>,
     pub(crate) counters: Arc<NodeCounters>,
+    pub(crate) read_ahead: Arc<ReadAhead>,
 }
 
 impl PartitionService {

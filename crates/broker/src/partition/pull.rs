@@ -2,13 +2,20 @@
 
 use std::time::Duration;
 
+use duolog_record::Record;
+use duolog_types::Term;
+
 use crate::activity::Volume;
 use crate::api::ItemResult;
 use crate::api::messages::{Pull, Pulled};
 use crate::filter::CompiledFilter;
 use crate::partition::PartitionService;
+use crate::partition::read_ahead::{ReadAhead, WINDOW_BYTES_MAX, Window};
 use crate::partition::reader::{EndOffsets, LongPoll, PartitionReader};
 use crate::partition::records::{self, RecordScan};
+
+/// The most pulls for which a cold pull reads ahead.
+const PULLS_AHEAD_MAX: usize = 8;
 
 impl PartitionService {
     /// Reads a partition without storing any state. Empty on timeout.
@@ -21,7 +28,7 @@ impl PartitionService {
         let mut poll = LongPoll::new(pull.wait_max, None);
         let mut offset = pull.offset;
         loop {
-            let EndOffsets { high_watermark, last_stable_offset, .. } = reader.check_leader().await?;
+            let EndOffsets { term, high_watermark, last_stable_offset, .. } = reader.check_leader().await?;
             let log_start_offset = reader.check_range(offset, high_watermark, high_watermark)?;
             let mut pulled = Pulled {
                 partition: reader.partition,
@@ -30,7 +37,19 @@ impl PartitionService {
                 log_start_offset,
                 last_stable_offset: last_stable_offset.max(log_start_offset),
             };
-            reader.run(offset, || fill(&mut pulled, &reader, &pull, &filter)).await?;
+            let mut collector = Collector {
+                reader: &reader,
+                pull: &pull,
+                filter: &filter,
+                pulled: &mut pulled,
+                held_bytes: 0,
+                pulled_bytes: 0,
+            };
+            collector.add_from_window(&self.read_ahead, term);
+            if !collector.is_full() {
+                let from = collector.pulled.next_offset;
+                reader.run(from, || collector.fill().map(|()| collector.read_window(&self.read_ahead, term))).await?;
+            }
             if !pulled.records.is_empty() || poll.has_expired() {
                 self.count_consumed(&reader, Some(&pull.group), pulled.records.iter().map(Volume::of_record));
                 return Ok(pulled);
@@ -42,32 +61,87 @@ impl PartitionService {
     }
 }
 
-/// Adds matching records until the response is full or the scan's budget is spent.
-fn fill(pulled: &mut Pulled, reader: &PartitionReader, pull: &Pull, filter: &CompiledFilter) -> ItemResult<()> {
-    let count_max = usize::try_from(pull.count_max).unwrap_or(1).max(1);
-    let mut scan = RecordScan::new(reader, filter, pulled.last_stable_offset);
-    let (mut held_bytes, mut pulled_bytes) = (0, 0);
-    while pulled.next_offset < pulled.last_stable_offset && scan.has_budget(held_bytes) {
-        let (reached, page) = match scan.read(pulled.next_offset, count_max - pulled.records.len()) {
-            Ok((reached, page)) if page.is_empty() && reached == pulled.next_offset => break,
-            Ok(read) => read,
-            Err(error) if pulled.records.is_empty() => return Err(error),
-            // Return the records before the corruption.
-            Err(_) => break,
-        };
-        pulled.next_offset = reached;
-        for record in page {
+/// Collects the records of one response.
+struct Collector<'a> {
+    reader: &'a PartitionReader,
+    pull: &'a Pull,
+    filter: &'a CompiledFilter,
+    pulled: &'a mut Pulled,
+    /// The size of the records that were tested.
+    held_bytes: usize,
+    /// The size of those that matched.
+    pulled_bytes: usize,
+}
+
+impl Collector<'_> {
+    /// How many more records the consumer can take.
+    fn capacity(&self) -> usize {
+        usize::try_from(self.pull.count_max).unwrap_or(1).max(1) - self.pulled.records.len()
+    }
+
+    fn is_full(&self) -> bool {
+        self.capacity() == 0 || self.pulled_bytes >= self.pull.bytes_max.max(1)
+    }
+
+    /// Takes records until the response is full, and adds those that match.
+    fn add(&mut self, mut records: impl Iterator<Item = Record>) {
+        while !self.is_full()
+            && let Some(record) = records.next()
+        {
             let size_bytes = records::size_bytes(&record);
-            held_bytes += size_bytes;
-            pulled.next_offset = record.offset.plus(1);
-            if filter.matches(&reader.topic.row.config, &record) {
-                pulled.records.push(record);
-                pulled_bytes += size_bytes;
-                if pulled.records.len() == count_max || pulled_bytes >= pull.bytes_max {
-                    return Ok(());
-                }
+            self.held_bytes += size_bytes;
+            self.pulled.next_offset = record.offset.plus(1);
+            if self.filter.matches(&self.reader.topic.row.config, &record) {
+                self.pulled.records.push(record);
+                self.pulled_bytes += size_bytes;
             }
         }
     }
-    Ok(())
+
+    /// Adds the records that an earlier pull has read ahead.
+    fn add_from_window(&mut self, read_ahead: &ReadAhead, term: Term) {
+        let partition = self.reader.partition;
+        if let Some(mut window) = read_ahead.take((partition, term, self.pulled.next_offset)) {
+            self.add(&mut window.records);
+            read_ahead.put((partition, term, self.pulled.next_offset), window);
+        }
+    }
+
+    /// Reads until the response is full or the scan's budget is spent.
+    fn fill(&mut self) -> ItemResult<()> {
+        let end = self.pulled.last_stable_offset;
+        let mut scan = RecordScan::new(self.reader, self.filter, end);
+        while !self.is_full() && self.pulled.next_offset < end && scan.has_budget(self.held_bytes) {
+            let (reached, page) = match scan.read(self.pulled.next_offset, self.capacity()) {
+                Ok((reached, page)) if page.is_empty() && reached == self.pulled.next_offset => break,
+                Ok(read) => read,
+                Err(error) if self.pulled.records.is_empty() => return Err(error),
+                // Return the records before the corruption.
+                Err(_) => break,
+            };
+            self.pulled.next_offset = reached;
+            self.add(page.into_iter());
+        }
+        Ok(())
+    }
+
+    /// Reads ahead for the following pulls, if they would be cold and are small.
+    fn read_window(&self, read_ahead: &ReadAhead, term: Term) {
+        let (reader, next, end) = (self.reader, self.pulled.next_offset, self.pulled.last_stable_offset);
+        let (count, position) = (self.pulled.records.len(), (reader.partition, term, next));
+        let pulls = (WINDOW_BYTES_MAX / self.pulled_bytes.max(1)).min(PULLS_AHEAD_MAX);
+        // A selective filter skips batches without reading them.
+        let is_selective = next.0.abs_diff(self.pull.offset.0) > 2 * count as u64;
+        let is_useful = self.is_full() && next < end && pulls > 1 && !is_selective && !reader.is_in_memory(next);
+        // Compaction would not reach the records of a window.
+        if !is_useful || reader.topic.row.config.compacts() || !read_ahead.is_vacant(position) {
+            return;
+        }
+        let unfiltered = CompiledFilter::All;
+        // The pull that needs these records reports a failure.
+        let read = RecordScan::new(reader, &unfiltered, end).read(next, pulls * count);
+        if let Ok((_, records)) = read {
+            read_ahead.put(position, Window::new(records));
+        }
+    }
 }

@@ -168,7 +168,7 @@ impl PartitionReader {
         if self.is_in_memory(offset) { read() } else { disk_read::cold(read).await }
     }
 
-    fn is_in_memory(&self, offset: Offset) -> bool {
+    pub(super) fn is_in_memory(&self, offset: Offset) -> bool {
         let oldest = {
             let leader = self.replica.leader().lock();
             let Some(log) = leader.as_ref() else { return false };
