@@ -21,6 +21,9 @@ const RECORDS_MAX: i32 = 64;
 const NAMED_RECORDS_MAX: i32 = 16;
 /// Maximum size in bytes of an indexed batch.
 const BATCH_BYTES_MAX: usize = 1 << 20;
+/// Maximum average size of the records that are preloaded. The parser skips most cache lines of larger ones.
+const PRELOADED_RECORD_BYTES_MAX: usize = 1 << 10;
+const CACHE_LINE_BYTES: usize = 64;
 
 /// A Bloom filter of tags, with two bits per tag.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -94,6 +97,9 @@ impl BatchFilter {
         let names = if view.record_count() <= NAMED_RECORDS_MAX { NameFilter::NONE } else { NameFilter::ANY };
         let mut found = Self { tags: TagFilter::NONE, names };
         let records = &batch.bytes()[BATCH_HEADER_BYTES..];
+        if usize::try_from(view.record_count()).is_ok_and(|count| records.len() <= count * PRELOADED_RECORD_BYTES_MAX) {
+            preload(records);
+        }
         let parsed = batch.for_each_frame(|frame| found.add_record(records, &frame));
         if parsed.is_ok() { found } else { Self::ANY }
     }
@@ -122,6 +128,12 @@ impl BatchFilter {
             self.names.0 |= NameFilter::of_name(name).0;
         }
     }
+}
+
+/// Loads bytes into the CPU's cache. A batch has usually left the cache when it is applied. These loads overlap, whereas
+/// the parser waits for the length of each record before it can load the next one.
+fn preload(bytes: &[u8]) {
+    std::hint::black_box(bytes.iter().step_by(CACHE_LINE_BYTES).fold(0_u8, |sum, byte| sum ^ byte));
 }
 
 /// 64-bit FNV-1a. The high bits differ little for short inputs, so they are folded in.
