@@ -10,6 +10,7 @@ use duolog_state::rows::Applied;
 use duolog_state::tables::Row;
 use duolog_state::{StateError, TableId, TableReader, TableWriter, WriteSet, codec, keys};
 use rocksdb::checkpoint::Checkpoint;
+use rocksdb::perf::{PerfStatsLevel, set_perf_stats};
 use rocksdb::{
     ColumnFamily, DB, ErrorKind, FlushOptions, Options, ReadOptions, ReadTier, WriteBatch, WriteOptions, properties,
 };
@@ -318,6 +319,8 @@ impl Store {
     }
 
     fn write(&self, changes: &WriteSet) -> Result<(), StoreError> {
+        // By default RocksDB counts each key comparison. The setting belongs to the thread, and any thread may write.
+        set_perf_stats(PerfStatsLevel::Disable);
         let row_bytes = |(_, key, value): (TableId, &[u8], Option<&[u8]>)| {
             ROW_OVERHEAD_BYTES + key.len() + value.map_or(0, <[u8]>::len)
         };
