@@ -103,7 +103,7 @@ impl Handler for ProduceRequest {
                     (Some((code, message)), _) => Some(Outcome::Rejected(code, message)),
                     (None, None) => Some(Outcome::Rejected(ResponseError::InvalidRecord, "records are null")),
                     (None, Some(_))
-                        if names_several && !named.insert((topic.name.clone(), topic.topic_id, partition.index)) =>
+                        if names_several && !named.insert((partition.index, topic.topic_id, topic.name.clone())) =>
                     {
                         Some(Outcome::Rejected(ResponseError::InvalidRequest, "the partition is named more than once"))
                     }
