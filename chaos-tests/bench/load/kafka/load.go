@@ -342,7 +342,9 @@ func mixed() {
 }
 
 // spread builds its own requests, because the cost of a request in franz-go's producer grows with the number of partitions.
+// Each partition gets a record first. Otherwise a short run would measure only the first batches of new partitions.
 func spread() {
+	writeEach(0, 1, 1)
 	for index := range *producerCount {
 		client := newClient()
 		identity, err := kmsg.NewPtrInitProducerIDRequest().RequestWith(ctx, client)
