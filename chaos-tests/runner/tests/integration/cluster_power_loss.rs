@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 use std::net::TcpStream;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -33,8 +33,9 @@ const GONE: u32 = 2;
 const LOAD: Duration = Duration::from_secs(6);
 /// The minimum for a meaningful test.
 const ACKS_MIN: usize = 100;
-/// The interval between records of a topic.
-const PAUSE: Duration = Duration::from_millis(2);
+const SMALL: Records = Records { padding_bytes: 0, interval: Duration::from_millis(2) };
+/// A follower writes these without the page cache (ADR 0058).
+const LARGE: Records = Records { padding_bytes: 300_000, interval: Duration::from_millis(20) };
 /// A record acknowledged this long before the loss is flushed. Entries wait for `flush.ms` (default 0.1 s) and then for
 /// the disk.
 const FLUSHED_AFTER: Duration = Duration::from_secs(4);
@@ -44,6 +45,13 @@ const NO_LEADER_WAIT: Duration = Duration::from_secs(5);
 /// The maximum delay of a delivery report within the client.
 const LATE_REPORT: Duration = Duration::from_secs(2);
 const READ_LIMIT: Duration = Duration::from_secs(30);
+
+/// The load of a topic.
+#[derive(Clone, Copy)]
+struct Records {
+    padding_bytes: usize,
+    interval: Duration,
+}
 
 /// An acknowledged record: its number in the topic, its position and the time.
 struct Ack {
@@ -72,7 +80,14 @@ impl ProducerContext for Acks {
 }
 
 /// Sends numbers to a topic until stopped, and returns the acknowledgements.
-fn load(bootstrap: &str, topic: &str, first: u64, stop: &AtomicBool, ready: &AtomicUsize) -> Vec<Ack> {
+fn load(
+    bootstrap: &str,
+    topic: &str,
+    records: Records,
+    first: u64,
+    stop: &AtomicBool,
+    ready: &AtomicUsize,
+) -> Vec<Ack> {
     let (sender, acks) = mpsc::channel();
     // No record may time out: see findings/librdkafka-idempotent-duplicates-after-timeout.sh.
     let mut config = client::producer(bootstrap);
@@ -85,12 +100,12 @@ fn load(bootstrap: &str, topic: &str, first: u64, stop: &AtomicBool, ready: &Ato
         if before <= ACKS_MIN && received.len() > ACKS_MIN {
             ready.fetch_add(1, Ordering::Relaxed);
         }
-        let payload = number.to_string();
+        let payload = number.to_string() + &" ".repeat(records.padding_bytes);
         let record = BaseRecord::<(), str, Box<u64>>::with_opaque_to(topic, Box::new(number)).payload(&payload);
         number += 1;
         // The queue fills up while the nodes are down.
         let _ = producer.send(record);
-        thread::sleep(PAUSE);
+        thread::sleep(records.interval);
     }
     producer.purge(rdkafka::producer::PurgeConfig::default().queue().inflight());
     let _ = producer.flush(Duration::from_secs(1));
@@ -116,7 +131,7 @@ fn read(bootstrap: &str, topic: &Topic) -> BTreeMap<i32, Vec<(u64, i64)>> {
     let read_all = wait_until(READ_LIMIT, || {
         while let Some(Ok(message)) = consumer.poll(Duration::from_millis(100)) {
             let payload = std::str::from_utf8(message.payload().expect("a payload")).expect("text");
-            let number = payload.parse().expect("a number");
+            let number = payload.split(' ').next().unwrap_or_default().parse().expect("a number");
             found.get_mut(&message.partition()).expect("a partition").push((number, message.offset()));
         }
         ends.iter().all(|(partition, end)| found[partition].last().map_or(0, |(_, offset)| offset + 1) >= *end)
@@ -136,17 +151,19 @@ fn recover(binary: &Path, node: u32, http_port: u16) -> String {
     text
 }
 
-/// Cuts the power of all machines at once.
-fn lose_all_power(cluster: &mut Cluster, seed: u64) {
+/// Cuts the power of all machines at once. Returns whether each of them lost a page.
+fn lose_all_power(cluster: &mut Cluster, seed: u64) -> bool {
     println!("seed {seed}");
     for node in 0..NODES {
         cluster.node(node).local.kill();
     }
+    let mut has_each_lost = true;
     for node in 0..NODES {
         let lost = cluster.node(node).cut_power(seed.wrapping_add(node.into()), true).expect("a cut");
         println!("node {node} lost {} pages and {} directory entries", lost.pages, lost.names);
-        assert!(lost.pages > 0, "nothing was lost, so the test proves nothing");
+        has_each_lost &= lost.pages > 0;
     }
+    has_each_lost
 }
 
 fn all_return(cluster: &mut Cluster, _: &Path) {
@@ -173,8 +190,8 @@ fn all_but_one_return(cluster: &mut Cluster, binary: &Path) {
     assert!(wait_until(START_LIMIT, || cluster.unhealthy() == [GONE]), "unhealthy: {:?}", cluster.unhealthy());
 }
 
-#[test]
-fn flushed_data_survives_cluster_power_loss() {
+/// A healthy cluster, its binary and its directory.
+fn start() -> (Cluster, PathBuf, PathBuf) {
     let binary = Path::new(env!("CARGO_BIN_EXE_duolog-chaos")).with_file_name("duolog");
     // A failed test leaves the directory.
     let dir = tempfile::tempdir().expect("a directory").keep();
@@ -182,6 +199,37 @@ fn flushed_data_survives_cluster_power_loss() {
     let plan = Plan { preload: true, ..Plan::default() };
     let mut cluster = Cluster::start(&binary, None, &dir, NODES, plan).expect("a cluster");
     cluster.wait_healthy(START_LIMIT).expect("it is healthy");
+    (cluster, binary, dir)
+}
+
+#[test]
+fn direct_writes_survive_cluster_power_loss() {
+    let (mut cluster, _, dir) = start();
+    let (bootstrap, modes) = (cluster.bootstrap(), topics::of_modes(&["sync-sync".to_owned()], false));
+    topics::create(&bootstrap, &modes, ConfigNames::Duolog, &[]).expect("topics");
+    let (topic, stop, ready) = (&modes[0], AtomicBool::new(false), AtomicUsize::new(0));
+    let acks = thread::scope(|scope| {
+        let load = scope.spawn(|| load(&bootstrap, &topic.name, LARGE, 0, &stop, &ready));
+        wait_until(START_LIMIT, || ready.load(Ordering::Relaxed) == 1);
+        stop.store(true, Ordering::Relaxed);
+        // Every write is flushed at once, so a node may lose nothing.
+        lose_all_power(&mut cluster, rand::random());
+        load.join().expect("the load ends")
+    });
+    assert!(acks.len() > ACKS_MIN, "only {} acknowledgements", acks.len());
+    // Only the followers have the records of the groups that the missing node led.
+    for node in (0..NODES).filter(|node| *node != GONE) {
+        cluster.restart(node).expect("it starts");
+    }
+    assert!(wait_until(START_LIMIT, || cluster.unhealthy() == [GONE]), "unhealthy: {:?}", cluster.unhealthy());
+    check(topic, &acks, &read(&bootstrap, topic));
+    cluster.stop(START_LIMIT);
+    std::fs::remove_dir_all(dir).expect("the directory");
+}
+
+#[test]
+fn flushed_data_survives_cluster_power_loss() {
+    let (mut cluster, binary, dir) = start();
     let bootstrap = cluster.bootstrap();
     let modes = topics::of_modes(&[], false);
     topics::create(&bootstrap, &modes, ConfigNames::Duolog, &[]).expect("topics");
@@ -195,14 +243,14 @@ fn flushed_data_survives_cluster_power_loss() {
             .map(|topic| {
                 let (bootstrap, name, stop, ready) =
                     (bootstrap.clone(), topic.name.clone(), stop.clone(), ready.clone());
-                thread::spawn(move || load(&bootstrap, &name, loss << 32, &stop, &ready))
+                thread::spawn(move || load(&bootstrap, &name, SMALL, loss << 32, &stop, &ready))
             })
             .collect();
         // On a slow machine the first acknowledgements take a while.
         wait_until(START_LIMIT, || ready.load(Ordering::Relaxed) == modes.len());
         thread::sleep(LOAD);
         let lost_at = Instant::now();
-        lose_all_power(&mut cluster, rand::random());
+        assert!(lose_all_power(&mut cluster, rand::random()), "nothing was lost, so the test proves nothing");
         let off_at = Instant::now();
         stop.store(true, Ordering::Relaxed);
         let loads: Vec<Vec<Ack>> = loads.into_iter().map(|load| load.join().expect("the load ends")).collect();
