@@ -45,8 +45,8 @@ pub fn finish(context: &mut FaultContext) -> Result<()> {
         if Instant::now() >= end {
             let waited_ms = LIMIT.as_millis() as u64;
             context.shared.recorder.record(Event::NodeNotReady { node, waited_ms });
-            context
-                .note(&format!("the membership change of node {node} did not end:\n{}", context.cluster.guest_logs()));
+            let logs = context.cluster.guest_logs();
+            context.note(&format!("the membership change of node {node} did not end:\n{logs}"));
             break;
         }
         context.wait(Duration::from_millis(100))?;
