@@ -106,7 +106,7 @@ impl Volume {
         Self { records: 1, bytes: (length(&record.key) + length(&record.value) + headers) as u64 }
     }
 
-    fn plus(self, other: Self) -> Self {
+    pub(crate) fn plus(self, other: Self) -> Self {
         Self { records: self.records + other.records, bytes: self.bytes + other.bytes }
     }
 

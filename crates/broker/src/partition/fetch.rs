@@ -32,9 +32,15 @@ enum Origin {
 /// The latest read of a partition.
 struct PartitionRead {
     response: ItemResult<Fetched>,
-    size_bytes: usize,
-    /// The available bytes within the limits. They exceed `size_bytes` if the next batch does not fit.
+    volume: Volume,
+    /// The available bytes within the limits. They exceed the volume if the next batch does not fit.
     ready_bytes: usize,
+}
+
+impl PartitionRead {
+    fn without_records(response: ItemResult<Fetched>) -> Self {
+        Self { response, volume: Volume::default(), ready_bytes: 0 }
+    }
 }
 
 impl PartitionService {
@@ -64,15 +70,14 @@ impl PartitionService {
                 || poll.has_expired()
                 || (has_error && started_at.elapsed() >= PARK_MAX)
             {
-                let responses: Vec<_> =
-                    reads.into_iter().map(|read| read.expect("every partition was read").response).collect();
-                for (reader, response) in readers.iter().zip(&responses) {
-                    if let (Ok(reader), Ok(fetched)) = (reader, response) {
-                        let volumes = fetched.records.iter().map(|batch| Volume::of_batch(batch));
-                        self.count_consumed(reader, None, volumes);
+                for (reader, read) in readers.iter().zip(&reads) {
+                    if let (Ok(reader), Some(read)) = (reader, read)
+                        && read.volume.bytes > 0
+                    {
+                        self.count_consumed(reader, None, [read.volume]);
                     }
                 }
-                return responses;
+                return reads.into_iter().map(|read| read.expect("every partition was read").response).collect();
             }
             let changed = poll.wait_for_changes(readers.iter().flatten(), has_error.then_some(POLL_INTERVAL)).await;
             let has_changed =
@@ -105,7 +110,7 @@ async fn read_missing(
 ) {
     // One deadline for all partitions, so that their waits do not add up.
     let parked_until = Instant::now() + PARK_MAX;
-    let mut total_bytes: usize = reads.iter().flatten().map(|read| read.size_bytes).sum();
+    let mut total_bytes: usize = reads.iter().flatten().map(|read| read.volume.bytes as usize).sum();
     for ((request, reader), slot) in fetch.partitions.iter().zip(readers).zip(reads) {
         if slot.is_some() {
             continue;
@@ -131,15 +136,8 @@ async fn read_missing(
                 read()
             }
         };
-        let read = match read.await {
-            Ok((fetched, is_truncated)) => {
-                let size_bytes: usize = fetched.records.iter().map(Bytes::len).sum();
-                let ready_bytes = if is_truncated { size_bytes.max(bytes_max) } else { size_bytes };
-                PartitionRead { response: Ok(fetched), size_bytes, ready_bytes }
-            }
-            Err(error) => PartitionRead { response: Err(error), size_bytes: 0, ready_bytes: 0 },
-        };
-        total_bytes += read.size_bytes;
+        let read = read.await.unwrap_or_else(|error| PartitionRead::without_records(Err(error)));
+        total_bytes += read.volume.bytes as usize;
         if read.response.as_ref().is_ok_and(|fetched| fetched.records.len() > FIRST_ROWS) {
             // Many small batches are slow to read: yield to other tasks.
             tokio::task::yield_now().await;
@@ -148,7 +146,6 @@ async fn read_missing(
     }
 }
 
-/// Also returns whether the limits ended the read.
 fn read_partition(
     origin: Origin,
     reader: &PartitionReader,
@@ -156,7 +153,7 @@ fn read_partition(
     isolation: IsolationLevel,
     EndOffsets { term, last_stable_offset, high_watermark, log_end, is_follower }: EndOffsets,
     limits: ReadLimits,
-) -> ItemResult<(Fetched, bool)> {
+) -> ItemResult<PartitionRead> {
     let offset = request.fetch_offset;
     if is_follower && offset > log_end {
         // The leader may have the offset. A range error or a divergence would make the consumer reset its position.
@@ -183,7 +180,7 @@ fn read_partition(
     let mut fetched = Fetched { high_watermark, last_stable_offset, log_start_offset, diverging, ..Fetched::default() };
     let may_read = origin == Origin::Operator || reader.topic.access(reader.partition.partition).kafka.may_read;
     if diverging.is_some() || offset >= end || !may_read {
-        return Ok((fetched, false));
+        return Ok(PartitionRead::without_records(Ok(fetched)));
     }
     let read = reader.read_batches(offset..end, limits);
     if let (IsolationLevel::ReadCommitted, Ok(read)) = (isolation, &read) {
@@ -195,8 +192,10 @@ fn read_partition(
     if !read.as_ref().is_ok_and(|read| read.records.len() <= FIRST_ROWS && is_complete(offset, &read.records)) {
         fetched.log_start_offset = check_range()?;
     }
-    let Batches { records, is_truncated } = read?;
-    Ok((Fetched { records, ..fetched }, is_truncated))
+    let Batches { records, volume, is_truncated } = read?;
+    let size_bytes = volume.bytes as usize;
+    let ready_bytes = if is_truncated { size_bytes.max(limits.bytes_max) } else { size_bytes };
+    Ok(PartitionRead { response: Ok(Fetched { records, ..fetched }), volume, ready_bytes })
 }
 
 /// Whether no deleted row can have changed a read from `offset`: it has batches, and they skip no offset. A transactional batch

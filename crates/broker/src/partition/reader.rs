@@ -16,6 +16,7 @@ use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 use tokio::time::{Instant, timeout_at};
 
+use crate::activity::Volume;
 use crate::api::{AbortedTransaction, EpochCheck, ItemResult, TopicRef};
 use crate::error::BrokerError;
 use crate::metadata::image::{PartitionLocation, Topic};
@@ -68,6 +69,8 @@ pub(super) struct ReadLimits {
 #[derive(Debug, Default)]
 pub(super) struct Batches {
     pub(super) records: Vec<Bytes>,
+    /// Counted during the read, because the headers leave the CPU cache before a large response is complete.
+    pub(super) volume: Volume,
     /// Whether the limits ended the read.
     pub(super) is_truncated: bool,
 }
@@ -77,7 +80,18 @@ enum Page {
     /// Still to be read. They may exceed the byte limit.
     Located(Vec<BatchRef>),
     /// A verified range of a pack, within the limits.
-    Packed { batches: Vec<Bytes>, has_reached_pack_end: bool },
+    Packed { batches: Vec<Bytes>, volume: Volume, ended_by: RangeEnd },
+}
+
+/// What ended a range of a pack.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RangeEnd {
+    /// The partition's next batch does not fit.
+    ByteLimit,
+    /// The pack has no further batch of the partition.
+    PackEnd,
+    /// Another limit, or a batch that needs its row.
+    Other,
 }
 
 impl PartitionService {
@@ -207,11 +221,15 @@ impl PartitionReader {
             };
             let (batches, end) = match self.next_batches(next..offsets.end, left, rows, tries_pack) {
                 Ok((Page::Located(batches), end)) => (batches, end),
-                Ok((Page::Packed { batches, has_reached_pack_end }, end)) => {
-                    total += batches.iter().map(Bytes::len).sum::<usize>();
+                Ok((Page::Packed { batches, volume, ended_by }, end)) => {
+                    total += volume.bytes as usize;
+                    read.volume = read.volume.plus(volume);
                     read.records.extend(batches);
+                    if ended_by == RangeEnd::ByteLimit {
+                        return Ok(Batches { is_truncated: end < offsets.end, ..read });
+                    }
                     // A range that ends early has read bytes in vain, so the rest is read by rows.
-                    (next, tries_pack) = (end, has_reached_pack_end);
+                    (next, tries_pack) = (end, ended_by == RangeEnd::PackEnd);
                     continue;
                 }
                 Err(_) if !read.records.is_empty() => return Ok(read),
@@ -228,7 +246,10 @@ impl PartitionReader {
             }
             for (bytes, batch) in read::read_all(&self.replica, &batches[..count]).zip(&batches) {
                 match bytes {
-                    Ok(bytes) => read.records.push(bytes),
+                    Ok(bytes) => {
+                        read.volume = read.volume.plus(Volume::of_batch(&bytes));
+                        read.records.push(bytes);
+                    }
                     // Serve the batches before a corrupt one. The next fetch starts at it and fails.
                     Err(_) if !read.records.is_empty() => return Ok(Batches { is_truncated: false, ..read }),
                     Err(error) => return Err(error),
@@ -306,13 +327,27 @@ impl PartitionReader {
         let Some(mut range) = self.replica.group().log().read_pack_range(location, expected_bytes) else {
             return Ok(None);
         };
-        let mut total = 0;
+        let (mut total, mut excess_offset) = (0, None);
         let fitting = range.by_ref().take(batches_max).take_while(|(_, batch)| {
             total += batch.len();
+            if total > bytes_max {
+                excess_offset = BatchView::parse(batch).ok().map(|view| view.base_offset());
+            }
             total <= bytes_max
         });
         let verified = reader::verified_range(tables, self.partition, first, end, fitting).map_err(storage)?;
-        Ok(verified.map(|(batches, end)| (Page::Packed { batches, has_reached_pack_end: range.is_exhausted() }, end)))
+        let Some((batches, end)) = verified else { return Ok(None) };
+        let ended_by = if excess_offset == Some(end) {
+            RangeEnd::ByteLimit
+        } else if range.is_exhausted() {
+            RangeEnd::PackEnd
+        } else {
+            RangeEnd::Other
+        };
+        // Compaction has not changed a range, so each offset has a record.
+        let records = end.0.abs_diff(first.base_offset.0);
+        let volume = Volume { records, bytes: batches.iter().map(|batch| batch.len() as u64).sum() };
+        Ok(Some((Page::Packed { batches, volume, ended_by }, end)))
     }
 
     /// The first offset of a batch that may match, or the offset reached after `pages_max` pages of the consume queue.
