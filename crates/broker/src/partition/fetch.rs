@@ -14,7 +14,7 @@ use crate::api::{Fetch, FetchPartition, Fetched, ItemResult};
 use crate::error::BrokerError;
 use crate::partition::PartitionService;
 use crate::partition::reader::{Batches, EndOffsets, FIRST_ROWS, LongPoll, PartitionReader, ReadLimits};
-use crate::replica::PARK_MAX;
+use crate::replica::{PARK_MAX, disk_read};
 
 /// Poll interval after a transient error. No event signals a regained quorum or a repaired batch.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -130,18 +130,18 @@ async fn read_missing(
                 applied_only: offsets.is_follower,
             };
             let read = || read_partition(origin, reader, request, fetch.isolation, offsets, limits);
-            if request.fetch_offset < offsets.high_watermark {
-                reader.run(request.fetch_offset, read).await
-            } else {
-                read()
+            if request.fetch_offset < offsets.high_watermark && !reader.is_in_memory(request.fetch_offset) {
+                return disk_read::cold(read).await;
             }
+            let read = read()?;
+            if read.response.as_ref().is_ok_and(|fetched| fetched.records.len() > FIRST_ROWS) {
+                // Many small batches are slow to read. Unlike a cold read, this one has kept the worker from its other tasks.
+                tokio::task::yield_now().await;
+            }
+            Ok(read)
         };
         let read = read.await.unwrap_or_else(|error| PartitionRead::without_records(Err(error)));
         total_bytes += read.volume.bytes as usize;
-        if read.response.as_ref().is_ok_and(|fetched| fetched.records.len() > FIRST_ROWS) {
-            // Many small batches are slow to read: yield to other tasks.
-            tokio::task::yield_now().await;
-        }
         *slot = Some(read);
     }
 }
