@@ -84,7 +84,8 @@ impl Collector<'_> {
     }
 
     /// Takes records until the response is full, and adds those that match.
-    fn add(&mut self, mut records: impl Iterator<Item = Record>) {
+    fn add(&mut self, mut records: impl ExactSizeIterator<Item = Record>) {
+        self.pulled.records.reserve(records.len().min(self.capacity()));
         while !self.is_full()
             && let Some(record) = records.next()
         {

@@ -126,9 +126,10 @@ fn read_page(
     let mut arrivals = Vec::new();
     let batches = reader.read_batches_with(offsets.start..stable_end, limits, Some(&mut arrivals))?.records;
     let aborted = reader.aborted_in(offsets.start, &batches)?;
+    page.records.reserve(batches.len());
     for (bytes, arrival) in batches.into_iter().zip(arrivals) {
-        let room = records_max - page.records.len();
-        if room == 0 || decoded_bytes > DECOMPRESSED_BYTES_MAX {
+        let count_before = page.records.len();
+        if count_before == records_max || decoded_bytes > DECOMPRESSED_BYTES_MAX {
             break;
         }
         let batch = RecordBatch::parse(bytes).map_err(storage)?;
@@ -146,9 +147,9 @@ fn read_page(
             let offset = batch.view().base_offset().plus(i64::from(index));
             tracing::warn!(%partition, %offset, size_bytes, "skipped a record that is too large for RocketMQ consumers");
         };
-        let (records, bytes) = decode_records(&batch, offsets.clone(), room, skip).map_err(storage)?;
+        let bytes = decode_records(&batch, offsets.clone(), &mut page.records, records_max, skip).map_err(storage)?;
         decoded_bytes += bytes + skipped_bytes;
-        page.records.extend(records.into_iter().map(|record| Record { arrival, ..record }));
+        page.records[count_before..].iter_mut().for_each(|record| record.arrival = arrival);
     }
     // The outcomes of transactions are deleted with their records, which may have happened after those were read.
     if has_transactions {
@@ -182,26 +183,27 @@ pub(crate) fn size_bytes(record: &Record) -> usize {
     size_of::<Record>() + length(&record.key) + length(&record.value) + headers.sum::<usize>()
 }
 
-/// Decodes a batch's records in a range, up to `records_max` and the memory limit, and returns them with their size.
+/// Appends a batch's records in a range to `decoded`, up to `records_max` in all and the memory limit. Returns their size.
 /// `skip` gets the position and size of each oversized record.
 fn decode_records(
     batch: &RecordBatch,
     Range { start: from, end }: Range<Offset>,
+    decoded: &mut Vec<Record>,
     records_max: usize,
     mut skip: impl FnMut(u32, usize),
-) -> Result<(Vec<Record>, usize), BatchError> {
-    let (mut decoded, mut bytes) = (Vec::new(), 0);
+) -> Result<usize, BatchError> {
     if batch.view().is_control() {
-        return Ok((decoded, bytes));
+        return Ok(0);
     }
-    let (records, is_large): (Box<dyn Iterator<Item = _>>, _) = match batch.records(SHARED_BYTES_MAX) {
+    let (records, is_large): (&mut dyn Iterator<Item = _>, _) = match batch.records(SHARED_BYTES_MAX) {
         Ok(records) => {
             let is_large = records.shared_bytes() > SHARED_BYTES_MAX;
-            (Box::new(records.starting_at(from)), is_large)
+            (&mut records.starting_at(from), is_large)
         }
-        Err(BatchError::OutputTooLarge { .. }) => (Box::new(batch.stream_records(from, RECORD_BYTES_MAX)?), false),
+        Err(BatchError::OutputTooLarge { .. }) => (&mut batch.stream_records(from, RECORD_BYTES_MAX)?, false),
         Err(error) => return Err(error),
     };
+    let mut bytes = 0;
     for record in records {
         let mut record = match record {
             Err(BatchError::RecordTooLarge { index, found, .. }) => {
@@ -222,7 +224,7 @@ fn decode_records(
             break;
         }
     }
-    Ok((decoded, bytes))
+    Ok(bytes)
 }
 
 /// Adds the number of transaction checks to a committed half message.
