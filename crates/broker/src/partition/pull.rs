@@ -29,7 +29,10 @@ impl PartitionService {
         let mut offset = pull.offset;
         loop {
             let EndOffsets { term, high_watermark, last_stable_offset, .. } = reader.check_leader().await?;
-            let log_start_offset = reader.check_range(offset, high_watermark, high_watermark)?;
+            let mut log_start_offset = reader.replica.log_start(reader.partition)?;
+            if !(log_start_offset..=high_watermark).contains(&offset) {
+                log_start_offset = reader.check_range(offset, high_watermark, high_watermark)?;
+            }
             let mut pulled = Pulled {
                 partition: reader.partition,
                 records: Vec::new(),
