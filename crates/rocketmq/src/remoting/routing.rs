@@ -35,6 +35,18 @@ pub(super) async fn poll_at_leader<F: Future<Output = Result<Command>>>(
     hold: Duration,
     serve_locally: impl Fn() -> F,
 ) -> Result<Command> {
+    poll_at_leader_with(server, request, group, hold, || request.command.clone(), serve_locally).await
+}
+
+/// As [`poll_at_leader`]. Another node gets the result of `forwarded_command` instead of the request's own command.
+pub(super) async fn poll_at_leader_with<F: Future<Output = Result<Command>>>(
+    server: &Server,
+    request: &Request,
+    group: BrokerGroupId,
+    hold: Duration,
+    forwarded_command: impl Fn() -> Command,
+    serve_locally: impl Fn() -> F,
+) -> Result<Command> {
     if request.is_forwarded() {
         return serve_locally().await;
     }
@@ -46,7 +58,7 @@ pub(super) async fn poll_at_leader<F: Future<Output = Result<Command>>>(
         }
         let hold = (!hold.is_zero()).then(|| until.saturating_duration_since(Instant::now()));
         server.metrics.forwarded.inc();
-        let forwarded = Forwarded { command: request.command.clone(), origin: request.origin.clone(), hold };
+        let forwarded = Forwarded { command: forwarded_command(), origin: request.origin.clone(), hold };
         server.broker.calls().call_leader_once(group, forwarded).await
     };
     let is_transient = |error: &RemotingError| error.is_transient() && !server.stop.is_cancelled();

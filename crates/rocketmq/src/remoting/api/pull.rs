@@ -30,7 +30,7 @@ use crate::remoting::protocol::error::{RemotingError, Result};
 use crate::remoting::protocol::json::{SQL92, Subscription, broker_name, filter_of};
 use crate::remoting::protocol::message::Message;
 use crate::remoting::request::Request;
-use crate::remoting::routing::poll_at_leader;
+use crate::remoting::routing::poll_at_leader_with;
 use crate::remoting::server_state::Server;
 use crate::remoting::{access, convert, members, quotas};
 
@@ -81,8 +81,6 @@ pub(super) async fn pull(server: &Server, request: &Request) -> Result<Command> 
         0 => Some(find_subscription(server, request, &group).await?),
         _ => None,
     };
-    let completed = subscription.as_ref().map(|subscription| with_subscription(request, subscription, flags));
-    let request = completed.as_ref().unwrap_or(request);
     let identified = with_broadcasting_client(server, request, &group);
     let request = identified.as_ref().unwrap_or(request);
     let hold_ms: Option<i64> = request.command.optional("suspendTimeoutMillis")?.filter(|_| flags & MAY_HOLD != 0);
@@ -92,10 +90,14 @@ pub(super) async fn pull(server: &Server, request: &Request) -> Result<Command> 
     if !quotas::admit_poll(server, request).await {
         return Ok(response(codes::PULL_NOT_FOUND, offset, offset..offset));
     }
-    let polled = poll_at_leader(server, request, broker_group, hold, || async {
+    let forwarded = || with_subscription(request.command.clone(), subscription.as_ref(), flags);
+    let polled = poll_at_leader_with(server, request, broker_group, hold, forwarded, || async {
+        let subscription = subscription.as_ref();
         match &source {
-            Source::Queue(queue) => read(server, request, &group, queue, offset, until).await,
-            Source::Light(light) => Box::pin(read_light(server, request, &group, light, offset, until)).await,
+            Source::Queue(queue) => read(server, request, &group, subscription, queue, offset, until).await,
+            Source::Light(light) => {
+                Box::pin(read_light(server, request, &group, subscription, light, offset, until)).await
+            }
         }
     });
     let served = match server.stop.run_until_cancelled(polled).await {
@@ -149,14 +151,12 @@ fn current_subscription(pull: &Command, consumption: &Consumption) -> Option<Sub
 }
 
 /// Adds the filter to a pull, so that any node can serve it.
-fn with_subscription(request: &Request, subscription: &Subscription, flags: i32) -> Request {
-    let command = request
-        .command
-        .clone()
+fn with_subscription(command: Command, subscription: Option<&Subscription>, flags: i32) -> Command {
+    let Some(subscription) = subscription else { return command };
+    command
         .with("sysFlag", flags | HAS_SUBSCRIPTION)
         .with("expressionType", subscription.expression_type.as_deref().unwrap_or_default())
-        .with("subscription", subscription.sub_string.as_deref().unwrap_or_default());
-    Request { command, origin: request.origin.clone(), connection: request.connection.clone(), ..*request }
+        .with("subscription", subscription.sub_string.as_deref().unwrap_or_default())
 }
 
 /// Whether a push consumer has advanced without an offset to commit. A broadcasting consumer never has one.
@@ -188,12 +188,13 @@ async fn read(
     server: &Server,
     request: &Request,
     group: &GroupId,
+    subscription: Option<&Subscription>,
     queue: &Queue,
     offset: Offset,
     until: Instant,
 ) -> Result<Command> {
     let command = &request.command;
-    let (count_max, bytes_max, filter) = selection(command)?;
+    let (count_max, bytes_max, filter) = selection(command, subscription)?;
     let pull = Pull {
         group: group.clone(),
         topic: TopicRef::Id(queue.partition.topic),
@@ -233,11 +234,12 @@ async fn read_light(
     server: &Server,
     request: &Request,
     group: &GroupId,
+    subscription: Option<&Subscription>,
     source: &Light,
     offset: Offset,
     until: Instant,
 ) -> Result<Command> {
-    let (count_max, bytes_max, filter) = selection(&request.command)?;
+    let (count_max, bytes_max, filter) = selection(&request.command, subscription)?;
     let pull = LightPull {
         group: group.clone(),
         broadcasting_client: request.command.optional_text(BROADCASTING_CLIENT).map(str::to_owned),
@@ -266,13 +268,16 @@ async fn read_light(
     })
 }
 
-/// The most messages, the most bytes and the filter of a pull.
-fn selection(command: &Command) -> Result<(u32, usize, Filter)> {
+/// The most messages, the most bytes and the filter of a pull. `subscription` is `None` if the pull carries its own.
+fn selection(command: &Command, subscription: Option<&Subscription>) -> Result<(u32, usize, Filter)> {
     let bytes_max = command.optional::<i64>("maxMsgBytes")?.and_then(|bytes| usize::try_from(bytes).ok());
     Ok((
         command.field::<i32>("maxMsgNums")?.max(1).cast_unsigned().min(MESSAGES_MAX),
         bytes_max.filter(|bytes| *bytes > 0).unwrap_or(BYTES_MAX).min(BYTES_MAX),
-        filter_of(command.optional_text("expressionType"), command.optional_text("subscription"))?,
+        match subscription {
+            Some(subscription) => subscription.filter()?,
+            None => filter_of(command.optional_text("expressionType"), command.optional_text("subscription"))?,
+        },
     ))
 }
 
