@@ -90,7 +90,7 @@ pub(in crate::remoting) fn to_message<'a>(record: &'a Record, queue: &Queue, sto
 fn split_headers(record: &Record) -> (OwnHeaders<'_>, Properties<'_>) {
     let (mut own, mut properties) = (OwnHeaders::default(), Properties::new());
     for header in &record.headers {
-        let Ok(name) = std::str::from_utf8(&header.key) else { continue };
+        let Some(name) = utf8(&header.key) else { continue };
         let value: &[u8] = header.value.as_deref().unwrap_or_default();
         let field = match name {
             MESSAGE_ID_HEADER => &mut own.id,
@@ -174,7 +174,16 @@ fn put<'a>(properties: &mut Properties<'a>, name: &'a str, value: &'a [u8]) {
 }
 
 fn text_of(bytes: &[u8]) -> Option<&str> {
-    std::str::from_utf8(bytes).ok().filter(|text| !text.is_empty())
+    utf8(bytes).filter(|text| !text.is_empty())
+}
+
+/// Most headers are short and ASCII, which is faster to check than UTF-8.
+fn utf8(bytes: &[u8]) -> Option<&str> {
+    if bytes.is_ascii() {
+        // SAFETY: ASCII is valid UTF-8.
+        return Some(unsafe { std::str::from_utf8_unchecked(bytes) });
+    }
+    std::str::from_utf8(bytes).ok()
 }
 
 fn parsed<T: FromStr>(text: Option<&str>) -> Option<T> {

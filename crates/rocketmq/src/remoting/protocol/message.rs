@@ -167,7 +167,8 @@ fn property_bytes(name: &str, value: &str) -> usize {
 
 /// Whether a text can be the name or the value of a property.
 pub(crate) fn is_representable(text: &str) -> bool {
-    !text.is_empty() && !text.bytes().any(|byte| byte == NAME_END || byte == VALUE_END)
+    // Without an early exit, the compiler can check many bytes at once.
+    !text.is_empty() && !text.bytes().fold(false, |found, byte| found | matches!(byte, NAME_END | VALUE_END))
 }
 
 /// The names and values in a properties string. Like the Java client, it skips those that are empty.
