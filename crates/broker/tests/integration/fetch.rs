@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::common::{Node, TIMEOUT, fetch_request, topic, until};
 use bytes::Bytes;
+use duolog_broker::activity::{Subject, Window};
 use duolog_broker::api::{Acks, Fetch, ProducePartition};
 use duolog_record::BatchBuilder;
 use duolog_types::{BrokerGroupId, ProducerEpoch, ProducerId, TimestampMs};
@@ -71,6 +72,7 @@ fn packs_give_the_same_responses_as_segments() {
         node.runtime.block_on(node.broker.partitions().fetch(fetch)).remove(0).unwrap().records
     };
     let reads = [(0, 1 << 20), (7, 1), (7, 10 * size), (7, 11 * size - 1), (39, 2 * size), (30, 60 * size)];
+    let mut fetched_records = 0;
     for packs in 1..=3 {
         let producers = (packs - 1) * PER_PACK..packs * PER_PACK;
         node.runtime.block_on(join_all(producers.map(|producer| one(&node, producer))));
@@ -81,5 +83,11 @@ fn packs_give_the_same_responses_as_segments() {
         until("cleaned", || group.cleaner_status().borrow().completed >= request);
         assert_eq!(group.cleaner_status().borrow().problem, None);
         assert_eq!(reads.map(read), before);
+        assert_eq!(node.runtime.block_on(fetch(&node, 11 * size - 1, 11 * size - 1)), 10, "a full range does not wait");
+        fetched_records += 2 * before.iter().flatten().count() as u64 + 10;
     }
+    until("each fetched record is counted", || {
+        let consumed = node.broker.statistic(BrokerGroupId::SYSTEM, &Subject::Consumed);
+        consumed.is_some_and(|consumed| consumed.within(Window::Hour).records == fetched_records)
+    });
 }
