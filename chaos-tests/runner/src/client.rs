@@ -57,6 +57,13 @@ pub fn reader(bootstrap: &str) -> ClientConfig {
     config
 }
 
+/// A member of a KIP-848 group. The broker sets its session timeout and heartbeat interval.
+pub fn consumer_protocol_member(bootstrap: &str, group: &str) -> ClientConfig {
+    let mut config = member(bootstrap, group);
+    config.set("group.protocol", "consumer").remove("session.timeout.ms").remove("heartbeat.interval.ms");
+    config
+}
+
 pub fn member(bootstrap: &str, group: &str) -> ClientConfig {
     let mut config = reader(bootstrap);
     config

@@ -16,7 +16,7 @@ use duolog_checker::history::{Event, History};
 use duolog_chaos::faults::Kind;
 use duolog_chaos::load::Load;
 use duolog_chaos::report::{self, ReportNotes};
-use duolog_chaos::run::{self, Outcome, Settings};
+use duolog_chaos::run::{self, Outcome, Scenario, Settings};
 use duolog_chaos::target;
 use duolog_chaos::workload::topics::ConfigNames;
 
@@ -27,6 +27,7 @@ use duolog_chaos::workload::topics::ConfigNames;
     after_help = "Examples:
   duolog chaos --duration 60s
   duolog chaos --faults kill,partition,one-way --duration 10m --report chaos.html
+  duolog chaos --scenario scale
   duolog chaos --target 10.0.0.1:9092,10.0.0.2:9092 --duration 60s
   duolog chaos --check history.jsonl --report chaos.html
 
@@ -60,6 +61,9 @@ struct Options {
     /// Comma-separated faults to inject. Default: all that this machine and node count support.
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     faults: Vec<Kind>,
+    /// Run a scenario instead of random faults. Its steps add to the duration.
+    #[arg(long, conflicts_with_all = ["check", "faults", "upgrade_from", "nodes", "target"])]
+    scenario: Option<Scenario>,
     /// Run without consumer groups.
     #[arg(long)]
     no_groups: bool,
@@ -163,7 +167,8 @@ fn run_new(options: &Options) -> Result<Outcome> {
         config_names: config_names(options),
         modes: options.mode.clone(),
         records_per_second: options.rate,
-        faults: chosen(options)?,
+        faults: if options.scenario.is_some() { Vec::new() } else { chosen(options)? },
+        scenario: options.scenario,
         keep: options.keep,
     };
     let json = options.json;

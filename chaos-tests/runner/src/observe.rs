@@ -142,12 +142,12 @@ struct StateHash {
     hash: String,
 }
 
-/// Polls all state hashes until every broker group has the same applied index on all nodes or `limit` expires, and
+/// Polls all state hashes until every broker group has the same applied index on all replicas or `limit` expires, and
 /// records the last responses. Fails if a node does not report in time; replicas are then not compared.
-pub fn compare_replicas(shared: &Shared, nodes: &[Node], limit: Duration) -> Result<(), String> {
+pub fn compare_replicas(shared: &Shared, nodes: &[&Node], limit: Duration) -> Result<(), String> {
     let end = Instant::now() + limit;
     loop {
-        let responses = match nodes.iter().map(state_of).collect::<Result<Vec<_>, _>>() {
+        let responses = match nodes.iter().copied().map(state_of).collect::<Result<Vec<_>, _>>() {
             Ok(responses) => responses,
             Err(error) if Instant::now() >= end => return Err(error),
             Err(_) => {

@@ -12,7 +12,7 @@ use duolog_checker::history::{Event, History, Run};
 use duolog_checker::recorder::{Recorder, wait_until};
 
 use crate::cluster::{Cluster, Plan};
-use crate::faults::{self, FaultContext, Kind, members};
+use crate::faults::{self, FaultContext, Kind, members, scale};
 use crate::load::Load;
 use crate::observe::{self, Leaders};
 use crate::report::ReportNotes;
@@ -35,6 +35,13 @@ const MEMBERS_PER_GROUP: u32 = 2;
 /// The first id of the probe producers.
 const PROBE_PRODUCER_BASE: u32 = 9_000;
 
+/// A fixed sequence of changes in place of random faults.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum Scenario {
+    /// The cluster grows from three nodes to six, loses one for good, and shrinks to three.
+    Scale,
+}
+
 pub struct Settings {
     pub binary: PathBuf,
     /// The binary that the nodes start with. Default: `binary`.
@@ -56,8 +63,9 @@ pub struct Settings {
     /// Modes to test, as `sync-async`; empty: all.
     pub modes: Vec<String>,
     pub records_per_second: u32,
-    /// The faults to choose from; not empty.
+    /// The faults to choose from; empty only with a scenario.
     pub faults: Vec<Kind>,
+    pub scenario: Option<Scenario>,
     pub keep: bool,
 }
 
@@ -74,6 +82,7 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
     let plan = Plan {
         load: settings.load,
         tls: settings.tls,
+        scales: settings.scenario == Some(Scenario::Scale),
         relays: settings.faults.iter().any(|kind| kind.needs_network()),
         disk_space: settings.faults.contains(&Kind::FullDisk),
         preload: settings.faults.iter().any(|kind| kind.needs_preload()),
@@ -99,7 +108,7 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
     }
 
     progress(&format!("load and faults for {} s", settings.duration.as_secs()));
-    let readers = start_readers(&shared)?;
+    let readers = start_readers(&shared, plan.scales)?;
     let leaders = Arc::new(Leaders::default());
     let observers = start_observers(&shared, &leaders);
     let producers = start_producers(&shared, settings.records_per_second);
@@ -108,7 +117,10 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
         settings.with_transactions.then(|| Transactions::start(&shared, settings.config_names)).transpose()?;
     let load_begin_ms = shared.recorder.now_ms();
     let mut context = FaultContext::new(&shared, &leaders, &mut cluster, settings.seed, progress, on_fault);
-    faults::run(&mut context, &settings.faults, settings.duration)?;
+    match settings.scenario {
+        Some(Scenario::Scale) => scale::run(&mut context, settings.duration)?,
+        None => faults::run(&mut context, &settings.faults, settings.duration)?,
+    }
     // Four nodes of the quick build can saturate a small machine, and each election then restarts the snapshot of a new node.
     let must_join_under_load = settings.load == Load::Full;
     if must_join_under_load {
@@ -134,7 +146,7 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
     if let Err(error) = messages::read_back(&shared) {
         remarks.notes.push(format!("cannot read the RocketMQ topics: {error:#}"));
     }
-    if let Err(why) = observe::compare_replicas(&shared, cluster.nodes(), REPLICAS_LIMIT) {
+    if let Err(why) = observe::compare_replicas(&shared, &cluster.members(), REPLICAS_LIMIT) {
         remarks.notes.push(format!("replicas were not compared: {why}"));
     }
     cluster.notice_exits(&shared.recorder)?;
@@ -146,7 +158,8 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
     remarks.error_lines = cluster.read_logs(&shared.recorder)?;
 
     let Settings { seed, node_count, .. } = *settings;
-    let faults = settings.faults.iter().map(|kind| kind.name()).collect();
+    let faults = settings.faults.iter().map(|kind| kind.name());
+    let faults = faults.chain(plan.scales.then(|| check::enough::SCALE_SCENARIO.to_owned())).collect();
     let run = Run { seed, node_count, faults, without_faults: false, load_begin_ms, load_end_ms };
     let (topics, message_topics) = (shared.topics.clone(), shared.message_topics.clone());
     let history = History { run, topics, message_topics, events: shared.recorder.take() };
@@ -212,8 +225,8 @@ pub fn start_producers(shared: &Arc<Shared>, records_per_second: u32) -> Threads
     threads
 }
 
-/// Starts the tail readers and the group members.
-pub fn start_readers(shared: &Arc<Shared>) -> Result<Threads> {
+/// Starts the tail readers and the group members. With `has_consumer_protocol`, every second group uses KIP-848.
+pub fn start_readers(shared: &Arc<Shared>, has_consumer_protocol: bool) -> Result<Threads> {
     let mut threads = Threads::default();
     let mut reader = 0;
     let mut next_reader = || {
@@ -226,9 +239,11 @@ pub fn start_readers(shared: &Arc<Shared>) -> Result<Threads> {
         if !shared.topics[usize::from(topic)].has_group {
             continue;
         }
+        let is_classic = !has_consumer_protocol || topic % 2 == 1;
         for _ in 0..MEMBERS_PER_GROUP {
             let (of_member, id) = (Arc::clone(shared), next_reader());
-            threads.spawn(format!("member {id}"), move |stop| group::run_member(&of_member, topic, id, stop));
+            threads
+                .spawn(format!("member {id}"), move |stop| group::run_member(&of_member, topic, id, is_classic, stop));
         }
         let of_observer = Arc::clone(shared);
         threads.spawn(format!("offset observer of {topic}"), move |stop| {

@@ -71,7 +71,7 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str)) -> Result<Outcome> {
 
 fn under_load(settings: &Settings, shared: &Arc<Shared>, progress: &dyn Fn(&str)) -> Result<Outcome> {
     progress(&format!("load for {} s; Ctrl-C ends it early", settings.duration.as_secs()));
-    let readers = run::start_readers(shared)?;
+    let readers = run::start_readers(shared, false)?;
     let mut observers = Threads::default();
     let of_watermarks = Arc::clone(shared);
     observers.spawn("watermark observer".into(), move |stop| observe::follow_watermarks(&of_watermarks, stop));

@@ -73,6 +73,9 @@ pub struct Node {
     pub remoting_address: Option<String>,
     /// As `kafka_address`.
     pub http_address: Option<String>,
+    pub rack: Option<String>,
+    /// Whether it is removed as soon as its replicas have moved away.
+    pub leaving: bool,
     pub version: Option<String>,
     pub uptime_ms: Option<u64>,
     pub disk: Option<Disk>,
@@ -115,7 +118,7 @@ pub struct BrokerGroup {
     pub status: HealthStatus,
     /// The number of partitions that it stores.
     pub partitions: u32,
-    /// By node id.
+    /// By node id. A node that is being refilled occurs twice: as a lost voter and as a learner.
     pub replicas: Vec<Replica>,
 }
 
@@ -123,7 +126,7 @@ pub struct BrokerGroup {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Replica {
     pub node_id: u64,
-    /// False for a learner.
+    /// False for a learner: a new replica of a data group, or a further copy of the catalog in group 0.
     pub voter: bool,
     pub reachable: bool,
     /// Whether the leader finds it in sync. False for a learner, and null without a leader.

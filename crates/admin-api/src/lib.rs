@@ -20,6 +20,7 @@
 //! | `DELETE /session` | | |
 //! | `GET /addresses` | | [`Addresses`]; any user may call it, and no other node is called |
 //! | `GET /cluster` | | [`Cluster`] |
+//! | `PATCH /cluster` | [`AlterCluster`] | [`Balance`] |
 //! | `GET /cluster/activity` | ?[`ActivityQuery`] | [`Activity`] |
 //! | `GET /cluster/state-hashes` | ?[`StateHashQuery`] | [`StateHashes`] |
 //! | `GET /durability` | ?[`TopicFilter`] | [`DurabilityReport`] |
@@ -29,10 +30,12 @@
 //! | `GET`, `POST /nodes/{node}/cleaning` | | [`Cleaning`]; `POST` starts one |
 //! | `POST /nodes/{node}/backup` | [`Backup`] | [`Outcome`] |
 //! | `GET`, `POST /nodes/{node}/recovery` | | [`Outcome`]: what is at risk, empty unless guarded; `POST` accepts the loss |
-//! | `GET /nodes/{node}/announcement` | | [`Announcement`]; 404 unless the node is a member or waits to join |
-//! | `POST /nodes/{node}/retirement` | | [`Outcome`] |
-//! | `POST /broker-groups/{broker_group}/learners` | [`AddLearner`] | [`Outcome`]; 503 while the group has no leader |
-//! | `POST /broker-groups/{broker_group}/voters` | [`ChangeVoters`] | [`Outcome`]; 503 while the group has no leader |
+//! | `POST /nodes/{node}/admission` | | [`Outcome`]; 409 unless the node is a member or waits to join |
+//! | `POST /nodes/{node}/removal` | [`RemoveNode`] | [`Balance`] |
+//! | `DELETE /nodes/{node}/removal` | | |
+//! | `GET`, `PATCH /balancer` | [`AlterBalancer`] | [`Balance`] |
+//! | `POST /balancer/cancel` | [`CancelMoves`] | [`Balance`] |
+//! | `POST /broker-groups/{broker_group}/move` | [`MoveBrokerGroup`] | [`Balance`] |
 //! | `GET /topics` | | [`TopicList`] |
 //! | `POST /topics` | [`CreateTopic`] | [`CreatedTopic`] |
 //! | `GET /topics/{topic}` | ?[`Page`] | [`TopicDetails`] |
@@ -71,6 +74,7 @@
 //! | `PATCH /quotas` | [`QuotaUpdate`] | [`QuotaList`] |
 //! | `POST /quotas/delete` | [`QuotaEntity`] | [`QuotaList`] |
 
+mod balancer;
 mod clients;
 mod cluster;
 mod common;
@@ -83,6 +87,7 @@ mod security;
 mod topics;
 mod transactions;
 
+pub use balancer::*;
 pub use clients::*;
 pub use cluster::*;
 pub use common::*;

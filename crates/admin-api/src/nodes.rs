@@ -1,4 +1,4 @@
-//! Node administration: draining, cleaning, backups, recovery, and the idempotent steps of a membership change.
+//! Node administration: draining, cleaning, backups and recovery.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -72,30 +72,4 @@ pub struct Cleaner {
     pub completed: u64,
     /// Why the last pass left a file, or which file is missing.
     pub problem: Option<String>,
-}
-
-/// A node that is a member or waits to join.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Announcement {
-    pub node_id: u64,
-    /// `HOST:PORT` for other nodes.
-    pub address: String,
-}
-
-/// Adds a learner to a broker group.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct AddLearner {
-    /// A running node that has announced itself.
-    pub node_id: u64,
-}
-
-/// Changes the voters of a broker group. It is rejected unless a quorum of the new voters is ready.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct ChangeVoters {
-    /// A learner that has caught up.
-    pub add: Option<u64>,
-    /// A member to remove.
-    pub remove: Option<u64>,
 }

@@ -49,5 +49,5 @@ pub use partition::boundary::Boundary;
 pub use pop::PopService;
 pub use quota::{Quota, QuotaLimiter};
 pub use replica::leader_log::Exposure;
-pub use replica::store::{StateReader, StateStore, StoredTables};
+pub use replica::store::{StateReader, StateStore, StoredTables, open_state_offline};
 pub use transaction::TransactionService;

@@ -48,7 +48,7 @@ enum Operation {
 }
 
 /// A consumer's request to one broker group.
-struct Request {
+pub(crate) struct Request {
     operation: Operation,
     group: GroupId,
     owner: String,
@@ -57,25 +57,23 @@ struct Request {
     reply: oneshot::Sender<Vec<TopicPartition>>,
 }
 
+/// The requests for the task of a replica.
+pub(crate) struct LockQueue(mpsc::Sender<Request>);
+
+impl LockQueue {
+    /// Returns the queue and its receiver, for [`run`].
+    pub(crate) fn new() -> (Self, mpsc::Receiver<Request>) {
+        let (sender, receiver) = mpsc::channel(REQUESTS_MAX);
+        (Self(sender), receiver)
+    }
+}
+
 /// The service for queue locks.
 pub struct LockService {
-    partitions: PartitionService,
-    requests: BTreeMap<BrokerGroupId, mpsc::Sender<Request>>,
+    pub(crate) partitions: PartitionService,
 }
 
 impl LockService {
-    /// Starts the task of each broker group.
-    pub(crate) fn start(partitions: PartitionService) -> Self {
-        let replicas = &partitions.replicas;
-        let mut requests = BTreeMap::new();
-        for replica in replicas.all() {
-            let (sender, receiver) = mpsc::channel(REQUESTS_MAX);
-            replicas.cluster.tasks().spawn("queue-locks", Some(replica.id()), run(replica.clone(), receiver));
-            requests.insert(replica.id(), sender);
-        }
-        Self { partitions, requests }
-    }
-
     /// Locks queues for a consumer, or renews its locks. Returns those that it holds now. Queues that this node does
     /// not lead are an error. A light queue is given by its [`duolog_record::light::lock_key`], and need not exist.
     ///
@@ -119,13 +117,14 @@ impl LockService {
         for (broker_group, partitions) in self.served(partitions).await? {
             let (reply, response) = oneshot::channel();
             let request = Request { operation, group: group.clone(), owner: owner.clone(), partitions, reply };
+            let replica = self.partitions.replicas.get(broker_group)?;
             let decided = async {
-                self.requests[&broker_group].send(request).await.ok()?;
+                replica.state::<LockQueue>().0.send(request).await.ok()?;
                 response.await.ok()
             };
             match timeout_at(deadline, decided).await {
                 Ok(Some(partitions)) => granted.extend(partitions),
-                Ok(None) => return Err(self.partitions.replicas.get(broker_group)?.not_leader()),
+                Ok(None) => return Err(replica.not_leader()),
                 Err(_) => {
                     return Err(BrokerError::RequestTimedOut("the queue locks are not replicated yet".to_owned()));
                 }
@@ -159,8 +158,8 @@ impl LockService {
     }
 }
 
-/// Runs until the node stops.
-async fn run(replica: Arc<Replica>, mut requests: mpsc::Receiver<Request>) {
+/// Runs until the replica stops.
+pub(crate) async fn run(replica: Arc<Replica>, mut requests: mpsc::Receiver<Request>) {
     let mut serving = replica.subscribe_serving();
     loop {
         let term = *serving.borrow_and_update();
@@ -200,7 +199,7 @@ struct Leader {
 }
 
 impl Leader {
-    /// Serves rounds until the node stops.
+    /// Serves rounds until the replica stops.
     async fn serve(&mut self, requests: &mut mpsc::Receiver<Request>) {
         let mut expire_at = Instant::now() + EXPIRY_INTERVAL;
         loop {

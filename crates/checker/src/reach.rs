@@ -13,8 +13,8 @@ pub struct Reach {
     cuts: BTreeMap<(u32, u32), Cuts>,
     /// Each node's reachability at the last check.
     reached: Vec<Reached>,
-    /// The voter sets that may be in effect: two during a membership change.
-    configurations: Vec<Vec<u32>>,
+    /// For each node, the voter sets of its replicas. A replica has two during a membership change.
+    configurations: Vec<Vec<Vec<u32>>>,
 }
 
 #[derive(Default)]
@@ -49,12 +49,12 @@ impl Reach {
             full: None,
             cuts: BTreeMap::new(),
             reached: vec![Reached { nodes: 0, at_best: true, at_worst: true }; nodes as usize],
-            configurations: vec![(0..voters).collect()],
+            configurations: vec![vec![(0..voters).collect()]; nodes as usize],
         }
     }
 
-    pub fn set_configurations(&mut self, configurations: Vec<Vec<u32>>) {
-        self.configurations = configurations;
+    pub fn set_configurations(&mut self, node: u32, configurations: Vec<Vec<u32>>) {
+        self.configurations[node as usize] = configurations;
     }
 
     pub fn set_up(&mut self, node: u32, is_up: bool) {
@@ -94,11 +94,11 @@ impl Reach {
             .fold(1 << node, |nodes, other| nodes | 1 << other)
     }
 
-    /// For each voter set, whether `nodes` are a majority of it.
-    fn majorities(&self, nodes: u32) -> impl Iterator<Item = bool> {
+    /// For each voter set of `node`, whether `nodes` are a majority of it.
+    fn majorities(&self, node: u32, nodes: u32) -> impl Iterator<Item = bool> {
         let has_majority =
             move |voters: &Vec<u32>| voters.iter().filter(|voter| nodes & 1 << **voter != 0).count() > voters.len() / 2;
-        self.configurations.iter().map(has_majority)
+        self.configurations[node as usize].iter().map(has_majority)
     }
 
     /// Returns the changes of running nodes since the last call.
@@ -106,9 +106,9 @@ impl Reach {
         let mut changes = Vec::new();
         for node in 0..self.up.len() as u32 {
             let nodes = self.nodes_reached(node, |cuts| cuts.sure > 0);
-            let at_best = self.majorities(nodes).any(identity);
+            let at_best = self.majorities(node, nodes).any(identity);
             let at_worst =
-                self.majorities(self.nodes_reached(node, |cuts| cuts.sure + cuts.doubtful > 0)).all(identity);
+                self.majorities(node, self.nodes_reached(node, |cuts| cuts.sure + cuts.doubtful > 0)).all(identity);
             let before = std::mem::replace(&mut self.reached[node as usize], Reached { nodes, at_best, at_worst });
             if !self.is_up(node) {
                 continue;
@@ -180,20 +180,20 @@ mod tests {
     #[test]
     fn joint_membership_requires_both_majorities() {
         let mut reach = Reach::new(3, 4);
-        reach.set_configurations(vec![vec![0, 1, 2], vec![0, 1, 2, 3]]);
+        (0..4).for_each(|node| reach.set_configurations(node, vec![vec![0, 1, 2], vec![0, 1, 2, 3]]));
         reach.set_up(2, false);
         assert_eq!(reach.changes(), [Change::Lost(0), Change::Lost(1)]);
         reach.set_up(3, true);
         // The new node has lost nothing, because it has never been leader.
         assert_eq!(reach.changes(), [Change::Regained(0), Change::Regained(1)]);
-        reach.set_configurations(vec![vec![0, 1]]);
+        (0..4).for_each(|node| reach.set_configurations(node, vec![vec![0, 1]]));
         assert_eq!(reach.changes(), []);
     }
 
     #[test]
     fn link_cut_counts_if_only_the_new_voters_had_a_quorum() {
         let mut reach = Reach::new(4, 4);
-        reach.set_configurations(vec![vec![0, 1, 2], vec![1, 2, 3]]);
+        (0..4).for_each(|node| reach.set_configurations(node, vec![vec![0, 1, 2], vec![1, 2, 3]]));
         reach.set_up(0, false);
         reach.set_up(2, false);
         let lost = [Change::Lost(1), Change::Lost(3)];

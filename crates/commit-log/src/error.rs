@@ -51,8 +51,8 @@ pub enum LogError {
     SegmentMissing(Arc<ChainGap>),
     /// The segment that was written last does not exist. Nothing was changed.
     #[error(
-        "the newest segment in {} is missing. It holds this replica's vote, which no other node has. Restore the file, replace the \
-         node (duolog cluster replace), or restore a backup (duolog restore)",
+        "the newest segment in {} is missing. It holds this replica's vote, which no other node has. Restore the file, empty the \
+         data directory so that the node refills from the others, or restore a backup (duolog restore)",
         dir.display()
     )]
     NewestSegmentMissing {

@@ -22,6 +22,15 @@ impl Tail {
         Self { entries: VecDeque::new(), bytes: 0, bytes_max, next_ticket: 1, written_ticket: 0 }
     }
 
+    pub(crate) fn bytes_max(&self) -> usize {
+        self.bytes_max
+    }
+
+    pub(crate) fn resize(&mut self, bytes_max: usize) {
+        self.bytes_max = bytes_max;
+        self.written(self.written_ticket);
+    }
+
     /// Adds an entry and returns its ticket.
     pub(crate) fn push(&mut self, entry: LogEntry) -> u64 {
         let ticket = self.next_ticket;

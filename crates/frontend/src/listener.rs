@@ -10,6 +10,7 @@ use duolog_security::net::oldest_of_busiest;
 use futures_util::future::select_all;
 use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard, WaitForCancellationFutureOwned};
 use tokio_util::task::TaskTracker;
@@ -41,6 +42,7 @@ impl From<TcpListener> for Port {
 pub struct Listener {
     protocol: &'static str,
     ports: Vec<Port>,
+    added_ports: Option<mpsc::Receiver<Port>>,
     connections_max: usize,
     metrics: Arc<ConnectionMetrics>,
     /// Has one token per open connection.
@@ -123,6 +125,7 @@ impl Listener {
         Self {
             protocol,
             ports,
+            added_ports: None,
             connections_max,
             metrics,
             open: TaskTracker::new(),
@@ -131,6 +134,12 @@ impl Listener {
             next_id: 0,
             evicted: None,
         }
+    }
+
+    /// Makes [`Self::serve`] also accept the connections of ports that open later.
+    #[must_use]
+    pub fn with_added_ports(self, added_ports: mpsc::Receiver<Port>) -> Self {
+        Self { added_ports: Some(added_ports), ..self }
     }
 
     /// Waits for the next connection within the limit. Cancelling the future loses no connection.
@@ -212,17 +221,22 @@ impl Listener {
         serve_connection: impl Fn(Accepted) -> F,
     ) {
         tokio::pin!(shutdown);
+        let mut added_ports = self.added_ports.take();
         loop {
             let accepted = tokio::select! {
                 () = &mut shutdown => break,
                 accepted = self.accept() => accepted,
+                Some(port) = async { added_ports.as_mut()?.recv().await } => {
+                    self.ports.push(port);
+                    continue;
+                }
             };
             let abort = accepted.permit.abort.clone();
             // Boxed, because the wrapper reserves the size of its future three times.
             tokio::spawn(abort.run_until_cancelled_owned(Box::pin(serve_connection(accepted))));
         }
         let Self { protocol, ports, open, abort, .. } = self;
-        drop(ports);
+        drop((ports, added_ports));
         stop.cancel();
         open.close();
         if timeout(grace, open.wait()).await.is_err() {

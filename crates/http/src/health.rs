@@ -28,6 +28,9 @@ enum Finding {
     Unreachable {
         node: String,
     },
+    Refilling {
+        node: String,
+    },
     Guarded {
         node: String,
     },
@@ -77,6 +80,11 @@ impl Finding {
                 format!("the disk of {node} is {how}: it {what}")
             }
             Self::Unreachable { node } => format!("{node} is unreachable"),
+            Self::Refilling { node } => {
+                format!(
+                    "{node} is being refilled: it lost its data, and does not vote in {groups} until it has caught up"
+                )
+            }
             Self::Guarded { node } => {
                 format!("{node} is guarded: it lost power, and does not vote in {groups} until it has caught up")
             }
@@ -182,7 +190,12 @@ fn findings(group: &GroupStatus) -> Vec<Finding> {
     for replica in voters(group) {
         let node = || name(replica);
         if !replica.reachable {
-            findings.push(Finding::Unreachable { node: node() });
+            // A lost voter stays in the membership until the new replica on its node has caught up.
+            let successor = group.replicas.iter().find(|other| other.node_id == replica.node_id && other.reachable);
+            findings.push(match successor {
+                Some(successor) => Finding::Refilling { node: name(successor) },
+                None => Finding::Unreachable { node: node() },
+            });
         }
         if replica.guarded {
             findings.push(Finding::Guarded { node: node() });
@@ -286,5 +299,10 @@ pub(crate) mod tests {
         check(&[corrupt], Degraded, &["the log of broker group 0 on node 1 (h1) is corrupt: a file is missing"]);
         let learner = group(0, |group| (group.replicas[2].voter, group.replicas[2].reachable) = (false, false));
         check(&[learner], Healthy, &[]);
+        let refilling = group(1, |group| {
+            group.replicas.push(ReplicaStatus { voter: false, ..group.replicas[2].clone() });
+            group.replicas[2].reachable = false;
+        });
+        check(&[refilling], Degraded, &["node 2 (h2) is being refilled"]);
     }
 }

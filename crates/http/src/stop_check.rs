@@ -31,9 +31,9 @@ pub(crate) async fn check(node: &NodeHandles, id: u64) -> StopCheck {
 
 fn evaluate(node_id: u64, groups: &[GroupStatus], minimums: &Minimums) -> StopCheck {
     let (mut reasons, mut warnings) = (BTreeMap::<String, Vec<u32>>::new(), BTreeMap::<String, Vec<u32>>::new());
-    // A group whose members are unknown may need the node.
+    // A group whose voters are unknown may need the node.
     let may_need =
-        |group: &&GroupStatus| group.replicas.is_empty() || voters(group).any(|voter| voter.node_id == node_id);
+        |group: &&GroupStatus| voters(group).count() == 0 || voters(group).any(|voter| voter.node_id == node_id);
     for group in groups.iter().filter(may_need) {
         let count = voters(group).count();
         let minimums = || minimums.iter().filter(|(id, _)| *id == group.id).map(|(_, minimum)| *minimum);

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use duolog_admin_api::{Disk, DiskState, HealthStatus};
 use duolog_broker::{Call, CallResult};
+use duolog_replication::Member;
 use duolog_replication::admin::GroupStatus;
-use duolog_replication::{Member, RaftGroup};
 use duolog_types::{BrokerGroupId, NodeId};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -24,6 +24,8 @@ pub(crate) struct NodeReport {
     pub disk: Disk,
     pub member: Member,
     led: Vec<GroupStatus>,
+    /// The highest broker group that it knows.
+    last_group: Option<BrokerGroupId>,
 }
 
 impl Call for Report {
@@ -39,22 +41,26 @@ impl Call for Report {
             duolog_replication::DiskState::ReadOnly => DiskState::NearlyFull,
             duolog_replication::DiskState::Exhausted => DiskState::Full,
         };
+        let led =
+            replication.groups().filter(|group| group.leadership().borrow().is_self).map(|group| group.id()).collect();
         Ok(NodeReport {
             version: duolog_types::VERSION.to_owned(),
             uptime_ms: u64::try_from(node.started.elapsed().as_millis()).unwrap_or(u64::MAX),
             disk: Disk { state, total_bytes: space.usage.total_bytes, free_bytes: space.usage.free_bytes },
             member: replication.own_member(),
-            led: local_view(node, |group| group.leadership().borrow().is_self).await,
+            led: local_view(node, led).await,
+            last_group: replication.group_ids().into_iter().max(),
         })
     }
 }
 
-/// Queries the replicas of some broker groups, as this node knows them.
-pub(crate) async fn local_view(node: &NodeHandles, is_selected: impl Fn(&RaftGroup) -> bool) -> Vec<GroupStatus> {
-    let replication = node.broker.replication();
-    let ids: Vec<BrokerGroupId> =
-        replication.groups().filter(|group| is_selected(group)).map(|group| group.id()).collect();
-    join_all(ids.into_iter().map(|id| replication.group_status(id))).await.into_iter().flatten().collect()
+/// Queries the replicas of some broker groups, as this node knows them. A group that it does not know has none.
+pub(crate) async fn local_view(node: &NodeHandles, ids: Vec<BrokerGroupId>) -> Vec<GroupStatus> {
+    let status = |id: BrokerGroupId| async move {
+        let unknown = GroupStatus { id: id.0, term: 0, leader: None, replicas: Vec::new() };
+        node.broker.replication().group_status(id).await.unwrap_or(unknown)
+    };
+    join_all(ids.into_iter().map(status)).await
 }
 
 /// The nodes that respond, and each broker group as its newest leader sees it. This node's view may be stale, so it stands in only
@@ -64,7 +70,11 @@ pub(crate) async fn survey(node: &NodeHandles) -> (BTreeMap<NodeId, NodeReport>,
     let mut led: Vec<GroupStatus> = reports.values_mut().flat_map(|report| std::mem::take(&mut report.led)).collect();
     led.sort_by_key(|group| group.term);
     let mut groups: BTreeMap<u32, GroupStatus> = led.into_iter().map(|group| (group.id, group)).collect();
-    let others = local_view(node, |group| !groups.contains_key(&group.id().0)).await;
+    // This node's topology may be old, or still empty. Every cluster has at least one data group.
+    let known = reports.values().filter_map(|report| report.last_group).chain(node.broker.replication().group_ids());
+    let last = known.map(|group| group.0).fold(1, u32::max);
+    let missing = (0..=last).filter(|id| !groups.contains_key(id)).map(BrokerGroupId).collect();
+    let others = local_view(node, missing).await;
     // A node that responded did not claim to lead these.
     let leaderless = |group: GroupStatus| {
         (group.id, GroupStatus { leader: group.leader.filter(|id| !reports.contains_key(&NodeId(*id))), ..group })

@@ -8,8 +8,8 @@
 //! id n, epoch −1 or 0                ─▶       deletes n; then as a full request, −1 without a new session
 //! ```
 //!
-//! A partition has changed if it has records, an error, a diverging epoch, or a new high watermark, last stable offset
-//! or log start offset. A partition that returned records moves to the end of the fill order, so none starves.
+//! A partition has changed if it has records, an error, a diverging epoch, a preferred replica, or a new high watermark, last
+//! stable offset or log start offset. A partition that returned records moves to the end of the fill order, so none starves.
 //!
 //! A session belongs to the principal that opened it. For any other principal it does not exist.
 //!
@@ -345,7 +345,7 @@ impl Session {
 impl Offsets {
     fn of(result: &Option<ItemResult<Fetched>>) -> Option<Self> {
         match result {
-            Some(Ok(fetched)) if fetched.diverging.is_none() => Some(Self {
+            Some(Ok(fetched)) if fetched.diverging.is_none() && fetched.preferred_replica.is_none() => Some(Self {
                 high_watermark: fetched.high_watermark,
                 last_stable: fetched.last_stable_offset,
                 log_start: fetched.log_start_offset,

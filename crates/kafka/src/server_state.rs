@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use duolog_broker::api::{GroupId, ItemResult};
 use duolog_broker::{Broker, BrokerError};
-use duolog_types::{BrokerGroupId, NodeId};
+use duolog_types::NodeId;
 use kafka_protocol::messages;
 use kafka_protocol::protocol::StrBytes;
 
@@ -83,8 +83,10 @@ impl ServerState {
         if !context.is_librdkafka() && 2 * reachable > cluster.nodes.len() {
             let controller = cluster.controller;
             // A node that has just returned can be in sync before this node has probed it.
-            let system = self.broker.replication().group(BrokerGroupId::SYSTEM);
-            let is_in_sync = |id| system.is_some_and(|group| group.in_sync_replicas().contains(&id));
+            let replication = self.broker.replication();
+            let routes = || replication.group_ids().into_iter().map(|group| replication.route(group));
+            // A leader counts as in sync even if it is dead.
+            let is_in_sync = |id| routes().any(|route| route.leader != Some(id) && route.in_sync.contains(&id));
             cluster.nodes.retain(|node| {
                 is_reachable(node.id) || is_in_sync(node.id) || Some(node.id) == controller || is_needed(node.id)
             });

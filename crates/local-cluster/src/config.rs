@@ -43,6 +43,18 @@ impl Config {
         }))
     }
 
+    /// The config of a node that joins a running cluster through the members at `via`.
+    pub fn joining(cluster_name: &str, node: &Node, advertised: Ports, via: &[Ports]) -> Self {
+        let mut config = Self::new(cluster_name, node, &[(node.id, advertised)]);
+        config.merge(json!({ "join": via.iter().map(|ports| address(ports.grpc)).collect::<Vec<_>>() }));
+        config
+    }
+
+    /// Puts the node in a rack.
+    pub fn set_rack(&mut self, rack: &str) {
+        self.merge(json!({ "rack": rack }));
+    }
+
     /// Applies a merge patch (RFC 7396): tables are merged, `null` removes a key, and other values replace it.
     pub fn merge(&mut self, patch: Value) {
         merge(&mut self.0, patch);

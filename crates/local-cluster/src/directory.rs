@@ -63,7 +63,7 @@ impl Directory {
     pub fn claim(&self, node_count: u16) -> Result<()> {
         let (marker, dir) = (self.path.join(NODE_COUNT_FILE), self.path.display());
         if let Ok(text) = fs::read_to_string(&marker) {
-            // A cluster cannot be resized, because its data records its members.
+            // The supervisor neither adds nor removes members.
             let found = text.trim();
             ensure!(
                 found == node_count.to_string(),

@@ -29,6 +29,7 @@ impl PortBlock {
         Self::reserve_for(5)
     }
 
+    /// `broker_groups` must include the groups that are added later.
     pub fn reserve_for(broker_groups: u8) -> Result<Self> {
         // The search rotates, so that the clients of a stopped cluster do not reach the next one.
         static NEXT: AtomicU32 = AtomicU32::new(0);

@@ -6,7 +6,7 @@
 //!                 └─▶ StateMachine ─▶ ReplicatedState (applied only when flushed here)
 //! ```
 //!
-//! A node runs one [`RaftGroup`] replica per broker group, each on a shard thread. `docs/adr/0002-openraft.md` lists
+//! A node runs a [`RaftGroup`] for each of its replicas, each on a shard thread. `docs/adr/0002-openraft.md` lists
 //! the invariants and their tests.
 //!
 //! Each folder imports only earlier ones: `util`, `model`, `transport`, `storage`, `raft`, `maintenance`, `cluster`,
@@ -25,18 +25,22 @@ pub mod testing;
 mod transport;
 mod util;
 
-pub use admin::backup::restore;
+pub use admin::backup::{RestoreOptions, restore};
 pub use cluster::calls::{Call, CallError, CallOptions, CallResult, CallService, Calls, Gathered};
+pub use cluster::reports::NodeReport;
 pub use cluster::{ClusterOptions, NodeAddress, StartError};
 pub use model::clock::{ClusterClock, TimeEstimate};
 pub use model::disk_space::{DiskSpace, DiskState};
 pub use model::fitness::{Fitness, UnfitReason, UnfitReasons};
 pub use model::identity::{Identity, IdentityError, NodeFile};
+pub use model::leader_table::{GroupRoute, LEADER_MISSED_MAX};
 pub use model::power_loss_guard::PowerLossGuard;
 pub use model::raft_times::RaftTimes;
+pub use model::replica_list::stored_groups;
 pub use model::type_config::{CommandResponse, Member, Proposal, TypeConfig};
 pub use model::watermarks::{Mark, Watermarks, quorum_received_next};
-pub use node::cluster::{Cluster, PeerStatus};
+pub use node::cluster::Cluster;
+pub use node::opener::{PrepareReplica, ReplicaParts};
 pub use node::start::lock_data_dir;
 pub use raft::group::{Leadership, MemberView, ProposalResult, ProposeError, RaftGroup, outcome};
 pub use storage::cleaning::{CleanerOptions, CleanerStatus};

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use duolog_security::tls::Connector;
+use duolog_types::topology::ReplicaId;
 use duolog_types::{BrokerGroupId, NodeId};
 use tonic::client::Grpc;
 use tonic::{Code, Request};
@@ -16,7 +17,7 @@ use crate::storage::snapshot::{self, Transfer};
 use crate::transport::client;
 use crate::transport::codec::proto;
 pub use crate::transport::hooks::{AddressOf, Hooks};
-use crate::transport::lane::Lane;
+use crate::transport::lane::{Event, Lane};
 
 /// Simulates `kill -9`: no leadership transfer, flush or clean marker. All tasks have stopped on return. The remaining
 /// threads exit when the node is dropped.
@@ -45,8 +46,38 @@ pub async fn call_method(port: u16, tls: Option<Connector>, method: &str) -> Cod
 /// Opens a lane on loopback without identity metadata. Returns why it was not accepted.
 pub async fn open_lane(port: u16, tls: Option<Connector>) -> Option<String> {
     let opened =
-        async { Lane::open(client::dial("127.0.0.1".to_owned(), port, tls).await?, &Request::new(()), 0, false).await };
+        async { Lane::open(client::dial("127.0.0.1".to_owned(), port, tls).await?, &Request::new(()), 0, None).await };
     opened.await.err().map(|error| error.to_string())
+}
+
+/// Sends heartbeats of an outdated term on one lane. Returns for each whether it reached its replica.
+///
+/// # Errors
+/// The lane has ended, or `from` does not know `to`.
+pub async fn send_heartbeats(
+    from: &Cluster,
+    to: NodeId,
+    targets: &[(BrokerGroupId, ReplicaId)],
+) -> std::io::Result<Vec<bool>> {
+    let shared = &from.shared;
+    let member = shared.known_member(to).ok_or(std::io::ErrorKind::NotFound)?;
+    let mut signed = Request::new(());
+    shared.identity.sign(&mut signed, to, &member.incarnation);
+    let mut lane = shared.dialer.open_lane(shared.dialer.address(to, &member), &signed, 0, None).await?;
+    let mut reached = Vec::new();
+    for (group, replica) in targets {
+        let vote = Some(proto::Vote { committed: true, ..Default::default() });
+        let append = Some(proto::AppendRequest { group: group.0, replica: replica.0, vote, ..Default::default() });
+        lane.send(&proto::LaneRequest { append }, &[]);
+        reached.push(loop {
+            if let Event::Frame(proto::LaneResponse { kind: Some(proto::lane_response::Kind::Reply(reply)) }, _) =
+                lane.next(true).await?
+            {
+                break reply.rejection.is_none();
+            }
+        });
+    }
+    Ok(reached)
 }
 
 /// An election RPC.
@@ -73,18 +104,20 @@ pub async fn pretend(
 ) -> Result<Vec<(&'static str, Option<String>)>, String> {
     let shared = &from.shared;
     let replica = shared.group(group).ok_or("no such broker group")?;
-    let view = replica.members().into_iter().find(|view| view.node_id == to).ok_or("no such member")?;
+    let view = replica.member(to).ok_or("no such member")?;
     let mut client = shared.dialer.connect(to, &view.member);
     // A term that would depose any leader.
-    let vote = proto::Vote { term: 1_000_000, node_id: shared.node_id().0, committed: true };
+    let vote = proto::Vote { term: 1_000_000, node_id: replica.replica_id().0, committed: true };
     let last = Some(proto::LogId { term: 1_000_000, index: 1_000_000 });
     let ballot = proto::VoteRequest {
         group: group.0,
         vote: Some(proto::Vote { committed: false, ..vote }),
         last,
         leadership_transfer: true,
+        replica: view.replica.0,
     };
-    let transfer = proto::TransferRequest { group: group.0, from: Some(vote), to: to.0, last };
+    let transfer =
+        proto::TransferRequest { group: group.0, from: Some(vote), to: view.replica.0, last, replica: view.replica.0 };
     let propose = proto::ProposeRequest { group: group.0, command: bytes::Bytes::from_static(b"x"), flush: 0 };
     let chunk = proto::SnapshotChunk::default();
     let mut signed = Request::new(());
@@ -92,8 +125,8 @@ pub async fn pretend(
     for (key, value) in replaced {
         signed.metadata_mut().insert(*key, value.parse().map_err(|_| "no metadata value")?);
     }
-    let open_lane = async |for_heartbeats| {
-        let opened = shared.dialer.open_lane(shared.dialer.address(to, &view.member), &signed, group.0, for_heartbeats);
+    let open_lane = async |target| {
+        let opened = shared.dialer.open_lane(shared.dialer.address(to, &view.member), &signed, group.0, target);
         opened.await.err().map(|error| error.to_string())
     };
     macro_rules! call {
@@ -104,11 +137,13 @@ pub async fn pretend(
         }};
     }
     Ok(vec![
-        ("append", open_lane(false).await),
-        ("heartbeat", open_lane(true).await),
+        ("append", open_lane(Some(view.replica.0)).await),
+        ("heartbeat", open_lane(None).await),
         call!(vote, ballot),
         call!(pre_vote, ballot),
         call!(transfer_leader, transfer),
+        call!(offer_snapshot, proto::SnapshotOffer { group: group.0, replica: view.replica.0 }),
+        call!(back_up, tokio_stream::iter([proto::BackupStep::default()])),
         call!(install_snapshot, tokio_stream::iter([chunk])),
         call!(replica_status, proto::ReplicaStatusRequest { group: group.0, with_flush: false }),
         call!(propose, propose),
@@ -123,16 +158,17 @@ pub async fn pretend(
 pub async fn send_snapshot(from: &Cluster, group: BrokerGroupId, to: NodeId) -> Result<(), String> {
     let shared = &from.shared;
     let replica = shared.group(group).ok_or("no such broker group")?;
-    let view = replica.members().into_iter().find(|view| view.node_id == to).ok_or("no such member")?;
+    let view = replica.member(to).ok_or("no such member")?;
     let transfer = Transfer {
         client: shared.dialer.connect(to, &view.member),
         identity: shared.identity.clone(),
         group: group.0,
         vote: replica.current_vote(),
-        target: to,
+        target: view.replica,
         target_incarnation: view.member.incarnation.clone(),
         source: replica.cell.clone(),
         sources: replica.sources.clone(),
+        pacer: None,
     };
     snapshot::send(transfer).await.map(drop)
 }
@@ -150,11 +186,17 @@ pub async fn request_vote(
 ) -> Result<bool, String> {
     let shared = &from.shared;
     let replica = shared.group(group).ok_or("no such broker group")?;
-    let view = replica.members().into_iter().find(|view| view.node_id == to).ok_or("no such member")?;
+    let view = replica.member(to).ok_or("no such member")?;
     let mut client = shared.dialer.connect(to, &view.member);
     let last = replica.log().last().map(|(term, index)| proto::LogId { term: term.0, index: index.0 });
-    let vote = proto::Vote { term, node_id: shared.node_id().0, committed: ballot == Ballot::Transfer };
-    let vote_request = proto::VoteRequest { group: group.0, vote: Some(vote), last, leadership_transfer: true };
+    let vote = proto::Vote { term, node_id: replica.replica_id().0, committed: ballot == Ballot::Transfer };
+    let vote_request = proto::VoteRequest {
+        group: group.0,
+        vote: Some(vote),
+        last,
+        leadership_transfer: true,
+        replica: view.replica.0,
+    };
     let rejected = |status: tonic::Status| status.message().to_owned();
     match ballot {
         Ballot::PreVote | Ballot::Vote => {
@@ -167,7 +209,13 @@ pub async fn request_vote(
             Ok(reply.map_err(rejected)?.into_inner().granted)
         }
         Ballot::Transfer => {
-            let mut request = Request::new(proto::TransferRequest { group: group.0, from: Some(vote), to: to.0, last });
+            let mut request = Request::new(proto::TransferRequest {
+                group: group.0,
+                from: Some(vote),
+                to: view.replica.0,
+                last,
+                replica: view.replica.0,
+            });
             shared.identity.sign(&mut request, to, &view.member.incarnation);
             match client.transfer_leader(request).await.map_err(rejected)?.into_inner().rejection {
                 rejected if rejected.is_empty() => Ok(true),

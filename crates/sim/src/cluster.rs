@@ -13,10 +13,11 @@ use duolog_broker::{Broker, BrokerError};
 use duolog_checker::history::messages::{Kind, MessageTopic};
 use duolog_checker::history::{PartitionKey, Topic, Value};
 use duolog_record::{Record, RecordBatch};
-use duolog_types::{IsolationLevel, LeaderEpoch, Offset};
+use duolog_types::topology::Topology;
+use duolog_types::{BrokerGroupId, IsolationLevel, LeaderEpoch, Offset};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::node::{MembershipStatus, SimNode};
+use crate::node::{MembershipStatus, SimNode, node_id};
 
 /// A client retries if no response arrives in this time.
 const CALL_TIMEOUT: Duration = Duration::from_millis(3_000);
@@ -69,6 +70,22 @@ pub fn value_of(record: &Record) -> Value {
 impl SimCluster {
     pub fn topic_name(&self, partition_key: PartitionKey) -> &str {
         &self.topics[usize::from(partition_key.topic)].name
+    }
+
+    /// The newest topology of the running nodes.
+    pub fn topology(&self) -> Arc<Topology> {
+        let known = self.nodes.iter().filter_map(|node| node.inspect(|broker| broker.replication().topology()));
+        known.max_by_key(|topology| topology.version).unwrap_or_default()
+    }
+
+    /// Whether a node must have a replica of a broker group.
+    pub fn holds(&self, node: &SimNode, group: BrokerGroupId) -> bool {
+        self.topology().replica_on(group, node_id(node.id)).is_some()
+    }
+
+    /// The nodes that must have a replica of a broker group.
+    pub fn holders(&self, group: BrokerGroupId) -> impl Iterator<Item = &Arc<SimNode>> {
+        self.nodes.iter().filter(move |node| self.holds(node, group))
     }
 
     /// One attempt at one node.

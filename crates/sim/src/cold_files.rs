@@ -63,8 +63,14 @@ impl WatchedDisk {
 }
 
 impl Disk for WatchedDisk {
+    /// A node deletes and renames whole directories in the real file system. Their simulated files go with them.
     fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
-        self.disk.create_dir_all(dir)
+        self.disk.create_dir_all(dir)?;
+        if !dir.exists() {
+            self.disk.list(dir)?.iter().try_for_each(|name| self.disk.remove(&dir.join(name)))?;
+            self.disk.sync_dir(dir)?;
+        }
+        std::fs::create_dir_all(dir)
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
@@ -77,7 +83,7 @@ impl Disk for WatchedDisk {
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
-        self.disk.list(dir)
+        if dir.exists() { self.disk.list(dir) } else { Err(io::ErrorKind::NotFound.into()) }
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {

@@ -8,6 +8,8 @@ use duolog_state::rows::{BatchRow, DeferredRow, DeferredState, LightMessageRow, 
 use duolog_state::{StateError, TableId, WriteSet, codec};
 use duolog_types::{LogIndex, TimestampMs};
 
+use crate::theme::Theme;
+
 /// A bug that `--inject` adds to every node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum InjectedBug {
@@ -31,7 +33,7 @@ pub enum InjectedBug {
     WallClock,
     /// A node with a full disk keeps its leaderships.
     UnfitLeader,
-    /// Membership changes are acknowledged when they are proposed.
+    /// A move is completed when its membership change is proposed.
     EarlyChange,
     /// Member epochs and assignments of KIP-848 groups are sent when they are proposed.
     EarlyAssignment,
@@ -55,9 +57,39 @@ pub enum InjectedBug {
     ForgottenTransactions,
     /// Compaction goes beyond the last stable offset, so records of open transactions supersede committed ones.
     EarlyCompaction,
+    /// The route of a group without a known leader has the term of the local replica, or 0.
+    StaleRoutes,
+    /// A node with an empty disk creates its lost replicas again under their old ids.
+    ReusedReplicaIds,
+    /// A node deletes a replica as soon as it begins to move away.
+    EarlyDeletion,
+    /// The metadata derives the broker group of a partition from the current number of groups.
+    RenamedQueues,
+    /// A transaction coordinator writes markers only to broker groups that have a replica on its node.
+    LocalMarkers,
+    /// A cancelled move is never completed.
+    EndlessCancellation,
+    /// The balancer starts a move even if the nodes are evenly loaded.
+    RestlessBalancer,
 }
 
 impl InjectedBug {
+    /// The theme without which the bug rarely has an effect.
+    pub fn theme(self) -> Option<Theme> {
+        let needs_moves = matches!(
+            self,
+            Self::EarlyChange
+                | Self::StaleRoutes
+                | Self::ReusedReplicaIds
+                | Self::EarlyDeletion
+                | Self::RenamedQueues
+                | Self::LocalMarkers
+                | Self::EndlessCancellation
+                | Self::RestlessBalancer
+        );
+        needs_moves.then_some(Theme::Scale)
+    }
+
     /// The switches for the bugs that are in the code of the broker.
     pub fn in_replication(bug: Option<Self>) -> InjectedBugs {
         InjectedBugs {
@@ -75,6 +107,13 @@ impl InjectedBug {
             pending_offsets: bug == Some(Self::EarlyOffsets),
             open_transactions: bug == Some(Self::ForgottenTransactions),
             unstable_compaction: bug == Some(Self::EarlyCompaction),
+            stale_routes: bug == Some(Self::StaleRoutes),
+            reused_replica_ids: bug == Some(Self::ReusedReplicaIds),
+            early_deletion: bug == Some(Self::EarlyDeletion),
+            renamed_queues: bug == Some(Self::RenamedQueues),
+            local_markers: bug == Some(Self::LocalMarkers),
+            endless_cancellation: bug == Some(Self::EndlessCancellation),
+            restless_balancer: bug == Some(Self::RestlessBalancer),
         }
     }
 }

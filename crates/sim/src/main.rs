@@ -14,6 +14,7 @@ mod log_driver;
 mod machine;
 mod net;
 mod node;
+mod observer;
 mod operator;
 mod process;
 mod random;
@@ -37,9 +38,11 @@ use duolog_checker::history::messages::{self, MessageEvent};
 use duolog_checker::history::{Event, History};
 use duolog_types::fnv1a;
 use parking_lot::Mutex;
+use tracing_subscriber::EnvFilter;
 
 use crate::injected_bug::InjectedBug;
 use crate::load_profile::LoadProfile;
+use crate::theme::Theme;
 use crate::world::{Outcome, Plan};
 
 /// A simulation without a step for this long is stuck.
@@ -57,12 +60,15 @@ struct Arguments {
     /// Run the regression seeds in `seeds.txt` first, each with every load profile.
     #[arg(long)]
     known: bool,
-    /// Simulated seconds with load and faults.
+    /// Simulated seconds with load and faults. The theme `scale` has up to six times as many.
     #[arg(long, default_value_t = 20)]
     load_s: u64,
     /// The load profile of the producers. Default: rotates with the seed.
     #[arg(long)]
     profile: Option<LoadProfile>,
+    /// The nodes and topics. Default: chosen by the seed, or `scale` for a bug that needs it.
+    #[arg(long)]
+    theme: Option<Theme>,
     /// Write the history of each failed seed to this directory.
     #[arg(long)]
     histories: Option<PathBuf>,
@@ -72,7 +78,7 @@ struct Arguments {
     /// The number of seeds to run in parallel. Default: one per processor.
     #[arg(long)]
     jobs: Option<usize>,
-    /// Show the nodes' logs.
+    /// Show the nodes' logs. `RUST_LOG` selects them.
     #[arg(long)]
     logs: bool,
     /// Simulate one seed in this process.
@@ -82,8 +88,12 @@ struct Arguments {
 
 impl Arguments {
     fn plan(&self, seed: u64) -> Plan {
-        let profile = self.profile.unwrap_or(LoadProfile::of(seed));
-        Plan { seed, profile, load: Duration::from_secs(self.load_s), bug: self.inject }
+        let theme = self.theme.or(self.inject.and_then(InjectedBug::theme)).unwrap_or(Theme::of(seed));
+        let profile = self.profile.unwrap_or(match (theme, LoadProfile::of(seed)) {
+            (Theme::Scale | Theme::Large, LoadProfile::Busy) => LoadProfile::Sparse,
+            (_, profile) => profile,
+        });
+        Plan { seed, theme, profile, load: Duration::from_secs(self.load_s), bug: self.inject }
     }
 }
 
@@ -93,7 +103,8 @@ fn options(plan: Plan) -> String {
         value.to_possible_value().expect("no value is skipped").get_name().to_owned()
     }
     let bug = plan.bug.map(|bug| format!(" --inject {}", name(bug))).unwrap_or_default();
-    format!("--seed {} --profile {} --load-s {}{bug}", plan.seed, name(plan.profile), plan.load.as_secs())
+    let (theme, profile) = (name(plan.theme), name(plan.profile));
+    format!("--seed {} --theme {theme} --profile {profile} --load-s {}{bug}", plan.seed, plan.load.as_secs())
 }
 
 fn main() -> Result<ExitCode> {
@@ -265,7 +276,8 @@ fn counts(outcome: &Outcome) -> Vec<(&'static str, u64)> {
 /// Simulates one seed in this process.
 fn simulate(arguments: &Arguments) -> Result<ExitCode> {
     if arguments.logs {
-        tracing_subscriber::fmt().with_writer(std::io::stderr).init();
+        let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("info"));
+        tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).init();
     }
     note_panics();
     let seed = arguments.seed.context("--alone requires --seed")?;

@@ -8,7 +8,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Waker, ready};
 
 use duolog_replication::{Connection, Incoming, Net};
 use futures_util::future::{BoxFuture, poll_fn};
@@ -31,6 +31,14 @@ struct State {
     /// The wakers of blocked readers, by connection.
     readers: BTreeMap<u64, Waker>,
     next_connection: u64,
+    traffic: BTreeMap<u32, Sent>,
+}
+
+/// What a node has written to its connections, without the headers of TCP.
+#[derive(Default)]
+pub struct Sent {
+    pub bytes: u64,
+    pub writes: u64,
 }
 
 fn pair(a: u32, b: u32) -> (u32, u32) {
@@ -48,6 +56,11 @@ impl State {
 }
 
 impl Links {
+    /// What each node has sent since the last call.
+    pub fn take_traffic(&self) -> BTreeMap<u32, Sent> {
+        std::mem::take(&mut self.0.lock().traffic)
+    }
+
     /// Starts holding the data that `from` sends to `to`.
     pub fn hold(&self, from: u32, to: u32) {
         self.0.lock().held.insert((from, to));
@@ -159,7 +172,12 @@ impl AsyncRead for LinkedStream {
 impl AsyncWrite for LinkedStream {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.check_reset(&self.links.0.lock())?;
-        Pin::new(&mut self.inner).poll_write(context, bytes)
+        let written_bytes = ready!(Pin::new(&mut self.inner).poll_write(context, bytes))?;
+        let mut state = self.links.0.lock();
+        let sent = state.traffic.entry(self.own).or_default();
+        sent.bytes += written_bytes as u64;
+        sent.writes += 1;
+        Poll::Ready(Ok(written_bytes))
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

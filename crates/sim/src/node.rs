@@ -1,5 +1,6 @@
 //! A node of the simulated cluster: its persistent storage, and its broker while it runs.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::future::Future;
 use std::path::{Path, PathBuf};
@@ -30,12 +31,21 @@ const GRPC_PORT: u16 = 7_070;
 const KAFKA_PORT: u16 = 9_092;
 /// With fewer free bytes a node rejects records. The logs of all broker groups preallocate from this reserve.
 pub const DISK_FREE_BYTES_MIN: u64 = 16 << 20;
-/// The system group and two data groups.
-pub const BROKER_GROUPS: u32 = 3;
 /// Initial number of nodes.
 pub const NODES: u32 = 3;
-/// Maximum number of nodes in a run, removed ones included.
-pub const NODES_MAX: u32 = 6;
+const RACKS: u32 = 3;
+
+/// What all nodes of a run have in common.
+#[derive(Debug, Clone, Copy)]
+pub struct Setup {
+    /// The initial broker groups, the system group included.
+    pub broker_groups: u32,
+    pub has_racks: bool,
+    /// Whether new nodes join without the operator.
+    pub auto_join: bool,
+    pub profile: LoadProfile,
+    pub bug: Option<InjectedBug>,
+}
 
 /// A node's membership status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,7 +54,7 @@ pub enum MembershipStatus {
     Absent,
     /// It is a member or is waiting to join. It may be down.
     Present,
-    /// It was removed, and must exit by itself.
+    /// It is being removed, and must then exit by itself.
     Leaving,
     /// It never restarts.
     Gone,
@@ -53,11 +63,13 @@ pub enum MembershipStatus {
 /// A node, across restarts.
 pub struct SimNode {
     pub id: u32,
+    pub setup: Setup,
     pub cold_files: Arc<Mutex<ColdFiles>>,
     membership: Mutex<MembershipStatus>,
-    /// The nodes that its config lists.
-    listed: Mutex<Vec<u32>>,
-    own: Mutex<Storage>,
+    /// The members through which it joins. Empty for a founder.
+    join: Mutex<Vec<u32>>,
+    /// The storage that an empty one has replaced.
+    former: Mutex<Option<Storage>>,
     storage: Mutex<Storage>,
     random: Mutex<Random>,
     boots: Mutex<u32>,
@@ -68,13 +80,11 @@ pub struct SimNode {
     end: Mutex<Option<End>>,
     expected: Mutex<Expected>,
     violations: Mutex<Vec<String>>,
-    profile: LoadProfile,
-    bug: Option<InjectedBug>,
 }
 
 /// A node's persistent storage.
 #[derive(Clone)]
-struct Storage {
+pub struct Storage {
     /// Small files, which are always durable.
     dir: PathBuf,
     disk: SimDisk,
@@ -82,6 +92,12 @@ struct Storage {
 }
 
 impl Storage {
+    /// The broker groups that have a directory, ascending.
+    fn groups(&self) -> BTreeSet<BrokerGroupId> {
+        let entries = fs::read_dir(self.dir.join("data/groups")).into_iter().flatten();
+        entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok().map(BrokerGroupId)).collect()
+    }
+
     fn state_dir(&self, group: BrokerGroupId) -> PathBuf {
         self.dir.join("data/groups").join(group.to_string()).join("state")
     }
@@ -108,13 +124,15 @@ struct Expected {
     disk: bool,
     /// Its disk is corrupt. The exit reason must say so.
     corruption: bool,
-    /// Its disk was replaced. The exit reason must say so.
-    foreign: bool,
+    /// It has got a superseded or an older disk. The exit reason must say so.
+    outdated: bool,
 }
 
 impl Expected {
     fn covers(self, reason: &str) -> bool {
-        self.disk || self.corruption && reason.contains("corrupt") || self.foreign && reason.contains("incarnation")
+        self.disk
+            || self.corruption && reason.contains("corrupt")
+            || self.outdated && reason.contains("went back in time")
     }
 }
 
@@ -132,6 +150,19 @@ pub enum Crash {
     Kill,
     /// The machine loses power: unflushed data may be lost.
     PowerLoss,
+}
+
+pub fn node_id(node: u32) -> NodeId {
+    NodeId(node.into())
+}
+
+fn copy_dir(from: &Path, to: &Path) -> std::io::Result<()> {
+    fs::create_dir_all(to)?;
+    fs::read_dir(from)?.try_for_each(|entry| {
+        let name = entry?.file_name();
+        let (from, to) = (from.join(&name), to.join(&name));
+        if from.is_dir() { copy_dir(&from, &to) } else { fs::copy(from, to).map(drop) }
+    })
 }
 
 /// The name of a node's host.
@@ -152,22 +183,15 @@ impl Storage {
 }
 
 impl SimNode {
-    pub fn new(
-        id: u32,
-        home: &Path,
-        mut random: Random,
-        links: Links,
-        profile: LoadProfile,
-        bug: Option<InjectedBug>,
-    ) -> Self {
-        let own = Storage::new(home.join(host(id)), &mut random, bug);
+    pub fn new(id: u32, home: &Path, mut random: Random, links: Links, setup: Setup) -> Self {
+        let storage = Storage::new(home.join(host(id)), &mut random, setup.bug);
         let node = Self {
             id,
             cold_files: Arc::default(),
             membership: Mutex::new(if id < NODES { MembershipStatus::Present } else { MembershipStatus::Absent }),
-            listed: Mutex::new((0..NODES).collect()),
-            storage: Mutex::new(own.clone()),
-            own: Mutex::new(own),
+            join: Mutex::default(),
+            former: Mutex::default(),
+            storage: Mutex::new(storage),
             random: Mutex::new(random),
             boots: Mutex::new(0),
             life: Mutex::new(None),
@@ -177,8 +201,7 @@ impl SimNode {
             end: Mutex::default(),
             expected: Mutex::default(),
             violations: Mutex::default(),
-            profile,
-            bug,
+            setup,
         };
         node.boot();
         node.spoil();
@@ -194,14 +217,14 @@ impl SimNode {
 
     /// Corrupts a broker group's state until it is replaced.
     pub fn corrupt_state(&self, group: BrokerGroupId) {
-        let own = self.own.lock();
+        let own = self.storage.lock();
         own.store.corrupt(&own.state_dir(group));
     }
 
     /// Whether a corrupt state has not been replaced yet.
     pub fn has_corrupt_state(&self) -> bool {
-        let own = self.own.lock();
-        (0..BROKER_GROUPS).any(|group| own.store.is_corrupt(&own.state_dir(BrokerGroupId(group))))
+        let own = self.storage.lock();
+        own.groups().into_iter().any(|group| own.store.is_corrupt(&own.state_dir(group)))
     }
 
     /// Whether its state is corrupt, or one of its cold files may be.
@@ -211,11 +234,11 @@ impl SimNode {
 
     /// Applies the injected disk bug. Needed after each crash, which clears all disk faults.
     pub fn spoil(&self) {
-        self.own.lock().disk.set_sync_does_nothing(self.bug == Some(InjectedBug::LyingDisk));
+        self.storage.lock().disk.set_sync_does_nothing(self.setup.bug == Some(InjectedBug::LyingDisk));
     }
 
     fn hooks(&self) -> Hooks {
-        let restores = self.bug == Some(InjectedBug::LeaderRestore);
+        let restores = self.setup.bug == Some(InjectedBug::LeaderRestore);
         Hooks {
             net: Some(Arc::new(SimNet {
                 own: self.id,
@@ -225,8 +248,8 @@ impl SimNode {
             configure: restores.then_some(|config| config.enable_leader_restore = Some(true)),
             skip_config_check: restores,
             // Otherwise a leader keeps the entries for every node that is down, and few nodes need a snapshot.
-            behind_bytes_max: self.random.lock().one_in(2).then(|| self.profile.shrink(256 << 10)),
-            injected_bugs: InjectedBug::in_replication(self.bug),
+            behind_bytes_max: self.random.lock().one_in(2).then(|| self.setup.profile.shrink(256 << 10)),
+            injected_bugs: InjectedBug::in_replication(self.setup.bug),
             ..Hooks::default()
         }
     }
@@ -249,7 +272,7 @@ impl SimNode {
     /// Runs the process until a fatal error. A crash drops it.
     pub async fn run(self: Arc<Self>) {
         interpose::enter(self.id);
-        let (settings, store) = (settings(self.profile), self.storage().store);
+        let (settings, store) = (settings(self.setup.profile), self.storage().store);
         let applied = self.applied_from_log();
         let reason = match Broker::join_here(settings, self.options(), store, self.hooks()).await {
             Ok(broker) => {
@@ -270,22 +293,24 @@ impl SimNode {
     }
 
     /// The last entry that each state has durably applied from the local log. Empty while a bit is flipped, because
-    /// corruption may cost flushed entries.
+    /// corruption may cost flushed entries, and on a node that may set its data directory aside.
     fn applied_from_log(&self) -> Vec<(BrokerGroupId, u64)> {
-        if self.expected.lock().corruption {
+        let Expected { corruption, outdated, .. } = *self.expected.lock();
+        if corruption || outdated {
             return Vec::new();
         }
         let storage = self.storage();
         let applied = |group| Some((group, storage.store.applied_from_log(&storage.state_dir(group))?));
-        (0..BROKER_GROUPS).map(BrokerGroupId).filter_map(applied).collect()
+        storage.groups().into_iter().filter_map(applied).collect()
     }
 
     /// Checks that no state was ahead of its log at startup. Clients would not notice, because the node copies the
     /// missing entries from a peer. A hole in the log proves nothing: a snapshot or a state repair can also leave one.
     fn check_logs_reach(&self, broker: &Broker, applied: &[(BrokerGroupId, u64)]) {
         for &(group, index) in applied {
-            let last =
-                broker.replication().group(group).and_then(|replica| replica.recovered().last).map(|(_, last)| last.0);
+            // A crash may have interrupted the deletion of the replica.
+            let Some(replica) = broker.replication().group(group) else { continue };
+            let last = replica.recovered().last.map(|(_, last)| last.0);
             if last < Some(index) {
                 self.violations.lock().push(format!(
                     "node {} had applied entry {index} of broker group {group}, but its recovered log ends at {last:?}",
@@ -319,64 +344,78 @@ impl SimNode {
     }
 
     pub fn own_disk(&self) -> SimDisk {
-        self.own.lock().disk.clone()
+        self.storage.lock().disk.clone()
     }
 
     /// Gives the node an empty disk at its next start.
     pub fn use_empty_disk(&self) {
-        let mut random = self.random.lock();
-        let number = random.next();
-        *self.storage.lock() =
-            Storage::new(self.own.lock().dir.with_extension(number.to_string()), &mut random, self.bug);
-        drop(random);
-        self.expected.lock().foreign = true;
+        let mut random = self.random.lock().fork();
+        let dir = self.storage().dir.with_extension(random.next().to_string());
+        *self.former.lock() = Some(self.storage());
+        self.mount(Storage::new(dir, &mut random, self.setup.bug));
         self.boot();
     }
 
-    /// Makes the current disk the node's own.
-    pub fn keep_disk(&self) {
-        *self.own.lock() = self.storage();
-        self.expected.lock().foreign = false;
+    /// Gives the node the disk back that it had before the empty one.
+    pub fn use_former_disk(&self) {
+        self.mount(self.former.lock().take().expect("the node has got an empty disk"));
+        self.expected.lock().outdated = true;
     }
 
-    /// Whether its current disk has a vote or a log entry; `None` if the node is down.
-    pub fn has_taken_part(&self) -> Option<bool> {
-        let NodeProcess { broker, .. } = self.life.lock().clone()?;
-        let replicas = (0..BROKER_GROUPS).filter_map(|group| broker.replication().group(BrokerGroupId(group)));
-        let mut logs = replicas.map(|replica| replica.log().clone());
-        Some(logs.any(|log| log.vote().is_some() || log.last().is_some()))
+    /// Takes a snapshot of its disk.
+    pub fn copy_disk(&self) -> Storage {
+        let Storage { dir, disk, store } = self.storage();
+        let copy = Storage { dir: dir.with_extension("copy"), disk: disk.fork(), store: store.fork() };
+        copy_dir(&dir, &copy.dir).expect("a directory of this simulation");
+        copy.disk.kill();
+        copy
     }
 
-    /// A broker group that is in a joint configuration on this node.
-    pub fn between_voters(&self) -> Option<u32> {
-        let NodeProcess { broker, .. } = self.life.lock().clone()?;
-        let is_between = |group: &u32| {
-            broker.replication().group(BrokerGroupId(*group)).is_some_and(|replica| replica.voter_sets().len() > 1)
-        };
-        (0..BROKER_GROUPS).find(is_between)
+    /// Restores a snapshot of its current disk.
+    pub fn use_copy(&self, copy: Storage) {
+        let dir = self.storage().dir;
+        fs::remove_dir_all(&dir).and_then(|()| fs::rename(&copy.dir, &dir)).expect("a directory of this simulation");
+        self.mount(Storage { dir, ..copy });
+        self.expected.lock().outdated = true;
+    }
+
+    fn mount(&self, storage: Storage) {
+        storage.disk.end_faults();
+        *self.storage.lock() = storage;
+        self.spoil();
+    }
+
+    /// Reads from the broker, with the clocks of its process; `None` if the node is down.
+    pub fn inspect<T>(&self, read: impl FnOnce(&Broker) -> T) -> Option<T> {
+        let NodeProcess { broker, runtime } = self.life.lock().clone()?;
+        let _runtime = runtime.enter();
+        Some(read(&broker))
+    }
+
+    /// The incarnation of its data directory; `None` if the node is down.
+    pub fn incarnation(&self) -> Option<String> {
+        self.inspect(|broker| broker.replication().own_member().incarnation)
     }
 
     /// Number of data groups with a purged log.
     pub fn cut_logs(&self) -> u64 {
-        let replicas = (1..BROKER_GROUPS).filter_map(|group| self.replica(BrokerGroupId(group)));
-        replicas.filter(|replica| replica.log().purged().is_some()).count() as u64
+        self.replicas().filter(|replica| !replica.id().is_system() && replica.log().purged().is_some()).count() as u64
     }
 
-    /// Its replica of a broker group; `None` if the node is down.
+    /// Its replicas. Empty if the node is down.
+    pub fn replicas(&self) -> std::vec::IntoIter<Arc<RaftGroup>> {
+        self.inspect(|broker| broker.replication().groups()).unwrap_or_default()
+    }
+
+    /// Its replica of a broker group; `None` if it has none or is down.
     pub fn replica(&self, group: BrokerGroupId) -> Option<Arc<RaftGroup>> {
-        self.life.lock().as_ref()?.broker.replication().group(group).cloned()
+        self.inspect(|broker| broker.replication().group(group))?
     }
 
     /// The tables of its replica of a broker group.
     pub fn tables(&self, group: BrokerGroupId) -> Option<MemoryTables> {
         let storage = self.storage();
         storage.store.tables(&storage.state_dir(group))
-    }
-
-    /// Gives the node its own disk back at its next start.
-    pub fn use_own_disk(&self) {
-        *self.storage.lock() = self.own.lock().clone();
-        self.expected.lock().foreign = false;
     }
 
     /// Starts a clean shutdown. Returns `false` if the node is down.
@@ -411,10 +450,9 @@ impl SimNode {
         matches!(self.membership(), MembershipStatus::Present | MembershipStatus::Leaving)
     }
 
-    /// Prepares the first start, with a config that lists these nodes.
-    pub fn wait_for(&self, listed: Vec<u32>) {
-        *self.listed.lock() = listed;
-        self.set_membership(MembershipStatus::Present);
+    /// From the next start on, its config names these members in place of the founders.
+    pub fn join_through(&self, members: Vec<u32>) {
+        *self.join.lock() = members;
     }
 
     /// Whether it is up and its power-loss guard is active.
@@ -442,8 +480,10 @@ impl SimNode {
     /// Starts a leadership transfer if this node leads the broker group. Returns whether it started one.
     pub fn transfer(&self, group: BrokerGroupId, to: NodeId) -> bool {
         let Some(NodeProcess { broker, runtime }) = self.life.lock().clone() else { return false };
-        let Some(replica) = broker.replication().group(group).cloned() else { return false };
-        let leads = replica.leadership().borrow().is_self && replica.node_id() != to;
+        let Some(replica) = broker.replication().group(group) else { return false };
+        let leads = replica.leadership().borrow().is_self
+            && replica.node_id() != to
+            && replica.voters_by_preference().contains(&to);
         if leads {
             // If the transfer fails, the leader stays or another node is elected.
             runtime.spawn(async move { replica.transfer_leadership(to).await });
@@ -460,19 +500,24 @@ impl SimNode {
             grpc_port: GRPC_PORT,
             endpoints: vec![Endpoint::of_default(Protocol::Kafka, &host(id), KAFKA_PORT)],
         };
+        let join: Vec<_> = self.join.lock().iter().map(|member| (host(*member), GRPC_PORT)).collect();
         ClusterOptions {
             cluster_name: "sim".to_owned(),
             node_id: NodeId(u64::from(self.id)),
             data_dir: dir.join("data"),
-            broker_groups: BROKER_GROUPS,
+            broker_groups: self.setup.broker_groups,
+            replication_factor: NODES,
+            rack: self.setup.has_racks.then(|| format!("rack-{}", self.id % RACKS)),
+            auto_join: self.setup.auto_join,
             boot_id_path: dir.join("boot_id"),
             grpc_listen: ([0, 0, 0, 0], GRPC_PORT).into(),
             tls: None,
             backup_dir: None,
-            nodes: self.listed.lock().iter().copied().map(address).collect(),
+            nodes: if join.is_empty() { (0..NODES).map(address).collect() } else { vec![address(self.id)] },
+            join,
             log: LogOptions {
-                segment_size_bytes: self.profile.shrink(128 << 10),
-                allocation_step_bytes: self.profile.shrink(64 << 10),
+                segment_size_bytes: self.setup.profile.shrink(128 << 10),
+                allocation_step_bytes: self.setup.profile.shrink(64 << 10),
                 queue_bytes_max: 1 << 20,
                 driver: log_driver::driver(self.random.lock().fork(), self.slowness.clone()),
                 ..LogOptions::default()
@@ -498,7 +543,7 @@ impl SimNode {
             Crash::Kill => disk.kill(),
             Crash::PowerLoss => {
                 disk.power_loss(self.random.lock().next());
-                if self.bug != Some(InjectedBug::NoGuard) {
+                if self.setup.bug != Some(InjectedBug::NoGuard) {
                     self.boot();
                 }
             }
@@ -507,7 +552,7 @@ impl SimNode {
     }
 
     pub fn is_ready(&self) -> bool {
-        self.life.lock().as_ref().is_some_and(|life| life.broker.is_ready())
+        self.inspect(Broker::is_ready).unwrap_or(false)
     }
 
     /// Calls the broker on the node's runtime; `None` if the node is down or crashes before it responds. Dropping the future

@@ -23,6 +23,8 @@ use crate::random::Random;
 /// One write in this many flushes the tables, like a full write buffer.
 const FLUSH_ONE_IN: u64 = 200;
 const CHECKPOINT: &str = "tables";
+/// A file with the path of its directory. It is missing or differs in a new directory that has the path of a deleted one.
+const OPENED: &str = "opened";
 
 /// A node's durable tables, by directory.
 #[derive(Clone)]
@@ -50,6 +52,12 @@ impl SimStore {
         }
     }
 
+    /// A copy of the durable tables.
+    pub fn fork(&self) -> Self {
+        let durable = Arc::new(Mutex::new(self.durable.lock().clone()));
+        Self { durable, ..Self::new(self.random.lock().fork(), self.bug) }
+    }
+
     /// The last entry that the current tables have durably applied from the local log.
     pub fn applied_from_log(&self, state_dir: &Path) -> Option<u64> {
         self.applied_from_log.lock().get(&in_use(state_dir)?).copied()
@@ -73,7 +81,11 @@ impl SimStore {
 
 fn in_use(state_dir: &Path) -> Option<PathBuf> {
     let current = fs::read_to_string(state_dir.join("CURRENT")).ok()?;
-    Some(state_dir.join(current.trim()))
+    Some(state_dir.join(current.trim())).filter(|dir| was_opened(dir))
+}
+
+fn was_opened(dir: &Path) -> bool {
+    fs::read_to_string(dir.join(OPENED)).is_ok_and(|path| Path::new(&path) == dir)
 }
 
 fn applied_index(tables: &MemoryTables) -> Option<u64> {
@@ -100,6 +112,11 @@ impl StateStore for SimStore {
     type Tables = SimTables;
 
     fn open(&self, group: BrokerGroupId, dir: &Path) -> io::Result<SimTables> {
+        if !was_opened(dir) {
+            self.durable.lock().remove(dir);
+            self.applied_from_log.lock().remove(dir);
+            self.corrupted.lock().remove(dir);
+        }
         if self.corrupted.lock().contains(dir) {
             return Err(io::Error::new(io::ErrorKind::InvalidData, format!("{} is corrupt", dir.display())));
         }
@@ -111,6 +128,7 @@ impl StateStore for SimStore {
             None => MemoryTables::new(),
         };
         fs::create_dir_all(dir)?;
+        fs::write(dir.join(OPENED), dir.as_os_str().as_encoded_bytes())?;
         self.opened.lock().insert(dir.to_owned(), tables.clone());
         let opened_at = applied_index(&tables);
         Ok(SimTables { group, tables, dir: dir.to_owned(), opened_at, store: self.clone() })

@@ -1,13 +1,15 @@
-//! The topic setup of a seed, which determines the allowed faults.
+//! The nodes and topics of a seed, which determine the allowed faults.
 
 use duolog_checker::history::{Sync, Topic};
 
 use crate::random::Random;
 
 const PARTITIONS: i32 = 2;
+/// A seed that scales takes as long as several others.
+const SCALE_EVERY: u64 = 20;
 
 /// The scenario of a seed, apart from its faults.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Theme {
     /// A topic of each mode, and messages of each kind: one machine at a time may lose power.
     Modes,
@@ -16,14 +18,38 @@ pub enum Theme {
     Deletions,
     /// All data must survive any power loss, even of all machines at once.
     Power,
+    /// Like `modes`, while the cluster grows to seven nodes, loses disks and a node, and shrinks to three.
+    Scale,
+    /// Like `modes`, while the cluster grows to 30 nodes in three racks. Its control traffic is measured. No seed has it by default.
+    Large,
 }
 
 impl Theme {
-    pub fn choose(random: &mut Random) -> Self {
-        match random.below(4) {
+    /// The default theme of a seed.
+    pub fn of(seed: u64) -> Self {
+        match Random::new(!seed).below(4) {
+            _ if seed.is_multiple_of(SCALE_EVERY) => Self::Scale,
             0 => Self::Deletions,
             1 => Self::Power,
             _ => Self::Modes,
+        }
+    }
+
+    /// The most nodes of a run, removed ones included.
+    pub fn nodes_max(self) -> u32 {
+        match self {
+            Self::Modes | Self::Deletions | Self::Power => 6,
+            Self::Scale => 7,
+            Self::Large => 30,
+        }
+    }
+
+    /// The initial broker groups, the system group included.
+    pub fn broker_groups(self) -> u32 {
+        match self {
+            Self::Modes | Self::Deletions | Self::Power => 3,
+            Self::Scale => 4,
+            Self::Large => 31,
         }
     }
 
@@ -36,7 +62,7 @@ impl Theme {
         ];
         let topic = |(number, (replication, flush)): (usize, (Sync, Sync))| {
             let (replication, flush) = match self {
-                Self::Modes => (replication, flush),
+                Self::Modes | Self::Scale | Self::Large => (replication, flush),
                 // Consumed records are deleted, so they must not be lost and rewritten.
                 Self::Deletions => (Sync::Sync, flush),
                 Self::Power => (Sync::Sync, Sync::Sync),

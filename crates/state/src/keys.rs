@@ -12,6 +12,7 @@
 //!                 't' topic id[16]          topic
 //!                 'n' name                  topic id
 //!                 'd' topic id[16]          deleted topic
+//!                 'e' name                  id of the last deleted topic
 //!                 'g' group id              configs of a consumer group
 //!                 'u' user name             user
 //!                 'a' lengths, ACL          ACL; see `access.rs`
@@ -49,7 +50,7 @@
 //! Offsets and producer ids of rows are never negative.
 
 use duolog_record::group::{GroupId, MemberId};
-use duolog_types::{DeliveryId, NodeId, Offset, ProducerId, Term, TimestampMs, TopicId, TopicPartition};
+use duolog_types::{DeliveryId, Offset, ProducerId, Term, TimestampMs, TopicId, TopicPartition};
 
 use crate::StateError;
 
@@ -71,6 +72,8 @@ pub const MEMBERSHIP: &[u8] = b"membership";
 pub const RUN: &[u8] = b"run";
 /// Catalog: the cluster.
 pub const CLUSTER: &[u8] = b"c";
+/// Catalog: the topology.
+pub const TOPOLOGY: &[u8] = b"x";
 /// Catalog: the catalog version.
 pub const CATALOG_VERSION: &[u8] = b"v";
 /// Catalog: the next producer id.
@@ -97,12 +100,6 @@ pub fn used_numbers(last: u32) -> Vec<u8> {
     tagged(b'm', &last.to_be_bytes())
 }
 
-/// Catalog: a decommissioned node.
-#[must_use]
-pub fn retired_node(node: NodeId) -> Vec<u8> {
-    tagged(b'x', &node.0.to_be_bytes())
-}
-
 /// Catalog: a topic id by name.
 #[must_use]
 pub fn catalog_name(name: &str) -> Vec<u8> {
@@ -113,6 +110,12 @@ pub fn catalog_name(name: &str) -> Vec<u8> {
 #[must_use]
 pub fn catalog_deleted(id: TopicId) -> Vec<u8> {
     tagged(b'd', &id.0)
+}
+
+/// Catalog: the id of the last deleted topic with a name.
+#[must_use]
+pub fn catalog_deleted_name(name: &str) -> Vec<u8> {
+    tagged(b'e', name.as_bytes())
 }
 
 /// Catalog: the configs of a consumer group.

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use duolog_record::BatchFilter;
 use duolog_record::consumer_group::{ConsumerGroupHeader, ConsumerMember};
 use duolog_record::group::{CommittedOffset, GroupMetadata};
+use duolog_types::topology::Topology;
 use duolog_types::{
-    Acl, BrokerGroupId, ClientQuotas, Durability, GroupConfig, LogIndex, NodeId, Offset, ProducerEpoch, Term,
-    TimestampMs, TopicConfig, TopicId, User,
+    Acl, BrokerGroupId, ClientQuotas, Durability, GroupConfig, LogIndex, Offset, ProducerEpoch, Term, TimestampMs,
+    TopicConfig, TopicId, User,
 };
 use serde::{Deserialize, Serialize};
 
@@ -25,17 +26,6 @@ pub use transactions::{
     AbortedTransaction, LastMarker, OffsetProducerRow, OpenTransaction, OpenTransactionsRow, Participant, Participants,
     PauseRow, PauseState, PendingOffset, PendingOffsetsRow, TransactionPhase, TransactionRow,
 };
-
-/// A bootstrap node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ClusterNode {
-    /// Its id.
-    pub id: NodeId,
-    /// Host name or address for clients.
-    pub host: String,
-    /// Port of the Kafka front end.
-    pub kafka_port: u16,
-}
 
 /// The last applied entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -55,13 +45,11 @@ pub struct MembershipRow {
     pub body: Vec<u8>,
 }
 
-/// The cluster, as defined by the first `InitCluster`.
+/// The cluster, as defined by the first `InitCluster`, with the data groups that were added since.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterRow {
     /// Its id.
     pub cluster_id: String,
-    /// The bootstrap nodes.
-    pub nodes: Vec<ClusterNode>,
     /// The data groups, ascending.
     pub data_groups: Vec<BrokerGroupId>,
     /// The data group of each coordinator slot.
@@ -107,10 +95,12 @@ pub struct TopicDefaultsRow {
 pub struct QuotasRow(pub ClientQuotas);
 
 /// A topic tombstone. It prevents reuse of the id, and data groups that missed the deletion find it here.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeletedTopic {
     /// Catalog version of the deletion.
     pub version: u64,
+    /// The broker group that each partition had.
+    pub partitions: Vec<BrokerGroupId>,
 }
 
 /// Configs of a consumer group in the catalog.
@@ -130,10 +120,6 @@ pub struct CatalogUser {
     /// Catalog version of its last change.
     pub version: u64,
 }
-
-/// A decommissioned node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RetiredNodeRow(pub NodeId);
 
 /// An ACL in the catalog.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -379,7 +365,7 @@ versioned!(
     Counter = 1,
     UsedNumbers = 1,
     CatalogTopic = 2,
-    DeletedTopic = 1,
+    DeletedTopic = 2,
     TopicDefaultsRow = 1,
     QuotasRow = 1,
     NameRow = 1,
@@ -394,7 +380,7 @@ versioned!(
     CatalogGroup = 1,
     CatalogUser = 1,
     AclRow = 1,
-    RetiredNodeRow = 1,
+    Topology = 1,
     PopCursorRow = 2,
     DeliveryRow = 1,
     LockRow = 1,

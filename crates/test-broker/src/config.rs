@@ -38,15 +38,19 @@ pub fn settings() -> Settings {
     }
 }
 
-/// The options of a single node with one broker group.
+/// The options of a single node with one data group.
 #[must_use]
 pub fn cluster_options(data_dir: &Path) -> ClusterOptions {
     ClusterOptions {
         cluster_name: "test".to_owned(),
         node_id: NodeId(0),
         data_dir: data_dir.to_owned(),
-        broker_groups: 1,
+        broker_groups: 2,
         boot_id_path: "/proc/sys/kernel/random/boot_id".into(),
+        replication_factor: 3,
+        rack: None,
+        join: Vec::new(),
+        auto_join: true,
         grpc_listen: ([127, 0, 0, 1], 0).into(),
         tls: None,
         backup_dir: None,

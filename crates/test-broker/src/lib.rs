@@ -6,13 +6,21 @@ mod config;
 mod data;
 mod disk;
 mod node;
+mod topology;
 
 use std::time::{Duration, Instant};
+
+use duolog_types::BrokerGroupId;
 
 pub use config::{cluster_options, settings};
 pub use data::{batch, batch_at, topic_ref};
 pub use disk::TestDisk;
+pub use duolog_replication::admin;
 pub use node::TestNode;
+pub use topology::{move_group, wait_for_rest};
+
+/// The only data group with the default options.
+pub const DATA_GROUP: BrokerGroupId = BrokerGroupId(1);
 
 /// A timeout that allows for a busy machine.
 pub const TIMEOUT: Duration = Duration::from_secs(30);

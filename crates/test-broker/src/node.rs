@@ -8,14 +8,13 @@ use duolog_broker::{Broker, Settings};
 use duolog_commit_log::{HookedDisk, RealDisk};
 use duolog_local_cluster::PortBlock;
 use duolog_replication::ClusterOptions;
-use duolog_replication::admin::TransferToPreferred;
-use duolog_types::NodeId;
+use duolog_replication::admin::TopologyChange;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tempfile::TempDir;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::config::{cluster_options, free_addresses, settings};
-use crate::{TIMEOUT, TestDisk, until};
+use crate::{DATA_GROUP, TIMEOUT, TestDisk, move_group, until, wait_for_rest};
 
 /// Changes the configuration of a node before its start.
 type Configure<'a> = &'a dyn Fn(&mut Settings, &mut ClusterOptions);
@@ -43,8 +42,9 @@ impl TestNode {
         node
     }
 
-    /// Starts a cluster, and waits until node `g % N` leads each broker group `g`. With one broker group, node 0 thus
-    /// leads every partition and coordinates every consumer group.
+    /// Starts a cluster of up to six nodes with a paused balancer, and waits until the preferred leaders lead. With one data
+    /// group, node 0 leads every partition and coordinates every consumer group. With more, node `g % 3` of three leads
+    /// broker group `g`.
     pub fn cluster<const N: usize>(configure: Configure<'_>) -> [Self; N] {
         let (addresses, ports) = free_addresses(N);
         let nodes: [Self; N] = std::array::from_fn(|id| {
@@ -55,14 +55,21 @@ impl TestNode {
             })
         });
         let first = &nodes[0];
-        for group in first.replication().groups() {
-            let preferred = Some(NodeId(u64::from(group.id().0) % N as u64));
-            until("the preferred leader leads", || {
-                drop(first.run(first.calls().call_leader_once(group.id(), TransferToPreferred(group.id()))));
-                nodes.iter().all(|node| node.metadata().group_leader(group.id()) == preferred)
-            });
+        until("the cluster has formed", || {
+            // At first, all nodes vote in the system group.
+            let topology = first.replication().topology();
+            topology.version > 0
+                && topology.groups.values().all(|group| group.target().len() == topology.replica_count())
+        });
+        first.change_topology(TopologyChange::Configure {
+            is_paused: Some(true),
+            throttle_bytes_per_second: None,
+            replace_after_ms: None,
+        });
+        wait_for_rest(&nodes);
+        if first.replication().topology().data_groups().count() == 1 {
+            move_group(&nodes, DATA_GROUP.0, &Vec::from_iter(0..first.replication().topology().replica_count() as u64));
         }
-        nodes.iter().for_each(Self::wait_until_serving);
         nodes
     }
 
@@ -77,7 +84,7 @@ impl TestNode {
     }
 
     fn launch(ports: Option<Arc<PortBlock>>, configure: Configure<'_>) -> Self {
-        // A stopped node keeps its files open until the process exits.
+        // The nodes of all concurrent tests share the limit of one process.
         let maximum = getrlimit(Resource::Nofile).maximum;
         let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
         let (dir, disk) = (tempfile::tempdir().expect("a temporary directory"), Arc::new(TestDisk::default()));
@@ -89,10 +96,12 @@ impl TestNode {
         Self { broker, disk, runtime: Some(runtime), _dir: dir, _ports: ports }
     }
 
-    fn wait_until_serving(&self) {
+    pub(crate) fn wait_until_serving(&self) {
         until("the node serves clients", || {
             let mut groups = self.replication().groups();
+            // The end of a group's founding is a log entry, and tests count entries.
             self.is_ready()
+                && self.replication().topology().groups.values().all(|group| group.founders.is_empty())
                 && self.metadata().cluster().nodes.iter().all(|node| self.metadata().is_reachable(node.id))
                 && groups.all(|group| {
                     let leadership = group.current_leadership();

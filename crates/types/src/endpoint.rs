@@ -44,7 +44,7 @@ impl BrokerPorts {
     /// The distance between the ports of consecutive broker groups.
     pub const STRIDE: u32 = 3;
 
-    /// The ports of a group at a listener whose first port is `first`. They saturate, which a valid config rules out.
+    /// The ports of a group at a listener whose first port is `first`. They saturate, and a node then does not open them.
     #[must_use]
     pub fn of(first: u16, group: BrokerGroupId) -> Self {
         let vip = first.saturating_add(u16::try_from(group.0.saturating_mul(Self::STRIDE)).unwrap_or(u16::MAX));

@@ -215,7 +215,7 @@ pub enum RequestMode {
 }
 
 /// Where a group starts consuming (`consumption.start`).
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConsumptionStart {
     /// At the earliest retained record.
     First,

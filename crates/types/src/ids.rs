@@ -19,7 +19,7 @@ macro_rules! number {
 }
 
 number!(
-    /// One `duolog` process; Kafka's broker id. Never reused in a cluster.
+    /// One `duolog` process; Kafka's broker id.
     NodeId(u64)
 );
 number!(

@@ -19,6 +19,7 @@ mod nearest;
 mod partitioner;
 mod quota;
 mod topic_config;
+pub mod topology;
 mod transaction;
 mod version;
 

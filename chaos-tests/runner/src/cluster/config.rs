@@ -23,6 +23,10 @@ pub const SCRUB_BYTES_PER_SECOND: u64 = 32 << 20;
 const BROKER_GROUPS: u32 = 4;
 /// Fewer groups send fewer heartbeats, and their partitions share more log entries.
 const BROKER_GROUPS_LIGHT: u32 = 3;
+/// Each node of the grown cluster gets two data replicas.
+const BROKER_GROUPS_SCALED: u32 = 5;
+/// The size to which the scenario `scale` grows.
+pub const SCALED_NODES: u32 = 6;
 
 /// The free space below which a node is read-only. It is small, because a simulated power loss copies the reserve file.
 pub const DISK_FREE_BYTES_MIN: u64 = 128 << 20;
@@ -42,6 +46,8 @@ pub struct Plan {
     pub preload: bool,
     /// Nodes use mutual TLS.
     pub tls: bool,
+    /// The cluster grows to [`SCALED_NODES`].
+    pub scales: bool,
 }
 
 impl Plan {
@@ -62,11 +68,19 @@ impl Plan {
         Route { node, relay_port: self.advertised_ports(block).grpc, target_port: block.ports().grpc }
     }
 
-    /// The config of a node without TLS. `members` has the advertised ports of the nodes that it knows.
-    pub(super) fn config(self, node: &local::Node, members: &[(u64, Ports)]) -> Config {
-        let mut config = Config::new("chaos", node, members);
+    /// The config of a node without TLS. It joins the founders unless it is one of them. All ports are the advertised ones.
+    pub(super) fn config(self, node: &local::Node, ports: Ports, founders: &[Ports]) -> Config {
+        let mut config = match founders.contains(&ports) {
+            true => Config::new("chaos", node, &Vec::from_iter((0..).zip(founders.iter().copied()))),
+            false => Config::joining("chaos", node, ports, founders),
+        };
+        let broker_groups = match self.load {
+            _ if self.scales => BROKER_GROUPS_SCALED,
+            Load::Light => BROKER_GROUPS_LIGHT,
+            Load::Full => BROKER_GROUPS,
+        };
         config.merge(json!({
-            "broker_groups": if self.load == Load::Light { BROKER_GROUPS_LIGHT } else { BROKER_GROUPS },
+            "broker_groups": broker_groups,
             "boot_id_path": node.path(BOOT_ID_FILE),
             "broker": {
                 "retention_check_interval_ms": EXPIRY_INTERVAL_MS,

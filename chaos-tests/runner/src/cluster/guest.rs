@@ -1,5 +1,5 @@
-//! A temporary node that joins and leaves the cluster through the operator's commands. Node ids cannot be reused, so
-//! each guest has a new one. The ports and the network slot are reused.
+//! A temporary node that joins and leaves the cluster through the operator's commands. Each guest has a new id,
+//! so that its log is kept. The ports and the network slot are reused.
 //!
 //! ```text
 //!  started ─ add-node ─▶ member ─ remove-node ─▶ exits

@@ -21,9 +21,11 @@ use duolog_local_cluster::{self as local, PortBlock, SecurityFiles, address_list
 use crate::net::Network;
 use crate::preload::{self, Control};
 
-pub use config::{DISK_FREE_BYTES_MIN, Plan, SCRUB_BYTES_PER_SECOND};
+pub use config::{DISK_FREE_BYTES_MIN, Plan, SCALED_NODES, SCRUB_BYTES_PER_SECOND};
 pub use guest::{Guest, Step};
 pub use node::Node;
+
+const PAGE_LIMIT: Duration = Duration::from_secs(5);
 
 pub struct Cluster {
     /// The binary under test. It also runs the operator's commands.
@@ -31,6 +33,7 @@ pub struct Cluster {
     /// The preloaded library.
     preload: Option<PathBuf>,
     nodes: Vec<Node>,
+    founder_count: usize,
     network: Option<Network>,
     dir: PathBuf,
     plan: Plan,
@@ -58,13 +61,15 @@ impl Cluster {
         let preload = plan.preload.then(|| preload::write_library(dir)).transpose()?;
         let security = plan.tls.then(|| SecurityFiles::create(binary, dir.join("security"))).transpose()?;
         // The last slot is for the guest.
-        let port_blocks = (0..=node_count).map(|_| PortBlock::reserve()).collect::<Result<Vec<_>>>()?;
+        let slot_count = 1 + if plan.scales { SCALED_NODES } else { node_count };
+        let port_blocks = (0..slot_count).map(|_| PortBlock::reserve()).collect::<Result<Vec<_>>>()?;
         let routes: Vec<_> = (0..).zip(&port_blocks).map(|(slot, block)| plan.route(slot, block)).collect();
-        let network = plan.relays.then(|| Network::start(node_count + 1, &routes)).transpose()?;
+        let network = plan.relays.then(|| Network::start(slot_count, &routes)).transpose()?;
         let mut cluster = Cluster {
             binary: binary.to_path_buf(),
             preload,
             nodes: Vec::new(),
+            founder_count: node_count as usize,
             network,
             dir: dir.clone(),
             plan,
@@ -73,9 +78,8 @@ impl Cluster {
             port_blocks,
             security,
         };
-        let ids = Vec::from_iter(0..node_count);
         for id in 0..node_count {
-            cluster.nodes.push(cluster.create_node(older.unwrap_or(binary), &ids, id)?);
+            cluster.nodes.push(cluster.create_node(older.unwrap_or(binary), id, id)?);
             cluster.spawn(id)?;
         }
         Ok(cluster)
@@ -83,6 +87,21 @@ impl Cluster {
 
     pub fn nodes(&self) -> &[Node] {
         &self.nodes
+    }
+
+    /// The nodes that are not gone.
+    fn staying(&self) -> impl Iterator<Item = &Node> {
+        self.nodes.iter().filter(|node| !node.is_gone)
+    }
+
+    /// The nodes that are not gone, and the guest if it is a member.
+    pub fn members(&self) -> Vec<&Node> {
+        self.staying().chain(self.guest.iter().filter(|guest| guest.is_member()).map(|guest| &guest.node)).collect()
+    }
+
+    /// The ports of all nodes of the run but the guest, including those that join later.
+    fn client_ports(&self) -> impl Iterator<Item = local::Ports> {
+        self.port_blocks[..self.port_blocks.len() - 1].iter().map(PortBlock::ports)
     }
 
     /// # Panics
@@ -97,17 +116,17 @@ impl Cluster {
 
     fn operator(&self) -> Operator {
         let hosts: Vec<String> =
-            self.nodes.iter().map(|node| format!("http://127.0.0.1:{}", node.local.ports.http)).collect();
+            self.staying().map(|node| format!("http://127.0.0.1:{}", node.local.ports.http)).collect();
         Operator { binary: self.binary.clone(), addresses: hosts.join(","), log: self.dir.join("operator.log") }
     }
 
     pub fn rocketmq_ports(&self) -> Vec<u16> {
-        self.nodes.iter().map(|node| node.local.ports.rocketmq).collect()
+        self.client_ports().map(|ports| ports.rocketmq).collect()
     }
 
     /// The nodes' first ports for the remoting protocol.
     pub fn remoting_ports(&self) -> Vec<u16> {
-        self.nodes.iter().map(|node| node.local.ports.remoting).collect()
+        self.client_ports().map(|ports| ports.remoting).collect()
     }
 
     /// The broker group of each partition of a topic. Waits up to `limit` for node 0 to know the topic.
@@ -161,7 +180,7 @@ impl Cluster {
 
     /// Records unexpected exits and restarts those nodes.
     pub fn notice_exits(&mut self, recorder: &Recorder) -> Result<()> {
-        for id in 0..self.nodes.len() as u32 {
+        for id in Vec::from_iter(self.staying().map(|node| node.id)) {
             if let Some(status) = self.node(id).local.poll_exit() {
                 let time_ms = recorder.now_ms();
                 recorder.record(Event::NodeExited { time_ms, node: id, status: status.to_string() });
@@ -172,7 +191,7 @@ impl Cluster {
     }
 
     pub fn unhealthy(&self) -> Vec<u32> {
-        self.nodes.iter().filter(|node| !node.is_healthy()).map(|node| node.id).collect()
+        self.staying().filter(|node| !node.is_healthy()).map(|node| node.id).collect()
     }
 
     /// Waits until all nodes are healthy. Fails early if a process exits.
@@ -207,8 +226,12 @@ impl Cluster {
 
     /// Runs `duolog cluster drain` and returns whether it succeeded.
     pub fn drain(&self, node: u32, options: &[&str]) -> Result<bool> {
-        let mut command = self.operator().command(&["drain", "--id", &node.to_string()])?;
-        Ok(command.args(options).status().context("cannot run duolog cluster drain")?.success())
+        self.operate(&[&["drain", "--id", &node.to_string()], options].concat())
+    }
+
+    /// Runs a `duolog cluster` command and returns whether it succeeded.
+    pub fn operate(&self, args: &[&str]) -> Result<bool> {
+        Ok(self.operator().command(args)?.status().context("cannot run duolog cluster")?.success())
     }
 
     /// The node's sealed segments, archives and packs, and their sizes in bytes.
@@ -222,7 +245,7 @@ impl Cluster {
 
     /// Resumes paused nodes and restarts stopped nodes.
     pub fn resume_all(&mut self) -> Result<()> {
-        for id in 0..self.nodes.len() as u32 {
+        for id in Vec::from_iter(self.staying().map(|node| node.id)) {
             let node = self.node(id);
             if node.local.is_paused() {
                 node.local.resume();
@@ -260,13 +283,12 @@ impl Cluster {
         &mut self.nodes[id as usize]
     }
 
-    /// Writes the files of the node in a network slot. `ids` has the node id of each slot that it knows.
-    fn create_node(&self, binary: &Path, ids: &[u32], slot: u32) -> Result<Node> {
-        let (id, block) = (ids[slot as usize], &self.port_blocks[slot as usize]);
+    /// Writes the files of the node in a network slot.
+    fn create_node(&self, binary: &Path, id: u32, slot: u32) -> Result<Node> {
+        let block = &self.port_blocks[slot as usize];
         let node = local::Node::create(binary, &self.dir, id.into(), block.ports())?;
-        let ports = self.port_blocks.iter().map(|block| self.plan.advertised_ports(block));
-        let members: Vec<_> = ids.iter().map(|id| u64::from(*id)).zip(ports).collect();
-        let mut config = self.plan.config(&node, &members);
+        let ports: Vec<_> = self.port_blocks.iter().map(|block| self.plan.advertised_ports(block)).collect();
+        let mut config = self.plan.config(&node, ports[slot as usize], &ports[..self.founder_count]);
         if let Some(security) = &self.security {
             self.plan.add_tls(&mut config, block, security);
         }
@@ -285,6 +307,23 @@ impl Cluster {
 
     // ---- membership changes
 
+    /// Starts the next node of a cluster that scales.
+    pub fn join(&mut self) -> Result<()> {
+        let id = self.nodes.len() as u32;
+        self.nodes.push(self.create_node(&self.binary, id, id)?);
+        self.spawn(id)
+    }
+
+    /// Whether a data group is placed on the node; `None` unless the balancer is at rest.
+    pub fn holds_data(&self, node: u32) -> Option<bool> {
+        let page = self.staying().next()?.local.get("/api/v1/balancer", PAGE_LIMIT).ok()?;
+        let balance: serde_json::Value = serde_json::from_str(&page.body).ok()?;
+        let is_at_rest = balance["moves"].as_array()?.is_empty() && balance["planned"].as_array()?.is_empty();
+        let placements = balance["placements"].as_array()?.iter().filter(|placement| placement["broker_group"] != 0);
+        let mut holders = placements.filter_map(|placement| placement["nodes"].as_array()).flatten();
+        is_at_rest.then(|| holders.any(|holder| *holder == node))
+    }
+
     pub fn guest(&self) -> Option<&Guest> {
         self.guest.as_ref()
     }
@@ -298,11 +337,10 @@ impl Cluster {
         self.nodes.len() as u32
     }
 
-    /// Starts a node with a new id, which waits to be added.
+    /// Starts a node with a new id, which joins by itself.
     pub fn invite(&mut self) -> Result<u32> {
         let id = (self.nodes.len() + self.former.len()) as u32;
-        let ids: Vec<u32> = self.nodes.iter().map(|node| node.id).chain([id]).collect();
-        self.guest = Some(Guest::new(self.create_node(&self.binary, &ids, self.guest_slot())?));
+        self.guest = Some(Guest::new(self.create_node(&self.binary, id, self.guest_slot())?));
         self.spawn_guest()?;
         Ok(id)
     }
@@ -315,10 +353,10 @@ impl Cluster {
     }
 
     /// The output of the operator's commands, the cluster's status and the end of the guest's log.
-    pub fn guest_logs(&mut self) -> String {
+    pub fn change_logs(&mut self) -> String {
         let operator = self.operator();
         // The log also gets the error of a failed command.
-        let _ = operator.command(&["status"]).map(|mut command| command.status());
+        let _ = (self.operate(&["status"]), self.operate(&["balancer", "status"]));
         let guest = self.guest.as_mut().map(|guest| guest.node.local.status().log_tail());
         std::fs::read_to_string(&operator.log).unwrap_or_default() + &guest.unwrap_or_default()
     }

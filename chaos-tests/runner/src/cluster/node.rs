@@ -27,6 +27,8 @@ pub struct Node {
     pub id: u32,
     /// The number of earlier starts.
     pub incarnation: u32,
+    /// Whether it was lost or is being removed. It is never restarted.
+    pub is_gone: bool,
     /// Its ports are those of the runner's clients: without TLS and without relays.
     pub local: local::Node,
     pub(super) control: Control,
@@ -35,7 +37,7 @@ pub struct Node {
 impl Node {
     pub(super) fn new(local: local::Node) -> Result<Node> {
         let control = Control::create(&local.path(CONTROL_FILE))?;
-        let node = Node { id: local.id.try_into()?, incarnation: 0, local, control };
+        let node = Node { id: local.id.try_into()?, incarnation: 0, is_gone: false, local, control };
         node.write(BOOT_ID_FILE, "boot-0")?;
         node.set_free_bytes(None)?;
         Ok(node)

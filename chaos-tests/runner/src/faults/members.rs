@@ -45,7 +45,7 @@ pub fn finish(context: &mut FaultContext) -> Result<()> {
         if Instant::now() >= end {
             let waited_ms = LIMIT.as_millis() as u64;
             context.shared.recorder.record(Event::NodeNotReady { node, waited_ms });
-            let logs = context.cluster.guest_logs();
+            let logs = context.cluster.change_logs();
             context.note(&format!("the membership change of node {node} did not end:\n{logs}"));
             break;
         }

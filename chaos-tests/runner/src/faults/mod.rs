@@ -18,6 +18,7 @@ mod kill;
 pub mod members;
 mod network;
 mod pause;
+pub mod scale;
 mod transfer;
 
 use std::time::{Duration, Instant};

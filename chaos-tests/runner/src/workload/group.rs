@@ -25,9 +25,10 @@ pub fn group_name(shared: &Shared, topic: u16) -> String {
     format!("{}-group", shared.name(topic))
 }
 
-pub fn run_member(shared: &Arc<Shared>, topic: u16, reader: u32, stop: &Stop) -> Result<()> {
+pub fn run_member(shared: &Arc<Shared>, topic: u16, reader: u32, is_classic: bool, stop: &Stop) -> Result<()> {
     let context = Assignments { shared: Arc::clone(shared), topic, reader, commit: Mutex::default() };
-    let config = client::member(&shared.bootstrap, &group_name(shared, topic));
+    let member = if is_classic { client::member } else { client::consumer_protocol_member };
+    let config = member(&shared.bootstrap, &group_name(shared, topic));
     let consumer: Arc<BaseConsumer<Assignments>> = Arc::new(BaseConsumer::from_config_and_context(&config, context)?);
     consumer.subscribe(&[shared.name(topic)])?;
     let mut positions = BTreeMap::new();

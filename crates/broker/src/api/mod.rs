@@ -53,6 +53,8 @@ pub struct NodeView {
     pub host: String,
     /// The addresses of its client listeners.
     pub endpoints: Vec<Endpoint>,
+    /// Its rack, if it has one.
+    pub rack: Option<String>,
 }
 
 impl NodeView {
@@ -214,7 +216,7 @@ pub struct AckLease {
 pub struct EpochCheck {
     /// The leader epoch that the client believes to be current; `None` means no check.
     pub current_leader_epoch: Option<LeaderEpoch>,
-    /// Whether a follower may answer from its applied state. With an epoch, it must know the leader of that epoch.
+    /// Whether a follower may answer from its applied state. With an epoch, it must be in sync with the leader of that epoch.
     pub allows_follower: bool,
 }
 
@@ -270,6 +272,8 @@ pub struct Fetched {
     pub log_start_offset: Offset,
     /// Set when the client's log diverged; then there are no records.
     pub diverging: Option<EpochEnd>,
+    /// A follower in the client's rack, from which it should fetch instead (KIP-392); then there are no records.
+    pub preferred_replica: Option<NodeId>,
     /// Under `read_committed`: the aborted transactions whose batches the consumer must skip in `records`.
     pub aborted: Vec<AbortedTransaction>,
     /// Complete record batches in order, as chunks to write in sequence (a patched header, a body, …).
@@ -358,6 +362,37 @@ pub struct ProducerView {
     pub coordinator_epoch: Option<LeaderEpoch>,
     /// The first offset of its open transaction.
     pub transaction_start: Option<Offset>,
+}
+
+/// A request to move a partition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Reassignment {
+    /// The topic.
+    pub topic: TopicRef,
+    /// The partition.
+    pub partition: i32,
+    /// Node ids, the preferred leader first. `None` cancels the move in progress.
+    pub replicas: Option<Vec<i32>>,
+}
+
+/// The outcome of a valid [`Reassignment`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reassigned {
+    /// The partition has these replicas, or moves to them.
+    Accepted,
+    /// There is no move to cancel.
+    NotMoving,
+}
+
+/// The move of a broker group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MoveView {
+    /// The target, and then `removing`.
+    pub replicas: Vec<NodeId>,
+    /// The nodes that get a new replica. A node that is refilled is among them.
+    pub adding: Vec<NodeId>,
+    /// The nodes that have no replica afterwards.
+    pub removing: Vec<NodeId>,
 }
 
 /// The type of a leader election.

@@ -80,9 +80,8 @@ async fn elect_group(
     election: Election,
     deadline: Instant,
 ) -> ItemResult<Elected> {
-    let replica = controller.replicas.get(group)?;
-    let leader = replica.leadership().leader;
-    let preferred = replica.group().voters_by_preference().first().copied();
+    let route = controller.replicas.cluster.route(group);
+    let (leader, preferred) = (route.leader, route.replicas.first().copied());
     match (election, leader) {
         (Election::Unclean, Some(_)) => Ok(Elected::NotNeeded),
         // Raft elects a leader as soon as it can. A client must not force one that lacks committed entries.
@@ -100,16 +99,21 @@ async fn transfer_leadership(
 ) -> ItemResult<Elected> {
     let preferred = preferred
         .ok_or_else(|| BrokerError::PreferredLeaderNotAvailable(format!("broker group {group} has no voters yet")))?;
-    let replica = controller.replicas.get(group)?;
-    let transfer = controller.replicas.cluster.calls().call_leader_once(group, TransferToPreferred(group));
+    let cluster = &controller.replicas.cluster;
+    let transfer = cluster.calls().call_leader_once(group, TransferToPreferred(group));
     if let Ok(Err(error)) = tokio::time::timeout_at(deadline, transfer).await {
         return Err(BrokerError::PreferredLeaderNotAvailable(error.to_string()));
     }
-    let mut leadership = replica.group().leadership();
-    let leads = leadership.wait_for(|now| now.leader == Some(preferred));
+    let mut routes = cluster.watch_routes();
+    let leads = async {
+        while cluster.calls().leader(group) != Some(preferred) {
+            routes.changed().await.ok()?;
+        }
+        Some(())
+    };
     match tokio::time::timeout_at(deadline, leads).await {
-        Ok(Ok(_)) => Ok(Elected::Done),
-        Ok(Err(_)) | Err(_) => Err(BrokerError::PreferredLeaderNotAvailable(format!(
+        Ok(Some(())) => Ok(Elected::Done),
+        Ok(None) | Err(_) => Err(BrokerError::PreferredLeaderNotAvailable(format!(
             "node {preferred} does not lead broker group {group} yet; the transfer may still complete"
         ))),
     }

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 use crate::api::{ItemResult, NewTopic, TopicRef};
 use crate::clock::deadline;
 use crate::controller::Controller;
-use crate::controller::topics::wait_hosted;
+use crate::controller::hosting::wait_hosted_in;
 use crate::error::BrokerError;
 use crate::metadata::image::Topic;
 
@@ -41,7 +41,7 @@ pub(crate) async fn ensure_colocated_partition(
             Some(found) => {
                 if let Some(beside) = found.open_queue(group, 0) {
                     // Another request may have just created it.
-                    wait_hosted(controller, found.id, found.row.version, deadline).await?;
+                    wait_hosted_in(controller, group, found.id, found.row.version, deadline).await?;
                     return Ok(beside.partition.partition.cast_signed());
                 }
                 open(controller, &found, group).await
@@ -68,7 +68,7 @@ async fn create(controller: &Controller, topic: &str, configs: &[(&str, &str)], 
         assignments: Vec::new(),
         configs: configs.iter().map(|(name, value)| ((*name).to_owned(), Some((*value).to_owned()))).collect(),
     };
-    controller.create_topics(vec![new], TIMEOUT, false).await.swap_remove(0).map(drop)
+    controller.create_topic_in_all(new, TIMEOUT).await.map(drop)
 }
 
 /// Opens the topic's closed queues in the broker group, or adds its first one there.

@@ -5,13 +5,16 @@ mod batch;
 pub(crate) mod configs;
 pub(crate) mod elections;
 pub(crate) mod group_configs;
+pub(crate) mod hosting;
 pub(crate) mod internal_topics;
 pub(crate) mod partitions;
 pub(crate) mod placement;
 pub(crate) mod producer_ids;
 mod queues;
 pub(crate) mod quotas;
+mod reassignments;
 pub(crate) mod reconciler;
+mod spread;
 pub(crate) mod topic_defaults;
 pub(crate) mod topics;
 
@@ -36,6 +39,7 @@ pub struct Controller {
     pub(crate) default_partitions: u32,
     pub(crate) is_deletion_enabled: bool,
     pub(crate) producer_ids: Arc<producer_ids::ProducerIds>,
+    pub(crate) reconciled: Arc<hosting::ReconciledVersions>,
 }
 
 impl Controller {

@@ -1,5 +1,6 @@
 //! CreatePartitions: proposed to the system group, acknowledged once every hosting group has applied it.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_state::Response;
@@ -10,8 +11,9 @@ use futures_util::future::BoxFuture;
 use crate::api::{ItemResult, NewPartitions};
 use crate::clock::deadline;
 use crate::controller::batch::{self, Plan, Scope, TopicChange};
+use crate::controller::hosting::wait_hosted;
 use crate::controller::placement::{self, Voters};
-use crate::controller::topics::{place_partitions, wait_hosted};
+use crate::controller::spread::{Spread, former_groups};
 use crate::controller::{Controller, unexpected};
 use crate::error::BrokerError;
 use crate::metadata::image::Topic;
@@ -24,13 +26,21 @@ impl Controller {
         timeout: Duration,
         validate_only: bool,
     ) -> BoxFuture<'_, Vec<ItemResult<()>>> {
+        let spread = Arc::new(Spread::default());
+        let topics: Vec<Growth> =
+            topics.into_iter().map(|request| Growth { request, spread: spread.clone() }).collect();
         Box::pin(async move {
             batch::run(Scope { controller: self, deadline: deadline(timeout), validate_only }, topics).await
         })
     }
 }
 
-impl TopicChange for NewPartitions {
+struct Growth {
+    request: NewPartitions,
+    spread: Arc<Spread>,
+}
+
+impl TopicChange for Growth {
     type Output = ();
     /// The topic, and all its partitions after the change.
     type Proposed = (TopicId, Vec<BrokerGroupId>);
@@ -38,14 +48,16 @@ impl TopicChange for NewPartitions {
     fn plan<'a>(&'a self, scope: Scope<'a>) -> BoxFuture<'a, ItemResult<Plan<Self>>> {
         let Scope { controller, deadline, validate_only } = scope;
         Box::pin(async move {
-            let groups = placement::voters(controller, &controller.metadata.wait_data_groups(deadline).await?)?;
+            let Self { request, spread } = self;
             let catalog = controller.metadata.catalog();
-            let topic = controller.metadata.retriable_if_loading(&catalog, catalog.by_name(&self.topic))?;
+            let topic = controller.metadata.retriable_if_loading(&catalog, catalog.by_name(&request.topic))?;
             // The rejection implies that the partitions exist, so wait for them.
-            if usize::try_from(self.count) == Ok(topic.row.partitions.len()) {
+            if usize::try_from(request.count) == Ok(topic.row.partitions.len()) {
                 wait_hosted(controller, topic.id, topic.row.version, deadline).await?;
             }
-            let partitions = grown(topic, self, &groups)?;
+            let mut partitions = assigned(topic, request, &placement::voters(controller))?;
+            let former = former_groups(controller, &request.topic)?;
+            spread.extend(&catalog, &request.topic, &mut partitions, request.count as usize, &former);
             if validate_only {
                 return Ok(Plan::Done(()));
             }
@@ -77,7 +89,7 @@ impl TopicChange for NewPartitions {
                     }
                 }
                 Response::NoSuchTopic | Response::TopicDeleted => {
-                    return Err(BrokerError::UnknownTopic(self.topic.clone()));
+                    return Err(BrokerError::UnknownTopic(self.request.topic.clone()));
                 }
                 Response::Invalid(reason) => return Err(BrokerError::InvalidPartitions(reason)),
                 other => return Err(unexpected(&other)),
@@ -87,8 +99,8 @@ impl TopicChange for NewPartitions {
     }
 }
 
-/// All partitions after the change. New ones follow the manual assignment, or continue the round-robin of CreateTopics.
-fn grown(topic: &Topic, request: &NewPartitions, groups: &[Voters]) -> ItemResult<Vec<BrokerGroupId>> {
+/// Validates a request. Returns the existing partitions, followed by those that it assigns manually.
+fn assigned(topic: &Topic, request: &NewPartitions, groups: &[Voters]) -> ItemResult<Vec<BrokerGroupId>> {
     let (name, old, max) = (&topic.row.name, topic.row.partitions.len(), limits::PARTITIONS_PER_TOPIC_MAX);
     let rejected = |reason: String| Err(BrokerError::InvalidPartitions(reason));
     let count = match u32::try_from(request.count) {
@@ -103,12 +115,9 @@ fn grown(topic: &Topic, request: &NewPartitions, groups: &[Voters]) -> ItemResul
         }
     };
     let mut partitions = topic.row.partitions.clone();
-    if request.assignments.is_empty() {
-        let groups: Vec<BrokerGroupId> = groups.iter().map(|(group, _)| *group).collect();
-        partitions.extend_from_slice(&place_partitions(name, count, &groups)[old..]);
-    } else if request.assignments.len() == count as usize - old {
+    if request.assignments.len() == count as usize - old {
         partitions.extend(placement::assigned(&request.assignments, old, groups)?);
-    } else {
+    } else if !request.assignments.is_empty() {
         return Err(BrokerError::InvalidReplicaAssignment(format!(
             "topic {name}: expected {} replica lists, one per new partition, found {}",
             count as usize - old,
@@ -137,13 +146,8 @@ mod tests {
         };
         let assignments = assignments.iter().map(|list| list.to_vec()).collect();
         let request = NewPartitions { topic: "t".to_owned(), count, assignments };
-        let all = grown(&Topic::new(TopicId([1; 16]), row, std::sync::Arc::default()), &request, &groups)?;
+        let all = assigned(&Topic::new(TopicId([1; 16]), row, Arc::default()), &request, &groups)?;
         Ok(all.into_iter().map(|group| group.0).collect())
-    }
-
-    #[test]
-    fn new_partitions_are_round_robin_and_old_ones_stay() {
-        assert_eq!(check(5, &[]), Ok(vec![3, 3, 2, 3, 1]));
     }
 
     #[test]

@@ -12,12 +12,11 @@ use crate::error::BrokerError;
 /// A broker group and its voters, the preferred leader first.
 pub(crate) type Voters = (BrokerGroupId, Vec<NodeId>);
 
-/// The data groups with their voters.
-///
-/// # Errors
-/// This node has no replica of one.
-pub(crate) fn voters(controller: &Controller, groups: &[BrokerGroupId]) -> ItemResult<Vec<Voters>> {
-    groups.iter().map(|group| Ok((*group, controller.replicas.get(*group)?.group().voters_by_preference()))).collect()
+/// The data groups with the voters that they have or move to.
+pub(crate) fn voters(controller: &Controller) -> Vec<Voters> {
+    let topology = controller.replicas.cluster.topology();
+    let nodes = |group: BrokerGroupId| topology.groups[&group].target().iter().map(|replica| replica.node()).collect();
+    topology.data_groups().map(|group| (group, nodes(group))).collect()
 }
 
 /// Maps replica lists to broker groups; `first_partition` is the partition number of the first list.

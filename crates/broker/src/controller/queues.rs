@@ -12,7 +12,7 @@ use futures_util::future::BoxFuture;
 
 use crate::api::ItemResult;
 use crate::clock::deadline;
-use crate::controller::topics::wait_hosted;
+use crate::controller::hosting::wait_hosted;
 use crate::controller::{Controller, configs, unexpected};
 use crate::error::BrokerError;
 use crate::metadata::image::Topic;

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_replication::{CommandResponse, MemberView, ProposeError};
+use duolog_replication::{CommandResponse, ProposeError};
 use duolog_state::Response;
-use duolog_state::command::{CatalogCommand, ClusterNode, Command, PartitionCommand};
+use duolog_state::command::{CatalogCommand, Command, PartitionCommand};
 use duolog_state::rows::TopicRow;
-use duolog_state::{StateError, reader};
-use duolog_types::{BrokerGroupId, DEFAULT_LISTENER, Endpoint, FlushPolicy, Protocol, Term, limits};
+use duolog_state::{StateError, TableReader, reader};
+use duolog_types::{BrokerGroupId, FlushPolicy, Term, limits};
 
 use crate::controller::Controller;
 use crate::controller::batch::CommandBatch;
@@ -19,40 +19,30 @@ use crate::replica::catalog_journal::CatalogDelta;
 /// Fallback poll interval, in case a wakeup is lost.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The system group's leader writes the first entry of the catalog.
+/// The system group's leader initializes the catalog, once the topology names the data groups.
 pub(crate) async fn initialize_catalog(controller: Controller) {
-    let system = controller.replicas.system();
-    let mut serving = system.subscribe_serving();
-    loop {
+    let mut serving = controller.replicas.system().subscribe_serving();
+    let mut topology = controller.replicas.cluster.watch_topology();
+    while !controller.metadata.catalog().initialized {
+        let data_groups: Vec<BrokerGroupId> = topology.borrow_and_update().data_groups().collect();
         let serves = serving.borrow_and_update().is_some();
-        if serves && !controller.metadata.catalog().initialized {
-            propose_first_entry(&controller).await;
+        if serves && !data_groups.is_empty() {
+            propose_first_entry(&controller, data_groups).await;
         }
-        // A proposal that was rejected for lack of a lease is retried in the same term.
-        let is_done = !serves || controller.metadata.catalog().initialized;
-        let wait = if is_done { Duration::MAX } else { POLL_INTERVAL };
-        if let Ok(Err(_)) = tokio::time::timeout(wait, serving.changed()).await {
-            return;
+        tokio::select! {
+            biased;
+            Ok(()) = serving.changed() => {}
+            Ok(()) = topology.changed() => {}
+            // A proposal that was rejected for lack of a lease is retried in the same term.
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
     }
 }
 
-async fn propose_first_entry(controller: &Controller) {
-    let data_groups: Vec<BrokerGroupId> = controller
-        .replicas
-        .all()
-        .map(|replica| replica.id())
-        .filter(|id| controller.replicas.is_data_group(*id))
-        .collect();
+async fn propose_first_entry(controller: &Controller, data_groups: Vec<BrokerGroupId>) {
     let slots = (0..limits::COORDINATOR_SLOTS as usize).map(|slot| data_groups[slot % data_groups.len()]).collect();
-    let node = |view: MemberView| {
-        let kafka = Endpoint::find(&view.member.endpoints, Protocol::Kafka, DEFAULT_LISTENER);
-        ClusterNode { id: view.node_id, kafka_port: kafka.map_or(0, |kafka| kafka.port), host: view.member.host }
-    };
-    let nodes = controller.replicas.system().group().members().into_iter().map(node).collect();
     let command = Command::Catalog(CatalogCommand::InitCluster {
         cluster_id: controller.replicas.cluster.identity().get().cluster_id.unwrap_or_default(),
-        nodes,
         data_groups,
         coordinator_slots: slots,
     });
@@ -67,6 +57,7 @@ async fn propose_first_entry(controller: &Controller) {
 /// a recreated topic is not confused with its predecessor.
 fn missing(
     catalog: &MetadataImage,
+    system: &dyn TableReader,
     group: &Replica,
     delta: Option<CatalogDelta>,
 ) -> Result<Vec<PartitionCommand>, StateError> {
@@ -94,9 +85,11 @@ fn missing(
                     config: topic.row.config.clone(),
                 }));
             }
-            // A topic from a newer catalog version than the local one is unknown here, not deleted.
-            None if hosted_version.is_some_and(|version| version <= catalog.version) => {
-                commands.push(PartitionCommand::DeleteTopic { topic_id, catalog_version: catalog.version });
+            // A topic without a tombstone is newer than the local catalog.
+            None if hosted_version.is_some() => {
+                if let Some(deleted) = reader::deleted_topic(system, topic_id)? {
+                    commands.push(PartitionCommand::DeleteTopic { topic_id, catalog_version: deleted.version });
+                }
             }
             Some(_) | None => {}
         }
@@ -132,9 +125,13 @@ pub(crate) async fn reconcile(controller: Controller, group: Arc<Replica>) {
         let before = complete.take().filter(|(known, _)| Some(*known) == term);
         if let Some(term) = term {
             let delta = before.and_then(|(_, before)| controller.metadata.delta(&before, &image));
-            match missing(&image, &group, delta) {
+            let commands = missing(&image, &*controller.replicas.system().tables(), &group, delta);
+            match commands {
                 Ok(commands) => match propagate(&group, commands).await {
-                    Ok(()) => complete = Some((term, image)),
+                    Ok(()) => {
+                        controller.reconciled.raise(group.id(), image.version);
+                        complete = Some((term, image));
+                    }
                     Err(error) => {
                         tracing::debug!(broker_group = %group.id(), %error, "failed to propagate a catalog change; retrying");
                     }

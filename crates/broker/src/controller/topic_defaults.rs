@@ -12,7 +12,7 @@ use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::api::{ConfigChange, ConfigEdit, ItemResult};
-use crate::controller::topics::wait_hosted;
+use crate::controller::hosting::wait_hosted;
 use crate::controller::{Controller, configs, unexpected};
 use crate::error::BrokerError;
 

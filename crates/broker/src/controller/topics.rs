@@ -1,28 +1,25 @@
 //! Topic creation, deletion and config changes: proposed to the system group, acknowledged once every hosting group has
 //! applied them.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_replication::{Call, CallResult, CallService, DiskState};
 use duolog_state::command::CatalogCommand;
-use duolog_state::rows::TopicRow;
 use duolog_state::{Response, reader};
 use duolog_types::{BrokerGroupId, ConfigValue, TopicConfig, TopicId, limits};
 use futures_util::future::BoxFuture;
-use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, timeout_at};
 
 use crate::api::{ConfigEdit, CreatedTopic, ItemResult, NewTopic, TopicRef, TopicView};
 use crate::clock::deadline;
 use crate::controller::batch::{self, Plan, Scope, TopicChange};
+use crate::controller::hosting::wait_hosted;
+use crate::controller::spread::{Spread, former_groups, within_share};
 use crate::controller::{Controller, configs, placement, unexpected};
 use crate::error::BrokerError;
 use crate::metadata::describe;
-use crate::metadata::routing::slot_of;
 use crate::replica::storage;
 
 const ALTER_TIMEOUT: Duration = Duration::from_secs(30);
-const HOSTED_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Kafka's rule for names. A dead-letter topic is named after its group behind RocketMQ's prefix. It, and any topic that is created with
 /// a `message.type`, may also have the characters that only RocketMQ allows.
@@ -96,13 +93,14 @@ fn check(controller: &Controller, topic: NewTopic) -> ItemResult<Checked> {
                 BrokerError::InvalidPartitions(format!("number of partitions must be 1 to {max}, found {count}"))
             })?,
     };
-    let nodes = i16::try_from(controller.metadata.cluster().nodes.len()).unwrap_or(i16::MAX);
+    // The requested factor is a minimum: every topic has the replicas of the cluster.
+    let replicas = i16::try_from(controller.replicas.topic_environment().replicas).unwrap_or(i16::MAX);
     match topic.replication_factor {
         None => {}
-        Some(factor) if (1..=nodes).contains(&factor) => {}
+        Some(factor) if (1..=replicas).contains(&factor) => {}
         Some(factor) => {
             return Err(BrokerError::InvalidReplicationFactor(format!(
-                "replication factor must be 1 to {nodes} (the number of nodes) or −1, found {factor}"
+                "replication factor must be 1 to {replicas} (the replicas of each partition in this cluster) or −1, found {factor}"
             )));
         }
     }
@@ -113,7 +111,7 @@ fn check(controller: &Controller, topic: NewTopic) -> ItemResult<Checked> {
     let configs = configs.collect::<ItemResult<Vec<_>>>()?;
     let config = TopicConfig::new(configs).map_err(configs::invalid)?;
     let config = config.inheriting(&controller.metadata.catalog().topic_defaults.config).map_err(configs::invalid)?;
-    Ok(Checked { name: topic.name, partitions, assignments, replication_factor: nodes, config })
+    Ok(Checked { name: topic.name, partitions, assignments, replication_factor: replicas, config })
 }
 
 impl Controller {
@@ -141,7 +139,9 @@ impl Controller {
         timeout: Duration,
         validate_only: bool,
     ) -> BoxFuture<'_, Vec<ItemResult<CreatedTopic>>> {
-        let topics: Vec<Creation> = topics.into_iter().map(|topic| Creation { topic, group: None }).collect();
+        let spread = Arc::new(Spread::default());
+        let topics: Vec<Creation> =
+            topics.into_iter().map(|topic| Creation { topic, hosts: Hosts::Any(spread.clone()) }).collect();
         Box::pin(async move {
             batch::run(Scope { controller: self, deadline: deadline(timeout), validate_only }, topics).await
         })
@@ -154,9 +154,18 @@ impl Controller {
         topic: NewTopic,
         timeout: Duration,
     ) -> BoxFuture<'_, ItemResult<CreatedTopic>> {
+        self.create_one(Creation { topic, hosts: Hosts::Only(group) }, timeout)
+    }
+
+    /// As [`Self::create_topics`], for one topic that needs an equal share of its partitions in every data group.
+    pub fn create_topic_in_all(&self, topic: NewTopic, timeout: Duration) -> BoxFuture<'_, ItemResult<CreatedTopic>> {
+        self.create_one(Creation { topic, hosts: Hosts::All }, timeout)
+    }
+
+    fn create_one(&self, creation: Creation, timeout: Duration) -> BoxFuture<'_, ItemResult<CreatedTopic>> {
         Box::pin(async move {
             let scope = Scope { controller: self, deadline: deadline(timeout), validate_only: false };
-            batch::run(scope, vec![Creation { topic, group: Some(group) }]).await.swap_remove(0)
+            batch::run(scope, vec![creation]).await.swap_remove(0)
         })
     }
 
@@ -196,8 +205,15 @@ impl Controller {
 
 struct Creation {
     topic: NewTopic,
-    /// The only broker group that gets partitions; `None` means all data groups.
-    group: Option<BrokerGroupId>,
+    hosts: Hosts,
+}
+
+/// The data groups that get the partitions of a new topic.
+enum Hosts {
+    Any(Arc<Spread>),
+    /// Each gets an equal share, even if a deleted topic of this name had other groups.
+    All,
+    Only(BrokerGroupId),
 }
 
 impl TopicChange for Creation {
@@ -207,6 +223,7 @@ impl TopicChange for Creation {
     fn plan<'a>(&'a self, scope: Scope<'a>) -> BoxFuture<'a, ItemResult<Plan<Self>>> {
         let Scope { controller, deadline, validate_only } = scope;
         Box::pin(async move {
+            controller.metadata.wait_data_groups(deadline).await?;
             let topic = check(controller, self.topic.clone())?;
             let catalog = controller.metadata.catalog();
             if let Ok(found) = catalog.find(&TopicRef::Name(topic.name.clone())) {
@@ -219,13 +236,20 @@ impl TopicChange for Creation {
                 replication_factor: topic.replication_factor,
                 configs: topic.config.describe(controller.replicas.topic_environment()),
             };
-            let groups = controller.metadata.wait_data_groups(deadline).await?;
-            let groups = self.group.map_or(groups, |group| vec![group]);
-            let id = TopicId(*uuid::Uuid::new_v4().as_bytes());
-            let partitions = match topic.assignments.is_empty() {
-                true => place_partitions(&topic.name, topic.partitions, &groups),
-                false => placement::assigned(&topic.assignments, 0, &placement::voters(controller, &groups)?)?,
-            };
+            let (id, count) = (TopicId(*uuid::Uuid::new_v4().as_bytes()), topic.partitions as usize);
+            let mut partitions = placement::assigned(&topic.assignments, 0, &placement::voters(controller))?;
+            match &self.hosts {
+                Hosts::Any(spread) => {
+                    let former = former_groups(controller, &topic.name)?;
+                    spread.extend(&catalog, &topic.name, &mut partitions, count, &former);
+                }
+                Hosts::All => {
+                    let former =
+                        within_share(former_groups(controller, &topic.name)?, count / catalog.data_groups.len());
+                    Spread::default().extend(&catalog, &topic.name, &mut partitions, count, &former);
+                }
+                Hosts::Only(group) => partitions.resize(count, *group),
+            }
             if validate_only {
                 return Ok(Plan::Done(created(id)));
             }
@@ -374,97 +398,6 @@ impl TopicChange for Deletion {
     }
 }
 
-/// Places partitions round-robin, starting at a hash of the topic's name, so a recreated topic keeps its placement. In
-/// another broker group its leader epochs could be lower, and librdkafka would ignore its leaders.
-pub(crate) fn place_partitions(name: &str, partitions: u32, groups: &[BrokerGroupId]) -> Vec<BrokerGroupId> {
-    let first = slot_of(name, groups.len()).unwrap_or(0);
-    (0..partitions).map(|number| groups[(first + number as usize) % groups.len()]).collect()
-}
-
-/// Waits until the local replicas of all hosting groups have the topic at this version. In place of a replica that may lag
-/// for long, it asks the leader.
-///
-/// Until then, their leaders may accept records for a deleted topic of the same name. "Already exists" also waits,
-/// because a client that retries after a timeout treats it as success.
-pub(crate) async fn wait_hosted(
-    controller: &Controller,
-    id: TopicId,
-    version: u64,
-    deadline: Instant,
-) -> ItemResult<()> {
-    controller.metadata.wait_catalog(version, deadline).await?;
-    let groups: Vec<BrokerGroupId> = match controller.metadata.catalog().by_id(id) {
-        Some(topic) => topic.row.partitions.clone(),
-        None => controller.metadata.catalog().data_groups.clone(),
-    };
-    let mut groups = groups;
-    groups.sort_unstable();
-    groups.dedup();
-    for group in groups {
-        let replica = controller.replicas.get(group)?;
-        let mut topics = replica.subscribe_topics();
-        loop {
-            topics.mark_unchanged();
-            let cluster = &controller.replicas.cluster;
-            let lags = cluster.disk_space().state == DiskState::Exhausted || replica.group().is_out_of_sync();
-            let query = HostedVersion { group, id };
-            let hosted = match lags {
-                true => {
-                    timeout_at(deadline, cluster.calls().call_leader_once(group, query)).await.ok().and_then(Result::ok)
-                }
-                false => Some(query.serve(controller).await?),
-            };
-            match hosted {
-                Some(Some(found)) if found >= version => break,
-                Some(None) if controller.metadata.catalog().by_id(id).is_none() => break,
-                _ => {}
-            }
-            if Instant::now() >= deadline {
-                return Err(BrokerError::RequestTimedOut(format!(
-                    "broker group {group} has not applied the topic change yet"
-                )));
-            }
-            if let Ok(changed) = timeout_at(deadline.min(Instant::now() + HOSTED_POLL_INTERVAL), topics.changed()).await
-            {
-                changed.map_err(storage)?;
-            }
-        }
-    }
-    Ok(())
-}
-
-/// Returns the catalog version of a topic in a node's replica of a broker group, or `None` if the replica never had the topic.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct HostedVersion {
-    group: BrokerGroupId,
-    id: TopicId,
-}
-
-impl Call for HostedVersion {
-    const NAME: &'static str = "controller.hosted_version";
-    type Service = Controller;
-    type Response = Option<u64>;
-
-    async fn serve(self, controller: &Controller) -> CallResult<Self> {
-        let replica = controller.replicas.get(self.group)?;
-        let row = reader::hosted_topic(&*replica.tables(), self.id).map_err(storage)?;
-        Ok(row.map(|row| match row {
-            TopicRow::Live { catalog_version, .. } => catalog_version,
-            // Deletion is final.
-            TopicRow::Deleted { .. } => u64::MAX,
-        }))
-    }
-}
-
-impl CallService for Controller {
-    type Error = BrokerError;
-
-    /// [`wait_hosted`] retries by itself.
-    fn is_transient(_: &BrokerError) -> bool {
-        false
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -477,12 +410,5 @@ mod tests {
         for bad in ["", "%DLQ%", "%DLQ", "a%b", "a|b", ".", "..", "a b", "ä", "a/b", &"x".repeat(250)] {
             assert!(matches!(check_name(bad, false), Err(BrokerError::InvalidTopicName(_))), "{bad:?}");
         }
-    }
-
-    #[test]
-    fn partitions_are_round_robin_over_broker_groups() {
-        let groups = [BrokerGroupId(1), BrokerGroupId(2), BrokerGroupId(3)];
-        assert_eq!(place_partitions("a", 4, &groups), [groups[1], groups[2], groups[0], groups[1]]);
-        assert_eq!(place_partitions("t", 2, &groups), [groups[2], groups[0]]);
     }
 }

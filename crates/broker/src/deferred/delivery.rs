@@ -54,7 +54,7 @@ pub(crate) async fn deliver(service: DeferredService, replica: Arc<Replica>) {
         tokio::select! {
             changed = serving.changed() => if changed.is_err() { return },
             Some(address) = task.ends.next(), if !task.ends.is_empty() => task.ended(address),
-            () = service.timers(&replica).earlier(), if task.term.is_some() => {}
+            () = replica.timers().earlier(), if task.term.is_some() => {}
             () = tokio::time::sleep(sleep), if task.term.is_some() => {}
         }
     }
@@ -98,14 +98,14 @@ impl Task {
             return self.quiet_until - started_at;
         }
         let Some(now) = self.replica.clock().confirmed() else { return RETRY_AFTER };
-        self.service.timers(&self.replica).wake_up();
+        self.replica.timers().wake_up();
         let before = self.submitted.len();
         match self.submit_due(now) {
             Ok(next) => {
                 if self.submitted.len() > before {
                     self.quiet_until = started_at + LINGER;
                 }
-                self.service.timers(&self.replica).fall_asleep(next);
+                self.replica.timers().fall_asleep(next);
                 if next == TimestampMs(i64::MAX) {
                     return IDLE_SLEEP;
                 }
@@ -125,7 +125,7 @@ impl Task {
         let tables = self.replica.tables();
         // The timers of submitted messages come first.
         let read = |from| due(&*tables, from, now, self.submitted.len() + PAGE);
-        let timers = self.service.timers(&self.replica).deliveries.scan(read).map_err(storage)?;
+        let timers = self.replica.timers().deliveries.scan(read).map_err(storage)?;
         for timer in timers {
             if timer.time > now {
                 return Ok(timer.time);

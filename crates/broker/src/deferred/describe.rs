@@ -92,11 +92,11 @@ impl DeferredService {
         for replica in self.replicas.all().filter(|replica| replica.subscribe_serving().borrow().is_some()) {
             let remaining = limit - shown.len();
             let locations = match topic_id {
-                Some(topic) => waiting_of(replica, topic, remaining)?,
-                None => waiting(replica, remaining)?,
+                Some(topic) => waiting_of(&replica, topic, remaining)?,
+                None => waiting(&replica, remaining)?,
             };
             for (partition, address) in locations {
-                match self.transaction_at(replica, partition, address) {
+                match self.transaction_at(&replica, partition, address) {
                     Ok(found) => shown.extend(found.as_ref().map(&show)),
                     Err(error) => {
                         tracing::warn!(%partition, log_index = %address.index, %error, "failed to read a half message for listing");
@@ -115,7 +115,7 @@ impl DeferredService {
         let topic_id = self.topic_id(topic)?;
         let mut due = Vec::new();
         for replica in self.replicas.all().filter(|replica| replica.subscribe_serving().borrow().is_some()) {
-            due.extend(next_due(replica, topic_id, limit)?.into_iter().map(|timer| (replica, timer)));
+            due.extend(next_due(&replica, topic_id, limit)?.into_iter().map(|timer| (replica.clone(), timer)));
         }
         due.sort_by_key(|(_, timer)| timer.time);
         let (catalog, mut shown) = (self.metadata.catalog(), Vec::new());
@@ -124,7 +124,7 @@ impl DeferredService {
             let row = row.filter(|row| matches!(row.state, DeferredState::Delayed { .. }));
             let (Some(row), Some(topic)) = (row, catalog.by_id(partition.topic)) else { continue };
             let handle = DeferredHandle { partition, index: address.index, term: row.term, slot: address.slot };
-            if let Ok(record) = record(replica, handle, &row) {
+            if let Ok(record) = record(&replica, handle, &row) {
                 shown.push(show(Delayed { topic: topic.row.name.clone(), partition, deliver_at: time, record }));
             }
         }

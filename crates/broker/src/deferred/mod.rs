@@ -17,13 +17,11 @@ mod send;
 mod timers;
 mod transaction_check;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use duolog_record::Record;
 use duolog_state::reader::StoredBatch;
 use duolog_state::rows::DeferredRow;
-use duolog_types::BrokerGroupId;
 
 use crate::api::ItemResult;
 use crate::api::messages::DeferredHandle;
@@ -48,12 +46,11 @@ pub struct DeferredService {
     pub(crate) replicas: Arc<ReplicaManager>,
     pub(crate) metadata: Arc<MetadataCache>,
     pub(crate) partitions: PartitionService,
-    pub(crate) timers: Arc<BTreeMap<BrokerGroupId, Arc<Timers>>>,
 }
 
-impl DeferredService {
-    fn timers(&self, replica: &Replica) -> &Timers {
-        &self.timers[&replica.id()]
+impl Replica {
+    fn timers(&self) -> &Timers {
+        self.state()
     }
 }
 

@@ -63,25 +63,26 @@ impl DeferredService {
     /// Waits until a partition that this node leads may have an unresolved half message. Until then,
     /// [`Self::due_checks`] finds nothing. Only one task may wait at a time.
     pub async fn wait_for_half_messages(&self) {
-        let mut groups = FuturesUnordered::new();
-        for replica in self.replicas.all() {
-            groups.push(wait_in_group(self, replica));
+        loop {
+            let changed = self.replicas.changed();
+            let mut groups: FuturesUnordered<_> = self.replicas.all().map(wait_in_group).collect();
+            tokio::select! {
+                biased;
+                _ = groups.next() => return,
+                () = changed => {}
+            }
         }
-        groups.next().await;
     }
 
     /// Half messages that are due for a transaction check, in partitions that this node leads. An unresolved message is
     /// returned again after 10 s, or 30 s after a [recorded check](Self::record_checks).
     pub async fn due_checks(&self) -> Vec<TransactionCheck> {
         // Concurrently, so that a broker group without a quorum does not block the others.
-        let scan_group = |replica: &Arc<Replica>| {
-            let replica = replica.clone();
-            async move {
-                of_group(self, &replica).await.unwrap_or_else(|error| {
-                    tracing::debug!(broker_group = %replica.id(), %error, "failed to scan for half messages");
-                    Vec::new()
-                })
-            }
+        let scan_group = |replica: Arc<Replica>| async move {
+            of_group(self, &replica).await.unwrap_or_else(|error| {
+                tracing::debug!(broker_group = %replica.id(), %error, "failed to scan for half messages");
+                Vec::new()
+            })
         };
         join_all(self.replicas.all().map(scan_group)).await.into_iter().flatten().collect()
     }
@@ -98,7 +99,7 @@ impl DeferredService {
             }
         }
         for (group, due) in by_group {
-            let counted = async { count(self, &*self.replicas.get(group)?, due).await };
+            let counted = async { count(&*self.replicas.get(group)?, due).await };
             if let Err(error) = counted.await {
                 tracing::debug!(broker_group = %group, %error, "failed to record transaction checks");
             }
@@ -106,13 +107,13 @@ impl DeferredService {
     }
 }
 
-async fn wait_in_group(service: &DeferredService, replica: &Replica) {
+async fn wait_in_group(replica: Arc<Replica>) {
     let mut serving = replica.subscribe_serving();
     loop {
         let is_serving = serving.borrow_and_update().is_some();
         tokio::select! {
             changed = serving.changed() => if changed.is_err() { return },
-            () = service.timers(replica).check_backs.wait_for_timer(), if is_serving => return,
+            () = replica.timers().check_backs.wait_for_timer(), if is_serving => return,
         }
     }
 }
@@ -123,11 +124,11 @@ async fn of_group(service: &DeferredService, replica: &Arc<Replica>) -> ItemResu
     }
     let Some(now) = replica.clock().confirmed() else { return Ok(Vec::new()) };
     let (overdue, mut due): (Vec<Due>, Vec<Due>) =
-        due(service, replica, now)?.into_iter().partition(|due| due.checks >= CHECKS_MAX);
+        due(replica, now)?.into_iter().partition(|due| due.checks >= CHECKS_MAX);
     join_all(overdue.iter().map(|due| give_up(service, due))).await;
     let claim = |due: &Due| check(due.handle, due.checks, now, CLAIM_MS);
     let claims: Vec<CheckBack> = due.iter().map(claim).collect();
-    let claimed = propose(service, replica, claims, |due| DeferredCommand::Claim { due }).await?;
+    let claimed = propose(replica, claims, |due| DeferredCommand::Claim { due }).await?;
     let mut numbers = 0_u32..;
     due.retain(|_| numbers.next().is_some_and(|number| claimed.binary_search(&number).is_ok()));
     let (mut due_checks, mut too_old, mut unreadable) = (Vec::new(), Vec::new(), Vec::new());
@@ -145,15 +146,15 @@ async fn of_group(service: &DeferredService, replica: &Arc<Replica>) -> ItemResu
     }
     join_all(too_old.iter().map(|due| give_up(service, due))).await;
     // Unreadable messages cannot be checked, but counting them makes them expire.
-    count(service, replica, unreadable).await?;
+    count(replica, unreadable).await?;
     Ok(due_checks)
 }
 
 /// Due half messages, oldest first, up to the limits of one scan.
-fn due(service: &DeferredService, replica: &Replica, now: TimestampMs) -> ItemResult<Vec<Due>> {
+fn due(replica: &Replica, now: TimestampMs) -> ItemResult<Vec<Due>> {
     let tables = replica.tables();
     let read = |from| reader::timers_from(&*tables, TimerKind::CheckBack, from, SCAN_MESSAGES_MAX);
-    let timers = service.timers(replica).check_backs.scan(read).map_err(storage)?;
+    let timers = replica.timers().check_backs.scan(read).map_err(storage)?;
     let mut due = Vec::new();
     let mut bytes = 0;
     for timer in timers.into_iter().take_while(|timer| timer.time <= now) {
@@ -185,13 +186,12 @@ fn check(handle: DeferredHandle, checks: u32, now: TimestampMs, again_in_ms: i64
     CheckBack { partition: handle.partition, address: handle.address(), checks, next }
 }
 
-async fn count(service: &DeferredService, replica: &Replica, due: Vec<CheckBack>) -> ItemResult<()> {
-    propose(service, replica, due, |due| DeferredCommand::CheckBack { due }).await.map(drop)
+async fn count(replica: &Replica, due: Vec<CheckBack>) -> ItemResult<()> {
+    propose(replica, due, |due| DeferredCommand::CheckBack { due }).await.map(drop)
 }
 
 /// Returns the positions in `due` that were updated.
 async fn propose(
-    service: &DeferredService,
     replica: &Replica,
     due: Vec<CheckBack>,
     command: impl FnOnce(Vec<CheckBack>) -> DeferredCommand,
@@ -203,7 +203,7 @@ async fn propose(
     let command = Command::Deferred(command(due));
     let proposed = timeout(PROPOSE_TIMEOUT, replica.group().propose_command(command.encode(), FlushPolicy::Now)).await;
     // The clock may have been set back since the last scan.
-    next.into_iter().for_each(|next| service.timers(replica).check_backs.lower_to(next));
+    next.into_iter().for_each(|next| replica.timers().check_backs.lower_to(next));
     let proposed = proposed.map_err(|_| BrokerError::RequestTimedOut("no quorum in time".to_owned()))?;
     match proposed.map_err(|error| BrokerError::RequestTimedOut(error.to_string()))? {
         (_, CommandResponse(Response::CheckBacks { counted })) => Ok(counted),

@@ -7,7 +7,7 @@ use duolog_record::group::GroupId;
 use duolog_types::{BrokerGroupId, TopicPartition};
 use futures_util::future::{BoxFuture, try_join_all};
 
-use super::{coordinator, locate};
+use super::{Coordinator, coordinator, locate};
 use crate::api::{ItemResult, TopicRef};
 use crate::error::BrokerError;
 use crate::group::GroupCoordinator;
@@ -20,8 +20,8 @@ impl GroupCoordinator {
     pub fn list_groups(&self) -> BoxFuture<'_, ItemResult<Vec<GroupListing>>> {
         Box::pin(async move {
             let mut listings = Vec::new();
-            for id in self.shards.keys().filter(|id| self.replicas.is_data_group(**id)) {
-                listings.push(self.list_groups_of(*id));
+            for replica in self.metadata.coordinating_replicas()? {
+                listings.push(self.list_groups_of(replica.id()));
             }
             // All start at once, so that none misses a resignation while it waits for another.
             Ok(try_join_all(listings).await?.into_iter().flatten().flatten().collect())
@@ -30,7 +30,7 @@ impl GroupCoordinator {
 
     /// The consumer groups of a data group; `None` if another node coordinates them.
     pub(crate) async fn list_groups_of(&self, id: BrokerGroupId) -> ItemResult<Option<Vec<GroupListing>>> {
-        let coordinator = self.shards.get(&id).ok_or(BrokerError::CoordinatorNotAvailable)?;
+        let Some(coordinator) = self.replicas.local(id).map(Coordinator::of) else { return Ok(None) };
         if !coordinator.replica.lists_as_coordinator().await? {
             return Ok(None);
         }

@@ -11,9 +11,14 @@ use duolog_types::{BrokerGroupId, Offset, TopicPartition};
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
+use super::epoch_check::FindBounds;
+use super::offset_truncation::FindLosses;
+use super::reset_cache::ListResets;
+use super::stored_offsets::{HasOffsets, ReadOffsets};
 use crate::api::{ItemResult, OffsetCommits, PartitionOffset, TopicRef};
 use crate::error::BrokerError;
 use crate::group::GroupCoordinator;
+use crate::partition::{PartitionService, leader_query};
 
 /// Consumers commit every queue every five seconds. An unchanged offset is stored this often, so that it does not expire.
 const REFRESH_MS: u64 = 60_000;
@@ -65,13 +70,18 @@ impl GroupCoordinator {
         self.replicas.cluster.calls().call_at(coordinator, call)
     }
 
-    pub(crate) fn register_calls(&self) {
+    pub(crate) fn register_calls(&self, partitions: &Arc<PartitionService>) {
         let (calls, service) = (self.replicas.cluster.calls(), Arc::new(self.clone()));
         calls.register::<FetchOffsets>(&service);
         calls.register::<CommitOffsets>(&service);
         calls.register::<DeleteGroup>(&service);
         calls.register::<DeleteHostedOffsets>(&service);
         self.register_reset_calls();
+        leader_query::register::<FindBounds>(partitions);
+        leader_query::register::<FindLosses>(partitions);
+        leader_query::register::<ListResets>(partitions);
+        leader_query::register::<ReadOffsets>(partitions);
+        leader_query::register::<HasOffsets>(partitions);
     }
 }
 

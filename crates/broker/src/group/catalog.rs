@@ -7,16 +7,16 @@ use duolog_types::{AclResourceType, BrokerGroupId};
 
 use crate::metadata::cache::MetadataCache;
 use crate::metadata::image::{MetadataImage, Topic};
-use crate::replica::Replica;
 use crate::replica::manager::ReplicaManager;
 
 /// The host of each broker group's preferred leader. Unlike the current leader, it stays the same in a failover.
 pub(super) fn preferred_hosts(replicas: &ReplicaManager) -> BTreeMap<BrokerGroupId, String> {
-    let host = |replica: &Replica| {
-        let preferred = *replica.group().voters_by_preference().first()?;
-        replica.group().members().into_iter().find(|view| view.node_id == preferred).map(|view| view.member.host)
+    let topology = replicas.cluster.topology();
+    let host = |group: BrokerGroupId| {
+        let preferred = topology.groups[&group].replicas.first()?.node();
+        Some((group, topology.nodes.get(&preferred)?.member.host.clone()))
     };
-    replicas.all().filter_map(|replica| Some((replica.id(), host(replica)?))).collect()
+    topology.data_groups().filter_map(host).collect()
 }
 
 pub(super) fn catalog(image: &MetadataImage, hosts: BTreeMap<BrokerGroupId, String>) -> Catalog {

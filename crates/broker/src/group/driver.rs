@@ -41,7 +41,7 @@ const LEARN_INTERVAL: Duration = Duration::from_secs(2);
 const NO_DEADLINE: Duration = Duration::from_secs(3_600);
 
 /// A request to the machine.
-pub(super) enum GroupRequest {
+pub(crate) enum GroupRequest {
     /// An event that gets a response.
     Submit { event: Box<dyn FnOnce(RequestId) -> Event + Send>, reply: oneshot::Sender<ReplyBody> },
     /// Inspects the machine between two events, and may emit an event atomically.
@@ -99,7 +99,7 @@ struct Driver {
     outcomes: FuturesOrdered<BoxFuture<'static, Outcome>>,
 }
 
-/// Runs until the node stops.
+/// Runs until the replica stops.
 pub(super) async fn run(
     replica: Arc<Replica>,
     replicas: Arc<ReplicaManager>,
@@ -204,7 +204,7 @@ impl Driver {
         self.on(event).await;
     }
 
-    /// Preferred leaders change with the membership, which has no catalog version.
+    /// Preferred leaders change with the topology, which is not part of the image.
     fn check_hosts(&mut self) {
         if self.term.is_some() && self.hosts != preferred_hosts(&self.replicas) {
             self.image = None;

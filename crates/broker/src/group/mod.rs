@@ -13,13 +13,15 @@ mod calls;
 mod catalog;
 mod consumer;
 mod driver;
+mod epoch_check;
 mod offset_commit;
 mod offset_expiry;
 mod offset_fetch;
 mod offset_truncation;
+mod reset_cache;
 mod resets;
+pub(crate) mod stored_offsets;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -36,7 +38,8 @@ pub(crate) use offset_expiry::expire;
 pub(crate) use offset_truncation::resume_offset;
 pub(crate) use resets::{holder_of, holders_of, redirect_of};
 
-use self::driver::GroupRequest;
+pub(crate) use self::driver::GroupRequest;
+use self::epoch_check::EpochBounds;
 use self::offset_truncation::CheckedOffsets;
 use crate::api::{ItemResult, JoinError, TopicRef};
 use crate::error::BrokerError;
@@ -44,6 +47,7 @@ use crate::metadata::cache::MetadataCache;
 use crate::metadata::image::PartitionLocation;
 use crate::replica::Replica;
 use crate::replica::manager::ReplicaManager;
+use crate::replica::service_shard::ServiceShard;
 
 /// Capacity of a driver's request queue.
 const REQUESTS_MAX: usize = 4_096;
@@ -53,33 +57,32 @@ const REQUESTS_MAX: usize = 4_096;
 pub struct GroupCoordinator {
     pub(crate) replicas: Arc<ReplicaManager>,
     pub(crate) metadata: Arc<MetadataCache>,
-    pub(crate) shards: Arc<BTreeMap<BrokerGroupId, Arc<Coordinator>>>,
     /// Wakes the held pulls and the offset sync of pop after a reset.
     pub(crate) reset_applied: Arc<Notify>,
+    pub(crate) reset_cache: Arc<reset_cache::ResetCache>,
 }
 
 /// The coordinator of the consumer groups that hash to one broker group. Active only on its leader.
-pub(crate) struct Coordinator {
-    replica: Arc<Replica>,
+pub(crate) type Coordinator = ServiceShard<CoordinatorState>;
+
+/// What a [`Coordinator`] keeps in its replica.
+pub(crate) struct CoordinatorState {
     requests: mpsc::Sender<GroupRequest>,
     checked: CheckedOffsets,
+    epoch_bounds: EpochBounds,
     truncated_offsets: AtomicU64,
 }
 
-impl Coordinator {
-    /// Starts the driver of a broker group on the current runtime.
-    pub(crate) fn start(
-        replica: Arc<Replica>,
-        replicas: &Arc<ReplicaManager>,
-        metadata: &Arc<MetadataCache>,
-        config: GroupConfig,
-    ) -> Arc<Self> {
+impl CoordinatorState {
+    /// Returns the state and the queue of its driver.
+    pub(crate) fn new() -> (Self, mpsc::Receiver<GroupRequest>) {
         let (requests, queue) = mpsc::channel(REQUESTS_MAX);
-        let driver = driver::run(replica.clone(), replicas.clone(), metadata.clone(), config, queue);
-        replicas.cluster.tasks().spawn("group-coordinator", Some(replica.id()), driver);
-        Arc::new(Self { replica, requests, checked: CheckedOffsets::default(), truncated_offsets: AtomicU64::new(0) })
+        let (checked, epoch_bounds) = Default::default();
+        (Self { requests, checked, epoch_bounds, truncated_offsets: AtomicU64::new(0) }, queue)
     }
+}
 
+impl Coordinator {
     /// The number of committed offsets that this node has truncated since it started.
     pub(crate) fn truncated_offsets(&self) -> u64 {
         self.truncated_offsets.load(Ordering::Relaxed)
@@ -115,13 +118,10 @@ impl Coordinator {
     }
 }
 
-/// The coordinator of a consumer group, on whichever node.
-fn coordinator(service: &GroupCoordinator, group: &GroupId) -> ItemResult<Arc<Coordinator>> {
-    service
-        .shards
-        .get(&service.metadata.coordinating_group(&group.0)?)
-        .cloned()
-        .ok_or(BrokerError::CoordinatorNotAvailable)
+/// The coordinator of a consumer group, if this node has a replica of its broker group.
+fn coordinator(service: &GroupCoordinator, group: &GroupId) -> ItemResult<Coordinator> {
+    let replica = service.replicas.local(service.metadata.coordinating_group(&group.0)?);
+    replica.map(Coordinator::of).ok_or(BrokerError::NotCoordinator)
 }
 
 /// Fails unless this node coordinates the group. Returns the group's broker group.
@@ -140,6 +140,17 @@ pub(crate) fn locate(service: &GroupCoordinator, topic: &TopicRef, partition: i3
 }
 
 impl GroupCoordinator {
+    /// Starts the driver of a replica on the current runtime.
+    pub(crate) fn start_driver(
+        &self,
+        replica: &Arc<Replica>,
+        config: GroupConfig,
+        queue: mpsc::Receiver<GroupRequest>,
+    ) {
+        let driver = driver::run(replica.clone(), self.replicas.clone(), self.metadata.clone(), config, queue);
+        replica.group().tasks().spawn("group-coordinator", Some(replica.id()), driver);
+    }
+
     /// Joins a classic group. The broker chooses the request's `uuid`. Returns when the next generation begins, which
     /// may take minutes, so the memory permit `permit` is released once the coordinator accepts the request.
     pub async fn join_group(

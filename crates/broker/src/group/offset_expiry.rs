@@ -32,13 +32,8 @@ struct ScanContext {
     is_periodic: bool,
 }
 
-/// Runs until the node stops.
-pub(crate) async fn expire(
-    service: GroupCoordinator,
-    coordinator: Arc<Coordinator>,
-    interval: Duration,
-    retention_ms: i64,
-) {
+/// Runs until the replica stops.
+pub(crate) async fn expire(service: GroupCoordinator, coordinator: Coordinator, interval: Duration, retention_ms: i64) {
     let mut tick = tokio::time::interval(interval);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut changed = service.metadata.subscribe_catalog();

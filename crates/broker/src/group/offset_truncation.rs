@@ -1,12 +1,9 @@
 //! Truncation of committed offsets. After a loss that the topic's mode allows, a committed offset may point past lost
 //! records, and a consumer starting there would skip new ones. An offset is therefore compared with the partition
-//! leader's log before it is first returned in a partition term, and whenever it appears lost locally.
+//! leader's log before it is first returned in a partition term, and whenever it may be lost.
 //!
 //! Only leader epochs prove a loss: the commit names an epoch that has ended, and that epoch ends before the offset. Every other
 //! offset is returned as it was committed, also one beyond the log end. The consumer then gets OFFSET_OUT_OF_RANGE, as in Kafka.
-//!
-//! The check has no RPC of its own. It queries the leader's last log id and reads the local replica once that id is
-//! applied. Any record that a consumer has seen is at or below that id, or is lost.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::Ordering;
@@ -18,6 +15,7 @@ use duolog_state::rows::TopicRow;
 use duolog_state::{Response, StateError, TableReader, reader};
 use duolog_types::{BrokerGroupId, LeaderEpoch, Offset, Term, TopicPartition};
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::Coordinator;
@@ -25,6 +23,7 @@ use super::offset_fetch::HostedOffset;
 use crate::api::ItemResult;
 use crate::error::BrokerError;
 use crate::group::GroupCoordinator;
+use crate::partition::leader_query::{Leader, LeaderQuery, ask};
 use crate::replica::{PARK_MAX, Replica, storage};
 
 /// Cache capacity. A full cache is cleared, and offsets are checked again on demand.
@@ -70,25 +69,29 @@ pub(super) async fn check(
     let deadline = Instant::now() + PARK_MAX;
     let mut by_host: BTreeMap<BrokerGroupId, Vec<&mut HostedOffset>> = BTreeMap::new();
     for offset in found {
-        let hosting = service.replicas.get(offset.host)?;
-        let partition_term = hosting.leadership().term;
-        check_hosted(&*hosting.tables(), offset.partition)?;
         // A consumer may commit, after the check, an offset that it read before the loss.
-        let beyond = beyond_end(&*hosting.tables(), offset.partition, &offset.committed, partition_term);
-        if beyond.map_err(storage)?.is_some()
-            || !coordinator.checked.contains(term, group, offset.partition, partition_term)
-        {
+        let (partition_term, may_be_lost) = match service.replicas.voter(offset.host) {
+            Some(hosting) => {
+                let (tables, term) = (hosting.tables(), hosting.leadership().term);
+                check_hosted(&*tables, offset.partition)?;
+                (term, beyond_end(&*tables, offset.partition, &offset.committed, term).map_err(storage)?.is_some())
+            }
+            None => {
+                let (term, _) = service.replicas.cluster.leader_of(offset.host);
+                (term, ended_epoch(&offset.committed, term.leader_epoch()).is_some())
+            }
+        };
+        if may_be_lost || !coordinator.checked.contains(term, group, offset.partition, partition_term) {
             by_host.entry(offset.host).or_default().push(offset);
         }
     }
     for (host, offsets) in by_host {
-        let replica = service.replicas.get(host)?;
-        let caught_up = service.replicas.catch_up(&replica, deadline).await;
-        let partition_term = caught_up.ok_or(BrokerError::CoordinatorLoading)?;
-        for offset in offsets {
-            check_hosted(&*replica.tables(), offset.partition)?;
-            let beyond = beyond_end(&*replica.tables(), offset.partition, &offset.committed, partition_term);
-            if let Some((to, to_leader_epoch)) = beyond.map_err(storage)? {
+        let without_metadata = |of: &CommittedOffset| CommittedOffset { metadata: String::new(), ..*of };
+        let query = FindLosses(offsets.iter().map(|of| (of.partition, without_metadata(&of.committed))).collect());
+        let found = ask(&service.replicas, host, query, deadline).await;
+        let (partition_term, losses) = found.map_err(|_| BrokerError::CoordinatorLoading)?;
+        for (offset, loss) in offsets.into_iter().zip(losses) {
+            if let Some((to, to_leader_epoch)) = loss {
                 let truncation = OffsetTruncation {
                     group: group.clone(),
                     partition: offset.partition,
@@ -105,7 +108,25 @@ pub(super) async fn check(
     Ok(())
 }
 
-/// A topic that is deleted here but still in the local catalog may have been recreated: wait for the catalog.
+/// Returns the leader's term, and [`beyond_end`] for each offset.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct FindLosses(Vec<(TopicPartition, CommittedOffset)>);
+
+impl LeaderQuery for FindLosses {
+    const NAME: &'static str = "groups.find_losses";
+    type Response = (Term, Vec<Option<(Offset, Option<LeaderEpoch>)>>);
+
+    async fn read(self, leader: &Leader<'_>) -> ItemResult<Self::Response> {
+        let (tables, mut losses) = (leader.replica.tables(), Vec::new());
+        for (partition, committed) in self.0 {
+            check_hosted(&*tables, partition)?;
+            losses.push(beyond_end(&*tables, partition, &committed, leader.term).map_err(storage)?);
+        }
+        Ok((leader.term, losses))
+    }
+}
+
+/// A topic that is deleted here but still in the coordinator's catalog may have been recreated: wait for the catalog.
 fn check_hosted(tables: &dyn TableReader, partition: TopicPartition) -> ItemResult<()> {
     if reader::partition_row(tables, partition).map_err(storage)?.is_some() {
         return Ok(());
@@ -129,17 +150,9 @@ pub(crate) fn resume_offset(
     Ok(beyond.map_or(committed.offset, |(to, _)| to).min(log_end))
 }
 
-/// Whether the record before a committed offset has a newer leader epoch than the commit names. Sarama and kafka-go send 0, or the epoch
-/// of an earlier commit, with every offset: that must not be taken for a loss later.
-pub(super) fn is_epoch_stale(
-    tables: &dyn TableReader,
-    partition: TopicPartition,
-    committed: Offset,
-    epoch: LeaderEpoch,
-) -> Result<bool, StateError> {
-    let before = reader::epoch_of(tables, partition, Offset(committed.0.saturating_sub(1)))?;
-    // No record has epoch 0: Raft terms start at 1.
-    Ok(epoch < before.unwrap_or(LeaderEpoch(1)))
+/// The epoch of a commit, if it can prove a loss. The current epoch has lost nothing. A newer one is compared in its own term.
+fn ended_epoch(committed: &CommittedOffset, current: LeaderEpoch) -> Option<LeaderEpoch> {
+    committed.leader_epoch.filter(|epoch| *epoch < current && !committed.is_epoch_stale)
 }
 
 /// The offset to truncate to, with the leader epoch of the preceding record; `None` if the offset is valid.
@@ -160,9 +173,7 @@ fn compare(
     committed: &CommittedOffset,
     current: reader::CurrentEpoch,
 ) -> Result<Option<(Offset, Option<LeaderEpoch>)>, StateError> {
-    // The current epoch has lost nothing. A newer one is compared in its own term.
-    let has_ended = |epoch: &LeaderEpoch| *epoch < current.epoch && !committed.is_epoch_stale;
-    let Some(epoch) = committed.leader_epoch.filter(has_ended) else { return Ok(None) };
+    let Some(epoch) = ended_epoch(committed, current.epoch) else { return Ok(None) };
     let end = reader::epoch_end_offset(tables, partition, epoch, current)?.map(|end| end.end_offset);
     let Some(to) = end.filter(|end| *end < committed.offset) else { return Ok(None) };
     let before = if to > Offset(0) { reader::epoch_of(tables, partition, Offset(to.0 - 1))? } else { None };
@@ -201,6 +212,7 @@ mod tests {
     use duolog_types::{Durability, LogIndex, TimestampMs, TopicConfig, TopicId};
 
     use super::*;
+    use crate::group::epoch_check::{EpochBound, is_stale};
 
     const TP: TopicPartition = TopicPartition { topic: TopicId([3; 16]), partition: 0 };
 
@@ -289,8 +301,8 @@ mod tests {
             (5, 0, false),
         ] {
             let epoch = LeaderEpoch(epoch);
-            let found = is_epoch_stale(&tables, TP, Offset(offset), epoch).unwrap();
-            assert_eq!(found, !is_credible, "offset {offset}, epoch {epoch:?}");
+            let found = is_stale(Offset(offset), epoch, EpochBound::read(&tables, TP, epoch).ok());
+            assert_eq!(found, Some(!is_credible), "offset {offset}, epoch {epoch:?}");
         }
     }
 

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! A pending reset is a committed offset with special metadata. A partition's leader reads it from its replica of the
-//! coordinating broker group, and changes it by compare-and-set.
+//! coordinating broker group or else from [`super::reset_cache`], and changes it by compare-and-set.
 
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -25,10 +25,12 @@ use tokio::time::Instant;
 
 use super::calls::{CHANGE, Offsets, commit_request};
 use super::check_coordinator;
+use super::stored_offsets::ReadOffsets;
 use crate::api::{ItemResult, PullPosition, Redirect, RunningConsumers};
 use crate::error::BrokerError;
 use crate::group::GroupCoordinator;
 use crate::metadata::consumers;
+use crate::partition::leader_query::ask;
 use crate::replica::{PARK_MAX, Replica, storage};
 
 /// A reset ends after this many redirects. An application that manages its own offsets may never follow one.
@@ -81,13 +83,17 @@ impl GroupCoordinator {
     ) -> ItemResult<Result<T, Redirect>> {
         let own = position.broadcasting_client.map(|client| holder_of(position.group, client));
         let position = PullPosition { group: own.as_ref().unwrap_or(position.group), ..position };
-        let coordinator = self.replicas.get(self.metadata.coordinating_group(&position.group.0)?)?;
+        let coordinator = self.metadata.coordinating_group(&position.group.0)?;
         let mut pull = pin!(pull);
         loop {
             let applied = self.reset_applied.notified();
-            if pending(&coordinator, position)?.is_some()
-                && let Some(redirect) = self.advance_reset(&coordinator, position).await?
-            {
+            let redirect =
+                match self.replicas.voter(coordinator).map(|local| is_pending(&local, position)).transpose()? {
+                    Some(false) => None,
+                    Some(true) => self.advance_reset(coordinator, position).await?,
+                    None => Box::pin(self.advance_cached_reset(coordinator, position)).await?,
+                };
+            if let Some(redirect) = redirect {
                 return Ok(Err(redirect));
             }
             tokio::select! {
@@ -98,19 +104,38 @@ impl GroupCoordinator {
         }
     }
 
+    async fn advance_cached_reset(
+        &self,
+        coordinator: BrokerGroupId,
+        position: PullPosition<'_>,
+    ) -> ItemResult<Option<Redirect>> {
+        let pending = self.reset_cache.get(&self.replicas, coordinator, position.group).await;
+        if !pending.lock().contains(&position.partition) {
+            return Ok(None);
+        }
+        let redirect = self.advance_reset(coordinator, position).await?;
+        if redirect.is_none() {
+            pending.lock().remove(&position.partition);
+        }
+        Ok(redirect)
+    }
+
     /// Counts a redirect, or ends the reset.
     fn advance_reset<'a>(
         &'a self,
-        coordinator: &'a Replica,
+        coordinator: BrokerGroupId,
         position: PullPosition<'a>,
     ) -> BoxFuture<'a, ItemResult<Option<Redirect>>> {
         Box::pin(async move {
             let (deadline, partition) = (Instant::now() + PARK_MAX, position.partition);
-            while Instant::now() < deadline && self.replicas.catch_up(coordinator, deadline).await.is_some() {
-                let Some((seen, redirects)) = pending(coordinator, position)? else { return Ok(None) };
+            while Instant::now() < deadline {
+                let query = ReadOffsets(vec![(position.group.clone(), partition)]);
+                let stored = ask(&self.replicas, coordinator, query, deadline).await?.swap_remove(0);
+                let Some(seen) = stored.committed else { return Ok(None) };
+                let Some(redirects) = seen.redirects() else { return Ok(None) };
                 let (to, redirect) = (seen.offset, redirect_of(seen.offset, redirects, position.offset));
                 let command = Command::Groups(change(position, seen, redirect.map(|_| redirects + 1)));
-                let response = self.replicas.propose(coordinator.id(), &command, FlushPolicy::Now, deadline).await?;
+                let response = self.replicas.propose(coordinator, &command, FlushPolicy::Now, deadline).await?;
                 if response == Response::Unchanged {
                     continue;
                 }
@@ -148,11 +173,11 @@ pub(crate) fn holder_of(group: &GroupId, client_id: &str) -> GroupId {
     GroupId(format!("{}@{client_id}@duolog.reset", group.0))
 }
 
-/// The pending reset in the local replica, and its number of redirects.
-fn pending(coordinator: &Replica, position: PullPosition<'_>) -> ItemResult<Option<(CommittedOffset, u32)>> {
+/// Whether the local replica has a pending reset.
+fn is_pending(coordinator: &Replica, position: PullPosition<'_>) -> ItemResult<bool> {
     let stored =
         reader::committed_offset(&*coordinator.tables(), position.group, position.partition).map_err(storage)?;
-    Ok(stored.and_then(|stored| stored.redirects().map(|redirects| (stored, redirects))))
+    Ok(stored.is_some_and(|stored| stored.redirects().is_some()))
 }
 
 /// `None` ends the reset. The first pull is redirected even at the right offset, so that its consumer drops the messages
@@ -256,9 +281,11 @@ impl Call for WakePulls {
 
     async fn serve(self, service: &GroupCoordinator) -> CallResult<Self> {
         let deadline = Instant::now() + WAKE_WAIT;
+        service.reset_cache.clear();
         for id in self.0 {
-            let replica = service.replicas.get(id)?;
-            service.replicas.catch_up(&replica, deadline).await;
+            if let Some(replica) = service.replicas.voter(id) {
+                service.replicas.catch_up(&replica, deadline).await;
+            }
         }
         service.reset_applied.notify_waiters();
         Ok(())

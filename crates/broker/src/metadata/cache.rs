@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use duolog_replication::{DiskState, PeerStatus};
+use duolog_replication::{DiskState, NodeReport};
 use duolog_state::reader;
 use duolog_types::{BrokerGroupId, NodeId, TopicId, TopicPartition};
 use parking_lot::{Mutex, RwLock};
@@ -16,12 +16,13 @@ use crate::api::{ItemResult, TopicRef};
 use crate::clock::POLL_INTERVAL;
 use crate::error::BrokerError;
 use crate::metadata::image::{MetadataImage, PartitionLocation};
-use crate::metadata::liveness::{LEADER_MISSED_MAX, UNREACHABLE_AFTER_PROBES};
+use crate::metadata::liveness::UNREACHABLE_AFTER_PROBES;
+use crate::metadata::readiness::Readiness;
 use crate::metadata::route_refresh::RouteHistory;
 use crate::quota::QuotaLimiter;
 use crate::replica::catalog_journal::CatalogDelta;
 use crate::replica::manager::ReplicaManager;
-use crate::replica::{PARK_MAX, Replica, storage};
+use crate::replica::{PARK_MAX, storage};
 
 /// The catalog as this node has applied it, and which other nodes are reachable.
 pub struct MetadataCache {
@@ -33,7 +34,8 @@ pub struct MetadataCache {
     /// Consecutive missed probes of each node that missed the last one.
     unreachable: RwLock<BTreeMap<NodeId, u32>>,
     /// The last response of each node to a probe.
-    pub(super) peers: RwLock<BTreeMap<NodeId, PeerStatus>>,
+    pub(super) peers: RwLock<BTreeMap<NodeId, NodeReport>>,
+    pub(super) readiness: Mutex<Readiness>,
     pub(super) route_history: Mutex<RouteHistory>,
     /// Enforces the quotas of `image`.
     pub(crate) quota_limiter: QuotaLimiter,
@@ -49,6 +51,7 @@ impl MetadataCache {
             recovered_version: OnceLock::new(),
             unreachable: RwLock::default(),
             peers: RwLock::default(),
+            readiness: Mutex::default(),
             route_history: Mutex::default(),
             quota_limiter: QuotaLimiter::default(),
         }
@@ -61,7 +64,7 @@ impl MetadataCache {
 
     /// Whether a node was drained or stopping when it last responded to a probe.
     pub fn avoids_leadership(&self, node: NodeId) -> bool {
-        self.peers.read().get(&node).is_some_and(|peer| peer.avoids_leadership)
+        self.peers.read().get(&node).is_some_and(|peer| peer.is_drained || peer.is_stopping)
     }
 
     /// Whether the other voters that are reachable and not stopping are a majority.
@@ -86,7 +89,7 @@ impl MetadataCache {
     pub(crate) fn locate(&self, topic: &TopicRef, partition: i32) -> ItemResult<PartitionLocation> {
         let catalog = self.catalog();
         let location = self.retriable_if_loading(&catalog, catalog.partition(topic, partition))?;
-        let Some(hosting) = self.replicas.by_group.get(&location.group) else { return Ok(location) };
+        let Some(hosting) = self.replicas.local(location.group) else { return Ok(location) };
         // Read this first, so that the check below sees anything applied in between.
         let location = PartitionLocation { is_settled: hosting.serves(), ..location };
         if hosting.topics_version() > catalog.version {
@@ -134,32 +137,6 @@ impl MetadataCache {
 
     pub(crate) fn is_alive(&self, node: NodeId) -> bool {
         !self.unreachable.read().contains_key(&node)
-    }
-
-    /// The reasons why this node is not ready; empty if it is. A ready node is a cluster member, knows a leader of
-    /// every broker group, has all entries that were committed when it started, and is in sync.
-    pub(crate) fn unready(&self) -> Vec<String> {
-        if self.replicas.cluster.is_stopping() {
-            return vec!["this node is stopping".to_owned()];
-        }
-        if !self.catalog().initialized {
-            return vec!["this node is waiting to form or join a cluster".to_owned()];
-        }
-        let reason = |replica: &Replica| match replica.leadership().leader {
-            None => Some(format!("broker group {} has no known leader", replica.id())),
-            Some(leader) if replica.peer_health().leader_missed >= LEADER_MISSED_MAX => Some(format!(
-                "broker group {} has no reachable leader with a quorum: the last leader was node {leader}",
-                replica.id()
-            )),
-            Some(_) if !replica.group().has_caught_up() => {
-                Some(format!("this node has not caught up in broker group {}", replica.id()))
-            }
-            Some(_) if replica.group().is_out_of_sync() => {
-                Some(format!("this node is not in sync in broker group {}", replica.id()))
-            }
-            Some(_) => None,
-        };
-        self.replicas.all().filter_map(|replica| reason(replica)).collect()
     }
 
     /// Turns an unknown topic or partition into a retriable error while the catalog is loading.

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use duolog_types::{BrokerGroupId, ClientQuotas, ConfigValue, LeaderEpoch, NodeId, PartitionAccess, TopicId};
+use duolog_replication::GroupRoute;
+use duolog_types::{BrokerGroupId, ClientQuotas, ConfigValue, PartitionAccess, TopicId};
 
 use crate::api::messages::TopicHead;
 use crate::api::{ClusterView, ItemResult, NodeView, PartitionView, TopicRef, TopicView};
@@ -13,17 +14,17 @@ impl MetadataCache {
     /// The cluster as this node sees it, including unreachable nodes.
     pub fn cluster(&self) -> ClusterView {
         let identity = self.replicas.cluster.identity().get();
-        let system = self.replicas.system();
-        let members = system.group().members();
-        let mut nodes: Vec<NodeView> = members
-            .into_iter()
-            .map(|view| NodeView { id: view.node_id, host: view.member.host, endpoints: view.member.endpoints })
-            .collect();
-        nodes.sort_by_key(|node| node.id);
+        let members = self.replicas.cluster.members().into_iter();
+        let nodes = members.map(|(id, member)| NodeView {
+            id,
+            host: member.host,
+            endpoints: member.endpoints,
+            rack: member.rack,
+        });
         ClusterView {
             cluster_id: identity.cluster_id.unwrap_or_default(),
-            nodes,
-            controller: system.leadership().leader,
+            nodes: nodes.collect(),
+            controller: self.group_leader(BrokerGroupId::SYSTEM),
         }
     }
 
@@ -92,26 +93,20 @@ pub(crate) fn topic_view(metadata: &MetadataCache, topic: &Topic) -> TopicView {
 
 /// A template for the partitions of a broker group, with number 0.
 fn hosted_by(metadata: &MetadataCache, group: BrokerGroupId) -> PartitionView {
-    let unknown = PartitionView {
+    let cluster = &metadata.replicas.cluster;
+    let group = match cluster.system().injected_bugs().renamed_queues() {
+        true => BrokerGroupId((cluster.group_ids().len() as u32).saturating_sub(group.0)),
+        false => group,
+    };
+    let GroupRoute { term, leader, replicas, in_sync } = cluster.route(group);
+    PartitionView {
         partition: 0,
         broker_group: group,
-        leader: None,
-        leader_epoch: LeaderEpoch(-1),
-        replicas: Vec::new(),
-        in_sync_replicas: Vec::new(),
-        unreachable_replicas: Vec::new(),
+        leader,
+        leader_epoch: term.leader_epoch(),
+        unreachable_replicas: replicas.iter().copied().filter(|id| !metadata.is_alive(*id)).collect(),
+        replicas,
+        in_sync_replicas: in_sync,
         access: PartitionAccess::UNRESTRICTED,
-    };
-    let Ok(replica) = metadata.replicas.get(group) else { return unknown };
-    let leadership = replica.leadership();
-    // Clients treat the first replica as the preferred leader.
-    let voters: Vec<NodeId> = replica.group().voters_by_preference();
-    PartitionView {
-        leader: leadership.leader,
-        leader_epoch: leadership.term.leader_epoch(),
-        in_sync_replicas: replica.group().in_sync_replicas(),
-        unreachable_replicas: voters.iter().copied().filter(|id| !metadata.is_alive(*id)).collect(),
-        replicas: voters,
-        ..unknown
     }
 }

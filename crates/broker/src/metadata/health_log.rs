@@ -60,22 +60,19 @@ impl HealthLog {
         }
         let now = Instant::now();
         self.update_peers(metadata, now);
-        for replica in metadata.replicas.all() {
+        // No leader contacts a replica that waits to join or has been removed. The voters log for all other nodes.
+        let voting: Vec<_> = metadata.replicas.all().filter(|replica| replica.group().is_voter()).collect();
+        self.quorums.retain(|group, _| voting.iter().any(|replica| replica.id() == *group));
+        for replica in &voting {
             let voters = replica.group().voters_by_preference();
-            // No leader contacts a node that waits to join or has been removed.
-            if !voters.contains(&metadata.replicas.node_id) {
-                self.quorums.remove(&replica.id());
-                continue;
-            }
             update_quorum(self.quorums.entry(replica.id()).or_default(), metadata, replica, &voters, now);
         }
     }
 
     fn update_peers(&mut self, metadata: &MetadataCache, now: Instant) {
-        let members = metadata.replicas.system().group().members();
-        self.peers.retain(|node, _| members.iter().any(|view| view.node_id == *node));
-        for view in &members {
-            let (peer, address) = (view.node_id, &view.member);
+        let members = metadata.replicas.cluster.members();
+        self.peers.retain(|node, _| members.contains_key(node));
+        for (&peer, address) in &members {
             match self.peers.entry(peer).or_default().update(metadata.is_alive(peer), now) {
                 Some(Change::Began) if metadata.replicas.cluster.has_announced_stop(peer) => {
                     tracing::info!(%peer, %address, "peer has shut down");
@@ -90,7 +87,7 @@ impl HealthLog {
 
 fn update_quorum(quorum: &mut Outage, metadata: &MetadataCache, replica: &Replica, voters: &[NodeId], now: Instant) {
     let (broker_group, leader, own) = (replica.id(), replica.leadership().leader, metadata.replicas.node_id);
-    match quorum.update(replica.peer_health().leader_missed == 0, now) {
+    match quorum.update(metadata.replicas.cluster.leader_missed(broker_group) == 0, now) {
         Some(Change::Began) => {
             let mut unreachable: Vec<NodeId> =
                 voters.iter().copied().filter(|node| !metadata.is_alive(*node)).collect();

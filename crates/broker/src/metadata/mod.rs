@@ -9,5 +9,6 @@ pub(crate) mod image;
 pub(crate) mod liveness;
 pub(crate) mod loader;
 mod queues;
+mod readiness;
 pub(crate) mod route_refresh;
 pub(crate) mod routing;

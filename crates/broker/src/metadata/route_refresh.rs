@@ -68,8 +68,10 @@ impl MetadataCache {
     pub(super) fn observe_routes(&self) -> RouteAges {
         let (cluster, catalog) = (&self.replicas.cluster, self.catalog());
         let mut history = self.route_history.lock();
-        let replicas = self.replicas.all().filter(|replica| catalog.data_groups.contains(&replica.id()));
-        let leaderships = replicas.map(|replica| replica.leadership()).collect();
+        let leaders = catalog.data_groups.iter().map(|group| cluster.leader_of(*group));
+        let leaderships = leaders
+            .map(|(term, leader)| Leadership { term, leader, is_self: leader == Some(self.replicas.node_id) })
+            .collect();
         history.observe(cluster.is_drained() || cluster.is_stopping(), leaderships, Instant::now())
     }
 }

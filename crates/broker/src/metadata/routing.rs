@@ -1,14 +1,18 @@
 //! Routing: the leader of a partition, and the coordinator of a consumer group or a transactional id.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use duolog_coordinator::groups::GroupError;
 use duolog_record::group::GroupId;
-use duolog_types::{BrokerGroupId, NodeId, TopicId, TopicPartition, TransactionalId, fnv1a};
+use duolog_types::{BrokerGroupId, Endpoint, NodeId, Protocol, TopicId, TopicPartition, TransactionalId, fnv1a};
 
 use crate::api::{ItemResult, NodeView};
 use crate::error::BrokerError;
 use crate::metadata::cache::MetadataCache;
 use crate::metadata::consumers;
 use crate::metadata::image::MetadataImage;
+use crate::replica::Replica;
 
 /// Longest id of a consumer group: what a Kafka string of any version can hold.
 pub(crate) const GROUP_ID_BYTES_MAX: usize = 32_767;
@@ -27,7 +31,7 @@ impl MetadataCache {
         let catalog = self.catalog();
         let hosts = &catalog.by_id(topic)?.row.partitions;
         let is_led =
-            |group: &&BrokerGroupId| self.replicas.get(**group).is_ok_and(|replica| replica.leadership().is_self);
+            |group: &&BrokerGroupId| self.replicas.local(**group).is_some_and(|replica| replica.leadership().is_self);
         let led: Vec<BrokerGroupId> = catalog.data_groups.iter().filter(is_led).copied().collect();
         let own = || hosts.iter().zip(0_u32..).filter(|(group, _)| led.contains(group)).map(|(_, partition)| partition);
         let count = own().count();
@@ -37,6 +41,22 @@ impl MetadataCache {
     /// The node that leads a broker group, as far as this node knows.
     pub fn group_leader(&self, group: BrokerGroupId) -> Option<NodeId> {
         self.replicas.cluster.calls().leader(group)
+    }
+
+    /// The nodes in a rack to which the Kafka consumers of a listener may be directed. Empty if this node is in that rack.
+    pub fn nodes_in_rack(&self, rack: &str, listener: &str) -> Vec<NodeId> {
+        if rack.is_empty() {
+            return Vec::new();
+        }
+        let topology = self.replicas.cluster.topology();
+        let in_rack = || topology.nodes.iter().filter(|(_, node)| node.member.rack.as_deref() == Some(rack));
+        if in_rack().any(|(id, _)| *id == self.replicas.node_id) {
+            return Vec::new();
+        }
+        let listening =
+            in_rack().filter(|(_, node)| Endpoint::find(&node.member.endpoints, Protocol::Kafka, listener).is_some());
+        let is_healthy = |id: &NodeId| self.peers.read().get(id).is_some_and(|peer| peer.is_healthy);
+        listening.map(|(id, _)| *id).filter(|id| is_healthy(id) && !self.avoids_leadership(*id)).collect()
     }
 
     /// The node that coordinates a consumer group.
@@ -50,6 +70,27 @@ impl MetadataCache {
     /// `CoordinatorNotAvailable`; `InvalidRequest` if the id is too long.
     pub fn find_txn_coordinator(&self, id: &TransactionalId) -> ItemResult<NodeView> {
         self.coordinator_node(transaction_coordinator(&self.catalog(), id)?)
+    }
+
+    /// The broker groups with coordinator slots. Groups that were added later have none.
+    pub(crate) fn coordinating_groups(&self) -> BTreeSet<BrokerGroupId> {
+        self.catalog().coordinator_slots.iter().copied().collect()
+    }
+
+    /// The replicas whose consumer groups and transactional ids this node may have to list.
+    ///
+    /// # Errors
+    /// `CoordinatorLoading` if no node is known to list those of another broker group.
+    pub(crate) fn coordinating_replicas(&self) -> ItemResult<Vec<Arc<Replica>>> {
+        let (groups, mut replicas) = (self.coordinating_groups(), Vec::new());
+        for &group in &groups {
+            match self.replicas.voter(group) {
+                Some(replica) => replicas.push(replica),
+                None if self.group_leader(group).is_some_and(|leader| leader != self.replicas.node_id) => {}
+                None => return Err(BrokerError::CoordinatorLoading),
+            }
+        }
+        if groups.is_empty() { Err(BrokerError::CoordinatorLoading) } else { Ok(replicas) }
     }
 
     /// The leader of a coordinator's broker group.

@@ -9,6 +9,7 @@ use duolog_types::NodeId;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use crate::api::BrokerConfigValue;
 use crate::config::Settings;
 use crate::controller::Controller;
 use crate::deferred::DeferredService;
@@ -44,10 +45,25 @@ pub(super) struct Services {
     pub(super) deferred: DeferredService,
     pub(super) pop: PopService,
     pub(super) locks: LockService,
+    pub(super) remote_offsets: Mutex<Arc<super::lag::RemoteOffsets>>,
     pub(super) history: Arc<Mutex<History>>,
 }
 
 impl Broker {
+    /// The config among [`Settings::broker_configs`] whose value follows the topology.
+    pub const REPLICATION_FACTOR_CONFIG: &'static str = "default.replication.factor";
+
+    /// The node's configs under their Kafka names.
+    #[must_use]
+    pub fn broker_configs(&self) -> Vec<BrokerConfigValue> {
+        let mut configs = self.0.settings.broker_configs.clone();
+        if let Some(factor) = configs.iter_mut().find(|config| config.name == Self::REPLICATION_FACTOR_CONFIG) {
+            factor.value = self.0.replicas.topic_environment().replicas.to_string();
+            factor.default = Some(factor.value.clone());
+        }
+        configs
+    }
+
     /// This node's id.
     #[must_use]
     pub fn node_id(&self) -> NodeId {

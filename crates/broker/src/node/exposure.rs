@@ -40,7 +40,8 @@ impl Broker {
     /// One topic, or every topic by name.
     #[must_use]
     pub fn topic_durability(&self, name: Option<&str>) -> Vec<TopicDurability> {
-        let voters = self.0.replicas.all().map(|replica| (replica.id(), replica.group().voter_count())).collect();
+        let topology = self.0.replicas.cluster.topology();
+        let voters = topology.groups.iter().map(|(id, placement)| (*id, placement.replicas.len())).collect();
         let catalog = self.0.metadata.catalog();
         let topics = catalog.topics().filter(|topic| name.is_none_or(|name| name == topic.row.name));
         topics.map(|topic| self.durability_of(topic, &voters)).collect()
@@ -97,7 +98,7 @@ impl Broker {
     fn exposure_in(&self, topic: &Topic, is_selected: impl Fn(BrokerGroupId) -> bool) -> LedExposure {
         let mut led = LedExposure::default();
         for (group, number) in topic.row.partitions.iter().zip(0_u32..).filter(|(group, _)| is_selected(**group)) {
-            let Ok(replica) = self.0.replicas.get(*group) else { continue };
+            let Some(replica) = self.0.replicas.local(*group) else { continue };
             let partition = TopicPartition { topic: topic.id, partition: number };
             if !matches!(replica.ends(partition), Ok(Some(_))) {
                 continue;

@@ -82,8 +82,10 @@ impl Broker {
                 served.extend(broker_groups);
                 groups.extend(coordinated);
             }
+            let coordinating = self.0.metadata.coordinating_groups();
+            let is_listed = |group: &BrokerGroupId| served.contains(group) || !coordinating.contains(group);
             let effect = "the consumer groups that it coordinates are missing";
-            (groups, self.missing_leaders(|group| served.contains(group), effect, gathered.warnings))
+            (groups, self.missing_leaders(is_listed, effect, gathered.warnings))
         })
     }
 
@@ -96,7 +98,7 @@ impl Broker {
     /// OffsetFetch, it does not need the leaders of the partitions.
     ///
     /// # Errors
-    /// The catalog is not initialized, or the state cannot be read.
+    /// The catalog is not initialized, this node has no replica, or the state cannot be read.
     pub fn group_progress(&self, group: &GroupId) -> ItemResult<GroupProgress> {
         let replica = self.0.replicas.get(self.0.metadata.coordinating_group(&group.0)?)?;
         let catalog = self.0.metadata.catalog();

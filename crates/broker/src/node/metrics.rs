@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use duolog_replication::admin::{AlertKind, BalanceReport};
 use duolog_replication::{CleanerStatus, DiskState, UnfitReason};
 use duolog_state::reader;
 use duolog_types::{BrokerGroupId, Durability, LatencyCounts, Offset, TopicPartition};
@@ -14,12 +15,13 @@ use prometheus_client::metrics::MetricType::{self, Counter, Gauge, Histogram};
 use prometheus_client::registry::Registry;
 
 use crate::activity::Traffic;
-use crate::metadata::consumers;
+use crate::group::Coordinator;
 use crate::metadata::image::{MetadataImage, Topic};
-use crate::metadata::liveness::LEADER_MISSED_MAX;
 use crate::node::broker::Broker;
+use crate::node::lag;
 use crate::prometheus;
 use crate::replica::Replica;
+use crate::transaction::shard::Shard;
 use crate::transaction::shard::TransactionStats;
 
 /// Byte limit for all lag lines. Any offset commit creates a group, and group names may be long.
@@ -36,6 +38,9 @@ const OF_GROUPS: &[OfGroup] = &[
     OfGroup("broker_group_leader", Gauge, "1 if this node is the leader and holds a valid lease.", |replica| {
         u64::from(has_lease(replica))
     }),
+    OfGroup("broker_group_learner", Gauge, "1 if this replica does not vote.", |replica| {
+        u64::from(!replica.group().is_voter())
+    }),
     OfGroup("broker_group_term", Gauge, "The newest known Raft term.", |replica| replica.leadership().term.0),
     OfGroup("broker_group_elections_won", Counter, "Times this node became the leader.", Replica::elections_won),
     OfGroup(
@@ -44,6 +49,9 @@ const OF_GROUPS: &[OfGroup] = &[
         "1 while a missing or corrupt part of the log is not repaired.",
         |replica| u64::from(replica.group().log_corruption().is_some()),
     ),
+    OfGroup("broker_group_stored_bytes", Gauge, "Size of the replica, as the balancer counts it.", |replica| {
+        replica.group().stored_bytes()
+    }),
     OfGroup("broker_group_installed_snapshots", Counter, "Snapshots that were installed.", |replica| {
         replica.group().installed_snapshots()
     }),
@@ -115,6 +123,23 @@ const IF_KNOWN: &[IfKnown] = &[
     }),
 ];
 
+/// The name, help text and value of a gauge that only the leader of the system group has.
+struct OfBalancer(&'static str, &'static str, fn(&BalanceReport) -> u64);
+
+const OF_BALANCER: &[OfBalancer] = &[
+    OfBalancer("balancer_paused", "1 while the balancer is paused.", |report| {
+        u64::from(report.topology.balancer.is_paused)
+    }),
+    OfBalancer("balancer_moves", "Broker groups whose replicas are moving.", |report| report.moves.len() as u64),
+    OfBalancer("balancer_planned_moves", "Moves that have not started.", |report| report.planned.len() as u64),
+    OfBalancer("balancer_copied_bytes", "Bytes that the moves in progress have copied.", |report| {
+        report.moves.iter().map(|status| status.copied_bytes).sum()
+    }),
+    OfBalancer("balancer_remaining_bytes", "Bytes that all moves have yet to copy.", |report| {
+        report.moves.iter().chain(&report.planned).map(|status| status.bytes.saturating_sub(status.copied_bytes)).sum()
+    }),
+];
+
 /// The name, help text and value of a counter with one series per topic.
 struct OfTopic(&'static str, &'static str, fn(Traffic) -> u64);
 
@@ -134,6 +159,7 @@ impl fmt::Debug for Broker {
 impl Collector for Broker {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         self.encode_node(&mut encoder)?;
+        self.encode_balancer(&mut encoder)?;
         self.encode_groups(&mut encoder)?;
         self.encode_latencies(&mut encoder)?;
         self.encode_partition_counts(&mut encoder)?;
@@ -196,6 +222,7 @@ impl Broker {
             ("node_disk_total_bytes", "Size of the data directory's disk.", space.usage.total_bytes),
             ("node_read_only", "1 while the disk is nearly full.", u64::from(space.state != DiskState::Writable)),
             ("node_lite_subscriptions", "Subscriptions to lite topics.", self.0.pop.lite_subscription_count() as u64),
+            ("node_refilling_replicas", "Lost replicas that wait for a refill.", cluster.refilling().len() as u64),
             ("node_drained", "1 while the node is drained of leaderships.", u64::from(cluster.is_drained())),
         ] {
             family(encoder, name, Gauge, help, [(Labels::new(), value)])?;
@@ -210,10 +237,23 @@ impl Broker {
         let help = "How far the node's wall clock is ahead of the cluster time; negative if it is behind.";
         let skew_seconds = self.clock().skew_us() as f64 / 1e6;
         encoder.encode_descriptor("node_clock_skew_seconds", help, None, Gauge)?.encode_gauge(&skew_seconds)?;
-        let members = self.0.replicas.system().group().members();
-        let peers = members.iter().map(|view| view.node_id).filter(|node| *node != self.0.replicas.node_id);
+        let peers = self.0.replicas.cluster.members().into_keys().filter(|node| *node != self.0.replicas.node_id);
         let peers = peers.map(|node| (vec![("peer", node.to_string())], u64::from(self.0.metadata.is_alive(node))));
         family(encoder, "node_peer_reachable", Gauge, "1 if the other node responded to the last probe.", peers)
+    }
+
+    fn encode_balancer(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
+        let report = self.0.replicas.cluster.balance();
+        for &OfBalancer(name, help, value) in OF_BALANCER {
+            family(encoder, name, Gauge, help, report.iter().map(|report| (Labels::new(), value(report))))?;
+        }
+        let alerts = report.iter().flat_map(|report| {
+            AlertKind::ALL.map(|kind| {
+                let count = report.alerts.iter().filter(|alert| alert.kind == kind).count();
+                (vec![("kind", kind.name().to_owned())], count as u64)
+            })
+        });
+        family(encoder, "balancer_alerts", Gauge, "Problems that the balancer cannot put right.", alerts)
     }
 
     fn encode_latencies(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
@@ -242,16 +282,18 @@ impl Broker {
         let help = "Partitions that this node leads and that have a voter which is not in sync.";
         family(encoder, "partitions_under_replicated", Gauge, help, count(is_under_replicated))?;
         let help = "Partitions for which this node reaches no leader that a quorum confirms.";
-        family(encoder, "partitions_offline", Gauge, help, count(is_offline))
+        let offline = hosted.iter().filter(|(group, _)| self.0.metadata.leader_problem(**group).is_some());
+        let offline: u64 = offline.map(|(_, partitions)| partitions).sum();
+        family(encoder, "partitions_offline", Gauge, help, catalog.initialized.then_some((Labels::new(), offline)))
     }
 
     fn encode_groups(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
         let replicas = &self.0.replicas;
         for &OfGroup(name, kind, help, value) in OF_GROUPS {
-            family(encoder, name, kind, help, replicas.all().map(|replica| (of_group(replica.id()), value(replica))))?;
+            family(encoder, name, kind, help, replicas.all().map(|replica| (of_group(replica.id()), value(&replica))))?;
         }
         for &IfKnown(name, help, value) in IF_KNOWN {
-            let known = replicas.all().filter_map(|replica| Some((of_group(replica.id()), value(replica)?)));
+            let known = replicas.all().filter_map(|replica| Some((of_group(replica.id()), value(&replica)?)));
             family(encoder, name, Gauge, help, known)?;
         }
         let is_guarded = |group: BrokerGroupId| u64::from(replicas.cluster.guard().is_guarded(group));
@@ -271,13 +313,14 @@ impl Broker {
         });
         let help = "Leader only: the first log index that has not reached the watermark in this term.";
         family(encoder, "broker_group_watermark_next_index", Gauge, help, watermarks)?;
-        let truncated = self.0.groups.shards.iter().map(|(group, shard)| (of_group(*group), shard.truncated_offsets()));
+        let truncated =
+            replicas.all().map(|replica| (of_group(replica.id()), Coordinator::of(replica).truncated_offsets()));
         family(encoder, "group_offsets_pulled_back", Counter, "Committed offsets truncated after a loss.", truncated)
     }
 
     fn encode_transactions(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
-        let shards = self.0.transactions.shards.iter().filter(|(group, _)| self.0.replicas.is_data_group(**group));
-        let stats: Vec<_> = shards.map(|(group, shard)| (*group, *shard.stats.lock())).collect();
+        let shards = self.0.replicas.all().filter(|replica| !replica.id().is_system()).map(Shard::of);
+        let stats: Vec<_> = shards.map(|shard| (shard.replica.id(), *shard.stats.lock())).collect();
         // Only the coordinator knows the open transactions.
         let coordinated =
             stats.iter().filter(|(group, _)| self.0.replicas.get(*group).is_ok_and(|replica| replica.serves()));
@@ -370,11 +413,10 @@ impl Broker {
         let is_cut = !led.is_empty() && self.collect_lags(&catalog, &led, per_partition, &mut lags);
         family(encoder, "consumer_group_lag", Gauge, "Records from a committed offset to the high watermark.", lags)?;
         let cut = [(Labels::new(), u64::from(is_cut))];
-        family(encoder, "consumer_group_lag_cut", Gauge, "1 while the lag metrics are truncated.", cut)
+        family(encoder, "consumer_group_lag_cut", Gauge, "1 while the lag metrics are incomplete.", cut)
     }
 
-    /// The partition leader reports each lag, because only it knows the high watermark. It reads committed offsets from
-    /// its local replica, which may briefly trail a remote coordinator. Returns whether `lags` was truncated.
+    /// Collects the lags of the partitions that this node leads. Returns whether some are missing.
     fn collect_lags(
         &self,
         catalog: &MetadataImage,
@@ -382,34 +424,29 @@ impl Broker {
         per_partition: bool,
         lags: &mut Vec<(Labels, u64)>,
     ) -> bool {
-        let mut bytes = 0;
-        for replica in self.0.replicas.all() {
-            let tables = replica.tables();
-            // An unreadable state stops its replica elsewhere.
-            let groups = reader::groups_with_offsets(&*tables).unwrap_or_default();
-            // Skip per-client broadcasting groups: they are short-lived and would inflate label cardinality.
-            for group in groups.iter().filter(|group| consumers::broadcasting(catalog, group).is_none()) {
-                let escapes = group.0.matches(['\\', '"', '\n']).count();
-                let mut sums = BTreeMap::<(&str, Option<u32>), u64>::new();
-                for (at, committed) in reader::committed_offsets(&*tables, group).unwrap_or_default() {
-                    let Some((topic, high_watermark)) = led.get(&at) else { continue };
-                    let sum = sums.entry((topic.row.name.as_str(), per_partition.then_some(at.partition))).or_default();
-                    // After an allowed loss, a committed offset may exceed the log end until it is truncated.
-                    let lag = non_negative(high_watermark.0.saturating_sub(committed.offset.0));
-                    *sum = sum.saturating_add(lag);
+        let (remote, mut bytes) = (self.0.remote_offsets.lock().clone(), 0);
+        let local = self.0.replicas.all().filter(|replica| !remote.contains_key(&replica.id()));
+        let local = local.flat_map(|replica| lag::stored_offsets(replica, catalog));
+        for (group, offsets) in local.chain(remote.values().flat_map(|listed| listed.groups.iter().cloned())) {
+            let escapes = group.0.matches(['\\', '"', '\n']).count();
+            let mut sums = BTreeMap::<(&str, Option<u32>), u64>::new();
+            for (at, committed) in offsets {
+                let Some((topic, high_watermark)) = led.get(&at) else { continue };
+                let sum = sums.entry((topic.row.name.as_str(), per_partition.then_some(at.partition))).or_default();
+                // After an allowed loss, a committed offset may exceed the log end until it is truncated.
+                *sum = sum.saturating_add(non_negative(high_watermark.0.saturating_sub(committed.0)));
+            }
+            for ((topic, partition), lag) in sums {
+                if bytes >= LAG_BYTES_MAX {
+                    return true;
                 }
-                for ((topic, partition), lag) in sums {
-                    if bytes >= LAG_BYTES_MAX {
-                        return true;
-                    }
-                    let mut labels = vec![("group", group.0.clone()), ("topic", topic.to_owned())];
-                    labels.extend(partition.map(|partition| ("partition", partition.to_string())));
-                    bytes += LAG_LINE_BYTES + escapes + labels.iter().map(|(_, value)| value.len()).sum::<usize>();
-                    lags.push((labels, lag));
-                }
+                let mut labels = vec![("group", group.0.clone()), ("topic", topic.to_owned())];
+                labels.extend(partition.map(|partition| ("partition", partition.to_string())));
+                bytes += LAG_LINE_BYTES + escapes + labels.iter().map(|(_, value)| value.len()).sum::<usize>();
+                lags.push((labels, lag));
             }
         }
-        false
+        remote.values().any(|listed| !listed.is_complete)
     }
 
     /// The partitions that this node leads, with their topics, high watermarks and log ends.
@@ -471,10 +508,6 @@ fn in_sync_replicas(replica: &Replica) -> Option<usize> {
 
 fn is_under_replicated(replica: &Replica) -> bool {
     in_sync_replicas(replica).is_some_and(|count| count < replica.group().voter_count())
-}
-
-fn is_offline(replica: &Replica) -> bool {
-    replica.leadership().leader.is_none() || replica.peer_health().leader_missed >= LEADER_MISSED_MAX
 }
 
 /// The cleaner's status, once its sizes are known.

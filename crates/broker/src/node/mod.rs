@@ -3,8 +3,10 @@
 pub(crate) mod broker;
 pub(crate) mod exposure;
 pub(crate) mod group_overview;
+mod lag;
 pub(crate) mod log_status;
 pub(crate) mod metrics;
 pub(crate) mod ranges;
+mod replicas;
 mod sampler;
 pub(crate) mod start;

@@ -172,8 +172,13 @@ impl Broker {
         causes: Vec<String>,
     ) -> Vec<String> {
         let missing = self.served_data_groups().into_keys().filter(|group| !is_served(group));
-        let warnings: Vec<_> =
+        let mut warnings: Vec<_> =
             missing.map(|group| format!("broker group {group} has no reachable leader: {effect}")).collect();
+        // After a restart, this node may not know all groups and coordinators yet.
+        if self.0.metadata.is_behind(&self.0.metadata.catalog()) {
+            warnings
+                .push(format!("node {} is still loading the catalog: the result may be incomplete", self.node_id()));
+        }
         if warnings.is_empty() { warnings } else { [warnings, causes].concat() }
     }
 
@@ -183,8 +188,8 @@ impl Broker {
             let term = *replica.subscribe_serving().borrow();
             term.is_some_and(|term| replica.group().lease_is_valid(term))
         };
-        let data = self.0.replicas.all().filter(|replica| self.0.replicas.is_data_group(replica.id()));
-        data.map(|replica| (replica.id(), is_served(replica))).collect()
+        let data = self.0.replicas.cluster.group_ids().into_iter().filter(|id| !id.is_system());
+        data.map(|id| (id, self.0.replicas.local(id).is_some_and(|replica| is_served(&replica)))).collect()
     }
 
     /// The ranges of the partitions that this node serves, in the named topics or in all.
@@ -195,7 +200,7 @@ impl Broker {
             None => catalog.topics().collect(),
         };
         let served = self.served_data_groups().into_iter().filter(|(_, is_served)| *is_served);
-        let replicas: BTreeMap<_, _> = served.filter_map(|(id, _)| Some((id, self.0.replicas.get(id).ok()?))).collect();
+        let replicas: BTreeMap<_, _> = served.filter_map(|(id, _)| Some((id, self.0.replicas.local(id)?))).collect();
         let is_fresh =
             is_exact || topics.iter().map(|topic| topic.row.partitions.len()).sum::<usize>() <= FRESH_PARTITIONS_MAX;
         disk_read::cold(|| {

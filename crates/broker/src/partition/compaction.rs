@@ -44,12 +44,13 @@ pub(crate) async fn run(replicas: Arc<ReplicaManager>, interval: Duration, bytes
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tick.tick().await;
-        for replica in replicas.all().filter(|replica| replica.serves()) {
+        // A pass can be long. It holds one replica at a time, so that it does not delay the deletion of another.
+        for id in replicas.cluster.group_ids() {
+            let Some(replica) = replicas.local(id).filter(|replica| replica.serves()) else { continue };
             // A rewrite takes space before the log cleaner frees any.
-            let has_space = || {
-                replicas.cluster.disk_space().state == DiskState::Writable && !replica.peer_health().are_short_of_disk
-            };
-            if let Err(error) = compact_group(replica, bytes_per_second, has_space).await {
+            let has_space =
+                || replicas.cluster.disk_space().state == DiskState::Writable && !replica.quorum_lacks_disk();
+            if let Err(error) = compact_group(&replica, bytes_per_second, has_space).await {
                 tracing::debug!(broker_group = %replica.id(), %error, "interrupted compaction");
             }
         }

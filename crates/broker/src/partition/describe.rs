@@ -17,12 +17,12 @@ impl PartitionService {
     pub fn log_dir(&self) -> ItemResult<LogDirView> {
         let path = &self.replicas.data_dir;
         let usage = self.replicas.cluster.disk_space().usage;
-        let lagging = self.replicas.all().filter(|replica| replica.group().is_out_of_sync());
+        let lagging = self.replicas.all().filter(|replica| !replica.group().is_in_sync());
         let lagging: Vec<_> = lagging.map(|replica| replica.id()).collect();
         let mut partitions = Vec::new();
         for topic in self.metadata.catalog().topics() {
             for (group, number) in topic.row.partitions.iter().zip(0_u32..) {
-                let Ok(replica) = self.replicas.get(*group) else { continue };
+                let Some(replica) = self.replicas.local(*group) else { continue };
                 let partition = TopicPartition { topic: topic.id, partition: number };
                 let size = reader::partition_size_bytes(&*replica.tables(), partition).map_err(storage)?;
                 if let Some(size_bytes) = size {

@@ -1,12 +1,15 @@
 //! Fetch: Kafka's read of several partitions. Batches are sent as stored.
 //!
 //! A fetch keeps its results while it waits. After a wakeup it reads only the partitions that have changed or failed.
+//!
+//! A leader directs a consumer to a follower in its rack (KIP-392, ADR 0061). Only the leader rejects a position: a follower
+//! returns records, waits, or sends the consumer back.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use duolog_record::BatchView;
-use duolog_types::{IsolationLevel, Offset};
+use duolog_types::{IsolationLevel, NodeId, Offset};
 use tokio::time::Instant;
 
 use crate::activity::Volume;
@@ -23,8 +26,9 @@ const BATCHES_MAX: usize = 1_024;
 
 /// Who fetches.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Origin {
-    Consumer,
+enum Origin<'a> {
+    /// With the other nodes in its rack.
+    Consumer(&'a [NodeId]),
     /// The topic's permission does not apply.
     Operator,
 }
@@ -35,11 +39,13 @@ struct PartitionRead {
     volume: Volume,
     /// The available bytes within the limits. They exceed the volume if the next batch does not fit.
     ready_bytes: usize,
+    /// Whether the response must be returned at once.
+    is_final: bool,
 }
 
 impl PartitionRead {
     fn without_records(response: ItemResult<Fetched>) -> Self {
-        Self { response, volume: Volume::default(), ready_bytes: 0 }
+        Self { is_final: is_final(&response), response, volume: Volume::default(), ready_bytes: 0 }
     }
 }
 
@@ -47,7 +53,12 @@ impl PartitionService {
     /// Fetches, waiting up to `wait_max` for `bytes_min`. Results in order. A partition without read permission returns
     /// no records and no error, so that its consumers wait.
     pub fn fetch(&self, fetch: Fetch) -> impl Future<Output = Vec<ItemResult<Fetched>>> {
-        self.fetch_for(Origin::Consumer, fetch)
+        self.fetch_for(Origin::Consumer(&[]), fetch)
+    }
+
+    /// As [`Self::fetch`], but a leader names a follower on one of the `nearby` nodes in place of the records, if it has one.
+    pub fn fetch_near(&self, nearby: &[NodeId], fetch: Fetch) -> impl Future<Output = Vec<ItemResult<Fetched>>> {
+        self.fetch_for(Origin::Consumer(nearby), fetch)
     }
 
     /// As [`Self::fetch`], whatever the topic's permission is.
@@ -55,17 +66,23 @@ impl PartitionService {
         self.fetch_for(Origin::Operator, fetch)
     }
 
-    async fn fetch_for(&self, origin: Origin, fetch: Fetch) -> Vec<ItemResult<Fetched>> {
+    async fn fetch_for(&self, origin: Origin<'_>, mut fetch: Fetch) -> Vec<ItemResult<Fetched>> {
+        if self.replicas.cluster.is_drained() || self.replicas.cluster.is_stopping() {
+            // Consumers return to the leaders. A tool that reads every replica names no epoch.
+            for FetchPartition { epoch, .. } in &mut fetch.partitions {
+                epoch.allows_follower &= epoch.current_leader_epoch.is_none();
+            }
+        }
         let mut poll = LongPoll::new(fetch.wait_max, None);
         let started_at = Instant::now();
         let readers: Vec<_> =
             fetch.partitions.iter().map(|request| self.reader(&request.topic, request.partition)).collect();
         let mut reads: Vec<Option<PartitionRead>> = readers.iter().map(|_| None).collect();
         loop {
-            read_missing(origin, &fetch, &readers, &mut reads).await;
+            read_missing(self, origin, &fetch, &readers, &mut reads).await;
             let has_error = reads.iter().flatten().any(|read| read.response.is_err());
             let ready_bytes: usize = reads.iter().flatten().map(|read| read.ready_bytes).sum();
-            if reads.iter().flatten().any(|read| is_final(&read.response))
+            if reads.iter().flatten().any(|read| read.is_final)
                 || ready_bytes >= usize::try_from(fetch.bytes_min).unwrap_or(0)
                 || poll.has_expired()
                 || (has_error && started_at.elapsed() >= PARK_MAX)
@@ -93,7 +110,7 @@ impl PartitionService {
 /// consumer retries without backoff.
 fn is_final(response: &ItemResult<Fetched>) -> bool {
     match response {
-        Ok(fetched) => fetched.diverging.is_some(),
+        Ok(fetched) => fetched.diverging.is_some() || fetched.preferred_replica.is_some(),
         Err(
             BrokerError::NotLeader { leader: None, .. } | BrokerError::LeaderNotAvailable | BrokerError::Storage(_),
         ) => false,
@@ -103,7 +120,8 @@ fn is_final(response: &ItemResult<Fetched>) -> bool {
 
 /// Reads the partitions that have no result, in request order. They share the bytes that the other results leave.
 async fn read_missing(
-    origin: Origin,
+    service: &PartitionService,
+    origin: Origin<'_>,
     fetch: &Fetch,
     readers: &[ItemResult<PartitionReader>],
     reads: &mut [Option<PartitionRead>],
@@ -119,9 +137,14 @@ async fn read_missing(
         let bytes_max = remaining_bytes.min(usize::try_from(request.bytes_max).unwrap_or(0));
         // The first batch of the response is always returned, so that a consumer never gets stuck.
         let at_least_one = total_bytes == 0;
+        let mut may_recover = false;
         let read = async {
             let reader = reader.as_ref().map_err(BrokerError::clone)?;
-            let offsets = reader.check_replica(request.epoch, parked_until).await?;
+            let offsets = reader.check_replica(request.epoch, parked_until).await.map_err(|error| match error {
+                // A new or removed replica does not know the leader.
+                BrokerError::NotLeader { .. } => service.replicas.not_leader(reader.replica.id()),
+                error => error,
+            })?;
             let limits = ReadLimits {
                 bytes_max,
                 batches_max: BATCHES_MAX,
@@ -130,24 +153,29 @@ async fn read_missing(
                 applied_only: offsets.is_follower,
             };
             let read = || read_partition(origin, reader, request, fetch.isolation, offsets, limits);
-            if request.fetch_offset < offsets.high_watermark && !reader.is_in_memory(request.fetch_offset) {
-                return disk_read::cold(read).await;
+            let is_cold = request.fetch_offset < offsets.high_watermark && !reader.is_in_memory(request.fetch_offset);
+            let read = if is_cold { disk_read::cold(read).await } else { read() };
+            let fetched = read.as_ref().ok().and_then(|read| read.response.as_ref().ok());
+            if offsets.is_follower && fetched.is_none_or(|fetched| fetched.diverging.is_some()) {
+                // The leader would name this follower again, so it first waits for the offset or for a repair.
+                may_recover = request.fetch_offset > offsets.log_end || matches!(read, Err(BrokerError::Storage(_)));
+                return Err(service.replicas.not_leader(reader.replica.id()));
             }
-            let read = read()?;
-            if read.response.as_ref().is_ok_and(|fetched| fetched.records.len() > FIRST_ROWS) {
+            if !is_cold && fetched.is_some_and(|fetched| fetched.records.len() > FIRST_ROWS) {
                 // Many small batches are slow to read. Unlike a cold read, this one has kept the worker from its other tasks.
                 tokio::task::yield_now().await;
             }
-            Ok(read)
+            read
         };
-        let read = read.await.unwrap_or_else(|error| PartitionRead::without_records(Err(error)));
+        let mut read = read.await.unwrap_or_else(|error| PartitionRead::without_records(Err(error)));
+        read.is_final &= !may_recover;
         total_bytes += read.volume.bytes as usize;
         *slot = Some(read);
     }
 }
 
 fn read_partition(
-    origin: Origin,
+    origin: Origin<'_>,
     reader: &PartitionReader,
     request: &FetchPartition,
     isolation: IsolationLevel,
@@ -155,10 +183,6 @@ fn read_partition(
     limits: ReadLimits,
 ) -> ItemResult<PartitionRead> {
     let offset = request.fetch_offset;
-    if is_follower && offset > log_end {
-        // The leader may have the offset. A range error or a divergence would make the consumer reset its position.
-        return Err(reader.replica.not_leader());
-    }
     // The client's log diverges if the epoch of its last record ended before that record in this log (KIP-595).
     let diverging = match request.last_fetched_epoch {
         Some(epoch) => {
@@ -179,7 +203,10 @@ fn read_partition(
     let last_stable_offset = last_stable_offset.max(log_start_offset);
     let mut fetched = Fetched { high_watermark, last_stable_offset, log_start_offset, diverging, ..Fetched::default() };
     let may_read = origin == Origin::Operator || reader.topic.access(reader.partition.partition).kafka.may_read;
-    if diverging.is_some() || offset >= end || !may_read {
+    if !is_follower && diverging.is_none() && may_read {
+        fetched.preferred_replica = nearby_follower(origin, reader, request);
+    }
+    if diverging.is_some() || fetched.preferred_replica.is_some() || offset >= end || !may_read {
         return Ok(PartitionRead::without_records(Ok(fetched)));
     }
     let read = reader.read_batches(offset..end, limits);
@@ -195,7 +222,18 @@ fn read_partition(
     let Batches { records, volume, is_truncated } = read?;
     let size_bytes = volume.bytes as usize;
     let ready_bytes = if is_truncated { size_bytes.max(limits.bytes_max) } else { size_bytes };
-    Ok(PartitionRead { response: Ok(Fetched { records, ..fetched }), volume, ready_bytes })
+    Ok(PartitionRead { response: Ok(Fetched { records, ..fetched }), volume, ready_bytes, is_final: false })
+}
+
+/// A follower in the consumer's rack that would serve the request. Partitions are spread over several.
+fn nearby_follower(origin: Origin<'_>, reader: &PartitionReader, request: &FetchPartition) -> Option<NodeId> {
+    let Origin::Consumer(nearby) = origin else { return None };
+    if nearby.is_empty() || !request.epoch.allows_follower || request.epoch.current_leader_epoch.is_none() {
+        return None;
+    }
+    let mut followers = reader.replica.group().close_followers();
+    followers.retain(|node| nearby.contains(node));
+    Some(followers[(reader.partition.partition as usize).checked_rem(followers.len())?])
 }
 
 /// Whether no deleted row can have changed a read from `offset`: it has batches, and they skip no offset. A transactional batch

@@ -117,7 +117,7 @@ impl PartitionReader {
         Ok(Some((offset, TimestampMs(-1))))
     }
 
-    /// The first applied record before `end` that arrived at or after a time. Works on any replica.
+    /// The first applied record before `end` that arrived at or after a time.
     pub(crate) fn applied_since(&self, time: TimestampMs, end: Offset) -> ItemResult<Option<Offset>> {
         let tail = Tail { term: self.replica.leadership().term, batches: Vec::new(), high_watermark: end };
         Ok(self.arrived_since(time, &tail)?.map(|(offset, _)| offset))

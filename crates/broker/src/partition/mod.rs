@@ -5,6 +5,7 @@ pub(crate) mod compaction;
 pub(crate) mod delete_records;
 pub(crate) mod describe;
 mod fetch;
+pub(crate) mod leader_query;
 pub(crate) mod light_flags;
 pub(crate) mod list_offsets;
 pub(crate) mod log_start;

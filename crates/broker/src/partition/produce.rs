@@ -61,12 +61,11 @@ impl PartitionService {
     /// # Errors
     /// `RequestTimedOut`: the records may or may not be kept.
     pub fn confirm(&self, produced: Produced) -> ItemResult<Produced> {
-        match produced.lease {
-            Some(lease) if !self.replicas.get(lease.broker_group)?.group().can_replicate(lease.term) => {
-                Err(outcome_unknown())
-            }
-            Some(_) | None => Ok(produced),
-        }
+        // A replica that has moved away may have passed the records on, so `NotLeader` would be wrong.
+        let is_valid = produced.lease.is_none_or(|lease| {
+            self.replicas.local(lease.broker_group).is_some_and(|replica| replica.group().can_replicate(lease.term))
+        });
+        if is_valid { Ok(produced) } else { Err(outcome_unknown()) }
     }
 }
 
@@ -191,10 +190,12 @@ impl ExtraReplicas {
         let Some(required) = location.topic.row.config.min_insync_replicas().filter(|required| *required > 2) else {
             return Ok(Self::NONE);
         };
-        let voters = replica.group().voter_count();
+        // During a move, the quorums of the old and the new voters may be the same nodes.
+        let voters = replica.group().voting_replicas().iter().map(|voters| voters.len()).max().unwrap_or(0);
         let (needed, found) = (required.min(voters), replica.group().in_sync_replicas().len());
         match needed > voters / 2 + 1 {
             false => Ok(Self::NONE),
+            true if found < needed && !replica.leadership().is_self => Err(replica.not_leader()),
             true if found < needed => Err(BrokerError::NotEnoughReplicas { found, required }),
             true => Ok(Self(Some(needed))),
         }
@@ -232,7 +233,7 @@ pub(crate) fn validate_batch(
     rules: &ValidationRules,
 ) -> ItemResult<RecordBatch> {
     if !replica.leadership().is_self {
-        return Err(replica.not_leader());
+        return Err(service.replicas.not_leader(replica.id()));
     }
     let disk = service.replicas.cluster.disk_space();
     if disk.state != DiskState::Writable {
@@ -242,7 +243,7 @@ pub(crate) fn validate_batch(
             service.replicas.node_id
         )));
     }
-    if replica.peer_health().are_short_of_disk {
+    if replica.quorum_lacks_disk() {
         return Err(BrokerError::Storage(format!(
             "broker group {} is read-only: too few replicas have free disk space for a quorum (log.disk_free_bytes_min)",
             replica.id()

@@ -25,7 +25,7 @@ const PRODUCERS_PER_COMMAND: usize = 1_000;
 /// offset).
 type Idle = BTreeMap<TopicPartition, Vec<(ProducerId, (Offset, i32))>>;
 
-/// Runs until the node stops.
+/// Runs until the replica stops.
 pub(crate) async fn run(replica: Arc<Replica>, interval: Duration, expiration_ms: i64) {
     let mut tick = tokio::time::interval(interval);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);

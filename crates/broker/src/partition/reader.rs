@@ -115,12 +115,19 @@ impl PartitionReader {
     pub(super) async fn check_replica(&self, check: EpochCheck, deadline: Instant) -> ItemResult<EndOffsets> {
         match self.check_leader_epoch(check, deadline).await {
             Err(BrokerError::NotLeader { epoch, .. })
-                if check.allows_follower && check.current_leader_epoch.is_none_or(|found| Some(found) == epoch) =>
+                if check.allows_follower
+                    && !self.replica.is_closed()
+                    && check.current_leader_epoch.is_none_or(|found| Some(found) == epoch && self.follows_leader()) =>
             {
                 self.applied_offsets()
             }
             result => result,
         }
+    }
+
+    /// A consumer must not stay at a replica that is cut off, lags or was removed.
+    fn follows_leader(&self) -> bool {
+        self.replica.group().hears_leader() && self.replica.group().is_in_sync()
     }
 
     /// As [`Self::check_leader`], and checks the client's leader epoch.

@@ -254,7 +254,7 @@ mod tests {
     /// A missing record would count as consumed.
     #[test]
     fn not_yet_visible_record_is_not_reported_deleted() {
-        let (replica, ..) = Replica::new(BrokerGroupId(1), NodeId(0), Vec::new());
+        let (replica, ..) = Replica::new(BrokerGroupId(1), NodeId(0), Vec::new(), Vec::new());
         let partition = TopicPartition { topic: TopicId([1; 16]), partition: 0 };
         let (partitions, config) = (vec![replica.id()], TopicConfig::default());
         let row = CatalogTopic {

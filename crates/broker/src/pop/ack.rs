@@ -146,15 +146,15 @@ pub(super) async fn acknowledge_partition(
     let lite_orders = queue.pop.lite_orders(&receipts);
     let (mut validity, update) = queue.pop.acknowledge(&receipts);
     let acknowledged = receipts.iter().zip(&validity).filter(|(_, is_valid)| **is_valid);
-    service.queues(&replica).record_acked(&queue, acknowledged.map(|(receipt, _)| *receipt));
+    replica.pop_queues().record_acked(&queue, acknowledged.map(|(receipt, _)| *receipt));
     for (is_valid, receipt) in validity.iter_mut().zip(&receipts) {
-        *is_valid = *is_valid || service.queues(&replica).was_acked(*receipt);
+        *is_valid = *is_valid || replica.pop_queues().was_acked(*receipt);
     }
     if !validity.contains(&true) {
         return Ok(validity);
     }
     // The update of a repeated acknowledgement is empty. It waits for the first acknowledgement, which may still be in flight.
-    let applied = service.queues(&replica).submit(&queue, update);
+    let applied = replica.pop_queues().submit(&queue, update);
     drop(queue);
     applied.await.map_err(|_| replica.not_leader())??;
     if has_orders {
@@ -204,7 +204,7 @@ async fn move_to_new_delivery(
     let mut queue = handle.lock().await;
     if !queue.pop.is_out(receipt.delivery, receipt.offset) {
         // A renewal may race with the acknowledgement of its message and is then a no-op.
-        let was_acked = service.queues(&replica).was_acked((receipt.delivery, receipt.offset));
+        let was_acked = replica.pop_queues().was_acked((receipt.delivery, receipt.offset));
         drop(queue);
         let is_done =
             was_acked && acknowledge_partition(service, group, receipt.partition, &[receipt]).await? == [true];
@@ -212,7 +212,7 @@ async fn move_to_new_delivery(
     }
     let lite_orders = queue.pop.lite_orders(&[(receipt.delivery, receipt.offset)]);
     let update = change(&mut queue, (receipt.delivery, receipt.offset), delivery);
-    let applied = service.queues(&replica).submit(&queue, update.ok_or_else(bad_receipt)?);
+    let applied = replica.pop_queues().submit(&queue, update.ok_or_else(bad_receipt)?);
     drop(queue);
     applied.await.map_err(|_| replica.not_leader())??;
     // Wake a waiting poll to pick up the new due time.
@@ -226,11 +226,11 @@ async fn change_all(service: &PopService, change: impl Fn(&mut PopQueue, &Replic
     for replica in service.replicas.all() {
         let Some(term) = *replica.subscribe_serving().borrow() else { continue };
         let mut in_flight = Vec::new();
-        for handle in service.queues(replica).all(term) {
+        for handle in replica.pop_queues().all(term) {
             let mut queue = handle.lock().await;
-            let update = change(&mut queue.pop, replica);
+            let update = change(&mut queue.pop, &replica);
             if !update.is_empty() {
-                in_flight.push(service.queues(replica).submit(&queue, update));
+                in_flight.push(replica.pop_queues().submit(&queue, update));
             }
         }
         for applied in in_flight {

@@ -1,12 +1,7 @@
 //! The committed offsets of pop groups: tells the broker's own commits from external ones.
 
-use duolog_record::group::{CommittedOffset, GroupId};
-use duolog_state::reader;
-use duolog_types::{Offset, TimestampMs, TopicPartition};
-
-use crate::api::ItemResult;
-use crate::pop::PopService;
-use crate::replica::storage;
+use duolog_record::group::CommittedOffset;
+use duolog_types::{Offset, TimestampMs};
 
 /// The metadata of offsets that the broker commits for pop consumers.
 pub(crate) const MARK: &str = "duolog.pop";
@@ -25,33 +20,13 @@ pub(super) fn own_commit(offset: Offset, commit_timestamp: TimestampMs) -> Commi
     CommittedOffset::new(offset, MARK.to_owned(), commit_timestamp)
 }
 
-/// Whether a group has Kafka members.
-pub(super) fn has_members(service: &PopService, group: &GroupId) -> ItemResult<bool> {
-    let coordinator = service.replicas.get(service.metadata.coordinating_group(&group.0)?)?;
-    if reader::has_consumer_members(&*coordinator.tables(), group).map_err(storage)? {
-        return Ok(true);
-    }
-    let stored = reader::stored_group(&*coordinator.tables(), group).map_err(storage)?;
-    Ok(stored.is_some_and(|stored| !stored.metadata.members.is_empty()))
-}
-
-/// The committed offset in the local replica of the coordinating broker group.
-pub(super) fn committed(
-    service: &PopService,
-    group: &GroupId,
-    partition: TopicPartition,
-) -> ItemResult<Option<CommittedOffset>> {
-    let coordinator = service.replicas.get(service.metadata.coordinating_group(&group.0)?)?;
-    reader::committed_offset(&*coordinator.tables(), group, partition).map_err(storage)
-}
-
 /// The offset sync state of a queue.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct PublishedOffset {
     /// The last published progress, if any.
     pub(super) offset: Option<Offset>,
-    /// The group's last activity before the queue was loaded. The load time would be wrong: the local replica of the
-    /// coordinating group may apply an earlier commit later.
+    /// The group's last activity before the queue was loaded. The load time would be wrong: the load may have
+    /// missed an earlier commit.
     pub(super) since: TimestampMs,
     /// The last external commit that the queue followed.
     followed: Option<(Offset, TimestampMs)>,

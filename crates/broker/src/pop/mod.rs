@@ -28,10 +28,8 @@ mod start_position;
 pub(crate) mod trace;
 mod undelivered;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use duolog_types::BrokerGroupId;
 use duolog_types::TimestampMs;
 
 use crate::config::Settings;
@@ -42,10 +40,11 @@ use crate::partition::PartitionService;
 use crate::replica::Replica;
 use crate::replica::manager::ReplicaManager;
 
-pub(crate) use lite::{LiteSubscriptions, trim_light_queues};
+pub(crate) use lite::{FindLightCommits, LiteSubscriptions, trim_light_queues};
 pub(crate) use offset_sync::publish;
 pub(crate) use proposer::run as propose;
 pub(crate) use queues::{PopQueues, Submitted};
+pub(crate) use start_position::FindStarts;
 
 /// The service that delivers single messages to consumer groups.
 #[derive(Clone)]
@@ -54,17 +53,18 @@ pub struct PopService {
     pub(crate) metadata: Arc<MetadataCache>,
     pub(crate) controller: Controller,
     pub(crate) partitions: PartitionService,
-    pub(crate) queues: Arc<BTreeMap<BrokerGroupId, Arc<PopQueues>>>,
     pub(crate) lite: Arc<LiteSubscriptions>,
     pub(crate) traces: Arc<trace::Traces>,
     pub(crate) settings: Arc<Settings>,
 }
 
-impl PopService {
-    fn queues(&self, replica: &Replica) -> &PopQueues {
-        &self.queues[&replica.id()]
+impl Replica {
+    fn pop_queues(&self) -> &PopQueues {
+        self.state()
     }
+}
 
+impl PopService {
     /// The cluster time in `ms` milliseconds.
     fn after(&self, ms: u64) -> TimestampMs {
         TimestampMs(self.replicas.clock().now().0.saturating_add(i64::try_from(ms).unwrap_or(i64::MAX)))

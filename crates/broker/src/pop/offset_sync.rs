@@ -19,21 +19,25 @@ use duolog_record::group::{CommittedOffset, GroupId};
 use duolog_state::command::{Command, GroupCommand, PopUpdate, Progress};
 use duolog_state::{Response, reader};
 use duolog_types::{BrokerGroupId, FlushPolicy, Offset, TopicPartition};
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::ack::{LedQueue, led};
-use super::committed::{PublishedOffset, committed, has_members, own_commit};
+use super::committed::{PublishedOffset, own_commit};
 use super::lite;
 use super::queues::{Queue, QueueHandle};
 use crate::api::ItemResult;
 use crate::group::resume_offset;
+use crate::group::stored_offsets::{ReadOffsets, StoredOffset};
 use crate::metadata::consumers;
+use crate::partition::leader_query::ask;
 use crate::pop::PopService;
 use crate::replica::{PARK_MAX, Replica, storage};
 
 const TIMEOUT: Duration = Duration::from_secs(4);
+/// The most queues in one query of a coordinator.
+const QUERY_QUEUES_MAX: usize = 1_024;
 /// Poll interval during a seek. Until the seek is published, a new leader would repeat it.
 const SEEK_INTERVAL: Duration = Duration::from_millis(200);
 /// An active group refreshes its offsets at least this often, and at least four times per retention period.
@@ -41,7 +45,7 @@ const ALIVE_MS: i64 = 3_600_000;
 /// Interval of the scan for expired consumers of broadcasting groups.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(600);
 
-/// Runs until the node stops.
+/// Runs until the replica stops.
 pub(crate) async fn publish(service: PopService, replica: Arc<Replica>, reset_applied: Arc<Notify>) {
     let mut tick = interval(Duration::from_millis(service.settings.consumer_offset_interval_ms.max(1)));
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -57,10 +61,10 @@ pub(crate) async fn publish(service: PopService, replica: Arc<Replica>, reset_ap
         let Some(term) = *replica.subscribe_serving().borrow() else { continue };
         let mut commits: BTreeMap<GroupId, Vec<Published>> = BTreeMap::new();
         let mut is_seeking = false;
-        for handle in service.queues(&replica).all(term) {
+        for (handle, stored) in with_stored_offsets(&service, replica.pop_queues().all(term)).await {
             let mut queue = handle.lock().await;
             let (group, partition) = (queue.pop.group().clone(), queue.pop.partition());
-            match sync_queue(&service, &replica, &mut queue) {
+            match sync_queue(&service, &replica, &mut queue, stored) {
                 Ok(Some((seen, offset))) => {
                     drop(queue);
                     commits.entry(group).or_default().push(Published { partition, seen, offset, handle });
@@ -86,6 +90,34 @@ pub(crate) async fn publish(service: PopService, replica: Arc<Replica>, reset_ap
     }
 }
 
+/// Adds the committed offset to each queue. It leaves out the queues whose coordinator does not respond.
+///
+/// A local replica would not do: it may still have a commit that is older than the one at which a queue was loaded.
+async fn with_stored_offsets(service: &PopService, queues: Vec<QueueHandle>) -> Vec<(QueueHandle, StoredOffset)> {
+    let mut by_coordinator: BTreeMap<BrokerGroupId, BTreeMap<_, QueueHandle>> = BTreeMap::new();
+    for handle in queues {
+        let queue = handle.lock().await;
+        if let Ok(coordinator) = service.metadata.coordinating_group(&queue.pop.group().0) {
+            let key = (queue.pop.group().clone(), queue.pop.partition());
+            by_coordinator.entry(coordinator).or_default().insert(key, handle.clone());
+        }
+    }
+    let (deadline, mut handles, mut queries) = (Instant::now() + PARK_MAX, Vec::new(), Vec::new());
+    for (coordinator, queues) in by_coordinator {
+        for chunk in Vec::from_iter(queues).chunks(QUERY_QUEUES_MAX) {
+            let (keys, asked): (Vec<_>, Vec<_>) = chunk.iter().cloned().unzip();
+            handles.push(asked);
+            queries.push(ask(&service.replicas, coordinator, ReadOffsets(keys), deadline));
+        }
+    }
+    let responses = join_all(queries).await;
+    handles
+        .into_iter()
+        .zip(responses)
+        .flat_map(|(asked, stored)| asked.into_iter().zip(stored.unwrap_or_default()))
+        .collect()
+}
+
 struct Published {
     partition: TopicPartition,
     /// The committed offset at the time of the scan.
@@ -99,6 +131,7 @@ fn sync_queue(
     service: &PopService,
     replica: &Replica,
     queue: &mut Queue,
+    StoredOffset { committed: seen, has_members }: StoredOffset,
 ) -> ItemResult<Option<(Option<CommittedOffset>, Offset)>> {
     // Keep an external commit until the seek completes. If the seek fails, the reloaded queue follows the commit again.
     if let Some(response) = &mut queue.seeking {
@@ -108,10 +141,9 @@ fn sync_queue(
         queue.seeking = None;
     }
     let (group, partition) = (queue.pop.group().clone(), queue.pop.partition());
-    if has_members(service, &group)? {
+    if has_members {
         return Ok(None);
     }
-    let seen = committed(service, &group, partition)?;
     let now = replica.clock().now();
     // A fast clock may have been corrected.
     queue.published.since = queue.published.since.min(now);
@@ -155,7 +187,7 @@ fn submit(
     queue: &Queue,
     update: PopUpdate,
 ) -> oneshot::Receiver<ItemResult<()>> {
-    let response = service.queues(replica).submit(queue, update);
+    let response = replica.pop_queues().submit(queue, update);
     replica.purgatory().wake_one(queue.pop.partition(), queue.pop.group());
     service.lite.wake_group(queue.pop.partition().topic, queue.pop.group());
     response
@@ -198,7 +230,7 @@ impl PopService {
                 let cursor = reader::pop_cursor(&*replica.tables(), partition, group).map_err(storage)?;
                 if cursor.is_some() {
                     let handle = led(self, group, partition).await?.handle;
-                    self.queues(&replica).delete(&mut *handle.lock().await).await?;
+                    replica.pop_queues().delete(&mut *handle.lock().await).await?;
                 }
             }
             Ok(())
@@ -228,7 +260,7 @@ async fn expire_idle(service: &PopService, replica: &Replica) -> ItemResult<()> 
     for (group, partition) in idle {
         tracing::info!(consumer_group = %group, %partition, "expiring an idle consumer of a broadcasting group");
         let LedQueue { reader, handle } = led(service, &group, partition).await?;
-        service.queues(&reader.replica).delete(&mut *handle.lock().await).await?;
+        reader.replica.pop_queues().delete(&mut *handle.lock().await).await?;
     }
     Ok(())
 }

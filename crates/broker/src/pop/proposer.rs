@@ -12,7 +12,7 @@ use duolog_state::command::Command;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
-use super::queues::{PopQueues, QueueEpoch, Submitted};
+use super::queues::{QueueEpoch, Submitted};
 use crate::api::ItemResult;
 use crate::error::BrokerError;
 use crate::replica::Replica;
@@ -25,13 +25,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 type Replies = Vec<oneshot::Sender<ItemResult<()>>>;
 
-/// Runs until the node stops.
-pub(crate) async fn run(
-    replica: Arc<Replica>,
-    queues: Arc<PopQueues>,
-    mut submitted: mpsc::UnboundedReceiver<Submitted>,
-) {
-    let mut left_over = None;
+/// Runs until the replica stops.
+pub(crate) async fn run(replica: Arc<Replica>, mut submitted: mpsc::UnboundedReceiver<Submitted>) {
+    let (queues, mut left_over) = (replica.pop_queues(), None);
     while let Some(first) = next(&mut left_over, &mut submitted).await {
         let queue_epoch = first.queue_epoch;
         let (updates, replies) = gather(first, &mut left_over, &mut submitted);

@@ -68,7 +68,7 @@ impl PopService {
             let wakeup =
                 (binding == Binding::Subscribed).then(|| self.lite.wakeup(&request.consumer.client_id).notified());
             if let Some(attempt_id) = attempt_id.take() {
-                retried_first(self, &mut readers, &group, attempt_id);
+                retried_first(&mut readers, &group, attempt_id);
             }
             let mut popped = PopResult {
                 delivered: Vec::new(),
@@ -144,21 +144,25 @@ fn count_max(request: &Receive) -> usize {
 
 /// The partitions of the request that this node leads, and that may be read.
 fn led_partitions(service: &PopService, request: &Receive) -> ItemResult<Vec<PartitionReader>> {
-    let first = service.partitions.reader(&request.topic, request.partition.unwrap_or(0))?;
-    if request.partition.is_some() {
-        first.topic.check_readable(first.partition.partition)?;
-        return Ok(vec![first]);
+    if let Some(partition) = request.partition {
+        let reader = service.partitions.reader(&request.topic, partition)?;
+        reader.topic.check_readable(reader.partition.partition)?;
+        return Ok(vec![reader]);
     }
-    let mut readers = Vec::new();
+    let first = service.metadata.locate(&request.topic, 0)?;
+    let (mut readers, mut is_readable) = (Vec::new(), false);
     for (partition, _) in (0..).zip(&first.topic.row.partitions) {
-        readers.push(service.partitions.reader_by_id(TopicPartition { topic: first.topic.id, partition })?);
+        let at = service.metadata.locate_by_id(TopicPartition { topic: first.topic.id, partition })?;
+        if at.topic.access(partition).rocketmq.may_read {
+            is_readable = true;
+            let led = service.replicas.local(at.group).filter(|replica| replica.leadership().is_self);
+            readers.extend(led.map(|replica| PartitionReader { topic: at.topic, partition: at.partition, replica }));
+        }
     }
-    readers.retain(|reader| reader.topic.access(reader.partition.partition).rocketmq.may_read);
-    if readers.is_empty() {
+    if !is_readable {
         return Err(BrokerError::switched_off("reading", &first.topic.row.name));
     }
-    readers.retain(|reader| reader.replica.leadership().is_self);
-    if readers.is_empty() { Err(first.replica.not_leader()) } else { Ok(readers) }
+    if readers.is_empty() { Err(service.replicas.not_leader(first.group)) } else { Ok(readers) }
 }
 
 /// Leaves out the partitions in which a group is paused. Fails if those are all.
@@ -187,10 +191,10 @@ fn poll_order(mut readers: Vec<PartitionReader>) -> Vec<PartitionReader> {
 
 /// Moves the partitions of a lost response to the front: if others filled this response, no retry would fetch them. A
 /// locked queue has just been polled.
-fn retried_first(service: &PopService, readers: &mut [PartitionReader], group: &GroupId, attempt_id: &str) {
+fn retried_first(readers: &mut [PartitionReader], group: &GroupId, attempt_id: &str) {
     // The key is cached, because another request may lock a queue during the sort.
     readers.sort_by_cached_key(|PartitionReader { replica, partition, .. }| {
-        let queue = service.queues(replica).find(replica.leadership().term, group, *partition);
+        let queue = replica.pop_queues().find(replica.leadership().term, group, *partition);
         let has_delivery =
             |queue: QueueHandle| queue.try_lock().is_ok_and(|queue| queue.delivery_of_attempt(attempt_id).is_some());
         !queue.is_some_and(has_delivery)
@@ -272,7 +276,7 @@ async fn pop_partition(
     let mut queue = handle.lock().await;
     queue.is_used = true;
     let subscriber = if pop_request.binding == Binding::Subscribed {
-        let epoch = lite::enter(service, replica, &mut queue).await?;
+        let epoch = lite::enter(replica, &mut queue).await?;
         Some(lite::Subscriber { group, client_id: &request.consumer.client_id, partition, epoch })
     } else {
         lite::leave(service, reader, &mut queue, popped.parked_until).await?;
@@ -290,7 +294,7 @@ async fn pop_partition(
             record_connection(&mut queue, delivery, request);
             queue.remove_attempt(again);
             queue.remember(request.attempt_id.clone().unwrap_or_default(), delivery);
-            let applied = service.queues(replica).submit(&queue, update);
+            let applied = replica.pop_queues().submit(&queue, update);
             drop(queue);
             undelivered.extend_again(messages.iter().map(|message| message.receipt), request.invisible_ms);
             popped.held_bytes += messages.iter().map(|message| records::size_bytes(&message.record)).sum::<usize>();
@@ -349,7 +353,7 @@ async fn pop_partition(
         queue.remember(attempt_id, delivery);
     }
     record_connection(&mut queue, delivery, request);
-    let applied = service.queues(replica).submit(&queue, update);
+    let applied = replica.pop_queues().submit(&queue, update);
     drop(queue);
     if is_full {
         // There may be more than this request takes.

@@ -18,8 +18,8 @@ use crate::api::properties::{
 use crate::api::queues::{Resend, SendBack, retry_topic};
 use crate::api::{ItemResult, TopicRef};
 use crate::clock::deadline;
+use crate::controller::hosting::wait_hosted;
 use crate::controller::internal_topics::{TIMEOUT, ensure_colocated_partition};
-use crate::controller::topics::wait_hosted;
 use crate::deferred::{Origin, send_one};
 use crate::error::BrokerError;
 use crate::pop::PopService;

@@ -4,27 +4,33 @@
 //! partitions in one command, including those with other leaders. A partition without an offset was therefore added
 //! later and is read from its first offset.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::time::Duration;
 
 use duolog_coordinator::pop::{PopQueue, PopUpdate};
 use duolog_record::group::GroupId;
 use duolog_state::command::{Command, GroupCommand, Progress};
 use duolog_state::reader;
-use duolog_types::{BrokerGroupId, ConsumptionStart, FlushPolicy, Offset, Term, TopicId, TopicPartition};
+use duolog_types::{ConsumptionStart, FlushPolicy, Offset, Term, TopicId, TopicPartition};
 use futures_util::future::try_join_all;
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::committed::{PublishedOffset, committed, has_members, is_foreign, own_commit};
+use super::committed::{PublishedOffset, is_foreign, own_commit};
 use super::queues::QueueHandle;
 use crate::api::ItemResult;
 use crate::error::BrokerError;
 use crate::group::resume_offset;
+use crate::group::stored_offsets::{HasOffsets, ReadOffsets, StoredOffset};
 use crate::metadata::consumers;
 use crate::metadata::image::Topic;
+use crate::partition::boundary::Boundary;
+use crate::partition::leader_query::{Leader, LeaderQuery, ask};
 use crate::partition::reader::PartitionReader;
 use crate::pop::PopService;
 use crate::replica::{PARK_MAX, disk_read, storage};
+
+/// How long the load of a queue with a cursor waits for the coordinator.
+const COORDINATOR_WAIT: Duration = Duration::from_millis(500);
 
 /// The queue of a group in a partition that this node serves.
 pub(super) async fn queue(
@@ -34,7 +40,7 @@ pub(super) async fn queue(
     group: &GroupId,
     deadline: Instant,
 ) -> ItemResult<QueueHandle> {
-    if let Some(queue) = service.queues(&reader.replica).find(term, group, reader.partition) {
+    if let Some(queue) = reader.replica.pop_queues().find(term, group, reader.partition) {
         return Ok(queue);
     }
     // Boxed, because this large future would otherwise be part of every request.
@@ -50,22 +56,29 @@ async fn open(
     deadline: Instant,
 ) -> ItemResult<QueueHandle> {
     let (replica, partition) = (&reader.replica, reader.partition);
-    if reader::pop_cursor(&*replica.tables(), partition, group).map_err(storage)?.is_none() {
+    let coordinator = service.metadata.coordinating_group(&group.0)?;
+    let read = |deadline| ask(&service.replicas, coordinator, ReadOffsets(vec![(group.clone(), partition)]), deadline);
+    let stored = if reader::pop_cursor(&*replica.tables(), partition, group).map_err(storage)?.is_none() {
         // The group starts at its committed offset. A lagging replica would pick another offset and publish it.
-        let coordinator = service.metadata.coordinating_group(&group.0)?;
-        catch_up(service, coordinator, deadline).await?;
+        let mut stored = read(deadline).await?.swap_remove(0);
         let (_, config) = consumers::configured(&service.metadata.catalog(), group);
-        if config.start() != ConsumptionStart::First
-            && committed(service, group, partition)?.is_none()
-            && !has_offsets(service, group, partition.topic)?
-        {
-            begin_topic(service, group, &reader.topic, config.start(), deadline).await?;
-            // Any node may have committed the start offsets; read them from the local replica.
-            catch_up(service, coordinator, deadline).await?;
+        // While Kafka consumers are members, the committed offsets are theirs.
+        if config.start() != ConsumptionStart::First && stored.committed.is_none() && !stored.has_members {
+            if !has_offsets(service, group, partition.topic, deadline).await? {
+                begin_topic(service, group, &reader.topic, config.start(), deadline).await?;
+            }
+            // Any node may have committed the start offsets since the first read.
+            stored = read(deadline).await?.swap_remove(0);
         }
-    }
-    let load = || load(service, reader, group);
-    disk_read::cold(|| service.queues(replica).queue(replica, term, group, partition, load)).await
+        stored
+    } else if let Some(local) = service.replicas.voter(coordinator) {
+        StoredOffset::read(&*local.tables(), group, partition).map_err(storage)?
+    } else {
+        // Consumption goes on without the coordinator. The offset sync follows an external commit later.
+        read(deadline.min(Instant::now() + COORDINATOR_WAIT)).await.unwrap_or_default().pop().unwrap_or_default()
+    };
+    let load = || load(reader, group, stored);
+    disk_read::cold(|| replica.pop_queues().queue(replica, term, group, partition, load)).await
 }
 
 impl PopService {
@@ -73,53 +86,41 @@ impl PopService {
     /// has committed in another partition of the topic, else `None`. Works on any node.
     ///
     /// # Errors
-    /// `LeaderNotAvailable` when this node's replica of the partition does not catch up in time.
+    /// `LeaderNotAvailable` or `Call` while the coordinator or the partition's leader is missing.
     pub async fn missed_from(&self, group: &GroupId, partition: TopicPartition) -> ItemResult<Option<Offset>> {
-        if !has_offsets(self, group, partition.topic)? {
+        if !has_offsets(self, group, partition.topic, Instant::now() + PARK_MAX).await? {
             return Ok(None);
         }
-        let reader = self.partitions.reader_by_id(partition)?;
-        catch_up(self, reader.replica.id(), Instant::now() + PARK_MAX).await?;
-        reader.log_start().map(Some)
+        let queue = self.metadata.queue_of(partition).ok_or(BrokerError::UnknownTopicId(partition.topic))?;
+        self.partitions.boundary(&queue, Boundary::First).await.map(Some)
     }
 }
 
-async fn catch_up(service: &PopService, group: BrokerGroupId, deadline: Instant) -> ItemResult<()> {
-    let replica = service.replicas.get(group)?;
-    service.replicas.catch_up(&replica, deadline).await.map(drop).ok_or(BrokerError::LeaderNotAvailable)
-}
-
-/// Whether a group has committed an offset in any partition of a topic.
-fn has_offsets(service: &PopService, group: &GroupId, topic: TopicId) -> ItemResult<bool> {
-    let coordinator = service.replicas.get(service.metadata.coordinating_group(&group.0)?)?;
-    let offsets = reader::committed_offsets(&*coordinator.tables(), group).map_err(storage)?;
-    Ok(offsets.keys().any(|partition| partition.topic == topic))
+async fn has_offsets(service: &PopService, group: &GroupId, topic: TopicId, deadline: Instant) -> ItemResult<bool> {
+    let coordinator = service.metadata.coordinating_group(&group.0)?;
+    ask(&service.replicas, coordinator, HasOffsets(group.clone(), topic), deadline).await
 }
 
 /// Commits a group's start offset in each partition of a topic, unless it has consumed the topic before.
 async fn begin_topic(
     service: &PopService,
     group: &GroupId,
-    topic: &Arc<Topic>,
+    topic: &Topic,
     start: ConsumptionStart,
     deadline: Instant,
 ) -> ItemResult<()> {
-    // While Kafka consumers are members, the committed offsets are theirs.
-    if has_members(service, group)? {
-        return Ok(());
+    let mut queries = Vec::new();
+    for (host, _) in topic.partition_counts() {
+        let hosted = topic.hosted_by(host).unwrap_or_default();
+        let partitions = hosted.iter().map(|&partition| TopicPartition { topic: topic.id, partition }).collect();
+        queries.push(ask(&service.replicas, host, FindStarts { group: group.clone(), start, partitions }, deadline));
     }
-    let hosts: BTreeSet<BrokerGroupId> = topic.row.partitions.iter().copied().collect();
-    try_join_all(hosts.into_iter().map(|host| catch_up(service, host, deadline))).await?;
     let mut progress = Vec::new();
-    for (host, partition) in topic.row.partitions.iter().zip(0..) {
-        let (replica, partition) = (service.replicas.get(*host)?, TopicPartition { topic: topic.id, partition });
-        // The committed offsets of an idle group expire. Its cursors do not.
-        if reader::pop_cursor(&*replica.tables(), partition, group).map_err(storage)?.is_some() {
-            return Ok(());
+    for starts in try_join_all(queries).await? {
+        let Some(starts) = starts else { return Ok(()) };
+        for (partition, offset) in starts {
+            progress.push(Progress { partition, seen: None, now: own_commit(offset, service.replicas.clock().now()) });
         }
-        let reader = PartitionReader { topic: topic.clone(), partition, replica };
-        let offset = disk_read::cold(|| start_offset(&reader, start)).await?;
-        progress.push(Progress { partition, seen: None, now: own_commit(offset, service.replicas.clock().now()) });
     }
     // A no-op if another node was faster.
     let command = Command::Groups(GroupCommand::PublishProgress { group: group.clone(), progress });
@@ -130,8 +131,38 @@ async fn begin_topic(
     committed.map(drop).map_err(|_| BrokerError::LeaderNotAvailable)
 }
 
-/// Uses the applied state of the local replica, which need not be the leader. A start at the end precedes open Kafka
-/// transactions, so that the group gets all their records.
+/// Returns a group's start offset in each partition; `None` if it has consumed one of them before.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct FindStarts {
+    group: GroupId,
+    start: ConsumptionStart,
+    partitions: Vec<TopicPartition>,
+}
+
+impl LeaderQuery for FindStarts {
+    const NAME: &'static str = "pop.find_starts";
+    type Response = Option<Vec<(TopicPartition, Offset)>>;
+
+    async fn read(self, leader: &Leader<'_>) -> ItemResult<Self::Response> {
+        leader.apply_log().await?;
+        let find = || -> ItemResult<Self::Response> {
+            let mut starts = Vec::new();
+            for &partition in &self.partitions {
+                // The committed offsets of an idle group expire. Its cursors do not.
+                if reader::pop_cursor(&*leader.replica.tables(), partition, &self.group).map_err(storage)?.is_some() {
+                    return Ok(None);
+                }
+                // This node's catalog may be behind the caller's.
+                let reader = leader.partitions.reader_by_id(partition).map_err(|_| BrokerError::LeaderNotAvailable)?;
+                starts.push((partition, start_offset(&reader, self.start)?));
+            }
+            Ok(Some(starts))
+        };
+        disk_read::cold(find).await
+    }
+}
+
+/// A start at the end precedes open Kafka transactions, so that the group gets all their records.
 fn start_offset(reader: &PartitionReader, start: ConsumptionStart) -> ItemResult<Offset> {
     let (replica, partition, log_start) = (&reader.replica, reader.partition, reader.log_start()?);
     let end = reader::log_end(&*replica.tables(), partition).map_err(storage)?.unwrap_or_default();
@@ -147,13 +178,12 @@ fn start_offset(reader: &PartitionReader, start: ConsumptionStart) -> ItemResult
 /// Loads a queue and its offset sync state. Also returns the update to replicate first: the group's start, or a seek to
 /// an external commit.
 fn load(
-    service: &PopService,
     reader: &PartitionReader,
     group: &GroupId,
+    StoredOffset { committed, has_members }: StoredOffset,
 ) -> ItemResult<(PopQueue, PublishedOffset, Option<PopUpdate>)> {
     let (replica, partition) = (&reader.replica, reader.partition);
     let state = reader::pop_state(&*replica.tables(), partition, group).map_err(storage)?;
-    let committed = committed(service, group, partition)?;
     let now = replica.clock().now();
     let queue = |start, state| PopQueue::load(group.clone(), partition, start, state);
     let Some(cursor) = state.cursor else {
@@ -167,11 +197,7 @@ fn load(
     };
     let mut queue = queue(cursor.offset, state);
     let seen = cursor.at.min(now);
-    let foreign = committed.filter(|committed| is_foreign(committed, seen));
-    let sought = match foreign {
-        Some(foreign) if !has_members(service, group)? => Some(foreign),
-        Some(_) | None => None,
-    };
+    let sought = committed.filter(|committed| is_foreign(committed, seen) && !has_members);
     let to = sought.as_ref().map(|sought| resume_offset(replica, partition, sought)).transpose()?;
     let update = to.map(|to| queue.seek(to, now));
     Ok((queue, PublishedOffset::nothing(seen, sought.as_ref(), now), update))

@@ -151,6 +151,10 @@ impl Inbox {
     pub(super) fn close(&self) {
         *self.queue.lock() = Queue { is_closed: true, ..Queue::default() };
     }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.queue.lock().is_closed
+    }
 }
 
 #[cfg(test)]

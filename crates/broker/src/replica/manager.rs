@@ -1,4 +1,4 @@
-//! The replicas of this node, one per broker group, and proposals to their leaders.
+//! The replicas of this node, and proposals to the leaders of all broker groups.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -8,6 +8,7 @@ use duolog_replication::{Cluster, ClusterClock, ProposeError};
 use duolog_state::Response;
 use duolog_state::command::Command;
 use duolog_types::{BrokerGroupId, FlushPolicy, NodeId, Term, TopicEnvironment};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use crate::api::ItemResult;
@@ -19,21 +20,75 @@ pub(crate) struct ReplicaManager {
     pub(crate) node_id: NodeId,
     pub(crate) data_dir: PathBuf,
     pub(crate) cluster: Cluster,
-    pub(crate) by_group: BTreeMap<BrokerGroupId, Arc<Replica>>,
+    system: Arc<Replica>,
+    by_group: watch::Sender<BTreeMap<BrokerGroupId, Arc<Replica>>>,
+}
+
+/// Removes a replica from the manager when it is dropped.
+struct Registration(Arc<ReplicaManager>, BrokerGroupId);
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        let mut removed = None;
+        self.0.by_group.send_modify(|all| removed = all.remove(&self.1));
+        // Freeing its memory must not hold the lock.
+        drop(removed);
+    }
 }
 
 impl ReplicaManager {
-    pub(crate) fn all(&self) -> impl Iterator<Item = &Arc<Replica>> {
-        self.by_group.values()
+    pub(crate) fn new(data_dir: PathBuf, cluster: Cluster, system: Arc<Replica>) -> Self {
+        assert!(system.id().is_system(), "the first replica is of broker group {}", system.id());
+        Self { node_id: system.node_id, data_dir, cluster, system, by_group: watch::Sender::default() }
     }
 
-    /// Whether a broker group holds partitions and coordinators. The system group does so only if it is the only group.
-    pub(crate) fn is_data_group(&self, id: BrokerGroupId) -> bool {
-        !id.is_system() || self.all().count() == 1
+    /// Holds a replica until its tasks end. The group's next replica on this node opens only after this one is freed.
+    pub(crate) fn add(self: &Arc<Self>, replica: &Arc<Replica>) {
+        self.by_group.send_modify(|all| drop(all.insert(replica.id(), replica.clone())));
+        let registration = Registration(self.clone(), replica.id());
+        replica.group().tasks().spawn("replica-registration", Some(replica.id()), async move {
+            let _registration = registration;
+            std::future::pending::<()>().await;
+        });
     }
 
+    /// Resolves when a replica is added or removed after this call. A long wait on [`Self::all`] must end then.
+    pub(crate) fn changed(&self) -> impl Future<Output = ()> + use<> {
+        let mut changes = self.by_group.subscribe();
+        async move {
+            // The channel closes only with the node.
+            let _ = changes.changed().await;
+        }
+    }
+
+    /// The replicas that this node has now, learners included.
+    pub(crate) fn all(&self) -> std::vec::IntoIter<Arc<Replica>> {
+        Vec::from_iter(self.by_group.borrow().values().cloned()).into_iter()
+    }
+
+    /// This node's replica of a broker group, if it has one.
+    pub(crate) fn local(&self, id: BrokerGroupId) -> Option<Arc<Replica>> {
+        self.by_group.borrow().get(&id).cloned()
+    }
+
+    /// Like [`Self::local`], for a read of state that may lag. It leaves out a replica that is still being filled, or was removed.
+    pub(crate) fn voter(&self, id: BrokerGroupId) -> Option<Arc<Replica>> {
+        let (replica, topology) = (self.local(id)?, self.cluster.topology());
+        let is_placed =
+            topology.groups.get(&id).is_some_and(|group| group.replicas.contains(&replica.group().replica_id()));
+        (is_placed || replica.leadership().is_self).then_some(replica)
+    }
+
+    /// Like [`Self::local`], for a request that needs the leader.
     pub(crate) fn get(&self, id: BrokerGroupId) -> ItemResult<Arc<Replica>> {
-        self.by_group.get(&id).cloned().ok_or(BrokerError::LeaderNotAvailable)
+        self.local(id).ok_or_else(|| self.not_leader(id))
+    }
+
+    /// The error that sends a client to the leader of any broker group.
+    pub(crate) fn not_leader(&self, id: BrokerGroupId) -> BrokerError {
+        let (term, leader) = self.cluster.leader_of(id);
+        let leader = leader.filter(|leader| *leader != self.node_id);
+        BrokerError::NotLeader { leader, epoch: leader.map(|_| term.leader_epoch()) }
     }
 
     pub(crate) fn clock(&self) -> &ClusterClock {
@@ -41,7 +96,7 @@ impl ReplicaManager {
     }
 
     pub(crate) fn system(&self) -> Arc<Replica> {
-        self.by_group[&BrokerGroupId::SYSTEM].clone()
+        self.system.clone()
     }
 
     /// Proposes a command to a group's leader, wherever it is.
@@ -76,11 +131,11 @@ impl ReplicaManager {
         tokio::time::timeout_at(deadline, caught_up).await.ok().flatten()
     }
 
-    /// All broker groups have the same voters and log options, except during a membership change.
+    /// All broker groups have the same log options, and the same number of voters except during a move.
     pub(crate) fn topic_environment(&self) -> TopicEnvironment {
         let system = self.system();
         TopicEnvironment {
-            replicas: system.group().voter_count(),
+            replicas: self.cluster.topology().replica_count().max(1),
             flush_ms_max: system.group().log().flush_delay_ms_max(),
         }
     }

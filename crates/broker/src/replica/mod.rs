@@ -12,10 +12,12 @@ pub(crate) mod purgatory;
 pub(crate) mod read;
 pub(crate) mod scrubber;
 pub(crate) mod sequencer;
+pub(crate) mod service_shard;
 pub(crate) mod store;
 
+use std::any::Any;
 use std::collections::{BTreeSet, HashSet};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use std::time::Instant;
@@ -101,6 +103,8 @@ pub(crate) struct Replica {
     sequencer_events: mpsc::UnboundedSender<SequencerEvent>,
     validator: Mutex<EntryValidator>,
     listeners: Vec<Arc<dyn ReplicaListener>>,
+    /// See [`Replica::state`]. None of them may hold the replica, or it would never be freed.
+    service_states: Vec<Arc<dyn Any + Send + Sync>>,
     /// Terms in which this node became the leader since startup.
     elections_won: AtomicU64,
     /// The last entry that was logged as having a corrupt batch.
@@ -119,8 +123,8 @@ pub(crate) struct Replica {
     topics_version: AtomicU64,
     /// Consumer groups that have committed offsets since the coordinator last checked.
     committing: Mutex<HashSet<GroupId>>,
-    /// The latest probe results.
-    peer_health: Mutex<PeerHealth>,
+    /// Whether the last probes found too few voters with free disk space for a quorum.
+    quorum_lacks_disk: AtomicBool,
 }
 
 /// What compaction has done in a broker group while this node was its leader.
@@ -132,21 +136,13 @@ pub(crate) struct CompactionCounts {
     pub(crate) skipped_batches: AtomicU64,
 }
 
-/// Probe results for the nodes of a broker group.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct PeerHealth {
-    /// Consecutive probes in which the leader was unreachable or had no quorum.
-    pub(crate) leader_missed: u32,
-    /// Whether too few voters have free disk space for a quorum.
-    pub(crate) are_short_of_disk: bool,
-}
-
 impl Replica {
     /// Returns the replica and the events for its sequencer task.
     pub(crate) fn new(
         id: BrokerGroupId,
         node_id: NodeId,
         listeners: Vec<Arc<dyn ReplicaListener>>,
+        service_states: Vec<Arc<dyn Any + Send + Sync>>,
     ) -> (Arc<Self>, mpsc::UnboundedReceiver<SequencerEvent>) {
         let (sequencer_events, events) = mpsc::unbounded_channel();
         let replica = Arc::new(Self {
@@ -166,6 +162,7 @@ impl Replica {
             sequencer_events,
             validator: Mutex::new(EntryValidator::default()),
             listeners,
+            service_states,
             elections_won: AtomicU64::new(0),
             logged_corrupt: Mutex::new(None),
             ahead: AtomicU64::new(0),
@@ -176,8 +173,7 @@ impl Replica {
             light_queue_count: AtomicU64::new(0),
             topics_version: AtomicU64::new(0),
             committing: Mutex::default(),
-            // Assume healthy peers until the first probe.
-            peer_health: Mutex::new(PeerHealth { leader_missed: 0, are_short_of_disk: false }),
+            quorum_lacks_disk: AtomicBool::new(false),
         });
         (replica, events)
     }
@@ -189,6 +185,14 @@ impl Replica {
 
     pub(crate) fn id(&self) -> BrokerGroupId {
         self.id
+    }
+
+    /// The volatile state that a service keeps for this replica. It is found by its type, because the services are above this module.
+    pub(crate) fn state<T: Any>(&self) -> &T {
+        self.service_states
+            .iter()
+            .find_map(|state| state.downcast_ref())
+            .expect("every service adds its state to a new replica")
     }
 
     /// Milliseconds of a clock that only this runtime uses.
@@ -280,6 +284,11 @@ impl Replica {
         let leadership = self.leadership();
         let leader = leadership.leader.filter(|leader| *leader != self.node_id);
         BrokerError::NotLeader { leader, epoch: leader.map(|_| leadership.term.leader_epoch()) }
+    }
+
+    /// Whether the replica has stopped. Its long polls are woken then and must end, because they delay its deletion.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.inbox.is_closed()
     }
 
     /// Whether this node serves the present term.
@@ -420,12 +429,12 @@ impl Replica {
         self.topics_version.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn peer_health(&self) -> PeerHealth {
-        *self.peer_health.lock()
+    pub(crate) fn quorum_lacks_disk(&self) -> bool {
+        self.quorum_lacks_disk.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn set_peer_health(&self, peer_health: PeerHealth) {
-        *self.peer_health.lock() = peer_health;
+    pub(crate) fn set_quorum_lacks_disk(&self, lacks_disk: bool) {
+        self.quorum_lacks_disk.store(lacks_disk, Ordering::Relaxed);
     }
 
     fn note_committing(&self, group: &GroupId) {
@@ -568,7 +577,7 @@ impl StateSink for Replica {
         }
         if !deleted.is_empty() {
             self.listeners.iter().for_each(|listener| listener.partitions_deleted(&deleted));
-            // The send fails only when the node stops.
+            // The send fails only when the replica stops.
             let _ = self.sequencer_events.send(SequencerEvent::PartitionsDeleted(deleted));
         }
         if catalog {

@@ -7,7 +7,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_replication::ScrubOptions;
 use duolog_state::{StateError, TableId};
 use tokio::time::sleep;
 
@@ -26,7 +25,7 @@ pub(crate) async fn verify(replica: Arc<Replica>) {
     }
     sleep(options.first_pass()).await;
     loop {
-        if let Err(error) = pass(&replica, options).await {
+        if let Err(error) = pass(&replica).await {
             let broker_group = replica.id();
             tracing::warn!(%broker_group, %error, "failed to verify the state; the next pass retries");
         }
@@ -34,14 +33,15 @@ pub(crate) async fn verify(replica: Arc<Replica>) {
     }
 }
 
-async fn pass(replica: &Replica, options: ScrubOptions) -> Result<(), StateError> {
+async fn pass(replica: &Replica) -> Result<(), StateError> {
     for table in TableId::ALL {
         let mut from = Some(Vec::new());
         while let Some(row) = from {
             // If a snapshot has replaced the tables, the pass continues on the new ones.
             let (bytes, next) = replica.tables().verify(table, &row, CHUNK_BYTES)?;
             from = next;
-            sleep(Duration::from_secs_f64(bytes as f64 / options.bytes_per_second as f64)).await;
+            sleep(Duration::from_secs_f64(bytes as f64 / replica.group().scrub_options().bytes_per_second as f64))
+                .await;
         }
     }
     Ok(())

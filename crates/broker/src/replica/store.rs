@@ -4,7 +4,7 @@
 use std::io;
 use std::ops::{Range, RangeInclusive};
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use duolog_replication::{CommandResponse, Mark, ReplicatedState, StateFactory, StateFiles};
 use duolog_state::command::Command;
@@ -14,7 +14,8 @@ use duolog_state::{
     AppliedEntry, EntryKind, Machine, StateError, StateEvent, TableId, TableReader, TableWriter, reader,
 };
 use duolog_state_store::{RocksFiles, RocksReader, RocksTables, StoreBudget};
-use duolog_types::{BatchLocation, BrokerGroupId, LogIndex, NodeId};
+use duolog_types::topology::Topology;
+use duolog_types::{BatchLocation, BrokerGroupId, LogIndex};
 
 /// More released ranges than this are merged into one.
 const RELEASED_RANGES_MAX: usize = 4_096;
@@ -76,38 +77,31 @@ pub(crate) trait StateSink: Send + Sync {
     fn applied(&self, index: LogIndex, events: &[StateEvent]);
 }
 
-/// Returns the listener of a broker group.
-pub(crate) type SinkOf = Arc<dyn Fn(BrokerGroupId) -> Arc<dyn StateSink> + Send + Sync>;
-
-/// Opens replicas' states.
+/// Opens the states of one replica.
 pub(crate) struct Factory<S> {
-    pub(crate) store: S,
-    pub(crate) sink: SinkOf,
+    pub(crate) store: Arc<S>,
+    /// Weak, because the listener owns the replica and so its state.
+    pub(crate) sink: Weak<dyn StateSink>,
 }
 
 struct StoredState<T> {
     machine: Machine<T>,
-    sink: Arc<dyn StateSink>,
+    /// `None` in a private copy.
+    sink: Option<Weak<dyn StateSink>>,
     released: Vec<RangeInclusive<LogIndex>>,
-}
-
-/// The listener for copies; ignores all events.
-struct NoopSink;
-
-impl StateSink for NoopSink {
-    fn opened(&self, _: Arc<dyn StateReader>) {}
-    fn applied(&self, _: LogIndex, _: &[StateEvent]) {}
 }
 
 impl<S: StateStore> Factory<S> {
     fn open_for(
         &self,
-        sink: Arc<dyn StateSink>,
+        sink: Option<Weak<dyn StateSink>>,
         group: BrokerGroupId,
         dir: &Path,
     ) -> io::Result<Box<dyn ReplicatedState>> {
         let tables = self.store.open(group, dir)?;
-        sink.opened(tables.reader());
+        if let Some(sink) = sink.as_ref().and_then(Weak::upgrade) {
+            sink.opened(tables.reader());
+        }
         let machine = Machine::open(tables)?;
         Ok(Box::new(StoredState { machine, sink, released: vec![LogIndex(0)..=LogIndex(u64::MAX)] }))
     }
@@ -115,11 +109,11 @@ impl<S: StateStore> Factory<S> {
 
 impl<S: StateStore> StateFactory for Factory<S> {
     fn open(&self, group: BrokerGroupId, dir: &Path) -> io::Result<Box<dyn ReplicatedState>> {
-        self.open_for((self.sink)(group), group, dir)
+        self.open_for(Some(self.sink.clone()), group, dir)
     }
 
     fn open_copy(&self, group: BrokerGroupId, dir: &Path) -> io::Result<Box<dyn ReplicatedState>> {
-        self.open_for(Arc::new(NoopSink), group, dir)
+        self.open_for(None, group, dir)
     }
 }
 
@@ -137,15 +131,15 @@ impl<T: StoredTables> ReplicatedState for StoredState<T> {
         Some((mark(row.position), row.body))
     }
 
-    fn retired_nodes(&self) -> Vec<NodeId> {
+    fn topology(&self) -> Arc<Topology> {
         // If the tables are unreadable, the replica fails on its next entry.
-        reader::retired_nodes(self.machine.tables()).unwrap_or_default()
+        Arc::new(reader::topology(self.machine.tables()).unwrap_or_default())
     }
 
     fn apply(&mut self, run: &[AppliedEntry]) -> io::Result<Vec<CommandResponse>> {
         let applied = self.machine.apply(run)?;
-        if let Some(last) = run.last() {
-            self.sink.applied(last.index, &applied.events);
+        if let Some((last, sink)) = run.last().zip(self.sink.as_ref().and_then(Weak::upgrade)) {
+            sink.applied(last.index, &applied.events);
         }
         self.released.extend(applied.released);
         if self.released.len() > RELEASED_RANGES_MAX {
@@ -171,6 +165,16 @@ impl<T: StoredTables> ReplicatedState for StoredState<T> {
     fn files(&self) -> Arc<dyn StateFiles> {
         self.machine.tables().files()
     }
+}
+
+/// Opens a replica's state outside a running node.
+///
+/// # Errors
+/// See [`StateFactory::open`].
+pub fn open_state_offline(group: BrokerGroupId, dir: &Path) -> io::Result<Box<dyn ReplicatedState>> {
+    const BUDGET_BYTES: usize = 32 << 20;
+    let tables = RocksStore(StoreBudget::new(BUDGET_BYTES, BUDGET_BYTES)).open(group, dir)?;
+    Ok(Box::new(StoredState { machine: Machine::open(tables)?, sink: None, released: Vec::new() }))
 }
 
 /// Tables in RocksDB.

@@ -4,9 +4,11 @@ use duolog_state::command::TransactionAction;
 use duolog_state::reader;
 use duolog_state::rows::{Participant, TransactionPhase, TransactionRow};
 use duolog_types::{
-    ProducerIdentity, TransactionError, TransactionMarker, TransactionNumber, TransactionOutcome, TransactionalId,
+    BrokerGroupId, ProducerId, ProducerIdentity, TransactionError, TransactionMarker, TransactionNumber,
+    TransactionOutcome, TransactionalId,
 };
 use futures_util::future::{BoxFuture, try_join_all};
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::calls::{self, CALL_TIMEOUT, WriteMarkers};
@@ -14,8 +16,9 @@ use super::shard::Shard;
 use super::{TransactionService, coordinator, markers};
 use crate::api::{ItemResult, TopicRef, TransactionView, TransactionalProducer};
 use crate::error::BrokerError;
+use crate::partition::leader_query::{Leader, LeaderQuery, ask};
 use crate::partition::reader::PartitionReader;
-use crate::replica::{disk_read, storage};
+use crate::replica::{Replica, disk_read, storage};
 
 impl TransactionService {
     /// Describes a transactional id. An unknown id is `TransactionError::NotFound`.
@@ -24,7 +27,7 @@ impl TransactionService {
             let shard = self.shard(&id)?;
             shard.replica.coordinator_term().await?;
             let row = shard.row(&id)?.ok_or(TransactionError::NotFound)?;
-            Ok(view(self, shard, id, row))
+            Ok(view(self, &shard, id, row))
         })
     }
 
@@ -35,8 +38,8 @@ impl TransactionService {
     pub fn list_txns(&self) -> BoxFuture<'_, ItemResult<Vec<TransactionView>>> {
         Box::pin(async move {
             let mut listings = Vec::new();
-            for shard in self.shards.values().filter(|shard| self.replicas.is_data_group(shard.replica.id())) {
-                listings.push(list(self, shard));
+            for replica in self.metadata.coordinating_replicas()? {
+                listings.push(list(self, Shard::of(replica)));
             }
             Ok(try_join_all(listings).await?.into_iter().flatten().collect())
         })
@@ -62,17 +65,13 @@ impl TransactionService {
         if stored.transaction_start.is_none() {
             return Ok(());
         }
-        // The request does not name the transactional id, so the local replicas of all coordinators are searched.
-        let participant = (replica.id(), Participant::Partition(partition));
-        let is_match = |row: &TransactionRow| {
-            row.marker().map_or(row.producer, |marker| marker.producer).id == producer.id
-                && row.participants.contains(&participant)
-        };
-        for shard in self.shards.values().filter(|shard| self.replicas.is_data_group(shard.replica.id())) {
-            self.replicas.catch_up(&shard.replica, deadline).await.ok_or(BrokerError::CoordinatorNotAvailable)?;
-            if let Some((id, row)) = rows(shard).await?.into_iter().find(|(_, row)| is_match(row)) {
+        // The request does not name the transactional id, so all coordinators are searched.
+        let query = FindTransaction(producer.id, (replica.id(), Participant::Partition(partition)));
+        for group in self.metadata.coordinating_groups() {
+            let found = ask(&self.replicas, group, query.clone(), deadline).await;
+            if let Some((id, number)) = found.map_err(|_| BrokerError::CoordinatorNotAvailable)? {
                 tracing::info!(transactional_id = %id, "aborting a transaction at an operator's request");
-                return calls::update(self, id, TransactionAction::Abort(row.number)).await.map(drop);
+                return calls::update(self, id, TransactionAction::Abort(number)).await.map(drop);
             }
         }
         let current = reader::producer(&*replica.tables(), partition, producer.id).map_err(storage)?;
@@ -113,15 +112,32 @@ impl TransactionService {
     }
 }
 
-async fn list(service: &TransactionService, shard: &Shard) -> ItemResult<Vec<TransactionView>> {
+/// Returns the transaction of a producer that has a participant.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct FindTransaction(ProducerId, (BrokerGroupId, Participant));
+
+impl LeaderQuery for FindTransaction {
+    const NAME: &'static str = "transactions.find";
+    type Response = Option<(TransactionalId, TransactionNumber)>;
+
+    async fn read(self, leader: &Leader<'_>) -> ItemResult<Self::Response> {
+        let is_match = |row: &TransactionRow| {
+            row.marker().map_or(row.producer, |marker| marker.producer).id == self.0
+                && row.participants.contains(&self.1)
+        };
+        Ok(rows(&leader.replica).await?.into_iter().find(|(_, row)| is_match(row)).map(|(id, row)| (id, row.number)))
+    }
+}
+
+async fn list(service: &TransactionService, shard: Shard) -> ItemResult<Vec<TransactionView>> {
     if !shard.replica.lists_as_coordinator().await? {
         return Ok(Vec::new());
     }
-    Ok(rows(shard).await?.into_iter().map(|(id, row)| view(service, shard, id, row)).collect())
+    Ok(rows(&shard.replica).await?.into_iter().map(|(id, row)| view(service, &shard, id, row)).collect())
 }
 
-async fn rows(shard: &Shard) -> ItemResult<Vec<(TransactionalId, TransactionRow)>> {
-    disk_read::cold(|| reader::transactions(&*shard.replica.tables())).await.map_err(storage)
+async fn rows(replica: &Replica) -> ItemResult<Vec<(TransactionalId, TransactionRow)>> {
+    disk_read::cold(|| reader::transactions(&*replica.tables())).await.map_err(storage)
 }
 
 fn view(service: &TransactionService, shard: &Shard, id: TransactionalId, mut row: TransactionRow) -> TransactionView {

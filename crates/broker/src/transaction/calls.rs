@@ -13,6 +13,7 @@ use tokio::time::timeout;
 use super::{TransactionService, coordinator, markers};
 use crate::api::ItemResult;
 use crate::error::BrokerError;
+use crate::metadata::routing::transaction_coordinator;
 
 /// How long a caller retries, and how long a request is served. It spans a leader election.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -42,7 +43,7 @@ pub(super) async fn update(
     id: TransactionalId,
     action: TransactionAction,
 ) -> ItemResult<TransactionNumber> {
-    let group = service.shard(&id)?.replica.id();
+    let group = transaction_coordinator(&service.metadata.catalog(), &id)?;
     match timeout(CALL_TIMEOUT, service.replicas.cluster.calls().call_leader(group, Update(id, action))).await {
         Ok(result @ (Ok(_) | Err(BrokerError::Transaction(_)))) => result,
         _ => Err(BrokerError::CoordinatorNotAvailable),

@@ -11,7 +11,7 @@ use duolog_replication::{CommandResponse, Proposal, outcome};
 use duolog_state::command::{Command, TransactionAction, TransactionCommand, TransactionResult};
 use duolog_state::rows::TransactionRow;
 use duolog_state::{Response, StateError, reader};
-use duolog_types::{BrokerGroupId, FlushPolicy, Term, TimestampMs, TransactionOutcome, TransactionalId};
+use duolog_types::{FlushPolicy, Term, TimestampMs, TransactionOutcome, TransactionalId};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -48,15 +48,15 @@ struct Driver<'a> {
     maintenance: FuturesUnordered<BoxFuture<'a, ()>>,
 }
 
-/// Runs until the node stops.
-pub(crate) async fn run(service: Arc<TransactionService>, id: BrokerGroupId, mut queue: mpsc::Receiver<QueuedUpdate>) {
-    let shard = &service.shards[&id];
+/// Runs until the replica stops.
+pub(crate) async fn run(service: Arc<TransactionService>, shard: Shard, mut queue: mpsc::Receiver<QueuedUpdate>) {
+    let id = shard.replica.id();
     let mut serving = shard.replica.subscribe_serving();
     loop {
         let term = *serving.borrow_and_update();
         let role = async {
             if let Some(term) = term {
-                let Err(error) = Driver::new(&service, shard, term).lead(&mut queue).await else { return };
+                let Err(error) = Driver::new(&service, &shard, term).lead(&mut queue).await else { return };
                 shard.replica.fail(format!("the transactions of broker group {id} cannot be read: {error}"));
             }
             // Dropping an update fails its request.

@@ -32,6 +32,9 @@ pub(super) async fn send(
             Participant::Offsets(_) => drop(offsets.insert(group)),
         }
     }
+    if service.replicas.cluster.system().injected_bugs().local_markers() {
+        partitions.retain(|group, _| service.replicas.local(*group).is_some());
+    }
     let to_partitions = partitions.into_iter().map(|(group, partitions)| async move {
         let request = WriteMarkers { group, marker, coordinator_epoch, partitions };
         while service.replicas.cluster.calls().call_leader(group, request.clone()).await.is_err() {

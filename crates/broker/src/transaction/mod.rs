@@ -24,10 +24,9 @@ mod markers;
 pub(crate) mod shard;
 pub(crate) mod writes;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use duolog_types::{BrokerGroupId, TransactionalId};
+use duolog_types::TransactionalId;
 
 use self::shard::Shard;
 use self::writes::ProduceOrder;
@@ -53,14 +52,13 @@ pub struct TransactionService {
     pub(crate) controller: Controller,
     pub(crate) partitions: PartitionService,
     pub(crate) groups: GroupCoordinator,
-    pub(crate) shards: BTreeMap<BrokerGroupId, Shard>,
     pub(crate) produce_order: ProduceOrder,
 }
 
 impl TransactionService {
-    /// The shard of a transactional id, on whichever node it is active.
-    pub(crate) fn shard(&self, id: &TransactionalId) -> ItemResult<&Shard> {
+    /// The shard of a transactional id, if this node has a replica of its broker group.
+    pub(crate) fn shard(&self, id: &TransactionalId) -> ItemResult<Shard> {
         let group = transaction_coordinator(&self.metadata.catalog(), id)?;
-        self.shards.get(&group).ok_or(BrokerError::CoordinatorNotAvailable)
+        self.replicas.local(group).map(Shard::of).ok_or(BrokerError::NotCoordinator)
     }
 }

@@ -1,7 +1,6 @@
 //! The coordinator's volatile state for the transactional ids of one broker group.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_state::command::{TransactionResult, TransactionUpdate};
@@ -14,7 +13,8 @@ use tokio::time::timeout;
 
 use crate::api::ItemResult;
 use crate::error::BrokerError;
-use crate::replica::{Replica, storage};
+use crate::replica::service_shard::ServiceShard;
+use crate::replica::storage;
 
 /// Capacity of the driver's queue.
 const UPDATES_MAX: usize = 4_096;
@@ -25,8 +25,10 @@ const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) type QueuedUpdate = (TransactionUpdate, oneshot::Sender<TransactionResult>);
 
 /// The coordinator of the transactional ids that hash to one broker group. Active only on its leader.
-pub(crate) struct Shard {
-    pub(super) replica: Arc<Replica>,
+pub(crate) type Shard = ServiceShard<ShardState>;
+
+/// What a [`Shard`] keeps in its replica.
+pub(crate) struct ShardState {
     updates: mpsc::Sender<QueuedUpdate>,
     /// For prepared transactions: whether all participants have the marker. The next update of the id stores that fact,
     /// which saves a log entry per transaction.
@@ -46,13 +48,15 @@ pub(crate) struct TransactionStats {
     pub(crate) aborts: u64,
 }
 
-impl Shard {
-    /// Returns the shard and the queue of its driver.
-    pub(crate) fn new(replica: Arc<Replica>) -> (Self, mpsc::Receiver<QueuedUpdate>) {
+impl ShardState {
+    /// Returns the state and the queue of its driver.
+    pub(crate) fn new() -> (Self, mpsc::Receiver<QueuedUpdate>) {
         let (updates, queue) = mpsc::channel(UPDATES_MAX);
-        (Self { replica, updates, written: Mutex::default(), stats: Mutex::default() }, queue)
+        (Self { updates, written: Mutex::default(), stats: Mutex::default() }, queue)
     }
+}
 
+impl Shard {
     /// The applied row of an id.
     pub(super) fn row(&self, id: &TransactionalId) -> ItemResult<Option<TransactionRow>> {
         reader::transaction(&*self.replica.tables(), id).map_err(storage)

@@ -9,7 +9,8 @@ use duolog_broker::api::messages::{Filter, Pull};
 use duolog_broker::api::{Acks, ProducePartition};
 use duolog_commit_log::{DiskHook, HookedDisk, RealDisk};
 use duolog_record::BatchBuilder;
-use duolog_types::{BrokerGroupId, Offset, TimestampMs};
+use duolog_test_broker::DATA_GROUP;
+use duolog_types::{Offset, TimestampMs};
 
 const COLD: &[u8] = b"a record that is only on the disk";
 /// More than the two workers of the node's runtime.
@@ -55,7 +56,7 @@ fn start() -> (Node, Arc<GatedReads>) {
     let reads = Arc::new(GatedReads::default());
     let node = Node::start_with(|_, options| {
         options.disk = Arc::new(HookedDisk::new(Arc::new(RealDisk), reads.clone()));
-        options.broker_groups = 1;
+        options.broker_groups = 2;
         options.log.tail_cache_bytes = 1;
         options.scrub.bytes_per_second = 0;
     });
@@ -99,7 +100,7 @@ fn a_produce_completes_while_more_fetches_than_workers_wait_for_the_disk() {
     produce(&node, COLD);
     // Apply reads the entry too, and must not be blocked.
     node.until_applied();
-    let group = node.broker.replication().group(BrokerGroupId::SYSTEM).unwrap();
+    let group = node.broker.replication().group(DATA_GROUP).unwrap();
     let term = group.leadership().borrow().term;
 
     let closed = reads.gate.write().unwrap();

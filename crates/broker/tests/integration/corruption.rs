@@ -7,14 +7,15 @@ use std::time::{Duration, Instant};
 use crate::common::{Node, batch_at, fetch_request, until};
 use duolog_broker::BrokerError;
 use duolog_commit_log::SimDisk;
-use duolog_types::{BrokerGroupId, TimestampMs};
+use duolog_test_broker::DATA_GROUP;
+use duolog_types::TimestampMs;
 
 #[test]
 fn unreadable_batch_fails_fetch_and_is_marked_suspect() {
     let disk = SimDisk::new();
     let node = Node::start_with(|_, options| {
         options.disk = Arc::new(disk.process());
-        options.broker_groups = 1;
+        options.broker_groups = 2;
         options.log.tail_cache_bytes = 1;
     });
     node.create_topic_of("t", 1, &[]);
@@ -22,7 +23,7 @@ fn unreadable_batch_fails_fetch_and_is_marked_suspect() {
     node.produce_to_first_partition(batch_at(TimestampMs(1), value.as_bytes()));
     // Wait for apply first: a read error there would stop the node.
     node.until_applied();
-    let group = node.broker.replication().group(BrokerGroupId::SYSTEM).unwrap();
+    let group = node.broker.replication().group(DATA_GROUP).unwrap();
 
     let find = |path: &PathBuf| {
         let bytes = disk.file(path);

@@ -7,7 +7,8 @@ use bytes::Bytes;
 use duolog_broker::activity::{Subject, Window};
 use duolog_broker::api::{Acks, Fetch, ProducePartition};
 use duolog_record::BatchBuilder;
-use duolog_types::{BrokerGroupId, ProducerEpoch, ProducerId, TimestampMs};
+use duolog_test_broker::DATA_GROUP;
+use duolog_types::{ProducerEpoch, ProducerId, TimestampMs};
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
@@ -63,9 +64,9 @@ fn fetch_returns_available_data_up_to_limits() {
 #[test]
 fn packs_give_the_same_responses_as_segments() {
     const PER_PACK: usize = 40;
-    let node = Node::start_with(|_, options| options.broker_groups = 1);
+    let node = Node::start_with(|_, options| options.broker_groups = 2);
     node.create_topic_of("t", 1, &[]);
-    let group = node.broker.replication().group(BrokerGroupId::SYSTEM).unwrap();
+    let group = node.broker.replication().group(DATA_GROUP).unwrap();
     let size = batch(0).len();
     let read = |(from, bytes_max): (i64, usize)| {
         let fetch = fetch_request(0, from, bytes_max as i32, 1_000);
@@ -87,7 +88,7 @@ fn packs_give_the_same_responses_as_segments() {
         fetched_records += 2 * before.iter().flatten().count() as u64 + 10;
     }
     until("each fetched record is counted", || {
-        let consumed = node.broker.statistic(BrokerGroupId::SYSTEM, &Subject::Consumed);
+        let consumed = node.broker.statistic(DATA_GROUP, &Subject::Consumed);
         consumed.is_some_and(|consumed| consumed.within(Window::Hour).records == fetched_records)
     });
 }

@@ -13,6 +13,8 @@ mod produce;
 mod queues;
 mod quotas;
 mod races;
+mod remote_groups;
+mod replicas;
 mod resets;
 mod statistics;
 mod switches;

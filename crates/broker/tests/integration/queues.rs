@@ -10,7 +10,7 @@ use duolog_broker::api::properties::{KIND_HEADER, ORIGIN_TOPIC_HEADER, PRODUCER_
 use duolog_broker::api::queues::{Queue, Resend, SendBack};
 use duolog_broker::api::{ConfigEdit, TopicRef};
 use duolog_record::{BatchBuilder, Record};
-use duolog_types::{BrokerGroupId, NodeId, Offset, TimestampMs, TopicPartition};
+use duolog_types::{BrokerGroupId, Offset, TimestampMs, TopicPartition};
 use futures_util::future::join_all;
 
 use crate::common::{Node, TIMEOUT, batch_at, topic, until};
@@ -87,17 +87,6 @@ fn queues_are_numbered_per_broker_group_and_found_by_every_address() {
         (node.broker.metadata().queue_by_number(0), node.broker.metadata().topic_names()),
         (None, vec!["u".to_owned()])
     );
-}
-
-#[test]
-fn only_broker_group_is_a_data_group() {
-    let node = Node::start_with(|_, options| options.broker_groups = 1);
-    let system = BrokerGroupId::SYSTEM;
-    node.runtime.block_on(node.broker.pop().ensure_retry_topic(&group())).unwrap();
-    assert_eq!(node.broker.metadata().data_groups(), Ok(vec![system]));
-    assert_eq!([system, BrokerGroupId(1)].map(|id| node.broker.metadata().group_leader(id)), [Some(NodeId(0)), None]);
-    let partitions = [node.broker.metadata().queue(RETRIES, system, 0).unwrap().partition];
-    assert_eq!(lock(&node, "a", &partitions), partitions);
 }
 
 #[test]

@@ -16,7 +16,7 @@ use duolog_state::reader::StoredBatch;
 use duolog_state::rows::Applied;
 use duolog_state::tables::{MemoryTables, Row};
 use duolog_state::{StateError, TableId, TableReader, TableWriter, WriteSet, reader};
-use duolog_test_broker::TestNode;
+use duolog_test_broker::{DATA_GROUP, TestNode};
 use duolog_types::{BatchLocation, BrokerGroupId, LogIndex, Offset, TimestampMs};
 use futures_util::FutureExt;
 
@@ -100,7 +100,7 @@ impl TableReader for Tables {
 fn node_with_batches() -> Node {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     let node = Node::start_by(runtime, |settings, mut options, runtime| {
-        options.broker_groups = 1;
+        options.broker_groups = 2;
         runtime.block_on(Broker::join_here(settings, options, Tables::default(), Hooks::default())).unwrap()
     });
     node.create_topic("t", &[]);
@@ -183,10 +183,10 @@ fn fetch_overtaken_by_log_start_is_out_of_range() {
 #[test]
 fn early_ack_is_not_confirmed_without_writable_quorum() {
     let nodes: [_; 2] = TestNode::cluster(&|_, _| {});
-    let groups = nodes.each_ref().map(|node| node.broker.replication().group(BrokerGroupId::SYSTEM).unwrap());
+    let groups = nodes.each_ref().map(|node| node.broker.replication().group(DATA_GROUP).unwrap());
     let term = |node: usize| groups[node].leadership().borrow().term;
     let confirm = |node: usize| {
-        let lease = Some(AckLease { broker_group: BrokerGroupId::SYSTEM, term: term(node) });
+        let lease = Some(AckLease { broker_group: DATA_GROUP, term: term(node) });
         let produced = Produced { base_offset: Offset(0), log_append_time: None, log_start_offset: Offset(0), lease };
         nodes[node].broker.partitions().confirm(produced)
     };

@@ -11,18 +11,18 @@ use duolog_types::{Offset, TopicPartition};
 use crate::common::{Node, topic, until};
 use crate::pop::node::{HOUR_MS, group, values};
 
-const CLUSTERING: RunningConsumers = RunningConsumers { has_clustering: true, broadcasting: Vec::new() };
+pub const CLUSTERING: RunningConsumers = RunningConsumers { has_clustering: true, broadcasting: Vec::new() };
 
-fn partition(broker: &Broker) -> TopicPartition {
+pub fn partition(broker: &Broker) -> TopicPartition {
     TopicPartition { topic: broker.metadata().topic_head(&topic()).unwrap().id, partition: 0 }
 }
 
-async fn reset(broker: &Broker, offset: i64, running: RunningConsumers) {
+pub async fn reset(broker: &Broker, offset: i64, running: RunningConsumers) {
     broker.groups().reset_consumers(&group(), vec![(partition(broker), Offset(offset))], &running).await.unwrap();
 }
 
 /// The offset to which a pull is redirected.
-async fn pull(broker: &Broker, offset: i64) -> Option<i64> {
+pub async fn pull(broker: &Broker, offset: i64) -> Option<i64> {
     let group = group();
     let position =
         PullPosition { group: &group, broadcasting_client: None, partition: partition(broker), offset: Offset(offset) };

@@ -95,7 +95,7 @@ impl Producer {
 }
 
 /// Retries what a client retries.
-fn retry<T>(request: impl Fn() -> Result<T, BrokerError>) -> Result<T, BrokerError> {
+pub fn retry<T>(request: impl Fn() -> Result<T, BrokerError>) -> Result<T, BrokerError> {
     use BrokerError::{CoordinatorLoading, CoordinatorNotAvailable, NotCoordinator, Transaction};
     let result = Cell::new(None);
     until("the request is served", || match request() {

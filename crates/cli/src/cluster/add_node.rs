@@ -1,37 +1,45 @@
 //! `duolog cluster add-node`.
 
+use anyhow::ensure;
 use clap::Args;
+use duolog_admin_api::{Balance, Outcome};
 
 use super::CommonArgs;
-use super::steps::{Steps, fewest_voters, worth};
+use super::moves::{self, WaitArgs};
+use crate::connection::Retry;
+use crate::terminal::output::count;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  duolog start --config new-node.toml &      # node_id = 3, an empty data_dir, itself and the other nodes in [[nodes]]
+  duolog start --config new-node.toml &      # node_id = 3, an empty data_dir, and a member's address in `join`
   duolog cluster add-node --id 3
 
-The node replicates every broker group while the cluster serves clients, and becomes a voter once it has caught up. If the
-command is interrupted, run it again to resume.")]
+The balancer moves replicas to the node while the cluster serves clients. Interrupting the command does not stop that.
+With node certificates, or on loopback, a node joins by itself. The command then only waits for the moves.")]
 pub struct AddNodeCommand {
     #[command(flatten)]
     common: CommonArgs,
-    /// Id of the new node. The node must be running, and the id must never have been used.
+    /// Id of the new node. The node must be running.
     #[arg(long)]
     id: u64,
+    #[command(flatten)]
+    wait: WaitArgs,
 }
 
-pub async fn run(command: AddNodeCommand) -> anyhow::Result<()> {
-    let AddNodeCommand { common, id } = command;
-    let (mut steps, cluster) = Steps::begin(&common, None).await?;
-    let votes_everywhere = cluster
-        .broker_groups
-        .iter()
-        .all(|group| group.replicas.iter().any(|replica| replica.node_id == id && replica.voter));
-    if !votes_everywhere {
-        steps.join(id).await?;
+pub async fn run(AddNodeCommand { common, id, wait }: AddNodeCommand) -> anyhow::Result<()> {
+    let (api, cluster) = common.connect().await?;
+    ensure!(!cluster.nodes.is_empty(), "node {} has not joined a cluster yet: name a member with -b", cluster.node_id);
+    let api = api.with(api.limit(), Retry::Always);
+    let Outcome { lines } = api.post(&format!("/nodes/{id}/admission"), &()).await?;
+    if wait.no_wait {
+        return moves::print(common.output, &api.get("/balancer").await?, &lines.join("\n"));
     }
-    // Always requested, because this completes an interrupted change.
-    steps.change(Some(id), None).await?;
-    let voters = fewest_voters(&cluster, id) + 1;
-    steps.end(&format!("done: node {id} is a voter in every broker group. {}", worth(voters)))
+    crate::note!("{}\n", lines.join("\n"));
+    // The balancer plans no move to a node before that has responded.
+    let responds = |balance: &Balance| {
+        balance.node(id).is_some_and(|node| node.silent_ms.is_none() && node.stored_bytes.is_some())
+    };
+    let balance = wait.stall.wait(&api, |balance| responds(balance) && balance.is_at_rest()).await?;
+    let groups = count(balance.node(id).map_or(0, |node| node.broker_groups.len() as u64), "data group");
+    moves::print(common.output, &balance, &format!("done: node {id} is a member, and stores {groups}"))
 }

@@ -17,7 +17,7 @@ const BACKUP_LIMIT: Duration = Duration::from_secs(86_400);
   duolog cluster backup --id 1 --to 2026-11-27
   duolog cluster backup -b 10.0.0.2:8090 --to last --with-uncommitted    # the other nodes are permanently lost
 
-One node writes its applied data to a directory below its backup_dir: records, topics, committed
+One node collects all broker groups in a directory below its backup_dir: records, topics, committed
 offsets, half and delayed messages, users. The cluster keeps serving. `duolog restore` creates a new cluster from the backup.")]
 pub struct BackupCommand {
     #[command(flatten)]

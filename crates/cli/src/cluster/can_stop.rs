@@ -31,7 +31,12 @@ pub struct CanStopCommand {
 pub async fn run(CanStopCommand { common, id, wait }: CanStopCommand) -> anyhow::Result<Exit> {
     let (api, path, started) = (common.connection.api().await?, format!("/nodes/{id}/can-stop"), Instant::now());
     let mut check: StopCheck = api.get(&path).await?;
+    let mut reported = Vec::new();
     while !check.can_stop && started.elapsed().as_secs() < wait {
+        if check.reasons != reported {
+            crate::note!("waiting: {}\n", check.reasons.join("; "));
+            reported = check.reasons;
+        }
         tokio::time::sleep(POLL_INTERVAL).await;
         check = api.get(&path).await?;
     }

@@ -146,11 +146,11 @@ impl Cleaning {
         Ok(())
     }
 
-    /// Whether `number` has reached that of the request in every broker group.
+    /// Whether `number` has reached that of the request in every broker group. A replica may have moved away since.
     fn has_reached(&self, cleaners: &Cleaners, number: fn(&Cleaner) -> u64) -> bool {
         self.initial
             .iter()
-            .all(|(id, initial)| cleaners.get(id).is_some_and(|status| number(status) >= initial.requested))
+            .all(|(id, initial)| cleaners.get(id).is_none_or(|status| number(status) >= initial.requested))
     }
 
     fn is_done(&self) -> bool {
@@ -162,8 +162,9 @@ impl Cleaning {
     }
 
     fn freed_bytes(&self) -> u64 {
-        let [before, now] = [&self.initial, &self.latest].map(|cleaners| total(cleaners, |status| status.freed_bytes));
-        self.freed_earlier + now.saturating_sub(before)
+        let before = |id: &u32| self.initial.get(id).map_or(0, |status| status.freed_bytes);
+        let freed = self.latest.iter().map(|(id, status)| status.freed_bytes.saturating_sub(before(id)));
+        self.freed_earlier + freed.sum::<u64>()
     }
 
     fn progress(&self) -> String {

@@ -27,8 +27,9 @@ use crate::terminal::output::{count, printable, size};
 use crate::terminal::run;
 
 /// The files about the whole cluster, and their endpoints.
-const OVERVIEWS: [(&str, &str); 6] = [
+const OVERVIEWS: [(&str, &str); 7] = [
     ("cluster.json", "/cluster"),
+    ("balancer.json", "/balancer"),
     ("activity.json", "/cluster/activity"),
     ("durability.json", "/durability"),
     ("topics.json", "/topics"),

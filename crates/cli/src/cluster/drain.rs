@@ -6,10 +6,11 @@ use anyhow::ensure;
 use clap::Args;
 use duolog_admin_api::{Drain, Outcome, StopCheck};
 
-use super::steps::STEP_LIMIT;
 use super::{CommonArgs, member};
 use crate::connection::Retry;
 
+/// The node responds when it has transferred its leaderships.
+const DRAIN_LIMIT: Duration = Duration::from_secs(60);
 /// Every election restarts the wait for the route refresh.
 const WAITS_MAX: u32 = 5;
 
@@ -19,7 +20,8 @@ const WAITS_MAX: u32 = 5;
   duolog cluster drain --id 2 --undo     # afterwards
 
 A drained node still replicates, votes and accepts requests. It becomes leader only if no other node can. It stays
-drained across restarts. The command fails unless the node can stop now: see `duolog cluster can-stop`.
+drained across restarts, and its replicas are not replaced while it is down.
+The command fails unless the node can stop now: see `duolog cluster can-stop`.
 If the cluster has RocketMQ clients, the command waits until they have refreshed their routes: 35 s by default.")]
 pub struct DrainCommand {
     #[command(flatten)]
@@ -42,7 +44,7 @@ pub async fn run(command: DrainCommand) -> anyhow::Result<()> {
     let DrainCommand { common, id, undo, force, no_wait } = command;
     let (api, cluster) = common.connect().await?;
     member(&cluster, id)?;
-    let once = api.with(api.limit().max(STEP_LIMIT), Retry::Never);
+    let once = api.with(api.limit().max(DRAIN_LIMIT), Retry::Never);
     let outcome: Outcome = once.post(&format!("/nodes/{id}/drain"), &Drain { drained: !undo, force }).await?;
     if undo || no_wait {
         return common.print(&outcome);

@@ -1,25 +1,26 @@
-//! `duolog cluster`: status, health, membership, cleaning and recovery.
+//! `duolog cluster`: status, health, membership, balancing, cleaning and recovery.
 
 mod add_node;
+mod alter;
 mod backup;
+mod balancer;
 mod can_stop;
 mod clean;
 pub(crate) mod debug;
 mod drain;
 mod health;
+mod moves;
 mod producers;
 mod recover;
 mod remove_node;
-mod replace;
 mod status;
-mod steps;
 pub(crate) mod verify;
 
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use duolog_admin_api::{Cluster, Node, Outcome};
 
-use crate::connection::{Api, ConnectionArgs};
+use crate::connection::{Api, ConnectionArgs, Retry};
 use crate::terminal::arguments::OutputArgs;
 use crate::terminal::exit::Exit;
 use crate::terminal::run;
@@ -36,14 +37,17 @@ pub enum ClusterCommand {
     Producers(producers::ProducersCommand),
     /// Checks whether a node can stop now without an outage. Exit code 0: yes, 1: no.
     CanStop(can_stop::CanStopCommand),
-    /// Adds a node. Start it first, with a new id.
+    /// Admits a node that waits to join, and waits until replicas have moved to it.
     AddNode(add_node::AddNodeCommand),
-    /// Permanently removes a node, running or not.
+    /// Moves the replicas of a node away, and removes it permanently. It may be running or not.
     RemoveNode(remove_node::RemoveNodeCommand),
     /// Transfers all leaderships away from a node and keeps them away, for maintenance.
     Drain(drain::DrainCommand),
-    /// Replaces a node whose disk was lost. Start the new node first, with a new id.
-    Replace(replace::ReplaceCommand),
+    /// Shows and steers the moves of replicas between nodes.
+    #[command(subcommand)]
+    Balancer(balancer::BalancerCommand),
+    /// Adds broker groups, or changes the replication factor.
+    Alter(alter::AlterCommand),
     /// Frees all reclaimable disk space now, and sorts the retained records by partition.
     Clean(clean::CleanCommand),
     /// Backs up the cluster to a directory on one node's machine.
@@ -66,7 +70,8 @@ impl ClusterCommand {
             Self::AddNode(command) => run::block_on(add_node::run(command))?,
             Self::RemoveNode(command) => run::block_on(remove_node::run(command))?,
             Self::Drain(command) => run::block_on(drain::run(command))?,
-            Self::Replace(command) => run::block_on(replace::run(command))?,
+            Self::Balancer(command) => run::block_on(balancer::run(command))?,
+            Self::Alter(command) => run::block_on(alter::run(command))?,
             Self::Clean(command) => run::block_on(clean::run(command))?,
             Self::Backup(command) => run::block_on(backup::run(command))?,
             Self::Recover(command) => run::block_on(recover::run(command))?,
@@ -89,6 +94,12 @@ impl CommonArgs {
         let api = self.connection.api().await?;
         let cluster = api.get("/cluster").await?;
         Ok((api, cluster))
+    }
+
+    /// A client for idempotent changes. It repeats a request whose outcome is unknown.
+    async fn repeating_api(&self) -> anyhow::Result<Api> {
+        let api = self.connection.api().await?;
+        Ok(api.with(api.limit(), Retry::Always))
     }
 
     fn print(&self, outcome: &Outcome) -> anyhow::Result<()> {

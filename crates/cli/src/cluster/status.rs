@@ -43,7 +43,7 @@ fn node_table(cluster: &Cluster) -> Table {
         table.row(vec![
             node.id.to_string(),
             or_dash(node.http_address.as_ref()),
-            state(node, &replicas),
+            state(cluster, node, &replicas),
             list(&node.leads),
             or_unknown(total(|replica| replica.lag_entries)),
             or_unknown(total(|replica| replica.live_bytes).map(size)),
@@ -54,12 +54,15 @@ fn node_table(cluster: &Cluster) -> Table {
     table
 }
 
-fn state(node: &Node, replicas: &[&Replica]) -> String {
+fn state(cluster: &Cluster, node: &Node, replicas: &[&Replica]) -> String {
+    // In the system group, a learner is a permanent role.
+    let mut of_data = cluster.broker_groups.iter().filter(|group| group.id != 0).flat_map(|group| &group.replicas);
     let disk = node.disk.map(|disk| disk.state);
     let marks = [
         (node.reachable, "up"),
         (!node.reachable, "unreachable"),
-        (replicas.iter().any(|replica| !replica.voter), "learner"),
+        (of_data.any(|replica| replica.node_id == node.id && !replica.voter), "receiving"),
+        (node.leaving, "leaving"),
         (
             node.reachable && replicas.iter().any(|replica| replica.voter && replica.in_sync == Some(false)),
             "not in sync",

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use clap::Args;
-use duolog_admin_api::{Cluster, StateHash, StateHashes};
+use duolog_admin_api::{BrokerGroup, Cluster, StateHash, StateHashes};
 use serde::Serialize;
 
 use crate::connection::{Api, ConnectionArgs, Retry};
@@ -61,12 +61,15 @@ struct GroupReport {
     applied_index: Option<u64>,
     /// Each node's hash at that index.
     hashes: BTreeMap<u64, String>,
-    /// `None` if no difference was found, but not all members were compared.
+    /// `None` if no difference was found, but not all replicas were compared.
     are_equal: Option<bool>,
 }
 
 /// Hashes by broker group, applied index and node.
 type HashesByGroup = BTreeMap<u32, BTreeMap<u64, BTreeMap<u64, String>>>;
+
+/// The nodes that a complete comparison includes, by broker group.
+type NodesByGroup = BTreeMap<u32, Vec<u64>>;
 
 /// # Errors
 /// No node is reachable, or the reachable nodes know no members.
@@ -77,6 +80,7 @@ async fn compare(api: &Api) -> anyhow::Result<ReplicasReport> {
         "node {} is reachable, but knows no member; check that it has joined with `duolog cluster status`",
         cluster.node_id
     );
+    let expected: NodesByGroup = cluster.broker_groups.iter().map(|group| (group.id, compared_nodes(group))).collect();
     let (mut seen, mut nodes, mut silent) = (HashesByGroup::new(), BTreeSet::new(), Vec::new());
     for _ in 0..POLLS {
         let hashes: StateHashes = api.with(HASH_LIMIT, Retry::Never).get("/cluster/state-hashes").await?;
@@ -85,15 +89,20 @@ async fn compare(api: &Api) -> anyhow::Result<ReplicasReport> {
             nodes.insert(node.node_id);
             note(&mut seen, node.node_id, node.broker_groups);
         }
-        let groups = group_reports(&seen, cluster.nodes.len());
+        let groups = group_reports(&seen, &expected);
         if !silent.is_empty() || groups.iter().all(|group| group.are_equal.is_some()) {
             break;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    let groups = group_reports(&seen, cluster.nodes.len());
+    let groups = group_reports(&seen, &expected);
     let are_equal = silent.is_empty() && groups.iter().all(|group| group.are_equal == Some(true));
     Ok(ReplicasReport { are_equal, nodes, silent, groups })
+}
+
+/// A learner of a data group is still receiving its replica. It is compared only if it is at the same index.
+fn compared_nodes(group: &BrokerGroup) -> Vec<u64> {
+    group.replicas.iter().filter(|replica| replica.voter || group.id == 0).map(|replica| replica.node_id).collect()
 }
 
 fn note(seen: &mut HashesByGroup, node: u64, hashes: Vec<StateHash>) {
@@ -103,13 +112,17 @@ fn note(seen: &mut HashesByGroup, node: u64, hashes: Vec<StateHash>) {
 }
 
 /// Selects per group the index at which replicas differ, or else the one at which most were seen.
-fn group_reports(seen: &HashesByGroup, members: usize) -> Vec<GroupReport> {
-    let report = |(group, by_index): (&u32, &BTreeMap<u64, BTreeMap<u64, String>>)| {
+fn group_reports(seen: &HashesByGroup, expected: &NodesByGroup) -> Vec<GroupReport> {
+    let unseen = BTreeMap::new();
+    let report = |(group, nodes): (&u32, &Vec<u64>)| {
+        let by_index = seen.get(group).unwrap_or(&unseen);
+        let has_all = |hashes: &BTreeMap<u64, String>| nodes.iter().all(|node| hashes.contains_key(node));
         let differ = |hashes: &BTreeMap<u64, String>| hashes.values().collect::<BTreeSet<_>>().len() > 1;
         let different = by_index.iter().find(|(_, hashes)| differ(hashes));
-        let most = by_index.iter().max_by_key(|(index, hashes)| (hashes.len(), **index));
-        let chosen = different.or(most).filter(|(_, hashes)| hashes.len() > 1 || by_index.len() == 1);
-        let is_complete = chosen.is_some_and(|(_, hashes)| hashes.len() >= members);
+        let most = by_index.iter().max_by_key(|(index, hashes)| (has_all(hashes), hashes.len(), **index));
+        let chosen =
+            different.or(most).filter(|(_, hashes)| hashes.len() > 1 || has_all(hashes) || by_index.len() == 1);
+        let is_complete = chosen.is_some_and(|(_, hashes)| has_all(hashes));
         GroupReport {
             broker_group: *group,
             applied_index: chosen.map(|(index, _)| *index),
@@ -117,7 +130,7 @@ fn group_reports(seen: &HashesByGroup, members: usize) -> Vec<GroupReport> {
             are_equal: if different.is_some() { Some(false) } else { is_complete.then_some(true) },
         }
     };
-    seen.iter().map(report).collect()
+    expected.iter().map(report).collect()
 }
 
 /// # Errors
@@ -155,7 +168,7 @@ mod tests {
             let hash = StateHash { broker_group: 0, applied_index: Some(*index), hash: (*hash).to_owned() };
             note(&mut seen, *node, vec![hash]);
         }
-        group_reports(&seen, 3)
+        group_reports(&seen, &[(0, vec![0, 1, 2])].into())
     }
 
     #[test]
@@ -169,6 +182,8 @@ mod tests {
         assert!(different.are_equal == Some(false) && different.applied_index == Some(5), "{different:?}");
         let apart = &seen(&[(0, 5, "a"), (1, 6, "b"), (2, 7, "c")])[0];
         assert!(apart.are_equal.is_none() && apart.applied_index.is_none() && apart.hashes.is_empty(), "{apart:?}");
+        let with_learner = &seen(&[(0, 5, "a"), (1, 5, "a"), (2, 6, "b"), (3, 5, "a")])[0];
+        assert!(with_learner.are_equal.is_none(), "{with_learner:?}");
         let alone = &seen(&[(0, 5, "a")])[0];
         assert!(alone.are_equal.is_none() && alone.hashes.len() == 1, "{alone:?}");
     }

@@ -59,11 +59,6 @@ impl Api {
         Self { limit, retry, ..self.clone() }
     }
 
-    /// Sends the next requests to another node first.
-    pub(crate) fn prefer_next_node(&self) {
-        self.nodes.lock().rotate_left(1);
-    }
-
     /// The TLS settings and the login.
     pub(crate) fn security(&self) -> &Security {
         &self.security
@@ -102,7 +97,7 @@ impl Api {
     }
 
     /// What the cluster lacks, if a node tells within a few seconds.
-    pub(super) async fn problems(&self) -> Option<Vec<String>> {
+    pub(crate) async fn problems(&self) -> Option<Vec<String>> {
         let quick = self.with(DIAGNOSIS_LIMIT, Retry::Never);
         let body = quick.send(&Method::GET, "/cluster", None).await.ok()?;
         let health = serde_json::from_str::<Cluster>(&body).ok()?.health;

@@ -1,10 +1,21 @@
-//! Points in time on the command line: RFC 3339, or milliseconds since the epoch.
+//! Durations and points in time on the command line. A point is in RFC 3339, or milliseconds since the epoch.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, ensure};
 use duolog_types::TimestampMs;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
+
+/// Parses `500ms`, `30s` or `1h 30m`. A number without a unit counts seconds.
+pub(crate) fn parse_duration(text: &str) -> anyhow::Result<Duration> {
+    let parsed = text.parse::<SignedDuration>().or_else(|_| format!("{text}s").parse()).ok();
+    parsed.and_then(|time| Duration::try_from(time).ok()).context("expected a time such as 30s, 15m or 2h")
+}
+
+/// The inverse of [`parse_duration`].
+pub(crate) fn format_duration(duration: Duration) -> String {
+    format!("{:#}", SignedDuration::try_from(duration).unwrap_or(SignedDuration::MAX))
+}
 
 /// The current system time.
 pub(crate) fn now() -> anyhow::Result<TimestampMs> {

@@ -435,6 +435,17 @@ impl CommitLog {
         closed
     }
 
+    /// Changes [`LogOptions::tail_cache_bytes`].
+    pub fn resize_tail_cache(&self, bytes: usize) {
+        self.shared().front.lock().tail.resize(bytes);
+    }
+
+    /// Whether this handle has no clone.
+    #[must_use]
+    pub fn is_last_handle(&self) -> bool {
+        Arc::strong_count(&self.handle) == 1
+    }
+
     /// Runs `start` with a callback and waits for it.
     fn wait_for(&self, start: impl FnOnce(FlushCallback)) -> Result<(), LogError> {
         let (sender, receiver) = mpsc::sync_channel(1);

@@ -352,9 +352,11 @@ impl Writer {
     /// Whether the staged records bypass the page cache. A few other records among them do not prevent it. A backlog
     /// does, because its entries leave the tail cache before they are applied.
     fn is_direct(&self) -> bool {
-        let backlog_bytes_max = self.shared.options.tail_cache_bytes as u64 / 2;
-        self.staged.bypass_bytes >= DIRECT_BYTES_MIN.max(self.staged.bytes / 8 * 7)
-            && self.staged.bytes + self.shared.front.lock().queue_bytes <= backlog_bytes_max
+        if self.staged.bypass_bytes < DIRECT_BYTES_MIN.max(self.staged.bytes / 8 * 7) {
+            return false;
+        }
+        let front = self.shared.front.lock();
+        self.staged.bytes + front.queue_bytes <= front.tail.bytes_max() as u64 / 2
     }
 
     /// Publishes a write: its entries become readable from the file and evictable, and wait for the flusher.

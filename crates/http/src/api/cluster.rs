@@ -53,6 +53,8 @@ fn address(member: &Member, protocol: Protocol, caller: &Caller) -> Option<Strin
 async fn describe(node: NodeHandles, caller: Caller) -> Json<Cluster> {
     let (reports, groups) = survey(&node).await;
     let (known, partitions) = (node.broker.replication().members(), node.broker.partition_counts());
+    let topology = node.broker.replication().topology();
+    // Every member has a replica of the system group.
     let mut replicas: BTreeMap<u64, Vec<&ReplicaStatus>> = BTreeMap::new();
     for replica in groups.iter().flat_map(|group| &group.replicas) {
         replicas.entry(replica.node_id).or_default().push(replica);
@@ -69,11 +71,13 @@ async fn describe(node: NodeHandles, caller: Caller) -> Json<Cluster> {
         Node {
             id,
             reachable: has_responded || report.is_some(),
-            address: replicas[0].address.clone(),
+            address: replicas.iter().find(|replica| replica.reachable).unwrap_or(&replicas[0]).address.clone(),
             kafka_address: listener(Protocol::Kafka),
             rocketmq_address: listener(Protocol::Rocketmq),
             remoting_address: listener(Protocol::Remoting),
             http_address: listener(Protocol::Http),
+            rack: member.and_then(|member| member.rack.clone()),
+            leaving: topology.nodes.get(&NodeId(id)).is_some_and(|record| record.is_leaving),
             version: report.map(|report| report.version.clone()),
             uptime_ms: report.map(|report| report.uptime_ms),
             disk: report.map(|report| report.disk),
@@ -112,13 +116,15 @@ fn broker_group(group: &GroupStatus, partitions: u32) -> BrokerGroup {
         live_bytes: replica.live_bytes,
         reclaimable_bytes: replica.reclaimable_bytes,
     };
+    let mut replicas: Vec<Replica> = group.replicas.iter().map(replica).collect();
+    replicas.sort_by_key(|replica| replica.node_id);
     BrokerGroup {
         id: group.id,
         term: group.term,
         leader: health::leader(group).map(|leader| leader.node_id),
         status: health::status(group),
         partitions,
-        replicas: group.replicas.iter().map(replica).collect(),
+        replicas,
     }
 }
 

@@ -45,7 +45,8 @@ impl Call for Diagnose {
     }
 
     async fn serve(self, node: &NodeHandles) -> CallResult<Self> {
-        let broker_groups = local_view(node, |_| true).await;
+        let view = local_view(node, node.broker.replication().group_ids());
+        let (broker_groups, ()) = tokio::join!(view, node.broker.prepare_metrics());
         let node = node.clone();
         // Disk I/O must not block client tasks.
         tokio::task::spawn_blocking(move || collect(&node, &broker_groups)).await?

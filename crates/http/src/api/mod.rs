@@ -1,6 +1,7 @@
 //! The handlers of `/api/v1`, one file per resource. `duolog_admin_api` has their types.
 
 mod acls;
+mod balancer;
 mod cluster;
 mod data;
 mod diagnostics;
@@ -21,6 +22,7 @@ pub(super) fn add(routes: &mut Routes) {
     session::add(routes);
     cluster::add(routes);
     nodes::add(routes);
+    balancer::add(routes);
     diagnostics::add(routes);
     durability::add(routes);
     data::add(routes);

@@ -1,14 +1,13 @@
-//! Node administration. The replication layer of the named node, or of a broker group's leader, does the work.
+//! Node administration. The replication layer of the named node does the work.
 
 use std::time::Duration;
 
 use duolog_admin_api::{
-    AddLearner, Announcement, Backup, ChangeVoters, Cleaner, Cleaning, Drain, NodeStateHashes, Outcome, StateHash,
-    StateHashQuery, StateHashes, StopCheck,
+    Backup, Cleaner, Cleaning, Drain, NodeStateHashes, Outcome, StateHash, StateHashQuery, StateHashes, StopCheck,
 };
 use duolog_broker::{Call, CallOptions, CallResult};
+use duolog_replication::CleanerStatus;
 use duolog_replication::admin::{self, AdminService};
-use duolog_replication::{CleanerStatus, Member};
 use duolog_types::AclOperation::{Alter, Describe};
 use duolog_types::{BrokerGroupId, NodeId};
 use futures_util::future::join_all;
@@ -28,31 +27,23 @@ pub(super) fn add(routes: &mut Routes) {
     routes.api(Permission::Cluster(Alter), route!(backup));
     routes.api(Permission::Cluster(Describe), route!(preview_recovery));
     routes.api(Permission::Cluster(Alter), route!(recover));
-    routes.api(Permission::Cluster(Describe), route!(announcement));
-    routes.api(Permission::Cluster(Alter), route!(retire));
-    routes.api(Permission::Cluster(Alter), route!(add_learner));
-    routes.api(Permission::Cluster(Alter), route!(change_voters));
+    routes.api(Permission::Cluster(Alter), route!(admit));
     routes.api(Permission::Cluster(Describe), route!(state_hashes));
-    routes.call::<Leaderships>();
+    routes.call::<Ping>();
     routes.call::<HashStates>();
 }
 
-/// Returns the broker groups that a node leads, with their terms. It precedes a long call, so that a node that hangs is noticed
-/// within a second.
+/// Precedes a long call, so that a node that hangs is noticed within a second.
 #[derive(Clone, Serialize, Deserialize)]
-struct Leaderships;
+struct Ping;
 
-impl Call for Leaderships {
-    const NAME: &'static str = "http.nodes_leaderships";
+impl Call for Ping {
+    const NAME: &'static str = "http.nodes_ping";
     type Service = NodeHandles;
-    type Response = Vec<(u32, u64)>;
+    type Response = ();
 
-    async fn serve(self, node: &NodeHandles) -> CallResult<Self> {
-        let groups = node.broker.replication().groups().map(|group| (group.id(), *group.leadership().borrow()));
-        Ok(groups
-            .filter(|(_, leadership)| leadership.is_self)
-            .map(|(id, leadership)| (id.0, leadership.term.0))
-            .collect())
+    async fn serve(self, _: &NodeHandles) -> CallResult<Self> {
+        Ok(())
     }
 }
 
@@ -68,7 +59,7 @@ fn member(node: &NodeHandles, id: u64) -> ApiResult<NodeId> {
 /// Fails unless a node is a member and responds.
 async fn reach(node: &NodeHandles, id: u64) -> ApiResult<NodeId> {
     let id = member(node, id)?;
-    node.calls.call(id, Leaderships).await.map(|_| id)
+    node.calls.call(id, Ping).await.map(|()| id)
 }
 
 async fn administer<C: Call<Service = AdminService>>(node: &NodeHandles, id: u64, call: C) -> ApiResult<C::Response> {
@@ -163,84 +154,10 @@ async fn recover(node: NodeHandles, caller: Caller, Path(id): Path<u64>) -> ApiR
     Ok(audited(&caller, id, administer(&node, id, admin::Recover { accept_loss: true }).await?))
 }
 
-async fn find_member(node: &NodeHandles, id: u64) -> ApiResult<Member> {
-    node.calls.call_all(admin::FindMember(NodeId(id))).await.responses.into_values().flatten().next().ok_or_else(|| {
-        ApiError::not_found(format!(
-            "node {id} is unknown to the cluster: start it first, with node_id = {id}, an empty data_dir, and itself and the other \
-             nodes in [[nodes]]"
-        ))
-    })
-}
-
-/// A node that is a member or waits to join.
-#[utoipa::path(get, path = "/nodes/{node}/announcement", responses((status = 200, body = Announcement)))]
-async fn announcement(node: NodeHandles, Path(id): Path<u64>) -> ApiResult<Json<Announcement>> {
-    Ok(Json(Announcement { node_id: id, address: find_member(&node, id).await?.to_string() }))
-}
-
-/// Retires a node id, so that it is never reused. The node may be down.
-#[utoipa::path(post, path = "/nodes/{node}/retirement", responses((status = 200, body = Outcome)))]
-async fn retire(node: NodeHandles, caller: Caller, Path(id): Path<u64>) -> ApiResult<Json<Outcome>> {
-    Ok(audited(&caller, node.node_id.0, administer(&node, node.node_id.0, admin::Retire(NodeId(id))).await?))
-}
-
-/// The newest leader of a broker group. All nodes are called, because this node may have left the group.
-async fn leader(node: &NodeHandles, group: u32) -> ApiResult<u64> {
-    if node.broker.replication().group(BrokerGroupId(group)).is_none() {
-        return Err(ApiError::not_found(format!(
-            "there is no broker group {group}: `duolog cluster status` lists them"
-        )));
-    }
-    let responses = node.calls.call_all(Leaderships).await.responses;
-    let claims = responses.iter().filter_map(|(id, led)| Some((led.iter().find(|(led, _)| *led == group)?.1, id.0)));
-    claims.max().map(|(_, id)| id).ok_or_else(|| ApiError::unavailable(format!("no node leads broker group {group}")))
-}
-
-/// Adds a node to a broker group as a learner. It can be repeated.
-#[utoipa::path(
-    post,
-    path = "/broker-groups/{broker_group}/learners",
-    request_body = AddLearner,
-    responses((status = 200, body = Outcome))
-)]
-async fn add_learner(
-    node: NodeHandles,
-    caller: Caller,
-    Path(broker_group): Path<u32>,
-    Json(AddLearner { node_id }): Json<AddLearner>,
-) -> ApiResult<Json<Outcome>> {
-    let request = admin::AddLearner {
-        broker_group: BrokerGroupId(broker_group),
-        node: NodeId(node_id),
-        member: find_member(&node, node_id).await?,
-    };
-    let id = leader(&node, broker_group).await?;
-    Ok(audited(&caller, id, administer(&node, id, request).await?))
-}
-
-/// Changes the voters of a broker group. It can be repeated.
-#[utoipa::path(
-    post,
-    path = "/broker-groups/{broker_group}/voters",
-    request_body = ChangeVoters,
-    responses((status = 200, body = Outcome))
-)]
-async fn change_voters(
-    node: NodeHandles,
-    caller: Caller,
-    Path(broker_group): Path<u32>,
-    Json(ChangeVoters { add, remove }): Json<ChangeVoters>,
-) -> ApiResult<Json<Outcome>> {
-    if add.is_none() && remove.is_none() {
-        return Err(ApiError::invalid("the request changes nothing: set add, remove or both"));
-    }
-    let request = admin::ChangeVoters {
-        broker_group: BrokerGroupId(broker_group),
-        add: add.map(NodeId),
-        remove: remove.map(NodeId),
-    };
-    let id = leader(&node, broker_group).await?;
-    Ok(audited(&caller, id, administer(&node, id, request).await?))
+/// Admits a node that waits to join. The balancer then moves replicas to it. It can be repeated.
+#[utoipa::path(post, path = "/nodes/{node}/admission", responses((status = 200, body = Outcome)))]
+async fn admit(node: NodeHandles, caller: Caller, Path(id): Path<u64>) -> ApiResult<Json<Outcome>> {
+    Ok(audited(&caller, node.node_id.0, node.calls.call(node.node_id, admin::AddNode(NodeId(id))).await?))
 }
 
 #[derive(Serialize, Deserialize)]
@@ -279,7 +196,7 @@ async fn state_hashes(
     let (ids, mut warnings): (Vec<NodeId>, _) = match query.node_id {
         Some(id) => (vec![reach(&node, id).await?], Vec::new()),
         None => {
-            let gathered = node.calls.call_all(Leaderships).await;
+            let gathered = node.calls.call_all(Ping).await;
             (gathered.responses.into_keys().collect(), gathered.warnings)
         }
     };

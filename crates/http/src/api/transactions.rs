@@ -82,7 +82,7 @@ impl Selection {
 
 /// Adds the broker groups whose rows no node could list.
 fn with_leaderless(node: &NodeHandles, mut warnings: Vec<String>) -> Vec<String> {
-    let groups = node.broker.replication().groups().map(|group| group.id());
+    let groups = node.broker.replication().group_ids().into_iter();
     let leaderless: Vec<_> = groups.filter(|id| node.calls.leader(*id).is_none()).collect();
     if !leaderless.is_empty() {
         warnings.push(format!("no node leads {}", named("broker group", &leaderless)));

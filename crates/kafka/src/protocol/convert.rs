@@ -192,13 +192,19 @@ pub(crate) struct KafkaNode {
     pub(crate) id: NodeId,
     pub(crate) host: String,
     pub(crate) kafka_port: u16,
+    pub(crate) rack: Option<StrBytes>,
 }
 
 impl KafkaNode {
     /// `None` if the node lacks the listener.
     pub(crate) fn of(node: &NodeView, listener: &str) -> Option<Self> {
         let endpoint = node.endpoint(Protocol::Kafka, listener)?;
-        Some(Self { id: node.id, host: endpoint.host.clone(), kafka_port: endpoint.port })
+        Some(Self {
+            id: node.id,
+            host: endpoint.host.clone(),
+            kafka_port: endpoint.port,
+            rack: node.rack.as_deref().map(string),
+        })
     }
 }
 

@@ -439,7 +439,7 @@ async fn lists_config_resources_and_no_reassignments() {
 #[tokio::test]
 async fn no_op_reassignment_is_accepted() {
     let [_controller, _leader, node] = three_nodes();
-    node.create_topic("t", 1, &[]);
+    node.create_topic("t", 2, &[]);
     let (server, mut client) = TestServer::with_client(node).await;
     let topics = client.call(9, MetadataRequest::default().with_topics(None)).await.topics;
     let present = topics[0].partitions[0].replica_nodes.clone();
@@ -450,10 +450,11 @@ async fn no_op_reassignment_is_accepted() {
         for (topic, partition, replicas, expected) in [
             ("t", 0, Some(present.clone()), 0),
             ("t", 0, Some(turned.clone()), code(ResponseError::InvalidReplicaAssignment)),
-            ("t", 0, Some(present[..1].to_vec()), code(ResponseError::InvalidReplicaAssignment)),
+            ("t", 0, Some(present[..1].to_vec()), code(ResponseError::InvalidReplicationFactor)),
+            ("t", 0, Some(vec![BrokerId(9)]), code(ResponseError::InvalidReplicaAssignment)),
             ("t", 0, Some(vec![]), code(ResponseError::InvalidReplicaAssignment)),
             ("t", 0, None, code(ResponseError::NoReassignmentInProgress)),
-            ("t", 1, Some(present.clone()), code(ResponseError::UnknownTopicOrPartition)),
+            ("t", 2, Some(present.clone()), code(ResponseError::UnknownTopicOrPartition)),
             ("t", -1, None, code(ResponseError::UnknownTopicOrPartition)),
             ("u", 0, None, code(ResponseError::UnknownTopicOrPartition)),
         ] {

@@ -9,7 +9,9 @@ use duolog_record::{BatchBuilder, Compression};
 use duolog_types::{NodeId, TimestampMs};
 
 use crate::support::names::{name, text, uuid};
-use crate::support::{EPOCH, TestNode, TestServer, batch, configured_node, eventually, three_nodes, topic_ref, values};
+use crate::support::{
+    EPOCH, TestNode, TestServer, batch, configured_node, eventually, move_group, three_nodes, topic_ref, values,
+};
 use bytes::Bytes;
 use duolog_kafka::supported_apis;
 use kafka_protocol::ResponseError;
@@ -503,11 +505,12 @@ async fn the_cluster_is_described() {
 /// Node 1 is unreachable. Admin clients would query its groups and fail; librdkafka must still see it.
 #[tokio::test]
 async fn only_librdkafka_sees_dead_nodes_that_do_not_lead() {
-    let [node, leader, _other] = TestNode::cluster(&|_, options| {
-        options.broker_groups = 2;
+    let nodes = TestNode::cluster(&|_, options| {
         // No election replaces the leader.
         (options.times.election_timeout_min_ms, options.times.election_timeout_max_ms) = (60_000, 70_000);
     });
+    move_group(&nodes, 1, &[1, 2, 0]);
+    let [node, leader, _other] = nodes;
     let server = TestServer::start(node.with_topic("t", 1)).await;
     drop(leader);
     eventually("node 1 is unreachable", || !server.node.metadata().is_reachable(NodeId(1))).await;

@@ -10,6 +10,7 @@ mod garbage;
 mod groups;
 mod in_sync;
 mod login;
+mod moves;
 mod quotas;
 mod routing;
 mod support;

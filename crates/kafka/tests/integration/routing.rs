@@ -87,7 +87,7 @@ async fn follower_names_the_coordinator_and_rejects_its_requests() {
 }
 
 /// A fetch of partition 0 of topic "t" that waits for a record.
-fn long_poll(node: &TestNode, version: i16, replica_id: i32, epoch: i32, offset: i64) -> FetchRequest {
+pub fn long_poll(node: &TestNode, version: i16, replica_id: i32, epoch: i32, offset: i64) -> FetchRequest {
     let partition = FetchPartition::default().with_current_leader_epoch(epoch).with_fetch_offset(offset);
     let topic = FetchTopic::default().with_partitions(vec![partition.with_partition_max_bytes(1 << 20)]);
     let topic = if version >= 13 { topic.with_topic_id(uuid(node, "t")) } else { topic.with_topic(name("t")) };
@@ -127,7 +127,7 @@ async fn follower_serves_its_applied_records_and_producers() {
         (12, -1, epoch, 3, false),
         (12, 2, epoch, 0, false),
     ] {
-        let request = long_poll(&node, version, replica_id, epoch, offset).with_isolation_level(1);
+        let request = long_poll(&node, version, replica_id, epoch, offset).with_isolation_level(1).with_max_wait_ms(0);
         let fetched = client.call(version, request).await.responses.remove(0).partitions.remove(0);
         let case = format!("version {version}, replica {replica_id}, epoch {epoch}, offset {offset}");
         assert_eq!(fetched.error_code, if is_served { 0 } else { NOT_LEADER_OR_FOLLOWER }, "{case}");

@@ -6,6 +6,7 @@ pub(crate) mod backup;
 mod membership;
 mod node;
 mod status;
+mod topology;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,21 +14,23 @@ use std::time::Duration;
 use duolog_types::{BrokerGroupId, NodeId};
 use serde::{Deserialize, Serialize};
 
-pub use self::membership::{AddLearner, ChangeVoters, FindMember, Retire};
+pub use self::membership::{AddNode, FindMember};
 pub use self::node::{Backup, Clean, DescribeCleaners, Drain, Recover, TransferToPreferred};
 pub(crate) use self::status::group_status;
 pub use self::status::{GroupStatus, ReplicaStatus};
+pub use self::topology::{ChangeTopology, DescribeBalance};
 use crate::cluster::Shared;
 use crate::cluster::calls::{CallError, CallOptions, CallService, Calls};
+pub use crate::model::balancer::{AlertKind, BalanceAlert, BalanceReport, MoveStatus, NodeLoad, TopologyChange};
 use crate::raft::group::RaftGroup;
 use crate::util::thread_safe::ThreadSafe;
 
 pub(crate) fn register(calls: &Calls) {
     let service = Arc::new(AdminService(calls.0.clone()));
     calls.register::<FindMember>(&service);
-    calls.register::<AddLearner>(&service);
-    calls.register::<ChangeVoters>(&service);
-    calls.register::<Retire>(&service);
+    calls.register::<AddNode>(&service);
+    calls.register::<ChangeTopology>(&service);
+    calls.register::<DescribeBalance>(&service);
     calls.register::<Drain>(&service);
     calls.register::<TransferToPreferred>(&service);
     calls.register::<DescribeCleaners>(&service);

@@ -113,7 +113,7 @@ fn cleaners(shared: &Shared) -> Vec<(BrokerGroupId, CleanerStatus)> {
     shared.groups().map(|group| (group.id(), group.cleaner_status().borrow().clone())).collect()
 }
 
-/// Writes a backup of everything that the node has applied.
+/// Writes a backup of the whole cluster on the node.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Backup {
     /// A new or empty directory below the node's `backup_dir`, or relative to it.

@@ -1,11 +1,14 @@
 //! The status of a broker group's replicas.
 
+use duolog_types::topology::Topology;
+use duolog_types::{BrokerGroupId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::Shared;
 use crate::model::disk_space::DiskState;
 use crate::model::fitness::UnfitReasons;
-use crate::raft::group::{MemberView, RaftGroup};
+use crate::model::leader_table::GroupRoute;
+use crate::raft::group::MemberView;
 use crate::transport::codec;
 
 /// A broker group.
@@ -32,7 +35,7 @@ pub struct ReplicaStatus {
     pub voter: bool,
     /// Whether it responded.
     pub reachable: bool,
-    /// Whether it is among [`RaftGroup::in_sync_replicas`].
+    /// Whether it is among [`GroupRoute::in_sync`].
     pub in_sync: bool,
     /// Whether its node is shutting down.
     pub stopping: bool,
@@ -54,31 +57,54 @@ pub struct ReplicaStatus {
     pub live_bytes: Option<u64>,
     /// Its [`crate::CleanerStatus::reclaimable_bytes`], if it responded and has measured them.
     pub reclaimable_bytes: Option<u64>,
-    /// Its [`RaftGroup::log_corruption`]. Also `None` if it did not respond.
+    /// Its [`crate::RaftGroup::log_corruption`]. Also `None` if it did not respond.
     pub log_corruption: Option<String>,
 }
 
-/// Queries the members of a broker group concurrently.
-pub(crate) async fn group_status(shared: &Shared, group: &RaftGroup) -> GroupStatus {
-    let leadership = *group.leadership().borrow();
-    let members = group.members();
-    let requested = members.iter().map(|view| replica_status(shared, group, view));
-    GroupStatus {
-        id: group.id().0,
-        term: leadership.term.0,
-        leader: leadership.leader.map(|id| id.0),
-        replicas: futures_util::future::join_all(requested).await,
-    }
+/// Queries the members of a broker group concurrently. `None` if there is no such group.
+pub(crate) async fn group_status(shared: &Shared, group: BrokerGroupId) -> Option<GroupStatus> {
+    let (route, topology) = (shared.route(group), shared.topology());
+    // The placement of the system group lacks its learners.
+    let local = if group.is_system() { shared.group(group) } else { shared.current_voter(group) };
+    let mut members = match local {
+        Some(local) => local.members(),
+        None => placed_members(&topology, group, &route.replicas)?,
+    };
+    members.sort_by_key(|view| (view.node_id, !view.voter));
+    let requested = members.iter().map(|view| replica_status(shared, &topology, group, &route, view));
+    let replicas = futures_util::future::join_all(requested).await;
+    Some(GroupStatus { id: group.0, term: route.term.0, leader: route.leader.map(|id| id.0), replicas })
 }
 
-async fn replica_status(shared: &Shared, group: &RaftGroup, view: &MemberView) -> ReplicaStatus {
-    let status = shared.query_status(group.id(), view.node_id, &view.member).await;
+/// The members of a data group as its placement names them. The leader has announced the nodes of the voters.
+fn placed_members(topology: &Topology, group: BrokerGroupId, voters: &[NodeId]) -> Option<Vec<MemberView>> {
+    let placement = topology.groups.get(&group)?;
+    let members = placement.all().map(|replica| {
+        let node_id = replica.node();
+        let is_refill = placement.replicas.iter().any(|old| old.node() == node_id && *old != replica);
+        let member = topology.nodes.get(&node_id).map(|node| node.member.clone()).unwrap_or_default();
+        MemberView { node_id, replica, member, voter: voters.contains(&node_id) && !is_refill }
+    });
+    Some(members.collect())
+}
+
+async fn replica_status(
+    shared: &Shared,
+    topology: &Topology,
+    group: BrokerGroupId,
+    route: &GroupRoute,
+    view: &MemberView,
+) -> ReplicaStatus {
+    // An old topology knows neither a new node nor a new incarnation. Their replicas are not lost.
+    let is_placed = topology.groups.get(&group).is_some_and(|placement| placement.all().any(|id| id == view.replica));
+    let is_lost = is_placed && topology.is_lost(group, view.replica);
+    let status = if is_lost { None } else { shared.query_status(group, view.node_id, &view.member).await };
     ReplicaStatus {
         node_id: view.node_id.0,
         address: view.member.to_string(),
         voter: view.voter,
         reachable: status.is_some(),
-        in_sync: group.in_sync_replicas().contains(&view.node_id),
+        in_sync: view.voter && !is_lost && route.in_sync.contains(&view.node_id),
         stopping: status.as_ref().is_some_and(|status| status.stopping),
         guarded: status.as_ref().is_some_and(|status| status.guarded),
         drained: status.as_ref().is_some_and(|status| status.drained),

@@ -1,218 +1,182 @@
-//! Cluster bootstrap, and the wait of a new node until it is added.
+//! What a node with an empty data directory does: it founds a cluster, or asks a member to admit it (ADR 0060).
 //!
-//! The listed node with the lowest id initializes every group, and only when *every* listed node reports an empty
-//! directory and the same cluster name. A node with an empty directory never initializes a cluster while a configured
-//! peer has data.
-//!
-//! Groups are initialized one by one, so a node that stops midway restarts into an existing cluster. The initial
-//! membership is therefore persisted first, and the same data directory resumes the initialization.
+//! The listed node with the lowest id initializes the system group, and only when *every* listed node reports that it may
+//! found a cluster. The first leader then places the data groups.
 
 use std::collections::BTreeMap;
-use std::io;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_types::{BrokerGroupId, NodeId};
+use duolog_types::NodeId;
+use duolog_types::topology::ReplicaId;
+use futures_util::future::join_all;
 use openraft::errors::{InitializeError, RaftError};
-use tonic::Request;
+use tokio::time::{Instant, sleep};
+use tonic::{Code, Request};
 
-use crate::cluster::decommission;
-use crate::cluster::{NodeAddress, Shared};
-use crate::model::type_config::Member;
+use crate::cluster::{NodeAddress, Shared, addresses, decommission, member_cache, set_aside};
 use crate::raft::error_text;
-use crate::raft::group::RaftGroup;
-use crate::transport::codec::{member_from_wire, proto};
-use crate::util::files;
+use crate::transport::client;
+use crate::transport::codec::{member_from_wire, member_to_wire, proto};
+use crate::transport::dialer::Address;
 
+/// The pause between two attempts, per four peers.
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
-const PROBE_TIMEOUT: Duration = Duration::from_millis(1_000);
-/// File in the data directory with the initial membership. Deleted once every group is initialized.
-const INITIALIZING_FILE: &str = "initializing.json";
+const ADOPT_TIMEOUT: Duration = Duration::from_secs(1);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a node that lists no other waits for a cluster that has grown from it. Members probe a silent one twice in this time.
+const LONE_FOUNDER_DELAY: Duration = Duration::from_secs(5);
 
-/// The initial members, by node id.
-type InitialMembers = BTreeMap<u64, Member>;
+/// The reply of each peer, or why there is none.
+type Replies = BTreeMap<Address, Result<proto::ProbeReply, String>>;
 
-/// Runs until this node has joined a cluster.
+/// Runs until this node's replica of the system group has a vote or an entry.
 pub(crate) async fn run(shared: Arc<Shared>) {
-    let mut tick = tokio::time::interval(PROBE_INTERVAL);
-    let mut last_reason = String::new();
-    loop {
-        tick.tick().await;
-        if !shared.groups().any(|group| is_empty(group)) {
+    let (started, mut last_reason) = (Instant::now(), String::new());
+    for attempt in 0.. {
+        let log = shared.system().log();
+        if log.vote().is_some() || log.last().is_some() {
             return;
         }
-        let outcome = step(&shared).await;
-        if let Err(waiting) = outcome
-            && waiting != last_reason
-        {
-            tracing::info!(reason = %waiting, "waiting to form or join a cluster");
-            last_reason = waiting;
+        let replies = probe_peers(&shared).await;
+        if shared.tasks.fatal().borrow().is_some() {
+            return;
         }
-    }
-}
-
-/// Whether the local replica is uninitialized.
-fn is_empty(group: &RaftGroup) -> bool {
-    group.log().vote().is_none() && group.log().last().is_none()
-}
-
-async fn probe(shared: &Shared, node: &NodeAddress) -> Result<proto::ProbeReply, String> {
-    if node.id == shared.node_id() {
-        return Ok(shared.probe_reply());
-    }
-    shared.probe(&node.host, node.grpc_port).await.map_err(|reason| format!("node {}: {reason}", node.id))
-}
-
-/// Runs one bootstrap attempt. `Err` is the reason to keep waiting.
-async fn step(shared: &Arc<Shared>) -> Result<(), String> {
-    if let Some(founders) = unfinished(shared)? {
-        tracing::info!("resuming cluster initialization: some broker groups are not initialized");
-        return initialize_groups(shared, &founders).await;
-    }
-    let mut replies = BTreeMap::new();
-    // Nodes that respond with a different id than configured. They can add this node, but cannot bootstrap with it.
-    let mut mismatched = Vec::new();
-    let mut unreachable = None;
-    for node in &shared.options.nodes {
-        match probe(shared, node).await {
-            Ok(reply) if reply.node_id == node.id.0 => {
-                replies.insert(node.id, reply);
+        match step(&shared, &replies, attempt, started).await {
+            Ok(()) => return,
+            Err(reason) if reason == last_reason => {}
+            Err(reason) => {
+                tracing::info!(%reason, "waiting to form or join a cluster");
+                last_reason = reason;
             }
-            Ok(reply) => {
-                let (host, port, found) = (&node.host, node.grpc_port, reply.node_id);
-                unreachable =
-                    Some(format!("{host}:{port} is node {found}, but [[nodes]] lists it as node {}", node.id));
-                mismatched.push(reply);
-            }
-            Err(reason) => unreachable = Some(reason),
         }
+        sleep(PROBE_INTERVAL * (1 + replies.len() as u32 / 4)).await;
     }
+}
+
+/// Whether nothing in this node's config or data directory points to an existing cluster.
+pub(crate) fn may_found(shared: &Shared) -> bool {
+    let dir = &shared.options.data_dir;
+    !shared.is_initialized() && shared.options.join.is_empty() && !member_cache::exists(dir) && !set_aside::exists(dir)
+}
+
+async fn probe_peers(shared: &Shared) -> Replies {
+    let mut peers = addresses::peers(shared);
+    let known = member_cache::nodes_to_probe(&shared.options).into_iter().filter(|(id, _)| *id != shared.node_id());
+    peers.extend(known.map(|(_, member)| (member.host, member.grpc_port)));
+    let replies = join_all(peers.iter().map(|(host, port)| shared.probe(host, *port))).await;
+    peers.into_iter().zip(replies).collect()
+}
+
+/// Runs one attempt. `Err` is the reason to keep waiting.
+async fn step(shared: &Shared, replies: &Replies, attempt: usize, started: Instant) -> Result<(), String> {
     let own = shared.identity.get();
-    for reply in replies.values() {
-        if reply.cluster_name != own.cluster_name {
+    let mut members = Vec::new();
+    for (address, reply) in replies {
+        let Ok(reply) = reply else { continue };
+        let is_configured = shared.dialer.configured.contains(address);
+        if reply.cluster_name != own.cluster_name && is_configured {
             return Err(format!(
                 "node {} belongs to cluster {:?}, this node to {:?}; check cluster_name",
                 reply.node_id, reply.cluster_name, own.cluster_name
             ));
         }
+        let is_ours = is_configured
+            || own.cluster_id.as_ref() == Some(&reply.cluster_id)
+            || decommission::expects_this_node(shared, reply);
+        if is_ours && reply.initialized && reply.incarnation != own.incarnation.0 {
+            members.push((address, reply));
+        }
     }
-    mismatched.retain(|reply| reply.cluster_name == own.cluster_name);
-    let others = replies.values().chain(&mismatched);
-    if let Some(member) = others.into_iter().find(|reply| reply.initialized && reply.node_id != own.node_id.0) {
-        return join(shared, member);
+    if members.iter().flat_map(|(_, reply)| &reply.members).any(|member| member.incarnation == own.incarnation.0) {
+        return Err("already a member; waiting for the leaders to contact this node".to_owned());
+    }
+    if !members.is_empty() {
+        // One of them may be cut off from the leaders.
+        let (address, reply) = members[attempt % members.len()];
+        join(shared, address, reply).await?;
+        return Err("admitted; waiting for the leaders to contact this node".to_owned());
+    }
+    if !may_found(shared) {
+        let failure = replies.values().find_map(|reply| reply.as_ref().err());
+        return Err(format!(
+            "this node has `join` in its config or was a member before, so it founds no cluster, and no member responds{}. \
+             Start a member, or set `join` to the address of one",
+            failure.map(|failure| format!(" ({failure})")).unwrap_or_default()
+        ));
     }
     if shared.options.nodes.iter().map(|node| node.id).min() != Some(shared.node_id()) {
         return Err("the node with the lowest id has not initialized the cluster yet".to_owned());
     }
-    if let Some(reason) = unreachable {
-        return Err(reason);
+    let is_local = matches!(shared.own_member().host.as_str(), "localhost" | "127.0.0.1" | "::1");
+    if shared.options.nodes.len() == 1 && !is_local && started.elapsed() < LONE_FOUNDER_DELAY {
+        return Err("listening for a cluster that knows this node, before it founds a new one".to_owned());
     }
-    if shared.is_initialized() {
-        return Err(
-            "some broker groups of this node have lost their data; restore groups/, or replace this node with a \
-                    new one"
-                .to_owned(),
-        );
-    }
-    initialize(shared, &replies).await
+    found(shared, replies).await
 }
 
-/// Handles an existing cluster: this node is a member not yet contacted, is waiting to be added, or must not rejoin.
-fn join(shared: &Arc<Shared>, peer: &proto::ProbeReply) -> Result<(), String> {
-    let own = shared.identity.get();
-    shared.check_not_retired(peer)?;
-    let (ours, theirs) = (shared.options.broker_groups, peer.broker_groups);
-    if ours != theirs {
-        return Err(format!("broker_groups = {ours}, but the cluster has {theirs}: correct node.toml and restart"));
+/// Asks a member to admit this node.
+async fn join(shared: &Shared, address: &Address, peer: &proto::ProbeReply) -> Result<(), String> {
+    shared.identity.adopt(&peer.cluster_id)?;
+    let mut client = shared.dialer.connect_to(address.clone());
+    let mut request = Request::new(member_to_wire(shared.node_id(), shared.own_member()));
+    shared.identity.sign(&mut request, NodeId(peer.node_id), &peer.incarnation);
+    let Err(status) = client::within(JOIN_TIMEOUT, request, |request| client.join(request)).await else {
+        return Ok(());
+    };
+    // If this node waited, it would take the other one's place at that one's next restart.
+    if status.code() == Code::AlreadyExists {
+        shared.fail(status.message().to_owned());
     }
-    if let Some(known) = peer.members.iter().find(|member| member.node_id == own.node_id.0)
-        && known.incarnation != own.incarnation.0
-        && !shared.is_initialized()
-    {
-        shared.fail(decommission::emptied(&own, known));
-        return Err("rejected by the cluster".to_owned());
-    }
-    if !peer.cluster_id.is_empty() && own.cluster_id.is_none() {
-        shared.identity.adopt(&peer.cluster_id)?;
-    }
-    if peer.members.iter().any(|member| member.node_id == own.node_id.0) {
-        Err("already a member; waiting for the leaders to contact this node".to_owned())
-    } else {
-        Err(format!(
-            "not a member yet; add this node with: duolog cluster add-node --id {id}, or replace another node with: duolog cluster \
-             replace --old OLD_ID --new {id}",
-            id = own.node_id
-        ))
-    }
+    Err(status.message().to_owned())
 }
 
-async fn initialize(shared: &Arc<Shared>, replies: &BTreeMap<NodeId, proto::ProbeReply>) -> Result<(), String> {
-    let ours = shared.options.broker_groups;
-    if let Some(other) = replies.values().find(|reply| reply.broker_groups != ours) {
-        let (node, theirs) = (other.node_id, other.broker_groups);
-        return Err(format!("broker_groups = {ours}, but node {node} has {theirs}: set the same value and restart"));
+async fn found(shared: &Shared, replies: &Replies) -> Result<(), String> {
+    let mut founders = vec![(shared.node_id(), shared.own_member())];
+    let mut cluster_id = shared.identity.get().cluster_id;
+    let others: Vec<_> = shared.options.nodes.iter().filter(|node| node.id != shared.node_id()).collect();
+    for node in &others {
+        let reply = replies[&(node.host.clone(), node.grpc_port)].as_ref();
+        let reply = reply.map_err(|reason| format!("node {}: {reason}", node.id))?;
+        check_founder(shared, node, reply)?;
+        let member = reply.own.as_ref().ok_or_else(|| format!("node {} runs a different Duolog version", node.id))?;
+        founders.push((node.id, member_from_wire(member)));
+        cluster_id = cluster_id.or_else(|| Some(reply.cluster_id.clone()).filter(|id| !id.is_empty()));
     }
-    let known = replies.values().map(|reply| reply.cluster_id.clone()).find(|id| !id.is_empty());
-    let cluster_id = known.unwrap_or_else(|| uuid::Uuid::new_v4().to_string());
+    let cluster_id = cluster_id.unwrap_or_else(|| uuid::Uuid::new_v4().to_string());
     shared.identity.adopt(&cluster_id)?;
-    let mut founders = InitialMembers::new();
-    for node in &shared.options.nodes {
-        if node.id != shared.node_id() {
-            adopt(shared, node, &cluster_id).await?;
-        }
-        let own = replies.get(&node.id).and_then(|reply| reply.own.as_ref());
-        let own = own.ok_or_else(|| format!("node {} runs a different Duolog version", node.id))?;
-        founders.insert(node.id.0, member_from_wire(own));
+    for node in others {
+        adopt(shared, node, &cluster_id).await?;
     }
-    files::write_json(&initializing_file(shared), &founders).map_err(|error| error.to_string())?;
-    initialize_groups(shared, &founders).await?;
-    tracing::info!(%cluster_id, nodes = founders.len(), "initialized the cluster");
+    let voters: BTreeMap<_, _> =
+        founders.into_iter().map(|(id, member)| (ReplicaId::system(id, &member.incarnation).0, member)).collect();
+    shared.system().raft.initialize(voters).await.map_err(|error| match error {
+        RaftError::APIError(InitializeError::NotAllowed(_)) => "the system group is already initialized".to_owned(),
+        RaftError::APIError(InitializeError::NotInMembers(_)) => "this node is not an initial member".to_owned(),
+        RaftError::Fatal(error) => error_text::fatal(&error),
+    })?;
+    tracing::info!(%cluster_id, nodes = shared.options.nodes.len(), "initialized the cluster");
     Ok(())
 }
 
-fn initializing_file(shared: &Shared) -> PathBuf {
-    shared.options.data_dir.join(INITIALIZING_FILE)
-}
-
-/// Returns the initial members of an interrupted bootstrap. The file is valid only if the system group, which is
-/// initialized first, still has these members.
-fn unfinished(shared: &Shared) -> Result<Option<InitialMembers>, String> {
-    let Some(system) = shared.group(BrokerGroupId::SYSTEM) else { return Ok(None) };
-    let members: InitialMembers = system.members().into_iter().map(|view| (view.node_id.0, view.member)).collect();
-    if members.is_empty() {
-        return Ok(None);
+fn check_founder(shared: &Shared, node: &NodeAddress, reply: &proto::ProbeReply) -> Result<(), String> {
+    let NodeAddress { id, host, grpc_port, .. } = node;
+    if reply.node_id != id.0 {
+        return Err(format!("{host}:{grpc_port} is node {}, but [[nodes]] lists it as node {id}", reply.node_id));
     }
-    let stored: Option<InitialMembers> =
-        files::read_json(&initializing_file(shared)).map_err(|error| error.to_string())?;
-    // Others may have joined meanwhile.
-    let is_member =
-        |(id, founder): (&u64, &Member)| members.get(id).is_some_and(|now| now.incarnation == founder.incarnation);
-    Ok(stored.filter(|founders| founders.iter().all(is_member)))
-}
-
-/// Initializes every uninitialized group.
-async fn initialize_groups(shared: &Shared, founders: &InitialMembers) -> Result<(), String> {
-    for (initialized, group) in shared.groups().enumerate() {
-        if shared.hooks.initialized_groups_max == Some(initialized) {
-            std::future::pending::<()>().await;
-        }
-        if is_empty(group) {
-            group.raft.initialize(founders.clone()).await.map_err(|error| match error {
-                RaftError::APIError(InitializeError::NotAllowed(_)) => {
-                    format!("broker group {} is already initialized", group.id())
-                }
-                RaftError::APIError(InitializeError::NotInMembers(_)) => {
-                    "this node is not an initial member".to_owned()
-                }
-                RaftError::Fatal(error) => error_text::fatal(&error),
-            })?;
+    if !reply.may_found {
+        return Err(format!("node {id} has `join` in its config or was a member before, so it founds no cluster"));
+    }
+    // Any founder may become the first leader, which stores its own values.
+    for (key, ours, theirs) in [
+        ("broker_groups", shared.options.broker_groups, reply.broker_groups),
+        ("replication_factor", shared.options.replication_factor, reply.replication_factor),
+    ] {
+        if ours != theirs {
+            return Err(format!("{key} = {ours}, but node {id} has {theirs}: set the same value and restart"));
         }
     }
-    match std::fs::remove_file(initializing_file(shared)) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error.to_string()),
-        Ok(()) | Err(_) => Ok(()),
-    }
+    Ok(())
 }
 
 async fn adopt(shared: &Shared, node: &NodeAddress, cluster_id: &str) -> Result<(), String> {
@@ -220,7 +184,7 @@ async fn adopt(shared: &Shared, node: &NodeAddress, cluster_id: &str) -> Result<
     let message =
         proto::AdoptRequest { cluster_id: cluster_id.to_owned(), cluster_name: shared.identity.get().cluster_name };
     let mut request = Request::new(message);
-    request.set_timeout(PROBE_TIMEOUT);
+    request.set_timeout(ADOPT_TIMEOUT);
     let reply = client.adopt(request).await.map_err(|status| status.message().to_owned())?.into_inner();
     if reply.rejection.is_empty() {
         Ok(())

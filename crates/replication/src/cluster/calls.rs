@@ -247,14 +247,13 @@ impl Calls {
     /// This node and the members of any broker group, in ascending order.
     #[must_use]
     pub fn members(&self) -> Vec<NodeId> {
-        let members = self.0.groups().flat_map(|group| group.members()).map(|view| view.node_id);
-        members.chain([self.0.node_id()]).collect::<BTreeSet<_>>().into_iter().collect()
+        self.0.members().into_keys().chain([self.0.node_id()]).collect::<BTreeSet<_>>().into_iter().collect()
     }
 
     /// The leader of a broker group, as far as this node knows.
     #[must_use]
     pub fn leader(&self, group: BrokerGroupId) -> Option<NodeId> {
-        self.0.groups.get(&group)?.leadership().borrow().leader
+        self.0.leader_of(group).1
     }
 
     fn send_to_each(&self, nodes: &[NodeId], envelope: &Envelope) -> BoxFuture<'_, Vec<EncodedResult>> {
@@ -263,9 +262,10 @@ impl Calls {
 
     fn send_to_leader(&self, group: BrokerGroupId, envelope: Envelope) -> Result<Attempt<'_>, CallError> {
         let node = self.leader(group).ok_or(CallError::NoLeader(group))?;
-        let (mut leadership, options) = (self.0.groups[&group].leadership(), envelope.options);
+        let options = envelope.options;
         let replaced = async move {
-            drop(leadership.wait_for(|now| now.leader.is_some_and(|leader| leader != node)).await);
+            let mut routes = self.0.watch_routes();
+            while self.leader(group).is_none_or(|leader| leader == node) && routes.changed().await.is_ok() {}
             sleep(REPLACED_LEADER_WAIT).await;
         };
         let response = async move {

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_types::{BrokerGroupId, NodeId, TimestampMs};
+use duolog_types::{NodeId, TimestampMs};
 use futures_util::future::join_all;
 
 use crate::cluster::Shared;
@@ -31,7 +31,7 @@ pub(crate) fn saved_time(data_dir: &Path) -> Option<TimestampMs> {
 
 /// Runs until shutdown.
 pub(crate) async fn run(shared: Arc<Shared>, mut saved: Option<TimestampMs>) {
-    let Some(system) = shared.group(BrokerGroupId::SYSTEM) else { return };
+    let system = shared.system();
     let (mut leadership, mut logged) = (system.leadership(), Verdict::Confirmed);
     loop {
         let members = system.members();
@@ -61,9 +61,9 @@ pub(crate) async fn run(shared: Arc<Shared>, mut saved: Option<TimestampMs>) {
     }
 }
 
-/// The voters of the system group. A new node knows only the configured nodes.
+/// The voters of the system group. A new node knows only the configured nodes. One that joins must not confirm its own clock.
 fn voters(shared: &Shared, members: &[MemberView]) -> BTreeSet<NodeId> {
-    if members.is_empty() && !shared.had_data {
+    if members.is_empty() && !shared.had_data && shared.options.join.is_empty() {
         return shared.options.nodes.iter().map(|node| node.id).collect();
     }
     members.iter().filter(|view| view.voter).map(|view| view.node_id).collect()

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_security::net::connect_tcp;
-use duolog_types::{BrokerGroupId, Endpoint, NodeId};
+use duolog_types::{Endpoint, NodeId};
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::Shared;
+use crate::cluster::{Shared, decommission};
 use crate::model::config_conflicts::{Configs, PeerConfig, same_listener};
 use crate::model::fitness::UnfitReason;
 use crate::transport::client;
@@ -18,8 +18,8 @@ use crate::transport::codec::{member_from_wire, proto, times_from_wire};
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Consecutive checks that must fail to reach an address. The client ports open after the node has caught up.
 const FAILED_CHECKS_MIN: u32 = 3;
-/// A peer counts as running for this long after a response. Longer than a round of probes.
-const RUNNING_TIME: Duration = Duration::from_secs(20);
+/// A peer counts as running for a round of probes after a response, and for this long beyond it.
+const RUNNING_MARGIN: Duration = Duration::from_secs(14);
 
 /// The latest probe reply of each peer, and when it arrived.
 pub(crate) type ProbeReplies = BTreeMap<NodeId, (proto::ProbeReply, Instant)>;
@@ -44,17 +44,17 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 }
 
 fn configs(shared: &Shared) -> Configs {
-    let members = shared.group(BrokerGroupId::SYSTEM).map(|group| group.members()).unwrap_or_default();
+    let members = shared.members();
+    let running_time = decommission::POLL_INTERVAL * members.len() as u32 + RUNNING_MARGIN;
     let replies = shared.probe_replies.lock();
-    let peers = members.iter().filter(|view| view.node_id != shared.node_id()).filter_map(|view| {
-        let (reply, at) =
-            replies.get(&view.node_id).filter(|(reply, _)| reply.incarnation == view.member.incarnation)?;
+    let peers = members.iter().filter(|(node, _)| **node != shared.node_id()).filter_map(|(node, member)| {
+        let (reply, at) = replies.get(node).filter(|(reply, _)| reply.incarnation == member.incarnation)?;
         Some(PeerConfig {
-            node: view.node_id,
+            node: *node,
             times: times_from_wire(reply.times?),
             advertised: member_from_wire(reply.own.as_ref()?),
             expected: reply.configured.iter().find(|node| node.node_id == shared.node_id().0).map(member_from_wire),
-            is_running: at.elapsed() < RUNNING_TIME,
+            is_running: at.elapsed() < running_time,
         })
     });
     Configs {

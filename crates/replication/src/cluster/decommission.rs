@@ -1,49 +1,49 @@
-//! Detection of this node's permanent removal from the cluster.
+//! Detection that this node's data directory no longer belongs to the cluster.
 //!
 //! A removed node may never receive the entry that removes it, and a follower cannot distinguish removal from a network
 //! partition. Every node therefore polls its peers.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use duolog_types::BrokerGroupId;
+use duolog_types::NodeId;
 use tokio::time::MissedTickBehavior;
 
-use crate::cluster::Shared;
-use crate::cluster::{addresses, member_cache};
-use crate::model::identity::NodeFile;
-use crate::transport::codec::{member_to_wire, proto};
+use crate::cluster::{Shared, addresses, member_cache, rollback};
+use crate::transport::client;
+use crate::transport::codec::proto;
+use crate::transport::dialer::Address;
 
-const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// The time between two probes of a round.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The error message for a node whose data directory is not the one that it joined with.
-pub(crate) fn emptied(own: &NodeFile, known: &proto::Member) -> String {
-    format!(
-        "the cluster knows node {id} with a different data directory (incarnation {known}, found {own}): it was wiped or \
-         replaced. The node must not rejoin under its old identity, because it has lost acknowledged entries. Give this \
-         node a new node_id and an empty data_dir, start it, and run: duolog cluster replace --old {id} --new NEW_ID",
-        id = own.node_id,
-        known = known.incarnation,
-        own = own.incarnation,
-    )
+/// Stops this node if a peer reports its data directory as departed.
+pub(crate) fn stop_if_departed(shared: &Shared, peer: &proto::ProbeReply) {
+    let own = shared.identity.get();
+    if let Some(reason) = client::removal(&own, peer) {
+        shared.is_removed.store(true, Ordering::Release);
+        shared.fail(reason);
+    } else if peer.superseded.contains(&own.incarnation.0) {
+        rollback::stop(shared, NodeId(peer.node_id));
+    }
 }
 
-/// Returns the fatal error message if this node bootstrapped a single-node cluster while it is a member of another
-/// running cluster. That happens when the disk is empty and the config lists no other node. Restored clusters are
-/// exempt, because they reuse addresses on purpose.
-fn duplicate_cluster(shared: &Shared, peer: &proto::ProbeReply) -> Option<String> {
-    let own = shared.identity.get();
-    let is_alone = shared.group(BrokerGroupId::SYSTEM).is_some_and(|group| group.members().len() == 1)
-        && own.restored_from.is_none();
-    let is_other = peer.cluster_name == own.cluster_name
-        && !peer.cluster_id.is_empty()
-        && own.cluster_id.as_ref() != Some(&peer.cluster_id);
-    let here = member_to_wire(own.node_id, shared.own_member());
-    let is_this_node = |member: &&proto::Member| {
-        member.node_id == here.node_id && member.host == here.host && member.grpc_port == here.grpc_port
+/// Whether the peer's cluster has this node's cluster name, and a member with its id and address.
+pub(crate) fn expects_this_node(shared: &Shared, peer: &proto::ProbeReply) -> bool {
+    let own = shared.own_member();
+    let is_this_node = |member: &proto::Member| {
+        member.node_id == shared.node_id().0 && member.host == own.host && member.grpc_port == u32::from(own.grpc_port)
     };
-    let known = peer.members.iter().find(is_this_node).filter(|_| is_alone && is_other)?;
-    Some(emptied(&own, known))
+    peer.cluster_name == shared.options.cluster_name && peer.members.iter().any(is_this_node)
+}
+
+/// Whether this node has founded a cluster while it is a member of the peer's. That happens when its disk is empty, its config
+/// names no other node, and no member reached it in time. Restored clusters are exempt, because they reuse addresses on purpose.
+fn is_duplicate_cluster(shared: &Shared, peer: &proto::ProbeReply) -> bool {
+    let own = shared.identity.get();
+    let is_other = !peer.cluster_id.is_empty() && own.cluster_id.as_ref() != Some(&peer.cluster_id);
+    is_other && own.restored_from.is_none() && shared.members().len() == 1 && expects_this_node(shared, peer)
 }
 
 /// Polls the peers round-robin until shutdown.
@@ -60,14 +60,23 @@ pub(crate) async fn watch(shared: Arc<Shared>) {
         if peers.is_empty() || !shared.is_initialized() {
             continue;
         }
-        let (host, port) = &peers[turn % peers.len()];
-        let Ok(reply) = shared.probe(host, *port).await else { continue };
-        if shared.check_not_retired(&reply).is_err() {
-            return;
+        // A silent member may have lost its disk, and with it the addresses of the others.
+        let (reports, mut silent) = (shared.reports(), shared.members());
+        silent.retain(|node, _| reports.get(node).is_none_or(|(_, at)| at.elapsed() > POLL_INTERVAL));
+        let mut polled = addresses::of_others(&shared, silent);
+        polled.extend(peers.iter().nth(turn % peers.len()).cloned());
+        for address in polled {
+            shared.tasks.spawn("removal-watcher", None, poll(shared.clone(), address));
         }
-        if let Some(reason) = duplicate_cluster(&shared, &reply) {
-            shared.fail(reason);
-            return;
-        }
+    }
+}
+
+async fn poll(shared: Arc<Shared>, (host, port): Address) {
+    if shared.probe(&host, port).await.is_ok_and(|reply| is_duplicate_cluster(&shared, &reply)) {
+        shared.fail(format!(
+            "node {} founded a new cluster in an empty data directory, but it is a member of the cluster of {host}:{port}. To \
+             refill it from there, move data_dir away, set join = [\"{host}:{port}\"] in node.toml, and start it again",
+            shared.node_id()
+        ));
     }
 }

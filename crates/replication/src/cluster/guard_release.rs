@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use duolog_types::{BrokerGroupId, NodeId};
+use duolog_types::BrokerGroupId;
+use duolog_types::topology::ReplicaId;
 
 use crate::cluster::Shared;
 use crate::model::type_config::{RaftLogId, term_of};
@@ -19,11 +20,11 @@ const PEER_LOG_ID_TTL: Duration = Duration::from_secs(2);
 
 /// The last log ids that the members reported since startup.
 #[derive(Debug, Default)]
-pub(crate) struct PeerLogIds(BTreeMap<(BrokerGroupId, NodeId), (Option<Mark>, Instant)>);
+pub(crate) struct PeerLogIds(BTreeMap<(BrokerGroupId, ReplicaId), (Option<Mark>, Instant)>);
 
 impl PeerLogIds {
-    fn note(&mut self, group: BrokerGroupId, node: NodeId, last: Option<Mark>) {
-        self.0.insert((group, node), (last, Instant::now()));
+    fn note(&mut self, group: BrokerGroupId, replica: ReplicaId, last: Option<Mark>) {
+        self.0.insert((group, replica), (last, Instant::now()));
     }
 
     /// Whether every voter responded recently, and none has a newer log than the candidate.
@@ -37,7 +38,7 @@ impl PeerLogIds {
         !members.is_empty()
             && members.iter().filter(|member| member.voter).all(|member| {
                 self.0
-                    .get(&(group, member.node_id))
+                    .get(&(group, member.replica))
                     .is_some_and(|(last, at)| at.elapsed() < PEER_LOG_ID_TTL && candidate >= *last)
             })
     }
@@ -88,12 +89,18 @@ async fn step(
     group: &Arc<RaftGroup>,
     goals: &mut BTreeMap<BrokerGroupId, FlushTarget>,
 ) -> std::io::Result<()> {
+    // A replica flushes a leader's vote before it takes its entries. Without a vote, it has acknowledged nothing.
+    if group.log().vote().is_none() {
+        return release(shared, group);
+    }
     let members = group.members();
     let mut leader: Option<proto::ReplicaStatusReply> = None;
-    for view in &members {
-        let Some(status) = shared.query_status(group.id(), view.node_id, &view.member).await else { continue };
+    for view in members.iter().filter(|view| view.voter) {
+        let status = shared.query_status(group.id(), view.node_id, &view.member).await;
+        // Another replica on that node says nothing about the entries of this one.
+        let Some(status) = status.filter(|status| status.replica == view.replica.0) else { continue };
         let last = status.last.map(|id| Mark { term: id.term, index: id.index });
-        shared.peer_log_ids.lock().note(group.id(), view.node_id, last);
+        shared.peer_log_ids.lock().note(group.id(), view.replica, last);
         let term = |status: &proto::ReplicaStatusReply| status.vote.map_or(0, |vote| vote.term);
         if status.is_leader && leader.as_ref().is_none_or(|known| term(known) < term(&status)) {
             leader = Some(status);
@@ -120,6 +127,12 @@ async fn step(
     }
 }
 
+fn release(shared: &Shared, group: &RaftGroup) -> std::io::Result<()> {
+    shared.guard.release(group.id())?;
+    update_election_flag(group, true);
+    Ok(())
+}
+
 /// Releases the guard once the goal is flushed locally.
 fn release_when_flushed(shared: &Shared, group: &RaftGroup, goal: FlushTarget) -> std::io::Result<()> {
     let follows = group.leadership().borrow().term.0 == goal.leader_term;
@@ -127,8 +140,7 @@ fn release_when_flushed(shared: &Shared, group: &RaftGroup, goal: FlushTarget) -
     // A log that has flushed an entry of the leader's term has the leader's log up to there (log matching).
     let caught_up = flushed.is_some_and(|mark| mark.term == goal.leader_term) && flushed >= goal.last;
     if follows && caught_up {
-        shared.guard.release(group.id())?;
-        update_election_flag(group, true);
+        release(shared, group)?;
         tracing::info!(broker_group = %group.id(), "power-loss guard released: caught up with the leader, voting again");
     }
     Ok(())

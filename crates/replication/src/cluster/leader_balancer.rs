@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 
 use crate::cluster::Shared;
 use crate::model::fitness::{UnfitReason, UnfitReasons};
-use crate::raft::group::{MemberView, RaftGroup, by_preference};
+use crate::raft::group::{MemberView, RaftGroup};
 use crate::transport::codec::{self, proto};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -35,12 +35,12 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             Ok(()) = fitness.changed() => false,
         };
         if !shared.fitness.is_fit() && !shared.hooks.injected_bugs.unfit_leaders() {
-            join_all(shared.groups().map(|group| transfer_to_fitter(&shared, group))).await;
+            join_all(shared.groups().as_slice().iter().map(|group| transfer_to_fitter(&shared, group))).await;
         }
         if !is_tick {
             continue;
         }
-        for group in shared.groups() {
+        for group in shared.groups().as_slice() {
             let checks = steady.entry(group.id()).or_insert(0);
             let ready = transfer_targets(&shared, group).await;
             *checks = if ready.is_empty() { 0 } else { *checks + 1 };
@@ -76,7 +76,7 @@ async fn transfer_to_fitter(shared: &Shared, group: &RaftGroup) {
 /// The reason why leadership was not transferred.
 pub(crate) async fn transfer_to_preferred(shared: &Shared, group: &RaftGroup) -> Result<(), String> {
     let members = group.members();
-    let preferred = by_preference(group.id(), &members).first().copied();
+    let preferred = group.voters_by_preference().first().copied();
     let preferred = preferred.ok_or_else(|| format!("broker group {} has no voters yet", group.id()))?;
     if !group.leadership().borrow().is_self {
         return Err(format!("node {} no longer leads broker group {}", shared.node_id(), group.id()));
@@ -117,7 +117,7 @@ async fn transfer_targets(shared: &Shared, group: &RaftGroup) -> Vec<NodeId> {
 
 /// The most preferred voter that is not drained, if it is another node, is fit and has caught up.
 async fn ready_preferred(shared: &Shared, group: &RaftGroup, members: &[MemberView]) -> Option<NodeId> {
-    for voter in by_preference(group.id(), members) {
+    for voter in group.voters_by_preference() {
         if voter == shared.node_id() {
             break;
         }
@@ -138,7 +138,7 @@ async fn successors(
     is_acceptable: impl Fn(&UnfitReasons) -> bool,
 ) -> Vec<NodeId> {
     let mut ranked = Vec::new();
-    for voter in by_preference(group.id(), members) {
+    for voter in group.voters_by_preference() {
         if voter == shared.node_id() {
             continue;
         }
@@ -161,10 +161,13 @@ async fn retain_electable(shared: &Shared, group: &RaftGroup, members: &[MemberV
     }
 }
 
-/// Whether a voter has caught up in all broker groups, as seen from this node. A leader needs the topics, and the state
-/// of the partitions that its consumer groups read in other broker groups.
+/// Whether a node has caught up in the system group, and in the local groups in which it votes. A leader needs the topics, and a
+/// node that still recovers is busy.
 async fn has_caught_up(shared: &Shared, node: NodeId) -> bool {
-    for group in shared.groups() {
+    for group in shared.groups().as_slice() {
+        if !group.id().is_system() && !group.member(node).is_some_and(|view| view.voter) {
+            continue;
+        }
         let own_next = group.applied().borrow().map_or(0, |mark| mark.index + 1);
         let status = status_if_ready(shared, group, &group.members(), node).await;
         if !status.is_some_and(|status| !status.recovering && status.applied_next + LAG_ENTRIES_MAX >= own_next) {
@@ -207,7 +210,7 @@ async fn is_ready(shared: &Shared, group: &RaftGroup, members: &[MemberView], no
 }
 
 /// Returns a member's status if it is reachable, has caught up and may vote.
-pub(crate) async fn status_if_ready(
+async fn status_if_ready(
     shared: &Shared,
     group: &RaftGroup,
     members: &[MemberView],
@@ -225,7 +228,7 @@ pub(crate) async fn status_if_ready(
 /// Transfers every group that this node leads to a voter with the complete log, preferably a fit one.
 /// Used for planned shutdown and for draining.
 pub(crate) async fn transfer_all_leaderships(shared: &Arc<Shared>) {
-    for group in shared.groups() {
+    for group in shared.groups().as_slice() {
         if !group.leadership().borrow().is_self {
             continue;
         }

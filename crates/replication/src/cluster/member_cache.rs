@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use duolog_types::{BrokerGroupId, NodeId};
+use duolog_types::NodeId;
 
 use crate::cluster::{ClusterOptions, Shared};
 use crate::model::type_config::Member;
@@ -18,6 +18,11 @@ pub(crate) type Members = BTreeMap<u64, Member>;
 
 fn path(data_dir: &Path) -> PathBuf {
     data_dir.join(FILE)
+}
+
+/// Whether the node has been a member with this directory, or with contents that it has set aside.
+pub(crate) fn exists(data_dir: &Path) -> bool {
+    path(data_dir).exists()
 }
 
 /// Returns the peers to use until the membership is loaded: the last known members, then the configured nodes.
@@ -36,9 +41,8 @@ pub(crate) fn nodes_to_probe(options: &ClusterOptions) -> Vec<(NodeId, Member)> 
 
 /// Persists the members if they have changed.
 pub(crate) fn keep(shared: &Shared, kept: &mut Members) {
-    let Some(system) = shared.group(BrokerGroupId::SYSTEM) else { return };
-    let now: Members = system.members().into_iter().map(|view| (view.node_id.0, view.member)).collect();
-    if now.is_empty() || now == *kept {
+    let now: Members = shared.members().into_iter().map(|(node, member)| (node.0, member)).collect();
+    if !shared.system().has_caught_up() || now == *kept {
         return;
     }
     match files::write_json(&path(&shared.options.data_dir), &now) {

@@ -1,18 +1,25 @@
 //! A node's options and shared state, and the tasks that span all its broker groups.
 
 pub(crate) mod addresses;
+pub(crate) mod admission;
 pub(crate) mod bootstrap;
 pub(crate) mod calls;
 pub(crate) mod clock_monitor;
 pub(crate) mod config_check;
 pub(crate) mod decommission;
-pub(crate) mod group_count;
 pub(crate) mod guard_release;
 pub(crate) mod leader_balancer;
 pub(crate) mod member_cache;
+mod members;
+pub(crate) mod mover;
 pub(crate) mod peer_client;
+pub(crate) mod replica_balancer;
+pub(crate) mod reports;
 pub(crate) mod rollback;
+pub(crate) mod routes;
+pub(crate) mod set_aside;
 pub(crate) mod stop_notice;
+pub(crate) mod topology;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -23,8 +30,9 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use duolog_commit_log::{Disk, LogOptions};
+use duolog_types::topology::Departure;
 use duolog_types::{BrokerGroupId, Endpoint, LogIndex, NodeId, Term};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 
 use crate::cluster::calls::CallRegistry;
 use crate::cluster::guard_release::PeerLogIds;
@@ -38,9 +46,9 @@ use crate::model::raft_times::RaftTimes;
 use crate::model::type_config::{Member, RaftLogId};
 use crate::model::watermarks::Mark;
 use crate::raft::group::RaftGroup;
+use crate::raft::shards::Shards;
 use crate::storage::cleaning::CleanerOptions;
 use crate::storage::scrub::ScrubOptions;
-use crate::transport::client;
 use crate::transport::codec::{self, proto};
 use crate::transport::connector::Incoming;
 use crate::transport::dialer::{Address, Dialer};
@@ -62,9 +70,15 @@ pub struct NodeAddress {
 }
 
 impl NodeAddress {
-    /// The node as a member, with the incarnation of its data directory.
+    /// The node as a member, with the incarnation of its data directory. Only the node itself knows its rack.
     pub(crate) fn member(&self, incarnation: String) -> Member {
-        Member { host: self.host.clone(), grpc_port: self.grpc_port, endpoints: self.endpoints.clone(), incarnation }
+        Member {
+            host: self.host.clone(),
+            grpc_port: self.grpc_port,
+            endpoints: self.endpoints.clone(),
+            incarnation,
+            rack: None,
+        }
     }
 }
 
@@ -76,8 +90,16 @@ pub struct ClusterOptions {
     pub node_id: NodeId,
     /// Its data directory.
     pub data_dir: PathBuf,
-    /// Number of broker groups, the system group included.
+    /// The number of broker groups of a new cluster, the system group included.
     pub broker_groups: u32,
+    /// The replication factor of a new cluster.
+    pub replication_factor: u32,
+    /// This node's rack.
+    pub rack: Option<String>,
+    /// The hosts and inter-node ports of members. A node that has any never founds a cluster.
+    pub join: Vec<(String, u16)>,
+    /// Whether this node admits new nodes without an operator's command.
+    pub auto_join: bool,
     /// Where the boot id is read.
     pub boot_id_path: PathBuf,
     /// Listen address for inter-node RPCs.
@@ -88,7 +110,7 @@ pub struct ClusterOptions {
     pub backup_dir: Option<PathBuf>,
     /// All configured nodes, this one included.
     pub nodes: Vec<NodeAddress>,
-    /// The commit logs' options.
+    /// The commit logs' options. The node's replicas share [`LogOptions::tail_cache_bytes`] equally.
     pub log: LogOptions,
     /// The advertised endpoints whose listener has another port, and which therefore need a port mapping.
     pub mapped_endpoints: Vec<Endpoint>,
@@ -106,6 +128,13 @@ pub struct ClusterOptions {
     pub drop_received_marks: bool,
 }
 
+impl ClusterOptions {
+    /// The directory of this node's replica of a broker group.
+    pub(crate) fn group_dir(&self, id: BrokerGroupId) -> PathBuf {
+        self.data_dir.join("groups").join(id.to_string())
+    }
+}
+
 /// A startup failure.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
@@ -118,16 +147,12 @@ pub enum StartError {
     /// This node is not in its own list of nodes.
     #[error("node {0} is not in the list of [[nodes]]")]
     NotListed(NodeId),
-    /// The data directory has more broker groups than the config.
+    /// A replica's log or the list of replicas is missing. Creating it again could make this node vote twice in a term.
     #[error(
-        "broker_groups = {configured}, but the data directory has {found}: the number cannot be changed; correct node.toml"
+        "{0} is missing, so this node has lost its votes. Restore it, or start with an empty data_dir: the other nodes then refill \
+         this one. Without other nodes, restore a backup (duolog restore)"
     )]
-    GroupCount {
-        /// In the data directory.
-        found: u32,
-        /// In the config.
-        configured: u32,
-    },
+    Missing(PathBuf),
     /// The inter-node address cannot be bound.
     #[error(
         "cannot listen on {address} (listen.grpc in node.toml): check that the port is free and the address is local"
@@ -163,13 +188,21 @@ pub(crate) struct Shared {
     pub(crate) fitness: Fitness,
     /// The rounds in which the leader balancer has checked every broker group.
     pub(crate) balancer_rounds: AtomicU32,
-    pub(crate) groups: BTreeMap<BrokerGroupId, Arc<RaftGroup>>,
+    pub(crate) balancer: Mutex<replica_balancer::Observations>,
+    pub(crate) system: Arc<RaftGroup>,
+    /// The local replicas, that of the system group included.
+    pub(crate) groups: RwLock<BTreeMap<BrokerGroupId, Arc<RaftGroup>>>,
+    /// Whether a shutdown closes the replicas. Each step that creates or deletes one holds the read lock.
+    pub(crate) is_closed: tokio::sync::RwLock<bool>,
+    pub(crate) shards: Shards,
     pub(crate) started: Instant,
     pub(crate) had_data: bool,
     /// Whether a peer has reported this node as removed.
     pub(crate) is_removed: AtomicBool,
     pub(crate) peer_log_ids: Mutex<PeerLogIds>,
     pub(crate) probe_replies: Mutex<config_check::ProbeReplies>,
+    pub(crate) routes: routes::Routes,
+    pub(crate) reports: reports::Reports,
     pub(crate) dialer: Arc<Dialer>,
     /// Why TLS fails with a peer, by its address.
     pub(crate) tls_mismatches: Mutex<BTreeMap<Address, String>>,
@@ -184,16 +217,35 @@ pub(crate) fn context(what: impl Into<String>) -> impl FnOnce(io::Error) -> Star
 }
 
 impl Shared {
-    pub(crate) fn group(&self, id: BrokerGroupId) -> Option<Arc<RaftGroup>> {
-        self.groups.get(&id).cloned()
+    pub(crate) fn system(&self) -> &Arc<RaftGroup> {
+        &self.system
     }
 
-    pub(crate) fn groups(&self) -> impl Iterator<Item = &Arc<RaftGroup>> {
-        self.groups.values()
+    pub(crate) fn group(&self, id: BrokerGroupId) -> Option<Arc<RaftGroup>> {
+        self.groups.read().get(&id).cloned()
+    }
+
+    pub(crate) fn groups(&self) -> std::vec::IntoIter<Arc<RaftGroup>> {
+        Vec::from_iter(self.groups.read().values().cloned()).into_iter()
+    }
+
+    /// Adds or removes a local replica, and divides the node's budgets again. Returns the previous replica.
+    pub(crate) fn set_group(&self, id: BrokerGroupId, group: Option<Arc<RaftGroup>>) -> Option<Arc<RaftGroup>> {
+        let mut groups = self.groups.write();
+        let previous = match group {
+            Some(group) => groups.insert(id, group),
+            None => groups.remove(&id),
+        };
+        self.disk_monitor.set_replica_count(groups.len() as u64);
+        for group in groups.values() {
+            group.log().resize_tail_cache(self.options.log.tail_cache_bytes / groups.len());
+            group.scrub.replica_count.store(groups.len() as u64, Ordering::Relaxed);
+        }
+        previous
     }
 
     pub(crate) fn group_dir(&self, id: BrokerGroupId) -> PathBuf {
-        self.options.data_dir.join("groups").join(id.to_string())
+        self.options.group_dir(id)
     }
 
     pub(crate) fn node_id(&self) -> NodeId {
@@ -210,52 +262,53 @@ impl Shared {
         self.had_data && self.started.elapsed() < Duration::from_millis(self.options.times.election_timeout_max_ms)
     }
 
-    /// A member of any group, if this node knows it.
-    pub(crate) fn known_member(&self, node: NodeId) -> Option<Member> {
-        self.groups
-            .values()
-            .find_map(|group| group.members().into_iter().find(|member| member.node_id == node))
-            .map(|view| view.member)
-    }
-
-    pub(crate) fn known_incarnation(&self, node: NodeId) -> Option<String> {
-        self.known_member(node).map(|member| member.incarnation)
-    }
-
     /// This node as a member.
     pub(crate) fn own_member(&self) -> Member {
         let own = self.options.nodes.iter().find(|node| node.id == self.node_id()).expect("checked at the start");
-        own.member(self.identity.get().incarnation.0)
+        Member { rack: self.options.rack.clone(), ..own.member(self.identity.get().incarnation.0) }
     }
 
     pub(crate) fn is_initialized(&self) -> bool {
-        self.groups.values().any(|group| group.log().vote().is_some() || group.log().last().is_some())
+        self.groups().any(|group| group.log().vote().is_some() || group.log().last().is_some())
     }
 
-    pub(crate) fn probe_request(&self) -> proto::ProbeRequest {
+    /// `receiver` is the incarnation of the probed node, if it is known.
+    pub(crate) fn probe_request(&self, receiver: Option<&str>) -> proto::ProbeRequest {
         proto::ProbeRequest {
             announced: Some(codec::member_to_wire(self.node_id(), self.own_member())),
-            directories: Some(rollback::directories(self)),
+            directories: Some(rollback::directories(self, receiver)),
         }
     }
 
-    pub(crate) fn probe_reply(&self) -> proto::ProbeReply {
-        let file = self.identity.get();
-        let members = self.groups.get(&BrokerGroupId::SYSTEM).map(|group| group.members()).unwrap_or_default();
-        let configured = |node: &NodeAddress| codec::member_to_wire(node.id, node.member(String::new()));
+    /// A caller that announces itself gets only its own entry of each list, so the reply does not grow with the cluster.
+    pub(crate) fn probe_reply(&self, caller: Option<&proto::Member>) -> proto::ProbeReply {
+        let (file, topology) = (self.identity.get(), self.topology());
+        let incarnation = caller.map(|caller| caller.incarnation.as_str());
+        let members = match caller.map(|caller| NodeId(caller.node_id)) {
+            Some(node) => self.known_member(node).map(|member| (node, member)).into_iter().collect(),
+            None => self.members(),
+        };
+        let configured = self.options.nodes.iter().filter(|node| caller.is_none_or(|from| from.node_id == node.id.0));
+        let departed = |kind: Departure| -> Vec<String> {
+            let of_kind = topology.departed.iter().filter(|(_, known)| **known == kind).map(|(name, _)| name);
+            of_kind.filter(|name| incarnation.is_none_or(|own| own == name.as_str())).cloned().collect()
+        };
         proto::ProbeReply {
             cluster_name: file.cluster_name,
             cluster_id: file.cluster_id.unwrap_or_default(),
             node_id: file.node_id.0,
             incarnation: file.incarnation.0,
             initialized: self.is_initialized(),
-            members: members.into_iter().map(|view| codec::member_to_wire(view.node_id, view.member)).collect(),
+            may_found: bootstrap::may_found(self),
+            members: members.into_iter().map(|(node, member)| codec::member_to_wire(node, member)).collect(),
             broker_groups: self.options.broker_groups,
+            replication_factor: self.options.replication_factor,
             own: Some(codec::member_to_wire(self.node_id(), self.own_member())),
-            directories: Some(rollback::directories(self)),
+            directories: Some(rollback::directories(self, incarnation)),
             times: Some(codec::times_to_wire(self.options.times)),
-            configured: self.options.nodes.iter().map(configured).collect(),
-            retired: self.retired_nodes().into_iter().map(|node| node.0).collect(),
+            configured: configured.map(|node| codec::member_to_wire(node.id, node.member(String::new()))).collect(),
+            removed: departed(Departure::Removed),
+            superseded: departed(Departure::Superseded),
         }
     }
 
@@ -266,6 +319,7 @@ impl Shared {
         let last = group.log().last().or(group.log().purged());
         let cleaner = group.cleaner_status().borrow().clone();
         proto::ReplicaStatusReply {
+            replica: group.replica_id().0,
             vote: Some(codec::vote_to_wire(&group.current_vote())),
             last: last.map(|(term, index)| proto::LogId { term: term.0, index: index.0 }),
             flushed: group.progress.flushed.borrow().map(wire),
@@ -278,7 +332,6 @@ impl Shared {
             drained: self.drain.avoids_leadership(),
             unfit: codec::unfit_to_wire(self.fitness.reasons()),
             disk: codec::disk_to_wire(self.disk_space().state).into(),
-            room_bytes: self.disk_monitor.room_bytes(),
             flushes_slowly: false,
             recovering: !group.has_caught_up(),
             purge_limit: leadership.is_self.then(|| group.purge_limit().0),
@@ -290,10 +343,10 @@ impl Shared {
     }
 
     /// The term and last log index of the leader, if it responds and has a valid lease.
-    pub(crate) async fn leader_last(&self, group: &RaftGroup) -> Option<(Term, LogIndex)> {
-        let leader = group.leadership().borrow().leader?;
-        let member = group.members().into_iter().find(|view| view.node_id == leader)?.member;
-        let status = self.query_status(group.id(), leader, &member).await.filter(|status| status.is_leader)?;
+    pub(crate) async fn leader_last(&self, group: BrokerGroupId) -> Option<(Term, LogIndex)> {
+        let leader = self.leader_of(group).1?;
+        let member = self.leader_member(group, leader)?;
+        let status = self.query_status(group, leader, &member).await.filter(|status| status.is_leader)?;
         Some((Term(status.vote?.term), LogIndex(status.last?.index)))
     }
 
@@ -303,27 +356,7 @@ impl Shared {
 
     /// Whether a guarded node may vote for this candidate: every voter responded recently, and none has a newer log.
     pub(crate) fn guarded_may_grant(&self, group: BrokerGroupId, candidate_last: Option<&RaftLogId>) -> bool {
-        let members = self.groups.get(&group).map(|group| group.members()).unwrap_or_default();
+        let members = self.group(group).map(|group| group.members()).unwrap_or_default();
         self.peer_log_ids.lock().candidate_has_everything(group, &members, candidate_last)
-    }
-
-    /// The retired node ids in the local replica of the catalog.
-    pub(crate) fn retired_nodes(&self) -> Vec<NodeId> {
-        self.group(BrokerGroupId::SYSTEM).map(|group| group.cell.retired_nodes()).unwrap_or_default()
-    }
-
-    /// Stops this node if a peer reports it as removed.
-    ///
-    /// # Errors
-    /// The node was removed. The message includes the remedy.
-    pub(crate) fn check_not_retired(&self, peer: &proto::ProbeReply) -> Result<(), String> {
-        match client::removal(&self.identity.get(), peer) {
-            None => Ok(()),
-            Some(reason) => {
-                self.is_removed.store(true, Ordering::Release);
-                self.fail(reason.clone());
-                Err(reason)
-            }
-        }
     }
 }

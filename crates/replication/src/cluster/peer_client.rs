@@ -6,7 +6,7 @@ use bytes::Bytes;
 use duolog_types::{BrokerGroupId, FlushPolicy, LogIndex, NodeId};
 use tonic::Request;
 
-use crate::cluster::{Shared, rollback};
+use crate::cluster::{Shared, decommission, rollback};
 use crate::model::clock::monotonic_us;
 use crate::model::type_config::{CommandResponse, Member};
 use crate::raft::group::{ProposeError, RaftGroup};
@@ -25,7 +25,9 @@ impl Shared {
         member: &Member,
     ) -> Option<proto::ReplicaStatusReply> {
         if node == self.node_id() {
-            return self.group(group).map(|group| self.replica_status(&group));
+            // A membership can still hold the replica of an earlier data directory.
+            let is_own = member.incarnation == self.identity.get().incarnation.0;
+            return self.group(group).filter(|_| is_own).map(|group| self.replica_status(&group));
         }
         let request = proto::ReplicaStatusRequest { group: group.0, with_flush: false };
         self.query_replica(request, node, member, STATUS_TIMEOUT).await
@@ -67,7 +69,7 @@ impl Shared {
     /// The node is unreachable.
     pub(crate) async fn probe(&self, host: &str, grpc_port: u16) -> Result<proto::ProbeReply, String> {
         let address = (host.to_owned(), grpc_port);
-        let reply = client::probe(self.dialer.connect_to(address.clone()), self.probe_request()).await;
+        let reply = client::probe(self.dialer.connect_to(address.clone()), self.probe_request(None)).await;
         if reply.is_err()
             && let Some(reason) = self.dialer.tls_mismatch(host, grpc_port).await
         {
@@ -78,6 +80,7 @@ impl Shared {
         }
         self.tls_mismatches.lock().remove(&address);
         let reply = reply.map_err(|status| format!("{host}:{grpc_port} is unreachable: {}", status.message()))?;
+        decommission::stop_if_departed(self, &reply);
         if let (Some(peer), Some(directories)) = (&reply.own, &reply.directories) {
             rollback::compare(self, peer, directories);
         }
@@ -95,22 +98,20 @@ impl Shared {
         flush: FlushPolicy,
         deadline: Instant,
     ) -> Result<(LogIndex, CommandResponse), ProposeError> {
-        let group = self.group(group_id).ok_or_else(|| ProposeError::Unknown(format!("no broker group {group_id}")))?;
-        let mut leadership = group.leadership();
+        let mut routes = self.watch_routes();
         // Retries are safe, even after an append in a term that has ended: every command is idempotent or returns the
         // existing result. A retry may undo an opposite change made between the attempts, as if it had been ordered
         // after that change.
-        let not_leader = |_| ProposeError::NotLeader { leader: None };
         loop {
-            let current = *leadership.borrow_and_update();
+            routes.mark_unchanged();
             let attempt = async {
-                match current.leader {
-                    Some(_) if current.is_self => {
-                        group.propose_command(command.clone(), flush).await.map_err(not_leader)
-                    }
-                    Some(leader) => self.propose_at(&group, leader, command.clone(), flush).await,
-                    None => Err(ProposeError::NotLeader { leader: None }),
+                let no_leader = || ProposeError::NotLeader { leader: None };
+                let leader = self.leader_of(group_id).1.ok_or_else(no_leader)?;
+                if leader != self.node_id() {
+                    return self.propose_at(group_id, leader, command.clone(), flush).await;
                 }
+                let group = self.group(group_id).ok_or_else(no_leader)?;
+                group.propose_command(command.clone(), flush).await.map_err(|_| no_leader())
             };
             match tokio::time::timeout_at(deadline.into(), attempt).await {
                 Ok(Err(ProposeError::NotLeader { .. })) => {}
@@ -120,25 +121,31 @@ impl Shared {
             if Instant::now() >= deadline {
                 return Err(ProposeError::Unknown("timed out waiting for a leader".to_owned()));
             }
-            // Wait for another leader, or for this one's first quorum.
-            if let Ok(Err(_)) = tokio::time::timeout(Duration::from_millis(20), leadership.changed()).await {
-                // The channel is closed, so retrying would spin.
+            if self.system().leadership.has_changed().is_err() {
                 return Err(ProposeError::Unknown("this node is shutting down".to_owned()));
             }
+            // Wait for another leader, or for this one's first quorum.
+            let _ = tokio::time::timeout(Duration::from_millis(20), routes.changed()).await;
         }
+    }
+
+    /// The leader of a broker group as a member. A local replica of that group knows it even if the catalog lags.
+    pub(crate) fn leader_member(&self, group: BrokerGroupId, leader: NodeId) -> Option<Member> {
+        let of_replica = || Some(self.group(group)?.members().into_iter().find(|view| view.node_id == leader)?.member);
+        self.known_member(leader).or_else(of_replica)
     }
 
     async fn propose_at(
         &self,
-        group: &RaftGroup,
+        group: BrokerGroupId,
         leader: NodeId,
         command: Bytes,
         flush: FlushPolicy,
     ) -> Result<(LogIndex, CommandResponse), ProposeError> {
         let not_leader = || ProposeError::NotLeader { leader: None };
-        let member = group.members().into_iter().find(|view| view.node_id == leader).ok_or_else(not_leader)?.member;
+        let member = self.leader_member(group, leader).ok_or_else(not_leader)?;
         let mut client = self.dialer.connect(leader, &member);
-        let message = proto::ProposeRequest { group: group.id().0, command, flush: codec::flush_to_wire(flush) };
+        let message = proto::ProposeRequest { group: group.0, command, flush: codec::flush_to_wire(flush) };
         let mut request = Request::new(message);
         self.identity.sign(&mut request, leader, &member.incarnation);
         match client.propose(request).await {
@@ -157,6 +164,8 @@ impl Shared {
             // returns `Unknown`.
             Err(status) => match status.code() {
                 tonic::Code::Unavailable | tonic::Code::Unknown | tonic::Code::Cancelled => Err(not_leader()),
+                // The replica has moved away, or the node has another data directory.
+                tonic::Code::NotFound | tonic::Code::FailedPrecondition => Err(not_leader()),
                 _ => Err(ProposeError::Unknown(status.message().to_owned())),
             },
         }

@@ -1,8 +1,10 @@
 //! Detection of a data directory that went back in time (ADR 0049).
 //!
 //! A node begins a new generation when its logs have changed, and its peers remember the newest one. The leaders know
-//! what the node has flushed since. Probes carry both in each direction. A node that lacks either stops for good.
+//! what the node has flushed since. Probes carry both in each direction. A node that lacks either stops, and its next
+//! start sets the directory aside.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,21 +66,31 @@ async fn save(shared: &Shared, advances: bool) -> io::Result<()> {
     blocking(move || identity.save_generations(advances)).await
 }
 
+/// Only the voters of this node's groups count on its entries and votes, so the traffic does not grow with the cluster.
 async fn announce(shared: Arc<Shared>) {
-    let probe = |address| client::probe(shared.dialer.connect_to(address), shared.probe_request());
-    join_all(addresses::peers(&shared).into_iter().map(probe)).await;
+    let views = shared.groups().flat_map(|group| group.members());
+    let voters: BTreeSet<NodeId> = views.filter(|view| view.voter).map(|view| view.node_id).collect();
+    let probes = voters.into_iter().filter(|node| *node != shared.node_id()).filter_map(|node| {
+        let member = shared.known_member(node)?;
+        let request = shared.probe_request(Some(&member.incarnation));
+        Some(client::probe(shared.dialer.connect_to((member.host, member.grpc_port)), request))
+    });
+    join_all(probes).await;
 }
 
-/// What this node knows of its own data directory and those of its peers.
-pub(crate) fn directories(shared: &Shared) -> proto::Directories {
-    let peers = shared.identity.peer_generations().into_iter().map(|(incarnation, generation)| proto::PeerGeneration {
+/// What this node knows of its own data directory, and of the incarnation `receiver`. `None` stands for all peers.
+pub(crate) fn directories(shared: &Shared, receiver: Option<&str>) -> proto::Directories {
+    let is_wanted = |incarnation: &str| receiver.is_none_or(|receiver| receiver == incarnation);
+    let peers = shared.identity.peer_generations().into_iter().filter(|(incarnation, _)| is_wanted(incarnation));
+    let peers = peers.map(|(incarnation, generation)| proto::PeerGeneration {
         incarnation,
         generation: Some(generation_to_wire(generation)),
     });
+    let flushed = shared.groups().flat_map(|group| flushed_by_members(&group));
     proto::Directories {
         history: shared.identity.get().history.0.into_iter().map(generation_to_wire).collect(),
         peers: peers.collect(),
-        flushed: shared.groups().flat_map(|group| flushed_by_members(group)).collect(),
+        flushed: flushed.filter(|flushed| is_wanted(&flushed.incarnation)).collect(),
     }
 }
 
@@ -87,9 +99,10 @@ pub(crate) fn directories(shared: &Shared) -> proto::Directories {
 fn flushed_by_members(group: &RaftGroup) -> Vec<proto::PeerFlushed> {
     let metrics = group.raft.metrics();
     let metrics = metrics.borrow_watched();
-    let flushed = metrics.membership_config.nodes().filter_map(|(node, member)| {
+    let flushed = metrics.membership_config.nodes().filter_map(|(replica, member)| {
         Some(proto::PeerFlushed {
-            index: metrics.replication.as_ref()?.get(node)?.as_ref()?.index,
+            replica: *replica,
+            index: metrics.replication.as_ref()?.get(replica)?.as_ref()?.index,
             incarnation: member.incarnation.clone(),
             group: group.id().0,
             leader_term: metrics.vote.leader_id.term,
@@ -108,7 +121,7 @@ pub(crate) fn compare(shared: &Shared, peer: &proto::Member, directories: &proto
     let mut flushed = directories.flushed.iter().filter(|flushed| flushed.incarnation == own.incarnation.0);
     if client::remembers_more(&own, directories) || flushed.any(|flushed| has_lost(shared, flushed)) {
         stop(shared, node);
-    } else if shared.known_incarnation(node).as_ref() == Some(&peer.incarnation) {
+    } else if shared.known_member(node).is_some_and(|known| known.incarnation == peer.incarnation) {
         let history = History(directories.history.iter().copied().map(generation_from_wire).collect());
         shared.identity.remember(&peer.incarnation, &history);
     }
@@ -116,7 +129,8 @@ pub(crate) fn compare(shared: &Shared, peer: &proto::Member, directories: &proto
 
 /// Whether this node lacks an entry that it has reported as flushed, and that no later leader can have truncated.
 fn has_lost(shared: &Shared, flushed: &proto::PeerFlushed) -> bool {
-    let Some(group) = shared.group(BrokerGroupId(flushed.group)) else { return false };
+    let group = shared.group(BrokerGroupId(flushed.group));
+    let Some(group) = group.filter(|group| group.replica_id().0 == flushed.replica) else { return false };
     let log = group.log();
     // A snapshot can shorten the log while the probe is in flight, so only an unchanged log is compared.
     let last = group.recovered().last;
@@ -133,7 +147,7 @@ fn has_lost(shared: &Shared, flushed: &proto::PeerFlushed) -> bool {
         && last.into_iter().chain(applied).all(|(term, index)| term <= flushed.leader_term && index < flushed.index)
 }
 
-/// Stops this node for good, because `witness` remembers more of its data directory. Returns the reason.
+/// Stops this node, because `witness` remembers more of its data directory. Returns the reason.
 pub(crate) fn stop(shared: &Shared, witness: NodeId) -> String {
     shared.groups().for_each(|group| group.raft.runtime_config().elect(false));
     let reason = shared.identity.mark_rolled_back(witness).to_string();

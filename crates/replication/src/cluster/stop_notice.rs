@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use duolog_types::BrokerGroupId;
 use futures_util::future::join_all;
 use tonic::Request;
 
@@ -15,13 +14,13 @@ const NOTICE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Sends the notice to all other members. A peer that misses it logs a warning.
 pub(crate) async fn send(shared: &Shared) {
-    let members = shared.group(BrokerGroupId::SYSTEM).map(|group| group.members()).unwrap_or_default();
-    let notices = members.iter().filter(|view| view.node_id != shared.node_id()).map(|view| async move {
-        let mut client = shared.dialer.connect(view.node_id, &view.member);
+    let others = shared.members().into_iter().filter(|(node, _)| *node != shared.node_id());
+    let notices = others.map(|(node, member)| async move {
+        let mut client = shared.dialer.connect(node, &member);
         let mut request = Request::new(proto::StopNotice {});
-        shared.identity.sign(&mut request, view.node_id, &view.member.incarnation);
+        shared.identity.sign(&mut request, node, &member.incarnation);
         if let Err(status) = client::within(NOTICE_TIMEOUT, request, |request| client.announce_stop(request)).await {
-            tracing::debug!(peer = %view.node_id, reason = status.message(), "failed to announce the shutdown");
+            tracing::debug!(peer = %node, reason = status.message(), "failed to announce the shutdown");
         }
     });
     join_all(notices).await;

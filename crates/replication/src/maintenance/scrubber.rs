@@ -90,7 +90,7 @@ impl Scrubber {
 
     /// Periodically verifies all sealed files.
     async fn verify_all(&self) {
-        let options = self.scrub.options;
+        let options = self.scrub.options();
         if options.bytes_per_second == 0 {
             return;
         }
@@ -137,7 +137,7 @@ impl Scrubber {
     }
 
     fn time_for(&self, bytes: u64) -> Duration {
-        Duration::from_secs_f64(bytes as f64 / self.scrub.options.bytes_per_second as f64)
+        Duration::from_secs_f64(bytes as f64 / self.scrub.options().bytes_per_second as f64)
     }
 
     /// Verifies a pack at the configured rate. The repair verifies it again, because the cleaner may have replaced it.
@@ -241,8 +241,8 @@ impl Scrubber {
             }
             Err(error) if !has_failed => tracing::error!(
                 %broker_group, %log_index, corruption, %error,
-                "failed to repair a corrupt log entry, which is not served. If the other replicas are intact, replace this node: \
-                 duolog cluster replace"
+                "failed to repair a corrupt log entry, which is not served. If the other replicas are intact, restart this node \
+                 with an empty data directory"
             ),
             Err(_) => {}
         }

@@ -67,7 +67,7 @@ pub(crate) struct DiskMonitor {
     disk: Arc<dyn Disk>,
     data_dir: PathBuf,
     free_bytes_min: u64,
-    broker_groups: u32,
+    replica_count: AtomicU64,
     fitness: Fitness,
     space: RwLock<DiskSpace>,
     /// The bytes of records that were admitted since the disk became full.
@@ -80,16 +80,28 @@ impl DiskMonitor {
         disk: Arc<dyn Disk>,
         data_dir: PathBuf,
         free_bytes_min: u64,
-        broker_groups: u32,
+        replica_count: u64,
         fitness: Fitness,
     ) -> io::Result<Self> {
         let space = RwLock::new(DiskSpace { usage: DiskUsage::default(), state: DiskState::Writable });
-        let monitor =
-            Self { disk, data_dir, free_bytes_min, broker_groups, fitness, space, admitted_bytes: AtomicU64::new(0) };
+        let monitor = Self {
+            disk,
+            data_dir,
+            free_bytes_min,
+            replica_count: replica_count.into(),
+            fitness,
+            space,
+            admitted_bytes: AtomicU64::new(0),
+        };
         if monitor.measure()?.usage.free_bytes < monitor.reserve_bytes() {
             monitor.delete_reserve()?;
         }
         Ok(monitor)
+    }
+
+    /// Makes the next poll size the reserve file for the start of this many replicas.
+    pub(crate) fn set_replica_count(&self, count: u64) {
+        self.replica_count.store(count, Ordering::Relaxed);
     }
 
     /// The latest measurement.
@@ -127,10 +139,10 @@ impl DiskMonitor {
     pub(crate) async fn run(self: Arc<Self>) {
         let mut tick = tokio::time::interval(POLL_INTERVAL);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let (mut has_reserve, mut is_full_logged, mut has_failed) = (None, false, false);
+        let (mut reserved_bytes, mut is_full_logged, mut has_failed) = (None, false, false);
         loop {
             tick.tick().await;
-            let polled = self.poll(&mut has_reserve).await;
+            let polled = self.poll(&mut reserved_bytes).await;
             let (DiskSpace { usage: DiskUsage { free_bytes, .. }, state }, dir) =
                 (self.space(), self.data_dir.display());
             if let Err(error) = &polled
@@ -147,14 +159,15 @@ impl DiskMonitor {
         }
     }
 
-    /// Measures the disk, and creates or deletes the reserve file. `has_reserve` is `None` until it has done either.
-    async fn poll(self: &Arc<Self>, has_reserve: &mut Option<bool>) -> io::Result<()> {
+    /// Measures the disk, and creates or deletes the reserve file. `reserved_bytes` is `None` until it has done either.
+    async fn poll(self: &Arc<Self>, reserved_bytes: &mut Option<u64>) -> io::Result<()> {
         let (free_bytes, reserve_bytes) = (self.measure()?.usage.free_bytes, self.reserve_bytes());
         let is_ample = reserve_bytes > 0 && free_bytes.saturating_sub(2 * reserve_bytes) >= self.free_bytes_min;
-        if (is_ample || free_bytes < reserve_bytes) && *has_reserve != Some(is_ample) {
+        let wanted_bytes = if is_ample { reserve_bytes } else { 0 };
+        if (is_ample || free_bytes < reserve_bytes) && *reserved_bytes != Some(wanted_bytes) {
             let monitor = self.clone();
             blocking(move || if is_ample { monitor.create_reserve() } else { monitor.delete_reserve() }).await?;
-            *has_reserve = Some(is_ample);
+            *reserved_bytes = Some(wanted_bytes);
         }
         Ok(())
     }
@@ -180,7 +193,8 @@ impl DiskMonitor {
     }
 
     fn reserve_bytes(&self) -> u64 {
-        (START_BYTES_PER_GROUP * u64::from(self.broker_groups)).clamp(self.free_bytes_min / 8, self.free_bytes_min / 4)
+        (START_BYTES_PER_GROUP * self.replica_count.load(Ordering::Relaxed))
+            .clamp(self.free_bytes_min / 8, self.free_bytes_min / 4)
     }
 
     /// The file is not flushed, because every start creates it again.
@@ -220,7 +234,7 @@ mod tests {
     #[tokio::test]
     async fn reserve_file_is_deleted_last_and_returns_with_the_space() {
         let disk = SimDisk::new();
-        let (monitor, mut has_reserve) = (open(&disk), None);
+        let (monitor, mut reserved_bytes) = (open(&disk), None);
         for (free_bytes, reserved, is_fit) in [
             (2_400, 400, true),
             (400, 400, false),
@@ -230,7 +244,7 @@ mod tests {
             (2_400, 400, true),
         ] {
             leave_free(&disk, free_bytes);
-            monitor.poll(&mut has_reserve).await.unwrap();
+            monitor.poll(&mut reserved_bytes).await.unwrap();
             assert_eq!((disk.used_bytes(), monitor.fitness.is_fit()), (reserved, is_fit), "{free_bytes} free");
         }
         leave_free(&disk, 0);

@@ -1,7 +1,7 @@
 //! Node identity: cluster, node id and incarnation of the data directory. Every inter-node RPC carries it.
 //!
-//! Invariant: a data directory's incarnation never changes. A wiped directory gets a new one and is rejected under its
-//! old node id, because it has lost acknowledged entries. An older copy of a directory has the same incarnation, and is
+//! Invariant: a data directory's incarnation never changes. A wiped directory gets a new one and new replica
+//! ids, because it has lost acknowledged entries. An older copy of a directory has the same incarnation, and is
 //! recognized by its [generations](super::generations).
 
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ use crate::model::generations::{Generation, History};
 use crate::util::files;
 
 /// Version of the layout of data directories and backups.
-pub const FORMAT_VERSION: u32 = 9;
+pub const FORMAT_VERSION: u32 = 10;
 
 /// Contents of `node.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,7 +43,7 @@ pub struct NodeFile {
     /// The newest known generation of each peer's directory, by incarnation.
     #[serde(default)]
     pub(crate) peers: BTreeMap<String, Generation>,
-    /// The node that remembered more than this directory holds. No node starts on it again.
+    /// The node that remembered more than this directory holds. The next start sets its contents aside.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) rollback_reported_by: Option<NodeId>,
 }
@@ -62,6 +62,12 @@ impl NodeFile {
             peers: BTreeMap::new(),
             rollback_reported_by: None,
         }
+    }
+
+    /// The file of the empty directory that takes this one's place in the same cluster.
+    pub(crate) fn successor(self) -> Self {
+        let incarnation = Incarnation(uuid::Uuid::new_v4().to_string());
+        Self { incarnation, history: History::default(), rollback_reported_by: None, ..self }
     }
 }
 
@@ -101,9 +107,8 @@ pub enum IdentityError {
     /// It is an older copy of the node's directory.
     #[error(
         "the data directory of node {node} went back in time: node {witness} remembers a later state of it. It may be a restored \
-         volume snapshot or a copy, and it lacks acknowledged entries or votes. Start the node on its current directory if that \
-         still exists. Otherwise give it a new node_id and an empty data_dir, start it, and run: duolog cluster replace --old \
-         {node} --new NEW_ID"
+         volume snapshot or a copy, and it lacks acknowledged entries or votes. At its next start, the node sets it aside \
+         and refills from the other nodes"
     )]
     RolledBack {
         /// The directory's node.
@@ -184,6 +189,13 @@ impl Identity {
         let start = Generation { run: uuid::Uuid::new_v4().as_u64_pair().1, number: file.history.number() };
         let peers = Mutex::new(file.peers.clone());
         Ok(Self { path, file: RwLock::new(file), writing: Mutex::default(), start, peers })
+    }
+
+    /// Whether a data directory is known to have gone back in time, so that the next start sets its contents aside.
+    #[must_use]
+    pub fn is_rolled_back(data_dir: &Path) -> bool {
+        let file = files::read_json::<NodeFile>(&data_dir.join("node.json")).ok().flatten();
+        file.is_some_and(|file| file.rollback_reported_by.is_some())
     }
 
     /// A copy of the identity.
@@ -314,7 +326,7 @@ impl Identity {
         if !to_incarnation.is_empty() && to_incarnation != file.incarnation.0 {
             return Err(Status::failed_precondition(format!(
                 "request for node {to} with incarnation {to_incarnation}, but its data directory has incarnation {}: the \
-                 directory was wiped or replaced. Give the node a new id and run `duolog cluster replace --old {to} --new ID`",
+                 directory was wiped or replaced",
                 file.incarnation
             )));
         }
@@ -332,21 +344,6 @@ impl Identity {
 
 fn generation(metadata: &MetadataMap, key: &str) -> Option<Generation> {
     Generation::parse(metadata.get(key)?.to_str().ok()?)
-}
-
-/// Checks a caller's incarnation against the membership.
-///
-/// # Errors
-/// `failed_precondition` with the remedy.
-pub fn verify_member(caller: &Caller, known_incarnation: Option<&str>) -> Result<(), Status> {
-    match known_incarnation {
-        Some(known) if known != caller.incarnation => Err(Status::failed_precondition(format!(
-            "node {} has incarnation {}, but the cluster knows it as {known}: its data directory was wiped or \
-             replaced. It must not rejoin under its old identity: give it a new id and run `duolog cluster replace --old {} --new ID`",
-            caller.node_id, caller.incarnation, caller.node_id
-        ))),
-        _ => Ok(()),
-    }
 }
 
 #[cfg(test)]
@@ -380,7 +377,7 @@ mod tests {
         };
         call(2, &incarnation).unwrap();
         assert!(call(3, &incarnation).unwrap_err().message().contains("this is node 2"));
-        assert!(call(2, "older").unwrap_err().message().contains("duolog cluster replace"));
+        assert!(call(2, "older").unwrap_err().message().contains("wiped or replaced"));
         b.adopt("x").unwrap();
         assert!(call(2, &incarnation).unwrap_err().message().contains("belongs to cluster"));
         b.adopt("y").unwrap_err();
@@ -411,14 +408,5 @@ mod tests {
         for current in [original, identity(dir.path(), 1)] {
             assert_eq!((call(&peer, &current).unwrap(), call(&current, &peer).unwrap()), (None, None));
         }
-    }
-
-    #[test]
-    fn wiped_node_is_rejected_under_old_identity() {
-        let caller = Caller { node_id: NodeId(1), incarnation: "new".to_owned() };
-        verify_member(&caller, None).unwrap();
-        verify_member(&caller, Some("new")).unwrap();
-        let rejected = verify_member(&caller, Some("old")).unwrap_err();
-        assert!(rejected.message().contains("must not rejoin under its old identity"));
     }
 }

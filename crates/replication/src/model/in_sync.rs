@@ -22,6 +22,8 @@ use tokio::time::Instant;
 const LAG_MAX: Duration = Duration::from_secs(10);
 /// How long a follower or a leader may be silent, unless the election timeout is longer.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
+/// Consumers are directed only to a follower that lags less than this.
+const READ_LAG_MAX: Duration = Duration::from_secs(1);
 
 /// The leader's position. A follower has reached it when it has received the log and applied its committed part.
 #[derive(Debug, Clone, Copy)]
@@ -99,6 +101,21 @@ impl InSyncTracker {
     pub(crate) fn replicas(&self, now: Instant) -> BTreeSet<u64> {
         let inner = self.inner.lock();
         if self.is_recent(inner.decided_at, now) { inner.replicas.clone() } else { BTreeSet::new() }
+    }
+
+    /// Whether this replica is among [`Self::replicas`].
+    pub(crate) fn has_own(&self, now: Instant) -> bool {
+        let inner = self.inner.lock();
+        self.is_recent(inner.decided_at, now) && inner.replicas.contains(&self.own)
+    }
+
+    /// On the leader, the followers that are in sync and less than a second behind.
+    pub(crate) fn close_followers(&self, now: Instant) -> Vec<u64> {
+        let is_close = |follower: &Follower| {
+            let oldest = follower.heard_at.min(Some(follower.target_time));
+            follower.is_in_sync && oldest.is_some_and(|time| now.saturating_duration_since(time) < READ_LAG_MAX)
+        };
+        self.inner.lock().followers.iter().filter(|(_, follower)| is_close(follower)).map(|(id, _)| *id).collect()
     }
 
     /// Takes the set from a heartbeat of the leader of `term`. It is empty until that leader has decided.
@@ -274,6 +291,20 @@ mod tests {
             tracker.decide(2, &BTreeMap::from([(1, 5)]), Position { log_next: 6, committed_next: 5 }, now)
         });
         assert_eq!(changes, [vec![], vec![(1, Began)]]);
+    }
+
+    #[test]
+    fn lagging_or_silent_follower_is_in_sync_but_not_close() {
+        let (tracker, start) = (InSyncTracker::new(0, SECOND), Instant::now());
+        tracker.learn(1, BTreeSet::from([0, 1, 2, 3]), start);
+        let voters = BTreeMap::from([(1, 6), (2, 6), (3, 6)]);
+        for now in [start, start + READ_LAG_MAX] {
+            tracker.responded(1, 6, now);
+            tracker.responded(2, 5, now);
+            tracker.decide(2, &voters, Position { log_next: 6, committed_next: 6 }, now);
+        }
+        let now = start + READ_LAG_MAX;
+        assert_eq!((tracker.replicas(now).len(), tracker.close_followers(now)), (4, vec![1]));
     }
 
     #[test]

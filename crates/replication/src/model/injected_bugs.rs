@@ -3,6 +3,9 @@
 //! They need the cargo feature `injected-bugs`, which only `crates/sim` enables. Without it, [`InjectedBugs`] has no
 //! fields and every accessor is a constant `false`.
 
+use duolog_types::BrokerGroupId;
+use duolog_types::topology::{MoveReason, Topology};
+
 macro_rules! injected_bugs {
     ($($(#[$doc:meta])* $bug:ident,)*) => {
         /// The bugs injected into a node.
@@ -41,7 +44,7 @@ injected_bugs! {
     wall_clocks,
     /// An unfit node keeps its leaderships.
     unfit_leaders,
-    /// Membership changes are acknowledged when they are proposed.
+    /// A move is completed when its membership change is proposed.
     changes,
     /// Member epochs and assignments of KIP-848 groups are sent when they are proposed.
     assignments,
@@ -55,4 +58,30 @@ injected_bugs! {
     deferred_batches,
     /// Compaction goes beyond the last stable offset.
     unstable_compaction,
+    /// The route of a group without a known leader has the term of the local replica, or 0.
+    stale_routes,
+    /// A node with an empty disk creates its lost replicas again under their old ids.
+    reused_replica_ids,
+    /// A node deletes a replica as soon as it begins to move away.
+    early_deletion,
+    /// The metadata derives the broker group of a partition from the current number of groups.
+    renamed_queues,
+    /// A transaction coordinator writes markers only to broker groups that have a replica on its node.
+    local_markers,
+    /// A cancelled move is never completed.
+    endless_cancellation,
+    /// The balancer starts a move even if the nodes are evenly loaded.
+    restless_balancer,
+}
+
+/// The effect of [`InjectedBugs::restless_balancer`].
+pub(crate) fn start_needless_move(topology: &mut Topology) {
+    let group = BrokerGroupId(1);
+    let mut nodes: Vec<_> = topology.groups[&group].replicas.iter().map(|replica| replica.node()).collect();
+    if topology.groups.values().all(|placement| placement.moving.is_none())
+        && let Some(other) = topology.nodes.keys().find(|node| !nodes.contains(node))
+    {
+        nodes[1] = *other;
+        topology.set_target(group, &nodes, MoveReason::Balance);
+    }
 }

@@ -1,5 +1,5 @@
-//! Replica lag tracking. A voter holds back the purge mark until it is 16 GiB or an hour behind; then it gets a
-//! snapshot.
+//! Replica lag tracking. A replica holds back the purge mark until it is 16 GiB or an hour behind; then it gets a
+//! snapshot of what it lacks. While it receives one, it counts as having the snapshot's entries.
 //!
 //! ```text
 //!   leader's last index, sampled:  ── an hour ago ── … ── a minute ago ── now
@@ -13,6 +13,8 @@ use std::time::{Duration, Instant};
 const BEHIND_BYTES_MAX: u64 = 16 << 30;
 /// Maximum lag in time.
 const BEHIND_TIME_MAX: Duration = Duration::from_secs(3_600);
+/// A learner that has not responded for this long holds back nothing.
+pub(crate) const LEARNER_SILENCE_MAX: Duration = Duration::from_secs(60);
 const SAMPLE_EVERY: Duration = Duration::from_secs(60);
 
 /// Samples of the leader's last index. The first is at least an hour old, once such a sample exists.

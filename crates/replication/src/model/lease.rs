@@ -100,6 +100,11 @@ impl Lease {
         }
     }
 
+    /// When the last request of this term that `node` has confirmed was sent.
+    pub(crate) fn confirmed_at(&self, node: u64) -> Option<Instant> {
+        self.inner.lock().following.sent_at.get(&node).copied()
+    }
+
     /// Whether the latest response of `node` reported a full disk.
     pub(crate) fn is_full(&self, node: u64) -> bool {
         self.inner.lock().is_full(node)

@@ -4,7 +4,7 @@
 //!
 //! ```text
 //!   start ── same boot, or clean, or never exposed ──▶ free
-//!     └───── another boot (or unreadable, or an IO error) and exposed and not clean ──▶ guarded, per broker group
+//!     └───── another boot (or unreadable, or an IO error) and exposed and not clean ──▶ guarded, per replica
 //!   guarded ── flushed up to the last index of the latest leader heard ──▶ free; the new boot id is recorded with the last group
 //! ```
 //!
@@ -50,7 +50,7 @@ pub struct PowerLossGuard {
 }
 
 impl PowerLossGuard {
-    /// Loads the state, determines the guarded groups and clears the clean marker. Must run before Raft starts.
+    /// Loads the state, determines which of the node's `groups` are guarded, and clears the clean marker. Must run before Raft starts.
     ///
     /// # Errors
     /// The file cannot be read, parsed or written.
@@ -72,6 +72,8 @@ impl PowerLossGuard {
                 "power-loss guard active: unflushed entries may have been lost; this node will not vote until it has caught up with a leader"
             );
         }
+        // A crash may have interrupted the deletion of a replica. The next replica of that group has lost nothing.
+        file.guarded.retain(|group| groups.contains(&BrokerGroupId(*group)));
         // The node stays exposed until a clean shutdown proves that everything was flushed.
         file.exposed &= !file.clean;
         file.clean = false;
@@ -126,7 +128,7 @@ impl PowerLossGuard {
         Ok(())
     }
 
-    /// Lets the node vote again in a group, once it has flushed the leader's log.
+    /// Lets the node vote again in a group, once it has flushed the leader's log or deleted its replica.
     ///
     /// # Errors
     /// The file cannot be written; the group stays guarded.

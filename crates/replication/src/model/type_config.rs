@@ -4,7 +4,8 @@ use std::fmt;
 
 use bytes::Bytes;
 use duolog_state::{EntryKind, Response};
-use duolog_types::{Endpoint, FlushPolicy};
+use duolog_types::FlushPolicy;
+pub use duolog_types::topology::Member;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 openraft::declare_raft_types!(
@@ -25,25 +26,6 @@ pub(crate) type RaftEntry = openraft::type_config::alias::EntryOf<TypeConfig>;
 pub(crate) type CommittedLeaderId = openraft::type_config::alias::CommittedLeaderIdOf<TypeConfig>;
 pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
 pub(crate) type RaftMembership = openraft::Membership<u64, Member>;
-
-/// A member of a broker group as the membership records it.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
-pub struct Member {
-    /// Host for inter-node RPCs.
-    pub host: String,
-    /// Port for inter-node RPCs.
-    pub grpc_port: u16,
-    /// The addresses of its client listeners.
-    pub endpoints: Vec<Endpoint>,
-    /// Incarnation of the node's data directory. A wiped directory is a different member.
-    pub incarnation: String,
-}
-
-impl fmt::Display for Member {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.host, self.grpc_port)
-    }
-}
 
 /// A proposal to a broker group. Cloning is cheap, and serde never touches the payload.
 #[derive(Clone, PartialEq, Eq)]

@@ -3,29 +3,51 @@
 use std::sync::Arc;
 
 use duolog_types::BrokerGroupId;
+use duolog_types::topology::Departure;
+use duolog_types::topology::ReplicaId;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 
 use crate::cluster::{Shared, rollback};
-use crate::model::identity::{Caller, verify_member};
+use crate::model::identity::Caller;
 use crate::raft::group::RaftGroup;
 
 pub(super) fn find_group(shared: &Shared, id: u32) -> Result<Arc<RaftGroup>, Status> {
-    let missing = || Status::not_found(format!("this node has no broker group {id}; check broker_groups in node.toml"));
+    let missing = || Status::not_found(format!("this node has no replica of broker group {id}"));
     shared.group(BrokerGroupId(id)).ok_or_else(missing)
 }
 
-/// Checks the caller's identity against the local membership. Stops this node if the caller remembers more of it.
+/// Finds the target of a Raft request. Another replica on this node must not respond for it: it lacks that one's votes and entries.
+pub(super) fn find_replica(shared: &Shared, id: u32, replica: u64) -> Result<Arc<RaftGroup>, Status> {
+    let group = find_group(shared, id)?;
+    let (found, expected) = (group.replica_id(), ReplicaId(replica));
+    if found != expected {
+        return Err(Status::not_found(format!(
+            "this node has replica {found} of broker group {id}, not replica {expected}"
+        )));
+    }
+    Ok(group)
+}
+
+/// Rejects a caller whose data directory has departed. An unknown one is accepted, because this node's catalog may be old.
+/// Stops this node if the caller remembers more of it.
 pub(super) fn verify_caller(shared: &Shared, metadata: &MetadataMap) -> Result<Caller, Status> {
+    let caller = verify_forwarder(shared, metadata)?;
+    if shared.topology().departed.contains_key(&caller.incarnation) {
+        return Err(Status::failed_precondition(format!("node {} was removed from the cluster", caller.node_id)));
+    }
+    Ok(caller)
+}
+
+/// Like [`verify_caller`], but accepts a removed node. It forwards requests until its clients have refreshed their routes.
+pub(super) fn verify_forwarder(shared: &Shared, metadata: &MetadataMap) -> Result<Caller, Status> {
     let caller = shared.identity.verify(metadata)?;
+    if shared.topology().departed.get(&caller.incarnation) == Some(&Departure::Superseded) {
+        let reason = format!("node {} has joined again with another data directory", caller.node_id);
+        return Err(Status::failed_precondition(reason));
+    }
     if let Some(witness) = shared.identity.rollback_witness(&caller, metadata) {
         return Err(Status::failed_precondition(rollback::stop(shared, witness)));
-    }
-    let known = shared.known_incarnation(caller.node_id);
-    verify_member(&caller, known.as_deref())?;
-    if known.is_none() && shared.retired_nodes().contains(&caller.node_id) {
-        let left = format!("node {} was removed from the cluster, and node ids cannot be reused", caller.node_id);
-        return Err(Status::failed_precondition(left));
     }
     Ok(caller)
 }

@@ -2,7 +2,7 @@
 //!
 //! Its futures are boxed, so that other crates do not compile openraft and the gRPC client again (ADR 0040).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
 use std::sync::Arc;
@@ -10,41 +10,31 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use duolog_types::topology::Topology;
 use duolog_types::{BrokerGroupId, FlushPolicy, LogIndex, NodeId, Term};
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 
 use crate::admin::{self, GroupStatus};
 use crate::cluster::calls::Calls;
+use crate::cluster::reports::NodeReport;
 use crate::cluster::{ClusterOptions, Shared, StartError, context, leader_balancer, rollback, stop_notice};
 use crate::model::clock::ClusterClock;
-use crate::model::disk_space::{DiskSpace, DiskState};
+use crate::model::disk_space::DiskSpace;
 use crate::model::fitness::Fitness;
 use crate::model::identity::Identity;
+use crate::model::leader_table::GroupRoute;
 use crate::model::power_loss_guard::PowerLossGuard;
 use crate::model::type_config::{CommandResponse, Member};
+use crate::node::opener::PrepareReplica;
 use crate::node::{service, start};
 use crate::raft::group::{ProposeError, RaftGroup};
 use crate::raft::shards::Shards;
-use crate::storage::log_store::AppendListener;
-use crate::storage::state_dir::StateFactory;
-use crate::transport::codec;
 use crate::transport::hooks::Hooks;
 use crate::util::tasks::Tasks;
 use crate::util::thread_safe::ThreadSafe;
-
-/// A member's response to a liveness probe.
-#[derive(Debug, Clone, Copy)]
-pub struct PeerStatus {
-    /// The state of its disk.
-    pub disk: DiskState,
-    /// Whether it is drained or stopping.
-    pub avoids_leadership: bool,
-    /// Whether its shutdown has started.
-    pub is_stopping: bool,
-}
 
 /// The replication layer of one node.
 pub struct Cluster {
@@ -56,16 +46,12 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Recovers every broker group and starts Raft. Blocks during log recovery.
+    /// Recovers the node's replicas and starts Raft. Blocks during log recovery.
     ///
     /// # Errors
     /// See [`StartError`].
-    pub fn start(
-        options: ClusterOptions,
-        factory: Arc<dyn StateFactory>,
-        append_hook: &dyn Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
-    ) -> Result<Self, StartError> {
-        Self::start_with(options, factory, append_hook, Hooks::default())
+    pub fn start(options: ClusterOptions, prepare: PrepareReplica) -> Result<Self, StartError> {
+        Self::start_with(options, prepare, Hooks::default())
     }
 
     /// As [`Cluster::start`], for the tests.
@@ -73,18 +59,13 @@ impl Cluster {
     /// # Errors
     /// See [`StartError`].
     #[doc(hidden)]
-    pub fn start_with(
-        options: ClusterOptions,
-        factory: Arc<dyn StateFactory>,
-        append_hook: &dyn Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
-        hooks: Hooks,
-    ) -> Result<Self, StartError> {
+    pub fn start_with(options: ClusterOptions, prepare: PrepareReplica, hooks: Hooks) -> Result<Self, StartError> {
         let failed = || context("failed to start the Raft threads");
         let control = Builder::new_multi_thread().worker_threads(2).thread_name("control").enable_all().build();
         let control = control.map_err(failed())?;
         let mut runtimes = Shards::start_runtimes(options.broker_groups).map_err(failed())?;
         let shards = Shards::on(runtimes.iter().map(|runtime| runtime.handle().clone()));
-        let (shared, lock) = control.block_on(start::start(options, factory, append_hook, hooks, shards))?;
+        let (shared, lock) = control.block_on(start::start(options, prepare, hooks, shards))?;
         runtimes.insert(0, control);
         let shared = ThreadSafe::new(shared);
         Ok(Self { calls: Calls(shared.clone()), shared, runtimes: Mutex::new(runtimes), _lock: lock })
@@ -97,14 +78,12 @@ impl Cluster {
     #[cfg(feature = "test-util")]
     pub fn join_here(
         options: ClusterOptions,
-        factory: Arc<dyn StateFactory>,
-        append_hook: &dyn Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
+        prepare: PrepareReplica,
         hooks: Hooks,
-    ) -> futures_util::future::LocalBoxFuture<'_, Result<Self, StartError>> {
+    ) -> futures_util::future::LocalBoxFuture<'static, Result<Self, StartError>> {
         Box::pin(async {
             let (shared, lock) =
-                start::start(options, factory, append_hook, hooks, Shards::on([tokio::runtime::Handle::current()]))
-                    .await?;
+                start::start(options, prepare, hooks, Shards::on([tokio::runtime::Handle::current()])).await?;
             let shared = ThreadSafe::new(shared);
             Ok(Self { calls: Calls(shared.clone()), shared, runtimes: Mutex::default(), _lock: lock })
         })
@@ -112,6 +91,24 @@ impl Cluster {
 
     pub(crate) fn take_runtimes(&self) -> Vec<Runtime> {
         std::mem::take(&mut self.runtimes.lock())
+    }
+
+    /// The topology as this node has applied it. It may be old or empty after a restart.
+    #[must_use]
+    pub fn topology(&self) -> Arc<Topology> {
+        self.shared.topology()
+    }
+
+    /// Watches [`Cluster::topology`].
+    #[must_use]
+    pub fn watch_topology(&self) -> watch::Receiver<Arc<Topology>> {
+        self.shared.watch_topology()
+    }
+
+    /// The balancer's moves and alerts; `None` unless this node leads the system group.
+    #[must_use]
+    pub fn balance(&self) -> Option<admin::BalanceReport> {
+        self.shared.system().current_leadership().is_self.then(|| self.shared.balance_of(&self.topology()))
     }
 
     /// The node's identity.
@@ -156,15 +153,22 @@ impl Cluster {
         self.shared.drain.is_on()
     }
 
-    /// Every broker group of this node, by id.
-    pub fn groups(&self) -> impl Iterator<Item = &Arc<RaftGroup>> {
-        self.shared.groups.values()
+    /// This node's replica of the system group.
+    #[must_use]
+    pub fn system(&self) -> &Arc<RaftGroup> {
+        self.shared.system()
     }
 
-    /// A broker group.
+    /// The replicas that this node has now, learners included, by broker group. See [`Cluster::group`].
     #[must_use]
-    pub fn group(&self, id: BrokerGroupId) -> Option<&Arc<RaftGroup>> {
-        self.shared.groups.get(&id)
+    pub fn groups(&self) -> std::vec::IntoIter<Arc<RaftGroup>> {
+        self.shared.groups()
+    }
+
+    /// This node's replica of a broker group. Do not keep the handle: it delays the deletion of a replica that has moved away.
+    #[must_use]
+    pub fn group(&self, id: BrokerGroupId) -> Option<Arc<RaftGroup>> {
+        self.shared.group(id)
     }
 
     /// The supervisor of the node's long-lived tasks.
@@ -215,10 +219,16 @@ impl Cluster {
         service::spawn_call_server(&self.shared);
     }
 
-    /// The members of any broker group. A node that waits to join knows none.
+    /// Every node of the cluster, with its current data directory. A node that waits to join knows none.
     #[must_use]
     pub fn members(&self) -> BTreeMap<NodeId, Member> {
-        self.groups().flat_map(|group| group.members()).map(|view| (view.node_id, view.member)).collect()
+        self.shared.members()
+    }
+
+    /// The groups that still count on a replica in an earlier data directory of this node.
+    #[must_use]
+    pub fn refilling(&self) -> Vec<BrokerGroupId> {
+        self.shared.refilling()
     }
 
     /// This node as a member.
@@ -230,37 +240,60 @@ impl Cluster {
     /// Whether clients still get the addresses that this node had before its restart.
     #[must_use]
     pub fn has_unpublished_addresses(&self) -> bool {
-        self.shared.known_member(self.shared.node_id()).is_some_and(|known| known != self.own_member())
+        let (node, own) = (self.shared.node_id(), self.own_member());
+        let registered = self.shared.topology().nodes.get(&node).map(|record| record.member.clone());
+        self.shared.known_member(node).into_iter().chain(registered).any(|known| known != own)
     }
 
     /// Queries the leader of a broker group for its term and last log index. `None` unless a leader with a valid lease
     /// responds.
     pub fn leader_last(&self, group: BrokerGroupId) -> BoxFuture<'_, Option<(Term, LogIndex)>> {
-        Box::pin(async move { self.shared.leader_last(self.group(group)?).await })
+        Box::pin(self.shared.leader_last(group))
     }
 
-    /// Returns the reachable members of the system group.
-    pub fn reachable(&self) -> BoxFuture<'_, BTreeMap<NodeId, PeerStatus>> {
-        Box::pin(async move {
-            let Some(group) = self.shared.group(BrokerGroupId::SYSTEM) else { return BTreeMap::new() };
-            let shared = &self.shared;
-            let requested = group.members().into_iter().map(|view| async move {
-                // A response from before the notice must not cancel it.
-                let had_announced_stop = shared.stopping_peers.lock().contains(&view.node_id);
-                let response = shared.query_status(BrokerGroupId::SYSTEM, view.node_id, &view.member).await;
-                if had_announced_stop && response.as_ref().is_some_and(|status| !status.stopping) {
-                    shared.stopping_peers.lock().remove(&view.node_id);
-                }
-                response.map(|status| {
-                    let disk = codec::disk_from_wire(status.disk());
-                    (view.node_id, PeerStatus { disk, avoids_leadership: status.drained, is_stopping: status.stopping })
-                })
-            });
-            join_all(requested).await.into_iter().flatten().collect()
-        })
+    /// All broker groups of the cluster, ascending, whether or not this node has a replica.
+    #[must_use]
+    pub fn group_ids(&self) -> Vec<BrokerGroupId> {
+        self.shared.group_ids()
     }
 
-    /// Whether a peer has announced a clean shutdown, and [`Cluster::reachable`] has not seen it running since.
+    /// The leader and the voters of any broker group. Its term never falls while this node runs.
+    #[must_use]
+    pub fn route(&self, group: BrokerGroupId) -> GroupRoute {
+        self.shared.route(group)
+    }
+
+    /// The term and the leader of [`Cluster::route`]. It does not allocate.
+    #[must_use]
+    pub fn leader_of(&self, group: BrokerGroupId) -> (Term, Option<NodeId>) {
+        self.shared.leader_of(group)
+    }
+
+    /// Signals that a route may have changed.
+    #[must_use]
+    pub fn watch_routes(&self) -> watch::Receiver<()> {
+        self.shared.watch_routes()
+    }
+
+    /// The consecutive rounds of probes in which no leader of a broker group has confirmed its quorum.
+    #[must_use]
+    pub fn leader_missed(&self, group: BrokerGroupId) -> u32 {
+        self.shared.routes.missed_rounds(group)
+    }
+
+    /// The last report of each member that has responded to a liveness probe, this node included, and when it arrived.
+    #[must_use]
+    pub fn reports(&self) -> BTreeMap<NodeId, (NodeReport, tokio::time::Instant)> {
+        self.shared.reports()
+    }
+
+    /// Watches the members that missed the last liveness probe. It signals the end of every round.
+    #[must_use]
+    pub fn watch_silent(&self) -> watch::Receiver<BTreeSet<NodeId>> {
+        self.shared.reports.silent.subscribe()
+    }
+
+    /// Whether a peer has announced a clean shutdown, and no probe has seen it running since.
     #[must_use]
     pub fn has_announced_stop(&self, node: NodeId) -> bool {
         self.shared.stopping_peers.lock().contains(&node)
@@ -281,9 +314,9 @@ impl Cluster {
         self.shared.drain.is_stopping()
     }
 
-    /// Queries every replica of a broker group for its status. `None` if this node has no such group.
+    /// Queries every replica of a broker group for its status. `None` if there is no such group.
     pub fn group_status(&self, group: BrokerGroupId) -> BoxFuture<'_, Option<GroupStatus>> {
-        Box::pin(async move { Some(admin::group_status(&self.shared, self.group(group)?).await) })
+        Box::pin(admin::group_status(&self.shared, group))
     }
 
     /// Transfers leadership, flushes all data and records a clean shutdown. Blocks. A second call does nothing.
@@ -317,7 +350,8 @@ impl Cluster {
             self.shared.drain.stop();
             leader_balancer::transfer_all_leaderships(&self.shared).await;
             rollback::finish(&self.shared).await;
-            for group in self.shared.groups.values() {
+            *self.shared.is_closed.write().await = true;
+            for group in self.shared.groups() {
                 group.close().await?;
             }
             self.shared.guard.mark_clean()

@@ -5,9 +5,10 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use duolog_types::BrokerGroupId;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesOrdered, FuturesUnordered};
-use futures_util::{FutureExt, StreamExt};
+use futures_util::{FutureExt, StreamExt, TryFutureExt};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use tokio::io::AsyncReadExt;
 use tokio::sync::{mpsc, oneshot};
@@ -17,7 +18,7 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Status;
 use tonic::metadata::{AsciiMetadataKey, MetadataMap};
 
-use super::checks::{check_disk_space, find_group, verify_caller};
+use super::checks::{check_disk_space, find_replica, verify_caller};
 use crate::cluster::Shared;
 use crate::model::type_config::{RaftVote, TypeConfig, has_records};
 use crate::raft::group::RaftGroup;
@@ -108,19 +109,28 @@ async fn open(
     }
     let admit = || {
         verify_caller(&shared, &identity)?;
-        find_group(&shared, hello.group)
+        hello.replica.map(|replica| find_replica(&shared, hello.group, replica)).transpose()
     };
-    match admit() {
-        Err(status) => end(lane, hello.group, status.into()).await,
-        Ok(group) => group.clone().spawn("lane", async move {
-            let reason = match lane.admit() {
-                Err(error) => error.into(),
-                Ok(()) if hello.for_heartbeats => serve_heartbeats(&shared, &identity, &mut lane).await.unwrap_err(),
-                Ok(()) => serve_appends(&shared, &group, &mut lane).await.unwrap_err(),
-            };
-            end(lane, group.id().0, reason).await;
-        }),
-    }
+    let id = BrokerGroupId(hello.group);
+    let group = match admit() {
+        Ok(group) => group,
+        Err(status) => {
+            end(lane, id.0, status.into()).await;
+            return Ok(());
+        }
+    };
+    // A lane for appends ends with its replica. A lane for heartbeats belongs to none.
+    let (tasks, shard) = (group.as_ref().map_or(&shared.tasks, |group| group.tasks()).clone(), shared.shards.of(id));
+    let serve = async move {
+        let reason = match (lane.admit(), group) {
+            (Err(error), _) => error.into(),
+            (Ok(()), None) => serve_heartbeats(&shared, &identity, &mut lane).await.unwrap_err(),
+            (Ok(()), Some(group)) => serve_appends(&shared, &group, &mut lane).await.unwrap_err(),
+        };
+        end(lane, id.0, reason).await;
+    };
+    let _on_shard = shard.runtime.enter();
+    tasks.spawn_busy("lane", id, serve.boxed());
     Ok(())
 }
 
@@ -200,7 +210,7 @@ fn submit(
     }
 }
 
-/// Handles the heartbeats of any broker group. A group whose core is busy delays no other.
+/// Handles the heartbeats of any broker group. A group whose replica is busy or missing affects no other.
 async fn serve_heartbeats(shared: &Shared, identity: &MetadataMap, lane: &mut Lane) -> Result<Infallible, End> {
     let mut in_flight = FuturesUnordered::new();
     let mut verified_at = Instant::now();
@@ -208,8 +218,7 @@ async fn serve_heartbeats(shared: &Shared, identity: &MetadataMap, lane: &mut La
         tokio::select! {
             biased;
             Some(reply) = in_flight.next() => {
-                let reply: Result<_, Status> = reply;
-                send(lane, Kind::Reply(reply?));
+                send(lane, Kind::Reply(reply));
                 // Let the other groups respond, so that one write carries all responses.
                 if !in_flight.is_empty() {
                     tokio::task::yield_now().await;
@@ -221,11 +230,19 @@ async fn serve_heartbeats(shared: &Shared, identity: &MetadataMap, lane: &mut La
                     verify_caller(shared, identity)?;
                     verified_at = Instant::now();
                 }
-                let (id, group) = (request.id, find_group(shared, request.group)?);
+                let (id, group) = (request.id, find_replica(shared, request.group, request.replica));
                 let in_sync = request.in_sync_replicas.iter().copied().collect();
                 let request = codec::append_from_wire(request, bodies)?;
-                group.in_sync.learn(request.vote.leader_id.term, in_sync, Instant::now());
-                in_flight.push(heartbeat(shared, group, id, request));
+                let rejected = move |status: Status| {
+                    proto::AppendReply { id, rejection: Some(status.message().to_owned()), ..Default::default() }
+                };
+                match group {
+                    Ok(group) => {
+                        group.in_sync.learn(request.vote.leader_id.term, in_sync, Instant::now());
+                        in_flight.push(heartbeat(shared, group, id, request).unwrap_or_else(rejected));
+                    }
+                    Err(status) => send(lane, Kind::Reply(rejected(status))),
+                }
             }
         }
     }
@@ -254,6 +271,7 @@ async fn heartbeat(
         id,
         received,
         group: group.id().0,
+        replica: group.replica_id().0,
         applied_next: group.applied_next().0,
         ..reply(shared, &response)
     })

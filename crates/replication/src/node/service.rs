@@ -13,7 +13,8 @@ use tonic::{Request, Response, Status, Streaming};
 
 use duolog_types::{LogIndex, NodeId};
 
-use crate::cluster::{Shared, StartError, rollback};
+use crate::admin::backup;
+use crate::cluster::{Shared, StartError, admission, rollback};
 use crate::model::identity::Caller;
 use crate::model::type_config::TypeConfig;
 use crate::model::watermarks::Mark;
@@ -131,7 +132,7 @@ fn serve(shared: Arc<Shared>, incoming: Incoming) -> BoxFuture<'static, ()> {
 impl proto::cluster_server::Cluster for ClusterService {
     async fn vote(&self, request: Request<proto::VoteRequest>) -> Result<Response<proto::VoteReply>, Status> {
         self.verify(&request)?;
-        let group = self.group(request.get_ref().group)?;
+        let group = checks::find_replica(&self.0, request.get_ref().group, request.get_ref().replica)?;
         let request = codec::vote_request_from_wire(request.get_ref())?;
         self.may_vote(&group, &request)?;
         let response = group.raft.vote(request).await.map_err(|error| Status::unavailable(error.to_string()))?;
@@ -140,7 +141,7 @@ impl proto::cluster_server::Cluster for ClusterService {
 
     async fn pre_vote(&self, request: Request<proto::VoteRequest>) -> Result<Response<proto::VoteReply>, Status> {
         self.verify(&request)?;
-        let group = self.group(request.get_ref().group)?;
+        let group = checks::find_replica(&self.0, request.get_ref().group, request.get_ref().replica)?;
         let request = codec::vote_request_from_wire(request.get_ref())?;
         self.may_vote(&group, &request)?;
         let response = group.raft.pre_vote(request).await.map_err(|error| Status::unavailable(error.to_string()))?;
@@ -152,7 +153,7 @@ impl proto::cluster_server::Cluster for ClusterService {
         request: Request<proto::TransferRequest>,
     ) -> Result<Response<proto::TransferReply>, Status> {
         self.verify(&request)?;
-        let group = self.group(request.get_ref().group)?;
+        let group = checks::find_replica(&self.0, request.get_ref().group, request.get_ref().replica)?;
         if group.guard.is_guarded(group.id()) {
             let rejection = "this node is guarded after a power loss and cannot stand for election".to_owned();
             return Ok(Response::new(proto::TransferReply { rejection }));
@@ -164,6 +165,17 @@ impl proto::cluster_server::Cluster for ClusterService {
         Ok(Response::new(proto::TransferReply { rejection }))
     }
 
+    async fn offer_snapshot(
+        &self,
+        request: Request<proto::SnapshotOffer>,
+    ) -> Result<Response<proto::SnapshotNeeds>, Status> {
+        self.verify(&request)?;
+        let group = checks::find_replica(&self.0, request.get_ref().group, request.get_ref().replica)?;
+        let applied_next = group.applied_next().0;
+        let entries = snapshot::needed_entries(group.log(), applied_next);
+        Ok(Response::new(proto::SnapshotNeeds { applied_next, entries, room_bytes: self.0.disk_monitor.room_bytes() }))
+    }
+
     async fn install_snapshot(
         &self,
         request: Request<Streaming<proto::SnapshotChunk>>,
@@ -171,7 +183,7 @@ impl proto::cluster_server::Cluster for ClusterService {
         self.verify(&request)?;
         let mut stream = request.into_inner();
         let header = snapshot::receive_header(&mut stream).await?;
-        let group = self.group(header.group)?;
+        let group = checks::find_replica(&self.0, header.group, header.replica)?;
         snapshot::check_first_index(&header, group.applied_next().0)?;
         let scratch = self.0.group_dir(group.id()).join("snapshot");
         let shared = self.0.clone();
@@ -179,7 +191,8 @@ impl proto::cluster_server::Cluster for ClusterService {
         let stream = stream.map(move |chunk| {
             chunk.and_then(|chunk| checks::check_disk_space(&shared, snapshot::batch_bytes(&chunk)).map(|()| chunk))
         });
-        let arrived = snapshot::receive(header, stream, &scratch, group.log()).await?;
+        let arrived =
+            snapshot::receive(header, stream, &scratch, group.log(), Some(&group.transfers.staged_bytes)).await?;
         let snapshot = Snapshot { meta: arrived.meta, snapshot: SnapshotHandle::Received(Scratch(arrived.dir)) };
         let installed = group.raft.install_full_snapshot(arrived.vote, snapshot).await;
         let response = installed.map_err(|error| Status::unavailable(error.to_string()))?;
@@ -211,6 +224,18 @@ impl proto::cluster_server::Cluster for ClusterService {
         Ok(Response::new(Box::pin(ReceiverStream::new(chunks))))
     }
 
+    type BackUpStream = backup::source::Chunks;
+
+    async fn back_up(
+        &self,
+        request: Request<Streaming<proto::BackupStep>>,
+    ) -> Result<Response<Self::BackUpStream>, Status> {
+        self.verify(&request)?;
+        let mut steps = request.into_inner();
+        let first = steps.message().await?.ok_or_else(|| Status::invalid_argument("the backup has no first step"))?;
+        Ok(Response::new(backup::source::serve(self.group(first.group)?, first.with_uncommitted, steps.boxed())))
+    }
+
     async fn replica_status(
         &self,
         request: Request<proto::ReplicaStatusRequest>,
@@ -220,6 +245,20 @@ impl proto::cluster_server::Cluster for ClusterService {
         let group = self.group(group)?;
         let flushes_slowly = with_flush && !group.flushes_in_time().await;
         Ok(Response::new(proto::ReplicaStatusReply { flushes_slowly, ..self.0.replica_status(&group) }))
+    }
+
+    async fn report(&self, request: Request<proto::ReportRequest>) -> Result<Response<proto::ReportReply>, Status> {
+        checks::verify_forwarder(&self.0, request.metadata())?;
+        Ok(Response::new(self.0.own_report()))
+    }
+
+    async fn announce_leader(
+        &self,
+        request: Request<proto::Leaderships>,
+    ) -> Result<Response<proto::LeadershipsReply>, Status> {
+        let caller = self.verify(&request)?;
+        self.0.routes.learn(caller.node_id, request.into_inner(), tokio::time::Instant::now());
+        Ok(Response::new(proto::LeadershipsReply {}))
     }
 
     async fn announce_stop(
@@ -264,7 +303,7 @@ impl proto::cluster_server::Cluster for ClusterService {
     }
 
     async fn call_node(&self, request: Request<proto::CallRequest>) -> Result<Response<proto::CallReply>, Status> {
-        self.verify(&request)?;
+        checks::verify_forwarder(&self.0, request.metadata())?;
         let payload = self.0.call_registry.serve(request.into_inner()).await?;
         Ok(Response::new(proto::CallReply { payload }))
     }
@@ -293,6 +332,7 @@ impl proto::cluster_server::Cluster for ClusterService {
         if let (Some(peer), Some(directories)) = (&request.announced, &request.directories) {
             rollback::compare(&self.0, peer, directories);
         }
+        let reply = self.0.probe_reply(request.announced.as_ref());
         // A node of another cluster is recorded too: probing it reveals whether this node has wrongly formed its own cluster.
         if let Some(announced) = request.announced {
             let (shared, known) = (self.0.clone(), self.0.known_member(NodeId(announced.node_id)));
@@ -303,7 +343,13 @@ impl proto::cluster_server::Cluster for ClusterService {
                 async move { shared.dialer.learn(&announced, known.as_ref()).await },
             );
         }
-        Ok(Response::new(self.0.probe_reply()))
+        Ok(Response::new(reply))
+    }
+
+    async fn join(&self, request: Request<proto::Member>) -> Result<Response<proto::JoinReply>, Status> {
+        let caller = self.verify(&request)?;
+        admission::join(&self.0, caller.node_id, codec::member_from_wire(request.get_ref())).await?;
+        Ok(Response::new(proto::JoinReply {}))
     }
 
     async fn adopt(&self, request: Request<proto::AdoptRequest>) -> Result<Response<proto::AdoptReply>, Status> {

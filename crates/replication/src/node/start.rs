@@ -1,4 +1,4 @@
-//! Startup: locks the data directory, recovers the broker groups and spawns the node's tasks.
+//! Startup: locks the data directory, recovers the replicas and spawns the node's tasks.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -7,32 +7,30 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
+use duolog_commit_log::has_segments;
 use duolog_types::BrokerGroupId;
-use parking_lot::Mutex;
+use duolog_types::topology::{BROKER_GROUPS_MAX, ReplicaId};
+use parking_lot::{Mutex, RwLock};
 
 use crate::cluster::calls::CallRegistry;
 use crate::cluster::guard_release::{self, PeerLogIds};
+use crate::cluster::reports::{self, Reports};
+use crate::cluster::routes::Routes;
 use crate::cluster::{ClusterOptions, Shared, StartError, context};
 use crate::cluster::{
-    addresses, bootstrap, clock_monitor, config_check, decommission, group_count, leader_balancer, member_cache,
-    rollback,
+    addresses, bootstrap, clock_monitor, config_check, decommission, leader_balancer, replica_balancer, rollback,
+    set_aside,
 };
-use crate::maintenance::scrubber::Scrubber;
-use crate::maintenance::{cleaner, holes};
 use crate::model::clock::ClusterClock;
 use crate::model::disk_space::DiskMonitor;
 use crate::model::drain::Drain;
 use crate::model::fitness::Fitness;
-use crate::model::identity::Identity;
 use crate::model::power_loss_guard::PowerLossGuard;
+use crate::model::replica_list::{self, ReplicaList};
+use crate::node::opener::{Opened, Opener, PrepareReplica};
+use crate::node::replicas::{self, Replicas};
 use crate::node::service;
-use crate::raft::group::{GroupOptions, RaftGroup};
-use crate::raft::heartbeat;
 use crate::raft::shards::Shards;
-use crate::storage::cleaning::Cleaner;
-use crate::storage::log_store::AppendListener;
-use crate::storage::scrub::ScrubOptions;
-use crate::storage::state_dir::StateFactory;
 use crate::transport::dialer::Dialer;
 use crate::transport::hooks::Hooks;
 use crate::util::files;
@@ -62,8 +60,7 @@ pub fn lock_data_dir(data_dir: &Path) -> Result<File, StartError> {
 /// Starts the node with the current runtime as its control runtime. Returns its shared state and the lock on its data directory.
 pub(crate) async fn start(
     options: ClusterOptions,
-    factory: Arc<dyn StateFactory>,
-    append_hook: &dyn Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
+    prepare: PrepareReplica,
     hooks: Hooks,
     shards: Shards,
 ) -> Result<(Arc<Shared>, File), StartError> {
@@ -77,13 +74,21 @@ pub(crate) async fn start(
         options.disk.clone(),
         options.data_dir.clone(),
         options.disk_free_bytes_min,
-        options.broker_groups,
+        std::fs::read_dir(options.data_dir.join("groups")).map_or(1, |dirs| dirs.count() as u64),
         fitness.clone(),
     );
     let disk_monitor = Arc::new(disk_monitor.map_err(context("failed to check free disk space"))?);
-    group_count::check(&options)?;
-    let identity = Arc::new(Identity::open(&options.data_dir, &options.cluster_name, options.node_id)?);
-    let ids: Vec<BrokerGroupId> = (0..options.broker_groups).map(BrokerGroupId).collect();
+    // A new incarnation must not inherit the replicas of another.
+    let node_file = options.data_dir.join("node.json");
+    if options.data_dir.join(replica_list::FILE).exists() && !node_file.exists() {
+        return Err(StartError::Missing(node_file));
+    }
+    let identity = Arc::new(set_aside::open_identity(&options)?);
+    let list = ReplicaList::open(&options.data_dir).map_err(context("failed to read the list of replicas"))?;
+    let mut listed = list.as_ref().map(ReplicaList::replicas).unwrap_or_default();
+    listed.insert(BrokerGroupId::SYSTEM, ReplicaId::system(options.node_id, &identity.get().incarnation.0));
+    let ids: Vec<BrokerGroupId> = listed.keys().copied().collect();
+    check_directories(&options, list.is_some().then_some(&ids[..]))?;
     let guard = PowerLossGuard::open(&options.data_dir, &options.boot_id_path, &ids)
         .map_err(context("failed to open the power-loss guard"))?;
     let guard = Arc::new(guard);
@@ -91,22 +96,33 @@ pub(crate) async fn start(
     let tasks = Tasks::default();
     tasks.spawn("disk-space-watcher", None, disk_monitor.clone().run());
     let others = options.nodes.iter().filter(|node| node.id != options.node_id);
-    let configured = others.map(|node| (node.host.clone(), node.grpc_port)).collect();
+    let configured = others.map(|node| (node.host.clone(), node.grpc_port)).chain(options.join.clone()).collect();
     let connector = options.tls.as_ref().map(|tls| tls.connector.clone());
     let dialer = Arc::new(Dialer::new(hooks.clone(), connector, configured));
     let saved_time = clock_monitor::saved_time(&options.data_dir);
     let clock = Arc::new(ClusterClock::new(options.node_id, saved_time, hooks.injected_bugs));
-    let node = NodeParts {
-        clock: &clock,
+    let opener = Opener {
+        prepare,
+        throttle: Arc::default(),
+        clock: clock.clone(),
         identity: identity.clone(),
         guard: guard.clone(),
         disk_monitor: disk_monitor.clone(),
-        hooks: &hooks,
-        dialer: &dialer,
-        shards: &shards,
+        hooks: hooks.clone(),
+        dialer: dialer.clone(),
+        shards: shards.clone(),
+        tasks: tasks.clone(),
+        cleaning_turn: Arc::default(),
     };
-    let groups = recover(&options, &ids, node, factory, append_hook, &tasks).await?;
+    let opened = recover(&options, &opener, listed).await?;
+    let groups: BTreeMap<_, _> = opened.iter().map(|opened| (opened.group.id(), opened.group.clone())).collect();
     let had_data = groups.values().any(|group| group.log().vote().is_some() || group.log().last().is_some());
+    let list = match list {
+        Some(list) => list,
+        None if had_data => return Err(StartError::Missing(options.data_dir.join(replica_list::FILE))),
+        None => ReplicaList::create(&options.data_dir, &BTreeMap::new())
+            .map_err(context("failed to write the list of replicas"))?,
+    };
     let shared = Arc::new(Shared {
         clock,
         identity,
@@ -118,13 +134,19 @@ pub(crate) async fn start(
         drain,
         fitness,
         balancer_rounds: 0.into(),
-        groups,
+        balancer: Mutex::default(),
+        system: groups[&BrokerGroupId::SYSTEM].clone(),
+        groups: RwLock::new(groups),
+        is_closed: false.into(),
+        shards,
         started: Instant::now(),
         had_data,
         is_removed: false.into(),
         peer_log_ids: Mutex::new(PeerLogIds::default()),
         dialer,
         probe_replies: Mutex::default(),
+        routes: Routes::default(),
+        reports: Reports::default(),
         stopping_peers: Mutex::default(),
         tls_mismatches: Mutex::default(),
         disk_monitor,
@@ -133,18 +155,10 @@ pub(crate) async fn start(
     });
     let epoch = tokio::time::Instant::now();
     // Start the Raft cores before accepting RPCs.
-    for group in shared.groups.values() {
-        let on_shard = group.shard.enter();
-        group.raft.run();
-        drop(on_shard);
-        group.spawn("heartbeat", heartbeat::run(group.clone(), epoch, shared.options.times, shared.fitness.clone()));
-        let id = Some(group.id());
-        tasks.spawn("log-failure-watcher", id, watch_failure(tasks.clone(), group.clone()));
-        tasks.spawn("raft-core-watcher", id, watch_core(tasks.clone(), group.clone()));
-        tasks.spawn("log-recovery", id, holes::fill(group.clone()));
-        tasks.spawn("log-cleaner", id, cleaner::run(group.clone()));
-    }
+    opened.into_iter().for_each(|opened| opened.launch(&shared, epoch));
     service::listen(shared.clone()).await?;
+    tasks.spawn("liveness-probe", None, reports::run(shared.clone()));
+    tasks.spawn("replicas", None, Arc::new(Replicas { shared: shared.clone(), opener, list, epoch }).run());
     tasks.spawn("clock-monitor", None, clock_monitor::run(shared.clone(), saved_time));
     tasks.spawn("bootstrap", None, bootstrap::run(shared.clone()));
     tasks.spawn("announcement", None, addresses::announce(shared.clone()));
@@ -152,97 +166,48 @@ pub(crate) async fn start(
     tasks.spawn("removal-watcher", None, decommission::watch(shared.clone()));
     tasks.spawn("config-check", None, config_check::run(shared.clone()));
     tasks.spawn("generations", None, rollback::run(shared.clone()));
+    tasks.spawn("set-aside", None, set_aside::delete_after_refill(shared.clone()));
     tasks.spawn("guard-release", None, guard_release::run(shared.clone()));
+    tasks.spawn("replica-balancer", None, replica_balancer::run(shared.clone()));
     tasks.spawn("leader-balancer", None, leader_balancer::run(shared.clone()));
     Ok((shared, lock))
 }
 
-/// What the broker groups of a node share.
-struct NodeParts<'a> {
-    identity: Arc<Identity>,
-    guard: Arc<PowerLossGuard>,
-    disk_monitor: Arc<DiskMonitor>,
-    clock: &'a Arc<ClusterClock>,
-    hooks: &'a Hooks,
-    dialer: &'a Arc<Dialer>,
-    shards: &'a Shards,
+/// Checks that each listed replica has its log, and deletes what a crash has left of others. `None` if there is no list yet.
+fn check_directories(options: &ClusterOptions, listed: Option<&[BrokerGroupId]>) -> Result<(), StartError> {
+    for id in (0..BROKER_GROUPS_MAX).map(BrokerGroupId) {
+        let dir = options.group_dir(id);
+        let failed = |what: &str| context(format!("failed to {what} {}", dir.display()));
+        match listed.map(|listed| listed.contains(&id)) {
+            Some(true) => {
+                let log_dir = dir.join("log");
+                if !has_segments(&*options.disk, &log_dir).map_err(io::Error::other).map_err(failed("read"))? {
+                    return Err(StartError::Missing(log_dir));
+                }
+            }
+            Some(false) => replicas::remove_files(options, id).map_err(failed("delete"))?,
+            None if id.is_system() || !dir.exists() => {}
+            None => return Err(StartError::Missing(options.data_dir.join(replica_list::FILE))),
+        }
+    }
+    Ok(())
 }
 
-/// Opens all broker groups concurrently, because recovery is I/O-bound.
+/// Opens the replicas concurrently, because recovery is I/O-bound.
 async fn recover(
     options: &ClusterOptions,
-    ids: &[BrokerGroupId],
-    node: NodeParts<'_>,
-    factory: Arc<dyn StateFactory>,
-    append_hook: &dyn Fn(BrokerGroupId) -> Arc<dyn AppendListener>,
-    tasks: &Tasks,
-) -> Result<BTreeMap<BrokerGroupId, Arc<RaftGroup>>, StartError> {
-    let NodeParts { clock, identity, guard, disk_monitor, hooks, dialer, shards } = node;
-    let nodes = member_cache::nodes_to_probe(options);
-    let cleaning_turn = Arc::default();
-    let mut opening = Vec::new();
-    for id in ids.iter().copied() {
-        let dir = options.data_dir.join("groups").join(id.to_string());
-        files::create_dir_all(&dir).map_err(context(format!("failed to create {}", dir.display())))?;
-        let group_options = GroupOptions {
-            id,
-            node_id: options.node_id,
-            disk: options.disk.clone(),
-            log: options.log.clone(),
-            times: options.times,
-            cluster_name: options.cluster_name.clone(),
-            append_hook: append_hook(id),
-            factory: factory.clone(),
-            identity: identity.clone(),
-            guard: guard.clone(),
-            clock: clock.clone(),
-            hooks: hooks.clone(),
-            dialer: dialer.clone(),
-            tasks: tasks.clone(),
-            nodes: nodes.clone(),
-            scrub: ScrubOptions {
-                bytes_per_second: options.scrub.bytes_per_second / u64::from(options.broker_groups.max(1)),
-                ..options.scrub
-            },
-            cleaner: Cleaner::new(options.cleaner, disk_monitor.clone(), Arc::clone(&cleaning_turn)),
-            shard: shards.of(id),
-        };
-        let tasks = tasks.clone();
-        let spawn_scrubber = move |state, peers, scrub| {
-            tasks.spawn("log-scrubber", Some(id), Scrubber::new(id, state, peers, scrub).run());
-        };
-        let opened = tokio::spawn(async move {
-            let group = RaftGroup::open(&dir, group_options, spawn_scrubber).await;
-            group.map_err(context(format!("failed to open broker group {id} in {}", dir.display())))
-        });
-        opening.push((id, opened));
-    }
-    let mut groups = BTreeMap::new();
+    opener: &Opener,
+    listed: BTreeMap<BrokerGroupId, ReplicaId>,
+) -> Result<Vec<Opened>, StartError> {
+    let spawn = |(id, replica)| (id, tokio::spawn(opener.open(options, id, replica, BTreeMap::new())));
+    let opening: Vec<_> = listed.into_iter().map(spawn).collect();
+    let mut all = Vec::new();
     for (id, opened) in opening {
-        let group = opened.await.map_err(|panic| context("log recovery failed")(io::Error::other(panic)))??;
-        guard_release::update_election_flag(&group, false);
-        groups.insert(id, group);
+        let opened = opened.await.map_err(|panic| context("log recovery failed")(io::Error::other(panic)))?;
+        all.push(
+            opened
+                .map_err(context(format!("failed to open broker group {id} in {}", options.group_dir(id).display())))?,
+        );
     }
-    Ok(groups)
-}
-
-/// Stops the node on the first failed write or flush, which is treated as a power loss.
-async fn watch_failure(tasks: Tasks, group: Arc<RaftGroup>) {
-    let mut failed = group.progress.failed.clone();
-    if let Ok(reason) = failed.wait_for(Option::is_some).await {
-        let reason = reason.clone().unwrap_or_default();
-        group.guard.mark_io_error();
-        tasks.fail(format!("the commit log of broker group {} failed: {reason}", group.id()));
-    }
-}
-
-/// Stops the node if a Raft core fails, for example on a full disk or a corrupt state.
-async fn watch_core(tasks: Tasks, group: Arc<RaftGroup>) {
-    if let Some(reason) = group.core_failure().await {
-        // This task may see an I/O error before `watch_failure`, and the process exits on the first reason.
-        if group.log().failure().is_some() {
-            group.guard.mark_io_error();
-        }
-        tasks.fail(format!("the Raft core of broker group {} has stopped: {reason}", group.id()));
-    }
+    Ok(all)
 }

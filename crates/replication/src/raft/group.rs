@@ -1,20 +1,23 @@
 //! One replica of a broker group: its log, Raft core, state and replication progress.
 
-use std::collections::BTreeSet;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use duolog_commit_log::{CommitLog, Disk, LogOptions, Recovered};
 use duolog_state::EntryKind;
+use duolog_types::topology::{ReplicaId, Topology};
 use duolog_types::{BrokerGroupId, FlushPolicy, LogIndex, NodeId, Term};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
 use openraft::impls::ProgressResponder;
 use openraft::raft::ClientWriteResult;
-use openraft::{Config, Raft, SnapshotPolicy};
+use openraft::{Config, EntryPayload, Raft, SnapshotPolicy};
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
@@ -22,12 +25,15 @@ use crate::model::clock::ClusterClock;
 use crate::model::identity::Identity;
 use crate::model::in_sync::InSyncTracker;
 use crate::model::injected_bugs::InjectedBugs;
-use crate::model::lagging_replicas::LaggingReplicas;
+use crate::model::lagging_replicas::{LEARNER_SILENCE_MAX, LaggingReplicas};
 use crate::model::lease::{Lease, Support};
 use crate::model::power_loss_guard::PowerLossGuard;
 use crate::model::raft_times::RaftTimes;
 use crate::model::received_marks::ReceivedMarks;
-use crate::model::type_config::{CommandResponse, CommittedLeaderId, Member, Proposal, RaftVote, TypeConfig, term_of};
+use crate::model::transfers::{Throttle, Transfers};
+use crate::model::type_config::{
+    CommandResponse, CommittedLeaderId, Member, Proposal, RaftEntry, RaftVote, TypeConfig, raft_log_id, term_of,
+};
 use crate::model::watermarks::{Mark, Watermarks};
 use crate::raft::error_text;
 use crate::raft::network::{GroupNetwork, PeerFactory};
@@ -37,11 +43,12 @@ use crate::raft::shards::Shard;
 use crate::raft::{heartbeat, log_recovery, state_recovery};
 use crate::storage::cleaning::{Cleaner, CleanerStatus};
 use crate::storage::copy::{BatchSources, LiveBatches};
-use crate::storage::log_store::{AppendListener, LogProgress, LogStore, ProgressObserver};
+use crate::storage::log_store::{AppendListener, LogProgress, LogStore, ProgressObserver, flushed};
 use crate::storage::scrub::{Scrub, ScrubCounts, ScrubOptions};
 use crate::storage::snapshot::{self, SnapshotSource};
 use crate::storage::state_dir::{StateDir, StateFactory};
 use crate::storage::state_machine::StateMachine;
+use crate::transport::codec::to_log_entry;
 use crate::transport::dialer::Dialer;
 use crate::transport::hooks::Hooks;
 use crate::util::blocking::blocking;
@@ -51,6 +58,10 @@ use crate::util::thread_safe::ThreadSafe;
 /// Longest wait for openraft to take a snapshot and purge, and the poll interval.
 const PURGE_TIMEOUT: Duration = Duration::from_secs(30);
 const PURGE_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// How often a discarded replica checks for other handles, and after which time it reports them.
+const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(20);
+const RELEASE_WARN_AFTER: Duration = Duration::from_secs(120);
 
 pub(crate) type GroupRaft = Raft<TypeConfig, StateMachine>;
 
@@ -85,6 +96,8 @@ pub enum ProposeError {
 /// A member of a broker group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberView {
+    /// Its id in Raft.
+    pub replica: ReplicaId,
     /// Its node id.
     pub node_id: NodeId,
     /// Its addresses and incarnation.
@@ -96,6 +109,9 @@ pub struct MemberView {
 /// Options for opening a replica.
 pub(crate) struct GroupOptions {
     pub(crate) id: BrokerGroupId,
+    pub(crate) replica: ReplicaId,
+    /// The first membership, if the replica is being created as a founder of its group. Otherwise empty.
+    pub(crate) founders: BTreeMap<ReplicaId, Member>,
     pub(crate) node_id: NodeId,
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) log: LogOptions,
@@ -108,19 +124,23 @@ pub(crate) struct GroupOptions {
     pub(crate) clock: Arc<ClusterClock>,
     pub(crate) hooks: Hooks,
     pub(crate) dialer: Arc<Dialer>,
+    /// A scope for this replica alone.
     pub(crate) tasks: Tasks,
     /// Nodes that the scrubber queries until the membership is known.
     pub(crate) nodes: Vec<(NodeId, Member)>,
     pub(crate) scrub: ScrubOptions,
     pub(crate) cleaner: Cleaner,
+    pub(crate) throttle: Arc<Throttle>,
     pub(crate) shard: Shard,
 }
 
 /// A replica of a broker group on this node.
 pub struct RaftGroup {
     id: BrokerGroupId,
-    node_id: NodeId,
+    replica: ReplicaId,
     tasks: Tasks,
+    /// Set before the Raft core runs.
+    pub(crate) topology: OnceLock<watch::Receiver<Arc<Topology>>>,
     pub(crate) shard: tokio::runtime::Handle,
     pub(crate) raft: ThreadSafe<GroupRaft>,
     log: CommitLog,
@@ -138,6 +158,7 @@ pub struct RaftGroup {
     pub(crate) leadership: watch::Receiver<Leadership>,
     recovered: Recovered,
     caught_up: watch::Receiver<bool>,
+    pub(crate) transfers: Arc<Transfers>,
     lagging_replicas: Mutex<LaggingReplicas>,
     /// See [`GroupNetwork::purging`].
     purging: watch::Sender<u64>,
@@ -169,7 +190,6 @@ pub(crate) fn raft_config(cluster_name: &str, times: RaftTimes, hooks: &Hooks) -
         max_in_snapshot_log_to_keep: u64::MAX,
         replication_lag_threshold: u64::MAX / 2,
         max_payload_entries: 1_024,
-        install_snapshot_timeout: 600_000,
         backoff: "20ms 50ms 100ms ...500ms".to_owned(),
         ..Config::default()
     };
@@ -223,16 +243,20 @@ impl RaftGroup {
                 "truncated an incomplete write at the end of the log"
             );
         }
+        if !options.founders.is_empty() {
+            write_founders(&log, &options.founders).await?;
+        }
         let cell = state_recovery::open_state(dir, &log, &options).await?;
         observer.recovered(log.last().map(|(term, index)| Mark { term: term.0, index: index.0 }));
         let marks = Arc::new(ReceivedMarks::new());
-        let lease = Arc::new(Lease::new(options.node_id.0));
+        let lease = Arc::new(Lease::new(options.replica.0));
         let election_timeout_max = Duration::from_millis(options.times.election_timeout_max_ms);
-        let in_sync = Arc::new(InSyncTracker::new(options.node_id.0, election_timeout_max));
+        let in_sync = Arc::new(InSyncTracker::new(options.replica.0, election_timeout_max));
         let scrub = Arc::new(Scrub::new(options.scrub));
         let purging = watch::Sender::new(0);
         let peers = Arc::new(Peers::new(&options));
         let sources = BatchSources { log: log.clone(), peers: peers.clone(), scrub: Some(scrub.clone()) };
+        let transfers = Arc::new(Transfers::new(options.id, options.throttle.clone()));
         let network = Arc::new(GroupNetwork {
             group: options.id.0,
             clock: options.clock.clone(),
@@ -243,10 +267,11 @@ impl RaftGroup {
             log_observer: observer.clone(),
             lease_length: Duration::from_millis(options.times.election_timeout_min_ms),
             snapshots: cell.clone(),
+            transfers: transfers.clone(),
             sources: sources.clone(),
             dialer: options.dialer.clone(),
             heartbeat_lanes: options.shard.heartbeat_lanes.clone(),
-            tasks: options.tasks.clone(),
+            tasks: options.tasks.of_node(),
             purging: purging.clone(),
         });
         spawn_scrubber(cell.clone(), peers.clone(), scrub.clone());
@@ -271,15 +296,16 @@ impl RaftGroup {
         );
         let shard = options.shard.runtime;
         // openraft spawns the task that applies entries on the runtime that builds it.
-        let building = Raft::build(options.node_id.0, Arc::new(config), PeerFactory(network), log_store, state_machine);
+        let building = Raft::build(options.replica.0, Arc::new(config), PeerFactory(network), log_store, state_machine);
         let raft = shard.spawn(building).await?.map_err(|error| io::Error::other(error_text::fatal(&error)))?;
         let (watermarks_tx, watermarks) = watch::channel(Watermarks::default());
         let tracker = ProgressTracker {
-            node_id: options.node_id,
+            replica: options.replica,
             raft: raft.clone(),
             progress: progress.clone(),
             marks: marks.clone(),
             lease: lease.clone(),
+            transfers: transfers.clone(),
             watermarks: watermarks_tx,
             leadership: leadership_tx,
             injected_bugs: options.hooks.injected_bugs,
@@ -289,8 +315,9 @@ impl RaftGroup {
         let group = Arc::new(Self {
             id: options.id,
             clock: options.clock,
-            node_id: options.node_id,
+            replica: options.replica,
             tasks: options.tasks,
+            topology: OnceLock::new(),
             shard,
             raft: ThreadSafe::new(raft),
             log,
@@ -309,6 +336,7 @@ impl RaftGroup {
             lagging_replicas: Mutex::new(
                 options.hooks.behind_bytes_max.map_or_else(LaggingReplicas::default, LaggingReplicas::new),
             ),
+            transfers,
             purging,
             cleaner: options.cleaner,
             peers,
@@ -320,7 +348,10 @@ impl RaftGroup {
         });
         // This is the only writer.
         let _ = group.peers.group.set(Arc::downgrade(&group));
-        group.spawn("progress-tracker", tracker.run());
+        // It ends with the Raft core and not with the other tasks, because it must publish that nobody leads.
+        let on_shard = group.shard.enter();
+        group.tasks.of_node().spawn_busy("progress-tracker", group.id, Box::pin(tracker.run()));
+        drop(on_shard);
         Ok(group)
     }
 
@@ -329,6 +360,23 @@ impl RaftGroup {
     pub fn spawn(&self, name: &'static str, future: impl Future<Output = ()> + Send + 'static) {
         let _shard = self.shard.enter();
         self.tasks.spawn_busy(name, self.id, Box::pin(future));
+    }
+
+    /// The supervisor of this replica's tasks. They are cancelled when the replica is deleted.
+    #[must_use]
+    pub fn tasks(&self) -> &Tasks {
+        &self.tasks
+    }
+
+    /// This replica's id in Raft.
+    #[must_use]
+    pub fn replica_id(&self) -> ReplicaId {
+        self.replica
+    }
+
+    /// The topology that this node has applied.
+    pub(crate) fn topology(&self) -> Arc<Topology> {
+        self.topology.get().map(|topology| topology.borrow().clone()).unwrap_or_default()
     }
 
     /// Reports a fatal error, which stops the node. Only the first reason is kept.
@@ -381,7 +429,7 @@ impl RaftGroup {
     /// The scrubber's options, with this group's share of the read rate.
     #[must_use]
     pub fn scrub_options(&self) -> ScrubOptions {
-        self.scrub.options
+        self.scrub.options()
     }
 
     /// The result of log recovery at startup.
@@ -443,6 +491,13 @@ impl RaftGroup {
         LogIndex(self.applied().borrow().map_or(0, |mark| mark.index + 1))
     }
 
+    /// The size of the log's files and of the pack that it is receiving, without preallocated space. It does no I/O.
+    #[must_use]
+    pub fn stored_bytes(&self) -> u64 {
+        let file_bytes: u64 = self.log.segments().iter().map(|file| file.size_bytes).sum();
+        file_bytes + self.transfers.staged_bytes.load(Ordering::Relaxed)
+    }
+
     /// Watches the log's disk use and the cleaner's work.
     #[must_use]
     pub fn cleaner_status(&self) -> watch::Receiver<CleanerStatus> {
@@ -474,18 +529,43 @@ impl RaftGroup {
         self.raft.server_metrics().borrow_watched().vote
     }
 
-    /// Members of the effective membership.
+    /// Members of the effective membership, by node. A node that has lost its disk may have two: the current one comes first.
     #[must_use]
     pub fn members(&self) -> Vec<MemberView> {
-        members_of(&self.raft)
+        let mut members = members_of(&self.raft);
+        // The number of a system replica says nothing about its age. The replacement begins as a learner.
+        let age = |view: &MemberView| {
+            let has_departed = self.topology().departed.contains_key(&view.member.incarnation);
+            (view.replica != self.replica, has_departed, self.id.is_system() && view.voter, Reverse(view.replica))
+        };
+        members.sort_by(|a, b| a.node_id.cmp(&b.node_id).then_with(|| age(a).cmp(&age(b))));
+        members
+    }
+
+    /// The newest replica of a node in the effective membership.
+    #[must_use]
+    pub fn member(&self, node: NodeId) -> Option<MemberView> {
+        self.members().into_iter().find(|view| view.node_id == node)
     }
 
     /// The voter sets. A joint configuration has two, the new one last, and needs a quorum of each.
     #[must_use]
-    pub fn voter_sets(&self) -> Vec<BTreeSet<NodeId>> {
+    pub fn voting_replicas(&self) -> Vec<BTreeSet<ReplicaId>> {
         let metrics = self.raft.server_metrics();
         let sets = metrics.borrow_watched().membership_config.membership().get_joint_config().clone();
-        sets.into_iter().map(|set| set.into_iter().map(NodeId).collect()).collect()
+        sets.into_iter().map(|set| set.into_iter().map(ReplicaId).collect()).collect()
+    }
+
+    /// The nodes of [`RaftGroup::voting_replicas`].
+    #[must_use]
+    pub fn voter_sets(&self) -> Vec<BTreeSet<NodeId>> {
+        self.voting_replicas().into_iter().map(|set| set.into_iter().map(ReplicaId::node).collect()).collect()
+    }
+
+    /// Whether this replica votes, in either half of a joint configuration.
+    #[must_use]
+    pub fn is_voter(&self) -> bool {
+        self.voting_replicas().iter().any(|voters| voters.contains(&self.replica))
     }
 
     /// Number of voters, old and new ones in a joint configuration.
@@ -511,12 +591,11 @@ impl RaftGroup {
             if !current.is_self || current.term != term {
                 return false;
             }
-            let voters = self.voter_sets().pop().unwrap_or_default();
-            let received = self
-                .marks
-                .get()
-                .into_iter()
-                .filter(|(id, mark)| voters.contains(&NodeId(*id)) && mark.term == term.0 && mark.index >= index.0);
+            let voters = self.voting_replicas().pop().unwrap_or_default();
+            let received =
+                self.marks.get().into_iter().filter(|(id, mark)| {
+                    voters.contains(&ReplicaId(*id)) && mark.term == term.0 && mark.index >= index.0
+                });
             if 1 + received.count() >= count.min(voters.len()) {
                 return true;
             }
@@ -527,10 +606,16 @@ impl RaftGroup {
         }
     }
 
-    /// Voters in the order in which the group prefers them as leader.
+    /// The nodes with a voter, each once, in the order in which the placement prefers them as leader.
     #[must_use]
     pub fn voters_by_preference(&self) -> Vec<NodeId> {
-        by_preference(self.id, &self.members())
+        let voters: BTreeSet<NodeId> = self.voting_replicas().into_iter().flatten().map(ReplicaId::node).collect();
+        let mut voters = Vec::from_iter(voters);
+        if let Some(placement) = self.topology().groups.get(&self.id) {
+            voters
+                .sort_by_key(|node| placement.all().position(|replica| replica.node() == *node).unwrap_or(usize::MAX));
+        }
+        voters
     }
 
     /// Whether this node leads `term` and a quorum has confirmed it within the minimum election timeout. If so, no
@@ -631,31 +716,60 @@ impl RaftGroup {
     pub fn in_sync_replicas(&self) -> Vec<NodeId> {
         let (decided, leader) = (self.in_sync.replicas(tokio::time::Instant::now()), self.current_leadership().leader);
         let mut voters = self.voters_by_preference();
-        voters.retain(|node| decided.contains(&node.0) || Some(*node) == leader);
+        voters.retain(|node| decided.iter().any(|id| ReplicaId(*id).node() == *node) || Some(*node) == leader);
         voters
+    }
+
+    /// Whether the leader has recently found this replica in sync.
+    #[must_use]
+    pub fn is_in_sync(&self) -> bool {
+        self.in_sync.has_own(tokio::time::Instant::now())
+    }
+
+    /// Whether this replica has accepted a heartbeat within the minimum election timeout.
+    #[must_use]
+    pub fn hears_leader(&self) -> bool {
+        self.leader_heard_at.lock().is_some_and(|at| at.elapsed() < self.lease_length)
+    }
+
+    /// On the leader, the other voters that are in sync and less than a second behind.
+    #[must_use]
+    pub fn close_followers(&self) -> Vec<NodeId> {
+        let followers = self.in_sync.close_followers(tokio::time::Instant::now());
+        followers.into_iter().map(|id| ReplicaId(id).node()).collect()
     }
 
     /// Whether this node is a voter that is not among [`RaftGroup::in_sync_replicas`].
     #[must_use]
     pub fn is_out_of_sync(&self) -> bool {
-        self.voters_by_preference().contains(&self.node_id) && !self.in_sync_replicas().contains(&self.node_id)
+        self.is_voter() && !self.in_sync_replicas().contains(&self.node_id())
     }
 
     /// On the leader, the index below which every replica has all entries, except those that lag too far (see `lagging_replicas`).
     #[must_use]
     pub fn purge_limit(&self) -> LogIndex {
-        LogIndex(self.slowest_voter_index().map_or(u64::MAX, |index| index + 1))
+        LogIndex(self.slowest_replica_index().map_or(u64::MAX, |index| index + 1))
     }
 
-    /// On the leader, the lowest match index of the voters that hold back the purge mark.
-    fn slowest_voter_index(&self) -> Option<u64> {
-        let voters: Vec<u64> = {
+    /// Whether another replica may hold back the purge mark.
+    fn is_awaited(&self, replica: u64) -> bool {
+        let responds = || self.lease.confirmed_at(replica).is_some_and(|at| at.elapsed() < LEARNER_SILENCE_MAX);
+        // A full follower may have no room for the log. A snapshot brings it the deletions, without the deleted records.
+        !self.lease.is_full(replica)
+            && !self.transfers.is_lost(replica)
+            && (self.transfers.is_voter(replica) || responds())
+    }
+
+    /// On the leader, the lowest index of the replicas that hold back the purge mark.
+    fn slowest_replica_index(&self) -> Option<u64> {
+        let replicas: Vec<u64> = {
             let metrics = self.raft.data_metrics();
             let metrics = metrics.borrow_watched();
             let replication = metrics.replication.as_ref()?;
-            // A full follower may have no room for the log. A snapshot brings it the deletions, without the deleted records.
-            let waited_for = replication.iter().filter(|(node, _)| !self.lease.is_full(**node));
-            waited_for.map(|(_, log_id)| log_id.as_ref().map_or(0, |id| id.index)).collect()
+            let awaited = replication.iter().filter(|(replica, _)| self.is_awaited(**replica));
+            let indexes = awaited
+                .map(|(replica, matched)| matched.map(|id| id.index).max(self.transfers.snapshot_index(*replica)));
+            indexes.map(Option::unwrap_or_default).collect()
         };
         let last_index = self.log.last().map_or(0, |(_, index)| index.0);
         let segments = self.log.segments();
@@ -663,7 +777,7 @@ impl RaftGroup {
             let above = segments.iter().filter(|segment| segment.range.end.0 > index + 1);
             above.map(|segment| segment.size_bytes).sum()
         };
-        self.lagging_replicas.lock().slowest(voters, last_index, Instant::now(), behind_bytes)
+        self.lagging_replicas.lock().slowest(replicas, last_index, Instant::now(), behind_bytes)
     }
 
     /// Stops the Raft core and closes the log; everything is flushed when this returns.
@@ -677,11 +791,49 @@ impl RaftGroup {
         blocking(close).await
     }
 
+    /// Stops a replica that its group has removed. Returns when its log and its state are closed, so that nothing touches its
+    /// directory again. That needs all other handles to be dropped.
+    pub(crate) async fn discard(self: Arc<Self>) {
+        self.tasks.end().await;
+        // Errors no longer matter, here and below: the data is deleted.
+        let _ = self.raft.shutdown().await;
+        let (broker_group, cell, log) = (self.id, self.cell.clone(), self.log.clone());
+        drop(self);
+        // Requests in flight still read both. The last handles are dropped on a blocking thread, because closing does I/O.
+        until_released(broker_group, || Arc::strong_count(&cell) == 1).await;
+        let close_state = move || {
+            drop(cell);
+            Ok(())
+        };
+        let _ = blocking(close_state).await;
+        until_released(broker_group, || log.is_last_handle()).await;
+        let _ = blocking(move || log.close().map_err(io::Error::other)).await;
+    }
+
     /// This node's id.
     #[must_use]
     pub fn node_id(&self) -> NodeId {
-        self.node_id
+        self.replica.node()
     }
+}
+
+async fn until_released(broker_group: BrokerGroupId, is_released: impl Fn() -> bool) {
+    let mut warn_at = Some(tokio::time::Instant::now() + RELEASE_WARN_AFTER);
+    while !is_released() {
+        if warn_at.take_if(|at| *at <= tokio::time::Instant::now()).is_some() {
+            tracing::warn!(%broker_group, "a request still uses a replica that has moved away; its files stay until it ends or the node restarts");
+        }
+        tokio::time::sleep(RELEASE_POLL_INTERVAL).await;
+    }
+}
+
+/// Writes the entry with which openraft initializes a group. Every founder writes the same one before it can vote. openraft
+/// would refuse to initialize a replica that has voted, and the group would then depend on the candidate alone.
+async fn write_founders(log: &CommitLog, founders: &BTreeMap<ReplicaId, Member>) -> io::Result<()> {
+    let members: BTreeMap<u64, Member> = founders.iter().map(|(id, member)| (id.0, member.clone())).collect();
+    let entry = RaftEntry { log_id: raft_log_id(0, 0), payload: EntryPayload::Membership(members.into()) };
+    log.append(vec![to_log_entry(&entry)], None).map_err(io::Error::other)?;
+    flushed(log).await
 }
 
 /// After a restart the state lags the log. It has caught up once it has applied a commit that covers the log.
@@ -702,7 +854,12 @@ fn members_of(raft: &GroupRaft) -> Vec<MemberView> {
     let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
     let members = metrics.membership_config.nodes();
     members
-        .map(|(id, member)| MemberView { node_id: NodeId(*id), member: member.clone(), voter: voters.contains(id) })
+        .map(|(id, member)| MemberView {
+            replica: ReplicaId(*id),
+            node_id: ReplicaId(*id).node(),
+            member: member.clone(),
+            voter: voters.contains(id),
+        })
         .collect()
 }
 
@@ -717,7 +874,9 @@ pub fn outcome(result: ProposalResult) -> Result<(LogIndex, CommandResponse), Pr
             leader: match forward.reason {
                 // This node is the leader, but its lease has expired.
                 ForwardReason::LeaseExpired => None,
-                ForwardReason::NotLeader | ForwardReason::LeadershipTransfer => forward.leader_id.map(NodeId),
+                ForwardReason::NotLeader | ForwardReason::LeadershipTransfer => {
+                    forward.leader_id.map(|id| ReplicaId(id).node())
+                }
             },
         }),
         Err(error) => Err(ProposeError::Unknown(error_text::write_error(&error))),
@@ -728,18 +887,9 @@ pub fn outcome(result: ProposalResult) -> Result<(LogIndex, CommandResponse), Pr
 pub(crate) fn raft_error(error: &RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> ProposeError {
     match error {
         RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => {
-            ProposeError::NotLeader { leader: forward.leader_id.map(NodeId) }
+            ProposeError::NotLeader { leader: forward.leader_id.map(|id| ReplicaId(id).node()) }
         }
         RaftError::APIError(error) => ProposeError::Unknown(error_text::write_error(error)),
         RaftError::Fatal(error) => ProposeError::Unknown(error_text::fatal(error)),
     }
-}
-
-/// Returns the voters in order of leader preference. Groups are assigned round-robin by node id.
-pub(crate) fn by_preference(group: BrokerGroupId, members: &[MemberView]) -> Vec<NodeId> {
-    let mut voters: Vec<NodeId> = members.iter().filter(|view| view.voter).map(|view| view.node_id).collect();
-    voters.sort_unstable();
-    let turn = group.0 as usize % voters.len().max(1);
-    voters.rotate_left(turn);
-    voters
 }

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_types::Term;
+use duolog_types::topology::ReplicaId;
 use tokio::time::{Instant, sleep_until};
 
 use crate::model::fitness::Fitness;
@@ -42,7 +43,7 @@ pub(crate) async fn run(group: Arc<RaftGroup>, epoch: Instant, times: RaftTimes,
                 return;
             }
         }
-        let has_leader = is_leader || group.leader_heard_at.lock().is_some_and(|at| at.elapsed() < group.lease_length);
+        let has_leader = is_leader || group.hears_leader();
         let now = Instant::now();
         if has_leader {
             had_leader_at = now;
@@ -64,12 +65,15 @@ fn decide_in_sync(group: &RaftGroup, term: Term) {
     let marks = group.marks.get();
     let received_next =
         |node: u64| marks.get(&node).filter(|mark| mark.term == term.0).map_or(0, |mark| mark.index + 1);
-    let voters = group.voter_sets().into_iter().flatten().map(|node| (node.0, received_next(node.0))).collect();
+    let voters = group.voting_replicas().into_iter().flatten().map(|id| (id.0, received_next(id.0))).collect();
     // A new leader's watermarks start at zero.
     let committed_next = group.applied_next().0.max(group.watermarks.borrow().committed_next);
     let log_next = group.log().last().map_or(committed_next, |(_, index)| index.0 + 1);
     let broker_group = group.id();
-    for (peer, change) in group.in_sync.decide(term.0, &voters, Position { log_next, committed_next }, Instant::now()) {
+    for (replica, change) in
+        group.in_sync.decide(term.0, &voters, Position { log_next, committed_next }, Instant::now())
+    {
+        let peer = ReplicaId(replica).node().0;
         match change {
             LagChange::Began => tracing::warn!(%broker_group, peer, "replica is lagging: it is not in sync"),
             LagChange::Ended => tracing::info!(%broker_group, peer, "replica has caught up"),

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use duolog_types::NodeId;
+use duolog_types::topology::ReplicaId;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::watch;
 
@@ -28,15 +29,17 @@ impl RaftGroup {
     /// later requests can be rejected as definitely not written.
     ///
     /// # Errors
-    /// The target did not catch up in time, so this node stays the leader. Or the Raft core has stopped.
+    /// The target does not vote or did not catch up in time, so this node stays the leader. Or the Raft core has stopped.
     pub async fn transfer_leadership(&self, to: NodeId) -> Result<(), String> {
         let _transfer = self.transfer.lock().await;
         if !self.leadership.borrow().is_self {
             return Ok(());
         }
+        let voter = self.member(to).filter(|view| view.voter);
+        let replica = voter.ok_or_else(|| format!("node {to} has no voting replica of the broker group"))?.replica;
         let behind = || format!("node {to} has not caught up with the log yet");
         // Let the target catch up before pausing producers.
-        if !self.wait_replicated(to).await {
+        if !self.wait_replicated(replica).await {
             return Err(behind());
         }
         let _handing_over = TransferGuard::begin(&self.transferring_leadership);
@@ -53,7 +56,7 @@ impl RaftGroup {
         };
         // Proposals that do not commit in time get an unknown outcome.
         let _ = tokio::time::timeout(DRAIN_MAX, watermarks.wait_for(is_drained)).await;
-        let has_copy = self.wait_replicated(to).await;
+        let has_copy = self.wait_replicated(replica).await;
         if !self.leadership.borrow().is_self {
             return Ok(());
         }
@@ -61,7 +64,7 @@ impl RaftGroup {
             return Err(behind());
         }
         self.lease.begin_transfer(self.leadership.borrow().term.0);
-        let triggered = self.raft.trigger().transfer_leader(to.0).await;
+        let triggered = self.raft.trigger().transfer_leader(replica.0).await;
         triggered.map_err(|fatal| super::error_text::fatal(&fatal))?;
         let mut leadership = self.leadership.clone();
         // The transfer cannot be cancelled now: the core rejects proposals until any other node is the leader.
@@ -100,7 +103,7 @@ impl RaftGroup {
 
     /// Waits until a follower has the leader's current log; `false` on timeout. Later entries are sent just before the
     /// transfer.
-    async fn wait_replicated(&self, to: NodeId) -> bool {
+    async fn wait_replicated(&self, to: ReplicaId) -> bool {
         let last = self.log().last().map(|(_, index)| index.0);
         let mut metrics = self.raft.data_metrics();
         let has_all = async {

@@ -17,6 +17,7 @@ use crate::model::type_config::Member;
 use crate::raft::group::GroupOptions;
 use crate::raft::repair_source::{Peer, Sources};
 use crate::storage::log_store::decode_vote;
+use crate::util::blocking::blocking;
 
 /// Opens the log of the replica in `dir`. With a chain gap it waits until another replica confirms where the log can resume.
 ///
@@ -32,7 +33,11 @@ pub(crate) async fn open_log(
     if dir.join("state").exists() && !has_segments(&**disk, &log_dir).map_err(io::Error::other)? {
         return Err(io::Error::other(LogError::NewestSegmentMissing { dir: log_dir }));
     }
-    let opened = match CommitLog::open(disk.clone(), &log_dir, options.log.clone(), observer.clone()) {
+    let open = {
+        let (disk, log_dir, options, observer) = (disk.clone(), log_dir.clone(), options.log.clone(), observer.clone());
+        move || Ok(CommitLog::open(disk, &log_dir, options, observer))
+    };
+    let opened = match blocking(open).await? {
         Err(LogError::SegmentMissing(gap)) => {
             let resume = wait_for_resume(gap, options).await?;
             CommitLog::resume(disk.clone(), &log_dir, options.log.clone(), observer, resume)

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use duolog_types::{NodeId, Term};
+use duolog_types::Term;
+use duolog_types::topology::ReplicaId;
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::watch;
@@ -11,17 +12,19 @@ use tokio::sync::watch;
 use crate::model::injected_bugs::InjectedBugs;
 use crate::model::lease::Lease;
 use crate::model::received_marks::ReceivedMarks;
+use crate::model::transfers::Transfers;
 use crate::model::watermarks::{Mark, Watermarks, quorum_received_next};
 use crate::raft::group::{GroupRaft, Leadership};
 use crate::storage::log_store::LogProgress;
 
 /// Watches openraft, the log and the received marks, and publishes leadership and watermarks.
 pub(crate) struct ProgressTracker {
-    pub(crate) node_id: NodeId,
+    pub(crate) replica: ReplicaId,
     pub(crate) raft: GroupRaft,
     pub(crate) progress: LogProgress,
     pub(crate) marks: Arc<ReceivedMarks>,
     pub(crate) lease: Arc<Lease>,
+    pub(crate) transfers: Arc<Transfers>,
     pub(crate) watermarks: watch::Sender<Watermarks>,
     pub(crate) leadership: watch::Sender<Leadership>,
     pub(crate) injected_bugs: InjectedBugs,
@@ -35,10 +38,14 @@ impl ProgressTracker {
         loop {
             let (leadership, configurations) = {
                 let metrics = server.borrow_watched();
-                let is_self = metrics.state == ServerState::Leader && metrics.current_leader == Some(self.node_id.0);
+                let is_self = metrics.state == ServerState::Leader && metrics.current_leader == Some(self.replica.0);
                 // A restarted leader still has its own vote, but is no longer the leader.
-                let leader = metrics.current_leader.map(NodeId).filter(|id| is_self || *id != self.node_id);
+                let leader = metrics
+                    .current_leader
+                    .map(|id| ReplicaId(id).node())
+                    .filter(|id| is_self || *id != self.replica.node());
                 let leadership = Leadership { term: Term(metrics.vote.leader_id.term), leader, is_self };
+                self.transfers.lead(is_self.then(|| metrics.membership_config.clone()));
                 (leadership, metrics.membership_config.get_joint_config().clone())
             };
             if leadership.is_self {
@@ -69,6 +76,7 @@ impl ProgressTracker {
             if !open {
                 self.leadership.send_replace(Leadership { is_self: false, leader: None, ..leadership });
                 self.watermarks.send_replace(Watermarks::default());
+                self.transfers.lead(None);
                 return;
             }
         }
@@ -86,7 +94,7 @@ impl ProgressTracker {
         let next_in_term = |mark: Option<Mark>| mark.filter(|mark| mark.term == term).map_or(0, |mark| mark.index + 1);
         let mut marks = self.marks.get();
         if let Some(own) = written {
-            marks.insert(self.node_id.0, own);
+            marks.insert(self.replica.0, own);
         }
         let committed_next = if self.injected_bugs.acks() {
             next_in_term(written).max(committed_next).max(self.watermarks.borrow().committed_next)

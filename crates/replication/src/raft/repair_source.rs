@@ -194,7 +194,9 @@ impl<'a> Sources<'a> {
             if let Some(reason) = client::removal(&own, &reply) {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
             }
-            if reply.directories.as_ref().is_some_and(|directories| client::remembers_more(&own, directories)) {
+            if reply.superseded.contains(&own.incarnation.0)
+                || reply.directories.as_ref().is_some_and(|directories| client::remembers_more(&own, directories))
+            {
                 let error = self.options.identity.mark_rolled_back(NodeId(reply.node_id));
                 return Err(io::Error::new(io::ErrorKind::InvalidData, error));
             }
@@ -202,15 +204,17 @@ impl<'a> Sources<'a> {
             // A node that joined after the config was written may be the only one that can help.
             let members = reply.members.iter().filter(|member| member.node_id != own.node_id.0);
             for member in members.filter(|_| own.cluster_id.as_ref() == Some(&reply.cluster_id)) {
-                self.nodes.entry(NodeId(member.node_id)).or_insert_with(|| member_from_wire(member));
+                let known = self.nodes.entry(NodeId(member.node_id)).or_insert_with(|| member_from_wire(member));
+                if reply.superseded.contains(&known.incarnation) || reply.removed.contains(&known.incarnation) {
+                    *known = member_from_wire(member);
+                }
             }
         }
         if self.warned_at.elapsed() >= WARN_INTERVAL {
             self.warned_at = Instant::now();
             tracing::warn!(
                 broker_group = %self.options.id, last_failure,
-                "waiting for a node that can provide {what}. If no such node remains, replace this node: duolog \
-                 cluster replace"
+                "waiting for a node that can provide {what}. If no such node remains, restore a backup (duolog restore)"
             );
         }
         tokio::time::sleep(ROUND_INTERVAL).await;

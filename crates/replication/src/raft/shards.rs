@@ -20,6 +20,7 @@ pub(crate) struct Shard {
 }
 
 /// The shards of a node.
+#[derive(Clone)]
 pub(crate) struct Shards(Vec<Shard>);
 
 impl Shards {

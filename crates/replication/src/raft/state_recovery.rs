@@ -29,6 +29,7 @@ use crate::storage::log_store::flushed;
 use crate::storage::snapshot;
 use crate::storage::state_dir::{Received, StateDir};
 use crate::transport::codec::proto;
+use crate::util::blocking::blocking;
 
 /// Opens a replica's state. A corrupt state is first copied from another node. If no node can provide it and the log
 /// still has its first entry, the state is rebuilt from the log.
@@ -36,7 +37,10 @@ use crate::transport::codec::proto;
 /// # Errors
 /// The state cannot be opened, or it is corrupt and cannot be recovered.
 pub(crate) async fn open_state(dir: &Path, log: &CommitLog, options: &GroupOptions) -> io::Result<Arc<StateDir>> {
-    let opened = StateDir::open(options.id, dir, log.clone(), options.factory.clone());
+    let opened = {
+        let (id, dir, log, factory) = (options.id, dir.to_owned(), log.clone(), options.factory.clone());
+        blocking(move || StateDir::open(id, &dir, log, factory)).await
+    };
     let corruption = match opened.and_then(|cell| not_behind(log, cell)) {
         Err(corruption) if corruption.kind() == io::ErrorKind::InvalidData => corruption,
         opened => return opened,
@@ -124,7 +128,8 @@ impl Rebuild<'_> {
         });
         let mut stream = peer.client.fetch_state(request).await.map_err(status_message)?.into_inner();
         let header = snapshot::receive_header(&mut stream).await.map_err(status_message)?;
-        let arrived = snapshot::receive(header, stream, self.scratch_dir, self.log).await.map_err(status_message)?;
+        let arrived =
+            snapshot::receive(header, stream, self.scratch_dir, self.log, None).await.map_err(status_message)?;
         let last = arrived.meta.last_log_id.ok_or("the received state has no log id")?;
         let last = Mark { term: term_of(&last), index: last.index };
         if self.term_of(last.index)? != Some(Term(last.term)) {

@@ -66,17 +66,22 @@ impl LiveBatches {
         }
     }
 
-    /// The space to plan for a copy of the live batches from `first` on. The rows are read only if the files that hold them would take
+    /// The space to plan for a copy of the live batches of `entries`. The rows are read only if the files that hold them would take
     /// over half of `room_bytes`, and only until the result exceeds it.
-    pub(crate) async fn copy_bytes(&self, first: LogIndex, room_bytes: u64) -> io::Result<u64> {
+    pub(crate) async fn copy_bytes(&self, entries: &[Range<LogIndex>], room_bytes: u64) -> io::Result<u64> {
         let mut files = self.sources.log.segments();
-        files.retain(|file| file.range.end > first);
+        files.retain(|file| entries.iter().any(|range| file.range.start < range.end && range.start < file.range.end));
         let file_bytes: u64 = files.iter().map(|file| file.size_bytes).sum();
         if file_bytes <= room_bytes / 2 {
             return Ok(file_bytes);
         }
-        let end = files.iter().map(|file| file.range.end).fold(first, Ord::max);
-        Ok(self.measure(first..end, room_bytes).await?.file_bytes())
+        let end = files.iter().map(|file| file.range.end).fold(LogIndex(0), Ord::max);
+        let mut bytes = 0;
+        for range in entries {
+            let stored = range.start.min(end)..range.end.min(end);
+            bytes += self.measure(stored, room_bytes.saturating_sub(bytes)).await?.file_bytes();
+        }
+        Ok(bytes)
     }
 
     /// The range and the bytes of the first pack of `range`: a prefix that fits a segment, or one entry. `None` without a live batch.

@@ -5,7 +5,7 @@
 
 use std::fmt::Debug;
 use std::io;
-use std::ops::{Bound, RangeBounds};
+use std::ops::{Bound, RangeBounds, RangeInclusive};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -224,6 +224,18 @@ impl LogStore {
             }
         }
     }
+
+    /// The term of an entry, from its segment's index if possible.
+    async fn term_at(&self, index: u64) -> io::Result<u64> {
+        let log = self.log.clone();
+        if let Ok(Some(term)) = blocking(move || Ok(log.term_of(LogIndex(index)))).await? {
+            return Ok(term.0);
+        }
+        let entry = self.read(index, index + 1, usize::MAX).await?.pop();
+        entry
+            .map(|entry| term_of(&entry.log_id))
+            .ok_or_else(|| io::Error::other(format!("log entry {index} is missing")))
+    }
 }
 
 impl RaftLogReader<TypeConfig> for LogStore {
@@ -275,6 +287,24 @@ impl RaftLogReader<TypeConfig> for LogStore {
             Err(error) if is_purged(&error) => Ok(Vec::new()),
             read => read,
         }
+    }
+
+    /// The last log id of each term, as openraft's default returns it. That one reads whole entries, so a corrupt batch that was
+    /// applied long ago could prevent the start.
+    async fn get_key_log_ids(&mut self, range: RangeInclusive<RaftLogId>) -> Result<Vec<RaftLogId>, io::Error> {
+        let (mut known, last) = range.into_inner();
+        let mut ids = Vec::new();
+        while term_of(&known) < term_of(&last) {
+            let mut later = last;
+            while known.index + 1 < later.index {
+                let index = known.index.midpoint(later.index);
+                let middle = raft_log_id(self.term_at(index).await?, index);
+                (known, later) = if term_of(&middle) == term_of(&known) { (middle, later) } else { (known, middle) };
+            }
+            ids.push(std::mem::replace(&mut known, later));
+        }
+        ids.push(last);
+        Ok(ids)
     }
 
     async fn read_vote(&mut self) -> Result<Option<RaftVote>, io::Error> {
@@ -417,6 +447,20 @@ mod tests {
             Arc::new(Scrub::new(ScrubOptions::default())),
             Arc::new(|| true),
         )
+    }
+
+    #[tokio::test]
+    async fn key_log_ids_are_the_last_of_each_term() {
+        let mut store = store(&[0]);
+        let ids: Vec<_> =
+            [1, 2, 2, 2, 2, 3, 5, 5, 6].into_iter().zip(0..).map(|(term, index)| raft_log_id(term, index)).collect();
+        let entries = ids[1..].iter().map(|id| to_log_entry(&RaftEntry { log_id: *id, payload: EntryPayload::Blank }));
+        store.log.append(entries.collect(), None).unwrap();
+        for part in (1..=ids.len()).flat_map(|count| ids.windows(count)) {
+            let expected: Vec<_> =
+                part.chunk_by(|a, b| term_of(a) == term_of(b)).map(|term| term[term.len() - 1]).collect();
+            assert_eq!(store.get_key_log_ids(part[0]..=part[part.len() - 1]).await.unwrap(), expected);
+        }
     }
 
     #[tokio::test]

@@ -50,7 +50,9 @@ pub(crate) type Suspect = (LogIndex, Option<Waiter>);
 
 /// Handle to a group's scrubber: the queue of suspected entries, and the counters.
 pub(crate) struct Scrub {
-    pub(crate) options: ScrubOptions,
+    options: ScrubOptions,
+    /// The replicas of the node, which share the read rate.
+    pub(crate) replica_count: AtomicU64,
     suspects: mpsc::UnboundedSender<Suspect>,
     pub(crate) queue: Mutex<Option<mpsc::UnboundedReceiver<Suspect>>>,
     pub(crate) counts: ScrubCounts,
@@ -89,7 +91,21 @@ impl Scrub {
     pub(crate) fn new(options: ScrubOptions) -> Self {
         let (suspects, queue) = mpsc::unbounded_channel();
         let (counts, corrupt, hole) = Default::default();
-        Self { options, suspects, queue: Mutex::new(Some(queue)), counts, corrupt, hole }
+        Self {
+            options,
+            replica_count: AtomicU64::new(1),
+            suspects,
+            queue: Mutex::new(Some(queue)),
+            counts,
+            corrupt,
+            hole,
+        }
+    }
+
+    /// The options, with this replica's present share of the read rate.
+    pub(crate) fn options(&self) -> ScrubOptions {
+        let bytes_per_second = self.options.bytes_per_second.div_ceil(self.replica_count.load(Ordering::Relaxed));
+        ScrubOptions { bytes_per_second, ..self.options }
     }
 
     /// Describes the first corruption that is not repaired yet.

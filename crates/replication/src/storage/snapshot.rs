@@ -1,42 +1,48 @@
-//! Snapshot transfer: the files of a state checkpoint, then the live batches of the entries that the receiver lacks.
+//! Snapshot transfer: the live batches of the entries that the receiver lacks, then the files of a state checkpoint.
 //!
 //! The batches go into packs of the receiver's log. Files, packs and directories are durable before openraft installs the snapshot.
+//! The receiver keeps each complete pack, because it holds only committed batches. The next transfer, from any leader, omits its entries.
 //!
 //! The sender's *current* state selects the batches, so its cleaner need not pause. The checkpoint may point to batches that have died
 //! since. The receiver never serves those: a leader first applies everything that is committed.
 //!
 //! A failed sender closes the stream just like a successful one. An end marker therefore follows the data, and a snapshot without it is
-//! discarded. A live batch that no replica provides fails the transfer, so that a hole does not spread.
+//! not installed. A live batch that no replica provides fails the transfer, so that a hole does not spread.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use duolog_commit_log::{CommitLog, PackWriter, WrittenPack};
-use duolog_types::{LogIndex, NodeId};
+use duolog_commit_log::{CommitLog, PackWriter, RealDisk, SegmentRole};
+use duolog_types::topology::ReplicaId;
+use duolog_types::{BatchLocation, LogIndex};
 use futures_util::{Stream, TryStreamExt};
 use openraft::SnapshotMeta;
 use tokio::sync::mpsc;
+use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Status, Streaming};
 
 use crate::model::identity::Identity;
+use crate::model::transfers::Pacer;
 use crate::model::type_config::{CommittedLeaderId, Member, RaftVote};
 use crate::model::watermarks::Mark;
 use crate::storage::copy::{BatchSources, LiveBatches, finish_pack, page_bytes, write_page};
 use crate::storage::state_dir::StateFiles;
+use crate::transport::codec::proto::snapshot_chunk::Kind;
 use crate::transport::codec::{self, proto};
 use crate::util::blocking::blocking;
 use crate::util::files;
 
 /// Bytes of one chunk of a file.
 const CHUNK_BYTES: usize = 1 << 20;
-/// Minimum interval between chunks. Limits a transfer to about 100 MiB/s.
-const CHUNK_INTERVAL: Duration = Duration::from_millis(10);
+/// A transfer fails if its receiver takes no chunk, or does not respond, for this long.
+const STALL_LIMIT: Duration = Duration::from_secs(60);
 /// The longest pause after a snapshot did not fit the receiver's disk.
 const NO_ROOM_BACKOFF_MAX: Duration = Duration::from_secs(10);
 
@@ -73,10 +79,11 @@ pub(crate) struct Transfer {
     pub(crate) group: u32,
     pub(crate) vote: RaftVote,
     pub(crate) identity: Arc<Identity>,
-    pub(crate) target: NodeId,
+    pub(crate) target: ReplicaId,
     pub(crate) target_incarnation: String,
     pub(crate) source: Arc<dyn SnapshotSource>,
     pub(crate) sources: BatchSources,
+    pub(crate) pacer: Option<Pacer>,
 }
 
 /// A directory that is deleted on drop.
@@ -94,46 +101,72 @@ impl Drop for Scratch {
 }
 
 /// Sends a snapshot and waits until it is installed. Returns the receiver's vote.
-pub(crate) async fn send(mut transfer: Transfer) -> Result<RaftVote, String> {
-    let mut request = Request::new(proto::ReplicaStatusRequest { group: transfer.group, with_flush: false });
-    transfer.identity.sign(&mut request, transfer.target, &transfer.target_incarnation);
-    let status = transfer.client.replica_status(request).await.map_err(|s| s.message().to_owned())?.into_inner();
+pub(crate) async fn send(transfer: Transfer) -> Result<RaftVote, String> {
+    let Transfer { mut client, group, vote, identity, target, target_incarnation, source, sources, pacer } = transfer;
+    let message = |status: Status| status.message().to_owned();
+    let mut request = Request::new(proto::SnapshotOffer { group, replica: target.0 });
+    identity.sign(&mut request, target.node(), &target_incarnation);
+    let needs = timeout(STALL_LIMIT, client.offer_snapshot(request)).await.map_err(|_| stalled().to_string())?;
+    let proto::SnapshotNeeds { applied_next, entries, room_bytes } = needs.map_err(message)?.into_inner();
+    let entries: Vec<_> = entries.iter().map(|range| LogIndex(range.first)..LogIndex(range.end)).collect();
 
-    let prepared =
-        prepare(transfer.source.clone(), &transfer.sources, status.applied_next, None, status.room_bytes).await;
+    let prepared = prepare(source.clone(), &sources, &entries, None, room_bytes).await;
     let (scratch, point) = prepared.map_err(|error| error.to_string())?;
-    tracing::info!(broker_group = transfer.group, to = %transfer.target, log_index = point.last.index, "sending a snapshot");
+    tracing::info!(broker_group = group, to = %target.node(), log_index = point.last.index, "sending a snapshot");
 
     let (sender, receiver) = mpsc::channel(4);
     // A request stream cannot carry an error, so it just ends.
-    let chunks = tokio_stream::StreamExt::map_while(ReceiverStream::new(receiver), Result::ok);
-    let mut request = Request::new(chunks);
-    transfer.identity.sign(&mut request, transfer.target, &transfer.target_incarnation);
-    let live = LiveBatches { state: transfer.source.files(), sources: transfer.sources };
-    let header = header(transfer.group, &transfer.vote, point, status.applied_next);
-    let feed = feed(sender, header, scratch.0.clone(), live);
-    match tokio::join!(transfer.client.install_snapshot(request), feed) {
-        (Ok(reply), Ok(())) => {
-            codec::vote_from_wire(reply.into_inner().vote.as_ref()).map_err(|status| status.message().to_owned())
+    let mut request = Request::new(tokio_stream::StreamExt::map_while(ReceiverStream::new(receiver), Result::ok));
+    identity.sign(&mut request, target.node(), &target_incarnation);
+    let header = proto::SnapshotHeader { replica: target.0, ..header(group, &vote, point, applied_next) };
+    let (feed, live) = (Feed { sender, pacer }, LiveBatches { state: source.files(), sources });
+    let failure = async move {
+        let fed = feed.snapshot(header, &entries, &scratch.0, &live).await;
+        drop((feed, scratch));
+        match fed {
+            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => return error,
+            // The response follows. If the receiver aborted the transfer, it has the cause.
+            Ok(()) | Err(_) => tokio::time::sleep(STALL_LIMIT).await,
         }
-        // The receiver aborted the transfer, and its status has the cause.
-        (Err(status), Ok(())) => Err(status.message().to_owned()),
-        (Err(status), Err(error)) if error.kind() == io::ErrorKind::BrokenPipe => Err(status.message().to_owned()),
-        (_, Err(error)) => Err(error.to_string()),
+        stalled()
+    };
+    tokio::select! {
+        biased;
+        error = failure => Err(error.to_string()),
+        reply = client.install_snapshot(request) => {
+            codec::vote_from_wire(reply.map_err(message)?.into_inner().vote.as_ref()).map_err(message)
+        }
     }
 }
 
-/// Writes the checkpoint of a snapshot, if the receiver has room for it and for the live batches from `first_index` on.
+fn stalled() -> io::Error {
+    io::Error::new(io::ErrorKind::TimedOut, format!("the receiver made no progress for {} s", STALL_LIMIT.as_secs()))
+}
+
+/// The entries from `applied_next` on that no pack of an earlier transfer covers, ascending.
+pub(crate) fn needed_entries(log: &CommitLog, applied_next: u64) -> Vec<proto::PackRange> {
+    let (mut needed, mut first) = (Vec::new(), applied_next);
+    for pack in log.segments().into_iter().filter(|file| file.role == SegmentRole::Pack) {
+        if first < pack.range.start.0 {
+            needed.push(proto::PackRange { first, end: pack.range.start.0 });
+        }
+        first = first.max(pack.range.end.0);
+    }
+    needed.push(proto::PackRange { first, end: u64::MAX });
+    needed
+}
+
+/// Writes the checkpoint of a snapshot, if the receiver has room for it and for the live batches of `entries`.
 async fn prepare(
     source: Arc<dyn SnapshotSource>,
     sources: &BatchSources,
-    first_index: u64,
+    entries: &[Range<LogIndex>],
     committed: Option<Mark>,
     room_bytes: u64,
 ) -> io::Result<(Scratch, SnapshotPoint)> {
     let started = tokio::time::Instant::now();
     let live = LiveBatches { state: source.files(), sources: sources.clone() };
-    let batch_bytes = live.copy_bytes(LogIndex(first_index), room_bytes).await?;
+    let batch_bytes = live.copy_bytes(entries, room_bytes).await?;
     if batch_bytes < room_bytes {
         let (scratch, point) = materialize(source, committed).await?;
         if batch_bytes + files::dir_bytes(&scratch.0)? <= room_bytes {
@@ -147,7 +180,7 @@ async fn prepare(
 
 /// The size of the batches in a chunk.
 pub(crate) fn batch_bytes(chunk: &proto::SnapshotChunk) -> usize {
-    let Some(proto::snapshot_chunk::Kind::Batches(page)) = &chunk.kind else { return 0 };
+    let Some(Kind::Batches(page)) = &chunk.kind else { return 0 };
     page.batches.iter().map(|batch| batch.data.len()).sum()
 }
 
@@ -176,12 +209,15 @@ pub(crate) async fn serve(
     committed: Option<Mark>,
     room_bytes: u64,
 ) -> io::Result<mpsc::Receiver<Result<proto::SnapshotChunk, Status>>> {
-    let (scratch, point) = prepare(source.clone(), &sources, entries_from, committed, room_bytes).await?;
+    let entries = [LogIndex(entries_from)..LogIndex(u64::MAX)];
+    let (scratch, point) = prepare(source.clone(), &sources, &entries, committed, room_bytes).await?;
     let (sender, receiver) = mpsc::channel(4);
     let live = LiveBatches { state: source.files(), sources };
     let header = header(group, &vote, point, entries_from);
     tokio::spawn(async move {
-        if let Err(error) = feed(sender.clone(), header, scratch.0.clone(), live).await {
+        let fed = Feed { sender: sender.clone(), pacer: None }.snapshot(header, &entries, &scratch.0, &live).await;
+        drop((scratch, live));
+        if let Err(error) = fed {
             tracing::warn!(broker_group = group, %error, "failed to send the state to another node");
             // The receiver may have closed the stream.
             let _ = sender.send(Err(Status::unavailable(error.to_string()))).await;
@@ -193,76 +229,91 @@ pub(crate) async fn serve(
 fn header(group: u32, vote: &RaftVote, point: SnapshotPoint, first_index: u64) -> proto::SnapshotHeader {
     let SnapshotPoint { last, membership } = point;
     let last = Some(proto::LogId { term: last.term, index: last.index });
-    proto::SnapshotHeader { group, vote: Some(codec::vote_to_wire(vote)), last, membership, first_index }
+    proto::SnapshotHeader { group, vote: Some(codec::vote_to_wire(vote)), last, membership, first_index, replica: 0 }
 }
 
-type Chunks = mpsc::Sender<Result<proto::SnapshotChunk, Status>>;
-
-async fn put(sender: &Chunks, kind: proto::snapshot_chunk::Kind) -> io::Result<()> {
-    sender
-        .send(Ok(proto::SnapshotChunk { kind: Some(kind) }))
-        .await
-        .map_err(|_| io::Error::new(io::ErrorKind::BrokenPipe, "the receiver aborted the snapshot transfer"))
+/// The sending end of a snapshot or of a backup. [`io::ErrorKind::BrokenPipe`] means that the receiver aborted.
+pub(crate) struct Feed {
+    pub(crate) sender: mpsc::Sender<Result<proto::SnapshotChunk, Status>>,
+    pub(crate) pacer: Option<Pacer>,
 }
 
-/// Sends the snapshot and the end marker. [`io::ErrorKind::BrokenPipe`] means that the receiver aborted.
-async fn feed(sender: Chunks, header: proto::SnapshotHeader, dir: PathBuf, live: LiveBatches) -> io::Result<()> {
-    use proto::snapshot_chunk::Kind;
-    let entries = entries_of(&header);
-    put(&sender, Kind::Header(header)).await?;
-    let mut pace = tokio::time::interval(CHUNK_INTERVAL);
-    for entry in std::fs::read_dir(&dir)? {
-        let entry = entry?;
-        let name =
-            entry.file_name().into_string().map_err(|name| io::Error::other(format!("invalid file name {name:?}")))?;
-        let mut file = File::open(entry.path())?;
-        loop {
-            let mut data = vec![0; CHUNK_BYTES];
-            let count = read_full(&mut file, &mut data)?;
-            data.truncate(count);
-            let last = count < CHUNK_BYTES;
-            put(&sender, Kind::File(proto::FileChunk { name: name.clone(), data: data.into(), last })).await?;
-            if last {
-                break;
-            }
-            pace.tick().await;
-        }
+impl Feed {
+    pub(crate) async fn put(&self, kind: Kind) -> io::Result<()> {
+        let sent = timeout(STALL_LIMIT, self.sender.send(Ok(proto::SnapshotChunk { kind: Some(kind) }))).await;
+        let aborted = |_| io::Error::new(io::ErrorKind::BrokenPipe, "the receiver aborted the transfer");
+        sent.map_err(|_| stalled())?.map_err(aborted)
     }
-    let mut bytes = 0;
-    for mut rest in live.split_by_files(entries) {
-        while let Some((range, _)) = live.next_pack(rest.clone()).await? {
-            rest.start = range.end;
-            put(&sender, Kind::Pack(proto::PackRange { first: range.start.0, end: range.end.0 })).await?;
-            let mut reader = live.read(range);
-            while let Some(page) = reader.next().await? {
-                bytes += page_bytes(&page);
-                let batch =
-                    |(location, data)| proto::Batch { location: Some(codec::location_to_wire(&location)), data };
-                put(&sender, Kind::Batches(proto::Batches { batches: page.into_iter().map(batch).collect() })).await?;
-                while bytes >= CHUNK_BYTES as u64 {
-                    bytes -= CHUNK_BYTES as u64;
-                    pace.tick().await;
+
+    async fn snapshot(
+        &self,
+        header: proto::SnapshotHeader,
+        entries: &[Range<LogIndex>],
+        dir: &Path,
+        live: &LiveBatches,
+    ) -> io::Result<()> {
+        let Range { start, end } = entries_of(&header);
+        self.put(Kind::Header(header)).await?;
+        for range in entries {
+            self.packs(live, range.start..range.end.min(end), &mut None).await?;
+        }
+        self.finish(dir, start.0).await
+    }
+
+    /// Sends the live batches of `entries`. If `lost` is set, it collects those that no replica has.
+    pub(crate) async fn packs(
+        &self,
+        live: &LiveBatches,
+        entries: Range<LogIndex>,
+        lost: &mut Option<Vec<BatchLocation>>,
+    ) -> io::Result<()> {
+        for mut rest in live.split_by_files(entries) {
+            while let Some((range, _)) = live.next_pack(rest.clone()).await? {
+                rest.start = range.end;
+                self.put(Kind::Pack(proto::PackRange { first: range.start.0, end: range.end.0 })).await?;
+                let mut reader = live.read(range);
+                reader.lost = lost.take();
+                while let Some(page) = reader.next().await? {
+                    if let Some(pacer) = &self.pacer {
+                        let parts = page.iter().map(|(location, data)| (location.index.0, data.len())).collect();
+                        pacer.wait(parts).await;
+                    }
+                    let batch =
+                        |(location, data)| proto::Batch { location: Some(codec::location_to_wire(&location)), data };
+                    self.put(Kind::Batches(proto::Batches { batches: page.into_iter().map(batch).collect() })).await?;
                 }
+                *lost = reader.lost;
             }
         }
+        Ok(())
     }
-    put(&sender, Kind::End(proto::SnapshotEnd {})).await
+
+    /// Sends the files of a checkpoint, and the end marker. The files are throttled like the entry at `first_index`.
+    pub(crate) async fn finish(&self, dir: &Path, first_index: u64) -> io::Result<()> {
+        for entry in std::fs::read_dir(dir)? {
+            let entry = entry?;
+            let name = entry
+                .file_name()
+                .into_string()
+                .map_err(|name| io::Error::other(format!("invalid file name {name:?}")))?;
+            let (file, mut last) = (Arc::new(File::open(entry.path())?), false);
+            while !last {
+                let (file, mut data) = (file.clone(), Vec::with_capacity(CHUNK_BYTES));
+                let data = blocking(move || file.take(CHUNK_BYTES as u64).read_to_end(&mut data).map(|_| data)).await?;
+                last = data.len() < CHUNK_BYTES;
+                if let Some(pacer) = &self.pacer {
+                    pacer.wait(vec![(first_index, data.len())]).await;
+                }
+                self.put(Kind::File(proto::FileChunk { name: name.clone(), data: data.into(), last })).await?;
+            }
+        }
+        self.put(Kind::End(proto::SnapshotEnd {})).await
+    }
 }
 
 /// The entries whose live batches a snapshot has.
 fn entries_of(header: &proto::SnapshotHeader) -> Range<LogIndex> {
     LogIndex(header.first_index)..LogIndex(header.last.map_or(0, |last| last.index + 1))
-}
-
-fn read_full(file: &mut File, buffer: &mut [u8]) -> io::Result<usize> {
-    let mut filled = 0;
-    while filled < buffer.len() {
-        match file.read(&mut buffer[filled..])? {
-            0 => break,
-            count => filled += count,
-        }
-    }
-    Ok(filled)
 }
 
 /// A received snapshot that is durable and ready to install.
@@ -277,7 +328,7 @@ pub(crate) async fn receive_header(
     stream: &mut Streaming<proto::SnapshotChunk>,
 ) -> Result<proto::SnapshotHeader, Status> {
     match stream.message().await?.and_then(|chunk| chunk.kind) {
-        Some(proto::snapshot_chunk::Kind::Header(header)) => Ok(header),
+        Some(Kind::Header(header)) => Ok(header),
         _ => Err(Status::invalid_argument("snapshot does not start with a header")),
     }
 }
@@ -294,49 +345,23 @@ pub(crate) fn check_first_index(header: &proto::SnapshotHeader, applied_next: u6
     )))
 }
 
-/// Receives files and batches and makes them durable.
-///
-/// # Errors
-/// The end marker is missing, or a pack or batch is out of order. Nothing is kept.
+fn internal(error: impl std::fmt::Display) -> Status {
+    Status::internal(format!("failed to store the received files: {error}"))
+}
+
+/// Receives a snapshot after its header. See [`receive_files`]; after an error, only complete packs are kept.
 pub(crate) async fn receive(
     header: proto::SnapshotHeader,
-    mut stream: impl Stream<Item = Result<proto::SnapshotChunk, Status>> + Unpin,
+    stream: impl Stream<Item = Result<proto::SnapshotChunk, Status>> + Unpin,
     scratch_dir: &Path,
     log: &CommitLog,
+    staged_bytes: Option<&AtomicU64>,
 ) -> Result<Arrived, Status> {
-    use proto::snapshot_chunk::Kind;
-    let internal = |error: io::Error| Status::internal(format!("failed to receive a snapshot: {error}"));
     let dir = scratch_dir.join(format!("incoming-{}", uuid::Uuid::new_v4()));
     std::fs::create_dir_all(&dir).map_err(internal)?;
     let scratch = Scratch(dir);
     let last = header.last.ok_or_else(|| Status::invalid_argument("snapshot header has no last log id"))?;
-    let mut open: Option<(String, File)> = None;
-    let mut packs = Packs { log, rest: entries_of(&header), writer: None, written: Vec::new() };
-    loop {
-        let Some(chunk) = stream.try_next().await? else {
-            return Err(Status::data_loss("the snapshot stream ended prematurely"));
-        };
-        match chunk.kind {
-            Some(Kind::File(chunk)) => {
-                if let Some(file) = write_chunk(&scratch.0, &mut open, &chunk).map_err(internal)? {
-                    blocking(move || file.sync_all()).await.map_err(internal)?;
-                }
-            }
-            Some(Kind::Pack(range)) => {
-                packs.begin(LogIndex(range.first)..LogIndex(range.end)).await.map_err(internal)?
-            }
-            Some(Kind::Batches(batches)) => packs.append(batches).await.map_err(internal)?,
-            Some(Kind::End(_)) => break,
-            Some(Kind::Header(_)) | None => {
-                return Err(Status::invalid_argument("unexpected chunk in snapshot stream"));
-            }
-        }
-    }
-    if let Some((name, _)) = open {
-        return Err(Status::data_loss(format!("the snapshot ended within file {name}")));
-    }
-    packs.finish().await.map_err(internal)?;
-    files::sync_dir(&scratch.0).map_err(internal)?;
+    receive_files(stream, &scratch.0, entries_of(&header), PackTarget::Log(log.clone()), staged_bytes).await?;
     let last_membership = codec::stored_membership_from_bytes(&header.membership).map_err(Status::invalid_argument)?;
     let arrived = Arrived {
         vote: codec::vote_from_wire(header.vote.as_ref())?,
@@ -348,13 +373,69 @@ pub(crate) async fn receive(
     Ok(arrived)
 }
 
-/// Writes a snapshot's batches into packs. They are added to the log together.
+/// Receives packs of `entries` and the files of a state, up to the end marker, and makes them durable. `staged_bytes` follows the
+/// size of the incomplete pack.
+///
+/// # Errors
+/// The end marker is missing, a pack or batch is out of order, or the disk fails.
+pub(crate) async fn receive_files(
+    mut stream: impl Stream<Item = Result<proto::SnapshotChunk, Status>> + Unpin,
+    state_dir: &Path,
+    entries: Range<LogIndex>,
+    target: PackTarget,
+    staged_bytes: Option<&AtomicU64>,
+) -> Result<(), Status> {
+    let (mut open, unused) = (None, AtomicU64::new(0));
+    let mut packs = Packs { target, rest: entries, writer: None, staged_bytes: staged_bytes.unwrap_or(&unused) };
+    loop {
+        let Some(chunk) = stream.try_next().await? else {
+            return Err(Status::data_loss("the snapshot stream ended prematurely"));
+        };
+        match chunk.kind {
+            Some(Kind::Pack(range)) => {
+                packs.begin(LogIndex(range.first)..LogIndex(range.end)).await.map_err(internal)?;
+            }
+            Some(Kind::Batches(batches)) => packs.append(batches).await.map_err(internal)?,
+            Some(Kind::File(chunk)) => {
+                packs.complete_pack().await.map_err(internal)?;
+                if let Some(file) = write_chunk(state_dir, &mut open, &chunk).map_err(internal)? {
+                    blocking(move || file.sync_all()).await.map_err(internal)?;
+                }
+            }
+            Some(Kind::End(_)) => break,
+            Some(Kind::Header(_) | Kind::Backup(_)) | None => {
+                return Err(Status::invalid_argument("unexpected chunk in snapshot stream"));
+            }
+        }
+    }
+    if let Some((name, _)) = open {
+        return Err(Status::data_loss(format!("the snapshot ended within file {name}")));
+    }
+    packs.complete_pack().await.map_err(internal)?;
+    files::sync_dir(state_dir).map_err(internal)
+}
+
+/// Where received packs go.
+#[derive(Clone)]
+pub(crate) enum PackTarget {
+    Log(CommitLog),
+    /// A directory of a backup.
+    Dir(PathBuf),
+}
+
+/// Writes received batches into packs. A pack is complete when something other than batches follows.
 struct Packs<'a> {
-    log: &'a CommitLog,
+    target: PackTarget,
     /// The entries that later packs may cover.
     rest: Range<LogIndex>,
     writer: Option<PackWriter>,
-    written: Vec<WrittenPack>,
+    staged_bytes: &'a AtomicU64,
+}
+
+impl Drop for Packs<'_> {
+    fn drop(&mut self) {
+        self.staged_bytes.store(0, Ordering::Relaxed);
+    }
 }
 
 impl Packs<'_> {
@@ -367,7 +448,10 @@ impl Packs<'_> {
         }
         self.complete_pack().await?;
         self.rest.start = range.end;
-        self.writer = Some(self.log.pack_writer(range));
+        self.writer = Some(match &self.target {
+            PackTarget::Log(log) => log.pack_writer(range),
+            PackTarget::Dir(dir) => PackWriter::new(Arc::new(RealDisk), dir, range),
+        });
         Ok(())
     }
 
@@ -378,23 +462,24 @@ impl Packs<'_> {
         let page = batches
             .into_iter()
             .map(decode)
-            .collect::<Result<_, Status>>()
+            .collect::<Result<Vec<_>, Status>>()
             .map_err(|status| io::Error::other(status.message()))?;
+        self.staged_bytes.fetch_add(page_bytes(&page), Ordering::Relaxed);
         self.writer = Some(write_page(writer, page).await?);
         Ok(())
     }
 
     async fn complete_pack(&mut self) -> io::Result<()> {
-        if let Some(writer) = self.writer.take() {
-            self.written.extend(finish_pack(writer).await?);
-        }
+        let Some(writer) = self.writer.take() else { return Ok(()) };
+        let Some(pack) = finish_pack(writer).await? else { return Ok(()) };
+        let target = self.target.clone();
+        let publish = move || match target {
+            PackTarget::Log(log) => log.add_packs(&[pack]).map_err(io::Error::other),
+            PackTarget::Dir(dir) => pack.publish().map_err(io::Error::other).and_then(|()| files::sync_dir(&dir)),
+        };
+        blocking(publish).await?;
+        self.staged_bytes.store(0, Ordering::Relaxed);
         Ok(())
-    }
-
-    async fn finish(mut self) -> io::Result<()> {
-        self.complete_pack().await?;
-        let (log, written) = (self.log.clone(), self.written);
-        blocking(move || log.add_packs(&written).map_err(io::Error::other)).await
     }
 }
 
@@ -430,12 +515,11 @@ pub(crate) fn clean_scratch(scratch_dir: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use duolog_commit_log::{LogOptions, SimDisk};
-    use duolog_types::{BatchLocation, TopicId, TopicPartition};
+    use duolog_types::{TopicId, TopicPartition};
 
     use super::*;
     use crate::model::type_config::StoredMembership;
     use crate::storage::log_store::ProgressObserver;
-    use crate::transport::codec::proto::snapshot_chunk::Kind;
 
     fn file(last: bool) -> Kind {
         Kind::File(proto::FileChunk { name: "state.json".to_owned(), data: Bytes::from_static(b"{}"), last })
@@ -459,8 +543,9 @@ mod tests {
         Kind::End(proto::SnapshotEnd {})
     }
 
-    /// Receives a snapshot of the entries 4 to 7. Also returns the number of readable batches, and of files that it left behind.
-    async fn received(chunks: Vec<Kind>) -> (Result<(), Status>, usize, usize) {
+    /// Receives a snapshot of the entries 4 to 7. Also returns the number of readable batches, and of files that it left behind,
+    /// and the entries that the next transfer needs.
+    async fn received(chunks: Vec<Kind>) -> (Result<(), Status>, usize, usize, Vec<u64>) {
         let (dir, disk) = (tempfile::tempdir().unwrap(), SimDisk::new());
         let (observer, _) = ProgressObserver::new();
         let (log, _) =
@@ -471,27 +556,38 @@ mod tests {
             last: Some(proto::LogId { term: 3, index: 7 }),
             membership: codec::stored_membership_to_bytes(&StoredMembership::default()),
             first_index: 4,
+            replica: 0,
         };
         let (files_before, chunks) =
             (disk.paths().len(), chunks.into_iter().map(|kind| Ok(proto::SnapshotChunk { kind: Some(kind) })));
-        let arrived = receive(header, futures_util::stream::iter(chunks), dir.path(), &log).await;
+        let arrived = receive(header, futures_util::stream::iter(chunks), dir.path(), &log, None).await;
         let readable =
             log.read_batches(&[4, 5, 6, 7].map(location)).iter().filter(|read| matches!(read, Ok(Some(_)))).count();
         (
             arrived.map(drop),
             readable,
             std::fs::read_dir(dir.path()).unwrap().count() + disk.paths().len() - files_before,
+            needed_entries(&log, 4).iter().flat_map(|range| range.first..range.end.min(8)).collect(),
         )
     }
 
     #[tokio::test]
+    async fn an_interrupted_transfer_keeps_only_complete_packs() {
+        let chunks = [pack(5, 6), batch(5), pack(6, 8), batch(6), batch(7), file(true)];
+        for (count, kept) in [(2, (0, 0, vec![4, 5, 6, 7])), (5, (1, 1, vec![4, 6, 7])), (6, (3, 2, vec![4]))] {
+            let (arrived, readable, left, needed) = received(chunks[..count].to_vec()).await;
+            assert!(arrived.unwrap_err().message().contains("ended prematurely"));
+            assert_eq!((readable, left, needed), kept, "{count} chunks");
+        }
+    }
+
+    #[tokio::test]
     async fn incomplete_snapshot_is_rejected() {
-        let complete = [file(true), pack(4, 6), batch(5), pack(6, 8), batch(6), batch(7), end()];
-        assert!(matches!(received(complete.to_vec()).await, (Ok(()), 3, 3)));
-        assert!(matches!(received(vec![file(true), end()]).await, (Ok(()), 0, 1)), "no batch is live");
+        let complete = [pack(4, 6), batch(5), pack(6, 8), batch(6), batch(7), file(true), end()];
+        assert!(matches!(received(complete.to_vec()).await, (Ok(()), 3, 3, _)));
+        assert!(matches!(received(vec![file(true), end()]).await, (Ok(()), 0, 1, _)), "no batch is live");
         for (chunks, reason) in [
-            (complete[..6].to_vec(), "ended prematurely"),
-            (complete[..3].to_vec(), "ended prematurely"),
+            (complete[..2].to_vec(), "ended prematurely"),
             (vec![], "ended prematurely"),
             (vec![file(false), end()], "within file"),
             (vec![file(true), batch(5), end()], "precede the first pack"),
@@ -502,7 +598,7 @@ mod tests {
             (vec![file(true), pack(4, 8), batch(6), batch(5), end()], "out of order"),
         ] {
             let case = format!("{chunks:?}");
-            let (arrived, readable, left) = received(chunks).await;
+            let (arrived, readable, left, _) = received(chunks).await;
             let rejected = arrived.unwrap_err();
             assert!(rejected.message().contains(reason), "{case}: {rejected:?}");
             assert_eq!((readable, left), (0, 0), "{case}");

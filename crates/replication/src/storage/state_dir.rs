@@ -12,7 +12,8 @@ use bytes::Bytes;
 use duolog_commit_log::{CommitLog, LogEntry};
 use duolog_state::reader::StoredBatch;
 use duolog_state::{AppliedEntry, EntryKind};
-use duolog_types::{BatchLocation, BrokerGroupId, LogIndex, NodeId, Term};
+use duolog_types::topology::Topology;
+use duolog_types::{BatchLocation, BrokerGroupId, LogIndex, Term};
 use openraft::SnapshotMeta;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -37,8 +38,8 @@ pub trait ReplicatedState: Send + 'static {
     fn applied(&self) -> Option<Mark>;
     /// The last membership entry that was applied: its position and its JSON.
     fn membership(&self) -> Option<(Mark, Vec<u8>)>;
-    /// Retired node ids. Only the system group's state has any.
-    fn retired_nodes(&self) -> Vec<NodeId>;
+    /// The topology. Only the system group's state has one.
+    fn topology(&self) -> Arc<Topology>;
     /// Applies entries in log order, all or none; one response per entry.
     ///
     /// # Errors
@@ -146,6 +147,8 @@ pub(crate) struct StateDir {
     /// state deletes its directory, so that must not happen during a flush.
     writing: Mutex<()>,
     applied: watch::Sender<Option<Mark>>,
+    /// At least as new as `applied`.
+    pub(crate) topology: watch::Sender<Arc<Topology>>,
     installed_snapshots: AtomicU64,
 }
 
@@ -195,6 +198,7 @@ impl StateDir {
     ) -> Arc<Self> {
         let applied = state.applied();
         Arc::new(Self {
+            topology: watch::Sender::new(state.topology()),
             group,
             dir: dir.to_owned(),
             log,
@@ -211,9 +215,13 @@ impl StateDir {
         self.applied.subscribe()
     }
 
-    /// The retired node ids in this replica's state.
-    pub(crate) fn retired_nodes(&self) -> Vec<NodeId> {
-        self.inner.lock().state.retired_nodes()
+    fn publish_topology(&self) {
+        if self.group.is_system() {
+            let new = self.inner.lock().state.topology();
+            if new.version > self.topology.borrow().version {
+                self.topology.send_replace(new);
+            }
+        }
     }
 
     /// Number of snapshots installed since startup.
@@ -302,6 +310,7 @@ impl StateDir {
     /// Applies entries, which end with `last`; one response per entry.
     pub(crate) fn apply(&self, entries: &[AppliedEntry], last: Mark) -> io::Result<Vec<CommandResponse>> {
         let responses = self.inner.lock().state.apply(entries)?;
+        self.publish_topology();
         self.applied.send_replace(Some(last));
         Ok(responses)
     }
@@ -353,6 +362,7 @@ impl StateDir {
         write_current(&state_dir, &new)?;
         let applied = state.applied();
         let replaced = std::mem::replace(&mut self.inner.lock().state, state);
+        self.publish_topology();
         self.applied.send_replace(applied);
         drop(replaced);
         remove_old(&old);
@@ -519,8 +529,8 @@ mod tests {
         fn membership(&self) -> Option<(Mark, Vec<u8>)> {
             None
         }
-        fn retired_nodes(&self) -> Vec<NodeId> {
-            Vec::new()
+        fn topology(&self) -> Arc<Topology> {
+            Arc::default()
         }
         fn apply(&mut self, _: &[AppliedEntry]) -> io::Result<Vec<CommandResponse>> {
             Err(io::Error::other("nothing is applied in this test"))

@@ -151,7 +151,7 @@ async fn run_after_ready_tasks() {
     .await;
 }
 
-fn applied_entry(entry: &crate::model::type_config::RaftEntry) -> AppliedEntry {
+pub(crate) fn applied_entry(entry: &crate::model::type_config::RaftEntry) -> AppliedEntry {
     let (kind, body) = match &entry.payload {
         EntryPayload::Blank => (EntryKind::Blank, Bytes::new()),
         EntryPayload::Membership(_) => (EntryKind::Membership, to_log_entry(entry).body),
@@ -208,7 +208,12 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     async fn get_current_snapshot(
         &mut self,
     ) -> Result<Option<Snapshot<CommittedLeaderId, u64, Member, SnapshotHandle>>, io::Error> {
-        Ok(self.cell.last_snapshot().map(|meta| Snapshot { meta, snapshot: SnapshotHandle::Own }))
+        if self.cell.last_snapshot().is_none() {
+            return Ok(None);
+        }
+        // A transfer sends the current state. openraft then replicates from this position, so an older one would repeat entries.
+        let (last_log_id, last_membership) = self.cell.position()?;
+        Ok(Some(Snapshot { meta: SnapshotMeta { last_log_id, last_membership }, snapshot: SnapshotHandle::Own }))
     }
 }
 

@@ -98,15 +98,10 @@ pub(crate) async fn within<T, A, F: Future<Output = Result<Response<A>, Status>>
 
 /// Returns the fatal error message if a peer reports this node as removed.
 pub(crate) fn removal(own: &NodeFile, peer: &proto::ProbeReply) -> Option<String> {
-    let is_of_cluster = own.cluster_id.as_ref().is_none_or(|id| *id == peer.cluster_id);
-    let is_member = peer.members.iter().any(|member| member.node_id == own.node_id.0);
-    let has_left = is_of_cluster && !is_member && peer.retired.contains(&own.node_id.0);
-    has_left.then(|| {
+    peer.removed.contains(&own.incarnation.0).then(|| {
         format!(
-            "node {id} was removed from the cluster (reported by node {peer}), and node ids cannot be reused. To add this machine as \
-             another node: give it a new node_id and an empty data_dir, start it, and run: duolog cluster add-node --id NEW_ID",
-            id = own.node_id,
-            peer = peer.node_id,
+            "node {} was removed from the cluster (reported by node {}). To add it again, start it with an empty data_dir",
+            own.node_id, peer.node_id,
         )
     })
 }

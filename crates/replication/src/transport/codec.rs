@@ -131,6 +131,7 @@ pub(crate) fn append_to_wire(
         entries,
         id,
         in_sync_replicas: Vec::new(),
+        replica: 0,
     };
     (proto::LaneRequest { append: Some(append) }, bodies)
 }
@@ -180,9 +181,10 @@ pub(crate) fn response_from_wire(response: &proto::AppendReply) -> Result<Append
     })
 }
 
-pub(crate) fn vote_request_to_wire(group: u32, request: &VoteRequest<TypeConfig>) -> proto::VoteRequest {
+pub(crate) fn vote_request_to_wire(group: u32, replica: u64, request: &VoteRequest<TypeConfig>) -> proto::VoteRequest {
     proto::VoteRequest {
         group,
+        replica,
         vote: Some(vote_to_wire(&request.vote)),
         last: request.last_log_id.as_ref().map(log_id_to_wire),
         leadership_transfer: request.leadership_transfer,
@@ -221,9 +223,14 @@ pub(crate) fn vote_reply_from_wire(reply: &proto::VoteReply) -> Result<VoteRespo
     ))
 }
 
-pub(crate) fn transfer_to_wire(group: u32, request: &TransferLeaderRequest<TypeConfig>) -> proto::TransferRequest {
+pub(crate) fn transfer_to_wire(
+    group: u32,
+    replica: u64,
+    request: &TransferLeaderRequest<TypeConfig>,
+) -> proto::TransferRequest {
     proto::TransferRequest {
         group,
+        replica,
         from: Some(vote_to_wire(request.from_leader())),
         to: *request.to_node_id(),
         last: request.last_log_id().map(log_id_to_wire),
@@ -245,6 +252,7 @@ pub(crate) fn member_to_wire(node: NodeId, member: Member) -> proto::Member {
     proto::Member {
         node_id: node.0,
         incarnation: member.incarnation,
+        rack: member.rack,
         host: member.host,
         grpc_port: u32::from(member.grpc_port),
         endpoints: member.endpoints.into_iter().map(endpoint_to_wire).collect(),
@@ -259,6 +267,7 @@ pub(crate) fn member_from_wire(member: &proto::Member) -> Member {
         grpc_port: port(member.grpc_port),
         endpoints: member.endpoints.iter().filter_map(endpoint_from_wire).collect(),
         incarnation: member.incarnation.clone(),
+        rack: member.rack.clone(),
     }
 }
 

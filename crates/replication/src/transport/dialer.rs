@@ -11,6 +11,7 @@ use std::time::Duration;
 use duolog_security::net::CONNECT_TIMEOUT;
 use duolog_security::tls::Connector;
 use duolog_types::NodeId;
+use duolog_types::topology::Topology;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt;
@@ -60,7 +61,7 @@ pub(crate) struct Dialer {
     tls: Option<Connector>,
     /// The control runtime. It drives the connections for short requests, whose votes a busy caller's runtime must not delay.
     pub(crate) runtime: Handle,
-    /// The addresses of the other nodes in the config.
+    /// The addresses of the other nodes in the config, and those of `join`.
     pub(crate) configured: Vec<Address>,
     announced: Mutex<BTreeMap<NodeId, Member>>,
     /// The connections for short requests have no traffic class.
@@ -125,9 +126,14 @@ impl Dialer {
         }
     }
 
-    /// Drops a node's announcement, unless it agrees with `current`, its changed entry in a membership.
-    pub(crate) fn forget(&self, node: NodeId, current: Option<&Member>) {
-        self.announced.lock().retain(|id, announced| *id != node || current == Some(announced));
+    /// Drops the announcement of a data directory, unless it agrees with `current`, its changed entry in a membership.
+    pub(crate) fn forget_outdated(&self, node: NodeId, current: &Member) {
+        self.announced.lock().retain(|id, old| *id != node || old.incarnation != current.incarnation || old == current);
+    }
+
+    /// Drops the announcements of data directories that no longer belong to the cluster.
+    pub(crate) fn forget_departed(&self, topology: &Topology) {
+        self.announced.lock().retain(|_, member| !topology.departed.contains_key(&member.incarnation));
     }
 
     /// The latest announcement of each node, members or not.
@@ -188,10 +194,10 @@ impl Dialer {
         address: Address,
         signed: &Request<()>,
         group: u32,
-        for_heartbeats: bool,
+        replica: Option<u64>,
     ) -> io::Result<Lane> {
         let attempt = self.dial(address)();
-        timeout(LANE_TIMEOUT, Lane::open(attempt.await?, signed, group, for_heartbeats)).await?
+        timeout(LANE_TIMEOUT, Lane::open(attempt.await?, signed, group, replica)).await?
     }
 
     fn dial(&self, (host, port): Address) -> impl Fn() -> Attempt + Send + 'static {
@@ -257,7 +263,7 @@ mod tests {
             assert_eq!(dialer.address(NodeId(1), &member("old", "same")).0, expected);
         }
         for (committed, expected) in [("new", "new"), ("newer", "old")] {
-            dialer.forget(NodeId(1), Some(&member(committed, "same")));
+            dialer.forget_outdated(NodeId(1), &member(committed, "same"));
             assert_eq!(dialer.address(NodeId(1), &member("old", "same")).0, expected);
         }
     }

@@ -25,8 +25,6 @@ pub struct Hooks {
     pub skip_config_check: bool,
     /// Called during state recovery, after the logs are compared and before the state is copied.
     pub before_copy: Option<Arc<dyn Fn() + Send + Sync>>,
-    /// Halts bootstrap after this many broker groups, to simulate a crash.
-    pub initialized_groups_max: Option<usize>,
     /// Overrides the maximum lag, in bytes, of a voter that holds back the purge mark.
     pub behind_bytes_max: Option<u64>,
     /// Injected bugs.

@@ -85,7 +85,7 @@ impl Lane {
         connection: Connection,
         signed: &Request<()>,
         group: u32,
-        for_heartbeats: bool,
+        replica: Option<u64>,
     ) -> io::Result<Self> {
         let header = |(name, value): (&tonic::codegen::http::HeaderName, &tonic::codegen::http::HeaderValue)| {
             proto::Header { name: name.to_string(), value: value.to_str().unwrap_or_default().to_owned() }
@@ -93,7 +93,7 @@ impl Lane {
         let identity = signed.metadata().clone().into_headers().iter().map(header).collect();
         let mut lane = Self::new(connection, true);
         lane.push(Bytes::from_static(&MAGIC));
-        lane.send(&proto::LaneHello { identity, group, for_heartbeats }, &[]);
+        lane.send(&proto::LaneHello { identity, group, replica }, &[]);
         match lane.next_message::<proto::LaneResponse>().await?.kind {
             Some(proto::lane_response::Kind::Rejection(reason)) => Err(io::Error::other(reason)),
             _ => Ok(lane),

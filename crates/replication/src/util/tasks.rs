@@ -1,18 +1,26 @@
 //! Supervision of a node's long-lived tasks.
 
 use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
 
 use duolog_types::BrokerGroupId;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::sync::watch;
+use tokio::task::JoinHandle;
 use tracing::{Instrument, Span};
 
 /// Spawns the long-lived tasks of a node, and holds the reason why the node must stop. Clones share that reason.
 #[derive(Debug, Clone, Default)]
 pub struct Tasks {
     fatal: watch::Sender<Option<String>>,
+    /// `None` if the tasks end only with the node.
+    scope: Option<Arc<Scope>>,
 }
+
+/// The tasks that end together; `None` once they have ended.
+type Scope = Mutex<Option<Vec<JoinHandle<()>>>>;
 
 fn span_of(name: &'static str, broker_group: Option<BrokerGroupId>) -> Span {
     tracing::info_span!(parent: None, "task", name, broker_group = broker_group.map(|id| id.0))
@@ -47,7 +55,7 @@ impl Tasks {
         span: Span,
         future: BoxFuture<'static, ()>,
     ) {
-        let tasks = self.clone();
+        let tasks = self.of_node();
         // The node stops after a panic, so it does not rely on the state that the task leaves behind.
         let supervised = AssertUnwindSafe(future).catch_unwind().map(move |result| {
             let Err(panic) = result else { return };
@@ -56,11 +64,42 @@ impl Tasks {
             let of_group = broker_group.map(|id| format!(" of broker group {id}")).unwrap_or_default();
             tasks.fail(format!("task {name}{of_group} panicked: {message}"));
         });
-        tokio::spawn(supervised.instrument(span));
+        let task = tokio::spawn(supervised.instrument(span));
+        let Some(scope) = &self.scope else { return };
+        match &mut *scope.lock() {
+            Some(running) => {
+                running.retain(|task| !task.is_finished());
+                running.push(task);
+            }
+            None => task.abort(),
+        }
     }
 
-    /// Reports a fatal error. Only the first reason is kept.
+    /// A handle whose tasks can be ended together, by [`Tasks::end`].
+    pub(crate) fn scope(&self) -> Self {
+        Self { fatal: self.fatal.clone(), scope: Some(Arc::new(Mutex::new(Some(Vec::new())))) }
+    }
+
+    /// A handle whose tasks outlive this scope.
+    pub(crate) fn of_node(&self) -> Self {
+        Self { fatal: self.fatal.clone(), scope: None }
+    }
+
+    /// Cancels the tasks of this scope, and waits until they are dropped. Later ones are cancelled at once.
+    pub(crate) async fn end(&self) {
+        let running = self.scope.as_ref().and_then(|scope| scope.lock().take()).unwrap_or_default();
+        running.iter().for_each(JoinHandle::abort);
+        for task in running {
+            // The only error is the cancellation.
+            let _ = task.await;
+        }
+    }
+
+    /// Reports a fatal error. Only the first reason is kept. A scope that has ended can no longer stop the node.
     pub(crate) fn fail(&self, reason: String) {
+        if self.scope.as_ref().is_some_and(|scope| scope.lock().is_none()) {
+            return;
+        }
         self.fatal.send_if_modified(|current| {
             let first = current.is_none();
             if first {

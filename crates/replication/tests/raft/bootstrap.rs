@@ -6,25 +6,45 @@ use duolog_types::{BrokerGroupId, FlushPolicy};
 
 use crate::common::nodes::{TIMEOUT, body};
 use crate::common::{Nodes, Settings};
+use crate::identity::{fatal_reason, until_voter};
 
 #[test]
-fn interrupted_bootstrap_resumes_after_restart() {
+fn cluster_forms_although_its_founder_is_killed() {
     let mut nodes = Nodes::not_started(Settings { broker_groups: 3, ..Settings::default() });
-    nodes.hooks.initialized_groups_max = Some(1);
     (1..=3).for_each(|id| nodes.start_node(id));
-    let written = |group| nodes.node(1).group(BrokerGroupId(group)).unwrap().log().written();
-    nodes.until_true("the first group has started", || written(0).is_some());
-    assert_eq!([written(1), written(2)], [None, None]);
+    nodes.until_true("the system group has started", || nodes.group(1).log().written().is_some());
     nodes.kill(1);
-    nodes.hooks.initialized_groups_max = None;
-    // Without this node no new cluster is initialized, but the first group elects a leader.
+    // Without this node no new cluster is initialized, but the system group elects a leader.
     nodes.kill(3);
     nodes.start_node(1);
     nodes.leader();
     nodes.start_node(3);
+    nodes.until_true("the data groups are placed", || nodes.node(3).group_ids().len() == 3);
     for group in (0..3).map(BrokerGroupId) {
         let write = nodes.node(3).propose(group, body("started", 0), FlushPolicy::Now, Instant::now() + TIMEOUT);
         nodes.runtime.block_on(write).unwrap();
     }
-    nodes.until_true("it has come to the end", || !nodes.data_dir(1).join("initializing.json").exists());
+}
+
+#[test]
+fn wiped_founder_that_lists_no_other_node_exits_and_returns_with_join() {
+    let mut nodes = Nodes::not_started(Settings { auto_join: true, ..Settings::default() });
+    nodes.listed = vec![1];
+    (1..=3).for_each(|id| nodes.start_node(id));
+    (1..=3).for_each(|id| until_voter(&nodes, id));
+    nodes.write_everywhere("before");
+    (1..=3).for_each(|id| nodes.kill(id));
+    nodes.empty(1);
+    nodes.start_node(1);
+    nodes.leader();
+    nodes.start_node(2);
+    let reason = fatal_reason(&nodes, 1);
+    assert!(reason.contains("founded a new cluster") && reason.contains(&nodes.address(2)), "{reason}");
+
+    (1..=2).for_each(|id| nodes.kill(id));
+    nodes.empty(1);
+    nodes.join = vec![2];
+    (1..=3).for_each(|id| nodes.start_node(id));
+    until_voter(&nodes, 1);
+    nodes.until_everywhere("before");
 }

@@ -112,12 +112,13 @@ fn a_node_without_its_newest_segment_does_not_start() {
     let mut nodes = nodes_with_segments();
     let (sealed, active) = (files(&nodes, 3, SegmentRole::Sealed), files(&nodes, 3, SegmentRole::Active));
     nodes.stop(3);
-    for deleted in [active, sealed] {
-        deleted.iter().for_each(|file| delete(&nodes, 3, file));
-        let rejected = nodes.try_start(3).unwrap_err();
-        let cause = std::error::Error::source(&rejected).expect("a cause").to_string();
-        assert!(cause.contains("the newest segment") && cause.contains("duolog cluster replace"), "{cause}");
-    }
+    active.iter().for_each(|file| delete(&nodes, 3, file));
+    let rejected = nodes.try_start(3).unwrap_err();
+    let cause = std::error::Error::source(&rejected).expect("a cause").to_string();
+    assert!(cause.contains("the newest segment") && cause.contains("empty the data directory"), "{cause}");
+    sealed.iter().for_each(|file| delete(&nodes, 3, file));
+    let rejected = nodes.try_start(3).unwrap_err().to_string();
+    assert!(rejected.contains("groups/0/log is missing") && rejected.contains("empty data"), "{rejected}");
 }
 
 #[test]

@@ -1,20 +1,20 @@
-//! A node that returns with an older copy of its data directory stops, and never starts on that copy again.
+//! A node that returns with an older copy of its data directory stops. Its next start sets the copy aside and refills.
 
+use duolog_replication::Identity;
 use serde_json::Value;
 
 use crate::common::nodes::Volume;
 use crate::common::{Nodes, Settings};
+use crate::identity::{fatal_reason, until_voter};
 
 /// Starts node 3 on the copy.
 fn is_rejected(nodes: &mut Nodes, copy: Volume) {
     nodes.restore_volume(3, copy);
     nodes.start_node(3);
-    let fatal = nodes.node(3).fatal();
-    let reason = nodes.until("the node must exit", || fatal.borrow().clone());
-    assert!(reason.contains("node 3 went back in time") && reason.contains("cluster replace --old 3"), "{reason}");
+    let reason = fatal_reason(nodes, 3);
+    assert!(reason.contains("node 3 went back in time"), "{reason}");
     nodes.kill(3);
-    let again = nodes.try_start(3).unwrap_err().to_string();
-    assert!(again.contains("node 3 went back in time"), "{again}");
+    assert!(Identity::is_rolled_back(&nodes.data_dir(3)));
 }
 
 /// Waits until node 1 has saved a later generation of node 3 than the copy has.
@@ -47,13 +47,38 @@ fn copy_of_stopped_node_is_rejected_and_current_directory_returns() {
 }
 
 #[test]
-fn copy_of_running_node_is_rejected_by_a_restarted_peer() {
+fn copy_of_running_node_is_rejected_by_a_restarted_peer_and_kept_until_the_refill() {
     let mut nodes = Nodes::led_by(1, Settings::default());
+    let aside = nodes.data_dir(3).join("set-aside").join(nodes.node(3).own_member().incarnation);
     let copy = nodes.copy_volume(3);
     until_superseded(&nodes, &copy);
     (1..=3).for_each(|id| nodes.kill(id));
     nodes.start_node(1);
     is_rejected(&mut nodes, copy);
+
+    // A start was interrupted after its first rename.
+    std::fs::create_dir_all(&aside).unwrap();
+    std::fs::rename(nodes.data_dir(3).join("groups"), aside.join("groups")).unwrap();
+    nodes.start_node(3);
+    nodes.kill(3);
+    nodes.start_node(3);
+    assert!(["groups/0", "replicas.json", "node.json"].iter().all(|name| aside.join(name).exists()));
+    nodes.start_node(2);
+    until_voter(&nodes, 3);
+    nodes.until_everywhere("after");
+    nodes.until_true("the copy is deleted", || !aside.exists());
+}
+
+#[test]
+fn directory_that_returns_after_a_refill_is_rejected() {
+    let mut nodes = Nodes::led_by(1, Settings::default());
+    nodes.stop(3);
+    let superseded = nodes.copy_volume(3);
+    nodes.empty(3);
+    nodes.start_node(3);
+    until_voter(&nodes, 3);
+    nodes.stop(3);
+    is_rejected(&mut nodes, superseded);
 }
 
 #[test]

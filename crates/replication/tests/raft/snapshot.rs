@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use duolog_commit_log::LogError;
+use duolog_commit_log::{LogError, SegmentRole};
 use duolog_replication::admin::Backup;
 use duolog_replication::{RaftGroup, ScrubOptions, testing};
 use duolog_types::{FlushPolicy, LogIndex, NodeId};
 
-use crate::common::corruption::{corrupt, sealed_segment};
+use crate::common::corruption::{corrupt, corrupt_entry, sealed_segment};
 use crate::common::disk::Door;
 use crate::common::nodes::{admin_request, body};
 use crate::common::{GROUP, Nodes, Settings};
@@ -201,6 +201,29 @@ fn raft_must_07_interrupted_snapshot_leaves_no_holes() {
     nodes.write_everywhere("after");
     assert_no_holes(&nodes, 3);
     assert_eq!(nodes.recorder(3).texts(GROUP), nodes.recorder(2).texts(GROUP));
+}
+
+/// The sender can first read only the early batches, and then only the late ones.
+#[test]
+fn a_snapshot_resumes_after_both_nodes_restart() {
+    let settings =
+        Settings { scrub: ScrubOptions { bytes_per_second: 0, interval_ms: 0 }, ..Settings::small_segments() };
+    let (mut nodes, _) = nodes_that_need_a_snapshot(settings, [2, 1]);
+    nodes.kill(2);
+    corrupt_entry(&nodes, 1, "missed 70");
+    nodes.start_node(3);
+    let early = nodes.recorder(1).seen(GROUP).into_iter().find(|seen| seen.text == "missed 20").unwrap();
+    nodes.until_true("an early pack", || {
+        let mut files = nodes.group(3).log().segments().into_iter();
+        files.any(|file| file.role == SegmentRole::Pack && file.range.contains(&LogIndex(early.index)))
+    });
+    [3, 1].into_iter().for_each(|id| nodes.kill(id));
+    // The second flip restores the bit.
+    ["missed 70", "missed 20"].into_iter().for_each(|text| corrupt_entry(&nodes, 1, text));
+    [3, 1].into_iter().for_each(|id| nodes.start_node(id));
+    nodes.write_everywhere("after");
+    assert_eq!(nodes.group(3).installed_snapshots(), 1);
+    assert_no_holes(&nodes, 3);
 }
 
 /// After a kill the receiver has applied less than it told the sender.

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use duolog_replication::ScrubOptions;
-use duolog_replication::admin::Retire;
+use duolog_replication::admin::TopologyChange;
 use duolog_types::{FlushPolicy, LogIndex, NodeId};
 
 use crate::common::corruption as disk_corruption;
-use crate::common::nodes::{TIMEOUT, add_learner, admin_request, body, change};
+use crate::common::nodes::{TIMEOUT, body};
 use crate::common::{GROUP, Nodes, Settings};
 use crate::snapshot::assert_no_holes;
 
@@ -211,14 +211,19 @@ fn lagging_peer_state_catches_up_to_local_purge_mark() {
     assert_goes_on(&nodes);
 }
 
+fn remove_node_3(nodes: &Nodes) {
+    nodes.change_topology(TopologyChange::RemoveNode { node: NodeId(3), force: true }).unwrap();
+    let is_removed =
+        |id| !nodes.node(id).topology().nodes.contains_key(&NodeId(3)) && nodes.group(id).member(NodeId(3)).is_none();
+    nodes.until_true("removed", || nodes.others(3).into_iter().all(is_removed));
+}
+
 /// Node 4 has replaced node 3, and node 2 has purged its log.
 fn nodes_with_a_new_one() -> Nodes {
     let mut nodes = nodes_with(&records(10));
     nodes.make_leader(1);
-    nodes.start_node(4);
-    assert!(add_learner(&nodes, 1, 4).is_ok());
-    nodes.until_everywhere("record 9");
-    nodes.until_true("replaced", || change(&nodes, 1, Some(4), Some(3)).is_ok());
+    nodes.add_node(4);
+    remove_node_3(&nodes);
     nodes.kill(3);
     purge(&nodes, 2);
     nodes
@@ -318,10 +323,11 @@ fn node_removed_while_down_exits() {
     nodes.make_leader(1);
     purge(&nodes, 3);
     nodes.kill(3);
-    assert!(admin_request(&nodes, 2, &Retire(NodeId(3))).is_ok());
-    let reply = change(&nodes, 1, None, Some(3));
-    assert!(reply.is_ok(), "{reply:?}");
+    remove_node_3(&nodes);
     corrupt(&nodes, 3);
     let rejected = format!("{:?}", nodes.try_start(3).unwrap_err());
-    assert!(rejected.contains("node 3 was removed from the cluster") && rejected.contains("add-node"), "{rejected}");
+    assert!(
+        rejected.contains("node 3 was removed from the cluster") && rejected.contains("empty data_dir"),
+        "{rejected}"
+    );
 }

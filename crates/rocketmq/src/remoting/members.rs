@@ -2,6 +2,9 @@
 //!
 //! Nothing is replicated. A client sends its heartbeat to every broker in its routes, so a group's members are the union
 //! over all nodes. A member ends with its connection.
+//!
+//! A list at the group's coordinator would save calls. But it would be incomplete after a failover, and consumers that
+//! divide the queues by different lists get the same messages.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -10,8 +10,8 @@ use crate::telemetry::due_check;
 use duolog_replication::testing::{Ballot, request_vote};
 use duolog_rocketmq::proto::*;
 use duolog_rocketmq::{RocketmqConfig, transaction_id};
-use duolog_test_broker::eventually;
-use duolog_types::{BrokerGroupId, NodeId, TopicPartition, partition_of_message_group};
+use duolog_test_broker::{DATA_GROUP, eventually};
+use duolog_types::{NodeId, TopicPartition, partition_of_message_group};
 
 async fn send(client: &mut Client, messages: Vec<Message>) -> Vec<Code> {
     let sent = client.send_message(SendMessageRequest { messages }).await.unwrap().into_inner();
@@ -192,7 +192,7 @@ async fn request_for_known_topic_without_leader_is_retried_until_deadline() {
     let [leader, follower] = nodes;
     // The follower votes in a new term, and the candidate dies.
     let candidate = leader.stop().await;
-    let vote = || request_vote(candidate.replication(), BrokerGroupId::SYSTEM, NodeId(1), 100, Ballot::Vote);
+    let vote = || request_vote(candidate.replication(), DATA_GROUP, NodeId(1), 100, Ballot::Vote);
     eventually("the follower votes", || candidate.run(vote()) == Ok(true)).await;
     drop(candidate);
     let partition = TopicPartition { topic: follower.broker.topic_id("t"), partition: 0 };

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use duolog_cli::{Exit, OutputArgs};
+use duolog_replication::RestoreOptions;
 use serde_json::json;
 
 use crate::config::Loaded;
@@ -13,7 +14,8 @@ use crate::node;
 #[command(after_help = "Examples:
   duolog restore --from /backups/2026-11-27 --to /var/lib/duolog-restored --config node.toml
 
-Creates one data directory, DIR/node-ID, for each node in the config. Reads cluster_name, broker_groups and [[nodes]] from the config.
+Creates one data directory, DIR/node-ID, for each node in the config. Reads cluster_name, replication_factor and [[nodes]] from the config.
+The number of nodes may differ from that of the old cluster. The broker groups are those of the backup.
 Copy each directory to its machine as data_dir, then start all nodes. The restored cluster has a new cluster id and does not contact
 the old nodes. It contains all data up to the backup.")]
 pub struct RestoreCommand {
@@ -33,16 +35,14 @@ pub struct RestoreCommand {
 impl RestoreCommand {
     pub fn run(self) -> anyhow::Result<Exit> {
         let config = Loaded::read(self.config.as_deref())?.config;
-        let name = &config.cluster_name;
-        let made = duolog_replication::restore(
-            &self.from,
-            &self.to,
-            name,
-            config.broker_groups,
-            &node::node_addresses(&config),
-            &node::log_options(&config),
-        );
-        let mut lines = made?;
+        let options = RestoreOptions {
+            cluster_name: config.cluster_name.clone(),
+            nodes: node::node_addresses(&config),
+            replication_factor: config.replication_factor,
+            log: node::log_options(&config),
+            open_state: duolog_broker::open_state_offline,
+        };
+        let mut lines = duolog_replication::restore(&self.from, &self.to, &options)?;
         lines.push("done: copy each directory to its node's data_dir, then start all nodes".to_owned());
         self.output.print(&json!({"directory": self.to, "lines": lines}), &lines.join("\n"))?;
         Ok(Exit::Success)

@@ -3,11 +3,11 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, anyhow, bail, ensure};
+use anyhow::{Context, anyhow, ensure};
 use clap::Args;
 use duolog_cli::{Exit, Out, OutputArgs, ReplicaComparison, Table, or_dash};
 use duolog_commit_log::{FileReport, Finding, Hole, LogError, RealDisk, find_holes, has_segments, inspect};
-use duolog_replication::{NodeFile, StartError, files, lock_data_dir};
+use duolog_replication::{NodeFile, StartError, files, lock_data_dir, stored_groups};
 use duolog_state::reader;
 use duolog_state_store::{RocksReader, StoreBudget};
 use duolog_types::LogIndex;
@@ -102,22 +102,11 @@ fn verify(dir: &Path) -> anyhow::Result<DataReport> {
         ),
         other => other.into(),
     })?;
-    let groups_dir = dir.join("groups");
-    let entries = fs::read_dir(&groups_dir)
-        .with_context(|| format!("{}: expected a directory for each broker group", groups_dir.display()))?;
-    let mut ids = Vec::new();
-    for entry in entries {
-        let name = entry?.file_name();
-        ids.extend(name.to_str().and_then(|name| name.parse::<u32>().ok()));
-    }
-    if ids.is_empty() {
-        bail!("{}: expected a directory for each broker group, found none", groups_dir.display());
-    }
-    ids.sort_unstable();
     let mut groups = Vec::new();
-    for id in ids {
-        let dir = groups_dir.join(id.to_string());
-        groups.push(verify_group(id, &dir).with_context(|| format!("broker group {id}"))?);
+    // Other directories are replicas that the node was creating or deleting.
+    for id in stored_groups(dir)? {
+        let dir = dir.join("groups").join(id.to_string());
+        groups.push(verify_group(id.0, &dir).with_context(|| format!("broker group {id}"))?);
     }
     let is_intact = |group: &GroupReport| {
         group.state.is_ok() && group.missing.is_empty() && group.files.iter().all(|file| file.corruption.is_none())
@@ -232,7 +221,8 @@ fn show(out: &mut Out, report: &DataReport) -> anyhow::Result<()> {
     if !report.is_whole {
         out.line(
             "A running node restores corrupt and missing log files from another node. If the node does not \
-             start, replace it: duolog cluster replace. A cluster of one node needs a backup: duolog restore",
+             start, move its data directory away: it then refills from the others. A cluster of one node \
+             needs a backup: duolog restore",
         )?;
     }
     Ok(())

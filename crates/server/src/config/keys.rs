@@ -13,6 +13,8 @@ use super::NodeConfig;
 pub enum Kind {
     /// A string.
     Text,
+    /// A list of strings. Commas separate them in a variable.
+    Texts,
     /// A non-negative integer.
     Integer,
     /// `true` or `false`.
@@ -72,6 +74,7 @@ fn keys_of(table: &Value, prefix: &str) -> Vec<Key> {
     let (mut keys, mut nested) = (Vec::new(), Vec::new());
     for (name, field) in fields {
         let kind = match field["type"].as_str() {
+            Some("array") if field["items"]["type"] == "string" => Kind::Texts,
             Some("object" | "array") => {
                 nested.extend(keys_of(field.get("items").unwrap_or(field), &format!("{prefix}{name}.")));
                 continue;

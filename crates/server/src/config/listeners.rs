@@ -128,6 +128,16 @@ impl ResolvedListener {
 }
 
 impl NodeConfig {
+    /// The hosts and ports of `join`.
+    pub fn join_addresses(&self) -> Vec<(String, u16)> {
+        self.join.iter().filter_map(|text| host_and_port(text)).map(|(host, port)| (host.to_owned(), port)).collect()
+    }
+
+    /// Whether whoever reaches the inter-node port may join: it has a node certificate, or runs on this machine.
+    pub fn admits_new_nodes(&self) -> bool {
+        self.tls.files().is_some() || !is_exposed(self.listen.grpc)
+    }
+
     /// This node's entry in `[[nodes]]`.
     pub fn own_node(&self) -> &Node {
         self.nodes.iter().find(|node| node.id == self.node_id).expect("validation found this node")
@@ -297,7 +307,7 @@ pub(super) fn is_reachable(host: &str) -> bool {
 }
 
 /// Parses `HOST:PORT` or `[IPV6]:PORT`.
-fn host_and_port(text: &str) -> Option<(&str, u16)> {
+pub(super) fn host_and_port(text: &str) -> Option<(&str, u16)> {
     let (host, port) = text.rsplit_once(':')?;
     let host = if host.contains(':') { host.strip_prefix('[')?.strip_suffix(']')? } else { host };
     Some((host, port.parse().ok()?)).filter(|(host, port)| is_reachable(host) && *port > 0)

@@ -203,6 +203,10 @@ fn word(name: &'static str) -> Spanned<DeString<'static>> {
 fn value_of<'a>(key: &Key, value: &'a str) -> Result<DeValue<'a>, String> {
     match key.kind {
         Kind::Text | Kind::Secret => Ok(DeValue::String(value.into())),
+        Kind::Texts => {
+            let items = value.split(',').map(str::trim).filter(|item| !item.is_empty());
+            Ok(DeValue::Array(items.map(|item| Spanned::new(0..0, DeValue::String(item.into()))).collect()))
+        }
         Kind::Boolean => match value {
             "true" => Ok(DeValue::Boolean(true)),
             "false" => Ok(DeValue::Boolean(false)),
@@ -252,7 +256,9 @@ fn with_variables(what: String, environment: &[FromEnvironment]) -> String {
 fn warnings(variables: &[(String, String)], environment: &[FromEnvironment]) -> Vec<String> {
     let known: Vec<String> = KEYS.iter().flat_map(|key| (0..9).map(|list_index| key.variable(list_index))).collect();
     let is_used = |name: &String| environment.iter().any(|from| from.variable == *name);
-    let similar = |name: &String| nearest(name, known.iter().map(String::as_str), EDITS_MAX).map(str::to_owned);
+    // A few edits turn any short name into another, such as DUOLOG_PORT into DUOLOG_JOIN.
+    let edits_max = |name: &str| EDITS_MAX.min(name.trim_start_matches(VARIABLE_PREFIX).len() / 2);
+    let similar = |name: &String| nearest(name, known.iter().map(String::as_str), edits_max(name)).map(str::to_owned);
     variables
         .iter()
         .filter(|(name, _)| !is_used(name))

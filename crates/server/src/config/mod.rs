@@ -12,6 +12,7 @@ mod validate;
 
 use std::path::PathBuf;
 
+use duolog_types::topology::REPLICATION_FACTORS;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -31,15 +32,27 @@ pub struct Invalid(pub anyhow::Error);
 pub struct NodeConfig {
     /// Name of the cluster. Nodes with different cluster names never form a cluster.
     pub cluster_name: String,
-    /// This node's id; Kafka's broker id. Never reused in a cluster. It may be omitted if exactly one `nodes.host` is
+    /// This node's id; Kafka's broker id. It may be omitted if exactly one `nodes.host` is
     /// this machine's host name, with or without a domain: the node then takes that entry's id.
     pub node_id: u64,
     /// Directory for all of the node's data. Used by one process at a time.
     pub data_dir: PathBuf,
-    /// Number of broker groups, including the system group. With 1, the system group holds all data. Must be the same
-    /// on every node and cannot be changed.
+    /// Number of broker groups of a new cluster, including the system group: 2 to 64. Must be the same on all initial nodes.
+    /// Later, `duolog cluster alter` adds groups.
     #[serde(default = "default_broker_groups")]
     pub broker_groups: u32,
+    /// Replicas per broker group in a new cluster: 3 or 5. With fewer nodes, every node has one. Must be the same on all initial
+    /// nodes. Later, `duolog cluster alter` changes it.
+    #[serde(default = "default_replication_factor")]
+    pub replication_factor: u32,
+    /// This node's rack or availability zone (Kafka's `broker.rack`). The replicas of a broker group are placed in distinct racks.
+    /// An empty name means none.
+    #[serde(default)]
+    pub rack: Option<String>,
+    /// Members through which this node joins a running cluster, as `["HOST:GRPC_PORT"]`. In the variable, commas separate them.
+    /// A node with this key never founds a cluster.
+    #[serde(default)]
+    pub join: Vec<String>,
     /// File whose content changes with every boot of the machine. The power-loss guard uses it to detect reboots.
     #[serde(default = "default_boot_id_path")]
     pub boot_id_path: PathBuf,
@@ -76,7 +89,7 @@ pub struct NodeConfig {
 #[serde(deny_unknown_fields)]
 pub struct Node {
     /// In each `[[nodes]]`: a node's id. Each initial node lists all initial nodes, including itself. A node that joins
-    /// later lists itself and one member.
+    /// later lists itself, and names a member here or in `join`.
     pub id: u64,
     /// In each `[[nodes]]`: the host name or address advertised to other nodes and clients, without a port. A node
     /// changes its host and ports by restarting with new values in its own entry.
@@ -270,6 +283,10 @@ fn default_broker_groups() -> u32 {
     4
 }
 
+fn default_replication_factor() -> u32 {
+    REPLICATION_FACTORS[0]
+}
+
 fn default_boot_id_path() -> PathBuf {
     "/proc/sys/kernel/random/boot_id".into()
 }
@@ -352,6 +369,25 @@ host = "127.0.0.1"
 kafka_port = 9092
 grpc_port = 7070
 "#;
+
+    #[test]
+    fn join_is_a_list_in_the_file_and_in_the_environment() {
+        let expected = [("b1".to_owned(), 7070), ("::1".to_owned(), 7170)];
+        let text = format!("join = ['b1:7070', '[::1]:7170']\n{GOOD}");
+        assert_eq!(load::parse(&text, &[]).unwrap().config.join_addresses(), expected);
+        for (value, count) in [("b1:7070, [::1]:7170", 2), ("", 0)] {
+            let config = load::parse(GOOD, &[("DUOLOG_JOIN".to_owned(), value.to_owned())]).unwrap().config;
+            assert_eq!(config.join_addresses(), expected[..count]);
+        }
+    }
+
+    #[test]
+    fn an_exposed_port_without_certificates_admits_no_new_nodes() {
+        let exposed = GOOD.replace("\"127.0.0.1:7070\"", "'0.0.0.0:7070'\nallow_insecure = true");
+        let secured = format!("{exposed}[tls]\ncertificate_path = 'c'\nkey_path = 'k'\nca_path = 'a'");
+        let admits = |text: &str| load::parse(text, &[]).unwrap().config.admits_new_nodes();
+        assert_eq!([GOOD, &exposed, &secured].map(admits), [true, false, true]);
+    }
 
     #[test]
     fn minimal_file_is_valid() {

@@ -2,13 +2,14 @@
 
 use duolog_broker::api::DelayLevels;
 use duolog_types::limits;
+use duolog_types::topology::{BROKER_GROUPS_MAX, REPLICATION_FACTORS};
 
-use super::listeners::is_reachable;
+use super::listeners::{host_and_port, is_reachable};
 use super::{Broker, Log, Node, NodeConfig, Raft};
 
 /// Kafka's broker ids are signed.
 const NODE_ID_MAX: u64 = i32::MAX as u64;
-const BROKER_GROUPS_MAX: u32 = 64;
+const RACK_BYTES_MAX: usize = 255;
 const SEGMENT_BYTES_MIN: u64 = 64 << 10;
 
 impl NodeConfig {
@@ -21,8 +22,20 @@ impl NodeConfig {
         if self.data_dir.as_os_str().is_empty() {
             return Err("data_dir = \"\": expected a directory".to_owned());
         }
-        if self.broker_groups == 0 || self.broker_groups > BROKER_GROUPS_MAX {
-            return Err(format!("broker_groups = {}: expected 1 to {BROKER_GROUPS_MAX}", self.broker_groups));
+        if !(2..=BROKER_GROUPS_MAX).contains(&self.broker_groups) {
+            return Err(format!(
+                "broker_groups = {}: expected 2 to {BROKER_GROUPS_MAX}; the first is the system group, which holds no records",
+                self.broker_groups
+            ));
+        }
+        if !REPLICATION_FACTORS.contains(&self.replication_factor) {
+            return Err(format!("replication_factor = {}: expected 3 or 5", self.replication_factor));
+        }
+        if let Some(rack) = self.rack.as_ref().filter(|rack| rack.len() > RACK_BYTES_MAX) {
+            return Err(format!("rack = {rack:?}: expected at most {RACK_BYTES_MAX} bytes"));
+        }
+        if let Some(address) = self.join.iter().find(|address| host_and_port(address).is_none()) {
+            return Err(format!("join has {address:?}: expected a member's host and grpc_port, such as \"b1:7070\""));
         }
         for (i, node) in self.nodes.iter().enumerate() {
             if self.nodes[..i].iter().any(|other| other.id == node.id) {
@@ -131,6 +144,9 @@ mod tests {
     fn invalid_config_is_reported() {
         for (from, to, expected) in [
             ("node_id = 0", "node_id = 7", "node_id = 7: expected one of the ids"),
+            ("[listen]", "broker_groups = 1\n[listen]", "broker_groups = 1: expected 2 to 64"),
+            ("[listen]", "replication_factor = 2\n[listen]", "replication_factor = 2: expected 3 or 5"),
+            ("[listen]", "join = ['b1']\n[listen]", "join has \"b1\": expected"),
             ("cluster_name", "cluster_nane", "line 2"),
             ("[listen]", "[raft]\nelection_timeout_min_ms = 900\n[listen]", "raft.election_timeout_max_ms = 400"),
             ("[listen]", "[log]\nsegment_size_bytes = 5\n[listen]", "log.segment_size_bytes = 5: expected at least"),

@@ -3,6 +3,15 @@
 //! Nothing is torn down. Tasks on one runtime use timers and tasks of another, and may panic when that one shuts down.
 //! RocksDB's threads use statics that the exit handlers of C++ destroy.
 
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+use std::{env, io};
+
+/// Starts the node again in this process, so that it needs no supervisor. Returns only if that fails.
+pub fn restart() -> io::Error {
+    env::current_exe().map_or_else(|error| error, |binary| Command::new(binary).args(env::args_os().skip(1)).exec())
+}
+
 /// Ends the process and all its threads at once. Log lines are not buffered, so none is lost.
 pub fn now(code: u8) -> ! {
     // SAFETY: `_exit` has no preconditions.

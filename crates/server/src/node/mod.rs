@@ -26,7 +26,7 @@ use duolog_commit_log::LogOptions;
 use duolog_http::{HttpConfig, HttpState};
 use duolog_kafka::{KafkaConfig, KafkaServer};
 use duolog_replication::{
-    CleanerOptions, ClusterOptions, IdentityError, NodeAddress, NodeTls, RaftTimes, ScrubOptions, StartError,
+    CleanerOptions, ClusterOptions, Identity, NodeAddress, NodeTls, RaftTimes, ScrubOptions, StartError,
 };
 use duolog_rocketmq::{
     AccessConfig, RemotingConfig, RemotingServer, RocketmqConfig, RocketmqServer, check_transactions,
@@ -103,11 +103,17 @@ pub fn run(loaded: Loaded) -> anyhow::Result<()> {
     let listen = || runtime.block_on(async { ShutdownSignals::listen() });
     let (signals, early_exit) = (listen()?, runtime.spawn(listen()?.exit_during_recovery()));
     let http = runtime.spawn(duolog_http::serve(listener, limits.http, http_state.clone()));
-    let broker = Broker::start(settings(&config), options, runtime.handle()).map_err(start_error)?;
+    // A start that fails to set the directory aside must not be repeated forever.
+    let was_rolled_back = Identity::is_rolled_back(&config.data_dir);
+    let broker = Broker::start(settings(&config), options, runtime.handle()).map_err(start_error);
+    let broker =
+        broker.map_err(|error| if was_rolled_back { error } else { restart_if_rolled_back(&config, error) })?;
     let broker: &Broker = Box::leak(Box::new(broker));
     early_exit.abort();
+    runtime.spawn(limits.check_replicas(rocketmq_protocols, broker.clone()));
     let ports = ClientPorts { kafka, rocketmq, remoting, certificates };
     let result = runtime.block_on(serve(&config, limits, broker.clone(), signals, ports, &http_state, http));
+    let result = result.map_err(|error| restart_if_rolled_back(&config, error));
     // After a fatal error the node can no longer keep its guarantees, so it exits without flushing.
     match result.inspect_err(|error| tracing::error!(reason = %error, "fatal error, exiting"))? {
         Stop::Signal => {
@@ -119,12 +125,19 @@ pub fn run(loaded: Loaded) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// A node whose data directory went back in time continues with a new start, which sets the directory aside.
+fn restart_if_rolled_back(config: &NodeConfig, error: anyhow::Error) -> anyhow::Error {
+    if !Identity::is_rolled_back(&config.data_dir) {
+        return error;
+    }
+    tracing::warn!(reason = format!("{error:#}"), "restarting to refill this node");
+    error.context(format!("failed to restart ({}); start the node again", exit::restart()))
+}
+
 /// Marks the errors that a restart with the same config cannot fix.
 fn start_error(error: StartError) -> anyhow::Error {
     match error {
-        StartError::NotListed(_)
-        | StartError::GroupCount { .. }
-        | StartError::Identity(IdentityError::RolledBack { .. }) => config::Invalid(error.into()).into(),
+        StartError::NotListed(_) => config::Invalid(error.into()).into(),
         error => error.into(),
     }
 }
@@ -134,7 +147,7 @@ async fn serve(
     limits: ConnectionLimits,
     broker: Broker,
     mut signals: ShutdownSignals,
-    ports: ClientPorts,
+    mut ports: ClientPorts,
     http_state: &HttpState,
     mut http: JoinHandle<()>,
 ) -> anyhow::Result<Stop> {
@@ -184,6 +197,7 @@ async fn serve(
             () = known.wait_until_loaded(METADATA_LOAD_TIMEOUT) => {}
             () = stops => {}
         }
+        let (open_ports, added_ports) = ports.remoting.follow_topology(known.replication().watch_topology());
         let (kafka_ports, rocketmq_ports, remoting_ports) =
             (ports.kafka.listen()?, ports.rocketmq.listen()?, ports.remoting.listen()?);
         is_accepting.store(true, Ordering::Relaxed);
@@ -204,7 +218,7 @@ async fn serve(
         };
         let serve_remoting = async {
             if let Some(server) = remoting {
-                server.serve(remoting_ports, Box::pin(remoting_shutdown)).await;
+                tokio::join!(server.serve(remoting_ports, added_ports, Box::pin(remoting_shutdown)), open_ports);
             }
         };
         tokio::join!(kafka.serve(kafka_ports, Box::pin(kafka_shutdown)), serve_rocketmq, serve_remoting, check);
@@ -227,10 +241,12 @@ async fn serve(
         }),
         Err(panic) = &mut http => Err(anyhow::anyhow!("the HTTP server failed: {panic}")),
     };
+    if matches!(outcome, Ok(Stop::Removed)) {
+        shutdown::prepare_after_removal(config, &broker, &mut signals).await;
+    }
     stop.send_replace(true);
     http.abort();
-    // A removed node can complete no request.
-    if matches!(outcome, Ok(Stop::Signal)) {
+    if outcome.is_ok() {
         // Connections that are still open after the timeout are dropped.
         let _ = tokio::time::timeout(Duration::from_secs(5), serving.join_next()).await;
     }
@@ -313,7 +329,6 @@ fn settings(config: &NodeConfig) -> Settings {
 fn broker_configs(config: &NodeConfig) -> Vec<BrokerConfigValue> {
     const MS_PER_MINUTE: u64 = 60_000;
     let (broker, default) = (&config.broker, crate::config::Broker::default());
-    let nodes = config.nodes.len().to_string();
     let set = |name, value: u64, default: u64| value_of(name, value.to_string(), Some(default.to_string()));
     let fixed = |name, value: &str| value_of(name, value.to_owned(), Some(value.to_owned()));
     let listeners = config.client_listeners();
@@ -329,7 +344,8 @@ fn broker_configs(config: &NodeConfig) -> Vec<BrokerConfigValue> {
         value_of("advertised.listeners", advertised, None),
         value_of("broker.id", config.node_id.to_string(), None),
         value_of("auto.create.topics.enable", auto_create.0.to_string(), Some(auto_create.1.to_string())),
-        fixed("default.replication.factor", &nodes),
+        // The broker adds the current value.
+        fixed(Broker::REPLICATION_FACTOR_CONFIG, ""),
         value_of(
             "delete.topic.enable",
             broker.delete_topic_enable.to_string(),
@@ -392,13 +408,12 @@ pub fn node_addresses(config: &NodeConfig) -> Vec<NodeAddress> {
 }
 
 pub fn log_options(config: &NodeConfig) -> LogOptions {
-    let groups = usize::try_from(config.broker_groups).unwrap_or(1).max(1);
     LogOptions {
         segment_size_bytes: config.log.segment_size_bytes,
         flush_bytes: config.log.flush_bytes,
         // openraft acknowledges only after a flush, and the leader lease must not expire meanwhile.
         flush_delay_ms_max: u32::try_from(config.raft.election_timeout_min_ms / 4).unwrap_or(u32::MAX),
-        tail_cache_bytes: config.memory.log_tail_bytes / groups,
+        tail_cache_bytes: config.memory.log_tail_bytes,
         allocation_step_bytes: config.log.segment_size_bytes.min(64 << 20),
         ..LogOptions::default()
     }
@@ -414,6 +429,10 @@ fn cluster_options(config: &NodeConfig) -> Result<ClusterOptions, config::Invali
         node_id: NodeId(config.node_id),
         data_dir: config.data_dir.clone(),
         broker_groups: config.broker_groups,
+        replication_factor: config.replication_factor,
+        rack: config.rack.clone().filter(|rack| !rack.is_empty()),
+        join: config.join_addresses(),
+        auto_join: config.admits_new_nodes(),
         boot_id_path: config.boot_id_path.clone(),
         grpc_listen: config.listen.grpc,
         tls,

@@ -1,6 +1,7 @@
 //! Connection limits derived from the open file limit. They reserve file descriptors for the logs and RocksDB, so that
 //! a connection flood cannot crash the node.
 
+use duolog_broker::Broker;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Upper bounds, regardless of the open file limit.
@@ -9,6 +10,8 @@ const ROCKETMQ_CONNECTIONS_MAX: usize = 10_000;
 const HTTP_CONNECTIONS_MAX: usize = 256;
 /// A lower open file limit leaves the logs and RocksDB fewer than 512 files while all connections are in use.
 const FILES_MIN: usize = 4_096;
+/// What the log and RocksDB of a replica usually need. [`FILES_MIN`] covers the default of four replicas.
+const FILES_PER_REPLICA: usize = 128;
 
 /// Raises the soft open file limit to the hard limit. The soft limit is low only for programs that use `select`.
 pub fn raise_limit() {
@@ -49,6 +52,32 @@ impl ConnectionLimits {
             ),
         }
         connections
+    }
+
+    /// Warns whenever this node gets more replicas than the connections leave files for. Runs until shutdown.
+    pub async fn check_replicas(self, rocketmq_protocols: usize, broker: Broker) {
+        let Some(open_files_max) = getrlimit(Resource::Nofile).current else { return };
+        let connections = self.kafka + self.rocketmq * rocketmq_protocols + self.http;
+        // A limit below the minimum has its own warning.
+        let mut covered = (open_files_max as usize).saturating_sub(connections).max(FILES_MIN / 8) / FILES_PER_REPLICA;
+        let mut changes = broker.replication().watch_topology();
+        loop {
+            let topology = changes.borrow_and_update().clone();
+            let replicas =
+                topology.groups.keys().filter_map(|group| topology.replica_on(*group, broker.node_id())).count();
+            if replicas > covered {
+                covered = replicas;
+                let needed = 8 * FILES_PER_REPLICA * replicas;
+                tracing::warn!(
+                    open_files_max,
+                    replicas,
+                    "the open file limit is low for this many replicas; raise the hard limit to {needed} with `ulimit -n` or LimitNOFILE"
+                );
+            }
+            if changes.changed().await.is_err() {
+                return;
+            }
+        }
     }
 
     fn of(files: usize, rocketmq_protocols: usize) -> Self {

@@ -2,43 +2,51 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Context;
 use duolog_frontend::config::{ListenerConfig, TlsMode};
 use duolog_frontend::listener::Port;
 use duolog_security::tls::{Acceptor, AcceptorOptions, TlsError};
-use duolog_types::{BrokerGroupId, Protocol};
+use duolog_types::topology::Topology;
+use duolog_types::{BrokerGroupId, BrokerPorts, Protocol};
 use tokio::net::TcpSocket;
+use tokio::sync::{mpsc, watch};
 
 use crate::config::{Authentication, Invalid, NodeConfig, ResolvedListener};
 
 /// Listen backlog.
 const BACKLOG: u32 = 1_024;
+const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The sockets of one protocol. They are bound before recovery so that an unavailable address fails fast. Connections are
 /// refused until [`BoundPorts::listen`], so clients try the next node instead of waiting.
-pub struct BoundPorts(Vec<(TcpSocket, ListenerConfig)>);
+pub struct BoundPorts {
+    sockets: Vec<(TcpSocket, ListenerConfig)>,
+    listeners: Vec<(ResolvedListener, ListenerConfig)>,
+}
 
 impl BoundPorts {
     pub fn bind(config: &NodeConfig, protocol: Protocol) -> anyhow::Result<Self> {
         let listeners = config.client_listeners().into_iter().filter(|listener| listener.endpoint.protocol == protocol);
-        let mut bound = Vec::new();
+        let mut bound = Self { sockets: Vec::new(), listeners: Vec::new() };
         for listener in listeners {
             let settings = listener_config(config, &listener).map_err(|error| Invalid(error.into()))?;
             for (broker_group, address) in config.socket_addresses(&listener) {
-                bound.push((bind(&listener, address)?, ListenerConfig { broker_group, ..settings.clone() }));
+                bound.sockets.push((bind(&listener, address)?, ListenerConfig { broker_group, ..settings.clone() }));
             }
+            bound.listeners.push((listener, settings));
         }
-        Ok(Self(bound))
+        Ok(bound)
     }
 
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.sockets.is_empty()
     }
 
     /// The acceptors of the sockets that use certificate files.
     pub fn acceptors(&self) -> impl Iterator<Item = &Acceptor> {
-        self.0.iter().filter_map(|(_, config)| match &config.tls {
+        self.sockets.iter().filter_map(|(_, config)| match &config.tls {
             TlsMode::Required(acceptor) => Some(acceptor),
             TlsMode::Optional(_) | TlsMode::Off => None,
         })
@@ -46,15 +54,85 @@ impl BoundPorts {
 
     /// Starts accepting connections. Needs a runtime.
     pub fn listen(self) -> anyhow::Result<Vec<Port>> {
-        let listen = |(socket, config): (TcpSocket, _)| {
-            let address = socket.local_addr()?;
-            // Lets the next start bind while connections of this process are in TIME_WAIT.
-            socket.set_reuseaddr(true)?;
-            let socket = socket.listen(BACKLOG).with_context(|| format!("cannot listen on {address}"))?;
-            Ok(Port { socket, config: Arc::new(config) })
-        };
-        self.0.into_iter().map(listen).collect()
+        self.sockets.into_iter().map(|(socket, config)| listen(socket, config)).collect()
     }
+
+    /// For remoting listeners: a task that opens the ports of the broker groups that node.toml does not count.
+    pub fn follow_topology(
+        &mut self,
+        topology: watch::Receiver<Arc<Topology>>,
+    ) -> (impl Future<Output = ()> + use<>, mpsc::Receiver<Port>) {
+        let last_bound = self.sockets.iter().map(|(_, config)| config.broker_group).max();
+        let (opened, ports) = mpsc::channel(1);
+        (open_added_groups(std::mem::take(&mut self.listeners), last_bound, topology, opened), ports)
+    }
+}
+
+/// Runs until the receiver of the ports is dropped. A taken port is retried, and the node goes on serving its other ports.
+async fn open_added_groups(
+    listeners: Vec<(ResolvedListener, ListenerConfig)>,
+    mut last: Option<BrokerGroupId>,
+    mut topology: watch::Receiver<Arc<Topology>>,
+    opened: mpsc::Sender<Port>,
+) {
+    let mut unopened = Vec::new();
+    loop {
+        let added: Vec<_> = topology.borrow_and_update().data_groups().filter(|group| Some(*group) > last).collect();
+        for &group in &added {
+            last = Some(group);
+            unopened.extend((0..listeners.len()).map(|listener| (group, listener)));
+        }
+        for (group, at) in std::mem::take(&mut unopened) {
+            let (listener, settings) = &listeners[at];
+            match open_group(listener, settings, group) {
+                Ok(ports) => {
+                    tracing::info!(broker_group = %group, key = listener.key, "opened the remoting ports of a broker group");
+                    for port in ports {
+                        // It fails only during a shutdown.
+                        let _ = opened.send(port).await;
+                    }
+                }
+                Err(error) => {
+                    if added.contains(&group) {
+                        tracing::error!(broker_group = %group, "classic clients cannot reach a broker group at this node; will retry: {error:#}");
+                    }
+                    unopened.push((group, at));
+                }
+            }
+        }
+        tokio::select! {
+            () = opened.closed() => return,
+            Ok(()) = topology.changed() => {}
+            () = tokio::time::sleep(BIND_RETRY_INTERVAL), if !unopened.is_empty() => {}
+        }
+    }
+}
+
+fn open_group(
+    listener: &ResolvedListener,
+    settings: &ListenerConfig,
+    group: BrokerGroupId,
+) -> anyhow::Result<[Port; 2]> {
+    let (key, first) = (&listener.key, listener.address.port().max(listener.endpoint.port));
+    let last = u32::from(first) + BrokerPorts::STRIDE * (group.0 + 1) - 1;
+    anyhow::ensure!(u16::try_from(last).is_ok(), "it needs port {last}: choose a lower port for {key} in node.toml");
+    let BrokerPorts { vip, main } = BrokerPorts::of(listener.address.port(), group);
+    let bind_port = |port| {
+        let mut address = listener.address;
+        address.set_port(port);
+        bind(listener, address)
+    };
+    let (vip, main) = (bind_port(vip)?, bind_port(main)?);
+    let config = ListenerConfig { broker_group: group, ..settings.clone() };
+    Ok([listen(vip, config.clone())?, listen(main, config)?])
+}
+
+fn listen(socket: TcpSocket, config: ListenerConfig) -> anyhow::Result<Port> {
+    let address = socket.local_addr()?;
+    // Lets the next start bind while connections of this process are in TIME_WAIT.
+    socket.set_reuseaddr(true)?;
+    let socket = socket.listen(BACKLOG).with_context(|| format!("cannot listen on {address}"))?;
+    Ok(Port { socket, config: Arc::new(config) })
 }
 
 fn bind(ResolvedListener { key, endpoint, .. }: &ResolvedListener, address: SocketAddr) -> anyhow::Result<TcpSocket> {

@@ -28,6 +28,25 @@ pub async fn prepare_on_signal(config: &NodeConfig, broker: &Broker, signals: &m
     }
 }
 
+/// Forwards the requests of RocketMQ clients until they have routes without this node, which was removed from the cluster.
+pub async fn prepare_after_removal(config: &NodeConfig, broker: &Broker, signals: &mut ShutdownSignals) {
+    broker.transfer_leaderships().await;
+    let interval = Duration::from_millis(config.broker.route_refresh_interval_ms);
+    let wait = broker.metadata().route_refresh_wait(broker.node_id(), interval).await;
+    let wait = wait.min(Duration::from_millis(config.broker.shutdown_wait_max_ms));
+    if wait.is_zero() {
+        return;
+    }
+    tracing::info!(
+        wait_seconds = wait.as_secs(),
+        "this node was removed; waiting for RocketMQ clients to refresh their routes"
+    );
+    tokio::select! {
+        () = sleep(wait) => {}
+        signal = signals.next() => tracing::info!(signal, "received a shutdown signal"),
+    }
+}
+
 /// It does not wait if the clients have no cluster to move to, as when all nodes stop.
 async fn wait_for_route_refresh(broker: &Broker, interval: Duration) {
     let mut is_logged = false;

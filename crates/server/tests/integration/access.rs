@@ -162,7 +162,7 @@ fn create_user(cluster: &Cluster, name: &str, header: &str) -> String {
 /// Any web page can make an operator's browser send this request, without a CORS preflight.
 #[test]
 fn cross_origin_request_cannot_create_users() {
-    let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 1, tables: "" });
+    let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 2, tables: "" });
     for origin in ["http://evil.example", "null"] {
         let response = create_user(&cluster, "eve", &format!("Origin: {origin}\r\nContent-Type: text/plain\r\n"));
         assert!(response.starts_with("HTTP/1.1 403"), "{response}");
@@ -175,7 +175,7 @@ fn cross_origin_request_cannot_create_users() {
 
 #[test]
 fn invalid_certificate_is_reported_at_startup() {
-    let mut cluster = Cluster::down(Layout { nodes: 1, broker_groups: 1, tables: "" });
+    let mut cluster = Cluster::down(Layout { nodes: 1, broker_groups: 2, tables: "" });
     let path = cluster.node(0).config();
     let text = std::fs::read_to_string(&path).unwrap();
     let tls = "[tls]\ncertificate_path = '/nowhere/chain.pem'\nkey_path = '/nowhere/key.pem'\nca_path = '/nowhere/ca.pem'\n[listen]";

@@ -19,8 +19,8 @@ const SLOW_MIN: Duration = Duration::from_millis(250);
 const RECORD_INTERVAL: Duration = Duration::from_millis(100);
 const RECORDS: usize = 24;
 const MEASUREMENTS_MAX: usize = 3;
-/// The system group's preferred leader.
-const LEADER: u64 = 0;
+/// The data group's preferred leader.
+const LEADER: u64 = 1;
 
 /// A candidate must flush its vote well within an election timeout.
 const TIMES: &str =
@@ -99,8 +99,8 @@ fn each_mode_waits_for_its_own_ack_point() {
 
 /// A cluster with the leader that the case needs, and one topic per mode.
 fn start(case: &Case) -> Cluster {
-    // One broker group, so that one node leads everything.
-    let mut cluster = Cluster::down(Layout { nodes: 3, broker_groups: 1, tables: "" });
+    // One data group, so that one node leads all topics.
+    let mut cluster = Cluster::down(Layout { nodes: 3, broker_groups: 2, tables: "" });
     for id in 0..3 {
         let node = cluster.node_mut(id);
         node.configure(&format!("{TIMES}{}", if id == LEADER { case.leader } else { case.followers }));

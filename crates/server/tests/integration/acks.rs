@@ -7,7 +7,7 @@ use crate::common::{Cluster, Layout, duolog, wait_for};
 const LIMIT: Duration = Duration::from_secs(60);
 const REQUEST_TIMED_OUT: i16 = 7;
 const NOT_ENOUGH_REPLICAS: i16 = 19;
-const THREE: Layout = Layout { nodes: 3, broker_groups: 1, tables: "" };
+const THREE: Layout = Layout { nodes: 3, broker_groups: 2, tables: "" };
 
 fn produce(cluster: &Cluster, topic: &str, acks: i16, timeout_ms: i32) -> Option<i16> {
     Some(cluster.leader_client(topic)?.produce_with(topic, acks, timeout_ms).ok()?.error_code)
@@ -17,7 +17,7 @@ fn produce(cluster: &Cluster, topic: &str, acks: i16, timeout_ms: i32) -> Option
 fn min_insync_replicas_above_quorum_waits_for_all() {
     let mut cluster = Cluster::start(THREE);
     cluster.node(0).client().create_topic("t", &[("min.insync.replicas", "3")]);
-    wait_for("node 0 leads", LIMIT, || cluster.node(0).client().leader("t") == Some(0));
+    wait_for("node 1 leads", LIMIT, || cluster.node(0).client().leader("t") == Some(1));
     assert_eq!(cluster.produce("t", "all three have it").error_code, 0);
 
     cluster.node_mut(2).kill();

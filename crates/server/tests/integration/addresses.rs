@@ -75,7 +75,7 @@ fn remoting_listener_needs_the_port_of_every_broker_group() {
 
 #[test]
 fn node_that_advertises_a_wrong_port_is_unfit() {
-    let mut cluster = Cluster::down(Layout { broker_groups: 1, ..LAYOUT });
+    let mut cluster = Cluster::down(LAYOUT);
     let (path, port) = (cluster.node(2).config(), cluster.node(2).ports.kafka);
     let config = std::fs::read_to_string(&path).expect("node.toml");
     std::fs::write(&path, config.replace(&format!("kafka_port = {port}"), "kafka_port = 1")).expect("node.toml");
@@ -87,7 +87,7 @@ fn node_that_advertises_a_wrong_port_is_unfit() {
 
 #[test]
 fn node_that_listens_on_a_wrong_port_is_unfit_until_it_is_mapped() {
-    let mut cluster = Cluster::down(Layout { broker_groups: 1, ..LAYOUT });
+    let mut cluster = Cluster::down(LAYOUT);
     cluster.node(2).configure(&format!("[listen]\nkafka = \"127.0.0.1:{}\"\n", cluster.node(2).spare_port()));
     (0..3).for_each(|id| cluster.node_mut(id).start());
     let node = cluster.node(2);

@@ -11,7 +11,7 @@ const GREEDY: &str = "greedy";
 const LIMIT: Duration = Duration::from_secs(60);
 
 fn start(tables: &'static str) -> Cluster {
-    let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 1, tables });
+    let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 2, tables });
     for topic in [SMALL, GREEDY] {
         cluster.node(0).client().create_topic(topic, &[]);
     }
@@ -95,7 +95,7 @@ fn a_flood_on_one_topic_does_not_starve_another() {
 fn connection_flood_does_not_exhaust_file_descriptors() {
     const FILES: u64 = 400;
     let mut cluster =
-        Cluster::down(Layout { nodes: 1, broker_groups: 1, tables: "[log]\nsegment_size_bytes = 1048576\n" });
+        Cluster::down(Layout { nodes: 1, broker_groups: 2, tables: "[log]\nsegment_size_bytes = 1048576\n" });
     cluster.node_mut(0).limit_files(FILES);
     cluster.node_mut(0).start();
     cluster.wait_ready();

@@ -29,6 +29,19 @@ fn is_rejected(arguments: &[&str], message: &str) {
     assert!(!done && text.contains(message), "{arguments:?}: {text}");
 }
 
+/// Restores a backup onto this many nodes, and starts them.
+fn restore(backup_dir: &str, nodes: u64) -> Cluster {
+    // The backup decides the number of broker groups. This one only reserves enough ports.
+    let (mut new, to) = (Cluster::down(Layout { nodes, broker_groups: 5, ..LAYOUT }), format!("{backup_dir}-restored"));
+    succeeds(&["restore", "--from", backup_dir, "--to", &to, "--config", &new.node(0).config().display().to_string()]);
+    for id in 0..nodes {
+        fs::rename(format!("{to}/node-{id}"), new.node(id).data()).expect("the directory of a node that is down");
+        new.node_mut(id).start();
+    }
+    new.wait_ready();
+    new
+}
+
 #[test]
 fn a_restored_cluster_has_everything_up_to_the_backup() {
     let temp_dir = tempfile::tempdir().expect("a directory");
@@ -119,7 +132,7 @@ fn a_restored_cluster_has_everything_up_to_the_backup() {
 #[test]
 fn new_cluster_is_restored_from_one_of_three_nodes() {
     let temp_dir = tempfile::tempdir().expect("a directory");
-    let (backup, restored) = (temp_dir.path().join("backup"), temp_dir.path().join("restored"));
+    let backup = temp_dir.path().join("backup");
     let mut old = Cluster::start(LAYOUT);
     old.node(0).client().create_topic(TOPIC, &[]);
     let values: Vec<String> = (0..20).map(|i| format!("value {i}")).collect();
@@ -144,16 +157,47 @@ fn new_cluster_is_restored_from_one_of_three_nodes() {
     assert!(!text.1.contains("broker group 1: up to log index 0,"), "{}", text.1);
     assert!(old.node_mut(leader).is_running());
 
-    let mut new = Cluster::down(LAYOUT);
-    let config = new.node(0).config().display().to_string();
-    succeeds(&["restore", "--from", &backup_dir, "--to", &restored.display().to_string(), "--config", &config]);
-    for id in 0..3 {
-        fs::rename(restored.join(format!("node-{id}")), new.node(id).data())
-            .expect("the directory of a node that is down");
-        new.node_mut(id).start();
-    }
-    new.wait_ready();
+    let new = restore(&backup_dir, 3);
     assert_eq!(new.fetch_all(TOPIC), values);
     let produced = new.produce(TOPIC, "goes on");
     assert_eq!((produced.error_code, produced.offset), (0, values.len() as i64));
+}
+
+#[test]
+fn a_backup_of_five_nodes_is_restored_onto_fewer() {
+    let temp_dir = tempfile::tempdir().expect("a directory");
+    let [complete, partial] = ["complete", "partial"].map(|name| temp_dir.path().join(name).display().to_string());
+    let mut old = Cluster::start(Layout { nodes: 5, broker_groups: 4, ..LAYOUT });
+    let mut placements = old.wait_balanced(5).placements;
+    placements.retain(|placement| placement.broker_group > 0);
+    assert!((0..5).all(|id| placements.iter().any(|group| !group.nodes.contains(&id))), "a node has all groups");
+    // These names hash to the three data groups.
+    let topics = ["c", "a", "t"];
+    for topic in topics {
+        old.node(0).client().create_topic(topic, &[]);
+        wait_for("the preferred node leads", LIMIT, || old.node(0).client().has_preferred_leader(topic));
+        assert_eq!(old.produce(topic, topic).error_code, 0);
+    }
+    let lost = placements[0].nodes.clone();
+    let address = old.node((0..5).find(|id| !lost.contains(id)).expect("two other nodes")).http_address();
+    let text = succeeds(&["cluster", "backup", "-b", &address, "--to", &complete]);
+    assert_eq!(text.matches(", 0 bytes of records").count(), 1, "only the catalog has no records: {text}");
+
+    let new = restore(&complete, 4);
+    assert_eq!(new.wait_balanced(4).placements.len(), 4);
+    for topic in topics {
+        assert_eq!(new.fetch_all(topic), [topic]);
+    }
+    drop(new);
+
+    // The other groups can be saved after one has lost all its replicas.
+    lost.iter().for_each(|id| old.node_mut(*id).kill());
+    is_rejected(&["cluster", "backup", "-b", &address, "--to", &partial], "no replica of broker group 1");
+    let text = succeeds(&["cluster", "backup", "-b", &address, "--to", &partial, "--with-uncommitted"]);
+    assert!(text.contains("broker group 1: MISSING"), "{text}");
+    let new = restore(&partial, 1);
+    let mut offsets =
+        topics.map(|topic| new.produce(topic, "after the restore")).map(|sent| (sent.error_code, sent.offset));
+    offsets.sort_unstable();
+    assert_eq!(offsets, [(0, 0), (0, 1), (0, 1)]);
 }

@@ -121,7 +121,7 @@ fn assert_serves(cluster: &mut Cluster, after: &str) {
 
 #[test]
 fn garbage_on_any_port_does_not_affect_other_clients() {
-    let mut cluster = Cluster::start(Layout { nodes: 1, broker_groups: 1, tables: "" });
+    let mut cluster = Cluster::start(Layout { nodes: 1, broker_groups: 2, tables: "" });
     cluster.node(0).client().create_topic(TOPIC, &[]);
     assert_serves(&mut cluster, "nothing");
     let before = cluster.node(0).resident_bytes();
@@ -142,7 +142,7 @@ fn garbage_on_any_port_does_not_affect_other_clients() {
 #[test]
 fn partial_requests_do_not_block_other_clients() {
     const CONNECTIONS: usize = 200;
-    let mut cluster = Cluster::start(Layout { nodes: 1, broker_groups: 1, tables: "" });
+    let mut cluster = Cluster::start(Layout { nodes: 1, broker_groups: 2, tables: "" });
     cluster.node(0).client().create_topic(TOPIC, &[]);
     assert_serves(&mut cluster, "nothing");
     let before = cluster.node(0).resident_bytes();
@@ -175,7 +175,7 @@ fn invalid_topics_and_batches_are_rejected_individually() {
     const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
     const INVALID_TOPIC: i16 = 17;
     const INVALID_RECORD: i16 = 87;
-    let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 1, tables: "" });
+    let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 2, tables: "" });
     let mut client = cluster.node(0).client();
     client.create_topic(TOPIC, &[]);
     let good = batch("good");
@@ -203,7 +203,7 @@ fn invalid_topics_and_batches_are_rejected_individually() {
 
 #[test]
 fn http_reports_unknown_routes() {
-    let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 1, tables: "" });
+    let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 2, tables: "" });
     let status = |path: &str| cluster.node(0).get(path).map(|(status, _)| status);
     assert_eq!(status("/nothing-here"), Some(404));
     // Keep the write half open: HTTP/1 treats a half-close before the response as a cancellation.
@@ -215,7 +215,7 @@ fn http_reports_unknown_routes() {
 
 #[test]
 fn inter_node_port_closes_a_connection_with_an_incomplete_preface() {
-    let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 1, tables: "" });
+    let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 2, tables: "" });
     let mut stream = connect(cluster.node(0).ports.grpc);
     stream.write_all(&HTTP2_PREFACE[..10]).expect("a write");
     stream.set_read_timeout(Some(2 * LIMIT)).expect("a socket option");

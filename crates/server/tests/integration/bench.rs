@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::common::{Cluster, Layout, Node, command, duolog, wait_for};
 
 fn start() -> Cluster {
-    Cluster::start(Layout { nodes: 1, broker_groups: 1, tables: "" })
+    Cluster::start(Layout { nodes: 1, broker_groups: 2, tables: "" })
 }
 
 fn address(node: &Node) -> String {
@@ -100,7 +100,7 @@ fn temporary_topics_are_deleted_after_an_error_and_after_a_signal() {
 
 #[test]
 fn nearly_full_disk_is_rejected_by_default_and_its_errors_are_counted() {
-    let mut cluster = Cluster::down(Layout { nodes: 1, broker_groups: 1, tables: "" });
+    let mut cluster = Cluster::down(Layout { nodes: 1, broker_groups: 2, tables: "" });
     let free_bytes = cluster.node(0).config().with_file_name("free-bytes");
     cluster.node(0).configure(&format!("[testing]\ndisk_free_bytes_path = {free_bytes:?}\n"));
     std::fs::write(&free_bytes, "9000000000").unwrap();

@@ -9,7 +9,7 @@ use duolog_record::{BatchBuilder, RecordHeader};
 use duolog_types::TimestampMs;
 use serde_json::Value;
 
-use crate::common::{Client, Cluster, Layout, command, duolog, wait_for};
+use crate::common::{Client, Cluster, DATA_GROUP, Layout, command, duolog, wait_for};
 
 const KEPT: &str = "kept";
 const LIMIT: Duration = Duration::from_secs(60);
@@ -25,7 +25,7 @@ fn value(number: u64) -> String {
 }
 
 fn with_records(nodes: u64, tables: &'static str) -> Cluster {
-    Cluster::with_records(Layout { nodes, broker_groups: 1, tables }, KEPT, (0..RECORDS).map(value))
+    Cluster::with_records(Layout { nodes, broker_groups: 2, tables }, KEPT, (0..RECORDS).map(value))
 }
 
 fn assert_intact(cluster: &Cluster) {
@@ -52,7 +52,7 @@ fn short_retention_frees_the_disk_beside_kept_and_delayed_records() {
     const BRIEF: &str = "brief";
     const DELAYED: &str = "delayed";
     const DELAY_MS: i64 = 8_000;
-    let mut cluster = Cluster::start(Layout { nodes: 3, broker_groups: 1, tables: PERIODIC });
+    let mut cluster = Cluster::start(Layout { nodes: 3, broker_groups: 2, tables: PERIODIC });
     let mut client = cluster.node(0).client();
     client.create_topic(KEPT, &[("retention.ms", "-1")]);
     client.create_topic(BRIEF, &[("retention.ms", "100")]);
@@ -98,7 +98,7 @@ fn sizes_are_reported_and_a_deleted_topic_leaves_its_packs_on_request() {
     let retained = topic(&cluster, &["list"])[0]["retained_bytes"].as_u64().expect("a size");
     assert!((RECORDS * RECORD_BYTES..RECORDS * (RECORD_BYTES + 100)).contains(&retained), "{retained}");
     let described = topic(&cluster, &["describe", KEPT]);
-    let replica = &node.cluster_status().expect("a status")["groups"][0]["replicas"][0];
+    let replica = &node.cluster_status().expect("a status")["groups"][DATA_GROUP]["replicas"][0];
     let reported =
         [&described["topic"]["retained_bytes"], &described["partitions"][0]["retained_bytes"], &replica["live_bytes"]];
     assert_eq!(reported.map(Value::as_u64), [Some(retained); 3]);
@@ -134,7 +134,7 @@ fn clean_names_an_unreachable_node_and_the_segment_that_waits_for_it() {
     assert!(failure(&["--id", "7"]).contains("node 7 is not a member"));
     let text = failure(&["--wait"]);
     assert!(text.contains(&format!("node {down}: ")) && text.contains("unreachable"), "{text}");
-    assert!(text.contains(&format!("node {leader}: broker group 0: a lagging replica")), "{text}");
+    assert!(text.contains(&format!("node {leader}: broker group 1: a lagging replica")), "{text}");
     assert_eq!(cluster.node(leader).metric("duolog_broker_group_cleaner_blocked{"), 1);
 
     cluster.node_mut(down).start();
@@ -151,7 +151,11 @@ fn waiting_for_a_cleaning_shows_progress_and_survives_a_restart() {
     let mut command = command().args(arguments).stdout(Stdio::piped()).spawn().expect("the binary runs");
     let mut lines = BufReader::new(command.stdout.take().expect("a pipe")).lines().map(|line| line.expect("text"));
     let progress = lines.next().expect("a line");
-    assert!(progress.starts_with("node 0: 0 B freed"), "{progress}");
+    // Only the small log of the system group may be done.
+    assert!(
+        progress.starts_with("node 0: ") && [" B freed", " KiB freed"].iter().any(|text| progress.contains(text)),
+        "{progress}"
+    );
 
     cluster.node_mut(0).kill();
     cluster.node(0).configure(ON_REQUEST);

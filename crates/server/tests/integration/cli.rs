@@ -435,13 +435,13 @@ fn health_has_three_exit_codes_with_reasons() {
 
 #[test]
 fn durability_shows_modes_guarantees_and_exposure() {
-    let mut cluster = Cluster::down(Layout { nodes: 3, broker_groups: 1, tables: "" });
+    let mut cluster = Cluster::down(Layout { nodes: 3, broker_groups: 2, tables: "" });
     // Followers send no marks before their slow flush, so records acknowledged by the leader alone stay at risk for a
     // while.
     const TIMES: &str =
         "[raft]\nheartbeat_interval_ms = 100\nelection_timeout_min_ms = 1500\nelection_timeout_max_ms = 2000\n";
     for id in 0..3 {
-        let slow = if id == 0 { "" } else { "[testing]\nflush_delay_ms = 300\ndrop_received_marks = true\n" };
+        let slow = if id == 1 { "" } else { "[testing]\nflush_delay_ms = 300\ndrop_received_marks = true\n" };
         cluster.node(id).configure(&format!("{TIMES}{slow}"));
         cluster.node_mut(id).start();
     }
@@ -453,7 +453,7 @@ fn durability_shows_modes_guarantees_and_exposure() {
         let output = duolog(&[&["durability", "-b", &commands.http(), "--output", "json"], topics].concat());
         serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"))
     };
-    wait_for("node 0 leads", LIMIT, || cluster.node(0).client().leader("fast") == Some(0));
+    wait_for("node 1 leads", LIMIT, || cluster.node(0).client().leader("fast") == Some(1));
     let seen = durability(&["safe"]);
     let safe = &seen["topics"][0];
     assert_eq!((&safe["durability"], &safe["partitions_unknown"]), (&json!("sync/sync"), &json!(0)));
@@ -466,8 +466,8 @@ fn durability_shows_modes_guarantees_and_exposure() {
         let fast = &seen["topics"][0];
         fast["exposure"]["leader_loss"]["records"].as_u64() > Some(0)
             && fast["exposure"]["leader_loss"]["bytes"].as_u64() > Some(0)
-            && fast["lost_with"] == json!(["node 0", "the power of all machines"])
-            && fast["leaders"][0]["node_id"] == 0
+            && fast["lost_with"] == json!(["node 1", "the power of all machines"])
+            && fast["leaders"][0]["node_id"] == 1
     });
     wait_for("the exposure passes", LIMIT, || durability(&["fast"])["topics"][0]["lost_with"] == json!([]));
 
@@ -481,7 +481,7 @@ fn durability_shows_modes_guarantees_and_exposure() {
 
 #[test]
 fn a_config_may_come_from_the_environment() {
-    let mut cluster = Cluster::down(Layout { nodes: 1, broker_groups: 1, tables: "" });
+    let mut cluster = Cluster::down(Layout { nodes: 1, broker_groups: 2, tables: "" });
     let file = cluster.node(0).config();
     let check = |variables: &[(&str, &str)]| {
         let mut command = command();

@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::common::{Cluster, Layout, wait_for};
+use crate::common::{Cluster, DATA_GROUP, Layout, wait_for};
 
 const TOPIC: &str = "t";
 const RECORDS: usize = 200;
@@ -13,7 +13,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 const SCRUB: &str = "[log]\nscrub_interval_ms = 200\nscrub_bytes_per_second = 100000000\n";
 
 fn cluster_with_records(nodes: u64) -> Cluster {
-    with_records(Layout { nodes, broker_groups: 1, tables: SCRUB })
+    with_records(Layout { nodes, broker_groups: 2, tables: SCRUB })
 }
 
 fn with_records(layout: Layout) -> Cluster {
@@ -24,9 +24,9 @@ fn assert_intact(cluster: &Cluster) {
     assert_eq!(cluster.fetch_all(TOPIC), (0..RECORDS).map(|number| format!("record {number}")).collect::<Vec<_>>());
 }
 
-/// Flips a bit at the start of each table file of a stopped node.
-fn inject_corruption(cluster: &Cluster, node: u64) {
-    let state = cluster.node(node).data().join("groups/0/state");
+/// Flips a bit at the start of each table file of a broker group on a stopped node.
+fn inject_corruption(cluster: &Cluster, node: u64, group: usize) {
+    let state = cluster.node(node).data().join(format!("groups/{group}/state"));
     let current = fs::read_to_string(state.join("CURRENT")).expect("CURRENT");
     let files = fs::read_dir(state.join(current.trim())).expect("the tables").map(|file| file.expect("a file").path());
     let tables: Vec<PathBuf> = files.filter(|path| path.extension().is_some_and(|name| name == "sst")).collect();
@@ -60,7 +60,7 @@ fn corrupt_tables_are_copied_from_peer() {
     let leader = cluster.node(0).client().leader(TOPIC).expect("a leader");
     let (corrupt, other) = ((leader + 1) % 3, (leader + 2) % 3);
     assert!(cluster.node_mut(corrupt).terminate().success());
-    inject_corruption(&cluster, corrupt);
+    inject_corruption(&cluster, corrupt, DATA_GROUP);
     start_until_logged(&mut cluster, corrupt, "copied the state");
     cluster.wait_ready();
     // The node votes and has all data.
@@ -84,7 +84,7 @@ fn tables_are_copied_from_restarted_lagging_peer() {
         cluster.node(0).metric("duolog_broker_group_cleaner_freed_bytes_total{broker_group=\"0\"}") > 0
     });
     (0..3).for_each(|node| cluster.node_mut(node).kill());
-    inject_corruption(&cluster, 0);
+    inject_corruption(&cluster, 0, 0);
     cluster.node_mut(1).start();
     start_until_logged(&mut cluster, 0, "copied the state");
     cluster.wait_ready();
@@ -98,7 +98,7 @@ fn recovering_node_is_live_but_not_ready() {
     for node in 0..3 {
         assert!(cluster.node_mut(node).terminate().success());
     }
-    inject_corruption(&cluster, 0);
+    inject_corruption(&cluster, 0, DATA_GROUP);
     // The peers accept connections but never respond, so recovery takes a while.
     let _silent =
         [1, 2].map(|node| TcpListener::bind(cluster.node(node).grpc_address()).expect("nobody listens there"));
@@ -120,7 +120,7 @@ fn recovering_node_is_live_but_not_ready() {
 fn single_node_rebuilds_corrupt_tables_from_log() {
     let mut cluster = cluster_with_records(1);
     assert!(cluster.node_mut(0).terminate().success());
-    inject_corruption(&cluster, 0);
+    inject_corruption(&cluster, 0, DATA_GROUP);
     start_until_logged(&mut cluster, 0, "rebuilding it from the log");
     cluster.wait_ready();
     assert_intact(&cluster);

@@ -15,7 +15,7 @@ const NOT_LEADER: i16 = 6;
 const LIMIT: Duration = Duration::from_secs(30);
 /// The cleaner would rename the corrupt segment.
 const TABLES: &str = "[log]\nsegment_size_bytes = 1048576\ncleaner_interval_ms = 0\n[memory]\nlog_tail_bytes = 65536\n";
-const ONE: Layout = Layout { nodes: 1, broker_groups: 1, tables: TABLES };
+const ONE: Layout = Layout { nodes: 1, broker_groups: 2, tables: TABLES };
 
 #[test]
 fn corrupt_batch_is_reported_and_neither_served_nor_truncated() {
@@ -67,7 +67,7 @@ fn corrupt_batch_is_repaired_from_peer() {
     assert!(fs::read(&file).expect("a segment") == whole, "byte for byte");
     wait_for("the repair is flushed and told", LIMIT, || {
         let (_, metrics) = cluster.node(leader).get("/metrics").expect("metrics");
-        metrics.contains("duolog_broker_group_repaired_entries_total{broker_group=\"0\"} 1")
+        metrics.contains("duolog_broker_group_repaired_entries_total{broker_group=\"1\"} 1")
             && cluster.node(leader).output().contains("repaired a corrupt log entry")
     });
     assert_eq!(cluster.node(leader).metric("duolog_broker_group_log_corrupt{"), 0);
@@ -81,7 +81,7 @@ fn backup_reads_a_corrupt_batch_from_a_peer() {
     let to = temp_dir.path().join("backup").display().to_string();
     let backup = duolog(&["cluster", "backup", "-b", &cluster.node(leader).http_address(), "--to", &to]);
     assert!(backup.status.success(), "{}", String::from_utf8_lossy(&backup.stderr));
-    let packs = fs::read_dir(temp_dir.path().join("backup/groups/0/packs")).expect("the packs");
+    let packs = fs::read_dir(temp_dir.path().join("backup/groups/1/packs")).expect("the packs");
     let mut packs = packs.map(|pack| fs::read(pack.expect("a pack").path()).expect("a pack"));
     assert!(packs.any(|pack| String::from_utf8_lossy(&pack).contains(&value(2))), "the backup has the intact record");
     wait_for("the segment is repaired", LIMIT, || fs::read(&file).expect("a segment") == whole);
@@ -121,7 +121,7 @@ fn value(i: usize) -> String {
 
 /// Flips a bit in the record with this value in a node's log. Returns the file and its original bytes.
 fn inject_corruption(cluster: &Cluster, id: u64, value: &str) -> (PathBuf, Vec<u8>) {
-    let log = cluster.node(id).data().join("groups/0/log");
+    let log = cluster.node(id).data().join("groups/1/log");
     let segments = fs::read_dir(log).expect("a log").map(|file| file.expect("a file").path());
     for path in segments.filter(|path| path.extension().is_some_and(|extension| extension == "segment")) {
         let mut bytes = fs::read(&path).expect("a segment");

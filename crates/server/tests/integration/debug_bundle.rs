@@ -60,7 +60,7 @@ fn is_missing(files: &BTreeMap<String, String>, part: &str) -> bool {
 
 #[test]
 fn bundle_has_every_reachable_node_and_no_secret() {
-    let mut cluster = Cluster::start(Layout { nodes: 3, broker_groups: 1, tables: TABLES });
+    let mut cluster = Cluster::start(Layout { nodes: 3, broker_groups: 2, tables: TABLES });
     for (arguments, input) in [
         ("topic create orders --config retention.ms=86400123", ""),
         ("produce orders --key-separator : --header source=classified", "classified-key:classified-value\n"),

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::common::{Cluster, Layout, duolog, never_within, wait_for};
+use crate::common::{Cluster, DATA_GROUP, Layout, duolog, never_within, wait_for};
 
 const TOPIC: &str = "t";
 const LIMIT: Duration = Duration::from_secs(30);
@@ -13,11 +13,11 @@ const MARK_BYTES: u64 = 1 << 30;
 
 /// A cluster whose nodes read their free disk space from a file. Initially all have enough.
 fn start(nodes: u64) -> Cluster {
-    start_with(nodes, 1, "")
+    start_with(nodes, "")
 }
 
-fn start_with(nodes: u64, broker_groups: u32, tables: &str) -> Cluster {
-    let mut cluster = Cluster::down(Layout { nodes, broker_groups, tables: "" });
+fn start_with(nodes: u64, tables: &str) -> Cluster {
+    let mut cluster = Cluster::down(Layout { nodes, broker_groups: 2, tables: "" });
     for id in 0..nodes {
         let path = free_bytes_path(&cluster, id);
         cluster.node(id).configure(&format!("{tables}[testing]\ndisk_free_bytes_path = {path:?}\n"));
@@ -80,7 +80,7 @@ fn cleaning_makes_a_read_only_node_writable_again() {
     const BULKY: &str = "bulky";
     let tables = "[log]\nsegment_size_bytes = 1048576\ndisk_free_bytes_min = 4194304\ncleaner_interval_ms = 100\n\
                   [broker]\nretention_check_interval_ms = 100\n";
-    let cluster = start_with(1, 1, tables);
+    let cluster = start_with(1, tables);
     let node = cluster.node(0);
     node.client().create_topic(BULKY, &[]);
     let mut kept: Vec<String> = (0..20).map(|value| value.to_string()).collect();
@@ -109,7 +109,7 @@ fn cleaning_makes_a_read_only_node_writable_again() {
 
 #[test]
 fn full_leader_hands_over_and_full_disks_still_delete() {
-    let cluster = start_with(3, 2, "");
+    let cluster = start(3);
     assert_eq!(produce(&cluster, "before"), 0);
     let leader = cluster.node(0).client().leader(TOPIC).expect("a leader");
     set_free_bytes(&cluster, leader, MARK_BYTES / 4);
@@ -151,7 +151,7 @@ fn follower_with_full_disk_lags_and_catches_up() {
     wait_for("the follower is not in sync", LIMIT, || !cluster.node(follower).is_healthy());
     let bootstrap = cluster.node(follower).http_address();
     let altered = duolog(&["topic", "alter", TOPIC, "--config", "retention.ms=86400000", "--bootstrap", &bootstrap]);
-    assert!(altered.status.success(), "the full node rejects the change, and another one takes it: {altered:?}");
+    assert!(altered.status.success(), "a full node does not block a change: {altered:?}");
 
     set_free_bytes(&cluster, follower, 10 * MARK_BYTES);
     wait_for("the follower has caught up", LIMIT, || {
@@ -198,5 +198,5 @@ fn a_leader_whose_only_follower_is_full_serves_reads_and_acknowledges_nothing() 
 }
 
 fn applied(cluster: &Cluster, id: u64) -> u64 {
-    cluster.node(id).state_hashes().expect("a response")[0].applied_index.expect("an index")
+    cluster.node(id).state_hashes().expect("a response")[DATA_GROUP].applied_index.expect("an index")
 }

@@ -2,7 +2,7 @@
 //! a power loss on one of the two nodes that had them.
 //!
 //! ```text
-//!   A leads: 1..20 ─┬─ everywhere flushed ── copy of A's groups
+//!   A leads: 1..20 ─┬─ everywhere flushed ── copy of A's replica
 //!   C down          │
 //!   21..40 ─────────┴─ acknowledged: A and B have received them, A has not flushed them
 //!   A loses power: the copy is restored, another boot id;  B is killed
@@ -12,16 +12,16 @@
 
 use std::fs;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use crate::common::{Cluster, Layout, never_within, wait_for};
+use crate::common::{Cluster, DATA_GROUP, Layout, never_within, wait_for};
 
 const TOPIC: &str = "sync-async";
-/// The preferred leader of the system group, which holds all data here.
-const A: u64 = 0;
+/// The preferred leader of the data group.
+const A: u64 = 1;
 /// The follower that received everything.
-const B: u64 = 1;
+const B: u64 = 0;
 /// The follower that was down.
 const C: u64 = 2;
 
@@ -43,9 +43,9 @@ fn node_after_power_loss_elects_no_leader_missing_its_entries() {
     let Exposed { mut cluster, copy, expected, term } = exposed;
     cluster.node_mut(B).kill();
 
-    let groups = cluster.node(A).data().join("groups");
-    fs::remove_dir_all(&groups).expect("A's files");
-    copy_dir(copy.path(), &groups).expect("the copy is whole");
+    let replica = replica_dir(&cluster);
+    fs::remove_dir_all(&replica).expect("A's files");
+    copy_dir(copy.path(), &replica).expect("the copy is whole");
     cluster.node(A).set_boot("second boot");
 
     cluster.node_mut(C).start();
@@ -79,7 +79,7 @@ fn expose() -> Option<Exposed> {
     let mut expected = produce(&cluster, 0);
     wait_until_flushed_everywhere(&cluster);
     let term = term(&cluster, A);
-    copy_dir(&cluster.node(A).data().join("groups"), copy.path()).expect("A is idle");
+    copy_dir(&replica_dir(&cluster), copy.path()).expect("A is idle");
     cluster.node_mut(C).kill();
     let begin = Instant::now();
     expected.extend(produce(&cluster, RECORDS));
@@ -106,7 +106,7 @@ fn a_killed_node_on_the_same_boot_votes_at_once() {
 
 /// Three nodes, led by A, whose disk is slow; with the topic.
 fn start() -> Cluster {
-    let mut cluster = Cluster::down(Layout { nodes: 3, broker_groups: 1, tables: TIMES });
+    let mut cluster = Cluster::down(Layout { nodes: 3, broker_groups: 2, tables: TIMES });
     cluster.node(A).configure(&format!("{TIMES}[testing]\nflush_delay_ms = 300\n"));
     for id in [A, B, C] {
         cluster.node_mut(id).start();
@@ -133,9 +133,12 @@ fn read(cluster: &Cluster) -> Vec<String> {
     cluster.node(leader).client().fetch_all(TOPIC)
 }
 
-/// The broker group as a node sees it; null while the node is unreachable.
+/// The data group as a node sees it; null while the node is unreachable.
 fn group(cluster: &Cluster, requested: u64) -> serde_json::Value {
-    cluster.node(requested).cluster_status().map_or(serde_json::Value::Null, |status| status["groups"][0].clone())
+    cluster
+        .node(requested)
+        .cluster_status()
+        .map_or(serde_json::Value::Null, |status| status["groups"][DATA_GROUP].clone())
 }
 
 fn leader(cluster: &Cluster, requested: u64) -> Option<u64> {
@@ -181,6 +184,11 @@ fn wait_until_flushed_everywhere(cluster: &Cluster) {
                 && replica["applied_next"].as_u64() == next
         })
     });
+}
+
+/// A's replica of the data group.
+fn replica_dir(cluster: &Cluster) -> PathBuf {
+    cluster.node(A).data().join(format!("groups/{DATA_GROUP}"))
 }
 
 fn copy_dir(from: &Path, to: &Path) -> io::Result<()> {

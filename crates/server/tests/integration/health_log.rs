@@ -11,11 +11,13 @@ const LIMIT: Duration = Duration::from_secs(60);
 /// A leader that outlasts the pauses of a busy machine.
 const TABLES: &str = "[raft]\nelection_timeout_min_ms = 1000\nelection_timeout_max_ms = 1500\n";
 
-/// Three nodes with one partition. Node 0 leads it, and has probed the others.
+/// Three nodes with one partition. Node 0 leads both broker groups, and has probed the others.
 fn cluster() -> Cluster {
-    let layout = Layout { nodes: 3, broker_groups: 1, tables: TABLES };
+    let layout = Layout { nodes: 3, broker_groups: 2, tables: TABLES };
     let cluster = Cluster::with_records(layout, TOPIC, ["first".to_owned()].into_iter());
-    wait_for_metric(cluster.node(0), "duolog_broker_group_in_sync_replicas{", 3);
+    wait_for_command(&cluster, "balancer pause", 0, "is paused");
+    wait_for_command(&cluster, "balancer move --broker-group 1 --to 0,1,2", 0, "done");
+    wait_for_metric(cluster.node(0), "duolog_broker_group_in_sync_replicas{", 6);
     wait_for_metric(cluster.node(0), "duolog_node_peer_reachable{", 2);
     cluster
 }
@@ -67,13 +69,15 @@ fn start_and_rolling_restart_log_no_warning() {
 
 #[test]
 fn last_node_logs_failed_peers_and_lost_quorum_once() {
-    let lines: [&[&str]; 6] = [
+    let lines: [&[&str]; 8] = [
         &[" WARN ", "peer is unreachable", "peer=1"],
         &[" WARN ", "peer is unreachable", "peer=2"],
         &[" ERROR ", "quorum lost", "broker_group=0", "unreachable: 1, 2"],
+        &[" ERROR ", "quorum lost", "broker_group=1", "unreachable: 1, 2"],
         &[" INFO ", "peer is reachable again", "peer=1"],
         &[" INFO ", "peer is reachable again", "peer=2"],
         &[" INFO ", "quorum regained", "broker_group=0"],
+        &[" INFO ", "quorum regained", "broker_group=1"],
     ];
     let mut cluster = cluster();
     cluster.node_mut(1).kill();
@@ -82,17 +86,17 @@ fn last_node_logs_failed_peers_and_lost_quorum_once() {
     assert_eq!(cluster.node(0).metric("duolog_partitions_offline"), 0);
 
     cluster.node_mut(2).kill();
-    lines[1..3].iter().for_each(|words| wait_for_line(cluster.node(0), words));
+    lines[1..4].iter().for_each(|words| wait_for_line(cluster.node(0), words));
     wait_for_metric(cluster.node(0), "duolog_partitions_offline", 1);
     let (_, metrics) = cluster.node(0).get("/metrics").expect("metrics");
     assert!(!metrics.contains("duolog_broker_group_in_sync_replicas{"), "unknown without a leader:\n{metrics}");
 
     (1..3).for_each(|id| cluster.node_mut(id).start());
     let node = cluster.node(0);
-    lines[3..].iter().for_each(|words| wait_for_line(node, words));
+    lines[4..].iter().for_each(|words| wait_for_line(node, words));
     wait_for_metric(node, "duolog_partitions_offline", 0);
-    assert_eq!(lines.map(|words| count(node, words)), [1; 6]);
-    assert_eq!(problems(node).len(), 3, "{:#?}", problems(node));
+    assert_eq!(lines.map(|words| count(node, words)), [1; 8]);
+    assert_eq!(problems(node).len(), 4, "{:#?}", problems(node));
 }
 
 #[test]
@@ -114,7 +118,7 @@ fn full_disk_and_the_lag_that_it_causes_are_logged_once() {
     assert_eq!(count(cluster.node(2), &[" ERROR ", "the disk is full"]), 1);
 
     wait_for_metric(cluster.node(2), "duolog_broker_group_out_of_sync{", 1);
-    wait_for_command(&cluster, "health", 1, "is not in sync in broker group 0");
+    wait_for_command(&cluster, "health", 1, "is not in sync in broker group 1");
     wait_for_command(&cluster, "can-stop --id 1", 1, "node 2 is not in sync");
     wait_for_command(&cluster, "can-stop --id 2", 0, "node 2 can stop now");
     wait_for_command(&cluster, "drain --id 1", 1, "node 1 was not drained");
@@ -135,7 +139,7 @@ fn certificate_without_the_advertised_host_is_logged_once() {
     for (host, warnings) in [("127.0.0.1", 0), ("other.example", 1)] {
         let certificate = authority.issue_node(NODE_NAME, &[host.to_owned()], 1).unwrap();
         let CertificateFiles { chain, key } = certificate.write(dir.path(), "node").unwrap();
-        let mut cluster = Cluster::down(Layout { nodes: 1, broker_groups: 1, tables: "" });
+        let mut cluster = Cluster::down(Layout { nodes: 1, broker_groups: 2, tables: "" });
         let node = cluster.node_mut(0);
         node.configure(&format!("[tls]\ncertificate_path = {chain:?}\nkey_path = {key:?}\nca_path = {ca:?}\n"));
         node.start();

@@ -71,7 +71,7 @@ fn any_node_responds_and_says_what_is_unknown() {
 
 #[test]
 fn any_name_works_in_a_path_and_a_foreign_host_does_not() {
-    let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 1, tables: "" });
+    let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 2, tables: "" });
     let (node, names) = (cluster.node(0), ["..", "a/b", "~c"]);
     for name in names {
         assert_eq!(send(node, &format!("POST /users/{}", segment(name)), "{}").0, 204, "{name}");

@@ -76,7 +76,7 @@ fn column(list: &Value, field: &str) -> Value {
 
 #[test]
 fn follower_serves_topics_records_and_groups() {
-    let mut cluster = Cluster::start(Layout { nodes: 3, broker_groups: 1, tables: "" });
+    let mut cluster = Cluster::start(Layout { nodes: 3, broker_groups: 2, tables: "" });
     let created =
         Http::of(&cluster, 0).ok("POST /topics", r#"{"name": "t", "partitions": 2, "durability": "sync/async"}"#);
     assert_eq!((&created["partitions"], &created["durability"]), (&json!(2), &json!("sync/async")));
@@ -219,7 +219,7 @@ fn alters_topic(http: Http) {
 fn user_reaches_only_what_acls_allow() {
     let tables = "[auth]\nauthentication_enabled = true\nauthorization_enabled = true\ninit_user = \"admin\"\n\
                   init_user_password = \"the-first-password\"\n";
-    let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 1, tables });
+    let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 2, tables });
     let admin = Http { login: Some("admin:the-first-password"), ..Http::of(&cluster, 0) };
     let shop = Http { login: Some("shop:a-good-password"), ..admin };
     wait_for("the first user", LIMIT, || admin.send("GET /topics", "").0 == 200);

@@ -2,13 +2,14 @@
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 use std::sync::atomic::AtomicBool;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::common::{Cluster, Ending, Layout, duolog, produce_until, wait_for};
 
 const LIMIT: Duration = Duration::from_secs(60);
-const ONE: Layout = Layout { nodes: 1, broker_groups: 1, tables: "" };
+const ONE: Layout = Layout { nodes: 1, broker_groups: 2, tables: "" };
 
 /// Rewrites the config of a node that is down.
 fn edit_config(cluster: &Cluster, id: u64, from: &str, to: &str) {
@@ -100,11 +101,11 @@ fn newer_format_is_rejected_and_unmodified() {
 
     let path = cluster.node(0).data().join("node.json");
     let known = fs::read_to_string(&path).expect("node.json");
-    fs::write(&path, known.replacen("\"format_version\": 9", "\"format_version\": 10", 1)).expect("node.json");
+    fs::write(&path, known.replacen("\"format_version\": 10", "\"format_version\": 11", 1)).expect("node.json");
     is_rejected(
         &mut cluster,
         0,
-        &["node.json has format version 10", "reads version 9 only", "use the duolog that wrote it"],
+        &["node.json has format version 11", "reads version 10 only", "use the duolog that wrote it"],
     );
     fs::write(&path, known).expect("node.json");
 
@@ -131,6 +132,9 @@ fn unusable_directory_is_reported() {
     fs::create_dir(&path).expect("a directory");
     fs::write(cluster.node(0).data().join("node.json"), "{garbage").expect("node.json");
     is_rejected(&mut cluster, 0, &["node.json cannot be parsed", "line 1"]);
+    let data = cluster.node(0).data();
+    fs::rename(data.join("node.json"), data.join("replicas.json")).expect("node.json");
+    is_rejected(&mut cluster, 0, &["node.json is missing"]);
 }
 
 #[test]
@@ -142,10 +146,9 @@ fn directory_of_another_node_is_rejected() {
     is_rejected(&mut cluster, 0, &["belongs to node 0, but this is node 5", "check node_id and data_dir"]);
 }
 
-/// A wiped node is rejected under its old identity, and replaces the old node under a new one, under load. The start of
-/// a log has been deleted by then, so the new replica needs a snapshot.
+/// A wiped node refills under load. The start of a log has been deleted by then, so the new replica needs a snapshot.
 #[test]
-fn a_node_that_lost_its_disk_is_replaced_by_a_new_one() {
+fn a_node_that_lost_its_disk_refills() {
     const TOPIC: &str = "load";
     let tables =
         "[log]\nsegment_size_bytes = 1048576\ncleaner_interval_ms = 200\n[broker]\nretention_check_interval_ms = 200\n";
@@ -155,48 +158,33 @@ fn a_node_that_lost_its_disk_is_replaced_by_a_new_one() {
 
     cluster.node_mut(2).kill();
     fs::remove_dir_all(cluster.node(2).data()).expect("the directory of a node that is down");
-    is_rejected(
-        &mut cluster,
-        2,
-        &["must not rejoin under its old identity", "duolog cluster replace --old 2 --new NEW_ID"],
-    );
-
-    cluster.add(3, &[0, 1]);
-    cluster.node_mut(3).start();
-    wait_for("the others lead every broker group", LIMIT, || [0, 1].iter().all(|id| cluster.node(*id).is_healthy()));
+    cluster.node_mut(2).start();
     let (stop, cluster_ref) = (AtomicBool::new(false), &cluster);
     let acknowledged = std::thread::scope(|scope| {
         let load = scope.spawn(|| produce_until(cluster_ref, TOPIC, &stop));
         let ending = Ending(&stop);
-        let end = Instant::now() + LIMIT;
-        let address = cluster_ref.node(0).http_address();
-        // The command asks for a retry until the new node has announced itself and the leaders are stable.
-        let output = loop {
-            let output = duolog(&["cluster", "replace", "-b", &address, "--old", "2", "--new", "3", "--yes"]);
-            if output.status.success() || Instant::now() > end {
-                break output;
-            }
-        };
+        wait_for("the node is ready", LIMIT, || cluster_ref.node(2).is_healthy());
+        assert_eq!(cluster_ref.node(2).metric("duolog_node_refilling_replicas"), 0);
         drop(ending);
-        assert!(output.status.success(), "{output:?}");
-        assert!(String::from_utf8_lossy(&output.stdout).contains("done: node 3 replaced node 2"), "{output:?}");
         load.join().expect("the load ends")
     });
     assert!(acknowledged.len() > 10, "there was hardly any load: {} records", acknowledged.len());
 
     cluster.wait_ready();
     wait_for("the replicas of all broker groups are equal", LIMIT, || {
-        let hashes = [0, 1, 3].map(|id| cluster.node(id).state_hashes());
+        let hashes = [0, 1, 2].map(|id| cluster.node(id).state_hashes());
         hashes.iter().all(|hash| hash.is_some() && *hash == hashes[0])
     });
-    let snapshots = cluster.node(3).metric("duolog_broker_group_installed_snapshots_total{");
+    let snapshots = cluster.node(2).metric("duolog_broker_group_installed_snapshots_total{");
     assert!(snapshots > 0, "the new node caught up without a snapshot");
-    let voters = &cluster.node(3).cluster_status().expect("a status")["groups"];
+    let voters = &cluster.node(2).cluster_status().expect("a status")["groups"];
     for group in voters.as_array().expect("groups") {
         let replicas = group["replicas"].as_array().expect("replicas");
         let ids: Vec<Option<u64>> = replicas.iter().map(|replica| replica["node_id"].as_u64()).collect();
-        assert_eq!(ids, [Some(0), Some(1), Some(3)], "{group}");
+        assert_eq!(ids, [Some(0), Some(1), Some(2)], "{group}");
     }
+    // The refilled node is now needed for a quorum.
+    cluster.node_mut(1).kill();
     let stored = cluster.fetch_all(TOPIC);
     let lost: Vec<&String> = acknowledged.iter().filter(|value| !stored.contains(value)).collect();
     assert!(lost.is_empty(), "acknowledged and not there: {lost:?}");
@@ -227,17 +215,67 @@ fn has_first_segment(log: &Path) -> bool {
     first.any(|first: u64| first == 0)
 }
 
-/// The node would remove its replicas of the other groups from the cluster.
 #[test]
-fn reducing_broker_group_count_is_rejected() {
-    let mut cluster = Cluster::start(Layout { nodes: 1, broker_groups: 2, ..ONE });
+fn a_node_with_an_older_directory_refills_without_a_supervisor() {
+    let mut cluster = Cluster::with_records(Layout { nodes: 3, ..ONE }, "t", ["first".to_owned()].into_iter());
+    let (data, old) = (cluster.node(2).data(), cluster.node(2).path("old"));
+    assert!(cluster.node_mut(2).terminate().success());
+    assert!(Command::new("cp").arg("-a").args([&data, &old]).status().expect("cp").success());
+    cluster.node_mut(2).start();
+    cluster.wait_ready();
+    assert!(cluster.node_mut(2).terminate().success());
+    fs::remove_dir_all(&data).and_then(|()| fs::rename(&old, &data)).expect("the directory of a node that is down");
+
+    cluster.node_mut(2).start();
+    cluster.wait_ready();
+    assert!(cluster.node(2).output().contains("set the outdated data aside"));
+    wait_for("the old data is deleted", LIMIT, || !data.join("set-aside").exists());
+    cluster.node_mut(1).kill();
+    assert_eq!(cluster.fetch_all("t"), ["first"]);
+}
+
+/// Its config lists no other node. It moves away from 127.0.0.1, where a founder would not wait for members.
+#[test]
+fn a_wiped_founder_is_found_by_the_cluster_that_grew_from_it() {
+    let mut cluster = Cluster::with_records(ONE, "t", ["first".to_owned()].into_iter());
+    for id in [1, 2] {
+        cluster.add_joining(id, 0);
+        cluster.node_mut(id).start();
+    }
+    cluster.wait_balanced(3);
     assert!(cluster.node_mut(0).terminate().success());
-    edit_config(&cluster, 0, "broker_groups = 2", "broker_groups = 1");
+    edit_config(&cluster, 0, "host = \"127.0.0.1", "host = \"127.0.0.2");
+    edit_config(&cluster, 0, "grpc = \"127.0.0.1", "grpc = \"127.0.0.2");
     cluster.node_mut(0).start();
-    let status = cluster.node_mut(0).wait_for_end();
-    let output = cluster.node(0).output();
-    assert!(output.contains("broker_groups = 1, but the data directory has 2"), "{output}");
-    assert_eq!(status.code(), Some(78));
+    cluster.wait_ready();
+
+    cluster.node_mut(0).kill();
+    fs::remove_dir_all(cluster.node(0).data()).expect("the directory of a node that is down");
+    cluster.node_mut(0).start();
+    cluster.wait_ready();
+    assert_eq!(cluster.node(0).output().matches("initialized the cluster").count(), 1);
+    assert_eq!(cluster.fetch_all("t"), ["first"]);
+}
+
+#[test]
+fn the_id_of_a_running_node_is_rejected() {
+    let mut cluster = Cluster::start(ONE);
+    cluster.add_joining(1, 0);
+    edit_config(&cluster, 1, "node_id = 1", "node_id = 0");
+    edit_config(&cluster, 1, "\nid = 1", "\nid = 0");
+    is_rejected(&mut cluster, 1, &["node 0 already runs at", "choose another node_id"]);
+    assert!(cluster.node(0).is_healthy(), "the first process was not disturbed");
+}
+
+#[test]
+fn a_restart_changes_the_rack_but_not_the_number_of_broker_groups() {
+    let mut cluster = Cluster::start(Layout { broker_groups: 3, ..ONE });
+    assert!(cluster.node_mut(0).terminate().success());
+    edit_config(&cluster, 0, "broker_groups = 3", "broker_groups = 2\nrack = \"a\"");
+    cluster.node_mut(0).start();
+    cluster.wait_ready();
+    let node = cluster.wait_balanced(1).nodes.remove(0);
+    assert_eq!((node.rack.as_deref(), cluster.node(0).state_hashes().expect("hashes").len()), (Some("a"), 3));
 }
 
 /// The readiness probe fails, and the liveness probe passes.

@@ -58,7 +58,7 @@ fn http(cluster: &Cluster, login: &str, request: &str) -> (u16, String) {
 
 /// A node with the users admin and ann.
 fn start() -> Cluster {
-    let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 1, tables: TABLES });
+    let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 2, tables: TABLES });
     let body = r#"{"password":"a-good-password","secret":"a-good-secret"}"#;
     assert_eq!(http_on(cluster.node(0).ports.http, None, ADMIN, "POST /api/v1/users/ann", body).0, 204);
     cluster
@@ -142,7 +142,7 @@ fn every_route_needs_credentials_and_its_permission() {
 
 #[test]
 fn session_cookie_works_on_every_node_until_the_password_changes() {
-    let cluster = Cluster::start(Layout { nodes: 2, broker_groups: 1, tables: TABLES });
+    let cluster = Cluster::start(Layout { nodes: 2, broker_groups: 2, tables: TABLES });
     let send = |id, request: &str, cookie: &str, body: &str| {
         let head =
             format!("{request} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nx-duolog-console: 1\r\nCookie: {cookie}");
@@ -225,7 +225,7 @@ fn tls_listeners_accept_passwords_and_certificates() {
     let user = |name: &str| Some(authority.issue_user(name, 1).unwrap().write(dir.path(), name).unwrap());
     let client =
         |certificate: Option<CertificateFiles>| ClientFiles { ca: Some(ca.clone()), certificate, node_name: None };
-    let mut cluster = Cluster::down(Layout { nodes: 1, broker_groups: 1, tables: "" });
+    let mut cluster = Cluster::down(Layout { nodes: 1, broker_groups: 2, tables: "" });
     let (ports, named) = (cluster.node(0).ports, cluster.node(0).spare_port());
     cluster.node(0).configure(&format!(
         "{TABLES}public_metrics = true\n[tls]\ncertificate_path = {:?}\nkey_path = {:?}\nca_path = {ca:?}\n[[listeners]]\n\
@@ -267,7 +267,7 @@ fn disabled_user_may_not_administer_while_authorization_is_off() {
     let (authority, ca) = (Authority::open(&ca).unwrap(), ca.write(dir.path(), "ca").unwrap().chain);
     let own = authority.issue_node(NODE_NAME, &["127.0.0.1".to_owned()], 1).unwrap().write(dir.path(), "node").unwrap();
     let certificate = Some(authority.issue_user("ann", 1).unwrap().write(dir.path(), "ann").unwrap());
-    let mut cluster = Cluster::down(Layout { nodes: 1, broker_groups: 1, tables: "" });
+    let mut cluster = Cluster::down(Layout { nodes: 1, broker_groups: 2, tables: "" });
     let by_certificate = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
     cluster.node(0).configure(&format!(
         "[tls]\ncertificate_path = {:?}\nkey_path = {:?}\nca_path = {ca:?}\n[[listeners]]\nname = \"operators\"\n\

@@ -1,11 +1,13 @@
-//! Adding, draining and removing nodes with the CLI, with real processes under load.
+//! Growing, steering, draining and shrinking a cluster with the CLI, with real processes under load.
 
-use std::fs;
+use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use crate::common::{Cluster, Ending, Layout, duolog, never_within, produce_until, wait_for};
-use crate::login::http_on;
+use duolog_admin_api::Balance;
+
+use crate::common::{Cluster, Ending, Layout, duolog, never_within, produce_until, wait_for, wait_for_some};
+use crate::monitoring::commit_offset;
 
 const LIMIT: Duration = Duration::from_secs(60);
 const TOPIC: &str = "load";
@@ -43,81 +45,144 @@ fn led_by(cluster: &Cluster, node: u64) -> Option<usize> {
     Some(groups.iter().filter(|group| group["leader"].as_u64() == Some(node)).count())
 }
 
-fn voters(cluster: &Cluster) -> Vec<u64> {
-    let status = cluster.node(0).cluster_status().expect("a status");
-    let of_group = |group: &serde_json::Value| {
-        let replicas = group["replicas"].as_array().expect("replicas").iter();
-        let voters = replicas.filter(|replica| replica["voter"] == true);
-        voters.filter_map(|replica| replica["node_id"].as_u64()).collect::<Vec<_>>()
-    };
-    let groups: Vec<Vec<u64>> = status["groups"].as_array().expect("groups").iter().map(of_group).collect();
-    assert!(groups.iter().all(|voters| *voters == groups[0]), "{groups:?}");
-    groups[0].clone()
+fn balance(cluster: &Cluster) -> Balance {
+    wait_for_some("the balancer responds", LIMIT, || cluster.balance())
 }
 
-/// What `remove-node` does in one broker group.
-fn leave(cluster: &Cluster, broker_group: u32, node: u64) {
-    let request = format!("POST /api/v1/broker-groups/{broker_group}/voters");
-    let body = serde_json::json!({ "remove": node }).to_string();
-    wait_for("the leader removes the node", LIMIT, || {
-        http_on(cluster.node(0).ports.http, None, "", &request, &body).0 == 200
-    });
+/// The nodes of each data group.
+fn placements(cluster: &Cluster) -> Vec<BTreeSet<u64>> {
+    balance(cluster).placements.into_iter().skip(1).map(|placement| BTreeSet::from_iter(placement.nodes)).collect()
+}
+
+/// The sum of a metric over all nodes.
+fn metric(cluster: &Cluster, prefix: &str) -> u64 {
+    cluster.started().iter().map(|id| cluster.node(*id).metric(prefix)).sum()
 }
 
 #[test]
-fn nodes_join_and_leave_under_load() {
-    let mut cluster = Cluster::start(LAYOUT);
-    cluster.node(0).client().create_topic(TOPIC, &[]);
-    is_rejected(&cluster, &["add-node", "--id", "3"], "node 3 is unknown to the cluster: start it first");
+fn a_cluster_grows_is_steered_and_shrinks_under_load() {
+    // More than a throttle of 1 KiB/s lets pass while the test runs.
+    let values = (0..4).map(|number| number.to_string().repeat(500_000));
+    let mut cluster = Cluster::with_records(LAYOUT, TOPIC, values.clone());
+    is_rejected(&cluster, &["add-node", "--id", "3"], "node 3 has not contacted the cluster");
     is_rejected(&cluster, &["remove-node", "--id", "9"], "node 9 is not a member");
-    is_rejected(&cluster, &["remove-node", "--id", "1"], "2 voters: a quorum is 2");
+    is_rejected(&cluster, &["remove-node", "--id", "1", "--yes"], "--force");
     is_rejected(&cluster, &["remove-node", "--id", "1", "--force"], "use --yes in scripts");
-    is_rejected(&cluster, &["replace", "--old", "1", "--new", "3"], "use --yes in scripts");
-    cluster.add(3, &[0, 1]);
+    succeeds(&cluster, &["balancer", "pause"], "the balancer is paused");
+    cluster.add_joining(3, 0);
     cluster.node_mut(3).start();
+    cluster.wait_ready();
     let (stop, shared) = (AtomicBool::new(false), &cluster);
     let acknowledged = std::thread::scope(|scope| {
         let load = scope.spawn(|| produce_until(shared, TOPIC, &stop));
         let ending = Ending(&stop);
-        wait_for("node 3 announces itself", LIMIT, || {
-            // Or another node times out.
-            command(shared, &["add-node", "--id", "3"]).0
-        });
-        assert_eq!(voters(shared), [0, 1, 2, 3]);
-        succeeds(shared, &["add-node", "--id", "3"], "its voters are 0, 1, 2, 3 already");
-        // An interrupted removal resumes at the next broker group, even through the node that has already left one.
-        leave(shared, 1, 1);
-        let (done, text) = command_at(shared, 1, &["remove-node", "--id", "1", "--yes"]);
-        assert!(done && text.contains("done: node 1 was removed. 3 voters"), "{text}");
-        assert_eq!(voters(shared), [0, 2, 3]);
+        let host = steer(shared);
+        grow(shared, &host);
+        shrink(shared);
         drop(ending);
         load.join().expect("the load ends")
     });
     assert!(acknowledged.len() > 10, "there was hardly any load: {} records", acknowledged.len());
-    // A client that knows only one node discovers the new node and all data.
-    wait_for("the new node leads what it should", LIMIT, || led_by(&cluster, 3).is_some_and(|groups| groups > 0));
-    let stored = cluster.fetch_all(TOPIC);
-    let lost: Vec<&String> = acknowledged.iter().filter(|value| !stored.contains(value)).collect();
-    assert!(lost.is_empty(), "acknowledged and not there: {lost:?}");
-    // The HTTP address of a node that is not in the old nodes' configs.
-    let (_, report) = cluster.node(0).get("/api/v1/addresses").expect("a report");
-    assert!(report.contains(&format!("127.0.0.1:{}", cluster.node(3).ports.http)), "{report}");
 
-    // The removed node has exited and cannot rejoin, with or without its data.
+    // The removed node has exited, and its data directory cannot rejoin.
     let says = "node 1 was removed from the cluster";
     let (status, text) = (cluster.node_mut(1).wait_for_end(), cluster.node(1).output());
     assert!(status.success() && text.contains(says), "{status}: {text}");
     assert!(!text.contains("fatal error") && !text.contains("panicked"), "{text}");
-    for emptied in [false, true] {
-        if emptied {
-            fs::remove_dir_all(cluster.node(1).data()).expect("the directory of a node that is down");
-        }
-        let before = cluster.node(1).output().len();
-        cluster.node_mut(1).start();
-        assert!(!cluster.node_mut(1).wait_for_end().success());
-        let text = cluster.node(1).output()[before..].to_owned();
-        assert!(text.contains(says) && text.contains("duolog cluster add-node --id NEW_ID"), "{text}");
+    cluster.node_mut(1).start();
+    assert!(!cluster.node_mut(1).wait_for_end().success());
+    assert!(cluster.node(1).output()[text.len()..].contains(says));
+
+    // A client that knows only one node discovers the new node and all data.
+    wait_for("the new node leads what it should", LIMIT, || led_by(&cluster, 3).is_some_and(|groups| groups > 0));
+    let stored = BTreeSet::from_iter(cluster.fetch_all(TOPIC));
+    assert_eq!(values.chain(acknowledged).filter(|value| !stored.contains(value)).count(), 0, "records are lost");
+    // The HTTP address of a node that is not in the old nodes' configs.
+    let (_, report) = cluster.node(0).get("/api/v1/addresses").expect("a report");
+    assert!(report.contains(&cluster.node(3).http_address()), "{report}");
+}
+
+/// Nothing reaches the new node 3 through a paused balancer, a dry run or a cancelled move. Returns the topic's broker group.
+fn steer(cluster: &Cluster) -> String {
+    let before = placements(cluster);
+    wait_for("moves are planned", LIMIT, || metric(cluster, "duolog_balancer_planned_moves") > 0);
+    is_rejected(cluster, &["add-node", "--id", "3"], "the balancer is paused");
+    succeeds(cluster, &["balancer", "status"], "0 moves in progress");
+    succeeds(cluster, &["remove-node", "--id", "1", "--dry-run"], "removal");
+    assert!(balance(cluster).nodes.iter().all(|node| !node.leaving));
+
+    let stored = |group: &u32| metric(cluster, &format!("duolog_broker_group_stored_bytes{{broker_group=\"{group}\""));
+    let host = (1..GROUPS).max_by_key(stored).expect("a data group").to_string();
+    succeeds(cluster, &["balancer", "set", "--throttle", "1KiB"], "throttle 1.0 KiB/s");
+    let moving = ["balancer", "move", "--broker-group", &host, "--to", "3,0,1", "--stall-limit", "1s"];
+    is_rejected(cluster, &moving, "no progress for 1s: 1 move in progress");
+    wait_for("the status shows the move", LIMIT, || command(cluster, &["status"]).1.contains("up, receiving"));
+    succeeds(cluster, &["balancer", "cancel"], "the balancer is paused");
+    wait_for("the move is undone", LIMIT, || balance(cluster).moves.is_empty());
+    assert_eq!(placements(cluster), before);
+    succeeds(cluster, &["balancer", "set", "--throttle", "0"], "no throttle");
+    host
+}
+
+fn grow(cluster: &Cluster, host: &str) {
+    succeeds(cluster, &["balancer", "move", "--broker-group", host, "--to", "3,0,1"], "is on nodes 3,0,1");
+    // Node 3 leads the topic, and lacks the data group that coordinates about half of these consumer groups.
+    for group in (0..8).map(|number| format!("group-{number}")) {
+        wait_for("an offset commit", LIMIT, || (0..4).any(|id| commit_offset(cluster.node(id), &group, TOPIC) == 0));
     }
+    wait_for("node 3 reports every lag", LIMIT, || {
+        cluster.node(3).get("/metrics").is_some_and(|(_, text)| text.matches("duolog_consumer_group_lag{").count() == 8)
+    });
+    succeeds(cluster, &["balancer", "resume"], "the balancer is active");
+    succeeds(cluster, &["alter", "--broker-groups", "4", "--yes"], "done: the cluster has 4 broker groups");
+    succeeds(cluster, &["add-node", "--id", "3"], "done: node 3 is a member");
+    let nodes = cluster.wait_balanced(4).nodes;
+    assert!(nodes.iter().all(|node| (2..=3).contains(&node.broker_groups.len())), "{nodes:?}");
+}
+
+/// Removes node 1 through its own address.
+fn shrink(cluster: &Cluster) {
+    succeeds(cluster, &["balancer", "pause"], "the balancer is paused");
+    is_rejected(cluster, &["remove-node", "--id", "2", "--yes"], "the balancer is paused");
+    succeeds(cluster, &["remove-node", "--id", "2", "--cancel"], "node 2 stays");
+    succeeds(cluster, &["balancer", "resume"], "the balancer is active");
+    let (done, text) = command_at(cluster, 1, &["remove-node", "--id", "1", "--yes"]);
+    assert!(done && text.contains("done: node 1 was removed. 3 voters"), "{text}");
+    assert_eq!(placements(cluster), vec![BTreeSet::from([0, 2, 3]); 3]);
+}
+
+#[test]
+fn a_spare_node_serves_the_admin_api_and_replaces_the_lost_node_of_its_rack() {
+    let mut cluster = Cluster::down(Layout { nodes: 4, broker_groups: 2, tables: "" });
+    for (id, rack) in (0..).zip(["a", "b", "c", "c"]) {
+        cluster.node(id).configure(&format!("rack = {rack:?}"));
+        cluster.node_mut(id).start();
+    }
+    cluster.wait_ready();
+    let (lost, spare) = if cluster.wait_balanced(4).placements[1].nodes.contains(&2) { (2, 3) } else { (3, 2) };
+    cluster.node(spare).client().create_topic(TOPIC, &[]);
+    wait_for("the preferred node leads", LIMIT, || cluster.node(spare).client().has_preferred_leader(TOPIC));
+    assert_eq!(cluster.produce(TOPIC, "kept").error_code, 0);
+
+    let address = cluster.node(spare).http_address();
+    for line in ["cluster health", "cluster can-stop --id 0", "cluster clean --wait", "verify"] {
+        let arguments: Vec<&str> = line.split(' ').chain(["-b", &address]).collect();
+        wait_for(line, LIMIT, || duolog(&arguments).status.success());
+    }
+    for (path, text) in
+        [("topics/load/records", "kept"), ("durability", r#""replicas":3"#), ("cluster", r#""rack":"c""#)]
+    {
+        let (_, body) = cluster.node(spare).get(&format!("/api/v1/{path}")).expect("a response");
+        assert!(body.contains(text), "{path}: {body}");
+    }
+    is_rejected(&cluster, &["remove-node", "--id", "1", "--yes"], "rack");
+
+    succeeds(&cluster, &["balancer", "set", "--replace-after", "5s"], "replaced after 5s");
+    cluster.node_mut(lost).kill();
+    wait_for("the spare node has the replica", LIMIT, || placements(&cluster) == [BTreeSet::from([0, 1, spare])]);
+    succeeds(&cluster, &["remove-node", "--id", &lost.to_string(), "--yes"], "was removed");
+    wait_for("the cluster is healthy", LIMIT, || command(&cluster, &["health"]).0);
+    assert_eq!(cluster.fetch_all(TOPIC), ["kept"]);
 }
 
 #[test]

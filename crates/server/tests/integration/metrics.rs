@@ -46,8 +46,8 @@ fn documented_metrics_match_served() {
 }
 
 #[test]
-fn the_only_broker_group_reports_its_transactions() {
-    let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 1, tables: "" });
+fn the_data_group_reports_its_transactions() {
+    let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 2, tables: "" });
     let (_, metrics) = cluster.node(0).get("/metrics").expect("metrics");
     assert!(metrics.lines().any(|line| line.starts_with("duolog_kafka_transactions_")), "{metrics}");
 }

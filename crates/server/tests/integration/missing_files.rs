@@ -18,11 +18,12 @@ fn value(number: usize) -> String {
 }
 
 fn cluster_with_segments(nodes: u64) -> Cluster {
-    Cluster::with_records(Layout { nodes, broker_groups: 1, tables: TABLES }, TOPIC, (0..RECORDS).map(value))
+    Cluster::with_records(Layout { nodes, broker_groups: 2, tables: TABLES }, TOPIC, (0..RECORDS).map(value))
 }
 
 fn oldest_segment(cluster: &Cluster) -> PathBuf {
-    let mut files = cluster.node(0).log_files().into_iter();
+    let dir = cluster.node(0).data().join("groups/1");
+    let mut files = cluster.node(0).log_files().into_iter().filter(|path| path.starts_with(&dir));
     files.find(|path| path.extension().is_some_and(|extension| extension == "segment")).expect("a segment")
 }
 
@@ -68,6 +69,10 @@ fn single_node_reports_missing_segment_and_starts_once_restored() {
     assert!(names(&output, &file) && output.contains("There is no other node to copy it from"), "{output}");
 
     fs::rename(&aside, &file).expect("a file");
+    let replica = cluster.node(0).data().join("groups/1");
+    fs::rename(&replica, &aside).expect("a directory");
+    assert!(!cluster.node(0).verify().0, "a whole replica is missing");
+    fs::rename(&aside, &replica).expect("a directory");
     cluster.node_mut(0).start();
     cluster.wait_ready();
     assert_eq!(cluster.fetch_all(TOPIC), (0..RECORDS).map(value).collect::<Vec<_>>());

@@ -52,11 +52,12 @@ fn send_message(node: &Node) -> Code {
     })
 }
 
-fn commit_offset(node: &Node) -> i16 {
+/// Commits offset 1 of the first partition, and returns the error code.
+pub fn commit_offset(node: &Node, group: &str, topic: &str) -> i16 {
     let partition = OffsetCommitRequestPartition::default().with_committed_offset(1).with_committed_metadata(None);
-    let topic = OffsetCommitRequestTopic::default().with_name(topic_name(TOPIC)).with_partitions(vec![partition]);
+    let topic = OffsetCommitRequestTopic::default().with_name(topic_name(topic)).with_partitions(vec![partition]);
     let request = OffsetCommitRequest::default()
-        .with_group_id(GroupId(text("g")))
+        .with_group_id(GroupId(text(group)))
         .with_generation_id_or_member_epoch(-1)
         .with_topics(vec![topic]);
     node.client().call(8, &request).expect("a response").topics[0].partitions[0].error_code
@@ -69,7 +70,7 @@ fn named_series_exist_and_end_with_their_topic() {
     let node = cluster.node(0);
     assert_eq!(send_message(node), Code::Ok);
     assert_eq!(node.client().fetch(TOPIC, 0, Duration::ZERO).expect("a response").error_code, 0);
-    wait_for("an offset is committed", LIMIT, || commit_offset(node) == 0);
+    wait_for("an offset is committed", LIMIT, || commit_offset(node, "g", TOPIC) == 0);
     assert_ne!(node.client().produce("no topic has this name!", "value").expect("a response").error_code, 0);
 
     // Both protocols count.
@@ -83,7 +84,9 @@ fn named_series_exist_and_end_with_their_topic() {
     assert!(node.metric("duolog_broker_group_fsync_seconds_count{") >= 3);
 
     // The first probe and the first survey of the log may be pending.
-    for series in ["duolog_broker_group_in_sync_replicas{", "duolog_broker_group_log_file_bytes{"] {
+    for series in
+        ["duolog_broker_group_in_sync_replicas{", "duolog_broker_group_log_file_bytes{", "duolog_balancer_alerts{"]
+    {
         wait_for(series, LIMIT, || node.get("/metrics").is_some_and(|(_, metrics)| metrics.contains(series)));
     }
     let (_, metrics) = node.get("/metrics").expect("metrics");

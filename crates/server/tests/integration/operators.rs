@@ -35,7 +35,7 @@ fn invalid_address_is_usage_error() {
         &["cluster", "health", "-b", "127.0.0.1:7070,nowhere:"],
         &["cluster", "add-node", "--id", "3", "-b", "127.0.0.1:0"],
         &["cluster", "remove-node", "--id", "3", "-b", "127.0.0.1:x"],
-        &["cluster", "replace", "--old", "2", "--new", "3", "-b", "9092"],
+        &["cluster", "balancer", "status", "-b", "9092"],
         &["cluster", "drain", "--id", "3", "-b", ":7070"],
         &["cluster", "backup", "--to", "/nowhere", "-b", "http://127.0.0.1:8090/api"],
         &["consume", "t", "--brokers", "ftp://127.0.0.1:9092"],
@@ -66,7 +66,7 @@ fn unreachable_node_is_reported_with_reason() {
         &["cluster", "status"][..],
         &["cluster", "add-node", "--id", "3"],
         &["cluster", "remove-node", "--id", "3"],
-        &["cluster", "replace", "--old", "2", "--new", "3"],
+        &["cluster", "balancer", "wait"],
         &["cluster", "drain", "--id", "3"],
         &["cluster", "backup", "--to", "/nowhere"],
         &["cluster", "recover", "--id", "0"],
@@ -82,7 +82,7 @@ fn unreachable_node_is_reported_with_reason() {
 /// A long poll at a stopping leader gets a not-leader response immediately, before the connection closes.
 #[test]
 fn planned_shutdown_completes_long_polls() {
-    let mut cluster = Cluster::start(Layout { nodes: 3, broker_groups: 1, tables: "" });
+    let mut cluster = Cluster::start(Layout { nodes: 3, broker_groups: 2, tables: "" });
     let mut client = cluster.node(0).client();
     client.create_topic("t", &[]);
     let leader = wait_for_some("a leader", LIMIT, || client.leader("t"));
@@ -105,7 +105,7 @@ fn invalid_or_locked_data_directory_is_rejected() {
     verify(&temp_dir.path().join("missing"), "found no directory");
     verify(temp_dir.path(), "found no node.json");
 
-    let mut cluster = Cluster::down(Layout { nodes: 3, broker_groups: 1, tables: "" });
+    let mut cluster = Cluster::down(Layout { nodes: 3, broker_groups: 2, tables: "" });
     cluster.node_mut(0).start();
     let has_recovered = |(_, reason): (u16, String)| reason.contains("waiting to form or join a cluster");
     wait_for("the node runs", LIMIT, || cluster.node(0).get("/health").is_some_and(has_recovered));
@@ -123,7 +123,7 @@ fn invalid_or_locked_data_directory_is_rejected() {
 
 #[test]
 fn a_node_that_is_not_guarded_has_nothing_to_recover() {
-    let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 1, tables: "" });
+    let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 2, tables: "" });
     let request = ["cluster", "recover", "--id", "0", "-b", &cluster.node(0).http_address(), "--accept-loss"];
     for arguments in [&request[..6], &request] {
         let output = duolog(arguments);
@@ -134,7 +134,7 @@ fn a_node_that_is_not_guarded_has_nothing_to_recover() {
 
 #[test]
 fn missing_message_error_shows_valid_range() {
-    let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 1, tables: "" });
+    let cluster = Cluster::start(Layout { nodes: 1, broker_groups: 2, tables: "" });
     let commands = Commands::of(&cluster);
     commands.run(&["topic", "create", "t", "--partitions", "2"]);
     assert!(commands.produce(&["t", "--partition", "0", "--key-separator", ":"], "a:1\nb:2\nc:3\n").status.success());

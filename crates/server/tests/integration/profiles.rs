@@ -40,7 +40,7 @@ impl User {
 
 #[test]
 fn profile_keeps_its_credentials_and_survives_the_loss_of_its_node() {
-    let mut cluster = Cluster::start(Layout { nodes: 3, broker_groups: 1, tables: AUTH });
+    let mut cluster = Cluster::start(Layout { nodes: 3, broker_groups: 2, tables: AUTH });
     let (user, kafka) = (User::new(), format!("127.0.0.1:{}", cluster.node(0).ports.kafka));
     let http = cluster.node(1).http_address();
     user.expect(
@@ -93,7 +93,7 @@ fn profile_keeps_its_credentials_and_survives_the_loss_of_its_node() {
 
 #[test]
 fn new_credentials_are_not_sent_without_tls() {
-    let (cluster, user) = (Cluster::start(Layout { nodes: 1, broker_groups: 1, tables: "" }), User::new());
+    let (cluster, user) = (Cluster::start(Layout { nodes: 1, broker_groups: 2, tables: "" }), User::new());
     let http = cluster.node(0).http_address();
     user.expect(&format!("user create ann --new-password {PASSWORD} -b {http}"), 1, "--allow-cleartext-password");
     user.expect(&format!("user create ann -b {http}"), 0, "created");
@@ -107,7 +107,7 @@ fn node_certificate_replaces_the_login_on_the_http_port() {
     let node = authority.issue_node(NODE_NAME, &["127.0.0.1".to_owned()], 1).unwrap();
     let node = node.write(user.0.path(), "node").unwrap();
     authority.issue_user("admin", 1).unwrap().write(user.0.path(), "admin").unwrap();
-    let mut cluster = Cluster::down(Layout { nodes: 1, broker_groups: 1, tables: "" });
+    let mut cluster = Cluster::down(Layout { nodes: 1, broker_groups: 2, tables: "" });
     let tls = format!("[tls]\ncertificate_path = {:?}\nkey_path = {:?}\nca_path = {ca:?}\n", node.chain, node.key);
     cluster.node(0).configure(&format!("{AUTH}{tls}"));
     cluster.node_mut(0).start();

@@ -440,7 +440,7 @@ pub async fn drain(clients: &Clients) {
             };
             match read {
                 Some(read) if committed >= Some(read.high_watermark) => break,
-                Some(_) => {}
+                Some(_) => sleep(COMMIT_EVERY).await,
                 None => leader = clients.cluster.after(leader),
             }
             if Instant::now() >= end {
@@ -450,7 +450,7 @@ pub async fn drain(clients: &Clients) {
                 ));
                 return;
             }
-            sleep(COMMIT_EVERY).await;
+            sleep(PAUSE).await;
         }
     }
 }

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{Clients, RECOVERY};
 use crate::cold_files::is_cold;
-use crate::node::{BROKER_GROUPS, MembershipStatus, SimNode};
+use crate::node::SimNode;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -23,11 +23,12 @@ type Batches = Vec<(BatchLocation, Bytes)>;
 /// Waits until each replica has all its live batches in files that are clean, and compares the batches. All writers must have stopped.
 pub async fn check(clients: &Clients) {
     let end = Instant::now() + RECOVERY;
-    for group in (0..BROKER_GROUPS).map(BrokerGroupId) {
+    for group in clients.cluster.topology().groups.keys().copied() {
         let mut known = BTreeMap::new();
-        for node in clients.cluster.nodes.iter().filter(|node| node.membership() == MembershipStatus::Present) {
+        for node in clients.cluster.holders(group) {
             let checked = loop {
                 match check_replica(node, group) {
+                    Err(_) if !clients.cluster.holds(node, group) => break Ok(Vec::new()),
                     Err(_) if Instant::now() < end => sleep(POLL_INTERVAL).await,
                     checked => break checked,
                 }

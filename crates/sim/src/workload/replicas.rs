@@ -1,63 +1,49 @@
-//! Checks that every replica can serve all data. Each node leads every broker group once and is read in full, because
+//! Checks that every replica can serve all data. Each node leads each of its data groups once and is read in full, because
 //! missing data shows only on a leader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use duolog_broker::BrokerError;
+use duolog_broker::api::TopicRef;
 use duolog_checker::history::Value;
-use duolog_types::{BrokerGroupId, NodeId};
+use duolog_types::NodeId;
 use tokio::time::{Instant, sleep};
 
 use super::{Clients, RECOVERY};
 use crate::cluster::Failure;
-use crate::node::{BROKER_GROUPS, MembershipStatus};
 
 /// The time for a leadership transfer.
 const TRANSFER: Duration = Duration::from_millis(200);
 
-/// The records of each partition, by topic and partition number.
-type Contents = BTreeMap<(String, i32), Vec<(i64, Value)>>;
-
-/// Reads from each node in turn. All writers must have stopped.
+/// Reads from each replica in turn. All writers must have stopped.
 pub async fn read_from_each(clients: &Clients) {
-    let mut reference: Option<(u32, Contents)> = None;
-    let nodes = clients.cluster.nodes.iter();
-    for node in nodes.filter(|node| node.membership() == MembershipStatus::Present).map(|node| node.id as usize) {
-        let contents = match read_from(clients, node).await {
-            Ok(contents) => contents,
-            Err(text) => {
-                clients.report(text);
-                continue;
-            }
-        };
-        let id = clients.cluster.nodes[node].id;
-        let Some((first, expected)) = &reference else {
-            reference = Some((id, contents));
-            continue;
-        };
-        for ((topic, partition), found) in &contents {
-            if expected[&(topic.clone(), *partition)] != *found {
-                let text = format!("node {id} serves different records of {topic}-{partition} than node {first}");
-                clients.report(text);
-            }
-        }
-    }
-}
-
-/// Reads all partitions from one node.
-async fn read_from(clients: &Clients, node: usize) -> Result<Contents, String> {
     let cluster = &clients.cluster;
-    let of_modes = cluster.topics.iter().map(|topic| (&topic.name, topic.partition_count));
-    let of_messages = cluster.message_topics.iter().map(|topic| (&topic.name, topic.partition_count));
-    let mut contents = Contents::new();
-    for (topic, partitions) in of_modes.chain(of_messages) {
-        for partition in 0..partitions {
-            let records = read_partition(clients, node, topic, partition).await?;
-            contents.insert((topic.clone(), partition), records);
+    let of_messages = cluster.message_topics.iter().map(|topic| &topic.name);
+    let topics: Vec<_> = cluster.topics.iter().map(|topic| &topic.name).chain(of_messages).collect();
+    // The first node that served each partition, and its records.
+    let mut known = BTreeMap::new();
+    for node in cluster.nodes.iter().filter(|node| node.is_present()) {
+        let id = node.id;
+        for topic in &topics {
+            let Some(Ok(view)) = node.inspect(|broker| broker.metadata().topic(&TopicRef::Name((*topic).clone())))
+            else {
+                return clients.report(format!("node {id} does not know the topic {topic}"));
+            };
+            for held in view.partitions.iter().filter(|partition| cluster.holds(node, partition.broker_group)) {
+                let partition = held.partition.cast_signed();
+                let records = match read_partition(clients, id as usize, topic, partition).await {
+                    Ok(records) => records,
+                    Err(text) => return clients.report(text),
+                };
+                let (first, expected) = known.entry((topic, partition)).or_insert_with(|| (id, records.clone()));
+                if *expected != records {
+                    clients
+                        .report(format!("node {id} serves different records of {topic}-{partition} than node {first}"));
+                }
+            }
         }
     }
-    Ok(contents)
 }
 
 async fn read_partition(
@@ -95,11 +81,11 @@ async fn read_partition(
     Err(format!("node {id} cannot serve {topic}-{partition} from offset {position}: {last}"))
 }
 
-/// Transfers all leaderships to `node`.
+/// Transfers the leadership of all its data groups to `node`.
 fn lead_everything(clients: &Clients, node: usize) {
     let nodes = &clients.cluster.nodes;
     let to = NodeId(u64::from(nodes[node].id));
-    for group in (0..BROKER_GROUPS).map(BrokerGroupId) {
+    for group in nodes[node].replicas().map(|replica| replica.id()).filter(|group| !group.is_system()) {
         nodes.iter().for_each(|leader| {
             leader.transfer(group, to);
         });

@@ -1,6 +1,7 @@
 //! The simulation of one seed: a cluster and its clients run with faults, then without, and the history is checked.
 
 mod faults;
+mod placement;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -21,12 +22,13 @@ use crate::injected_bug::InjectedBug;
 use crate::interpose;
 use crate::load_profile::LoadProfile;
 use crate::net::Links;
-use crate::node::{NODES, NODES_MAX, SimNode, host};
+use crate::node::{NODES, Setup, SimNode, Storage, host};
+use crate::observer::Observer;
 use crate::process::{Process, TICK};
 use crate::random::Random;
 use crate::theme::Theme;
 use crate::workload::{self, Clients, Phase};
-use faults::{Ending, LATENCY_MIN, Members, Skew};
+use faults::{Ending, LATENCY_MIN, LostDisk, Members, Skew};
 
 const CLIENT: &str = "client";
 /// The longest time from the last fault until every partition accepts records.
@@ -34,7 +36,11 @@ const PROGRESS_MAX: Duration = Duration::from_secs(15);
 /// Faults begin after this time.
 const CALM: Duration = Duration::from_secs(3);
 /// Longest simulated time; reached only if something hangs.
-const LIMIT: Duration = Duration::from_secs(600);
+const LIMIT: Duration = Duration::from_secs(900);
+/// While the changes of the theme `scale` last, its faults go on for up to this many times the load.
+const SCALE_LOADS: u32 = 6;
+/// The nodes are observed once in this many steps.
+const OBSERVED_EVERY: u64 = 5;
 
 /// Steps of this process's simulation so far, a [`TICK`] each.
 static STEPS: AtomicU64 = AtomicU64::new(0);
@@ -60,6 +66,7 @@ pub struct Outcome {
 #[derive(Debug, Clone, Copy)]
 pub struct Plan {
     pub seed: u64,
+    pub theme: Theme,
     pub profile: LoadProfile,
     pub load: Duration,
     pub bug: Option<InjectedBug>,
@@ -81,15 +88,18 @@ pub fn run(plan: Plan, home: &Path) -> Outcome {
         .tcp_capacity(1 << 16)
         .enable_random_order()
         .build();
-    let nodes: Vec<Arc<SimNode>> = (0..NODES_MAX)
-        .map(|id| SimNode::new(id, home, random.fork(), links.clone(), plan.profile, plan.bug))
+    let Plan { theme, profile, bug, .. } = plan;
+    let has_racks = theme == Theme::Large || theme == Theme::Scale && random.one_in(2);
+    let auto_join = theme == Theme::Large || random.one_in(2);
+    let setup = Setup { broker_groups: theme.broker_groups(), has_racks, auto_join, profile, bug };
+    let nodes: Vec<Arc<SimNode>> = (0..theme.nodes_max())
+        .map(|id| SimNode::new(id, home, random.fork(), links.clone(), setup))
         .map(Arc::new)
         .collect();
     for node in &nodes[..NODES as usize] {
         let node = node.clone();
         sim.host(host(node.id), move || node.clone().run_machine());
     }
-    let theme = Theme::choose(&mut random);
     let (topics, message_topics) = (theme.topics(), workload::message_topics(theme, &mut random));
     let transaction_topics = Arc::new(workload::transaction_topics(theme, &mut random));
     let cluster = SimCluster {
@@ -106,7 +116,11 @@ pub fn run(plan: Plan, home: &Path) -> Outcome {
         clients,
         random,
         links,
-        reach: Reach::new(NODES, NODES_MAX),
+        reach: Reach::new(NODES, theme.nodes_max()),
+        observer: Observer::default(),
+        lost_disk: None,
+        disk_copy: None,
+        has_faults: false,
         members: Members::default(),
         is_draining: Rc::default(),
         skew,
@@ -121,6 +135,8 @@ pub fn run(plan: Plan, home: &Path) -> Outcome {
     };
     (0..NODES).for_each(|node| world.start_process(node));
     let mut errors: Vec<String> = world.live(plan.load).err().map(|error| error.to_string()).into_iter().collect();
+    let is_complete = errors.is_empty();
+    world.fault_log.borrow_mut().extend(world.describe_cluster());
     let World { load, broken, faults, fault_log, clients, .. } = world;
     errors.extend(broken);
     errors.extend(cluster.nodes.iter().flat_map(|node| node.take_violations()));
@@ -135,7 +151,9 @@ pub fn run(plan: Plan, home: &Path) -> Outcome {
     };
     let (topics, message_topics) = (cluster.topics.to_vec(), cluster.message_topics.to_vec());
     let history = History { run, topics, message_topics, events: recorder.take() };
-    let findings = check::check(&history);
+    let mut findings = check::check(&history);
+    // Without the final read, every record would count as lost.
+    findings.violations.retain(|_| is_complete);
     Outcome { history, findings, errors, faults, fault_log: fault_log.into_inner() }
 }
 
@@ -149,7 +167,13 @@ pub struct World {
     pub random: Random,
     pub links: Links,
     pub reach: Reach,
+    pub observer: Observer,
     pub members: Members,
+    pub lost_disk: Option<LostDisk>,
+    /// A node, and the time and content of a snapshot of its disk.
+    pub disk_copy: Option<(u32, Duration, Storage)>,
+    /// Whether faults are being injected.
+    pub has_faults: bool,
     /// Whether a node is drained, or is about to be.
     pub is_draining: Rc<Cell<bool>>,
     pub skew: Skew,
@@ -183,8 +207,11 @@ impl World {
         let (clients, random) = (self.clients.clone(), self.random.fork());
         self.sim.client(CLIENT, workload::run(clients, random));
         self.for_time(CALM)?;
-        let end = self.sim.elapsed() + load;
-        while self.sim.elapsed() < end {
+        self.plan_changes();
+        self.has_faults = true;
+        let begin = self.sim.elapsed();
+        let is_scaling = |world: &World| world.theme == Theme::Scale && world.members.is_changing();
+        while self.sim.elapsed() < begin + load * if is_scaling(self) { SCALE_LOADS } else { 1 } {
             self.fault();
             let pause = self.random.ms(200..4_000);
             self.for_time(pause)?;
@@ -192,11 +219,13 @@ impl World {
         self.heal();
         self.for_time(Duration::from_secs(2))?;
         self.check_progress()?;
-        self.finish_change()?;
         self.finish_drain()?;
+        self.finish_changes()?;
         self.fill_one_disk()?;
         self.load.1 = self.now_ms();
         self.clients.phase.set(Phase::Drain);
+        self.finish_changes()?;
+        self.check_placement()?;
         let is_read = Rc::new(Cell::new(false));
         let (read, clients) = (is_read.clone(), self.clients.clone());
         self.sim.client("reader", async move {
@@ -204,10 +233,19 @@ impl World {
             read.set(true);
             Ok(())
         });
+        // The balancer may still react to the disk that was full.
+        self.for_time(CALM)?;
+        let move_count = self.move_count();
         self.steps(|_| !is_read.get())?;
+        if self.move_count() > move_count {
+            return Err("the balancer does not come to rest: it has started a move without load or faults".into());
+        }
         self.count_cut_logs();
         self.count_cleaning();
-        self.check_members()
+        self.check_placement()?;
+        self.faults.insert("moves of broker groups", self.move_count());
+        self.faults.insert("replicas deleted", self.observer.deleted.len() as u64);
+        if self.theme == Theme::Large { self.measure_traffic() } else { Ok(()) }
     }
 
     /// Checks that, soon after the last fault, every partition accepts records again.
@@ -280,7 +318,7 @@ impl World {
 
     pub fn step(&mut self) -> turmoil::Result {
         interpose::set_now(self.sim.elapsed());
-        STEPS.fetch_add(1, Ordering::Relaxed);
+        let step = STEPS.fetch_add(1, Ordering::Relaxed);
         self.sim.step()?;
         self.run_processes();
         if self.sim.elapsed() >= LIMIT {
@@ -288,6 +326,13 @@ impl World {
         }
         self.crash_trapped();
         self.handle_exits();
+        if step.is_multiple_of(OBSERVED_EVERY) {
+            self.observe(step / OBSERVED_EVERY);
+            self.crash_at_steps();
+        }
+        if let Some(violation) = self.observer.violations.pop_first() {
+            return Err(format!("at {} ms, {violation}", self.now_ms()).into());
+        }
         self.end_faults();
         Ok(())
     }

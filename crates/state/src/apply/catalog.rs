@@ -1,22 +1,23 @@
 //! Applies catalog commands.
 
 use duolog_record::group::GroupId;
+use duolog_types::topology::Topology;
 use duolog_types::{BrokerGroupId, GroupConfig, ProducerId, TimestampMs, TopicConfig, TopicId, limits};
 
 use super::context::Context;
 use super::{access, partition_numbers};
-use crate::command::{CatalogCommand, ClusterNode, Response};
+use crate::command::{CatalogCommand, Response};
 use crate::event::{CatalogChange, StateEvent};
 use crate::rows::{
-    CatalogGroup, CatalogTopic, ClusterRow, Counter, DeletedTopic, NameRow, QuotasRow, RetiredNodeRow, TopicDefaultsRow,
+    CatalogGroup, CatalogTopic, ClusterRow, Counter, DeletedTopic, NameRow, QuotasRow, TopicDefaultsRow,
 };
 use crate::tables::TableId;
 use crate::{StateError, keys, reader};
 
 pub(super) fn apply(context: &mut Context<'_>, command: CatalogCommand) -> Result<Response, StateError> {
     match command {
-        CatalogCommand::InitCluster { cluster_id, nodes, data_groups, coordinator_slots } => {
-            init_cluster(context, ClusterRow { cluster_id, nodes, data_groups, coordinator_slots })
+        CatalogCommand::InitCluster { cluster_id, data_groups, coordinator_slots } => {
+            init_cluster(context, ClusterRow { cluster_id, data_groups, coordinator_slots })
         }
         CatalogCommand::CreateTopic { name, id, partitions, config, timestamp } => {
             create_topic(context, name, id, partitions, config, timestamp)
@@ -45,10 +46,7 @@ pub(super) fn apply(context: &mut Context<'_>, command: CatalogCommand) -> Resul
         CatalogCommand::DeleteUser { name } => access::delete_user(context, &name),
         CatalogCommand::AddAcls(acls) => access::add_acls(context, acls),
         CatalogCommand::DeleteAcls(acls) => access::delete_acls(context, &acls),
-        CatalogCommand::RetireNode { node } => {
-            context.put(TableId::Catalog, keys::retired_node(node), &RetiredNodeRow(node));
-            Ok(Response::Ok)
-        }
+        CatalogCommand::PutTopology(topology) => put_topology(context, &topology),
         CatalogCommand::SkipProducerIds { next } => {
             let next = reader::next_producer_id(&context.tables)?.max(u64::try_from(next.0).unwrap_or(0));
             context.put(TableId::Catalog, keys::NEXT_PRODUCER_ID.to_vec(), &Counter(next));
@@ -68,29 +66,46 @@ pub(super) fn apply(context: &mut Context<'_>, command: CatalogCommand) -> Resul
     }
 }
 
-fn init_cluster(context: &mut Context<'_>, row: ClusterRow) -> Result<Response, StateError> {
+fn init_cluster(context: &mut Context<'_>, mut row: ClusterRow) -> Result<Response, StateError> {
     if let Some(first) = reader::cluster(&context.tables)? {
         return Ok(Response::ClusterInitialized { cluster_id: first.cluster_id });
     }
-    if let Err(reason) = check_cluster(&row.nodes, &row.data_groups, &row.coordinator_slots) {
+    if let Err(reason) = check_cluster(&row.data_groups, &row.coordinator_slots) {
         return Ok(Response::Invalid(reason));
     }
+    // The proposer may not have known the newest groups.
+    add_data_groups(&mut row, &reader::topology(&context.tables)?);
     context.put(TableId::Catalog, keys::CLUSTER.to_vec(), &row);
     bump_version(context, CatalogChange::Cluster)?;
     Ok(Response::ClusterInitialized { cluster_id: row.cluster_id })
 }
 
-fn check_cluster(nodes: &[ClusterNode], groups: &[BrokerGroupId], slots: &[BrokerGroupId]) -> Result<(), String> {
-    if nodes.is_empty() {
-        return Err("a cluster needs at least one node".to_owned());
+fn put_topology(context: &mut Context<'_>, topology: &Topology) -> Result<Response, StateError> {
+    let found = reader::topology(&context.tables)?.version;
+    if topology.version != found + 1 {
+        return Ok(Response::VersionConflict { found, expected: topology.version.saturating_sub(1) });
     }
-    // A cluster with a single broker group stores its data in the system group.
-    let alone = groups == [BrokerGroupId::SYSTEM];
-    if groups.is_empty() || (groups.contains(&BrokerGroupId::SYSTEM) && !alone) || !groups.is_sorted_by(|a, b| a < b) {
+    context.put(TableId::Catalog, keys::TOPOLOGY.to_vec(), topology);
+    if let Some(mut cluster) = reader::cluster(&context.tables)?
+        && add_data_groups(&mut cluster, topology)
+    {
+        context.put(TableId::Catalog, keys::CLUSTER.to_vec(), &cluster);
+        bump_version(context, CatalogChange::Cluster)?;
+    }
+    Ok(Response::Ok)
+}
+
+/// Returns whether the topology has groups that the row lacked.
+fn add_data_groups(cluster: &mut ClusterRow, topology: &Topology) -> bool {
+    let last = cluster.data_groups.last().copied();
+    cluster.data_groups.extend(topology.data_groups().filter(|group| Some(*group) > last));
+    cluster.data_groups.last().copied() != last
+}
+
+fn check_cluster(groups: &[BrokerGroupId], slots: &[BrokerGroupId]) -> Result<(), String> {
+    if groups.is_empty() || groups.contains(&BrokerGroupId::SYSTEM) || !groups.is_sorted_by(|a, b| a < b) {
         let groups = duolog_types::list(groups);
-        return Err(format!(
-            "data groups {groups}: expected at least one, ascending, and the system group only if it is the only one"
-        ));
+        return Err(format!("data groups {groups}: expected at least one, ascending, and not the system group"));
     }
     if slots.len() != limits::COORDINATOR_SLOTS as usize {
         return Err(format!("found {} coordinator slots, expected {}", slots.len(), limits::COORDINATOR_SLOTS));
@@ -170,7 +185,8 @@ fn delete_topic(context: &mut Context<'_>, id: TopicId) -> Result<Response, Stat
     partition_numbers::release(context, &topic.numbers)?;
     context.tables.delete(TableId::Catalog, keys::catalog_topic(id));
     context.tables.delete(TableId::Catalog, keys::catalog_name(&topic.name));
-    context.put(TableId::Catalog, keys::catalog_deleted(id), &DeletedTopic { version });
+    context.put(TableId::Catalog, keys::catalog_deleted(id), &DeletedTopic { version, partitions: topic.partitions });
+    context.put(TableId::Catalog, keys::catalog_deleted_name(&topic.name), &NameRow(id));
     Ok(Response::TopicChanged { version })
 }
 

@@ -1,13 +1,12 @@
 //! Catalog commands: cluster, topics, producer id blocks, group configs, users and ACLs.
 
 use duolog_record::group::GroupId;
+use duolog_types::topology::Topology;
 use duolog_types::{
     Acl, BrokerGroupId, GroupConfig, NodeId, ProducerId, QuotaChange, QuotaEntity, TimestampMs, TopicConfig, TopicId,
     User,
 };
 use serde::{Deserialize, Serialize};
-
-use crate::rows::ClusterNode;
 
 /// A catalog change. Each successful one increments the catalog version, except those for producer ids, which no node
 /// tracks.
@@ -17,8 +16,6 @@ pub enum CatalogCommand {
     InitCluster {
         /// Id of the cluster.
         cluster_id: String,
-        /// The bootstrap nodes.
-        nodes: Vec<ClusterNode>,
         /// The data groups, ascending.
         data_groups: Vec<BrokerGroupId>,
         /// The data group of each of the `COORDINATOR_SLOTS` coordinator slots.
@@ -99,11 +96,8 @@ pub enum CatalogCommand {
     AddAcls(Vec<Acl>),
     /// Deletes ACLs; missing ones are skipped.
     DeleteAcls(Vec<Acl>),
-    /// Decommissions a node. Its id is never reused.
-    RetireNode {
-        /// Its id.
-        node: NodeId,
-    },
+    /// Replaces the topology, if the new one has the next version. The catalog version changes only if broker groups are added.
+    PutTopology(Box<Topology>),
     /// Skips all producer ids below `next`.
     SkipProducerIds {
         /// The lowest id that may be allocated next.

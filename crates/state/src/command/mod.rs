@@ -16,7 +16,6 @@ use bytes::Bytes;
 use duolog_types::{Offset, ProducerId, TopicId};
 use serde::{Deserialize, Serialize};
 
-pub use crate::rows::ClusterNode;
 pub use catalog::CatalogCommand;
 pub use compaction::{Rewrite, RewriteItem};
 pub use deferred::{CheckBack, DeferredCommand};
@@ -209,7 +208,6 @@ mod tests {
         for command in [
             Command::Catalog(CatalogCommand::InitCluster {
                 cluster_id: String::new(),
-                nodes: Vec::new(),
                 data_groups: Vec::new(),
                 coordinator_slots: Vec::new(),
             }),

@@ -20,9 +20,7 @@ use duolog_types::{
     TopicConfig, TopicId, TopicPartition,
 };
 
-use crate::command::{
-    CatalogCommand, ClusterNode, Command, GroupCommand, OffsetTruncation, PartitionCommand, Progress,
-};
+use crate::command::{CatalogCommand, Command, GroupCommand, OffsetTruncation, PartitionCommand, Progress};
 use crate::kinds::{AppliedEntry, EntryKind};
 use crate::rows::{DeferredRow, DeferredState};
 use crate::run::RunBarrier;
@@ -352,7 +350,6 @@ impl SampleLog {
         Command::Catalog(match self.below(10) {
             0 => CatalogCommand::InitCluster {
                 cluster_id: format!("cluster-{}", self.next_index),
-                nodes: vec![ClusterNode { id: NodeId(1), host: "localhost".to_owned(), kafka_port: 9092 }],
                 data_groups: vec![BrokerGroupId(1)],
                 coordinator_slots: vec![BrokerGroupId(1); 64],
             },

@@ -1,12 +1,13 @@
 //! Catalog reads: cluster, topics, group configs, users and ACLs. Only the system group has a catalog.
 
 use duolog_record::group::GroupId;
-use duolog_types::{Acl, ClientQuotas, NodeId, TopicId};
+use duolog_types::topology::Topology;
+use duolog_types::{Acl, ClientQuotas, TopicId};
 
 use super::{for_each, get};
 use crate::rows::{
     AclRow, CatalogGroup, CatalogTopic, CatalogUser, ClusterRow, Counter, DeletedTopic, NameRow, QuotasRow,
-    RetiredNodeRow, TopicDefaultsRow,
+    TopicDefaultsRow,
 };
 use crate::tables::{TableId, TableReader};
 use crate::{StateError, codec, keys};
@@ -60,6 +61,17 @@ pub fn topic_by_name(tables: &dyn TableReader, name: &str) -> Result<Option<(Top
 /// See [`super::applied`].
 pub fn deleted_topic(tables: &dyn TableReader, id: TopicId) -> Result<Option<DeletedTopic>, StateError> {
     get(tables, TableId::Catalog, &keys::catalog_deleted(id))
+}
+
+/// The tombstone of the last deleted topic with a name.
+///
+/// # Errors
+/// See [`super::applied`].
+pub fn deleted_topic_by_name(tables: &dyn TableReader, name: &str) -> Result<Option<DeletedTopic>, StateError> {
+    match get(tables, TableId::Catalog, &keys::catalog_deleted_name(name))? {
+        Some(NameRow(id)) => deleted_topic(tables, id),
+        None => Ok(None),
+    }
 }
 
 /// All topics, by id.
@@ -148,18 +160,12 @@ pub fn users(tables: &dyn TableReader) -> Result<Vec<(String, CatalogUser)>, Sta
     Ok(users)
 }
 
-/// Decommissioned nodes, ascending.
+/// The nodes and the replicas of the broker groups; the default before the cluster has formed.
 ///
 /// # Errors
 /// See [`super::applied`].
-pub fn retired_nodes(tables: &dyn TableReader) -> Result<Vec<NodeId>, StateError> {
-    let mut nodes = Vec::new();
-    for_each(tables, TableId::Catalog, b"x".to_vec(), Some(b"y"), |_, value| {
-        let RetiredNodeRow(node) = codec::decode(value)?;
-        nodes.push(node);
-        Ok(())
-    })?;
-    Ok(nodes)
+pub fn topology(tables: &dyn TableReader) -> Result<Topology, StateError> {
+    Ok(get(tables, TableId::Catalog, keys::TOPOLOGY)?.unwrap_or_default())
 }
 
 /// Whether an ACL exists.

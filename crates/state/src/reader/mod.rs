@@ -19,8 +19,8 @@ mod times;
 mod transactions;
 
 pub use catalog::{
-    acls, catalog_version, client_quotas, cluster, deleted_topic, group_config, group_configs, has_acl,
-    next_producer_id, retired_nodes, topic_by_id, topic_by_name, topic_defaults, topics, user, user_acls, users,
+    acls, catalog_version, client_quotas, cluster, deleted_topic, deleted_topic_by_name, group_config, group_configs,
+    has_acl, next_producer_id, topic_by_id, topic_by_name, topic_defaults, topics, topology, user, user_acls, users,
 };
 pub use consumer_groups::{consumer_groups, has_consumer_members};
 pub use deferred::{Timer, deferred, deferred_of_topic, reference_behind, references, timers, timers_from};

@@ -1,10 +1,8 @@
 //! Catalog commands for settings of the whole cluster.
 
-use duolog_state::command::{CatalogCommand, ClusterNode, Command, Response};
+use duolog_state::command::{CatalogCommand, Command, Response};
 use duolog_state::{AppliedEntry, EntryKind, Machine, MemoryTables, reader};
-use duolog_types::{
-    BrokerGroupId, LogIndex, NodeId, QuotaEntity, QuotaKind, Term, TimestampMs, TopicConfig, TopicId, limits,
-};
+use duolog_types::{BrokerGroupId, LogIndex, QuotaEntity, QuotaKind, Term, TimestampMs, TopicConfig, TopicId, limits};
 
 struct Catalog {
     machine: Machine<MemoryTables>,
@@ -17,7 +15,6 @@ impl Catalog {
         let mut catalog = Self { machine: Machine::open(MemoryTables::new()).unwrap(), next: 0 };
         catalog.apply(CatalogCommand::InitCluster {
             cluster_id: "c".to_owned(),
-            nodes: vec![ClusterNode { id: NodeId(0), host: "h".to_owned(), kafka_port: 1 }],
             data_groups: vec![BrokerGroupId(1)],
             coordinator_slots: vec![BrokerGroupId(1); limits::COORDINATOR_SLOTS as usize],
         });

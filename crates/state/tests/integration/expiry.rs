@@ -2,11 +2,11 @@
 
 use duolog_record::consumer_group::{ConsumerGroupHeader, ConsumerGroupUpdate, ConsumerMember};
 use duolog_record::group::{CommittedOffset, GroupId, GroupMetadata, GroupRecord, GroupState, MemberId, OffsetCommit};
-use duolog_state::command::{CatalogCommand, ClusterNode, Command, GroupCommand, Progress};
+use duolog_state::command::{CatalogCommand, Command, GroupCommand, Progress};
 use duolog_state::{
     AppliedEntry, CatalogChange, EntryKind, Machine, MemoryTables, Response, StateEvent, TableReader, reader,
 };
-use duolog_types::{BrokerGroupId, LogIndex, NodeId, Offset, Term, TimestampMs, TopicConfig, TopicId, TopicPartition};
+use duolog_types::{BrokerGroupId, LogIndex, Offset, Term, TimestampMs, TopicConfig, TopicId, TopicPartition};
 
 const TOPIC: TopicId = TopicId([4; 16]);
 
@@ -132,7 +132,6 @@ fn adding_partitions_requires_expected_version() {
     assert_eq!(log.apply(add(&[1], 0)).0, Response::NoSuchTopic);
     log.apply(Command::Catalog(CatalogCommand::InitCluster {
         cluster_id: "c".to_owned(),
-        nodes: vec![ClusterNode { id: NodeId(0), host: "h".to_owned(), kafka_port: 1 }],
         data_groups: vec![BrokerGroupId(1), BrokerGroupId(2)],
         coordinator_slots: vec![BrokerGroupId(1); 64],
     }));

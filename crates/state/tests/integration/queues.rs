@@ -2,9 +2,9 @@
 
 use duolog_record::group::GroupId;
 use duolog_record::light::lock_key;
-use duolog_state::command::{CatalogCommand, ClusterNode, Command, LockChange, PartitionCommand, Response};
+use duolog_state::command::{CatalogCommand, Command, LockChange, PartitionCommand, Response};
 use duolog_state::{AppliedEntry, EntryKind, Machine, MemoryTables, reader};
-use duolog_types::{BrokerGroupId, LogIndex, NodeId, Term, TimestampMs, TopicConfig, TopicId, TopicPartition, limits};
+use duolog_types::{BrokerGroupId, LogIndex, Term, TimestampMs, TopicConfig, TopicId, TopicPartition, limits};
 
 const GROUP: BrokerGroupId = BrokerGroupId(1);
 
@@ -15,7 +15,6 @@ impl Log {
         let mut log = Self(Machine::open(MemoryTables::new()).unwrap());
         log.apply(Command::Catalog(CatalogCommand::InitCluster {
             cluster_id: "c".to_owned(),
-            nodes: vec![ClusterNode { id: NodeId(0), host: "h".to_owned(), kafka_port: 1 }],
             data_groups: vec![GROUP],
             coordinator_slots: vec![GROUP; limits::COORDINATOR_SLOTS as usize],
         }));

@@ -32,6 +32,7 @@ use crate::partition::reader::PartitionReader;
 use crate::pop::PopService;
 use crate::replica::{Replica, storage};
 
+pub(crate) use pull::FindLightCommits;
 pub(crate) use retention::run as trim_light_queues;
 pub(crate) use subscriptions::{Candidate, LiteSubscriptions, Subscriber};
 
@@ -60,10 +61,10 @@ impl Binding {
 }
 
 /// Prepares a locked queue for [`cursor`]. Returns its [`PopQueue::lite_epoch`].
-pub(super) async fn enter(service: &PopService, replica: &Replica, queue: &mut Queue) -> ItemResult<u64> {
+pub(super) async fn enter(replica: &Replica, queue: &mut Queue) -> ItemResult<u64> {
     if let Some(barrier) = queue.pop.lite_barrier(replica.clock().now()) {
         queue.is_unbound = false;
-        service.queues(replica).submit(queue, barrier).await.map_err(|_| replica.not_leader())??;
+        replica.pop_queues().submit(queue, barrier).await.map_err(|_| replica.not_leader())??;
         queue.pop.pass_lite_barrier(rand::random());
     }
     Ok(queue.pop.lite_epoch().expect("a barrier was passed"))
@@ -92,7 +93,7 @@ pub(super) async fn leave(
     queue.is_unbound = true;
     if let Some(update) = queue.pop.leave_lite(system.clock().now()) {
         // If it fails, so do all later updates of the queue.
-        drop(service.queues(&partition.replica).submit(queue, update));
+        drop(partition.replica.pop_queues().submit(queue, update));
     }
     Ok(())
 }
@@ -120,7 +121,7 @@ pub(super) fn progress(
     }
     let dropped = queue.pop.drop_deleted(replica.log_start(partition)?, replica.clock().now());
     if !dropped.is_empty() {
-        drop(service.queues(replica).submit(queue, dropped));
+        drop(replica.pop_queues().submit(queue, dropped));
     }
     let end = reader::log_end(&*replica.tables(), partition).map_err(storage)?.unwrap_or_default();
     let first_pending = |order| queue.pop.first_pending(order);

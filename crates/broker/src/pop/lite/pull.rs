@@ -12,6 +12,7 @@ use duolog_state::rows::{LightCommit, LightQueueRow};
 use duolog_state::{Response, StateError, TableReader, reader};
 use duolog_types::{BrokerGroupId, FlushPolicy, Offset, Term, TimestampMs, TopicPartition};
 use futures_util::future::BoxFuture;
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::activity::Volume;
@@ -20,6 +21,7 @@ use crate::api::{ItemResult, Redirect, RunningConsumers};
 use crate::error::BrokerError;
 use crate::filter::CompiledFilter;
 use crate::group::{holder_of, holders_of, redirect_of};
+use crate::partition::leader_query::{Leader, LeaderQuery, ask};
 use crate::partition::reader::LongPoll;
 use crate::partition::records::{self, DECOMPRESSED_BYTES_MAX};
 use crate::pop::PopService;
@@ -195,11 +197,8 @@ impl PopService {
         host: BrokerGroupId,
     ) -> BoxFuture<'a, ItemResult<bool>> {
         Box::pin(async move {
-            let (replica, deadline) = (self.replicas.get(host)?, Instant::now() + COMMIT_TIMEOUT);
-            self.replicas.catch_up(&replica, deadline).await.ok_or(BrokerError::LeaderNotAvailable)?;
-            let find = || reader::light_queues_of_group(&*replica.tables(), group);
-            let mut changes = Vec::new();
-            for (queue, seen) in disk_read::cold(find).await.map_err(storage)? {
+            let (deadline, mut changes) = (Instant::now() + COMMIT_TIMEOUT, Vec::new());
+            for (queue, seen) in ask(&self.replicas, host, FindLightCommits(group.clone()), deadline).await? {
                 let action = LightAction::Replace { group: group.clone(), expected: None, new: None };
                 changes.push(LightChange { queue, seen, action });
             }
@@ -232,6 +231,19 @@ impl PopService {
             };
             disk_read::cold(list).await.map_err(storage)
         })
+    }
+}
+
+/// Returns the light queues in which a group has committed an offset.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct FindLightCommits(GroupId);
+
+impl LeaderQuery for FindLightCommits {
+    const NAME: &'static str = "pop.find_light_commits";
+    type Response = Vec<(LightQueue, LightQueueRow)>;
+
+    async fn read(self, leader: &Leader<'_>) -> ItemResult<Self::Response> {
+        disk_read::cold(|| reader::light_queues_of_group(&*leader.replica.tables(), &self.0)).await.map_err(storage)
     }
 }
 

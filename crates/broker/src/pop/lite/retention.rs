@@ -19,7 +19,7 @@ use crate::replica::{Replica, disk_read, storage};
 const PAGE_QUEUES: usize = 128;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Runs until the node stops.
+/// Runs until the replica stops.
 pub(crate) async fn run(service: PopService, replica: Arc<Replica>, interval: Duration) {
     loop {
         sleep(interval).await;

@@ -155,7 +155,7 @@ async fn reset(
     }
     let handle = start_position::queue(service, &reader, ends.term, group, Instant::now() + PARK_MAX).await?;
     let mut queue = handle.lock().await;
-    let subscriber = Subscriber { group, client_id, partition, epoch: enter(service, replica, &mut queue).await? };
+    let subscriber = Subscriber { group, client_id, partition, epoch: enter(replica, &mut queue).await? };
     let find = || -> Result<Vec<Offset>, StateError> {
         names.iter().map(|name| position(&*replica.tables(), &queue.pop, name, start, ends.log_end)).collect()
     };
@@ -166,7 +166,7 @@ async fn reset(
             queue.pop.seek_lite(&mut update, name, offset);
         }
     }
-    let applied = service.queues(replica).submit(&queue, update);
+    let applied = replica.pop_queues().submit(&queue, update);
     drop(queue);
     applied.await.map_err(|_| replica.not_leader())?
 }

@@ -9,9 +9,9 @@ use duolog_broker::api::messages::{Filter, Pull};
 use duolog_broker::api::{Acks, EpochCheck, Fetch, FetchPartition, NewTopic, ProducePartition, TopicRef};
 use duolog_broker::{Broker, Settings};
 use duolog_replication::{ClusterOptions, RaftTimes};
+use duolog_test_broker::{DATA_GROUP, cluster_options, settings};
 pub use duolog_test_broker::{TIMEOUT, batch_at, until};
-use duolog_test_broker::{cluster_options, settings};
-use duolog_types::{BrokerGroupId, IsolationLevel, Offset};
+use duolog_types::{IsolationLevel, Offset};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
@@ -97,9 +97,9 @@ impl Node {
         assert!(produced[0].is_ok(), "{produced:?}");
     }
 
-    /// Waits until the system group has applied its whole log.
+    /// Waits until the first data group has applied its whole log.
     pub fn until_applied(&self) {
-        let group = self.broker.replication().group(BrokerGroupId::SYSTEM).unwrap();
+        let group = self.broker.replication().group(DATA_GROUP).unwrap();
         until("applied", || {
             group.applied().borrow().map(|mark| mark.index) == group.log().last().map(|(_, index)| index.0)
         });
@@ -160,7 +160,7 @@ pub fn fetch_request(partition: i32, from: i64, bytes_max: i32, wait_ms_max: i32
     }
 }
 
-/// Copies a data directory for a restart, because a stopped node keeps its tables open in this process.
+/// Copies a data directory for a restart, because a stopped node keeps its tables open while it has a handle.
 pub fn copy_dir(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap().map(Result::unwrap) {

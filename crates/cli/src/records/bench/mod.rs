@@ -14,7 +14,6 @@ use duolog_admin_api::{self as admin, CreateTopic, CreatedTopic, ErrorCode, Page
 use duolog_types::{Durability, VERSION, quick_build_notice};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
-use jiff::SignedDuration;
 use serde_json::json;
 
 use crate::connection::{Api, Cluster, ConnectionArgs, Retry};
@@ -22,6 +21,7 @@ use crate::terminal::arguments::OutputArgs;
 use crate::terminal::exit::Exit;
 use crate::terminal::output::{Out, count, size};
 use crate::terminal::run;
+use crate::terminal::time::parse_duration;
 use load::{Load, Shape};
 use report::{Measurement, Target};
 
@@ -274,8 +274,7 @@ fn mode(text: &str) -> anyhow::Result<Durability> {
 
 /// A number without a unit counts seconds.
 fn duration(text: &str) -> anyhow::Result<Duration> {
-    let parsed = text.parse::<SignedDuration>().or_else(|_| format!("{text}s").parse()).ok();
-    let duration = parsed.and_then(|time| Duration::try_from(time).ok()).filter(|time| *time <= DURATION_MAX);
+    let duration = parse_duration(text).ok().filter(|time| *time <= DURATION_MAX);
     duration.context("expected a time such as 500ms, 30s or 2m, at most 24h")
 }
 

@@ -1,9 +1,10 @@
 import "./overview.css";
-import type { Live } from "../api/live";
-import type { Cluster, HealthStatus } from "../api/schema";
-import { plural, sentence } from "../ui/format";
+import { api, call } from "../api/client";
+import { type Live, useLive } from "../api/live";
+import type { Balance, Cluster, HealthStatus } from "../api/schema";
+import { byteRate, bytes, duration, plural, sentence } from "../ui/format";
 import { Page } from "../ui/layout";
-import { Loaded, Notice, type Tone } from "../ui/status";
+import { Loaded, Notice, type Tone, Warnings } from "../ui/status";
 import { ActivityCharts } from "./ActivityCharts";
 import { ReplicaMap } from "./ReplicaMap";
 
@@ -20,18 +21,38 @@ function summary({ nodes, broker_groups }: Cluster): string {
 }
 
 export function OverviewPage({ cluster }: { cluster: Live<Cluster> }) {
+  const live = useLive(() => call(api.GET("/api/v1/balancer")), []);
+  // The balancer needs a quorum. Without one, the verdict names the cause.
+  const balance = live.error ? undefined : live.data;
   return (
     <Page title="Overview" summary={cluster.data && summary(cluster.data)}>
       <Loaded live={cluster}>
         {(data) => (
           <>
             {!cluster.error && <Verdict health={data.health} />}
-            <ReplicaMap cluster={data} />
+            <Warnings of={balance?.alerts.map((alert) => alert.message)} />
+            {balance && <Moves balance={balance} />}
+            <ReplicaMap cluster={data} moves={balance?.moves ?? []} />
             <ActivityCharts />
           </>
         )}
       </Loaded>
     </Page>
+  );
+}
+
+function Moves({ balance }: { balance: Balance }) {
+  const { moves, planned, paused, remaining_ms: remaining, throttle_bytes_per_second: throttle } = balance;
+  const all = [...moves, ...planned];
+  if (!all.length && !paused) return null;
+  const left = all.reduce((sum, move) => sum + Math.max(0, move.bytes - move.copied_bytes), 0);
+  const time = remaining == null ? "" : `, about ${duration(Math.max(remaining, 1000))}`;
+  const work = `${plural(moves.length, "move")} in progress, ${planned.length} planned: ${bytes(left)} to copy${time}.`;
+  return (
+    <Notice tone="info">
+      <strong>{paused ? "The balancer is paused." : "Replicas are moving."}</strong> {all.length > 0 && work}
+      {all.length > 0 && throttle > 0 && ` Each node copies at most ${byteRate(throttle)}.`}
+    </Notice>
   );
 }
 

@@ -1,21 +1,18 @@
 //! AlterPartitionReassignments (45), versions 0 and 1. KIP-455, KIP-860.
 //!
-//! A partition has the replicas of its broker group, which moves as a unit. A request for the current replicas
-//! succeeds. Any other request gets an error that names the commands for moving replicas.
+//! A partition has the replicas of its broker group, which moves as a unit. The replication factor is the cluster's, so
+//! `allow_replication_factor_change` has no effect.
 
-use duolog_broker::api::PartitionView;
+use duolog_broker::api::{Reassigned, Reassignment, TopicRef};
 use duolog_types::{AclOperation, AclResourceType, Action};
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::alter_partition_reassignments_request::ReassignablePartition;
 use kafka_protocol::messages::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
 };
-use kafka_protocol::messages::{
-    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, BrokerId, TopicName,
-};
+use kafka_protocol::messages::{AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse};
 
 use crate::handler::{Handler, Permissions, Versions};
-use crate::protocol::convert::broker_ids;
+use crate::protocol::convert::{duration, node_ids};
 use crate::protocol::schema::{BOOL, INT32, Kind, Schema, field};
 use crate::request_context::RequestContext;
 use crate::response_limits::each_partition_once;
@@ -46,18 +43,28 @@ impl Handler for AlterPartitionReassignmentsRequest {
     async fn handle(server: ServerState, context: &mut RequestContext, mut request: Self) -> Self::Output {
         each_partition_once(request.topics.iter_mut().map(|t| (&t.name, &mut t.partitions)), |p| p.partition_index);
         let denial = server.authorize(context, Action::on_cluster(AclOperation::Alter)).err();
-        let denial = denial.map(|error| server.failure(&error));
-        let known = if denial.is_none() { server.broker.metadata().topics().await } else { Vec::new() };
+        let requests = request.topics.iter().flat_map(|topic| {
+            topic.partitions.iter().map(|partition| Reassignment {
+                topic: TopicRef::Name(topic.name.to_string()),
+                partition: partition.partition_index,
+                replicas: partition.replicas.clone().map(node_ids),
+            })
+        });
+        let requests: Vec<_> = requests.collect();
+        let outcomes = match &denial {
+            Some(error) => vec![Err(error.clone()); requests.len()],
+            None => server.broker.controller().reassign(requests, duration(request.timeout_ms)).await,
+        };
+        let mut outcomes = outcomes.into_iter();
         let results = request.topics.into_iter().map(|topic| {
-            let view = known.iter().find(|view| view.name == topic.name.as_str());
-            let partitions = topic.partitions.into_iter().map(|reassignment| {
-                let present = view.and_then(|view| {
-                    view.partitions
-                        .iter()
-                        .find(|present| i64::from(present.partition) == i64::from(reassignment.partition_index))
-                });
-                let Failure { code, message } =
-                    denial.clone().unwrap_or_else(|| outcome(&server, &topic.name, present, &reassignment));
+            let partitions = topic.partitions.into_iter().zip(&mut outcomes).map(|(reassignment, outcome)| {
+                let Failure { code, message } = match outcome {
+                    Ok(Reassigned::Accepted) => Failure::NONE,
+                    Ok(Reassigned::NotMoving) => {
+                        server.rejection(ResponseError::NoReassignmentInProgress, "no reassignment is in progress")
+                    }
+                    Err(error) => server.failure(&error),
+                };
                 ReassignablePartitionResponse::default()
                     .with_partition_index(reassignment.partition_index)
                     .with_error_code(code)
@@ -67,42 +74,11 @@ impl Handler for AlterPartitionReassignmentsRequest {
             ReassignableTopicResponse::default().with_name(topic.name).with_partitions(partitions)
         });
         let results = results.collect();
-        let Failure { code, message } = denial.unwrap_or(Failure::NONE);
+        let Failure { code, message } = denial.map_or(Failure::NONE, |error| server.failure(&error));
         AlterPartitionReassignmentsResponse::default()
             .with_allow_replication_factor_change(request.allow_replication_factor_change)
             .with_error_code(code)
             .with_error_message(message)
             .with_responses(results)
     }
-}
-
-fn outcome(
-    server: &ServerState,
-    topic: &TopicName,
-    present: Option<&PartitionView>,
-    reassignment: &ReassignablePartition,
-) -> Failure {
-    let index = reassignment.partition_index;
-    let Some(present) = present else {
-        let message = format!("partition {index} of topic {} does not exist", topic.0);
-        return server.rejection(ResponseError::UnknownTopicOrPartition, message);
-    };
-    match &reassignment.replicas {
-        // Null cancels a reassignment.
-        None => server.rejection(ResponseError::NoReassignmentInProgress, "no reassignment is in progress"),
-        Some(replicas) if *replicas == broker_ids(&present.replicas) => Failure::NONE,
-        Some(replicas) => {
-            let message = format!(
-                "partition {index} has the replicas {} of its broker group and cannot be reassigned to {}; partitions are not moved one by \
-                 one: `duolog cluster replace`, `add-node` and `remove-node` move the replicas of a node",
-                listed(&broker_ids(&present.replicas)),
-                listed(replicas)
-            );
-            server.rejection(ResponseError::InvalidReplicaAssignment, message)
-        }
-    }
-}
-
-fn listed(replicas: &[BrokerId]) -> String {
-    format!("{:?}", replicas.iter().map(|replica| replica.0).collect::<Vec<_>>())
 }

@@ -133,6 +133,10 @@ fn reject_broker_configs<'a>(
     if names.is_empty() {
         return Ok(());
     }
+    if names.iter().any(|name| name.ends_with(".replication.throttled.rate")) {
+        let message = "the cluster has one throttle for all moves: omit --throttle, and use `duolog cluster balancer set --throttle`";
+        return Err(server.rejection(ResponseError::InvalidRequest, message.to_owned()));
+    }
     let message = format!(
         "configs of a single broker are read-only, found {}: set topic defaults for the whole cluster (--entity-default), \
          and other configs in the configuration file",

@@ -49,6 +49,7 @@ impl Handler for DescribeClusterRequest {
                     .with_broker_id(broker_id(node.id))
                     .with_host(string(node.host))
                     .with_port(i32::from(node.kafka_port))
+                    .with_rack(node.rack)
                     .with_is_fenced(request.include_fenced_brokers && !server.broker.metadata().is_reachable(node.id))
             })
             .collect();

@@ -148,7 +148,7 @@ fn broker_configs(server: &ServerState, name: &StrBytes) -> Result<Vec<BrokerCon
     let node_id = server.broker.node_id();
     match name.as_str() {
         "" => Ok(Vec::new()),
-        name if name.parse() == Ok(node_id.0) => Ok(server.broker.settings().broker_configs.clone()),
+        name if name.parse() == Ok(node_id.0) => Ok(server.broker.broker_configs()),
         other => Err(server.rejection(
             ResponseError::InvalidRequest,
             format!("broker {node_id} cannot describe the configs of broker {other:?}"),

@@ -1,9 +1,16 @@
-//! ListPartitionReassignments (46), version 0: always empty. A partition has its broker group's replicas. KIP-455.
+//! ListPartitionReassignments (46), version 0: the partitions of the broker groups that move. KIP-455.
+
+use std::collections::BTreeSet;
 
 use duolog_types::{AclOperation, AclResourceType, Action};
+use kafka_protocol::messages::list_partition_reassignments_response::{
+    OngoingPartitionReassignment, OngoingTopicReassignment,
+};
 use kafka_protocol::messages::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};
 
 use crate::handler::{Handler, Permissions, Versions};
+use crate::protocol::api::OrderingClass;
+use crate::protocol::convert::{broker_ids, topic_name};
 use crate::protocol::schema::{INT32, Kind, Schema, field};
 use crate::request_context::RequestContext;
 use crate::server_state::{Failure, ServerState};
@@ -21,11 +28,34 @@ impl Handler for ListPartitionReassignmentsRequest {
             ),
         ],
     };
+    const ORDERING: OrderingClass = OrderingClass::Large;
     type Output = ListPartitionReassignmentsResponse;
 
-    async fn handle(server: ServerState, context: &mut RequestContext, _: Self) -> Self::Output {
-        let permitted = server.authorize(context, Action::on_cluster(AclOperation::Describe));
-        let Failure { code, message } = permitted.err().map_or(Failure::NONE, |error| server.failure(&error));
-        ListPartitionReassignmentsResponse::default().with_error_code(code).with_error_message(message)
+    async fn handle(server: ServerState, context: &mut RequestContext, request: Self) -> Self::Output {
+        let response = ListPartitionReassignmentsResponse::default().with_error_message(None);
+        if let Err(error) = server.authorize(context, Action::on_cluster(AclOperation::Describe)) {
+            let Failure { code, message } = server.failure(&error);
+            return response.with_error_code(code).with_error_message(message);
+        }
+        let moves = server.broker.controller().moves();
+        let topics = if moves.is_empty() { Vec::new() } else { server.broker.metadata().topics().await };
+        // Null means all topics.
+        let requested: Option<BTreeSet<(&str, i32)>> = request.topics.as_ref().map(|topics| {
+            topics.iter().flat_map(|t| t.partition_indexes.iter().map(|index| (t.name.as_str(), *index))).collect()
+        });
+        let topics = topics.iter().map(|topic| {
+            let partitions = topic.partitions.iter().filter_map(|partition| {
+                let (moving, index) = (moves.get(&partition.broker_group)?, partition.partition.cast_signed());
+                requested.as_ref().is_none_or(|named| named.contains(&(topic.name.as_str(), index))).then(|| {
+                    OngoingPartitionReassignment::default()
+                        .with_partition_index(index)
+                        .with_replicas(broker_ids(&moving.replicas))
+                        .with_adding_replicas(broker_ids(&moving.adding))
+                        .with_removing_replicas(broker_ids(&moving.removing))
+                })
+            });
+            OngoingTopicReassignment::default().with_name(topic_name(&topic.name)).with_partitions(partitions.collect())
+        });
+        response.with_topics(topics.filter(|topic| !topic.partitions.is_empty()).collect())
     }
 }

@@ -95,6 +95,9 @@ impl Handler for FetchRequest {
             Encoded(result.encode(&server, listener, header, isolation))
         };
         let is_replica = request.replica_id.0 >= 0 || request.replica_state.replica_id.0 >= 0;
+        let nearby = server.broker.metadata().nodes_in_rack(&request.rack_id, context.listener());
+        // librdkafka returns to the leader on the error alone, and pauses if its preferred replica changes often.
+        let needs_way_back = !request.rack_id.is_empty() && !context.is_librdkafka();
         let principal = context.session.principal.clone();
         let session = server.sessions.begin(session_request(header.version, principal, request), Instant::now());
         // The remaining state is small and does not reference the frame, so a waiting fetch needs no permit.
@@ -118,7 +121,7 @@ impl Handler for FetchRequest {
             (Vec::new(), BTreeMap::new())
         } else {
             // A permission may be revoked during the wait.
-            let fetched = server.broker.partitions().fetch(fetch).await;
+            let fetched = server.broker.partitions().fetch_near(&nearby, fetch).await;
             (fetched, denied_topics(&server, context, is_replica, &partitions))
         };
         let mut results: Vec<Option<ItemResult<Fetched>>> = fetched.into_iter().map(Some).collect();
@@ -137,7 +140,7 @@ impl Handler for FetchRequest {
         };
         let included =
             partitions.into_iter().zip(results).zip(selection.partitions).filter(|(_, is_included)| *is_included);
-        let topics = by_topic(included.map(|(result, _)| result));
+        let topics = by_topic(included.map(|(result, _)| result), needs_way_back);
         let result = FetchResult { throttle_ms: 0, error_code: 0, session_id: selection.session_id, topics };
         let response = result.encode(&server, context.listener(), header, isolation);
         if let (Some(quota), Ok(Response::Frame(pieces))) = (quota, &response) {
@@ -215,10 +218,21 @@ fn epoch_check(version: i16, replica_id: i32, epoch: i32) -> EpochCheck {
 }
 
 /// Groups adjacent partitions by topic. A topic may appear more than once.
-fn by_topic(results: impl Iterator<Item = (FetchPartition, Option<ItemResult<Fetched>>)>) -> Vec<TopicResult> {
+fn by_topic(
+    results: impl Iterator<Item = (FetchPartition, Option<ItemResult<Fetched>>)>,
+    needs_way_back: bool,
+) -> Vec<TopicResult> {
     let mut topics: Vec<TopicResult> = Vec::new();
     for (partition, fetched) in results {
-        let result = PartitionResult { index: partition.partition, fetched };
+        let way_back = match &fetched {
+            Some(Err(BrokerError::NotLeader { leader, epoch }))
+                if needs_way_back && *epoch == partition.epoch.current_leader_epoch =>
+            {
+                *leader
+            }
+            _ => None,
+        };
+        let result = PartitionResult { index: partition.partition, fetched, way_back };
         match topics.last_mut() {
             Some(last) if last.topic == partition.topic => last.partitions.push(result),
             _ => topics.push(TopicResult { topic: partition.topic, partitions: vec![result] }),

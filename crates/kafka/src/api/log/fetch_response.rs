@@ -46,6 +46,9 @@ pub(super) struct TopicResult {
 pub(super) struct PartitionResult {
     pub(super) index: i32,
     pub(super) fetched: Option<ItemResult<Fetched>>,
+    /// The leader, as the preferred replica beside NOT_LEADER_OR_FOLLOWER. Without it, franz-go leaves a follower only for a
+    /// higher leader epoch. Kafka raises the epoch when it removes a replica, but a Raft term stays.
+    pub(super) way_back: Option<NodeId>,
 }
 
 impl FetchResult {
@@ -176,18 +179,18 @@ impl Writer<'_> {
             Some(Ok(fetched)) => self.fetched(out, fetched),
             Some(Err(error)) => {
                 let code = self.server.rejection(fetch_error(&error), error.to_string()).code;
-                self.failed(out, code, &self.leader(&error));
+                self.failed(out, code, &self.leader(&error), partition.way_back);
             }
             None => {
                 let code = self.server.rejection(ResponseError::UnknownServerError, "").code;
-                self.failed(out, code, &None);
+                self.failed(out, code, &None, None);
             }
         }
     }
 
     fn fetched(&mut self, out: &mut Output, fetched: Fetched) {
         let offsets = [fetched.high_watermark.0, fetched.last_stable_offset.0, fetched.log_start_offset.0];
-        self.offsets(out, 0, offsets, &fetched.aborted);
+        self.offsets(out, 0, offsets, &fetched.aborted, fetched.preferred_replica);
         out.records(fetched.records);
         let diverging = fetched.diverging.filter(|_| self.version >= 12);
         tagged_fields(
@@ -196,8 +199,14 @@ impl Writer<'_> {
         );
     }
 
-    fn failed(&mut self, out: &mut Output, code: i16, leader: &Option<(Option<NodeId>, i32)>) {
-        self.offsets(out, code, [-1, -1, -1], &[]);
+    fn failed(
+        &mut self,
+        out: &mut Output,
+        code: i16,
+        leader: &Option<(Option<NodeId>, i32)>,
+        way_back: Option<NodeId>,
+    ) {
+        self.offsets(out, code, [-1, -1, -1], &[], way_back);
         out.records(Vec::new());
         let leader = leader.map(|(leader, epoch)| {
             self.leaders.extend(leader);
@@ -212,6 +221,7 @@ impl Writer<'_> {
         code: i16,
         [high_watermark, last_stable, log_start]: [i64; 3],
         aborted: &[AbortedTransaction],
+        preferred_replica: Option<NodeId>,
     ) {
         out.buffer.put_i16(code);
         out.buffer.put_i64(high_watermark);
@@ -231,7 +241,7 @@ impl Writer<'_> {
             out.null_array();
         }
         if self.version >= 11 {
-            out.buffer.put_i32(-1);
+            out.buffer.put_i32(optional_broker_id(preferred_replica).0);
         }
     }
 
@@ -269,7 +279,10 @@ fn endpoint_bytes(nodes: &[KafkaNode]) -> Bytes {
         out.buffer.put_i32(broker_id(node.id).0);
         out.string(&node.host);
         out.buffer.put_i32(i32::from(node.kafka_port));
-        out.buffer.put_u8(0);
+        match &node.rack {
+            Some(rack) => out.string(rack),
+            None => out.buffer.put_u8(0),
+        }
         out.no_tagged_fields();
     }
     out.buffer.freeze()

@@ -195,6 +195,7 @@ fn cluster(cluster: KafkaCluster, version: i16, mut topics: Vec<MetadataResponse
                 .with_node_id(broker_id(node.id))
                 .with_host(string(node.host))
                 .with_port(i32::from(node.kafka_port))
+                .with_rack(node.rack)
         })
         .collect();
     MetadataResponse::default()
@@ -260,7 +261,7 @@ mod tests {
     fn leader_without_the_listener_is_not_named() {
         let inside = Endpoint::of_default(Protocol::Kafka, "inside", 9_092);
         let outside = Endpoint { listener: "outside".to_owned(), host: "outside".to_owned(), ..inside.clone() };
-        let node = |id, endpoints| NodeView { id: NodeId(id), host: String::new(), endpoints };
+        let node = |id, endpoints| NodeView { id: NodeId(id), host: String::new(), endpoints, rack: None };
         let nodes = vec![node(0, vec![inside.clone(), outside]), node(1, vec![inside])];
         let view = ClusterView { cluster_id: String::new(), nodes, controller: Some(NodeId(1)) };
         let partitions = [0, 1].map(|id| MetadataResponsePartition::default().with_leader_id(id.into()));

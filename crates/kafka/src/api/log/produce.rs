@@ -313,6 +313,7 @@ impl ResponseBuilder<'_> {
                     .with_node_id(broker_id(node.id))
                     .with_host(string(node.host))
                     .with_port(i32::from(node.kafka_port))
+                    .with_rack(node.rack)
             })
             .collect()
     }

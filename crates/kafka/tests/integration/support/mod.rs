@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 pub use client::{Client, TestServer};
 use duolog_broker::api::BrokerConfigValue;
-pub use duolog_test_broker::{TestNode, batch, eventually, topic_ref};
+pub use duolog_test_broker::{TestNode, batch, eventually, move_group, topic_ref};
 pub use frame::frame;
 use kafka_protocol::records::RecordBatchDecoder;
 
@@ -20,7 +20,9 @@ pub const EPOCH: i32 = 1;
 
 /// Three nodes. Node 0 is the controller. Node 1 leads every partition, and is the coordinator of every id.
 pub fn three_nodes() -> [Arc<TestNode>; 3] {
-    TestNode::cluster(&|_, options| options.broker_groups = 2).map(Arc::new)
+    let nodes = TestNode::cluster(&|_, _| {});
+    move_group(&nodes, 1, &[1, 2, 0]);
+    nodes.map(Arc::new)
 }
 
 /// The values of fetched records.

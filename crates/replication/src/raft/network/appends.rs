@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use duolog_state::EntryKind;
 use duolog_types::BrokerGroupId;
+use duolog_types::topology::ReplicaId;
 use futures_util::{Stream, StreamExt};
 use openraft::EntryPayload;
 use openraft::errors::{NetworkError, RPCError};
@@ -230,7 +231,7 @@ impl<S: Stream<Item = Request> + Unpin> Session<S> {
                 }
             }
             () = left_behind(&mut self.purging, self.acknowledged) => {
-                return Err(network_error(format!("node {} is behind the purge mark and needs a snapshot", self.target)));
+                return Err(network_error(format!("node {} is behind the purge mark and needs a snapshot", ReplicaId(self.target).node())));
             }
             event = self.lane.next::<proto::LaneResponse>(true) => match event.map_err(network_error)? {
                 Event::Frame(proto::LaneResponse { kind: Some(kind) }, _) => return self.on_frame(kind),

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
+use duolog_types::NodeId;
 use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
@@ -18,11 +19,12 @@ use crate::transport::lane::{Event, Lane};
 use crate::util::tasks::Tasks;
 
 /// A node's id, incarnation and address.
-type Target = (u64, String, Address);
+type Target = (NodeId, String, Address);
 type Reply = oneshot::Sender<Result<proto::AppendReply, String>>;
 
 struct Heartbeat {
     group: u32,
+    replica: u64,
     in_sync: Arc<InSyncTracker>,
     request: AppendEntriesRequest<TypeConfig>,
     reply: Reply,
@@ -48,34 +50,31 @@ impl HeartbeatLanes {
         }
         lanes.retain(|_, weak| if_open(weak).is_some());
         let (sender, queue) = mpsc::unbounded_channel();
-        tasks.spawn("heartbeat-lane", None, run(target.0, open(target.2.clone()), queue));
+        tasks.spawn("heartbeat-lane", None, run(open(target.2.clone()), queue));
         lanes.insert(target, sender.downgrade());
         HeartbeatLane(sender)
     }
 }
 
 impl HeartbeatLane {
-    /// Sends a heartbeat and waits for its response. The error says why the lane failed.
+    /// Sends a heartbeat and waits for its response. The error says why the lane failed, or that the replica does not run.
     pub(super) async fn send(
         &self,
         group: u32,
+        replica: u64,
         in_sync: Arc<InSyncTracker>,
         request: AppendEntriesRequest<TypeConfig>,
     ) -> Result<proto::AppendReply, String> {
         let (reply, response) = oneshot::channel();
         // A failed send drops `reply`.
-        let _ = self.0.send(Heartbeat { group, in_sync, request, reply });
+        let _ = self.0.send(Heartbeat { group, replica, in_sync, request, reply });
         response.await.unwrap_or_else(|_| Err("the heartbeat lane was closed".to_owned()))
     }
 }
 
-async fn run(
-    node: u64,
-    opening: impl Future<Output = io::Result<Lane>>,
-    mut queue: mpsc::UnboundedReceiver<Heartbeat>,
-) {
+async fn run(opening: impl Future<Output = io::Result<Lane>>, mut queue: mpsc::UnboundedReceiver<Heartbeat>) {
     let mut in_flight = BTreeMap::new();
-    let served = async { serve(node, opening.await?, &mut queue, &mut in_flight).await };
+    let served = async { serve(opening.await?, &mut queue, &mut in_flight).await };
     let Err(error) = served.await else { return };
     queue.close();
     let queued = std::iter::from_fn(|| queue.try_recv().ok()).map(|heartbeat| heartbeat.reply);
@@ -87,7 +86,6 @@ async fn run(
 
 /// Responses are matched by id. A response to an earlier heartbeat must not extend the lease from a later one's time.
 async fn serve(
-    node: u64,
     mut lane: Lane,
     queue: &mut mpsc::UnboundedReceiver<Heartbeat>,
     in_flight: &mut BTreeMap<u64, Reply>,
@@ -105,10 +103,11 @@ async fn serve(
                 }
                 in_flight.retain(|_, reply| !reply.is_closed());
                 let all = std::iter::once(first).chain(std::iter::from_fn(|| queue.try_recv().ok()));
-                for Heartbeat { group, in_sync, request, reply } in all.filter(|heartbeat| !heartbeat.reply.is_closed()) {
+                for Heartbeat { group, replica, in_sync, request, reply } in all.filter(|heartbeat| !heartbeat.reply.is_closed()) {
                     id += 1;
                     let (mut message, _) = codec::append_to_wire(group, id, &request);
                     if let Some(append) = &mut message.append {
+                        append.replica = replica;
                         append.in_sync_replicas.extend(in_sync.replicas(Instant::now()));
                     }
                     lane.send(&message, &[]);
@@ -119,13 +118,14 @@ async fn serve(
             event = lane.next::<proto::LaneResponse>(true) => {
                 let Event::Frame(proto::LaneResponse { kind: Some(kind) }, _) = event? else { continue };
                 match kind {
-                    proto::lane_response::Kind::Reply(response) => {
+                    proto::lane_response::Kind::Reply(mut response) => {
+                        let rejection = response.rejection.take();
                         // A response that is too late for Raft still shows the follower's progress.
-                        if let Some(in_sync) = trackers.get(&response.group) {
-                            in_sync.responded(node, response.applied_next, Instant::now());
+                        if let Some(in_sync) = trackers.get(&response.group).filter(|_| rejection.is_none()) {
+                            in_sync.responded(response.replica, response.applied_next, Instant::now());
                         }
                         if let Some(reply) = in_flight.remove(&response.id) {
-                            let _ = reply.send(Ok(response));
+                            let _ = reply.send(rejection.map_or(Ok(response), Err));
                         }
                     }
                     proto::lane_response::Kind::Rejection(reason) => return Err(io::Error::other(reason)),

@@ -12,6 +12,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use duolog_types::topology::ReplicaId;
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -35,7 +36,8 @@ use crate::model::identity::Identity;
 use crate::model::in_sync::InSyncTracker;
 use crate::model::lease::{Lease, Support};
 use crate::model::received_marks::ReceivedMarks;
-use crate::model::type_config::{Member, RaftVote, TypeConfig, has_records};
+use crate::model::transfers::{Pacer, Transfers};
+use crate::model::type_config::{Member, RaftVote, TypeConfig, entry_bytes, has_records};
 use crate::model::watermarks::Mark;
 use crate::storage::copy::BatchSources;
 use crate::storage::log_store::ProgressObserver;
@@ -62,9 +64,11 @@ pub(crate) struct GroupNetwork {
     pub(crate) log_observer: Arc<ProgressObserver>,
     pub(crate) lease_length: Duration,
     pub(crate) snapshots: Arc<dyn SnapshotSource>,
+    pub(crate) transfers: Arc<Transfers>,
     pub(crate) sources: BatchSources,
     pub(crate) dialer: Arc<Dialer>,
     pub(crate) heartbeat_lanes: Arc<HeartbeatLanes>,
+    /// Those of the node, because a heartbeat lane outlives the replica that opened it.
     pub(crate) tasks: Tasks,
     /// The requested purge index. openraft defers a purge while it replicates from that range, so a stalled or slow
     /// follower is switched to a snapshot.
@@ -79,7 +83,7 @@ impl GroupNetwork {
         request: &AppendEntriesRequest<TypeConfig>,
     ) -> Result<(), RPCError<TypeConfig>> {
         if request.entries.iter().any(has_records) && self.lease.withholds_records(node) {
-            return Err(unreachable(format!("the disk of node {node} is full")));
+            return Err(unreachable(format!("the disk of node {} is full", ReplicaId(node).node())));
         }
         Ok(())
     }
@@ -142,6 +146,13 @@ impl RaftNetworkFactory<TypeConfig> for PeerFactory {
     }
 }
 
+/// Returns the request when the throttle allows it.
+async fn paced(pacer: Pacer, request: AppendEntriesRequest<TypeConfig>) -> AppendEntriesRequest<TypeConfig> {
+    let parts = request.entries.iter().map(|entry| (entry.log_id.index, entry_bytes(entry))).collect();
+    pacer.wait(parts).await;
+    request
+}
+
 fn rpc_error(status: &Status) -> RPCError<TypeConfig> {
     unreachable(status.message())
 }
@@ -152,20 +163,24 @@ fn unreachable(reason: impl ToString) -> RPCError<TypeConfig> {
 }
 
 impl Peer {
+    fn node(&self) -> NodeId {
+        ReplicaId(self.target).node()
+    }
+
     /// The address that the member has announced last.
     fn address(&self) -> Address {
-        self.shared.dialer.address(NodeId(self.target), &self.member)
+        self.shared.dialer.address(self.node(), &self.member)
     }
 
     /// openraft creates a peer for each vote request. A new connection for each would not fit the election timeout on a slow
     /// link or machine, so they use the node's shared connection.
     fn election_client(&self) -> Client {
-        self.shared.dialer.connect(NodeId(self.target), &self.member)
+        self.shared.dialer.connect(self.node(), &self.member)
     }
 
     fn sign<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
-        self.shared.identity.sign(&mut request, NodeId(self.target), &self.member.incarnation);
+        self.shared.identity.sign(&mut request, self.node(), &self.member.incarnation);
         request
     }
 
@@ -182,15 +197,15 @@ impl Peer {
         sent_at_us: i64,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         if let Some(clocks) = reply.clocks {
-            self.shared.clock.observe(NodeId(self.target), sent_at_us, codec::clocks_from_wire(clocks));
+            self.shared.clock.observe(self.node(), sent_at_us, codec::clocks_from_wire(clocks));
         }
         codec::vote_reply_from_wire(reply).map_err(|status| rpc_error(&status))
     }
 
     fn open_lane(&self, address: Address) -> impl Future<Output = io::Result<Lane>> + use<> {
         let (dialer, signed) = (self.shared.dialer.clone(), self.sign(()));
-        let (group, for_heartbeats) = (self.shared.group, self.is_for_heartbeats);
-        async move { dialer.open_lane(address, &signed, group, for_heartbeats).await }
+        let (group, replica) = (self.shared.group, (!self.is_for_heartbeats).then_some(self.target));
+        async move { dialer.open_lane(address, &signed, group, replica).await }
     }
 }
 
@@ -203,11 +218,15 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         rpc: AppendEntriesRequest<TypeConfig>,
         _: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let target = (self.target, self.member.incarnation.clone(), self.address());
+        let target = (self.node(), self.member.incarnation.clone(), self.address());
         let lane = self.shared.heartbeat_lanes.get(&self.shared.tasks, target, |address| self.open_lane(address));
         let (term, sent_at) = (rpc.vote.leader_id.term, Instant::now());
         // The lane stays open while a peer holds it.
-        let response = self.heartbeat_lane.insert(lane).send(self.shared.group, self.shared.in_sync.clone(), rpc).await;
+        let response = self
+            .heartbeat_lane
+            .insert(lane)
+            .send(self.shared.group, self.target, self.shared.in_sync.clone(), rpc)
+            .await;
         let response = response.inspect_err(|_| self.shared.in_sync.disconnected(self.target)).map_err(unreachable)?;
         if let Some(id) = response.received.filter(|id| id.term == term) {
             self.shared.marks.update(self.target, Mark { term, index: id.index });
@@ -217,7 +236,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
 
     fn stream_append<'s, S>(
         &'s mut self,
-        mut input: S,
+        input: S,
         option: RPCOption,
     ) -> BoxFuture<
         's,
@@ -231,6 +250,10 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         }
         Box::pin(async move {
             let purging = self.shared.purging.subscribe();
+            let mut input = match self.shared.transfers.pacer(self.target) {
+                None => input.left_stream(),
+                Some(pacer) => input.then(move |request| paced(pacer.clone(), request)).boxed().right_stream(),
+            };
             // openraft backs off inside the request stream, so do not connect before the first request.
             let Some(first) = input.next().await else { return Ok(futures_util::stream::empty().boxed()) };
             self.shared.check_disk_space(self.target, &first)?;
@@ -258,7 +281,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         rpc: VoteRequest<TypeConfig>,
         _: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let request = self.timed(codec::vote_request_to_wire(self.shared.group, &rpc), CONTROL_TIMEOUT);
+        let request = self.timed(codec::vote_request_to_wire(self.shared.group, self.target, &rpc), CONTROL_TIMEOUT);
         let sent_at_us = monotonic_us();
         let reply = self.election_client().vote(request).await.map_err(|status| rpc_error(&status))?;
         self.decode_vote(reply.get_ref(), sent_at_us)
@@ -270,7 +293,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         rpc: VoteRequest<TypeConfig>,
         _: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let request = self.timed(codec::vote_request_to_wire(self.shared.group, &rpc), CONTROL_TIMEOUT);
+        let request = self.timed(codec::vote_request_to_wire(self.shared.group, self.target, &rpc), CONTROL_TIMEOUT);
         let sent_at_us = monotonic_us();
         let reply = self.election_client().pre_vote(request).await.map_err(|status| rpc_error(&status))?;
         self.decode_vote(reply.get_ref(), sent_at_us)
@@ -279,10 +302,11 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     async fn full_snapshot(
         &mut self,
         vote: RaftVote,
-        _: Snapshot<crate::model::type_config::CommittedLeaderId, u64, Member, SnapshotHandle>,
+        snapshot: Snapshot<crate::model::type_config::CommittedLeaderId, u64, Member, SnapshotHandle>,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        self.shared.transfers.begin_snapshot(self.target, snapshot.meta.last_log_id.map_or(0, |id| id.index));
         let dialer = self.shared.dialer.clone();
         let transfer = snapshot::Transfer {
             client: {
@@ -292,10 +316,11 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             group: self.shared.group,
             vote,
             identity: self.shared.identity.clone(),
-            target: NodeId(self.target),
+            target: ReplicaId(self.target),
             target_incarnation: self.member.incarnation.clone(),
             source: self.shared.snapshots.clone(),
             sources: self.shared.sources.clone(),
+            pacer: self.shared.transfers.pacer(self.target),
         };
         // A transfer takes much CPU, which the shard cannot spare.
         let sending = AbortOnDropHandle::new(dialer.runtime.spawn(snapshot::send(transfer)));
@@ -311,7 +336,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         req: TransferLeaderRequest<TypeConfig>,
         _: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let request = self.timed(codec::transfer_to_wire(self.shared.group, &req), CONTROL_TIMEOUT);
+        let request = self.timed(codec::transfer_to_wire(self.shared.group, self.target, &req), CONTROL_TIMEOUT);
         let reply = self.election_client().transfer_leader(request).await.map_err(|status| rpc_error(&status))?;
         match reply.into_inner().rejection {
             rejected if rejected.is_empty() => Ok(Ok(())),

@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use duolog_commit_log::{LogOptions, SimDisk};
 use duolog_local_cluster::PortBlock;
-use duolog_replication::admin::{AddLearner, AdminError, ChangeVoters, FindMember};
+use duolog_replication::admin::{AddNode, AdminError, BalanceReport, ChangeTopology, FindMember, TopologyChange};
 use duolog_replication::testing::{self, Hooks};
-use duolog_replication::{Call, CallResult};
+use duolog_replication::{Call, CallResult, Identity};
 use duolog_replication::{
     CleanerOptions, CleanerStatus, Cluster, ClusterOptions, CommandResponse, Leadership, Member, NodeAddress, Proposal,
-    ProposeError, RaftGroup, RaftTimes, ScrubOptions, StartError, TypeConfig, outcome,
+    ProposeError, RaftGroup, RaftTimes, ReplicaParts, ScrubOptions, StartError, TypeConfig, outcome,
 };
 use duolog_state::EntryKind;
 use duolog_types::{BrokerGroupId, FlushPolicy, LogIndex, NodeId};
@@ -39,6 +39,7 @@ const MEMBERS: [u64; 3] = [1, 2, 3];
 #[derive(Clone)]
 pub struct Settings {
     pub broker_groups: u32,
+    pub auto_join: bool,
     pub times: RaftTimes,
     pub log: LogOptions,
     pub scrub: ScrubOptions,
@@ -50,6 +51,7 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             broker_groups: 1,
+            auto_join: false,
             times: RaftTimes { heartbeat_interval_ms: 50, election_timeout_min_ms: 250, election_timeout_max_ms: 400 },
             log: LogOptions {
                 segment_size_bytes: 1 << 20,
@@ -97,6 +99,7 @@ struct Node {
 /// See [`Nodes::copy_volume`].
 pub struct Volume {
     pub node_file: Vec<u8>,
+    pub replica_list: Vec<u8>,
     pub disk: SimDisk,
 }
 
@@ -113,6 +116,8 @@ pub struct Nodes {
     pub hooks: Hooks,
     /// The other nodes that each node's config lists.
     pub listed: Vec<u64>,
+    /// The nodes in `join` of the nodes started later.
+    pub join: Vec<u64>,
     /// Applies to nodes started later.
     pub settings: Settings,
     nodes: BTreeMap<u64, Node>,
@@ -135,9 +140,6 @@ pub fn body(text: &str, bytes: usize) -> Bytes {
     body.into()
 }
 
-/// The result of an admin call that changes something.
-pub type AdminResult = Result<Vec<String>, AdminError>;
-
 /// Makes a node call itself.
 pub fn admin_request<C: Call + Clone>(nodes: &Nodes, id: u64, request: &C) -> CallResult<C> {
     nodes.runtime.block_on(nodes.node(id).calls().call(NodeId(id), request.clone()))
@@ -146,19 +148,6 @@ pub fn admin_request<C: Call + Clone>(nodes: &Nodes, id: u64, request: &C) -> Ca
 /// Waits until a node has announced itself, and returns the announcement.
 pub fn announced(nodes: &Nodes, id: u64) -> Member {
     nodes.until("the node announces itself", || admin_request(nodes, 1, &FindMember(NodeId(id))).unwrap())
-}
-
-pub fn add_learner(nodes: &Nodes, leader: u64, node: u64) -> AdminResult {
-    let member = announced(nodes, node);
-    admin_request(nodes, leader, &AddLearner { broker_group: GROUP, node: NodeId(node), member })
-}
-
-pub fn change(nodes: &Nodes, leader: u64, add: Option<u64>, remove: Option<u64>) -> AdminResult {
-    admin_request(
-        nodes,
-        leader,
-        &ChangeVoters { broker_group: GROUP, add: add.map(NodeId), remove: remove.map(NodeId) },
-    )
 }
 
 impl Nodes {
@@ -170,8 +159,45 @@ impl Nodes {
     pub fn start_with(settings: Settings) -> Self {
         let mut nodes = Self::not_started(settings);
         MEMBERS.iter().for_each(|id| nodes.start_node(*id));
-        nodes.leader();
+        nodes.until_formed();
         nodes
+    }
+
+    /// Waits until the running nodes have founded all groups. The cluster then writes no entries by itself.
+    pub fn until_formed(&self) {
+        let has_formed = |id| {
+            let topology = self.node(id).topology();
+            let is_founded = topology.groups.values().all(|placement| placement.founders.is_empty());
+            is_founded && self.node(id).groups().len() == topology.groups.len()
+        };
+        self.until_true("the cluster has formed", || self.running().into_iter().all(has_formed));
+        self.leader();
+    }
+
+    /// Starts a new node, and waits until it has the topology that names it.
+    pub fn add_node(&mut self, id: u64) {
+        self.start_node(id);
+        announced(self, id);
+        self.until("the node is admitted", || admin_request(self, 1, &AddNode(NodeId(id))).ok());
+        self.until_true("the node is a learner", || self.node(id).topology().nodes.contains_key(&NodeId(id)));
+    }
+
+    /// Changes the topology, and does not wait for the moves.
+    pub fn change_topology(&self, change: TopologyChange) -> Result<BalanceReport, AdminError> {
+        let call = ChangeTopology { change, dry_run: false };
+        let is_final = |result: &Result<_, _>| matches!(result, Ok(_) | Err(AdminError::Rejected(_)));
+        self.until("a leader responds", || Some(admin_request(self, self.leader(), &call)).filter(is_final))
+    }
+
+    /// Moves a group to these nodes, the preferred leader first, and waits until the move is complete.
+    pub fn move_group(&self, group: BrokerGroupId, to: &[u64]) {
+        self.change_topology(TopologyChange::Move { group, nodes: to.iter().copied().map(NodeId).collect() }).unwrap();
+        self.until_true("the move is complete", || {
+            let topology = self.node(self.leader()).topology();
+            let placement = &topology.groups[&group];
+            placement.moving.is_none()
+                && placement.replicas.iter().map(|replica| replica.node().0).eq(to.iter().copied())
+        });
     }
 
     /// Three nodes that have applied the text "before", with this leader.
@@ -212,6 +238,7 @@ impl Nodes {
             runtime,
             hooks: Hooks::default(),
             listed: MEMBERS.to_vec(),
+            join: Vec::new(),
             settings,
             nodes,
             _root: root,
@@ -230,6 +257,10 @@ impl Nodes {
             data_dir: node.dir.join("data"),
             broker_groups: self.settings.broker_groups,
             boot_id_path,
+            replication_factor: 3,
+            rack: None,
+            join: self.join.iter().map(|id| ("127.0.0.1".to_owned(), self.nodes[id].port)).collect(),
+            auto_join: self.settings.auto_join,
             grpc_listen: ([127, 0, 0, 1], node.port).into(),
             tls: None,
             backup_dir: Some(node.dir.clone()),
@@ -254,6 +285,10 @@ impl Nodes {
 
     /// Starts a node, or returns its startup error.
     pub fn try_start(&mut self, id: u64) -> Result<(), StartError> {
+        // The start renames the directory of the logs, which a simulated disk does not notice.
+        if Identity::is_rolled_back(&self.data_dir(id)) {
+            self.node_mut(id).disk = SimDisk::new();
+        }
         let deadline = Instant::now() + TIMEOUT;
         loop {
             let links = self.links.clone();
@@ -262,7 +297,12 @@ impl Nodes {
                 ..self.hooks.clone()
             };
             let factory = Arc::new(self.nodes[&id].recorder.clone());
-            match Cluster::start_with(self.options(id), factory, &|_| Arc::new(NoopListener), hooks) {
+            let prepare = move |_| ReplicaParts {
+                factory: factory.clone(),
+                append_hook: Arc::new(NoopListener),
+                on_open: Box::new(drop),
+            };
+            match Cluster::start_with(self.options(id), Box::new(prepare), hooks) {
                 // The previous instance has not released its resources yet.
                 Err(StartError::Listen { .. } | StartError::InUse(_)) if Instant::now() < deadline => {
                     std::thread::sleep(POLL_INTERVAL);
@@ -326,9 +366,10 @@ impl Nodes {
         node.disk = SimDisk::new();
     }
 
-    /// Copies a node's logs and its `node.json`, as a volume snapshot does. The node may be running.
+    /// Copies a node's logs, identity and list of replicas, as a volume snapshot does. The node may be running.
     pub fn copy_volume(&self, id: u64) -> Volume {
-        Volume { node_file: std::fs::read(self.data_dir(id).join("node.json")).unwrap(), disk: self.disk(id).fork() }
+        let read = |name| std::fs::read(self.data_dir(id).join(name)).unwrap();
+        Volume { node_file: read("node.json"), replica_list: read("replicas.json"), disk: self.disk(id).fork() }
     }
 
     /// Gives a node that is down a copied volume. It rebuilds its state from the log.
@@ -336,6 +377,7 @@ impl Nodes {
         self.empty(id);
         std::fs::create_dir(self.data_dir(id)).unwrap();
         std::fs::write(self.data_dir(id).join("node.json"), volume.node_file).unwrap();
+        std::fs::write(self.data_dir(id).join("replicas.json"), volume.replica_list).unwrap();
         volume.disk.kill();
         self.node_mut(id).disk = volume.disk;
     }
@@ -350,7 +392,7 @@ impl Nodes {
     }
 
     pub fn group(&self, id: u64) -> Arc<RaftGroup> {
-        self.node(id).group(GROUP).unwrap().clone()
+        self.node(id).system().clone()
     }
 
     pub fn gate(&self, id: u64) -> &Gate {
@@ -412,7 +454,7 @@ impl Nodes {
     /// The node that leads a group and has applied the first entry of its term.
     fn leader_of(&self, group: BrokerGroupId) -> Option<u64> {
         self.running().into_iter().find(|id| {
-            let group = self.node(*id).group(group).unwrap();
+            let Some(group) = self.node(*id).group(group) else { return false };
             let leadership = *group.leadership().borrow();
             leadership.is_self
                 && group.lease_is_valid(leadership.term)

@@ -12,7 +12,8 @@ use duolog_replication::{AppendListener, CommandResponse, Mark, ReplicatedState,
 use duolog_state::command::CatalogCommand;
 use duolog_state::reader::StoredBatch;
 use duolog_state::{AppliedEntry, Command, EntryKind, Response};
-use duolog_types::{BatchLocation, BrokerGroupId, LogIndex, NodeId, Offset, Term, TopicId, TopicPartition, fnv1a};
+use duolog_types::topology::Topology;
+use duolog_types::{BatchLocation, BrokerGroupId, LogIndex, Offset, Term, TopicId, TopicPartition, fnv1a};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -43,7 +44,7 @@ impl Seen {
 struct File {
     seen: Vec<Seen>,
     membership: Option<(u64, u64, Vec<u8>)>,
-    retired: Vec<u64>,
+    topology: Topology,
 }
 
 impl File {
@@ -169,32 +170,39 @@ impl ReplicatedState for State {
         self.with(|file| file.membership.clone().map(|(term, index, json)| (Mark { term, index }, json)))
     }
 
-    fn retired_nodes(&self) -> Vec<NodeId> {
-        self.with(|file| file.retired.iter().copied().map(NodeId).collect())
+    fn topology(&self) -> Arc<Topology> {
+        self.with(|file| Arc::new(file.topology.clone()))
     }
 
     fn apply(&mut self, run: &[AppliedEntry]) -> io::Result<Vec<CommandResponse>> {
+        let mut responses = Vec::new();
         self.with(|file| {
             for entry in run {
                 let next = file.seen.last().map_or(0, |seen| seen.index + 1);
                 assert_eq!(entry.index.0, next, "entries are applied one after the other");
                 assert!(text_of(&entry.body) != PANIC_APPLIED, "as the test wants it");
-                if entry.kind == EntryKind::Command
-                    && let Ok(Command::Catalog(CatalogCommand::RetireNode { node })) = Command::decode(&entry.body)
-                {
-                    file.retired.push(node.0);
-                }
+                let mut response = Response::Ok;
                 let text = if entry.kind == EntryKind::Membership {
                     file.membership = Some((entry.term.0, entry.index.0, entry.body.to_vec()));
+                    String::new()
+                } else if let Ok(Command::Catalog(CatalogCommand::PutTopology(topology))) = Command::decode(&entry.body)
+                {
+                    let (found, expected) = (file.topology.version, topology.version - 1);
+                    if found == expected {
+                        file.topology = *topology;
+                    } else {
+                        response = Response::VersionConflict { found, expected };
+                    }
                     String::new()
                 } else {
                     text_of(&entry.body)
                 };
+                responses.push(CommandResponse(response));
                 let (size_bytes, hash) = (entry.body.len() as u32, fnv1a(&entry.body));
                 file.seen.push(Seen { term: entry.term.0, index: entry.index.0, text, size_bytes, hash });
             }
         });
-        Ok(run.iter().map(|_| CommandResponse(Response::Ok)).collect())
+        Ok(responses)
     }
 
     fn take_released(&mut self) -> Vec<RangeInclusive<LogIndex>> {

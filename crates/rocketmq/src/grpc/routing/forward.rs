@@ -160,7 +160,7 @@ async fn admit(
     bytes: usize,
     deadline: Instant,
 ) -> Result<MemoryPermit, RequestError> {
-    let nodes = server.broker.replication().groups().next().map_or(0, |group| group.voter_count());
+    let nodes = server.broker.replication().topology().nodes.len();
     let new_budget = || MemoryPool::new(server.config.request_budget_bytes);
     let budget = server.forwarded_budgets.lock().entry(node).or_insert_with(new_budget).clone();
     let deadline = deadline.min(Instant::now() + Duration::from_millis(server.config.request_stall_ms_max) / 2);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use duolog_broker::BrokerError;
-use duolog_types::{AclOperation, BrokerGroupId, Protocol, QueueSettings, TopicPermission, limits};
+use duolog_types::{AclOperation, BrokerGroupId, NodeId, Protocol, QueueSettings, TopicPermission, limits};
 use serde_json::{Value, json};
 
 use crate::remoting::access;
@@ -98,10 +98,12 @@ pub(in crate::remoting) fn rejection(
 
 /// An isolated node would name itself for every broker, and draw its clients away from the leaders.
 fn check_quorum(server: &Server) -> Result<()> {
-    let (nodes, own) = (server.broker.metadata().cluster().nodes, server.broker.node_id());
-    let reachable =
-        nodes.iter().filter(|node| node.id == own || server.broker.metadata().is_reachable(node.id)).count();
-    if 2 * reachable > nodes.len() {
+    let is_reachable =
+        |node: &&NodeId| **node == server.broker.node_id() || server.broker.metadata().is_reachable(**node);
+    let has_majority = |nodes: &[NodeId]| 2 * nodes.iter().filter(is_reachable).count() > nodes.len();
+    // A large cluster can serve clients without most of its nodes, and also without a quorum of the system group.
+    let nodes: Vec<NodeId> = server.broker.metadata().cluster().nodes.iter().map(|node| node.id).collect();
+    if has_majority(&nodes) || has_majority(&server.broker.replication().route(BrokerGroupId::SYSTEM).replicas) {
         return Ok(());
     }
     Err(RemotingError::new(codes::SERVICE_NOT_AVAILABLE, "this node cannot reach a majority of the cluster"))

@@ -10,6 +10,7 @@ use std::time::Duration;
 use duolog_broker::Broker;
 use duolog_frontend::listener::{Listener, Port};
 use futures_util::future::BoxFuture;
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -68,10 +69,16 @@ impl RemotingServer {
 
     /// Serves the ports of all listeners and broker groups until `shutdown` resolves. It then stops accepting and reading, ends
     /// long polls, waits up to five seconds for other requests, and closes all connections. Call it at most once.
+    /// `added_ports` brings the ports of broker groups that are added meanwhile.
     ///
     /// # Panics
     /// If one of its background tasks panics.
-    pub fn serve(&self, ports: Vec<Port>, shutdown: BoxFuture<'static, ()>) -> BoxFuture<'_, ()> {
+    pub fn serve(
+        &self,
+        ports: Vec<Port>,
+        added_ports: mpsc::Receiver<Port>,
+        shutdown: BoxFuture<'static, ()>,
+    ) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let server = &self.state;
             let mut tasks = JoinSet::new();
@@ -83,7 +90,8 @@ impl RemotingServer {
                 ports,
                 server.config.connections_max,
                 self.state.metrics.connections.clone(),
-            );
+            )
+            .with_added_ports(added_ports);
             tokio::join!(listener.serve(shutdown, &server.stop, SHUTDOWN_GRACE, serve_connection), tasks::join(tasks));
         })
     }

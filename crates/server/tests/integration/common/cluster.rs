@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use duolog_admin_api::Balance;
 use duolog_local_cluster::{PortBlock, wait_ready};
 use tempfile::TempDir;
 
 use super::node::Node;
-use super::show;
+use super::{show, wait_for_some};
 
 const READY_LIMIT: Duration = Duration::from_secs(60);
 
@@ -46,6 +47,28 @@ impl Cluster {
         self.create(&[id], others);
     }
 
+    /// An additional stopped node that lists only itself, and joins through the node `via`.
+    pub fn add_joining(&mut self, id: u64, via: u64) {
+        self.create(&[id], &[]);
+        let keys = serde_json::json!({ "join": [self.node(via).grpc_address()] });
+        self.node_mut(id).extend_config(keys);
+        self.node(id).configure(self.layout.tables);
+    }
+
+    /// The balancer's report, from the first node that has one.
+    pub fn balance(&self) -> Option<Balance> {
+        self.started().iter().find_map(|id| serde_json::from_str(&self.node(*id).get("/api/v1/balancer")?.1).ok())
+    }
+
+    /// Waits until the cluster has this many members, all of them respond, and no replica needs to move.
+    pub fn wait_balanced(&self, nodes: usize) -> Balance {
+        wait_for_some("the balancer comes to rest", READY_LIMIT, || {
+            let balance = self.balance()?;
+            let all_respond = balance.nodes.iter().all(|node| node.silent_ms.is_none() && node.stored_bytes.is_some());
+            (balance.nodes.len() == nodes && all_respond && balance.is_at_rest()).then_some(balance)
+        })
+    }
+
     /// Stops these nodes and gives them new ports. Only their own configs are updated.
     pub fn change_ports(&mut self, ids: &[u64]) {
         for id in ids {
@@ -57,7 +80,8 @@ impl Cluster {
 
     /// Adds stopped nodes on new ports. They list each other and `others`.
     fn create(&mut self, ids: &[u64], others: &[u64]) {
-        let groups = u8::try_from(self.layout.broker_groups).expect("a valid number of broker groups");
+        // A test may add one broker group.
+        let groups = u8::try_from(self.layout.broker_groups + 1).expect("a valid number of broker groups");
         let blocks: Vec<_> = ids.iter().map(|id| (*id, PortBlock::reserve_for(groups).expect("free ports"))).collect();
         let mut members: Vec<_> = others.iter().map(|id| (*id, self.node(*id).ports)).collect();
         members.extend(blocks.iter().map(|(id, block)| (*id, block.ports())));

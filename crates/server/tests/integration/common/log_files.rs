@@ -17,11 +17,13 @@ impl Node {
         files
     }
 
-    /// The size of [`Node::log_files`], including preallocated space.
+    /// The size of the data groups' [`Node::log_files`], including preallocated space.
     pub fn log_bytes(&self) -> u64 {
+        let system = self.data().join("groups/0");
         // A file that is renamed meanwhile would be missed.
         loop {
-            if let Some(bytes) = self.log_files().iter().map(|file| Some(file.metadata().ok()?.len())).sum() {
+            let files = self.log_files().into_iter().filter(|file| !file.starts_with(&system));
+            if let Some(bytes) = files.map(|file| Some(file.metadata().ok()?.len())).sum() {
                 return bytes;
             }
         }

@@ -18,6 +18,9 @@ pub use debug_format::assert_no_debug_format;
 pub use load::{Ending, produce_until};
 pub use node::{Node, command, duolog};
 
+/// The only data group of a cluster with two broker groups. Of three nodes, node 1 is its preferred leader.
+pub const DATA_GROUP: usize = 1;
+
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Polls until the condition holds. Panics on timeout.

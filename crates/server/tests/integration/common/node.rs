@@ -42,6 +42,11 @@ impl Node {
         node
     }
 
+    /// Adds keys to `node.toml` that [`Self::configure`] keeps. They take effect with its next call.
+    pub fn extend_config(&mut self, keys: serde_json::Value) {
+        self.base.merge(keys);
+    }
+
     /// Replaces the tables of `node.toml`; takes effect at the next start.
     pub fn configure(&self, tables: &str) {
         let mut config = self.base.clone();
@@ -147,7 +152,7 @@ impl Node {
         format!("127.0.0.1:{}", self.ports.http)
     }
 
-    /// This node's own view of its broker groups; `None` if it is unreachable.
+    /// This node's own view of all broker groups; `None` if it is unreachable.
     pub fn cluster_status(&self) -> Option<serde_json::Value> {
         let (_, body) = self.get(&format!("/api/v1/nodes/{}/diagnostics", self.id))?;
         let diagnostics: duolog_admin_api::Diagnostics = serde_json::from_str(&body).ok()?;

@@ -1,6 +1,7 @@
 //! Frames, concurrency, forwarding and the end of a connection.
 
 use std::io::Write;
+use std::net::{TcpListener, TcpStream};
 
 use serde_json::json;
 
@@ -44,6 +45,24 @@ fn vip_port_reaches_the_same_broker() {
         let port = u32::from_str_radix(&sent.fields["msgId"][8..16], 16).unwrap();
         assert_eq!(format!("127.0.0.1:{port}"), address);
     }
+}
+
+#[test]
+fn ports_of_an_added_broker_group_open_once_they_are_free() {
+    let cluster = start(1);
+    let (node, commands) = (cluster.node(0), Commands::of(&cluster));
+    let address = node.remoting_address(2);
+    let occupant = TcpListener::bind(&address).unwrap();
+    commands.run(&["cluster", "alter", "--broker-groups", "3", "--yes"]);
+    wait_for("the error", LIMIT, || node.output().contains(&format!("cannot listen on {address}")));
+    send_first(&mut broker(&cluster, 0));
+
+    drop(occupant);
+    wait_for("the port", LIMIT, || TcpStream::connect(&address).is_ok());
+    commands.run(&["topic", "create", "u", "--partitions", "2"]);
+    assert_eq!(Client::connect(&node.vip_address(2)).call(Frame::send("u", "added")).code, SUCCESS);
+    assert!(Client::connect(&address).call(Frame::pull("g", "u", 0)).body_contains("added"));
+    assert!(broker(&cluster, 0).call(Frame::pull("g", "u", 0)).messages().is_empty());
 }
 
 #[test]

@@ -28,3 +28,15 @@ fn stopping_node_serves_until_a_second_signal_unless_no_majority_remains() {
 
     assert!(cluster.node_mut(2).terminate().success());
 }
+
+#[test]
+fn removed_node_forwards_sends_until_the_route_refresh() {
+    let mut cluster = start_with(3, TABLES);
+    Commands::of(&cluster).run(&["cluster", "remove-node", "--id", "1", "--force", "--yes", "--no-wait"]);
+    wait_for("the wait", LIMIT, || cluster.node(1).output().contains("was removed; waiting for RocketMQ clients"));
+    let mut client = broker(&cluster, 1);
+    send_first(&mut client);
+    let route = client.call(Frame::route("t"));
+    assert!(!String::from_utf8_lossy(&route.body).contains(&cluster.node(1).remoting_address(1)));
+    assert!(cluster.node_mut(1).terminate().success());
+}

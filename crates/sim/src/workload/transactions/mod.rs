@@ -21,7 +21,7 @@ const WORKERS: u32 = 3;
 /// The input topic and an account topic for each of the theme's topics. Empty if the seed runs no transactions.
 pub fn topics(theme: Theme, random: &mut Random) -> Vec<Topic> {
     // Their records would prevent the purge.
-    if theme == Theme::Deletions || random.one_in(2) {
+    if theme == Theme::Deletions || theme != Theme::Scale && random.one_in(2) {
         return Vec::new();
     }
     let input = Topic {

@@ -1,11 +1,10 @@
 //! Faults around the log cleaner: requested cleanings, crashes within a step, and deleted or corrupt cold files.
 
 use duolog_commit_log::Disk;
-use duolog_types::BrokerGroupId;
 
 use super::World;
 use crate::cold_files::{Trap, is_cold, is_pack};
-use crate::node::{BROKER_GROUPS, Crash};
+use crate::node::Crash;
 
 /// A trap lets fewer changes of cold files pass. Archiving a segment takes two, and a step about five.
 const TRAP_CHANGES: u64 = 30;
@@ -30,7 +29,7 @@ impl World {
     fn request_cleaning(&mut self, node: u32) {
         self.log_fault(&format!("node {node} is asked to clean its logs"));
         self.count("fault: requested cleaning");
-        for replica in (0..BROKER_GROUPS).filter_map(|group| self.node(node).replica(BrokerGroupId(group))) {
+        for replica in self.node(node).replicas() {
             replica.request_cleaning();
         }
     }
@@ -67,6 +66,7 @@ impl World {
         paths.retain(|path| is_cold(path));
         if paths.is_empty()
             || self.is_voter_lost()
+            || self.members.will_lose_disk()
             || self.is_other_corrupt(node)
             || self.node(node).has_corrupt_state()
         {

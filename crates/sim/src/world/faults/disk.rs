@@ -9,7 +9,7 @@ use duolog_types::BrokerGroupId;
 
 use super::{Ending, World};
 use crate::cold_files::Trap;
-use crate::node::{BROKER_GROUPS, DISK_FREE_BYTES_MIN};
+use crate::node::DISK_FREE_BYTES_MIN;
 
 /// The latency that a slow disk adds to each flush.
 const SLOW_MS: std::ops::Range<u64> = 50..300;
@@ -49,10 +49,9 @@ impl World {
 
     /// In every second run, fills a leader's disk in the healed cluster until every partition has accepted a record.
     pub fn fill_one_disk(&mut self) -> turmoil::Result {
-        let voters: Vec<u32> = self.members.voters().collect();
-        let leads_data = |node: &u32| (1..BROKER_GROUPS).any(|group| self.node(*node).leads(BrokerGroupId(group)));
-        let leaders: Vec<u32> = voters.iter().copied().filter(leads_data).collect();
-        if voters.len() < 3 || leaders.is_empty() || self.random.one_in(2) {
+        let leads_data = |node: &u32| (1..self.group_count()).any(|group| self.node(*node).leads(BrokerGroupId(group)));
+        let leaders: Vec<u32> = self.staying().into_iter().filter(leads_data).collect();
+        if leaders.is_empty() || self.random.one_in(2) {
             return Ok(());
         }
         let node = self.some_of(&leaders);

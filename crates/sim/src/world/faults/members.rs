@@ -1,80 +1,83 @@
-//! Membership changes, one at a time: a node joins, leaves, or replaces a node that lost its disk.
+//! Changes of the topology, one at a time: nodes join, leave or are lost, groups are added, and moves are cancelled.
 //!
 //! ```text
-//!  absent ── started ─▶ present ── its command is done ─▶ leaving ─────── exits ─────▶ gone
-//!                          └────── loses its disk ───────────────────────────────────▶ gone
+//!  absent ── started ─▶ present ── chosen for removal ─▶ leaving ─────── exits ─────▶ gone
+//!                          └────── is lost for good ────────────────────────────────▶ gone
 //! ```
 
-use std::cell::Cell;
+use std::cell::RefCell;
+use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
 use super::World;
-use crate::cluster::SimCluster;
-use crate::node::{Crash, MembershipStatus, NODES, NODES_MAX, host};
-use crate::operator::{self, Change};
+use crate::node::{Crash, MembershipStatus, NODES, host};
+use crate::operator::{self, Command, Status};
+use crate::theme::Theme;
 
-/// With more voters than this, one leaves.
-const VOTERS_MAX: usize = 4;
 /// The time limit for a change after the faults have ended.
 const CHANGE_LIMIT: Duration = Duration::from_secs(90);
+/// A move has about seven steps.
+const CRASH_AT_STEP_ONE_IN: u64 = 10;
+/// Many nodes return before the move goes on without them.
+const DOWN_AT_STEP_MS: std::ops::Range<u64> = 20..1_000;
 
-/// The membership and the change in progress.
-pub struct Members {
-    /// The voters of every broker group. During a change, the old voters.
-    voters: Vec<u32>,
-    change: Option<Running>,
-    /// The number of operator tasks started.
-    operators: u32,
-    next_node: u32,
+/// A change. Its nodes are chosen when it starts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Change {
+    Configure,
+    /// This many nodes join at once.
+    Join(u32),
+    /// This many nodes leave at once.
+    Leave(u32),
+    /// A node joins, and another one is removed. That one may be lost before.
+    Replace,
+    /// A node is lost for good. It is removed after the balancer has replaced its replicas.
+    Lose,
+    AddGroup,
+    CancelMove,
+    EmptyDisk,
+    CopyDisk,
+    /// The node of `CopyDisk` restarts with the copy.
+    OlderDisk,
+    /// Nothing changes, and the balancer must come to rest.
+    Rest,
 }
 
-/// A change in progress.
-struct Running {
-    change: Change,
-    is_done: Rc<Cell<bool>>,
+impl Change {
+    fn loses_disk(self) -> bool {
+        matches!(self, Self::Lose | Self::EmptyDisk | Self::OlderDisk)
+    }
+}
+
+/// The change in progress and those to come.
+pub struct Members {
+    running: Option<(Change, Status)>,
+    planned: VecDeque<Change>,
+    /// The number of changes that have started.
+    started: u32,
+    next_node: u32,
 }
 
 impl Default for Members {
     fn default() -> Self {
-        Self { voters: (0..NODES).collect(), change: None, operators: 0, next_node: NODES }
+        Self { running: None, planned: VecDeque::new(), started: 0, next_node: NODES }
     }
 }
 
 impl Members {
-    /// The voter sets that may be in effect.
-    fn configurations(&self) -> Vec<Vec<u32>> {
-        let after = self.change.as_ref().map(|running| after(&self.voters, running.change));
-        [Some(self.voters.clone()), after].into_iter().flatten().collect()
-    }
-
-    /// The nodes that are or may be voters.
-    pub fn voters(&self) -> impl Iterator<Item = u32> {
-        let mut voters: Vec<u32> = self.configurations().concat();
-        voters.sort_unstable();
-        voters.dedup();
-        voters.into_iter()
-    }
-
-    /// Whether the change in progress removes `node`.
-    pub fn is_going(&self, node: u32) -> bool {
-        let change = self.change.as_ref().map(|running| running.change);
-        matches!(change, Some(Change::Leave { old } | Change::Replace { old, .. }) if old == node)
-    }
-
     pub fn is_changing(&self) -> bool {
-        self.change.is_some()
+        self.running.is_some() || !self.planned.is_empty()
     }
-}
 
-/// The voters after a change.
-fn after(voters: &[u32], change: Change) -> Vec<u32> {
-    let (add, remove) = match change {
-        Change::Join { new } => (Some(new), None),
-        Change::Leave { old } => (None, Some(old)),
-        Change::Replace { old, new } => (Some(new), Some(old)),
-    };
-    voters.iter().copied().filter(|node| Some(*node) != remove).chain(add).collect()
+    pub(super) fn will_lose_disk(&self) -> bool {
+        self.planned.iter().any(|change| change.loses_disk())
+    }
+
+    /// Whether the next change waits until all nodes are intact.
+    pub(super) fn needs_calm(&self) -> bool {
+        self.running.is_none() && self.planned.front().is_some_and(|change| change.loses_disk())
+    }
 }
 
 impl World {
@@ -83,136 +86,148 @@ impl World {
         self.clients.cluster.nodes.iter().filter(|node| node.is_present()).map(|node| node.id).collect()
     }
 
-    /// Whether a voter has lost its disk and has not been replaced.
-    pub(super) fn is_voter_lost(&self) -> bool {
-        self.members.voters().any(|voter| !self.clients.cluster.nodes[voter as usize].is_present())
+    /// The present nodes that are not leaving.
+    pub fn staying(&self) -> Vec<u32> {
+        self.present().into_iter().filter(|node| self.node(*node).membership() == MembershipStatus::Present).collect()
     }
 
-    /// Starts a change unless one is in progress.
+    /// Plans the changes of the theme.
+    pub fn plan_changes(&mut self) {
+        use Change::*;
+        match self.theme {
+            Theme::Scale => {
+                let mut planned = vec![Configure, Join(1), CopyDisk, Join(3), OlderDisk, Lose, Leave(2), Leave(1)];
+                for (change, first) in [(EmptyDisk, 5), (AddGroup, 1), (CancelMove, 3), (CancelMove, 3)] {
+                    planned.insert(self.random.within(first..planned.len() as u64) as usize, change);
+                }
+                self.members.planned = planned.into();
+            }
+            Theme::Large => self.members.planned.push_back(Join(self.node_count() - NODES)),
+            Theme::Modes | Theme::Deletions | Theme::Power => {}
+        }
+    }
+
+    /// Plans a random change unless one is in progress.
     pub(super) fn change_members(&mut self) {
-        if self.members.is_changing() {
+        let change = match self.random.below(2) {
+            _ if self.members.is_changing() || self.theme == Theme::Large => return,
+            _ if self.staying().len() > NODES as usize => Change::Leave(1),
+            _ if self.members.next_node >= self.node_count() => return,
+            0 => Change::Join(1),
+            _ => Change::Replace,
+        };
+        self.members.planned.push_back(change);
+    }
+
+    /// Starts the next change when the last one is complete.
+    pub(super) fn advance_changes(&mut self) {
+        if let Some((change, _)) = self.members.running.take_if(|(_, status)| status.borrow().is_none()) {
+            self.log_fault(&format!("change completed: {change:?}"));
+        }
+        if self.members.running.is_some() || self.is_voter_lost() || self.members.needs_calm() && !self.calm_down() {
             return;
         }
-        let old = self.members.voters[self.random.below(self.members.voters.len() as u64) as usize];
-        let new = self.members.next_node;
-        let change = match self.random.below(2) {
-            _ if self.members.voters.len() >= VOTERS_MAX => Change::Leave { old },
-            _ if new >= NODES_MAX => return,
-            0 => Change::Join { new },
-            _ => Change::Replace { old, new },
-        };
-        self.count(match change {
-            Change::Join { .. } => "fault: a node joins",
-            Change::Leave { .. } => "fault: a node leaves",
-            Change::Replace { .. } => "fault: a node is replaced",
-        });
-        self.log_fault(&format!("membership change started: {change:?}"));
-        if let Change::Replace { old, .. } = change
-            && self.may_lose_disk()
-            && self.random.one_in(2)
-        {
-            self.lose_disk(old);
-        }
-        if let Change::Join { new } | Change::Replace { new, .. } = change {
-            self.members.next_node += 1;
-            self.add_node(new);
-        }
-        let is_done = Rc::new(Cell::new(false));
-        let (cluster, random) = (self.clients.cluster.clone(), self.random.fork());
-        self.sim.client(
-            format!("operator-{}", self.members.operators),
-            operator::run(cluster, change, random, is_done.clone()),
-        );
-        self.members.operators += 1;
-        self.members.change = Some(Running { change, is_done });
-        self.reach.set_configurations(self.members.configurations());
+        let Some(change) = self.members.planned.pop_front() else { return };
+        let mut commands = self.begin_change(change);
+        commands.push(Command::AwaitRest);
+        self.log_fault(&format!("change started: {change:?}, with {commands:?}"));
+        let status = Rc::new(RefCell::new(Some("no response yet".to_owned())));
+        let task = operator::run(self.clients.cluster.clone(), commands, self.random.fork(), status.clone());
+        self.sim.client(format!("operator-{}", self.members.started), task);
+        self.members.started += 1;
+        self.members.running = Some((change, status));
     }
 
-    /// Starts a node with an empty disk, which waits to be added.
-    fn add_node(&mut self, new: u32) {
-        let mut peers = self.present();
-        peers.push(new);
-        let node = self.clients.cluster.nodes[new as usize].clone();
-        node.wait_for(peers);
+    /// Does to the machines what the change needs, and returns the operator's part.
+    fn begin_change(&mut self, change: Change) -> Vec<Command> {
+        let node = self.some_of(&self.staying());
+        let mut commands = Vec::new();
+        match change {
+            Change::Configure => commands.push(Command::Configure),
+            Change::Join(count) => {
+                let members = self.staying();
+                commands.extend((0..count).map(|_| self.add_node(members.clone())));
+            }
+            Change::Leave(count) => {
+                for _ in 0..count {
+                    let node = self.some_of(&self.staying());
+                    commands.push(self.remove_node(node));
+                }
+            }
+            Change::Replace => {
+                if self.may_lose_disk() && self.random.one_in(2) {
+                    self.lose_node(node);
+                }
+                commands.extend([self.add_node(self.staying()), self.remove_node(node)]);
+            }
+            Change::Lose => {
+                self.lose_node(node);
+                commands.extend([Command::AwaitReplaced(node), self.remove_node(node)]);
+            }
+            Change::AddGroup => {
+                self.count("fault: added broker group");
+                commands.push(Command::SetGroups(self.group_count() + 1));
+            }
+            Change::CancelMove => {
+                self.count("fault: cancelled move");
+                commands.push(Command::CancelMove);
+            }
+            Change::EmptyDisk => self.swap_disk(node),
+            Change::CopyDisk => self.copy_disk(node),
+            Change::OlderDisk => self.roll_back_disk(),
+            Change::Rest => {}
+        }
+        commands
+    }
+
+    /// Starts the next node with an empty disk and the addresses of these members.
+    fn add_node(&mut self, members: Vec<u32>) -> Command {
+        self.count("fault: a node joins");
+        let new = self.members.next_node;
+        self.members.next_node += 1;
+        let node = self.node(new).clone();
+        node.join_through(members);
+        node.set_membership(MembershipStatus::Present);
         self.sim.host(host(new), move || node.clone().run_machine());
         self.start_process(new);
         self.reach.set_up(new, true);
+        Command::Add(new)
     }
 
-    /// Whether a node may lose its disk permanently. All other nodes must have their acknowledged data. If one is held
-    /// by the power-loss guard or may need a copy of its state or files, recovery needs an operator's decision.
-    fn may_lose_disk(&self) -> bool {
-        let nodes = &self.clients.cluster.nodes;
-        let is_hurt = nodes.iter().any(|node| node.is_present() && (node.is_guarded() || node.is_corrupt()));
-        self.is_nobody_missing() && !self.is_disk_failing() && !is_hurt
+    fn remove_node(&mut self, node: u32) -> Command {
+        self.count("fault: a node leaves");
+        if self.node(node).is_present() {
+            self.node(node).set_membership(MembershipStatus::Leaving);
+        }
+        Command::Remove(node)
     }
 
-    fn lose_disk(&mut self, node: u32) {
-        self.count("fault: lost disk");
-        self.log_fault(&format!("node {node} loses its disk"));
-        self.power_lost_at = Some(self.sim.elapsed());
-        self.record_begin(node, duolog_checker::history::Fault::Kill);
-        self.take_down(node, Crash::PowerLoss);
-        self.clients.cluster.nodes[node as usize].set_membership(MembershipStatus::Gone);
-    }
-
-    /// Applies the change if its command has completed.
-    pub(super) fn end_change(&mut self) {
-        let Some(Running { change, .. }) = self.members.change.take_if(|running| running.is_done.get()) else { return };
-        self.log_fault(&format!("membership change completed: {change:?}"));
-        self.members.voters = after(&self.members.voters, change);
-        self.reach.set_configurations(self.members.configurations());
-        if let Change::Leave { old } | Change::Replace { old, .. } = change {
-            let old = &self.clients.cluster.nodes[old as usize];
-            if old.is_present() {
-                old.set_membership(MembershipStatus::Leaving);
+    /// Logs the steps of joins and moves, and sometimes crashes the node that has just taken one.
+    pub fn crash_at_steps(&mut self) {
+        for (node, step) in std::mem::take(&mut self.observer.steps) {
+            self.log_fault(&step);
+            if self.has_faults && self.reach.is_up(node) && self.random.one_in(CRASH_AT_STEP_ONE_IN) {
+                self.count("fault: crash at a step of a move");
+                let how = if self.may_lose_power() && self.random.one_in(2) { Crash::PowerLoss } else { Crash::Kill };
+                let time = self.random.ms(DOWN_AT_STEP_MS);
+                self.crash_for(node, how, time);
             }
         }
     }
 
-    /// Waits, without faults, for the change in progress.
-    pub fn finish_change(&mut self) -> turmoil::Result {
-        let end = self.sim.elapsed() + CHANGE_LIMIT;
-        self.steps(|world| world.members.is_changing() && world.sim.elapsed() < end)?;
-        if let Some(running) = &self.members.change {
-            let text =
-                format!("a membership change is incomplete {CHANGE_LIMIT:?} after the faults: {:?}", running.change);
-            self.broken.push(text);
-        }
-        Ok(())
-    }
-
-    /// Checks at the end that the voters are as expected and that removed nodes have exited.
-    pub fn check_members(&mut self) -> turmoil::Result {
-        for node in self.clients.cluster.nodes.iter().filter(|node| node.membership() == MembershipStatus::Leaving) {
-            self.broken.push(format!("node {} was removed from the cluster but has not exited", node.id));
-        }
-        if self.members.is_changing() {
-            return Ok(());
-        }
-        let found = Rc::new(Cell::new(None));
-        let (response, cluster): (_, SimCluster) = (found.clone(), self.clients.cluster.clone());
-        self.sim.client("auditor", async move {
-            response.set(Some(operator::voters(&cluster).await));
-            Ok(())
-        });
-        let mut groups = None;
-        while groups.is_none() {
-            self.step()?;
-            groups = found.take();
-        }
-        let mut expected = self.members.voters.clone();
-        expected.sort_unstable();
-        for (group, voters) in groups.unwrap_or_default().into_iter().enumerate() {
-            if voters.as_ref() != Some(&expected) {
-                let text = format!("broker group {group} has the voters {voters:?}, expected {expected:?}");
-                self.broken.push(text);
-            }
-        }
-        for node in &self.clients.cluster.nodes.clone()[..] {
-            if let Some(group) = node.between_voters() {
-                self.broken
-                    .push(format!("node {}: the voters of broker group {group} are still being changed", node.id));
+    /// Waits, without faults, until all changes are complete and the balancer is at rest.
+    pub fn finish_changes(&mut self) -> turmoil::Result {
+        self.members.planned.push_back(Change::Rest);
+        while self.members.is_changing() {
+            let (started, end) = (self.members.started, self.sim.elapsed() + CHANGE_LIMIT);
+            let is_same = |world: &World| world.members.is_changing() && world.members.started == started;
+            self.steps(|world| is_same(world) && world.sim.elapsed() < end)?;
+            if is_same(self) {
+                let what = match &self.members.running {
+                    Some((change, status)) => format!("{change:?} waits for {}", status.take().unwrap_or_default()),
+                    None => format!("a node is not intact (lost disk: {:?})", self.lost_disk),
+                };
+                return Err(format!("the moves did not end within {CHANGE_LIMIT:?} without faults: {what}").into());
             }
         }
         Ok(())

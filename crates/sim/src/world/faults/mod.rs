@@ -4,6 +4,7 @@ mod cleaner;
 mod clock;
 mod disk;
 mod drain;
+mod lost_disks;
 mod members;
 mod network;
 mod nodes;
@@ -19,6 +20,7 @@ use crate::theme::Theme;
 use crate::world::World;
 
 pub use clock::Skew;
+pub use lost_disks::LostDisk;
 pub use members::Members;
 
 /// The minimum latency of a link.
@@ -32,7 +34,7 @@ pub enum Ending {
     /// Resumes a paused process.
     Resume(u32),
     /// Replaces a node's empty disk with its original one.
-    OwnDisk { node: u32, is_waiting: bool },
+    OwnDisk(u32),
     /// Delivers the held data.
     Held(Vec<(u32, u32)>),
     /// Stops dropping data.
@@ -54,6 +56,9 @@ pub enum Ending {
 impl World {
     /// Injects a fault into one node or all nodes.
     pub fn fault(&mut self) {
+        if self.members.needs_calm() {
+            return;
+        }
         self.round += 1;
         let node = self.some_node();
         match self.random.below(126) {
@@ -96,7 +101,7 @@ impl World {
             match ending {
                 Ending::Start(node) => self.start(node),
                 Ending::Resume(node) => self.resume(node),
-                Ending::OwnDisk { node, is_waiting } => self.own_disk(node, is_waiting),
+                Ending::OwnDisk(node) => self.own_disk(node),
                 Ending::Held(directions) => self.release(&directions),
                 Ending::Lossy(directions) => self.repair(directions),
                 Ending::Stale(directions) => self.trust(&directions),
@@ -109,7 +114,8 @@ impl World {
                 }
             }
         }
-        self.end_change();
+        self.end_lost_disk();
+        self.advance_changes();
         for change in self.reach.changes() {
             match change {
                 Change::Lost(node) => self.record_begin(node, Fault::CutOff),
@@ -120,6 +126,7 @@ impl World {
 
     /// Ends all faults.
     pub fn heal(&mut self) {
+        self.has_faults = false;
         let now = self.sim.elapsed();
         self.endings.retain(|(_, ending)| !matches!(ending, Ending::Pair { .. }));
         for (until, _) in &mut self.endings {
@@ -147,6 +154,10 @@ impl World {
 
     fn node_count(&self) -> u32 {
         self.clients.cluster.nodes.len() as u32
+    }
+
+    fn group_count(&self) -> u32 {
+        self.observer.topology.groups.len() as u32
     }
 
     fn count(&mut self, what: &'static str) {

@@ -1,4 +1,4 @@
-//! Node faults: crashes, pauses, shutdowns, leadership transfers and replaced disks.
+//! Node faults: crashes, pauses, shutdowns and leadership transfers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use duolog_checker::history::{Event, Fault};
 use duolog_types::{BrokerGroupId, NodeId};
 
 use super::{Ending, World};
-use crate::node::{BROKER_GROUPS, Crash, MembershipStatus, REMOVED, SimNode, host};
+use crate::node::{Crash, MembershipStatus, REMOVED, SimNode, host};
 use crate::process::Process;
 use crate::theme::Theme;
 
@@ -41,7 +41,7 @@ impl World {
 
     /// Whether all nodes are up and none lost power recently.
     pub(super) fn is_nobody_missing(&self) -> bool {
-        let all_up = self.present().into_iter().chain(self.members.voters()).all(|node| self.reach.is_up(node));
+        let all_up = !self.is_voter_lost() && self.present().into_iter().all(|node| self.reach.is_up(node));
         all_up && self.power_lost_at.is_none_or(|at| at + POWER_LOSSES_APART <= self.sim.elapsed())
     }
 
@@ -76,12 +76,13 @@ impl World {
     }
 
     fn some_broker_group(&mut self) -> BrokerGroupId {
-        BrokerGroupId(self.random.below(u64::from(BROKER_GROUPS)) as u32)
+        BrokerGroupId(self.random.below(u64::from(self.group_count())) as u32)
     }
 
     pub(super) fn take_down(&mut self, node: u32, how: Crash) {
         self.node(node).crash(how);
         drop(self.processes.remove(&node));
+        self.observer.end_process(node);
         self.sim.crash(host(node));
         self.reach.set_up(node, false);
     }
@@ -151,43 +152,9 @@ impl World {
         }
     }
 
-    /// Starts a node with an empty disk, as if the wrong one was mounted.
-    pub(super) fn swap_disk(&mut self, node: u32) {
-        if !self.reach.is_up(node) {
-            return;
-        }
-        self.log_fault(&format!("node {node} gets an empty disk"));
-        self.count("fault: empty disk");
-        let is_waiting = self.node(node).has_taken_part() == Some(false);
-        self.record_begin(node, Fault::Kill);
-        self.take_down(node, Crash::Kill);
-        self.node(node).use_empty_disk();
-        // The node counts as down, because it must not participate.
-        self.power_on(node);
-        let time = self.random.ms(500..4_000);
-        self.end_after(time, Ending::OwnDisk { node, is_waiting });
-    }
-
-    /// Restores the original disk. `is_waiting`: the node had not yet been added, so it may have joined with the empty
-    /// disk.
-    pub(super) fn own_disk(&mut self, node: u32, is_waiting: bool) {
-        let has_taken_part = self.node(node).has_taken_part() == Some(true);
-        self.take_down(node, Crash::Kill);
-        if has_taken_part && is_waiting {
-            self.log_fault(&format!("node {node} joined with the empty disk and keeps it"));
-            self.node(node).keep_disk();
-        } else {
-            if has_taken_part {
-                self.broken.push(format!("node {node} participated with an empty disk, at {} ms", self.now_ms()));
-            }
-            self.node(node).use_own_disk();
-        }
-        self.start(node);
-    }
-
     /// Whether a node was removed or is being removed.
     fn is_leaving(&self, node: u32) -> bool {
-        self.node(node).membership() == MembershipStatus::Leaving || self.members.is_going(node)
+        self.node(node).membership() == MembershipStatus::Leaving
     }
 
     /// Handles nodes that have exited on their own.
@@ -211,13 +178,8 @@ impl World {
                         let time_ms = self.now_ms();
                         self.clients.recorder.record(Event::NodeExited { time_ms, node, status: reason });
                     }
-                    // A node with a foreign disk waits for its own.
-                    if !self.reach.is_up(node) {
-                        self.take_down(node, Crash::Kill);
-                    } else {
-                        let power = self.may_lose_power() && self.random.one_in(3);
-                        self.crash(node, if power { Crash::PowerLoss } else { Crash::Kill });
-                    }
+                    let power = self.may_lose_power() && self.random.one_in(3);
+                    self.crash(node, if power { Crash::PowerLoss } else { Crash::Kill });
                 }
             }
         }

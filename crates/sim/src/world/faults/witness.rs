@@ -12,7 +12,7 @@ use std::time::Duration;
 use duolog_types::BrokerGroupId;
 
 use super::{Ending, World};
-use crate::node::{BROKER_GROUPS, Crash};
+use crate::node::Crash;
 
 /// The time for which the third node receives nothing.
 const DEAF_MS: std::ops::Range<u64> = 50..400;
@@ -23,18 +23,18 @@ const LEADER_DOWN_MS: std::ops::Range<u64> = 1_000..3_000;
 const FLUSH_MS: std::ops::Range<u64> = 100..300;
 
 impl World {
-    /// Starts the scenario if all three nodes are up and no link is cut.
+    /// Starts the scenario if the group has three replicas, all nodes are up and no link is cut.
     pub(super) fn lose_witness(&mut self) {
         let is_cut = self.is_active(|ending| matches!(ending, Ending::Held(_) | Ending::Lossy(_)));
         // Skip the system group, which acknowledges nothing before the commit.
-        let group = BrokerGroupId(1 + self.random.below(u64::from(BROKER_GROUPS) - 1) as u32);
+        let group = BrokerGroupId(1 + self.random.below(u64::from(self.group_count()) - 1) as u32);
         let nodes = &self.clients.cluster.nodes;
         let Some(leader) = nodes.iter().find(|node| node.leads(group)).map(|node| node.id) else { return };
         if is_cut || !self.may_lose_power() {
             return;
         }
         let mut others = self.present();
-        others.retain(|node| *node != leader);
+        others.retain(|node| *node != leader && self.node(*node).replica(group).is_some());
         if others.len() != 2 {
             return;
         }

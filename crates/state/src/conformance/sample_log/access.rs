@@ -1,8 +1,9 @@
 //! Users and ACLs of the sample log.
 
+use duolog_types::topology::Topology;
 use duolog_types::{
-    Acl, AclOperation, AclPermission, AclResourceType, EncryptedSecret, NodeId, PatternType, ScramMechanism,
-    ScramVerifier, User,
+    Acl, AclOperation, AclPermission, AclResourceType, EncryptedSecret, PatternType, ScramMechanism, ScramVerifier,
+    User,
 };
 
 use super::SampleLog;
@@ -17,7 +18,7 @@ impl SampleLog {
         let scram = [(ScramMechanism::Sha256, verifier)].into();
         let user = User { scram, signing_secret: Some(EncryptedSecret(secret)), ..User::default() };
         match self.below(7) {
-            6 => CatalogCommand::RetireNode { node: NodeId(self.below(9)) },
+            6 => CatalogCommand::PutTopology(Box::new(Topology { version: self.below(3), ..Topology::default() })),
             0 => CatalogCommand::InitUser { name, user },
             1 => CatalogCommand::PutUser { name, user, expected_version: self.below(9) },
             2 => CatalogCommand::DeleteUser { name },

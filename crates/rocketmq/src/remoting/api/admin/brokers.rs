@@ -56,7 +56,7 @@ pub(in crate::remoting) async fn node_config(server: &Server, request: &Request)
 }
 
 fn node_properties(server: &Server) -> String {
-    server.broker.settings().broker_configs.iter().map(|config| property(config.name, &config.value)).collect()
+    server.broker.broker_configs().iter().map(|config| property(config.name, &config.value)).collect()
 }
 
 /// A line of a Java properties file. Only the value is escaped.

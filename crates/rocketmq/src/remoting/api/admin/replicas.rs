@@ -77,9 +77,9 @@ pub(in crate::remoting) async fn sync_state(server: &Server, request: &Request) 
     let (names, mut table): (BTreeSet<String>, _) = (request.command.json()?, BTreeMap::new());
     for group in server.broker.metadata().data_groups()? {
         let name = broker_name(group);
-        let Some(replica) = server.broker.replication().group(group).filter(|_| names.contains(&name)) else {
+        if !names.contains(&name) {
             continue;
-        };
+        }
         let describe = |node: &NodeId| {
             json!({
                 "brokerName": name,
@@ -88,14 +88,14 @@ pub(in crate::remoting) async fn sync_state(server: &Server, request: &Request) 
                 "alive": *node == server.broker.node_id() || server.broker.metadata().is_reachable(*node),
             })
         };
-        let leadership = *replica.leadership().borrow();
-        let (in_sync, mut others) = (replica.in_sync_replicas(), replica.voters_by_preference());
+        let route = server.broker.replication().route(group);
+        let (in_sync, mut others) = (route.in_sync, route.replicas);
         others.retain(|node| !in_sync.contains(node));
         let state = json!({
-            "masterBrokerId": leadership.leader.map(|node| node.0),
-            "masterAddress": leadership.leader.and_then(|node| address(server, request, node, group)),
-            "masterEpoch": leadership.term.leader_epoch().0,
-            "syncStateSetEpoch": leadership.term.leader_epoch().0,
+            "masterBrokerId": route.leader.map(|node| node.0),
+            "masterAddress": route.leader.and_then(|node| address(server, request, node, group)),
+            "masterEpoch": route.term.leader_epoch().0,
+            "syncStateSetEpoch": route.term.leader_epoch().0,
             "inSyncReplicas": in_sync.iter().map(describe).collect::<Vec<Value>>(),
             "notInSyncReplicas": others.iter().map(describe).collect::<Vec<Value>>(),
         });

@@ -49,7 +49,7 @@ pub(super) async fn find_missing(server: &Server, request: &Request, header: &Se
     let is_broker = server.broker.metadata().data_groups()?.contains(&group);
     let topic = new_topic(header, server.broker.metadata().data_groups()?.len());
     // Validating the creation also updates this node's catalog, which may lag behind the producer's route.
-    if !create(server, topic.clone(), true).await? {
+    if !exists(server, topic.clone()).await? {
         // Tools probe a broker by sending to its name.
         let is_probe = is_broker && header.topic == broker_name(group);
         if !(has_template || is_probe) || is_reserved(header.topic, &server.config.cluster_name) {
@@ -60,7 +60,7 @@ pub(super) async fn find_missing(server: &Server, request: &Request, header: &Se
             let topic = NewTopic { partitions: Some(1), ..topic };
             existed(server.broker.controller().create_topic_in(group, topic, CREATE_TIMEOUT).await)?;
         } else {
-            create(server, topic, false).await?;
+            existed(server.broker.controller().create_topic_in_all(topic, CREATE_TIMEOUT).await)?;
         }
     }
     if let Some(queue) = find(server, request, header)? {
@@ -153,9 +153,9 @@ fn require_create(server: &Server, request: &Request, topic: &str) -> Result<()>
     }
 }
 
-/// Returns whether the topic existed already. This node's catalog then has it.
-async fn create(server: &Server, topic: NewTopic, validate_only: bool) -> Result<bool> {
-    existed(server.broker.controller().create_topics(vec![topic], CREATE_TIMEOUT, validate_only).await.swap_remove(0))
+/// Validates a creation, and returns whether the topic exists. This node's catalog then has it.
+async fn exists(server: &Server, topic: NewTopic) -> Result<bool> {
+    existed(server.broker.controller().create_topics(vec![topic], CREATE_TIMEOUT, true).await.swap_remove(0))
 }
 
 fn existed(created: ItemResult<CreatedTopic>) -> Result<bool> {

@@ -1,0 +1,132 @@
+//! The choice of broker groups for partitions without a manual assignment.
+//!
+//! A topic spreads evenly over the data groups. The partitions that remain go first to groups that have few.
+
+use std::collections::BTreeMap;
+
+use duolog_state::reader;
+use duolog_types::BrokerGroupId;
+use parking_lot::Mutex;
+
+use crate::api::ItemResult;
+use crate::controller::Controller;
+use crate::metadata::image::MetadataImage;
+use crate::metadata::routing::slot_of;
+use crate::replica::storage;
+
+/// The number of partitions in each data group.
+type Counts = BTreeMap<BrokerGroupId, usize>;
+
+/// Places the partitions of one request. It counts those that it has placed, because they are not in the catalog yet.
+#[derive(Default)]
+pub(super) struct Spread(Mutex<Option<Counts>>);
+
+impl Spread {
+    /// Adds partitions to a topic until it has `count`. Each takes its group from `former`, if that has one.
+    pub(super) fn extend(
+        &self,
+        catalog: &MetadataImage,
+        name: &str,
+        partitions: &mut Vec<BrokerGroupId>,
+        count: usize,
+        former: &[BrokerGroupId],
+    ) {
+        extend(self.0.lock().get_or_insert_with(|| counts(catalog)), name, partitions, count, former);
+    }
+}
+
+/// The groups of the partitions that were last deleted under this topic name. A recreated partition returns to its group:
+/// in another one its leader epoch could be lower, and librdkafka would ignore its leader.
+pub(super) fn former_groups(controller: &Controller, name: &str) -> ItemResult<Vec<BrokerGroupId>> {
+    let deleted = reader::deleted_topic_by_name(&*controller.replicas.system().tables(), name).map_err(storage)?;
+    Ok(deleted.map(|deleted| deleted.partitions).unwrap_or_default())
+}
+
+/// The longest prefix of a placement in which no group has more than `share` partitions.
+pub(super) fn within_share(partitions: Vec<BrokerGroupId>, share: usize) -> Vec<BrokerGroupId> {
+    let mut counts = Counts::new();
+    let fits = |group: &BrokerGroupId| *counts.entry(*group).and_modify(|count| *count += 1).or_insert(1) <= share;
+    partitions.into_iter().take_while(fits).collect()
+}
+
+fn counts(catalog: &MetadataImage) -> Counts {
+    let mut counts: Counts = catalog.data_groups.iter().map(|group| (*group, 0)).collect();
+    for (group, count) in catalog.topics().flat_map(|topic| topic.partition_counts()) {
+        *counts.entry(group).or_default() += count as usize;
+    }
+    counts
+}
+
+fn extend(
+    counts: &mut Counts,
+    name: &str,
+    partitions: &mut Vec<BrokerGroupId>,
+    count: usize,
+    former: &[BrokerGroupId],
+) {
+    let (order, mut own) = (by_preference(counts, name), Counts::new());
+    for group in &*partitions {
+        *own.entry(*group).or_default() += 1;
+    }
+    while partitions.len() < count {
+        let emptiest = || order.iter().min_by_key(|group| own.get(*group).copied());
+        let group = *former.get(partitions.len()).or_else(emptiest).expect("a cluster has a data group");
+        *own.entry(group).or_default() += 1;
+        *counts.entry(group).or_default() += 1;
+        partitions.push(group);
+    }
+}
+
+/// The groups below three quarters of the mean, and then the others. Both lists start at a hash of the topic's name, so
+/// that concurrent requests choose different groups.
+fn by_preference(counts: &Counts, name: &str) -> Vec<BrokerGroupId> {
+    let few = counts.values().sum::<usize>() / counts.len().max(1) * 3 / 4;
+    let (sparse, others): (Vec<BrokerGroupId>, _) = counts.keys().copied().partition(|group| counts[group] < few);
+    let rotated = |mut groups: Vec<BrokerGroupId>| {
+        let first = slot_of(name, groups.len()).unwrap_or(0);
+        groups.rotate_left(first);
+        groups
+    };
+    [rotated(sparse), rotated(others)].concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn placed(counts: &[usize], name: &str, existing: &[u32], count: usize, former: &[u32]) -> Vec<u32> {
+        let ids = |groups: &[u32]| groups.iter().copied().map(BrokerGroupId).collect::<Vec<_>>();
+        let mut counts: Counts = (1..).map(BrokerGroupId).zip(counts.iter().copied()).collect();
+        let mut partitions = ids(existing);
+        extend(&mut counts, name, &mut partitions, count, &ids(former));
+        partitions.into_iter().map(|group| group.0).collect()
+    }
+
+    #[test]
+    fn partitions_are_round_robin_over_even_groups() {
+        assert_eq!(placed(&[0, 0, 0], "a", &[], 4, &[]), [2, 3, 1, 2]);
+        assert_eq!(placed(&[9, 8, 10], "t", &[], 2, &[]), [3, 1]);
+        assert_eq!(placed(&[1, 0, 1], "t", &[3, 1], 5, &[]), [3, 1, 2, 3, 1]);
+    }
+
+    #[test]
+    fn added_group_comes_first() {
+        assert_eq!(placed(&[9, 9, 9, 0], "a", &[], 5, &[]), [4, 2, 3, 1, 4]);
+        assert_eq!(placed(&[2, 2, 0], "t", &[1, 2, 1, 2], 6, &[]), [1, 2, 1, 2, 3, 3]);
+    }
+
+    #[test]
+    fn recreated_partitions_return_to_their_groups() {
+        assert_eq!(placed(&[9, 9, 9, 0], "a", &[], 3, &[1, 1]), [1, 1, 4]);
+        assert_eq!(within_share([1, 2, 1, 3].map(BrokerGroupId).to_vec(), 1), [1, 2].map(BrokerGroupId));
+    }
+
+    #[test]
+    fn one_request_does_not_overfill_an_added_group() {
+        let mut counts: Counts = (1..).map(BrokerGroupId).zip([9, 9, 0]).collect();
+        for topic in 0..282 {
+            extend(&mut counts, &format!("t{topic}"), &mut Vec::new(), 1, &[]);
+        }
+        assert!(counts.values().all(|count| (70..130).contains(count)), "{counts:?}");
+    }
+}

@@ -1,0 +1,145 @@
+//! The check of the leader epoch in an offset commit. Sarama and kafka-go send 0, or the epoch of an earlier commit, with
+//! every offset. Such an epoch is marked as stale, so that it is not taken for a loss later.
+//!
+//! A coordinator without a replica of the partition asks its leader once per ended epoch, and at a group's first commit.
+
+use std::collections::{BTreeMap, HashMap};
+
+use duolog_coordinator::groups::PartitionCommit;
+use duolog_record::group::GroupId;
+use duolog_state::{StateError, TableReader, reader};
+use duolog_types::{BrokerGroupId, LeaderEpoch, Offset, TopicPartition};
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::{Coordinator, GroupCoordinator};
+use crate::api::ItemResult;
+use crate::partition::leader_query::{Leader, LeaderQuery, ask};
+use crate::replica::{PARK_MAX, storage};
+
+/// Cache capacity. A full cache is cleared.
+const BOUNDS_MAX: usize = 100_000;
+
+/// Where the applied records of an epoch and of all earlier ones end.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(super) struct EpochBound {
+    end: Offset,
+    /// Whether a record of a later epoch is at `end`.
+    has_successor: bool,
+}
+
+impl EpochBound {
+    pub(super) fn read(
+        tables: &dyn TableReader,
+        partition: TopicPartition,
+        epoch: LeaderEpoch,
+    ) -> Result<Self, StateError> {
+        // Read first: a batch of a later epoch may be applied in between.
+        let log_end = reader::log_end(tables, partition)?.unwrap_or_default();
+        let later = reader::leader_epochs(tables, partition)?.into_iter().find(|(term, _)| term.leader_epoch() > epoch);
+        Ok(Self { end: later.map_or(log_end, |(_, first)| first), has_successor: later.is_some() })
+    }
+}
+
+/// Whether the record before a committed offset has a later epoch than the commit names; `None` if that is unknown. Any
+/// other result is final, because applied records never change their epoch.
+pub(super) fn is_stale(offset: Offset, epoch: LeaderEpoch, bound: Option<EpochBound>) -> Option<bool> {
+    // No record has epoch 0: Raft terms start at 1.
+    if epoch < LeaderEpoch(1) {
+        return Some(true);
+    }
+    bound.filter(|bound| offset <= bound.end || bound.has_successor).map(|bound| offset > bound.end)
+}
+
+/// The bounds that leaders have reported.
+#[derive(Default)]
+pub(super) struct EpochBounds(Mutex<HashMap<(TopicPartition, LeaderEpoch), EpochBound>>);
+
+impl EpochBounds {
+    fn get(&self, partition: TopicPartition, epoch: LeaderEpoch) -> Option<EpochBound> {
+        self.0.lock().get(&(partition, epoch)).copied()
+    }
+
+    fn insert(&self, partition: TopicPartition, epoch: LeaderEpoch, bound: EpochBound) {
+        let mut bounds = self.0.lock();
+        if bounds.len() >= BOUNDS_MAX {
+            bounds.clear();
+        }
+        bounds.insert((partition, epoch), bound);
+    }
+}
+
+/// Marks the commits whose epoch the partition's log proves wrong. Without proof, an epoch is trusted.
+pub(super) async fn mark_stale(
+    service: &GroupCoordinator,
+    coordinator: &Coordinator,
+    group: &GroupId,
+    commits: &mut [(BrokerGroupId, PartitionCommit)],
+) {
+    let mut undecided: BTreeMap<BrokerGroupId, Vec<Undecided<'_>>> = BTreeMap::new();
+    for (host, commit) in commits {
+        let (partition, Some(epoch)) = (commit.partition, commit.leader_epoch) else { continue };
+        let local = service.replicas.voter(*host);
+        let bound = match &local {
+            Some(replica) => EpochBound::read(&*replica.tables(), partition, epoch).ok(),
+            None => coordinator.epoch_bounds.get(partition, epoch),
+        };
+        if let Some(is_stale) = is_stale(commit.offset, epoch, bound) {
+            commit.is_epoch_stale = is_stale;
+            continue;
+        }
+        let previous = reader::committed_offset(&*coordinator.replica.tables(), group, partition).ok().flatten();
+        let is_first = previous.is_none_or(|previous| previous.is_epoch_stale);
+        if is_first || (local.is_none() && epoch < service.replicas.cluster.leader_of(*host).0.leader_epoch()) {
+            undecided.entry(*host).or_default().push((epoch, commit));
+        }
+    }
+    let mut checks = Vec::new();
+    for (host, commits) in undecided {
+        checks.push(mark_at_leader(service, coordinator, host, commits));
+    }
+    join_all(checks).await;
+}
+
+type Undecided<'a> = (LeaderEpoch, &'a mut PartitionCommit);
+
+async fn mark_at_leader(
+    service: &GroupCoordinator,
+    coordinator: &Coordinator,
+    host: BrokerGroupId,
+    commits: Vec<Undecided<'_>>,
+) {
+    let query = FindBounds(commits.iter().map(|(epoch, commit)| (commit.partition, commit.offset, *epoch)).collect());
+    let Ok((current, bounds)) = ask(&service.replicas, host, query, Instant::now() + PARK_MAX).await else { return };
+    for ((epoch, commit), bound) in commits.into_iter().zip(bounds) {
+        coordinator.epoch_bounds.insert(commit.partition, epoch, bound);
+        // A recreated topic has the epochs of the deleted one, and a consumer may commit its old position to it. An offset
+        // beyond the end of the current epoch was never in this log.
+        commit.is_epoch_stale = is_stale(commit.offset, epoch, Some(bound)).unwrap_or(epoch == current);
+    }
+}
+
+/// Returns the leader's epoch, and the bound for each commit.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct FindBounds(Vec<(TopicPartition, Offset, LeaderEpoch)>);
+
+impl LeaderQuery for FindBounds {
+    const NAME: &'static str = "groups.find_epoch_bounds";
+    type Response = (LeaderEpoch, Vec<EpochBound>);
+
+    async fn read(self, leader: &Leader<'_>) -> ItemResult<Self::Response> {
+        let (current, mut bounds, mut is_applied) = (leader.term.leader_epoch(), Vec::new(), false);
+        for (partition, offset, epoch) in self.0 {
+            let read = || EpochBound::read(&*leader.replica.tables(), partition, epoch).map_err(storage);
+            let mut bound = read()?;
+            if !is_applied && epoch == current && offset > bound.end {
+                leader.apply_log().await?;
+                (bound, is_applied) = (read()?, true);
+            }
+            bounds.push(bound);
+        }
+        Ok((current, bounds))
+    }
+}

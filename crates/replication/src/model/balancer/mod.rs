@@ -1,0 +1,110 @@
+//! The balancer: pure functions from the topology and the load of the nodes to the next topology (ADR 0059).
+//!
+//! [`plan`] lists all moves up to a balanced cluster. [`advance`] starts the first of them, and is called again as they end.
+
+mod changes;
+mod leaders;
+mod plan;
+mod status;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use duolog_types::NodeId;
+use duolog_types::topology::{Departure, Member, MoveReason, Topology};
+
+pub use self::changes::TopologyChange;
+pub(crate) use self::status::ClusterLoad;
+use self::status::nodes_of;
+pub use self::status::{AlertKind, BalanceAlert, BalanceReport, MoveStatus, NodeLoad};
+
+/// The most replicas that a node receives at the same time.
+const INCOMING_MAX: usize = 2;
+
+/// The first topology of a cluster. All members vote in the system group, until the balancer has reduced them.
+pub(crate) fn initial_topology(
+    members: BTreeMap<NodeId, Member>,
+    broker_groups: u32,
+    replication_factor: u32,
+) -> Topology {
+    let mut topology = Topology { version: 1, replication_factor, ..Topology::default() };
+    let nodes: Vec<NodeId> = members.keys().copied().collect();
+    members.into_iter().for_each(|(id, member)| topology.register(id, member));
+    topology.add_group(&nodes);
+    changes::add_groups(&mut topology, &nodes, broker_groups);
+    leaders::balance(&mut topology, &nodes);
+    topology
+}
+
+/// Starts the moves that may start now, removes the leaving nodes that are empty, and spreads the preferred leaders. Returns the alerts.
+pub(crate) fn advance(topology: &mut Topology, load: &ClusterLoad) -> Vec<BalanceAlert> {
+    let plan = plan::plan(topology, load);
+    let (mut seen, mut has_skipped) = (BTreeSet::new(), false);
+    for step in &plan.moves {
+        // A balancing move is an improvement only after all moves before it.
+        let is_in_order = seen.insert(step.group) && !(has_skipped && step.reason == MoveReason::Balance);
+        if is_in_order && may_start(topology, load, step) {
+            topology.set_target(step.group, &step.to, step.reason);
+        } else {
+            has_skipped = true;
+        }
+    }
+    let hosts: BTreeSet<NodeId> =
+        topology.groups.values().flat_map(|placement| placement.all()).map(|id| id.node()).collect();
+    let removed = topology.nodes.extract_if(.., |id, node| node.is_leaving && !hosts.contains(id));
+    topology.departed.extend(removed.map(|(_, node)| (node.member.incarnation, Departure::Removed)));
+    if !topology.balancer.is_paused && topology.groups.values().all(|placement| placement.moving.is_none()) {
+        leaders::balance(topology, &load.available(topology));
+    }
+    plan.alerts
+}
+
+fn may_start(topology: &Topology, load: &ClusterLoad, step: &MoveStatus) -> bool {
+    let replaces_move = matches!(step.reason, MoveReason::Repair | MoveReason::Cancellation);
+    if topology.groups[&step.group].moving.is_some() && !replaces_move
+        || topology.balancer.is_paused && step.waits_in_pause()
+    {
+        return false;
+    }
+    // The catalog is on every node already.
+    let copying = || topology.data_groups().filter(|group| !load.leaderless.contains(group));
+    let incoming = |node: NodeId| {
+        let added = copying()
+            .flat_map(|group| topology.groups[&group].adding().filter(move |id| !topology.is_lost(group, *id)));
+        added.filter(|replica| replica.node() == node).count()
+    };
+    step.to.iter().all(|node| topology.replica_on(step.group, *node).is_some() || incoming(*node) < INCOMING_MAX)
+}
+
+/// The moves in progress.
+pub(crate) fn moves(topology: &Topology, load: &ClusterLoad) -> Vec<MoveStatus> {
+    let statuses = topology.groups.iter().filter_map(|(group, placement)| {
+        let (moving, bytes) = (placement.moving.as_ref()?, load.group_bytes(*group));
+        Some(MoveStatus {
+            group: *group,
+            from: nodes_of(&placement.replicas),
+            to: nodes_of(&moving.target),
+            reason: moving.reason,
+            bytes: bytes * placement.adding().count() as u64,
+            copied_bytes: placement.adding().map(|replica| load.replica_bytes(*group, replica.node()).min(bytes)).sum(),
+        })
+    });
+    statuses.collect()
+}
+
+/// Describes the moves. Without a measured copy rate, the estimate assumes that of the throttle.
+pub(crate) fn report(topology: &Topology, load: ClusterLoad, bytes_per_second: Option<u64>) -> BalanceReport {
+    let (plan, moves) = (plan::plan(topology, &load), moves(topology, &load));
+    let bytes: u64 = moves.iter().chain(&plan.moves).map(|status| status.bytes - status.copied_bytes).sum();
+    let rate = bytes_per_second.unwrap_or(topology.balancer.throttle_bytes_per_second);
+    let remaining_ms = bytes.saturating_mul(1_000).checked_div(rate).filter(|_| bytes > 0);
+    BalanceReport {
+        topology: topology.clone(),
+        nodes: load.nodes,
+        moves,
+        planned: plan.moves,
+        remaining_ms,
+        alerts: plan.alerts,
+    }
+}

@@ -1,0 +1,294 @@
+//! The balancer on a model cluster, whose moves complete when a test says so.
+
+use duolog_types::topology::Placement;
+use duolog_types::{BrokerGroupId, SplitMix64};
+
+use super::status::shared_racks;
+use super::*;
+
+const GIB: u64 = 1 << 30;
+const HOUR_MS: u64 = 3_600_000;
+
+struct Model {
+    topology: Topology,
+    /// By group id. The default is 10.
+    group_gib: BTreeMap<u32, u64>,
+    /// By node id. The default is 1,000.
+    disk_gib: BTreeMap<u64, u64>,
+    silent_ms: BTreeMap<u64, u64>,
+}
+
+/// A node in the rack with this letter, or in none for `-`.
+fn member(id: u64, rack: char) -> (NodeId, Member) {
+    (
+        NodeId(id),
+        Member { incarnation: format!("disk-{id}"), rack: (rack != '-').then(|| rack.into()), ..Member::default() },
+    )
+}
+
+impl Model {
+    fn new(racks: &str, data_groups: u32) -> Self {
+        let topology =
+            initial_topology((1..).zip(racks.chars()).map(|(id, rack)| member(id, rack)).collect(), data_groups + 1, 3);
+        let mut model =
+            Self { topology, group_gib: BTreeMap::new(), disk_gib: BTreeMap::new(), silent_ms: BTreeMap::new() };
+        model.settle();
+        model
+    }
+
+    fn join(&mut self, racks: &str) {
+        for rack in racks.chars() {
+            let (id, member) = member(self.topology.nodes.keys().last().unwrap().0 + 1, rack);
+            self.topology.register(id, member);
+        }
+    }
+
+    fn empty_disk(&mut self, id: u64) {
+        let old = self.topology.nodes[&NodeId(id)].member.clone();
+        self.topology.register(NodeId(id), Member { incarnation: format!("{}+", old.incarnation), ..old });
+    }
+
+    fn load(&self) -> ClusterLoad {
+        let topology = &self.topology;
+        let load = |node: &NodeId| {
+            let has = |group: &BrokerGroupId| {
+                topology.replica_on(*group, *node).is_some_and(|id| topology.groups[group].replicas.contains(&id))
+            };
+            let sizes = topology
+                .data_groups()
+                .filter(has)
+                .map(|group| (group, self.group_gib.get(&group.0).unwrap_or(&10) * GIB));
+            let replica_bytes: BTreeMap<_, _> = sizes.collect();
+            let disk_total_bytes = self.disk_gib.get(&node.0).unwrap_or(&1_000) * GIB;
+            let disk_free_bytes = disk_total_bytes.saturating_sub(replica_bytes.values().sum());
+            (
+                *node,
+                NodeLoad {
+                    silent_ms: self.silent_ms.get(&node.0).copied(),
+                    disk_total_bytes,
+                    disk_free_bytes,
+                    replica_bytes,
+                },
+            )
+        };
+        ClusterLoad { nodes: topology.nodes.keys().map(load).collect(), leaderless: BTreeSet::new() }
+    }
+
+    fn report(&self) -> BalanceReport {
+        report(&self.topology, self.load(), None)
+    }
+
+    fn alerts(&self) -> Vec<AlertKind> {
+        self.report().alerts.iter().map(|alert| alert.kind).collect()
+    }
+
+    fn advance(&mut self) {
+        let load = self.load();
+        advance(&mut self.topology, &load);
+    }
+
+    fn change(&mut self, change: &TopologyChange) -> Result<(), String> {
+        let mut next = self.topology.clone();
+        change.apply(&mut next, &self.load()).map(|()| self.topology = next)
+    }
+
+    fn remove(&mut self, node: u64, force: bool) -> Result<(), String> {
+        self.change(&TopologyChange::RemoveNode { node: NodeId(node), force })
+    }
+
+    /// Runs the balancer until it rests. Returns the number of data replicas that it has created.
+    fn settle(&mut self) -> u32 {
+        let first = self.topology.next_replica_number;
+        for _ in 0..200 {
+            let before = self.topology.clone();
+            self.advance();
+            self.topology.groups.values_mut().for_each(Placement::complete);
+            if self.topology == before {
+                return before.next_replica_number - first;
+            }
+        }
+        panic!("the balancer does not come to rest: {:?}", self.report());
+    }
+
+    fn replicas(&self) -> Vec<usize> {
+        self.load().nodes.values().map(|node| node.replica_bytes.len()).collect()
+    }
+
+    fn leaders(&self) -> Vec<usize> {
+        let leaders = || self.topology.data_groups().map(|group| self.topology.groups[&group].replicas[0].node());
+        self.topology.nodes.keys().map(|node| leaders().filter(|leader| leader == node).count()).collect()
+    }
+
+    fn shared_racks(&self) -> usize {
+        self.topology
+            .groups
+            .values()
+            .map(|placement| shared_racks(&self.topology, &nodes_of(&placement.replicas)))
+            .sum()
+    }
+}
+
+#[test]
+fn doubling_the_nodes_moves_half_of_the_replicas() {
+    for racks in ["---", "abc"] {
+        let mut model = Model::new(racks, 12);
+        model.join(racks);
+        assert_eq!(model.report().planned.iter().map(|step| step.bytes).sum::<u64>(), 180 * GIB);
+        assert_eq!(model.settle(), 18);
+        assert_eq!((model.replicas(), model.leaders(), model.shared_racks()), (vec![6; 6], vec![2; 6], 0));
+    }
+}
+
+#[test]
+fn a_node_receives_two_replicas_at_a_time() {
+    let mut model = Model::new("---", 12);
+    model.join("-");
+    model.advance();
+    model.advance();
+    assert_eq!((model.report().moves.len(), model.report().planned.len()), (2, 7));
+}
+
+#[test]
+fn a_kept_node_keeps_the_replicas_that_were_moving_away() {
+    let mut model = Model::new("----", 4);
+    model.remove(4, false).unwrap();
+    model.advance();
+    assert!(!model.report().moves.is_empty());
+    model.change(&TopologyChange::KeepNode(NodeId(4))).unwrap();
+    assert_eq!((model.settle(), model.replicas()), (0, vec![3; 4]));
+}
+
+#[test]
+fn a_single_node_grows_to_the_replication_factor() {
+    let mut model = Model::new("-", 4);
+    model.join("---");
+    model.settle();
+    assert_eq!((model.replicas(), model.leaders()), (vec![3; 4], vec![1; 4]));
+    assert_eq!(model.topology.groups[&BrokerGroupId::SYSTEM].replicas.len(), 3);
+}
+
+#[test]
+fn a_silent_node_is_replaced_unless_it_is_drained_or_one_of_many() {
+    let mut model = Model::new("------", 12);
+    model.silent_ms = [(1, 60_000)].into();
+    assert_eq!(model.settle(), 0);
+    model.silent_ms = [(1, HOUR_MS), (2, 5_000)].into();
+    assert_eq!((model.settle(), model.alerts()), (0, vec![AlertKind::TooManySilent]));
+    model.silent_ms.remove(&2);
+    model.topology.nodes.get_mut(&NodeId(1)).unwrap().is_drained = true;
+    assert_eq!((model.settle(), model.alerts()), (0, vec![]));
+    model.topology.nodes.get_mut(&NodeId(1)).unwrap().is_drained = false;
+    model.settle();
+    assert_eq!(model.replicas()[0], 0);
+    model.silent_ms.insert(2, HOUR_MS);
+    model.settle();
+    assert_eq!(model.replicas(), [0, 0, 9, 9, 9, 9]);
+}
+
+#[test]
+fn an_emptied_node_is_refilled_even_in_a_pause() {
+    let mut model = Model::new("---", 6);
+    model.topology.balancer.is_paused = true;
+    model.empty_disk(2);
+    assert_eq!(model.replicas(), [6, 0, 6]);
+    assert_eq!((model.settle(), model.replicas(), model.leaders()), (6, vec![6; 3], vec![2; 3]));
+}
+
+#[test]
+fn a_replica_of_a_cancelled_move_is_removed_only_when_the_cancellation_is_complete() {
+    let mut model = Model::new("---", 3);
+    model.join("-");
+    let before = model.topology.clone();
+    model.advance();
+    let group = model.report().moves[0].group;
+    let replica = model.topology.replica_on(group, NodeId(4)).unwrap();
+    model.silent_ms.insert(4, 60_000);
+    model.advance();
+    assert_eq!(model.report().moves[0].reason, MoveReason::Cancellation);
+    assert!(!before.has_removed(group, replica) && !model.topology.has_removed(group, replica));
+    model.settle();
+    assert!(model.topology.has_removed(group, replica));
+    assert_eq!(model.replicas(), [3, 3, 3, 0]);
+}
+
+#[test]
+fn a_shared_rack_is_reported_until_a_move_can_end_it() {
+    let mut model = Model::new("aab", 6);
+    assert_eq!(model.alerts(), [AlertKind::SharedRack]);
+    model.join("c");
+    assert_eq!(
+        (model.settle(), model.replicas(), model.shared_racks(), model.alerts()),
+        (6, vec![3, 3, 6, 6], 0, vec![])
+    );
+}
+
+#[test]
+fn five_replicas_in_three_racks_have_no_majority_in_one() {
+    let mut model = Model::new("aaabc", 2);
+    model.change(&TopologyChange::SetReplicationFactor(5)).unwrap();
+    model.settle();
+    assert_eq!(model.alerts(), [AlertKind::SharedRack]);
+    model.join("b");
+    model.settle();
+    assert_eq!((&model.replicas()[3..], model.alerts()), (&[2, 2, 2][..], vec![]));
+}
+
+#[test]
+fn replicas_leave_a_full_disk_and_do_not_fill_a_small_one() {
+    let mut model = Model::new("----", 12);
+    model.disk_gib = [(1, 100), (5, 30)].into();
+    assert_eq!((model.settle(), model.replicas()[0]), (1, 8));
+    model.join("-");
+    model.settle();
+    assert_eq!(model.replicas()[4], 2);
+}
+
+#[test]
+fn a_removal_is_rejected_with_its_reason() {
+    let check =
+        |result: Result<(), String>, reason: &str| assert!(result.as_ref().unwrap_err().contains(reason), "{result:?}");
+    let mut model = Model::new("abca", 12);
+    check(model.remove(9, false), "not a member");
+    check(model.remove(2, false), "share a rack");
+    model.disk_gib.insert(1, 100);
+    check(model.remove(4, true), "has room");
+    model.disk_gib.clear();
+    model.remove(4, false).unwrap();
+    check(model.remove(3, false), "2 replicas instead of 3");
+    model.settle();
+    assert_eq!((model.replicas(), model.topology.departed["disk-4"]), (vec![12; 3], Departure::Removed));
+    model.silent_ms.insert(2, 5_000);
+    check(model.remove(3, true), "no quorum");
+    model.remove(2, true).unwrap();
+    model.remove(3, true).unwrap();
+    check(model.remove(1, true), "last node");
+    model.settle();
+    assert_eq!(model.replicas(), [12]);
+}
+
+#[test]
+fn any_cluster_comes_to_rest_with_distinct_nodes_per_group() {
+    for seed in 0..200 {
+        let mut random = SplitMix64(seed);
+        let mut below = |limit: u64| random.next_u64() % limit;
+        let mut model = Model::new(["---", "abc", "aabb"][below(3) as usize], 1 + below(8) as u32);
+        model.group_gib = (1..9).map(|group| (group, below(40))).collect();
+        model.disk_gib = (1..20).map(|node| (node, 50 + below(250))).collect();
+        for _ in 0..12 {
+            let node = model.topology.nodes.keys().nth(below(model.topology.nodes.len() as u64) as usize).unwrap().0;
+            match below(7) {
+                0 | 1 => model.join(["-", "a", "b", "c"][below(4) as usize]),
+                2 => model.empty_disk(node),
+                3 => model.silent_ms = [(node, below(HOUR_MS))].into(),
+                4 => drop(model.remove(node, false)),
+                _ => drop(model.settle()),
+            }
+            model.advance();
+        }
+        model.settle();
+        assert_eq!(model.report().planned, [], "seed {seed}");
+        for placement in model.topology.groups.values() {
+            assert_eq!(BTreeSet::from_iter(nodes_of(&placement.replicas)).len(), 3, "seed {seed}");
+        }
+    }
+}

@@ -1,0 +1,287 @@
+//! The copies to new replicas, and their throttle (ADR 0062).
+//!
+//! ```text
+//!  the leader's log   ──── backlog: throttled ────┤ the entry that adds the learner ├──── not throttled ────▶
+//! ```
+//!
+//! The backlog does not grow, so a move ends even if producers write faster than the throttle. Voters and the system group are never
+//! throttled.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use duolog_types::BrokerGroupId;
+use duolog_types::topology::{ReplicaId, Topology};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use crate::model::type_config::StoredMembership;
+
+/// A waiting copy checks the rate and the membership this often.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// Unused time counts up to this limit, so that reading and sending do not lower the rate.
+const BURST: Duration = Duration::from_millis(20);
+
+/// Limits the rate at which a node sends backlogs, over all its broker groups. Copies are served in the order of their charges.
+#[derive(Default)]
+pub(crate) struct Throttle {
+    /// Set before the first Raft core runs.
+    pub(crate) topology: OnceLock<watch::Receiver<Arc<Topology>>>,
+    bucket: Mutex<Bucket>,
+}
+
+impl Throttle {
+    fn topology(&self) -> Arc<Topology> {
+        self.topology.get().map(|topology| topology.borrow().clone()).unwrap_or_default()
+    }
+
+    /// Waits until `bytes` may be sent, or until the throttle no longer `applies`.
+    async fn wait(&self, bytes: usize, applies: impl Fn() -> bool) {
+        let rate = || self.topology().balancer.throttle_bytes_per_second as f64;
+        let (mut unpaid_bytes, mut needed_bytes) = (bytes, 0.0);
+        while applies() && rate() > 0.0 {
+            let delay = self.bucket.lock().delay(needed_bytes, rate(), Instant::now());
+            match delay {
+                Some(delay) => sleep(delay.clamp(Duration::from_millis(1), RECHECK_INTERVAL)).await,
+                None if unpaid_bytes == 0 => return,
+                None => {
+                    // A copy pays in parts, so a cancelled one leaves no debt to the others.
+                    let part = unpaid_bytes.min((rate() * RECHECK_INTERVAL.as_secs_f64()).ceil() as usize);
+                    unpaid_bytes -= part;
+                    needed_bytes = self.bucket.lock().charge(part, rate(), Instant::now());
+                }
+            }
+        }
+    }
+}
+
+/// A token bucket as two running totals. Rates are in bytes per second, and 0 is unlimited.
+#[derive(Default)]
+struct Bucket {
+    charged_bytes: f64,
+    allowed_bytes: f64,
+    refilled_at: Option<Instant>,
+}
+
+impl Bucket {
+    /// Returns the total that must be allowed before these bytes are sent.
+    fn charge(&mut self, bytes: usize, rate: f64, now: Instant) -> f64 {
+        self.refill(rate, now);
+        self.charged_bytes += bytes as f64;
+        self.charged_bytes
+    }
+
+    /// The time until this total is allowed; `None` if it is.
+    fn delay(&mut self, needed_bytes: f64, rate: f64, now: Instant) -> Option<Duration> {
+        self.refill(rate, now);
+        let missing_bytes = needed_bytes - self.allowed_bytes;
+        (missing_bytes > 0.0).then(|| Duration::from_secs_f64(missing_bytes / rate))
+    }
+
+    fn refill(&mut self, rate: f64, now: Instant) {
+        let elapsed = now - self.refilled_at.replace(now).unwrap_or(now);
+        let added = if rate > 0.0 { rate * elapsed.as_secs_f64() } else { f64::INFINITY };
+        self.allowed_bytes = (self.allowed_bytes + added).min(self.charged_bytes + rate * BURST.as_secs_f64());
+    }
+}
+
+/// The copies that one replica sends and receives. Other replicas are named by their Raft ids.
+pub(crate) struct Transfers {
+    group: BrokerGroupId,
+    pub(crate) throttle: Arc<Throttle>,
+    /// The effective membership, while this replica leads.
+    membership: Mutex<Option<Arc<StoredMembership>>>,
+    /// The log index of the last snapshot that this leader began to send to each replica.
+    snapshots: Mutex<BTreeMap<u64, u64>>,
+    /// The received bytes of packs that are not complete yet.
+    pub(crate) staged_bytes: AtomicU64,
+}
+
+impl Transfers {
+    pub(crate) fn new(group: BrokerGroupId, throttle: Arc<Throttle>) -> Self {
+        let (membership, snapshots, staged_bytes) = Default::default();
+        Self { group, throttle, membership, snapshots, staged_bytes }
+    }
+
+    /// Records the effective membership; `None` unless this replica leads.
+    pub(crate) fn lead(&self, membership: Option<Arc<StoredMembership>>) {
+        self.snapshots.lock().retain(|id, _| membership.as_ref().is_some_and(|known| has_member(known, *id)));
+        *self.membership.lock() = membership;
+    }
+
+    /// Whether `target` votes in the membership that this replica leads.
+    pub(crate) fn is_voter(&self, target: u64) -> bool {
+        self.membership.lock().as_ref().is_some_and(|known| known.voter_ids().any(|voter| voter == target))
+    }
+
+    /// Whether the data directory of `target` is known to be gone.
+    pub(crate) fn is_lost(&self, target: u64) -> bool {
+        let (topology, target) = (self.throttle.topology(), ReplicaId(target));
+        // An old topology does not know the newer replicas, which are not lost.
+        topology.groups.get(&self.group).is_some_and(|placement| placement.all().any(|known| known == target))
+            && topology.is_lost(self.group, target)
+    }
+
+    /// Records that `target` gets a snapshot, and needs only the entries after `index`.
+    pub(crate) fn begin_snapshot(&self, target: u64, index: u64) {
+        self.snapshots.lock().insert(target, index);
+    }
+
+    /// See [`Transfers::begin_snapshot`].
+    pub(crate) fn snapshot_index(&self, target: u64) -> Option<u64> {
+        self.snapshots.lock().get(&target).copied()
+    }
+
+    /// The pacer of the copy to `target`; `None` if it is never throttled.
+    pub(crate) fn pacer(self: &Arc<Self>, target: u64) -> Option<Pacer> {
+        (!self.group.is_system() && !self.is_voter(target)).then(|| Pacer { transfers: self.clone(), target })
+    }
+
+    /// The end of the entries that are throttled for `target`; `None` if none are.
+    fn backlog_end(&self, target: u64) -> Option<u64> {
+        let topology = self.throttle.topology();
+        let placement = topology.groups.get(&self.group)?;
+        // The replica of a cancelled move stays throttled until it is removed.
+        let is_added = placement.all().any(|new| new.0 == target && !placement.replicas.contains(&new));
+        if !is_added || self.is_voter(target) {
+            return None;
+        }
+        let membership = self.membership.lock().clone()?;
+        // openraft may begin to replicate before it reports the new membership.
+        let added_at = membership.log_id().as_ref().filter(|_| has_member(&membership, target));
+        Some(added_at.map_or(u64::MAX, |id| id.index))
+    }
+}
+
+fn has_member(membership: &StoredMembership, id: u64) -> bool {
+    membership.nodes().any(|(known, _)| *known == id)
+}
+
+/// Applies the throttle to the copy to one replica.
+#[derive(Clone)]
+pub(crate) struct Pacer {
+    transfers: Arc<Transfers>,
+    target: u64,
+}
+
+impl Pacer {
+    /// Waits until these parts may be sent. Each has the index of its log entry, and its bytes.
+    pub(crate) async fn wait(&self, parts: Vec<(u64, usize)>) {
+        let Some(end) = self.transfers.backlog_end(self.target) else { return };
+        let bytes: usize = parts.into_iter().filter(|(index, _)| *index < end).map(|(_, bytes)| bytes).sum();
+        if bytes > 0 {
+            self.transfers.throttle.wait(bytes, || self.transfers.backlog_end(self.target).is_some()).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use duolog_types::NodeId;
+    use duolog_types::topology::{Member, MoveReason};
+    use futures_util::FutureExt;
+
+    use super::*;
+    use crate::model::type_config::{RaftMembership, raft_log_id};
+
+    /// The index of the entry that adds the learner.
+    const ADDED_AT: u64 = 50;
+
+    /// Node 0 leads three groups, and each gets a learner on node 1.
+    struct Leader {
+        topology: watch::Sender<Arc<Topology>>,
+        groups: [Arc<Transfers>; 3],
+    }
+
+    impl Leader {
+        fn new() -> Self {
+            let mut topology = Topology::default();
+            topology.balancer.throttle_bytes_per_second = 1;
+            (0..2).for_each(|node| topology.register(NodeId(node), Member::default()));
+            for group in 0..3 {
+                topology.add_group(&[NodeId(0)]);
+                topology.set_target(BrokerGroupId(group), &[NodeId(0), NodeId(1)], MoveReason::Manual);
+            }
+            let (topology, watched) = watch::channel(Arc::new(topology));
+            let throttle = Arc::new(Throttle { topology: watched.into(), ..Throttle::default() });
+            let groups = [0, 1, 2].map(|group| Arc::new(Transfers::new(BrokerGroupId(group), throttle.clone())));
+            let leader = Self { topology, groups };
+            (0..3).for_each(|group| leader.set_voters(group, 1));
+            leader
+        }
+
+        fn replica(&self, group: usize, node: u64) -> u64 {
+            self.topology.borrow().replica_on(BrokerGroupId(group as u32), NodeId(node)).unwrap().0
+        }
+
+        fn set_voters(&self, group: usize, count: u64) {
+            let voters = (0..count).map(|node| self.replica(group, node)).collect();
+            let members = BTreeMap::from([0, 1].map(|node| (self.replica(group, node), Member::default())));
+            let membership = RaftMembership::new(vec![voters], members).unwrap();
+            self.groups[group].lead(Some(Arc::new(StoredMembership::new(Some(raft_log_id(1, ADDED_AT)), membership))));
+        }
+
+        fn change(&self, change: impl FnOnce(&mut Topology)) {
+            self.topology.send_modify(|topology| change(Arc::make_mut(topology)));
+        }
+
+        /// If the entry is throttled, this takes days.
+        async fn send(&self, group: usize, index: u64) {
+            if let Some(pacer) = self.groups[group].pacer(self.replica(group, 1)) {
+                pacer.wait(vec![(index, 1 << 20)]).await;
+            }
+        }
+    }
+
+    #[test]
+    fn copies_share_the_rate_in_order() {
+        let (mut bucket, start) = (Bucket::default(), Instant::now());
+        let at = |seconds| start + Duration::from_secs(seconds);
+        bucket.charge(0, 1_000.0, start);
+        let copies = [10_020, 10_000].map(|bytes| bucket.charge(bytes, 1_000.0, at(60)));
+        let mut seconds = |rate, now| copies.map(|copy| bucket.delay(copy, rate, now).map(|delay| delay.as_secs()));
+        assert_eq!(seconds(1_000.0, at(60)), [Some(10), Some(20)], "an idle minute counts as one burst");
+        assert_eq!(seconds(1_000.0, at(70)), [None, Some(10)]);
+        assert_eq!(seconds(2_000.0, at(70)), [None, Some(5)]);
+        assert_eq!(seconds(0.0, at(70)), [None, None]);
+    }
+
+    #[tokio::test]
+    async fn only_the_backlog_of_a_data_group_is_throttled() {
+        let leader = Leader::new();
+        for (group, index, waits) in [(1, 0, true), (2, ADDED_AT - 1, true), (1, ADDED_AT, false), (0, 0, false)] {
+            assert_eq!(leader.send(group, index).now_or_never().is_none(), waits, "group {group}, entry {index}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_waiting_copy_follows_the_rate_and_the_membership() {
+        let changes: [fn(&Leader); 4] = [
+            |leader| leader.change(|topology| topology.balancer.throttle_bytes_per_second = 0),
+            |leader| {
+                leader.change(|topology| topology.set_target(BrokerGroupId(1), &[NodeId(0)], MoveReason::Cancellation));
+                leader.change(|topology| topology.groups.get_mut(&BrokerGroupId(1)).unwrap().complete());
+            },
+            |leader| leader.set_voters(1, 2),
+            |leader| leader.groups[1].lead(None),
+        ];
+        for (case, change) in changes.into_iter().enumerate() {
+            let leader = Leader::new();
+            let mut sending = Box::pin(leader.send(1, 0));
+            assert!(sending.as_mut().now_or_never().is_none());
+            change(&leader);
+            assert!(tokio::time::timeout(Duration::from_secs(60), sending).await.is_ok(), "case {case}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_cancelled_copy_stays_throttled_and_leaves_no_debt() {
+        let leader = Leader::new();
+        leader.change(|topology| topology.set_target(BrokerGroupId(1), &[NodeId(0)], MoveReason::Cancellation));
+        assert_eq!(leader.send(1, 0).now_or_never(), None);
+        assert!(leader.groups[1].throttle.bucket.lock().charged_bytes <= 1.0);
+    }
+}
