@@ -1,6 +1,7 @@
 """Runs the documented procedures of a deployment on its cluster, while librdkafka produces from outside."""
 
 import itertools
+import json
 import logging
 import shutil
 import signal
@@ -174,23 +175,17 @@ class Cluster:
         """Node 0 is the one that could start a second cluster on an empty volume."""
         self.stop(0)
         shutil.rmtree(self.deployment.data(0))
-        node = self.start(0)
-        self.await_log(node, "different data directory")
-        node.process.wait(60)
-        self.engine.remove(node)
-        shutil.rmtree(self.deployment.data(0))
-        self.ids[0] = 10
-        self.deployment.set_id(0, 10)
-        self.await_log(self.start(0), "not a member yet")
-        self.administer("replace", "--old", "0", "--new", "10", "--yes")
+        self.start(0)
         self.await_health()
 
     def scale(self):
         self.deployment.set_replicas(4)
-        self.await_log(self.start(3), "not a member yet")
-        self.administer("add-node", "--id", "3")
+        self.start(3)
         self.ids.append(3)
         self.await_health()
+        self.administer("balancer", "wait")
+        nodes = json.loads(self.administer("balancer", "status", "--output", "json"))["nodes"]
+        expect(nodes[3]["rack"] == "zone-0" and nodes[3]["broker_groups"], f"node 3 lacks its rack or replicas: {nodes}")
         self.administer("remove-node", "--id", "3", "--yes")
         self.ids.pop()
         self.deployment.set_replicas(3)

@@ -26,9 +26,9 @@ VALID_VALUES = [
     },
     {
         "image": {"repository": "registry.example/duolog", "tag": "1", "pullSecrets": ["pull"]},
-        "replicas": 5,
+        "replicas": 12,
         "config": {"broker_groups": 11},
-        "nodeIds": {"1": 1_000_000_000},
+        "rackLabel": "topology.kubernetes.io/zone",
         "extraEnv": [{"name": "RUST_LOG", "value": "debug"}],
         "tls": {"certManager": {"enabled": True, "issuerRef": {"kind": "ClusterIssuer", "name": "ca"}}},
         "external": {
@@ -55,7 +55,7 @@ INVALID_VALUES = [
     ({}, "tls.existingSecret"),
     (SECRET | {"auth": {}}, "auth.existingSecret"),
     (SECRET | {"replica": 3}, "replica"),
-    (SECRET | {"nodeIds": {"0": 10, "1": 10}}, "two pods"),
+    (SECRET | {"external": {"enabled": True, "host": "h"}, "replicas": 11}, "room for 10 pods"),
     (SECRET | {"external": {"enabled": True}}, "external.host"),
     (SECRET | {"external": {"nodePorts": {"kafka": 30092}}}, "multipleOf"),
     (SECRET | {"external": {"enabled": True, "host": "h", "remoting": True}, "config": {"broker_groups": 34}}, "102 node ports"),
@@ -107,8 +107,9 @@ def check_chart():
     def pod(values):
         return next(found for found in helm_objects(values) if found["kind"] == "StatefulSet")["spec"]["template"]
 
-    changed = SECRET | {"replicas": 5, "nodeIds": {"1": 11}}
-    expect(pod(SECRET) == pod(changed), "a change of the members would restart all pods")
+    base = SECRET | {"external": {"enabled": True, "host": "h", "remoting": True}}
+    for change in [{"replicas": 1}, {"replicas": 6}, {"config": {"broker_groups": 13}}]:
+        expect(pod(base) == pod(base | change), f"{change} would restart all pods")
 
 
 def validate(found):

@@ -114,6 +114,8 @@ class Engine:
         """The command line that runs `command` with the files, user and environment of `spec`."""
         words = ["bwrap", *options, *self.image.file_system(), "--ro-bind", self.inside_hosts, "/etc/hosts"]
         for directory, target, is_read_only in spec.mounts:
+            # A container engine also creates a missing mount point.
+            (self.image.root / target[1:]).mkdir(parents=True, exist_ok=True)
             words += ["--ro-bind" if is_read_only else "--bind", directory, target]
         words += ["--unshare-pid", "--as-pid-1", "--unshare-uts", "--hostname", spec.hostname, "--chdir", "/", "--clearenv"]
         base = {"PATH": "/usr/local/bin:/usr/bin", "LD_LIBRARY_PATH": "/usr/local/lib"}

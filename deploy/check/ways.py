@@ -1,6 +1,6 @@
 """The deployment methods. Each class performs the operator's documented steps, and emulates the orchestrator.
 
-A deployment has `ca`, `password`, `spec(ordinal)`, `data(ordinal)`, `addresses(protocol)` by ordinal, `set_id(ordinal, id)` and
+A deployment has `ca`, `password`, `spec(ordinal)`, `data(ordinal)`, `addresses(protocol)` by ordinal, and
 `unready(container)`, which returns the reason why the health check fails, if it does.
 """
 
@@ -16,6 +16,8 @@ import tomllib
 
 from sandbox import Spec
 from tools import DEPLOY, attempt, compose_config, compose_project, expect, failure, helm_objects, run, succeeded
+
+ZONE_LABEL = "topology.kubernetes.io/zone"
 
 
 class Deployment:
@@ -87,9 +89,6 @@ class Systemd(Deployment):
     def unready(self, container):
         return failure(container.attempt("duolog", "ready", *container.spec.command[2:]))
 
-    def set_id(self, ordinal, node_id):
-        self.config = self.config.replace(f"\nid = {ordinal}\n", f"\nid = {node_id}\n")
-
     def administer(self, container, *arguments):
         """Runs the command on the operator's machine."""
         options = ["--profile=none", f"--tls-ca={self.ca}", "--username=admin", f"--password={self.password}"]
@@ -137,11 +136,6 @@ class Compose(Deployment):
     def unready(self, container):
         return failure(container.attempt(*self.image.health_check))
 
-    def set_id(self, ordinal, node_id):
-        with (self.project / ".env").open("a") as file:
-            file.write(f"NODE_{ordinal}_ID={node_id}\n")
-        self.render()
-
 
 class Helm(Deployment):
     """cert-manager is not run: `duolog cert` issues the certificate that the chart requests."""
@@ -152,7 +146,7 @@ class Helm(Deployment):
             "tls": {"certManager": {"enabled": True}},
             "external": {"enabled": True, "type": service_type, "host": "brokers.example", "remoting": True},
             "config": {"log.segment_size_bytes": 64 << 20},
-            "nodeIds": {},
+            "rackLabel": ZONE_LABEL,
         }
         self.set_replicas(3)
         request = self.find("Certificate", "duolog")["spec"]
@@ -164,10 +158,6 @@ class Helm(Deployment):
 
     def set_replicas(self, replicas):
         self.values["replicas"] = replicas
-        self.render()
-
-    def set_id(self, ordinal, node_id):
-        self.values["nodeIds"][str(ordinal)] = node_id
         self.render()
 
     def render(self):
@@ -188,7 +178,7 @@ class Helm(Deployment):
 
     def labels(self, ordinal):
         own = {"statefulset.kubernetes.io/pod-name": f"duolog-{ordinal}", "apps.kubernetes.io/pod-index": str(ordinal)}
-        return self.set["template"]["metadata"]["labels"] | own
+        return self.set["template"]["metadata"]["labels"] | own | {ZONE_LABEL: f"zone-{ordinal % 3}"}
 
     def spec(self, ordinal):
         name, security = f"duolog-{ordinal}", self.pod["securityContext"]
@@ -228,7 +218,12 @@ class Helm(Deployment):
 
     def mount(self, ordinal, mount, group):
         """Volumes belong to root and to fsGroup."""
-        if volume := next((volume for volume in self.pod["volumes"] if volume["name"] == mount["name"]), None):
+        volume = next((volume for volume in self.pod["volumes"] if volume["name"] == mount["name"]), {})
+        if source := volume.get("configMap"):
+            directory = install(self.directory / source["name"], 0, group, 0o755)
+            for key, value in self.find("ConfigMap", source["name"])["data"].items():
+                (directory / key).write_text(value)
+        elif volume:
             name, mode = volume["secret"]["secretName"], volume["secret"]["defaultMode"]
             directory = install(self.directory / name, 0, group, 0o755, self.secrets[name], mode)
         else:
@@ -243,7 +238,7 @@ class Helm(Deployment):
         for service in (service for service in self.objects if service["kind"] == "Service"):
             spec = service["spec"]
             for port in spec["ports"] if spec["selector"].items() <= self.labels(ordinal).items() else []:
-                target = self.ports[port["targetPort"]]
+                target = int(self.ports.get(port["targetPort"], port["targetPort"]))
                 if spec.get("type") == "NodePort":
                     found[port["name"]] = (self.values["external"]["host"], "127.0.1.1", port["nodePort"], target)
                 elif spec.get("type") == "LoadBalancer":

@@ -36,6 +36,11 @@ tests:
       - { series: 'duolog_node_read_only{job="duolog", instance="a"}', values: 1x60 }
       - { series: 'duolog_node_read_only{job="duolog", instance="b"}', values: 0x9 1x50 }
       - { series: 'duolog_node_read_only{job="duolog", instance="c"}', values: 0x60 }
+      - { series: 'duolog_node_read_only{job="duolog", instance="d"}', values: 0x60 }
+      - { series: 'duolog_node_read_only{job="duolog", instance="e"}', values: 0x60 }
+      - { series: 'duolog_broker_group_learner{job="duolog", instance="a", broker_group="1"}', values: 0x60 }
+      - { series: 'duolog_broker_group_learner{job="duolog", instance="b", broker_group="1"}', values: 0x60 }
+      - { series: 'duolog_broker_group_learner{job="duolog", instance="c", broker_group="1"}', values: 0x60 }
     promql_expr_test:
       - expr: *firing
         eval_time: 10m
@@ -152,6 +157,8 @@ tests:
   - name: DuologApplyLagging
     interval: 1m
     input_series:
+      - { series: 'duolog_broker_group_applied_index{job="duolog", instance="new", broker_group="1"}', values: 0x60 }
+      - { series: 'duolog_broker_group_learner{job="duolog", instance="new", broker_group="1"}', values: 1x60 }
       - { series: 'duolog_broker_group_applied_index{job="duolog", instance="a", broker_group="1"}', values: 0x60 }
       - { series: 'duolog_broker_group_applied_index{job="duolog", instance="b", broker_group="1"}', values: 0+60000x60 }
     promql_expr_test:
@@ -161,6 +168,55 @@ tests:
         eval_time: 7m
         exp_samples:
           - { labels: '{alertname="DuologApplyLagging", job="duolog", instance="a", broker_group="1"}', value: 1 }
+
+  - name: DuologRepairBlocked
+    interval: 1m
+    input_series:
+      - { series: 'duolog_balancer_alerts{job="duolog", instance="a", kind="no_room"}', values: 0 1x60 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+      - expr: *firing
+        eval_time: 6m
+        exp_samples:
+          - { labels: '{alertname="DuologRepairBlocked", job="duolog"}', value: 1 }
+
+  - name: DuologSharedRack
+    interval: 1m
+    input_series:
+      - { series: 'duolog_balancer_alerts{job="duolog", instance="a", kind="shared_rack"}', values: 0 1x60 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 15m
+      - expr: *firing
+        eval_time: 16m
+        exp_samples:
+          - { labels: '{alertname="DuologSharedRack", job="duolog"}', value: 1 }
+
+  - name: DuologBalancerPaused
+    interval: 1m
+    input_series:
+      - { series: 'duolog_balancer_alerts{job="duolog", instance="a", kind="paused"}', values: 0 1x60 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 30m
+      - expr: *firing
+        eval_time: 31m
+        exp_samples:
+          - { labels: '{alertname="DuologBalancerPaused", job="duolog"}', value: 1 }
+
+  - name: DuologMoveStalled
+    interval: 1m
+    input_series:
+      - { series: 'duolog_balancer_moves{job="duolog", instance="a"}', values: 1x90 }
+      - { series: 'duolog_balancer_remaining_bytes{job="duolog", instance="a"}', values: 900-10x40 500x50 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 79m
+      - expr: *firing
+        eval_time: 80m
+        exp_samples:
+          - { labels: '{alertname="DuologMoveStalled", job="duolog"}', value: 1 }
 
   - name: DuologFrequentElections
     interval: 1m

@@ -20,11 +20,14 @@ groups:
           runbook_url: docs/operations/runbook.md#when-a-quorum-is-lost
 
       - alert: DuologClusterReadOnly
-        expr: avg by (job, namespace) (duolog_node_read_only) >= 0.5
+        expr: |-
+          max by (job, namespace) (avg by (job, namespace, broker_group) (
+            (duolog_broker_group_learner{broker_group!="0"} == 0) + on (job, namespace, instance) group_left () duolog_node_read_only
+          )) >= 0.5
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "The cluster rejects records, because too many disks are nearly full."
+          summary: "A broker group rejects records, because too many of its disks are nearly full."
           runbook_url: docs/operations/runbook.md#when-the-disk-fills-up
 
       - alert: DuologLogCorrupt
@@ -94,11 +97,47 @@ groups:
         expr: |-
           max by (job, namespace, broker_group) (duolog_broker_group_applied_index)
             - on (job, namespace, broker_group) group_right () duolog_broker_group_applied_index > 100000
+            unless duolog_broker_group_learner{broker_group!="0"} == 1
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has applied {{ $value }} fewer entries of broker group {{ $labels.broker_group }} than another node."
           runbook_url: docs/operations/runbook.md#when-a-replica-lags
+
+      - alert: DuologRepairBlocked
+        expr: max by (job, namespace) (duolog_balancer_alerts{kind=~"no_room|too_many_silent"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Replicas must be replaced, but no node has room, or too many nodes are silent."
+          runbook_url: docs/operations/runbook.md#when-replicas-do-not-move
+
+      - alert: DuologSharedRack
+        expr: max by (job, namespace) (duolog_balancer_alerts{kind="shared_rack"}) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Replicas of a broker group share a rack."
+          runbook_url: docs/operations/runbook.md#when-replicas-do-not-move
+
+      - alert: DuologBalancerPaused
+        expr: max by (job, namespace) (duolog_balancer_alerts{kind="paused"}) > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "Replicas must move, but the balancer is paused."
+          runbook_url: docs/operations/runbook.md#when-replicas-do-not-move
+
+      - alert: DuologMoveStalled
+        expr: |-
+          max by (job, namespace) (duolog_balancer_moves) > 0
+            unless max by (job, namespace) (duolog_balancer_remaining_bytes)
+              < max by (job, namespace) (duolog_balancer_remaining_bytes offset 10m)
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "The moves of replicas come no closer to their end."
+          runbook_url: docs/operations/runbook.md#when-replicas-do-not-move
 
       - alert: DuologFrequentElections
         expr: sum by (job, namespace, broker_group) (increase(duolog_broker_group_elections_won_total[15m])) > 10

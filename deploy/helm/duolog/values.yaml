@@ -8,12 +8,11 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# Three nodes tolerate one failure, and five tolerate two. Changing it takes further steps: see "Scale" in ../README.md.
+# The number of nodes. A node's id is its pod's ordinal. Raise it at any time; before you lower it, see "Scale" in ../README.md.
 replicas: 3
 
-# A node's id is its pod's ordinal, unless it is listed here. A pod needs a new id when its volume is lost: {"1": 11}.
-# New ids start at 10, so that they never collide with an ordinal.
-nodeIds: {}
+# The label of a pod that names its rack, such as topology.kubernetes.io/zone. See "Racks" in ../README.md.
+rackLabel: ""
 
 # Further keys of docs/reference/config.md, by their dotted names: {"broker.num_partitions": 12}.
 config: {}

@@ -1,8 +1,7 @@
 {{- /*
-The list of nodes. It is not in the pod template, so a change restarts no pod. A rolling restart while one node awaits
-its replacement would stop a second node. Running members learn of new nodes from the cluster.
+The list of nodes and the number of broker groups. They are not in the pod template, so a change restarts no pod.
+Running members learn of new nodes and groups from the cluster.
 */ -}}
-{{- $ids := list -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -10,11 +9,9 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "duolog.labels" . | nindent 4 }}
 data:
+  DUOLOG_BROKER_GROUPS: {{ dig "broker_groups" 4 .Values.config | int | quote }}
   {{- range $ordinal := until (int .Values.replicas) }}
-  {{- $id := dig (toString $ordinal) $ordinal $.Values.nodeIds | int }}
-  {{- if has $id $ids }}{{ fail (printf "nodeIds: two pods have the id %d; choose an id that was never used" $id) }}{{ end }}
-  {{- $ids = append $ids $id }}
-  DUOLOG_NODES_{{ $ordinal }}_ID: {{ $id | quote }}
+  DUOLOG_NODES_{{ $ordinal }}_ID: {{ $ordinal | quote }}
   DUOLOG_NODES_{{ $ordinal }}_HOST: {{ include "duolog.name" $ }}-{{ $ordinal }}.{{ include "duolog.domain" $ }}
   DUOLOG_NODES_{{ $ordinal }}_KAFKA_PORT: "9092"
   DUOLOG_NODES_{{ $ordinal }}_ROCKETMQ_PORT: "8081"

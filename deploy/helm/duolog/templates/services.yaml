@@ -17,7 +17,7 @@ spec:
     - { name: kafka, port: 9092, targetPort: kafka }
     - { name: rocketmq, port: 8081, targetPort: rocketmq }
     {{- range $port, $distance := include "duolog.remotingPorts" . | fromYaml }}
-    - { name: {{ $port }}, port: {{ add 9876 $distance }}, targetPort: {{ $port }} }
+    - { name: {{ $port }}, port: {{ add 9876 $distance }}, targetPort: {{ add 9876 $distance }} }
     {{- end }}
     - { name: https, port: 8090, targetPort: https }
     - { name: nodes, port: 7070, targetPort: nodes }
@@ -70,7 +70,7 @@ spec:
     {{- range $portName, $port := include "duolog.externalPorts" $ | fromYaml }}
     - name: {{ $portName }}
       port: {{ $port.service }}
-      targetPort: {{ $portName }}-ext
+      targetPort: {{ $port.container }}
       {{- if eq $external.type "NodePort" }}
       nodePort: {{ add $port.node (mul $port.step $ordinal) }}
       {{- end }}

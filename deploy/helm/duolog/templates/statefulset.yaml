@@ -15,6 +15,7 @@
   {{- $host := include "duolog.externalHost" $ }}
   {{- $advertised := printf "$(POD_NAME).%s:%v" $host $port.service }}
   {{- if eq $.Values.external.type "NodePort" }}
+    {{- if gt (int $.Values.replicas) 10 }}{{ fail "node ports have room for 10 pods: use external.type LoadBalancer" }}{{ end }}
     {{- /* Kubernetes cannot add, so the ordinal becomes a digit: the last one, or the hundreds for remoting. */}}
     {{- $digits := ternary (printf "$(POD_INDEX)%02d" (mod $port.node 100)) "$(POD_INDEX)" (eq $protocol "remoting") }}
     {{- $advertised = printf "%s:%d%s" $host (div $port.node (mul $port.step 10)) $digits }}
@@ -24,7 +25,7 @@
     {{- $_ := set $config (printf "listeners.%d.%s" $index $key) $value }}
   {{- end }}
 {{- end }}
-{{- range $key, $value := .Values.config }}
+{{- range $key, $value := omit .Values.config "broker_groups" }}
   {{- /* Helm reads numbers as floats, and would print large ones with an exponent. */}}
   {{- $_ := set $config $key (ternary (int64 $value) $value (kindIs "float64" $value)) }}
 {{- end -}}
@@ -104,6 +105,10 @@ spec:
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - name: POD_INDEX
               valueFrom: { fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" } }
+            {{- with .Values.rackLabel }}
+            - name: DUOLOG_RACK
+              valueFrom: { fieldRef: { fieldPath: "metadata.labels['{{ . }}']" } }
+            {{- end }}
             {{- range $key, $value := $config }}
             - { name: DUOLOG_{{ $key | replace "." "_" | upper }}, value: {{ $value | quote }} }
             {{- end }}
@@ -123,12 +128,11 @@ spec:
           ports:
             - { name: kafka, containerPort: 9092 }
             - { name: rocketmq, containerPort: 8081 }
-            {{- range $port, $distance := include "duolog.remotingPorts" . | fromYaml }}
-            - { name: {{ $port }}, containerPort: {{ add 9876 $distance }} }
-            {{- end }}
+            # The Services name the further remoting ports by number, so that adding a broker group restarts no pod.
+            - { name: remoting, containerPort: 9876 }
             - { name: https, containerPort: 8090 }
             - { name: nodes, containerPort: 7070 }
-            {{- range $portName, $port := $externalPorts }}
+            {{- range $portName, $port := pick $externalPorts "kafka" "remoting" "rocketmq" }}
             - { name: {{ $portName }}-ext, containerPort: {{ $port.container }} }
             {{- end }}
           {{- if .Values.maintenance }}
@@ -148,16 +152,13 @@ spec:
             # The pod first leaves the bootstrap Service. On the SIGTERM that follows, the node drains: it transfers every
             # leadership, and waits for the route refresh of RocketMQ clients. `duolog cluster drain` would outlast the restart.
             preStop:
-              {{- if ge (int .Values.replicas) 3 }}
               # Before that, it waits until the cluster can do without it. A hook can delay a stop, but cannot prevent it.
+              # Fewer than three nodes never can. Unlike the variables, the mounted list of nodes follows `replicas`.
               exec:
                 command:
                   - sh
                   - -c
-                  - duolog cluster can-stop --id "$(printenv "DUOLOG_NODES_${POD_INDEX}_ID")" --wait {{ int .Values.stopWaitSeconds }} --timeout 10; sleep 5
-              {{- else }}
-              exec: { command: [sleep, "5"] }
-              {{- end }}
+                  - test -e /etc/duolog/nodes/DUOLOG_NODES_2_ID && duolog cluster can-stop --id "$POD_INDEX" --wait {{ int .Values.stopWaitSeconds }} --timeout 10; sleep 5
           {{- end }}
           volumeMounts:
             - { name: data, mountPath: /var/lib/duolog }
@@ -167,7 +168,10 @@ spec:
             - { name: data, mountPath: /var/backups/duolog, subPath: backups }
             {{- end }}
             - { name: tls, mountPath: /etc/duolog/tls, readOnly: true }
+            - { name: nodes, mountPath: /etc/duolog/nodes, readOnly: true }
       volumes:
+        - name: nodes
+          configMap: { name: {{ $name }}-nodes }
         - name: tls
           secret:
             secretName: {{ include "duolog.tlsSecret" . | quote }}
