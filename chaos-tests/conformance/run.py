@@ -38,6 +38,7 @@ PARTS = {
     "kafka-tools": Part("suites/driver.py", (*JAVA, "kcat")),
     "kafka-clients": Part("clients/kafka/driver.py", (*JAVA, *NODE, "go", "kcat")),
     "exactly-once": Part("exactly-once/driver.py", (*JAVA, "go")),
+    "follower-fetching": Part("followers/driver.py", (*JAVA, "go"), needs_duolog=True),
     "stateful": Part("stateful/driver.py", JAVA),
     "security": Part("security/driver.py", (*JAVA, *NODE, "go", "openssl")),
     "security-differential": Part("security/lockstep.py", (*JAVA, "openssl"), needs_duolog=True),
