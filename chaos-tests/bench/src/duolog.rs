@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 
 /// A new cluster spreads its leaders within this time.
 const BALANCE_LIMIT: Duration = Duration::from_secs(20);
+const MOVES_LIMIT: Duration = Duration::from_secs(600);
 const METRICS_LIMIT: Duration = Duration::from_secs(10);
 
 /// The durability of a topic.
@@ -36,6 +37,7 @@ pub struct Setup {
     pub secure: Option<SecurityFiles>,
     /// A library for the nodes' `LD_PRELOAD`.
     pub preload: Option<PathBuf>,
+    pub data_groups: Option<u32>,
 }
 
 pub struct Duolog {
@@ -64,6 +66,9 @@ impl Duolog {
             if let Some(secure) = &self.setup.secure {
                 config.merge(secure.config()?);
             }
+            if let Some(count) = self.setup.data_groups {
+                config.merge(serde_json::json!({ "broker_groups": count + 1 }));
+            }
             config.write(&node)?;
             self.start_node(&mut node)?;
             self.nodes.lock().push(node);
@@ -80,6 +85,37 @@ impl Duolog {
             sleep(Duration::from_millis(100));
         }
         Ok(())
+    }
+
+    /// Starts one more node, and waits until it has joined. It is not among the bootstrap servers.
+    pub fn add_node(&self) -> Result<()> {
+        let (members, ports) = (Vec::from_iter(self.ports()), Ports::default_of(self.port_ids.end));
+        ports.check_free()?;
+        let mut node = Node::create(&self.binary, &self.dir, members.len() as u64, ports)?;
+        Config::joining("local", &node, ports, &members).write(&node)?;
+        self.start_node(&mut node)?;
+        self.nodes.lock().push(node);
+        self.wait_ready()
+    }
+
+    /// Runs `duolog cluster balancer …`.
+    pub fn balancer(&self, arguments: &[&str]) -> Result<()> {
+        self.command(&[&["cluster", "balancer"], arguments, &["-b", &self.bootstrap()]].concat()).map(drop)
+    }
+
+    /// Waits until no move is in progress or planned. Returns the bytes that each node has last reported as stored.
+    pub fn wait_for_rest(&self) -> Result<Vec<f64>> {
+        let begin = Instant::now();
+        loop {
+            let body = self.nodes.lock()[0].get("/api/v1/balancer", METRICS_LIMIT)?.body;
+            let balance: serde_json::Value = serde_json::from_str(&body)?;
+            if ["moves", "planned"].iter().all(|key| balance[key].as_array().is_some_and(Vec::is_empty)) {
+                let nodes = balance["nodes"].as_array().into_iter().flatten();
+                return Ok(nodes.filter_map(|node| node["stored_bytes"].as_f64()).collect());
+            }
+            ensure!(begin.elapsed() < MOVES_LIMIT, "replicas still move after {} s: {body}", MOVES_LIMIT.as_secs());
+            sleep(Duration::from_millis(100));
+        }
     }
 
     /// Deletes the data, so the nodes need no clean shutdown.

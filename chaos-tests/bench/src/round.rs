@@ -128,9 +128,11 @@ fn in_order<T>(sides: &[T], round: u32) -> impl Iterator<Item = &T> {
     sides.iter().cycle().skip(round as usize).take(sides.len())
 }
 
-fn while_running(side: &Side, work: impl FnOnce() -> Result<()>) -> Result<()> {
+/// Starts an empty cluster for `work`, and stops it even after a failure.
+pub fn while_running<T>(side: &Side, work: impl FnOnce() -> Result<T>) -> Result<T> {
     let result = side.start().and_then(|()| work());
-    result.and(side.stop())
+    let stopped = side.stop();
+    result.and_then(|value| stopped.map(|()| value))
 }
 
 /// Repeats `pass` until the peer is warm or the time is up. The rate of a pass is the geometric mean over its runs.

@@ -10,6 +10,7 @@
 #   kafka.sh kill-node ID         kills a node with SIGKILL
 #   kafka.sh start-node ID        restarts a killed node
 #   kafka.sh launch-node ID       the same, without waiting until it serves
+#   kafka.sh add-node ID          adds a broker to a cluster of ID nodes without TLS
 #   kafka.sh directory            prints the directory of the cluster's data
 #   kafka.sh tool CLASS ARGS…     runs an administration tool, such as org.apache.kafka.tools.TopicCommand
 #   kafka.sh load CLASS ARGS…     runs a tool for a benchmark
@@ -100,6 +101,12 @@ wait_for_nodes() {
   wait_until "the registration of all nodes" all_are_listed
 }
 
+# format ID CLUSTER_ID OPTIONS…
+format() {
+  java -Xmx256m $quick_jvm "$logging" -Dlog.level=WARN -cp "$broker_libs/*" kafka.tools.StorageTool format \
+    --cluster-id "$2" --config "$run/node-$1/server.properties" "${@:3}" > /dev/null
+}
+
 start() {
   local id cluster_id users=()
   [[ ${1:-} == [13] ]] || die "start takes the number of nodes: 1 or 3"
@@ -115,12 +122,20 @@ start() {
     ! is_listening "$(port "$id")" || die "port $(port "$id") is in use; KAFKA_BASE_PORT moves the cluster"
     mkdir -p "$run/node-$id"
     properties "$id" "$1" > "$run/node-$id/server.properties"
-    java -Xmx256m $quick_jvm "$logging" -Dlog.level=WARN -cp "$broker_libs/*" kafka.tools.StorageTool format \
-      --cluster-id "$cluster_id" --config "$run/node-$id/server.properties" "${users[@]}" > /dev/null
+    format "$id" "$cluster_id" "${users[@]}"
   done
   for id in $(ids "$1"); do echo "127.0.0.1:$(port "$id")"; done | paste -sd , > "$run/bootstrap"
   for id in $(ids "$1"); do launch_node "$id"; done
   wait_for_nodes $(ids "$1")
+}
+
+# Later properties replace earlier ones.
+add_node() {
+  mkdir "$run/node-$1"
+  KAFKA_EXTRA="process.roles=broker
+listeners=PLAINTEXT://127.0.0.1:$(port "$1")" properties "$1" "$1" > "$run/node-$1/server.properties"
+  format "$1" "$(sed -n 's/^cluster.id=//p' "$run/node-0/data/meta.properties")"
+  start_node "$1"
 }
 
 start_node() {
@@ -139,6 +154,7 @@ case ${1:-} in
   kill-node) kill -KILL "$(pid_of "node-${2:?kill-node takes a node id}")" ;;
   start-node) start_node "${2:?start-node takes a node id}" ;;
   launch-node) launch_node "${2:?launch-node takes a node id}" ;;
+  add-node) add_node "${2:?add-node takes a node id}" ;;
   directory) echo "$run" ;;
   tool) exec java $quick_jvm "${tool_jvm[@]}" "${@:2}" "${login[@]}" ;;
   load) exec java -XX:+UseG1GC "${tool_jvm[@]}" "${@:2}" "${login[@]}" ;;

@@ -13,7 +13,8 @@
 //	idle    no requests, on -connections open connections
 //
 // Two other loads write a backlog of -records records, and print "RESULT records=COUNT". For each line "FIRST STEP" of standard input,
-// a new consumer then reads the partitions FIRST, FIRST + STEP, … completely, and a result is printed.
+// a new consumer then reads the partitions FIRST, FIRST + STEP, … completely, and a result is printed. The line "reassign" instead
+// moves a quarter of the replicas to a fourth node.
 //
 //	large-batches  the batches of stream
 //	small-batches  one record per batch, from -producers producers
@@ -57,7 +58,7 @@ const (
 
 var (
 	bootstrap       = flag.String("bootstrap", "127.0.0.1:9092", "the addresses of all nodes, separated by commas")
-	seconds         = flag.Int("seconds", 4, "the duration of the measurement")
+	seconds         = flag.Int("seconds", 4, "the duration of the measurement; 0 measures until standard input has a line")
 	partitionCount  = flag.Int("partitions", 8, "the partitions of the topic")
 	valueBytes      = flag.Int("bytes", 1024, "the size of a record's value")
 	producerCount   = flag.Int("producers", 1, "the number of producers")
@@ -127,7 +128,9 @@ func measure(duration time.Duration) {
 	consumed.Store(0)
 	begin := time.Now()
 	fmt.Printf("measuring leader=%d\n", layout.Partitions[0].Leader)
-	time.Sleep(duration)
+	if time.Sleep(duration); duration == 0 {
+		fmt.Scanln()
+	}
 	isOver.Store(true)
 	running.Wait()
 	elapsed := time.Since(begin).Seconds()
@@ -294,11 +297,46 @@ func smallBatches() {
 func serveReads() {
 	fmt.Printf("RESULT records=%d\n", *backlogRecords)
 	for input := bufio.NewScanner(os.Stdin); input.Scan(); {
+		if input.Text() == "reassign" {
+			reassign()
+			continue
+		}
 		var first, step int
 		_, err := fmt.Sscan(input.Text(), &first, &step)
 		check(err)
 		read(first, step)
 	}
+}
+
+// Each of the three nodes gives up as many replicas.
+func reassign() {
+	const added = 3
+	request := kmsg.NewPtrAlterPartitionAssignmentsRequest()
+	request.Topics = []kmsg.AlterPartitionAssignmentsRequestTopic{{Topic: topic}}
+	for _, partition := range layout.Partitions {
+		if at := slices.Index(partition.Replicas, partition.Partition%(added+1)); at >= 0 {
+			partition.Replicas[at] = added
+			request.Topics[0].Partitions = append(request.Topics[0].Partitions,
+				kmsg.AlterPartitionAssignmentsRequestTopicPartition{Partition: partition.Partition, Replicas: partition.Replicas})
+		}
+	}
+	response, err := request.RequestWith(ctx, admin)
+	check(err)
+	check(kerr.ErrorForCode(response.ErrorCode))
+	for _, partition := range response.Topics[0].Partitions {
+		check(kerr.ErrorForCode(partition.ErrorCode))
+	}
+	for watchdog.Reset(5 * overtime); ; time.Sleep(backoff) {
+		moving, err := kmsg.NewPtrListPartitionReassignmentsRequest().RequestWith(ctx, admin)
+		check(err)
+		check(kerr.ErrorForCode(moving.ErrorCode))
+		if len(moving.Topics) == 0 {
+			break
+		}
+	}
+	watchdog.Stop()
+	movedRecords := len(request.Topics[0].Partitions) * *backlogRecords / *partitionCount
+	fmt.Printf("RESULT moved_mib=%d\n", movedRecords**valueBytes>>20)
 }
 
 func read(first, step int) {
@@ -405,11 +443,13 @@ func idle() {
 	}
 }
 
+func replicationFactor() int { return min(len(nodes), 3) }
+
 // createTopic returns when the cluster has settled: every replica is in sync, and every node leads a partition.
 func createTopic() {
 	request := kmsg.NewPtrCreateTopicsRequest()
 	request.Topics = []kmsg.CreateTopicsRequestTopic{
-		{Topic: topic, NumPartitions: int32(*partitionCount), ReplicationFactor: int16(len(nodes))}}
+		{Topic: topic, NumPartitions: int32(*partitionCount), ReplicationFactor: int16(replicationFactor())}}
 	if replication, flush, isSet := strings.Cut(*durability, "-"); isSet {
 		request.Topics[0].Configs = []kmsg.CreateTopicsRequestTopicConfig{
 			{Name: "duolog.replication", Value: &replication}, {Name: "duolog.flush", Value: &flush}}
@@ -423,7 +463,7 @@ func createTopic() {
 		for _, partition := range layout.Partitions {
 			leaders[partition.Leader] = true
 		}
-		if len(leaders) == len(nodes) && !leaders[-1] && inSyncReplicas(layout) == len(nodes) {
+		if len(leaders) == len(nodes) && !leaders[-1] && inSyncReplicas(layout) == replicationFactor() {
 			return
 		}
 	}

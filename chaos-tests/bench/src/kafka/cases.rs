@@ -47,6 +47,8 @@ pub struct Suite {
     pub is_secure: bool,
     /// Whether Duolog's flushes take 4 ms.
     pub has_slow_flushes: bool,
+    /// Duolog's data groups, if not the default.
+    pub data_groups: Option<u32>,
     pub cases: Vec<(String, Case)>,
 }
 
@@ -94,6 +96,10 @@ pub fn suites() -> Vec<Suite> {
         ),
         hot_path(Baseline, &[("partitions-calls-64", HotPath::Partitions("-producers 64 spread"))]),
         hot_path(Baseline, &[("partitions-stream", HotPath::Partitions("-producers 16 -batch 256 spread"))]),
+        data_groups(3),
+        data_groups(6),
+        data_groups(12),
+        data_groups(24),
         hot_path(Baseline, &[("connections", HotPath::Connections)]),
         hot_path(Baseline, &[("memory", HotPath::Memory)]),
         hot_path(Baseline, &[("leader-kill", HotPath::LeaderKill)]),
@@ -112,7 +118,15 @@ pub fn suites() -> Vec<Suite> {
 /// Three nodes without TLS.
 fn suite(against: Against, cases: impl IntoIterator<Item = (impl Into<String>, Case)>) -> Suite {
     let cases = cases.into_iter().map(|(name, case)| (name.into(), case)).collect();
-    Suite { against, nodes: 3, is_secure: false, has_slow_flushes: false, cases }
+    Suite { against, nodes: 3, is_secure: false, has_slow_flushes: false, data_groups: None, cases }
+}
+
+/// The cost of more broker groups. The 8 partitions of `calls-64` do not reach all groups, and those of `all-groups` do.
+fn data_groups(count: u32) -> Suite {
+    let loads = [("idle", IDLE), ("calls-64", CALLS_64), ("all-groups", "-partitions 24 -producers 64 calls")];
+    let cases =
+        loads.map(|(name, load)| (format!("data-groups-{count:02}-{name}"), Case::HotPath(HotPath::Load(load))));
+    Suite { data_groups: Some(count), ..suite(Against::Itself, cases) }
 }
 
 fn modes(disk: &'static str) -> impl Iterator<Item = (String, Case)> {

@@ -103,7 +103,7 @@ impl Bench for HotPath<'_> {
 }
 
 impl HotPath<'_> {
-    fn run(&self, load: &str) -> Result<Figures> {
+    pub fn run(&self, load: &str) -> Result<Figures> {
         self.run_for(load, self.lab.seconds)
     }
 
@@ -115,7 +115,7 @@ impl HotPath<'_> {
         Ok(figures)
     }
 
-    fn stream(&self, load: &str) -> Result<Figures> {
+    pub fn stream(&self, load: &str) -> Result<Figures> {
         page_cache::touch_free_memory(&self.lab.dir, STREAM_BYTES_PER_SECOND * u64::from(self.lab.seconds + 1))?;
         self.run(load)
     }
@@ -252,7 +252,7 @@ impl HotPath<'_> {
         LoadProcess::spawn(command.args(load.split(' ')))
     }
 
-    fn duolog(&self) -> Result<&Duolog> {
+    pub fn duolog(&self) -> Result<&Duolog> {
         let Side::Duolog(cluster) = self.side else { bail!("this case reads Duolog's metrics") };
         Ok(cluster)
     }

@@ -7,6 +7,7 @@ mod go;
 mod hot_path;
 pub mod nats;
 mod payload;
+mod scale;
 mod side;
 mod storage;
 mod tools;
@@ -43,7 +44,12 @@ log.segment.delete.delay.ms=100";
 
 pub fn case_names() -> Vec<String> {
     let cases = cases::suites().into_iter().flat_map(|suite| suite.cases);
-    cases.map(|(name, _)| name).chain([catch_up::NAME.to_owned()]).chain(storage::case_names()).collect()
+    cases
+        .map(|(name, _)| name)
+        .chain([catch_up::NAME.to_owned()])
+        .chain(storage::case_names())
+        .chain(scale::NAMES.map(str::to_owned))
+        .collect()
 }
 
 /// Returns the script for a cluster with a name and ports of its own.
@@ -53,7 +59,7 @@ pub fn install() -> Result<Script> {
 
 pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
     let program = go::build("kafka", "load", &lab.dir)?;
-    for Suite { against, nodes, is_secure, has_slow_flushes, cases } in cases::suites() {
+    for Suite { against, nodes, is_secure, has_slow_flushes, data_groups, cases } in cases::suites() {
         let cases = lab.selected(cases);
         if cases.is_empty() {
             continue;
@@ -68,13 +74,14 @@ pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
         }
         let tools = Tools::new(script.clone(), &lab.dir)?;
         let preload = has_slow_flushes.then(|| disk::build_slow_flush(&lab.dir)).transpose()?;
-        let sides = round::sides(lab, against, &script, nodes, Setup { secure, preload });
+        let sides = round::sides(lab, against, &script, nodes, Setup { secure, preload, data_groups });
         let prepare = |side| Ok(KafkaBench { side, lab, tools: &tools, program: &program });
         round::compare(lab, against, &sides, &cases, report, prepare)?;
     }
     if lab.cases.iter().any(|name| name == catch_up::NAME) {
         catch_up::run(script, lab, &program, report).context("case catch-up")?;
     }
+    scale::run(script, lab, &program, report)?;
     storage::run(script, lab, &program, report)
 }
 
