@@ -569,6 +569,11 @@ impl Nodes {
                 self.recorder(id).texts(GROUP).iter().any(|t| t == text)
             });
         }
+        // The recorder sees an entry before its replica publishes the applied index.
+        for id in self.running() {
+            let index = self.recorder(id).seen(GROUP).iter().rfind(|seen| seen.text == text).map(|seen| seen.index);
+            self.until_true("the applied index", || self.group(id).applied().borrow().map(|mark| mark.index) >= index);
+        }
     }
 
     /// Whether a node's log has the body of every entry that its state needs.
