@@ -14,7 +14,7 @@
 //
 // Two other loads write a backlog of -records records, and print "RESULT records=COUNT". For each line "FIRST STEP" of standard input,
 // a new consumer then reads the partitions FIRST, FIRST + STEP, … completely, and a result is printed. The line "reassign" instead
-// moves a quarter of the replicas to a fourth node.
+// moves a quarter of the replicas to a fourth node, or back if they are there.
 //
 //	large-batches  the batches of stream
 //	small-batches  one record per batch, from -producers producers
@@ -314,12 +314,17 @@ func reassign() {
 	request := kmsg.NewPtrAlterPartitionAssignmentsRequest()
 	request.Topics = []kmsg.AlterPartitionAssignmentsRequestTopic{{Topic: topic}}
 	for _, partition := range layout.Partitions {
-		if at := slices.Index(partition.Replicas, partition.Partition%(added+1)); at >= 0 {
-			partition.Replicas[at] = added
+		from, to := partition.Partition%(added+1), int32(added)
+		if slices.Contains(partition.Replicas, to) {
+			from, to = to, from
+		}
+		if at := slices.Index(partition.Replicas, from); at >= 0 {
+			partition.Replicas[at] = to
 			request.Topics[0].Partitions = append(request.Topics[0].Partitions,
 				kmsg.AlterPartitionAssignmentsRequestTopicPartition{Partition: partition.Partition, Replicas: partition.Replicas})
 		}
 	}
+	begin := time.Now()
 	response, err := request.RequestWith(ctx, admin)
 	check(err)
 	check(kerr.ErrorForCode(response.ErrorCode))
@@ -336,7 +341,7 @@ func reassign() {
 	}
 	watchdog.Stop()
 	movedRecords := len(request.Topics[0].Partitions) * *backlogRecords / *partitionCount
-	fmt.Printf("RESULT moved_mib=%d\n", movedRecords**valueBytes>>20)
+	fmt.Printf("RESULT moved_mib=%d records_per_s=%f\n", movedRecords**valueBytes>>20, float64(movedRecords)/time.Since(begin).Seconds())
 }
 
 func read(first, step int) {

@@ -103,7 +103,15 @@ fn rebalance(bench: &HotPath) -> Result<Figures> {
     let mut topic = fill(bench, DATA_GROUPS, 4 << 10)?;
     match bench.side {
         Side::Duolog(cluster) => add_paused(cluster, "0")?,
-        Side::Peer { script, .. } => script.call_unread(&["add-node", "3"])?,
+        Side::Peer { script, .. } => {
+            let mut small = fill(bench, DATA_GROUPS, 600)?;
+            script.call_unread(&["add-node", "3"])?;
+            let brokers = bench.side.pids()?;
+            let there_and_back = || (0..2).map(|_| small.request("reassign", &brokers)).collect();
+            round::warm_up(bench.lab.warm_up_limit, bench.side, there_and_back)?;
+            small.finish()?;
+            rustix::fs::sync();
+        }
     }
     page_cache::touch_free_memory(&bench.lab.dir, 4 << 30)?;
     let brokers = bench.side.pids()?;
