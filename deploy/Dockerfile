@@ -24,12 +24,11 @@ FROM debian:trixie-slim
 RUN groupadd --gid 10001 duolog \
     && useradd --uid 10001 --gid 10001 --no-log-init --home-dir /var/lib/duolog --shell /usr/sbin/nologin duolog \
     && install -d -o duolog -g duolog -m 700 /var/lib/duolog /var/backups/duolog /etc/duolog/tls
-# For an https:// address in auth.oauth_jwks_url.
+# For a bucket in a cloud, and for an https:// address in auth.oauth_jwks_url.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /out /usr/local
 # The data is below the mount point, whose mode and lost+found belong to the volume.
 ENV DUOLOG_DATA_DIR=/var/lib/duolog/data \
-    DUOLOG_BACKUP_DIR=/var/backups/duolog \
     DUOLOG_LISTEN_KAFKA=0.0.0.0:9092 \
     DUOLOG_LISTEN_ROCKETMQ=0.0.0.0:8081 \
     DUOLOG_LISTEN_REMOTING=0.0.0.0:9876 \

@@ -59,6 +59,7 @@ PARTS = {
     "mqadmin-4": Part("suites/driver.py", JAVA),
     "rocketmq-monitoring": Part("suites/driver.py", JAVA),
     "exchange": Part("suites/driver.py", JAVA),
+    "bucket": Part("bucket/driver.py", JAVA, needs_duolog=True),
     "disk": Part("disk/driver.py", needs_duolog=True),
 }
 # It does not apply if an option sets the length of the part.

@@ -1,4 +1,4 @@
-# Helpers for kafka.sh, nats.sh and rocketmq.sh. Requires: $run, the cluster's directory.
+# Helpers for kafka.sh, nats.sh, rocketmq.sh and s3.sh. Requires: $run, the cluster's directory.
 
 peers_dir=${PEERS_DIR:-${XDG_CACHE_HOME:-$HOME/.cache}/broker-peers}
 start_limit_s=300

@@ -9,7 +9,6 @@ import socket
 import ssl
 import threading
 import time
-from pathlib import Path
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
@@ -20,8 +19,6 @@ from tools import attempt, expect, failure, run, succeeded, wait_while
 TOPIC = "orders"
 BROKER_GROUPS = 4
 PARTITIONS = 6
-BACKUP = "/var/backups/duolog/check"
-RESTORED = "/var/backups/duolog/restored"
 
 
 class Cluster:
@@ -70,7 +67,7 @@ class Cluster:
     def await_health(self):
         for node in self.nodes.values():
             self.await_node(node, lambda: self.deployment.unready(node))
-        wait_while(lambda: failure(self.deployment.administer(self.nodes[1], "health")))
+        wait_while(lambda: failure(self.deployment.administer(self.nodes[1], "cluster", "health")))
         expected = dict(zip(self.ids, self.deployment.addresses("kafka")))
 
         def difference():
@@ -183,34 +180,30 @@ class Cluster:
         self.start(3)
         self.ids.append(3)
         self.await_health()
-        self.administer("balancer", "wait")
-        nodes = json.loads(self.administer("balancer", "status", "--output", "json"))["nodes"]
+        self.administer("cluster", "balancer", "wait")
+        nodes = json.loads(self.administer("cluster", "balancer", "status", "--output", "json"))["nodes"]
         expect(nodes[3]["rack"] == "zone-0" and nodes[3]["broker_groups"], f"node 3 lacks its rack or replicas: {nodes}")
-        self.administer("remove-node", "--id", "3", "--yes")
+        self.administer("cluster", "remove-node", "--id", "3", "--yes")
         self.ids.pop()
         self.deployment.set_replicas(3)
         self.engine.remove(self.nodes.pop(3))
         self.await_health()
 
     def restore(self):
-        self.administer("backup", "--to", BACKUP)
-        specs = [self.deployment.spec(ordinal) for ordinal in range(3)]
-        for ordinal in range(3):
+        """Only the bucket survives."""
+        backup = json.loads(self.administer("backup", "create", "--output", "json"))["id"]
+        for ordinal in self.ids:
             self.stop(ordinal)
-        options = specs[1].command[2:]
-        self.engine.run_once(specs[1], "duolog", "restore", "--from", BACKUP, "--to", RESTORED, *options)
-        for spec, node_id in zip(specs, self.ids):
-            data = outside_path(spec, spec.environment.get("DUOLOG_DATA_DIR", "/var/lib/duolog"))
-            shutil.rmtree(data)
-            outside_path(specs[1], f"{RESTORED}/node-{node_id}").rename(data)
-        for ordinal in range(3):
-            self.start(ordinal)
+            shutil.rmtree(self.deployment.data(ordinal))
+        spec = self.deployment.spec(0)
+        listing = self.engine.run_once(spec, "duolog", "backup", "list", *spec.command[2:] or ["--config", "/dev/null"])
+        expect(backup in listing, f"backup {backup} is not listed: {listing}")
+        plan = self.engine.run_once(spec, "duolog", "backup", "restore", backup, "--output", "json", *spec.command[2:])
+        self.deployment.set_restore(json.loads(plan)["cluster_id"])
+        # Each spec of Compose renews the certificate, which a starting node must not read half written.
+        specs = {ordinal: self.deployment.spec(ordinal) for ordinal in self.ids}
+        self.nodes = {ordinal: self.engine.start(spec) for ordinal, spec in specs.items()}
         self.await_health()
-
-
-def outside_path(spec, path):
-    directory, target = next(mount[:2] for mount in spec.mounts if Path(path).is_relative_to(mount[1]))
-    return directory / Path(path).relative_to(target)
 
 
 def check(deployment, procedures):

@@ -15,7 +15,7 @@ CUSTOM_RESOURCES = {model.__name__: model for model in [Certificate, Issuer, Pro
 SECRET = {"tls": {"existingSecret": "tls"}}
 VALID_VALUES = [
     SECRET,
-    SECRET | {"maintenance": True, "replicas": 1},
+    SECRET | {"maintenance": True, "replicas": 1, "bucket": {"existingClaim": "bucket"}},
     {
         "tls": {"certManager": {"enabled": True}},
         "external": {"enabled": True, "host": "192.0.2.1", "remoting": True},
@@ -40,7 +40,8 @@ VALID_VALUES = [
             "loadBalancerSourceRanges": ["192.0.2.0/24"],
         },
         "persistence": {"storageClass": "fast"},
-        "backup": {"existingClaim": "backups"},
+        "bucket": {"url": "s3://b", "options": {"region": "r", "allow_http": True}, "existingSecret": "s3", "restore": "c"},
+        "serviceAccountName": "duolog",
         "serviceMonitor": {"enabled": True, "credentialsSecret": "prometheus", "labels": {"a": "b"}},
         "antiAffinity": "preferred",
         "nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 1, "preference": {}}]},
@@ -61,6 +62,8 @@ INVALID_VALUES = [
     (SECRET | {"external": {"enabled": True, "host": "h", "remoting": True}, "config": {"broker_groups": 34}}, "102 node ports"),
     (SECRET | {"external": {"enabled": True, "host": "h", "remoting": True, "nodePorts": {"remoting": 30100}}}, "000 to 099"),
     (SECRET | {"serviceMonitor": {"enabled": True}}, "credentialsSecret"),
+    (SECRET | {"bucket": {"url": "s3://b", "existingClaim": "bucket"}}, "one bucket"),
+    (SECRET | {"bucket": {"url": "file:///var/lib/duolog/bucket"}}, "pattern"),
 ]
 
 
@@ -108,8 +111,12 @@ def check_chart():
         return next(found for found in helm_objects(values) if found["kind"] == "StatefulSet")["spec"]["template"]
 
     base = SECRET | {"external": {"enabled": True, "host": "h", "remoting": True}}
-    for change in [{"replicas": 1}, {"replicas": 6}, {"config": {"broker_groups": 13}}]:
+    for change in [{"replicas": 1}, {"replicas": 6}, {"config": {"broker_groups": 13}}, {"bucket": {"restore": "c"}}]:
         expect(pod(base) == pod(base | change), f"{change} would restart all pods")
+    [container] = pod(VALID_VALUES[-1])["spec"]["containers"]
+    options = {"name": "DUOLOG_BUCKET_OPTIONS", "value": "allow_http=true,region=r"}
+    expect(options in container["env"], f"the pod lacks the bucket's options: {container['env']}")
+    expect({"secretRef": {"name": "s3"}} in container["envFrom"], "the pod lacks the bucket's credentials")
 
 
 def validate(found):

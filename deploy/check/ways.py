@@ -1,7 +1,7 @@
 """The deployment methods. Each class performs the operator's documented steps, and emulates the orchestrator.
 
-A deployment has `ca`, `password`, `spec(ordinal)`, `data(ordinal)`, `addresses(protocol)` by ordinal, and
-`unready(container)`, which returns the reason why the health check fails, if it does.
+A deployment has `ca`, `password`, `spec(ordinal)`, `data(ordinal)`, `addresses(protocol)` by ordinal,
+`set_restore(cluster_id)`, and `unready(container)`, which returns the reason why the health check fails, if it does.
 """
 
 import http.client
@@ -37,7 +37,7 @@ class Deployment:
         return self.directory / f"data-{ordinal}"
 
     def administer(self, container, *arguments):
-        return container.attempt("duolog", "cluster", *arguments)
+        return container.attempt("duolog", *arguments)
 
 
 def install(directory, owner, group, mode, files=(), file_mode=0):
@@ -64,8 +64,12 @@ class Systemd(Deployment):
             "DUOLOG_AUTH_INIT_USER": "admin",
             "DUOLOG_AUTH_INIT_USER_PASSWORD": self.password,
             "DUOLOG_AUTH_SECRETS_KEY": secrets.token_hex(24),
+            "DUOLOG_BUCKET_URL": "file:///var/backups/duolog",
         }
         self.user = int(self.image.user.split(":")[0])
+
+    def set_restore(self, cluster_id):
+        self.environment["DUOLOG_BUCKET_RESTORE"] = cluster_id
 
     def spec(self, ordinal):
         etc = self.directory / f"etc-{ordinal}"
@@ -73,11 +77,11 @@ class Systemd(Deployment):
         install(etc / "tls", 0, self.user, 0o750, files, 0o640)
         (etc / "node.toml").write_text(self.config)
         state = install(self.data(ordinal), self.user, self.user, int(self.unit["StateDirectoryMode"], 8))
-        backups = install(self.directory / "backups", self.user, self.user, 0o700)
+        bucket = install(self.directory / "bucket", self.user, self.user, 0o700)
         mounts = [
             (etc, "/etc/duolog", True),
             (state, f"/var/lib/{self.unit['StateDirectory']}", False),
-            (backups, self.unit["ReadWritePaths"].lstrip("-"), False),
+            (bucket, self.unit["ReadWritePaths"].lstrip("-"), False),
         ]
         host, command = self.nodes[ordinal]["host"], shlex.split(self.unit["ExecStart"])
         grace = int(self.unit["TimeoutStopSec"])
@@ -92,7 +96,7 @@ class Systemd(Deployment):
     def administer(self, container, *arguments):
         """Runs the command on the operator's machine."""
         options = ["--profile=none", f"--tls-ca={self.ca}", "--username=admin", f"--password={self.password}"]
-        return attempt(self.image.binary, "cluster", *arguments, "-b", f"{container.spec.dns_name}:8090", *options)
+        return attempt(self.image.binary, *arguments, "-b", f"{container.spec.dns_name}:8090", *options)
 
 
 class Compose(Deployment):
@@ -103,6 +107,11 @@ class Compose(Deployment):
         self.password = re.search(r"^ADMIN_PASSWORD=(.*)", (self.project / ".env").read_text(), re.MULTILINE)[1]
         self.render()
         self.ca = self.directory / "tls/ca.crt"
+
+    def set_restore(self, cluster_id):
+        with (self.project / ".env").open("a") as variables:
+            print(f"BUCKET_RESTORE={cluster_id}", file=variables)
+        self.render()
 
     def render(self):
         self.services = json.loads(succeeded(compose_config(self.project)))["services"]
@@ -147,6 +156,7 @@ class Helm(Deployment):
             "external": {"enabled": True, "type": service_type, "host": "brokers.example", "remoting": True},
             "config": {"log.segment_size_bytes": 64 << 20},
             "rackLabel": ZONE_LABEL,
+            "bucket": {"existingClaim": "bucket"},
         }
         self.set_replicas(3)
         request = self.find("Certificate", "duolog")["spec"]
@@ -155,6 +165,10 @@ class Helm(Deployment):
         self.password = secrets.token_hex(24)
         auth = {"admin-password": self.password, "secrets-key": secrets.token_hex(24)}
         self.secrets = {request["secretName"]: files, "auth": auth}
+
+    def set_restore(self, cluster_id):
+        self.values["bucket"]["restore"] = cluster_id
+        self.render()
 
     def set_replicas(self, replicas):
         self.values["replicas"] = replicas
@@ -223,13 +237,14 @@ class Helm(Deployment):
             directory = install(self.directory / source["name"], 0, group, 0o755)
             for key, value in self.find("ConfigMap", source["name"])["data"].items():
                 (directory / key).write_text(value)
+        elif claim := volume.get("persistentVolumeClaim"):
+            directory = install(self.directory / claim["claimName"], 0, group, 0o2775)
         elif volume:
             name, mode = volume["secret"]["secretName"], volume["secret"]["defaultMode"]
             directory = install(self.directory / name, 0, group, 0o755, self.secrets[name], mode)
         else:
-            install(self.data(ordinal), 0, group, 0o2775)
+            directory = install(self.data(ordinal), 0, group, 0o2775)
             install(self.data(ordinal) / "lost+found", 0, 0, 0o700)
-            directory = install(self.data(ordinal) / mount.get("subPath", ""), 0, group, 0o2775)
         return directory, mount["mountPath"], mount.get("readOnly", False)
 
     def published(self, ordinal):

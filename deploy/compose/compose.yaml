@@ -65,6 +65,9 @@ x-environment: &environment
   DUOLOG_AUTH_INIT_USER_PASSWORD: ${ADMIN_PASSWORD:?run ./setup.sh}
   DUOLOG_AUTH_INIT_USER_SECRET: ${ADMIN_SIGNING_SECRET:?run ./setup.sh}
   DUOLOG_AUTH_SECRETS_KEY: ${SECRETS_KEY:?run ./setup.sh}
+  DUOLOG_BUCKET_URL: ${BUCKET_URL:-file:///var/backups/duolog}
+  DUOLOG_BUCKET_OPTIONS: ${BUCKET_OPTIONS:-}
+  DUOLOG_BUCKET_RESTORE: ${BUCKET_RESTORE:-}
   # For `docker compose exec duolog-0 duolog …`.
   DUOLOG_CLIENT_TLS_CA: /etc/duolog/tls/ca.crt
   DUOLOG_CLIENT_TLS_CERT: /etc/duolog/tls/node.crt
@@ -103,7 +106,7 @@ services:
       - ${BIND_ADDRESS:-127.0.0.1}:8081:18081
       - ${BIND_ADDRESS:-127.0.0.1}:8090:18090
       - ${BIND_ADDRESS:-127.0.0.1}:9876-9887:19876-19887
-    volumes: ["data-0:/var/lib/duolog", "backups:/var/backups/duolog", "tls:/etc/duolog/tls:ro"]
+    volumes: ["data-0:/var/lib/duolog", "bucket:/var/backups/duolog", "tls:/etc/duolog/tls:ro"]
 
   duolog-1:
     <<: *node
@@ -119,7 +122,7 @@ services:
       - ${BIND_ADDRESS:-127.0.0.1}:8181:18081
       - ${BIND_ADDRESS:-127.0.0.1}:8190:18090
       - ${BIND_ADDRESS:-127.0.0.1}:9976-9987:19876-19887
-    volumes: ["data-1:/var/lib/duolog", "backups:/var/backups/duolog", "tls:/etc/duolog/tls:ro"]
+    volumes: ["data-1:/var/lib/duolog", "bucket:/var/backups/duolog", "tls:/etc/duolog/tls:ro"]
 
   duolog-2:
     <<: *node
@@ -135,12 +138,12 @@ services:
       - ${BIND_ADDRESS:-127.0.0.1}:8281:18081
       - ${BIND_ADDRESS:-127.0.0.1}:8290:18090
       - ${BIND_ADDRESS:-127.0.0.1}:10076-10087:19876-19887
-    volumes: ["data-2:/var/lib/duolog", "backups:/var/backups/duolog", "tls:/etc/duolog/tls:ro"]
+    volumes: ["data-2:/var/lib/duolog", "bucket:/var/backups/duolog", "tls:/etc/duolog/tls:ro"]
 
 volumes:
   ca:
   tls:
-  backups:
+  bucket:
   data-0:
   data-1:
   data-2:

@@ -397,3 +397,102 @@ tests:
         eval_time: 10m
         exp_samples:
           - { labels: '{alertname="DuologConsumerGroupLagging", job="duolog", group="g", topic="t"}', value: 1 }
+
+  - name: DuologBucketObjectsMissing
+    interval: 1m
+    input_series:
+      - { series: 'duolog_bucket_missing_objects{job="duolog", instance="a"}', values: 0x9 2x50 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 9m
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="DuologBucketObjectsMissing", job="duolog"}', value: 1 }
+
+  - name: DuologBucketFailing
+    interval: 1m
+    input_series:
+      - { series: 'duolog_bucket_failing{job="duolog", instance="a", work="check"}', values: 0 1x60 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+      - expr: *firing
+        eval_time: 6m
+        exp_samples:
+          - { labels: '{alertname="DuologBucketFailing", job="duolog", instance="a", work="check"}', value: 1 }
+
+  - name: DuologTieredReadsFailing
+    interval: 1m
+    input_series:
+      - { series: 'duolog_tiered_read_failures_total{job="duolog", instance="a"}', values: 0+1x60 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+      - expr: *firing
+        eval_time: 11m
+        exp_samples:
+          - { labels: '{alertname="DuologTieredReadsFailing", job="duolog", instance="a"}', value: 1 }
+
+  - name: DuologUploadsLagging
+    interval: 1m
+    input_series:
+      - { series: 'duolog_tiered_upload_lag_seconds{job="duolog", instance="a", broker_group="1"}', values: 0+60x60 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+      - expr: *firing
+        eval_time: 11m
+        exp_samples:
+          - { labels: '{alertname="DuologUploadsLagging", job="duolog"}', value: 1 }
+
+  - name: DuologBackupsFailing
+    interval: 1m
+    input_series:
+      - { series: 'duolog_bucket_failing{job="duolog", instance="a", work="schedule"}', values: 1x60 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 14m
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="DuologBackupsFailing", job="duolog"}', value: 1 }
+
+  - name: DuologBackupOverdue
+    interval: 1m
+    input_series:
+      - { series: 'duolog_backup_age_seconds{job="duolog", instance="a"}', values: 7200+60x60 }
+      - { series: 'duolog_backup_interval_seconds{job="duolog", instance="a"}', values: 3600x60 }
+      - { series: 'duolog_backup_age_seconds{job="duolog", instance="b"}', values: 90000x60 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+      - expr: *firing
+        eval_time: 11m
+        exp_samples:
+          - { labels: '{alertname="DuologBackupOverdue", job="duolog"}', value: 1 }
+
+  - name: DuologNoBackup
+    interval: 1m
+    input_series:
+      - { series: 'duolog_backups_retained{job="duolog", instance="a"}', values: 0x400 }
+      - { series: 'duolog_backup_interval_seconds{job="duolog", instance="a"}', values: _x10 3600x390 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 369m
+      - expr: *firing
+        eval_time: 370m
+        exp_samples:
+          - { labels: '{alertname="DuologNoBackup", job="duolog"}', value: 1 }
+
+  - name: DuologGarbageNotCollected
+    interval: 1m
+    input_series:
+      - { series: 'duolog_bucket_failing{job="duolog", instance="a", work="collection"}', values: 1x130 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 119m
+      - expr: *firing
+        eval_time: 120m
+        exp_samples:
+          - { labels: '{alertname="DuologGarbageNotCollected", job="duolog"}', value: 1 }

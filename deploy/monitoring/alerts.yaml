@@ -38,6 +38,13 @@ groups:
           summary: "{{ $labels.instance }} has not repaired a missing or corrupt log file of broker group {{ $labels.broker_group }}."
           runbook_url: docs/operations/runbook.md#when-a-log-is-corrupt
 
+      - alert: DuologBucketObjectsMissing
+        expr: max by (job, namespace) (duolog_bucket_missing_objects) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value }} objects of backups or of tiered topics are missing from the bucket."
+          runbook_url: docs/operations/runbook.md#when-the-bucket-or-a-backup-fails
+
       - alert: DuologNodeDown
         expr: up{job="duolog"} == 0
         for: 2m
@@ -178,6 +185,61 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot free a log file of broker group {{ $labels.broker_group }}."
           runbook_url: docs/operations/runbook.md#when-the-cleaner-is-blocked
+
+      - alert: DuologBucketFailing
+        expr: duolog_bucket_failing{work="check"} == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot read the bucket, or has another one than the cluster."
+          runbook_url: docs/operations/runbook.md#when-the-bucket-or-a-backup-fails
+
+      - alert: DuologTieredReadsFailing
+        expr: increase(duolog_tiered_read_failures_total[5m]) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} keeps failing to read records from the bucket."
+          runbook_url: docs/operations/runbook.md#when-the-bucket-or-a-backup-fails
+
+      - alert: DuologUploadsLagging
+        expr: max by (job, namespace) (duolog_tiered_upload_lag_seconds) > 600
+        labels: { severity: warning }
+        annotations:
+          summary: "Records have waited {{ $value | humanizeDuration }} for their upload to the bucket, and fill the disks."
+          runbook_url: docs/operations/runbook.md#when-the-bucket-or-a-backup-fails
+
+      - alert: DuologBackupsFailing
+        expr: max by (job, namespace) (duolog_bucket_failing{work="schedule"}) == 1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Scheduled backups, or the deletion of expired ones, keep failing."
+          runbook_url: docs/operations/runbook.md#when-the-bucket-or-a-backup-fails
+
+      - alert: DuologBackupOverdue
+        expr: min by (job, namespace) (duolog_backup_age_seconds) > 2 * max by (job, namespace) (duolog_backup_interval_seconds)
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The newest backup is {{ $value | humanizeDuration }} old."
+          runbook_url: docs/operations/runbook.md#when-the-bucket-or-a-backup-fails
+
+      - alert: DuologNoBackup
+        expr: max by (job, namespace) (duolog_backups_retained and duolog_backup_interval_seconds) == 0
+        for: 6h
+        labels: { severity: warning }
+        annotations:
+          summary: "Backups are scheduled, but the cluster has none."
+          runbook_url: docs/operations/runbook.md#when-the-bucket-or-a-backup-fails
+
+      - alert: DuologGarbageNotCollected
+        expr: max by (job, namespace) (duolog_bucket_failing{work="collection"}) == 1
+        for: 2h
+        labels: { severity: warning }
+        annotations:
+          summary: "Deleted backups and expired records stay in the bucket."
+          runbook_url: docs/operations/runbook.md#when-the-bucket-or-a-backup-fails
 
       - alert: DuologNodeStillDrained
         expr: duolog_node_drained == 1

@@ -35,14 +35,14 @@ def listener(name, protocol, address, **settings):
 class Duolog:
     """A new cluster. `tables` returns further TOML for a node id. A setting `a_b` is the variable DUOLOG_A_B; None keeps its default."""
 
-    def __init__(self, node_count=None, tables=lambda node: "", directory=Path(), **settings):
+    def __init__(self, node_count=None, tables=lambda node: "", directory=Path(), flags=(), **settings):
         self.directory, node_count = directory, node_count or options.nodes
         self.killed = set()
         for node in range(node_count):
             (directory / f"extra-{node}.toml").write_text(tables(node))
         settings = {"log_segment_size_bytes": 64 << 20} | settings
         variables = {f"DUOLOG_{name.upper()}": str(value) for name, value in settings.items() if value is not None}
-        command = self.dev("--nodes", node_count, "--base-port", options.port_base, "--config", directory / "extra-{node}.toml")
+        command = self.dev("--nodes", node_count, "--base-port", options.port_base, "--config", directory / "extra-{node}.toml", *flags)
         self.supervisor = running.enter_context(subprocess.Popen(command, env=os.environ | variables, stdout=subprocess.PIPE))
         running.callback(self.supervisor.terminate)
         # Its first output follows the start of all nodes.

@@ -278,21 +278,17 @@ def refused_on_kafka():
 
 
 def refused_backups():
-    inside, outside = Path("backups/one").resolve(), Path("elsewhere").resolve()
-
-    def backup(directory, *flags, user=None):
-        return cluster.duolog("cluster", "backup", "-b", cluster.addresses(HTTP)[0], "--to", directory, *flags, user=user)
+    def backup(*flags, user=None):
+        return cluster.duolog("backup", "create", "-b", cluster.addresses(HTTP)[0], *flags, user=user)
 
     def holding(certificate):
         return ["--tls-ca", keys.CA, "--tls-cert", f"{certificate}.crt", "--tls-key", f"{certificate}.key"]
 
-    rejected = [(inside, [], None), (inside, ["--tls-ca", keys.CA], None), (inside, holding(keys.WRONG / "app"), None),
-               (inside, [], "app"), (outside, [], "admin")]
-    for directory, flags, user in rejected:
-        done = backup(directory, *flags, user=user)
-        assert done.returncode == 1 and not directory.exists(), done
-    done = backup(inside, user="admin")
-    assert done.returncode == 0 and (inside / "backup.json").exists(), done
+    for flags, user in [([], None), (["--tls-ca", keys.CA], None), (holding(keys.WRONG / "app"), None), ([], "app")]:
+        done = backup(*flags, user=user)
+        assert done.returncode == 1, done
+    done = backup(user="admin")
+    assert done.returncode == 0 and len(list(Path("bucket/backups").glob("*.json"))) == 1, done
 
 
 def certificate_reload():
@@ -327,7 +323,7 @@ def no_secret_is_stored():
     """Searches the data directories, backups, logs and audit logs for each secret as text, in hexadecimal and in base 64."""
     secrets = {path: path.read_bytes() for suffix in ("password", "secret", "token") for path in keys.KEYS.rglob(f"*.{suffix}")}
     has_user_name = False
-    for path in [*Path().glob("node-?/**/*"), *Path().glob("backups/**/*"), *Path().glob("audit-?.log")]:
+    for path in [*Path().glob("node-?/**/*"), *Path().glob("bucket/**/*"), *Path().glob("audit-?.log")]:
         with contextlib.suppress(FileNotFoundError, IsADirectoryError):
             content = path.read_bytes().rstrip(b"\0")
             has_user_name |= path.parts[:2] == ("node-0", "data") and b"groupless" in content

@@ -38,9 +38,8 @@ audit_path = "{Path.cwd()}/audit-{node}.log"
 
 
 def start_duolog(node_count, **settings):
-    (backups := Path("backups").resolve()).mkdir()
     duolog = brokers.Duolog(
-        node_count, tables, backup_dir=backups, broker_group_initial_rebalance_delay_ms=0, auth_secrets_key=(KEYS / "secrets.secret").read_text(),
+        node_count, tables, broker_group_initial_rebalance_delay_ms=0, auth_secrets_key=(KEYS / "secrets.secret").read_text(),
         auth_init_user_password=keys.password("admin"), auth_init_user_secret=keys.signing_secret("admin"), **settings)
     return duolog.bootstrap.split(",")
 

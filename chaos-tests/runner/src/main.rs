@@ -73,6 +73,9 @@ struct Options {
     /// Run without Kafka transactions.
     #[arg(long)]
     no_transactions: bool,
+    /// Run without tiered topics and backups.
+    #[arg(long)]
+    no_bucket: bool,
     /// Select the modes with Kafka's topic configs instead of `duolog.*`.
     #[arg(long)]
     kafka_config_names: bool,
@@ -164,6 +167,7 @@ fn run_new(options: &Options) -> Result<Outcome> {
         with_groups: !options.no_groups,
         with_messages: !options.no_messages,
         with_transactions: !options.no_transactions,
+        with_bucket: !options.no_bucket,
         config_names: config_names(options),
         modes: options.mode.clone(),
         records_per_second: options.rate,
@@ -232,6 +236,9 @@ fn binary(options: &Options) -> Result<PathBuf> {
 /// The requested faults, or all that are supported here.
 fn chosen(options: &Options) -> Result<Vec<Kind>> {
     let mut kinds = if options.faults.is_empty() { Kind::all().collect() } else { options.faults.clone() };
+    if options.no_bucket && options.faults.is_empty() {
+        kinds.retain(|kind| *kind != Kind::Bucket);
+    }
     if options.nodes == 1 {
         let unsupported = options.faults.iter().find(|kind| kind.needs_peers());
         if let Some(kind) = unsupported {

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use duolog_checker::check::messages::MessageCounts;
 use duolog_checker::check::transactions::TransactionCounts;
 use duolog_checker::check::{Findings, TopicCounts, Verdict, Violation};
-use duolog_checker::history::{History, Sync};
+use duolog_checker::history::{BucketCounts, History, Sync};
 use serde::Serialize;
 
 pub mod html;
@@ -48,6 +48,7 @@ struct Summary<'a> {
     /// By topic.
     messages: BTreeMap<&'a str, &'a MessageCounts>,
     kafka_transactions: &'a TransactionCounts,
+    bucket: Option<BucketCounts>,
     error_lines: usize,
     notes: &'a [String],
     kept: Option<&'a Path>,
@@ -78,6 +79,7 @@ pub fn json(history: &History, findings: &Findings, remarks: &ReportNotes) -> St
         modes: history.topics.iter().zip(&findings.topics).map(|(topic, counts)| (topic.mode(), counts)).collect(),
         messages: history.message_topics.iter().map(|topic| topic.name.as_str()).zip(&findings.messages).collect(),
         kafka_transactions: &findings.transactions,
+        bucket: findings.bucket,
         error_lines: remarks.error_lines.len(),
         notes: &remarks.notes,
         kept: remarks.kept.as_deref(),
@@ -121,6 +123,9 @@ pub fn table(history: &History, findings: &Findings, remarks: &ReportNotes) -> S
     if let Some(counts) = transactions(findings) {
         let _ = writeln!(text, "\nKafka transactions: {counts}");
     }
+    if let Some(counts) = findings.bucket {
+        let _ = writeln!(text, "\nbucket: {}", bucket(counts));
+    }
     let _ = writeln!(text, "\nlongest time without an acknowledgement: {} ms", longest_no_ack_ms(findings));
     for note in &remarks.notes {
         let _ = writeln!(text, "note: {note}");
@@ -163,6 +168,14 @@ fn transactions(findings: &Findings) -> Option<String> {
              {fenced} of fenced producers; committed readers got {read} records"
         )
     })
+}
+
+fn bucket(BucketCounts { tiered_records, read_bytes, verified_backups }: BucketCounts) -> String {
+    format!(
+        "{} records of the final read were only there; the nodes loaded {read_bytes} bytes for readers; \
+         {verified_backups} backups verified",
+        tiered_records.unwrap_or(0)
+    )
 }
 
 fn violations_of(findings: &Findings, topic: usize) -> usize {

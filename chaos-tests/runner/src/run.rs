@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use duolog_checker::check::{self, Findings, Verdict};
-use duolog_checker::history::{Event, History, Run};
+use duolog_checker::history::{BucketCounts, Event, History, Run};
 use duolog_checker::recorder::{Recorder, wait_until};
 
 use crate::cluster::{Cluster, Plan};
@@ -19,7 +19,7 @@ use crate::report::ReportNotes;
 use crate::workload::messages::{self, Brokers, Messages};
 use crate::workload::topics::ConfigNames;
 use crate::workload::transactions::Transactions;
-use crate::workload::{Shared, Threads, final_read, group, probe, producer, tail, topics};
+use crate::workload::{Shared, Threads, final_read, group, probe, producer, replay, tail, topics};
 
 /// The first startup includes the elections of all groups, on a busy machine.
 const START_LIMIT: Duration = Duration::from_secs(60);
@@ -30,6 +30,9 @@ const STOP_LIMIT: Duration = Duration::from_secs(30);
 /// The time for readers to catch up after the load.
 const CATCH_UP: Duration = Duration::from_secs(2);
 
+/// Each collection appends entries, and the replicas are compared between two. That takes longer after a long run.
+const COLLECTIONS_PER_RUN: u32 = 10;
+const COLLECT_INTERVAL_MIN: Duration = Duration::from_secs(10);
 const PRODUCERS_PER_TOPIC: u32 = 2;
 const MEMBERS_PER_GROUP: u32 = 2;
 /// The first id of the probe producers.
@@ -59,6 +62,8 @@ pub struct Settings {
     pub with_messages: bool,
     /// Whether to run Kafka transactions.
     pub with_transactions: bool,
+    /// Whether to tier topics and write backups.
+    pub with_bucket: bool,
     pub config_names: ConfigNames,
     /// Modes to test, as `sync-async`; empty: all.
     pub modes: Vec<String>,
@@ -86,6 +91,7 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
         relays: settings.faults.iter().any(|kind| kind.needs_network()),
         disk_space: settings.faults.contains(&Kind::FullDisk),
         preload: settings.faults.iter().any(|kind| kind.needs_preload()),
+        collect_interval: Some(COLLECT_INTERVAL_MIN.max(settings.duration / COLLECTIONS_PER_RUN)),
     };
     let (binary, older) = (&settings.binary, settings.upgrade_from.as_deref());
     let mut cluster = Cluster::start(binary, older, &settings.dir, settings.node_count, plan)?;
@@ -100,9 +106,19 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
             Vec::new()
         },
         load: settings.load,
+        with_bucket: settings.with_bucket,
         recorder: Recorder::start(),
     });
-    topics::create(&shared.bootstrap, &shared.topics, settings.config_names, &shared.message_topics)?;
+    topics::create(
+        &shared.bootstrap,
+        &shared.topics,
+        settings.config_names,
+        &shared.message_topics,
+        shared.with_bucket,
+    )?;
+    if shared.with_bucket {
+        cluster.schedule_backups()?;
+    }
     for topic in shared.message_topics.iter().filter(|topic| topic.broadcast_members > 0) {
         cluster.make_broadcasting(&topic.broadcasting_group())?;
     }
@@ -142,9 +158,13 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
 
     progress("reading everything back");
     let mut remarks = ReportNotes::default();
+    let bucket = shared.with_bucket.then(|| inspect_bucket(&shared, &cluster, &mut remarks));
     read_back(&shared, settings.with_groups, &mut remarks);
     if let Err(error) = messages::read_back(&shared) {
         remarks.notes.push(format!("cannot read the RocketMQ topics: {error:#}"));
+    }
+    if let Some(counts) = bucket {
+        shared.recorder.record(Event::Bucket(BucketCounts { read_bytes: cluster.tiered_read_bytes(), ..counts }));
     }
     if let Err(why) = observe::compare_replicas(&shared, &cluster.members(), REPLICAS_LIMIT) {
         remarks.notes.push(format!("replicas were not compared: {why}"));
@@ -185,6 +205,11 @@ fn recover(shared: &Arc<Shared>, cluster: &mut Cluster, producers: Threads, mess
     for node in unhealthy {
         shared.recorder.record(Event::NodeNotReady { node, waited_ms: RECOVERY_LIMIT.as_millis() as u64 });
     }
+    if shared.with_bucket
+        && let Err(error) = cluster.keep_backups()
+    {
+        shared.recorder.record(Event::BackupFailed { error: format!("{error:#}") });
+    }
     quiesce(shared, producers)?;
     messages.map_or(Ok(()), Messages::drain)
 }
@@ -197,6 +222,19 @@ pub fn quiesce(shared: &Arc<Shared>, producers: Threads) -> Result<()> {
     }
     std::thread::sleep(CATCH_UP);
     Ok(())
+}
+
+/// Checks the backups, and counts the records that the final read can get only from the bucket.
+fn inspect_bucket(shared: &Shared, cluster: &Cluster, remarks: &mut ReportNotes) -> BucketCounts {
+    let report = |error: &anyhow::Error| shared.recorder.record(Event::BackupFailed { error: format!("{error:#}") });
+    let verified_backups = cluster.check_backups().inspect_err(report).unwrap_or(0);
+    let counts = shared.tiered_topics().into_iter().map(|topic| {
+        cluster
+            .tiered_records(shared.name(topic))
+            .inspect_err(|error| remarks.notes.push(format!("{error:#}")))
+            .unwrap_or(0)
+    });
+    BucketCounts { tiered_records: counts.reduce(|a, b| a + b), read_bytes: 0, verified_backups }
 }
 
 /// Performs the final read of every topic and of its group's committed offsets.
@@ -225,7 +263,7 @@ pub fn start_producers(shared: &Arc<Shared>, records_per_second: u32) -> Threads
     threads
 }
 
-/// Starts the tail readers and the group members. With `has_consumer_protocol`, every second group uses KIP-848.
+/// Starts the tail readers, the reader of old records and the group members. With `has_consumer_protocol`, every second group uses KIP-848.
 pub fn start_readers(shared: &Arc<Shared>, has_consumer_protocol: bool) -> Result<Threads> {
     let mut threads = Threads::default();
     let mut reader = 0;
@@ -249,6 +287,10 @@ pub fn start_readers(shared: &Arc<Shared>, has_consumer_protocol: bool) -> Resul
         threads.spawn(format!("offset observer of {topic}"), move |stop| {
             group::run_offset_observer(&of_observer, topic, stop)
         });
+    }
+    if shared.with_bucket {
+        let shared = Arc::clone(shared);
+        threads.spawn("reader of old records".into(), move |stop| replay::run(&shared, stop));
     }
     Ok(threads)
 }

@@ -50,10 +50,11 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str)) -> Result<Outcome> {
         topics,
         message_topics: Vec::new(),
         load: settings.load,
+        with_bucket: false,
         recorder: Recorder::start(),
     });
     progress(&format!("creating topics {prefix}-… at {}", settings.bootstrap));
-    topics::create(&shared.bootstrap, &shared.topics, settings.config_names, &[]).with_context(|| {
+    topics::create(&shared.bootstrap, &shared.topics, settings.config_names, &[], false).with_context(|| {
         format!(
             "--target: expected the Kafka port of a running cluster, where topics may be created, at {}",
             settings.bootstrap

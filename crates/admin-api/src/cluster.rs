@@ -53,6 +53,7 @@ pub enum HealthStatus {
 /// Something that an operator must know.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Problem {
+    /// `healthy` is a warning, such as a failing bucket. It does not reduce the fault tolerance.
     pub status: HealthStatus,
     /// For example "broker group 2 has no quorum: nodes 0 and 2 are unreachable".
     pub message: String,

@@ -28,7 +28,6 @@
 //! | `GET /nodes/{node}/can-stop` | | [`StopCheck`] |
 //! | `POST /nodes/{node}/drain` | [`Drain`] | [`Outcome`] |
 //! | `GET`, `POST /nodes/{node}/cleaning` | | [`Cleaning`]; `POST` starts one |
-//! | `POST /nodes/{node}/backup` | [`Backup`] | [`Outcome`] |
 //! | `GET`, `POST /nodes/{node}/recovery` | | [`Outcome`]: what is at risk, empty unless guarded; `POST` accepts the loss |
 //! | `POST /nodes/{node}/admission` | | [`Outcome`]; 409 unless the node is a member or waits to join |
 //! | `POST /nodes/{node}/removal` | [`RemoveNode`] | [`Balance`] |
@@ -36,6 +35,15 @@
 //! | `GET`, `PATCH /balancer` | [`AlterBalancer`] | [`Balance`] |
 //! | `POST /balancer/cancel` | [`CancelMoves`] | [`Balance`] |
 //! | `POST /broker-groups/{broker_group}/move` | [`MoveBrokerGroup`] | [`Balance`] |
+//! | `GET /bucket` | | [`BucketStatus`] |
+//! | `POST /bucket/adoption` | | [`Outcome`] |
+//! | `GET /backups` | | [`BackupList`] |
+//! | `POST /backups` | [`CreateBackup`] | [`BackupJob`] |
+//! | `DELETE /backups/{id}` | | |
+//! | `POST /backups/{id}/verify` | | [`BackupJob`] |
+//! | `POST /backups/{id}/restore` | [`RestoreTopic`] | [`BackupJob`] |
+//! | `GET /backup-jobs/{id}` | | [`BackupJob`] |
+//! | `PATCH /backup-schedule` | [`AlterBackupSchedule`] | [`BackupSchedule`] |
 //! | `GET /topics` | | [`TopicList`] |
 //! | `POST /topics` | [`CreateTopic`] | [`CreatedTopic`] |
 //! | `GET /topics/{topic}` | ?[`Page`] | [`TopicDetails`] |
@@ -74,6 +82,7 @@
 //! | `PATCH /quotas` | [`QuotaUpdate`] | [`QuotaList`] |
 //! | `POST /quotas/delete` | [`QuotaEntity`] | [`QuotaList`] |
 
+mod backups;
 mod balancer;
 mod clients;
 mod cluster;
@@ -87,6 +96,7 @@ mod security;
 mod topics;
 mod transactions;
 
+pub use backups::*;
 pub use balancer::*;
 pub use clients::*;
 pub use cluster::*;

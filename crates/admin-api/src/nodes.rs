@@ -1,4 +1,4 @@
-//! Node administration: draining, cleaning, backups and recovery.
+//! Node administration: draining, cleaning and recovery.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -32,17 +32,6 @@ pub struct StopCheck {
     pub warnings: Vec<String>,
     /// The time until RocketMQ clients have routes without the node; 0 without such clients. It decreases once the node is drained.
     pub route_refresh_wait_ms: u64,
-}
-
-/// Writes a backup on a node. The response is sent when the backup is complete.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct Backup {
-    /// A new or empty directory below the node's `backup_dir`, or relative to it.
-    pub path: String,
-    /// Whether to include unapplied entries as if they were committed.
-    #[serde(default)]
-    pub with_uncommitted: bool,
 }
 
 /// The log cleaners of a node.

@@ -27,6 +27,8 @@ pub struct Topic {
     pub protected: bool,
     /// Whether it holds lite topics, because it has `message.type=LITE`.
     pub lite: bool,
+    /// Whether it uses tiered storage, because it has `remote.storage.enable=true`.
+    pub tiered: bool,
     /// Whether its permission or its queue counts restrict any partition.
     pub restricted: bool,
     pub partitions: u32,
@@ -36,8 +38,12 @@ pub struct Topic {
     /// The high watermarks minus the log start offsets. It exceeds the number of records by those that compaction removed, and
     /// by transaction markers. Null if a leader is missing.
     pub retained_offsets: Option<u64>,
-    /// The size of the retained record batches on one node.
+    /// The size of the retained record batches. Each counts once, wherever it is stored.
     pub retained_bytes: Option<u64>,
+    /// The part of it that each replica has on its disk.
+    pub local_bytes: Option<u64>,
+    /// The part of it that is in the bucket. A batch can be both local and tiered.
+    pub tiered_bytes: Option<u64>,
     /// Over the last seconds. Null if a node that may lead a partition did not respond.
     pub rates: Option<Rates>,
     /// The partitions that have a leader, and a voter that is not in sync.
@@ -70,8 +76,12 @@ pub struct Partition {
     pub replicas: Vec<u64>,
     pub in_sync_replicas: Vec<u64>,
     pub log_start_offset: Option<i64>,
+    /// Records below this offset are read from the bucket.
+    pub local_start_offset: Option<i64>,
     pub high_watermark: Option<i64>,
     pub retained_bytes: Option<u64>,
+    pub local_bytes: Option<u64>,
+    pub tiered_bytes: Option<u64>,
 }
 
 /// Creates a topic.

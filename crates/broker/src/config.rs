@@ -1,5 +1,7 @@
 //! The settings of a broker.
 
+use std::time::Duration;
+
 use duolog_security::secrets::SecretsKey;
 use duolog_types::User;
 
@@ -42,6 +44,10 @@ pub struct Settings {
     pub write_buffer_bytes: usize,
     /// Bytes of all RocksDB block caches.
     pub block_cache_bytes: usize,
+    /// Bytes of the cache for records that are read from the bucket.
+    pub bucket_cache_bytes: usize,
+    /// Interval of the garbage collection in the bucket.
+    pub bucket_collect_interval: Duration,
     /// How long an empty consumer group waits for more members after the first (`group.initial.rebalance.delay.ms`).
     pub group_initial_rebalance_delay_ms: u32,
     /// The node's configs by Kafka's names.

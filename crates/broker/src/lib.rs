@@ -8,6 +8,7 @@
 
 pub mod activity;
 pub mod api;
+mod bucket;
 mod clock;
 mod config;
 mod controller;
@@ -23,9 +24,11 @@ mod pop;
 pub mod prometheus;
 mod quota;
 mod replica;
+mod tiering;
 mod transaction;
 
 pub use api::UserError;
+pub use bucket::BucketService;
 pub use config::{BootstrapUser, Settings};
 pub use controller::Controller;
 pub use controller::access::UserEdit;
@@ -46,8 +49,9 @@ pub use node::log_status::LogStatus;
 pub use node::ranges::{PartitionRange, Ranges};
 pub use partition::PartitionService;
 pub use partition::boundary::Boundary;
+pub use partition::tiered::LOAD_WAIT;
 pub use pop::PopService;
 pub use quota::{Quota, QuotaLimiter};
 pub use replica::leader_log::Exposure;
-pub use replica::store::{StateReader, StateStore, StoredTables, open_state_offline};
+pub use replica::store::{StateReader, StateStore, StoredTables};
 pub use transaction::TransactionService;

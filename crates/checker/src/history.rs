@@ -133,6 +133,8 @@ pub enum Fault {
     Members,
     /// A bit in the log is flipped.
     FlippedBit,
+    /// The node cannot use the bucket.
+    Bucket,
 }
 
 impl Fault {
@@ -152,6 +154,7 @@ impl Fault {
             Fault::Clock => "clock",
             Fault::Members => "members",
             Fault::FlippedBit => "flipped_bit",
+            Fault::Bucket => "bucket",
         }
     }
 }
@@ -164,6 +167,17 @@ pub enum WatermarkSource {
     Leader,
     /// A node's metric. Each process has its own sequence, because a restarted follower may relearn the value.
     Node { node: u32, incarnation: u32 },
+}
+
+/// The evidence that a run has used the bucket.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BucketCounts {
+    /// The records of the final read that only the bucket had. `None` if no topic of the modes is tiered.
+    pub tiered_records: Option<u64>,
+    /// What the nodes have loaded for readers since their last starts.
+    pub read_bytes: u64,
+    /// The retained backups that were verified at the end.
+    pub verified_backups: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -336,6 +350,12 @@ pub enum Event {
         broker_group: u32,
         applied_index: u64,
         hash: String,
+    },
+    /// The use of the bucket, at the end of a run.
+    Bucket(BucketCounts),
+    /// A backup could not be written or verified after the faults.
+    BackupFailed {
+        error: String,
     },
 
     /// An event of a RocketMQ client. The JSON object has a `message` field next to `kind`.

@@ -1,7 +1,7 @@
 //! The commands of `duolog` that talk to a running cluster.
 //!
 //! - `produce`, `consume`, `bench`: over the Kafka protocol, as any other client, with `duolog-kafka-client`;
-//! - `topic`, `group`, `message`, `transaction`, `user`, `acl`, `quota`, `durability`, `cluster`, `debug`, `verify`: over the admin API;
+//! - `topic`, `group`, `message`, `transaction`, `user`, `acl`, `quota`, `durability`, `cluster`, `backup`, `debug`, `verify`: over the admin API;
 //! - `cert`, `profile`: on local files;
 //! - `dev`: on local processes.
 //!
@@ -14,6 +14,7 @@
 //! node causes a panic.
 
 mod access;
+pub mod backup;
 mod cluster;
 mod connection;
 mod dev;

@@ -52,7 +52,7 @@ pub enum LogError {
     /// The segment that was written last does not exist. Nothing was changed.
     #[error(
         "the newest segment in {} is missing. It holds this replica's vote, which no other node has. Restore the file, empty the \
-         data directory so that the node refills from the others, or restore a backup (duolog restore)",
+         data directory so that the node refills from the others, or restore a backup (duolog backup restore)",
         dir.display()
     )]
     NewestSegmentMissing {

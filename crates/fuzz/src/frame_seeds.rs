@@ -37,10 +37,14 @@ impl Seeds {
     fn add<R: Request>(&mut self, sample: impl Fn(i16) -> R) {
         let api = supported_apis().iter().find(|api| api.key as i16 == R::KEY).expect("an API of the table");
         for version in api.version_min.max(R::VERSIONS.min)..=api.version_max_inclusive {
-            let request = sample(version);
-            if request.compute_size(version).is_ok() {
+            // A version that kafka-protocol lacks has the layout of its newest.
+            let (request, layout) = (sample(version), version.min(R::VERSIONS.max));
+            if request.compute_size(layout).is_ok() {
                 let name = format!("{:?}-{version}-{}", api.key, self.0.len());
-                self.0.push((name, frame(version, 1, &request).to_vec()));
+                let mut bytes = frame(layout, 1, &request).to_vec();
+                // The version follows the length and the API key.
+                bytes[6..8].copy_from_slice(&version.to_be_bytes());
+                self.0.push((name, bytes));
             }
         }
     }

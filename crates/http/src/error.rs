@@ -6,6 +6,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use duolog_admin_api::{Error, ErrorCode};
 use duolog_broker::api::GroupError;
+use duolog_broker::api::bucket::BackupError;
 use duolog_broker::{BrokerError, CallError, UserError};
 use duolog_replication::admin::AdminError;
 use duolog_types::TransactionError;
@@ -139,6 +140,18 @@ impl From<BrokerError> for ApiError {
             E::Call(error) => return Self::from(*error),
         };
         Self::new(code, error)
+    }
+}
+
+impl From<BackupError> for ApiError {
+    fn from(error: BackupError) -> Self {
+        match error {
+            BackupError::NotFound(_) => Self::not_found(error),
+            BackupError::Invalid(_) => Self::invalid(error),
+            // The node has already retried, and a client would repeat `Unavailable` until its timeout.
+            BackupError::Failed(_) => Self::conflict(error),
+            BackupError::Broker(error) => error.into(),
+        }
     }
 }
 

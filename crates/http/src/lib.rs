@@ -34,6 +34,7 @@ use prometheus_client::registry::Registry;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+pub use crate::api::backups::describe_backup;
 use crate::error::ApiError;
 use crate::routes::Routes;
 

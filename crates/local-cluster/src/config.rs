@@ -30,7 +30,7 @@ impl Config {
             "cluster_name": cluster_name,
             "node_id": node.id,
             "data_dir": node.data(),
-            "backup_dir": node.path("backups"),
+            "bucket": { "url": format!("file://{}", node.bucket_dir().display()) },
             "listen": {
                 "kafka": address(node.ports.kafka),
                 "rocketmq": address(node.ports.rocketmq),
@@ -53,6 +53,11 @@ impl Config {
     /// Puts the node in a rack.
     pub fn set_rack(&mut self, rack: &str) {
         self.merge(json!({ "rack": rack }));
+    }
+
+    /// Replaces the default bucket, [`Node::bucket_dir`].
+    pub fn set_bucket(&mut self, url: &str) {
+        self.merge(json!({ "bucket": { "url": url } }));
     }
 
     /// Applies a merge patch (RFC 7396): tables are merged, `null` removes a key, and other values replace it.

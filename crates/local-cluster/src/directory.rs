@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! node-count      marks the directory as that of a cluster
-//! node-N/         node.toml, duolog.log, data/, backups/
+//! node-N/         node.toml, duolog.log, data/
+//! bucket/         the default bucket, which outlives the cluster
 //! security/       certificates and credentials
 //! control.sock    the supervisor's socket
 //! ```
@@ -47,6 +48,10 @@ impl Directory {
         self.path.join("security")
     }
 
+    pub fn has_cluster(&self) -> bool {
+        self.path.join(NODE_COUNT_FILE).exists()
+    }
+
     /// Deletes the cluster, and no other files.
     pub fn clear(&self) -> Result<()> {
         let marker = self.path.join(NODE_COUNT_FILE);
@@ -55,6 +60,18 @@ impl Directory {
                 fs::remove_dir_all(&dir).with_context(|| format!("cannot delete {}", dir.display()))?;
             }
             fs::remove_file(marker)?;
+        }
+        Ok(())
+    }
+
+    /// Deletes only the nodes of the cluster, and gives it a new size.
+    pub fn clear_nodes(&self, node_count: u16) -> Result<()> {
+        let marker = self.path.join(NODE_COUNT_FILE);
+        if marker.exists() {
+            for dir in self.existing_subdirectories().filter(|dir| *dir != self.security()) {
+                fs::remove_dir_all(&dir).with_context(|| format!("cannot delete {}", dir.display()))?;
+            }
+            fs::write(marker, node_count.to_string())?;
         }
         Ok(())
     }

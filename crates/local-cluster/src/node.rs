@@ -64,6 +64,11 @@ impl Node {
         self.path("data")
     }
 
+    /// The default bucket, which the nodes of a cluster share. The path is absolute and has no `..`, as a URL requires.
+    pub fn bucket_dir(&self) -> PathBuf {
+        self.dir.canonicalize().as_ref().unwrap_or(&self.dir).with_file_name("bucket")
+    }
+
     /// The file with the output of all its processes so far.
     pub fn log(&self) -> PathBuf {
         self.path("duolog.log")

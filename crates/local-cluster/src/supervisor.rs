@@ -1,5 +1,6 @@
 //! The parent process of the nodes of `duolog dev`. It restarts a node only on request.
 
+use std::io::Write;
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 use crate::config::Config;
 use crate::control::{self, Request};
@@ -15,7 +17,7 @@ use crate::directory::Directory;
 use crate::node::{Node, stop_all};
 use crate::port_block::PortBlock;
 use crate::ports::{PortChoice, Ports, address_list};
-use crate::security::SecurityFiles;
+use crate::security::{SecurityFiles, client_command};
 use crate::status::ClusterStatus;
 
 /// How long a node may take to become ready.
@@ -36,6 +38,10 @@ pub struct Settings {
     pub is_secure: bool,
     /// A file with further keys of `node.toml`. `{node}` in its path stands for the node id.
     pub config: Option<String>,
+    /// The URL of the bucket, if it is not the default directory.
+    pub bucket: Option<String>,
+    /// The id of a backup that the empty nodes restore.
+    pub restore: Option<String>,
 }
 
 /// Dropping it kills the nodes, and then releases the ports and the directory.
@@ -62,7 +68,15 @@ impl Supervisor {
             ports.check_free().map_err(|error| anyhow::anyhow!("node {id} {error}. Or use --free-ports"))?;
             members.push((u64::from(id), ports));
         }
-        if is_fresh {
+        if let Some(backup_id) = settings.restore.as_deref().filter(|_| is_fresh) {
+            if dir.has_cluster() {
+                // The cluster is deleted only if the backup can replace it.
+                let nodes = Settings { restore: None, ..settings.clone() }.create_nodes(&dir, &members)?;
+                settings.run_backup_command("verify", backup_id, &nodes[0])?;
+            }
+            // The users in the backup need their passwords and the secrets key.
+            dir.clear_nodes(settings.node_count)?;
+        } else if is_fresh {
             dir.clear()?;
         }
         dir.claim(settings.node_count)?;
@@ -167,10 +181,39 @@ impl Settings {
                 let text = std::fs::read_to_string(&path).with_context(|| format!("cannot read {path}"))?;
                 config.merge_toml(&text).context(path)?;
             }
+            if let Some(url) = &self.bucket {
+                config.set_bucket(url);
+            }
             config.write(&node)?;
-            Ok(node)
+            Ok((node, config))
         };
-        members.iter().map(create).collect()
+        let (nodes, configs): (Vec<_>, Vec<_>) = members.iter().map(create).collect::<Result<_>>()?;
+        if let Some(backup_id) = &self.restore {
+            let is_empty = nodes.iter().all(|node| !node.data().join("node.json").exists());
+            ensure!(
+                is_empty,
+                "{} holds a cluster: add --fresh to replace it, or use another --data-dir",
+                dir.path.display()
+            );
+            let cluster_id = self.run_backup_command("restore", backup_id, &nodes[0])?["cluster_id"].take();
+            for (node, mut config) in nodes.iter().zip(configs) {
+                config.merge(json!({ "bucket": { "restore": cluster_id } }));
+                config.write(node)?;
+            }
+        }
+        Ok(nodes)
+    }
+
+    /// Runs a step of a restore with the node's config, and returns its output.
+    fn run_backup_command(&self, verb: &str, backup_id: &str, node: &Node) -> Result<Value> {
+        let mut command = client_command(&self.binary);
+        let output =
+            command.args(["backup", verb, backup_id, "--output", "json", "--config"]).arg(node.config()).output()?;
+        let notes = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.success(), "cannot restore: {}", notes.trim_start_matches("duolog: ").trim_end());
+        // The output may be closed.
+        let _ = std::io::stderr().write_all(&output.stderr);
+        Ok(serde_json::from_slice(&output.stdout)?)
     }
 
     fn command_line(&self) -> String {
@@ -181,6 +224,7 @@ impl Settings {
         };
         let secure = if self.is_secure { " --secure" } else { "" };
         let config = self.config.as_ref().map(|path| format!(" --config {path}")).unwrap_or_default();
-        format!("{} dev --nodes {}{ports}{secure}{config}", self.binary.display(), self.node_count)
+        let bucket = self.bucket.as_ref().map(|url| format!(" --bucket {url}")).unwrap_or_default();
+        format!("{} dev --nodes {}{ports}{secure}{config}{bucket}", self.binary.display(), self.node_count)
     }
 }

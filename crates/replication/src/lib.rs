@@ -25,7 +25,7 @@ pub mod testing;
 mod transport;
 mod util;
 
-pub use admin::backup::{RestoreOptions, restore};
+pub use admin::backup;
 pub use cluster::calls::{Call, CallError, CallOptions, CallResult, CallService, Calls, Gathered};
 pub use cluster::reports::NodeReport;
 pub use cluster::{ClusterOptions, NodeAddress, StartError};

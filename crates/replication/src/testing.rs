@@ -143,7 +143,7 @@ pub async fn pretend(
         call!(pre_vote, ballot),
         call!(transfer_leader, transfer),
         call!(offer_snapshot, proto::SnapshotOffer { group: group.0, replica: view.replica.0 }),
-        call!(back_up, tokio_stream::iter([proto::BackupStep::default()])),
+        call!(back_up, tokio_stream::iter([proto::BackupMessage::default()])),
         call!(install_snapshot, tokio_stream::iter([chunk])),
         call!(replica_status, proto::ReplicaStatusRequest { group: group.0, with_flush: false }),
         call!(propose, propose),

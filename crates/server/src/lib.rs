@@ -69,7 +69,7 @@ Environment variables override the keys in the file: see docs/reference/config.m
     /// Consumer groups: list, describe, seek, delete.
     #[command(subcommand)]
     Group(GroupCommand),
-    /// The cluster: status, health, members, backup, recovery after an accepted loss.
+    /// The cluster: status, health, members, recovery after an accepted loss.
     #[command(subcommand)]
     Cluster(ClusterCommand),
     /// Shows each topic's durability guarantee and the data currently at risk.
@@ -95,8 +95,8 @@ Environment variables override the keys in the file: see docs/reference/config.m
     /// Certificates for TLS: ca, node, user.
     #[command(subcommand)]
     Cert(CertCommand),
-    /// Creates a new cluster from a backup.
-    Restore(commands::restore::RestoreCommand),
+    /// Backups in the bucket: create, list, status, verify, delete, schedule, restore.
+    Backup(duolog_cli::backup::Args),
     /// Verifies a stopped node's data directory, or compares the replicas of a running cluster.
     Verify(commands::verify::VerifyCommand),
     /// Measures produce throughput and latency, with the four durability modes side by side.
@@ -150,7 +150,7 @@ fn report(error: &anyhow::Error) -> u8 {
 }
 
 fn run(command: Command) -> anyhow::Result<Exit> {
-    if matches!(command, Command::Start { .. } | Command::Restore(_)) {
+    if matches!(command, Command::Start { .. } | Command::Backup(_)) {
         node::private_files::make_private();
     }
     match command {
@@ -164,7 +164,7 @@ fn run(command: Command) -> anyhow::Result<Exit> {
         Command::Produce(command) => command.run(),
         Command::Consume(command) => command.run(),
         Command::Group(command) => command.run(),
-        Command::Restore(command) => command.run(),
+        Command::Backup(args) => commands::backup::run(args),
         Command::Verify(command) => command.run(),
         Command::Cluster(command) => command.run(),
         Command::Durability(command) => command.run(),

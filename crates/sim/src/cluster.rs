@@ -15,12 +15,16 @@ use duolog_checker::history::{PartitionKey, Topic, Value};
 use duolog_record::{Record, RecordBatch};
 use duolog_types::topology::Topology;
 use duolog_types::{BrokerGroupId, IsolationLevel, LeaderEpoch, Offset};
+use parking_lot::MutexGuard;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::bucket::SimBucket;
 use crate::node::{MembershipStatus, SimNode, node_id};
 
 /// A client retries if no response arrives in this time.
 const CALL_TIMEOUT: Duration = Duration::from_millis(3_000);
+/// The topic that is never tiered.
+const LOCAL_TOPIC: usize = 2;
 /// The backoff before trying another node.
 pub const PAUSE: Duration = Duration::from_millis(20);
 
@@ -70,6 +74,25 @@ pub fn value_of(record: &Record) -> Value {
 impl SimCluster {
     pub fn topic_name(&self, partition_key: PartitionKey) -> &str {
         &self.topics[usize::from(partition_key.topic)].name
+    }
+
+    pub fn has_bucket(&self) -> bool {
+        self.nodes[0].setup.bucket.is_some()
+    }
+
+    /// The object store. It stays empty in a seed without a bucket.
+    pub fn bucket(&self) -> MutexGuard<'_, SimBucket> {
+        self.nodes[0].bucket.lock()
+    }
+
+    /// Makes a topic tiered if the seed has a bucket.
+    pub fn tier(&self, mut topic: NewTopic) -> NewTopic {
+        let has_half_messages =
+            self.message_topics.iter().any(|of| of.name == topic.name && of.kind == Kind::Transaction);
+        topic
+            .configs
+            .extend(self.nodes[0].setup.bucket.into_iter().flat_map(|bucket| bucket.topic_configs(has_half_messages)));
+        topic
     }
 
     /// The newest topology of the running nodes.
@@ -225,6 +248,8 @@ impl SimCluster {
             new_topic(&topic.name, topic.partition_count, mode, Some(message_type(topic.kind)))
         });
         for topic in of_modes.chain(of_messages) {
+            // One topic stays local, so that backups reuse packs, and the cleaner finds live batches among the tiered ones.
+            let topic = if topic.name == self.topics[LOCAL_TOPIC].name { topic } else { self.tier(topic) };
             for turn in 0.. {
                 let topics = vec![topic.clone()];
                 let node = turn % self.nodes.len();

@@ -71,6 +71,20 @@ pub enum InjectedBug {
     EndlessCancellation,
     /// The balancer starts a move even if the nodes are evenly loaded.
     RestlessBalancer,
+    /// The collector also deletes unnamed objects that are not fenced yet.
+    EarlyCollection,
+    /// The collector does not raise the epoch of the broker groups, so they accept late uploads.
+    UnfencedUploads,
+    /// A collector deletes objects although its epoch has ended.
+    DeposedCollector,
+    /// A backup is committed although its epoch has ended.
+    DeposedBackup,
+    /// The collector deletes only the garbage of the epoch that it has just fenced.
+    KeptGarbage,
+    /// A backup lacks the batches that arrived during its upload.
+    LostLastPack,
+    /// A read takes the offsets below the local start for a gap.
+    SkippedMiss,
 }
 
 impl InjectedBug {
@@ -88,6 +102,20 @@ impl InjectedBug {
                 | Self::RestlessBalancer
         );
         needs_moves.then_some(Theme::Scale)
+    }
+
+    /// Whether the bug has no effect without a bucket.
+    pub fn needs_bucket(self) -> bool {
+        matches!(
+            self,
+            Self::EarlyCollection
+                | Self::UnfencedUploads
+                | Self::DeposedCollector
+                | Self::DeposedBackup
+                | Self::KeptGarbage
+                | Self::LostLastPack
+                | Self::SkippedMiss
+        )
     }
 
     /// The switches for the bugs that are in the code of the broker.
@@ -114,6 +142,14 @@ impl InjectedBug {
             local_markers: bug == Some(Self::LocalMarkers),
             endless_cancellation: bug == Some(Self::EndlessCancellation),
             restless_balancer: bug == Some(Self::RestlessBalancer),
+            early_collection: bug == Some(Self::EarlyCollection),
+            unfenced_uploads: bug == Some(Self::UnfencedUploads),
+            deposed_collector: bug == Some(Self::DeposedCollector),
+            deposed_backup: bug == Some(Self::DeposedBackup),
+            kept_garbage: bug == Some(Self::KeptGarbage),
+            lost_last_pack: bug == Some(Self::LostLastPack),
+            skipped_miss: bug == Some(Self::SkippedMiss),
+            bucket_turns: false,
         }
     }
 }

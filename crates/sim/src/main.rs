@@ -5,6 +5,7 @@
 //!                 └────────── gRPC over simulated links (turmoil) ──────┘          verdict: the checkers of the chaos tests
 //! ```
 
+mod bucket;
 mod cluster;
 mod cold_files;
 mod injected_bug;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use duolog_broker::{Broker, Settings};
 use duolog_commit_log::{LogOptions, SimDisk};
-use duolog_replication::testing::Hooks;
+use duolog_replication::testing::{Hooks, InjectedBugs};
 use duolog_replication::{CleanerOptions, ClusterOptions, NodeAddress, RaftGroup, RaftTimes, ScrubOptions};
 use duolog_state::tables::MemoryTables;
 use duolog_types::{BrokerGroupId, Endpoint, NodeId, Protocol};
@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::bucket::{BucketSetup, SimBucket};
 use crate::cold_files::{ColdFiles, WatchedDisk};
 use crate::injected_bug::InjectedBug;
 use crate::load_profile::LoadProfile;
@@ -43,6 +44,8 @@ pub struct Setup {
     pub has_racks: bool,
     /// Whether new nodes join without the operator.
     pub auto_join: bool,
+    /// `None` in a seed without a bucket.
+    pub bucket: Option<BucketSetup>,
     pub profile: LoadProfile,
     pub bug: Option<InjectedBug>,
 }
@@ -64,6 +67,9 @@ pub enum MembershipStatus {
 pub struct SimNode {
     pub id: u32,
     pub setup: Setup,
+    pub bucket: Arc<Mutex<SimBucket>>,
+    /// The id of the restored cluster that consists of this node.
+    restore: Mutex<Option<String>>,
     pub cold_files: Arc<Mutex<ColdFiles>>,
     membership: Mutex<MembershipStatus>,
     /// The members through which it joins. Empty for a founder.
@@ -170,6 +176,11 @@ pub fn host(id: u32) -> String {
     format!("n{id}")
 }
 
+pub fn address(id: u32) -> NodeAddress {
+    let endpoints = vec![Endpoint::of_default(Protocol::Kafka, &host(id), KAFKA_PORT)];
+    NodeAddress { id: node_id(id), host: host(id), grpc_port: GRPC_PORT, endpoints }
+}
+
 /// The node with this host name.
 pub fn node_of_host(name: &str) -> Option<u32> {
     name.strip_prefix('n')?.parse().ok()
@@ -183,10 +194,19 @@ impl Storage {
 }
 
 impl SimNode {
-    pub fn new(id: u32, home: &Path, mut random: Random, links: Links, setup: Setup) -> Self {
+    pub fn new(
+        id: u32,
+        home: &Path,
+        mut random: Random,
+        links: Links,
+        bucket: Arc<Mutex<SimBucket>>,
+        setup: Setup,
+    ) -> Self {
         let storage = Storage::new(home.join(host(id)), &mut random, setup.bug);
         let node = Self {
             id,
+            bucket,
+            restore: Mutex::default(),
             cold_files: Arc::default(),
             membership: Mutex::new(if id < NODES { MembershipStatus::Present } else { MembershipStatus::Absent }),
             join: Mutex::default(),
@@ -249,7 +269,10 @@ impl SimNode {
             skip_config_check: restores,
             // Otherwise a leader keeps the entries for every node that is down, and few nodes need a snapshot.
             behind_bytes_max: self.random.lock().one_in(2).then(|| self.setup.profile.shrink(256 << 10)),
-            injected_bugs: InjectedBug::in_replication(self.setup.bug),
+            injected_bugs: InjectedBugs {
+                bucket_turns: self.setup.bucket.is_some_and(|bucket| bucket.overlaps),
+                ..InjectedBug::in_replication(self.setup.bug)
+            },
             ..Hooks::default()
         }
     }
@@ -272,7 +295,7 @@ impl SimNode {
     /// Runs the process until a fatal error. A crash drops it.
     pub async fn run(self: Arc<Self>) {
         interpose::enter(self.id);
-        let (settings, store) = (settings(self.setup.profile), self.storage().store);
+        let (settings, store) = (settings(self.setup), self.storage().store);
         let applied = self.applied_from_log();
         let reason = match Broker::join_here(settings, self.options(), store, self.hooks()).await {
             Ok(broker) => {
@@ -455,6 +478,12 @@ impl SimNode {
         *self.join.lock() = members;
     }
 
+    /// Makes this empty node the only one of a restored cluster.
+    pub fn restore_as(&self, cluster_id: String) {
+        *self.restore.lock() = Some(cluster_id);
+        self.set_membership(MembershipStatus::Present);
+    }
+
     /// Whether it is up and its power-loss guard is active.
     pub fn is_guarded(&self) -> bool {
         self.life.lock().as_ref().is_some_and(|life| life.broker.is_guarded())
@@ -494,13 +523,9 @@ impl SimNode {
     fn options(&self) -> ClusterOptions {
         let Storage { dir, disk, .. } = self.storage();
         let cleaner = cleaner_options(&mut self.random.lock());
-        let address = |id: u32| NodeAddress {
-            id: NodeId(u64::from(id)),
-            host: host(id),
-            grpc_port: GRPC_PORT,
-            endpoints: vec![Endpoint::of_default(Protocol::Kafka, &host(id), KAFKA_PORT)],
-        };
         let join: Vec<_> = self.join.lock().iter().map(|member| (host(*member), GRPC_PORT)).collect();
+        let restore = self.restore.lock().clone();
+        let is_founder = join.is_empty() && restore.is_none();
         ClusterOptions {
             cluster_name: "sim".to_owned(),
             node_id: NodeId(u64::from(self.id)),
@@ -512,8 +537,9 @@ impl SimNode {
             boot_id_path: dir.join("boot_id"),
             grpc_listen: ([0, 0, 0, 0], GRPC_PORT).into(),
             tls: None,
-            backup_dir: None,
-            nodes: if join.is_empty() { (0..NODES).map(address).collect() } else { vec![address(self.id)] },
+            bucket: self.setup.bucket.map(|_| SimBucket::connect(&self.bucket, self.id)),
+            restore,
+            nodes: if is_founder { (0..NODES).map(address).collect() } else { vec![address(self.id)] },
             join,
             log: LogOptions {
                 segment_size_bytes: self.setup.profile.shrink(128 << 10),
@@ -578,7 +604,7 @@ fn cleaner_options(random: &mut Random) -> CleanerOptions {
     }
 }
 
-fn settings(profile: LoadProfile) -> Settings {
+fn settings(Setup { profile, bucket, .. }: Setup) -> Settings {
     let expires_early = profile != LoadProfile::Busy;
     Settings {
         num_partitions: 1,
@@ -601,6 +627,8 @@ fn settings(profile: LoadProfile) -> Settings {
         renew_max_ms: 10_800_000,
         write_buffer_bytes: 1 << 20,
         block_cache_bytes: 1 << 20,
+        bucket_cache_bytes: bucket.map_or(1 << 20, |bucket| bucket.cache_bytes),
+        bucket_collect_interval: bucket.map_or(Duration::from_secs(900), |bucket| bucket.collect_interval),
         group_initial_rebalance_delay_ms: 0,
         broker_configs: Vec::new(),
         authorization_enabled: false,

@@ -97,6 +97,11 @@ static STATES: Mutex<BTreeMap<(BrokerGroupId, u64), u64>> = Mutex::new(BTreeMap:
 /// States are compared when a write ends at a multiple of this log index.
 const COMPARED_EVERY: u64 = 512;
 
+/// Begins another cluster, which has other entries at the same indexes.
+pub fn forget_states() {
+    STATES.lock().clear();
+}
+
 /// The tables of one replica.
 #[derive(Clone)]
 pub struct SimTables {

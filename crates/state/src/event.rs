@@ -78,6 +78,11 @@ pub enum StateEvent {
         /// The first offset that is kept.
         offset: Offset,
     },
+    /// Batches of a partition are now only in the bucket.
+    LocalStartAdvanced {
+        /// The partition.
+        partition: TopicPartition,
+    },
     /// Compaction deleted or replaced batches of a partition.
     BatchesRewritten {
         /// The partition.

@@ -1,7 +1,7 @@
 //! Table keys. Numbers are big endian, so keys sort numerically.
 //!
 //! ```text
-//! meta            "applied" | "membership" | "run"
+//! meta            "applied" | "membership" | "run" | "bucket_epoch"
 //! catalog         'c'                       cluster
 //!                 'v'                       catalog version
 //!                 'p'                       next producer id
@@ -16,7 +16,8 @@
 //!                 'g' group id              configs of a consumer group
 //!                 'u' user name             user
 //!                 'a' lengths, ACL          ACL; see `access.rs`
-//!                 'x' node id u64           decommissioned node
+//!                 'x'                       topology
+//!                 'b'                       bucket epoch and backups
 //! topics          't' topic id[16]          hosted topic
 //!                 'p' tp[20]                hosted partition
 //! consume_queue   tp[20] base offset u64    batch
@@ -43,6 +44,7 @@
 //!                 tp[20] index u64 slot u32 rewritten batch
 //! queue_locks     tp[20] group id           owner of the lock
 //! light_queues    see `light.rs`
+//! tiered_runs     tp[20] last offset u64    run in the bucket
 //!
 //! tp = topic id[16] partition u32;   * = sign bit flipped, so that negative timestamps sort first
 //! ```
@@ -70,10 +72,14 @@ pub const APPLIED: &[u8] = b"applied";
 pub const MEMBERSHIP: &[u8] = b"membership";
 /// Meta: the run of the sequencer.
 pub const RUN: &[u8] = b"run";
+/// Meta: the bucket epoch of a data group.
+pub const BUCKET_EPOCH: &[u8] = b"bucket_epoch";
 /// Catalog: the cluster.
 pub const CLUSTER: &[u8] = b"c";
 /// Catalog: the topology.
 pub const TOPOLOGY: &[u8] = b"x";
+/// Catalog: the bucket epoch and the backups.
+pub const BUCKET: &[u8] = b"b";
 /// Catalog: the catalog version.
 pub const CATALOG_VERSION: &[u8] = b"v";
 /// Catalog: the next producer id.
@@ -169,6 +175,15 @@ pub fn topic_end(id: TopicId) -> Vec<u8> {
 pub fn batch(tp: TopicPartition, base_offset: Offset) -> Vec<u8> {
     let offset = u64::try_from(base_offset.0).expect("offsets of rows are not negative");
     with_number(tp, offset)
+}
+
+/// Tiered runs: a run, by the offset of its last record. So a scan from any of its offsets finds it.
+///
+/// # Panics
+/// When the offset is negative.
+#[must_use]
+pub fn tiered_run(tp: TopicPartition, last_offset: Offset) -> Vec<u8> {
+    batch(tp, last_offset)
 }
 
 /// Time index: a running maximum.

@@ -28,6 +28,7 @@ pub mod rows;
 pub mod run;
 pub mod sequence;
 pub mod tables;
+pub mod tiered_run;
 pub mod transaction;
 
 pub use apply::{AppliedRun, Machine};

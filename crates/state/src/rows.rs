@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use duolog_record::BatchFilter;
 use duolog_record::consumer_group::{ConsumerGroupHeader, ConsumerMember};
 use duolog_record::group::{CommittedOffset, GroupMetadata};
+use duolog_types::bucket::BucketState;
 use duolog_types::topology::Topology;
 use duolog_types::{
     Acl, BrokerGroupId, ClientQuotas, Durability, GroupConfig, LogIndex, Offset, ProducerEpoch, Term, TimestampMs,
@@ -17,11 +18,13 @@ use crate::codec::versioned;
 mod compaction;
 mod deferred;
 mod light;
+mod tiering;
 mod transactions;
 
 pub use compaction::{CompactionRow, Horizon, RewrittenRow};
 pub use deferred::{DeferredRow, DeferredState, ReferenceRow, TimerRow};
 pub use light::{DeferredQueuesRow, LightCommit, LightCommitsRow, LightMessageRow, LightQueueRow, LiteCursorRow};
+pub use tiering::RunRow;
 pub use transactions::{
     AbortedTransaction, LastMarker, OffsetProducerRow, OpenTransaction, OpenTransactionsRow, Participant, Participants,
     PauseRow, PauseState, PendingOffset, PendingOffsetsRow, TransactionPhase, TransactionRow,
@@ -75,10 +78,35 @@ pub struct CatalogTopic {
     pub numbers: Vec<u32>,
     /// Its explicit and inherited configs.
     pub config: TopicConfig,
+    /// Whether one of its earlier configs had compaction, so that its offsets may have gaps.
+    pub was_compacted: bool,
     /// When it was created, by the leader's clock.
     pub created: TimestampMs,
     /// Catalog version of its last change.
     pub version: u64,
+}
+
+impl CatalogTopic {
+    /// The topic with other configs, which include the inherited ones.
+    ///
+    /// # Errors
+    /// The reason why its earlier configs forbid the change.
+    pub fn reconfigured(&self, config: TopicConfig) -> Result<Self, &'static str> {
+        let was_compacted = self.was_compacted || self.config.compacts();
+        if config.is_tiered() && was_compacted {
+            return Err(
+                "cannot set remote.storage.enable=true: the topic has had cleanup.policy=compact, so its offsets \
+                may have gaps; copy its records to a new topic",
+            );
+        }
+        if self.config.is_tiered() && !config.is_tiered() && !config.deletes_on_disable() {
+            return Err(
+                "disabling remote.storage.enable deletes the records that are only in the bucket: confirm that with \
+                remote.log.delete.on.disable=true, or keep them and stop uploads with remote.log.copy.disable=true",
+            );
+        }
+        Ok(Self { config, was_compacted, ..self.clone() })
+    }
 }
 
 /// The cluster defaults of topic configs. Each topic holds a copy of those that it inherits.
@@ -150,20 +178,38 @@ pub enum TopicRow {
 
 /// A partition's log start, and its tail at the time of the last deletion.
 ///
-/// The log end offset is the end of the last consume queue row. `floor` preserves it when the log start moves, so that
+/// The log end offset is the end of the last consume queue row. `floor` preserves it when the local start moves, so that
 /// the log end never goes back when no row is left.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct PartitionRow {
     /// The first offset that is kept.
     pub log_start: Offset,
-    /// The tail when the log start moved or compaction changed a batch, whichever was last.
+    /// The first offset that the consume queue has. It is the log start, or a later batch boundary up to the remote end.
+    pub local_start: Offset,
+    /// The offset after the last uploaded record; `None` if none was uploaded. The log start may have passed it.
+    pub remote_end: Option<Offset>,
+    /// The tail when the local start moved or compaction changed a batch, whichever was last.
     pub floor: Tail,
-    /// The bytes ever appended minus the bytes that are kept. A rewritten batch may be larger than its original.
+    /// The bytes ever appended minus the bytes that are local. A rewritten batch may be larger than its original.
     pub deleted_bytes: i64,
     /// Compaction has changed no batch from this offset on. Below it, offsets have gaps and positions do not tell sizes.
     pub gaps_end: Offset,
     /// The log entry that created the partition. All its batches are in later entries.
     pub created_at: LogIndex,
+}
+
+impl PartitionRow {
+    /// The first offset that is kept and not uploaded.
+    #[must_use]
+    pub fn upload_start(&self) -> Offset {
+        self.remote_end.map_or(self.log_start, |end| end.max(self.log_start))
+    }
+
+    /// Whether the partition has a [`RunRow`].
+    #[must_use]
+    pub fn has_runs(&self) -> bool {
+        self.log_start < self.upload_start()
+    }
 }
 
 /// The end of a partition; `end` is the log end offset.
@@ -364,13 +410,13 @@ versioned!(
     ClusterRow = 1,
     Counter = 1,
     UsedNumbers = 1,
-    CatalogTopic = 2,
+    CatalogTopic = 3,
     DeletedTopic = 2,
     TopicDefaultsRow = 1,
     QuotasRow = 1,
     NameRow = 1,
     TopicRow = 1,
-    PartitionRow = 3,
+    PartitionRow = 4,
     BatchRow = 6,
     TimeRow = 1,
     EpochRow = 1,
@@ -381,6 +427,7 @@ versioned!(
     CatalogUser = 1,
     AclRow = 1,
     Topology = 1,
+    BucketState = 1,
     PopCursorRow = 2,
     DeliveryRow = 1,
     LockRow = 1,

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use duolog_broker::Settings;
 use duolog_commit_log::{LogOptions, RealDisk};
@@ -30,6 +31,8 @@ pub fn settings() -> Settings {
         renew_max_ms: 10_800_000,
         write_buffer_bytes: 8 << 20,
         block_cache_bytes: 8 << 20,
+        bucket_cache_bytes: 32 << 20,
+        bucket_collect_interval: Duration::from_secs(900),
         group_initial_rebalance_delay_ms: 0,
         broker_configs: Vec::new(),
         authorization_enabled: false,
@@ -53,10 +56,11 @@ pub fn cluster_options(data_dir: &Path) -> ClusterOptions {
         auto_join: true,
         grpc_listen: ([127, 0, 0, 1], 0).into(),
         tls: None,
-        backup_dir: None,
+        bucket: None,
         nodes: vec![address(0, 1)],
         log: LogOptions { segment_size_bytes: 16 << 20, allocation_step_bytes: 1 << 20, ..LogOptions::default() },
         disk: Arc::new(RealDisk),
+        restore: None,
         mapped_endpoints: Vec::new(),
         disk_free_bytes_min: 1 << 20,
         scrub: ScrubOptions::default(),

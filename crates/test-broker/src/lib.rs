@@ -1,11 +1,12 @@
 //! Real brokers in the process of a test, for the tests of the broker and the front ends, and for the fuzzers.
 //!
-//! Every function blocks until it is done, also in an async test, and panics on failure. Each node has its own runtime.
+//! Every synchronous function blocks until it is done, also in an async test, and panics on failure. Each node has its own runtime.
 
 mod config;
 mod data;
 mod disk;
 mod node;
+mod tiering;
 mod topology;
 
 use std::time::{Duration, Instant};
@@ -17,6 +18,7 @@ pub use data::{batch, batch_at, topic_ref};
 pub use disk::TestDisk;
 pub use duolog_replication::admin;
 pub use node::TestNode;
+pub use tiering::tier;
 pub use topology::{move_group, wait_for_rest};
 
 /// The only data group with the default options.

@@ -1,10 +1,12 @@
 //! The start and the stop of test nodes.
 
 use std::ops::Deref;
+use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
 
 use duolog_broker::{Broker, Settings};
+use duolog_bucket::Bucket;
 use duolog_commit_log::{HookedDisk, RealDisk};
 use duolog_local_cluster::PortBlock;
 use duolog_replication::ClusterOptions;
@@ -25,6 +27,7 @@ pub struct TestNode {
     pub disk: Arc<TestDisk>,
     runtime: Option<Runtime>,
     _dir: TempDir,
+    bucket_dir: Arc<TempDir>,
     _ports: Option<Arc<PortBlock>>,
 }
 
@@ -37,7 +40,7 @@ impl TestNode {
 
     /// Starts a single node, and waits until it serves clients.
     pub fn start_with(configure: Configure<'_>) -> Self {
-        let node = Self::launch(None, configure);
+        let node = Self::launch(None, temporary_dir().into(), configure);
         node.wait_until_serving();
         node
     }
@@ -47,8 +50,9 @@ impl TestNode {
     /// broker group `g`.
     pub fn cluster<const N: usize>(configure: Configure<'_>) -> [Self; N] {
         let (addresses, ports) = free_addresses(N);
+        let bucket_dir = Arc::new(temporary_dir());
         let nodes: [Self; N] = std::array::from_fn(|id| {
-            Self::launch(Some(ports.clone()), &|settings, options| {
+            Self::launch(Some(ports.clone()), bucket_dir.clone(), &|settings, options| {
                 (options.node_id, options.nodes) = (addresses[id].id, addresses.clone());
                 options.grpc_listen.set_port(addresses[id].grpc_port);
                 configure(settings, options);
@@ -77,23 +81,30 @@ impl TestNode {
     /// users and ACLs never finish loading.
     pub fn isolated(configure: Configure<'_>) -> Self {
         let (addresses, ports) = free_addresses(3);
-        Self::launch(Some(ports), &|settings, options| {
+        Self::launch(Some(ports), temporary_dir().into(), &|settings, options| {
             options.nodes.clone_from(&addresses);
             configure(settings, options);
         })
     }
 
-    fn launch(ports: Option<Arc<PortBlock>>, configure: Configure<'_>) -> Self {
+    /// The directory of the default bucket, which the nodes of a cluster share.
+    #[must_use]
+    pub fn bucket_dir(&self) -> &Path {
+        self.bucket_dir.path()
+    }
+
+    fn launch(ports: Option<Arc<PortBlock>>, bucket_dir: Arc<TempDir>, configure: Configure<'_>) -> Self {
         // The nodes of all concurrent tests share the limit of one process.
         let maximum = getrlimit(Resource::Nofile).maximum;
         let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
-        let (dir, disk) = (tempfile::tempdir().expect("a temporary directory"), Arc::new(TestDisk::default()));
+        let (dir, disk) = (temporary_dir(), Arc::new(TestDisk::default()));
         let (mut settings, mut options) = (settings(), cluster_options(dir.path()));
         options.disk = Arc::new(HookedDisk::new(Arc::new(RealDisk), disk.clone()));
+        options.bucket = Some(Bucket::directory(bucket_dir.path()).expect("a bucket"));
         configure(&mut settings, &mut options);
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
         let broker = off_runtime(|| Broker::start(settings, options, runtime.handle())).expect("the broker starts");
-        Self { broker, disk, runtime: Some(runtime), _dir: dir, _ports: ports }
+        Self { broker, disk, runtime: Some(runtime), _dir: dir, bucket_dir, _ports: ports }
     }
 
     pub(crate) fn wait_until_serving(&self) {
@@ -146,4 +157,8 @@ impl Drop for TestNode {
 /// Runs blocking code on another thread, because tokio rejects it on the thread of an async test.
 fn off_runtime<T: Send>(job: impl FnOnce() -> T + Send) -> T {
     std::thread::scope(|scope| scope.spawn(job).join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+fn temporary_dir() -> TempDir {
+    tempfile::tempdir().expect("a temporary directory")
 }

@@ -59,8 +59,6 @@ pub(crate) enum Kind {
     Boolean,
     /// true, false, or a comma-separated list of broker groups.
     BrokerSwitch,
-    /// false, in any case: for an unsupported feature.
-    False,
     /// A gzip level: 1..=9, or −1 for the default.
     GzipLevel,
     /// A comma-separated list of `partition:broker`, or `*`.
@@ -107,7 +105,6 @@ impl Kind {
             }
             Self::Factor => as_is(value.parse::<f32>().is_ok_and(|f| (1.0..=100.0).contains(&f))),
             Self::Boolean => word("true").or_else(|| word("false")),
-            Self::False => word("false"),
             Self::ListOf(words) => list(&|item| words.contains(&item)),
             Self::Replicas => {
                 let is_id = |id: &str| !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_digit());
@@ -166,7 +163,7 @@ impl ConfigKey {
     #[must_use]
     pub fn kafka_type(&self) -> i8 {
         match self.kind {
-            Kind::Boolean | Kind::False => 1,
+            Kind::Boolean => 1,
             Kind::OneOf(_) | Kind::OneOfOrInteger(_) | Kind::BrokerSwitch | Kind::MachineRooms | Kind::Name => 2,
             Kind::BrokerGroups | Kind::PerBrokerGroup(_) => 2,
             Kind::GzipLevel => 3,

@@ -5,6 +5,7 @@
 mod access;
 pub mod allocation;
 mod broker_switch;
+pub mod bucket;
 mod config;
 mod durability;
 mod endpoint;
@@ -48,8 +49,8 @@ pub use nearest::nearest;
 pub use partitioner::{partition_of_key, partition_of_message_group};
 pub use quota::{ClientQuotas, QuotaChange, QuotaEntity, QuotaError, QuotaKind, QuotaName};
 pub use topic_config::{
-    CompactionConfig, MessageType, PartitionAccess, QueueSettings, TOPIC_CONFIG_KEYS, TimestampType, TopicConfig,
-    TopicEnvironment, TopicPermission, broker_config_name, topic_config_name,
+    CompactionConfig, MessageType, PartitionAccess, QueueSettings, TOPIC_CONFIG_KEYS, TieringConfig, TimestampType,
+    TopicConfig, TopicEnvironment, TopicPermission, broker_config_name, topic_config_name,
 };
 pub use transaction::{
     IsolationLevel, ProducerIdentity, TransactionError, TransactionMarker, TransactionNumber, TransactionOutcome,

@@ -13,7 +13,7 @@ use anyhow::Result;
 use clap::{Parser, Subcommand};
 
 use crate::build::console;
-use crate::suites::{bench, chaos, conformance, deploy_check, fuzz, sim, soak, test};
+use crate::suites::{bench, bucket_test, chaos, conformance, deploy_check, fuzz, sim, soak, test};
 
 #[derive(Parser)]
 #[command(name = "cargo xtask", about = "Duolog's development commands")]
@@ -54,6 +54,8 @@ enum Command {
     Bench(bench::Options),
     /// Test with real clients, and compare with Apache Kafka and Apache RocketMQ.
     Conformance(conformance::Options),
+    /// Test backups and tiered storage with real clients, against the S3 servers SeaweedFS and Garage.
+    BucketTest(bucket_test::Options),
     /// Regenerate docs/reference/config.md and openapi.json from the server.
     Docs,
 }
@@ -96,6 +98,7 @@ fn run(command: Command) -> Result<()> {
         Command::Fuzz(options) => fuzz::run(&options),
         Command::Bench(options) => bench::run(&options),
         Command::Conformance(options) => conformance::run(&options),
+        Command::BucketTest(options) => bucket_test::run(&options),
         Command::Docs => docs::regenerate(),
     }
 }

@@ -59,9 +59,21 @@ persistence:
   # Default: the cluster's default class.
   storageClass: ""
 
-backup:
-  # A ReadWriteMany claim for backups. Default: each pod writes them to its own data volume.
+# The bucket for backups and tiered storage. Set either url or existingClaim. Default: none.
+bucket:
+  # s3://BUCKET, gs://BUCKET or az://CONTAINER, each with an optional path.
+  url: ""
+  # Options that are not secret: {endpoint: "https://s3.example", region: eu-west-1}.
+  options: {}
+  # A Secret whose keys become variables, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+  existingSecret: ""
+  # A ReadWriteMany claim that serves as the bucket.
   existingClaim: ""
+  # The cluster id that `duolog backup restore` printed. See "Restore" in ../README.md.
+  restore: ""
+
+# An existing service account, for a workload identity that grants access to the bucket.
+serviceAccountName: ""
 
 serviceMonitor:
   enabled: false
@@ -118,5 +130,5 @@ securityContext:
 # How long a pod delays its stop while the cluster cannot do without it (`duolog cluster can-stop`).
 stopWaitSeconds: 300
 
-# Runs the pods without their nodes, to restore a backup into the volumes.
+# Runs the pods without their nodes, for example to prepare a restore.
 maintenance: false

@@ -43,7 +43,8 @@ CONFIGS = {
     "remote.copy.lag.ms": (["0", "1000"], NUMBERS),
     "remote.log.copy.disable": (["true", "false"], BOOLEANS),
     "remote.log.delete.on.disable": (["true", "false"], BOOLEANS),
-    "remote.storage.enable": (["false"], BOOLEANS),
+    # The Kafka broker has no tiered storage, so it rejects true.
+    "remote.storage.enable": (["false"], [value for value in BOOLEANS if value.lower() != "true"]),
     "retention.bytes": (["-1", "1000000", "-5"], NUMBERS),
     "retention.ms": (["-1", "3600000", "+3600000"], NUMBERS),
     "segment.bytes": (["1048576", "100000000"], NUMBERS),

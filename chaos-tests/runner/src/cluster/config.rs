@@ -48,6 +48,8 @@ pub struct Plan {
     pub tls: bool,
     /// The cluster grows to [`SCALED_NODES`].
     pub scales: bool,
+    /// The interval of the garbage collection in the bucket, if it is not the default.
+    pub collect_interval: Option<Duration>,
 }
 
 impl Plan {
@@ -96,6 +98,9 @@ impl Plan {
                 "scrub_bytes_per_second": SCRUB_BYTES_PER_SECOND,
             },
         }));
+        if let Some(interval) = self.collect_interval {
+            config.merge(json!({ "bucket": { "collect_interval_ms": interval.as_millis() } }));
+        }
         if self.disk_space {
             config.merge(json!({
                 "testing": { "disk_free_bytes_path": node.path(FREE_BYTES_FILE) },

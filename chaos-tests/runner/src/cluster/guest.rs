@@ -53,6 +53,11 @@ impl Guest {
         self.membership == Membership::Member
     }
 
+    /// Whether it is certainly past the checks of its first start.
+    pub fn has_started(&self) -> bool {
+        self.membership != Membership::Joining || self.node.is_healthy()
+    }
+
     /// Whether the process may exit because the node was removed or is being removed.
     pub(super) fn may_exit(&self) -> bool {
         matches!(self.membership, Membership::Leaving | Membership::Gone)

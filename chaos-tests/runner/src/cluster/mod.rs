@@ -2,6 +2,7 @@
 //!
 //! Invariant: only this module stops a process. Any other exit is recorded as a violation, and the node is restarted.
 
+mod bucket;
 mod config;
 mod guest;
 mod node;
@@ -78,6 +79,7 @@ impl Cluster {
             port_blocks,
             security,
         };
+        cluster.set_bucket_reachable(true)?;
         for id in 0..node_count {
             cluster.nodes.push(cluster.create_node(older.unwrap_or(binary), id, id)?);
             cluster.spawn(id)?;

@@ -8,6 +8,7 @@
 //! determines the faults, and the cluster's speed their timing. Faults are drawn from a shuffled, weighted deck, so
 //! every kind occurs.
 
+mod bucket;
 mod clean_stop;
 mod clock;
 mod context;
@@ -75,6 +76,8 @@ pub enum Kind {
     FlippedBit,
     /// The wall clock of one node or of all jumps by days, and jumps back.
     Clock,
+    /// Every request to the bucket fails.
+    Bucket,
 }
 
 impl Kind {
@@ -91,7 +94,7 @@ impl Kind {
     fn weight(self) -> usize {
         match self {
             Kind::Kill => 4,
-            Kind::Pause | Kind::Partition | Kind::Power | Kind::Members => 2,
+            Kind::Pause | Kind::Partition | Kind::Power | Kind::Members | Kind::Bucket => 2,
             _ => 1,
         }
     }
@@ -137,6 +140,7 @@ impl Kind {
             Kind::FlippedBit => flip::flip(context),
             Kind::Power => kill::power(context),
             Kind::Clock => clock::jump(context),
+            Kind::Bucket => bucket::outage(context),
         }
     }
 }

@@ -9,6 +9,7 @@ pub mod group;
 pub mod messages;
 pub mod probe;
 pub mod producer;
+pub mod replay;
 pub mod tail;
 pub mod topics;
 pub mod transactions;
@@ -31,12 +32,20 @@ pub struct Shared {
     /// The topics of RocketMQ clients, if any.
     pub message_topics: Vec<MessageTopic>,
     pub load: Load,
+    /// Whether the run has tiered topics and backups.
+    pub with_bucket: bool,
     pub recorder: Recorder,
 }
 
 impl Shared {
     pub fn name(&self, topic: u16) -> &str {
         &self.topics[usize::from(topic)].name
+    }
+
+    /// The topics of the modes that are tiered.
+    pub fn tiered_topics(&self) -> Vec<u16> {
+        let is_tiered = |topic: &Topic| self.with_bucket && topics::is_tiered(topic.replication, topic.flush);
+        (0..).zip(&self.topics).filter(|(_, of)| is_tiered(of)).map(|(topic, _)| topic).collect()
     }
 
     pub fn partition_keys(&self) -> impl Iterator<Item = PartitionKey> + '_ {

@@ -12,6 +12,9 @@ use crate::client;
 
 pub const PARTITION_COUNT: i32 = 4;
 
+const LOCAL_MS: &str = "2000";
+/// A repeated commit of a half message is rejected once the message is only in the bucket. This time outlasts the retries.
+const HALF_MESSAGES_LOCAL_MS: &str = "60000";
 const CREATE_LIMIT: Duration = Duration::from_secs(30);
 
 /// The topic configs that select the mode. Both sets are supported.
@@ -37,10 +40,28 @@ pub fn of_modes(only: &[String], has_group: bool) -> Vec<Topic> {
     topics
 }
 
-pub fn create(bootstrap: &str, topics: &[Topic], names: ConfigNames, message_topics: &[MessageTopic]) -> Result<()> {
+/// The other modes stay local, so that the cleaner has batches to pack, and backups have packs to reuse.
+pub fn is_tiered(replication: Sync, flush: Sync) -> bool {
+    replication == flush
+}
+
+pub fn create(
+    bootstrap: &str,
+    topics: &[Topic],
+    names: ConfigNames,
+    message_topics: &[MessageTopic],
+    with_bucket: bool,
+) -> Result<()> {
     let admin: AdminClient<DefaultClientContext> = client::base(bootstrap).create()?;
-    let of_kafka = topics.iter().map(|topic| new_topic(topic, names));
-    let new_topics: Vec<NewTopic> = of_kafka.chain(message_topics.iter().map(new_message_topic)).collect();
+    let of_kafka = topics
+        .iter()
+        .map(|topic| tier(new_topic(topic, names), with_bucket && is_tiered(topic.replication, topic.flush), LOCAL_MS));
+    let of_messages = message_topics.iter().map(|topic| {
+        let has_half_messages = matches!(topic.kind, Kind::Transaction | Kind::Remoting);
+        let local_ms = if has_half_messages { HALF_MESSAGES_LOCAL_MS } else { LOCAL_MS };
+        tier(new_message_topic(topic), with_bucket && is_tiered(topic.replication, topic.flush), local_ms)
+    });
+    let new_topics: Vec<NewTopic> = of_kafka.chain(of_messages).collect();
     let options = AdminOptions::new().request_timeout(Some(CREATE_LIMIT)).operation_timeout(Some(CREATE_LIMIT));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let created = runtime
@@ -50,6 +71,10 @@ pub fn create(bootstrap: &str, topics: &[Topic], names: ConfigNames, message_top
         result.map_err(|(topic, error)| anyhow!("cannot create topic {topic}: {error}"))?;
     }
     Ok(())
+}
+
+fn tier<'a>(topic: NewTopic<'a>, is_tiered: bool, local_ms: &'a str) -> NewTopic<'a> {
+    if is_tiered { topic.set("remote.storage.enable", "true").set("local.retention.ms", local_ms) } else { topic }
 }
 
 fn new_topic(topic: &Topic, names: ConfigNames) -> NewTopic<'_> {

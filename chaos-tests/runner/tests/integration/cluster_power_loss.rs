@@ -206,7 +206,7 @@ fn start() -> (Cluster, PathBuf, PathBuf) {
 fn direct_writes_survive_cluster_power_loss() {
     let (mut cluster, _, dir) = start();
     let (bootstrap, modes) = (cluster.bootstrap(), topics::of_modes(&["sync-sync".to_owned()], false));
-    topics::create(&bootstrap, &modes, ConfigNames::Duolog, &[]).expect("topics");
+    topics::create(&bootstrap, &modes, ConfigNames::Duolog, &[], false).expect("topics");
     let (topic, stop, ready) = (&modes[0], AtomicBool::new(false), AtomicUsize::new(0));
     let acks = thread::scope(|scope| {
         let load = scope.spawn(|| load(&bootstrap, &topic.name, LARGE, 0, &stop, &ready));
@@ -232,7 +232,7 @@ fn flushed_data_survives_cluster_power_loss() {
     let (mut cluster, binary, dir) = start();
     let bootstrap = cluster.bootstrap();
     let modes = topics::of_modes(&[], false);
-    topics::create(&bootstrap, &modes, ConfigNames::Duolog, &[]).expect("topics");
+    topics::create(&bootstrap, &modes, ConfigNames::Duolog, &[], false).expect("topics");
     // The records that every later read must find.
     let mut guaranteed: Vec<Vec<Ack>> = modes.iter().map(|_| Vec::new()).collect();
     let returns: [fn(&mut Cluster, &Path); 2] = [all_return, all_but_one_return];

@@ -4,6 +4,7 @@
 //! [`BrokerError`] to its own codes in one exhaustive `match`. The simulation calls the same services.
 
 mod access;
+pub mod bucket;
 mod configs;
 mod delay_levels;
 mod groups;
@@ -285,6 +286,12 @@ pub struct Fetched {
 pub enum OffsetQuery {
     /// The log start offset.
     Earliest,
+    /// The local start offset (KIP-405).
+    EarliestLocal,
+    /// The last uploaded offset, if there is one (KIP-1005).
+    LatestTiered,
+    /// The first offset that is not uploaded (KIP-1023). None without tiering, or if all records are only in the bucket.
+    EarliestPendingUpload,
     /// The high watermark.
     Latest,
     /// The last stable offset: the first offset of an open transaction, or the high watermark.

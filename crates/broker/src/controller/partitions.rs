@@ -141,6 +141,7 @@ mod tests {
             partitions: vec![BrokerGroupId(3), BrokerGroupId(3)],
             numbers: vec![0, 1],
             config: TopicConfig::default(),
+            was_compacted: false,
             created: TimestampMs(1),
             version: 1,
         };

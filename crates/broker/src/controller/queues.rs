@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use duolog_state::Response;
 use duolog_state::command::CatalogCommand;
-use duolog_types::{BrokerGroupId, QueueSettings, limits};
+use duolog_types::{BrokerGroupId, QueueSettings, TopicConfig, TopicId, limits};
 use futures_util::future::BoxFuture;
 
 use crate::api::ItemResult;
@@ -57,6 +57,26 @@ impl Controller {
             }
             converge(self, topic, &|topic| next_to_delete(topic, group), timeout).await
         })
+    }
+
+    /// Ends the restore of a topic: replaces its configs, or deletes it if there are none. A later topic of this name is unknown.
+    pub(crate) fn replace_or_delete<'a>(
+        &'a self,
+        name: &'a str,
+        id: TopicId,
+        config: Option<&'a TopicConfig>,
+        timeout: Duration,
+    ) -> BoxFuture<'a, ItemResult<()>> {
+        let next = move |topic: &Topic| -> Step {
+            let expected_version = topic.row.version;
+            let command = match config.cloned() {
+                _ if topic.id != id => return Err(BrokerError::UnknownTopic(name.to_owned())),
+                Some(config) => CatalogCommand::AlterTopicConfig { id, config, expected_version },
+                None => CatalogCommand::DeleteUnchangedTopic { id, expected_version },
+            };
+            Ok(Some((command, true)))
+        };
+        Box::pin(async move { converge(self, name, &next, timeout).await })
     }
 }
 

@@ -111,7 +111,18 @@ fn check(controller: &Controller, topic: NewTopic) -> ItemResult<Checked> {
     let configs = configs.collect::<ItemResult<Vec<_>>>()?;
     let config = TopicConfig::new(configs).map_err(configs::invalid)?;
     let config = config.inheriting(&controller.metadata.catalog().topic_defaults.config).map_err(configs::invalid)?;
+    if config.is_tiered() {
+        require_bucket(controller)?;
+    }
     Ok(Checked { name: topic.name, partitions, assignments, replication_factor: replicas, config })
+}
+
+fn require_bucket(controller: &Controller) -> ItemResult<()> {
+    let reason = "remote.storage.enable=true needs a bucket, and this node has none: set bucket.url on all nodes";
+    match controller.replicas.cluster.bucket() {
+        Some(_) => Ok(()),
+        None => Err(BrokerError::InvalidConfig(reason.to_owned())),
+    }
 }
 
 impl Controller {
@@ -320,6 +331,11 @@ impl TopicChange for Alteration {
             let topic = controller.metadata.retriable_if_loading(&catalog, catalog.by_name(&self.name))?;
             let config = configs::apply(&self.edit, &topic.row.config)?;
             let config = config.inheriting(&catalog.topic_defaults.config).map_err(configs::invalid)?;
+            if config.is_tiered() && !topic.row.config.is_tiered() {
+                require_bucket(controller)?;
+            }
+            let config =
+                topic.row.reconfigured(config).map_err(|reason| BrokerError::InvalidConfig(reason.to_owned()))?.config;
             if validate_only {
                 return Ok(Plan::Done(()));
             }

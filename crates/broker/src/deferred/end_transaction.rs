@@ -44,18 +44,33 @@ impl DeferredService {
     /// Recalls a delayed message. Idempotent.
     ///
     /// # Errors
-    /// `InvalidReceipt` when it is visible already.
+    /// `InvalidReceipt` when it is visible already, or may be among the records that are only in the bucket.
     pub async fn recall(&self, handle: DeferredHandle) -> ItemResult<()> {
         let recalled = end_deferred(self, handle, DeferredEnd::Recall).await;
         if let Err(BrokerError::InvalidReceipt(_)) = recalled {
-            // A recall deletes the message's row. One that was delivered keeps its row until retention deletes the message.
+            // A recall deletes the message's row. One that was delivered keeps its row while the message is local.
             let replica = self.replicas.get(locate(self, &handle)?.group)?;
             if reader::deferred(&*replica.tables(), handle.partition, handle.address()).map_err(storage)?.is_none() {
+                if may_be_tiered(&replica, &handle)? {
+                    return Err(BrokerError::InvalidReceipt(
+                        "the message is no longer pending: it was delivered, or an earlier request has recalled it"
+                            .to_owned(),
+                    ));
+                }
                 return Ok(());
             }
         }
         recalled
     }
+}
+
+/// Whether a record that is only in the bucket may have got its offset after the message was stored.
+fn may_be_tiered(replica: &Replica, handle: &DeferredHandle) -> ItemResult<bool> {
+    let tables = replica.tables();
+    let row = reader::partition_row(&*tables, handle.partition).map_err(storage)?;
+    let Some(row) = row.filter(|row| row.log_start < row.local_start) else { return Ok(false) };
+    let first = reader::find_batch(&*tables, handle.partition, row.local_start).map_err(storage)?;
+    Ok(first.is_none_or(|first| first.row.sequenced_at() > handle.index))
 }
 
 pub(super) async fn end_deferred(

@@ -389,8 +389,15 @@ mod tests {
         let (mut tables, mut rows) = (MemoryTables::new(), WriteSet::default());
         for &(id, name, number) in topics {
             let (partitions, numbers, config) = (vec![BrokerGroupId(1)], vec![number], TopicConfig::default());
-            let row =
-                CatalogTopic { name: name.into(), partitions, numbers, config, created: TimestampMs(1), version: 1 };
+            let row = CatalogTopic {
+                name: name.into(),
+                partitions,
+                numbers,
+                config,
+                was_compacted: false,
+                created: TimestampMs(1),
+                version: 1,
+            };
             rows.put(TableId::Catalog, keys::catalog_topic(TopicId([id; 16])), codec::encode(&row));
         }
         tables.write(&rows).unwrap();
@@ -433,6 +440,7 @@ mod tests {
                 partitions,
                 numbers: vec![0],
                 config: config("async"),
+                was_compacted: false,
                 created: TimestampMs(0),
                 version,
             };

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::api::BrokerConfigValue;
+use crate::bucket::BucketService;
 use crate::config::Settings;
 use crate::controller::Controller;
 use crate::deferred::DeferredService;
@@ -45,6 +46,7 @@ pub(super) struct Services {
     pub(super) deferred: DeferredService,
     pub(super) pop: PopService,
     pub(super) locks: LockService,
+    pub(super) bucket: BucketService,
     pub(super) remote_offsets: Mutex<Arc<super::lag::RemoteOffsets>>,
     pub(super) history: Arc<Mutex<History>>,
 }
@@ -128,6 +130,12 @@ impl Broker {
     #[must_use]
     pub fn locks(&self) -> &LockService {
         &self.0.locks
+    }
+
+    /// Backups and the bucket.
+    #[must_use]
+    pub fn bucket(&self) -> &BucketService {
+        &self.0.bucket
     }
 
     /// The cluster clock.

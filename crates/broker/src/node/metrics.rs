@@ -21,6 +21,7 @@ use crate::node::broker::Broker;
 use crate::node::lag;
 use crate::prometheus;
 use crate::replica::Replica;
+use crate::tiering::Uploads;
 use crate::transaction::shard::Shard;
 use crate::transaction::shard::TransactionStats;
 
@@ -116,6 +117,11 @@ const IF_KNOWN: &[IfKnown] = &[
     IfKnown("broker_group_light_queues", "Leader only: lite topics and light message queues.", |replica| {
         replica.serves().then(|| replica.light_queue_count.load(Ordering::Relaxed))
     }),
+    IfKnown(
+        "tiered_upload_lag_seconds",
+        "Leader only: how long due records have waited for their upload.",
+        |replica| replica.serves().then(|| replica.state::<Uploads>().lag().as_secs()),
+    ),
     IfKnown("broker_group_log_file_bytes", "Size of the log files.", |replica| Some(measured(replica)?.file_bytes)),
     IfKnown("broker_group_log_live_bytes", "Size of the live batches.", |replica| Some(measured(replica)?.live_bytes)),
     IfKnown("broker_group_log_reclaimable_bytes", "Bytes that a full cleaning would free.", |replica| {
@@ -160,6 +166,8 @@ impl Collector for Broker {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         self.encode_node(&mut encoder)?;
         self.encode_balancer(&mut encoder)?;
+        self.encode_bucket(&mut encoder)?;
+        self.encode_backups(&mut encoder)?;
         self.encode_groups(&mut encoder)?;
         self.encode_latencies(&mut encoder)?;
         self.encode_partition_counts(&mut encoder)?;
@@ -254,6 +262,64 @@ impl Broker {
             })
         });
         family(encoder, "balancer_alerts", Gauge, "Problems that the balancer cannot put right.", alerts)
+    }
+
+    fn encode_bucket(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
+        let stats = self.replication().bucket().map(|bucket| bucket.stats()).unwrap_or_default();
+        let requests =
+            [("write", stats.writes), ("read", stats.reads), ("list", stats.lists), ("delete", stats.deletes)]
+                .map(|(operation, count)| (vec![("operation", operation.to_owned())], count));
+        family(encoder, "bucket_requests", Counter, "Requests to the bucket, including retries.", requests)?;
+        let failing = self.bucket().failing_chores();
+        let failing = failing.map(|(work, is_failing)| (vec![("work", work.to_owned())], u64::from(is_failing)));
+        family(encoder, "bucket_failing", Gauge, "1 if the last attempt of this background work failed.", failing)?;
+        let collected_bytes = self.bucket().local.collected_bytes.load(Ordering::Relaxed);
+        let cache = self.0.partitions.run_cache.stats();
+        for (name, kind, help, value) in [
+            ("bucket_failures", Counter, "Requests to the bucket that failed.", stats.failures),
+            ("bucket_uploaded_bytes", Counter, "Bytes written to the bucket.", stats.uploaded_bytes),
+            ("bucket_downloaded_bytes", Counter, "Bytes read from the bucket.", stats.downloaded_bytes),
+            ("bucket_collected_bytes", Counter, "Bytes of garbage deleted from the bucket.", collected_bytes),
+            ("tiered_cache_bytes", Gauge, "Memory that holds tiered records.", cache.used_bytes),
+            ("tiered_cache_capacity_bytes", Gauge, "The limit of that memory.", cache.capacity_bytes),
+            ("tiered_cache_hits", Counter, "Reads of tiered records from the cache.", cache.hits),
+            ("tiered_cache_misses", Counter, "Reads of tiered records that needed the bucket.", cache.misses),
+            ("tiered_read_bytes", Counter, "Bytes loaded into the cache.", cache.loaded_bytes),
+            ("tiered_read_failures", Counter, "Loads of tiered records that failed.", cache.failures),
+        ] {
+            family(encoder, name, kind, help, [(Labels::new(), value)])?;
+        }
+        let last = self.bucket().last_collection();
+        let stored = last.map(|last| (Labels::new(), last.stored_bytes));
+        family(encoder, "bucket_stored_bytes", Gauge, "Size of the cluster's objects at the last collection.", stored)?;
+        let missing = last.map(|last| (Labels::new(), last.missing_objects));
+        family(
+            encoder,
+            "bucket_missing_objects",
+            Gauge,
+            "Needed objects that the last collection did not find.",
+            missing,
+        )
+    }
+
+    /// The gauges are absent until this node has caught up with the catalog.
+    fn encode_backups(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
+        let state = self.bucket().state().ok().filter(|_| self.replication().system().has_caught_up());
+        let count = state.as_ref().map(|state| state.backups.len() as u64);
+        let interval_ms = state.as_ref().and_then(|state| state.policy.interval_ms);
+        let newest = state.as_ref().and_then(crate::bucket::last_complete);
+        let age_ms = newest.map(|backup| non_negative(self.clock().now().0.saturating_sub(backup.taken_at.0)));
+        let failures = self.bucket().local.failed_backups.load(Ordering::Relaxed);
+        for (name, kind, help, value) in [
+            ("backups_retained", Gauge, "Backups that the cluster retains.", count),
+            ("backup_interval_seconds", Gauge, "Interval of the schedule.", interval_ms.map(|ms| ms.div_ceil(1_000))),
+            ("backup_age_seconds", Gauge, "Age of the last complete backup.", age_ms.map(|ms| ms / 1_000)),
+            ("backup_size_bytes", Gauge, "Size of that backup.", newest.map(|backup| backup.size_bytes)),
+            ("backup_failures", Counter, "Backups that failed on this node.", Some(failures)),
+        ] {
+            family(encoder, name, kind, help, value.map(|value| (Labels::new(), value)))?;
+        }
+        Ok(())
     }
 
     fn encode_latencies(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
@@ -362,13 +428,28 @@ impl Broker {
         family(encoder, "partition_last_stable_offset_lag", Gauge, help, unstable)?;
 
         let mut retained = BTreeMap::<&str, Option<u64>>::new();
+        let mut tiered = BTreeMap::<&str, (u64, u64)>::new();
         for (topic, at, _) in &led {
             let Ok(replica) = self.0.replicas.get(topic.row.partitions[at.partition as usize]) else { continue };
             // One unreadable partition makes the topic's size unknown.
-            let bytes = reader::partition_size_bytes(&*replica.tables(), *at).ok().flatten();
+            let sizes = reader::tier_sizes(&*replica.tables(), *at).ok().flatten();
             let sum = retained.entry(&topic.row.name).or_insert(Some(0));
-            *sum = sum.zip(bytes).map(|(sum, bytes)| sum + bytes);
+            *sum = sum.zip(sizes).map(|(sum, sizes)| sum + sizes.remote_bytes + sizes.pending_bytes);
+            if let Some(sizes) = sizes.filter(|_| topic.row.config.is_tiered()) {
+                let sum = tiered.entry(&topic.row.name).or_default();
+                *sum = (sum.0 + sizes.remote_bytes, sum.1 + sizes.pending_bytes);
+            }
         }
+        let remote = tiered.iter().map(|(topic, sum)| (vec![("topic", (*topic).to_owned())], sum.0));
+        family(encoder, "tiered_bytes", Gauge, "Retained bytes that are in the bucket.", remote)?;
+        let pending = tiered.iter().map(|(topic, sum)| (vec![("topic", (*topic).to_owned())], sum.1));
+        family(
+            encoder,
+            "tiered_pending_bytes",
+            Gauge,
+            "Retained bytes of a tiered topic that are only local.",
+            pending,
+        )?;
         // A leader's counters start at zero, so that a rate includes the first records. A former leader keeps its own.
         let traffic = catalog.topics().map(|topic| (topic.row.name.as_str(), topic.counters.traffic()));
         let traffic: Vec<_> =

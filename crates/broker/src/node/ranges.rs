@@ -32,8 +32,14 @@ pub struct PartitionRange {
     pub start: i64,
     /// The high watermark.
     pub end: i64,
-    /// The size of its applied record batches.
+    /// The size of its applied record batches, local or not.
     pub bytes: u64,
+    /// The first offset that the replicas hold. Earlier records are only in the bucket.
+    pub local_start: i64,
+    /// The part of `bytes` that each replica holds.
+    pub local_bytes: u64,
+    /// The part of `bytes` that the bucket holds.
+    pub remote_bytes: u64,
 }
 
 /// The ranges of partitions, from all leaders.
@@ -121,7 +127,7 @@ impl Call for ListRanges {
 #[derive(Default)]
 pub(crate) struct StoredFigures(Mutex<Option<(Instant, Figures)>>);
 
-type Figures = HashMap<TopicPartition, (Offset, u64)>;
+type Figures = HashMap<TopicPartition, (Offset, reader::TierSizes)>;
 
 impl Broker {
     /// The ranges of the named topics or of all, from all nodes.
@@ -232,13 +238,21 @@ impl Broker {
 
 fn range(replica: &Replica, at: TopicPartition, figures: &mut Figures) -> Option<PartitionRange> {
     let (high_watermark, _) = replica.ends(at).ok()??;
-    let (start, bytes) = if let Some(known) = figures.get(&at) {
+    let (start, sizes) = if let Some(known) = figures.get(&at) {
         *known
     } else {
         let tables = replica.tables();
-        let read = (reader::log_start(&*tables, at).ok()?, reader::partition_size_bytes(&*tables, at).ok()??);
+        let read = (reader::log_start(&*tables, at).ok()?, reader::tier_sizes(&*tables, at).ok()??);
         figures.insert(at, read);
         read
     };
-    Some(PartitionRange { partition: at.partition, start: start.0, end: high_watermark.0.max(start.0), bytes })
+    Some(PartitionRange {
+        partition: at.partition,
+        start: start.0,
+        end: high_watermark.0.max(sizes.local_start.0),
+        bytes: sizes.remote_bytes + sizes.pending_bytes,
+        local_start: sizes.local_start.0,
+        local_bytes: sizes.local_bytes,
+        remote_bytes: sizes.remote_bytes,
+    })
 }

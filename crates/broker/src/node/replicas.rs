@@ -13,12 +13,14 @@ use crate::deferred::{self, Timers};
 use crate::group::{self, Coordinator, CoordinatorState, GroupRequest};
 use crate::locks::{self, LockQueue};
 use crate::node::broker::Services;
+use crate::partition::tiered::RunCache;
 use crate::partition::{producer_expiry, retention};
 use crate::pop::{self, LiteSubscriptions, PopQueues, Submitted};
 use crate::replica::append_hook::AppendHook;
 use crate::replica::sequencer::{self, SequencerEvent};
 use crate::replica::store::{Factory, StateStore};
 use crate::replica::{Replica, scrubber};
+use crate::tiering::{self, Uploads};
 use crate::transaction;
 use crate::transaction::shard::{QueuedUpdate, Shard, ShardState};
 
@@ -37,19 +39,22 @@ pub(super) fn prepare(
     node_id: NodeId,
     store: impl StateStore,
     lite: Arc<LiteSubscriptions>,
+    run_cache: Arc<RunCache>,
 ) -> (PrepareReplica, mpsc::UnboundedReceiver<OpenReplica>) {
     let (store, (sender, opened)) = (Arc::new(store), mpsc::unbounded_channel());
+    let upload_turn = Arc::new(tokio::sync::Mutex::new(()));
     let prepare: PrepareReplica = Box::new(move |id| {
         let (queues, pop_updates) = PopQueues::new();
         let (timers, queues) = (Arc::new(Timers::default()), Arc::new(queues));
         let (groups, group_requests) = CoordinatorState::new();
         let (transactions, transaction_updates) = ShardState::new();
         let (locks, lock_requests) = LockQueue::new();
+        let uploads = Arc::new(Uploads::new(upload_turn.clone()));
         let (replica, sequencer_events) = Replica::new(
             id,
             node_id,
             vec![timers.clone(), queues.clone(), lite.clone()],
-            vec![queues, timers, Arc::new(groups), Arc::new(transactions), Arc::new(locks)],
+            vec![queues, timers, Arc::new(groups), Arc::new(transactions), Arc::new(locks), run_cache.clone(), uploads],
         );
         let sender = sender.clone();
         ReplicaParts {
@@ -95,6 +100,7 @@ impl OpenReplica {
         tasks.spawn("pop-offset-sync", id, pop::publish(pop.clone(), replica.clone(), groups.reset_applied.clone()));
         let interval = every(settings.retention_check_interval_ms);
         tasks.spawn("light-retention", id, pop::trim_light_queues(pop.clone(), replica.clone(), interval));
+        tasks.spawn("uploader", id, tiering::run(replicas.clone(), replica.clone(), interval));
         tasks.spawn("state-corruption", id, scrubber::watch(replica.clone()));
         tasks.spawn("state-scrubber", id, scrubber::verify(replica.clone()));
         tasks.spawn("retention", id, retention::run(replica.clone(), every(settings.retention_check_interval_ms)));

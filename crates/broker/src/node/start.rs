@@ -10,6 +10,7 @@ use duolog_replication::{Cluster, ClusterOptions, PrepareReplica, StartError, Th
 use duolog_state_store::StoreBudget;
 use tokio::sync::mpsc;
 
+use crate::bucket::BucketService;
 use crate::config::Settings;
 use crate::controller::access::create_bootstrap_user;
 use crate::controller::hosting::WaitReconciled;
@@ -26,6 +27,7 @@ use crate::node::group_overview::{DescribeGroup, ListGroups};
 use crate::node::ranges::ListRanges;
 use crate::node::replicas::{OpenReplica, prepare};
 use crate::partition::boundary::FindBoundary;
+use crate::partition::tiered::{self, RunCache};
 use crate::partition::{PartitionService, compaction, leader_query};
 use crate::pop::trace::{self, Traces};
 use crate::pop::{FindLightCommits, FindStarts, LiteSubscriptions, PopService};
@@ -39,14 +41,16 @@ use crate::transaction::{self, TransactionService};
 struct Parts {
     data_dir: PathBuf,
     lite: Arc<LiteSubscriptions>,
+    run_cache: Arc<RunCache>,
     opened: mpsc::UnboundedReceiver<OpenReplica>,
 }
 
 impl Parts {
-    fn new(options: &ClusterOptions, store: impl StateStore) -> (Self, PrepareReplica) {
+    fn new(settings: &Settings, options: &ClusterOptions, store: impl StateStore) -> (Self, PrepareReplica) {
         let lite = Arc::new(LiteSubscriptions::default());
-        let (prepare, opened) = prepare(options.node_id, store, lite.clone());
-        (Self { data_dir: options.data_dir.clone(), lite, opened }, prepare)
+        let run_cache = Arc::new(RunCache::new(settings.bucket_cache_bytes));
+        let (prepare, opened) = prepare(options.node_id, store, lite.clone(), run_cache.clone());
+        (Self { data_dir: options.data_dir.clone(), lite, run_cache, opened }, prepare)
     }
 }
 
@@ -62,7 +66,7 @@ impl Broker {
         handle: &tokio::runtime::Handle,
     ) -> Result<Self, StartError> {
         let store = RocksStore(StoreBudget::new(settings.write_buffer_bytes, settings.block_cache_bytes));
-        let (parts, prepare) = Parts::new(&options, store);
+        let (parts, prepare) = Parts::new(&settings, &options, store);
         let cluster = Cluster::start(options, prepare)?;
         let broker = Self::assemble(settings, parts, cluster, handle);
         let _runtime = handle.enter();
@@ -82,14 +86,14 @@ impl Broker {
         store: impl StateStore,
         hooks: Hooks,
     ) -> Result<Self, StartError> {
-        let (parts, prepare) = Parts::new(&options, store);
+        let (parts, prepare) = Parts::new(&settings, &options, store);
         let cluster = Cluster::join_here(options, prepare, hooks).await?;
         Ok(Self::assemble(settings, parts, cluster, &tokio::runtime::Handle::current()))
     }
 
     fn assemble(settings: Settings, parts: Parts, cluster: Cluster, handle: &tokio::runtime::Handle) -> Self {
         let _runtime = handle.enter();
-        let Parts { data_dir, lite, mut opened } = parts;
+        let Parts { data_dir, lite, run_cache, mut opened } = parts;
         let recovered: Vec<_> = std::iter::from_fn(|| opened.try_recv().ok()).collect();
         let settings = Arc::new(settings);
         let replicas = Arc::new(ReplicaManager::new(data_dir, cluster, recovered[0].replica.clone()));
@@ -107,6 +111,7 @@ impl Broker {
             metadata: metadata.clone(),
             counters: Arc::default(),
             read_ahead: Arc::default(),
+            run_cache: run_cache.clone(),
         };
         let groups = GroupCoordinator {
             replicas: replicas.clone(),
@@ -128,6 +133,14 @@ impl Broker {
             settings: settings.clone(),
         };
         let locks = LockService { partitions: partitions.clone() };
+        let bucket = BucketService {
+            settings: settings.clone(),
+            replicas: replicas.clone(),
+            metadata: metadata.clone(),
+            controller: controller.clone(),
+            partitions: partitions.clone(),
+            local: Arc::default(),
+        };
         let services = Services {
             authorizer: Authorizer { settings: settings.clone(), metadata: metadata.clone() },
             settings,
@@ -141,6 +154,7 @@ impl Broker {
             deferred,
             pop,
             locks,
+            bucket,
             remote_offsets: Default::default(),
             history: Arc::default(),
         };
@@ -150,6 +164,7 @@ impl Broker {
         tasks.spawn("metadata-loader", None, loader::load_metadata(metadata.clone()));
         tasks.spawn("catalog-bootstrap", None, reconciler::initialize_catalog(controller.clone()));
         tasks.spawn("liveness", None, liveness::watch(metadata.clone()));
+        tasks.spawn("run-loader", None, tiered::loader::run(run_cache, replicas.clone()));
         tasks.spawn("trace-writer", None, trace::run(pop.clone(), trace_events));
         let interval = Duration::from_millis(settings.compaction_check_interval_ms.max(1));
         tasks.spawn(
@@ -167,6 +182,7 @@ impl Broker {
                 open.start(&services);
             }
         });
+        broker.bucket().start();
         broker.serve_calls();
         broker
     }

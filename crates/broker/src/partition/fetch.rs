@@ -1,6 +1,7 @@
 //! Fetch: Kafka's read of several partitions. Batches are sent as stored.
 //!
 //! A fetch keeps its results while it waits. After a wakeup it reads only the partitions that have changed or failed.
+//! A partition whose run is not loaded waits like an empty one, so a slow bucket does not delay the others.
 //!
 //! A leader directs a consumer to a follower in its rack (KIP-392, ADR 0061). Only the leader rejects a position: a follower
 //! returns records, waits, or sends the consumer back.
@@ -16,7 +17,8 @@ use crate::activity::Volume;
 use crate::api::{Fetch, FetchPartition, Fetched, ItemResult};
 use crate::error::BrokerError;
 use crate::partition::PartitionService;
-use crate::partition::reader::{Batches, EndOffsets, FIRST_ROWS, LongPoll, PartitionReader, ReadLimits};
+use crate::partition::reader::{Batches, EndOffsets, FIRST_ROWS, LongPoll, MISS_WAIT, PartitionReader, ReadLimits};
+use crate::partition::tiered::{Access, LOAD_WAIT, Miss, ReadError};
 use crate::replica::{PARK_MAX, disk_read};
 
 /// Poll interval after a transient error. No event signals a regained quorum or a repaired batch.
@@ -29,7 +31,7 @@ const BATCHES_MAX: usize = 1_024;
 enum Origin<'a> {
     /// With the other nodes in its rack.
     Consumer(&'a [NodeId]),
-    /// The topic's permission does not apply.
+    /// The topic's permission does not apply. It waits for the runs of all partitions, because it merges their records.
     Operator,
 }
 
@@ -41,11 +43,13 @@ struct PartitionRead {
     ready_bytes: usize,
     /// Whether the response must be returned at once.
     is_final: bool,
+    /// The run that it waits for.
+    miss: Option<Miss>,
 }
 
 impl PartitionRead {
     fn without_records(response: ItemResult<Fetched>) -> Self {
-        Self { is_final: is_final(&response), response, volume: Volume::default(), ready_bytes: 0 }
+        Self { is_final: is_final(&response), response, volume: Volume::default(), ready_bytes: 0, miss: None }
     }
 }
 
@@ -80,10 +84,16 @@ impl PartitionService {
         let mut reads: Vec<Option<PartitionRead>> = readers.iter().map(|_| None).collect();
         loop {
             read_missing(self, origin, &fetch, &readers, &mut reads).await;
-            let has_error = reads.iter().flatten().any(|read| read.response.is_err());
+            let has_error = reads.iter().flatten().any(|read| read.response.is_err() && read.miss.is_none());
             let ready_bytes: usize = reads.iter().flatten().map(|read| read.ready_bytes).sum();
-            if reads.iter().flatten().any(|read| read.is_final)
-                || ready_bytes >= usize::try_from(fetch.bytes_min).unwrap_or(0)
+            let misses: Vec<Miss> = reads.iter().flatten().filter_map(|read| read.miss.clone()).collect();
+            let (is_complete, wait_min) = match origin {
+                Origin::Consumer(_) => (true, if ready_bytes == 0 { MISS_WAIT } else { Duration::ZERO }),
+                Origin::Operator => (misses.is_empty(), LOAD_WAIT),
+            };
+            poll.set_misses(misses, wait_min);
+            if reads.iter().flatten().any(|read| read.is_final && is_complete)
+                || (is_complete && ready_bytes >= usize::try_from(fetch.bytes_min).unwrap_or(0))
                 || poll.has_expired()
                 || (has_error && started_at.elapsed() >= PARK_MAX)
             {
@@ -100,7 +110,10 @@ impl PartitionService {
             let has_changed =
                 |reader: &PartitionReader| changed.as_ref().is_none_or(|changed| changed.contains(&reader.partition));
             for (reader, read) in readers.iter().zip(&mut reads) {
-                read.take_if(|read| read.response.is_err() || reader.as_ref().is_ok_and(has_changed));
+                read.take_if(|read| {
+                    read.miss.as_ref().map_or(read.response.is_err(), Miss::is_done)
+                        || reader.as_ref().is_ok_and(has_changed)
+                });
             }
         }
     }
@@ -151,6 +164,7 @@ async fn read_missing(
                 needed_end: offsets.high_watermark,
                 at_least_one,
                 applied_only: offsets.is_follower,
+                access: if origin == Origin::Operator { Access::Lookup } else { Access::Sequential },
             };
             let read = || read_partition(origin, reader, request, fetch.isolation, offsets, limits);
             let is_cold = request.fetch_offset < offsets.high_watermark && !reader.is_in_memory(request.fetch_offset);
@@ -158,7 +172,8 @@ async fn read_missing(
             let fetched = read.as_ref().ok().and_then(|read| read.response.as_ref().ok());
             if offsets.is_follower && fetched.is_none_or(|fetched| fetched.diverging.is_some()) {
                 // The leader would name this follower again, so it first waits for the offset or for a repair.
-                may_recover = request.fetch_offset > offsets.log_end || matches!(read, Err(BrokerError::Storage(_)));
+                may_recover = request.fetch_offset > offsets.log_end
+                    || matches!(read, Err(BrokerError::Storage(_)) | Ok(PartitionRead { miss: Some(_), .. }));
                 return Err(service.replicas.not_leader(reader.replica.id()));
             }
             if !is_cold && fetched.is_some_and(|fetched| fetched.records.len() > FIRST_ROWS) {
@@ -219,10 +234,22 @@ fn read_partition(
     if !read.as_ref().is_ok_and(|read| read.records.len() <= FIRST_ROWS && is_complete(offset, &read.records)) {
         fetched.log_start_offset = check_range()?;
     }
-    let Batches { records, volume, is_truncated } = read?;
+    let Batches { records, volume, is_truncated } = match read {
+        Ok(batches) => batches,
+        Err(ReadError::Failed(error)) => return Err(error),
+        // The response is full, so it has nothing to wait for.
+        Err(ReadError::Miss(_)) if limits.bytes_max == 0 && !limits.at_least_one => Batches::default(),
+        Err(ReadError::Miss(miss)) => {
+            let error = if origin == Origin::Operator { Some(miss.timed_out()) } else { miss.failure() };
+            return Ok(PartitionRead {
+                miss: Some(miss),
+                ..PartitionRead::without_records(error.map_or(Ok(fetched), Err))
+            });
+        }
+    };
     let size_bytes = volume.bytes as usize;
     let ready_bytes = if is_truncated { size_bytes.max(limits.bytes_max) } else { size_bytes };
-    Ok(PartitionRead { response: Ok(Fetched { records, ..fetched }), volume, ready_bytes, is_final: false })
+    Ok(PartitionRead { response: Ok(Fetched { records, ..fetched }), volume, ready_bytes, is_final: false, miss: None })
 }
 
 /// A follower in the consumer's rack that would serve the request. Partitions are spread over several.

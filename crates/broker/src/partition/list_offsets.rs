@@ -1,7 +1,13 @@
 //! ListOffsets and OffsetForLeaderEpoch.
+//!
+//! A lookup searches the local batches first and the runs afterwards; [`super::tiered_read`] says why.
+
+use std::ops::Range;
 
 use duolog_record::{NameSearch, RecordBatch, first_record_at_or_after, max_timestamp_record};
 use duolog_state::reader;
+use duolog_state::rows::RunRow;
+use duolog_state::tiered_run::RunBatch;
 use duolog_types::{LeaderEpoch, Offset, Term, TimestampMs};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
@@ -9,6 +15,7 @@ use tokio::time::Instant;
 use crate::api::{EpochCheck, EpochEnd, FoundOffset, ItemResult, OffsetQuery, TopicRef};
 use crate::partition::PartitionService;
 use crate::partition::reader::{EndOffsets, PartitionReader};
+use crate::partition::tiered::Part;
 use crate::replica::leader_log::TailBatch;
 use crate::replica::read::{self, BatchRef};
 use crate::replica::{PARK_MAX, disk_read, storage};
@@ -72,6 +79,15 @@ enum TimedBatch {
     Reference(Offset, TimestampMs),
 }
 
+impl TimedBatch {
+    fn of_run(RunBatch { batch, bytes, .. }: &RunBatch) -> ItemResult<Self> {
+        if batch.row.is_reference() {
+            return Ok(Self::Reference(batch.base_offset, batch.row.max_timestamp));
+        }
+        RecordBatch::parse(bytes.clone()).map(Self::Records).map_err(storage)
+    }
+}
+
 /// A snapshot of the visible tail and the high watermark. Take it before reading the consume queue, which then covers
 /// anything applied in between.
 struct Tail {
@@ -102,28 +118,113 @@ impl PartitionReader {
             OffsetQuery::Earliest => self.log_start()?,
             OffsetQuery::Latest => offsets.high_watermark,
             OffsetQuery::LastStable => offsets.last_stable_offset.max(self.log_start()?),
-            OffsetQuery::MayHold(search) => disk_read::cold(|| self.may_hold(offsets.high_watermark, search)).await?,
+            OffsetQuery::EarliestLocal => {
+                reader::local_start(&*self.replica.tables(), self.partition).map_err(storage)?
+            }
+            OffsetQuery::LatestTiered | OffsetQuery::EarliestPendingUpload => {
+                let row = reader::partition_row(&*self.replica.tables(), self.partition).map_err(storage)?;
+                let Some(row) = row.filter(|_| self.topic.row.config.is_tiered()) else { return Ok(None) };
+                match (query, row.remote_end) {
+                    (OffsetQuery::LatestTiered, Some(end)) => end.plus(-1),
+                    (OffsetQuery::LatestTiered, None) => return Ok(None),
+                    (_, Some(_)) if row.local_start >= offsets.log_end => return Ok(None),
+                    _ => row.upload_start(),
+                }
+            }
+            OffsetQuery::MayHold(search) => {
+                let from = disk_read::cold(|| self.may_hold(offsets.high_watermark, search)).await?;
+                Box::pin(self.tiered_may_hold(NameSearch { from, ..search })).await?
+            }
             OffsetQuery::AtOrAfter(time) => {
-                return disk_read::cold(|| self.at_or_after(time, &self.tail(offsets)?)).await;
+                let local = disk_read::cold(|| self.at_or_after(time, &self.tail(offsets)?)).await;
+                return Box::pin(self.tiered_at_or_after(time)).await?.map_or(local, |stamp| Ok(Some(stamp)));
             }
             OffsetQuery::ArrivedSince(time) => {
-                match disk_read::cold(|| self.arrived_since(time, &self.tail(offsets)?)).await? {
+                let local = disk_read::cold(|| self.arrived_since(time, &self.tail(offsets)?)).await?;
+                match Box::pin(self.tiered_arrived_since(time)).await?.or(local) {
                     Some(stamp) => return Ok(Some(stamp)),
                     None => offsets.last_stable_offset.max(self.log_start()?),
                 }
             }
-            OffsetQuery::MaxTimestamp => return disk_read::cold(|| self.greatest(&self.tail(offsets)?)).await,
+            OffsetQuery::MaxTimestamp => {
+                let local = disk_read::cold(|| self.greatest(&self.tail(offsets)?)).await?;
+                return Box::pin(self.greatest_with_tiered(local)).await;
+            }
         };
         Ok(Some((offset, TimestampMs(-1))))
     }
 
     /// The first applied record before `end` that arrived at or after a time.
-    pub(crate) fn applied_since(&self, time: TimestampMs, end: Offset) -> ItemResult<Option<Offset>> {
+    pub(crate) async fn applied_since(&self, time: TimestampMs, end: Offset) -> ItemResult<Option<Offset>> {
         let tail = Tail { term: self.replica.leadership().term, batches: Vec::new(), high_watermark: end };
-        Ok(self.arrived_since(time, &tail)?.map(|(offset, _)| offset))
+        let local = disk_read::cold(|| self.arrived_since(time, &tail)).await?;
+        Ok(self.tiered_arrived_since(time).await?.or(local).map(|(offset, _)| offset))
     }
 
-    /// The first retained, visible record that arrived at or after a time, and its arrival time. It reads no batch.
+    /// The first tiered record at or after a timestamp.
+    async fn tiered_at_or_after(&self, time: TimestampMs) -> ItemResult<Option<Stamp>> {
+        let Some(Range { start: mut from, end }) = self.tiered_from(Offset(0))? else { return Ok(None) };
+        loop {
+            let find = || reader::find_run_by_time(&*self.replica.tables(), self.partition, from, time);
+            let found = disk_read::cold(find).await.map_err(storage)?;
+            let Some(run) = found.filter(|run| run.base_offset < end) else { return Ok(None) };
+            let loaded = self.load_run(run, Part::Whole).await?;
+            for each in loaded.batches_from(from) {
+                if each.batch.row.max_timestamp >= time
+                    && let Some(stamp) = disk_read::cold(|| first_in(TimedBatch::of_run(each)?, from, time)).await?
+                {
+                    return Ok(Some(stamp));
+                }
+            }
+            // The matching record is before the log start.
+            from = run.end_offset;
+        }
+    }
+
+    /// The first record with the greatest timestamp, given that of the local records. It loads a run only if that may hold it.
+    async fn greatest_with_tiered(&self, local: Option<Stamp>) -> ItemResult<Option<Stamp>> {
+        let Some(tiered) = self.tiered_from(Offset(0))? else { return Ok(local) };
+        let (start, mut greatest) = (tiered.start, local);
+        // From the newest to the oldest, because the older record wins a tie.
+        for run in disk_read::cold(|| self.greatest_runs(tiered, local)).await?.into_iter().rev() {
+            if greatest.is_some_and(|(_, time)| time > run.max_timestamp) {
+                continue;
+            }
+            let loaded = self.load_run(run, Part::Whole).await?;
+            let Some((first, rest)) = loaded.batches_from(start).split_first() else { continue };
+            let highest = rest.iter().rev().max_by_key(|each| each.batch.row.max_timestamp);
+            // The row of the first batch may cover deleted records.
+            for each in [highest.unwrap_or(first), first] {
+                greatest = later(disk_read::cold(|| greatest_in(TimedBatch::of_run(each)?, start)).await?, greatest);
+            }
+        }
+        Ok(greatest)
+    }
+
+    /// The first run, whose row may cover deleted records, and the first of the others with their greatest timestamp.
+    fn greatest_runs(&self, tiered: Range<Offset>, local: Option<Stamp>) -> ItemResult<Vec<RunRow>> {
+        let (tables, partition) = (self.replica.tables(), self.partition);
+        let first = self.runs_in(tiered.clone(), 1)?.pop();
+        let last = self.runs_in(tiered.end.plus(-1)..tiered.end, 1)?.pop();
+        let last = last.filter(|last| local.is_none_or(|(_, time)| time <= last.running_max_timestamp));
+        let (Some(first), Some(last)) = (first, last) else { return Ok(Vec::new()) };
+        let found = reader::find_run_by_time(&*tables, partition, first.end_offset, last.running_max_timestamp);
+        let mut highest = found.map_err(storage)?.filter(|run| run.base_offset < tiered.end);
+        if highest.is_none() {
+            // The maximum is in the first run or deleted. This is rare, so scan every run.
+            let visit = |run: &RunRow| {
+                let is_local = run.base_offset >= tiered.end;
+                if !is_local && highest.is_none_or(|highest| run.max_timestamp > highest.max_timestamp) {
+                    highest = Some(*run);
+                }
+                is_local
+            };
+            reader::first_run(&*tables, partition, first.end_offset, visit).map_err(storage)?;
+        }
+        Ok([first].into_iter().chain(highest).collect())
+    }
+
+    /// The first local, visible record that arrived at or after a time, and its arrival time. It reads no batch.
     fn arrived_since(&self, time: TimestampMs, tail: &Tail) -> ItemResult<Option<Stamp>> {
         let (tables, start, end) = (self.replica.tables(), self.log_start()?, tail.high_watermark);
         // A row that is applied during the search must not be taken for its result.
@@ -139,7 +240,7 @@ impl PartitionReader {
         Ok(batch.map(|batch| (batch.base_offset.max(from), batch.arrival)))
     }
 
-    /// The first retained, visible record at or after a timestamp.
+    /// The first local, visible record at or after a timestamp.
     fn at_or_after(&self, time: TimestampMs, tail: &Tail) -> ItemResult<Option<Stamp>> {
         let (tables, mut from) = (self.replica.tables(), self.log_start()?);
         while let Some(batch) = reader::find_batch_by_time(&*tables, self.partition, from, time).map_err(storage)?
@@ -159,7 +260,7 @@ impl PartitionReader {
         Ok(None)
     }
 
-    /// The first retained, visible record with the greatest timestamp.
+    /// The first local, visible record with the greatest timestamp.
     fn greatest(&self, tail: &Tail) -> ItemResult<Option<Stamp>> {
         let (tables, start, end) = (self.replica.tables(), self.log_start()?, tail.high_watermark);
         let (mut greatest, mut from) = (None, start);
@@ -178,7 +279,7 @@ impl PartitionReader {
         Ok(greatest)
     }
 
-    /// Skips batches whose consume queue filter excludes the name, without reading them. Stops at unapplied batches.
+    /// Skips batches whose consume queue filter excludes the name, without reading them. Stops at unapplied or tiered batches.
     fn may_hold(&self, high_watermark: Offset, NameSearch { from, name }: NameSearch) -> ItemResult<Offset> {
         let offsets = from.max(self.log_start()?)..high_watermark;
         self.skip_batches(offsets, SEARCHED_PAGES_MAX, &|batch| batch.row.filter.names.may_hold(name))

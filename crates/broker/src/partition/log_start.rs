@@ -1,10 +1,10 @@
-//! Advancing log start offsets in bounded steps.
+//! Advancing log start offsets and local starts in bounded steps.
 //!
-//! A replica visits delivered deferred messages and compacted batches one by one as the log start passes them, which
+//! A replica visits delivered deferred messages and compacted batches one by one as the local start passes them, which
 //! blocks apply.
 
 use duolog_replication::{CommandResponse, ProposeError};
-use duolog_state::command::{Command, PartitionCommand};
+use duolog_state::command::{Command, PartitionCommand, TierCommand};
 use duolog_state::{Response, StateError, TableReader, reader};
 use duolog_types::{FlushPolicy, Offset, TopicPartition};
 
@@ -13,11 +13,21 @@ use crate::replica::Replica;
 /// Maximum deferred messages, and compacted batches, per step.
 pub(crate) const LATE_MAX: usize = 5_000;
 
-/// Advances a log start offset past at most `late_max` deferred messages and compacted batches per step. Returns the
+/// The start that is advanced.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Start {
+    /// The records below it are deleted.
+    Log,
+    /// The records below it are only in the bucket.
+    Local,
+}
+
+/// Advances a start past at most `late_max` deferred messages and compacted batches per step. Returns the
 /// last response.
 pub(crate) async fn advance(
     replica: &Replica,
     partition: TopicPartition,
+    start: Start,
     offset: Offset,
     late_max: usize,
 ) -> Result<Response, ProposeError> {
@@ -25,10 +35,13 @@ pub(crate) async fn advance(
         let step = step_end(&*replica.tables(), partition, late_max);
         let step = step.map_err(|error| ProposeError::Unknown(error.to_string()))?;
         let to = step.map_or(offset, |step| step.min(offset));
-        let command = Command::Partitions(PartitionCommand::AdvanceLogStart { partition, offset: to });
+        let command = match start {
+            Start::Log => Command::Partitions(PartitionCommand::AdvanceLogStart { partition, offset: to }),
+            Start::Local => Command::Tier(TierCommand::AdvanceLocalStart { partition, offset: to }),
+        };
         let (_, CommandResponse(response)) =
             replica.group().propose_command(command.encode(), FlushPolicy::Now).await?;
-        if to == offset || !matches!(response, Response::LogStart { .. }) {
+        if to == offset || !matches!(response, Response::LogStart { .. } | Response::Ok) {
             return Ok(response);
         }
     }

@@ -18,6 +18,8 @@ pub(crate) mod records;
 pub(crate) mod retention;
 mod search;
 pub(crate) mod split_delayed;
+pub(crate) mod tiered;
+mod tiered_read;
 pub(crate) mod validator;
 
 use std::sync::Arc;
@@ -28,6 +30,7 @@ use crate::activity::{NodeCounters, Volume};
 use crate::metadata::cache::MetadataCache;
 use crate::partition::read_ahead::ReadAhead;
 use crate::partition::reader::PartitionReader;
+use crate::partition::tiered::RunCache;
 use crate::replica::manager::ReplicaManager;
 
 /// The service that writes and reads partitions.
@@ -37,6 +40,7 @@ pub struct PartitionService {
     pub(crate) metadata: Arc<MetadataCache>,
     pub(crate) counters: Arc<NodeCounters>,
     pub(crate) read_ahead: Arc<ReadAhead>,
+    pub(crate) run_cache: Arc<RunCache>,
 }
 
 impl PartitionService {

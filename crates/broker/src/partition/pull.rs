@@ -13,6 +13,7 @@ use crate::partition::PartitionService;
 use crate::partition::read_ahead::{ReadAhead, WINDOW_BYTES_MAX, Window};
 use crate::partition::reader::{EndOffsets, LongPoll, PartitionReader};
 use crate::partition::records::{self, RecordScan};
+use crate::partition::tiered::ReadResult;
 
 /// The most pulls for which a cold pull reads ahead.
 const PULLS_AHEAD_MAX: usize = 8;
@@ -21,7 +22,7 @@ impl PartitionService {
     /// Reads a partition without storing any state. Empty on timeout.
     ///
     /// # Errors
-    /// `OffsetOutOfRange`; `InvalidRequest` for a filter that cannot be parsed.
+    /// `OffsetOutOfRange`; `InvalidRequest` for a filter that cannot be parsed; `Storage` if the bucket fails or is too slow.
     pub async fn pull(&self, pull: Pull) -> ItemResult<Pulled> {
         let filter = CompiledFilter::new(&pull.filter)?;
         let reader = self.reader(&pull.topic, pull.partition)?;
@@ -51,7 +52,10 @@ impl PartitionService {
             collector.add_from_window(&self.read_ahead, term);
             if !collector.is_full() {
                 let from = collector.pulled.next_offset;
-                reader.run(from, || collector.fill().map(|()| collector.read_window(&self.read_ahead, term))).await?;
+                let read = || collector.fill().map(|()| collector.read_window(&self.read_ahead, term));
+                if let Err(error) = reader.run(from, read).await {
+                    poll.set_error(error)?;
+                }
             }
             if !pulled.records.is_empty() || poll.has_expired() {
                 self.count_consumed(&reader, Some(&pull.group), pulled.records.iter().map(Volume::of_record));
@@ -112,7 +116,7 @@ impl Collector<'_> {
     }
 
     /// Reads until the response is full or the scan's budget is spent.
-    fn fill(&mut self) -> ItemResult<()> {
+    fn fill(&mut self) -> ReadResult<()> {
         let end = self.pulled.last_stable_offset;
         let mut scan = RecordScan::new(self.reader, self.filter, end);
         while !self.is_full() && self.pulled.next_offset < end && scan.has_budget(self.held_bytes) {
@@ -120,7 +124,7 @@ impl Collector<'_> {
                 Ok((reached, page)) if page.is_empty() && reached == self.pulled.next_offset => break,
                 Ok(read) => read,
                 Err(error) if self.pulled.records.is_empty() => return Err(error),
-                // Return the records before the corruption.
+                // Return the records before a corruption or a miss.
                 Err(_) => break,
             };
             self.pulled.next_offset = reached;

@@ -1,6 +1,7 @@
 //! The partition reader: the leader check, the range check, the batch read and the long poll of all consumers.
 //!
-//! It reads the leader's tail first, then the consume queue and the segments. [`super::records`] decodes its batches.
+//! It reads the leader's tail first, then the consume queue and the segments, and then the bucket ([`super::tiered_read`]).
+//! [`super::records`] decodes its batches.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -12,6 +13,7 @@ use duolog_record::BatchView;
 use duolog_record::group::GroupId;
 use duolog_state::{TableReader, reader};
 use duolog_types::{Offset, Term, TimestampMs, TopicPartition};
+use futures_util::future::{BoxFuture, select_all};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 use tokio::time::{Instant, timeout_at};
@@ -21,6 +23,7 @@ use crate::api::{AbortedTransaction, EpochCheck, ItemResult, TopicRef};
 use crate::error::BrokerError;
 use crate::metadata::image::{PartitionLocation, Topic};
 use crate::partition::PartitionService;
+use crate::partition::tiered::{Access, LOAD_WAIT, Miss, ReadError, ReadResult};
 use crate::replica::leader_log::LeaderLog;
 use crate::replica::purgatory::Registration;
 use crate::replica::read::{self, BatchRef};
@@ -32,6 +35,8 @@ pub(super) const FIRST_ROWS: usize = 64;
 const RANGE_BATCH_BYTES: usize = 16 << 10;
 /// Rows per page of a scan that reads only the consume queue.
 const PAGE_ROWS: usize = 1_024;
+/// How long an empty fetch or receive waits for the bucket, if its own wait is shorter. It is Kafka's `remote.fetch.max.wait.ms`.
+pub(crate) const MISS_WAIT: Duration = Duration::from_millis(500);
 
 /// A partition and this node's replica of it. Call [`Self::check_leader`] before each read for a client.
 pub(crate) struct PartitionReader {
@@ -63,6 +68,14 @@ pub(super) struct ReadLimits {
     pub(super) at_least_one: bool,
     /// Whether to read without the leader's tail.
     pub(super) applied_only: bool,
+    pub(super) access: Access,
+}
+
+/// What the records of a batch do not store themselves.
+pub(super) struct BatchFacts {
+    pub(super) arrival: TimestampMs,
+    /// The transaction checks of a tiered half message. The tables have those of a local one.
+    pub(super) checks: u32,
 }
 
 /// The result of a read.
@@ -81,6 +94,8 @@ enum Page {
     Located(Vec<BatchRef>),
     /// A verified range of a pack, within the limits.
     Packed { batches: Vec<Bytes>, volume: Volume, ended_by: RangeEnd },
+    /// These offsets are only in the bucket.
+    Tiered(Range<Offset>),
 }
 
 /// What ended a range of a pack.
@@ -203,20 +218,20 @@ impl PartitionReader {
     }
 
     /// Reads from the batch that holds the first offset. The range ends at the high watermark at most.
-    pub(super) fn read_batches(&self, offsets: Range<Offset>, limits: ReadLimits) -> ItemResult<Batches> {
+    pub(super) fn read_batches(&self, offsets: Range<Offset>, limits: ReadLimits) -> ReadResult<Batches> {
         self.read_batches_with(offsets, limits, None)
     }
 
-    /// As [`Self::read_batches`]. `arrivals` gets the arrival time of each returned batch, which takes a row per batch.
+    /// As [`Self::read_batches`]. `facts` gets those of each returned batch, which takes a row per batch.
     pub(super) fn read_batches_with(
         &self,
         offsets: Range<Offset>,
         limits: ReadLimits,
-        mut arrivals: Option<&mut Vec<TimestampMs>>,
-    ) -> ItemResult<Batches> {
+        mut facts: Option<&mut Vec<BatchFacts>>,
+    ) -> ReadResult<Batches> {
         let mut read = Batches::default();
         let (mut next, mut total) = (offsets.start, 0_usize);
-        let mut tries_pack = arrivals.is_none();
+        let mut tries_pack = facts.is_none();
         while next < offsets.end.min(limits.needed_end) && read.records.len() < limits.batches_max {
             let (bytes_max, batches_max) =
                 (limits.bytes_max.saturating_sub(total), limits.batches_max - read.records.len());
@@ -239,8 +254,9 @@ impl PartitionReader {
                     (next, tries_pack) = (end, ended_by == RangeEnd::PackEnd);
                     continue;
                 }
-                Err(_) if !read.records.is_empty() => return Ok(read),
-                Err(error) => return Err(error),
+                Ok((Page::Tiered(_), _)) | Err(_) if !read.records.is_empty() => return Ok(read),
+                Ok((Page::Tiered(tiered), _)) => return self.read_tiered(tiered, offsets.end, limits, facts),
+                Err(error) => return Err(error.into()),
             };
             let mut count = 0;
             for batch in &batches {
@@ -259,10 +275,13 @@ impl PartitionReader {
                     }
                     // Serve the batches before a corrupt one. The next fetch starts at it and fails.
                     Err(_) if !read.records.is_empty() => return Ok(Batches { is_truncated: false, ..read }),
-                    Err(error) => return Err(error),
+                    // The local copy may have been deleted since its row was read.
+                    Err(error) => {
+                        return self.read_tiered(self.tiered_from(next)?.ok_or(error)?, offsets.end, limits, facts);
+                    }
                 }
-                if let Some(arrivals) = &mut arrivals {
-                    arrivals.push(batch.arrival);
+                if let Some(facts) = &mut facts {
+                    facts.push(BatchFacts { arrival: batch.arrival, checks: 0 });
                 }
             }
             if read.is_truncated || end <= next {
@@ -295,6 +314,11 @@ impl PartitionReader {
         }
         let tables = self.replica.tables();
         let first = reader::find_batch(&*tables, partition, offset).map_err(storage)?;
+        if first.is_none()
+            && let Some(tiered) = self.tiered_from(offset)?
+        {
+            return Ok((Page::Tiered(tiered), offset));
+        }
         if tries_pack
             && let Some(first) = &first
             && let Some(page) = self.read_packed(&*tables, first, offsets.end, limits)?
@@ -311,6 +335,11 @@ impl PartitionReader {
             None => (offset..offsets.end, rows_max),
         };
         let rest = reader::batches_in(&*tables, partition, rest, limit).map_err(storage)?;
+        // The local start may have passed some rows since the first one was read.
+        let has_gap = first.is_none_or(|first| rest.first().is_some_and(|next| next.base_offset > first.end_offset()));
+        if has_gap && let Some(tiered) = self.tiered_from(offset)? {
+            return Ok((Page::Tiered(tiered), offset));
+        }
         let mut rows: Vec<reader::Batch> = first.into_iter().chain(rest).collect();
         rows.retain(|batch| batch.end_offset() <= offsets.end);
         let end = rows.last().map_or(offset, reader::Batch::end_offset);
@@ -358,7 +387,7 @@ impl PartitionReader {
     }
 
     /// The first offset of a batch that may match, or the offset reached after `pages_max` pages of the consume queue.
-    /// It reads no batch, and stops at the first unapplied one.
+    /// It reads no batch, and stops at the first unapplied or tiered one.
     pub(super) fn skip_batches(
         &self,
         offsets: Range<Offset>,
@@ -367,11 +396,18 @@ impl PartitionReader {
     ) -> ItemResult<Offset> {
         let (tables, mut reached) = (self.replica.tables(), offsets.start);
         // Many filters match most batches, and then one row decides.
-        if reader::find_batch(&*tables, self.partition, reached).map_err(storage)?.as_ref().is_some_and(may_match) {
+        let stops = match reader::find_batch(&*tables, self.partition, reached).map_err(storage)? {
+            Some(first) => may_match(&first),
+            None => self.tiered_from(reached)?.is_some(),
+        };
+        if stops {
             return Ok(reached);
         }
         for _ in 0..pages_max {
             let page = reader::scan_batches(&*tables, self.partition, reached, PAGE_ROWS).map_err(storage)?;
+            if page.first().is_some_and(|first| first.base_offset > reached) && self.tiered_from(reached)?.is_some() {
+                break;
+            }
             for batch in &page {
                 if batch.end_offset() > offsets.end || may_match(batch) {
                     return Ok(reached);
@@ -416,7 +452,10 @@ impl PartitionReader {
 
 /// The wait between two reads of a fetch, a pull or a receive.
 pub(crate) struct LongPoll<'a> {
+    started_at: Instant,
     deadline: Instant,
+    /// The runs that the last read lacked, and how long after the start they are still awaited.
+    misses: (Vec<Miss>, Duration),
     group: Option<&'a GroupId>,
     /// `None` until the first wait, which most requests never reach.
     registered: Option<(Arc<Notify>, Vec<Registration>)>,
@@ -425,11 +464,33 @@ pub(crate) struct LongPoll<'a> {
 impl<'a> LongPoll<'a> {
     /// Starts a poll. The polls of one `group` compete for messages.
     pub(crate) fn new(wait_max: Duration, group: Option<&'a GroupId>) -> Self {
-        Self { deadline: Instant::now() + wait_max, group, registered: None }
+        let started_at = Instant::now();
+        Self { started_at, deadline: started_at + wait_max, misses: Default::default(), group, registered: None }
+    }
+
+    /// Ends the next wait when one of these loads ends. Until then, the poll lasts at least `wait_min`.
+    pub(crate) fn set_misses(&mut self, misses: Vec<Miss>, wait_min: Duration) {
+        self.misses = (misses, wait_min);
+    }
+
+    /// Fails a pull, unless the error is a miss for which it can still wait. An empty pull would mean that no message follows.
+    pub(crate) fn set_error(&mut self, error: ReadError) -> ItemResult<()> {
+        match error {
+            ReadError::Failed(error) => Err(error),
+            ReadError::Miss(miss) => {
+                self.set_misses(vec![miss.clone()], LOAD_WAIT);
+                if self.has_expired() { Err(miss.timed_out()) } else { Ok(()) }
+            }
+        }
+    }
+
+    fn deadline(&self) -> Instant {
+        let (misses, wait_min) = &self.misses;
+        if misses.is_empty() { self.deadline } else { self.deadline.max(self.started_at + *wait_min) }
     }
 
     pub(crate) fn has_expired(&self) -> bool {
-        Instant::now() >= self.deadline
+        Instant::now() >= self.deadline()
     }
 
     /// Returns when the caller should read again: after a change of a partition, after `pause_max`, or at the deadline.
@@ -440,15 +501,11 @@ impl<'a> LongPoll<'a> {
         readers: impl IntoIterator<Item = &'r PartitionReader>,
         pause_max: Option<Duration>,
     ) {
-        match (&self.registered, pause_max) {
-            (None, _) => self.register(readers),
-            (Some(_), Some(Duration::ZERO)) => tokio::task::yield_now().await,
-            (Some((wakeup, _)), _) => {
-                let until = pause_max.map_or(self.deadline, |pause| self.deadline.min(Instant::now() + pause));
-                // The caller reads again after a timeout too.
-                let _ = timeout_at(until, wakeup.notified()).await;
-            }
+        match &self.registered {
+            None => self.register(readers),
+            Some((wakeup, _)) => self.sleep(wakeup.notified(), pause_max).await,
         }
+        self.misses.0.clear();
     }
 
     /// As [`Self::wait`], for a poll without a group. Returns the partitions that have changed, or `None` if any may have.
@@ -458,19 +515,33 @@ impl<'a> LongPoll<'a> {
         readers: impl IntoIterator<Item = &'r PartitionReader>,
         pause_max: Option<Duration>,
     ) -> Option<BTreeSet<TopicPartition>> {
-        let was_registered = self.registered.is_some();
+        let (was_registered, deadline) = (self.registered.is_some(), self.deadline());
         self.wait(readers, pause_max).await;
-        let (_, registrations) = self.registered.as_ref().filter(|_| was_registered && !self.has_expired())?;
+        let (_, registrations) = self.registered.as_ref().filter(|_| was_registered && Instant::now() < deadline)?;
         Some(registrations.iter().flat_map(Registration::take_changed).collect())
     }
 
     /// As [`Self::wait`], for a poll that has its own wakeup. The caller creates `wakeup` before it reads.
-    pub(crate) async fn wait_for(&self, wakeup: Notified<'_>, pause_max: Duration) {
-        if pause_max.is_zero() {
+    pub(crate) async fn wait_for(&mut self, wakeup: Notified<'_>, pause_max: Duration) {
+        self.sleep(wakeup, Some(pause_max)).await;
+        self.misses.0.clear();
+    }
+
+    async fn sleep(&self, wakeup: Notified<'_>, pause_max: Option<Duration>) {
+        if pause_max == Some(Duration::ZERO) {
             return tokio::task::yield_now().await;
         }
+        let until = pause_max.map_or(self.deadline(), |pause| self.deadline().min(Instant::now() + pause));
         // The caller reads again after a timeout too.
-        let _ = timeout_at(self.deadline.min(Instant::now() + pause_max), wakeup).await;
+        if self.misses.0.is_empty() {
+            let _ = timeout_at(until, wakeup).await;
+        } else {
+            let mut events: Vec<BoxFuture<'_, ()>> = vec![Box::pin(wakeup)];
+            for miss in &self.misses.0 {
+                events.push(Box::pin(miss.wait()));
+            }
+            let _ = timeout_at(until, select_all(events)).await;
+        }
     }
 
     fn register<'r>(&mut self, readers: impl IntoIterator<Item = &'r PartitionReader>) {

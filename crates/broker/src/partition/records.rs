@@ -16,7 +16,8 @@ use crate::api::ItemResult;
 use crate::api::properties::{CHECK_TIMES, is_transactional};
 use crate::error::BrokerError;
 use crate::filter::CompiledFilter;
-use crate::partition::reader::{PartitionReader, ReadLimits};
+use crate::partition::reader::{BatchFacts, PartitionReader, ReadLimits};
+use crate::partition::tiered::{Access, ReadResult, until_loaded};
 use crate::replica::{Replica, storage};
 
 /// Bytes per read.
@@ -54,15 +55,15 @@ impl<'a> RecordScan<'a> {
 
     /// Skips the batches that the filter excludes, then reads for a caller that needs `capacity` records. Returns the
     /// offset reached and the records there, which the caller still has to filter.
-    pub(crate) fn read(&mut self, offset: Offset, capacity: usize) -> ItemResult<(Offset, Vec<Record>)> {
+    pub(crate) fn read(&mut self, offset: Offset, capacity: usize) -> ReadResult<(Offset, Vec<Record>)> {
         // A second read shows that the caller needs more records than it can take, or that offsets have no record.
         let records_max = if self.scanned_bytes == 0 { capacity.max(RECORDS_MIN) } else { usize::MAX };
-        self.read_at_most(offset, capacity, records_max)
+        self.read_at_most(offset, capacity, records_max, Access::Sequential)
     }
 
     /// As [`Self::read`], for a caller that expects to discard most records. It decodes its batches to their end.
-    pub(super) fn read_whole_batches(&mut self, offset: Offset, capacity: usize) -> ItemResult<(Offset, Vec<Record>)> {
-        self.read_at_most(offset, capacity, usize::MAX)
+    pub(super) fn read_whole_batches(&mut self, offset: Offset, capacity: usize) -> ReadResult<(Offset, Vec<Record>)> {
+        self.read_at_most(offset, capacity, usize::MAX, Access::Lookup)
     }
 
     fn read_at_most(
@@ -70,11 +71,13 @@ impl<'a> RecordScan<'a> {
         offset: Offset,
         capacity: usize,
         records_max: usize,
-    ) -> ItemResult<(Offset, Vec<Record>)> {
+        access: Access,
+    ) -> ReadResult<(Offset, Vec<Record>)> {
         let Self { reader, filter, stable_end, .. } = *self;
         self.scanned_bytes += READ_BYTES;
         let start = match filter {
             CompiledFilter::Tags(..) => {
+                let offset = reader.skip_runs(offset..stable_end, filter)?;
                 reader.skip_batches(offset..stable_end, 1, &|batch| filter.may_match(batch.row.filter.tags))?
             }
             CompiledFilter::All | CompiledFilter::Sql(_) => offset,
@@ -84,7 +87,7 @@ impl<'a> RecordScan<'a> {
             CompiledFilter::All => capacity.max(RECORDS_MIN) + 1,
             CompiledFilter::Tags(..) | CompiledFilter::Sql(_) => capacity.max(BATCHES_MIN_FILTERED),
         };
-        let page = read_page(reader, start..stable_end, stable_end, batches_max, records_max)?;
+        let page = read_page(reader, start..stable_end, stable_end, batches_max, records_max, access)?;
         self.scanned_bytes += page.records.len() * filter.cost_bytes();
         // If no batch has records, continue after them.
         Ok((if page.records.is_empty() { page.end } else { start }, page.records))
@@ -93,13 +96,19 @@ impl<'a> RecordScan<'a> {
 
 impl PartitionReader {
     /// Reads one record; `None` if it was deleted. Fails at or beyond the last stable offset, where it may still appear.
-    pub(crate) fn record_at(&self, offset: Offset, stable_end: Offset) -> ItemResult<Option<Record>> {
+    pub(crate) fn record_at(&self, offset: Offset, stable_end: Offset) -> ReadResult<Option<Record>> {
         if offset >= stable_end {
-            return Err(BrokerError::LeaderNotAvailable);
+            return Err(BrokerError::LeaderNotAvailable.into());
         }
-        let mut record = read_page(self, offset..offset.plus(1), stable_end, 1, 1)?.records.into_iter().next();
+        let mut record =
+            read_page(self, offset..offset.plus(1), stable_end, 1, 1, Access::Lookup)?.records.into_iter().next();
         record.iter_mut().for_each(detach);
         Ok(record)
+    }
+
+    /// As [`Self::record_at`], and waits for the disk or the bucket.
+    pub(crate) async fn load_record(&self, offset: Offset, stable_end: Offset) -> ItemResult<Option<Record>> {
+        until_loaded(|| self.run(offset, move || self.record_at(offset, stable_end))).await
     }
 }
 
@@ -117,17 +126,19 @@ fn read_page(
     stable_end: Offset,
     batches_max: usize,
     records_max: usize,
-) -> ItemResult<Page> {
+    access: Access,
+) -> ReadResult<Page> {
     let (replica, partition) = (&reader.replica, reader.partition);
     let needed_end = Offset(offsets.start.0.saturating_add_unsigned(records_max as u64));
-    let limits = ReadLimits { bytes_max: READ_BYTES, batches_max, needed_end, at_least_one: true, applied_only: false };
+    let limits =
+        ReadLimits { bytes_max: READ_BYTES, batches_max, needed_end, at_least_one: true, applied_only: false, access };
     let mut page = Page { records: Vec::new(), end: offsets.start };
     let (mut decoded_bytes, mut has_transactions) = (0, false);
-    let mut arrivals = Vec::new();
-    let batches = reader.read_batches_with(offsets.start..stable_end, limits, Some(&mut arrivals))?.records;
+    let mut facts = Vec::new();
+    let batches = reader.read_batches_with(offsets.start..stable_end, limits, Some(&mut facts))?.records;
     let aborted = reader.aborted_in(offsets.start, &batches)?;
     page.records.reserve(batches.len());
-    for (bytes, arrival) in batches.into_iter().zip(arrivals) {
+    for (bytes, BatchFacts { arrival, checks }) in batches.into_iter().zip(facts) {
         let count_before = page.records.len();
         if count_before == records_max || decoded_bytes > DECOMPRESSED_BYTES_MAX {
             break;
@@ -149,7 +160,12 @@ fn read_page(
         };
         let bytes = decode_records(&batch, offsets.clone(), &mut page.records, records_max, skip).map_err(storage)?;
         decoded_bytes += bytes + skipped_bytes;
-        page.records[count_before..].iter_mut().for_each(|record| record.arrival = arrival);
+        for record in &mut page.records[count_before..] {
+            record.arrival = arrival;
+            if checks > 0 {
+                record.headers.push(RecordHeader::text(CHECK_TIMES, checks.to_string()));
+            }
+        }
     }
     // The outcomes of transactions are deleted with their records, which may have happened after those were read.
     if has_transactions {
@@ -227,7 +243,7 @@ fn decode_records(
     Ok(bytes)
 }
 
-/// Adds the number of transaction checks to a committed half message.
+/// Adds the number of transaction checks to a committed half message that is local.
 fn add_check_times(replica: &Replica, partition: TopicPartition, record: &mut Record) -> ItemResult<()> {
     let tables = replica.tables();
     let offsets = record.offset..Offset(record.offset.0 + 1);
@@ -262,6 +278,7 @@ mod tests {
             partitions,
             numbers: vec![0],
             config,
+            was_compacted: false,
             created: TimestampMs(1),
             version: 1,
         };

@@ -1,6 +1,6 @@
-//! Retention: leaders advance log start offsets.
+//! Retention: leaders advance log start offsets, and the local starts of tiered topics.
 //!
-//! Log start offsets are replicated (`AdvanceLogStart`), which deletes rows. The log cleaner of each replica then frees the disk.
+//! Both are replicated, which deletes rows. The log cleaner of each replica then frees the disk.
 
 use std::io;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use duolog_state::{StateError, reader};
 use duolog_types::{Offset, TimestampMs, TopicPartition};
 use futures_util::{StreamExt, TryFutureExt, TryStreamExt, stream};
 
-use crate::partition::log_start;
+use crate::partition::log_start::{self, Start};
 use crate::replica::Replica;
 
 /// After this time, the remaining work is left to the next check.
@@ -28,17 +28,17 @@ pub(crate) async fn run(replica: Arc<Replica>, interval: Duration) {
         if replica.subscribe_serving().borrow().is_some() {
             let group = replica.clone();
             match blocking(move || overdue(&group).map_err(io::Error::other)).await {
-                Ok(log_starts) => advance(&replica, log_starts).await,
+                Ok(starts) => advance(&replica, starts).await,
                 Err(error) => tracing::error!(broker_group = %replica.id(), %error, "failed to check retention"),
             }
         }
     }
 }
 
-/// The new log start offsets that retention requires.
-fn overdue(replica: &Replica) -> Result<Vec<(TopicPartition, Offset)>, StateError> {
+/// The new starts that retention and local retention require.
+fn overdue(replica: &Replica) -> Result<Vec<(TopicPartition, Start, Offset)>, StateError> {
     let (tables, now) = (replica.tables(), replica.clock().confirmed());
-    let mut log_starts = Vec::new();
+    let mut starts = Vec::new();
     for (topic, row) in reader::hosted_topics(&*tables)? {
         let TopicRow::Live { partitions, config, .. } = row else { continue };
         for partition in partitions.into_iter().map(|partition| TopicPartition { topic, partition }) {
@@ -53,20 +53,32 @@ fn overdue(replica: &Replica) -> Result<Vec<(TopicPartition, Offset)>, StateErro
             };
             // `None` is below every offset.
             if let Some(offset) = by_time.max(by_size).filter(|offset| *offset > row.log_start) {
-                log_starts.push((partition, offset));
+                starts.push((partition, Start::Log, offset));
+            }
+            if let Some((tiering, now)) = config.tiering().zip(now)
+                && row.local_start < row.upload_start()
+                && let Ok(Some((high_watermark, _))) = replica.ends(partition)
+            {
+                // The leader's tail still points to the applied batches that are not visible yet.
+                let end = row.upload_start().min(high_watermark);
+                let offset = reader::local_retention_end(&*tables, partition, tiering, now)?.min(end);
+                if offset > row.local_start {
+                    starts.push((partition, Start::Local, offset));
+                }
             }
         }
     }
-    Ok(log_starts)
+    Ok(starts)
 }
 
 /// Bounded by a timeout, because a proposal waits for ever without a quorum.
-async fn advance(replica: &Replica, log_starts: Vec<(TopicPartition, Offset)>) {
+async fn advance(replica: &Replica, starts: Vec<(TopicPartition, Start, Offset)>) {
     // Advances that are applied together cost little more than one.
-    let late_max = log_start::LATE_MAX / log_starts.len().clamp(1, ADVANCED_AT_ONCE);
-    let advanced = stream::iter(log_starts).map(Ok).try_for_each_concurrent(ADVANCED_AT_ONCE, |(partition, offset)| {
-        log_start::advance(replica, partition, offset, late_max).map_ok(drop)
-    });
+    let late_max = log_start::LATE_MAX / starts.len().clamp(1, ADVANCED_AT_ONCE);
+    let advanced =
+        stream::iter(starts).map(Ok).try_for_each_concurrent(ADVANCED_AT_ONCE, |(partition, start, offset)| {
+            log_start::advance(replica, partition, start, offset, late_max).map_ok(drop)
+        });
     match tokio::time::timeout(ADVANCE_TIMEOUT, advanced).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => {

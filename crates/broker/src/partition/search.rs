@@ -5,10 +5,11 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::time::Duration;
 
 use duolog_record::{NameSearch, Record};
 use duolog_types::{Offset, TimestampMs, TopicPartition};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::api::search::{Criterion, Search, Searched};
 use crate::api::{ItemResult, OffsetQuery};
@@ -16,11 +17,14 @@ use crate::filter::CompiledFilter;
 use crate::partition::PartitionService;
 use crate::partition::reader::PartitionReader;
 use crate::partition::records::{self, RecordScan};
+use crate::partition::tiered::{Part, until_loaded};
 
 /// The offsets in the first window.
 const FIRST_WINDOW: i64 = 1_024;
 /// Records per read where the consume queue's filters exclude nothing.
 const UNFILTERED_RECORDS: usize = 256;
+/// How long a report of lag waits for the bucket, per queue.
+const ARRIVAL_WAIT: Duration = Duration::from_millis(100);
 
 impl PartitionService {
     /// The message at an offset; `None` if there is none.
@@ -33,7 +37,27 @@ impl PartitionService {
         if !(reader.log_start()?..stable_end).contains(&offset) {
             return Ok(None);
         }
-        reader.run(offset, || reader.record_at(offset, stable_end)).await
+        reader.load_record(offset, stable_end).await
+    }
+
+    /// When the message at an offset arrived; `None` if there is none. Reports of lag must work without the bucket. If that is
+    /// slow or fails, the result is the time at which the message's run begins.
+    ///
+    /// # Errors
+    /// As [`Self::search`].
+    pub async fn arrival_at(&self, partition: TopicPartition, offset: Offset) -> ItemResult<Option<TimestampMs>> {
+        let reader = self.reader_by_id(partition)?;
+        let Some(tiered) = reader.tiered_from(offset)?.filter(|tiered| tiered.start == offset) else {
+            return Ok(self.message_at(partition, offset).await?.map(|record| record.arrival));
+        };
+        let Some(run) = reader.runs_in(tiered, 1)?.pop() else { return Ok(None) };
+        if offset.plus(1) == run.end_offset {
+            return Ok(Some(run.last_arrival));
+        }
+        Ok(match timeout(ARRIVAL_WAIT, reader.load_run(run, Part::Index)).await {
+            Ok(Ok(index)) => index.batches_from(offset).first().map(|each| each.batch.row.arrival),
+            Ok(Err(_)) | Err(_) => Some(run.first_arrival),
+        })
     }
 
     /// Finds messages by id or key. It works backwards from the ends of all partitions in turn, until it has enough.
@@ -98,7 +122,7 @@ async fn scan(
         }
         let capacity = if candidate > from { 1 } else { UNFILTERED_RECORDS };
         let read = || RecordScan::new(reader, &CompiledFilter::All, stable_end).read_whole_batches(candidate, capacity);
-        let (reached, records) = reader.run(candidate, read).await?;
+        let (reached, records) = until_loaded(|| reader.run(candidate, read)).await?;
         from = records.last().map_or(reached, |last| Offset(last.offset.0 + 1));
         if from <= candidate {
             // The remaining range is deleted or has no records.

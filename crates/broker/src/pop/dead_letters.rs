@@ -37,7 +37,7 @@ impl PopService {
             return Err(bad_receipt());
         }
         let high_watermark = reader.check_leader().await?.high_watermark;
-        match reader.run(receipt.offset, || reader.record_at(receipt.offset, high_watermark)).await? {
+        match reader.load_record(receipt.offset, high_watermark).await? {
             Some(record) => move_to_dead_letters(self, group, receipt, record).await,
             // Retention or compaction has deleted the record.
             None => acknowledge_partition(self, group, receipt.partition, &[receipt]).await.map(drop),
@@ -137,7 +137,15 @@ mod tests {
         let (mut tables, mut rows) = (MemoryTables::new(), WriteSet::default());
         for (name, number) in names.zip(0_u128..) {
             let (partitions, numbers, config) = (vec![BrokerGroupId(1)], vec![number as u32], TopicConfig::default());
-            let row = CatalogTopic { name, partitions, numbers, config, created: TimestampMs(1), version: 1 };
+            let row = CatalogTopic {
+                name,
+                partitions,
+                numbers,
+                config,
+                was_compacted: false,
+                created: TimestampMs(1),
+                version: 1,
+            };
             rows.put(TableId::Catalog, keys::catalog_topic(TopicId(number.to_be_bytes())), codec::encode(&row));
         }
         tables.write(&rows).unwrap();

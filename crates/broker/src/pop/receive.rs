@@ -28,8 +28,9 @@ use crate::api::properties::{message_group, text};
 use crate::error::BrokerError;
 use crate::filter::CompiledFilter;
 use crate::metadata::consumers;
-use crate::partition::reader::{EndOffsets, LongPoll, PartitionReader};
+use crate::partition::reader::{EndOffsets, LongPoll, MISS_WAIT, PartitionReader};
 use crate::partition::records::{self, DECOMPRESSED_BYTES_MAX, RecordScan};
+use crate::partition::tiered::{Miss, ReadError, ReadResult};
 use crate::pop::PopService;
 use crate::replica::{PARK_MAX, Replica};
 
@@ -75,6 +76,7 @@ impl PopService {
                 proposed: Vec::new(),
                 next_due: None,
                 has_more: false,
+                misses: Vec::new(),
                 held_bytes: 0,
                 parked_until: Instant::now() + PARK_MAX,
             };
@@ -91,9 +93,11 @@ impl PopService {
                 }
             }
             popped.wait_for_commits(self, &group, &mut failed).await;
+            let bucket_failure = popped.misses.iter().find_map(Miss::failure);
+            poll.set_misses(std::mem::take(&mut popped.misses), MISS_WAIT);
             if popped.delivered.is_empty()
                 && (failed.len() == readers.len() || poll.has_expired())
-                && let Some(error) = failed.pop()
+                && let Some(error) = failed.pop().or(bucket_failure)
             {
                 return Err(error);
             }
@@ -221,6 +225,8 @@ struct PopResult {
     next_due: Option<TimestampMs>,
     /// Whether a partition was not scanned to its end.
     has_more: bool,
+    /// The runs that partitions wait for. The wait follows the poll, so it holds no queue lock.
+    misses: Vec<Miss>,
     /// Memory held by the records read.
     held_bytes: usize,
     /// The deadline, shared by all partitions, for waiting on a new group's coordinator.
@@ -244,6 +250,17 @@ impl PopResult {
 
     fn is_full(&self, request: &Receive) -> bool {
         self.count() >= count_max(request) || self.held_bytes >= DECOMPRESSED_BYTES_MAX
+    }
+
+    /// Keeps a miss, and returns any other error.
+    fn keep_miss(&mut self, error: ReadError) -> Option<BrokerError> {
+        match error {
+            ReadError::Miss(miss) => {
+                self.misses.push(miss);
+                None
+            }
+            ReadError::Failed(error) => Some(error),
+        }
     }
 
     /// Moves the messages of each proposed delivery to `delivered`, or adds its error to `failed`.
@@ -332,7 +349,7 @@ async fn pop_partition(
         // Deliver the readable records; report the error only if there are none.
         let error = match subscriber {
             Some(subscriber) => scan.read_lite(&mut queue, &service.lite, subscriber, log_start, now).err(),
-            None => scan.read_new(&mut queue).err(),
+            None => scan.read_new(&mut queue).err().and_then(|error| scan.popped.keep_miss(error)),
         };
         (scan.acquisition, scan.records, error)
     };
@@ -398,6 +415,7 @@ impl QueueScan<'_> {
         // In order, so that any excess stays behind the delivered messages.
         let acquired = acquisition.exhausted().chain(acquisition.taken().map(|taken| taken.offset));
         let due_again: Vec<Offset> = acquired.filter(|offset| !records.contains_key(offset)).collect();
+        let mut has_miss = false;
         for offset in due_again {
             if offset < log_start {
                 // The record was deleted, although its batch may still exist.
@@ -405,7 +423,7 @@ impl QueueScan<'_> {
                 popped.has_more = true;
                 continue;
             }
-            if popped.held_bytes >= DECOMPRESSED_BYTES_MAX {
+            if has_miss || popped.held_bytes >= DECOMPRESSED_BYTES_MAX {
                 acquisition.release_message(offset);
                 continue;
             }
@@ -419,7 +437,13 @@ impl QueueScan<'_> {
                     queue.pop.drop_taken(acquisition, offset);
                     popped.has_more = true;
                 }
-                // It may be repaired from another node.
+                // It stays due and keeps its attempts. So do the later ones, which must not overtake it.
+                Err(ReadError::Miss(miss)) if miss.failure().is_none() => {
+                    acquisition.release_message(offset);
+                    popped.misses.push(miss);
+                    has_miss = true;
+                }
+                // It may be repaired from another node, or the bucket may recover.
                 Err(_) => {
                     acquisition.miss(offset);
                     popped.has_more = true;
@@ -429,7 +453,7 @@ impl QueueScan<'_> {
     }
 
     /// Offers records from the cursor until the delivery is full. Sets `has_more` if a byte limit stops the scan.
-    fn read_new(&mut self, queue: &mut Queue) -> ItemResult<()> {
+    fn read_new(&mut self, queue: &mut Queue) -> ReadResult<()> {
         let Self { reader, request, popped, acquisition, records, .. } = self;
         if queue.pop.deliveries().len() >= DELIVERIES_MAX {
             // Redeliveries free capacity.
@@ -501,7 +525,7 @@ fn read_again(
     queue: &Queue,
     stable_end: Offset,
     before: DeliveryId,
-) -> ItemResult<Option<(DeliveryId, Vec<DeliveredMessage>)>> {
+) -> ReadResult<Option<(DeliveryId, Vec<DeliveredMessage>)>> {
     let (delivery, partition) = (DeliveryId(rand::random()), reader.partition);
     let mut again = Vec::new();
     for message in queue.pop.delivery(before) {

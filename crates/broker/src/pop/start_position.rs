@@ -11,7 +11,7 @@ use duolog_record::group::GroupId;
 use duolog_state::command::{Command, GroupCommand, Progress};
 use duolog_state::reader;
 use duolog_types::{ConsumptionStart, FlushPolicy, Offset, Term, TopicId, TopicPartition};
-use futures_util::future::try_join_all;
+use futures_util::future::{BoxFuture, try_join_all};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -145,7 +145,7 @@ impl LeaderQuery for FindStarts {
 
     async fn read(self, leader: &Leader<'_>) -> ItemResult<Self::Response> {
         leader.apply_log().await?;
-        let find = || -> ItemResult<Self::Response> {
+        let find = || -> ItemResult<Option<Vec<_>>> {
             let mut starts = Vec::new();
             for &partition in &self.partitions {
                 // The committed offsets of an idle group expire. Its cursors do not.
@@ -154,25 +154,35 @@ impl LeaderQuery for FindStarts {
                 }
                 // This node's catalog may be behind the caller's.
                 let reader = leader.partitions.reader_by_id(partition).map_err(|_| BrokerError::LeaderNotAvailable)?;
-                starts.push((partition, start_offset(&reader, self.start)?));
+                starts.push(start_offset(reader, self.start)?);
             }
             Ok(Some(starts))
         };
-        disk_read::cold(find).await
+        match disk_read::cold(find).await? {
+            Some(starts) => try_join_all(starts).await.map(Some),
+            None => Ok(None),
+        }
     }
 }
 
 /// A start at the end precedes open Kafka transactions, so that the group gets all their records.
-fn start_offset(reader: &PartitionReader, start: ConsumptionStart) -> ItemResult<Offset> {
+/// The future looks up a time, which may need the bucket.
+fn start_offset(
+    reader: PartitionReader,
+    start: ConsumptionStart,
+) -> ItemResult<BoxFuture<'static, ItemResult<(TopicPartition, Offset)>>> {
     let (replica, partition, log_start) = (&reader.replica, reader.partition, reader.log_start()?);
     let end = reader::log_end(&*replica.tables(), partition).map_err(storage)?.unwrap_or_default();
     let open = reader::open_transactions(&*replica.tables(), partition).map_err(storage)?;
     let stable_end = open.first().map_or(end, |transaction| transaction.first_offset.clamp(log_start.min(end), end));
-    match start {
-        ConsumptionStart::First => Ok(log_start),
-        ConsumptionStart::Last => Ok(stable_end),
-        ConsumptionStart::At(time) => Ok(reader.applied_since(time, end)?.unwrap_or(stable_end)),
-    }
+    Ok(Box::pin(async move {
+        let offset = match start {
+            ConsumptionStart::First => log_start,
+            ConsumptionStart::Last => stable_end,
+            ConsumptionStart::At(time) => reader.applied_since(time, end).await?.unwrap_or(stable_end),
+        };
+        Ok((partition, offset))
+    }))
 }
 
 /// Loads a queue and its offset sync state. Also returns the update to replicate first: the group's start, or a seek to

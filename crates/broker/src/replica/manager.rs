@@ -7,7 +7,9 @@ use std::sync::Arc;
 use duolog_replication::{Cluster, ClusterClock, ProposeError};
 use duolog_state::Response;
 use duolog_state::command::Command;
+use duolog_types::bucket::ObjectRef;
 use duolog_types::{BrokerGroupId, FlushPolicy, NodeId, Term, TopicEnvironment};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -20,6 +22,8 @@ pub(crate) struct ReplicaManager {
     pub(crate) node_id: NodeId,
     pub(crate) data_dir: PathBuf,
     pub(crate) cluster: Cluster,
+    /// The marker that the other nodes have found in their buckets, and when.
+    pub(super) confirmed_marker: Mutex<Option<(ObjectRef, Instant)>>,
     system: Arc<Replica>,
     by_group: watch::Sender<BTreeMap<BrokerGroupId, Arc<Replica>>>,
 }
@@ -39,7 +43,14 @@ impl Drop for Registration {
 impl ReplicaManager {
     pub(crate) fn new(data_dir: PathBuf, cluster: Cluster, system: Arc<Replica>) -> Self {
         assert!(system.id().is_system(), "the first replica is of broker group {}", system.id());
-        Self { node_id: system.node_id, data_dir, cluster, system, by_group: watch::Sender::default() }
+        Self {
+            node_id: system.node_id,
+            data_dir,
+            cluster,
+            confirmed_marker: Mutex::default(),
+            system,
+            by_group: watch::Sender::default(),
+        }
     }
 
     /// Holds a replica until its tasks end. The group's next replica on this node opens only after this one is freed.

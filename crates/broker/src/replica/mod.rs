@@ -1,6 +1,7 @@
 //! The local replica of a broker group: applied state, leader log and waiting requests.
 
 pub(crate) mod append_hook;
+pub(crate) mod bucket;
 pub(crate) mod catalog_journal;
 pub(crate) mod disk_read;
 pub(crate) mod inbox;
@@ -521,7 +522,9 @@ impl StateSink for Replica {
             match event {
                 StateEvent::BatchApplied { partition, .. } => touched.push(*partition),
                 // The tail keeps batches that were applied before they were visible. Their bytes may be dead now.
-                StateEvent::BatchesRewritten { partition } => touched.push(*partition),
+                StateEvent::BatchesRewritten { partition } | StateEvent::LocalStartAdvanced { partition } => {
+                    touched.push(*partition);
+                }
                 StateEvent::PartitionDeleted { partition } => {
                     self.log_starts.invalidate(*partition);
                     deleted.insert(*partition);
@@ -558,8 +561,9 @@ impl StateSink for Replica {
         if let Some(leader) = self.leader.lock().as_mut() {
             leader.applied(index, touched);
             for event in events {
-                if let StateEvent::BatchesRewritten { partition } | StateEvent::LogStartAdvanced { partition, .. } =
-                    event
+                if let StateEvent::BatchesRewritten { partition }
+                | StateEvent::LocalStartAdvanced { partition }
+                | StateEvent::LogStartAdvanced { partition, .. } = event
                 {
                     leader.invalidate_applied(*partition);
                 }

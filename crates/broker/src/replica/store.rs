@@ -14,6 +14,7 @@ use duolog_state::{
     AppliedEntry, EntryKind, Machine, StateError, StateEvent, TableId, TableReader, TableWriter, reader,
 };
 use duolog_state_store::{RocksFiles, RocksReader, RocksTables, StoreBudget};
+use duolog_types::bucket::{BucketState, ObjectRef};
 use duolog_types::topology::Topology;
 use duolog_types::{BatchLocation, BrokerGroupId, LogIndex};
 
@@ -136,6 +137,14 @@ impl<T: StoredTables> ReplicatedState for StoredState<T> {
         Arc::new(reader::topology(self.machine.tables()).unwrap_or_default())
     }
 
+    fn bucket_state(&self) -> io::Result<BucketState> {
+        Ok(reader::bucket_state(self.machine.tables())?)
+    }
+
+    fn tiered_objects(&self) -> io::Result<Vec<ObjectRef>> {
+        Ok(reader::tiered_objects(self.machine.tables())?)
+    }
+
     fn apply(&mut self, run: &[AppliedEntry]) -> io::Result<Vec<CommandResponse>> {
         let applied = self.machine.apply(run)?;
         if let Some((last, sink)) = run.last().zip(self.sink.as_ref().and_then(Weak::upgrade)) {
@@ -165,16 +174,6 @@ impl<T: StoredTables> ReplicatedState for StoredState<T> {
     fn files(&self) -> Arc<dyn StateFiles> {
         self.machine.tables().files()
     }
-}
-
-/// Opens a replica's state outside a running node.
-///
-/// # Errors
-/// See [`StateFactory::open`].
-pub fn open_state_offline(group: BrokerGroupId, dir: &Path) -> io::Result<Box<dyn ReplicatedState>> {
-    const BUDGET_BYTES: usize = 32 << 20;
-    let tables = RocksStore(StoreBudget::new(BUDGET_BYTES, BUDGET_BYTES)).open(group, dir)?;
-    Ok(Box::new(StoredState { machine: Machine::open(tables)?, sink: None, released: Vec::new() }))
 }
 
 /// Tables in RocksDB.

@@ -1,5 +1,6 @@
 //! Integration tests of the broker API, without a front end.
 
+mod bucket;
 mod cold_reads;
 mod common;
 mod compaction;
@@ -18,6 +19,9 @@ mod replicas;
 mod resets;
 mod statistics;
 mod switches;
+mod tiered_reads;
+mod tiered_uploads;
 mod topic_defaults;
+mod topic_restore;
 mod topics;
 mod transactions;

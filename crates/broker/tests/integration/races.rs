@@ -7,16 +7,18 @@ use std::path::Path;
 use std::pin::pin;
 use std::sync::Arc;
 
-use crate::common::{Node, TIMEOUT, batch_at, fetch_request, topic, until};
+use crate::common::{Node, TIMEOUT, batch_at, fetch_request, pull_request, topic, until};
+use duolog_broker::api::messages::{Filter, Pull};
 use duolog_broker::api::{AckLease, Acks, Fetch, ProducePartition, Produced, TopicRef};
-use duolog_broker::{Broker, BrokerError, StateReader, StateStore, StoredTables};
+use duolog_broker::{Broker, BrokerError, Settings, StateReader, StateStore, StoredTables};
+use duolog_bucket::Bucket;
 use duolog_replication::testing::Hooks;
-use duolog_replication::{Mark, StateFiles};
+use duolog_replication::{ClusterOptions, Mark, StateFiles};
 use duolog_state::reader::StoredBatch;
 use duolog_state::rows::Applied;
 use duolog_state::tables::{MemoryTables, Row};
 use duolog_state::{StateError, TableId, TableReader, TableWriter, WriteSet, reader};
-use duolog_test_broker::{DATA_GROUP, TestNode};
+use duolog_test_broker::{DATA_GROUP, TestNode, tier};
 use duolog_types::{BatchLocation, BrokerGroupId, LogIndex, Offset, TimestampMs};
 use futures_util::FutureExt;
 
@@ -98,12 +100,17 @@ impl TableReader for Tables {
 
 /// A node on [`Tables`]. The first of the two partitions of its topic has three applied batches.
 fn node_with_batches() -> Node {
+    configured_node_with_batches(|_, _| {})
+}
+
+fn configured_node_with_batches(configure: impl FnOnce(&mut Settings, &mut ClusterOptions)) -> Node {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
-    let node = Node::start_by(runtime, |settings, mut options, runtime| {
+    let node = Node::start_by(runtime, |mut settings, mut options, runtime| {
         options.broker_groups = 2;
+        configure(&mut settings, &mut options);
         runtime.block_on(Broker::join_here(settings, options, Tables::default(), Hooks::default())).unwrap()
     });
-    node.create_topic("t", &[]);
+    node.create_topic("t", &[("retention.ms", "-1")]);
     for _ in 0..3 {
         node.produce_to_first_partition(batch_at(TimestampMs(1), b"value"));
     }
@@ -182,6 +189,29 @@ fn fetch_overtaken_by_log_start_is_out_of_range() {
     let fetch = fetch_request(0, 0, 1 << 20, 10_000);
     let fetched = node.runtime.block_on(node.broker.partitions().fetch(fetch)).remove(0);
     assert!(matches!(fetched, Err(BrokerError::OffsetOutOfRange { found: 0, start: 2, .. })), "{fetched:?}");
+}
+
+/// Missing rows look like a gap of compaction, which a consumer would skip.
+#[test]
+fn pull_overtaken_by_local_start_skips_no_record() {
+    for (filter, expected) in [(Filter::All, 0..16), (Filter::Tags(vec!["tag".to_owned()]), 3..4)] {
+        let dir = tempfile::tempdir().unwrap();
+        let node = configured_node_with_batches(|settings, options| {
+            (settings.retention_check_interval_ms, options.bucket) = (20, Some(Bucket::directory(dir.path()).unwrap()));
+        });
+        node.send("tagged", None, &[("TAGS", "tag")]);
+        let batch = batch_at(TimestampMs(1), b"value");
+        (0..16).for_each(|_| node.produce_to_first_partition(batch.clone()));
+        node.until_applied();
+        let (broker, handle) = (node.broker.clone(), node.runtime.handle().clone());
+        BEFORE_SCAN.set(Some(Box::new(move || {
+            std::thread::spawn(move || handle.block_on(tier(&broker, "t", 12 * batch.len(), 8))).join().unwrap();
+        })));
+        let pull = Pull { filter, wait_max: TIMEOUT, ..pull_request(Offset(0)) };
+        let pulled = node.runtime.block_on(node.broker.partitions().pull(pull)).unwrap();
+        assert!(BEFORE_SCAN.take().is_none());
+        assert_eq!(Vec::from_iter(pulled.records.iter().map(|record| record.offset.0)), Vec::from_iter(expected));
+    }
 }
 
 /// A follower with a full disk still confirms its leader's lease but accepts no records.

@@ -20,14 +20,14 @@ use crate::pop::node::values;
 
 const ACKS: Acks = Acks::All { timeout: TIMEOUT };
 
-struct Producer {
-    of: TransactionalProducer,
+pub struct Producer {
+    pub of: TransactionalProducer,
     version: TransactionVersion,
     sequences: [Cell<i32>; 2],
 }
 
 impl Producer {
-    fn new(node: &Node, id: &str, version: TransactionVersion, timeout_ms: i32) -> Self {
+    pub fn new(node: &Node, id: &str, version: TransactionVersion, timeout_ms: i32) -> Self {
         let id = TransactionalId(id.to_owned());
         let identity =
             retry(|| node.runtime.block_on(node.broker.transactions().init_txn_producer(id.clone(), timeout_ms, None)))
@@ -51,7 +51,7 @@ impl Producer {
     }
 
     /// Writes the value to both partitions, and commits `offset` for group "g".
-    fn write(&self, node: &Node, value: &str, offset: i64) {
+    pub fn write(&self, node: &Node, value: &str, offset: i64) {
         if self.version == V1 {
             let add =
                 || node.broker.transactions().add_partitions_to_txn(self.of.clone(), vec![(topic(), 0), (topic(), 1)]);
@@ -77,7 +77,7 @@ impl Producer {
     }
 
     /// Ends the transaction and waits for its markers.
-    fn end(&mut self, node: &Node, outcome: TransactionOutcome) {
+    pub fn end(&mut self, node: &Node, outcome: TransactionOutcome) {
         let next =
             node.runtime.block_on(node.broker.transactions().end_txn(self.of.clone(), outcome, self.version)).unwrap();
         if next != std::mem::replace(&mut self.of.identity, next) {

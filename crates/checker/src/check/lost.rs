@@ -53,6 +53,7 @@ fn reach(fault: Fault) -> Reach {
         | Fault::FullDisk
         | Fault::SlowDisk
         | Fault::Clock
+        | Fault::Bucket
         | Fault::Members
         | Fault::FlippedBit => Reach::Not,
     }
@@ -268,6 +269,7 @@ mod tests {
             Fault::FullDisk,
             Fault::SlowDisk,
             Fault::Clock,
+            Fault::Bucket,
             Fault::Members,
             Fault::FlippedBit,
         ] {

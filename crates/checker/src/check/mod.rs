@@ -4,6 +4,7 @@
 //! ([`Findings::inconclusive`]). A run passes if it has neither.
 
 pub mod acked_offset;
+pub mod bucket;
 pub mod committed_offsets;
 pub mod dense;
 pub mod duplicates;
@@ -28,7 +29,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use crate::history::{History, PartitionKey};
+use crate::history::{BucketCounts, History, PartitionKey};
 use messages::MessageCounts;
 use transactions::TransactionCounts;
 
@@ -69,6 +70,8 @@ pub struct Findings {
     pub messages: Vec<MessageCounts>,
     /// All zero in a run without Kafka transactions.
     pub transactions: TransactionCounts,
+    /// `None` unless the run has recorded its use of the bucket.
+    pub bucket: Option<BucketCounts>,
     pub kills: u64,
     pub pauses: u64,
     /// Rounds by [`Fault::as_str`](crate::history::Fault::as_str).
@@ -123,6 +126,7 @@ pub fn check(history: &History) -> Findings {
     liveness::check(&view, &mut findings);
     full_disk::check(&view, &mut findings);
     processes::check(&view, &mut findings);
+    bucket::check(&view, &mut findings);
     enough::check(&view, &mut findings);
     messages::check(history, &mut findings);
     transactions::check(history, &mut findings);

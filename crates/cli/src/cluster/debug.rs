@@ -27,9 +27,10 @@ use crate::terminal::output::{count, printable, size};
 use crate::terminal::run;
 
 /// The files about the whole cluster, and their endpoints.
-const OVERVIEWS: [(&str, &str); 7] = [
+const OVERVIEWS: [(&str, &str); 8] = [
     ("cluster.json", "/cluster"),
     ("balancer.json", "/balancer"),
+    ("bucket.json", "/bucket"),
     ("activity.json", "/cluster/activity"),
     ("durability.json", "/durability"),
     ("topics.json", "/topics"),

@@ -23,6 +23,7 @@ Exit codes:
   0  healthy: every broker group has a leader, every voter is in sync and fit to lead, no node is guarded
   1  degraded: all groups are available, but a node is unreachable, not in sync, guarded or unfit; another failure may cause an outage
   2  unavailable: a broker group has no leader, no quorum, or is read-only because disks are full; or no node is reachable
+A problem of the bucket or of the backup schedule is a warning. It does not change the exit code.
 While a broker group has a reachable majority but no leader, the command waits up to 5 s for the election.
 A failed login or a missing permission is an error: the command prints no verdict, and its exit code is 1.")]
 pub struct HealthCommand {
@@ -39,8 +40,10 @@ pub async fn run(HealthCommand { common }: HealthCommand) -> anyhow::Result<Exit
         }
         Err(error) => return Err(error),
     };
-    let text =
-        health.problems.iter().fold(word(health.status), |text, problem| format!("{text}\n  {}", problem.message));
+    let text = health.problems.iter().fold(word(health.status), |text, problem| {
+        let label = if problem.status == HealthStatus::Healthy { "warning: " } else { "" };
+        format!("{text}\n  {label}{}", problem.message)
+    });
     common.output.print(&health, &text)?;
     Ok(match health.status {
         HealthStatus::Healthy => Exit::Success,

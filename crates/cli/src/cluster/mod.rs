@@ -2,7 +2,6 @@
 
 mod add_node;
 mod alter;
-mod backup;
 mod balancer;
 mod can_stop;
 mod clean;
@@ -50,8 +49,6 @@ pub enum ClusterCommand {
     Alter(alter::AlterCommand),
     /// Frees all reclaimable disk space now, and sorts the retained records by partition.
     Clean(clean::CleanCommand),
-    /// Backs up the cluster to a directory on one node's machine.
-    Backup(backup::BackupCommand),
     /// Releases the power-loss guard of a node that cannot catch up because the other nodes are permanently lost.
     Recover(recover::RecoverCommand),
 }
@@ -73,7 +70,6 @@ impl ClusterCommand {
             Self::Balancer(command) => run::block_on(balancer::run(command))?,
             Self::Alter(command) => run::block_on(alter::run(command))?,
             Self::Clean(command) => run::block_on(clean::run(command))?,
-            Self::Backup(command) => run::block_on(backup::run(command))?,
             Self::Recover(command) => run::block_on(recover::run(command))?,
         }
         Ok(Exit::Success)

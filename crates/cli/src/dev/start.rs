@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
@@ -19,6 +20,9 @@ use super::report::{self, EXAMPLE_TOPICS};
 use super::{ClusterArgs, call};
 use crate::note;
 
+/// How long the nodes may take to download a backup.
+const RESTORE_LIMIT: Duration = Duration::from_secs(86_400);
+
 #[derive(Debug, Args)]
 pub(super) struct StartArgs {
     /// The number of nodes.
@@ -30,7 +34,7 @@ pub(super) struct StartArgs {
     /// Use a new directory, which is deleted when the cluster stops.
     #[arg(long, conflicts_with_all = ["data_dir", "fresh"])]
     temporary: bool,
-    /// Delete the data of earlier runs first.
+    /// Delete the data of earlier runs first. The bucket is kept.
     #[arg(long)]
     fresh: bool,
     /// Use free ports instead of the default ones, so that several clusters can run.
@@ -42,6 +46,12 @@ pub(super) struct StartArgs {
     /// A file with further keys for each node.toml. `{node}` in its path stands for the node id.
     #[arg(long, value_name = "FILE")]
     config: Option<String>,
+    /// The bucket for backups and tiered storage. Default: the directory `bucket` in the data directory.
+    #[arg(long, value_name = "URL")]
+    bucket: Option<String>,
+    /// Start as a restore of this backup in the bucket. With --fresh, the credentials of --secure are kept.
+    #[arg(long, value_name = "ID")]
+    restore: Option<String>,
     /// Create one topic per durability mode, and print commands to try.
     #[arg(long)]
     example_topics: bool,
@@ -64,6 +74,8 @@ impl StartArgs {
             ports: self.base_port.map_or(ports, PortChoice::Base),
             is_secure: self.secure,
             config: self.config.clone(),
+            bucket: self.bucket.clone(),
+            restore: self.restore.clone(),
         };
         let dir = (!self.temporary).then(|| self.cluster.dir()).transpose()?;
         if self.in_background {
@@ -123,7 +135,11 @@ impl StartArgs {
 
     /// Starts the missing nodes of a running cluster.
     fn complete_running(&self, settings: &Settings, dir: &Path) -> Result<ClusterStatus> {
-        ensure!(!self.fresh, "the cluster is running: stop it first (duolog dev stop --data-dir {})", dir.display());
+        ensure!(
+            !self.fresh && self.restore.is_none(),
+            "the cluster is running: stop it first (duolog dev stop --data-dir {})",
+            dir.display()
+        );
         call(dir, &Request::Start(settings.clone()))?;
         note!("the cluster is already running\n");
         self.finish_start(&settings.binary, &mut || call(dir, &Request::Status))
@@ -131,7 +147,7 @@ impl StartArgs {
 
     /// Waits for the nodes, and creates the topics.
     fn finish_start(&self, binary: &Path, poll: &mut dyn FnMut() -> Result<ClusterStatus>) -> Result<ClusterStatus> {
-        wait_ready(READY_LIMIT, || Ok(poll()?.nodes))?;
+        wait_ready(if self.restore.is_some() { RESTORE_LIMIT } else { READY_LIMIT }, || Ok(poll()?.nodes))?;
         let status = poll()?;
         if self.example_topics {
             create_example_topics(binary, &status)?;

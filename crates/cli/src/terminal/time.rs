@@ -6,15 +6,34 @@ use anyhow::{Context, ensure};
 use duolog_types::TimestampMs;
 use jiff::{SignedDuration, Timestamp};
 
-/// Parses `500ms`, `30s` or `1h 30m`. A number without a unit counts seconds.
+const DAY: Duration = Duration::from_secs(86_400);
+
+/// Parses `500ms`, `30s`, `1h 30m` or `7d`. A number without a unit counts seconds.
 pub(crate) fn parse_duration(text: &str) -> anyhow::Result<Duration> {
+    // jiff has no days in a duration, because a calendar day does not always have 24 hours.
+    if let Some((Ok(days), rest)) = text.split_once('d').map(|(days, rest)| (days.parse::<u32>(), rest.trim())) {
+        let rest = if rest.is_empty() { Duration::ZERO } else { parse_duration(rest)? };
+        return Ok((DAY * days).saturating_add(rest));
+    }
     let parsed = text.parse::<SignedDuration>().or_else(|_| format!("{text}s").parse()).ok();
     parsed.and_then(|time| Duration::try_from(time).ok()).context("expected a time such as 30s, 15m or 2h")
 }
 
 /// The inverse of [`parse_duration`].
 pub(crate) fn format_duration(duration: Duration) -> String {
-    format!("{:#}", SignedDuration::try_from(duration).unwrap_or(SignedDuration::MAX))
+    let days = duration.as_secs() / DAY.as_secs();
+    let rest = SignedDuration::try_from(duration - Duration::from_secs(days * DAY.as_secs())).expect("less than a day");
+    match (days, rest.is_zero()) {
+        (0, _) => format!("{rest:#}"),
+        (_, true) => format!("{days}d"),
+        (_, false) => format!("{days}d {rest:#}"),
+    }
+}
+
+/// The time between two points, in at most two units. A negative one is `0s`.
+pub(crate) fn format_elapsed(from_ms: i64, to_ms: i64) -> String {
+    let seconds = u64::try_from(to_ms.saturating_sub(from_ms) / 1_000).unwrap_or(0);
+    format_duration(Duration::from_secs(seconds)).split(' ').take(2).collect::<Vec<_>>().join(" ")
 }
 
 /// The current system time.

@@ -46,6 +46,10 @@ pub async fn run(command: DescribeCommand) -> anyhow::Result<()> {
     let retained = or_unknown(topic.retained_bytes.map(size));
     out.line(&format!("topic {}, durability {}, size {retained}\nid {}\n", topic.name, topic.durability, topic.id))?;
     out.table(&partition_table(&partitions))?;
+    if topic.tiered {
+        out.line("")?;
+        out.table(&tier_table(&partitions))?;
+    }
     if topic.restricted {
         out.line("")?;
         out.table(&access_table(&partitions))?;
@@ -61,6 +65,19 @@ pub async fn run(command: DescribeCommand) -> anyhow::Result<()> {
         table.row(vec![config.name, config.value, word(config.source)]);
     }
     out.table(&table)
+}
+
+fn tier_table(rows: &[Partition]) -> Table {
+    let mut table = Table::new(&[">PARTITION", ">LOCAL START OFFSET", ">LOCAL SIZE", ">TIERED SIZE"]);
+    for row in rows {
+        table.row(vec![
+            row.partition.to_string(),
+            or_unknown(row.local_start_offset),
+            or_unknown(row.local_bytes.map(size)),
+            or_unknown(row.tiered_bytes.map(size)),
+        ]);
+    }
+    table
 }
 
 fn access_table(rows: &[Partition]) -> Table {

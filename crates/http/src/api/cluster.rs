@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use duolog_admin_api::{
-    Activity, ActivityQuery, Addresses, BrokerGroup, Cluster, Latency, Node, NodeActivity, Rates, Replica, Sample,
+    Activity, ActivityQuery, Addresses, BrokerGroup, Cluster, HealthStatus, Latency, Node, NodeActivity, Problem,
+    Rates, Replica, Sample,
 };
 use duolog_broker::activity::{self, SAMPLE_INTERVAL};
 use duolog_broker::{Call, CallResult};
@@ -12,6 +13,7 @@ use duolog_replication::Member;
 use duolog_replication::admin::{GroupStatus, ReplicaStatus};
 use duolog_types::AclOperation::Describe;
 use duolog_types::{BrokerGroupId, DEFAULT_LISTENER, Endpoint, NodeId, Protocol, TimestampMs};
+use futures_util::future::join;
 use serde::{Deserialize, Serialize};
 
 use crate::NodeHandles;
@@ -51,7 +53,11 @@ fn address(member: &Member, protocol: Protocol, caller: &Caller) -> Option<Strin
 /// The nodes, the broker groups and the health of the cluster. It needs no quorum.
 #[utoipa::path(get, path = "/cluster", responses((status = 200, body = Cluster)))]
 async fn describe(node: NodeHandles, caller: Caller) -> Json<Cluster> {
-    let (reports, groups) = survey(&node).await;
+    let ((reports, groups), bucket) = join(survey(&node), node.broker.bucket().status()).await;
+    let mut health = health::evaluate(&groups);
+    // These are only warnings: a rolling restart waits for `healthy`, and correcting the bucket's settings needs one.
+    let warnings = bucket.map(|status| status.problems).unwrap_or_default();
+    health.problems.extend(warnings.into_iter().map(|message| Problem { status: HealthStatus::Healthy, message }));
     let (known, partitions) = (node.broker.replication().members(), node.broker.partition_counts());
     let topology = node.broker.replication().topology();
     // Every member has a replica of the system group.
@@ -96,7 +102,7 @@ async fn describe(node: NodeHandles, caller: Caller) -> Json<Cluster> {
         id: identity.cluster_id,
         node_id: node.node_id.0,
         now_ms: node.broker.clock().now().0,
-        health: health::evaluate(&groups),
+        health,
         nodes,
         broker_groups,
     })

@@ -1,6 +1,7 @@
 //! The handlers of `/api/v1`, one file per resource. `duolog_admin_api` has their types.
 
 mod acls;
+pub(super) mod backups;
 mod balancer;
 mod cluster;
 mod data;
@@ -23,6 +24,7 @@ pub(super) fn add(routes: &mut Routes) {
     cluster::add(routes);
     nodes::add(routes);
     balancer::add(routes);
+    backups::add(routes);
     diagnostics::add(routes);
     durability::add(routes);
     data::add(routes);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use duolog_admin_api::{
-    Backup, Cleaner, Cleaning, Drain, NodeStateHashes, Outcome, StateHash, StateHashQuery, StateHashes, StopCheck,
+    Cleaner, Cleaning, Drain, NodeStateHashes, Outcome, StateHash, StateHashQuery, StateHashes, StopCheck,
 };
 use duolog_broker::{Call, CallOptions, CallResult};
 use duolog_replication::CleanerStatus;
@@ -24,7 +24,6 @@ pub(super) fn add(routes: &mut Routes) {
     routes.api(Permission::Cluster(Alter), route!(drain));
     routes.api(Permission::Cluster(Describe), route!(cleaning));
     routes.api(Permission::Cluster(Alter), route!(clean));
-    routes.api(Permission::Cluster(Alter), route!(backup));
     routes.api(Permission::Cluster(Describe), route!(preview_recovery));
     routes.api(Permission::Cluster(Alter), route!(recover));
     routes.api(Permission::Cluster(Alter), route!(admit));
@@ -127,19 +126,6 @@ async fn cleaning(node: NodeHandles, Path(id): Path<u64>) -> ApiResult<Json<Clea
 #[utoipa::path(post, path = "/nodes/{node}/cleaning", responses((status = 200, body = Cleaning)))]
 async fn clean(node: NodeHandles, Path(id): Path<u64>) -> ApiResult<Json<Cleaning>> {
     Ok(cleaners(administer(&node, id, admin::Clean).await?))
-}
-
-/// Writes a backup on a node. It needs no quorum.
-#[utoipa::path(post, path = "/nodes/{node}/backup", request_body = Backup, responses((status = 200, body = Outcome)))]
-async fn backup(
-    node: NodeHandles,
-    caller: Caller,
-    Path(id): Path<u64>,
-    Json(body): Json<Backup>,
-) -> ApiResult<Json<Outcome>> {
-    let _open = caller.keep_open();
-    let request = admin::Backup { path: body.path.into(), with_uncommitted: body.with_uncommitted };
-    Ok(audited(&caller, id, administer(&node, id, request).await?))
 }
 
 /// What may be lost if a guarded node votes again. Empty if the node is not guarded.

@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use kafka_protocol::messages::{self, ApiKey};
-use kafka_protocol::protocol::{Decodable, Request};
+use kafka_protocol::protocol::Request;
 
 use crate::api::api_versions;
 use crate::handler::{Handler, IntoResponse};
@@ -160,7 +160,7 @@ pub(crate) fn dispatch(
 ///
 /// # Errors
 /// As [`dispatch`].
-pub(crate) fn read<R: Decodable>(
+pub(crate) fn read<R: Request>(
     server: &ServerState,
     header: RequestHeader,
     api: &SupportedApi,
@@ -182,8 +182,9 @@ fn start<H: Handler>(server: &ServerState, mut context: RequestContext, body: By
     Ok(Box::pin(async move { H::handle(server, &mut context, request).await.into_response(header) }))
 }
 
-fn decode<R: Decodable>(header: RequestHeader, mut body: Bytes) -> Result<R, CloseReason> {
-    R::decode(&mut body, header.version).map_err(|error| CloseReason(format!("{}: {error}", described(header))))
+fn decode<R: Request>(header: RequestHeader, mut body: Bytes) -> Result<R, CloseReason> {
+    R::decode(&mut body, header.version.min(R::VERSIONS.max))
+        .map_err(|error| CloseReason(format!("{}: {error}", described(header))))
 }
 
 fn checked_body(header: RequestHeader, api: &SupportedApi, frame: &Bytes) -> Result<Bytes, CloseReason> {
@@ -282,7 +283,7 @@ mod tests {
         assert!((api.key as usize) < crate::protocol::api::API_COUNT);
         let seed = rand::random();
         let mut random = StdRng::seed_from_u64(seed);
-        for version in api.version_min.max(R::VERSIONS.min)..=api.version_max_inclusive {
+        for version in api.version_min.max(R::VERSIONS.min)..=api.version_max_inclusive.min(R::VERSIONS.max) {
             let mut body = BytesMut::new();
             sample(version)
                 .encode(&mut body, version)

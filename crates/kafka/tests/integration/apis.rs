@@ -314,14 +314,15 @@ async fn list_offsets_and_leader_epochs() {
     let (server, mut client) = TestServer::with_client(broker.clone()).await;
     client.call(9, produce(9, &broker, "t", 0, Some(b"r"))).await;
     let unsupported = ResponseError::UnsupportedVersion.code();
-    for version in 1..=10 {
+    for version in 1..=11 {
         for (timestamp, expected) in [
             (-1, (0, 1)),
             (-2, (0, 0)),
             (-3, if version >= 7 { (0, 0) } else { (unsupported, -1) }),
             (-4, if version >= 8 { (0, 0) } else { (unsupported, -1) }),
             (-5, if version >= 9 { (0, -1) } else { (unsupported, -1) }),
-            (-6, (unsupported, -1)),
+            (-6, if version >= 11 { (0, -1) } else { (unsupported, -1) }),
+            (-7, (unsupported, -1)),
             (77, (0, 0)),
             (78, (0, -1)),
         ] {

@@ -14,6 +14,7 @@ mod moves;
 mod quotas;
 mod routing;
 mod support;
+mod tiering;
 mod topic_changes;
 mod topic_defaults;
 mod transactions;

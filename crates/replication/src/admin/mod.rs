@@ -2,7 +2,7 @@
 //!
 //! A change responds with one line of text per step.
 
-pub(crate) mod backup;
+pub mod backup;
 mod membership;
 mod node;
 mod status;
@@ -15,7 +15,7 @@ use duolog_types::{BrokerGroupId, NodeId};
 use serde::{Deserialize, Serialize};
 
 pub use self::membership::{AddNode, FindMember};
-pub use self::node::{Backup, Clean, DescribeCleaners, Drain, Recover, TransferToPreferred};
+pub use self::node::{Clean, DescribeCleaners, Drain, Recover, TransferToPreferred};
 pub(crate) use self::status::group_status;
 pub use self::status::{GroupStatus, ReplicaStatus};
 pub use self::topology::{ChangeTopology, DescribeBalance};
@@ -35,7 +35,6 @@ pub(crate) fn register(calls: &Calls) {
     calls.register::<TransferToPreferred>(&service);
     calls.register::<DescribeCleaners>(&service);
     calls.register::<Clean>(&service);
-    calls.register::<Backup>(&service);
     calls.register::<Recover>(&service);
 }
 

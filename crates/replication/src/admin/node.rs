@@ -1,15 +1,13 @@
-//! The admin calls about one node: draining, leadership, log cleaning, backups and recovery after a power loss.
+//! The admin calls about one node: draining, leadership, log cleaning and recovery after a power loss.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 use duolog_types::BrokerGroupId;
 use serde::{Deserialize, Serialize};
 
-use crate::admin::{AdminError, AdminService, backup};
-use crate::cluster::calls::{Call, CallOptions, CallResult};
+use crate::admin::{AdminError, AdminService};
+use crate::cluster::calls::{Call, CallResult};
 use crate::cluster::{Shared, guard_release, leader_balancer};
 use crate::model::disk_space::DiskState;
 use crate::storage::cleaning::CleanerStatus;
@@ -111,31 +109,6 @@ impl Call for Clean {
 
 fn cleaners(shared: &Shared) -> Vec<(BrokerGroupId, CleanerStatus)> {
     shared.groups().map(|group| (group.id(), group.cleaner_status().borrow().clone())).collect()
-}
-
-/// Writes a backup of the whole cluster on the node.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Backup {
-    /// A new or empty directory below the node's `backup_dir`, or relative to it.
-    pub path: PathBuf,
-    /// Whether to include unapplied entries as if they were committed.
-    pub with_uncommitted: bool,
-}
-
-impl Call for Backup {
-    const NAME: &'static str = "admin.backup";
-    type Service = AdminService;
-    type Response = Vec<String>;
-
-    fn options(&self) -> CallOptions {
-        // A backup copies all data.
-        CallOptions::at_most_once(Duration::from_secs(86_400))
-    }
-
-    async fn serve(self, AdminService(shared): &AdminService) -> CallResult<Self> {
-        let lines = backup::write(shared, &self.path, self.with_uncommitted).await;
-        lines.map_err(|error| AdminError::Rejected(format!("backup failed: {error}")))
-    }
 }
 
 /// Lists the data at risk if the node votes again. The list is empty unless the node is guarded.

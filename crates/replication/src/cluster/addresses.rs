@@ -36,7 +36,7 @@ async fn stop_if_copy(shared: &Shared) {
     {
         shared.fail(format!(
             "node {node} already runs at {known}, and this data directory is a copy of its own. To move the node, stop it first \
-             and move its current directory. To start a separate cluster, use `duolog cluster backup` and `duolog restore`"
+             and move its current directory. To start a separate cluster, use `duolog backup create` and `duolog backup restore`"
         ));
     }
 }

@@ -57,7 +57,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 /// Whether nothing in this node's config or data directory points to an existing cluster.
 pub(crate) fn may_found(shared: &Shared) -> bool {
     let dir = &shared.options.data_dir;
-    !shared.is_initialized() && shared.options.join.is_empty() && !member_cache::exists(dir) && !set_aside::exists(dir)
+    let names_cluster = !shared.options.join.is_empty() || shared.options.restore.is_some();
+    !shared.is_initialized() && !names_cluster && !member_cache::exists(dir) && !set_aside::exists(dir)
 }
 
 async fn probe_peers(shared: &Shared) -> Replies {
@@ -96,6 +97,11 @@ async fn step(shared: &Shared, replies: &Replies, attempt: usize, started: Insta
         let (address, reply) = members[attempt % members.len()];
         join(shared, address, reply).await?;
         return Err("admitted; waiting for the leaders to contact this node".to_owned());
+    }
+    if shared.options.restore.is_some() {
+        return Err("this node has used its restore or is not part of it, and no member responds. Start a member. If all nodes \
+            have lost their data, run duolog backup restore again, and start them empty with the new bucket.restore"
+            .to_owned());
     }
     if !may_found(shared) {
         let failure = replies.values().find_map(|reply| reply.as_ref().err());
@@ -165,7 +171,9 @@ fn check_founder(shared: &Shared, node: &NodeAddress, reply: &proto::ProbeReply)
         return Err(format!("{host}:{grpc_port} is node {}, but [[nodes]] lists it as node {id}", reply.node_id));
     }
     if !reply.may_found {
-        return Err(format!("node {id} has `join` in its config or was a member before, so it founds no cluster"));
+        return Err(format!(
+            "node {id} has `join` or `bucket.restore` in its config or was a member before, so it founds no cluster"
+        ));
     }
     // Any founder may become the first leader, which stores its own values.
     for (key, ours, theirs) in [

@@ -29,6 +29,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
+use duolog_bucket::{Bucket, Objects};
 use duolog_commit_log::{Disk, LogOptions};
 use duolog_types::topology::Departure;
 use duolog_types::{BrokerGroupId, Endpoint, LogIndex, NodeId, Term};
@@ -106,8 +107,10 @@ pub struct ClusterOptions {
     pub grpc_listen: SocketAddr,
     /// Mutual TLS for inter-node RPCs. Without it, anyone who reaches the port can act as a node.
     pub tls: Option<NodeTls>,
-    /// The directory below which backups may be written. Without it, backups are rejected.
-    pub backup_dir: Option<PathBuf>,
+    /// The bucket for backups and tiered storage.
+    pub bucket: Option<Bucket>,
+    /// The cluster id from [`crate::backup::plan_restore`]. An empty node downloads its replicas, once, and never founds a cluster.
+    pub restore: Option<String>,
     /// All configured nodes, this one included.
     pub nodes: Vec<NodeAddress>,
     /// The commit logs' options. The node's replicas share [`LogOptions::tail_cache_bytes`] equally.
@@ -150,7 +153,7 @@ pub enum StartError {
     /// A replica's log or the list of replicas is missing. Creating it again could make this node vote twice in a term.
     #[error(
         "{0} is missing, so this node has lost its votes. Restore it, or start with an empty data_dir: the other nodes then refill \
-         this one. Without other nodes, restore a backup (duolog restore)"
+         this one. Without other nodes, restore a backup (duolog backup restore)"
     )]
     Missing(PathBuf),
     /// The inter-node address cannot be bound.
@@ -186,6 +189,8 @@ pub(crate) struct Shared {
     pub(crate) hooks: Hooks,
     pub(crate) drain: Drain,
     pub(crate) fitness: Fitness,
+    /// A permit for each object of a backup that is in memory.
+    pub(crate) backup_turns: Arc<tokio::sync::Semaphore>,
     /// The rounds in which the leader balancer has checked every broker group.
     pub(crate) balancer_rounds: AtomicU32,
     pub(crate) balancer: Mutex<replica_balancer::Observations>,
@@ -250,6 +255,11 @@ impl Shared {
 
     pub(crate) fn node_id(&self) -> NodeId {
         self.options.node_id
+    }
+
+    /// This cluster's objects; `None` without a bucket, or before the cluster has an id.
+    pub(crate) fn objects(&self) -> Option<Objects> {
+        Some(self.options.bucket.as_ref()?.objects(&self.identity.get().cluster_id?))
     }
 
     /// Reports a fatal error.

@@ -13,7 +13,7 @@ use crate::util::blocking::blocking;
 use crate::util::files;
 
 const DIR: &str = "set-aside";
-/// What belongs to one incarnation. The data directory may also hold backups and the file system's own entries.
+/// What belongs to one incarnation. The data directory may also hold a bucket and the file system's own entries.
 const ENTRIES: [&str; 5] = ["groups", "replicas.json", "guard.json", "guard.io-error", "drain.json"];
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 

@@ -49,7 +49,7 @@ pub(crate) async fn fill(group: Arc<RaftGroup>) {
                 tracing::error!(
                     %broker_group, %hole, reason,
                     "failed to restore missing log entries; their records are not served. If no other node has them, stop this node \
-                     and restore the files, or restore a backup (duolog restore)"
+                     and restore the files, or restore a backup (duolog backup restore)"
                 );
             }
         }

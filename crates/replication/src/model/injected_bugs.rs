@@ -72,6 +72,22 @@ injected_bugs! {
     endless_cancellation,
     /// The balancer starts a move even if the nodes are evenly loaded.
     restless_balancer,
+    /// The collector also deletes unnamed objects that are not fenced yet.
+    early_collection,
+    /// The collector does not raise the epoch of the broker groups, so they accept late uploads.
+    unfenced_uploads,
+    /// A collector deletes objects although its epoch has ended.
+    deposed_collector,
+    /// A backup is committed although its epoch has ended.
+    deposed_backup,
+    /// The collector deletes only the garbage of the epoch that it has just fenced.
+    kept_garbage,
+    /// A backup lacks the batches that arrived during its upload.
+    lost_last_pack,
+    /// A read takes the offsets below the local start for a gap.
+    skipped_miss,
+    /// Backups and collections do not wait for those of other nodes. This alone must do no harm.
+    bucket_turns,
 }
 
 /// The effect of [`InjectedBugs::restless_balancer`].

@@ -10,6 +10,8 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use duolog_bucket::{Bucket, Objects};
+use duolog_types::bucket::BackupSummary;
 use duolog_types::topology::Topology;
 use duolog_types::{BrokerGroupId, FlushPolicy, LogIndex, NodeId, Term};
 use futures_util::future::BoxFuture;
@@ -17,6 +19,7 @@ use parking_lot::Mutex;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 
+use crate::admin::backup::{self, BackupRequest, Progress};
 use crate::admin::{self, GroupStatus};
 use crate::cluster::calls::Calls;
 use crate::cluster::reports::NodeReport;
@@ -111,10 +114,37 @@ impl Cluster {
         self.shared.system().current_leadership().is_self.then(|| self.shared.balance_of(&self.topology()))
     }
 
+    /// Uploads a backup of the whole cluster, except its summary: see [`backup::publish`].
+    ///
+    /// # Errors
+    /// The bucket or a replica failed, transactions could not be paused, or uncommitted entries changed during the backup.
+    ///
+    /// # Cancel safety
+    /// Dropping the future stops the uploads on all nodes. What they have uploaded is garbage.
+    pub fn write_backup(
+        &self,
+        request: BackupRequest,
+        progress: Arc<Progress>,
+    ) -> BoxFuture<'_, io::Result<BackupSummary>> {
+        Box::pin(async move { backup::write(&self.shared, request, &progress).await })
+    }
+
     /// The node's identity.
     #[must_use]
     pub fn identity(&self) -> &Identity {
         &self.shared.identity
+    }
+
+    /// The bucket for backups and tiered storage, if this node has one.
+    #[must_use]
+    pub fn bucket(&self) -> Option<&Bucket> {
+        self.shared.options.bucket.as_ref()
+    }
+
+    /// This cluster's objects; `None` without a bucket, or before the cluster has an id.
+    #[must_use]
+    pub fn objects(&self) -> Option<Objects> {
+        self.shared.objects()
     }
 
     /// The latest disk usage of the data directory.

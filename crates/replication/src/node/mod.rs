@@ -5,5 +5,6 @@ pub(crate) mod cluster;
 mod lanes;
 pub(crate) mod opener;
 mod replicas;
+mod restore;
 pub(crate) mod service;
 pub(crate) mod start;

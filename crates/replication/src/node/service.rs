@@ -224,16 +224,14 @@ impl proto::cluster_server::Cluster for ClusterService {
         Ok(Response::new(Box::pin(ReceiverStream::new(chunks))))
     }
 
-    type BackUpStream = backup::source::Chunks;
+    type BackUpStream = backup::source::Messages;
 
     async fn back_up(
         &self,
-        request: Request<Streaming<proto::BackupStep>>,
+        request: Request<Streaming<proto::BackupMessage>>,
     ) -> Result<Response<Self::BackUpStream>, Status> {
         self.verify(&request)?;
-        let mut steps = request.into_inner();
-        let first = steps.message().await?.ok_or_else(|| Status::invalid_argument("the backup has no first step"))?;
-        Ok(Response::new(backup::source::serve(self.group(first.group)?, first.with_uncommitted, steps.boxed())))
+        backup::source::serve(&self.0, request.into_inner().boxed()).await.map(Response::new)
     }
 
     async fn replica_status(

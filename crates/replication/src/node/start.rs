@@ -11,7 +11,9 @@ use duolog_commit_log::has_segments;
 use duolog_types::BrokerGroupId;
 use duolog_types::topology::{BROKER_GROUPS_MAX, ReplicaId};
 use parking_lot::{Mutex, RwLock};
+use tokio::sync::Semaphore;
 
+use crate::admin::backup;
 use crate::cluster::calls::CallRegistry;
 use crate::cluster::guard_release::{self, PeerLogIds};
 use crate::cluster::reports::{self, Reports};
@@ -29,7 +31,7 @@ use crate::model::power_loss_guard::PowerLossGuard;
 use crate::model::replica_list::{self, ReplicaList};
 use crate::node::opener::{Opened, Opener, PrepareReplica};
 use crate::node::replicas::{self, Replicas};
-use crate::node::service;
+use crate::node::{restore, service};
 use crate::raft::shards::Shards;
 use crate::transport::dialer::Dialer;
 use crate::transport::hooks::Hooks;
@@ -68,6 +70,7 @@ pub(crate) async fn start(
         return Err(StartError::NotListed(options.node_id));
     }
     let lock = lock_data_dir(&options.data_dir)?;
+    restore::run(&options, &prepare).await.map_err(context("failed to restore (bucket.restore in node.toml)"))?;
     let fitness = Fitness::default();
     // This comes before the first write, which may need the space of the reserve file.
     let disk_monitor = DiskMonitor::open(
@@ -133,6 +136,7 @@ pub(crate) async fn start(
         call_connections: Mutex::default(),
         drain,
         fitness,
+        backup_turns: Arc::new(Semaphore::new(backup::TRANSFERS_MAX)),
         balancer_rounds: 0.into(),
         balancer: Mutex::default(),
         system: groups[&BrokerGroupId::SYSTEM].clone(),

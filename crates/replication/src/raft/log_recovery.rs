@@ -52,7 +52,7 @@ async fn wait_for_resume(gap: Arc<ChainGap>, options: &GroupOptions) -> io::Resu
     let mut sources = Sources::new(options);
     if sources.is_empty() {
         return Err(io::Error::other(format!(
-            "{error}. There is no other node to copy it from: restore the file, or restore a backup (duolog restore)"
+            "{error}. There is no other node to copy it from: restore the file, or restore a backup (duolog backup restore)"
         )));
     }
     tracing::warn!(broker_group = %options.id, %error, "a log segment is missing; copying its entries from another node");

@@ -214,7 +214,7 @@ impl<'a> Sources<'a> {
             self.warned_at = Instant::now();
             tracing::warn!(
                 broker_group = %self.options.id, last_failure,
-                "waiting for a node that can provide {what}. If no such node remains, restore a backup (duolog restore)"
+                "waiting for a node that can provide {what}. If no such node remains, restore a backup (duolog backup restore)"
             );
         }
         tokio::time::sleep(ROUND_INTERVAL).await;

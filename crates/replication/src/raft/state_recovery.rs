@@ -101,8 +101,9 @@ impl Rebuild<'_> {
                 return Ok(Received { dir: empty, last: None });
             }
             if sources.is_empty() {
-                let reason =
-                    format!("{corruption}. There is no other node to copy it from: restore a backup (duolog restore)");
+                let reason = format!(
+                    "{corruption}. There is no other node to copy it from: restore a backup (duolog backup restore)"
+                );
                 return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
             }
             sources.next_round("the state", &last).await?;

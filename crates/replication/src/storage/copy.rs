@@ -86,7 +86,15 @@ impl LiveBatches {
 
     /// The range and the bytes of the first pack of `range`: a prefix that fits a segment, or one entry. `None` without a live batch.
     pub(crate) async fn next_pack(&self, range: Range<LogIndex>) -> io::Result<Option<(Range<LogIndex>, u64)>> {
-        let bytes_max = self.sources.log.segment_size_bytes();
+        self.next_pack_within(range, self.sources.log.segment_size_bytes()).await
+    }
+
+    /// As [`Self::next_pack`], with another size limit.
+    pub(crate) async fn next_pack_within(
+        &self,
+        range: Range<LogIndex>,
+        bytes_max: u64,
+    ) -> io::Result<Option<(Range<LogIndex>, u64)>> {
         let mut prefix = range.clone();
         while !prefix.is_empty() {
             let entries = prefix.end.0 - prefix.start.0;

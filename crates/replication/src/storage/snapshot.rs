@@ -18,9 +18,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use duolog_commit_log::{CommitLog, PackWriter, RealDisk, SegmentRole};
+use duolog_commit_log::{CommitLog, PackWriter, SegmentRole};
+use duolog_types::LogIndex;
 use duolog_types::topology::ReplicaId;
-use duolog_types::{BatchLocation, LogIndex};
 use futures_util::{Stream, TryStreamExt};
 use openraft::SnapshotMeta;
 use tokio::sync::mpsc;
@@ -232,14 +232,14 @@ fn header(group: u32, vote: &RaftVote, point: SnapshotPoint, first_index: u64) -
     proto::SnapshotHeader { group, vote: Some(codec::vote_to_wire(vote)), last, membership, first_index, replica: 0 }
 }
 
-/// The sending end of a snapshot or of a backup. [`io::ErrorKind::BrokenPipe`] means that the receiver aborted.
-pub(crate) struct Feed {
-    pub(crate) sender: mpsc::Sender<Result<proto::SnapshotChunk, Status>>,
-    pub(crate) pacer: Option<Pacer>,
+/// The sending end of a snapshot. [`io::ErrorKind::BrokenPipe`] means that the receiver aborted.
+struct Feed {
+    sender: mpsc::Sender<Result<proto::SnapshotChunk, Status>>,
+    pacer: Option<Pacer>,
 }
 
 impl Feed {
-    pub(crate) async fn put(&self, kind: Kind) -> io::Result<()> {
+    async fn put(&self, kind: Kind) -> io::Result<()> {
         let sent = timeout(STALL_LIMIT, self.sender.send(Ok(proto::SnapshotChunk { kind: Some(kind) }))).await;
         let aborted = |_| io::Error::new(io::ErrorKind::BrokenPipe, "the receiver aborted the transfer");
         sent.map_err(|_| stalled())?.map_err(aborted)
@@ -255,41 +255,32 @@ impl Feed {
         let Range { start, end } = entries_of(&header);
         self.put(Kind::Header(header)).await?;
         for range in entries {
-            self.packs(live, range.start..range.end.min(end), &mut None).await?;
+            self.packs(live, range.start..range.end.min(end)).await?;
         }
         self.finish(dir, start.0).await
     }
 
-    /// Sends the live batches of `entries`. If `lost` is set, it collects those that no replica has.
-    pub(crate) async fn packs(
-        &self,
-        live: &LiveBatches,
-        entries: Range<LogIndex>,
-        lost: &mut Option<Vec<BatchLocation>>,
-    ) -> io::Result<()> {
+    /// Sends the live batches of `entries`.
+    async fn packs(&self, live: &LiveBatches, entries: Range<LogIndex>) -> io::Result<()> {
         for mut rest in live.split_by_files(entries) {
             while let Some((range, _)) = live.next_pack(rest.clone()).await? {
                 rest.start = range.end;
                 self.put(Kind::Pack(proto::PackRange { first: range.start.0, end: range.end.0 })).await?;
                 let mut reader = live.read(range);
-                reader.lost = lost.take();
                 while let Some(page) = reader.next().await? {
                     if let Some(pacer) = &self.pacer {
                         let parts = page.iter().map(|(location, data)| (location.index.0, data.len())).collect();
                         pacer.wait(parts).await;
                     }
-                    let batch =
-                        |(location, data)| proto::Batch { location: Some(codec::location_to_wire(&location)), data };
-                    self.put(Kind::Batches(proto::Batches { batches: page.into_iter().map(batch).collect() })).await?;
+                    self.put(Kind::Batches(codec::batches_to_wire(page))).await?;
                 }
-                *lost = reader.lost;
             }
         }
         Ok(())
     }
 
     /// Sends the files of a checkpoint, and the end marker. The files are throttled like the entry at `first_index`.
-    pub(crate) async fn finish(&self, dir: &Path, first_index: u64) -> io::Result<()> {
+    async fn finish(&self, dir: &Path, first_index: u64) -> io::Result<()> {
         for entry in std::fs::read_dir(dir)? {
             let entry = entry?;
             let name = entry
@@ -361,7 +352,7 @@ pub(crate) async fn receive(
     std::fs::create_dir_all(&dir).map_err(internal)?;
     let scratch = Scratch(dir);
     let last = header.last.ok_or_else(|| Status::invalid_argument("snapshot header has no last log id"))?;
-    receive_files(stream, &scratch.0, entries_of(&header), PackTarget::Log(log.clone()), staged_bytes).await?;
+    receive_files(stream, &scratch.0, entries_of(&header), log.clone(), staged_bytes).await?;
     let last_membership = codec::stored_membership_from_bytes(&header.membership).map_err(Status::invalid_argument)?;
     let arrived = Arrived {
         vote: codec::vote_from_wire(header.vote.as_ref())?,
@@ -378,15 +369,15 @@ pub(crate) async fn receive(
 ///
 /// # Errors
 /// The end marker is missing, a pack or batch is out of order, or the disk fails.
-pub(crate) async fn receive_files(
+async fn receive_files(
     mut stream: impl Stream<Item = Result<proto::SnapshotChunk, Status>> + Unpin,
     state_dir: &Path,
     entries: Range<LogIndex>,
-    target: PackTarget,
+    log: CommitLog,
     staged_bytes: Option<&AtomicU64>,
 ) -> Result<(), Status> {
     let (mut open, unused) = (None, AtomicU64::new(0));
-    let mut packs = Packs { target, rest: entries, writer: None, staged_bytes: staged_bytes.unwrap_or(&unused) };
+    let mut packs = Packs { log, rest: entries, writer: None, staged_bytes: staged_bytes.unwrap_or(&unused) };
     loop {
         let Some(chunk) = stream.try_next().await? else {
             return Err(Status::data_loss("the snapshot stream ended prematurely"));
@@ -403,7 +394,7 @@ pub(crate) async fn receive_files(
                 }
             }
             Some(Kind::End(_)) => break,
-            Some(Kind::Header(_) | Kind::Backup(_)) | None => {
+            Some(Kind::Header(_)) | None => {
                 return Err(Status::invalid_argument("unexpected chunk in snapshot stream"));
             }
         }
@@ -415,17 +406,9 @@ pub(crate) async fn receive_files(
     files::sync_dir(state_dir).map_err(internal)
 }
 
-/// Where received packs go.
-#[derive(Clone)]
-pub(crate) enum PackTarget {
-    Log(CommitLog),
-    /// A directory of a backup.
-    Dir(PathBuf),
-}
-
 /// Writes received batches into packs. A pack is complete when something other than batches follows.
 struct Packs<'a> {
-    target: PackTarget,
+    log: CommitLog,
     /// The entries that later packs may cover.
     rest: Range<LogIndex>,
     writer: Option<PackWriter>,
@@ -448,22 +431,13 @@ impl Packs<'_> {
         }
         self.complete_pack().await?;
         self.rest.start = range.end;
-        self.writer = Some(match &self.target {
-            PackTarget::Log(log) => log.pack_writer(range),
-            PackTarget::Dir(dir) => PackWriter::new(Arc::new(RealDisk), dir, range),
-        });
+        self.writer = Some(self.log.pack_writer(range));
         Ok(())
     }
 
-    async fn append(&mut self, proto::Batches { batches }: proto::Batches) -> io::Result<()> {
+    async fn append(&mut self, batches: proto::Batches) -> io::Result<()> {
         let writer = self.writer.take().ok_or_else(|| io::Error::other("batches precede the first pack"))?;
-        let decode =
-            |batch: proto::Batch| Ok((codec::location_from_wire(&batch.location.unwrap_or_default())?, batch.data));
-        let page = batches
-            .into_iter()
-            .map(decode)
-            .collect::<Result<Vec<_>, Status>>()
-            .map_err(|status| io::Error::other(status.message()))?;
+        let page = codec::batches_from_wire(batches).map_err(|status| io::Error::other(status.message()))?;
         self.staged_bytes.fetch_add(page_bytes(&page), Ordering::Relaxed);
         self.writer = Some(write_page(writer, page).await?);
         Ok(())
@@ -472,12 +446,8 @@ impl Packs<'_> {
     async fn complete_pack(&mut self) -> io::Result<()> {
         let Some(writer) = self.writer.take() else { return Ok(()) };
         let Some(pack) = finish_pack(writer).await? else { return Ok(()) };
-        let target = self.target.clone();
-        let publish = move || match target {
-            PackTarget::Log(log) => log.add_packs(&[pack]).map_err(io::Error::other),
-            PackTarget::Dir(dir) => pack.publish().map_err(io::Error::other).and_then(|()| files::sync_dir(&dir)),
-        };
-        blocking(publish).await?;
+        let log = self.log.clone();
+        blocking(move || log.add_packs(&[pack]).map_err(io::Error::other)).await?;
         self.staged_bytes.store(0, Ordering::Relaxed);
         Ok(())
     }
@@ -515,7 +485,7 @@ pub(crate) fn clean_scratch(scratch_dir: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use duolog_commit_log::{LogOptions, SimDisk};
-    use duolog_types::{TopicId, TopicPartition};
+    use duolog_types::{BatchLocation, TopicId, TopicPartition};
 
     use super::*;
     use crate::model::type_config::StoredMembership;

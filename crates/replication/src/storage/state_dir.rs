@@ -12,6 +12,7 @@ use bytes::Bytes;
 use duolog_commit_log::{CommitLog, LogEntry};
 use duolog_state::reader::StoredBatch;
 use duolog_state::{AppliedEntry, EntryKind};
+use duolog_types::bucket::{BucketState, ObjectRef};
 use duolog_types::topology::Topology;
 use duolog_types::{BatchLocation, BrokerGroupId, LogIndex, Term};
 use openraft::SnapshotMeta;
@@ -40,6 +41,22 @@ pub trait ReplicatedState: Send + 'static {
     fn membership(&self) -> Option<(Mark, Vec<u8>)>;
     /// The topology. Only the system group's state has one.
     fn topology(&self) -> Arc<Topology>;
+    /// The catalog's row about the bucket. Only the system group's state has one.
+    ///
+    /// # Errors
+    /// It cannot be read.
+    fn bucket_state(&self) -> io::Result<BucketState> {
+        Ok(BucketState::default())
+    }
+
+    /// The objects of tiered storage that the state names. Blocks.
+    ///
+    /// # Errors
+    /// It cannot be read.
+    fn tiered_objects(&self) -> io::Result<Vec<ObjectRef>> {
+        Ok(Vec::new())
+    }
+
     /// Applies entries in log order, all or none; one response per entry.
     ///
     /// # Errors

@@ -372,3 +372,13 @@ pub(crate) fn location_from_wire(wire: &proto::BatchLocation) -> Result<BatchLoc
     let partition = TopicPartition { topic: TopicId(topic), partition: wire.partition };
     Ok(BatchLocation { partition, index: LogIndex(wire.index), start: wire.start, size_bytes: wire.size })
 }
+
+pub(crate) fn batches_to_wire(page: Vec<(BatchLocation, Bytes)>) -> proto::Batches {
+    let encode = |(location, data)| proto::Batch { location: Some(location_to_wire(&location)), data };
+    proto::Batches { batches: page.into_iter().map(encode).collect() }
+}
+
+pub(crate) fn batches_from_wire(page: proto::Batches) -> Result<Vec<(BatchLocation, Bytes)>, Status> {
+    let decode = |batch: proto::Batch| Ok((location_from_wire(&batch.location.unwrap_or_default())?, batch.data));
+    page.batches.into_iter().map(decode).collect()
+}

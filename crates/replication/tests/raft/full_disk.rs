@@ -1,10 +1,9 @@
 //! What is replicated to full disks, and what a node does on one.
 
-use duolog_replication::admin::{AdminError, Backup};
+use duolog_replication::backup::BackupRequest;
 use duolog_types::FlushPolicy;
 
-use crate::common::disk::Door;
-use crate::common::nodes::{admin_request, body};
+use crate::common::nodes::body;
 use crate::common::{GROUP, Nodes, Settings};
 use crate::snapshot::assert_no_holes;
 
@@ -64,33 +63,12 @@ fn nodes_start_and_commit_without_a_free_byte() {
 }
 
 #[test]
-fn backup_needs_room_and_leaves_no_files_when_it_fails() {
-    let nodes = Nodes::led_by(1, with_mark(Settings::patient()));
+fn survivor_is_backed_up_without_room_for_its_records() {
+    let mut nodes = Nodes::led_by(1, with_mark(Settings::patient()));
     write_records(&nodes, "records");
-    let path = nodes.data_dir(1).with_file_name("backup");
-    let back_up = || admin_request(&nodes, 1, &Backup { path: path.clone(), with_uncommitted: false });
-    let fails = || {
-        let reply = back_up();
-        assert!(
-            matches!(&reply, Err(AdminError::Rejected(reason)) if reason.contains("too little free space")),
-            "{reply:?}"
-        );
-        assert_eq!(std::fs::read_dir(&path).unwrap().count(), 0);
-    };
-    let too_little = Some(MARK_BYTES + RECORDS_BYTES as u64 / 2);
-    nodes.gate(1).set_free_bytes(too_little);
-    fails();
-    assert_eq!(nodes.recorder(1).checkpoints(GROUP), 0, "it did not start");
-
-    nodes.gate(1).set_free_bytes(None);
-    nodes.recorder(1).gate().hold(Door::Write);
-    std::thread::scope(|scope| {
-        scope.spawn(fails);
-        nodes.until_true("it has started", || path.join("groups").exists());
-        nodes.gate(1).set_free_bytes(too_little);
-        nodes.recorder(1).gate().release(Door::Write);
-    });
-
-    nodes.gate(1).set_free_bytes(None);
-    back_up().unwrap();
+    [2, 3].into_iter().for_each(|id| nodes.kill(id));
+    leave_free(&nodes, &[1], RECORDS_BYTES as u64 / 2);
+    let summary = nodes.back_up(1, BackupRequest { with_uncommitted: true, ..BackupRequest::default() }).unwrap();
+    assert!(summary.size_bytes > RECORDS_BYTES as u64 && summary.warnings.is_empty(), "{summary:?}");
+    assert_eq!(std::fs::read_dir(nodes.data_dir(1).join("groups/0/snapshot")).unwrap().count(), 0);
 }

@@ -6,6 +6,7 @@
 
 mod admin;
 mod apply;
+mod backup;
 mod balance;
 mod bootstrap;
 mod calls;

@@ -4,13 +4,13 @@
 use std::path::{Path, PathBuf};
 
 use duolog_commit_log::{Disk, SegmentRole};
-use duolog_replication::admin::Backup;
+use duolog_replication::backup::BackupRequest;
 use duolog_replication::testing;
 use duolog_types::{FlushPolicy, LogIndex, NodeId};
 use tokio::time::timeout;
 
 use crate::common::disk::Door;
-use crate::common::nodes::{TIMEOUT, admin_request, body};
+use crate::common::nodes::{TIMEOUT, body};
 use crate::common::{GROUP, Nodes, Settings};
 use crate::snapshot::purge;
 
@@ -141,12 +141,12 @@ fn hole_does_not_spread_through_snapshot_or_backup() {
     });
     assert!(rejected.as_ref().is_err_and(|reason| reason.contains("log entry 0 is unreadable")), "{rejected:?}");
 
-    let backup = |name: &str, with_uncommitted| {
-        let path = nodes.data_dir(1).with_file_name(name);
-        format!("{:?}", admin_request(&nodes, 1, &Backup { path, with_uncommitted }))
-    };
-    let rejected = backup("complete", false);
-    assert!(rejected.contains("Rejected"), "{rejected}");
-    let salvaged = backup("salvaged", true);
+    let rejected = nodes.back_up(1, BackupRequest::default());
+    assert!(rejected.is_err(), "{rejected:?}");
+    let salvaged = nodes
+        .back_up(1, BackupRequest { with_uncommitted: true, ..BackupRequest::default() })
+        .unwrap()
+        .warnings
+        .concat();
     assert!(salvaged.contains("missing batches, starting at log index 0"), "{salvaged}");
 }

@@ -14,7 +14,7 @@ use crate::common::{GROUP, Nodes, Settings};
 const DATA: BrokerGroupId = BrokerGroupId(1);
 
 /// Node 1 leads the system group and one data group. Node 4 has no replica of the latter.
-fn four_nodes() -> Nodes {
+pub fn four_nodes() -> Nodes {
     let mut nodes = Nodes::start_with(Settings { broker_groups: 2, ..Settings::default() });
     let pause =
         TopologyChange::Configure { is_paused: Some(true), throttle_bytes_per_second: None, replace_after_ms: None };

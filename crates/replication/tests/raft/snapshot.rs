@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use duolog_commit_log::{LogError, SegmentRole};
-use duolog_replication::admin::Backup;
+use duolog_replication::backup::BackupRequest;
 use duolog_replication::{RaftGroup, ScrubOptions, testing};
 use duolog_types::{FlushPolicy, LogIndex, NodeId};
 
 use crate::common::corruption::{corrupt, corrupt_entry, sealed_segment};
 use crate::common::disk::Door;
-use crate::common::nodes::{admin_request, body};
+use crate::common::nodes::body;
 use crate::common::{GROUP, Nodes, Settings};
 
 const RECORD_BYTES: usize = 4 << 10;
@@ -288,7 +288,6 @@ fn last_node_is_backed_up_with_fully_purged_log() {
     });
     // Stop the leader last, so that no other node is elected.
     [2, 1].into_iter().for_each(|id| nodes.kill(id));
-    let path = nodes.data_dir(3).with_file_name("backup");
-    let reply = admin_request(&nodes, 3, &Backup { path, with_uncommitted: true });
+    let reply = nodes.back_up(3, BackupRequest { with_uncommitted: true, ..BackupRequest::default() });
     assert!(reply.is_ok(), "{reply:?}");
 }

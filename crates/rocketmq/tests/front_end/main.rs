@@ -9,3 +9,4 @@ mod quotas;
 mod rpcs;
 mod support;
 mod telemetry;
+mod tiering;

@@ -1,7 +1,7 @@
 //! The subcommands that this crate implements; the others are in `duolog-cli`.
 
+pub(crate) mod backup;
 pub(crate) mod chaos;
 pub(crate) mod config;
 pub(crate) mod ready;
-pub(crate) mod restore;
 pub(crate) mod verify;

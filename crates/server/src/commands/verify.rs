@@ -222,7 +222,7 @@ fn show(out: &mut Out, report: &DataReport) -> anyhow::Result<()> {
         out.line(
             "A running node restores corrupt and missing log files from another node. If the node does not \
              start, move its data directory away: it then refills from the others. A cluster of one node \
-             needs a backup: duolog restore",
+             needs a backup: duolog backup restore",
         )?;
     }
     Ok(())

@@ -21,6 +21,8 @@ pub enum Kind {
     Boolean,
     /// A string that is never printed.
     Secret,
+    /// A table with any keys, whose values may be secret. A variable has the form `KEY=VALUE,KEY=VALUE`.
+    Options,
 }
 
 /// One key of the config file.
@@ -75,6 +77,7 @@ fn keys_of(table: &Value, prefix: &str) -> Vec<Key> {
     for (name, field) in fields {
         let kind = match field["type"].as_str() {
             Some("array") if field["items"]["type"] == "string" => Kind::Texts,
+            Some("object") if field["additionalProperties"].is_object() => Kind::Options,
             Some("object" | "array") => {
                 nested.extend(keys_of(field.get("items").unwrap_or(field), &format!("{prefix}{name}.")));
                 continue;

@@ -67,7 +67,7 @@ pub(super) fn parse(text: &str, variables: &[(String, String)]) -> Result<Loaded
             let name = key.variable(list_index);
             match variables.iter().find(|(known, _)| *known == name) {
                 Some((variable, value)) => {
-                    let shown_value = if key.kind == Kind::Secret { HIDDEN } else { value };
+                    let shown_value = if matches!(key.kind, Kind::Secret | Kind::Options) { HIDDEN } else { value };
                     let position = text.len() + 1 + environment.len();
                     set(root.get_mut(), key, list_index, value, position)
                         .map_err(|what| format!("{variable}={shown_value:?}: {what}"))?;
@@ -207,6 +207,14 @@ fn value_of<'a>(key: &Key, value: &'a str) -> Result<DeValue<'a>, String> {
             let items = value.split(',').map(str::trim).filter(|item| !item.is_empty());
             Ok(DeValue::Array(items.map(|item| Spanned::new(0..0, DeValue::String(item.into()))).collect()))
         }
+        Kind::Options => {
+            let mut table = DeTable::new();
+            for item in value.split(',').map(str::trim).filter(|item| !item.is_empty()) {
+                let (name, value) = item.split_once('=').ok_or("expected KEY=VALUE,KEY=VALUE")?;
+                table.insert(Spanned::new(0..0, name.into()), Spanned::new(0..0, DeValue::String(value.into())));
+            }
+            Ok(DeValue::Table(table))
+        }
         Kind::Boolean => match value {
             "true" => Ok(DeValue::Boolean(true)),
             "false" => Ok(DeValue::Boolean(false)),
@@ -241,6 +249,11 @@ fn shown_error(text: &str, error: &toml::de::Error) -> String {
     let is_secret = |key: &Key| key.kind == Kind::Secret && key.name.rsplit('.').next() == Some(name);
     if KEYS.iter().any(is_secret) {
         return format!("line {number}: {name}: expected a quoted string, set only once");
+    }
+    // The options of the bucket have any names.
+    let header = text.lines().take(number).filter(|line| line.trim_start().starts_with('[')).last();
+    if header.unwrap_or(line).contains("bucket") {
+        return format!("line {number}: {}", error.message());
     }
     error.to_string()
 }

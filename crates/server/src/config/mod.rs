@@ -1,6 +1,7 @@
 //! Node configuration. `load.rs` reads it from `node.toml` and the environment, and `validate.rs` validates it.
 //! `keys.rs` turns the doc comments of the fields into `docs/reference/config.md`.
 
+mod bucket;
 mod keys;
 mod listeners;
 mod load;
@@ -16,6 +17,7 @@ use duolog_types::topology::REPLICATION_FACTORS;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use bucket::BucketConfig;
 pub use keys::markdown;
 pub use listeners::{Authentication, Listen, Listener, ResolvedListener};
 pub use load::{FromEnvironment, Loaded};
@@ -56,10 +58,6 @@ pub struct NodeConfig {
     /// File whose content changes with every boot of the machine. The power-loss guard uses it to detect reboots.
     #[serde(default = "default_boot_id_path")]
     pub boot_id_path: PathBuf,
-    /// Directory below which `duolog cluster backup` may write. If unset, the node rejects backups. The node does not
-    /// start if it cannot write there.
-    #[serde(default)]
-    pub backup_dir: Option<PathBuf>,
     pub listen: Listen,
     #[serde(default)]
     pub listeners: Vec<Listener>,
@@ -70,6 +68,8 @@ pub struct NodeConfig {
     pub raft: Raft,
     #[serde(default)]
     pub broker: Broker,
+    #[serde(default)]
+    pub bucket: BucketConfig,
     #[serde(default)]
     pub memory: Memory,
     #[serde(default)]

@@ -52,6 +52,7 @@ impl NodeConfig {
         self.auth.check()?;
         self.raft.check()?;
         self.broker.check()?;
+        self.bucket.check()?;
         self.log.check()
     }
 }

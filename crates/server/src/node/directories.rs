@@ -8,14 +8,14 @@ use anyhow::Context;
 use duolog_replication::files;
 use rustix::fs::{Access, access};
 
-/// Creates the directories, and checks that this process may write to them and to the files of the broker groups.
-pub fn check(data_dir: &Path, backup_dir: Option<&Path>) -> anyhow::Result<()> {
+/// Creates the data directory, and checks that this process may write to it and to the files of the broker groups.
+pub fn check(data_dir: &Path) -> anyhow::Result<()> {
     create(data_dir, "data_dir")?;
-    check_tree(&data_dir.join("groups"))?;
-    backup_dir.map_or(Ok(()), |dir| create(dir, "backup_dir"))
+    check_tree(&data_dir.join("groups"))
 }
 
-fn create(dir: &Path, key: &str) -> anyhow::Result<()> {
+/// Creates the directory that the config key `key` names, and checks that this process may write to it.
+pub fn create(dir: &Path, key: &str) -> anyhow::Result<()> {
     match files::create_dir_all(dir) {
         // A node must start on a full disk.
         Err(error) if error.kind() == ErrorKind::StorageFull => return Ok(()),
@@ -55,17 +55,17 @@ mod tests {
     #[test]
     fn unusable_directory_is_named_with_its_key() {
         let root = tempfile::tempdir().unwrap();
-        let [data, backups, file] = ["data", "backups", "file"].map(|name| root.path().join(name));
-        check(&data, Some(&backups)).unwrap();
+        let [data, file] = ["data", "file"].map(|name| root.path().join(name));
+        check(&data).unwrap();
         fs::write(&file, "").unwrap();
-        for backups in [file.join("below"), file] {
-            let error = check(&data, Some(&backups)).unwrap_err().to_string();
-            assert!(error.contains(&format!("{} (backup_dir", backups.display())), "{error}");
+        for bucket in [file.join("below"), file] {
+            let error = create(&bucket, "bucket.url").unwrap_err().to_string();
+            assert!(error.contains(&format!("{} (bucket.url", bucket.display())), "{error}");
         }
         let snapshots = data.join("groups/1/snapshot");
         fs::create_dir_all(&snapshots).unwrap();
         fs::set_permissions(&snapshots, fs::Permissions::from_mode(0o500)).unwrap();
-        let is_named = check(&data, None).is_err_and(|error| error.to_string().contains("snapshot (data_dir"));
+        let is_named = check(&data).is_err_and(|error| error.to_string().contains("snapshot (data_dir"));
         assert_eq!(is_named, !rustix::process::getuid().is_root());
     }
 }

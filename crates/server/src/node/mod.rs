@@ -1,6 +1,7 @@
 //! Node lifecycle: startup, serving until a signal or a fatal error, and clean shutdown.
 
 mod allocator;
+mod bucket_check;
 mod certificate_hosts;
 mod certificate_metrics;
 mod directories;
@@ -86,7 +87,7 @@ pub fn run(loaded: Loaded) -> anyhow::Result<()> {
     {
         tracing::warn!("{warning}");
     }
-    directories::check(&config.data_dir, config.backup_dir.as_deref())?;
+    directories::check(&config.data_dir)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().thread_name("client").build()?;
     let runtime: &Runtime = Box::leak(Box::new(runtime));
     let bind = |protocol| BoundPorts::bind(&config, protocol);
@@ -103,6 +104,8 @@ pub fn run(loaded: Loaded) -> anyhow::Result<()> {
     let listen = || runtime.block_on(async { ShutdownSignals::listen() });
     let (signals, early_exit) = (listen()?, runtime.spawn(listen()?.exit_during_recovery()));
     let http = runtime.spawn(duolog_http::serve(listener, limits.http, http_state.clone()));
+    let check = options.bucket.as_ref().map(|bucket| bucket_check::run(bucket, &config.bucket, &config.data_dir));
+    let bucket_setting = check.map(|check| runtime.block_on(check)).transpose()?;
     // A start that fails to set the directory aside must not be repeated forever.
     let was_rolled_back = Identity::is_rolled_back(&config.data_dir);
     let broker = Broker::start(settings(&config), options, runtime.handle()).map_err(start_error);
@@ -110,6 +113,9 @@ pub fn run(loaded: Loaded) -> anyhow::Result<()> {
         broker.map_err(|error| if was_rolled_back { error } else { restart_if_rolled_back(&config, error) })?;
     let broker: &Broker = Box::leak(Box::new(broker));
     early_exit.abort();
+    if let Some(setting) = bucket_setting {
+        setting.record();
+    }
     runtime.spawn(limits.check_replicas(rocketmq_protocols, broker.clone()));
     let ports = ClientPorts { kafka, rocketmq, remoting, certificates };
     let result = runtime.block_on(serve(&config, limits, broker.clone(), signals, ports, &http_state, http));
@@ -316,6 +322,8 @@ fn settings(config: &NodeConfig) -> Settings {
         renew_max_ms: config.broker.renew_max_ms,
         write_buffer_bytes: config.memory.write_buffer_bytes,
         block_cache_bytes: config.memory.block_cache_bytes,
+        bucket_cache_bytes: config.bucket.cache_bytes,
+        bucket_collect_interval: Duration::from_millis(config.bucket.collect_interval_ms),
         group_initial_rebalance_delay_ms: u32::try_from(config.broker.group_initial_rebalance_delay_ms)
             .unwrap_or(u32::MAX),
         broker_configs: broker_configs(config),
@@ -436,8 +444,9 @@ fn cluster_options(config: &NodeConfig) -> Result<ClusterOptions, config::Invali
         boot_id_path: config.boot_id_path.clone(),
         grpc_listen: config.listen.grpc,
         tls,
-        backup_dir: config.backup_dir.clone(),
+        bucket: config.bucket.open().map_err(|error| config::Invalid(error.into()))?,
         nodes: node_addresses(config),
+        restore: config.bucket.restore.clone(),
         mapped_endpoints: mapped.map(|listener| listener.endpoint).collect(),
         log: log_options(config),
         disk: disk_faults::disk(&config.testing),

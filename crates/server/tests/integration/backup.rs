@@ -4,7 +4,9 @@ use std::fs;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use crate::common::{Cluster, Ending, Layout, duolog, produce_until, wait_for};
+use duolog_admin_api::Backup;
+
+use crate::common::{Cluster, Ending, Layout, Node, duolog, produce_until, wait_for};
 
 const TOPIC: &str = "kept";
 const LIMIT: Duration = Duration::from_secs(60);
@@ -30,23 +32,23 @@ fn is_rejected(arguments: &[&str], message: &str) {
 }
 
 /// Restores a backup onto this many nodes, and starts them.
-fn restore(backup_dir: &str, nodes: u64) -> Cluster {
+fn restore(old: &Cluster, backup: &Backup, nodes: u64) -> Cluster {
     // The backup decides the number of broker groups. This one only reserves enough ports.
-    let (mut new, to) = (Cluster::down(Layout { nodes, broker_groups: 5, ..LAYOUT }), format!("{backup_dir}-restored"));
-    succeeds(&["restore", "--from", backup_dir, "--to", &to, "--config", &new.node(0).config().display().to_string()]);
-    for id in 0..nodes {
-        fs::rename(format!("{to}/node-{id}"), new.node(id).data()).expect("the directory of a node that is down");
-        new.node_mut(id).start();
-    }
-    new.wait_ready();
-    new
+    Cluster::restore(Layout { nodes, broker_groups: 5, ..LAYOUT }, &old.node(0).bucket_dir(), &backup.id)
+}
+
+fn node_file(node: &Node) -> serde_json::Value {
+    serde_json::from_slice(&fs::read(node.data().join("node.json")).expect("node.json")).expect("JSON")
+}
+
+#[track_caller]
+fn fails_to_start(node: &mut Node, message: &str) {
+    node.start();
+    assert!(!node.wait_for_end().success() && node.output().contains(message), "{}", node.output());
 }
 
 #[test]
 fn a_restored_cluster_has_everything_up_to_the_backup() {
-    let temp_dir = tempfile::tempdir().expect("a directory");
-    let (backup, restored) = (temp_dir.path().join("backup"), temp_dir.path().join("restored"));
-    let (backup_dir, restored_dir) = (backup.display().to_string(), restored.display().to_string());
     let old = Cluster::start(LAYOUT);
     old.node(0).client().create_topic(TOPIC, &[]);
     let kafka = |cluster: &Cluster| format!("127.0.0.1:{}", cluster.node(0).ports.kafka);
@@ -72,45 +74,24 @@ fn a_restored_cluster_has_everything_up_to_the_backup() {
     ]);
     let before = old.fetch_all(TOPIC);
     assert_eq!(before.len(), 40);
-    is_rejected(&["cluster", "backup", "-b", &address, "--to", "../backup"], "expected a directory below");
-    let stop = AtomicBool::new(false);
-    std::thread::scope(|scope| {
+    let (first, stop) = (old.node(1).back_up(&[]), AtomicBool::new(false));
+    let backup = std::thread::scope(|scope| {
         let load = scope.spawn(|| produce_until(&old, TOPIC, &stop));
         let ending = Ending(&stop);
-        // The first address is unreachable, so the command tries the next.
-        let nodes = format!("127.0.0.1:1,{address}");
-        let text = succeeds(&["cluster", "backup", "-b", &nodes, "--to", &backup_dir]);
-        assert!(
-            text.contains("broker group 0: up to log index") && text.contains("on the machine of node 1"),
-            "{text}"
-        );
+        let backup = old.node(1).back_up(&[]);
         drop(ending);
         assert!(!load.join().expect("the load ends").is_empty());
+        backup
     });
-    is_rejected(&["cluster", "backup", "-b", &address, "--to", &backup_dir], "is not empty");
+    // The second backup does not need the first. The first address is unreachable, so the command tries the next.
+    succeeds(&["backup", "delete", &first.id, "--yes", "-b", &format!("127.0.0.1:1,{address}")]);
+    is_rejected(
+        &["backup", "restore", &first.id, "--config", &old.node(0).config().display().to_string()],
+        "has no backup",
+    );
 
     // The old cluster keeps running, and the new one must stay isolated from it.
-    let mut new = Cluster::down(LAYOUT);
-    let config = new.node(0).config().display().to_string();
-    is_rejected(
-        &["restore", "--from", &restored_dir, "--to", &restored_dir, "--config", &config],
-        "has no backup.json",
-    );
-    let text = succeeds(&["restore", "--from", &backup_dir, "--to", &restored_dir, "--config", &config]);
-    assert!(text.contains("node 2: "), "{text}");
-    is_rejected(&["restore", "--from", &backup_dir, "--to", &restored_dir, "--config", &config], "is not empty");
-    let version = |file: std::path::PathBuf| {
-        serde_json::from_slice::<serde_json::Value>(&fs::read(file).expect("the file exists")).expect("JSON")["format_version"].as_u64()
-    };
-    assert_eq!(version(format!("{backup_dir}/backup.json").into()), version(restored.join("node-0/node.json")));
-    for id in 0..3 {
-        let whole = succeeds(&["verify", "--data-dir", &restored.join(format!("node-{id}")).display().to_string()]);
-        assert!(whole.contains("intact"), "{whole}");
-        fs::rename(restored.join(format!("node-{id}")), new.node(id).data())
-            .expect("the directory of a node that is down");
-        new.node_mut(id).start();
-    }
-    new.wait_ready();
+    let mut new = restore(&old, &backup, 3);
     let after = new.fetch_all(TOPIC);
     assert!(after.len() >= before.len() && after[..before.len()] == before[..], "{} records", after.len());
     let described = succeeds(&["group", "describe", "g", "--bootstrap", &kafka(&new), "--output", "json"]);
@@ -122,8 +103,16 @@ fn a_restored_cluster_has_everything_up_to_the_backup() {
     let leader = new.node(0).client().leader(TOPIC).expect("a leader");
     new.node_mut(leader).kill();
     assert_eq!(new.fetch_all(TOPIC).last().map(String::as_str), Some("after the restore"));
+    let (is_intact, report) = new.node(leader).verify();
+    assert!(is_intact, "{report}");
+    // A wiped node must not restore again, because it has voted since.
+    let restored = node_file(new.node(leader));
+    fs::remove_dir_all(new.node(leader).data()).expect("the directory of a node that is down");
     new.node_mut(leader).start();
     new.wait_ready();
+    new.wait_balanced(3);
+    assert_ne!(node_file(new.node(leader))["incarnation"], restored["incarnation"]);
+    assert!(!old.fetch_all(TOPIC).iter().any(|value| value == "after the restore"));
     let http: Vec<String> = (0..3).map(|id| format!("127.0.0.1:{}", new.node(id).ports.http)).collect();
     let compared = succeeds(&["verify", "-b", &http.join(",")]);
     assert!(compared.contains("equal"), "{compared}");
@@ -131,8 +120,6 @@ fn a_restored_cluster_has_everything_up_to_the_backup() {
 
 #[test]
 fn new_cluster_is_restored_from_one_of_three_nodes() {
-    let temp_dir = tempfile::tempdir().expect("a directory");
-    let backup = temp_dir.path().join("backup");
     let mut old = Cluster::start(LAYOUT);
     old.node(0).client().create_topic(TOPIC, &[]);
     let values: Vec<String> = (0..20).map(|i| format!("value {i}")).collect();
@@ -145,19 +132,11 @@ fn new_cluster_is_restored_from_one_of_three_nodes() {
     }
     // A lone node commits nothing, so its applied position is that of its last state flush.
     old.node_mut(leader).start();
-    let address = old.node(leader).http_address();
-    let backup_dir = backup.display().to_string();
-    let request = ["cluster", "backup", "-b", &address, "--to", &backup_dir, "--with-uncommitted"];
-    let mut text = (false, String::new());
-    wait_for("a backup", LIMIT, || {
-        text = run(&request);
-        text.0
-    });
-    assert!(text.1.contains("not yet applied on this node"), "{}", text.1);
-    assert!(!text.1.contains("broker group 1: up to log index 0,"), "{}", text.1);
+    let backup = old.node(leader).back_up(&["--with-uncommitted"]);
+    assert!(old.node(leader).output().contains("not yet applied on this node"));
     assert!(old.node_mut(leader).is_running());
 
-    let new = restore(&backup_dir, 3);
+    let new = restore(&old, &backup, 3);
     assert_eq!(new.fetch_all(TOPIC), values);
     let produced = new.produce(TOPIC, "goes on");
     assert_eq!((produced.error_code, produced.offset), (0, values.len() as i64));
@@ -165,8 +144,6 @@ fn new_cluster_is_restored_from_one_of_three_nodes() {
 
 #[test]
 fn a_backup_of_five_nodes_is_restored_onto_fewer() {
-    let temp_dir = tempfile::tempdir().expect("a directory");
-    let [complete, partial] = ["complete", "partial"].map(|name| temp_dir.path().join(name).display().to_string());
     let mut old = Cluster::start(Layout { nodes: 5, broker_groups: 4, ..LAYOUT });
     let mut placements = old.wait_balanced(5).placements;
     placements.retain(|placement| placement.broker_group > 0);
@@ -179,11 +156,10 @@ fn a_backup_of_five_nodes_is_restored_onto_fewer() {
         assert_eq!(old.produce(topic, topic).error_code, 0);
     }
     let lost = placements[0].nodes.clone();
-    let address = old.node((0..5).find(|id| !lost.contains(id)).expect("two other nodes")).http_address();
-    let text = succeeds(&["cluster", "backup", "-b", &address, "--to", &complete]);
-    assert_eq!(text.matches(", 0 bytes of records").count(), 1, "only the catalog has no records: {text}");
+    let survivor = (0..5).find(|id| !lost.contains(id)).expect("two other nodes");
+    let complete = old.node(survivor).back_up(&[]);
 
-    let new = restore(&complete, 4);
+    let new = restore(&old, &complete, 4);
     assert_eq!(new.wait_balanced(4).placements.len(), 4);
     for topic in topics {
         assert_eq!(new.fetch_all(topic), [topic]);
@@ -192,12 +168,111 @@ fn a_backup_of_five_nodes_is_restored_onto_fewer() {
 
     // The other groups can be saved after one has lost all its replicas.
     lost.iter().for_each(|id| old.node_mut(*id).kill());
-    is_rejected(&["cluster", "backup", "-b", &address, "--to", &partial], "no replica of broker group 1");
-    let text = succeeds(&["cluster", "backup", "-b", &address, "--to", &partial, "--with-uncommitted"]);
-    assert!(text.contains("broker group 1: MISSING"), "{text}");
-    let new = restore(&partial, 1);
+    let (done, text) = run(&["backup", "create", "-b", &old.node(survivor).http_address()]);
+    // The system group may have lost its quorum too.
+    assert!(!done && text.contains("--with-uncommitted"), "{text}");
+    let partial = old.node(survivor).back_up(&["--with-uncommitted"]);
+    assert!(partial.warnings.concat().contains("broker group 1: MISSING"), "{partial:?}");
+    let new = restore(&old, &partial, 1);
     let mut offsets =
         topics.map(|topic| new.produce(topic, "after the restore")).map(|sent| (sent.error_code, sent.offset));
     offsets.sort_unstable();
     assert_eq!(offsets, [(0, 0), (0, 1), (0, 1)]);
+}
+
+fn large_value(number: usize) -> String {
+    format!("record {number:03} ").repeat(5_000)
+}
+
+#[test]
+fn a_backup_uploads_what_is_new_and_a_damaged_object_is_named() {
+    const ONE: Layout = Layout { nodes: 1, ..LAYOUT };
+    let mut old = Cluster::with_records(ONE, TOPIC, (0..100).map(large_value));
+    let first = old.node(0).back_up(&[]);
+    assert_eq!(old.produce(TOPIC, &large_value(100)).error_code, 0);
+    let second = old.node(0).back_up(&[]);
+    assert!(second.uploaded_bytes <= first.uploaded_bytes / 20, "{first:?} {second:?}");
+    old.node_mut(0).kill();
+
+    let bucket = old.node(0).bucket_dir();
+    let url = format!("file://{}", bucket.display());
+    fs::write(bucket.join(format!("backups/{}.json", first.id)), "{").expect("the summary");
+    let listed = succeeds(&["backup", "list", "--bucket", &url]);
+    assert!(
+        listed.contains(&second.id) && listed.contains(&format!("{}.json cannot be decoded", first.id)),
+        "{listed}"
+    );
+    let verify = ["backup", "verify", &second.id, "--bucket", &url];
+    succeeds(&verify);
+
+    let object = old.node(0).object_with(&second.prefix, &large_value(50)).expect("a pack");
+    let (name, mut bytes) =
+        (object.file_name().expect("a name").to_string_lossy(), fs::read(&object).expect("the pack"));
+    fs::remove_file(&object).expect("the pack");
+    is_rejected(&verify, &name);
+    let rejected = Cluster::plan_restore(ONE, &bucket, &[&second.id]).err().expect("an object is missing");
+    assert!(rejected.contains(&*name), "{rejected}");
+    let mut flip_bit = || {
+        bytes[1_000] ^= 1;
+        fs::write(&object, &bytes).expect("the pack");
+    };
+    flip_bit();
+    is_rejected(&verify, &name);
+    let mut new = Cluster::plan_restore(ONE, &bucket, &[&second.id]).unwrap();
+    fails_to_start(new.node_mut(0), &name);
+
+    // The interrupted restore is never taken for a complete one, and can be repeated.
+    new.node(0).configure("[bucket]\nrestore = ''");
+    fails_to_start(new.node_mut(0), "unfinished restore");
+    flip_bit();
+    new.node(0).configure(ONE.tables);
+    new.node_mut(0).start();
+    new.wait_ready();
+    assert!(new.fetch_all(TOPIC).into_iter().eq((0..=100).map(large_value)));
+
+    new.node_mut(0).kill();
+    new.node(0).configure("[bucket]\nrestore = 'another'");
+    fails_to_start(new.node_mut(0), "not to another");
+    // An empty cluster must not take the place of the restored one.
+    new.node(0).configure(ONE.tables);
+    fs::remove_dir_all(new.node(0).data()).expect("the directory of a node that is down");
+    new.node_mut(0).start();
+    wait_for("the node explains its wait", LIMIT, || new.node(0).output().contains("has used its restore"));
+}
+
+#[test]
+fn a_restored_cluster_shares_no_tiered_object_with_its_source() {
+    const TIERED: Layout =
+        Layout { nodes: 1, broker_groups: 2, tables: "[broker]\nretention_check_interval_ms = 100\n" };
+    let (mut old, values) = (Cluster::start(TIERED), [large_value(0)]);
+    old.node(0).client().create_topic(TOPIC, &[("remote.storage.enable", "true"), ("local.retention.ms", "1")]);
+    assert_eq!(old.produce(TOPIC, &values[0]).error_code, 0);
+    wait_for("the record is only in the bucket", LIMIT, || {
+        let (_, topic) = old.node(0).get(&format!("/api/v1/topics/{TOPIC}")).expect("the node runs");
+        topic.contains("\"local_start_offset\":1")
+    });
+    let (backup, standalone) = (old.node(0).back_up(&[]), old.node(0).back_up(&["--with-uncommitted"]));
+    old.node_mut(0).kill();
+    let bucket = old.node(0).bucket_dir();
+    let collecting = Layout { tables: "[bucket]\ncollect_interval_ms = 100\n", ..TIERED };
+    let new = Cluster::restore(collecting, &bucket, &backup.id);
+
+    // The new cluster's collector deletes garbage, and leaves both its own records and the old backup.
+    let own = bucket.join(node_file(new.node(0))["cluster_id"].as_str().expect("an id"));
+    let garbage = own.join(format!("data/{:016x}-{:032x}", 0, 1));
+    fs::write(&garbage, "garbage").expect("an object");
+    wait_for("a collection", LIMIT, || !garbage.exists());
+    succeeds(&["backup", "verify", &backup.id, "-b", &new.node(0).http_address()]);
+
+    let object = old.node(0).object_with(&backup.prefix, &values[0]).expect("a tiered object");
+    fs::remove_file(&object).expect("the object");
+    let rejected = Cluster::plan_restore(TIERED, &bucket, &[&backup.id]).err().expect("an object is missing");
+    assert!(rejected.contains(&*object.file_name().expect("a name").to_string_lossy()), "{rejected}");
+    Cluster::plan_restore(TIERED, &bucket, &[&backup.id, "--accept-loss"]).unwrap();
+
+    fs::remove_dir_all(bucket.join(&backup.prefix)).expect("the objects of the old cluster");
+    assert!(new.fetch_all(TOPIC) == values);
+    assert_eq!(new.node(0).back_up(&[]).tiered_bytes, backup.tiered_bytes);
+    drop(new);
+    assert!(Cluster::restore(TIERED, &bucket, &standalone.id).fetch_all(TOPIC) == values);
 }

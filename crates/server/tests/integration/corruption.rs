@@ -76,15 +76,17 @@ fn corrupt_batch_is_repaired_from_peer() {
 #[test]
 fn backup_reads_a_corrupt_batch_from_a_peer() {
     let (cluster, leader) = three_nodes();
-    let (file, whole) = inject_corruption(&cluster, leader, &value(2));
-    let temp_dir = tempfile::tempdir().expect("a directory");
-    let to = temp_dir.path().join("backup").display().to_string();
-    let backup = duolog(&["cluster", "backup", "-b", &cluster.node(leader).http_address(), "--to", &to]);
-    assert!(backup.status.success(), "{}", String::from_utf8_lossy(&backup.stderr));
-    let packs = fs::read_dir(temp_dir.path().join("backup/groups/1/packs")).expect("the packs");
-    let mut packs = packs.map(|pack| fs::read(pack.expect("a pack").path()).expect("a pack"));
-    assert!(packs.any(|pack| String::from_utf8_lossy(&pack).contains(&value(2))), "the backup has the intact record");
-    wait_for("the segment is repaired", LIMIT, || fs::read(&file).expect("a segment") == whole);
+    // One of the followers uploads the broker group.
+    let followers = Vec::from_iter((0..3).filter(|id| *id != leader));
+    wait_for("the followers have all records", LIMIT, || {
+        followers.iter().all(|id| cluster.node(*id).state_hashes() == cluster.node(leader).state_hashes())
+    });
+    let files = Vec::from_iter(followers.iter().map(|id| inject_corruption(&cluster, *id, &value(2))));
+    let backup = cluster.node(leader).back_up(&[]);
+    assert!(cluster.node(leader).object_with(&backup.prefix, &value(2)).is_some(), "the backup has the intact record");
+    wait_for("its segment is repaired", LIMIT, || {
+        files.iter().any(|(file, whole)| fs::read(file).expect("a segment") == *whole)
+    });
 }
 
 /// No other node has the entry, but the remaining data can still be backed up.
@@ -92,21 +94,12 @@ fn backup_reads_a_corrupt_batch_from_a_peer() {
 fn last_node_backup_omits_corrupt_batches() {
     let old = Cluster::with_records(ONE, TOPIC, (0..RECORDS).map(value));
     inject_corruption(&old, 0, &value(2));
-    let temp_dir = tempfile::tempdir().expect("a directory");
-    let path = |name: &str| temp_dir.path().join(name).display().to_string();
-    let address = old.node(0).http_address();
-    let backup = duolog(&["cluster", "backup", "-b", &address, "--to", &path("backup"), "--with-uncommitted"]);
-    let text = String::from_utf8_lossy(&[backup.stdout, backup.stderr].concat()).into_owned();
-    assert!(backup.status.success() && text.contains("without 1 corrupt or missing batches"), "{text}");
+    let rejected = duolog(&["backup", "create", "-b", &old.node(0).http_address()]);
+    assert!(String::from_utf8_lossy(&rejected.stderr).contains("is unreadable"), "{rejected:?}");
+    let backup = old.node(0).back_up(&["--with-uncommitted"]);
+    assert!(backup.warnings.concat().contains("without 1 corrupt or missing batches"), "{backup:?}");
 
-    let mut new = Cluster::down(ONE);
-    let config = new.node(0).config().display().to_string();
-    let restored = duolog(&["restore", "--from", &path("backup"), "--to", &path("restored"), "--config", &config]);
-    assert!(restored.status.success(), "{}", String::from_utf8_lossy(&restored.stderr));
-    fs::rename(temp_dir.path().join("restored/node-0"), new.node(0).data())
-        .expect("the directory of a node that is down");
-    new.node_mut(0).start();
-    new.wait_ready();
+    let new = Cluster::restore(ONE, &old.node(0).bucket_dir(), &backup.id);
     let mut client = new.node(0).client();
     wait_for("the other records are served", LIMIT, || {
         let mut fetch = |offset| client.fetch(TOPIC, offset, Duration::ZERO).expect("a response");

@@ -15,6 +15,10 @@ use crate::common::{Cluster, Layout, command, wait_for};
 const MARK: &str = "classified";
 const ADMIN: [&str; 2] = ["admin", "classified-password"];
 const TABLES: &str = r#"
+[bucket.options]
+access_key_id = "classified-id"
+secret_access_key = "classified-access-key"
+endpoint = "https://user:classified@store"
 [auth]
 authentication_enabled = true
 authorization_enabled = true

@@ -9,7 +9,7 @@ use duolog_local_cluster::NodeState::{Exited, Ready, Stopped};
 use duolog_local_cluster::{ClusterStatus, NodeState, PortBlock, SecurityFiles, address};
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::common::{command, duolog, wait_for};
+use crate::common::{command, duolog, wait_for, wait_for_some};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -99,9 +99,20 @@ fn detached_cluster_restarts_nodes_and_keeps_its_data() {
     assert!(dev.run("stop").status.success());
 
     dev.fails("--detach --free-ports --nodes 1", "holds a cluster with --nodes 3");
-    assert!(has_example_topics(&dev.succeeds("--detach --free-ports")));
+    let second = dev.succeeds("--detach --free-ports");
+    assert!(has_example_topics(&second));
+    let backup: duolog_admin_api::Backup = wait_for_some("a backup", LIMIT, || {
+        serde_json::from_slice(
+            &duolog(&["backup", "create", "-b", &second.bootstrap_servers, "--output", "json"]).stdout,
+        )
+        .ok()
+    });
     dev.succeeds("stop");
     assert!(!has_example_topics(&dev.succeeds("--detach --free-ports --nodes 1 --fresh")));
+    dev.succeeds("stop");
+    let restore = format!("--detach --free-ports --nodes 1 --restore {}", backup.id);
+    dev.fails(&restore, "add --fresh");
+    assert!(has_example_topics(&dev.succeeds(&format!("{restore} --fresh"))));
 }
 
 #[test]
@@ -144,4 +155,14 @@ fn failed_start_names_the_cause_and_leaves_no_process() {
     let arguments = format!("--detach --free-ports --config {}/{{node}}.toml", dev.0.display());
     dev.fails(&arguments, "unknown field `log.misspelled`");
     wait_for_no_process(&dev.0);
+}
+
+#[test]
+fn restore_of_an_unknown_backup_keeps_the_cluster() {
+    let dir = tempfile::tempdir().unwrap();
+    let (dev, start) = (Dev(dir.path().join("dev")), "--nodes 1 --free-ports --detach");
+    dev.succeeds(&format!("{start} --example-topics"));
+    assert!(dev.run("stop").status.success());
+    dev.fails(&format!("{start} --fresh --restore 20260101-000000-abcdef"), "cannot restore");
+    assert!(has_example_topics(&dev.succeeds(start)));
 }

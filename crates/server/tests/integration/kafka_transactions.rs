@@ -1,7 +1,6 @@
 //! Kafka transactions as operators meet them: in the commands, and in a backup.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -110,12 +109,8 @@ fn name(topic: &'static str) -> TopicName {
 
 /// Runs a command against the first node. Returns its standard output, or its standard error if it fails.
 fn run(cluster: &Cluster, arguments: &[&str]) -> Result<String, String> {
-    let node = cluster.node(0);
-    let (option, value) = match arguments[0] {
-        "restore" => ("--config", node.config().display().to_string()),
-        _ => ("--bootstrap", format!("127.0.0.1:{}", node.ports.kafka)),
-    };
-    let output = duolog(&[arguments, &[option, value.as_str()]].concat());
+    let address = format!("127.0.0.1:{}", cluster.node(0).ports.kafka);
+    let output = duolog(&[arguments, &["--bootstrap", address.as_str()]].concat());
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
 }
@@ -173,16 +168,14 @@ fn commands_show_and_abort_a_transaction() {
 
 #[test]
 fn backup_keeps_every_transaction_whole() {
-    let temp_dir = tempfile::tempdir().expect("a directory");
-    let [backup, restored] = ["backup", "restored"].map(|name| temp_dir.path().join(name).display().to_string());
-    let old = Cluster::start(LAYOUT);
+    let mut old = Cluster::start(LAYOUT);
     for topic in TOPICS {
         old.node(0).client().create_topic(topic, &[]);
     }
     let (idle, mut open) = (Producer::init(&old, "idle"), Producer::init(&old, "open"));
     open.write(&old, &TOPICS, "open");
     let (stop, commits) = (AtomicBool::new(false), AtomicI32::new(0));
-    let before = std::thread::scope(|scope| {
+    let (before, backup) = std::thread::scope(|scope| {
         let _ending = Ending(&stop);
         for id in ["p", "q", "r", "s"] {
             let (old, stop, commits) = (&old, &stop, &commits);
@@ -198,20 +191,13 @@ fn backup_keeps_every_transaction_whole() {
         }
         wait_for("transactions commit", LIMIT, || commits.load(Ordering::Relaxed) >= 8);
         let before = commits.load(Ordering::Relaxed);
-        run(&old, &["cluster", "backup", "--to", &backup]).unwrap();
-        before
+        (before, old.node(0).back_up(&[]))
     });
     // The backup aborts nothing in the running cluster.
     assert_eq!(open.commit(&old), 0);
-    drop(old);
+    (0..LAYOUT.nodes).for_each(|id| old.node_mut(id).kill());
 
-    let mut new = Cluster::down(LAYOUT);
-    run(&new, &["restore", "--from", &backup, "--to", &restored]).unwrap();
-    for id in 0..LAYOUT.nodes {
-        fs::rename(format!("{restored}/node-{id}"), new.node(id).data()).expect("the node is down");
-        new.node_mut(id).start();
-    }
-    new.wait_ready();
+    let new = Cluster::restore(LAYOUT, &old.node(0).bucket_dir(), &backup.id);
     assert_eq!((open.commit(&new), idle.add(&new, "a")), (PRODUCER_FENCED, PRODUCER_FENCED));
     // A transaction that stayed open would hide this one.
     let mut successor = Producer::init(&new, "open");

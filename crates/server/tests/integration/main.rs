@@ -7,6 +7,7 @@ mod addresses;
 mod administration;
 mod backpressure;
 mod backup;
+mod backup_commands;
 mod bad_input;
 mod bench;
 mod cleaner;

@@ -10,7 +10,7 @@ use kafka_protocol::messages::{DeleteTopicsRequest, GroupId, OffsetCommitRequest
 use tokio::runtime::Runtime;
 use tonic::transport::Channel;
 
-use crate::common::{Cluster, Layout, Node, text, topic_name, wait_for};
+use crate::common::{Cluster, Layout, Node, duolog, text, topic_name, wait_for};
 
 const TOPIC: &str = "t";
 const LIMIT: Duration = Duration::from_secs(60);
@@ -65,7 +65,7 @@ pub fn commit_offset(node: &Node, group: &str, topic: &str) -> i16 {
 
 #[test]
 fn named_series_exist_and_end_with_their_topic() {
-    let layout = Layout { nodes: 1, broker_groups: 2, tables: "" };
+    let layout = Layout { nodes: 1, broker_groups: 2, tables: "[bucket]\ncollect_interval_ms = 1000" };
     let cluster = Cluster::with_records(layout, TOPIC, ["a", "b"].map(str::to_owned).into_iter());
     let node = cluster.node(0);
     assert_eq!(send_message(node), Code::Ok);
@@ -83,10 +83,17 @@ fn named_series_exist_and_end_with_their_topic() {
     }
     assert!(node.metric("duolog_broker_group_fsync_seconds_count{") >= 3);
 
-    // The first probe and the first survey of the log may be pending.
-    for series in
-        ["duolog_broker_group_in_sync_replicas{", "duolog_broker_group_log_file_bytes{", "duolog_balancer_alerts{"]
-    {
+    let scheduled = duolog(&["backup", "schedule", "--every", "1h", "-b", &node.http_address()]);
+    assert!(scheduled.status.success(), "{scheduled:?}");
+
+    // The first probe, survey of the log, backup and garbage collection may be pending.
+    for series in [
+        "duolog_broker_group_in_sync_replicas{",
+        "duolog_broker_group_log_file_bytes{",
+        "duolog_balancer_alerts{",
+        "\nduolog_backup_age_seconds",
+        "\nduolog_bucket_missing_objects",
+    ] {
         wait_for(series, LIMIT, || node.get("/metrics").is_some_and(|(_, metrics)| metrics.contains(series)));
     }
     let (_, metrics) = node.get("/metrics").expect("metrics");

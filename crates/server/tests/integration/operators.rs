@@ -37,7 +37,7 @@ fn invalid_address_is_usage_error() {
         &["cluster", "remove-node", "--id", "3", "-b", "127.0.0.1:x"],
         &["cluster", "balancer", "status", "-b", "9092"],
         &["cluster", "drain", "--id", "3", "-b", ":7070"],
-        &["cluster", "backup", "--to", "/nowhere", "-b", "http://127.0.0.1:8090/api"],
+        &["backup", "create", "-b", "http://127.0.0.1:8090/api"],
         &["consume", "t", "--brokers", "ftp://127.0.0.1:9092"],
     ] {
         ends_with(arguments, USAGE, &["--bootstrap-server", "expected HOST:PORT"]);
@@ -68,7 +68,7 @@ fn unreachable_node_is_reported_with_reason() {
         &["cluster", "remove-node", "--id", "3"],
         &["cluster", "balancer", "wait"],
         &["cluster", "drain", "--id", "3"],
-        &["cluster", "backup", "--to", "/nowhere"],
+        &["backup", "create"],
         &["cluster", "recover", "--id", "0"],
         &["produce", "t"],
     ] {

@@ -27,6 +27,7 @@ pub async fn final_read(clients: &Clients) {
     super::compaction::drain(clients).await;
     super::retention::drain(clients).await;
     super::lite::drain(clients).await;
+    super::backups::drain(clients).await;
     clients.phase.set(Phase::Over);
     messages::read_back(clients).await;
     groups::query_all(clients).await;

@@ -108,7 +108,7 @@ async fn create(clients: &Clients, random: &mut Random) -> bool {
     let mode = if clients.theme == Theme::Power || random.one_in(2) { "sync/sync" } else { "sync/async" };
     let mut node = 0;
     while clients.phase.get() == Phase::Load {
-        let topic = new_topic(NAME, PARTITIONS as i32, mode.to_owned(), Some("LITE"));
+        let topic = clients.cluster.tier(new_topic(NAME, PARTITIONS as i32, mode.to_owned(), Some("LITE")));
         let create = |broker: Broker| async move {
             let binding = ConfigEdit::Replacement(vec![("lite.bind.topic".to_owned(), NAME.to_owned())]);
             broker.controller().alter_group_config(GroupId(NAME.to_owned()), binding, false).await?;

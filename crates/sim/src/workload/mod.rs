@@ -7,6 +7,7 @@
 //!                               nothing is outstanding
 //! ```
 
+mod backups;
 mod cluster_calls;
 mod compaction;
 mod configs;
@@ -19,7 +20,9 @@ mod lite;
 mod log_files;
 mod messages;
 mod producers;
+mod replay;
 mod replicas;
+mod restored;
 mod retention;
 mod short_lived;
 mod transactions;
@@ -47,6 +50,7 @@ use deletions::Deleted;
 
 pub use final_read::final_read;
 pub use messages::topics as message_topics;
+pub use restored::check as check_restored;
 pub use transactions::topics as transaction_topics;
 
 /// The time limit for the cluster to recover.
@@ -65,6 +69,10 @@ pub struct Clients {
     pub cluster: SimCluster,
     pub recorder: Arc<Recorder>,
     pub phase: Rc<Cell<Phase>>,
+    /// Whether the faults have ended. The load goes on for a while.
+    pub is_healed: Rc<Cell<bool>>,
+    /// Whether the operator of the backups is running.
+    is_backing_up: Rc<Cell<bool>>,
     pub theme: Theme,
     profile: LoadProfile,
     deleted: Rc<RefCell<BTreeMap<PartitionKey, Deleted>>>,
@@ -107,6 +115,8 @@ impl Clients {
             phase: Rc::new(Cell::new(Phase::Load)),
             theme,
             profile,
+            is_healed: Rc::default(),
+            is_backing_up: Rc::default(),
             deleted: Rc::default(),
             owners: Rc::default(),
             lives: Rc::default(),
@@ -175,6 +185,10 @@ pub async fn run(clients: Clients, mut random: Random) -> turmoil::Result {
     tasks.push(spawn_local(cluster_calls::run(clients.clone(), random.fork())));
     tasks.push(spawn_local(retention::run(clients.clone(), random.fork())));
     tasks.push(spawn_local(lite::run(clients.clone(), random.fork())));
+    if clients.cluster.has_bucket() {
+        tasks.push(spawn_local(backups::run(clients.clone(), random.fork())));
+        tasks.push(spawn_local(replay::run(clients.clone(), random.fork())));
+    }
     for task in tasks {
         task.await?;
     }

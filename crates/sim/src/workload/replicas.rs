@@ -46,7 +46,8 @@ pub async fn read_from_each(clients: &Clients) {
     }
 }
 
-async fn read_partition(
+/// Reads a partition from its log start, at this node.
+pub(super) async fn read_partition(
     clients: &Clients,
     node: usize,
     topic: &str,

@@ -70,7 +70,7 @@ pub async fn drain(clients: &Clients) {
 }
 
 async fn create(clients: &Clients) {
-    let mut topic = new_topic(NAME, 1, "sync/sync".to_owned(), None);
+    let mut topic = clients.cluster.tier(new_topic(NAME, 1, "sync/sync".to_owned(), None));
     topic.configs.push(("retention.ms".to_owned(), Some(RETENTION_MS.to_string())));
     topic.configs.push(("message.timestamp.type".to_owned(), Some("LogAppendTime".to_owned())));
     let mut node = 0;

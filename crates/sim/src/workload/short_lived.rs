@@ -69,7 +69,7 @@ impl Operator {
 
     /// Retries the creation until the topic has a new id. After a lost response, the old topic may still exist.
     async fn create(&mut self) -> Option<()> {
-        let topic = new_topic(NAME, 1, "async/async".to_owned(), None);
+        let topic = self.clients.cluster.tier(new_topic(NAME, 1, "async/async".to_owned(), None));
         loop {
             let create = |broker: Broker| {
                 let topic = topic.clone();

@@ -1,7 +1,9 @@
 //! The simulation of one seed: a cluster and its clients run with faults, then without, and the history is checked.
 
 mod faults;
+mod objects;
 mod placement;
+mod restore;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -15,8 +17,10 @@ use duolog_checker::check::{self, Findings};
 use duolog_checker::history::{Event, History, PartitionKey, Run, Value};
 use duolog_checker::reach::Reach;
 use duolog_checker::recorder::Recorder;
+use parking_lot::Mutex;
 use turmoil::{Builder, Sim};
 
+use crate::bucket::{BucketSetup, SimBucket};
 use crate::cluster::SimCluster;
 use crate::injected_bug::InjectedBug;
 use crate::interpose;
@@ -41,6 +45,8 @@ const LIMIT: Duration = Duration::from_secs(900);
 const SCALE_LOADS: u32 = 6;
 /// The nodes are observed once in this many steps.
 const OBSERVED_EVERY: u64 = 5;
+/// The objects of the bucket are checked once in this many steps.
+const OBJECTS_CHECKED_EVERY: u64 = 500;
 
 /// Steps of this process's simulation so far, a [`TICK`] each.
 static STEPS: AtomicU64 = AtomicU64::new(0);
@@ -91,9 +97,11 @@ pub fn run(plan: Plan, home: &Path) -> Outcome {
     let Plan { theme, profile, bug, .. } = plan;
     let has_racks = theme == Theme::Large || theme == Theme::Scale && random.one_in(2);
     let auto_join = theme == Theme::Large || random.one_in(2);
-    let setup = Setup { broker_groups: theme.broker_groups(), has_racks, auto_join, profile, bug };
+    let bucket = BucketSetup::choose(&mut random, bug).filter(|_| theme != Theme::Large);
+    let store = Arc::new(Mutex::new(SimBucket::new(random.fork())));
+    let setup = Setup { broker_groups: theme.broker_groups(), has_racks, auto_join, bucket, profile, bug };
     let nodes: Vec<Arc<SimNode>> = (0..theme.nodes_max())
-        .map(|id| SimNode::new(id, home, random.fork(), links.clone(), setup))
+        .map(|id| SimNode::new(id, home, random.fork(), links.clone(), store.clone(), setup))
         .map(Arc::new)
         .collect();
     for node in &nodes[..NODES as usize] {
@@ -137,6 +145,9 @@ pub fn run(plan: Plan, home: &Path) -> Outcome {
     let mut errors: Vec<String> = world.live(plan.load).err().map(|error| error.to_string()).into_iter().collect();
     let is_complete = errors.is_empty();
     world.fault_log.borrow_mut().extend(world.describe_cluster());
+    if is_complete && cluster.has_bucket() {
+        errors.extend(world.finish_bucket(home).err().map(|error| error.to_string()));
+    }
     let World { load, broken, faults, fault_log, clients, .. } = world;
     errors.extend(broken);
     errors.extend(cluster.nodes.iter().flat_map(|node| node.take_violations()));
@@ -316,13 +327,23 @@ impl World {
         }
     }
 
-    pub fn step(&mut self) -> turmoil::Result {
+    /// Moves the time by one step, and returns the number of that step.
+    fn advance(&mut self) -> turmoil::Result<u64> {
         interpose::set_now(self.sim.elapsed());
         let step = STEPS.fetch_add(1, Ordering::Relaxed);
         self.sim.step()?;
         self.run_processes();
+        self.clients.cluster.bucket().deliver();
         if self.sim.elapsed() >= LIMIT {
             return Err("the simulated time is over".into());
+        }
+        Ok(step)
+    }
+
+    pub fn step(&mut self) -> turmoil::Result {
+        let step = self.advance()?;
+        if step.is_multiple_of(OBJECTS_CHECKED_EVERY) && self.clients.cluster.has_bucket() {
+            self.check_named_objects()?;
         }
         self.crash_trapped();
         self.handle_exits();

@@ -1,6 +1,7 @@
 //! Applies catalog commands.
 
 use duolog_record::group::GroupId;
+use duolog_types::bucket::BucketState;
 use duolog_types::topology::Topology;
 use duolog_types::{BrokerGroupId, GroupConfig, ProducerId, TimestampMs, TopicConfig, TopicId, limits};
 
@@ -47,6 +48,7 @@ pub(super) fn apply(context: &mut Context<'_>, command: CatalogCommand) -> Resul
         CatalogCommand::AddAcls(acls) => access::add_acls(context, acls),
         CatalogCommand::DeleteAcls(acls) => access::delete_acls(context, &acls),
         CatalogCommand::PutTopology(topology) => put_topology(context, &topology),
+        CatalogCommand::PutBucketState(state) => put_bucket_state(context, &state),
         CatalogCommand::SkipProducerIds { next } => {
             let next = reader::next_producer_id(&context.tables)?.max(u64::try_from(next.0).unwrap_or(0));
             context.put(TableId::Catalog, keys::NEXT_PRODUCER_ID.to_vec(), &Counter(next));
@@ -92,6 +94,15 @@ fn put_topology(context: &mut Context<'_>, topology: &Topology) -> Result<Respon
         context.put(TableId::Catalog, keys::CLUSTER.to_vec(), &cluster);
         bump_version(context, CatalogChange::Cluster)?;
     }
+    Ok(Response::Ok)
+}
+
+fn put_bucket_state(context: &mut Context<'_>, state: &BucketState) -> Result<Response, StateError> {
+    let found = reader::bucket_state(&context.tables)?.version;
+    if state.version != found + 1 {
+        return Ok(Response::VersionConflict { found, expected: state.version.saturating_sub(1) });
+    }
+    context.put(TableId::Catalog, keys::BUCKET.to_vec(), state);
     Ok(Response::Ok)
 }
 
@@ -146,7 +157,7 @@ fn create_topic(
     };
     let version = bump_version(context, CatalogChange::Topic(id))?;
     context.put(TableId::Catalog, keys::catalog_name(&name), &NameRow(id));
-    let topic = CatalogTopic { name, partitions, numbers, config, created, version };
+    let topic = CatalogTopic { name, partitions, numbers, config, was_compacted: false, created, version };
     context.put(TableId::Catalog, keys::catalog_topic(id), &topic);
     Ok(Response::TopicCreated { id, version })
 }
@@ -206,8 +217,12 @@ fn alter_topic_config(
         Ok(config) => config,
         Err(error) => return Ok(Response::Invalid(error.to_string())),
     };
+    let topic = match topic.reconfigured(config) {
+        Ok(topic) => topic,
+        Err(reason) => return Ok(Response::Invalid(reason.to_owned())),
+    };
     let version = bump_version(context, CatalogChange::Topic(id))?;
-    context.put(TableId::Catalog, keys::catalog_topic(id), &CatalogTopic { config, version, ..topic });
+    context.put(TableId::Catalog, keys::catalog_topic(id), &CatalogTopic { version, ..topic });
     Ok(Response::TopicChanged { version })
 }
 
@@ -220,7 +235,10 @@ fn put_topic_defaults(context: &mut Context<'_>, defaults: TopicConfig, expected
     for (id, topic) in reader::topics(&context.tables)? {
         match topic.config.inheriting(&defaults) {
             Ok(config) if config == topic.config => {}
-            Ok(config) => changed.push((id, CatalogTopic { config, ..topic })),
+            Ok(config) => match topic.reconfigured(config) {
+                Ok(topic) => changed.push((id, topic)),
+                Err(reason) => return Ok(Response::Invalid(format!("topic {}: {reason}", topic.name))),
+            },
             Err(error) => return Ok(Response::Invalid(format!("topic {}: {error}", topic.name))),
         }
     }

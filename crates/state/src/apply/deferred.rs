@@ -1,7 +1,7 @@
 //! The lifecycle of deferred (half or delayed) messages.
 //!
 //! ```text
-//!             ┌─ reference ─▶ Visible ── log start passes the offset ──▶ ∅
+//!             ┌─ reference ─▶ Visible ─ local start passes the offset ─▶ ∅
 //!  Half ──────┼─ rolled back ▶ RolledBack ─┐
 //!             └─ given up ───▶ GivenUp ────┴─ expires at keep_until ─▶ ∅
 //!  Delayed ───┬─ reference ─▶ Visible

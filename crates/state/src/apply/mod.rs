@@ -21,6 +21,7 @@ mod partitions;
 mod pop;
 mod producers;
 mod recent;
+mod tiering;
 mod transactions;
 
 use std::ops::{Range, RangeInclusive};
@@ -194,6 +195,7 @@ fn apply_entry(
             Command::Transactions(command) => transactions::apply(context, command),
             Command::Rewrite(rewrite) => compaction::apply(context, entry, &rewrite),
             Command::Locks(changes) => locks::apply(context, changes),
+            Command::Tier(command) => tiering::apply(context, command),
             Command::CatalogBatch(commands) => {
                 let responses = commands.into_iter().map(|command| catalog::apply(context, command));
                 responses.collect::<Result<_, _>>().map(Response::Each)

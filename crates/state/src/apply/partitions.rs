@@ -44,7 +44,12 @@ fn upsert_topic(
         Some(TopicRow::Live { catalog_version: known, .. }) if known >= catalog_version => {
             return Ok(Response::Unchanged);
         }
-        Some(TopicRow::Live { partitions, .. }) => partitions.into_iter().collect::<BTreeSet<_>>(),
+        Some(TopicRow::Live { partitions, config: before, .. }) => {
+            if before.is_tiered() && !config.is_tiered() {
+                disable_tiering(context, topic_id, &partitions)?;
+            }
+            partitions.into_iter().collect::<BTreeSet<_>>()
+        }
         None => BTreeSet::new(),
     };
     for &partition in requested {
@@ -61,6 +66,17 @@ fn upsert_topic(
     Ok(Response::Ok)
 }
 
+/// Deletes all runs, and so the records that are only in the bucket.
+fn disable_tiering(context: &mut Context<'_>, topic: TopicId, partitions: &[u32]) -> Result<(), StateError> {
+    for &partition in partitions {
+        let tp = TopicPartition { topic, partition };
+        let row = reader::partition_row(&context.tables, tp)?.expect("a hosted partition has a row");
+        context.put(TableId::Topics, keys::topic_partition(tp), &PartitionRow { remote_end: None, ..row });
+        advance_log_start(context, tp, row.local_start)?;
+    }
+    context.delete_rows(TableId::TieredRuns, topic.0.to_vec(), keys::topic_end(topic))
+}
+
 fn delete_topic(context: &mut Context<'_>, topic: TopicId, catalog_version: u64) -> Result<Response, StateError> {
     let partitions = match reader::hosted_topic(&context.tables, topic)? {
         Some(TopicRow::Deleted { .. }) => return Ok(Response::Unchanged),
@@ -75,6 +91,7 @@ fn delete_topic(context: &mut Context<'_>, topic: TopicId, catalog_version: u64)
         TableId::Pop,
         TableId::Compaction,
         TableId::QueueLocks,
+        TableId::TieredRuns,
     ] {
         context.delete_rows(table, topic.0.to_vec(), keys::topic_end(topic))?;
     }
@@ -113,12 +130,33 @@ fn advance_log_start(context: &mut Context<'_>, tp: TopicPartition, offset: Offs
     if log_start <= row.log_start {
         return Ok(Response::LogStart { offset: row.log_start });
     }
-    let first_kept = |log_start| {
-        let batch = reader::find_batch(&context.tables, tp, log_start)?;
-        Ok::<_, StateError>(batch.map_or(log_start, |batch| batch.base_offset))
+    if row.has_runs() {
+        let [from, end] = [row.log_start, log_start].map(|offset| keys::tiered_run(tp, offset));
+        context.delete_rows(TableId::TieredRuns, from, end)?;
+    }
+    let row = if log_start > row.local_start { delete_local_batches(context, tp, row, log_start)? } else { row };
+    trim_aborted(context, tp, log_start)?;
+    trim_leader_epochs(context, tp, log_start)?;
+    context.put(TableId::Topics, keys::topic_partition(tp), &PartitionRow { log_start, ..row });
+    context.caches.evict_partition(tp);
+    context.emit(StateEvent::LogStartAdvanced { partition: tp, offset: log_start });
+    Ok(Response::LogStart { offset: log_start })
+}
+
+/// Deletes the rows of the batches that end at or below a new local start. Returns the partition's row, for the caller to store.
+pub(super) fn delete_local_batches(
+    context: &mut Context<'_>,
+    tp: TopicPartition,
+    row: PartitionRow,
+    local_start: Offset,
+) -> Result<PartitionRow, StateError> {
+    let tail = reader::tail(&context.tables, tp)?.expect("the caller found the partition");
+    let first_kept = |start| {
+        let batch = reader::find_batch(&context.tables, tp, start)?;
+        Ok::<_, StateError>(batch.map_or(start, |batch| batch.base_offset))
     };
-    let (first_before, first_kept) = (first_kept(row.log_start)?, first_kept(log_start)?);
-    if let Some(first) = reader::scan_batches(&context.tables, tp, row.log_start, 1)?.first() {
+    let (first_before, first_kept) = (first_kept(row.local_start)?, first_kept(local_start)?);
+    if let Some(first) = reader::scan_batches(&context.tables, tp, row.local_start, 1)?.first() {
         let kept = reader::scan_batches(&context.tables, tp, first_kept, 1)?.pop();
         let last = if kept.is_some() { kept } else { reader::last_batch(&context.tables, tp)? };
         context.released.extend(last.map(|last| first.row.sequenced_at()..=last.row.sequenced_at()));
@@ -132,22 +170,13 @@ fn advance_log_start(context: &mut Context<'_>, tp: TopicPartition, offset: Offs
     let gapless_bytes = position(first_kept)? - position(gaps_end)?;
     let passed_bytes = gapless_bytes + compaction::release_range(context, tp, first_before, gaps_end)?;
     context.tables.delete_range(TableId::ConsumeQueue, keys::batch(tp, Offset(0)), keys::batch(tp, first_kept));
-    if log_start == tail.end {
+    if local_start == tail.end {
         context.tables.note_emptied_partition();
     }
     deferred::unpin(context, tp, first_before..first_kept)?;
-    trim_aborted(context, tp, log_start)?;
     trim_time_index(context, tp, first_kept)?;
-    trim_leader_epochs(context, tp, log_start)?;
     let deleted_bytes = row.deleted_bytes.saturating_add_unsigned(passed_bytes);
-    context.put(
-        TableId::Topics,
-        keys::topic_partition(tp),
-        &PartitionRow { log_start, floor: tail, deleted_bytes, ..row },
-    );
-    context.caches.evict_partition(tp);
-    context.emit(StateEvent::LogStartAdvanced { partition: tp, offset: log_start });
-    Ok(Response::LogStart { offset: log_start })
+    Ok(PartitionRow { local_start, floor: tail, deleted_bytes, ..row })
 }
 
 /// Deletes the aborted transactions whose marker is deleted.

@@ -1,6 +1,7 @@
 //! Catalog commands: cluster, topics, producer id blocks, group configs, users and ACLs.
 
 use duolog_record::group::GroupId;
+use duolog_types::bucket::BucketState;
 use duolog_types::topology::Topology;
 use duolog_types::{
     Acl, BrokerGroupId, GroupConfig, NodeId, ProducerId, QuotaChange, QuotaEntity, TimestampMs, TopicConfig, TopicId,
@@ -125,4 +126,6 @@ pub enum CatalogCommand {
         /// The topic version that the decision is based on.
         expected_version: u64,
     },
+    /// Replaces the row about the bucket, if the new one has the next version. The catalog version stays.
+    PutBucketState(Box<BucketState>),
 }

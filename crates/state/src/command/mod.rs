@@ -10,6 +10,7 @@ mod groups;
 mod locks;
 mod partitions;
 mod pop;
+mod tiering;
 mod transactions;
 
 use bytes::Bytes;
@@ -23,6 +24,7 @@ pub use groups::{GroupCommand, OffsetTruncation, Progress};
 pub use locks::LockChange;
 pub use partitions::{LightAction, LightChange, PartitionCommand};
 pub use pop::PopUpdate;
+pub use tiering::TierCommand;
 pub use transactions::{TransactionAction, TransactionCommand, TransactionResult, TransactionUpdate};
 
 use crate::StateError;
@@ -51,6 +53,8 @@ pub enum Command {
     CatalogBatch(Vec<CatalogCommand>),
     /// Several `Partitions` commands, in order. Each succeeds or fails on its own.
     PartitionsBatch(Vec<PartitionCommand>),
+    /// To the data group that hosts the partitions.
+    Tier(TierCommand),
 }
 versioned!(Command = 1);
 
@@ -72,8 +76,8 @@ impl Command {
     /// Whether applying an encoded command may touch thousands of rows. It is cheaper than decoding the command.
     #[must_use]
     pub fn may_be_slow(body: &[u8]) -> bool {
-        // The byte after the version is the variant: `Catalog`, `Partitions`, `Rewrite` or a batch.
-        matches!(body.get(1), Some(0 | 1 | 6 | 8 | 9)) || body.len() > 64 << 10
+        // The byte after the version is the variant: `Catalog`, `Partitions`, `Rewrite`, a batch or `Tier`.
+        matches!(body.get(1), Some(0 | 1 | 6 | 8..=10)) || body.len() > 64 << 10
     }
 }
 
@@ -215,6 +219,7 @@ mod tests {
             Command::Rewrite(Rewrite::new(TopicPartition { topic, partition: 0 }, Term(1), LogIndex(1))),
             Command::CatalogBatch(Vec::new()),
             Command::PartitionsBatch(Vec::new()),
+            Command::Tier(TierCommand::CommitUpload { runs: Vec::new() }),
         ] {
             assert!(Command::may_be_slow(&command.encode()), "{command:?}");
         }

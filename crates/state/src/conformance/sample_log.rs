@@ -6,8 +6,10 @@
 mod access;
 mod compaction;
 mod deferred;
+mod tiering;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use bytes::Bytes;
 use duolog_record::consumer_group::{ConsumerGroupHeader, ConsumerGroupUpdate, ConsumerMember};
@@ -34,6 +36,10 @@ const PARTITIONS: u32 = 3;
 pub struct ModelPartition {
     /// The first offset that is kept.
     pub log_start: i64,
+    /// The first offset that is local.
+    pub local_start: i64,
+    /// The offsets of the tiered runs.
+    pub runs: Vec<Range<i64>>,
     /// All batches ever appended: base offset, record count, greatest timestamp, term.
     pub batches: Vec<(i64, u32, i64, u64)>,
     /// The base offsets of the batches that compaction deleted.
@@ -45,7 +51,7 @@ impl ModelPartition {
     #[must_use]
     pub fn kept(&self) -> Vec<(i64, u32, i64, u64)> {
         let is_kept =
-            |base: i64, count: u32| base + i64::from(count) > self.log_start && !self.compacted.contains(&base);
+            |base: i64, count: u32| base + i64::from(count) > self.local_start && !self.compacted.contains(&base);
         self.batches.iter().copied().filter(|(base, count, ..)| is_kept(*base, *count)).collect()
     }
 
@@ -64,6 +70,7 @@ pub struct SampleLog {
     barrier: RunBarrier,
     next_number: u64,
     catalog_version: u64,
+    bucket_epoch: u64,
     /// How often each of the topics was deleted.
     generations: [u32; TOPICS as usize],
     partitions: BTreeMap<TopicPartition, ModelPartition>,
@@ -81,6 +88,7 @@ impl SampleLog {
             barrier: RunBarrier { term: Term(1), run: 0 },
             next_number: 0,
             catalog_version: 0,
+            bucket_epoch: 0,
             generations: [0; TOPICS as usize],
             partitions: BTreeMap::new(),
             next_sequence: BTreeMap::new(),
@@ -146,6 +154,7 @@ impl SampleLog {
             (_, 43..=46) => self.skipped_batches(),
             (_, 47..=49) => command(self.deferred_command()),
             (_, 50..=59) => command(self.rewrite()),
+            (_, 60..=65) => command(self.tier_command()),
             _ => self.batches(),
         }
     }
@@ -197,12 +206,19 @@ impl SampleLog {
         let offset = self.below(end.unsigned_abs() + 2).cast_signed();
         if let Some(model) = self.partitions.get_mut(&partition) {
             model.log_start = model.log_start.max(offset.min(end));
-            let log_start = model.log_start;
-            let is_gone =
-                |row: &DeferredRow| matches!(row.state, DeferredState::Visible { offset, .. } if offset.0 < log_start);
-            self.deferred.retain(|(tp, _), row| *tp != partition || !is_gone(row));
+            model.local_start = model.local_start.max(model.log_start);
+            model.runs.retain(|run| run.end > model.log_start);
+            self.unpin_deferred(partition);
         }
         command(Command::Partitions(PartitionCommand::AdvanceLogStart { partition, offset: Offset(offset) }))
+    }
+
+    /// Removes the deferred messages that the local start has passed.
+    fn unpin_deferred(&mut self, partition: TopicPartition) {
+        let start = self.partitions[&partition].local_start;
+        let is_gone =
+            |row: &DeferredRow| matches!(row.state, DeferredState::Visible { offset, .. } if offset.0 < start);
+        self.deferred.retain(|(tp, _), row| *tp != partition || !is_gone(row));
     }
 
     /// An accepted entry. Slots for unknown partitions are skipped.

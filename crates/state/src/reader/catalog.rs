@@ -1,6 +1,7 @@
 //! Catalog reads: cluster, topics, group configs, users and ACLs. Only the system group has a catalog.
 
 use duolog_record::group::GroupId;
+use duolog_types::bucket::BucketState;
 use duolog_types::topology::Topology;
 use duolog_types::{Acl, ClientQuotas, TopicId};
 
@@ -166,6 +167,14 @@ pub fn users(tables: &dyn TableReader) -> Result<Vec<(String, CatalogUser)>, Sta
 /// See [`super::applied`].
 pub fn topology(tables: &dyn TableReader) -> Result<Topology, StateError> {
     Ok(get(tables, TableId::Catalog, keys::TOPOLOGY)?.unwrap_or_default())
+}
+
+/// The bucket epoch and the backups; the default until the cluster uses its bucket.
+///
+/// # Errors
+/// See [`super::applied`].
+pub fn bucket_state(tables: &dyn TableReader) -> Result<BucketState, StateError> {
+    Ok(get(tables, TableId::Catalog, keys::BUCKET)?.unwrap_or_default())
 }
 
 /// Whether an ACL exists.

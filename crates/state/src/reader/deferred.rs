@@ -78,7 +78,7 @@ pub fn references(
     Ok(found)
 }
 
-/// The offset of the reference after the first `count` references from the log start; `None` if there is none.
+/// The offset of the reference after the first `count` references from the local start; `None` if there is none.
 ///
 /// # Errors
 /// See [`super::applied`].
@@ -87,7 +87,7 @@ pub fn reference_behind(
     tp: TopicPartition,
     count: usize,
 ) -> Result<Option<Offset>, StateError> {
-    let start = keys::reference(tp, super::log_start(tables, tp)?);
+    let start = keys::reference(tp, super::local_start(tables, tp)?);
     let rows = tables.scan(TableId::References, &start, Some(&keys::partition_end(tp)), count + 1)?;
     let behind = rows.get(count).map(|(key, _)| keys::split(TableId::References, key)).transpose()?;
     Ok(behind.map(|(_, offset)| Offset(offset.cast_signed())))

@@ -15,12 +15,14 @@ mod partitions;
 mod pop;
 mod producers;
 mod range;
+mod tiering;
 mod times;
 mod transactions;
 
 pub use catalog::{
-    acls, catalog_version, client_quotas, cluster, deleted_topic, deleted_topic_by_name, group_config, group_configs,
-    has_acl, next_producer_id, topic_by_id, topic_by_name, topic_defaults, topics, topology, user, user_acls, users,
+    acls, bucket_state, catalog_version, client_quotas, cluster, deleted_topic, deleted_topic_by_name, group_config,
+    group_configs, has_acl, next_producer_id, topic_by_id, topic_by_name, topic_defaults, topics, topology, user,
+    user_acls, users,
 };
 pub use consumer_groups::{consumer_groups, has_consumer_members};
 pub use deferred::{Timer, deferred, deferred_of_topic, reference_behind, references, timers, timers_from};
@@ -41,6 +43,10 @@ pub use partitions::{
 pub use pop::{PopState, pop_cursor, pop_groups, pop_state};
 pub use producers::{producer, producers};
 pub use range::verified_range;
+pub use tiering::{
+    TierSizes, bucket_epoch, find_run, find_run_by_time, first_run, last_run, local_retention_end, local_start,
+    remote_end, run_partition_point, runs_from, tier_sizes, tiered_objects,
+};
 pub(crate) use times::last_time_row;
 pub use times::{expired_end, find_batch_by_time, max_timestamp_batch, older_end};
 pub use transactions::{

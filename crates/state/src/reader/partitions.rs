@@ -112,7 +112,7 @@ pub fn tail(tables: &dyn TableReader, tp: TopicPartition) -> Result<Option<Tail>
     partition_row(tables, tp)?.map(|row| tail_of(tables, tp, row)).transpose()
 }
 
-fn tail_of(tables: &dyn TableReader, tp: TopicPartition, row: PartitionRow) -> Result<Tail, StateError> {
+pub(super) fn tail_of(tables: &dyn TableReader, tp: TopicPartition, row: PartitionRow) -> Result<Tail, StateError> {
     // The floor has the original size of a last batch that compaction rewrote.
     if let Some(batch) = last_batch(tables, tp)?.filter(|batch| !batch.row.is_rewritten()) {
         return Ok(Tail {
@@ -125,7 +125,7 @@ fn tail_of(tables: &dyn TableReader, tp: TopicPartition, row: PartitionRow) -> R
     Ok(partition_row(tables, tp)?.map_or(row.floor, |row| row.floor))
 }
 
-/// Bytes of the record batches that are kept; `None` when the partition is not hosted here.
+/// Bytes of the record batches that are local; `None` when the partition is not hosted here.
 ///
 /// # Errors
 /// See [`super::applied`].
@@ -136,8 +136,8 @@ pub fn partition_size_bytes(tables: &dyn TableReader, tp: TopicPartition) -> Res
     Ok(Some(tail_of(tables, tp, row)?.position_bytes.saturating_add_signed(-row.deleted_bytes)))
 }
 
-/// The bytes that the entries in `range` appended to topics that may delete them within `lifetime_ms`: by time, by size or by
-/// compaction. It reads no consume queue of other topics.
+/// The bytes that the entries in `range` appended to topics that may delete them within `lifetime_ms`: by retention, local
+/// retention or compaction. It reads no consume queue of other topics.
 ///
 /// # Errors
 /// See [`super::applied`].
@@ -150,7 +150,10 @@ pub fn short_lived_bytes(
     for (topic, row) in hosted_topics(tables)? {
         let TopicRow::Live { partitions, config, .. } = row else { continue };
         let expires = config.retention_ms().is_some_and(|ms| ms.cast_unsigned() <= lifetime_ms);
-        if expires || config.retention_bytes().is_some() || config.compacts() {
+        let leaves_disk = config.tiering().is_some_and(|tiering| {
+            tiering.local_retention_ms.is_some_and(|ms| ms <= lifetime_ms) || tiering.local_retention_bytes.is_some()
+        });
+        if expires || leaves_disk || config.retention_bytes().is_some() || config.compacts() {
             for partition in partitions {
                 bytes += appended_bytes(tables, TopicPartition { topic, partition }, &range)?;
             }
@@ -179,7 +182,7 @@ pub fn compaction(tables: &dyn TableReader, tp: TopicPartition) -> Result<Compac
     Ok(get(tables, TableId::Compaction, &keys::partition(tp))?.unwrap_or_default())
 }
 
-/// The last batch that is kept.
+/// The last batch that is local.
 ///
 /// # Errors
 /// See [`super::applied`].
@@ -234,7 +237,7 @@ pub fn batches_in(
 }
 
 /// The log start for size-based retention: the end of the leading batches without which at least `bytes_min` bytes
-/// remain. `None` if there is no batch.
+/// remain. Batches that are only in the bucket go in whole runs. `None` if there is no batch.
 ///
 /// # Errors
 /// See [`super::applied`].
@@ -243,12 +246,14 @@ pub fn oversize_end(
     tp: TopicPartition,
     bytes_min: u64,
 ) -> Result<Option<Offset>, StateError> {
-    let (Some(row), Some(last)) = (partition_row(tables, tp)?, last_batch(tables, tp)?) else {
+    let Some(row) = partition_row(tables, tp)? else { return Ok(None) };
+    let tail = tail_of(tables, tp, row)?;
+    if row.log_start == tail.end {
         return Ok(None);
-    };
+    }
     let end = match row.log_start < row.gaps_end {
         true => oversize_end_by_scan(tables, tp, row.log_start, bytes_min)?,
-        false => oversize_end_by_position(tables, tp, row.log_start, last, bytes_min)?,
+        false => oversize_end_by_position(tables, tp, row, tail, bytes_min)?,
     };
     // The result is too high if batches were deleted during the search.
     Ok(Some(if partition_row(tables, tp)? == Some(row) { end } else { row.log_start }))
@@ -277,13 +282,19 @@ fn oversize_end_by_scan(
 fn oversize_end_by_position(
     tables: &dyn TableReader,
     tp: TopicPartition,
-    log_start: Offset,
-    last: Batch,
+    row: PartitionRow,
+    tail: Tail,
     bytes_min: u64,
 ) -> Result<Offset, StateError> {
     let end_bytes = |row: &BatchRow| row.position_bytes + u64::from(row.size_bytes);
-    let excess_end_bytes = end_bytes(&last.row).saturating_sub(bytes_min);
-    partition_point(tables, tp, log_start..last.end_offset(), |row| end_bytes(row) <= excess_end_bytes)
+    let excess_end_bytes = tail.position_bytes.saturating_sub(bytes_min);
+    let local_bytes = tail.position_bytes.saturating_add_signed(-row.deleted_bytes);
+    if row.log_start < row.local_start && local_bytes < bytes_min {
+        return super::run_partition_point(tables, tp, row.log_start, |run| {
+            run.end_position_bytes() <= excess_end_bytes
+        });
+    }
+    partition_point(tables, tp, row.local_start..tail.end, |row| end_bytes(row) <= excess_end_bytes)
 }
 
 /// The end of the leading batches in `offsets` that match `predicate`, by binary search; the start of the range if there

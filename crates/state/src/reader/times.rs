@@ -12,7 +12,7 @@ use crate::rows::TimeRow;
 use crate::tables::{TableId, TableReader};
 use crate::{StateError, codec, keys};
 
-/// The first retained batch whose greatest timestamp is at or after `time`, searching from the batch that holds `from`.
+/// The first local batch whose greatest timestamp is at or after `time`, searching from the batch that holds `from`.
 ///
 /// # Errors
 /// See [`super::applied`].
@@ -25,8 +25,8 @@ pub fn find_batch_by_time(
     let Some(row) = super::partition_row(tables, tp)? else {
         return Ok(None);
     };
-    let indexed = time_row_before(tables, tp, time)?.map_or(row.log_start, |row| row.base_offset);
-    first_batch(tables, tp, from.max(indexed).max(row.log_start), |batch| batch.row.max_timestamp >= time)
+    let indexed = time_row_before(tables, tp, time)?.map_or(row.local_start, |row| row.base_offset);
+    first_batch(tables, tp, from.max(indexed).max(row.local_start), |batch| batch.row.max_timestamp >= time)
 }
 
 /// The first batch with the greatest timestamp, among those from the batch that holds `from` that begin below `below`;
@@ -71,17 +71,22 @@ pub fn expired_end(
     tp: TopicPartition,
     keep_from: TimestampMs,
 ) -> Result<Option<Offset>, StateError> {
-    let Some(last) = super::last_batch(tables, tp)? else {
+    let (end, newest) = if let Some(last) = super::last_batch(tables, tp)? {
+        (last.end_offset(), last.row.running_max_timestamp.max(last.row.time()))
+    } else if let Some(last) = super::last_run(tables, tp)? {
+        (last.end_offset, last.running_max_timestamp.max(last.last_time))
+    } else {
         return Ok(None);
     };
-    let is_all_expired = last.row.running_max_timestamp.max(last.row.time()) < keep_from
+    let is_all_expired = newest < keep_from
         && super::open_transactions(tables, tp)?.is_empty()
         // A marker may have been applied between the two reads.
-        && super::log_end(tables, tp)? == Some(last.end_offset());
-    if is_all_expired { Ok(Some(last.end_offset())) } else { older_end(tables, tp, keep_from) }
+        && super::log_end(tables, tp)? == Some(end);
+    if is_all_expired { Ok(Some(end)) } else { older_end(tables, tp, keep_from) }
 }
 
-/// The end of the leading batches whose timestamps and arrival are both before `time`; `None` if there are none.
+/// The end of the leading batches whose timestamps and arrival are both before `time`; `None` if there are none. Batches
+/// that are only in the bucket count in whole runs.
 ///
 /// # Errors
 /// See [`super::applied`].
@@ -90,16 +95,38 @@ pub fn older_end(
     tp: TopicPartition,
     time: TimestampMs,
 ) -> Result<Option<Offset>, StateError> {
-    let log_start = super::log_start(tables, tp)?;
-    let is_young = |batch: &Batch| batch.row.max_timestamp >= time;
-    if scan_batches(tables, tp, log_start, 1)?.first().is_none_or(is_young) {
-        return Ok(None);
+    let Some(row) = super::partition_row(tables, tp)? else { return Ok(None) };
+    let mut end = row.log_start;
+    if end < row.local_start {
+        // As for batches, the search may pass a run that a fast clock has stamped.
+        let arrived_end = super::run_partition_point(tables, tp, end, |run| run.last_arrival < time)?;
+        let kept = super::first_run(tables, tp, end, |run| run.end_offset > arrived_end || run.max_timestamp >= time)?;
+        end = kept.map_or(arrived_end, |run| run.base_offset);
     }
-    let log_end = super::log_end(tables, tp)?.unwrap_or(log_start);
+    if end >= row.local_start {
+        end = older_local_end(tables, tp, row.local_start, time)?;
+    }
+    // The search has not seen the batches whose rows were deleted meanwhile, and the bucket may still have them.
+    let is_unchanged = super::partition_row(tables, tp)?
+        .is_some_and(|now| (now.log_start, now.local_start) == (row.log_start, row.local_start));
+    Ok((end > row.log_start && is_unchanged).then_some(end))
+}
+
+fn older_local_end(
+    tables: &dyn TableReader,
+    tp: TopicPartition,
+    start: Offset,
+    time: TimestampMs,
+) -> Result<Offset, StateError> {
+    let is_young = |batch: &Batch| batch.row.max_timestamp >= time;
+    if scan_batches(tables, tp, start, 1)?.first().is_none_or(is_young) {
+        return Ok(start);
+    }
+    let log_end = super::log_end(tables, tp)?.unwrap_or(start);
     // A batch arrived before all later ones, so the search may pass one that a fast clock has stamped.
-    let arrived_end = super::partition_point(tables, tp, log_start..log_end, |row| row.arrival < time)?;
+    let arrived_end = super::partition_point(tables, tp, start..log_end, |row| row.arrival < time)?;
     // No batch up to this row's is young.
-    let from = time_row_before(tables, tp, time)?.map_or(log_start, |row| row.base_offset).max(log_start);
+    let from = time_row_before(tables, tp, time)?.map_or(start, |row| row.base_offset).max(start);
     let mut end = from.min(arrived_end);
     first_batch(tables, tp, from, |batch| {
         let stays = batch.end_offset() > arrived_end || is_young(batch);
@@ -108,7 +135,7 @@ pub fn older_end(
         }
         stays
     })?;
-    Ok((end > log_start).then_some(end))
+    Ok(end)
 }
 
 /// The last row of the time index.

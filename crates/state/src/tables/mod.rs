@@ -12,7 +12,7 @@ use crate::StateError;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum TableId {
-    /// Applied position, membership, current run.
+    /// Applied position, membership, current run, bucket epoch.
     Meta = 0,
     /// The catalog (system group only).
     Catalog = 1,
@@ -48,11 +48,13 @@ pub enum TableId {
     QueueLocks = 16,
     /// The indexes of lite topics and light message queues.
     LightQueues = 17,
+    /// One row per run of batches in the bucket.
+    TieredRuns = 18,
 }
 
 impl TableId {
     /// All tables, in the order of the state hash.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 19] = [
         Self::Meta,
         Self::Catalog,
         Self::Topics,
@@ -71,6 +73,7 @@ impl TableId {
         Self::Compaction,
         Self::QueueLocks,
         Self::LightQueues,
+        Self::TieredRuns,
     ];
 
     /// The name on disk. Never change one.
@@ -95,6 +98,7 @@ impl TableId {
             Self::Compaction => "compaction",
             Self::QueueLocks => "queue_locks",
             Self::LightQueues => "light_queues",
+            Self::TieredRuns => "tiered_runs",
         }
     }
 }

@@ -91,6 +91,7 @@ proptest! {
                 None => {
                     assert_eq!(reader::partition_state(machine.tables(), tp), Ok(None));
                     assert_eq!(reader::last_batch(machine.tables(), tp), Ok(None));
+                    assert_eq!(reader::last_run(machine.tables(), tp), Ok(None));
                     assert_eq!(reader::producers(machine.tables(), tp), Ok(Vec::new()));
                 }
             }
@@ -138,6 +139,9 @@ fn check_deferred(tables: &dyn TableReader, sample: &SampleLog) {
 fn check_partition(tables: &dyn TableReader, tp: TopicPartition, model: &ModelPartition) {
     let state = reader::partition_state(tables, tp).unwrap().expect("the model has the partition");
     assert_eq!((state.log_start.0, state.log_end.0), (model.log_start, model.log_end()), "{tp}");
+    assert_eq!(reader::local_start(tables, tp), Ok(Offset(model.local_start)), "{tp}");
+    let runs = reader::runs_from(tables, tp, Offset(0), 10_000).unwrap();
+    assert_eq!(runs.iter().map(|run| run.base_offset.0..run.end_offset.0).collect::<Vec<_>>(), model.runs, "{tp}");
     let kept = model.kept();
     let found: Vec<_> = reader::scan_batches(tables, tp, Offset(0), 10_000)
         .unwrap()
@@ -157,7 +161,10 @@ fn check_partition(tables: &dyn TableReader, tp: TopicPartition, model: &ModelPa
         .sum();
     assert_eq!(reader::partition_size_bytes(tables, tp).unwrap(), Some(bytes), "{tp}");
     check_times(tables, tp, &kept);
-    check_sizes(tables, tp, model);
+    // The sample's runs have no sizes. `retention::tiering` checks those.
+    if model.local_start == model.log_start {
+        check_sizes(tables, tp, model);
+    }
     check_epochs(tables, tp, model);
 }
 

@@ -79,6 +79,22 @@ fn conflict_between_a_topic_and_the_defaults_changes_nothing() {
 }
 
 #[test]
+fn tiering_excludes_present_and_earlier_compaction() {
+    let (tiered, compact) = ([("remote.storage.enable", "true")], [("cleanup.policy", "compact")]);
+    let is_rejected =
+        |response| matches!(response, Response::Invalid(reason) if reason.contains("cleanup.policy=compact"));
+    let mut catalog = Catalog::new();
+    catalog.create(1, &[]);
+    catalog.put_defaults(&compact, 0);
+    assert!(is_rejected(catalog.create(2, &tiered)));
+    assert_eq!(catalog.put_defaults(&[], 3), Response::TopicChanged { version: 4 });
+    let (id, config) = (TopicId([1; 16]), TopicConfig::new(tiered).unwrap());
+    assert!(is_rejected(catalog.apply(CatalogCommand::AlterTopicConfig { id, config, expected_version: 4 })));
+    catalog.create(2, &tiered);
+    assert!(is_rejected(catalog.put_defaults(&compact, 4)));
+}
+
+#[test]
 fn quotas_change_per_key_and_an_entity_without_quotas_is_removed() {
     use QuotaKind::{Consume, Produce};
     let mut catalog = Catalog::new();

@@ -12,7 +12,7 @@ const QUEUE_COUNT_EXPECTED: &str = "all or an integer of at least 0; or a list b
 const SEGMENTS: &str = "No effect: all topics of a broker group share their segments.";
 const THROTTLING: &str =
     "No effect: replication is not throttled per partition, since a broker group replicates one log.";
-const TIERING: &str = "No effect: it belongs to tiered storage, which is not supported yet.";
+const COPY_LAG: &str = "No effect: records are uploaded when they fill an object or reach the local retention.";
 
 /// All accepted topic configs, in describe order.
 pub const TOPIC_CONFIG_KEYS: &[ConfigKey] = &[
@@ -173,14 +173,14 @@ pub const TOPIC_CONFIG_KEYS: &[ConfigKey] = &[
     ConfigKey {
         name: "local.retention.bytes",
         default: "-2",
-        doc: TIERING,
+        doc: "With tiered storage, bytes of a partition that its replicas keep at least; older batches are then only in the bucket. -2 means retention.bytes, and -1 no limit.",
         expected: "an integer of at least -2",
         kind: Kind::Integer { min: -2, max: i64::MAX },
     },
     ConfigKey {
         name: "local.retention.ms",
         default: "-2",
-        doc: TIERING,
+        doc: "With tiered storage, milliseconds after their arrival that the replicas keep records; they are then only in the bucket. -2 means retention.ms, and -1 no limit.",
         expected: "an integer of at least -2",
         kind: Kind::Integer { min: -2, max: i64::MAX },
     },
@@ -264,37 +264,37 @@ pub const TOPIC_CONFIG_KEYS: &[ConfigKey] = &[
     ConfigKey {
         name: "remote.copy.lag.bytes",
         default: "-1",
-        doc: TIERING,
+        doc: COPY_LAG,
         expected: "an integer of at least -1",
         kind: MINUS_ONE_OR_MORE,
     },
     ConfigKey {
         name: "remote.copy.lag.ms",
         default: "0",
-        doc: TIERING,
+        doc: COPY_LAG,
         expected: "an integer of at least -1",
         kind: MINUS_ONE_OR_MORE,
     },
     ConfigKey {
         name: "remote.log.copy.disable",
         default: "false",
-        doc: TIERING,
+        doc: "Whether a tiered topic stops uploading. Its records in the bucket stay readable. The local retention must then equal the retention.",
         expected: "true or false",
         kind: Kind::Boolean,
     },
     ConfigKey {
         name: "remote.log.delete.on.disable",
         default: "false",
-        doc: TIERING,
+        doc: "Whether remote.storage.enable may be set to false again, which deletes the records that are only in the bucket.",
         expected: "true or false",
         kind: Kind::Boolean,
     },
     ConfigKey {
         name: "remote.storage.enable",
         default: "false",
-        doc: "Always false, as on a Kafka broker without tiered storage.",
-        expected: "false; tiered storage is not supported yet",
-        kind: Kind::False,
+        doc: "Whether records are uploaded to the bucket, so that the replicas keep only the local retention. The cluster needs a bucket, and the topic must never have been compacted.",
+        expected: "true or false",
+        kind: Kind::Boolean,
     },
     ConfigKey {
         name: "retention.bytes",

@@ -6,6 +6,7 @@
 mod broker_names;
 mod keys;
 mod queues;
+mod tiering;
 
 use std::collections::BTreeMap;
 
@@ -14,6 +15,7 @@ use serde::{Deserialize, Serialize};
 pub use self::broker_names::{broker_config_name, topic_config_name};
 pub use self::keys::TOPIC_CONFIG_KEYS;
 pub use self::queues::{PartitionAccess, QueueSettings, TopicPermission};
+pub use self::tiering::TieringConfig;
 use crate::config::{ConfigError, ConfigKey, ConfigKeys, ConfigSource, ConfigValue};
 use crate::{Durability, FlushMode, FlushPolicy, ReplicationMode};
 
@@ -112,12 +114,16 @@ impl TopicConfig {
     /// The same explicit configs, with the explicit configs of `defaults` as the cluster defaults.
     ///
     /// # Errors
-    /// An explicit config conflicts with a cluster default.
+    /// An explicit config conflicts with a cluster default, or the configs of tiered storage conflict.
     pub fn inheriting(&self, defaults: &Self) -> Result<Self, ConfigError> {
         let mut inherited = defaults.explicit.clone();
         inherited.retain(|key, _| !self.explicit.contains_key(key));
         let config = Self { explicit: self.explicit.clone(), inherited };
         config.check_contradiction()?;
+        // The retention that these configs must fit is known only now.
+        if let Some((first, second, remedy)) = config.tiering_conflict() {
+            return Err(config.conflict(first, second, remedy));
+        }
         Ok(config)
     }
 
@@ -332,18 +338,20 @@ impl TopicConfig {
         }
     }
 
+    fn conflict(&self, first: &str, second: &str, remedy: &'static str) -> ConfigError {
+        let is_inherited = |key: &str| self.inherited.contains_key(key);
+        let remedy = match is_inherited(first) || is_inherited(second) {
+            true => "set both configs on the topic, or change the cluster default",
+            false => remedy,
+        };
+        let origin = |key: &str| if is_inherited(key) { " (cluster default)" } else { "" };
+        let [first, second] = [first, second].map(|key| format!("{key}={}{}", self.value(key), origin(key)));
+        ConfigError::Contradiction { first, second, remedy }
+    }
+
     /// An asynchronous mode cannot meet the guarantee of a stricter Kafka config. A synchronous mode meets them all.
     fn check_contradiction(&self) -> Result<(), ConfigError> {
-        let conflict = |first: &str, second: &str, remedy: &'static str| {
-            let is_inherited = |key: &str| self.inherited.contains_key(key);
-            let remedy = match is_inherited(first) || is_inherited(second) {
-                true => "set both configs on the topic, or change the cluster default",
-                false => remedy,
-            };
-            let origin = |key: &str| if is_inherited(key) { " (cluster default)" } else { "" };
-            let [first, second] = [first, second].map(|key| format!("{key}={}{}", self.value(key), origin(key)));
-            Err(ConfigError::Contradiction { first, second, remedy })
-        };
+        let conflict = |first: &str, second: &str, remedy: &'static str| Err(self.conflict(first, second, remedy));
         if self.value("duolog.replication") == "async" && self.min_insync_replicas() > Some(1) {
             let remedy = "asynchronous replication waits for no follower; delete one of the two";
             return conflict("duolog.replication", "min.insync.replicas", remedy);

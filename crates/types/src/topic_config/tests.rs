@@ -102,7 +102,7 @@ fn values_have_kafkas_syntax() {
         ("preallocate", "TRUE", Some("true")),
         ("unclean.leader.election.enable", "true", Some("true")),
         ("remote.storage.enable", "False", Some("false")),
-        ("remote.storage.enable", "true", None),
+        ("remote.storage.enable", "true", Some("true")),
         ("min.cleanable.dirty.ratio", "1", Some("1.0")),
         ("min.cleanable.dirty.ratio", "0.5d", Some("0.5")),
         ("compression.type", "zstd", Some("zstd")),
@@ -138,6 +138,36 @@ fn retention_applies_to_a_compacted_topic_only_with_delete() {
                 .unwrap();
         let ratio = config.compaction().map(|compaction| compaction.dirty_ratio_min);
         assert_eq!((ratio, config.retention_ms()), (compacts.then_some(0.0001), retention_ms), "{policy}");
+    }
+}
+
+/// The cluster's default retention is 1,000 ms.
+#[test]
+fn tiering_has_kafkas_rules() {
+    let defaults = config(&[("retention.ms", "1000")]).unwrap();
+    let local = |local_retention_ms, local_retention_bytes| {
+        Ok(Some(TieringConfig { local_retention_ms, local_retention_bytes }))
+    };
+    for (pairs, expected) in [
+        (&[][..], local(None, None)),
+        (&[("local.retention.ms", "0"), ("local.retention.bytes", "5")], local(Some(0), Some(5))),
+        (&[("local.retention.ms", "1000"), ("local.retention.bytes", "-1")], local(None, None)),
+        (&[("cleanup.policy", "")], local(Some(1_000), None)),
+        (&[("remote.log.copy.disable", "true")], Ok(None)),
+        (&[("remote.log.copy.disable", "true"), ("local.retention.ms", "5")], Err(())),
+        (&[("cleanup.policy", "compact,delete")], Err(())),
+        (&[("local.retention.ms", "1001")], Err(())),
+        (&[("local.retention.ms", "-1")], Err(())),
+        (&[("local.retention.bytes", "6"), ("retention.bytes", "5")], Err(())),
+        (&[("remote.copy.lag.ms", "1001")], Err(())),
+    ] {
+        let plain = config(pairs).unwrap().inheriting(&defaults).unwrap();
+        let tiered = plain.altered([("remote.storage.enable", Some("true"))]).unwrap().inheriting(&defaults);
+        assert_eq!(
+            (plain.tiering(), tiered.map(|config| config.tiering()).map_err(drop)),
+            (None, expected),
+            "{pairs:?}"
+        );
     }
 }
 

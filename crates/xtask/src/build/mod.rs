@@ -23,7 +23,10 @@ pub const CHAOS_RUNNER: &str = "duolog-chaos";
 /// The package whose selection gives all quick builds the same features.
 pub const FEATURES_PACKAGE: &str = "duolog-features";
 /// The selection of a release. Other packages would enable the feature `test-util`.
-pub const RELEASE_PACKAGES: [&str; 2] = ["--package=duolog-server", "--package=duolog-chaos"];
+pub const RELEASE_PACKAGES: [&str; 3] = ["--package=duolog-server", "--package=duolog-chaos", WITH_CLOUD];
+/// Adds the cloud back ends of the bucket, which the quick build lacks.
+/// `duolog-server/cloud` would select the feature of the dev-dependency that the server has on itself.
+pub const WITH_CLOUD: &str = "--features=cloud";
 pub const SIM: &str = "duolog-sim";
 pub const SIM_FEATURE: &str = "duolog-sim/simulation";
 /// Unoptimized seeds take longer than the optimization. A separate profile would compile the macros and build scripts again.

@@ -1,5 +1,5 @@
 //! The cargo features of the quick build: they are equal for every selection, and lack those of the simulation.
-//! A release also lacks `test-util`.
+//! A release also lacks `test-util`, and has the cloud back ends.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,14 @@ pub fn check() -> Result<Vec<String>> {
         build::cargo_output(&[&["tree", "--quiet", "--prefix=none", "--format={p}|{f}"], selection].concat())
     };
     let mut problems = compare(&tree(&["--workspace"])?, &tree(&["--package", build::FEATURES_PACKAGE])?);
-    problems.extend(test_code(&tree(&[&["--edges=no-dev"], &build::RELEASE_PACKAGES[..]].concat())?));
+    let release = tree(&[&["--edges=no-dev"], &build::RELEASE_PACKAGES[..]].concat())?;
+    problems.extend(test_code(&release));
+    if !parse(&release)
+        .iter()
+        .any(|(package, features)| package.starts_with("duolog-bucket ") && features.contains("cloud"))
+    {
+        problems.push("a release lacks the feature cloud of duolog-bucket: correct WITH_CLOUD".to_owned());
+    }
     Ok(problems)
 }
 

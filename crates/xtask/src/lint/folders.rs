@@ -8,7 +8,7 @@ use super::imports::Modules;
 const ORDER: &[(&str, &str)] = &[
     (
         "broker",
-        "error prometheus activity quota api filter config clock replica metadata controller partition group transaction deferred pop locks node",
+        "error prometheus activity quota api filter config clock replica metadata controller partition tiering group transaction deferred pop locks bucket node",
     ),
     ("replication", "util model transport storage raft maintenance cluster admin node testing"),
     (

@@ -12,13 +12,14 @@ use crate::build::metadata::{Metadata, Package};
 const BELOW: &[(&str, &[&str])] = &[
     ("types", &[]),
     ("checksum", &[]),
+    ("bucket", &["types", "checksum"]),
     ("record", &["types", "checksum"]),
     ("state", &["record"]),
     ("commit-log", &["record"]),
     ("coordinator", &["state"]),
     ("state-store", &["state"]),
     ("security", &["types"]),
-    ("replication", &["commit-log", "state-store", "security"]),
+    ("replication", &["commit-log", "state-store", "security", "bucket"]),
     ("broker", &["coordinator", "replication"]),
     ("test-broker", &["broker", "local-cluster"]),
     ("frontend", &["security"]),
@@ -46,10 +47,11 @@ const PURE: [&str; 4] = ["types", "record", "state", "coordinator"];
 const IMPURE_DEPENDENCIES: [&str; 6] = ["tokio", "libc", "rustix", "rand", "parking_lot", "tracing-subscriber"];
 
 /// A dependency that only these crates may name.
-const OWNED: [(&str, &[&str]); 5] = [
+const OWNED: [(&str, &[&str]); 6] = [
     ("rocksdb", &["state-store"]),
     ("librocksdb-sys", &["state-store"]),
     ("openraft", &["replication"]),
+    ("object_store", &["bucket"]),
     ("rdkafka", &["chaos"]),
     ("libfuzzer-sys", &["fuzz"]),
 ];

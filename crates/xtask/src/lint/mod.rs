@@ -38,6 +38,7 @@ pub fn run() -> Result<()> {
             "--all-targets",
             "--features",
             build::SIM_FEATURE,
+            build::WITH_CLOUD,
             "--",
             "-D",
             "warnings",

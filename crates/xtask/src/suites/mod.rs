@@ -1,6 +1,7 @@
 //! The commands that run tests, one file per suite.
 
 pub mod bench;
+pub mod bucket_test;
 pub mod chaos;
 pub mod conformance;
 pub mod deploy_check;

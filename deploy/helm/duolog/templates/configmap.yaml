@@ -1,5 +1,5 @@
 {{- /*
-The list of nodes and the number of broker groups. They are not in the pod template, so a change restarts no pod.
+The list of nodes, the number of broker groups and the restore. They are not in the pod template, so a change restarts no pod.
 Running members learn of new nodes and groups from the cluster.
 */ -}}
 apiVersion: v1
@@ -10,6 +10,7 @@ metadata:
   labels: {{- include "duolog.labels" . | nindent 4 }}
 data:
   DUOLOG_BROKER_GROUPS: {{ dig "broker_groups" 4 .Values.config | int | quote }}
+  DUOLOG_BUCKET_RESTORE: {{ .Values.bucket.restore | quote }}
   {{- range $ordinal := until (int .Values.replicas) }}
   DUOLOG_NODES_{{ $ordinal }}_ID: {{ $ordinal | quote }}
   DUOLOG_NODES_{{ $ordinal }}_HOST: {{ include "duolog.name" $ }}-{{ $ordinal }}.{{ include "duolog.domain" $ }}

@@ -10,6 +10,13 @@
   "auth.authorization_enabled" true
   "auth.init_user" .Values.auth.adminUser
 -}}
+{{- with .Values.bucket }}
+  {{- if and .url .existingClaim }}{{ fail "set either bucket.url or bucket.existingClaim: a cluster has one bucket" }}{{ end }}
+  {{- $_ := set $config "bucket.url" (ternary .url "file:///var/backups/duolog/bucket" (empty .existingClaim)) }}
+  {{- $options := list }}
+  {{- range $key, $value := .options }}{{ $options = append $options (printf "%s=%v" $key $value) }}{{ end }}
+  {{- if $options }}{{ $_ := set $config "bucket.options" (join "," $options) }}{{ end }}
+{{- end }}
 {{- range $index, $protocol := keys (pick $externalPorts "kafka" "remoting" "rocketmq") | sortAlpha }}
   {{- $port := get $externalPorts $protocol }}
   {{- $host := include "duolog.externalHost" $ }}
@@ -65,7 +72,7 @@ spec:
         - name: {{ . | quote }}
         {{- end }}
       {{- end }}
-      {{- range $key, $value := pick .Values "nodeSelector" "tolerations" "priorityClassName" }}
+      {{- range $key, $value := pick .Values "nodeSelector" "tolerations" "priorityClassName" "serviceAccountName" }}
       {{- if $value }}{{ dict $key $value | toYaml | nindent 6 }}{{ end }}
       {{- end }}
       affinity:
@@ -100,6 +107,9 @@ spec:
           # The node takes the id of the entry with its pod's name.
           envFrom:
             - configMapRef: { name: {{ $name }}-nodes }
+            {{- with .Values.bucket.existingSecret }}
+            - secretRef: { name: {{ . | quote }} }
+            {{- end }}
           env:
             - name: POD_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
@@ -162,10 +172,8 @@ spec:
           {{- end }}
           volumeMounts:
             - { name: data, mountPath: /var/lib/duolog }
-            {{- if .Values.backup.existingClaim }}
-            - { name: backups, mountPath: /var/backups/duolog }
-            {{- else }}
-            - { name: data, mountPath: /var/backups/duolog, subPath: backups }
+            {{- if .Values.bucket.existingClaim }}
+            - { name: bucket, mountPath: /var/backups/duolog }
             {{- end }}
             - { name: tls, mountPath: /etc/duolog/tls, readOnly: true }
             - { name: nodes, mountPath: /etc/duolog/nodes, readOnly: true }
@@ -177,8 +185,8 @@ spec:
             secretName: {{ include "duolog.tlsSecret" . | quote }}
             # 0440. The files belong to root and to fsGroup.
             defaultMode: 288
-        {{- with .Values.backup.existingClaim }}
-        - name: backups
+        {{- with .Values.bucket.existingClaim }}
+        - name: bucket
           persistentVolumeClaim: { claimName: {{ . | quote }} }
         {{- end }}
   volumeClaimTemplates:

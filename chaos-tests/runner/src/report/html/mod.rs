@@ -33,6 +33,9 @@ pub fn page(history: &History, findings: &Findings, remarks: &ReportNotes) -> St
     if let Some(counts) = transactions(findings) {
         html += &section("Kafka transactions", &format!("<p>{}.</p>", escape(&counts)));
     }
+    if let Some(counts) = findings.bucket {
+        html += &section("Bucket", &format!("<p>{}.</p>", super::bucket(counts)));
+    }
     html += &list("Notes", remarks.notes.len(), remarks.notes.iter().cloned());
     let lines = remarks.error_lines.iter().take(super::SHOWN_PER_PROPERTY);
     let lines = lines.map(|(node, line)| format!("node {node}: {line}"));

@@ -53,7 +53,7 @@ fn color_of_fault(fault: Fault) -> &'static str {
         Fault::Kill | Fault::PowerLoss => "var(--bad)",
         Fault::Pause | Fault::Clock => "var(--warn)",
         Fault::CutOff | Fault::Links => "var(--accent)",
-        Fault::FullDisk | Fault::SlowDisk | Fault::FailingDisk | Fault::FlippedBit => "var(--text)",
+        Fault::FullDisk | Fault::SlowDisk | Fault::FailingDisk | Fault::FlippedBit | Fault::Bucket => "var(--text)",
         Fault::Stop | Fault::Transfer | Fault::Members => "var(--text-muted)",
     }
 }

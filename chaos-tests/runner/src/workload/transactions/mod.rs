@@ -41,7 +41,13 @@ impl Transactions {
         };
         let accounts =
             (0..).zip(&shared.topics).map(|(topic, of)| Topic { name: account_topic(shared, topic), ..of.clone() });
-        topics::create(&shared.bootstrap, &accounts.chain([input]).collect::<Vec<_>>(), names, &[])?;
+        topics::create(
+            &shared.bootstrap,
+            &accounts.chain([input]).collect::<Vec<_>>(),
+            names,
+            &[],
+            shared.with_bucket,
+        )?;
         let (mut workers, mut others) = (Threads::default(), Threads::default());
         for worker in 0..WORKERS {
             let shared = Arc::clone(shared);

@@ -24,6 +24,7 @@ use crate::group::{holder_of, holders_of, redirect_of};
 use crate::partition::leader_query::{Leader, LeaderQuery, ask};
 use crate::partition::reader::LongPoll;
 use crate::partition::records::{self, DECOMPRESSED_BYTES_MAX};
+use crate::partition::tiered::{LOAD_WAIT, ReadResult, until_loaded};
 use crate::pop::PopService;
 use crate::replica::{PARK_MAX, Replica, disk_read, storage};
 
@@ -42,7 +43,7 @@ impl PopService {
     /// `OffsetOutOfRange`, also with the offset of a pending reset as the range; `InvalidRequest` for a filter that cannot be parsed.
     pub async fn pull_light(&self, pull: LightPull) -> ItemResult<LightPulled> {
         let filter = CompiledFilter::new(&pull.filter)?;
-        let poll = LongPoll::new(pull.wait_max, None);
+        let mut poll = LongPoll::new(pull.wait_max, None);
         let mut offset = pull.offset;
         loop {
             let wakeup = self.lite.wakeup(&pull.queue.name).notified();
@@ -62,17 +63,22 @@ impl PopService {
                 return Err(BrokerError::OffsetOutOfRange { found: offset.0, start: start.0, end_inclusive: end.0 });
             }
             let mut pulled = LightPulled { messages: Vec::new(), next_offset: offset, offsets: start..end };
+            let mut has_miss = false;
             if offset < end {
                 let filled = disk_read::cold(|| fill(self, &replica, term, &pull, &filter, &mut pulled)).await;
                 // Return the messages before an unreadable one.
-                if pulled.messages.is_empty() {
-                    filled?;
+                if pulled.messages.is_empty()
+                    && let Err(error) = filled
+                {
+                    poll.set_error(error)?;
+                    has_miss = true;
                 }
             }
             if !pulled.messages.is_empty() || poll.has_expired() {
                 return Ok(pulled);
             }
             let pause_max = match pulled.next_offset {
+                _ if has_miss => LOAD_WAIT,
                 next if next >= end => pull.wait_max,
                 next if next > offset => Duration::ZERO,
                 _ => UNSTABLE_PAUSE,
@@ -104,7 +110,7 @@ impl PopService {
         if !offsets(&replica, queue)?.contains(&offset) {
             return Ok(None);
         }
-        let find = || -> ItemResult<Option<TimestampMs>> {
+        let find = || -> ReadResult<Option<TimestampMs>> {
             let tables = replica.tables();
             match reader::light_message(&*tables, queue, offset).map_err(storage)? {
                 Some(row) if super::retention::is_retained(&*tables, row).map_err(storage)? => {
@@ -116,7 +122,7 @@ impl PopService {
                 Some(_) | None => Ok(None),
             }
         };
-        disk_read::cold(find).await
+        until_loaded(|| disk_read::cold(find)).await
     }
 
     /// The offset that a group of pull consumers has committed in a light queue.
@@ -345,7 +351,7 @@ fn fill(
     pull: &LightPull,
     filter: &CompiledFilter,
     pulled: &mut LightPulled,
-) -> ItemResult<()> {
+) -> ReadResult<()> {
     let (tables, limit) = (replica.tables(), (pull.count_max as usize).clamp(1, ROWS_MAX));
     let mut pulled_bytes = 0;
     for (queue_offset, row) in

@@ -7,6 +7,7 @@ use duolog_types::{Offset, TimestampMs};
 use super::{COUNT_MAX, DELIVERIES_MAX, PopResult, QueueScan};
 use crate::api::ItemResult;
 use crate::partition::records::{self, DECOMPRESSED_BYTES_MAX};
+use crate::partition::tiered::ReadResult;
 use crate::pop::lite::{self, Candidate, LiteSubscriptions, Subscriber};
 use crate::pop::queues::Queue;
 use crate::replica::storage;
@@ -46,7 +47,9 @@ impl QueueScan<'_> {
                 self.read_due(queue, log_start);
             }
             let unread = self.read_lite_topic(queue, &candidate, log_start, &mut cost).unwrap_or_else(|error| {
-                result = Err(error);
+                if let Some(error) = self.popped.keep_miss(error) {
+                    result = Err(error);
+                }
                 Some(candidate.first)
             });
             if unread >= Some(self.stable_end) {
@@ -56,7 +59,8 @@ impl QueueScan<'_> {
                 .extend(queue.pop.first_pending(candidate.order).or(unread).map(|first| (candidate.order, first)));
             cost += 1;
         }
-        self.popped.has_more |= cost >= COST_MAX;
+        // After a miss, the end of its load starts the next poll.
+        self.popped.has_more |= cost >= COST_MAX && self.popped.misses.is_empty();
         subscriptions.put_back(subscriber, &unfinished);
         result
     }
@@ -68,7 +72,7 @@ impl QueueScan<'_> {
         candidate: &Candidate,
         log_start: Offset,
         cost: &mut usize,
-    ) -> ItemResult<Option<Offset>> {
+    ) -> ReadResult<Option<Offset>> {
         if queue.pop.lite_waits(&self.acquisition, candidate.order) || queue.pop.deliveries().len() >= DELIVERIES_MAX {
             return Ok(Some(candidate.first));
         }

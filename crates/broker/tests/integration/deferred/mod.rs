@@ -99,6 +99,23 @@ fn end_transaction_right_after_ack_works_in_every_mode() {
 }
 
 #[test]
+fn tiering_keeps_pending_messages_and_allows_no_recall_of_delivered_ones() {
+    let bucket = tempfile::tempdir().unwrap();
+    let node = Node::start_with(|settings, options| {
+        settings.retention_check_interval_ms = 20;
+        options.bucket = Some(duolog_bucket::Bucket::directory(bucket.path()).unwrap());
+    });
+    node.create_topic_of(TOPIC, 1, &[]);
+    let (half, late) = (node.half("half"), node.hide("late", Delivery::At(after(600_000))));
+    let delivered = node.half("delivered");
+    assert_eq!(node.end(delivered, Resolution::Commit), Ok(()));
+    node.runtime.block_on(duolog_test_broker::tier(&node.broker, TOPIC, 0, 1));
+    assert!(is_invalid(node.recall(delivered)));
+    assert_eq!((node.recall(late), node.end(half, Resolution::Commit)), (Ok(()), Ok(())));
+    assert_eq!(node.fetch(1, 30_000).iter().map(value).collect::<Vec<_>>(), ["half"]);
+}
+
+#[test]
 fn deferred_messages_survive_restart() {
     let node = Node::start_with_topic(&[]);
     let (first, second, third) = (node.half("first"), node.half("second"), node.half("third"));

@@ -4,6 +4,7 @@ import { useEffect, useRef } from "preact/hooks";
 import { api, call, isConnected, needsLogin } from "../api/client";
 import { type Live, useLive } from "../api/live";
 import type { Cluster, Identity } from "../api/schema";
+import { BackupsPage } from "../backups/BackupsPage";
 import { DurabilityPage } from "../durability/DurabilityPage";
 import { GroupPage } from "../groups/GroupPage";
 import { GroupsPage } from "../groups/GroupsPage";
@@ -27,6 +28,7 @@ const SECTIONS = [
   ["producers", "Producers"],
   ["groups", "Consumer groups"],
   ["transactions", "Transactions"],
+  ["backups", "Backups"],
   ["security", "Security"],
 ] as const;
 
@@ -46,6 +48,8 @@ function page([section, name, tab]: string[], identity: Identity, cluster: Live<
       return name === undefined ? <GroupsPage /> : <GroupPage key={name} id={name} tab={tab} />;
     case "transactions":
       return <TransactionsPage />;
+    case "backups":
+      return <BackupsPage />;
     case "security":
       return <SecurityPage identity={identity} tab={name} />;
     default:

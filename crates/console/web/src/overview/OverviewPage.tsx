@@ -2,8 +2,10 @@ import "./overview.css";
 import { api, call } from "../api/client";
 import { type Live, useLive } from "../api/live";
 import type { Balance, Cluster, HealthStatus } from "../api/schema";
+import { LastBackup, useBucket } from "../backups/BackupsPage";
 import { byteRate, bytes, duration, plural, sentence } from "../ui/format";
 import { Page } from "../ui/layout";
+import { href } from "../ui/route";
 import { Loaded, Notice, type Tone, Warnings } from "../ui/status";
 import { ActivityCharts } from "./ActivityCharts";
 import { ReplicaMap } from "./ReplicaMap";
@@ -25,7 +27,7 @@ export function OverviewPage({ cluster }: { cluster: Live<Cluster> }) {
   // The balancer needs a quorum. Without one, the verdict names the cause.
   const balance = live.error ? undefined : live.data;
   return (
-    <Page title="Overview" summary={cluster.data && summary(cluster.data)}>
+    <Page title="Overview" summary={cluster.data && summary(cluster.data)} actions={<BackupLink />}>
       <Loaded live={cluster}>
         {(data) => (
           <>
@@ -38,6 +40,16 @@ export function OverviewPage({ cluster }: { cluster: Live<Cluster> }) {
         )}
       </Loaded>
     </Page>
+  );
+}
+
+function BackupLink() {
+  const { data, error } = useBucket(10_000);
+  if (!data || error) return null;
+  return (
+    <a href={href(["backups"])}>
+      Last backup: <LastBackup status={data} />
+    </a>
   );
 }
 
@@ -58,14 +70,19 @@ function Moves({ balance }: { balance: Balance }) {
 
 function Verdict({ health }: { health: Cluster["health"] }) {
   const { label, tone, meaning } = HEALTH[health.status];
+  const warnings = health.problems.filter((problem) => problem.status === "healthy");
+  const causes = health.problems.filter((problem) => problem.status !== "healthy");
   return (
-    <Notice tone={tone}>
-      <p>
-        <strong>{label}.</strong> {meaning}
-      </p>
-      {health.problems.map((problem) => (
-        <p>{sentence(problem.message)}</p>
-      ))}
-    </Notice>
+    <>
+      <Notice tone={tone}>
+        <p>
+          <strong>{label}.</strong> {meaning}
+        </p>
+        {causes.map((problem) => (
+          <p>{sentence(problem.message)}</p>
+        ))}
+      </Notice>
+      <Warnings of={warnings.map((problem) => problem.message)} />
+    </>
   );
 }

@@ -110,6 +110,7 @@ function TopicFigures({ topic }: { topic: Topic }) {
         ],
         ["Offsets", known(topic.retained_offsets, count)],
         ["Size", known(topic.retained_bytes, bytes)],
+        topic.tiered && ["Tiered", known(topic.tiered_bytes, bytes)],
         ["Produced", known(topic.rates, (rates) => traffic(rates.records_in_per_second, rates.bytes_in_per_second))],
         ["Consumed", known(topic.rates, (rates) => traffic(rates.records_out_per_second, rates.bytes_out_per_second))],
       ]}
@@ -124,7 +125,13 @@ const ACCESS_COLUMNS: Column<Partition>[] = [
   { title: "RocketMQ access", cell: (row) => access(row.rocketmq_access) },
 ];
 
-const partitionColumns = ({ name, restricted }: Topic): Column<Partition>[] => [
+const TIER_COLUMNS: Column<Partition>[] = [
+  { title: "First local offset", kind: "number", cell: (row) => known(row.local_start_offset, count) },
+  { title: "Local", kind: "number", cell: (row) => known(row.local_bytes, bytes) },
+  { title: "Tiered", kind: "number", cell: (row) => known(row.tiered_bytes, bytes) },
+];
+
+const partitionColumns = ({ name, restricted, tiered }: Topic): Column<Partition>[] => [
   {
     title: "Partition",
     cell: ({ partition }) => <a href={href(["topics", name, "messages"], { partition })}>Partition {partition}</a>,
@@ -153,4 +160,5 @@ const partitionColumns = ({ name, restricted }: Topic): Column<Partition>[] => [
   { title: "First offset", kind: "number", cell: (row) => known(row.log_start_offset, count) },
   { title: "High watermark", kind: "number", cell: (row) => known(row.high_watermark, count) },
   { title: "Size", kind: "number", cell: (row) => known(row.retained_bytes, bytes) },
+  ...(tiered ? TIER_COLUMNS : []),
 ];

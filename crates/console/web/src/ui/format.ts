@@ -47,8 +47,9 @@ export const clock = (ms: number) => dateTime(ms).slice(-8);
 
 export const capitalize = (text: string) => text.charAt(0).toUpperCase() + text.slice(1);
 
-/** A message of the API as a sentence. */
-export const sentence = (text: string) => capitalize(text.trim()).replace(/(?<![.?])$/, ".");
+/** A message of the API as a sentence. The name of a config at its start keeps its case. */
+export const sentence = (text: string) =>
+  (/^\w+\.\w/.test(text) ? text.trim() : capitalize(text.trim())).replace(/(?<![.?])$/, ".");
 
 /** Numbers with their runs joined: "0–3, 7". */
 export function ranges(numbers: number[]): string {

@@ -247,7 +247,22 @@ mod tests {
             ((5, 9), 9, "offset 9: partition 0 of topic \"t\" holds offsets 5 to 8"),
             ((0, 0), 0, "offset 0: partition 0 of topic \"t\" holds no records"),
         ] {
-            assert_eq!(why_missing("t", PartitionRange { partition: 0, start, end, bytes: 0 }, offset), expected);
+            assert_eq!(
+                why_missing(
+                    "t",
+                    PartitionRange {
+                        partition: 0,
+                        start,
+                        end,
+                        bytes: 0,
+                        local_start: start,
+                        local_bytes: 0,
+                        remote_bytes: 0
+                    },
+                    offset
+                ),
+                expected
+            );
         }
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use duolog_admin_api::{ReadQuery, Records};
+use duolog_broker::LOAD_WAIT;
 use duolog_broker::api::TopicView;
 use duolog_types::{AclOperation, NodeId, QuotaKind};
 use futures_util::future::{join_all, select_all};
@@ -45,6 +46,7 @@ impl Reader<'_> {
                         topic: self.view.id,
                         from: Vec::new(),
                         read_committed: self.read_committed,
+                        is_tiered: self.view.config.is_tiered(),
                         time_max: self.time_max,
                         goal: goal.clone(),
                     });
@@ -128,7 +130,9 @@ pub(super) async fn read(context: &Context, name: &str, query: &ReadQuery) -> Ap
     let (positions, newest) = start(&view, query)?;
     throttle(context, QuotaKind::Consume, 0).await?;
     let read_committed = query.read_committed.unwrap_or(false);
-    let mut reader = Reader { context, view: &view, positions, read_committed, time_max: TIME_MAX };
+    // Otherwise the wait for the bucket would leave no time to decode the records.
+    let time_max = if view.config.is_tiered() { TIME_MAX + LOAD_WAIT } else { TIME_MAX };
+    let mut reader = Reader { context, view: &view, positions, read_committed, time_max };
     let mut warnings = if newest > 0 { reader.rewind(newest).await } else { Vec::new() };
     let mut found = reader.scan(&Goal::Read { limit, value_bytes_max, wait_ms: 0 }).await;
     if found.records.is_empty() && wait_ms > 0 {

@@ -10,9 +10,10 @@ use duolog_broker::api::search::Criterion;
 use duolog_broker::api::{
     AbortedTransaction, EpochCheck, Fetch, FetchPartition, Fetched, ItemResult, NameSearch, OffsetQuery, TopicRef,
 };
-use duolog_broker::{Broker, BrokerError, Call, CallOptions, CallResult, Traffic};
+use duolog_broker::{Broker, BrokerError, Call, CallOptions, CallResult, LOAD_WAIT, Traffic};
 use duolog_record::{BatchError, BatchView, Record, RecordBatch};
 use duolog_types::{IsolationLevel, Offset, TimestampMs, TopicId};
+use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -22,6 +23,8 @@ use super::fields::{shown, weight};
 use super::partitions::wait_for_partition;
 use crate::NodeHandles;
 
+/// The partitions of a tiered topic that are read together. Rounds over all of them would evict each run between its reads.
+const TIERED_PARTITIONS_MAX: usize = 4;
 /// The stored bytes of one fetch, and the weight of the records in a reply. The first batch or record may exceed it.
 const BYTES_MAX: usize = 2 << 20;
 /// The least that is fetched from a partition. A search fetches this much at a candidate batch after others were skipped.
@@ -43,6 +46,7 @@ pub(super) struct ScanRequest {
     pub(super) topic: TopicId,
     pub(super) from: Vec<(u32, Position)>,
     pub(super) read_committed: bool,
+    pub(super) is_tiered: bool,
     /// How long the leader may work, without the wait for a first record.
     pub(super) time_max: Duration,
     pub(super) goal: Goal,
@@ -55,8 +59,10 @@ impl Call for ScanRequest {
 
     fn options(&self) -> CallOptions {
         let wait_ms = if let Goal::Read { wait_ms, .. } = self.goal { wait_ms } else { 0 };
-        CallOptions::idempotent(Duration::from_millis(wait_ms.into()) + self.time_max + Duration::from_secs(1))
-            .with_traffic(Traffic::LongPolls)
+        CallOptions::idempotent(
+            Duration::from_millis(wait_ms.into()) + self.time_max + LOAD_WAIT + Duration::from_secs(1),
+        )
+        .with_traffic(Traffic::LongPolls)
     }
 
     async fn serve(self, node: &NodeHandles) -> CallResult<Self> {
@@ -139,6 +145,8 @@ struct Scan<'a> {
     broker: &'a Broker,
     topic: TopicId,
     isolation: IsolationLevel,
+    /// The most partitions in a fetch. The first fetch has all, so that a scan that ends early leaves none out.
+    partitions_max: usize,
     time_max: Duration,
     deadline: Instant,
     /// The partitions that may have more records.
@@ -153,10 +161,13 @@ struct Scan<'a> {
 
 /// Serves a request. What cannot be read becomes a warning.
 async fn serve(broker: &Broker, request: ScanRequest) -> Scanned {
+    // A search skips most batches, and rarely reads a run twice.
+    let rereads_runs = request.is_tiered && !matches!(request.goal, Goal::Search { .. });
     let mut scan = Scan {
         broker,
         topic: request.topic,
         isolation: if request.read_committed { IsolationLevel::ReadCommitted } else { IsolationLevel::ReadUncommitted },
+        partitions_max: if rereads_runs { TIERED_PARTITIONS_MAX } else { usize::MAX },
         time_max: request.time_max,
         deadline: Instant::now() + request.time_max,
         active: BTreeSet::new(),
@@ -165,8 +176,11 @@ async fn serve(broker: &Broker, request: ScanRequest) -> Scanned {
         is_late: false,
         result: Scanned::default(),
     };
-    for (partition, position) in request.from {
-        match scan.resolve(partition, position).await {
+    // The lookups run concurrently, because each may wait for the bucket.
+    let lookups: Vec<_> = request.from.iter().map(|&(partition, position)| scan.resolve(partition, position)).collect();
+    let resolved = join_all(lookups).await;
+    for ((partition, _), resolved) in request.from.into_iter().zip(resolved) {
+        match resolved {
             Ok(offset) => {
                 scan.result.next.insert(partition, offset);
                 scan.active.insert(partition);
@@ -287,12 +301,16 @@ impl Scan<'_> {
 
     /// Moves the positions past the batches whose filter excludes the name. Returns whether any position moved.
     async fn skip_others(&mut self, criterion: &Criterion) -> bool {
-        let mut has_skipped = false;
-        for partition in self.active.clone() {
+        let (mut has_skipped, mut lookups) = (false, Vec::new());
+        for &partition in &self.active {
+            let search = NameSearch { from: Offset(self.result.next[&partition]), name: criterion.filter() };
+            lookups.push(self.offset(partition, OffsetQuery::MayHold(search)));
+        }
+        let found = join_all(lookups).await;
+        for (&partition, found) in self.active.iter().zip(found) {
             let from = self.result.next[&partition];
-            let search = NameSearch { from: Offset(from), name: criterion.filter() };
             // The fetch that follows reports an error.
-            if let Ok(reached) = self.offset(partition, OffsetQuery::MayHold(search)).await {
+            if let Ok(reached) = found {
                 has_skipped |= reached > from;
                 self.result.next.insert(partition, reached.max(from));
             }
@@ -302,7 +320,8 @@ impl Scan<'_> {
 
     /// Fetches once from the active partitions, and visits the records.
     async fn step(&mut self, wait_ms: u32, partition_bytes_max: usize, mut visit: impl FnMut(Stamp, &Record) -> Step) {
-        let partitions: Vec<u32> = self.active.iter().copied().collect();
+        let count = if self.result.bytes == 0 { usize::MAX } else { self.partitions_max };
+        let partitions: Vec<u32> = self.active.iter().copied().take(count).collect();
         let bytes_max = (BYTES_MAX / partitions.len().max(1)).min(partition_bytes_max).max(PARTITION_BYTES_MIN);
         let criterion = partitions.iter().map(|partition| FetchPartition {
             topic: TopicRef::Id(self.topic),

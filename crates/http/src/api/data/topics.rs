@@ -32,8 +32,11 @@ pub(super) async fn describe(context: &Context, name: &str, page: &Page) -> ApiR
             replicas: partition.replicas.iter().map(|node| node.0).collect(),
             in_sync_replicas: partition.in_sync_replicas.iter().map(|node| node.0).collect(),
             log_start_offset: range.map(|range| range.start),
+            local_start_offset: range.map(|range| range.local_start),
             high_watermark: range.map(|range| range.end),
             retained_bytes: range.map(|range| range.bytes),
+            local_bytes: range.map(|range| range.local_bytes),
+            tiered_bytes: range.map(|range| range.remote_bytes),
         }
     };
     let partitions = page_of(view.partitions.iter(), page).map(partition).collect();
@@ -55,12 +58,15 @@ fn summary(view: &TopicView, ranges: &Ranges) -> Topic {
         internal: view.name == TRACE_TOPIC || view.name.starts_with(DEAD_LETTER_TOPIC_PREFIX),
         protected: view.config.is_protected(),
         lite: view.config.message_type() == MessageType::Lite,
+        tiered: view.config.is_tiered(),
         restricted: view.partitions.iter().any(|partition| partition.access != PartitionAccess::UNRESTRICTED),
         partitions: view.partitions.len() as u32,
         replicas: view.partitions.iter().map(|partition| partition.replicas.len() as u32).max().unwrap_or(0),
         durability: view.config.durability().to_string(),
         retained_offsets: ranges.offsets(view),
         retained_bytes: ranges.sum(view, |range| range.bytes),
+        local_bytes: ranges.sum(view, |range| range.local_bytes),
+        tiered_bytes: ranges.sum(view, |range| range.remote_bytes),
         rates: ranges.rates(view).map(|rates| Rates {
             records_in_per_second: rates.records_in,
             bytes_in_per_second: rates.bytes_in,

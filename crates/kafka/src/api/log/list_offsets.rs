@@ -1,4 +1,4 @@
-//! ListOffsets (2), versions 1–10. Under `read_committed` a partition ends at its last stable offset.
+//! ListOffsets (2), versions 1–11. Under `read_committed` a partition ends at its last stable offset.
 
 use std::collections::BTreeSet;
 
@@ -22,16 +22,8 @@ use crate::server_state::ServerState;
 
 const NOT_FOUND: FoundOffset = FoundOffset { offset: Offset(-1), timestamp: TimestampMs(-1), leader_epoch: None };
 
-/// Meaning of a request's timestamp.
-enum Target {
-    Query(OffsetQuery),
-    /// The latest tiered offset. Returns −1, like Kafka without tiered storage.
-    Tiered,
-    Unsupported,
-}
-
 impl Handler for ListOffsetsRequest {
-    const SUPPORTED: Versions = 1..=10;
+    const SUPPORTED: Versions = 1..=11;
     const PERMISSIONS: Permissions = Permissions::Checks(&[(AclResourceType::Topic, AclOperation::Describe)]);
     const SCHEMA: &'static Schema = &Schema {
         flexible_from: 6,
@@ -109,7 +101,7 @@ async fn partition(
         return none(response).with_error_code(code);
     }
     let found = match query(version, requested.timestamp) {
-        Target::Query(query) => {
+        Some(query) => {
             let index = requested.partition_index;
             match isolation {
                 IsolationLevel::ReadUncommitted => {
@@ -118,8 +110,7 @@ async fn partition(
                 IsolationLevel::ReadCommitted => stable_offset(&server.broker, topic, index, query, epoch).await,
             }
         }
-        Target::Tiered => Ok(NOT_FOUND),
-        Target::Unsupported => {
+        None => {
             let code = server.rejection(ResponseError::UnsupportedVersion, "").code;
             return none(response).with_error_code(code);
         }
@@ -148,9 +139,13 @@ async fn stable_offset(
             let found = find(query).await?;
             Ok(if found.offset < find(OffsetQuery::LastStable).await?.offset { found } else { NOT_FOUND })
         }
-        OffsetQuery::Earliest | OffsetQuery::LastStable | OffsetQuery::ArrivedSince(_) | OffsetQuery::MayHold(_) => {
-            find(query).await
-        }
+        OffsetQuery::Earliest
+        | OffsetQuery::EarliestLocal
+        | OffsetQuery::LatestTiered
+        | OffsetQuery::EarliestPendingUpload
+        | OffsetQuery::LastStable
+        | OffsetQuery::ArrivedSince(_)
+        | OffsetQuery::MayHold(_) => find(query).await,
     }
 }
 
@@ -163,16 +158,16 @@ fn known_since(version: i16, leader_epoch: i32) -> i32 {
     if version >= 4 { leader_epoch } else { -1 }
 }
 
-/// KIP-734 (−3), KIP-405 (−4), KIP-1005 (−5): each from the version that introduced it.
-fn query(version: i16, timestamp: i64) -> Target {
-    match timestamp {
-        -1 => Target::Query(OffsetQuery::Latest),
-        -2 => Target::Query(OffsetQuery::Earliest),
-        -3 if version >= 7 => Target::Query(OffsetQuery::MaxTimestamp),
-        // Everything is local, so the earliest local offset is the earliest.
-        -4 if version >= 8 => Target::Query(OffsetQuery::Earliest),
-        -5 if version >= 9 => Target::Tiered,
-        ..=-1 => Target::Unsupported,
-        _ => Target::Query(OffsetQuery::AtOrAfter(TimestampMs(timestamp))),
-    }
+/// KIP-734 (−3), KIP-405 (−4), KIP-1005 (−5), KIP-1023 (−6): each from the version that introduced it. `None` if unsupported.
+fn query(version: i16, timestamp: i64) -> Option<OffsetQuery> {
+    Some(match timestamp {
+        -1 => OffsetQuery::Latest,
+        -2 => OffsetQuery::Earliest,
+        -3 if version >= 7 => OffsetQuery::MaxTimestamp,
+        -4 if version >= 8 => OffsetQuery::EarliestLocal,
+        -5 if version >= 9 => OffsetQuery::LatestTiered,
+        -6 if version >= 11 => OffsetQuery::EarliestPendingUpload,
+        ..=-1 => return None,
+        _ => OffsetQuery::AtOrAfter(TimestampMs(timestamp)),
+    })
 }

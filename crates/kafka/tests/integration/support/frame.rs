@@ -15,7 +15,7 @@ pub fn frame<R: Request>(version: i16, correlation_id: i32, request: &R) -> Byte
         .with_client_id(Some(StrBytes::from_static_str("test")))
         .encode(&mut buffer, ApiKey::try_from(R::KEY).unwrap().request_header_version(version))
         .unwrap();
-    request.encode(&mut buffer, version).unwrap();
+    request.encode(&mut buffer, version.min(R::VERSIONS.max)).unwrap();
     let length = buffer.len() as i32 - 4;
     buffer[..4].copy_from_slice(&length.to_be_bytes());
     buffer.freeze()

@@ -1,97 +1,129 @@
-//! Backup and restore. One node collects the backup from one replica of each broker group, and a restore creates a new cluster from it.
+//! Backups in the bucket, and the plan of a restore (ADR 0065).
 //!
 //! ```text
-//! backup.json              the manifest; written last, so it marks the backup as complete
-//! groups/<id>/state/       a checkpoint of the state
-//! groups/<id>/packs/       the batches that the checkpoint points to, as packs of the commit log
+//! backups/<backup id>.json          the summary; published last, so it marks the backup as complete
+//! <prefix>/data/<object id>         manifests, packs, parts of state files, objects of tiered storage
+//! <cluster id>/restore/plan.json    what the empty nodes of a restored cluster download
+//! <cluster id>/restore/node-<id>    exists once that node has done so
 //! ```
 //!
-//! A group's state and batches end at the same log index.
+//! [`crate::Cluster::write_backup`] uploads a backup. Deliberately absent: the schedule, the retention and the garbage collection,
+//! which belong to the broker.
 
 mod collect;
-mod restore;
+mod manifest;
+mod pause;
+pub(crate) mod plan;
+mod published;
 pub(crate) mod source;
+mod upload;
 
-use std::path::{Path, PathBuf};
-use std::{fs, io};
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use serde::{Deserialize, Serialize};
+use bytes::Bytes;
+use duolog_bucket::{Bucket, BucketError, ErrorKind, Objects};
+use duolog_types::bucket::{BackupSummary, ObjectRef};
+use futures_util::{StreamExt, stream};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 pub(crate) use self::collect::write;
-pub use self::restore::{RestoreOptions, restore};
-use crate::storage::snapshot::Scratch;
-use crate::util::files;
+pub use self::manifest::{FilePart, GroupManifest, Manifest, Pack, StateFile, read_manifest};
+pub use self::plan::{PlannedRestore, RestoreOptions, plan_restore};
+pub use self::published::{find, list, publish, remove_standalone, unpublish, verify};
 
-const MANIFEST: &str = "backup.json";
-const PACKS: &str = "packs";
+/// The objects that a node uploads, downloads or copies at a time. Each is in memory.
+pub(crate) const TRANSFERS_MAX: usize = 2;
+pub(crate) const NO_BUCKET: &str = "the node has no bucket: set bucket.url in node.toml and restart it";
 
-/// Contents of `backup.json`.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Manifest {
-    /// The format version of the node that wrote the backup.
-    format_version: u32,
-    cluster_name: String,
-    cluster_id: Option<String>,
-    /// The node that wrote the backup.
-    node_id: u64,
-    /// The number of broker groups in the catalog.
-    broker_groups: u32,
-    /// A broker group that had lost all its replicas is absent.
-    groups: Vec<GroupManifest>,
+/// What [`crate::Cluster::write_backup`] writes.
+#[derive(Debug, Clone, Default)]
+pub struct BackupRequest {
+    /// The bucket epoch of its objects.
+    pub epoch: u64,
+    /// The previous backup. Its objects are reused, so they must not be collected meanwhile.
+    pub base: Option<BackupSummary>,
+    /// Whether to work without a quorum, and include unapplied entries as if they were committed. Such a backup has its own prefix.
+    pub with_uncommitted: bool,
 }
 
-#[derive(Debug, Clone, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct GroupManifest {
-    broker_group: u32,
-    /// Last log id in the backup.
-    term: u64,
-    index: u64,
-    /// The number of packs.
-    packs: u64,
+/// How far a long operation is.
+#[derive(Debug, Default)]
+pub struct Progress {
+    /// The bytes that it has processed.
+    pub done_bytes: AtomicU64,
+    /// The bytes that it knows of. They rise during a backup.
+    pub total_bytes: AtomicU64,
 }
 
-fn named(path: &Path) -> impl Fn(io::Error) -> io::Error {
-    move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))
-}
+impl Progress {
+    fn expect(&self, bytes: u64) {
+        self.total_bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
 
-/// Creates the directory, or checks that it is empty.
-fn begin(dir: &Path) -> io::Result<()> {
-    files::create_dir_all(dir).map_err(named(dir))?;
-    match fs::read_dir(dir).map_err(named(dir))?.next() {
-        None => Ok(()),
-        Some(_) => {
-            let reason = format!("{} is not empty: expected a directory that is new or empty", dir.display());
-            Err(io::Error::new(io::ErrorKind::AlreadyExists, reason))
-        }
+    fn advance(&self, bytes: u64) {
+        self.done_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 }
 
-/// The directories that a backup or a restore has created. They are deleted on drop, unless the work has finished.
-#[derive(Default)]
-struct Unfinished(Vec<Scratch>);
-
-impl Unfinished {
-    /// Fails if the directory exists, so that concurrent work never deletes the files of another.
-    fn create_dir(&mut self, dir: PathBuf) -> io::Result<()> {
-        fs::create_dir(&dir).map_err(named(&dir))?;
-        self.0.push(Scratch(dir));
-        Ok(())
-    }
-
-    fn finish(self) {
-        self.0.into_iter().for_each(std::mem::forget);
-    }
+fn size_bytes(objects: &[ObjectRef]) -> u64 {
+    objects.iter().map(|object| object.size_bytes).sum()
 }
 
-fn check_room(dir: &Path, needed_bytes: u64, room_bytes: u64) -> io::Result<()> {
-    if needed_bytes <= room_bytes {
+/// Whether the object itself is missing or corrupt, so that a retry cannot help.
+fn is_lost(error: &BucketError) -> bool {
+    matches!(error.kind, ErrorKind::NotFound | ErrorKind::Corrupt)
+}
+
+fn to_json(value: &impl Serialize) -> Bytes {
+    serde_json::to_vec(value).expect("plain data").into()
+}
+
+fn undecodable(key: &str, cause: impl std::fmt::Display) -> BucketError {
+    let message =
+        format!("object {key} cannot be decoded ({cause}): it is corrupt, or another Duolog version wrote it");
+    BucketError { kind: ErrorKind::Corrupt, message }
+}
+
+async fn get_json<T: DeserializeOwned>(bucket: &Bucket, key: &str) -> Result<T, BucketError> {
+    serde_json::from_slice(&bucket.get(key, None).await?).map_err(|error| undecodable(key, error))
+}
+
+/// Writes a small object, and reads it back.
+async fn put_checked(bucket: &Bucket, key: &str, bytes: Bytes) -> Result<(), BucketError> {
+    bucket.put(key, vec![bytes.clone()]).await?;
+    if bucket.get(key, None).await? == bytes {
         return Ok(());
     }
-    let reason = format!(
-        "{} has too little free space: {needed_bytes} bytes are needed, and {room_bytes} may be used; free space or choose another disk",
-        dir.display()
-    );
-    Err(io::Error::new(io::ErrorKind::StorageFull, reason))
+    let message = format!("object {key} differs from what was just written; check the object store, and retry");
+    Err(BucketError { kind: ErrorKind::Corrupt, message })
+}
+
+/// Copies the tiered objects of a backup to another prefix. Returns those that are missing or corrupt.
+async fn copy_tiered(
+    manifest: &Manifest,
+    from: &Objects,
+    to: &Objects,
+    progress: &Progress,
+) -> Result<Vec<(ObjectRef, BucketError)>, BucketError> {
+    let (tiered, mut lost) = (manifest.tiered(), Vec::new());
+    progress.expect(size_bytes(&tiered));
+    let copy = |object: ObjectRef| async move { (object, from.copy_to(object, to).await) };
+    let mut copies = stream::iter(tiered).map(copy).buffered(TRANSFERS_MAX).boxed();
+    while let Some((object, copied)) = copies.next().await {
+        match copied {
+            Err(error) if is_lost(&error) => lost.push((object, error)),
+            copied => copied?,
+        }
+        progress.advance(object.size_bytes);
+    }
+    Ok(lost)
+}
+
+fn describe_lost_tiered(lost: &[(ObjectRef, BucketError)]) -> Option<String> {
+    let (_, first) = lost.first()?;
+    Some(format!(
+        "{} objects of tiered storage are lost, and reads of their records fail. The first: {first}",
+        lost.len()
+    ))
 }

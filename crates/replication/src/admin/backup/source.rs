@@ -1,59 +1,134 @@
-//! A replica's part of a backup. The collecting node requests three steps on one stream, and each ends with a `BackupProgress`.
+//! A replica's part of a backup. The collecting node requests the steps on one stream.
 //!
 //! ```text
-//!  prepare: pause the cleaner ─▶ checkpoint: only hard links ─▶ send: packs, state files, end marker
+//!  begin ─▶ packs, in rounds ─▶ pause cleaner ─▶ checkpoint ─▶ finish: the last packs ─▶ the state files
+//!                               └────────────── the cleaner waits ─────────────────┘
 //! ```
 //!
 //! The cleaner resumes and the checkpoint is deleted when the stream ends, for whatever reason.
 
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fs, io};
 
-use duolog_types::{LogIndex, Term};
+use duolog_types::{BrokerGroupId, LogIndex, Term};
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::sync::{MutexGuard, mpsc};
+use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Status;
 
+use super::upload::{Uploader, Work, file_sizes};
+use super::{FilePart, GroupManifest, Pack, to_json};
+use crate::cluster::Shared;
 use crate::model::watermarks::Mark;
 use crate::raft::group::RaftGroup;
 use crate::storage::copy::LiveBatches;
-use crate::storage::snapshot::{Feed, Scratch, SnapshotSource};
-use crate::transport::codec::proto::snapshot_chunk::Kind;
-use crate::transport::codec::proto::{self, BackupProgress, BackupStep};
+use crate::storage::snapshot::{Scratch, SnapshotSource};
+use crate::transport::codec::proto::BackupMessage;
 use crate::util::blocking::blocking;
-use crate::util::files;
 
 /// Timeout for the replica to apply the entries that its checkpoint must cover.
 const APPLY_LIMIT: Duration = Duration::from_secs(10);
 
-pub(crate) type Steps = BoxStream<'static, Result<BackupStep, Status>>;
-pub(crate) type Chunks = BoxStream<'static, Result<proto::SnapshotChunk, Status>>;
+pub(crate) type Messages = BoxStream<'static, Result<BackupMessage, Status>>;
 
-/// Performs the first step, and the others when `steps` yields them. An error ends the returned stream.
-pub(crate) fn serve(group: Arc<RaftGroup>, with_uncommitted: bool, steps: Steps) -> Chunks {
-    let (sender, receiver) = mpsc::channel(4);
-    tokio::spawn(async move {
-        let source = Source { group, with_uncommitted, feed: Feed { sender: sender.clone(), pacer: None } };
+/// The first message.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Begin {
+    pub(super) group: BrokerGroupId,
+    pub(super) prefix: String,
+    pub(super) epoch: u64,
+    pub(super) with_uncommitted: bool,
+    pub(super) base: Base,
+}
+
+/// What the bucket still has of the group's previous backup.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Base {
+    /// It covers the entries below this index.
+    pub(super) applied_next: u64,
+    pub(super) packs: Vec<Pack>,
+    pub(super) parts: Vec<FilePart>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum Step {
+    /// Uploads the batches that are applied now.
+    Packs,
+    PauseCleaner,
+    /// Takes the checkpoint, once the replica has applied the entries below this index.
+    Checkpoint {
+        applied_next: u64,
+    },
+    Finish,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum Reply {
+    Progress(Work),
+    /// Ends a step. Only the last one has a result.
+    Done(Option<Box<Uploaded>>),
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Uploaded {
+    pub(super) manifest: GroupManifest,
+    /// The number of broker groups in the state's topology.
+    pub(super) broker_groups: u32,
+    pub(super) warnings: Vec<String>,
+}
+
+pub(super) fn encode(message: &impl Serialize) -> BackupMessage {
+    BackupMessage { json: to_json(message) }
+}
+
+pub(super) async fn receive<T: DeserializeOwned>(messages: &mut Messages) -> Result<T, Status> {
+    let message =
+        messages.next().await.ok_or_else(|| Status::unavailable("the replica has stopped or moved; retry"))??;
+    serde_json::from_slice(&message.json)
+        .map_err(|_| Status::unimplemented("the nodes run different Duolog versions: finish the upgrade"))
+}
+
+/// Performs the steps that follow a [`Begin`]. An error ends the returned stream.
+pub(crate) async fn serve(shared: &Shared, mut steps: Messages) -> Result<Messages, Status> {
+    let Begin { group, prefix, epoch, with_uncommitted, base } = receive(&mut steps).await?;
+    let group = shared.group(group).ok_or_else(|| Status::unavailable("the replica has moved; retry"))?;
+    let bucket = shared.options.bucket.as_ref().ok_or_else(|| Status::failed_precondition(super::NO_BUCKET))?;
+    // The collecting node reads all the time, and there is one reply per object.
+    let (sender, receiver) = mpsc::unbounded_channel();
+    let reports = sender.clone();
+    let uploader = Uploader {
+        objects: bucket.objects(&prefix),
+        epoch,
+        turns: shared.backup_turns.clone(),
+        report: Box::new(move |work| drop(reports.send(Ok(encode(&Reply::Progress(work)))))),
+        packs: Vec::new(),
+        packed_next: LogIndex(0),
+        // This may be the last replica, so a backup without the batches that are lost is better than none.
+        lost: with_uncommitted.then(Vec::new),
+    };
+    let source = Source { group: group.clone(), with_uncommitted, uploader };
+    group.tasks().spawn("backup", Some(group.id()), async move {
+        // A send fails if the collecting node has closed the stream.
+        let end_step = || drop(sender.send(Ok(encode(&Reply::Done(None)))));
         let result = tokio::select! {
             biased;
             () = sender.closed() => return,
-            result = source.run(steps) => result,
+            result = source.run(base, steps, end_step) => result,
         };
-        if let Err(error) = result {
-            // The collecting node may have closed the stream.
-            let _ = sender.send(Err(Status::unavailable(error.to_string()))).await;
-        }
+        let reply = result.map(|uploaded| encode(&Reply::Done(Some(Box::new(uploaded)))));
+        let _ = sender.send(reply.map_err(|error| Status::unavailable(error.to_string())));
     });
-    ReceiverStream::new(receiver).boxed()
+    Ok(UnboundedReceiverStream::new(receiver).boxed())
 }
 
 struct Source {
     group: Arc<RaftGroup>,
     with_uncommitted: bool,
-    feed: Feed,
+    uploader: Uploader,
 }
 
 struct Checkpoint {
@@ -63,33 +138,50 @@ struct Checkpoint {
     log_end: u64,
 }
 
+fn new_scratch(group: &RaftGroup) -> Scratch {
+    Scratch(group.cell.scratch_dir().join(format!("outgoing-{}", uuid::Uuid::new_v4())))
+}
+
 impl Source {
-    async fn run(&self, mut steps: Steps) -> io::Result<()> {
-        let group = &self.group;
-        let packs = group.live_batches().measure(LogIndex(0)..group.applied_next(), u64::MAX).await?;
-        let bytes = packs.file_bytes() + files::dir_bytes(&group.cell.scratch_dir().with_file_name("state"))?;
-        // The checkpoint needs its batches even if log start offsets advance meanwhile.
-        let _files = group.cleaner.files.lock().await;
-        self.feed.put(Kind::Backup(BackupProgress { bytes, ..Default::default() })).await?;
-
-        let Some(Ok(step)) = steps.next().await else { return Ok(()) };
-        let checkpoint = self.checkpoint(step.applied_next).await?;
-        self.feed.put(Kind::Backup(BackupProgress::default())).await?;
-
-        let Some(Ok(_)) = steps.next().await else { return Ok(()) };
-        let sent = self.send(checkpoint).await?;
-        self.feed.put(Kind::Backup(sent)).await
+    async fn run(mut self, base: Base, mut steps: Messages, end_step: impl Fn()) -> io::Result<Uploaded> {
+        let group = self.group.clone();
+        // An older state may point to batches that the reused packs lack.
+        self.until_applied(base.applied_next).await?;
+        self.uploader.reuse(&group.live_batches(), base.packs).await?;
+        let (mut paused, mut checkpoint) = (None, None);
+        loop {
+            match receive(&mut steps).await.map_err(io::Error::other)? {
+                Step::Packs => {
+                    // Read this first: an entry must not be taken for dead because its rows do not exist yet.
+                    let end = group.applied_next();
+                    self.uploader.pack_below(&group.live_batches(), end).await?;
+                }
+                // The checkpoint needs its batches even if log start offsets advance meanwhile.
+                Step::PauseCleaner => paused = Some(group.cleaner.files.lock().await),
+                Step::Checkpoint { applied_next } => checkpoint = Some(self.checkpoint(applied_next).await?),
+                Step::Finish => break,
+            }
+            end_step();
+        }
+        let (paused, checkpoint) =
+            paused.zip(checkpoint).ok_or_else(|| io::Error::other("the backup has skipped a step"))?;
+        self.finish(checkpoint, paused, base.parts).await
     }
 
-    async fn checkpoint(&self, applied_next: u64) -> io::Result<Checkpoint> {
+    async fn until_applied(&self, applied_next: u64) -> io::Result<()> {
         let mut applied = self.group.applied();
         let reached = applied.wait_for(|mark| mark.map_or(0, |mark| mark.index + 1) >= applied_next);
         if !matches!(tokio::time::timeout(APPLY_LIMIT, reached).await, Ok(Ok(_))) {
             return Err(io::Error::other("the replica lags behind the leader; retry"));
         }
+        Ok(())
+    }
+
+    async fn checkpoint(&self, applied_next: u64) -> io::Result<Checkpoint> {
+        self.until_applied(applied_next).await?;
         let (group, with_uncommitted) = (self.group.clone(), self.with_uncommitted);
         blocking(move || {
-            let dir = Scratch(group.cell.scratch_dir().join(format!("outgoing-{}", uuid::Uuid::new_v4())));
+            let dir = new_scratch(&group);
             let applied = group.cell.copy_to(&dir.0)?;
             let log_end = group.log().last().filter(|_| with_uncommitted).map_or(0, |(_, index)| index.0 + 1);
             Ok(Checkpoint { dir, applied, log_end })
@@ -97,43 +189,65 @@ impl Source {
         .await
     }
 
-    async fn send(&self, Checkpoint { dir, applied, log_end }: Checkpoint) -> io::Result<BackupProgress> {
-        let cell = self.group.cell.clone();
-        let (dir, state) = blocking(move || cell.apply_to_copy(&dir.0, log_end).map(|state| (dir, state))).await?;
+    async fn finish(
+        mut self,
+        Checkpoint { dir, applied, log_end }: Checkpoint,
+        paused: MutexGuard<'_, ()>,
+        known: Vec<FilePart>,
+    ) -> io::Result<Uploaded> {
+        let group = self.group.clone();
+        let open = move || {
+            // An open state adds and compacts files. The next backup can reuse only those that the replica has too.
+            let unopened = (log_end == 0).then(|| link(&dir, new_scratch(&group))).transpose()?;
+            let state = group.cell.apply_to_copy(&dir.0, log_end)?;
+            Ok((dir, unopened, state.tiered_objects()?, state))
+        };
+        let (dir, unopened, tiered, state) = blocking(open).await?;
         let last = state.applied().ok_or_else(|| io::Error::other("the replica has applied nothing yet"))?;
         let broker_groups = state.topology().groups.len() as u32;
         let live = LiveBatches { state: state.files(), sources: self.group.sources.clone() };
-        // This may be the last replica, so a backup without the batches that are lost is better than none.
-        let mut lost = self.with_uncommitted.then(Vec::new);
-        self.feed.packs(&live, LogIndex(0)..LogIndex(last.index + 1), &mut lost).await?;
-        // The files of an open state may change.
-        blocking(move || {
-            drop((live, state));
-            Ok(())
-        })
-        .await?;
-        self.feed.finish(&dir.0, 0).await?;
-        let mut remarks = if self.with_uncommitted { self.describe_uncommitted(applied, last)? } else { String::new() };
-        let lost = lost.unwrap_or_default();
-        if let Some(first) = lost.iter().map(|location| location.index).min() {
-            remarks += &format!(
-                "; without {} corrupt or missing batches, starting at log index {first}, that no other node could provide",
-                lost.len()
-            );
+        if !self.group.injected_bugs().lost_last_pack() {
+            self.uploader.pack_below(&live, LogIndex(last.index + 1)).await?;
         }
-        let last = Some(proto::LogId { term: last.term, index: last.index });
-        Ok(BackupProgress { bytes: 0, last, broker_groups, remarks })
+        let warnings = self.warnings(applied, last)?;
+        drop(paused);
+        let close = move || {
+            drop((live, state));
+            Ok(unopened.unwrap_or(dir))
+        };
+        let dir = blocking(close).await?;
+        let state = self.uploader.state(&dir.0, known).await?;
+        let (broker_group, node_id, Mark { term, index }) = (self.group.id(), self.group.node_id(), last);
+        let manifest = GroupManifest { broker_group, node_id, term, index, state, packs: self.uploader.packs, tiered };
+        Ok(Uploaded { manifest, broker_groups, warnings })
     }
 
-    fn describe_uncommitted(&self, applied: Option<Mark>, last: Mark) -> io::Result<String> {
-        // Only a leader truncates entries, and its log is then the better backup.
-        let is_current = self.group.log().term_of(LogIndex(last.index)).is_ok_and(|term| term == Some(Term(last.term)));
-        if applied != Some(last) && !is_current {
-            return Err(io::Error::other(
-                "entries were truncated during the backup: another node is the leader, so back up committed entries only",
+    fn warnings(&self, applied: Option<Mark>, last: Mark) -> io::Result<Vec<String>> {
+        let (id, mut warnings) = (self.group.id(), Vec::new());
+        if self.with_uncommitted && applied != Some(last) {
+            // Only a leader truncates entries, and its log is then the better backup.
+            if !self.group.log().term_of(LogIndex(last.index)).is_ok_and(|term| term == Some(Term(last.term))) {
+                return Err(io::Error::other(
+                    "entries were truncated during the backup: another node is the leader, so back up committed entries only",
+                ));
+            }
+            let count = last.index + 1 - applied.map_or(0, |mark| mark.index + 1);
+            tracing::info!(broker_group = %id, count, "the backup includes entries that are not yet applied on this node");
+        }
+        let lost = self.uploader.lost.as_deref().unwrap_or_default();
+        if let Some(first) = lost.iter().min() {
+            warnings.push(format!(
+                "broker group {id}: without {} corrupt or missing batches, starting at log index {first}, that no other node could provide",
+                lost.len()
             ));
         }
-        let uncommitted = last.index + 1 - applied.map_or(0, |mark| mark.index + 1);
-        Ok(format!(", {uncommitted} entries not yet applied on this node"))
+        Ok(warnings)
     }
+}
+
+/// Fills a new directory with hard links to the files of another. Blocks.
+fn link(from: &Scratch, to: Scratch) -> io::Result<Scratch> {
+    fs::create_dir(&to.0)?;
+    file_sizes(&from.0)?.keys().try_for_each(|name| fs::hard_link(from.0.join(name), to.0.join(name)))?;
+    Ok(to)
 }

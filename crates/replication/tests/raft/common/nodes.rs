@@ -6,9 +6,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use duolog_bucket::Bucket;
 use duolog_commit_log::{LogOptions, SimDisk};
 use duolog_local_cluster::PortBlock;
 use duolog_replication::admin::{AddNode, AdminError, BalanceReport, ChangeTopology, FindMember, TopologyChange};
+use duolog_replication::backup::BackupRequest;
 use duolog_replication::testing::{self, Hooks};
 use duolog_replication::{Call, CallResult, Identity};
 use duolog_replication::{
@@ -16,6 +18,7 @@ use duolog_replication::{
     ProposeError, RaftGroup, RaftTimes, ReplicaParts, ScrubOptions, StartError, TypeConfig, outcome,
 };
 use duolog_state::EntryKind;
+use duolog_types::bucket::BackupSummary;
 use duolog_types::{BrokerGroupId, FlushPolicy, LogIndex, NodeId};
 use openraft::raft::ClientWriteResult;
 use parking_lot::Mutex;
@@ -211,6 +214,7 @@ impl Nodes {
     /// Three nodes with empty directories, to be started one by one.
     pub fn not_started(settings: Settings) -> Self {
         let root = tempfile::tempdir().unwrap();
+        std::fs::create_dir(root.path().join("bucket")).unwrap();
         let runtime = new_runtime();
         let ports = PortBlock::reserve().unwrap();
         let nodes: BTreeMap<u64, Node> = NODES
@@ -263,7 +267,7 @@ impl Nodes {
             auto_join: self.settings.auto_join,
             grpc_listen: ([127, 0, 0, 1], node.port).into(),
             tls: None,
-            backup_dir: Some(node.dir.clone()),
+            bucket: Some(Bucket::directory(&node.dir.with_file_name("bucket")).unwrap()),
             nodes: listed
                 .map(|(id, node)| NodeAddress {
                     id: NodeId(*id),
@@ -274,6 +278,7 @@ impl Nodes {
                 .collect(),
             log: self.settings.log.clone(),
             disk: Arc::new(gated(node.disk.process(), node.gate.clone())),
+            restore: None,
             mapped_endpoints: Vec::new(),
             disk_free_bytes_min: self.settings.disk_free_bytes_min,
             scrub: self.settings.scrub,
@@ -582,6 +587,11 @@ impl Nodes {
         let reads = self.group(id).log().read_batches(&live.iter().map(Seen::location).collect::<Vec<_>>());
         !live.is_empty()
             && live.iter().zip(reads).all(|(seen, read)| matches!(read, Ok(Some(bytes)) if seen.is_body(&bytes)))
+    }
+
+    /// Makes a node write a backup.
+    pub fn back_up(&self, id: u64, request: BackupRequest) -> std::io::Result<BackupSummary> {
+        self.runtime.block_on(self.node(id).write_backup(request, Arc::default()))
     }
 
     /// Makes a node pack its whole log, and waits until it is done.

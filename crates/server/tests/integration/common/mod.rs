@@ -1,6 +1,7 @@
 //! Real `duolog` processes on loopback, and a small Kafka client, for the tests of the binary.
 
 mod at_leader;
+mod backups;
 mod client;
 mod cluster;
 mod debug_format;

@@ -34,7 +34,6 @@ impl Node {
         base.merge(json!({
             "broker_groups": layout.broker_groups,
             "boot_id_path": local.path("boot_id"),
-            "backup_dir": std::env::temp_dir(),
         }));
         let node = Self { local, port_block, base, files_max: None };
         node.set_boot("first boot");

@@ -2,6 +2,7 @@
 
 mod producer;
 mod readers;
+mod restored;
 mod worker;
 
 use duolog_checker::history::transactions::TransactionEvent;
@@ -14,6 +15,7 @@ use super::Clients;
 use crate::cluster::PAUSE;
 use crate::random::Random;
 use crate::theme::Theme;
+pub use restored::check as check_restored;
 
 const INPUT_TOPIC: &str = "input";
 const WORKERS: u32 = 3;

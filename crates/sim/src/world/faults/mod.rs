@@ -1,5 +1,6 @@
 //! Fault injection: starts and ends faults.
 
+mod bucket;
 mod cleaner;
 mod clock;
 mod disk;
@@ -47,6 +48,8 @@ pub enum Ending {
     Full(u32),
     /// Restores a disk's speed.
     Slow(u32),
+    /// Ends the outage of the bucket.
+    Outage,
     /// Takes down a leader and its only follower.
     Pair { witness: u32, leader: u32 },
     /// Restores a flipped bit. `flipped` is the corrupt byte.
@@ -82,6 +85,7 @@ impl World {
             _ => self.drain(node),
         }
         self.disturb_cleaner();
+        self.disturb_bucket();
         self.move_clock();
     }
 
@@ -107,6 +111,7 @@ impl World {
                 Ending::Stale(directions) => self.trust(&directions),
                 Ending::Delayed(a, b) => self.undelay(a, b),
                 Ending::Full(node) => self.empty_disk(node),
+                Ending::Outage => self.clients.cluster.bucket().outage = None,
                 Ending::Slow(node) => self.hasten(node),
                 Ending::Pair { witness, leader } => self.lose_pair(witness, leader),
                 Ending::Flipped { node, path, position_bytes, bit, flipped } => {
@@ -132,6 +137,8 @@ impl World {
         for (until, _) in &mut self.endings {
             *until = now;
         }
+        self.clients.cluster.bucket().mishap_one_in = None;
+        self.clients.is_healed.set(true);
         self.calm_disks();
         self.calm_clocks();
     }

@@ -1,5 +1,6 @@
 //! Users and ACLs of the sample log.
 
+use duolog_types::bucket::BucketState;
 use duolog_types::topology::Topology;
 use duolog_types::{
     Acl, AclOperation, AclPermission, AclResourceType, EncryptedSecret, PatternType, ScramMechanism, ScramVerifier,
@@ -17,7 +18,11 @@ impl SampleLog {
             ScramVerifier { iterations: 4_096, salt: secret.clone(), stored_key: vec![1; 32], server_key: vec![2; 32] };
         let scram = [(ScramMechanism::Sha256, verifier)].into();
         let user = User { scram, signing_secret: Some(EncryptedSecret(secret)), ..User::default() };
-        match self.below(7) {
+        match self.below(8) {
+            7 => CatalogCommand::PutBucketState(Box::new(BucketState {
+                version: self.below(3),
+                ..BucketState::default()
+            })),
             6 => CatalogCommand::PutTopology(Box::new(Topology { version: self.below(3), ..Topology::default() })),
             0 => CatalogCommand::InitUser { name, user },
             1 => CatalogCommand::PutUser { name, user, expected_version: self.below(9) },

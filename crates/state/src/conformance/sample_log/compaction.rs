@@ -7,9 +7,10 @@ use super::{ModelPartition, PARTITIONS, SampleLog, tp};
 use crate::command::{Command, Rewrite};
 use crate::rows::{CompactionRow, DeferredState};
 
-/// Three topics in four are compacted.
+/// Three topics in four are compacted, and the fourth is tiered.
 pub(super) fn config(topic: u32) -> TopicConfig {
-    TopicConfig::new((topic % 4 != 3).then_some(("cleanup.policy", "compact"))).expect("a known config")
+    let config = if topic % 4 == 3 { ("remote.storage.enable", "true") } else { ("cleanup.policy", "compact") };
+    TopicConfig::new([config]).expect("a known config")
 }
 
 impl SampleLog {

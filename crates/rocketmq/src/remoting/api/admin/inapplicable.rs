@@ -26,7 +26,7 @@ pub(in crate::remoting) fn reason(code: i32) -> Option<&'static str> {
         // checkRocksdbCqWriteProgress
         354 => "there is only one consume queue store; `duolog verify` compares the replicas",
         // rocksDBConfigToJson
-        355 => "topics and groups are not in config files; use exportMetadata, or `duolog cluster backup`",
+        355 => "topics and groups are not in config files; use exportMetadata, or `duolog backup create`",
         // updateStaticTopic, remappingStaticTopic
         513 => "every topic keeps its queues when nodes come and go, so none needs to be static; use updateTopic",
         // addBroker, removeBroker, cleanBrokerMetadata

@@ -177,7 +177,7 @@ pub(super) fn offset_wrapper(consumed: Offset, end: Offset, time_ms: i64) -> Val
 
 /// The store time of the message just before an offset, in milliseconds; `None` if it cannot be read.
 async fn time_before(server: &Server, queue: &Queue, next: Offset) -> Option<i64> {
-    let record =
-        server.broker.partitions().message_at(queue.partition, Offset(next.0.checked_sub(1)?)).await.ok()??;
-    Some(record.arrival.0.max(0))
+    let arrival =
+        server.broker.partitions().arrival_at(queue.partition, Offset(next.0.checked_sub(1)?)).await.ok()??;
+    Some(arrival.0.max(0))
 }

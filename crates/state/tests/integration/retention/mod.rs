@@ -1,6 +1,8 @@
 //! Goal: retention deletes only data that is known to exceed the time or size limit.
 //! Method: one partition whose batches have one record each, so that the batch at offset n is the n-th; a small model.
 
+mod tiering;
+
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
@@ -25,6 +27,7 @@ const KEEP_FROM: i64 = 100;
 struct Log {
     machine: Machine<MemoryTables>,
     next_index: u64,
+    bodies: Vec<Bytes>,
     batches: u64,
     /// The arrival time of the next batch.
     now: i64,
@@ -33,7 +36,13 @@ struct Log {
 impl Log {
     /// A state with one empty partition.
     fn new() -> Self {
-        let mut log = Self { machine: Machine::open(MemoryTables::new()).unwrap(), next_index: 0, batches: 0, now: 50 };
+        let mut log = Self {
+            machine: Machine::open(MemoryTables::new()).unwrap(),
+            next_index: 0,
+            bodies: Vec::new(),
+            batches: 0,
+            now: 50,
+        };
         log.apply(EntryKind::RunBarrier, RunBarrier { term: Term(1), run: 0 }.encode());
         log.command(PartitionCommand::UpsertTopic {
             topic_id: TP.topic,
@@ -47,6 +56,7 @@ impl Log {
     fn apply(&mut self, kind: EntryKind, body: Bytes) {
         let index = LogIndex(self.next_index);
         self.next_index += 1;
+        self.bodies.push(body.clone());
         self.machine.apply(&[AppliedEntry { index, term: Term(1), kind, body }]).unwrap();
     }
 

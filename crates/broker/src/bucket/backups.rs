@@ -1,0 +1,157 @@
+//! The life of a backup.
+//!
+//! ```text
+//! upload ─▶ commit in the catalog ─▶ publish ─ … ─▶ remove from the catalog ─▶ unpublish ─▶ collect the objects
+//! ```
+//!
+//! A restore sees only published backups, and the collector keeps those of the catalog. The collector completes a step that a
+//! crash has left out.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use duolog_bucket::ErrorKind;
+use duolog_replication::backup::{self, BackupRequest, Progress};
+use duolog_types::bucket::{BackupSummary, BucketState};
+use futures_util::future::BoxFuture;
+
+use super::epoch::{Turn, check_epoch, fenced};
+use super::service::{BucketService, Chore};
+use crate::api::bucket::BackupError;
+
+/// The catalog keeps all backups in one row.
+pub(super) const BACKUPS_MAX: usize = 1_000;
+
+/// The error of a backup that the system group cannot start.
+pub(super) fn without_quorum(cause: impl std::fmt::Display) -> BackupError {
+    BackupError::Failed(format!("{cause}; retry, or use --with-uncommitted if the cluster has lost its quorum"))
+}
+
+impl BucketService {
+    /// The published backups of all clusters in the bucket, oldest first.
+    ///
+    /// # Errors
+    /// This node has no bucket, or the bucket failed.
+    pub fn list_backups(&self) -> BoxFuture<'_, Result<Vec<BackupSummary>, BackupError>> {
+        Box::pin(async move { Ok(backup::list(self.bucket()?).await?) })
+    }
+
+    /// Deletes a backup of this cluster. The next two collections free its space. A backup that was written without a quorum
+    /// belongs to no cluster, and goes at once.
+    ///
+    /// # Errors
+    /// `NotFound`; `Invalid` if another cluster wrote it.
+    pub fn delete_backup<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<(), BackupError>> {
+        Box::pin(async move {
+            let bucket = self.bucket()?;
+            if self.replicas.current_bucket_state().await?.backups.iter().any(|backup| backup.id == id) {
+                let remove = |state: &mut BucketState| {
+                    state.backups.retain(|backup| backup.id != id);
+                    Ok(())
+                };
+                self.replicas.update_bucket_state(&remove).await?;
+                return Ok(backup::unpublish(bucket, id).await?);
+            }
+            let summary = self.find_backup(id).await?;
+            if summary.with_uncommitted {
+                return Ok(backup::remove_standalone(bucket, &summary).await?);
+            }
+            let BackupSummary { prefix, cluster_name, .. } = summary;
+            if self.prefix().as_ref() != Some(&prefix) {
+                return Err(BackupError::Invalid(format!(
+                    "backup {id} belongs to another cluster, named {cluster_name}: delete it there; if that cluster is gone, \
+                     delete backups/{id}.json with the store's tools, and {prefix}/ after its last backup"
+                )));
+            }
+            Ok(backup::unpublish(bucket, id).await?)
+        })
+    }
+
+    /// Accepts a bucket that was emptied or replaced. It writes a new marker, and forgets the backups whose manifests are gone.
+    /// Returns their ids. Tiered records that the bucket lacks stay unreadable.
+    ///
+    /// # Errors
+    /// The bucket failed, or the nodes do not share it.
+    pub fn adopt_bucket(&self) -> BoxFuture<'_, Result<Vec<String>, BackupError>> {
+        Box::pin(async move {
+            let objects = self.replicas.objects()?;
+            let before = self.replicas.current_bucket_state().await?;
+            let marker = self.replicas.write_marker(&objects, before.epoch).await?;
+            let stored: BTreeSet<_> = objects.list().await?.into_iter().map(|(id, _)| id).collect();
+            let gone = before.backups.iter().filter(|backup| !stored.contains(&backup.manifest.id));
+            let gone: Vec<_> = gone.map(|backup| backup.id.clone()).collect();
+            let adopt = |state: &mut BucketState| {
+                if state.marker != Some(marker) {
+                    check_epoch(state, before.epoch)?;
+                    // A running backup may count on lost objects.
+                    state.epoch += 1;
+                    state.marker = Some(marker);
+                    state.backups.retain(|backup| !gone.contains(&backup.id));
+                }
+                Ok(())
+            };
+            self.replicas.update_bucket_state(&adopt).await?;
+            self.record(Chore::Check, None);
+            tracing::info!(forgotten_backups = gone.len(), "adopted the bucket");
+            Ok(gone)
+        })
+    }
+
+    pub(super) async fn find_backup(&self, id: &str) -> Result<BackupSummary, BackupError> {
+        backup::find(self.bucket()?, id).await.map_err(|error| match error.kind {
+            ErrorKind::NotFound => BackupError::NotFound(error.message),
+            _ => error.into(),
+        })
+    }
+
+    /// Writes, commits and publishes a backup.
+    pub(super) async fn write_backup(
+        &self,
+        turn: Turn<'_>,
+        progress: Arc<Progress>,
+    ) -> Result<BackupSummary, BackupError> {
+        let (_, BucketState { epoch, mut backups, .. }) = self.raise_epoch(&turn).await.map_err(|error| {
+            let system = self.replicas.cluster.system();
+            if system.lease_is_valid(system.current_leadership().term) { error } else { without_quorum(error) }
+        })?;
+        if backups.len() >= BACKUPS_MAX {
+            return Err(BackupError::Invalid(format!(
+                "the cluster has {BACKUPS_MAX} backups, which is the limit: set `duolog backup schedule --keep-count`"
+            )));
+        }
+        let request = BackupRequest { epoch, base: backups.pop(), with_uncommitted: false };
+        let checks_epoch = !self.replicas.cluster.system().injected_bugs().deposed_backup();
+        let summary = tokio::select! {
+            biased;
+            written = self.replicas.cluster.write_backup(request, progress) => written?,
+            () = self.wait_fenced(epoch), if checks_epoch => return Err(fenced()),
+        };
+        let add = |state: &mut BucketState| {
+            if !state.backups.contains(&summary) {
+                if checks_epoch {
+                    check_epoch(state, epoch)?;
+                }
+                state.backups.push(summary.clone());
+            }
+            Ok(())
+        };
+        self.replicas.update_bucket_state(&add).await?;
+        self.publish(&summary).await?;
+        Ok(summary)
+    }
+
+    /// Writes and publishes a backup without the catalog.
+    pub(super) async fn write_uncommitted(&self, progress: Arc<Progress>) -> Result<BackupSummary, BackupError> {
+        let request = BackupRequest { epoch: self.state()?.epoch, base: None, with_uncommitted: true };
+        let summary = self.replicas.cluster.write_backup(request, progress).await?;
+        backup::publish(self.bucket()?, &summary).await?;
+        Ok(summary)
+    }
+
+    pub(super) async fn publish(&self, summary: &BackupSummary) -> Result<(), BackupError> {
+        backup::publish(self.bucket()?, summary).await?;
+        self.local.published_epoch.fetch_max(summary.manifest.id.epoch, Ordering::Relaxed);
+        Ok(())
+    }
+}

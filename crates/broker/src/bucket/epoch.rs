@@ -1,0 +1,83 @@
+//! One backup or collection at a time.
+//!
+//! Each raises the bucket epoch, and counts only if it commits in that epoch. Safety rests on this alone. Nodes also take turns,
+//! so that a new leader does not fence a long backup of its predecessor.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use duolog_bucket::Objects;
+use duolog_replication::{Call, CallResult};
+use duolog_types::bucket::BucketState;
+use serde::{Deserialize, Serialize};
+use tokio::sync::MutexGuard;
+use tokio::time::sleep;
+
+use super::service::BucketService;
+use crate::api::bucket::BackupError;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// While it exists, other backups and collections wait.
+pub(super) struct Turn<'a> {
+    has_turn: &'a AtomicBool,
+    _queue: MutexGuard<'a, ()>,
+}
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        self.has_turn.store(false, Ordering::Relaxed);
+    }
+}
+
+impl BucketService {
+    /// Waits until no node that responds runs a backup or a collection.
+    pub(super) async fn take_turn(&self) -> Turn<'_> {
+        let (queue, calls) = (self.local.queue.lock().await, self.replicas.cluster.calls());
+        while calls.call_each(self.live_nodes(), HasTurn).await.responses.into_values().any(|has_turn| has_turn) {
+            sleep(POLL_INTERVAL).await;
+        }
+        self.local.has_turn.store(true, Ordering::Relaxed);
+        Turn { has_turn: &self.local.has_turn, _queue: queue }
+    }
+
+    /// Checks the bucket, and starts an epoch that belongs to the caller alone.
+    pub(super) async fn raise_epoch(&self, _: &Turn<'_>) -> Result<(Objects, BucketState), BackupError> {
+        let (objects, _) = self.replicas.upload_target().await.map_err(BackupError::Failed)?;
+        let raise = |state: &mut BucketState| {
+            state.epoch += 1;
+            Ok(())
+        };
+        Ok((objects, self.replicas.update_bucket_state(&raise).await?))
+    }
+
+    /// Resolves when this node has seen the end of `epoch`.
+    pub(super) async fn wait_fenced(&self, epoch: u64) {
+        while !self.state().is_ok_and(|state| state.epoch > epoch) {
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+pub(super) fn check_epoch(state: &BucketState, epoch: u64) -> Result<(), BackupError> {
+    if state.epoch == epoch { Ok(()) } else { Err(fenced()) }
+}
+
+pub(super) fn fenced() -> BackupError {
+    BackupError::Failed("other work on the bucket has taken over, for example after a leader change: retry".to_owned())
+}
+
+/// Asks whether a node runs a backup or a collection.
+#[derive(Serialize, Deserialize)]
+pub(super) struct HasTurn;
+
+impl Call for HasTurn {
+    const NAME: &'static str = "bucket.has_turn";
+    type Service = BucketService;
+    type Response = bool;
+
+    async fn serve(self, service: &BucketService) -> CallResult<Self> {
+        let is_hidden = service.replicas.cluster.system().injected_bugs().bucket_turns();
+        Ok(service.local.has_turn.load(Ordering::Relaxed) && !is_hidden)
+    }
+}

@@ -1,0 +1,39 @@
+//! Control of the bucket: backups and their schedule, jobs, and the garbage collector (ADR 0064).
+
+mod backups;
+mod collector;
+mod epoch;
+mod jobs;
+mod schedule;
+mod service;
+mod status;
+mod topic_restore;
+
+use std::sync::Arc;
+
+pub(crate) use schedule::last_complete;
+pub use service::BucketService;
+
+use crate::partition::leader_query;
+use crate::replica::bucket::FindMarker;
+
+impl BucketService {
+    /// Registers the calls of the service and starts its tasks.
+    pub(crate) fn start(&self) {
+        let (cluster, service) = (&self.replicas.cluster, Arc::new(self.clone()));
+        let calls = cluster.calls();
+        calls.register::<FindMarker>(&self.replicas);
+        calls.register::<epoch::HasTurn>(&service);
+        calls.register::<jobs::StartJob>(&service);
+        calls.register::<jobs::GetJob>(&service);
+        calls.register::<schedule::SetPolicy>(&service);
+        calls.register::<status::GetReport>(&service);
+        leader_query::register::<collector::ListTieredObjects>(&Arc::new(self.partitions.clone()));
+        topic_restore::start(self);
+        cluster.tasks().spawn("backup-schedule", None, schedule::run(self.clone()));
+        if cluster.bucket().is_some() {
+            cluster.tasks().spawn("bucket-collector", None, collector::run(self.clone()));
+            cluster.tasks().spawn("bucket-check", None, status::check(self.clone()));
+        }
+    }
+}

@@ -1,0 +1,224 @@
+//! The backup policy. The leader of the system group writes the backups that are due, and deletes those that have expired.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use duolog_replication::{Call, CallOptions, CallResult, backup};
+use duolog_types::bucket::{BackupPolicy, BackupSummary, BucketState};
+use duolog_types::{BrokerGroupId, TimestampMs};
+use futures_util::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
+
+use super::backups::BACKUPS_MAX;
+use super::jobs::BACKUP;
+use super::service::{BucketService, Chore};
+use crate::api::bucket::BackupError;
+
+const ROUND_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Runs until shutdown. A leader change does not interrupt a round.
+pub(super) async fn run(service: BucketService) {
+    let mut serving = service.replicas.system().subscribe_serving();
+    loop {
+        let leads = serving.borrow_and_update().is_some();
+        let result = if leads { service.follow_policy().await } else { Ok(()) };
+        service.record(Chore::Schedule, result.as_ref().err());
+        let is_active = result.is_ok() && service.state().is_ok_and(|state| state.policy != BackupPolicy::default());
+        // The slow round also finds a policy that was set during a leader change.
+        let pause = if is_active { ROUND_INTERVAL } else { service.check_interval() };
+        tokio::select! {
+            biased;
+            changed = serving.changed() => if changed.is_err() { return },
+            () = service.local.policy_changed.notified() => {}
+            () = sleep(pause), if leads => {}
+        }
+    }
+}
+
+impl BucketService {
+    /// Replaces the schedule and the retention of backups.
+    ///
+    /// # Errors
+    /// `Invalid` for a value out of range. `Failed` if a new schedule finds the bucket unusable.
+    pub fn set_policy(&self, policy: BackupPolicy) -> BoxFuture<'_, Result<(), BackupError>> {
+        Box::pin(async move {
+            if policy.interval_ms == Some(0) || policy.keep_ms == Some(0) {
+                return Err(BackupError::Invalid("the interval and the age of backups must be above zero".to_owned()));
+            }
+            if let Some(count) = policy.keep_count.filter(|count| !(1..BACKUPS_MAX).contains(&(*count as usize))) {
+                return Err(BackupError::Invalid(format!(
+                    "cannot keep {count} backups: expected 1 to {}",
+                    BACKUPS_MAX - 1
+                )));
+            }
+            if policy.interval_ms.is_some() && self.state()?.policy.interval_ms.is_none() {
+                self.bucket()?;
+                self.replicas.upload_target().await.map_err(BackupError::Failed)?;
+            }
+            self.replicas.cluster.calls().call_leader(BrokerGroupId::SYSTEM, SetPolicy(policy)).await
+        })
+    }
+
+    /// The policy, with every change that was committed before this call.
+    ///
+    /// # Errors
+    /// The system group has no quorum.
+    pub fn current_policy(&self) -> BoxFuture<'_, Result<BackupPolicy, BackupError>> {
+        Box::pin(async move { Ok(self.replicas.current_bucket_state().await?.policy) })
+    }
+
+    async fn follow_policy(&self) -> Result<(), BackupError> {
+        // A bucket that refuses deletions must not stop the backups, nor a full one the expiry.
+        let written = self.back_up_if_due().await;
+        written.and(self.expire_backups().await)
+    }
+
+    async fn back_up_if_due(&self) -> Result<(), BackupError> {
+        let is_due = |state: BucketState| {
+            let now = self.replicas.clock().now();
+            next_backup_at(&state, now).is_some_and(|due| due <= now)
+        };
+        if !is_due(self.state()?) {
+            return Ok(());
+        }
+        let turn = self.take_turn().await;
+        // The previous turn may have been a backup.
+        if is_due(self.replicas.current_bucket_state().await?)
+            && self.leads()
+            && let (job, Some(progress)) = self.begin_job(rand::random(), BACKUP)
+        {
+            let result = self.write_backup(turn, progress).await;
+            self.end_job(&job, result.clone().map(Into::into));
+            result?;
+        }
+        Ok(())
+    }
+
+    async fn expire_backups(&self) -> Result<(), BackupError> {
+        let (state, now) = (self.state()?, self.replicas.clock().confirmed());
+        let (Some(newest), Ok(bucket)) = (state.backups.last(), self.bucket()) else { return Ok(()) };
+        // Its writer may have failed after the commit. The older backups are then the only ones that a restore finds.
+        if newest.manifest.id.epoch > self.local.published_epoch.load(Ordering::Relaxed) {
+            self.replicas.upload_target().await.map_err(BackupError::Failed)?;
+            if self.state()?.backups.contains(newest) {
+                self.publish(newest).await?;
+            }
+        }
+        let due = expired(&state, now);
+        if due.is_empty() {
+            return Ok(());
+        }
+        let remove = |state: &mut BucketState| {
+            // The policy or the backups may have changed.
+            let still_due = expired(state, now);
+            state.backups.retain(|backup| !(due.contains(backup) && still_due.contains(backup)));
+            Ok(())
+        };
+        let kept = self.replicas.update_bucket_state(&remove).await?.backups;
+        for summary in &due {
+            if !kept.contains(summary) {
+                backup::unpublish(bucket, &summary.id).await?;
+                tracing::info!(backup = summary.id, "deleted an expired backup");
+            }
+        }
+        Ok(())
+    }
+}
+
+/// When the next backup is due, which may be in the past. The first one is due at once.
+pub(super) fn next_backup_at(state: &BucketState, now: TimestampMs) -> Option<TimestampMs> {
+    let interval_ms = state.policy.interval_ms?;
+    Some(state.backups.last().map_or(now, |newest| TimestampMs(newest.taken_at.0.saturating_add_unsigned(interval_ms))))
+}
+
+/// The newest backup that lacks nothing.
+pub(crate) fn last_complete(state: &BucketState) -> Option<&BackupSummary> {
+    state.backups.iter().rfind(|backup| backup.warnings.is_empty())
+}
+
+/// The oldest backups, as far as they have expired. Age counts only with a confirmed time. The last complete backup stays, because
+/// it may have the only copy of what the later ones lack.
+fn expired(state: &BucketState, now: Option<TimestampMs>) -> Vec<BackupSummary> {
+    let BucketState { policy, backups, .. } = state;
+    let by_count = policy.keep_count.map_or(0, |count| backups.len().saturating_sub(count as usize));
+    let by_age = policy.keep_ms.zip(now).map_or(0, |(keep_ms, now)| {
+        backups.iter().take_while(|backup| backup.taken_at.0.saturating_add_unsigned(keep_ms) < now.0).count()
+    });
+    let (count, kept) = (by_count.max(by_age).min(backups.len().saturating_sub(1)), last_complete(state));
+    backups[..count].iter().filter(|backup| Some(*backup) != kept).cloned().collect()
+}
+
+/// Commits a policy, and wakes the schedule of the called node.
+#[derive(Serialize, Deserialize)]
+pub(super) struct SetPolicy(BackupPolicy);
+
+impl Call for SetPolicy {
+    const NAME: &'static str = "bucket.set_policy";
+    type Service = BucketService;
+    type Response = ();
+
+    fn options(&self) -> CallOptions {
+        CallOptions::idempotent(Duration::from_secs(20))
+    }
+
+    async fn serve(self, service: &BucketService) -> CallResult<Self> {
+        let set = |state: &mut BucketState| {
+            state.policy = self.0;
+            Ok(())
+        };
+        service.replicas.update_bucket_state(&set).await?;
+        service.local.policy_changed.notify_one();
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use duolog_types::bucket::{ObjectId, ObjectRef};
+
+    use super::*;
+
+    fn backups() -> [BackupSummary; 3] {
+        [100, 200, 300].map(|time| BackupSummary {
+            id: time.to_string(),
+            cluster_name: String::new(),
+            prefix: String::new(),
+            taken_at: TimestampMs(time),
+            manifest: ObjectRef { id: ObjectId { epoch: 1, random: 0 }, size_bytes: 0, checksum: 0 },
+            size_bytes: 0,
+            uploaded_bytes: 0,
+            tiered_bytes: 0,
+            with_uncommitted: false,
+            warnings: Vec::new(),
+        })
+    }
+
+    #[test]
+    fn incomplete_backups_do_not_replace_the_last_complete_one() {
+        let mut backups = backups();
+        backups[1..].iter_mut().for_each(|backup| backup.warnings.push("an object is lost".to_owned()));
+        let policy = BackupPolicy { interval_ms: None, keep_count: Some(1), keep_ms: Some(1) };
+        let state = BucketState { policy, backups: backups.to_vec(), ..BucketState::default() };
+        assert_eq!(expired(&state, Some(TimestampMs(900))), &backups[1..2]);
+    }
+
+    #[test]
+    fn backups_expire_by_count_and_by_confirmed_age_except_the_newest() {
+        let backups = backups();
+        for (keep_count, keep_ms, now, expected) in [
+            (None, None, Some(900), 0),
+            (Some(5), None, Some(900), 0),
+            (Some(2), None, None, 1),
+            (None, Some(100), Some(300), 1),
+            (Some(2), Some(100), Some(301), 2),
+            (None, Some(1), Some(900), 2),
+            (None, Some(1), None, 0),
+            (None, Some(u64::MAX), Some(900), 0),
+        ] {
+            let policy = BackupPolicy { interval_ms: None, keep_count, keep_ms };
+            let state = BucketState { policy, backups: backups.to_vec(), ..BucketState::default() };
+            assert_eq!(expired(&state, now.map(TimestampMs)), &backups[..expected], "{policy:?} at {now:?}");
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! The status of the bucket, and each node's periodic check of it.
+
+use std::time::Duration;
+
+use duolog_replication::{Call, CallOptions, CallResult};
+use duolog_types::bucket::BucketState;
+use futures_util::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
+
+use super::schedule::next_backup_at;
+use super::service::{BucketService, Chore};
+use crate::api::bucket::{BackupError, BucketStatus, Collection, Job};
+use crate::replica::manager::ReplicaManager;
+use crate::tiering::Uploads;
+
+/// Finds a failing or foreign bucket before a read or a backup needs it.
+pub(super) async fn check(service: BucketService) {
+    loop {
+        sleep(service.check_interval()).await;
+        // An older catalog may name a marker that was replaced.
+        if service.replicas.system().group().has_caught_up() {
+            let result = service.check_bucket().await;
+            service.record(Chore::Check, result.err().as_ref());
+        }
+    }
+}
+
+impl BucketService {
+    /// Gathers the status from the nodes that respond. It needs neither a quorum nor the bucket.
+    ///
+    /// # Errors
+    /// This node's state cannot be read.
+    pub fn status(&self) -> BoxFuture<'_, Result<BucketStatus, BackupError>> {
+        Box::pin(async move {
+            let reports = self.replicas.cluster.calls().call_each(self.live_nodes(), GetReport).await;
+            let (mut state, mut jobs, mut problems) = (self.state()?, Vec::new(), Vec::new());
+            for report in reports.responses.into_values() {
+                state = std::cmp::max_by_key(state, report.state, |state| state.version);
+                jobs.extend(report.jobs);
+                problems.extend(report.problems);
+            }
+            jobs.sort_by_key(|job: &Job| job.started_at);
+            Ok(BucketStatus {
+                url: self.replicas.cluster.bucket().map(|bucket| bucket.url().to_owned()),
+                next_backup_at: next_backup_at(&state, self.replicas.clock().now()),
+                policy: state.policy,
+                backups: state.backups,
+                jobs,
+                problems,
+            })
+        })
+    }
+
+    /// This node's problems with the bucket, one sentence each.
+    #[must_use]
+    pub fn problems(&self) -> Vec<String> {
+        let node = self.replicas.node_id;
+        let failed = Chore::ALL.into_iter().filter_map(|chore| {
+            let work = match chore {
+                Chore::Check => "the check of the bucket",
+                Chore::Schedule => "the backup schedule",
+                Chore::Collection => "the garbage collection in the bucket",
+            };
+            Some(format!("{work} failed on node {node}: {}", self.failure(chore)?))
+        });
+        let missing = self.last_collection().map(|collection| collection.missing_objects).filter(|count| *count > 0);
+        let missing = missing.map(|count| {
+            format!("objects are missing from the bucket ({count}): see the log of node {node}, and run `duolog backup verify`")
+        });
+        // The broker groups of a node usually fail for the same reason.
+        let upload = self.replicas.all().find_map(|replica| replica.state::<Uploads>().failure());
+        let upload = upload.map(|error| format!("the upload of tiered records failed on node {node}: {error}"));
+        failed.chain(upload).chain(missing).collect()
+    }
+
+    /// The name of each chore, and whether its last attempt failed.
+    pub(crate) fn failing_chores(&self) -> [(&'static str, bool); 3] {
+        Chore::ALL.map(|chore| (chore.name(), self.failure(chore).is_some()))
+    }
+
+    /// `None` unless this node leads and has collected.
+    pub(crate) fn last_collection(&self) -> Option<Collection> {
+        self.local.collection.lock().filter(|_| self.leads())
+    }
+
+    fn failure(&self, chore: Chore) -> Option<String> {
+        self.local.failures.lock().get(&chore).cloned().filter(|_| chore == Chore::Check || self.leads())
+    }
+
+    async fn check_bucket(&self) -> Result<(), BackupError> {
+        let Some(marker) = self.state()?.marker else {
+            self.replicas.objects()?.list().await?;
+            return Ok(());
+        };
+        if self.replicas.finds_marker(marker).await? {
+            return Ok(());
+        }
+        Err(BackupError::Failed(ReplicaManager::marker_missing(self.replicas.node_id)))
+    }
+}
+
+/// Reads a node's part of the status.
+#[derive(Serialize, Deserialize)]
+pub(super) struct GetReport;
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Report {
+    state: BucketState,
+    jobs: Vec<Job>,
+    problems: Vec<String>,
+}
+
+impl Call for GetReport {
+    const NAME: &'static str = "bucket.get_report";
+    type Service = BucketService;
+    type Response = Report;
+
+    fn options(&self) -> CallOptions {
+        CallOptions::idempotent(Duration::from_secs(1))
+    }
+
+    async fn serve(self, service: &BucketService) -> CallResult<Self> {
+        // The jobs are read first, so that the state has the backup of each finished one.
+        let jobs = service.local_jobs();
+        Ok(Report { state: service.state()?, jobs, problems: service.problems() })
+    }
+}

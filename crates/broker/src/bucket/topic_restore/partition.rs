@@ -1,0 +1,154 @@
+//! The copy of one partition: selects the committed records, and builds new batches of them.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+
+use duolog_record::{BatchBuilder, Compression, Record, RecordBatch};
+use duolog_state::rows::OpenTransaction;
+use duolog_state::{TableReader, reader};
+use duolog_types::{Offset, ProducerIdentity, TopicPartition, limits};
+
+use crate::partition::records::size_bytes;
+
+/// A new batch ends at this size before compression. RocketMQ consumers decode a whole batch for a few records.
+const BATCH_BYTES: usize = 192 << 10;
+/// It is below the limit for lite topics.
+const BATCH_RECORDS_MAX: i32 = 4_096;
+
+/// A batch of the backup.
+pub(super) struct SourceBatch {
+    pub(super) offsets: Range<Offset>,
+    /// `None` if every replica had lost it.
+    pub(super) records: Option<RecordBatch>,
+}
+
+/// The progress of a partition.
+#[derive(Debug, Clone)]
+pub(super) struct PartitionCopy {
+    pub(super) source: TopicPartition,
+    /// The old offsets below this one are done or deleted.
+    pub(super) next: Offset,
+    /// The old offsets below this one are only in tiered runs.
+    pub(super) local_start: Offset,
+    /// Transactions without a marker that were not committed.
+    pub(super) undecided: Vec<OpenTransaction>,
+    /// The old offsets from the first to the last copied record.
+    pub(super) copied: Option<Range<Offset>>,
+    /// The number of copied records, and so the next new offset.
+    pub(super) records: i64,
+    /// The records of aborted and undecided transactions.
+    pub(super) uncommitted_records: i64,
+    pub(super) lost_records: i64,
+}
+
+impl PartitionCopy {
+    pub(super) fn new(tables: &dyn TableReader, source: TopicPartition) -> io::Result<Self> {
+        Ok(Self {
+            source,
+            next: reader::log_start(tables, source)?,
+            local_start: reader::local_start(tables, source)?,
+            undecided: reader::open_transactions(tables, source)?,
+            copied: None,
+            records: 0,
+            uncommitted_records: 0,
+            lost_records: 0,
+        })
+    }
+
+    /// Converts the following batches of the backup. Returns the new batches, with the offsets that they must get. Blocks.
+    pub(super) fn convert(
+        &mut self,
+        tables: &dyn TableReader,
+        producer: ProducerIdentity,
+        mut batches: Vec<SourceBatch>,
+    ) -> io::Result<Vec<(Offset, RecordBatch)>> {
+        // A run may begin below the log start, and end above the local start.
+        batches.retain(|batch| batch.offsets.end > self.next);
+        let Some(end) = batches.last().map(|batch| batch.offsets.end) else { return Ok(Vec::new()) };
+        let aborted = reader::aborted_transactions(tables, self.source, self.next..end)?;
+        let aborted = aborted.iter().map(|each| ((each.producer_id, each.first_offset), each.marker_offset));
+        let undecided = self.undecided.iter().map(|each| ((each.producer_id, each.first_offset), end));
+        let uncommitted: BTreeMap<_, _> = aborted.chain(undecided).collect();
+
+        let mut output =
+            Output { producer, base_offset: Offset(self.records), builder: BatchBuilder::new(), built: Vec::new() };
+        for SourceBatch { offsets, records } in batches {
+            let Some(batch) = records else {
+                self.lost_records += offsets.end.0 - offsets.start.max(self.next).0;
+                continue;
+            };
+            let (view, id) = (batch.view(), batch.view().producer_id());
+            let last_begun = uncommitted.range((id, Offset(0))..=(id, offsets.start)).next_back();
+            if view.is_transactional() && last_begun.is_some_and(|(_, end)| offsets.start < *end) {
+                self.uncommitted_records += i64::from(view.record_count());
+            } else if !view.is_control() {
+                self.copy_records(offsets.start, &batch, &mut output).map_err(|error| {
+                    let (offset, number) = (offsets.start, self.source.partition);
+                    io::Error::other(format!(
+                        "the batch at offset {offset} of partition {number} cannot be copied: {error}"
+                    ))
+                })?;
+            }
+        }
+        self.next = end;
+        output.end_batch()?;
+        Ok(output.built)
+    }
+
+    fn copy_records(&mut self, base_offset: Offset, batch: &RecordBatch, output: &mut Output) -> io::Result<()> {
+        // The header of a deferred message has no offset.
+        let (stored_offset, codec) =
+            (batch.view().base_offset(), batch.view().compression().map_err(io::Error::other)?);
+        for record in batch.stream_records(stored_offset, limits::KAFKA_FRAME_BYTES_MAX).map_err(io::Error::other)? {
+            let record = record.map_err(io::Error::other)?;
+            let offset = base_offset.plus(record.offset.0 - stored_offset.0);
+            if offset >= self.next {
+                output.push(&record, codec)?;
+                self.copied.get_or_insert(offset..offset).end = offset.plus(1);
+                self.records += 1;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// New batches. One is compressed if any of its records was, so they take about as much memory as the old ones.
+struct Output {
+    producer: ProducerIdentity,
+    /// The offset of the builder's first record.
+    base_offset: Offset,
+    builder: BatchBuilder,
+    built: Vec<(Offset, RecordBatch)>,
+}
+
+impl Output {
+    fn push(&mut self, record: &Record, codec: Compression) -> io::Result<()> {
+        let push = |builder: &mut BatchBuilder| {
+            builder
+                .push_with_headers(record.timestamp, record.key.as_deref(), record.value.as_deref(), &record.headers)
+                .map(|_| ())
+        };
+        let is_full = self.builder.size_bytes() + size_bytes(record) > BATCH_BYTES
+            || self.builder.record_count() == BATCH_RECORDS_MAX;
+        // A timestamp may be too far from the batch's first.
+        if is_full || push(&mut self.builder).is_err() {
+            self.end_batch()?;
+            push(&mut self.builder).map_err(io::Error::other)?;
+        }
+        if codec != Compression::None {
+            self.builder = std::mem::take(&mut self.builder).compression(codec);
+        }
+        Ok(())
+    }
+
+    fn end_batch(&mut self) -> io::Result<()> {
+        let (count, sequence) = (self.builder.record_count(), (self.base_offset.0 & i64::from(i32::MAX)) as i32);
+        if count > 0 {
+            let builder = std::mem::take(&mut self.builder).producer(self.producer.id, self.producer.epoch, sequence);
+            self.built.push((self.base_offset, builder.build().map_err(io::Error::other)?));
+            self.base_offset = self.base_offset.plus(i64::from(count));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,210 @@
+//! Copies the partitions that one broker group of the backup holds.
+//!
+//! Memory: a window, a pack, and their new batches. Disk: this group's state, and one more while [`Restorer::find_commits`] runs.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::atomic::Ordering;
+
+use duolog_bucket::Objects;
+use duolog_record::RecordBatch;
+use duolog_replication::backup::{GroupManifest, Manifest, Progress};
+use duolog_state::rows::{Participant, RunRow};
+use duolog_state::{TableReader, reader, tiered_run};
+use duolog_types::{BrokerGroupId, ProducerId, TopicId, TopicPartition, TransactionOutcome};
+use futures_util::future::{BoxFuture, try_join_all};
+use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
+use tokio::sync::OnceCell;
+
+use super::append::Target;
+use super::checkpoint::Checkpoint;
+use super::packs::{self, MergedRows, retrying};
+use super::partition::{PartitionCopy, SourceBatch};
+use super::report::Report;
+use crate::api::bucket::BackupError;
+
+/// The batches that are read from packs at a time.
+const WINDOW_BYTES: usize = 64 << 20;
+/// The partitions that are written at a time.
+const PARTITIONS_MAX: usize = 8;
+/// The tiered runs of a partition that are read at a time.
+const RUNS_MAX: usize = 2;
+
+/// The producers whose open transaction in a partition is committed.
+type Commits = BTreeSet<(TopicPartition, ProducerId)>;
+type Step<'a> = BoxFuture<'a, Result<(), BackupError>>;
+
+pub(super) struct Restorer<'a> {
+    pub(super) manifest: Manifest,
+    pub(super) objects: Objects,
+    pub(super) source: TopicId,
+    pub(super) target: Target,
+    pub(super) progress: &'a Progress,
+    pub(super) commits: OnceCell<Commits>,
+}
+
+impl Restorer<'_> {
+    pub(super) async fn restore_group(
+        &self,
+        id: BrokerGroupId,
+        numbers: Vec<u32>,
+        report: &mut Report,
+    ) -> Result<(), BackupError> {
+        let Some(group) = self.manifest.group(id) else {
+            report.lost_partitions.extend(numbers);
+            return Ok(());
+        };
+        let (state, topic) = (self.download(group).await?, self.source);
+        let (mut copies, rows, bytes) = state.clone().read(move |tables| survey(tables, topic, &numbers)).await?;
+        let total_bytes = self.progress.total_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
+        for copy in &mut copies {
+            if !copy.undecided.is_empty() {
+                let commits = self.commits.get_or_try_init(|| self.find_commits()).await?;
+                copy.undecided.retain(|open| !commits.contains(&(copy.source, open.producer_id)));
+            }
+        }
+        let steps = copies.iter_mut().map(|copy| self.copy_runs(&state, copy).boxed()).collect();
+        concurrently(steps).await?;
+        self.copy_packs(group, &state, rows, &mut copies).await?;
+        // Batches that were left out may not have been counted.
+        self.progress.done_bytes.store(total_bytes, Ordering::Relaxed);
+        report.partitions.extend(copies);
+        report.pending_messages += state.read(move |tables| count_pending(tables, topic)).await?;
+        Ok(())
+    }
+
+    async fn download(&self, group: &GroupManifest) -> io::Result<Checkpoint> {
+        Checkpoint::download(&self.target.partitions.replicas, &self.objects, group).await
+    }
+
+    /// A commit is acknowledged before its markers are written, so only the coordinator's state may have it.
+    async fn find_commits(&self) -> io::Result<Commits> {
+        let mut commits = Commits::new();
+        for group in &self.manifest.groups {
+            if !group.broker_group.is_system() {
+                commits.extend(self.download(group).await?.read(prepared_commits).await?);
+            }
+        }
+        Ok(commits)
+    }
+
+    async fn copy_runs(&self, state: &Checkpoint, copy: &mut PartitionCopy) -> Result<(), BackupError> {
+        while copy.next < copy.local_start {
+            let (source, next) = (copy.source, copy.next);
+            let mut runs =
+                state.clone().read(move |tables| Ok(reader::runs_from(tables, source, next, RUNS_MAX)?)).await?;
+            runs.retain(|run| run.base_offset < copy.local_start);
+            if runs.first().is_none_or(|run| run.base_offset > next) {
+                return Err(BackupError::Failed(format!(
+                    "the backup has no tiered run with offset {next} of {source}: use another backup"
+                )));
+            }
+            let reads: Vec<_> = runs.into_iter().map(|run| self.read_run(source, run)).collect();
+            let batches = try_join_all(reads).await?.into_iter().flatten().collect();
+            self.write(state, copy, batches).await?;
+        }
+        Ok(())
+    }
+
+    async fn read_run(&self, source: TopicPartition, run: RunRow) -> Result<Vec<SourceBatch>, BackupError> {
+        let bytes = retrying(|| self.objects.read(run.object.id, run.byte_range())).await?;
+        let batches = tiered_run::decode(source, &run, &bytes).map_err(|cause| {
+            let key = self.objects.key(run.object.id);
+            BackupError::Failed(format!("object {key} is corrupt ({cause}): restore an earlier version of it"))
+        })?;
+        let batches = batches.into_iter().map(|each| SourceBatch {
+            offsets: each.batch.base_offset..each.batch.end_offset(),
+            records: Some(RecordBatch::parse(each.bytes).expect("the batches of a run are verified")),
+        });
+        Ok(batches.collect())
+    }
+
+    async fn copy_packs(
+        &self,
+        group: &GroupManifest,
+        state: &Checkpoint,
+        mut rows: MergedRows,
+        copies: &mut [PartitionCopy],
+    ) -> Result<(), BackupError> {
+        loop {
+            let window;
+            (window, rows) =
+                state.clone().read(move |tables| Ok((rows.next_window(tables, WINDOW_BYTES)?, rows))).await?;
+            if window.is_empty() {
+                return Ok(());
+            }
+            let (mut loaded, mut steps) = (packs::load(&self.objects, group, window).await?, Vec::new());
+            for copy in copies.iter_mut() {
+                if let Some(batches) = loaded.remove(&copy.source) {
+                    steps.push(self.write(state, copy, batches).boxed());
+                }
+            }
+            concurrently(steps).await?;
+        }
+    }
+
+    async fn write(
+        &self,
+        state: &Checkpoint,
+        copy: &mut PartitionCopy,
+        batches: Vec<SourceBatch>,
+    ) -> Result<(), BackupError> {
+        let bytes: usize = batches
+            .iter()
+            .filter(|batch| batch.offsets.end > copy.next)
+            .flat_map(|batch| &batch.records)
+            .map(RecordBatch::size_bytes)
+            .sum();
+        let (mut advanced, producer) = (copy.clone(), self.target.producer);
+        let built;
+        (built, *copy) =
+            state.clone().read(move |tables| Ok((advanced.convert(tables, producer, batches)?, advanced))).await?;
+        let share_bytes = (bytes / built.len().max(1)) as u64;
+        for (offset, batch) in built {
+            self.target.append(copy.source.partition, offset, &batch).await?;
+            self.progress.done_bytes.fetch_add(share_bytes, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+}
+
+fn concurrently(steps: Vec<Step<'_>>) -> Step<'_> {
+    stream::iter(steps).buffer_unordered(PARTITIONS_MAX).try_collect().boxed()
+}
+
+/// The partitions, their consume queue rows, and their size.
+fn survey(
+    tables: &dyn TableReader,
+    topic: TopicId,
+    numbers: &[u32],
+) -> io::Result<(Vec<PartitionCopy>, MergedRows, u64)> {
+    let partitions: Vec<_> = numbers.iter().map(|&partition| TopicPartition { topic, partition }).collect();
+    let (mut copies, mut bytes) = (Vec::new(), 0);
+    for &partition in &partitions {
+        copies.push(PartitionCopy::new(tables, partition)?);
+        bytes += reader::tier_sizes(tables, partition)?.map_or(0, |sizes| sizes.remote_bytes + sizes.pending_bytes);
+    }
+    Ok((copies, MergedRows::new(tables, &partitions)?, bytes))
+}
+
+fn prepared_commits(tables: &dyn TableReader) -> io::Result<Commits> {
+    let mut commits = Commits::new();
+    for (_, row) in reader::transactions(tables)? {
+        let Some(marker) = row.marker().filter(|marker| marker.outcome == TransactionOutcome::Commit) else { continue };
+        commits.extend(row.participants.into_iter().filter_map(|(_, participant)| match participant {
+            Participant::Partition(partition) => Some((partition, marker.producer.id)),
+            Participant::Offsets(_) => None,
+        }));
+    }
+    Ok(commits)
+}
+
+fn count_pending(tables: &dyn TableReader, topic: TopicId) -> io::Result<i64> {
+    let mut count = 0;
+    // No row is selected, because there may be millions.
+    reader::deferred_of_topic(tables, topic, |row| {
+        count += i64::from(row.state.waiting().is_some());
+        false
+    })?;
+    Ok(count)
+}

@@ -1,0 +1,147 @@
+//! The result of one load, and the handles that readers hold. A run is not evicted while it has a handle.
+
+use std::ops::Range;
+use std::sync::{Arc, OnceLock};
+
+use duolog_state::rows::RunRow;
+use duolog_state::tiered_run::RunBatch;
+use duolog_types::{Offset, TopicPartition};
+use tokio::sync::Notify;
+
+use crate::api::ItemResult;
+use crate::error::BrokerError;
+
+/// How a reader moves through a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Access {
+    /// It reads a few records. Its loads go first.
+    Lookup,
+    /// It continues where it stopped. Its run is kept for it, and the next ones are read ahead.
+    Sequential,
+}
+
+/// How much of a run is loaded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Part {
+    /// Only the rows. The bytes of its batches are empty.
+    Index,
+    Whole,
+}
+
+/// What a reader needs from the bucket.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Wanted {
+    pub(crate) partition: TopicPartition,
+    pub(crate) run: RunRow,
+    pub(crate) part: Part,
+}
+
+impl Wanted {
+    /// Its bytes in the object.
+    pub(super) fn byte_range(&self) -> Range<u64> {
+        match self.part {
+            Part::Index => self.run.index_range(),
+            Part::Whole => self.run.byte_range(),
+        }
+    }
+
+    pub(super) fn error(&self, cause: &str) -> BrokerError {
+        let (RunRow { base_offset, end_offset, .. }, partition) = (self.run, self.partition);
+        BrokerError::Storage(format!(
+            "cannot read offsets {base_offset}..{end_offset} of {partition} from the bucket: {cause}"
+        ))
+    }
+}
+
+/// Why a read has no result. Neither case means that the records are deleted.
+#[derive(Debug)]
+pub(crate) enum ReadError {
+    /// Read again after [`Miss::wait`].
+    Miss(Miss),
+    Failed(BrokerError),
+}
+
+/// The result of a read that may need the bucket.
+pub(crate) type ReadResult<T> = Result<T, ReadError>;
+
+impl From<BrokerError> for ReadError {
+    fn from(error: BrokerError) -> Self {
+        Self::Failed(error)
+    }
+}
+
+/// One attempt to load a run.
+#[derive(Debug)]
+pub(super) struct Slot {
+    pub(super) wanted: Wanted,
+    /// The error of the previous attempt.
+    failure: Option<BrokerError>,
+    result: OnceLock<ItemResult<Vec<RunBatch>>>,
+    done: Notify,
+}
+
+impl Slot {
+    pub(super) fn new(wanted: Wanted, failure: Option<BrokerError>) -> Arc<Self> {
+        Arc::new(Self { wanted, failure, result: OnceLock::new(), done: Notify::new() })
+    }
+
+    pub(super) fn is_retry(&self) -> bool {
+        self.failure.is_some()
+    }
+
+    pub(super) fn complete(&self, result: ItemResult<Vec<RunBatch>>) {
+        assert!(self.result.set(result).is_ok(), "a slot is loaded once");
+        self.done.notify_waiters();
+    }
+
+    pub(super) fn read(self: &Arc<Self>) -> ReadResult<CachedRun> {
+        match self.result.get() {
+            Some(Ok(_)) => Ok(CachedRun(self.clone())),
+            Some(Err(error)) => Err(error.clone().into()),
+            None => Err(ReadError::Miss(Miss(self.clone()))),
+        }
+    }
+}
+
+/// A loaded and verified run.
+pub(crate) struct CachedRun(pub(super) Arc<Slot>);
+
+impl CachedRun {
+    /// The batches from the one that holds `offset`, or from the first one after it.
+    pub(crate) fn batches_from(&self, offset: Offset) -> &[RunBatch] {
+        let batches = self.0.result.get().and_then(|result| result.as_ref().ok()).expect("the run is loaded");
+        &batches[batches.partition_point(|each| each.batch.end_offset() <= offset)..]
+    }
+}
+
+/// A run whose load is queued or in flight. The load continues if this is dropped.
+#[derive(Debug, Clone)]
+pub(crate) struct Miss(Arc<Slot>);
+
+impl Miss {
+    /// Whether the load has succeeded or failed.
+    pub(crate) fn is_done(&self) -> bool {
+        self.0.result.get().is_some()
+    }
+
+    /// Waits until [`Self::is_done`]. It is cancel safe.
+    pub(crate) async fn wait(&self) {
+        let done = self.0.done.notified();
+        if !self.is_done() {
+            done.await;
+        }
+    }
+
+    /// Why the previous load of this run failed, if it did. A request that ends first reports this.
+    pub(crate) fn failure(&self) -> Option<BrokerError> {
+        self.0.failure.clone()
+    }
+
+    /// The error of a request that cannot wait longer.
+    pub(crate) fn timed_out(&self) -> BrokerError {
+        let (wanted, id) = (&self.0.wanted, self.0.wanted.run.object.id);
+        self.failure().unwrap_or_else(|| {
+            wanted.error(&format!("object {id} is still loading: retry, check the bucket, or raise bucket.cache_bytes"))
+        })
+    }
+}

@@ -1,0 +1,288 @@
+//! Backups, the garbage collector and the marker, on a bucket in memory whose requests can be held or refused.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use duolog_broker::api::bucket::{BackupError, Collection, JobRequest};
+use duolog_bucket::{Bucket, BucketError, ErrorKind, Store};
+use duolog_test_broker::{TIMEOUT, TestNode, batch, eventually, topic_ref, until};
+use duolog_types::bucket::{BackupPolicy, BackupSummary};
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+
+const BACKUP: JobRequest = JobRequest::Backup { with_uncommitted: false };
+
+type Contents = Arc<Mutex<BTreeMap<String, Bytes>>>;
+
+/// A request is described as `verb key`. The faults apply to requests that start with their text.
+#[derive(Debug, Default)]
+pub struct MemoryStore {
+    contents: Mutex<Contents>,
+    refused: Mutex<Option<&'static str>>,
+    /// Also whether a request has arrived.
+    held: Mutex<Option<(&'static str, bool)>>,
+}
+
+impl MemoryStore {
+    fn contents(&self) -> Contents {
+        self.contents.lock().clone()
+    }
+
+    fn keys(&self) -> BTreeSet<String> {
+        self.contents().lock().keys().cloned().collect()
+    }
+
+    pub fn bucket(self: &Arc<Self>) -> Option<Bucket> {
+        Some(Bucket::new("memory://".to_owned(), self.clone()))
+    }
+
+    async fn admit(&self, request: String) -> Result<Contents, BucketError> {
+        eventually("the request is released", || {
+            let mut held = self.held.lock();
+            held.as_mut().filter(|held| request.starts_with(held.0)).map(|held| held.1 = true).is_none()
+        })
+        .await;
+        if self.refused.lock().is_some_and(|start| request.starts_with(start)) {
+            return Err(BucketError::new(ErrorKind::Denied, "refused by the test"));
+        }
+        Ok(self.contents())
+    }
+
+    /// Runs `meanwhile` when `work` is held at a request.
+    pub fn interrupt<T: Send>(&self, at: &'static str, work: impl FnOnce() -> T + Send, meanwhile: impl FnOnce()) -> T {
+        *self.held.lock() = Some((at, false));
+        std::thread::scope(|scope| {
+            let work = scope.spawn(work);
+            until("a request is held", || *self.held.lock() == Some((at, true)));
+            meanwhile();
+            *self.held.lock() = None;
+            work.join().unwrap()
+        })
+    }
+}
+
+impl Store for MemoryStore {
+    fn put(&self, key: String, parts: Vec<Bytes>) -> BoxFuture<'_, Result<(), BucketError>> {
+        Box::pin(async move {
+            self.admit(format!("put {key}")).await?.lock().insert(key, parts.concat().into());
+            Ok(())
+        })
+    }
+
+    fn get(&self, key: String, range: Option<Range<u64>>) -> BoxFuture<'_, Result<Bytes, BucketError>> {
+        Box::pin(async move {
+            let found = self.admit(format!("get {key}")).await?.lock().get(&key).cloned();
+            let bytes = found.ok_or_else(|| BucketError::new(ErrorKind::NotFound, "no such object"))?;
+            Ok(range.map_or(bytes.clone(), |range| bytes.slice(range.start as usize..range.end as usize)))
+        })
+    }
+
+    fn list(&self, dir: String) -> BoxFuture<'_, Result<Vec<(String, u64)>, BucketError>> {
+        Box::pin(async move {
+            let (all, dir) = (self.admit(format!("list {dir}")).await?.lock().clone(), format!("{dir}/"));
+            Ok(all
+                .iter()
+                .filter_map(|(key, bytes)| Some((key.strip_prefix(&dir)?.to_owned(), bytes.len() as u64)))
+                .collect())
+        })
+    }
+
+    fn delete(&self, key: String) -> BoxFuture<'_, Result<(), BucketError>> {
+        Box::pin(async move {
+            self.admit(format!("delete {key}")).await?.lock().remove(&key);
+            Ok(())
+        })
+    }
+
+    fn copy(&self, from: String, to: String) -> BoxFuture<'_, Result<(), BucketError>> {
+        Box::pin(async move { self.put(to, vec![self.get(from, None).await?]).await })
+    }
+}
+
+/// Starts a node with one record in topic "t". It collects only when the test asks.
+fn start(store: &Arc<MemoryStore>) -> TestNode {
+    start_with_interval(store, Duration::from_secs(3_600))
+}
+
+fn start_with_interval(store: &Arc<MemoryStore>, collect_interval: Duration) -> TestNode {
+    let node = TestNode::start_with(&|settings, options| {
+        (settings.bucket_collect_interval, settings.retention_check_interval_ms) = (collect_interval, 50);
+        options.bucket = store.bucket();
+    });
+    node.create_topic("t", 1, &[("retention.ms", "-1")]);
+    node.produce("t", 0, batch("first"));
+    node
+}
+
+fn back_up(node: &TestNode) -> BackupSummary {
+    node.run(node.bucket().run_job(BACKUP)).unwrap().backup
+}
+
+fn verify(node: &TestNode, backup: &BackupSummary) {
+    node.run(node.bucket().run_job(JobRequest::Verify { backup_id: backup.id.clone() })).unwrap();
+}
+
+fn delete(node: &TestNode, backup: &BackupSummary) -> Result<(), BackupError> {
+    node.run(node.bucket().delete_backup(&backup.id))
+}
+
+fn published(node: &TestNode) -> Vec<BackupSummary> {
+    node.run(node.bucket().list_backups()).unwrap()
+}
+
+fn collect(node: &TestNode) -> Result<Collection, BackupError> {
+    node.run(node.bucket().collect_garbage())
+}
+
+fn collect_twice(node: &TestNode) -> Collection {
+    collect(node).and_then(|_| collect(node)).unwrap()
+}
+
+fn marker_key(node: &TestNode) -> String {
+    node.replication().objects().unwrap().key(node.bucket().state().unwrap().marker.unwrap().id)
+}
+
+#[track_caller]
+fn assert_fails<T: std::fmt::Debug>(result: Result<T, BackupError>, text: &str) {
+    let error = result.unwrap_err().to_string();
+    assert!(error.contains(text), "{error}");
+}
+
+#[test]
+fn a_tiered_object_stays_while_its_group_or_a_backup_names_it() {
+    let store = Arc::default();
+    let node = start(&store);
+    let configs = [("remote.storage.enable", "true"), ("local.retention.ms", "1"), ("retention.ms", "-1")];
+    node.create_topic("tiered", 1, &configs);
+    node.produce("tiered", 0, batch("cold"));
+    until("the record is uploaded", || {
+        node.render_metrics().lines().any(|line| line.starts_with("duolog_tiered_bytes{") && !line.ends_with(" 0"))
+    });
+    collect_twice(&node);
+    let uploaded = store.keys();
+    assert_eq!(uploaded.len(), 2, "the marker and the run");
+
+    let backup = back_up(&node);
+    node.run(node.controller().delete_topics(vec![topic_ref("tiered")], TIMEOUT)).remove(0).unwrap();
+    assert_eq!(collect_twice(&node).missing_objects, 0);
+    assert!(store.keys().is_superset(&uploaded));
+    verify(&node, &backup);
+
+    store.contents().lock().retain(|key, _| !uploaded.contains(key) || *key == marker_key(&node));
+    assert_eq!(collect(&node).unwrap().missing_objects, 1);
+    assert!(node.bucket().problems()[0].contains("missing"));
+
+    delete(&node, &backup).unwrap();
+    assert_eq!(collect(&node).unwrap().missing_objects, 0);
+    assert_eq!(store.keys(), [marker_key(&node)].into());
+}
+
+#[test]
+fn a_deposed_collector_deletes_nothing_and_late_deletions_hit_only_garbage() {
+    let store = Arc::default();
+    let node = start(&store);
+    delete(&node, &back_up(&node)).unwrap();
+    assert_eq!(collect(&node).unwrap().deleted_bytes, 0, "the objects are not fenced yet");
+
+    let garbage = store.keys();
+    let raise_epoch = || drop(node.run(node.bucket().adopt_bucket()).unwrap());
+    assert_fails(store.interrupt("list backups", || collect(&node), raise_epoch), "has taken over");
+    assert!(store.keys().is_superset(&garbage));
+
+    store.interrupt("delete", || collect(&node), || drop(back_up(&node))).unwrap();
+    assert!(store.keys().is_disjoint(&garbage));
+    verify(&node, &published(&node)[0]);
+}
+
+#[test]
+fn two_clusters_in_one_bucket_delete_only_their_own_objects() {
+    let store = Arc::default();
+    let (first, second) = (start(&store), start(&store));
+    let uncommitted = |node: &TestNode| {
+        node.run(node.bucket().run_job(JobRequest::Backup { with_uncommitted: true })).unwrap().backup
+    };
+    let foreign = back_up(&first);
+    uncommitted(&first);
+    let mut expected = store.keys();
+
+    let own = [back_up(&second), uncommitted(&second)];
+    collect_twice(&second);
+    for backup in &own {
+        verify(&second, backup);
+        delete(&second, backup).unwrap();
+        assert!(matches!(delete(&second, backup), Err(BackupError::NotFound(_))));
+    }
+    assert_fails(delete(&second, &foreign), "belongs to another cluster");
+    collect_twice(&second);
+    expected.insert(marker_key(&second));
+    assert_eq!(store.keys(), expected);
+}
+
+#[test]
+fn nothing_is_uploaded_until_all_nodes_share_the_bucket_and_a_fenced_backup_does_not_count() {
+    let stores: [Arc<MemoryStore>; 3] = Default::default();
+    let nodes = TestNode::cluster::<3>(&|_, options| options.bucket = stores[options.node_id.0 as usize].bucket());
+    let node = &nodes[1];
+    assert_fails(node.run(node.bucket().run_job(BACKUP)), "must be shared");
+    let policy = BackupPolicy { interval_ms: Some(1_000), ..BackupPolicy::default() };
+    assert_fails(node.run(node.bucket().set_policy(policy)), "must be shared");
+    assert!(stores.iter().all(|store| store.keys().is_empty()));
+
+    let shared = Contents::default();
+    stores.iter().for_each(|store| *store.contents.lock() = shared.clone());
+    let backup = back_up(node);
+    verify(&nodes[2], &backup);
+
+    // Node 0 leads the system group, so it writes the manifest.
+    let raise_epoch = || drop(node.run(node.bucket().adopt_bucket()).unwrap());
+    assert_fails(stores[0].interrupt("put", || node.run(node.bucket().run_job(BACKUP)), raise_epoch), "has taken over");
+    assert_eq!(published(node), [backup]);
+    assert_eq!(nodes[0].bucket().state().unwrap().backups, published(node));
+}
+
+#[test]
+fn an_emptied_bucket_is_reported_and_unused_until_it_is_adopted() {
+    let store = Arc::default();
+    let node = start_with_interval(&store, Duration::from_millis(100));
+    let lost = back_up(&node);
+    store.contents().lock().clear();
+    until("the check fails", || node.render_metrics().contains("duolog_bucket_failing{work=\"check\"} 1"));
+    assert!(node.run(node.bucket().status()).unwrap().problems[0].contains("adopt-bucket"));
+    assert_fails(node.run(node.bucket().run_job(BACKUP)), "adopt-bucket");
+
+    assert_eq!(node.run(node.bucket().adopt_bucket()).unwrap(), [lost.id]);
+    verify(&node, &back_up(&node));
+    until("the problems end", || node.bucket().problems().is_empty());
+}
+
+#[test]
+fn a_backup_expires_only_after_a_newer_one_is_published() {
+    let store = Arc::default();
+    let node = start_with_interval(&store, Duration::from_millis(100));
+    let set_interval = |interval_ms| {
+        node.run(node.bucket().set_policy(BackupPolicy { interval_ms, keep_count: Some(1), keep_ms: None })).unwrap();
+    };
+    set_interval(Some(3_600_000));
+    until("the first scheduled backup is published", || !published(&node).is_empty());
+    let first = published(&node);
+
+    *store.refused.lock() = Some("put backups/");
+    assert_fails(node.run(node.bucket().run_job(BACKUP)), "refused by the test");
+    until("the schedule fails", || node.render_metrics().contains("duolog_bucket_failing{work=\"schedule\"} 1"));
+    assert_eq!(published(&node), first);
+
+    // The collector completes an expiry whose deletion has failed.
+    *store.refused.lock() = Some("delete backups/");
+    until("the first backup expires", || !node.bucket().state().unwrap().backups.contains(&first[0]));
+    assert_fails(collect(&node), "refused by the test");
+    verify(&node, &first[0]);
+    *store.refused.lock() = None;
+    let second = node.bucket().state().unwrap().backups;
+    until("only the second backup is published", || published(&node) == second);
+
+    set_interval(Some(1));
+    until("the schedule replaces it", || !published(&node).contains(&second[0]));
+}

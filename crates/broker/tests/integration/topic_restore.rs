@@ -1,0 +1,239 @@
+//! Topic "t" of a backup is restored as "new", and read back.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use duolog_broker::api::bucket::{BackupError, JobRequest, RestoreTopic};
+use duolog_broker::api::{Acks, ProducePartition};
+use duolog_broker::{Broker, BrokerError};
+use duolog_record::{BatchBuilder, Compression, Record, RecordBatch, RecordHeader};
+use duolog_replication::backup;
+use duolog_state::command::{Command, TransactionAction, TransactionCommand, TransactionUpdate};
+use duolog_state::rows::Participant;
+use duolog_test_broker::{DATA_GROUP, TIMEOUT, TestNode, batch, tier, topic_ref, until};
+use duolog_types::TransactionOutcome::{Abort, Commit};
+use duolog_types::TransactionVersion::V2;
+use duolog_types::bucket::BackupSummary;
+use duolog_types::{
+    BrokerGroupId, FlushPolicy, Offset, ProducerIdentity, TimestampMs, TopicPartition, TransactionalId,
+};
+
+use crate::bucket::MemoryStore;
+use crate::common::{Node, fetch_request, topic};
+use crate::transactions::Producer;
+
+async fn back_up(broker: &Broker) -> BackupSummary {
+    broker.bucket().run_job(JobRequest::Backup { with_uncommitted: false }).await.unwrap().backup
+}
+
+fn request(backup: &BackupSummary, topic: &str, new_name: &str) -> JobRequest {
+    JobRequest::RestoreTopic(RestoreTopic {
+        backup_id: backup.id.clone(),
+        topic: topic.to_owned(),
+        new_name: new_name.to_owned(),
+    })
+}
+
+/// Returns the notes.
+async fn back_up_and_restore(broker: &Broker) -> Vec<String> {
+    broker.bucket().run_job(request(&back_up(broker).await, "t", "new")).await.unwrap().notes
+}
+
+fn check_notes(notes: &[String], starts: &[&str]) {
+    for start in starts {
+        assert!(notes.iter().any(|note| note.starts_with(start)), "{start:?} is not in {notes:#?}");
+    }
+}
+
+async fn read(broker: &Broker, topic: &str, partition: i32) -> Result<Vec<Record>, BrokerError> {
+    let (mut records, mut next) = (Vec::new(), Offset(0));
+    loop {
+        let mut fetch = fetch_request(partition, next.0, 1 << 20, 0);
+        fetch.partitions[0].topic = topic_ref(topic);
+        let fetched = broker.partitions().fetch(fetch).await.remove(0)?;
+        for batch in fetched.records.into_iter().map(|bytes| RecordBatch::parse(bytes).unwrap()) {
+            records.extend(batch.records(1 << 20).unwrap().map(Result::unwrap));
+            next = batch.end_offset();
+        }
+        if next == fetched.high_watermark {
+            return Ok(records);
+        }
+    }
+}
+
+fn values(records: &[Record]) -> Vec<&str> {
+    records.iter().map(|record| std::str::from_utf8(record.value.as_deref().unwrap_or(b"null")).unwrap()).collect()
+}
+
+/// A compressed batch of keys and values, with a header.
+fn keyed(records: &[(&str, Option<&str>)], header: (&'static str, i64)) -> Bytes {
+    let mut builder = BatchBuilder::new().compression(Compression::Zstd);
+    let headers = [RecordHeader::text(header.0, header.1.to_string())];
+    for ((key, value), time) in records.iter().zip(100..) {
+        builder.push_with_headers(TimestampMs(time), Some(key.as_bytes()), value.map(str::as_bytes), &headers).unwrap();
+    }
+    builder.build().unwrap().into_bytes()
+}
+
+fn key_of_pack(node: &TestNode, summary: &BackupSummary) -> String {
+    let bucket = node.replication().bucket().unwrap();
+    let manifest = node.run(backup::read_manifest(bucket, summary)).unwrap();
+    bucket.objects(&summary.prefix).key(manifest.group(DATA_GROUP).unwrap().packs[0].object.id)
+}
+
+#[test]
+fn a_compacted_topic_keeps_its_records_and_configs_and_closes_its_gaps() {
+    let node = TestNode::start_with(&|settings, _| settings.compaction_check_interval_ms = 20);
+    let configs = [
+        ("cleanup.policy", "compact"),
+        ("duolog.deletion.protection", "true"),
+        ("duolog.flush", "async"),
+        ("max.compaction.lag.ms", "1"),
+        ("message.timestamp.type", "LogAppendTime"),
+    ];
+    node.create_topic("t", 3, &configs);
+    node.produce("t", 0, keyed(&[("a", Some("1")), ("b", Some("2")), ("c", None)], ("h", 1)));
+    // More than one page of rows.
+    (0..40).for_each(|key| node.produce("t", 1, keyed(&[(&key.to_string(), Some("v"))], ("h", key))));
+    node.produce("t", 0, keyed(&[("b", Some("3"))], ("h", 2)));
+    until("the first batch is rewritten", || values(&node.run(read(&node, "t", 0)).unwrap()) == ["1", "null", "3"]);
+
+    let notes = node.run(back_up_and_restore(&node));
+    check_notes(&notes, &["records copied to topic new: 43", "partition 0: offsets 0 to 3 are now 0 to 2; their gaps"]);
+    for partition in 0..3 {
+        let mut expected = node.run(read(&node, "t", partition)).unwrap();
+        expected.iter_mut().zip(0..).for_each(|(record, offset)| record.offset = Offset(offset));
+        assert_eq!(node.run(read(&node, "new", partition)).unwrap(), expected);
+    }
+    let restored = node.metadata().topic(&topic_ref("new")).unwrap();
+    assert_eq!((restored.partitions.len(), Vec::from_iter(restored.config.explicit())), (3, configs.to_vec()));
+}
+
+#[test]
+fn tiered_and_local_records_are_joined_from_the_log_start() {
+    let node = TestNode::start_with(&|settings, _| settings.retention_check_interval_ms = 20);
+    node.create_topic("t", 1, &[("retention.ms", "-1")]);
+    node.produce("t", 0, keyed(&[("k", Some("deleted")), ("k", Some("tiered"))], ("h", 0)));
+    node.produce("t", 0, batch("in both"));
+    node.run(tier(&node, "t", 1, 2));
+    node.produce("t", 0, batch("local"));
+    node.run(node.partitions().delete_records(topic(), 0, Some(Offset(1)), TIMEOUT)).unwrap();
+
+    let notes = node.run(back_up_and_restore(&node));
+    check_notes(&notes, &["partition 0: offsets 1 to 3 are now 0 to 2; subtract 1"]);
+    assert_eq!(values(&node.run(read(&node, "new", 0)).unwrap()), ["tiered", "in both", "local"]);
+}
+
+/// Commits a transaction in partition 0 whose marker never arrives, because the coordinator sends it to no existing broker group.
+fn commit_without_marker(node: &Node, producer: ProducerIdentity) {
+    let partition = TopicPartition { topic: node.broker.metadata().topic(&topic()).unwrap().id, partition: 0 };
+    let actions = [
+        TransactionAction::Init { timeout_ms: 900_000, current: None },
+        TransactionAction::Add {
+            producer,
+            participants: [(BrokerGroupId(9), Participant::Partition(partition))].into(),
+        },
+        TransactionAction::End { producer, outcome: Commit, version: V2 },
+    ];
+    let updates = actions.map(|action| TransactionUpdate {
+        id: TransactionalId("stuck".to_owned()),
+        now: node.broker.clock().now(),
+        written: None,
+        new_producer_id: Some(producer.id),
+        action,
+    });
+    let command = Command::Transactions(TransactionCommand::Update(updates.into())).encode();
+    let group = node.broker.replication().group(DATA_GROUP).unwrap();
+    node.runtime.block_on(group.propose_command(command, FlushPolicy::Now)).unwrap();
+}
+
+#[test]
+fn only_committed_and_delivered_records_are_restored() {
+    let node = Node::start_with(|_, options| options.bucket = Arc::new(MemoryStore::default()).bucket());
+    node.create_topic("t", &[("message.type", "MIXED")]);
+    let records = |topic, partition| node.runtime.block_on(read(&node.broker, topic, partition)).unwrap();
+    for (value, delay_ms) in [("pending", 3_600_000), ("delivered", 200)] {
+        let header = ("duolog.deliver-at", node.broker.clock().now().0 + delay_ms);
+        node.produce_to_first_partition(keyed(&[("k", Some(value))], header));
+    }
+    until("the message is delivered", || records("t", 0).len() == 1);
+    let [mut first, second] = ["first", "second"].map(|id| Producer::new(&node, id, V2, 900_000));
+    second.write(&node, "unmarked", 0);
+    for (value, outcome) in [("aborted", Abort), ("committed", Commit)] {
+        first.write(&node, value, 0);
+        first.end(&node, outcome);
+    }
+    first.write(&node, "open", 0);
+    node.produce_to_first_partition(batch("plain"));
+    commit_without_marker(&node, second.of.identity);
+
+    let notes = node.runtime.block_on(back_up_and_restore(&node.broker));
+    assert_eq!(values(&records("new", 0)), ["delivered", "unmarked", "committed", "plain"]);
+    assert_eq!(values(&records("new", 1)), ["committed"]);
+    check_notes(
+        &notes,
+        &["records of aborted or open transactions, left out: 5", "pending half and delayed messages, left out: 1"],
+    );
+    check_notes(&notes, &["retention.ms is -1 instead of 604800000"]);
+    assert_eq!(node.broker.metadata().topic(&topic_ref("new")).unwrap().config.retention_ms(), None);
+    assert_eq!(std::fs::read_dir(node.dir.path().join("topic-restore")).unwrap().count(), 0);
+}
+
+#[test]
+fn a_failed_restore_leaves_no_topic() {
+    let node = TestNode::start_with(&|settings, _| settings.delete_topics = false);
+    node.create_topic("t", 1, &[("duolog.deletion.protection", "true")]);
+    node.produce("t", 0, batch("v"));
+    let backup = node.run(back_up(&node));
+    let error = |topic, new_name| node.run(node.bucket().run_job(request(&backup, topic, new_name))).unwrap_err();
+    assert_eq!(error("t", "t"), BackupError::Broker(BrokerError::TopicExists("t".to_owned())));
+    assert!(error("other", "new").to_string().contains("has no topic other"));
+
+    let key = key_of_pack(&node, &backup);
+    std::fs::write(node.bucket_dir().join(&key), "corrupt").unwrap();
+    let message = error("t", "new").to_string();
+    assert!(message.contains(&key) && message.ends_with("the incomplete topic new was deleted"), "{message}");
+    assert_eq!(node.metadata().topic(&topic_ref("new")), Err(BrokerError::UnknownTopic("new".to_owned())));
+}
+
+#[test]
+fn a_batch_whose_leader_dies_before_the_response_is_restored_once_in_another_cluster() {
+    let store = Arc::new(MemoryStore::default());
+    let source = TestNode::start_with(&|_, options| options.bucket = store.bucket());
+    source.create_topic("t", 1, &[("duolog.replication", "async"), ("duolog.flush", "async")]);
+    // Each fills a new batch.
+    (0..3).for_each(|byte| source.produce("t", 0, batch(vec![byte; 100 << 10])));
+    let (backup, expected) = (source.run(back_up(&source)), source.run(read(&source, "t", 0)).unwrap());
+    let pack_request = format!("get {}", key_of_pack(&source, &backup)).leak();
+    drop(source);
+
+    let [leader, followers @ ..] = TestNode::cluster::<3>(&|_, options| options.bucket = store.bucket());
+    let log_end =
+        |node: &TestNode| node.replication().group(DATA_GROUP).unwrap().log().last().map(|(_, index)| index.0);
+    let start = || followers[0].run(followers[0].bucket().start_job(request(&backup, "t", "new"))).unwrap();
+    let mut before = None;
+    let job = store.interrupt(pack_request, start, || {
+        until("the incomplete topic rejects clients", || {
+            let request = vec![ProducePartition { topic: topic_ref("new"), partition: 0, records: batch("intruder") }];
+            matches!(
+                leader.run(leader.partitions().produce(request, Acks::Leader))[0],
+                Err(BrokerError::PolicyViolation(_))
+            )
+        });
+        let applied =
+            |node: &TestNode| node.replication().group(DATA_GROUP).unwrap().applied().borrow().map(|mark| mark.index);
+        until("the followers have caught up", || followers.iter().all(|node| applied(node) == log_end(&leader)));
+        followers.iter().for_each(|node| node.disk.hold_flushes());
+        before = log_end(&leader);
+    });
+    until("the followers have the first batch", || followers.iter().all(|node| log_end(node) > before));
+    drop(leader);
+    followers.iter().for_each(|node| node.disk.release_flushes());
+
+    let result = || followers[1].run(followers[1].bucket().job(&job.id)).ok()?.result;
+    until("the job has ended", || result().is_some());
+    check_notes(&result().unwrap().unwrap().notes, &["all records keep their offsets"]);
+    until("the new leader has each record once", || {
+        followers.iter().any(|node| node.run(read(node, "new", 0)).is_ok_and(|found| found == expected))
+    });
+}

@@ -1,0 +1,30 @@
+//! The bucket, which holds backups and tiered storage (ADR 0064).
+//!
+//! ```text
+//! <prefix>/data/<object id>    written once, and read back before anything names it
+//! backups/<backup id>.json     the summary of a backup
+//! checks/<random>              exists during `Bucket::check`
+//! ```
+//!
+//! - [`Store`] sends single requests. `object_store` and the simulation implement it.
+//! - [`Bucket`] adds timeouts, retries and counters.
+//! - [`Objects`] adds the names and checksums of data objects.
+//!
+//! There are no multipart uploads and no conditional writes, because S3 servers disagree about both.
+//! No error and no `Debug` output contains a credential.
+
+mod bucket;
+mod client;
+#[cfg(feature = "cloud")]
+mod cloud;
+mod directory;
+mod error;
+mod objects;
+mod setting;
+mod store;
+
+pub use bucket::{Bucket, Stats};
+pub use error::{BucketError, ErrorKind};
+pub use objects::Objects;
+pub use setting::{Setting, is_public_option};
+pub use store::Store;

@@ -1,0 +1,248 @@
+//! The data objects below one prefix. An [`ObjectRef`] exists only for an object that was read back.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use duolog_checksum::{crc32c, crc32c_append};
+use duolog_types::bucket::{ObjectId, ObjectRef};
+use futures_util::future::BoxFuture;
+
+use crate::bucket::Bucket;
+use crate::error::BucketError;
+
+/// The data objects of one cluster, or of one backup that was written without a quorum.
+#[derive(Debug, Clone)]
+pub struct Objects {
+    bucket: Bucket,
+    dir: Arc<str>,
+}
+
+impl Bucket {
+    /// The data objects below `prefix`.
+    #[must_use]
+    pub fn objects(&self, prefix: &str) -> Objects {
+        Objects { bucket: self.clone(), dir: format!("{prefix}/data").into() }
+    }
+}
+
+impl Objects {
+    /// The object's key in the bucket.
+    #[must_use]
+    pub fn key(&self, id: ObjectId) -> String {
+        format!("{}/{id}", self.dir)
+    }
+
+    /// Writes a new object durably, and verifies it. An upload that fails or is dropped may leave garbage.
+    pub fn upload(&self, epoch: u64, parts: Vec<Bytes>) -> BoxFuture<'_, Result<ObjectRef, BucketError>> {
+        Box::pin(async move {
+            let object = ObjectRef {
+                id: ObjectId { epoch, random: uuid::Uuid::new_v4().as_u128() },
+                size_bytes: parts.iter().map(|part| part.len() as u64).sum(),
+                checksum: parts.iter().fold(0, |checksum, part| crc32c_append(checksum, part)),
+            };
+            self.bucket.pace_upload(object.size_bytes).await;
+            self.bucket.put(&self.key(object.id), parts).await?;
+            self.verify(object).await?;
+            Ok(object)
+        })
+    }
+
+    /// Reads an object and checks its size and checksum, without holding it in memory.
+    pub fn verify(&self, object: ObjectRef) -> BoxFuture<'_, Result<(), BucketError>> {
+        Box::pin(
+            async move { self.compare(object, self.bucket.checksum(&self.key(object.id), object.size_bytes).await?) },
+        )
+    }
+
+    /// Reads an object, and checks its size and checksum.
+    pub fn download(&self, object: ObjectRef) -> BoxFuture<'_, Result<Bytes, BucketError>> {
+        Box::pin(async move {
+            let bytes = self.bucket.get_sized(&self.key(object.id), None, object.size_bytes).await?;
+            self.compare(object, (bytes.len() as u64, crc32c(&bytes)))?;
+            Ok(bytes)
+        })
+    }
+
+    /// Reads exactly `range`. The caller verifies the content.
+    pub fn read(&self, id: ObjectId, range: Range<u64>) -> BoxFuture<'_, Result<Bytes, BucketError>> {
+        Box::pin(async move {
+            if range.is_empty() {
+                return Ok(Bytes::new());
+            }
+            let key = self.key(id);
+            let bytes = self.bucket.get(&key, Some(range.clone())).await?;
+            if bytes.len() as u64 != range.end - range.start {
+                return Err(self.bucket.corrupt(&key, &format!("the range {range:?} has {} bytes", bytes.len())));
+            }
+            Ok(bytes)
+        })
+    }
+
+    /// The ids and sizes of all objects, in the order of their ids. Other names are ignored.
+    pub fn list(&self) -> BoxFuture<'_, Result<Vec<(ObjectId, u64)>, BucketError>> {
+        Box::pin(async move {
+            let found = self.bucket.list(&self.dir).await?.into_iter();
+            Ok(found.filter_map(|(name, size_bytes)| Some((ObjectId::parse(&name)?, size_bytes))).collect())
+        })
+    }
+
+    /// Deletes an object. It succeeds if there is none.
+    pub fn delete(&self, id: ObjectId) -> BoxFuture<'_, Result<(), BucketError>> {
+        Box::pin(async move { self.bucket.delete(&self.key(id)).await })
+    }
+
+    /// Copies an object to another prefix of the same bucket, under the same id, and verifies the copy.
+    pub fn copy_to<'a>(&'a self, object: ObjectRef, target: &'a Self) -> BoxFuture<'a, Result<(), BucketError>> {
+        Box::pin(async move {
+            self.bucket.copy(&self.key(object.id), &target.key(object.id)).await?;
+            match target.verify(object).await {
+                Ok(()) => Ok(()),
+                // If the source is corrupt, the error must name the source.
+                Err(error) => self.verify(object).await.and(Err(error)),
+            }
+        })
+    }
+
+    fn compare(&self, object: ObjectRef, (size_bytes, checksum): (u64, u32)) -> Result<(), BucketError> {
+        if (size_bytes, checksum) == (object.size_bytes, object.checksum) {
+            return Ok(());
+        }
+        let evidence = format!(
+            "expected {} bytes with checksum {:08x}, found {size_bytes} bytes with checksum {checksum:08x}",
+            object.size_bytes, object.checksum
+        );
+        Err(self.bucket.corrupt(&self.key(object.id), &evidence))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::time::{Duration, Instant, SystemTime};
+
+    use parking_lot::Mutex;
+    use tempfile::TempDir;
+
+    use super::*;
+    use crate::error::ErrorKind;
+    use crate::store::Store;
+
+    fn directory() -> (TempDir, Bucket) {
+        let dir = TempDir::with_prefix("a 100% #").unwrap();
+        let bucket = Bucket::directory(dir.path()).unwrap();
+        (dir, bucket)
+    }
+
+    fn parts() -> Vec<Bytes> {
+        vec!["0123".into(), "456789".into()]
+    }
+
+    #[tokio::test]
+    async fn objects_are_read_copied_listed_and_deleted() {
+        let (dir, bucket) = directory();
+        bucket.check().await.unwrap();
+        let (objects, other) = (bucket.objects("a"), bucket.objects("a-1"));
+        let object = objects.upload(7, parts()).await.unwrap();
+        assert_eq!(objects.read(object.id, 3..6).await.unwrap(), "345");
+        objects.copy_to(object, &other).await.unwrap();
+        fs::write(dir.path().join("a/data/foreign"), "").unwrap();
+        assert_eq!(objects.list().await.unwrap(), [(object.id, 10)]);
+        for _ in 0..2 {
+            objects.delete(object.id).await.unwrap();
+        }
+        assert_eq!(objects.download(object).await.unwrap_err().kind, ErrorKind::NotFound);
+        assert_eq!(other.download(object).await.unwrap(), "0123456789");
+        assert_eq!(bucket.list("checks").await.unwrap(), []);
+    }
+
+    #[tokio::test]
+    async fn a_corrupt_object_is_named() {
+        let (dir, bucket) = directory();
+        let objects = bucket.objects("a");
+        let object = objects.upload(7, parts()).await.unwrap();
+        let key = objects.key(object.id);
+        let check = |error: BucketError| {
+            assert!(error.kind == ErrorKind::Corrupt && error.message.contains(&format!("/{key}")), "{error}");
+        };
+        fs::write(dir.path().join(&key), "0123456780").unwrap();
+        check(objects.download(object).await.unwrap_err());
+        check(objects.copy_to(object, &bucket.objects("b")).await.unwrap_err());
+        fs::write(dir.path().join(&key), "01234").unwrap();
+        check(objects.read(object.id, 3..6).await.unwrap_err());
+        check(objects.read(object.id, 5..6).await.unwrap_err());
+    }
+
+    #[tokio::test]
+    async fn a_missing_directory_is_an_outage_and_is_not_created() {
+        let (dir, bucket) = directory();
+        fs::remove_dir(dir.path()).unwrap();
+        let (put, get, list) = tokio::join!(bucket.put("a/b", parts()), bucket.get("a/b", None), bucket.list("a"));
+        assert_eq!([put.unwrap_err().kind, get.unwrap_err().kind, list.unwrap_err().kind], [ErrorKind::Unavailable; 3]);
+        assert!(!dir.path().exists());
+    }
+
+    #[tokio::test]
+    async fn a_listing_deletes_only_abandoned_temporary_files() {
+        let (dir, bucket) = directory();
+        let objects = bucket.objects("a");
+        let key = objects.key(objects.upload(7, parts()).await.unwrap().id);
+        let paths = [key.clone(), format!("{key}#1"), "a/data/foreign#1".to_owned(), format!("{key}#2")];
+        let paths = paths.map(|key| dir.path().join(key));
+        for path in &paths[..3] {
+            fs::File::create(path).unwrap().set_modified(SystemTime::UNIX_EPOCH).unwrap();
+        }
+        fs::write(&paths[3], "").unwrap();
+        objects.list().await.unwrap();
+        assert_eq!(paths.map(|path| path.exists()), [true, false, true, true]);
+    }
+
+    #[tokio::test]
+    async fn prefixes_share_the_upload_limit() {
+        let (_dir, bucket) = directory();
+        let (bucket, start) = (bucket.with_upload_limit(50), Instant::now());
+        for prefix in ["a", "b"] {
+            bucket.objects(prefix).upload(7, parts()).await.unwrap();
+        }
+        assert!(start.elapsed() >= Duration::from_millis(200));
+    }
+
+    /// Fails each put with the next error, and returns the same content for each get.
+    #[derive(Debug)]
+    struct Scripted(Mutex<Vec<ErrorKind>>, &'static str);
+
+    impl Store for Scripted {
+        fn put(&self, _: String, _: Vec<Bytes>) -> BoxFuture<'_, Result<(), BucketError>> {
+            Box::pin(async { self.0.lock().pop().map_or(Ok(()), |kind| Err(BucketError::new(kind, "scripted"))) })
+        }
+
+        fn get(&self, _: String, _: Option<Range<u64>>) -> BoxFuture<'_, Result<Bytes, BucketError>> {
+            Box::pin(async { Ok(self.1.into()) })
+        }
+
+        fn list(&self, _: String) -> BoxFuture<'_, Result<Vec<(String, u64)>, BucketError>> {
+            unreachable!()
+        }
+
+        fn delete(&self, _: String) -> BoxFuture<'_, Result<(), BucketError>> {
+            unreachable!()
+        }
+
+        fn copy(&self, _: String, _: String) -> BoxFuture<'_, Result<(), BucketError>> {
+            unreachable!()
+        }
+    }
+
+    #[tokio::test]
+    async fn an_upload_retries_an_outage_and_is_read_back() {
+        for (errors, stored, expected) in [
+            (vec![ErrorKind::Unavailable], "0123456789", (None, 2)),
+            (vec![ErrorKind::Denied], "0123456789", (Some(ErrorKind::Denied), 1)),
+            (vec![], "0123456780", (Some(ErrorKind::Corrupt), 1)),
+        ] {
+            let bucket = Bucket::new("test://".to_owned(), Arc::new(Scripted(Mutex::new(errors), stored)));
+            let error = bucket.objects("a").upload(7, parts()).await.err();
+            assert_eq!((error.map(|error| error.kind), bucket.stats().writes), expected);
+        }
+    }
+}

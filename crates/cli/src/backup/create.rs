@@ -1,0 +1,42 @@
+//! `duolog backup create`.
+
+use duolog_admin_api::{BackupJob, CreateBackup};
+
+use super::Progress;
+use crate::connection::ConnectionArgs;
+use crate::terminal::arguments::OutputArgs;
+use crate::terminal::output::{size, warn};
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  duolog backup create
+  duolog backup create --output json | jq -r .id
+  duolog backup create -b 10.0.0.2:8090 --with-uncommitted    # the other nodes are permanently lost
+
+A backup holds records, topics, committed offsets, half and delayed messages, and users. It uploads only what the
+previous one lacks. The cluster keeps serving. Interrupting the command does not stop the backup.")]
+pub struct Args {
+    #[command(flatten)]
+    connection: ConnectionArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+    /// Include log entries that are not known to be committed, acknowledged or not. Use it after permanent loss of the
+    /// majority. Kafka transactions are not paused, so the backup may hold only a part of the latest ones.
+    #[arg(long)]
+    with_uncommitted: bool,
+    /// Do not wait for the backup. `duolog backup status` shows its progress.
+    #[arg(long)]
+    no_wait: bool,
+}
+
+pub(super) async fn run(Args { connection, output, with_uncommitted, no_wait }: Args) -> anyhow::Result<()> {
+    let api = connection.api().await?;
+    let job: BackupJob = api.post("/backups", &CreateBackup { with_uncommitted }).await?;
+    if no_wait {
+        return output.print(&job, "started a backup; `duolog backup status` shows its progress");
+    }
+    let (backup, _) = Progress::new("backed up").follow(&api, job).await?;
+    warn(&backup.warnings);
+    let (total, uploaded) = (size(backup.size_bytes), size(backup.uploaded_bytes));
+    output.print(&backup, &format!("created backup {}: {total}, of which {uploaded} are new", backup.id))
+}

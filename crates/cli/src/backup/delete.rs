@@ -1,0 +1,35 @@
+//! `duolog backup delete`.
+
+use serde_json::json;
+
+use super::path;
+use crate::connection::ConnectionArgs;
+use crate::terminal::arguments::OutputArgs;
+use crate::terminal::run::confirm;
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  duolog backup delete 20261230-071500-3fa9c1
+  duolog backup delete 20261230-071500-3fa9c1 --yes
+
+All other backups stay complete. Garbage collection later frees the objects that only this backup needed.")]
+pub struct Args {
+    #[command(flatten)]
+    connection: ConnectionArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+    /// Id of the backup.
+    id: String,
+    /// Do not ask for confirmation.
+    #[arg(short, long)]
+    yes: bool,
+}
+
+pub(super) async fn run(Args { connection, output, id, yes }: Args) -> anyhow::Result<()> {
+    let api = connection.api().await?;
+    if !yes {
+        confirm(&format!("this permanently deletes backup {id}"), "delete")?;
+    }
+    api.delete(&path(&id)).await?;
+    output.print(&json!({ "deleted": [id] }), &format!("deleted backup {id}"))
+}

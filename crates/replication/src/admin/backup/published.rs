@@ -1,0 +1,127 @@
+//! The summaries in the bucket, by which backups are found and verified without their cluster.
+
+use duolog_bucket::{Bucket, BucketError, ErrorKind, Objects};
+use duolog_types::bucket::{BackupSummary, ObjectRef};
+use futures_util::future::BoxFuture;
+use futures_util::{StreamExt, stream};
+
+use super::{Progress, TRANSFERS_MAX, get_json, is_lost, put_checked, read_manifest, size_bytes, to_json};
+
+const DIR: &str = "backups";
+/// Begins the prefix of a backup that was written without a quorum. No cluster id begins so.
+pub(super) const STANDALONE_PREFIX: &str = "standalone-";
+/// The summaries that a listing reads at a time.
+const READS_MAX: usize = 16;
+
+fn not_found(bucket: &Bucket, id: &str) -> BucketError {
+    let message = format!("{} has no backup {id:?}; see duolog backup list", bucket.url());
+    BucketError { kind: ErrorKind::NotFound, message }
+}
+
+/// An id comes from a user, and must not lead to another object.
+fn key(bucket: &Bucket, id: &str) -> Result<String, BucketError> {
+    let is_plain = id.len() <= 64 && id.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+    if is_plain { Ok(format!("{DIR}/{id}.json")) } else { Err(not_found(bucket, id)) }
+}
+
+/// Makes a backup visible to [`list`] and [`find`]. It is idempotent.
+///
+/// # Errors
+/// The bucket fails, or returns something else afterwards.
+pub fn publish<'a>(bucket: &'a Bucket, summary: &'a BackupSummary) -> BoxFuture<'a, Result<(), BucketError>> {
+    Box::pin(async move { put_checked(bucket, &key(bucket, &summary.id)?, to_json(summary)).await })
+}
+
+/// The inverse of [`publish`]. It is idempotent.
+///
+/// # Errors
+/// The bucket fails.
+pub fn unpublish<'a>(bucket: &'a Bucket, id: &'a str) -> BoxFuture<'a, Result<(), BucketError>> {
+    Box::pin(async move { bucket.delete(&key(bucket, id)?).await })
+}
+
+/// Unpublishes a backup that was written without a quorum, and deletes its objects. No garbage collection covers them.
+///
+/// # Errors
+/// The bucket fails; [`ErrorKind::Denied`] for any other backup.
+pub fn remove_standalone<'a>(bucket: &'a Bucket, summary: &'a BackupSummary) -> BoxFuture<'a, Result<(), BucketError>> {
+    Box::pin(async move {
+        if !summary.prefix.starts_with(STANDALONE_PREFIX) {
+            let message = format!("backup {} shares objects with its cluster: delete it there", summary.id);
+            return Err(BucketError { kind: ErrorKind::Denied, message });
+        }
+        unpublish(bucket, &summary.id).await?;
+        delete_all(&bucket.objects(&summary.prefix)).await
+    })
+}
+
+pub(super) async fn delete_all(objects: &Objects) -> Result<(), BucketError> {
+    for (id, _) in objects.list().await? {
+        objects.delete(id).await?;
+    }
+    Ok(())
+}
+
+/// The summary of a published backup.
+///
+/// # Errors
+/// [`ErrorKind::NotFound`] if there is none; the bucket fails, or the summary is corrupt.
+pub fn find<'a>(bucket: &'a Bucket, id: &'a str) -> BoxFuture<'a, Result<BackupSummary, BucketError>> {
+    Box::pin(async move {
+        match get_json(bucket, &key(bucket, id)?).await {
+            Err(error) if error.kind == ErrorKind::NotFound => Err(not_found(bucket, id)),
+            found => found,
+        }
+    })
+}
+
+/// The published backups of all clusters, oldest first. A corrupt summary is logged and omitted, so that it hides no other backup.
+///
+/// # Errors
+/// The bucket fails.
+pub fn list(bucket: &Bucket) -> BoxFuture<'_, Result<Vec<BackupSummary>, BucketError>> {
+    Box::pin(async move {
+        let read = |(name, _): (String, u64)| async move { find(bucket, name.trim_end_matches(".json")).await };
+        let mut reads = stream::iter(bucket.list(DIR).await?).map(read).buffered(READS_MAX).boxed();
+        let mut summaries = Vec::new();
+        while let Some(read) = reads.next().await {
+            match read {
+                // It was deleted after the listing.
+                Err(error) if error.kind == ErrorKind::NotFound => {}
+                Err(error) if error.kind == ErrorKind::Corrupt => tracing::warn!(%error, "a backup cannot be listed"),
+                read => summaries.push(read?),
+            }
+        }
+        summaries.sort_by(|a, b| (a.taken_at, &a.id).cmp(&(b.taken_at, &b.id)));
+        Ok(summaries)
+    })
+}
+
+/// Downloads every object of a backup, and checks its size and its checksum.
+///
+/// # Errors
+/// The bucket fails, or an object is missing or corrupt. The error names the first such object.
+pub fn verify<'a>(
+    bucket: &'a Bucket,
+    summary: &'a BackupSummary,
+    progress: &'a Progress,
+) -> BoxFuture<'a, Result<(), BucketError>> {
+    Box::pin(async move {
+        let (manifest, objects) = (read_manifest(bucket, summary).await?, &bucket.objects(&summary.prefix));
+        let named = manifest.objects();
+        progress.expect(size_bytes(&named));
+        let check = |object: ObjectRef| async move { (object, objects.verify(object).await) };
+        let mut checks = stream::iter(named).map(check).buffered(TRANSFERS_MAX).boxed();
+        while let Some((object, checked)) = checks.next().await {
+            match checked {
+                Err(mut error) if is_lost(&error) && !manifest.tiered().contains(&object) => {
+                    error.message += ". Later backups may share the object. Once it is deleted, the next backup uploads its data again";
+                    return Err(error);
+                }
+                checked => checked?,
+            }
+            progress.advance(object.size_bytes);
+        }
+        Ok(())
+    })
+}

@@ -1,0 +1,101 @@
+//! The forms of `duolog backup` that read the bucket themselves, and need no cluster.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use anyhow::Context;
+use duolog_bucket::{Bucket, BucketError};
+use duolog_cli::backup::{self as cli, Args, BucketArgs, Command};
+use duolog_cli::{Exit, note};
+use duolog_http::describe_backup;
+use duolog_replication::backup::{self, PlannedRestore, Progress, RestoreOptions};
+use serde_json::json;
+
+use crate::config::{Loaded, NodeConfig};
+use crate::node;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Runs any form of the command.
+pub fn run(args: Args) -> anyhow::Result<Exit> {
+    if args.needs_cluster() {
+        return cli::run(args);
+    }
+    // A listing logs the summaries that it cannot read.
+    tracing_subscriber::fmt()
+        .with_env_filter("duolog_replication=warn")
+        .with_ansi(false)
+        .with_writer(std::io::stderr)
+        .init();
+    let runtime = tokio::runtime::Runtime::new()?;
+    match args.command {
+        Command::List(args) => runtime.block_on(list(args))?,
+        Command::Verify(args) => runtime.block_on(verify(args))?,
+        Command::Restore(args) => runtime.block_on(restore(args))?,
+        _ => unreachable!("the other commands need a cluster"),
+    }
+    Ok(Exit::Success)
+}
+
+async fn list(args: cli::list::Args) -> anyhow::Result<()> {
+    let summaries = backup::list(&open(&args.source)?).await?;
+    args.print(&summaries.iter().map(describe_backup).collect::<Vec<_>>())
+}
+
+async fn verify(args: cli::verify::Args) -> anyhow::Result<()> {
+    let (bucket, progress) = (open(&args.source)?, Progress::default());
+    let summary = backup::find(&bucket, &args.id).await?;
+    showing("verified", &progress, backup::verify(&bucket, &summary, &progress)).await?;
+    args.print(&describe_backup(&summary))
+}
+
+async fn restore(args: cli::restore::Args) -> anyhow::Result<()> {
+    let loaded = Loaded::read(args.source.config.as_deref());
+    let config = loaded.context("a restore needs the config of one of the new nodes (--config)")?.config;
+    let (bucket, progress) = (open_with(&args.source, Some(&config))?, Progress::default());
+    let summary = backup::find(&bucket, &args.id).await?;
+    let options = RestoreOptions {
+        nodes: node::node_addresses(&config),
+        replication_factor: config.replication_factor,
+        accept_loss: args.accept_loss,
+    };
+    let planning = backup::plan_restore(&bucket, &summary, &options, &progress);
+    let PlannedRestore { cluster_id, warnings } = showing("copied", &progress, planning).await?;
+    for warning in &warnings {
+        note!("warning: {warning}\n");
+    }
+    let (id, nodes) = (&summary.id, Vec::from_iter(config.nodes.iter().map(|node| node.id)));
+    let text = format!(
+        "prepared cluster {cluster_id} from backup {id}, with nodes {}\n\n\
+         Start them with empty data directories and this setting (or DUOLOG_BUCKET_RESTORE):\n\n  \
+         [bucket]\n  restore = \"{cluster_id}\"\n\nKeep the backup until all of them are ready.",
+        duolog_types::list(nodes.iter().copied())
+    );
+    args.output.print(&json!({"backup_id": id, "cluster_id": cluster_id, "nodes": nodes, "warnings": warnings}), &text)
+}
+
+fn open(source: &BucketArgs) -> anyhow::Result<Bucket> {
+    let loaded = source.config.as_deref().map(|path| Loaded::read(Some(path))).transpose()?;
+    open_with(source, loaded.as_ref().map(|loaded| &loaded.config))
+}
+
+fn open_with(source: &BucketArgs, config: Option<&NodeConfig>) -> anyhow::Result<Bucket> {
+    let mut bucket = config.map(|config| config.bucket.clone()).unwrap_or_default();
+    bucket.url = source.bucket.clone().or(bucket.url);
+    bucket.open()?.context("the config has no bucket: set bucket.url")
+}
+
+/// Shows the progress until the work ends.
+async fn showing<T>(
+    verb: &'static str,
+    progress: &Progress,
+    mut work: impl Future<Output = Result<T, BucketError>> + Unpin,
+) -> Result<T, BucketError> {
+    let mut shown = cli::Progress::new(verb);
+    loop {
+        if let Ok(result) = tokio::time::timeout(POLL_INTERVAL, &mut work).await {
+            return result;
+        }
+        shown.show(progress.done_bytes.load(Ordering::Relaxed), progress.total_bytes.load(Ordering::Relaxed));
+    }
+}

@@ -1,0 +1,97 @@
+//! The end of a seed with a bucket: all nodes are destroyed, and each retained backup becomes a cluster of one node.
+
+use std::cell::Cell;
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use duolog_replication::backup::{self, Progress, RestoreOptions};
+
+use super::World;
+use crate::bucket::{SimBucket, TIERED_READS};
+use crate::cluster::SimCluster;
+use crate::node::{Crash, SimNode, address, host};
+use crate::process::Process;
+use crate::{store, workload};
+
+impl World {
+    /// Checks that records came from the bucket, that its garbage goes, and that its backups restore.
+    pub(super) fn finish_bucket(&mut self, home: &Path) -> turmoil::Result {
+        let cluster = self.clients.cluster.clone();
+        if !cluster.bucket().counts.contains_key(TIERED_READS) {
+            return Err("no record was read from the bucket".into());
+        }
+        let backups = self.await_no_garbage()?;
+        self.faults.extend(&cluster.bucket().counts);
+        self.faults.insert("backups restored", backups.len() as u64);
+        if backups.is_empty() {
+            return Err("no backup is retained".into());
+        }
+        cluster.nodes.iter().for_each(|node| self.destroy(node));
+        for (backup, id) in backups.iter().zip(self.theme.nodes_max()..) {
+            let first = &cluster.nodes[0];
+            let node =
+                SimNode::new(id, home, self.random.fork(), self.links.clone(), first.bucket.clone(), first.setup);
+            self.restore(backup.id.clone(), Arc::new(node))
+                .map_err(|error| format!("the restore of backup {}: {error}", backup.id))?;
+        }
+        Ok(())
+    }
+
+    fn restore(&mut self, backup_id: String, node: Arc<SimNode>) -> turmoil::Result {
+        let (id, bucket) = (node.id, SimBucket::connect(&node.bucket, node.id));
+        let (summary, planned) = self.complete(&node, "planner", async move {
+            let summary = backup::find(&bucket, &backup_id).await?;
+            let options = RestoreOptions { nodes: vec![address(id)], replication_factor: 1, accept_loss: false };
+            let planned = backup::plan_restore(&bucket, &summary, &options, &Progress::default()).await?;
+            Ok((summary, planned))
+        })?;
+        if !planned.warnings.is_empty() {
+            return Err(planned.warnings.join("; ").into());
+        }
+        store::forget_states();
+        node.restore_as(planned.cluster_id);
+        let machine = node.clone();
+        self.sim.host(host(id), move || machine.clone().run_machine());
+        self.processes.insert(id, Process::start(host(id), node.clone().run()));
+        let clients = self.clients.clone();
+        let restored = SimCluster { nodes: Arc::new(vec![node.clone()]), ..clients.cluster.clone() };
+        self.complete(&node, "auditor", async move {
+            Ok(workload::check_restored(&clients, restored, summary.taken_at).await?)
+        })?;
+        self.destroy(&node);
+        Ok(())
+    }
+
+    /// Runs a client of a restored node to its end.
+    fn complete<T: 'static>(
+        &mut self,
+        node: &SimNode,
+        name: &str,
+        work: impl Future<Output = turmoil::Result<T>> + 'static,
+    ) -> turmoil::Result<T> {
+        let output = Rc::new(Cell::new(None));
+        let slot = output.clone();
+        self.sim.client(format!("{name}-{}", node.id), async move {
+            slot.set(Some(work.await));
+            Ok(())
+        });
+        loop {
+            self.advance()?;
+            if let Some(end) = node.take_end() {
+                return Err(format!("the node has exited: {end:?}").into());
+            }
+            if let Some(output) = output.take() {
+                return output;
+            }
+        }
+    }
+
+    fn destroy(&mut self, node: &SimNode) {
+        if let Some(process) = self.processes.remove(&node.id) {
+            node.crash(Crash::Kill);
+            drop(process);
+            self.sim.crash(host(node.id));
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! What the replicated state knows about the bucket: its objects, the backups and their schedule (ADR 0064).
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::TimestampMs;
+
+/// The name of a data object. Each upload attempt has its own, so an object is written once.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct ObjectId {
+    /// The bucket epoch in which the upload began.
+    pub epoch: u64,
+    /// Makes the name unique.
+    pub random: u128,
+}
+
+impl ObjectId {
+    /// The inverse of [`fmt::Display`]; `None` for any other text.
+    #[must_use]
+    pub fn parse(name: &str) -> Option<Self> {
+        let (epoch, random) = name.split_once('-')?;
+        let id = Self { epoch: u64::from_str_radix(epoch, 16).ok()?, random: u128::from_str_radix(random, 16).ok()? };
+        (id.to_string() == name).then_some(id)
+    }
+
+    /// Whether a broker group in `epoch` rejects this upload. Only such an object can be garbage.
+    #[must_use]
+    pub fn is_fenced(self, epoch: u64) -> bool {
+        self.epoch.saturating_add(1) < epoch
+    }
+}
+
+impl fmt::Display for ObjectId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}-{:032x}", self.epoch, self.random)
+    }
+}
+
+/// An uploaded and verified object.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ObjectRef {
+    /// Its name.
+    pub id: ObjectId,
+    /// Its size.
+    pub size_bytes: u64,
+    /// The CRC-32C of all its bytes.
+    pub checksum: u32,
+}
+
+/// A complete backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupSummary {
+    /// Unique in the bucket: the UTC time and a random suffix, such as `20261230-071500-3fa9c1`.
+    pub id: String,
+    /// The cluster that wrote it.
+    pub cluster_name: String,
+    /// The prefix of its objects: the cluster id, or a prefix of its own if it was written without a quorum.
+    pub prefix: String,
+    /// The time of its checkpoints.
+    pub taken_at: TimestampMs,
+    /// The object that lists its contents.
+    pub manifest: ObjectRef,
+    /// The size of its states and packs.
+    pub size_bytes: u64,
+    /// The part of them that no earlier backup had.
+    pub uploaded_bytes: u64,
+    /// The size of the objects of tiered storage that it names.
+    pub tiered_bytes: u64,
+    /// Whether it was written without a quorum.
+    pub with_uncommitted: bool,
+    /// What it lacks, one sentence each.
+    pub warnings: Vec<String>,
+}
+
+/// When the cluster writes backups, and how long it keeps them. The newest backup never expires.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupPolicy {
+    /// The time between two backups; `None` schedules none.
+    pub interval_ms: Option<u64>,
+    /// The oldest backups beyond this number expire.
+    pub keep_count: Option<u32>,
+    /// Older backups expire.
+    pub keep_ms: Option<u64>,
+}
+
+/// The catalog's row about the bucket. It is replaced by compare-and-set.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BucketState {
+    /// Rises by one with each change.
+    pub version: u64,
+    /// Each backup and each garbage collection raises it, and counts only if it commits in that epoch.
+    pub epoch: u64,
+    /// An object that every node reads, to check that all use the same bucket.
+    pub marker: Option<ObjectRef>,
+    /// The schedule and the retention of backups.
+    pub policy: BackupPolicy,
+    /// The retained backups, oldest first.
+    pub backups: Vec<BackupSummary>,
+}
