@@ -125,6 +125,14 @@ async fn step(shared: &Shared, replies: &Replies, attempt: usize, started: Insta
 async fn join(shared: &Shared, address: &Address, peer: &proto::ProbeReply) -> Result<(), String> {
     shared.identity.adopt(&peer.cluster_id)?;
     let mut client = shared.dialer.connect_to(address.clone());
+    if !member_cache::exists(&shared.options.data_dir) {
+        // The node may have to repair a replica before it has recorded a membership. Only an anonymous probe lists all members.
+        let reply =
+            client::probe(client.clone(), Default::default()).await.map_err(|status| status.message().to_owned())?;
+        let members = reply.members.iter().map(|member| (member.node_id, member_from_wire(member))).collect();
+        member_cache::write(&shared.options.data_dir, &members)
+            .map_err(|error| format!("failed to write members.json: {error}"))?;
+    }
     let mut request = Request::new(member_to_wire(shared.node_id(), shared.own_member()));
     shared.identity.sign(&mut request, NodeId(peer.node_id), &peer.incarnation);
     let Err(status) = client::within(JOIN_TIMEOUT, request, |request| client.join(request)).await else {

@@ -2,6 +2,7 @@
 //! or log must contact peers before it can read the membership.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use duolog_types::NodeId;
@@ -39,13 +40,17 @@ pub(crate) fn nodes_to_probe(options: &ClusterOptions) -> Vec<(NodeId, Member)> 
     known.into_iter().map(|(id, member)| (NodeId(id), member)).chain(configured).collect()
 }
 
+pub(crate) fn write(data_dir: &Path, members: &Members) -> io::Result<()> {
+    files::write_json(&path(data_dir), members)
+}
+
 /// Persists the members if they have changed.
 pub(crate) fn keep(shared: &Shared, kept: &mut Members) {
     let now: Members = shared.members().into_iter().map(|(node, member)| (node.0, member)).collect();
     if !shared.system().has_caught_up() || now == *kept {
         return;
     }
-    match files::write_json(&path(&shared.options.data_dir), &now) {
+    match write(&shared.options.data_dir, &now) {
         Ok(()) => *kept = now,
         Err(error) => tracing::warn!(%error, "failed to write members.json"),
     }

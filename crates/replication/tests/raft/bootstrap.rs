@@ -48,3 +48,16 @@ fn wiped_founder_that_lists_no_other_node_exits_and_returns_with_join() {
     until_voter(&nodes, 1);
     nodes.until_everywhere("before");
 }
+
+/// It needs them to repair a replica, and its config names no other node.
+#[test]
+fn joining_node_records_all_members_before_it_is_admitted() {
+    let mut nodes = Nodes::not_started(Settings::default());
+    (1..=3).for_each(|id| nodes.start_node(id));
+    nodes.write_everywhere("before");
+    nodes.join = vec![2];
+    nodes.start_node(4);
+    let path = nodes.data_dir(4).join("members.json");
+    let members = nodes.until("the members are recorded", || std::fs::read_to_string(&path).ok());
+    assert!((1..=3).all(|id| members.contains(&format!("\"{id}\""))), "{members}");
+}
