@@ -3,6 +3,7 @@
 use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -38,6 +39,8 @@ pub struct Setup {
     /// A library for the nodes' `LD_PRELOAD`.
     pub preload: Option<PathBuf>,
     pub data_groups: Option<u32>,
+    /// Further keys of `node.toml`.
+    pub config: Option<serde_json::Value>,
 }
 
 pub struct Duolog {
@@ -68,6 +71,9 @@ impl Duolog {
             }
             if let Some(count) = self.setup.data_groups {
                 config.merge(serde_json::json!({ "broker_groups": count + 1 }));
+            }
+            if let Some(keys) = &self.setup.config {
+                config.merge(keys.clone());
             }
             config.write(&node)?;
             self.start_node(&mut node)?;
@@ -212,6 +218,13 @@ impl Duolog {
         self.command(&["cluster", "clean", "--wait", "-b", &self.bootstrap()]).map(drop)
     }
 
+    /// The command that writes a backup, and waits for it.
+    pub fn backup_command(&self) -> Command {
+        let mut command = client_command(&self.binary);
+        command.args(["backup", "create", "-b", &self.bootstrap()]);
+        command
+    }
+
     /// What the cleaner has copied to sort or merge files.
     pub fn packed_bytes_per_node(&self) -> Result<f64> {
         let bytes = self.metrics()?.mean_of_nodes("duolog_broker_group_cleaner_repacked_bytes_total");
@@ -233,7 +246,7 @@ impl Duolog {
     }
 
     /// Runs `duolog topic …` and returns its output.
-    fn topic_command(&self, arguments: &[&str]) -> Result<String> {
+    pub fn topic_command(&self, arguments: &[&str]) -> Result<String> {
         let (verb, rest) = arguments.split_first().context("the subcommand is missing")?;
         self.command(&[&["topic", verb, "--bootstrap", &self.bootstrap()], rest].concat())
     }

@@ -39,20 +39,31 @@ impl LoadProcess {
     /// Returns the next result, with the resources that the brokers and the program used during the measurement.
     pub fn measure(&mut self, brokers: &[u32]) -> Result<Figures> {
         self.await_start()?;
-        let before = Sample::take(brokers, Some(self.child.id()));
+        let before = self.sample(brokers);
         self.result_since(&before, brokers)
     }
 
     /// Like `measure`, for a measurement that begins when the program reads `line`.
     pub fn request(&mut self, line: &str, brokers: &[u32]) -> Result<Figures> {
-        let before = Sample::take(brokers, Some(self.child.id()));
+        let before = self.sample(brokers);
         self.write_line(line)?;
         self.result_since(&before, brokers)
     }
 
-    fn result_since(&mut self, before: &Sample, brokers: &[u32]) -> Result<Figures> {
+    pub fn sample(&self, brokers: &[u32]) -> Sample {
+        Sample::take(brokers, Some(self.child.id()))
+    }
+
+    /// Whether the program has exited. Its failure is an error.
+    pub fn has_ended(&mut self) -> Result<bool> {
+        let Some(status) = self.child.try_wait()? else { return Ok(false) };
+        ensure!(status.success(), "the load program failed ({status})");
+        Ok(true)
+    }
+
+    pub fn result_since(&mut self, before: &Sample, brokers: &[u32]) -> Result<Figures> {
         let mut figures = self.await_result()?;
-        Sample::take(brokers, Some(self.child.id())).add_use_since(before, &mut figures);
+        self.sample(brokers).add_use_since(before, &mut figures);
         Ok(figures)
     }
 

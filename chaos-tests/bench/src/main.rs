@@ -13,6 +13,7 @@ mod plot;
 mod report;
 mod rocketmq;
 mod round;
+mod s3_proxy;
 mod script;
 mod side;
 mod table;
@@ -71,6 +72,7 @@ struct Options {
     #[arg(long, default_value_t = 10, value_parser = value_parser!(u32).range(1..))]
     minutes: u32,
     /// The payload of a run of Kafka's Java tools, and of a topic of `latency-beside-cleaner`, in MiB.
+    /// The backlog of a `bucket` case is twice as large.
     #[arg(long, default_value_t = 400)]
     load_mib: u64,
     /// What the node of the case `restart` retains, in GiB.
@@ -83,6 +85,7 @@ enum Peer {
     Kafka,
     Nats,
     Rocketmq,
+    S3,
 }
 
 /// What all comparisons share.
@@ -155,7 +158,7 @@ fn run(options: &Options) -> Result<()> {
 }
 
 fn measure(options: &Options, dir: PathBuf, report: &mut Report) -> Result<()> {
-    let peers = options.peer.map_or(vec![Peer::Kafka, Peer::Nats, Peer::Rocketmq], |peer| vec![peer]);
+    let peers = options.peer.map_or(vec![Peer::Kafka, Peer::Nats, Peer::Rocketmq, Peer::S3], |peer| vec![peer]);
     let cases = select(peers.iter().flat_map(|peer| peer.case_names()).collect(), &options.cases)?;
     let peers = peers.into_iter().filter(|peer| peer.case_names().iter().any(|name| cases.contains(name)));
     // Install first, so that a missing dependency fails early.
@@ -193,6 +196,7 @@ impl Peer {
             Peer::Kafka => "Kafka",
             Peer::Nats => "NATS",
             Peer::Rocketmq => "RocketMQ",
+            Peer::S3 => "the bucket",
         }
     }
 
@@ -201,6 +205,7 @@ impl Peer {
             Peer::Kafka => kafka::case_names(),
             Peer::Nats => kafka::nats::case_names(),
             Peer::Rocketmq => rocketmq::case_names(),
+            Peer::S3 => kafka::bucket::case_names(),
         }
     }
 
@@ -209,6 +214,7 @@ impl Peer {
             Peer::Kafka => kafka::install(),
             Peer::Nats => Script::install("nats"),
             Peer::Rocketmq => rocketmq::install(),
+            Peer::S3 => kafka::bucket::install(),
         }
     }
 
@@ -217,6 +223,7 @@ impl Peer {
             Peer::Kafka => kafka::run(script, lab, report),
             Peer::Nats => kafka::nats::run(script, lab, report),
             Peer::Rocketmq => rocketmq::run(script, lab, report),
+            Peer::S3 => kafka::bucket::run(script, lab, report),
         }
     }
 }
@@ -229,7 +236,7 @@ mod tests {
 
     #[test]
     fn names_are_unique_and_the_default_is_the_table() -> Result<()> {
-        let names = [kafka::case_names(), kafka::nats::case_names(), rocketmq::case_names()].concat();
+        let names: Vec<String> = Peer::value_variants().iter().flat_map(|peer| peer.case_names()).collect();
         assert_eq!(names.iter().collect::<BTreeSet<_>>().len(), names.len());
         let default: BTreeSet<String> =
             select(names.clone(), &Options::parse_from(["bench"]).cases)?.into_iter().collect();

@@ -163,7 +163,7 @@ fn children_cpu_s() -> f64 {
 }
 
 /// Reads a KiB field of the process status; 0 if the process has exited.
-fn memory_mib(pid: u32, line: &str) -> f64 {
+pub fn memory_mib(pid: u32, line: &str) -> f64 {
     proc_field(pid, "status", line) / 1024.0
 }
 

@@ -14,7 +14,7 @@
 //
 // Two other loads write a backlog of -records records, and print "RESULT records=COUNT". For each line "FIRST STEP" of standard input,
 // a new consumer then reads the partitions FIRST, FIRST + STEP, … completely, and a result is printed. The line "reassign" instead
-// moves a quarter of the replicas to a fourth node, or back if they are there.
+// moves a quarter of the replicas to a fourth node, "each" reads with one consumer per partition, and "grow" writes 1 % more records.
 //
 //	large-batches  the batches of stream
 //	small-batches  one record per batch, from -producers producers
@@ -66,6 +66,8 @@ var (
 	durability      = flag.String("durability", "", "Duolog's replication and flush, such as sync-async")
 	batchRecords    = flag.Int("batch", 1, "the records in a batch of spread")
 	connectionCount = flag.Int("connections", 0, "the connections of idle")
+	backlogRate     = flag.Int("rate", 0, "the records per second of large-batches; 0 is unlimited")
+	configs         = flag.String("configs", "", "the configs of the topic, as KEY=VALUE,KEY=VALUE")
 )
 
 var (
@@ -92,7 +94,8 @@ var (
 
 func main() {
 	loads := map[string]func(){"calls": calls, "stream": func() { stream() }, "keyed": keyed, "behind": behind, "paced": paced,
-		"mixed": mixed, "spread": spread, "idle": idle, "large-batches": largeBatches, "small-batches": smallBatches}
+		"mixed": mixed, "spread": spread, "idle": idle, "large-batches": func() { largeBatches(*backlogRecords) }, "small-batches": smallBatches}
+	flag.StringVar(&topic, "topic", topic, "the name of the topic")
 	flag.Parse()
 	start := loads[flag.Arg(0)]
 	if start == nil {
@@ -278,10 +281,14 @@ func paced() {
 	})
 }
 
-func largeBatches() {
+func largeBatches(count int) {
 	producer := newBatchingProducer(kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	defer producer.Close()
-	for index := range *backlogRecords {
+	begin := time.Now()
+	for index := range count {
+		if *backlogRate > 0 {
+			time.Sleep(time.Until(begin.Add(time.Duration(index) * time.Second / time.Duration(*backlogRate))))
+		}
 		producer.Produce(ctx, &kgo.Record{Value: value, Partition: int32(index % *partitionCount)}, acknowledged)
 	}
 	check(producer.Flush(ctx))
@@ -297,14 +304,20 @@ func smallBatches() {
 func serveReads() {
 	fmt.Printf("RESULT records=%d\n", *backlogRecords)
 	for input := bufio.NewScanner(os.Stdin); input.Scan(); {
-		if input.Text() == "reassign" {
+		switch input.Text() {
+		case "reassign":
 			reassign()
-			continue
+		case "each":
+			printRead(readEach())
+		case "grow":
+			largeBatches(*backlogRecords / 100)
+			fmt.Println("RESULT")
+		default:
+			var first, step int
+			_, err := fmt.Sscan(input.Text(), &first, &step)
+			check(err)
+			printRead(read(first, step))
 		}
-		var first, step int
-		_, err := fmt.Sscan(input.Text(), &first, &step)
-		check(err)
-		read(first, step)
 	}
 }
 
@@ -344,7 +357,8 @@ func reassign() {
 	fmt.Printf("RESULT moved_mib=%d records_per_s=%f\n", movedRecords**valueBytes>>20, float64(movedRecords)/time.Since(begin).Seconds())
 }
 
-func read(first, step int) {
+// read returns the number of records and the seconds that they took.
+func read(first, step int) (int, float64) {
 	starts := map[int32]kgo.Offset{}
 	for partition := first; partition < *partitionCount; partition += step {
 		starts[int32(partition)] = kgo.NewOffset().AtStart()
@@ -361,6 +375,19 @@ func read(first, step int) {
 	}
 	elapsed := time.Since(begin).Seconds()
 	consumer.Close()
+	return count, elapsed
+}
+
+func readEach() (int, float64) {
+	begin := time.Now()
+	for partition := range *partitionCount {
+		running.Go(func() { read(partition, *partitionCount) })
+	}
+	running.Wait()
+	return *backlogRecords, time.Since(begin).Seconds()
+}
+
+func printRead(count int, elapsed float64) {
 	fmt.Printf("RESULT records=%d records_per_s=%f\n", count, float64(count)/elapsed)
 }
 
@@ -458,6 +485,11 @@ func createTopic() {
 	if replication, flush, isSet := strings.Cut(*durability, "-"); isSet {
 		request.Topics[0].Configs = []kmsg.CreateTopicsRequestTopicConfig{
 			{Name: "duolog.replication", Value: &replication}, {Name: "duolog.flush", Value: &flush}}
+	}
+	for config := range strings.SplitSeq(*configs, ",") {
+		if name, value, isSet := strings.Cut(config, "="); isSet {
+			request.Topics[0].Configs = append(request.Topics[0].Configs, kmsg.CreateTopicsRequestTopicConfig{Name: name, Value: &value})
+		}
 	}
 	response, err := request.RequestWith(ctx, admin)
 	check(err)

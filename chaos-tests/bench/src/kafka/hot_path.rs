@@ -116,8 +116,12 @@ impl HotPath<'_> {
     }
 
     pub fn stream(&self, load: &str) -> Result<Figures> {
-        page_cache::touch_free_memory(&self.lab.dir, STREAM_BYTES_PER_SECOND * u64::from(self.lab.seconds + 1))?;
+        self.prepare_stream()?;
         self.run(load)
+    }
+
+    pub fn prepare_stream(&self) -> Result<()> {
+        page_cache::touch_free_memory(&self.lab.dir, STREAM_BYTES_PER_SECOND * u64::from(self.lab.seconds + 1))
     }
 
     fn stream_and_disk(&self) -> Result<Figures> {
@@ -249,7 +253,7 @@ impl HotPath<'_> {
     pub fn spawn(&self, load: &str, seconds: u32) -> Result<LoadProcess> {
         let mut command = Command::new(self.program);
         command.args(["-bootstrap", &self.side.bootstrap()?, "-seconds", &seconds.to_string()]);
-        LoadProcess::spawn(command.args(load.split(' ')))
+        LoadProcess::spawn(command.args(load.split_whitespace()))
     }
 
     pub fn duolog(&self) -> Result<&Duolog> {

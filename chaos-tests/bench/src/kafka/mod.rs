@@ -1,6 +1,7 @@
 //! The cases that use Kafka's protocol, with franz-go programs and Kafka's own load tools.
 
 mod backlog;
+pub mod bucket;
 mod cases;
 mod catch_up;
 mod go;
@@ -74,7 +75,7 @@ pub fn run(script: &Script, lab: &Lab, report: &mut Report) -> Result<()> {
         }
         let tools = Tools::new(script.clone(), &lab.dir)?;
         let preload = has_slow_flushes.then(|| disk::build_slow_flush(&lab.dir)).transpose()?;
-        let sides = round::sides(lab, against, &script, nodes, Setup { secure, preload, data_groups });
+        let sides = round::sides(lab, against, &script, nodes, Setup { secure, preload, data_groups, config: None });
         let prepare = |side| Ok(KafkaBench { side, lab, tools: &tools, program: &program });
         round::compare(lab, against, &sides, &cases, report, prepare)?;
     }
