@@ -186,10 +186,14 @@ fn pop_starts_redelivers_in_order_and_dead_letters_from_the_bucket() {
         for message in &first {
             node.runtime.block_on(node.broker.pop().change_invisible(consumer(), message.receipt, 0)).unwrap();
         }
-        for (number, message) in receive(&node, first.len()).iter().enumerate() {
-            assert_eq!((message.record.offset.0, message.attempt), (next, if number < first.len() { 2 } else { 1 }));
-            node.runtime.block_on(node.broker.pop().dead_letter(consumer(), message.receipt)).unwrap();
-            next += 1;
+        // A delivery that spans two runs returns in two parts, and the second part waits until the first is settled.
+        let released_end = next + first.len() as i64;
+        while next < released_end {
+            for message in receive(&node, 1) {
+                assert_eq!((message.record.offset.0, message.attempt), (next, if next < released_end { 2 } else { 1 }));
+                node.runtime.block_on(node.broker.pop().dead_letter(consumer(), message.receipt)).unwrap();
+                next += 1;
+            }
         }
     }
 }
