@@ -79,6 +79,12 @@ impl Command {
         // The byte after the version is the variant: `Catalog`, `Partitions`, `Rewrite`, a batch or `Tier`.
         matches!(body.get(1), Some(0 | 1 | 6 | 8..=10)) || body.len() > 64 << 10
     }
+
+    /// Whether an encoded command is [`Command::Pop`].
+    #[must_use]
+    pub fn is_pop(body: &[u8]) -> bool {
+        body.get(1) == Some(&3)
+    }
 }
 
 /// The result of one applied entry. It is sent to the node that requested the command and never stored.
@@ -221,9 +227,11 @@ mod tests {
             Command::PartitionsBatch(Vec::new()),
             Command::Tier(TierCommand::CommitUpload { runs: Vec::new() }),
         ] {
-            assert!(Command::may_be_slow(&command.encode()), "{command:?}");
+            let body = command.encode();
+            assert!(Command::may_be_slow(&body) && !Command::is_pop(&body), "{command:?}");
         }
-        assert!(!Command::may_be_slow(&Command::Pop(Vec::new()).encode()));
+        let body = Command::Pop(Vec::new()).encode();
+        assert!(!Command::may_be_slow(&body) && Command::is_pop(&body));
     }
 
     #[test]

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_state::EntryKind;
+use duolog_state::command::Command;
 use duolog_types::BrokerGroupId;
 use duolog_types::topology::ReplicaId;
 use futures_util::{Stream, StreamExt};
@@ -62,6 +63,11 @@ fn last_of(request: &Request) -> Option<RaftLogId> {
 
 fn has_batches(entry: &RaftEntry) -> bool {
     matches!(&entry.payload, EntryPayload::Normal(proposal) if proposal.kind == EntryKind::Batches)
+}
+
+fn has_pop_updates(entry: &RaftEntry) -> bool {
+    let EntryPayload::Normal(proposal) = &entry.payload else { return false };
+    proposal.kind == EntryKind::Command && Command::is_pop(&proposal.body)
 }
 
 impl CommitPacer {
@@ -244,7 +250,9 @@ impl<S: Stream<Item = Request> + Unpin> Session<S> {
     fn on_request(&mut self, request: Request) {
         let now = Instant::now();
         self.committed = request.leader_commit;
-        let is_sync = |entry: &RaftEntry| has_batches(entry) && !self.shared.log_observer.is_awaited(&entry.log_id);
+        let is_sync = |entry: &RaftEntry| {
+            has_pop_updates(entry) || has_batches(entry) && !self.shared.log_observer.is_awaited(&entry.log_id)
+        };
         let may_wait =
             request.entries.iter().all(is_sync) && !self.pacer.is_urgent() && !self.shared.marks.are_all_awaited(now);
         let request = self.pacer.pace(request, now).and_then(|request| self.coalescer.push(request, may_wait, now));

@@ -40,7 +40,7 @@ impl Coalescer {
         Self { is_spare: false, undelayed_at: now, held: None, held_bytes: 0 }
     }
 
-    /// Returns what to send now in place of `request`. `may_wait` means that it matters only for the commit of batches.
+    /// Returns what to send now in place of `request`. `may_wait` means that it matters only for its own commit.
     ///
     /// # Panics
     /// If its entries do not follow the held ones.
