@@ -468,6 +468,11 @@ impl<'a> LongPoll<'a> {
         Self { started_at, deadline: started_at + wait_max, misses: Default::default(), group, registered: None }
     }
 
+    /// Ends the poll after `wait_max` from now at the latest.
+    pub(crate) fn shorten(&mut self, wait_max: Duration) {
+        self.deadline = self.deadline.min(Instant::now() + wait_max);
+    }
+
     /// Ends the next wait when one of these loads ends. Until then, the poll lasts at least `wait_min`.
     pub(crate) fn set_misses(&mut self, misses: Vec<Miss>, wait_min: Duration) {
         self.misses = (misses, wait_min);

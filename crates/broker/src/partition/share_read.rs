@@ -1,14 +1,17 @@
-//! The reads of a share group. Only the headers of batches are parsed.
+//! The reads of a share group. Batches are sent as stored, unless most of their records are not acquired.
 
 use bytes::Bytes;
 use duolog_coordinator::pop::ShareAcquisition;
-use duolog_record::BatchView;
+use duolog_record::{BatchView, Compression, RecordBatch, Retained};
 use duolog_types::{IsolationLevel, Offset, ShareStart, TimestampMs};
 
 use crate::api::{AbortedTransaction, ItemResult, OffsetQuery};
 use crate::partition::reader::{EndOffsets, PartitionReader, ReadLimits};
 use crate::partition::tiered::{Access, ReadResult};
 use crate::replica::storage;
+
+/// Removing records from a smaller batch costs more than sending them.
+const TRIMMED_BYTES_MIN: usize = 4 << 10;
 
 impl EndOffsets {
     /// The first offset that a consumer with this isolation level may not read.
@@ -78,7 +81,7 @@ impl PartitionReader {
                     acquisition.skip_to(offsets.end);
                 } else if acquisition.offer(offsets) {
                     read.bytes_left = read.bytes_left.saturating_sub(batch.len());
-                    read.batches.push(batch);
+                    read.batches.push(trimmed(&batch, acquisition).unwrap_or(batch));
                 }
             }
             if acquisition.wanted().is_some_and(|next| next.start == wanted.start) {
@@ -86,5 +89,26 @@ impl PartitionReader {
             }
         }
         Ok(())
+    }
+}
+
+/// The batch that was offered last, with only its acquired records, as if it were compacted. `None` if that is not worthwhile.
+fn trimmed(batch: &Bytes, acquisition: &ShareAcquisition) -> Option<Bytes> {
+    let view = BatchView::parse(batch).ok()?;
+    let mut taken = acquisition.taken_from(view.base_offset()).peekable();
+    let count: i64 = taken.clone().map(|range| range.end.0 - range.start.0).sum();
+    if batch.len() < TRIMMED_BYTES_MIN
+        || 2 * count > i64::from(view.record_count())
+        || view.compression().ok()? != Compression::None
+    {
+        return None;
+    }
+    let retained = RecordBatch::parse(batch.clone()).ok()?.retain(batch.len(), |record| {
+        while taken.next_if(|range| range.end <= record.offset).is_some() {}
+        taken.peek().is_some_and(|range| range.contains(&record.offset))
+    });
+    match retained.ok()? {
+        Retained::Part(part) => Some(part.into_bytes()),
+        Retained::All | Retained::Nothing => None,
     }
 }

@@ -89,6 +89,12 @@ impl ShareAcquisition {
         }
     }
 
+    /// The offsets that were taken from `start` on, in order.
+    pub fn taken_from(&self, start: Offset) -> impl Iterator<Item = Range<Offset>> + Clone {
+        let first = self.taken.partition_point(|range| range.end() <= start);
+        self.taken[first..].iter().map(move |range| range.offset.max(start)..range.end())
+    }
+
     /// Whether any offset was taken or skipped.
     #[must_use]
     pub fn has_advanced(&self) -> bool {
@@ -168,6 +174,13 @@ impl PopQueue {
     pub fn first_available(&self, end: Offset, config: &ShareConfig, now: TimestampMs) -> Option<Offset> {
         let first = self.available(now).map(|id| self.delivery(id)[0].offset).fold(self.cursor, Offset::min);
         (first < end && first < self.window_end(config)).then_some(first)
+    }
+
+    /// When the first lock of a member expires, if the limit of record locks holds back records below `end`.
+    #[must_use]
+    pub fn blocking_lock(&self, member: &str, end: Offset, config: &ShareConfig) -> Option<TimestampMs> {
+        let due = self.deliveries_of(member).iter().map(|id| self.deliveries[id].due).min()?;
+        (self.cursor < end && self.window_end(config) == self.cursor).then_some(due)
     }
 
     fn available(&self, now: TimestampMs) -> impl Iterator<Item = DeliveryId> {

@@ -28,6 +28,9 @@ use crate::replica::PARK_MAX;
 
 /// Poll interval after an error. No event signals a regained quorum or a repaired batch.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// A session has one request at a time, so a member that prefetches cannot acknowledge during its long poll. If its locks fill
+/// the window of a partition, the poll lasts their age divided by this. A slow member therefore polls ever more rarely.
+const LOCK_AGE_PER_WAIT: u32 = 4;
 
 impl PopService {
     /// Serves ShareFetch and ShareAcknowledge (KIP-932). It responds once the acknowledgements and the deliveries are committed.
@@ -59,6 +62,7 @@ impl PopService {
                 bytes_left: fetch.map_or(0, |fetch| fetch.bytes_max),
                 has_newest_config: false,
                 has_skipped: false,
+                blocking_for: None,
                 misses: Vec::new(),
                 unsent: Unsent { service: self, deliveries: Vec::new() },
             };
@@ -160,6 +164,8 @@ struct Call<'a> {
     bytes_left: usize,
     /// Whether a read found only offsets to skip. Records may follow them.
     has_skipped: bool,
+    /// For how long the member has held locks in a partition whose window is full.
+    blocking_for: Option<Duration>,
     /// The runs that partitions wait for.
     misses: Vec<Miss>,
     unsent: Unsent<'a>,
@@ -180,6 +186,9 @@ impl Call<'_> {
                 }
             }
             poll.set_misses(std::mem::take(&mut self.misses), MISS_WAIT);
+            if let Some(age) = self.blocking_for.take() {
+                poll.shorten(age / LOCK_AGE_PER_WAIT);
+            }
             // Other errors wait like an empty partition, because the Java consumer retries without backoff.
             let has_error = slots.iter().any(|slot| slot.response.fetched.is_err());
             let has_moved = slots
@@ -268,6 +277,12 @@ impl Call<'_> {
             Some(first) => reader.run(first, change).await,
             None => change(),
         };
+        if delivery.is_none()
+            && let Some(due) = queue.pop.blocking_lock(&self.session.key.1.0, end, &self.config)
+        {
+            let age_ms = i64::from(self.config.lock_ms) - (due.0 - replica.clock().now().0);
+            self.blocking_for = Some(Duration::from_millis(age_ms.max(1).cast_unsigned()));
+        }
         drop(queue);
         self.unsent.deliveries.extend(delivery.map(|id| (reader.partition, led, id)));
         Ok(())

@@ -138,6 +138,42 @@ fn waiting_member_gets_new_released_and_abandoned_records() {
     assert_eq!(values(&node.receive(1, HOUR_MS)), ["x"], "a RocketMQ group of the same name is independent");
 }
 
+/// Produces one batch. Each value repeats the offset of its record.
+fn produce_batch(node: &Node, count: u8) {
+    let mut builder = BatchBuilder::new();
+    for offset in 0..count {
+        builder.push_with_headers(TimestampMs(1), None, Some([offset; 100].as_slice()), &[]).unwrap();
+    }
+    node.produce_to_first_partition(builder.build().unwrap().into_bytes());
+}
+
+#[test]
+fn only_the_member_that_fills_the_window_returns_early() {
+    let node = start(&[LONG_LOCK, ("share.partition.max.record.locks", "100")]);
+    produce_batch(&node, 101);
+    let (mut a, mut b) = (Member::new(&node, "a"), Member::new(&node, "b"));
+    assert_eq!(a.fetch(200, TIMEOUT).len(), 100);
+    let finish = b.park();
+    let prefetch = async { tokio::time::timeout(TIMEOUT, a.call(Vec::new(), 1, Duration::from_millis(HOUR_MS))).await };
+    assert_eq!(acquired(node.runtime.block_on(prefetch).unwrap()), []);
+    a.acknowledge(0..100, Accept).unwrap();
+    assert_eq!(finish(), [(100, 1)]);
+}
+
+#[test]
+fn redelivery_omits_the_other_records_of_its_batch() {
+    let node = start(&[LONG_LOCK]);
+    produce_batch(&node, 100);
+    let mut member = Member::new(&node, "a");
+    assert_eq!(member.fetch(100, TIMEOUT).len(), 100);
+    let released = [batches(0..1, Release), batches(40..42, Release), batches(99..100, Release)].concat();
+    let mut fetched = node.runtime.block_on(member.call(released, 100, TIMEOUT)).fetched.unwrap();
+    let batch = RecordBatch::parse(fetched.batches.remove(0)).unwrap();
+    let records = batch.records(1 << 20).unwrap().map(Result::unwrap);
+    let found = Vec::from_iter(records.map(|record| (record.offset.0, record.value.unwrap()[0])));
+    assert_eq!(found, [(0, 0), (40, 40), (41, 41), (99, 99)]);
+}
+
 #[test]
 fn dropped_fetch_costs_no_delivery() {
     let node = start(&[LONG_LOCK]);
