@@ -186,7 +186,7 @@ fn pop_starts_redelivers_in_order_and_dead_letters_from_the_bucket() {
         for message in &first {
             node.runtime.block_on(node.broker.pop().change_invisible(consumer(), message.receipt, 0)).unwrap();
         }
-        // A delivery that spans two runs returns in two parts, and the second part waits until the first is settled.
+        // An eviction between two reads splits the redelivery. Its second part waits until the first is settled.
         let released_end = next + first.len() as i64;
         while next < released_end {
             for message in receive(&node, 1) {
