@@ -90,7 +90,11 @@ fn end_of(batches: &[Bytes]) -> i64 {
 fn receive(node: &Node, count: usize) -> Vec<DeliveredMessage> {
     let mut received = Vec::new();
     until("the messages are received", || {
-        received.extend(node.receive_with(|request| request.wait_max = TIMEOUT).unwrap());
+        match node.receive_with(|request| request.wait_max = TIMEOUT) {
+            // The start position of a new group has a short deadline. Clients retry too.
+            Err(BrokerError::LeaderNotAvailable | BrokerError::Call(_)) => {}
+            result => received.extend(result.unwrap()),
+        }
         received.len() >= count
     });
     received
