@@ -62,7 +62,8 @@ class Queue:
         """Returns the keys."""
         keys = range(len(self.actions), len(self.actions) + len(ACTIONS) * PARTITIONS)
         self.actions += ACTIONS * PARTITIONS
-        self.client.send(self.name, [{"key": str(key), "value": self.actions[key], "partition": key % PARTITIONS} for key in keys])
+        # Long keys make the batches so large that a redelivery omits their other records.
+        self.client.send(self.name, [{"key": f"{key:01000}", "value": self.actions[key], "partition": key % PARTITIONS} for key in keys])
         return keys
 
     def settle(self):
