@@ -169,7 +169,7 @@ pub struct MessageFields {
     pub properties: BTreeMap<String, String>,
 }
 
-/// Finds committed messages by exactly one of `id` and `key`.
+/// Finds committed messages by exactly one of `id`, `key` and `value`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
@@ -178,7 +178,9 @@ pub struct SearchQuery {
     pub id: Option<String>,
     /// A key of the message, its message group, or the key of a Kafka record.
     pub key: Option<String>,
-    /// Default: ten minutes before the id was created, or the earliest offset for a key.
+    /// A text that occurs in the value. The search is case-sensitive, and reads every record from `since_ms` on.
+    pub value: Option<String>,
+    /// Default: ten minutes before the id was created, or else the earliest offset.
     pub since_ms: Option<i64>,
     /// Only messages with a timestamp up to this time.
     pub until_ms: Option<i64>,

@@ -1,10 +1,11 @@
-//! The search for messages by id or key.
+//! The search for messages by id, key or value.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use duolog_record::{KEYS_HEADER, MESSAGE_ID_HEADER, NameFilter, Record};
 use duolog_types::{TimestampMs, TopicPartition};
+use memchr::memmem;
 use serde::{Deserialize, Serialize};
 
 use crate::api::properties::text;
@@ -16,14 +17,18 @@ pub enum Criterion {
     Id(String),
     /// One of the message's keys, its message group, or a Kafka record's key.
     Key(String),
+    /// A text whose UTF-8 bytes occur in the value. The value may be binary.
+    Value(String),
 }
 
 impl Criterion {
-    /// The filter for batches that may contain a match.
+    /// The filter for batches that may contain a match; `None` if every batch must be read.
     #[must_use]
-    pub fn filter(&self) -> NameFilter {
-        let (Self::Id(name) | Self::Key(name)) = self;
-        NameFilter::of_name(name.as_bytes())
+    pub fn filter(&self) -> Option<NameFilter> {
+        match self {
+            Self::Id(name) | Self::Key(name) => Some(NameFilter::of_name(name.as_bytes())),
+            Self::Value(_) => None,
+        }
     }
 
     /// Whether a record matches.
@@ -34,6 +39,9 @@ impl Criterion {
             Self::Key(key) => {
                 record.key.as_deref() == Some(key.as_bytes())
                     || text(record, KEYS_HEADER).is_some_and(|keys| keys.split(' ').any(|one| one == key))
+            }
+            Self::Value(part) => {
+                record.value.as_deref().is_some_and(|value| memmem::find(value, part.as_bytes()).is_some())
             }
         }
     }
@@ -73,14 +81,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_are_found_by_id_and_by_any_key() {
+    fn messages_are_found_by_id_by_any_key_and_by_a_part_of_the_value() {
         let headers = vec![RecordHeader::text("UNIQ_KEY", "01A"), RecordHeader::text("KEYS", "k1 k2")];
         let record = Record {
             offset: Offset(7),
             timestamp: TimestampMs(1),
             arrival: Record::NO_ARRIVAL,
             key: Some("plain".into()),
-            value: None,
+            value: Some(b"\0\xffin K\xc3\xb6ln\x80".as_slice().into()),
             headers,
         };
         for (criterion, expected) in [
@@ -89,6 +97,9 @@ mod tests {
             (Criterion::Key("k2".to_owned()), true),
             (Criterion::Key("plain".to_owned()), true),
             (Criterion::Key("k".to_owned()), false),
+            (Criterion::Value("K\u{f6}ln".to_owned()), true),
+            (Criterion::Value("k\u{f6}ln".to_owned()), false),
+            (Criterion::Value("plain".to_owned()), false),
         ] {
             assert_eq!(criterion.matches(&record), expected, "{criterion:?}");
         }

@@ -1,4 +1,4 @@
-//! Reads of single messages: by offset, and by id or key.
+//! Reads of single messages: by offset, and by id, key or value.
 //!
 //! The consume queue can only be scanned forwards, but recent messages matter most. A search therefore reads windows
 //! that double in size, from the end of each partition backwards.
@@ -60,7 +60,7 @@ impl PartitionService {
         })
     }
 
-    /// Finds messages by id or key. It works backwards from the ends of all partitions in turn, until it has enough.
+    /// Finds messages by id, key or value. It works backwards from the ends of all partitions in turn, until it has enough.
     ///
     /// # Errors
     /// `NotLeader`, `LeaderNotAvailable`, `UnknownTopicId`, `UnknownPartition`, `Storage`.
@@ -116,7 +116,10 @@ async fn scan(
         if Instant::now() >= deadline {
             return Ok(false);
         }
-        let candidate = reader.stable_offset(OffsetQuery::MayHold(NameSearch { from, name })).await?;
+        let candidate = match name {
+            Some(name) => reader.stable_offset(OffsetQuery::MayHold(NameSearch { from, name })).await?,
+            None => from,
+        };
         if candidate >= window.end {
             break;
         }

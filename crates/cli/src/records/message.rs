@@ -1,4 +1,4 @@
-//! `duolog message`: query by id or key, trace, resend. It finds the messages of both kinds of client.
+//! `duolog message`: query by id, key or value, trace, resend. It finds the messages of both kinds of client.
 
 use anyhow::{Context, anyhow, bail, ensure};
 use clap::builder::NonEmptyStringValueParser;
@@ -17,7 +17,7 @@ use crate::terminal::time::{format_ms, parse_ms};
 /// Finds, traces and resends messages.
 #[derive(Debug, Subcommand)]
 pub enum MessageCommand {
-    /// Finds messages of a topic by id or key.
+    /// Finds messages of a topic by id, key or value.
     Query(QueryCommand),
     /// Shows a message's producer, location and deliveries, and which consumer groups have consumed it.
     Trace(TraceCommand),
@@ -30,13 +30,16 @@ struct SearchArgs {
     /// The topic.
     topic: String,
     /// The message id assigned by a RocketMQ client.
-    #[arg(long, required_unless_present = "key", value_parser = NonEmptyStringValueParser::new())]
+    #[arg(long, required_unless_present_any = ["key", "value"], value_parser = NonEmptyStringValueParser::new())]
     id: Option<String>,
     /// A key of the message, its message group, or the key of a Kafka record.
     #[arg(short, long, conflicts_with = "id", value_parser = NonEmptyStringValueParser::new())]
     key: Option<String>,
+    /// A text that occurs in the value. The search is case-sensitive, and reads every record from --since on.
+    #[arg(long, value_name = "TEXT", conflicts_with_all = ["id", "key"], value_parser = NonEmptyStringValueParser::new())]
+    value: Option<String>,
     /// Search from this time: RFC 3339, or milliseconds since 1970. Default: ten minutes before the id was created, or
-    /// the earliest offset for a key.
+    /// else the earliest offset.
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
     /// Only messages with a timestamp up to this time.
@@ -48,6 +51,7 @@ struct SearchArgs {
 #[command(after_help = "Examples:
   duolog message query orders --id 01A1B2C3D4E5F60007055A3B0000000001
   duolog message query orders --key customer-7 --since 2026-11-23T10:00:00Z --max 100 --output json
+  duolog message query orders --value SKU-1042
 
 Exit code 0: found. 1: there is no such message, or the search failed.")]
 pub struct QueryCommand {
@@ -132,7 +136,14 @@ impl SearchArgs {
                 format_ms(until)
             );
         }
-        Ok(SearchQuery { id: self.id.clone(), key: self.key.clone(), since_ms: since, until_ms, limit: Some(limit) })
+        Ok(SearchQuery {
+            id: self.id.clone(),
+            key: self.key.clone(),
+            value: self.value.clone(),
+            since_ms: since,
+            until_ms,
+            limit: Some(limit),
+        })
     }
 
     async fn search(&self, connection: &ConnectionArgs, limit: u32) -> anyhow::Result<(Api, SearchResult)> {
@@ -147,7 +158,8 @@ impl SearchArgs {
     fn not_found(&self, found: &SearchResult) -> anyhow::Error {
         let (what, search_term) = match (&self.id, &self.key) {
             (Some(id), _) => ("id", id.as_str()),
-            (None, key) => ("key", key.as_deref().unwrap_or_default()),
+            (None, Some(key)) => ("key", key.as_str()),
+            (None, None) => ("text", self.value.as_deref().unwrap_or_default()),
         };
         if !found.warnings.is_empty() {
             return anyhow!("the search is incomplete, and found no message with the {what} {search_term:?}");
@@ -164,6 +176,9 @@ impl SearchArgs {
             }
             (None, Some(_)) => {
                 "check that the id is complete: RocketMQ 5 ids have 34 hexadecimal digits and start with 01".to_owned()
+            }
+            (None, None) if self.value.is_some() => {
+                "only values are searched, and the text is case-sensitive".to_owned()
             }
             (None, None) => "keys must match exactly and are case-sensitive".to_owned(),
         };

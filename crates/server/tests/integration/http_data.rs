@@ -176,6 +176,10 @@ fn produces_and_reads(http: Http) {
 fn finds_and_resends(http: Http) {
     assert_eq!(column(&http.get("/topics/t/messages?key=k")["records"], "timestamp_ms"), json!([4_000, 7_000]));
     assert_eq!(column(&http.get("/topics/t/messages?key=k&until_ms=5000")["records"], "value"), json!(["a"]));
+    assert_eq!(column(&http.get("/topics/t/messages?value=ew")["records"], "value"), json!(["new"]));
+    assert_eq!(http.get("/topics/t/messages?value=a&since_ms=4500")["records"], json!([]));
+    http.fails("GET /topics/t/messages?key=k&value=a", "", 400, "exactly one of");
+    http.fails("GET /topics/t/messages?value=", "", 400, "not an empty one");
     http.fails("POST /topics/t/partitions/0/records/2/resend", "{}", 404, "holds offsets 0 to 1");
     let resent = http.ok("POST /topics/t/partitions/0/records/1/resend", "{}");
     assert_eq!(resent, json!({"topic": "t", "partition": 0, "offset": 2}));
@@ -244,7 +248,10 @@ fn pages_and_searches_read_a_tiered_topic_from_the_bucket() {
     let configs = json!({"remote.storage.enable": "true", "local.retention.bytes": "0", "retention.ms": "-1"});
     // More partitions than a scan reads together.
     http.ok("POST /topics", &json!({"name": "t", "partitions": 6, "configs": configs}).to_string());
-    let record = |time: u32| json!({"partition": time % 6, "timestamp_ms": time, "key": format!("k{time}")});
+    let record = |time: u32| {
+        let (key, value) = (format!("k{time}"), format!("v{time}"));
+        json!({"partition": time % 6, "timestamp_ms": time, "key": key, "value": value})
+    };
     http.ok("POST /topics/t/records", &json!({"records": Vec::from_iter((1..=12).map(record))}).to_string());
     wait_for("the records leave the disk", LIMIT, || {
         column(&http.get("/topics/t")["partitions"], "local_start_offset") == json!([2, 2, 2, 2, 2, 2])
@@ -260,6 +267,7 @@ fn pages_and_searches_read_a_tiered_topic_from_the_bucket() {
     assert_eq!(times(&http.get("/topics/t/records?offset=-2")), json!([11, 12]));
     assert_eq!(times(&http.get("/topics/t/records?time_ms=10")), json!([10, 11, 12]));
     assert_eq!(times(&http.get("/topics/t/messages?key=k8")), json!([8]));
+    assert_eq!(times(&http.get("/topics/t/messages?value=v1")), json!([1, 10, 11, 12]));
 }
 
 #[test]

@@ -64,6 +64,7 @@ fn search_finds_the_newest_matches_within_its_limits() {
     assert_eq!(search(&node, |search| search.times = Some(since..=TimestampMs(too_new.0 - 1))), found("cb"));
     assert_eq!(search(&node, |search| search.criterion = Criterion::Id("first".to_owned())), found("a"));
     assert_eq!(search(&node, |search| search.criterion = Criterion::Id("k".to_owned())), found(""));
+    assert_eq!(search(&node, |search| search.criterion = Criterion::Value("a".to_owned())), found("a"));
     assert_eq!(search(&node, |search| search.time_max = Duration::ZERO), (String::new(), true));
 }
 

@@ -190,7 +190,7 @@ async fn read_records(
     read::read(&context, &topic, &query).await.map(Json)
 }
 
-/// Finds messages by id or key.
+/// Finds messages by id, key or value.
 #[utoipa::path(
     get,
     path = "/topics/{topic}/messages",

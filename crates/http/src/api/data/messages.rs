@@ -1,7 +1,7 @@
-//! Single messages: search by id or key, trace, and resend. A record of an open or aborted Kafka transaction is not a message.
+//! Single messages: search, trace, and resend. A record of an open or aborted Kafka transaction is not a message.
 //!
-//! Leaders know which batches may contain an id or key, so a search reads few batches. A RocketMQ message id contains its
-//! creation time, which narrows the search.
+//! Leaders know which batches may contain an id or key, so such a search reads few batches. A RocketMQ message id contains its
+//! creation time, which narrows the search. A search by value reads every batch.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -50,10 +50,11 @@ pub(super) async fn search(context: &Context, name: &str, query: SearchQuery) ->
             "since_ms {since} is later than until_ms {until}: expected the earlier time first"
         )));
     }
-    let (default, criterion) = match (query.id, query.key) {
-        (Some(id), None) if !id.is_empty() => (made_ms(&id).map(|made| made - BEFORE_ID_MS), Criterion::Id(id)),
-        (None, Some(key)) if !key.is_empty() => (None, Criterion::Key(key)),
-        _ => return Err(ApiError::invalid("expected exactly one of `id` and `key`, and not an empty one")),
+    let (default, criterion) = match (query.id, query.key, query.value) {
+        (Some(id), None, None) if !id.is_empty() => (made_ms(&id).map(|made| made - BEFORE_ID_MS), Criterion::Id(id)),
+        (None, Some(key), None) if !key.is_empty() => (None, Criterion::Key(key)),
+        (None, None, Some(part)) if !part.is_empty() => (None, Criterion::Value(part)),
+        _ => return Err(ApiError::invalid("expected exactly one of `id`, `key` and `value`, and not an empty one")),
     };
     let since_ms = query.since_ms.or(default);
     throttle(context, QuotaKind::Consume, 0).await?;

@@ -161,8 +161,9 @@ struct Scan<'a> {
 
 /// Serves a request. What cannot be read becomes a warning.
 async fn serve(broker: &Broker, request: ScanRequest) -> Scanned {
-    // A search skips most batches, and rarely reads a run twice.
-    let rereads_runs = request.is_tiered && !matches!(request.goal, Goal::Search { .. });
+    // A search for an id or key skips most batches, and rarely reads a run twice.
+    let skips_batches = matches!(&request.goal, Goal::Search { criterion, .. } if criterion.filter().is_some());
+    let rereads_runs = request.is_tiered && !skips_batches;
     let mut scan = Scan {
         broker,
         topic: request.topic,
@@ -301,9 +302,10 @@ impl Scan<'_> {
 
     /// Moves the positions past the batches whose filter excludes the name. Returns whether any position moved.
     async fn skip_others(&mut self, criterion: &Criterion) -> bool {
+        let Some(name) = criterion.filter() else { return false };
         let (mut has_skipped, mut lookups) = (false, Vec::new());
         for &partition in &self.active {
-            let search = NameSearch { from: Offset(self.result.next[&partition]), name: criterion.filter() };
+            let search = NameSearch { from: Offset(self.result.next[&partition]), name };
             lookups.push(self.offset(partition, OffsetQuery::MayHold(search)));
         }
         let found = join_all(lookups).await;
