@@ -23,6 +23,7 @@
 //! | `PATCH /cluster` | [`AlterCluster`] | [`Balance`] |
 //! | `GET /cluster/activity` | ?[`ActivityQuery`] | [`Activity`] |
 //! | `GET /cluster/state-hashes` | ?[`StateHashQuery`] | [`StateHashes`] |
+//! | `GET`, `POST /cluster/upgrade` | [`Upgrade`] | [`FeatureLevels`]; 409 if a node is too old, 503 if one is down |
 //! | `GET /durability` | ?[`TopicFilter`] | [`DurabilityReport`] |
 //! | `GET /nodes/{node}/diagnostics` | | [`Diagnostics`] |
 //! | `GET /nodes/{node}/can-stop` | | [`StopCheck`] |
@@ -95,6 +96,7 @@ mod records;
 mod security;
 mod topics;
 mod transactions;
+mod upgrade;
 
 pub use backups::*;
 pub use balancer::*;
@@ -109,3 +111,4 @@ pub use records::*;
 pub use security::*;
 pub use topics::*;
 pub use transactions::*;
+pub use upgrade::*;

@@ -258,7 +258,7 @@ impl Leader {
 
     /// Proposes changes until they are applied. They are idempotent, and a repetition follows its original in the log.
     async fn replicate(&self, changes: &[LockChange]) {
-        let body = Command::Locks(changes.to_vec()).encode();
+        let body = Command::Locks(changes.to_vec()).encode(self.replica.group().feature_level());
         loop {
             let proposal = Proposal::command(body.clone());
             if let Ok(receiver) = self.replica.group().propose_as(self.term, proposal).await

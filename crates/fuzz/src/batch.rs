@@ -16,7 +16,7 @@ use duolog_record::{
 };
 use duolog_state::Command;
 use duolog_state::run::RunBarrier;
-use duolog_types::{Durability, LeaderEpoch, Offset, Term, TimestampMs, TopicId, TopicPartition};
+use duolog_types::{Durability, FeatureLevel, LeaderEpoch, Offset, Term, TimestampMs, TopicId, TopicPartition};
 
 pub(crate) const PRODUCED: u8 = 0;
 pub(crate) const ENTRY: u8 = 1;
@@ -44,12 +44,12 @@ pub fn run(input: &[u8]) {
         ENTRY => entry(bytes.into()),
         COMMAND => {
             if let Ok(command) = Command::decode(&bytes) {
-                assert_eq!(Command::decode(&command.encode()).as_ref(), Ok(&command));
+                assert_eq!(Command::decode(&command.encode(FeatureLevel::LATEST)).as_ref(), Ok(&command));
             }
         }
         _ => {
             if let Ok(barrier) = RunBarrier::decode(&bytes) {
-                assert_eq!(RunBarrier::decode(&barrier.encode()), Ok(barrier));
+                assert_eq!(RunBarrier::decode(&barrier.encode(FeatureLevel::LATEST)), Ok(barrier));
             }
         }
     }

@@ -19,7 +19,8 @@ use duolog_state::command::{
 use duolog_state::rows::LightQueueRow;
 use duolog_state::run::RunBarrier;
 use duolog_types::{
-    Durability, LeaderEpoch, LogIndex, Offset, ProducerEpoch, ProducerId, Term, TimestampMs, TopicId, TopicPartition,
+    Durability, FeatureLevel, LeaderEpoch, LogIndex, Offset, ProducerEpoch, ProducerId, Term, TimestampMs, TopicId,
+    TopicPartition,
 };
 
 use crate::batch::{BARRIER, COMMAND, ENTRY, FIX_CRC, PRODUCED};
@@ -46,9 +47,9 @@ pub fn seeds() -> Vec<Seed> {
         add(format!("entry-{name}"), ENTRY, &entry);
     }
     for (number, command) in commands().iter().enumerate() {
-        add(format!("command-{number}"), COMMAND, &command.encode());
+        add(format!("command-{number}"), COMMAND, &command.encode(FeatureLevel::LATEST));
     }
-    add("barrier".into(), BARRIER, &RunBarrier { term: Term(300), run: 7 }.encode());
+    add("barrier".into(), BARRIER, &RunBarrier { term: Term(300), run: 7 }.encode(FeatureLevel::LATEST));
     seeds
 }
 

@@ -48,12 +48,16 @@ enum Command {
   duolog start --config node.toml
   DUOLOG_NODE_ID=2 DUOLOG_LISTEN_KAFKA=127.0.0.1:9292 duolog start --config node.toml
   RUST_LOG=debug duolog start --config node.toml
+  duolog start --dev
 
 Environment variables override the keys in the file: see docs/reference/config.md.")]
     Start {
         /// Path of the node's config file; see docs/reference/config.md. Without it, the environment sets every key.
         #[arg(long)]
         config: Option<PathBuf>,
+        /// Run a single development node without TLS or authentication, with its data in ./duolog-data.
+        #[arg(long, conflicts_with = "config")]
+        dev: bool,
     },
     /// Runs a cluster on this machine, for development and tests: status, kill, restart, stop.
     Dev(DevCommand),
@@ -74,7 +78,7 @@ Environment variables override the keys in the file: see docs/reference/config.m
     Cluster(ClusterCommand),
     /// Shows each topic's durability guarantee and the data currently at risk.
     Durability(DurabilityCommand),
-    /// Single messages: query by id or key, trace, resend.
+    /// Single messages: query by id, key or value, trace, resend.
     #[command(subcommand)]
     Message(MessageCommand),
     /// Kafka transactions and RocketMQ half messages: list, describe, abort, commit.
@@ -154,8 +158,9 @@ fn run(command: Command) -> anyhow::Result<Exit> {
         node::private_files::make_private();
     }
     match command {
-        Command::Start { config } => {
-            let loaded = config::Loaded::read(config.as_deref()).map_err(config::Invalid)?;
+        Command::Start { config, dev } => {
+            let loaded = if dev { config::Loaded::dev() } else { config::Loaded::read(config.as_deref()) };
+            let loaded = loaded.map_err(config::Invalid)?;
             node::exit::now(node::run(loaded).map_or_else(|error| report(&error), |()| 0))
         }
         Command::Dev(command) => command.run(),

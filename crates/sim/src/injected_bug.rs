@@ -9,7 +9,7 @@ use duolog_state::rows::{
     TimerRow,
 };
 use duolog_state::{StateError, TableId, WriteSet, codec};
-use duolog_types::{LogIndex, Offset, TimestampMs};
+use duolog_types::{FeatureLevel, LogIndex, Offset, TimestampMs};
 
 use crate::theme::{Extra, Theme};
 
@@ -197,7 +197,7 @@ pub fn lose_tags(changes: &WriteSet) -> WriteSet {
         match (batch.filter(|batch| is_hit(batch.index)), value) {
             (Some(mut batch), _) => {
                 batch.filter.tags = TagFilter::NONE;
-                left.put(table, key.to_owned(), codec::encode(&batch));
+                left.put(table, key.to_owned(), codec::encode(&batch, FeatureLevel::LATEST));
             }
             (None, Some(value)) => left.put(table, key.to_owned(), value.to_owned()),
             (None, None) => left.delete(table, key.to_owned()),
@@ -211,7 +211,7 @@ pub fn advance_lite_cursors(changes: &WriteSet) -> WriteSet {
     let mut changed = changes.clone();
     for (table, key, value) in changes.rows().filter(|(table, ..)| *table == TableId::Pop) {
         if let Some(Ok(LiteCursorRow(offset))) = value.map(codec::decode::<LiteCursorRow>) {
-            changed.put(table, key.to_owned(), codec::encode(&LiteCursorRow(offset.plus(8))));
+            changed.put(table, key.to_owned(), codec::encode(&LiteCursorRow(offset.plus(8)), FeatureLevel::LATEST));
         }
     }
     changed
@@ -240,14 +240,14 @@ pub fn change_share_rows(bug: InjectedBug, changes: &WriteSet) -> WriteSet {
                 changed.put(
                     table,
                     key.to_owned(),
-                    codec::encode(&PopCursorRow { offset: Offset(row.offset.0 / 2), ..row }),
+                    codec::encode(&PopCursorRow { offset: Offset(row.offset.0 / 2), ..row }, FeatureLevel::LATEST),
                 );
             }
             InjectedBug::LostShareDeliveries if is_delivery => changed.delete(table, key.to_owned()),
             InjectedBug::ForgottenAttempts if is_delivery => {
                 let mut row: DeliveryRow = codec::decode(value).expect("the key is that of a delivery");
                 row.messages.iter_mut().for_each(|range| range.attempts = 1);
-                changed.put(table, key.to_owned(), codec::encode(&row));
+                changed.put(table, key.to_owned(), codec::encode(&row, FeatureLevel::LATEST));
             }
             _ => {}
         }
@@ -283,10 +283,13 @@ pub fn change_check_back_rows(bug: InjectedBug, changes: &WriteSet) -> WriteSet 
             changed.put(
                 table,
                 key.to_owned(),
-                codec::encode(&DeferredRow { state: DeferredState::Committed { position }, ..row }),
+                codec::encode(
+                    &DeferredRow { state: DeferredState::Committed { position }, ..row },
+                    FeatureLevel::LATEST,
+                ),
             );
             let timer = keys::timer(TimerKind::Publication, TimestampMs(position), address);
-            changed.put(TableId::Timers, timer, codec::encode(&TimerRow(tp)));
+            changed.put(TableId::Timers, timer, codec::encode(&TimerRow(tp), FeatureLevel::LATEST));
         }
     }
     changed

@@ -5,9 +5,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use duolog_broker::Broker;
-use duolog_replication::admin::{AddNode, AdminError, BalanceReport, ChangeTopology, DescribeBalance, TopologyChange};
-use duolog_types::BrokerGroupId;
+use duolog_replication::admin::{
+    AddNode, AdminError, BalanceReport, ChangeTopology, DescribeBalance, RaiseLevel, TopologyChange,
+};
 use duolog_types::topology::Topology;
+use duolog_types::{BrokerGroupId, FeatureLevel};
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::SimCluster;
@@ -37,6 +39,8 @@ pub enum Command {
     SetGroups(u32),
     /// Moves a random broker group to random nodes, and cancels that.
     CancelMove,
+    /// Raises the feature level to that of the rehearsal.
+    RaiseLevel,
     /// Waits until the topology stays the same, no move is in progress or planned, and no node is silent or leaving.
     AwaitRest,
 }
@@ -102,6 +106,12 @@ impl Operator {
             }
             Command::SetGroups(count) => self.change(TopologyChange::SetBrokerGroups(count)).await,
             Command::CancelMove => self.cancel_move(&topology).await,
+            Command::RaiseLevel => {
+                let request = RaiseLevel { level: Some(FeatureLevel::REHEARSAL), dry_run: false };
+                self.send_request(|broker| async move { broker.calls().call(broker.node_id(), request).await })
+                    .await
+                    .map(drop)
+            }
             Command::AwaitRest => require(
                 is_unchanged
                     && silent.is_empty()

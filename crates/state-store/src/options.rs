@@ -1,7 +1,9 @@
 //! RocksDB options.
 
+use std::path::Path;
+
 use duolog_state::{TableId, keys};
-use rocksdb::{BlockBasedIndexType, BlockBasedOptions, ColumnFamilyDescriptor, DBCompressionType, Options};
+use rocksdb::{BlockBasedIndexType, BlockBasedOptions, ColumnFamilyDescriptor, DB, DBCompressionType, Options};
 
 use crate::StoreBudget;
 
@@ -15,13 +17,17 @@ const ARENA_BLOCK_BYTES: usize = 64 << 10;
 pub(crate) const WRITE_BUFFERS_MAX: u8 = 3;
 /// The Bloom filter of a producers' memtable.
 const MEMTABLE_FILTER_BYTES: usize = 64 << 10;
+/// The format of SST files. Snapshots carry them to older builds, so it must not follow the default of a newer RocksDB.
+const FORMAT_VERSION: i32 = 7;
 const OPEN_FILES_MAX: i32 = 256;
 const BACKGROUND_JOBS: i32 = 2;
 
 pub(crate) fn database(budget: &StoreBudget) -> Options {
-    // RocksDB would preallocate megabytes for each small file, which a full disk lacks. The option has no setter.
-    let mut options =
-        Options::default().get_options_from_string("allow_fallocate=false").expect("RocksDB knows the option");
+    // RocksDB would preallocate megabytes for each small file, which a full disk lacks, and write the host name into it.
+    // These options have no setters.
+    let mut options = Options::default()
+        .get_options_from_string("allow_fallocate=false;db_host_id=duolog")
+        .expect("RocksDB knows the options");
     options.create_if_missing(true);
     options.create_missing_column_families(true);
     // Tables must become durable together, because no write-ahead log can reconcile them.
@@ -51,6 +57,18 @@ pub(crate) fn tables(budget: &StoreBudget) -> Vec<ColumnFamilyDescriptor> {
     std::iter::once(default).chain(TableId::ALL.into_iter().map(descriptor)).collect()
 }
 
+/// [`tables`], and those that a newer build has created in `path`. RocksDB opens for writing only with all of them.
+pub(crate) fn tables_in(path: &Path, budget: &StoreBudget) -> Vec<ColumnFamilyDescriptor> {
+    let mut tables = tables(budget);
+    // If the database exists, opening it reports the same error.
+    for name in DB::list_cf(&Options::default(), path).unwrap_or_default() {
+        if tables.iter().all(|known| known.name() != name) {
+            tables.push(ColumnFamilyDescriptor::new(name, table_options(budget, None)));
+        }
+    }
+    tables
+}
+
 /// The length of the key prefix for which a memtable remembers its last insert position, in the tables that every
 /// batch or run writes. The next insert with that prefix starts there and does not search the whole skip list. A hint
 /// takes about 250 bytes of the memtable.
@@ -66,6 +84,7 @@ fn hint_bytes(table: TableId) -> Option<usize> {
 
 fn table_options(budget: &StoreBudget, hint_bytes: Option<usize>) -> Options {
     let mut blocks = BlockBasedOptions::default();
+    blocks.set_format_version(FORMAT_VERSION);
     blocks.set_block_cache(&budget.cache);
     // Index and filter blocks count against the budget as well.
     blocks.set_cache_index_and_filter_blocks(true);

@@ -73,7 +73,7 @@ impl RocksTables {
         if let Some(reason) = found.clone().filter(|reason| !is_unreadable(reason) || is_repeated(reason)) {
             return Err(StoreError::Corrupt { path: path.to_owned(), operation: "open", reason });
         }
-        let db = DB::open_cf_descriptors(&options::database(budget), path, options::tables(budget))
+        let db = DB::open_cf_descriptors(&options::database(budget), path, options::tables_in(path, budget))
             .map_err(|error| StoreError::rocks(path, "open", error))?;
         let store = Store::new(db, path, budget);
         let tables = Self { reader: RocksReader { store: Arc::new(store) }, deleted_rows: 0 };

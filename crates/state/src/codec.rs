@@ -1,12 +1,13 @@
 //! The encoding of table values and command bodies. No other module of this crate uses bincode.
 //!
 //! ```text
-//! byte 0      version of the type
+//! byte 0      the feature level at which it was written
 //! byte 1..    bincode 2, config::standard() (variable-length integers, little endian), through serde
 //! ```
 //!
-//! An unknown version is an error, and so are trailing bytes.
+//! An unsupported level is an error, and so are trailing bytes. The rehearsal level of tests inserts a length (u32, big endian) after byte 0.
 
+use duolog_types::FeatureLevel;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -17,45 +18,66 @@ const VALUE_BYTES_MAX: usize = 256 << 20;
 /// The initial capacity of an encoded value. It holds the two rows that a batch writes: its own and its producer's.
 const VALUE_BYTES_USUAL: usize = 144;
 
-/// A type that is stored or replicated.
+/// A type that is stored or replicated. If a level changes its fields, it overrides both methods.
 pub trait Versioned: Serialize + DeserializeOwned {
     /// Name of the type in errors.
     const NAME: &'static str;
-    /// The version that this build writes and reads.
-    const VERSION: u8;
+
+    /// Appends the value as a level has it.
+    fn write(&self, _level: FeatureLevel, bytes: &mut Vec<u8>) {
+        bincode::serde::encode_into_std_write(self, bytes, bincode::config::standard())
+            .expect("plain structs and enums always encode into memory");
+    }
+
+    /// The inverse of [`Self::write`].
+    ///
+    /// # Errors
+    /// `Undecodable` when the bytes are not exactly one value of the type.
+    fn read(_level: FeatureLevel, body: &[u8]) -> Result<Self, StateError> {
+        let config = bincode::config::standard().with_limit::<VALUE_BYTES_MAX>();
+        let (value, used) = bincode::serde::decode_from_slice(body, config)
+            .map_err(|error| undecodable::<Self>(decode_error(&error)))?;
+        if used != body.len() {
+            return Err(undecodable::<Self>(&format!("{} bytes follow the value", body.len() - used)));
+        }
+        Ok(value)
+    }
 }
 
-/// Encodes a value after its version byte.
-///
-/// # Panics
-/// If serde rejects the value, which none of our types causes.
+/// Encodes a value at a level.
 #[must_use]
-pub fn encode<T: Versioned>(value: &T) -> Vec<u8> {
+pub fn encode<T: Versioned>(value: &T, level: FeatureLevel) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(VALUE_BYTES_USUAL);
-    bytes.push(T::VERSION);
-    bincode::serde::encode_into_std_write(value, &mut bytes, bincode::config::standard())
-        .expect("plain structs and enums always encode into memory");
+    bytes.push(level.0);
+    value.write(level, &mut bytes);
+    #[cfg(feature = "test-util")]
+    if level == FeatureLevel::REHEARSAL {
+        let length = (bytes.len() as u32 - 1).to_be_bytes();
+        return [&bytes[..1], &length, &bytes[1..]].concat();
+    }
     bytes
 }
 
-/// Decodes a value and checks its version.
+/// Decodes a value of any level that this build supports.
 ///
 /// # Errors
-/// `UnknownVersion`; `Undecodable` when the bytes are not exactly one value of the type.
+/// `TooOld`; `Undecodable` when the bytes are not exactly one value of the type.
 pub fn decode<T: Versioned>(bytes: &[u8]) -> Result<T, StateError> {
-    let Some((&version, body)) = bytes.split_first() else {
-        return Err(undecodable::<T>("no bytes, expected a version byte"));
-    };
-    if version != T::VERSION {
-        return Err(StateError::UnknownVersion { what: T::NAME, found: version, expected: T::VERSION });
+    let (level, body) = split(bytes).ok_or_else(|| undecodable::<T>("no valid header"))?;
+    level.check(T::NAME)?;
+    T::read(level, body)
+}
+
+/// The level of an encoded value, and what [`Versioned::write`] has appended.
+pub(crate) fn split(bytes: &[u8]) -> Option<(FeatureLevel, &[u8])> {
+    let [level @ 1..=u8::MAX, body @ ..] = bytes else { return None };
+    let level = FeatureLevel(*level);
+    #[cfg(feature = "test-util")]
+    if level == FeatureLevel::REHEARSAL && level == FeatureLevel::highest() {
+        let (length, body) = body.split_first_chunk()?;
+        return (u32::from_be_bytes(*length) as usize == body.len()).then_some((level, body));
     }
-    let config = bincode::config::standard().with_limit::<VALUE_BYTES_MAX>();
-    let (value, used) =
-        bincode::serde::decode_from_slice(body, config).map_err(|error| undecodable::<T>(decode_error(&error)))?;
-    if used != body.len() {
-        return Err(undecodable::<T>(&format!("{} bytes follow the value", body.len() - used)));
-    }
-    Ok(value)
+    Some((level, body))
 }
 
 /// bincode displays its errors in debug format.
@@ -74,10 +96,9 @@ fn undecodable<T: Versioned>(reason: &str) -> StateError {
 }
 
 macro_rules! versioned {
-    ($($type:ty = $version:literal),+ $(,)?) => {
+    ($($type:ty),+ $(,)?) => {
         $(impl $crate::codec::Versioned for $type {
             const NAME: &'static str = stringify!($type);
-            const VERSION: u8 = $version;
         })+
     };
 }
@@ -94,7 +115,7 @@ mod tests {
         number: u64,
         words: Vec<String>,
     }
-    versioned!(Sample = 3);
+    versioned!(Sample);
 
     fn sample() -> Sample {
         Sample { number: 300, words: vec!["a".into(), "bc".into()] }
@@ -102,19 +123,21 @@ mod tests {
 
     #[test]
     fn values_round_trip() {
-        assert_eq!(decode::<Sample>(&encode(&sample())).unwrap(), sample());
+        assert_eq!(decode::<Sample>(&encode(&sample(), FeatureLevel::FIRST)).unwrap(), sample());
     }
 
     #[test]
-    fn unknown_version_error_shows_found_and_expected() {
-        let mut bytes = encode(&sample());
-        bytes[0] = 9;
-        assert_eq!(decode::<Sample>(&bytes).unwrap_err().to_string(), "Sample: unknown version 9, expected 3");
+    fn value_of_a_higher_level_is_rejected_and_cannot_pass_for_a_lower_one() {
+        let mut bytes = encode(&sample(), FeatureLevel::REHEARSAL);
+        let error = decode::<Sample>(&bytes).unwrap_err();
+        assert!(error.to_string().starts_with("Sample needs feature level") && !error.is_corruption(), "{error}");
+        bytes[0] = FeatureLevel::LATEST.0;
+        decode::<Sample>(&bytes).unwrap_err();
     }
 
     #[test]
     fn truncated_and_extended_values_are_rejected() {
-        let bytes = encode(&sample());
+        let bytes = encode(&sample(), FeatureLevel::FIRST);
         for length in 0..bytes.len() {
             decode::<Sample>(&bytes[..length]).unwrap_err();
         }

@@ -2,21 +2,15 @@
 
 use std::io;
 
+use duolog_types::feature_level::BuildTooOld;
 use duolog_types::{LogIndex, Term};
 
 /// The log or the tables are unusable and the replica must stop. These errors are never retried or worked around.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StateError {
-    /// A value carries a version that this build does not read.
-    #[error("{what}: unknown version {found}, expected {expected}")]
-    UnknownVersion {
-        /// The type of the value.
-        what: &'static str,
-        /// The version byte that was found.
-        found: u8,
-        /// The version that this build writes.
-        expected: u8,
-    },
+    /// A value has a level that this build does not read.
+    #[error(transparent)]
+    TooOld(#[from] BuildTooOld),
     /// A value cannot be decoded.
     #[error("{what}: cannot be decoded: {reason}")]
     Undecodable {
@@ -73,7 +67,7 @@ pub enum StateError {
 }
 
 impl StateError {
-    /// Whether stored data is corrupt. A newer version, a full disk and a bad entry are not corruption.
+    /// Whether stored data is corrupt. A higher level, a full disk and a bad entry are not corruption.
     #[must_use]
     pub fn is_corruption(&self) -> bool {
         matches!(self, Self::Corrupted(_) | Self::Undecodable { .. } | Self::BadKey { .. })

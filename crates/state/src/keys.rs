@@ -1,7 +1,7 @@
 //! Table keys. Numbers are big endian, so keys sort numerically.
 //!
 //! ```text
-//! meta            "applied" | "membership" | "run" | "bucket_epoch"
+//! meta            "applied" | "membership" | "run" | "bucket_epoch" | "feature_level"
 //! catalog         'c'                       cluster
 //!                 'v'                       catalog version
 //!                 'p'                       next producer id
@@ -78,6 +78,8 @@ pub const MEMBERSHIP: &[u8] = b"membership";
 pub const RUN: &[u8] = b"run";
 /// Meta: the bucket epoch of a data group.
 pub const BUCKET_EPOCH: &[u8] = b"bucket_epoch";
+/// Meta: the feature level of a broker group, unless it is the first.
+pub const FEATURE_LEVEL: &[u8] = b"feature_level";
 /// Catalog: the cluster.
 pub const CLUSTER: &[u8] = b"c";
 /// Catalog: the topology.

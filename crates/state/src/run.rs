@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use duolog_record::entry::{EntryHeader, Slot};
-use duolog_types::{Offset, Term, TopicPartition};
+use duolog_types::{FeatureLevel, Offset, Term, TopicPartition};
 use serde::{Deserialize, Serialize};
 
 use crate::StateError;
@@ -33,16 +33,16 @@ pub struct RunBarrier {
 }
 
 impl RunBarrier {
-    /// The body of an entry.
+    /// The body of an entry. It raises its broker group to `level`, which MUST NOT exceed the cluster's level.
     #[must_use]
-    pub fn encode(&self) -> Bytes {
-        Bytes::from(codec::encode(self))
+    pub fn encode(&self, level: FeatureLevel) -> Bytes {
+        Bytes::from(codec::encode(self, level))
     }
 
     /// Reads the body of an entry.
     ///
     /// # Errors
-    /// `UnknownVersion`, `Undecodable`.
+    /// `TooOld`, `Undecodable`.
     pub fn decode(body: &[u8]) -> Result<Self, StateError> {
         codec::decode(body)
     }
@@ -56,7 +56,7 @@ pub struct OpenRun {
     /// The number that the next entry must have.
     pub next_number: u64,
 }
-versioned!(RunBarrier = 1, OpenRun = 1);
+versioned!(RunBarrier, OpenRun);
 
 /// Why an entry is skipped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use duolog_checksum::crc32c;
 use duolog_record::TagFilter;
 use duolog_types::bucket::ObjectRef;
-use duolog_types::{TimestampMs, TopicPartition};
+use duolog_types::{FeatureLevel, TimestampMs, TopicPartition};
 use serde::{Deserialize, Serialize};
 
 use crate::codec::{self, versioned};
@@ -35,11 +35,12 @@ pub struct RunBatch {
 
 #[derive(Serialize, Deserialize)]
 struct RunIndex(Vec<(BatchRow, u32)>);
-versioned!(RunIndex = 1);
+versioned!(RunIndex);
 
 /// The runs of an object that is not uploaded yet.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct ObjectBuilder {
+    level: FeatureLevel,
     chunks: Vec<Bytes>,
     size_bytes: u64,
     runs: Vec<AddedRun>,
@@ -60,13 +61,20 @@ struct AddedRun {
 }
 
 impl ObjectBuilder {
+    /// An empty object of a broker group at this level.
+    #[must_use]
+    pub fn new(level: FeatureLevel) -> Self {
+        Self { level, chunks: Vec::new(), size_bytes: 0, runs: Vec::new() }
+    }
+
     /// Adds a run, unless it is empty.
     ///
     /// # Panics
     /// If the batches have a gap, or differ in size from their rows.
     pub fn push(&mut self, partition: TopicPartition, batches: Vec<RunBatch>) {
         let (Some(first), Some(last)) = (batches.first(), batches.last()) else { return };
-        let index = codec::encode(&RunIndex(batches.iter().map(|each| (each.batch.row, each.checks)).collect()));
+        let index =
+            codec::encode(&RunIndex(batches.iter().map(|each| (each.batch.row, each.checks)).collect()), self.level);
         let mut run = AddedRun {
             partition,
             first: first.batch,

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::TimestampMs;
+use crate::{FeatureLevel, TimestampMs};
 
 /// The name of a data object. Each upload attempt has its own, so an object is written once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -71,6 +71,8 @@ pub struct BackupSummary {
     pub with_uncommitted: bool,
     /// What it lacks, one sentence each.
     pub warnings: Vec<String>,
+    /// The level that a build needs to read it.
+    pub feature_level: FeatureLevel,
 }
 
 /// When the cluster writes backups, and how long it keeps them. The newest backup never expires.

@@ -2,6 +2,10 @@
 //!
 //! This crate uses no IO, clock or entropy. Its terms are defined in `docs/concepts/glossary.md`.
 
+// Cargo compiles this crate early, because nearly all others depend on it.
+#[cfg(not(target_os = "linux"))]
+compile_error!("Duolog builds and runs only on Linux. On this system, use its container image: see README.md.");
+
 mod access;
 pub mod allocation;
 mod broker_switch;
@@ -9,6 +13,7 @@ pub mod bucket;
 mod config;
 mod durability;
 mod endpoint;
+pub mod feature_level;
 mod group_config;
 mod hash;
 mod ids;
@@ -34,6 +39,7 @@ pub use broker_switch::BrokerSwitch;
 pub use config::{ConfigError, ConfigKey, ConfigSource, ConfigValue};
 pub use durability::{AckPoint, Durability, FlushMode, FlushPolicy, ReplicationMode, VisibilityPoint};
 pub use endpoint::{BrokerPorts, DEFAULT_LISTENER, Endpoint, HTTP_ADDRESSES_TAG, Protocol};
+pub use feature_level::FeatureLevel;
 pub use group_config::{
     AssignmentStrategy, ConsumptionMode, ConsumptionOrder, ConsumptionStart, GROUP_CONFIG_KEYS, GroupConfig,
     GroupTiming, RequestMode, RetryPolicy,

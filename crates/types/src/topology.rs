@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::endpoint::Endpoint;
 use crate::hash::fnv1a;
-use crate::{BrokerGroupId, NodeId};
+use crate::{BrokerGroupId, FeatureLevel, NodeId};
 
 /// The replication factors that a cluster can have. The first is the default.
 pub const REPLICATION_FACTORS: [u32; 2] = [3, 5];
@@ -233,6 +233,8 @@ pub struct Topology {
     pub next_replica_number: u32,
     /// The balancer's settings.
     pub balancer: BalancerSettings,
+    /// The cluster's level. Every member supports it.
+    pub feature_level: FeatureLevel,
 }
 
 impl Topology {

@@ -175,12 +175,14 @@ impl Call for SetPolicy {
 
 #[cfg(test)]
 mod tests {
+    use duolog_types::FeatureLevel;
     use duolog_types::bucket::{ObjectId, ObjectRef};
 
     use super::*;
 
     fn backups() -> [BackupSummary; 3] {
         [100, 200, 300].map(|time| BackupSummary {
+            feature_level: FeatureLevel::FIRST,
             id: time.to_string(),
             cluster_name: String::new(),
             prefix: String::new(),

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use duolog_state::Response;
 use duolog_state::command::{CatalogCommand, Command};
-use duolog_types::{BrokerGroupId, FlushPolicy};
+use duolog_types::{BrokerGroupId, FeatureLevel, FlushPolicy};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
@@ -28,7 +28,7 @@ impl<C: Clone> CommandBatch<C> {
     }
 
     pub(super) fn push(&mut self, command: C) {
-        self.size_bytes += (self.variant)(vec![command.clone()]).encode().len();
+        self.size_bytes += (self.variant)(vec![command.clone()]).encode(FeatureLevel::highest()).len();
         self.commands.push(command);
     }
 

@@ -8,7 +8,7 @@ use duolog_state::Response;
 use duolog_state::command::{CatalogCommand, Command, PartitionCommand};
 use duolog_state::rows::TopicRow;
 use duolog_state::{StateError, TableReader, reader};
-use duolog_types::{BrokerGroupId, FlushPolicy, Term, limits};
+use duolog_types::{BrokerGroupId, FeatureLevel, Term, limits};
 
 use crate::controller::Controller;
 use crate::controller::batch::CommandBatch;
@@ -46,7 +46,7 @@ async fn propose_first_entry(controller: &Controller, data_groups: Vec<BrokerGro
         data_groups,
         coordinator_slots: slots,
     });
-    match controller.replicas.system().group().propose_command(command.encode(), FlushPolicy::Now).await {
+    match controller.replicas.system().group().propose(&command).await {
         Ok((_, CommandResponse(Response::ClusterInitialized { .. }))) => tracing::info!("initialized the catalog"),
         Ok((_, other)) => tracing::error!(response = %other, "the catalog rejected its first entry"),
         Err(error) => tracing::info!(%error, "the catalog is not initialized yet; retrying"),
@@ -98,8 +98,11 @@ fn missing(
     Ok(commands)
 }
 
-/// Proposes commands in order, and waits until they are applied.
-async fn propagate(group: &Replica, commands: Vec<PartitionCommand>) -> Result<(), ProposeError> {
+/// Raises a group to the catalog's level, then proposes commands in order, and waits until they are applied.
+async fn propagate(group: &Replica, level: FeatureLevel, commands: Vec<PartitionCommand>) -> Result<(), ProposeError> {
+    if group.group().applied_level() < level {
+        group.group().propose(&Command::RaiseLevel(level)).await?;
+    }
     let mut commands = commands.into_iter().peekable();
     while commands.peek().is_some() {
         let mut batch = CommandBatch::new(Command::PartitionsBatch);
@@ -108,7 +111,7 @@ async fn propagate(group: &Replica, commands: Vec<PartitionCommand>) -> Result<(
         {
             batch.push(command);
         }
-        group.group().propose_command(batch.finish().encode(), FlushPolicy::Now).await?;
+        group.group().propose(&batch.finish()).await?;
     }
     Ok(())
 }
@@ -125,9 +128,12 @@ pub(crate) async fn reconcile(controller: Controller, group: Arc<Replica>) {
         let before = complete.take().filter(|(known, _)| Some(*known) == term);
         if let Some(term) = term {
             let delta = before.and_then(|(_, before)| controller.metadata.delta(&before, &image));
-            let commands = missing(&image, &*controller.replicas.system().tables(), &group, delta);
-            match commands {
-                Ok(commands) => match propagate(&group, commands).await {
+            let changes = {
+                let system = controller.replicas.system().tables();
+                reader::feature_level(&*system).and_then(|level| Ok((level, missing(&image, &*system, &group, delta)?)))
+            };
+            match changes {
+                Ok((level, commands)) => match propagate(&group, level, commands).await {
                     Ok(()) => {
                         controller.reconciled.raise(group.id(), image.version);
                         complete = Some((term, image));

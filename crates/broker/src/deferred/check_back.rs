@@ -14,7 +14,7 @@ use duolog_state::command::{CheckBack, CheckOutcome, Command, DeferredCommand};
 use duolog_state::keys::TimerKind;
 use duolog_state::reader;
 use duolog_state::rows::{DeferredRow, DeferredState};
-use duolog_types::{FlushPolicy, TimestampMs, TopicPartition};
+use duolog_types::{TimestampMs, TopicPartition};
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
@@ -76,7 +76,7 @@ async fn run_round(service: &DeferredService, replica: &Replica) -> ItemResult<u
     let outcomes = results.into_iter().map(|result| result.unwrap_or(CheckOutcome::Failed));
     let checks = due.iter().zip(outcomes).map(|(due, outcome)| (due.reschedule(outcome, now), outcome)).collect();
     let command = Command::Deferred(DeferredCommand::RecordChecks { checks });
-    match timeout(TIMEOUT, replica.group().propose_command(command.encode(), FlushPolicy::Now)).await {
+    match timeout(TIMEOUT, replica.group().propose(&command)).await {
         Ok(Ok(_)) => Ok(due.len()),
         Ok(Err(_)) | Err(_) => Err(outcome_unknown()),
     }

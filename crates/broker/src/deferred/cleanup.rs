@@ -7,7 +7,7 @@ use duolog_replication::CommandResponse;
 use duolog_state::command::{Command, DeferredCommand};
 use duolog_state::keys::TimerKind;
 use duolog_state::{Response, StateError, reader};
-use duolog_types::{FlushPolicy, TimestampMs};
+use duolog_types::TimestampMs;
 
 use crate::replica::Replica;
 
@@ -54,7 +54,7 @@ fn next_command(
 /// Returns whether anything was deleted.
 async fn propose(replica: &Replica, command: DeferredCommand) -> bool {
     let command = Command::Deferred(command);
-    match replica.group().propose_command(command.encode(), FlushPolicy::Now).await {
+    match replica.group().propose(&command).await {
         Ok((_, CommandResponse(response))) => response == Response::Ok,
         Err(error) => {
             tracing::debug!(broker_group = %replica.id(), %error, "failed to delete expired half and delayed messages");

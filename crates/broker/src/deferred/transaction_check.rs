@@ -20,7 +20,7 @@ use duolog_state::command::{CheckBack, Command, DeferredCommand};
 use duolog_state::keys::TimerKind;
 use duolog_state::rows::{DeferredRow, DeferredState};
 use duolog_state::{Response, reader};
-use duolog_types::{BrokerGroupId, FlushPolicy, TimestampMs};
+use duolog_types::{BrokerGroupId, TimestampMs};
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::time::timeout;
@@ -194,7 +194,7 @@ async fn propose(
     }
     let next = due.iter().map(|check| check.next).min();
     let command = Command::Deferred(command(due));
-    let proposed = timeout(PROPOSE_TIMEOUT, replica.group().propose_command(command.encode(), FlushPolicy::Now)).await;
+    let proposed = timeout(PROPOSE_TIMEOUT, replica.group().propose(&command)).await;
     // The clock may have been set back since the last scan.
     next.into_iter().for_each(|next| replica.timers().check_backs.lower_to(next));
     let proposed = proposed.map_err(|_| BrokerError::RequestTimedOut("no quorum in time".to_owned()))?;

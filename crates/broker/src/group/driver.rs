@@ -315,7 +315,7 @@ impl Driver {
     /// Submits a proposal to Raft, after all earlier ones.
     async fn propose(&mut self, GroupProposal { id, command }: GroupProposal) {
         let term = self.term.expect("the machine proposes only while it leads");
-        let body = entry(command.clone(), self.replica.clock().now()).encode();
+        let body = entry(command.clone(), self.replica.clock().now()).encode(self.replica.group().feature_level());
         if body.len() > COMMAND_BYTES_MAX {
             let result = Err(ProposalFailure::TooLarge);
             self.outcomes.push_back(Box::pin(std::future::ready(Outcome { id, command, result })));

@@ -187,7 +187,8 @@ async fn truncate_offset(
     truncation: OffsetTruncation,
 ) -> ItemResult<CommittedOffset> {
     let (group, partition) = (truncation.group.clone(), truncation.partition);
-    let body = Command::Groups(GroupCommand::TruncateOffset(truncation)).encode();
+    let body =
+        Command::Groups(GroupCommand::TruncateOffset(truncation)).encode(coordinator.replica.group().feature_level());
     let proposal = duolog_replication::Proposal::command(body);
     let unknown = || BrokerError::CoordinatorNotAvailable;
     let proposed = coordinator.replica.group().propose_as(term, proposal).await.map_err(|_| unknown())?;
@@ -209,7 +210,7 @@ mod tests {
     use duolog_state::command::PartitionCommand;
     use duolog_state::run::RunBarrier;
     use duolog_state::{AppliedEntry, Machine, MemoryTables};
-    use duolog_types::{Durability, LogIndex, TimestampMs, TopicConfig, TopicId};
+    use duolog_types::{Durability, FeatureLevel, LogIndex, TimestampMs, TopicConfig, TopicId};
 
     use super::*;
     use crate::group::epoch_check::{EpochBound, is_stale};
@@ -227,7 +228,7 @@ mod tests {
         let base_offset = Offset(base_offset);
         let meta = BatchMeta { partition: TP, base_offset, durability, flags: 0, log_append_time: None };
         entry.push(meta, &batch.build().unwrap());
-        let barrier = (term, EntryKind::RunBarrier, RunBarrier { term, run }.encode());
+        let barrier = (term, EntryKind::RunBarrier, RunBarrier { term, run }.encode(FeatureLevel::LATEST));
         [barrier, (term, EntryKind::Batches, entry.finish())]
     }
 
@@ -238,7 +239,7 @@ mod tests {
             partitions: vec![0],
             config: TopicConfig::default(),
         });
-        let mut entries = vec![(Term(1), EntryKind::Command, upsert.encode())];
+        let mut entries = vec![(Term(1), EntryKind::Command, upsert.encode(FeatureLevel::LATEST))];
         entries.extend(batch_of_term(1, 0, 10));
         entries.extend(batch_of_term(3, 10, 5));
         let log: Vec<_> = (0..)

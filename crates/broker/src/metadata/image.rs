@@ -380,7 +380,7 @@ impl PartitionLocation {
 mod tests {
     use duolog_state::command::{Command, PartitionCommand};
     use duolog_state::{AppliedEntry, EntryKind, Machine, MemoryTables, TableId, TableWriter, WriteSet, codec, keys};
-    use duolog_types::{LogIndex, ReplicationMode, Term, TimestampMs, TopicConfig};
+    use duolog_types::{FeatureLevel, LogIndex, ReplicationMode, Term, TimestampMs, TopicConfig};
 
     use super::*;
 
@@ -398,7 +398,11 @@ mod tests {
                 created: TimestampMs(1),
                 version: 1,
             };
-            rows.put(TableId::Catalog, keys::catalog_topic(TopicId([id; 16])), codec::encode(&row));
+            rows.put(
+                TableId::Catalog,
+                keys::catalog_topic(TopicId([id; 16])),
+                codec::encode(&row, FeatureLevel::LATEST),
+            );
         }
         tables.write(&rows).unwrap();
         tables
@@ -428,7 +432,7 @@ mod tests {
         let (partitions, catalog_version) = (vec![0], 5);
         let upsert =
             PartitionCommand::UpsertTopic { topic_id: id, catalog_version, partitions, config: config("sync") };
-        let body = Command::Partitions(upsert).encode();
+        let body = Command::Partitions(upsert).encode(FeatureLevel::LATEST);
         let mut hosting = Machine::open(MemoryTables::new()).unwrap();
         hosting.apply(&[AppliedEntry { index: LogIndex(0), term: Term(1), kind: EntryKind::Command, body }]).unwrap();
         for (version, expected) in

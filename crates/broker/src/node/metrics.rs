@@ -9,7 +9,7 @@ use duolog_replication::admin::{AlertKind, BalanceReport};
 use duolog_replication::{CleanerStatus, DiskState, UnfitReason};
 use duolog_state::reader;
 use duolog_state::rows::CheckBackCounts;
-use duolog_types::{BrokerGroupId, Durability, LatencyCounts, Offset, TopicPartition};
+use duolog_types::{BrokerGroupId, Durability, FeatureLevel, LatencyCounts, Offset, TopicPartition};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType::{self, Counter, Gauge, Histogram};
@@ -251,6 +251,8 @@ impl Broker {
             ("node_read_only", "1 while the disk is nearly full.", u64::from(space.state != DiskState::Writable)),
             ("node_lite_subscriptions", "Subscriptions to lite topics.", self.0.pop.lite_subscription_count() as u64),
             ("node_refilling_replicas", "Lost replicas that wait for a refill.", cluster.refilling().len() as u64),
+            ("feature_level", "The cluster's feature level.", cluster.topology().feature_level.0.into()),
+            ("feature_level_highest", "The highest feature level of this build.", FeatureLevel::highest().0.into()),
             ("node_drained", "1 while the node is drained of leaderships.", u64::from(cluster.is_drained())),
         ] {
             family(encoder, name, Gauge, help, [(Labels::new(), value)])?;

@@ -13,7 +13,7 @@ use duolog_replication::{CommandResponse, DiskState};
 use duolog_state::command::{Command, Rewrite};
 use duolog_state::rows::TopicRow;
 use duolog_state::{Response, StateError, reader};
-use duolog_types::{FlushPolicy, TopicPartition};
+use duolog_types::TopicPartition;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::error::BrokerError;
@@ -121,8 +121,7 @@ async fn compact(
 }
 
 async fn propose(replica: &Replica, rewrite: Rewrite) -> Result<(), Stopped> {
-    let proposed = replica.group().propose_command(Command::Rewrite(rewrite).encode(), FlushPolicy::Now);
-    match tokio::time::timeout(PROPOSAL_TIMEOUT, proposed).await {
+    match tokio::time::timeout(PROPOSAL_TIMEOUT, replica.group().propose(&Command::Rewrite(rewrite))).await {
         Ok(Ok((_, CommandResponse(Response::Ok)))) => Ok(()),
         Ok(Ok((_, CommandResponse(response)))) => Err(Stopped::NotApplied(response)),
         Ok(Err(_)) => Err(replica.not_leader().into()),

@@ -6,7 +6,7 @@
 use duolog_replication::{CommandResponse, ProposeError};
 use duolog_state::command::{Command, PartitionCommand, TierCommand};
 use duolog_state::{Response, StateError, TableReader, reader};
-use duolog_types::{FlushPolicy, Offset, TopicPartition};
+use duolog_types::{Offset, TopicPartition};
 
 use crate::replica::Replica;
 
@@ -39,8 +39,7 @@ pub(crate) async fn advance(
             Start::Log => Command::Partitions(PartitionCommand::AdvanceLogStart { partition, offset: to }),
             Start::Local => Command::Tier(TierCommand::AdvanceLocalStart { partition, offset: to }),
         };
-        let (_, CommandResponse(response)) =
-            replica.group().propose_command(command.encode(), FlushPolicy::Now).await?;
+        let (_, CommandResponse(response)) = replica.group().propose(&command).await?;
         if to == offset || !matches!(response, Response::LogStart { .. } | Response::Ok) {
             return Ok(response);
         }

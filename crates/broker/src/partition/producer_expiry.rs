@@ -14,7 +14,7 @@ use duolog_replication::blocking;
 use duolog_state::command::{Command, PartitionCommand};
 use duolog_state::rows::ProducerRow;
 use duolog_state::{StateError, reader};
-use duolog_types::{FlushPolicy, Offset, ProducerId, TimestampMs, TopicPartition};
+use duolog_types::{Offset, ProducerId, TimestampMs, TopicPartition};
 
 use crate::replica::Replica;
 
@@ -88,7 +88,7 @@ fn expired(
 
 async fn propose(replica: &Replica, commands: Vec<Command>) {
     for command in commands {
-        if let Err(error) = replica.group().propose_command(command.encode(), FlushPolicy::Now).await {
+        if let Err(error) = replica.group().propose(&command).await {
             tracing::debug!(broker_group = %replica.id(), %error, "failed to expire idle producers");
             return;
         }

@@ -129,7 +129,7 @@ pub(super) fn copy(record: Record, now: TimestampMs) -> ItemResult<Bytes> {
 mod tests {
     use duolog_state::rows::CatalogTopic;
     use duolog_state::{MemoryTables, TableId, TableWriter, WriteSet, codec, keys};
-    use duolog_types::{TopicConfig, TopicId};
+    use duolog_types::{FeatureLevel, TopicConfig, TopicId};
 
     use super::*;
 
@@ -146,7 +146,11 @@ mod tests {
                 created: TimestampMs(1),
                 version: 1,
             };
-            rows.put(TableId::Catalog, keys::catalog_topic(TopicId(number.to_be_bytes())), codec::encode(&row));
+            rows.put(
+                TableId::Catalog,
+                keys::catalog_topic(TopicId(number.to_be_bytes())),
+                codec::encode(&row, FeatureLevel::LATEST),
+            );
         }
         tables.write(&rows).unwrap();
         MetadataImage::read(&tables, &MetadataImage::default()).unwrap()

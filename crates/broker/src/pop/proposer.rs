@@ -40,7 +40,7 @@ pub(crate) async fn run(replica: Arc<Replica>, mut submitted: mpsc::UnboundedRec
 
 /// Returns whether the updates were applied; `false` as soon as the term ends.
 async fn propose(replica: &Replica, queue_epoch: QueueEpoch, updates: Vec<PopUpdate>) -> bool {
-    let body = Command::Pop(updates).encode();
+    let body = Command::Pop(updates).encode(replica.group().feature_level());
     let retry_until = Instant::now() + RETRY_MAX;
     loop {
         let proposal = Proposal::command(body.clone());

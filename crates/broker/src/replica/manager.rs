@@ -118,7 +118,11 @@ impl ReplicaManager {
         flush: FlushPolicy,
         deadline: Instant,
     ) -> ItemResult<Response> {
-        match self.cluster.propose(group, command.encode(), flush, deadline.into_std()).await {
+        match self
+            .cluster
+            .propose(group, command.encode(self.cluster.feature_level(group)), flush, deadline.into_std())
+            .await
+        {
             Ok((_, response)) => Ok(response.0),
             Err(ProposeError::NotLeader { .. }) => Err(BrokerError::LeaderNotAvailable),
             Err(ProposeError::Unknown(reason)) => Err(BrokerError::RequestTimedOut(reason)),

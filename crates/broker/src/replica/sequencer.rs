@@ -322,7 +322,11 @@ impl Task {
     }
 
     async fn propose_barrier(&mut self, barrier: RunBarrier) {
-        let proposal = Proposal { kind: EntryKind::RunBarrier, flush: FlushPolicy::Now, body: barrier.encode() };
+        let proposal = Proposal {
+            kind: EntryKind::RunBarrier,
+            flush: FlushPolicy::Now,
+            body: barrier.encode(self.replica.group().feature_level()),
+        };
         match self.replica.group().propose_as(barrier.term, proposal).await {
             Ok(receiver) => self.outcomes.push(Box::pin(async move {
                 let opened = match receiver.await.map(outcome) {

@@ -16,7 +16,7 @@ use duolog_state::{
 use duolog_state_store::{RocksFiles, RocksReader, RocksTables, StoreBudget};
 use duolog_types::bucket::{BucketState, ObjectRef};
 use duolog_types::topology::Topology;
-use duolog_types::{BatchLocation, BrokerGroupId, LogIndex};
+use duolog_types::{BatchLocation, BrokerGroupId, FeatureLevel, LogIndex};
 
 /// More released ranges than this are merged into one.
 const RELEASED_RANGES_MAX: usize = 4_096;
@@ -135,6 +135,10 @@ impl<T: StoredTables> ReplicatedState for StoredState<T> {
     fn topology(&self) -> Arc<Topology> {
         // If the tables are unreadable, the replica fails on its next entry.
         Arc::new(reader::topology(self.machine.tables()).unwrap_or_default())
+    }
+
+    fn feature_level(&self) -> FeatureLevel {
+        self.machine.feature_level()
     }
 
     fn bucket_state(&self) -> io::Result<BucketState> {

@@ -13,7 +13,7 @@ use duolog_replication::CommandResponse;
 use duolog_state::Response;
 use duolog_state::command::{Command, TierCommand};
 use duolog_state::rows::RunRow;
-use duolog_types::{FlushPolicy, TopicPartition};
+use duolog_types::TopicPartition;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -161,14 +161,13 @@ async fn upload(
 async fn commit(replica: &Replica, runs: Vec<(TopicPartition, RunRow)>) -> Result<(), String> {
     let object = runs[0].1.object.id;
     let command = Command::Tier(TierCommand::CommitUpload { runs });
-    let response =
-        match timeout(COMMIT_TIMEOUT, replica.group().propose_command(command.encode(), FlushPolicy::Now)).await {
-            Ok(Ok((_, CommandResponse(response)))) => response,
-            Ok(Err(error)) => return Err(format!("the upload of object {object} was not committed: {error}")),
-            Err(_) => {
-                return Err(format!("the upload of object {object} was not committed: the broker group has no quorum"));
-            }
-        };
+    let response = match timeout(COMMIT_TIMEOUT, replica.group().propose(&command)).await {
+        Ok(Ok((_, CommandResponse(response)))) => response,
+        Ok(Err(error)) => return Err(format!("the upload of object {object} was not committed: {error}")),
+        Err(_) => {
+            return Err(format!("the upload of object {object} was not committed: the broker group has no quorum"));
+        }
+    };
     // A run is also skipped if its records were deleted meanwhile, which is no failure.
     let epoch = duolog_state::reader::bucket_epoch(&*replica.tables()).map_err(|error| error.to_string())?;
     if response == Response::Unchanged && object.is_fenced(epoch) {

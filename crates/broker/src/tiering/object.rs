@@ -22,7 +22,7 @@ const OBJECT_RUNS_MAX: usize = 4_096;
 /// Takes the runs of the next object from a backlog. It drops a partition that it cannot read, and sets `unreadable` then.
 pub(super) async fn read(replica: &Replica, backlog: &mut Backlog, unreadable: &mut Option<String>) -> ObjectBuilder {
     let fill = || {
-        let (mut object, mut previous) = (ObjectBuilder::default(), None);
+        let (mut object, mut previous) = (ObjectBuilder::new(replica.group().feature_level()), None);
         while object.size_bytes() < OBJECT_BYTES
             && object.run_count() < OBJECT_RUNS_MAX
             && let Some(pending) = backlog.take_next()

@@ -11,7 +11,7 @@ use duolog_replication::{CommandResponse, Proposal, outcome};
 use duolog_state::command::{Command, TransactionAction, TransactionCommand, TransactionResult};
 use duolog_state::rows::TransactionRow;
 use duolog_state::{Response, StateError, reader};
-use duolog_types::{FlushPolicy, Term, TimestampMs, TransactionOutcome, TransactionalId};
+use duolog_types::{Term, TimestampMs, TransactionOutcome, TransactionalId};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -122,7 +122,8 @@ impl<'a> Driver<'a> {
 
     async fn propose(&mut self, queued: Vec<QueuedUpdate>) {
         let (updates, waiters) = queued.into_iter().map(|(update, reply)| (update.clone(), (update.id, reply))).unzip();
-        let body = Command::Transactions(TransactionCommand::Update(updates)).encode();
+        let body = Command::Transactions(TransactionCommand::Update(updates))
+            .encode(self.shard.replica.group().feature_level());
         let proposal = Proposal::command(body);
         let Ok(receiver) = self.shard.replica.group().propose_as(self.term, proposal).await else { return };
         self.entries.push(Box::pin(async move {
@@ -206,10 +207,10 @@ impl<'a> Driver<'a> {
             .filter(|(_, row)| row.pending.is_empty() && is_older(row.ended_at, settings.producer_id_expiration_ms));
         let seen: Vec<_> = idle.map(|(id, row)| (id, row.ended)).take(EXPIRED_MAX).collect();
         if !seen.is_empty() {
-            let command = Command::Transactions(TransactionCommand::ExpireOffsetProducers(seen)).encode();
+            let command = Command::Transactions(TransactionCommand::ExpireOffsetProducers(seen));
             self.maintenance.push(Box::pin(async move {
                 // The next scan retries.
-                let _ = replica.group().propose_command(command, FlushPolicy::Now).await;
+                let _ = replica.group().propose(&command).await;
             }));
         }
         Ok(())

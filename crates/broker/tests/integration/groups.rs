@@ -14,7 +14,7 @@ use duolog_record::group::{CommittedOffset, OffsetCommit};
 use duolog_replication::Proposal;
 use duolog_state::EntryKind;
 use duolog_state::command::{Command, GroupCommand};
-use duolog_types::{BrokerGroupId, FlushPolicy, LeaderEpoch, Offset, TimestampMs, TopicPartition};
+use duolog_types::{BrokerGroupId, FeatureLevel, FlushPolicy, LeaderEpoch, Offset, TimestampMs, TopicPartition};
 
 fn join_of(group: &str) -> JoinRequest {
     JoinRequest {
@@ -275,7 +275,7 @@ fn coordinator_with_stale_metadata_never_reports_missing_offset() {
         commit_timestamp: TimestampMs(1),
     };
     let commit = OffsetCommit { group: GroupId("g".to_owned()), offsets: vec![(partition, committed)] };
-    let body = Command::Groups(GroupCommand::CommitOffsets(commit)).encode();
+    let body = Command::Groups(GroupCommand::CommitOffsets(commit)).encode(FeatureLevel::LATEST);
     for group in (1..).map_while(|id| node.broker.replication().group(BrokerGroupId(id))) {
         let proposal = Proposal { kind: EntryKind::Command, flush: FlushPolicy::Now, body: body.clone() };
         node.runtime.block_on(async {

@@ -15,7 +15,7 @@ use duolog_types::TransactionOutcome::{Abort, Commit};
 use duolog_types::TransactionVersion::V2;
 use duolog_types::bucket::BackupSummary;
 use duolog_types::{
-    BrokerGroupId, FlushPolicy, Offset, ProducerIdentity, TimestampMs, TopicPartition, TransactionalId,
+    BrokerGroupId, FeatureLevel, FlushPolicy, Offset, ProducerIdentity, TimestampMs, TopicPartition, TransactionalId,
 };
 
 use crate::bucket::MemoryStore;
@@ -142,7 +142,7 @@ fn commit_without_marker(node: &Node, producer: ProducerIdentity) {
         new_producer_id: Some(producer.id),
         action,
     });
-    let command = Command::Transactions(TransactionCommand::Update(updates.into())).encode();
+    let command = Command::Transactions(TransactionCommand::Update(updates.into())).encode(FeatureLevel::LATEST);
     let group = node.broker.replication().group(DATA_GROUP).unwrap();
     node.runtime.block_on(group.propose_command(command, FlushPolicy::Now)).unwrap();
 }

@@ -1,4 +1,4 @@
-//! `duolog cluster`: status, health, membership, balancing, cleaning and recovery.
+//! `duolog cluster`: status, health, membership, balancing, upgrades, cleaning and recovery.
 
 mod add_node;
 mod alter;
@@ -13,6 +13,7 @@ mod producers;
 mod recover;
 mod remove_node;
 mod status;
+mod upgrade;
 pub(crate) mod verify;
 
 use anyhow::{Context, ensure};
@@ -47,6 +48,8 @@ pub enum ClusterCommand {
     Balancer(balancer::BalancerCommand),
     /// Adds broker groups, or changes the replication factor.
     Alter(alter::AlterCommand),
+    /// Shows the feature levels, or raises the level once every node runs a new version.
+    Upgrade(upgrade::UpgradeCommand),
     /// Frees all reclaimable disk space now, and sorts the retained records by partition.
     Clean(clean::CleanCommand),
     /// Releases the power-loss guard of a node that cannot catch up because the other nodes are permanently lost.
@@ -69,6 +72,7 @@ impl ClusterCommand {
             Self::Drain(command) => run::block_on(drain::run(command))?,
             Self::Balancer(command) => run::block_on(balancer::run(command))?,
             Self::Alter(command) => run::block_on(alter::run(command))?,
+            Self::Upgrade(command) => run::block_on(upgrade::run(command))?,
             Self::Clean(command) => run::block_on(clean::run(command))?,
             Self::Recover(command) => run::block_on(recover::run(command))?,
         }

@@ -14,8 +14,8 @@ use duolog_state::run::RunBarrier;
 use duolog_state::{AppliedEntry, EntryKind, Machine, MemoryTables, Response, StateError};
 use duolog_types::TransactionOutcome::{Abort, Commit};
 use duolog_types::{
-    Durability, LeaderEpoch, LogIndex, Offset, ProducerEpoch, ProducerId, ProducerIdentity, Term, TimestampMs,
-    TopicConfig, TopicId, TopicPartition, TransactionNumber, TransactionOutcome,
+    Durability, FeatureLevel, LeaderEpoch, LogIndex, Offset, ProducerEpoch, ProducerId, ProducerIdentity, Term,
+    TimestampMs, TopicConfig, TopicId, TopicPartition, TransactionNumber, TransactionOutcome,
 };
 use proptest::prelude::*;
 
@@ -41,11 +41,11 @@ impl Log {
         let machine = Machine::open(MemoryTables::new()).unwrap();
         let mut log =
             Self { machine, bodies: Vec::new(), next_number: 0, now: 1_000, late_ms: 0, key_map_bytes: 32 << 20 };
-        log.apply(EntryKind::RunBarrier, RunBarrier { term: Term(1), run: 0 }.encode());
+        log.apply(EntryKind::RunBarrier, RunBarrier { term: Term(1), run: 0 }.encode(FeatureLevel::LATEST));
         let config = TopicConfig::new(configs.iter().copied().chain([("cleanup.policy", "compact")])).unwrap();
         let partitions = vec![TP.partition];
         let upsert = PartitionCommand::UpsertTopic { topic_id: TP.topic, catalog_version: 1, partitions, config };
-        log.apply(EntryKind::Command, Command::Partitions(upsert).encode());
+        log.apply(EntryKind::Command, Command::Partitions(upsert).encode(FeatureLevel::LATEST));
         log
     }
 
@@ -145,7 +145,10 @@ impl Log {
             let step = compaction.step(self.machine.tables(), now, |row| Ok::<_, StateError>(self.read(row))).unwrap();
             if let Some(rewrite) = step.rewrite {
                 passes += usize::from(rewrite.progress.is_some());
-                assert_eq!(self.apply(EntryKind::Command, Command::Rewrite(rewrite).encode()), Response::Ok);
+                assert_eq!(
+                    self.apply(EntryKind::Command, Command::Rewrite(rewrite).encode(FeatureLevel::LATEST)),
+                    Response::Ok
+                );
             }
             if step.is_last {
                 break;
@@ -277,7 +280,7 @@ fn a_stale_or_invalid_rewrite_changes_nothing() {
     let mut delete = |offset, term, read_at| {
         let mut rewrite = Rewrite::new(TP, Term(term), read_at);
         rewrite.delete(Offset(offset));
-        log.apply(EntryKind::Command, Command::Rewrite(rewrite).encode())
+        log.apply(EntryKind::Command, Command::Rewrite(rewrite).encode(FeatureLevel::LATEST))
     };
     assert_eq!([delete(0, 1, before), delete(0, 0, LogIndex(99))], [Response::Unchanged, Response::Unchanged]);
     assert!(matches!(delete(2, 1, LogIndex(99)), Response::Invalid(_)));

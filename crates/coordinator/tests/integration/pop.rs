@@ -12,7 +12,9 @@ use duolog_record::group::GroupId;
 use duolog_state::command::{Command, PartitionCommand};
 use duolog_state::reader;
 use duolog_state::{AppliedEntry, EntryKind, Machine, MemoryTables};
-use duolog_types::{DeliveryId, LogIndex, Offset, Term, TimestampMs, TopicConfig, TopicId, TopicPartition};
+use duolog_types::{
+    DeliveryId, FeatureLevel, LogIndex, Offset, Term, TimestampMs, TopicConfig, TopicId, TopicPartition,
+};
 use proptest::prelude::*;
 
 const TP: TopicPartition = TopicPartition { topic: TopicId([7; 16]), partition: 3 };
@@ -128,7 +130,7 @@ impl World {
             index: LogIndex(self.index),
             term: Term(1),
             kind: EntryKind::Command,
-            body: command.encode(),
+            body: command.encode(FeatureLevel::LATEST),
         };
         self.index += 1;
         self.machine.apply(&[entry]).unwrap();

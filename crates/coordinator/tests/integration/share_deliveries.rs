@@ -10,7 +10,7 @@ use duolog_record::group::GroupId;
 use duolog_state::command::{Command, PartitionCommand};
 use duolog_state::{AppliedEntry, EntryKind, Machine, MemoryTables, reader};
 use duolog_types::{
-    LogIndex, Offset, RetryPolicy, ShareConfig, Term, TimestampMs, TopicConfig, TopicId, TopicPartition,
+    FeatureLevel, LogIndex, Offset, RetryPolicy, ShareConfig, Term, TimestampMs, TopicConfig, TopicId, TopicPartition,
 };
 use proptest::prelude::*;
 
@@ -51,7 +51,7 @@ impl World {
             index: LogIndex(self.index),
             term: Term(1),
             kind: EntryKind::Command,
-            body: command.encode(),
+            body: command.encode(FeatureLevel::LATEST),
         };
         self.index += 1;
         self.machine.apply(&[entry]).unwrap();

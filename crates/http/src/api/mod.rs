@@ -11,6 +11,7 @@ mod nodes;
 mod quotas;
 mod session;
 mod transactions;
+mod upgrade;
 mod users;
 
 use axum::http::header;
@@ -24,6 +25,7 @@ pub(super) fn add(routes: &mut Routes) {
     cluster::add(routes);
     nodes::add(routes);
     balancer::add(routes);
+    upgrade::add(routes);
     backups::add(routes);
     diagnostics::add(routes);
     durability::add(routes);

@@ -7,6 +7,7 @@ mod membership;
 mod node;
 mod status;
 mod topology;
+mod upgrade;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +20,7 @@ pub use self::node::{Clean, DescribeCleaners, Drain, Recover, TransferToPreferre
 pub(crate) use self::status::group_status;
 pub use self::status::{GroupStatus, ReplicaStatus};
 pub use self::topology::{ChangeTopology, DescribeBalance};
+pub use self::upgrade::{DescribeLevels, Levels, NodeLevels, RaiseLevel};
 use crate::cluster::Shared;
 use crate::cluster::calls::{CallError, CallOptions, CallService, Calls};
 pub use crate::model::balancer::{AlertKind, BalanceAlert, BalanceReport, MoveStatus, NodeLoad, TopologyChange};
@@ -36,6 +38,9 @@ pub(crate) fn register(calls: &Calls) {
     calls.register::<DescribeCleaners>(&service);
     calls.register::<Clean>(&service);
     calls.register::<Recover>(&service);
+    calls.register::<upgrade::DescribeNodeLevels>(&service);
+    calls.register::<DescribeLevels>(&service);
+    calls.register::<RaiseLevel>(&service);
 }
 
 /// Serves the admin calls of a node.

@@ -2,15 +2,15 @@
 //!
 //! Admission only registers the node in the topology. The balancer then gives it replicas, under new replica ids.
 
-use duolog_types::NodeId;
 use duolog_types::topology::Topology;
+use duolog_types::{FeatureLevel, NodeId};
 use futures_util::future::join_all;
 use tonic::Status;
 
 use crate::cluster::Shared;
 use crate::cluster::topology::TopologyError;
 use crate::model::type_config::Member;
-use crate::transport::client;
+use crate::transport::{client, codec};
 
 /// Why a node was not admitted.
 #[derive(Debug, thiserror::Error)]
@@ -57,7 +57,7 @@ pub(crate) async fn admit(shared: &Shared, node: NodeId, member: Member) -> Resu
     if checked.is_member(node, &member.incarnation) {
         return Ok(());
     }
-    check_identity(shared, node, &member).await?;
+    let highest = check_identity(shared, node, &member).await?;
     let previous = checked.nodes.get(&node).map(|record| &record.member);
     if let Some(previous) = previous {
         check_replaceable(shared, &checked, node, previous).await?;
@@ -67,6 +67,12 @@ pub(crate) async fn admit(shared: &Shared, node: NodeId, member: Member) -> Resu
         let has_changed = current != previous && !topology.is_member(node, &member.incarnation);
         if has_changed || topology.departed.contains_key(&member.incarnation) {
             return Err(format!("the cluster's record of node {node} has changed meanwhile; retry"));
+        }
+        if highest < topology.feature_level {
+            return Err(format!(
+                "node {node} does not support feature level {}: start it with a newer version",
+                topology.feature_level
+            ));
         }
         topology.register(node, member.clone());
         if shared.system().injected_bugs().reused_replica_ids() {
@@ -83,8 +89,8 @@ pub(crate) async fn admit(shared: &Shared, node: NodeId, member: Member) -> Resu
     Ok(())
 }
 
-/// Checks that the node runs at the address that it has announced.
-async fn check_identity(shared: &Shared, node: NodeId, announced: &Member) -> Result<(), AdmissionError> {
+/// Checks that the node runs at the address that it has announced. Returns the highest level of its build.
+async fn check_identity(shared: &Shared, node: NodeId, announced: &Member) -> Result<FeatureLevel, AdmissionError> {
     let reply = client::probe(shared.dialer.connect(node, announced), Default::default()).await.map_err(|status| {
         let cause = status.message();
         AdmissionError::Unavailable(format!(
@@ -102,7 +108,7 @@ async fn check_identity(shared: &Shared, node: NodeId, announced: &Member) -> Re
             "node {node} at {announced} has a different data directory than it announced; check its address and retry"
         )
     } else {
-        return Ok(());
+        return Ok(codec::level_from_wire(reply.highest_level));
     };
     Err(AdmissionError::Rejected(format!("{problem}: nothing was changed")))
 }

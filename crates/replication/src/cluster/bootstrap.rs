@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_types::NodeId;
 use duolog_types::topology::ReplicaId;
+use duolog_types::{FeatureLevel, NodeId};
 use futures_util::future::join_all;
 use openraft::errors::{InitializeError, RaftError};
 use tokio::time::{Instant, sleep};
@@ -17,7 +17,7 @@ use tonic::{Code, Request};
 use crate::cluster::{NodeAddress, Shared, addresses, decommission, member_cache, set_aside};
 use crate::raft::error_text;
 use crate::transport::client;
-use crate::transport::codec::{member_from_wire, member_to_wire, proto};
+use crate::transport::codec::{level_from_wire, member_from_wire, member_to_wire, proto};
 use crate::transport::dialer::Address;
 
 /// The pause between two attempts, per four peers.
@@ -124,6 +124,7 @@ async fn step(shared: &Shared, replies: &Replies, attempt: usize, started: Insta
 /// Asks a member to admit this node.
 async fn join(shared: &Shared, address: &Address, peer: &proto::ProbeReply) -> Result<(), String> {
     shared.identity.adopt(&peer.cluster_id)?;
+    shared.accept_level(level_from_wire(peer.stored_level))?;
     let mut client = shared.dialer.connect_to(address.clone());
     if !member_cache::exists(&shared.options.data_dir) {
         // The node may have to repair a replica before it has recorded a membership. Only an anonymous probe lists all members.
@@ -148,17 +149,22 @@ async fn join(shared: &Shared, address: &Address, peer: &proto::ProbeReply) -> R
 async fn found(shared: &Shared, replies: &Replies) -> Result<(), String> {
     let mut founders = vec![(shared.node_id(), shared.own_member())];
     let mut cluster_id = shared.identity.get().cluster_id;
+    let (mut supported, mut stored) = (FeatureLevel::highest(), shared.identity.level());
     let others: Vec<_> = shared.options.nodes.iter().filter(|node| node.id != shared.node_id()).collect();
     for node in &others {
         let reply = replies[&(node.host.clone(), node.grpc_port)].as_ref();
         let reply = reply.map_err(|reason| format!("node {}: {reason}", node.id))?;
         check_founder(shared, node, reply)?;
         let member = reply.own.as_ref().ok_or_else(|| format!("node {} runs a different Duolog version", node.id))?;
+        supported = supported.min(level_from_wire(reply.highest_level));
+        stored = stored.max(level_from_wire(reply.stored_level));
         founders.push((node.id, member_from_wire(member)));
         cluster_id = cluster_id.or_else(|| Some(reply.cluster_id.clone()).filter(|id| !id.is_empty()));
     }
     let cluster_id = cluster_id.unwrap_or_else(|| uuid::Uuid::new_v4().to_string());
     shared.identity.adopt(&cluster_id)?;
+    // An interrupted attempt may have stored a level. The first leader takes the level of its own directory.
+    shared.accept_level(supported.max(stored))?;
     for node in others {
         adopt(shared, node, &cluster_id).await?;
     }
@@ -197,8 +203,11 @@ fn check_founder(shared: &Shared, node: &NodeAddress, reply: &proto::ProbeReply)
 
 async fn adopt(shared: &Shared, node: &NodeAddress, cluster_id: &str) -> Result<(), String> {
     let mut client = shared.dialer.open((node.host.clone(), node.grpc_port));
-    let message =
-        proto::AdoptRequest { cluster_id: cluster_id.to_owned(), cluster_name: shared.identity.get().cluster_name };
+    let message = proto::AdoptRequest {
+        cluster_id: cluster_id.to_owned(),
+        cluster_name: shared.identity.get().cluster_name,
+        feature_level: shared.identity.level().0.into(),
+    };
     let mut request = Request::new(message);
     request.set_timeout(ADOPT_TIMEOUT);
     let reply = client.adopt(request).await.map_err(|status| status.message().to_owned())?.into_inner();

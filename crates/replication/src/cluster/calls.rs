@@ -43,7 +43,7 @@ const REPLACED_LEADER_WAIT: Duration = Duration::from_millis(200);
 pub trait Call: Serialize + DeserializeOwned + Send + 'static {
     /// `service.operation`, unique among all calls.
     const NAME: &'static str;
-    /// Must be raised when the encoding of the request, the response or the error changes.
+    /// A node rejects another version. So a released call never changes: a new encoding needs a new name.
     const VERSION: u32 = 1;
     /// What serves it.
     type Service: CallService;
@@ -122,10 +122,11 @@ impl CallOptions {
         if self.is_idempotent { CallError::NoResponse(node) } else { CallError::OutcomeUnknown(node) }
     }
 
-    /// Classifies a failed RPC. `FailedPrecondition` and `Unimplemented` come only from a receiver that rejects the request.
+    /// Classifies a failed RPC. `FailedPrecondition`, `NotFound` and `Unimplemented` come only from a receiver that rejects the request.
     fn error(self, node: NodeId, status: &Status) -> CallError {
         match status.code() {
             Code::Unimplemented => CallError::VersionMismatch(node),
+            Code::NotFound => CallError::NotServed(node),
             Code::FailedPrecondition => CallError::NotSent(node),
             _ if client::failed_to_connect(status) => CallError::NotSent(node),
             _ => self.no_response(node),
@@ -139,8 +140,7 @@ pub enum CallError {
     /// The request was not sent, because this node knows no leader.
     #[error("broker group {0} has no leader at the moment")]
     NoLeader(BrokerGroupId),
-    /// The request had no effect. The node is unknown or unreachable, rejected the caller's identity, does not serve the
-    /// call, or is overloaded.
+    /// The request had no effect. The node is unknown or unreachable, rejected the caller's identity, or is overloaded.
     #[error("node {0} did not respond")]
     NotSent(NodeId),
     /// An idempotent request may have taken effect.
@@ -152,13 +152,18 @@ pub enum CallError {
     /// The node has another [`Call::VERSION`], or the request or its result cannot be decoded.
     #[error("node {0} runs a different Duolog version: finish the upgrade")]
     VersionMismatch(NodeId),
+    /// The request had no effect, because the node has not registered the call.
+    #[error(
+        "node {0} does not serve this request: it runs an older Duolog version, lacks the listener, or is starting or stopping"
+    )]
+    NotServed(NodeId),
 }
 
 impl CallError {
     /// Whether the call may be retried.
     #[must_use]
     pub fn is_transient(self) -> bool {
-        matches!(self, Self::NoLeader(_) | Self::NotSent(_) | Self::NoResponse(_))
+        matches!(self, Self::NoLeader(_) | Self::NotSent(_) | Self::NotServed(_) | Self::NoResponse(_))
     }
 }
 
@@ -370,7 +375,7 @@ impl CallRegistry {
     /// Serves a request and returns its encoded result. After an error, the request had no effect.
     pub(crate) async fn serve(&self, request: proto::CallRequest) -> Result<Bytes, Status> {
         let handler = self.0.read().get(&*request.name).cloned();
-        let handler = handler.ok_or_else(|| Status::failed_precondition("this node does not serve the call"))?;
+        let handler = handler.ok_or_else(|| Status::not_found("this node does not serve the call"))?;
         let limit = if request.is_long_poll { &handler.long_polls } else { &handler.in_service };
         let _permit = limit.try_acquire().map_err(|_| Status::failed_precondition("too many calls are in service"))?;
         let response = if request.version == handler.version { (handler.serve)(&request.payload) } else { None };

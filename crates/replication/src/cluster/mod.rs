@@ -32,7 +32,7 @@ use std::time::{Duration, Instant};
 use duolog_bucket::{Bucket, Objects};
 use duolog_commit_log::{Disk, LogOptions};
 use duolog_types::topology::Departure;
-use duolog_types::{BrokerGroupId, Endpoint, LogIndex, NodeId, Term};
+use duolog_types::{BrokerGroupId, Endpoint, FeatureLevel, LogIndex, NodeId, Term};
 use parking_lot::{Mutex, RwLock};
 
 use crate::cluster::calls::CallRegistry;
@@ -267,6 +267,16 @@ impl Shared {
         self.tasks.fail(reason);
     }
 
+    /// Stores the level of a peer of this cluster, before anything from that peer. Stops this node if its build is too old.
+    pub(crate) fn accept_level(&self, level: FeatureLevel) -> Result<(), String> {
+        self.identity.raise_level(level).map_err(|error| {
+            if matches!(error, IdentityError::TooOld(_)) {
+                self.fail(error.to_string());
+            }
+            error.to_string()
+        })
+    }
+
     /// Whether a lease that this node granted before its restart may still be valid.
     pub(crate) fn pre_restart_lease_may_be_valid(&self) -> bool {
         self.had_data && self.started.elapsed() < Duration::from_millis(self.options.times.election_timeout_max_ms)
@@ -309,6 +319,8 @@ impl Shared {
             node_id: file.node_id.0,
             incarnation: file.incarnation.0,
             initialized: self.is_initialized(),
+            stored_level: file.feature_level.0.into(),
+            highest_level: FeatureLevel::highest().0.into(),
             may_found: bootstrap::may_found(self),
             members: members.into_iter().map(|(node, member)| codec::member_to_wire(node, member)).collect(),
             broker_groups: self.options.broker_groups,

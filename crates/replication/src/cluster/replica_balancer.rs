@@ -91,7 +91,7 @@ async fn round(shared: &Shared) -> Result<(), TopologyError> {
         let members = shared.system().members().into_iter().map(|view| (view.node_id, view.member)).collect();
         let first =
             balancer::initial_topology(members, shared.options.broker_groups, shared.options.replication_factor);
-        return shared.put_topology(first).await.map(drop);
+        return shared.put_topology(Topology { feature_level: shared.identity.level(), ..first }).await.map(drop);
     }
     let mut next = Topology::clone(&current);
     for (id, (report, _)) in shared.reports() {

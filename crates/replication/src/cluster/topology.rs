@@ -91,7 +91,9 @@ impl Shared {
 
     /// Commits a topology. Returns `false` if its version is not the next one.
     pub(crate) async fn put_topology(&self, topology: Topology) -> Result<bool, TopologyError> {
-        let command = Command::Catalog(CatalogCommand::PutTopology(Box::new(topology))).encode();
+        // The new level must not take effect if the version conflicts.
+        let level = self.system().feature_level();
+        let command = Command::Catalog(CatalogCommand::PutTopology(Box::new(topology))).encode(level);
         let deadline = (Instant::now() + TIMEOUT).into_std();
         match self.propose(BrokerGroupId::SYSTEM, command, FlushPolicy::Now, deadline).await {
             Ok((_, response)) => Ok(!matches!(response.0, Response::VersionConflict { .. })),

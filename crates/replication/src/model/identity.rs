@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use duolog_types::{Incarnation, NodeId};
+use duolog_types::feature_level::BuildTooOld;
+use duolog_types::{FeatureLevel, Incarnation, NodeId};
 use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
 use tonic::metadata::MetadataMap;
@@ -17,15 +18,18 @@ use tonic::{Request, Status};
 use crate::model::generations::{Generation, History};
 use crate::util::files;
 
-/// Version of the layout of data directories and backups.
-pub const FORMAT_VERSION: u32 = 12;
+/// The field that `node.json` and the JSON objects of a backup have at every level. It is read before the others.
+#[derive(Deserialize)]
+pub(crate) struct LevelField {
+    pub(crate) feature_level: FeatureLevel,
+}
 
 /// Contents of `node.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NodeFile {
-    /// Layout of the data directory.
-    pub format_version: u32,
+    /// No file of the directory has a higher level. It rises before the level of the cluster does.
+    pub feature_level: FeatureLevel,
     /// Name of the cluster, from the config.
     pub cluster_name: String,
     /// Id of the cluster, once it was initialized.
@@ -49,10 +53,26 @@ pub struct NodeFile {
 }
 
 impl NodeFile {
+    /// Its name until a restore is complete.
+    pub(crate) const RESTORING: &str = "restoring.json";
+
+    /// Checks that this build supports the level of a data directory, which need not exist. It writes nothing.
+    ///
+    /// # Errors
+    /// The build is too old. An unreadable file is left to its next reader.
+    pub fn check_level(data_dir: &Path) -> Result<(), BuildTooOld> {
+        for path in ["node.json", Self::RESTORING].map(|name| data_dir.join(name)) {
+            if let Ok(Some(LevelField { feature_level })) = files::read_json(&path) {
+                feature_level.check(path.display())?;
+            }
+        }
+        Ok(())
+    }
+
     /// The file of a new directory that belongs to no cluster yet.
     pub(crate) fn new(cluster_name: &str, node_id: NodeId, incarnation: Incarnation) -> Self {
         Self {
-            format_version: FORMAT_VERSION,
+            feature_level: FeatureLevel::FIRST,
             cluster_name: cluster_name.to_owned(),
             cluster_id: None,
             node_id,
@@ -94,16 +114,9 @@ pub enum IdentityError {
         /// Cluster name of the config.
         expected: String,
     },
-    /// It was written in another format.
-    #[error(
-        "{path} has format version {found}, and this binary reads version {FORMAT_VERSION} only: use the duolog that wrote it, or start a new cluster in empty directories"
-    )]
-    OtherFormat {
-        /// The file.
-        path: PathBuf,
-        /// Version in it.
-        found: u32,
-    },
+    /// It has a higher feature level than this build.
+    #[error(transparent)]
+    TooOld(#[from] BuildTooOld),
     /// It is an older copy of the node's directory.
     #[error(
         "the data directory of node {node} went back in time: node {witness} remembers a later state of it. It may be a restored \
@@ -135,6 +148,8 @@ pub struct Identity {
 }
 
 const CLUSTER: &str = "duolog-cluster";
+/// The version of the protocol: the level in the sender's `node.json`.
+const LEVEL: &str = "duolog-level";
 const FROM: &str = "duolog-from";
 const FROM_INCARNATION: &str = "duolog-from-incarnation";
 const FROM_START: &str = "duolog-from-start";
@@ -149,20 +164,19 @@ pub struct Caller {
     pub node_id: NodeId,
     /// Incarnation of its directory.
     pub incarnation: String,
+    /// The level of its directory.
+    pub level: FeatureLevel,
 }
 
 impl Identity {
     /// Reads `node.json`, or writes a new one with a new incarnation into an empty directory.
     ///
     /// # Errors
-    /// The directory is another node's, another cluster's, of a newer version, rolled back, or cannot be used.
+    /// The directory is another node's, another cluster's, rolled back, or cannot be used.
     pub fn open(data_dir: &Path, cluster_name: &str, node_id: NodeId) -> Result<Self, IdentityError> {
         let path = data_dir.join("node.json");
         let file = match files::read_json::<NodeFile>(&path)? {
             Some(file) => {
-                if file.format_version != FORMAT_VERSION {
-                    return Err(IdentityError::OtherFormat { path, found: file.format_version });
-                }
                 if file.node_id != node_id {
                     return Err(IdentityError::OtherNode { path, found: file.node_id, expected: node_id });
                 }
@@ -225,6 +239,24 @@ impl Identity {
                 self.save(file).map_err(|error| error.to_string())
             }
         }
+    }
+
+    /// See [`NodeFile::feature_level`].
+    pub(crate) fn level(&self) -> FeatureLevel {
+        self.file.read().feature_level
+    }
+
+    /// Durably raises the level of the directory, so that older builds refuse it. Blocks only if `level` is higher.
+    pub(crate) fn raise_level(&self, level: FeatureLevel) -> Result<(), IdentityError> {
+        if level > self.level() {
+            level.check("the cluster")?;
+            let _writing = self.writing.lock();
+            if level > self.level() {
+                self.save(NodeFile { feature_level: level, ..self.get() })?;
+                tracing::info!(%level, "raised the feature level of the data directory");
+            }
+        }
+        Ok(())
     }
 
     /// The caller holds `writing`.
@@ -290,6 +322,7 @@ impl Identity {
             }
         };
         put(CLUSTER, file.cluster_id.as_deref().unwrap_or(""));
+        put(LEVEL, &file.feature_level.to_string());
         put(FROM, &file.node_id.to_string());
         put(FROM_INCARNATION, &file.incarnation.0);
         put(TO, &to.to_string());
@@ -332,7 +365,11 @@ impl Identity {
         }
         let node_id =
             text(FROM).parse().map_err(|_| Status::invalid_argument("inter-node request has no valid sender id"))?;
-        let caller = Caller { node_id: NodeId(node_id), incarnation: text(FROM_INCARNATION) };
+        let level = text(LEVEL)
+            .parse()
+            .map_err(|_| Status::invalid_argument("inter-node request has no valid feature level"))?;
+        let caller =
+            Caller { node_id: NodeId(node_id), incarnation: text(FROM_INCARNATION), level: FeatureLevel(level) };
         let known = self.peers.lock().get(&caller.incarnation).copied();
         if known.zip(generation(metadata, FROM_START)).is_some_and(|(known, start)| known.is_missing_from_run(start)) {
             let error = IdentityError::RolledBack { node: caller.node_id, witness: file.node_id };

@@ -46,6 +46,7 @@ pub(super) fn verify_forwarder(shared: &Shared, metadata: &MetadataMap) -> Resul
         let reason = format!("node {} has joined again with another data directory", caller.node_id);
         return Err(Status::failed_precondition(reason));
     }
+    shared.accept_level(caller.level).map_err(Status::failed_precondition)?;
     if let Some(witness) = shared.identity.rollback_witness(&caller, metadata) {
         return Err(Status::failed_precondition(rollback::stop(shared, witness)));
     }

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use duolog_bucket::{Bucket, Objects};
 use duolog_types::bucket::BackupSummary;
 use duolog_types::topology::Topology;
-use duolog_types::{BrokerGroupId, FlushPolicy, LogIndex, NodeId, Term};
+use duolog_types::{BrokerGroupId, FeatureLevel, FlushPolicy, LogIndex, NodeId, Term};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Runtime};
@@ -100,6 +100,12 @@ impl Cluster {
     #[must_use]
     pub fn topology(&self) -> Arc<Topology> {
         self.shared.topology()
+    }
+
+    /// [`RaftGroup::feature_level`], also for a group without a local replica.
+    #[must_use]
+    pub fn feature_level(&self, group: BrokerGroupId) -> FeatureLevel {
+        self.group(group).as_ref().unwrap_or(self.system()).feature_level()
     }
 
     /// Watches [`Cluster::topology`].

@@ -41,7 +41,7 @@ use crate::transport::codec::to_log_entry;
 use crate::util::files;
 
 /// The future `node.json`.
-const PENDING: &str = "restoring.json";
+const PENDING: &str = NodeFile::RESTORING;
 /// How long the download of a pack waits for an unavailable bucket. The next start begins from the beginning.
 const OUTAGE_LIMIT: Duration = Duration::from_secs(300);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -84,6 +84,7 @@ pub(super) async fn run(options: &ClusterOptions, prepare: &PrepareReplica) -> i
         };
         let manifest = read_manifest(bucket, &plan.backup).await?;
         let file = NodeFile {
+            feature_level: plan.feature_level,
             cluster_id: Some(cluster_id.clone()),
             restored_from: Some(manifest.cluster_id.clone()),
             ..NodeFile::new(&options.cluster_name, options.node_id, Incarnation(node.member.incarnation.clone()))
@@ -209,7 +210,9 @@ impl Restore<'_> {
         } else {
             vec![Command::Transactions(TransactionCommand::Restore)]
         };
-        let commands = commands.into_iter().map(|command| EntryPayload::Normal(Proposal::command(command.encode())));
+        let commands = commands
+            .into_iter()
+            .map(|command| EntryPayload::Normal(Proposal::command(command.encode(self.plan.feature_level))));
         let payloads = [EntryPayload::Membership(membership)].into_iter().chain(commands).zip(group.index + 1..);
         Ok(payloads.map(|(payload, index)| RaftEntry { log_id: raft_log_id(term, index), payload }).collect())
     }

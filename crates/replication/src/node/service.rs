@@ -354,7 +354,13 @@ impl proto::cluster_server::Cluster for ClusterService {
         let request = request.into_inner();
         let known = self.0.identity.get();
         let rejection = if request.cluster_name == known.cluster_name {
-            self.0.identity.adopt(&request.cluster_id).err().unwrap_or_default()
+            let level = codec::level_from_wire(request.feature_level);
+            self.0
+                .identity
+                .adopt(&request.cluster_id)
+                .and_then(|()| self.0.accept_level(level))
+                .err()
+                .unwrap_or_default()
         } else {
             format!("this node belongs to cluster {:?}, not to {:?}", known.cluster_name, request.cluster_name)
         };

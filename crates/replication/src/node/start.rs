@@ -27,6 +27,7 @@ use crate::model::clock::ClusterClock;
 use crate::model::disk_space::DiskMonitor;
 use crate::model::drain::Drain;
 use crate::model::fitness::Fitness;
+use crate::model::identity::{IdentityError, NodeFile};
 use crate::model::power_loss_guard::PowerLossGuard;
 use crate::model::replica_list::{self, ReplicaList};
 use crate::node::opener::{Opened, Opener, PrepareReplica};
@@ -70,6 +71,7 @@ pub(crate) async fn start(
         return Err(StartError::NotListed(options.node_id));
     }
     let lock = lock_data_dir(&options.data_dir)?;
+    NodeFile::check_level(&options.data_dir).map_err(IdentityError::from)?;
     restore::run(&options, &prepare).await.map_err(context("failed to restore (bucket.restore in node.toml)"))?;
     let fitness = Fitness::default();
     // This comes before the first write, which may need the space of the reserve file.

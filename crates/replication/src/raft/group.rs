@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use duolog_commit_log::{CommitLog, Disk, LogOptions, Recovered};
-use duolog_state::EntryKind;
+use duolog_state::{Command, EntryKind};
 use duolog_types::topology::{ReplicaId, Topology};
-use duolog_types::{BrokerGroupId, FlushPolicy, LogIndex, NodeId, Term};
+use duolog_types::{BrokerGroupId, FeatureLevel, FlushPolicy, LogIndex, NodeId, Term};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
 use openraft::impls::ProgressResponder;
@@ -374,6 +374,18 @@ impl RaftGroup {
         self.replica
     }
 
+    /// The feature level that this replica has applied.
+    #[must_use]
+    pub fn applied_level(&self) -> FeatureLevel {
+        self.cell.feature_level()
+    }
+
+    /// The level at which this node writes for the group. It is the cluster's, which either replica may apply first.
+    #[must_use]
+    pub fn feature_level(&self) -> FeatureLevel {
+        self.applied_level().max(self.topology().feature_level)
+    }
+
     /// The topology that this node has applied.
     pub(crate) fn topology(&self) -> Arc<Topology> {
         self.topology.get().map(|topology| topology.borrow().clone()).unwrap_or_default()
@@ -658,6 +670,14 @@ impl RaftGroup {
             .await
             .map_err(|fatal| ProposeError::Unknown(fatal.to_string()))?;
         Ok(receiver)
+    }
+
+    /// [`RaftGroup::propose_command`] at the group's level, with an immediate flush.
+    ///
+    /// # Errors
+    /// See [`ProposeError`].
+    pub async fn propose(&self, command: &Command) -> Result<(LogIndex, CommandResponse), ProposeError> {
+        self.propose_command(command.encode(self.feature_level()), FlushPolicy::Now).await
     }
 
     /// Proposes a command on this node, which must lead; waits until it is applied here.

@@ -6,7 +6,7 @@ use std::io;
 use std::ops::{Range, RangeInclusive};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use duolog_commit_log::{CommitLog, LogEntry};
@@ -14,7 +14,7 @@ use duolog_state::reader::StoredBatch;
 use duolog_state::{AppliedEntry, EntryKind};
 use duolog_types::bucket::{BucketState, ObjectRef};
 use duolog_types::topology::Topology;
-use duolog_types::{BatchLocation, BrokerGroupId, LogIndex, Term};
+use duolog_types::{BatchLocation, BrokerGroupId, FeatureLevel, LogIndex, Term};
 use openraft::SnapshotMeta;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -41,6 +41,11 @@ pub trait ReplicatedState: Send + 'static {
     fn membership(&self) -> Option<(Mark, Vec<u8>)>;
     /// The topology. Only the system group's state has one.
     fn topology(&self) -> Arc<Topology>;
+    /// The level by which the next entry is applied.
+    fn feature_level(&self) -> FeatureLevel {
+        FeatureLevel::FIRST
+    }
+
     /// The catalog's row about the bucket. Only the system group's state has one.
     ///
     /// # Errors
@@ -166,6 +171,8 @@ pub(crate) struct StateDir {
     applied: watch::Sender<Option<Mark>>,
     /// At least as new as `applied`.
     pub(crate) topology: watch::Sender<Arc<Topology>>,
+    /// At least as new as `applied`.
+    level: AtomicU8,
     installed_snapshots: AtomicU64,
 }
 
@@ -215,6 +222,7 @@ impl StateDir {
     ) -> Arc<Self> {
         let applied = state.applied();
         Arc::new(Self {
+            level: AtomicU8::new(state.feature_level().0),
             topology: watch::Sender::new(state.topology()),
             group,
             dir: dir.to_owned(),
@@ -232,7 +240,13 @@ impl StateDir {
         self.applied.subscribe()
     }
 
-    fn publish_topology(&self) {
+    /// See [`ReplicatedState::feature_level`].
+    pub(crate) fn feature_level(&self) -> FeatureLevel {
+        FeatureLevel(self.level.load(Ordering::Acquire))
+    }
+
+    fn publish_level_and_topology(&self) {
+        self.level.store(self.inner.lock().state.feature_level().0, Ordering::Release);
         if self.group.is_system() {
             let new = self.inner.lock().state.topology();
             if new.version > self.topology.borrow().version {
@@ -327,7 +341,7 @@ impl StateDir {
     /// Applies entries, which end with `last`; one response per entry.
     pub(crate) fn apply(&self, entries: &[AppliedEntry], last: Mark) -> io::Result<Vec<CommandResponse>> {
         let responses = self.inner.lock().state.apply(entries)?;
-        self.publish_topology();
+        self.publish_level_and_topology();
         self.applied.send_replace(Some(last));
         Ok(responses)
     }
@@ -379,7 +393,7 @@ impl StateDir {
         write_current(&state_dir, &new)?;
         let applied = state.applied();
         let replaced = std::mem::replace(&mut self.inner.lock().state, state);
-        self.publish_topology();
+        self.publish_level_and_topology();
         self.applied.send_replace(applied);
         drop(replaced);
         remove_old(&old);

@@ -5,7 +5,9 @@ use std::io;
 use bytes::Bytes;
 use duolog_commit_log::LogEntry;
 use duolog_state::EntryKind;
-use duolog_types::{BatchLocation, Endpoint, FlushPolicy, LogIndex, NodeId, Protocol, Term, TopicId, TopicPartition};
+use duolog_types::{
+    BatchLocation, Endpoint, FeatureLevel, FlushPolicy, LogIndex, NodeId, Protocol, Term, TopicId, TopicPartition,
+};
 use openraft::EntryPayload;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse};
 use tonic::Status;
@@ -277,6 +279,10 @@ pub(crate) fn generation_to_wire(Generation { run, number }: Generation) -> prot
 
 pub(crate) fn generation_from_wire(proto::Generation { run, number }: proto::Generation) -> Generation {
     Generation { run, number }
+}
+
+pub(crate) fn level_from_wire(level: u32) -> FeatureLevel {
+    FeatureLevel(u8::try_from(level).unwrap_or(u8::MAX))
 }
 
 pub(crate) fn times_to_wire(times: RaftTimes) -> proto::RaftTimes {

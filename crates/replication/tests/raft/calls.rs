@@ -82,9 +82,10 @@ fn call_without_a_matching_handler_has_no_effect() {
     let (nodes, received) = start();
     let calls = nodes.node(1).calls();
     run(&nodes, async {
-        for node in [1, 3, 9].map(NodeId) {
-            assert_eq!(calls.call(node, Text::<1>::default()).await, Err(CallError::NotSent(node)));
+        for node in [1, 3].map(NodeId) {
+            assert_eq!(calls.call(node, Text::<1>::default()).await, Err(CallError::NotServed(node)));
         }
+        assert_eq!(calls.call(NodeId(9), Text::<1>::default()).await, Err(CallError::NotSent(NodeId(9))));
         assert_eq!(calls.call(CALLED, Text::<2>::default()).await, Err(CallError::VersionMismatch(CALLED)));
     });
     assert!(received.is_empty());

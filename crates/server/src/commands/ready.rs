@@ -20,7 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 
 Requests /health from listen.http, with TLS if [tls] is set. Exit code 0: the node serves clients. 1: it does not.")]
 pub struct ReadyCommand {
-    /// Path of the node's config file. Without it, the environment sets every key.
+    /// Path of the node's config file. Without it, the environment sets every key, or overrides those of `start --dev`.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     #[command(flatten)]
@@ -29,7 +29,11 @@ pub struct ReadyCommand {
 
 impl ReadyCommand {
     pub fn run(self) -> anyhow::Result<Exit> {
-        let config = Loaded::read(self.config.as_deref())?.config;
+        let config = match Loaded::read(self.config.as_deref()) {
+            // The image has one health check for `start` and `start --dev`.
+            Err(error) if self.config.is_none() => Loaded::dev().map_err(|_| error)?.config,
+            loaded => loaded?.config,
+        };
         // Every node certificate is valid for the node name, but not for a loopback address.
         let tls = config.tls.files().map(|files| (files.ca, files.node_name));
         check_ready(local(config.listen.http), tls, TIMEOUT).context("the node at listen.http is not ready")?;

@@ -90,6 +90,7 @@ struct LogFile {
 /// The directory is not a data directory, is in use, or cannot be read.
 fn verify(dir: &Path) -> anyhow::Result<DataReport> {
     ensure!(dir.is_dir(), "--data-dir {}: expected the data_dir of a node's config, found no directory", dir.display());
+    NodeFile::check_level(dir)?;
     let node: Option<NodeFile> = files::read_json(&dir.join("node.json"))?;
     let node = node.with_context(|| {
         format!("--data-dir {}: expected the data_dir of a node's config, found no node.json in it", dir.display())

@@ -48,13 +48,17 @@ impl Loaded {
             |path: &Path| std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()));
         let text = path.map(read).transpose()?.unwrap_or_default();
         let source = path.map_or("the environment (no config file was given)".into(), Path::to_string_lossy);
-        let is_ours = |(name, _): &(String, String)| name.starts_with(VARIABLE_PREFIX);
-        // Skip variables whose names are not UTF-8.
-        let variables = std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value)));
-        let variables = variables.map(|(name, value)| (name, value.to_string_lossy().into_owned()));
-        let variables: Vec<(String, String)> = variables.filter(is_ours).collect();
-        parse(&text, &variables).map_err(|error| anyhow::anyhow!("{source}: {}", error.trim_end()))
+        parse(&text, &variables()).map_err(|error| anyhow::anyhow!("{source}: {}", error.trim_end()))
     }
+}
+
+/// The variables of this process that may set a key.
+pub(super) fn variables() -> Vec<(String, String)> {
+    let is_ours = |(name, _): &(String, String)| name.starts_with(VARIABLE_PREFIX);
+    // Skip variables whose names are not UTF-8.
+    let variables = std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value)));
+    let variables = variables.map(|(name, value)| (name, value.to_string_lossy().into_owned()));
+    variables.filter(is_ours).collect()
 }
 
 /// Parses config text and applies the given variables as overrides.
@@ -93,6 +97,10 @@ pub(super) fn parse(text: &str, variables: &[(String, String)]) -> Result<Loaded
     let config = NodeConfig::deserialize(toml::Deserializer::from(root))
         .map_err(|error| value_error(text, &environment, error))?;
     config.check().map_err(|what| with_variables(what, &environment))?;
+    #[cfg(feature = "test-util")]
+    if config.testing.rehearsal_level {
+        duolog_types::feature_level::enable_rehearsal();
+    }
     Ok(Loaded { config, warnings: warnings(variables, &environment), environment })
 }
 

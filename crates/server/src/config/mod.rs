@@ -2,6 +2,7 @@
 //! `keys.rs` turns the doc comments of the fields into `docs/reference/config.md`.
 
 mod bucket;
+mod dev;
 mod keys;
 mod listeners;
 mod load;
@@ -275,6 +276,9 @@ pub struct Testing {
     /// Test only, and not in a release: this node acknowledges entries to leaders only after flushing them.
     #[cfg(feature = "test-util")]
     pub drop_received_marks: bool,
+    /// Test only, and not in a release: this node supports one more feature level, with an encoding that no release reads.
+    #[cfg(feature = "test-util")]
+    pub rehearsal_level: bool,
     /// Test only: a file with a number that overrides the disk's free bytes.
     pub disk_free_bytes_path: Option<PathBuf>,
 }

@@ -27,7 +27,7 @@ use duolog_commit_log::LogOptions;
 use duolog_http::{HttpConfig, HttpState};
 use duolog_kafka::{KafkaConfig, KafkaServer};
 use duolog_replication::{
-    CleanerOptions, ClusterOptions, Identity, NodeAddress, NodeTls, RaftTimes, ScrubOptions, StartError,
+    CleanerOptions, ClusterOptions, Identity, NodeAddress, NodeFile, NodeTls, RaftTimes, ScrubOptions, StartError,
 };
 use duolog_rocketmq::{
     AccessConfig, RemotingConfig, RemotingServer, RocketmqConfig, RocketmqServer, check_transactions,
@@ -78,6 +78,8 @@ pub fn run(loaded: Loaded) -> anyhow::Result<()> {
     if let Some(notice) = quick_build_notice(VERSION) {
         tracing::info!(version = VERSION, "{notice}");
     }
+    // This comes before the first write. The start repeats it under the directory's lock.
+    NodeFile::check_level(&config.data_dir).map_err(|error| config::Invalid(error.into()))?;
     open_files::raise_limit();
     for FromEnvironment { key, variable, .. } in environment {
         tracing::info!(key, variable, "config key set by environment variable");

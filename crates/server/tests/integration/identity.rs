@@ -101,12 +101,9 @@ fn newer_format_is_rejected_and_unmodified() {
 
     let path = cluster.node(0).data().join("node.json");
     let known = fs::read_to_string(&path).expect("node.json");
-    fs::write(&path, known.replacen("\"format_version\": 12", "\"format_version\": 13", 1)).expect("node.json");
-    is_rejected(
-        &mut cluster,
-        0,
-        &["node.json has format version 13", "reads version 12 only", "use the duolog that wrote it"],
-    );
+    fs::write(&path, known.replacen("\"feature_level\"", "\"feature_level\": 200, \"new_field\"", 1))
+        .expect("node.json");
+    is_rejected(&mut cluster, 0, &["node.json needs feature level 200", "use a newer version"]);
     fs::write(&path, known).expect("node.json");
 
     let log = cluster.node(0).data().join("groups/0/log");

@@ -39,7 +39,7 @@ fn call<R: Request>(cluster: &Cluster, version: i16, request: &R, code: fn(&R::R
 }
 
 /// A producer of transaction version 1. It writes every value to all its topics.
-struct Producer {
+pub struct Producer {
     id: TransactionalId,
     producer_id: i64,
     epoch: i16,
@@ -47,7 +47,7 @@ struct Producer {
 }
 
 impl Producer {
-    fn init(cluster: &Cluster, id: &str) -> Self {
+    pub fn init(cluster: &Cluster, id: &str) -> Self {
         let id = TransactionalId(StrBytes::from_string(id.to_owned()));
         let request = InitProducerIdRequest::default()
             .with_transactional_id(Some(id.clone()))
@@ -70,7 +70,7 @@ impl Producer {
         code(&call(cluster, 3, &request, code))
     }
 
-    fn write(&mut self, cluster: &Cluster, topics: &[&'static str], value: &str) {
+    pub fn write(&mut self, cluster: &Cluster, topics: &[&'static str], value: &str) {
         let now = TimestampMs(UNIX_EPOCH.elapsed().expect("a clock after 1970").as_millis() as i64);
         let mut batch = BatchBuilder::new()
             .producer(ProducerId(self.producer_id), ProducerEpoch(self.epoch), self.sequence)
@@ -93,7 +93,7 @@ impl Producer {
         self.sequence += 1;
     }
 
-    fn commit(&self, cluster: &Cluster) -> i16 {
+    pub fn commit(&self, cluster: &Cluster) -> i16 {
         let request = EndTxnRequest::default()
             .with_transactional_id(self.id.clone())
             .with_producer_id(self.producer_id.into())

@@ -10,10 +10,10 @@ use crate::cli::Commands;
 use crate::common::{Client, Cluster, Layout, text, topic_name, wait_for};
 
 const LIMIT: Duration = Duration::from_secs(60);
-const ACCEPT: i8 = 1;
+pub const ACCEPT: i8 = 1;
 const REJECT: i8 = 3;
 
-fn heartbeat(client: &mut Client, epoch: i32) {
+pub fn heartbeat(client: &mut Client, epoch: i32) {
     let request = ShareGroupHeartbeatRequest::default()
         .with_group_id(GroupId(text("workers")))
         .with_member_id(text("m"))

@@ -4,6 +4,7 @@ mod faults;
 mod objects;
 mod placement;
 mod restore;
+mod upgrade;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -142,7 +143,8 @@ pub fn run(plan: Plan, home: &Path) -> Outcome {
         load: (0, 0),
     };
     (0..NODES).for_each(|node| world.start_process(node));
-    let mut errors: Vec<String> = world.live(plan.load).err().map(|error| error.to_string()).into_iter().collect();
+    let mut errors: Vec<String> =
+        world.live(plan.seed, plan.load).err().map(|error| error.to_string()).into_iter().collect();
     let is_complete = errors.is_empty();
     world.fault_log.borrow_mut().extend(world.describe_cluster());
     if is_complete && cluster.has_bucket() {
@@ -203,7 +205,7 @@ pub struct World {
 }
 
 impl World {
-    fn live(&mut self, load: Duration) -> turmoil::Result {
+    fn live(&mut self, seed: u64, load: Duration) -> turmoil::Result {
         let is_created = Rc::new(Cell::new(false));
         let created = is_created.clone();
         let cluster = self.clients.cluster.clone();
@@ -219,6 +221,7 @@ impl World {
         self.sim.client(CLIENT, workload::run(clients, random));
         self.for_time(CALM)?;
         self.plan_changes();
+        let upgrade = self.plan_upgrade(seed, load);
         self.has_faults = true;
         let begin = self.sim.elapsed();
         let is_scaling = |world: &World| world.theme == Theme::Scale && world.members.is_changing();
@@ -232,6 +235,7 @@ impl World {
         self.check_progress()?;
         self.finish_drain()?;
         self.finish_changes()?;
+        self.finish_upgrade(&upgrade)?;
         self.fill_one_disk()?;
         self.load.1 = self.now_ms();
         self.clients.phase.set(Phase::Drain);

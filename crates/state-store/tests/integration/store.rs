@@ -10,7 +10,7 @@ use duolog_state::{
     AppliedEntry, Machine, MemoryTables, TableId, TableReader, TableWriter, WriteSet, codec, keys, reader, state_hash,
 };
 use duolog_state_store::{RocksTables, StoreBudget, StoreError};
-use duolog_types::{LogIndex, Offset, Term, TopicId, TopicPartition};
+use duolog_types::{FeatureLevel, LogIndex, Offset, Term, TopicId, TopicPartition};
 use rocksdb::perf::{self, PerfContext, PerfMetric, PerfStatsLevel};
 use tempfile::TempDir;
 
@@ -208,7 +208,7 @@ fn opens_directory_of_build_with_fewer_tables() {
     options.create_missing_column_families(true);
     let db = rocksdb::DB::open_cf(&options, directory.path(), before).unwrap();
     let applied = Applied { term: Term(3), index: LogIndex(41) };
-    db.put_cf(db.cf_handle("meta").unwrap(), keys::APPLIED, codec::encode(&applied)).unwrap();
+    db.put_cf(db.cf_handle("meta").unwrap(), keys::APPLIED, codec::encode(&applied, FeatureLevel::LATEST)).unwrap();
     drop(db);
     let machine = open(directory.path());
     assert_eq!(machine.applied(), Some(applied));
@@ -217,6 +217,19 @@ fn opens_directory_of_build_with_fewer_tables() {
     }
     drop(machine);
     assert_eq!(open(directory.path()).applied(), Some(applied));
+}
+
+#[test]
+fn table_of_a_newer_build_does_not_prevent_a_rollback() {
+    let (directory, mut options, log) = (TempDir::new().unwrap(), rocksdb::Options::default(), log(50));
+    options.create_if_missing(true);
+    options.create_missing_column_families(true);
+    let [path, copy] = ["db", "copy"].map(|name| directory.path().join(name));
+    drop(rocksdb::DB::open_cf(&options, &path, ["newer"]).unwrap());
+    let mut machine = open(&path);
+    apply_all(&mut machine, &log);
+    machine.tables().files().checkpoint(&copy).unwrap();
+    assert_eq!(state_hash(open(&copy).tables()).unwrap(), hash_of_replay(&log));
 }
 
 /// Flushes the state after 25 and after 50 entries. Then inverts the byte at `position` of the manifest's last record,

@@ -6,7 +6,7 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
-use duolog_types::{Offset, ProducerId, Term, TopicId, TopicPartition};
+use duolog_types::{FeatureLevel, Offset, ProducerId, Term, TopicId, TopicPartition};
 
 use super::recent::RecentBatches;
 use crate::rows::{ProducerRow, Tail};
@@ -112,10 +112,10 @@ impl Caches {
     }
 
     /// Writes the producers that changed, once each.
-    pub(super) fn write_producers(&mut self, tables: &mut Overlay<'_>) {
+    pub(super) fn write_producers(&mut self, tables: &mut Overlay<'_>, level: FeatureLevel) {
         for (tp, id) in std::mem::take(&mut self.dirty_producers) {
             let row = self.producers.get(&(tp, id)).expect("dirty producers are cached");
-            tables.put(TableId::Producers, keys::producer(tp, id), codec::encode(row));
+            tables.put(TableId::Producers, keys::producer(tp, id), codec::encode(row, level));
         }
     }
 

@@ -87,6 +87,7 @@ fn put_topology(context: &mut Context<'_>, topology: &Topology) -> Result<Respon
     if topology.version != found + 1 {
         return Ok(Response::VersionConflict { found, expected: topology.version.saturating_sub(1) });
     }
+    context.raise_level(topology.feature_level)?;
     context.put(TableId::Catalog, keys::TOPOLOGY.to_vec(), topology);
     if let Some(mut cluster) = reader::cluster(&context.tables)?
         && add_data_groups(&mut cluster, topology)

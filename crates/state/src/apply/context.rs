@@ -2,30 +2,32 @@
 
 use std::ops::RangeInclusive;
 
-use duolog_types::LogIndex;
+use duolog_types::{FeatureLevel, LogIndex};
 
-use crate::StateError;
 use crate::apply::cache::Caches;
 use crate::codec::{self, Versioned};
 use crate::event::StateEvent;
 use crate::tables::{Overlay, TableId, TableReader, WriteSet};
+use crate::{StateError, keys};
 
 pub(super) struct Context<'a> {
     /// The tables as the run sees them. Producer rows may be stale; see [`Caches`].
     pub(super) tables: Overlay<'a>,
     pub(super) caches: &'a mut Caches,
+    /// The broker group's level. A rule that differs between releases MUST depend on it.
+    pub(super) level: FeatureLevel,
     events: Vec<StateEvent>,
     /// See [`super::AppliedRun::released`].
     pub(super) released: Vec<RangeInclusive<LogIndex>>,
 }
 
 impl<'a> Context<'a> {
-    pub(super) fn new(tables: Overlay<'a>, caches: &'a mut Caches) -> Self {
-        Self { tables, caches, events: Vec::new(), released: Vec::new() }
+    pub(super) fn new(tables: Overlay<'a>, caches: &'a mut Caches, level: FeatureLevel) -> Self {
+        Self { tables, caches, level, events: Vec::new(), released: Vec::new() }
     }
 
     pub(super) fn put<V: Versioned>(&mut self, table: TableId, key: Vec<u8>, value: &V) {
-        self.tables.put(table, key, codec::encode(value));
+        self.tables.put(table, key, codec::encode(value, self.level));
     }
 
     /// Deletes the rows of `from .. end`. Each range deletion slows later reads, so there is none without a row.
@@ -36,13 +38,25 @@ impl<'a> Context<'a> {
         Ok(())
     }
 
+    /// Continues at `level`, if that is higher.
+    pub(super) fn raise_level(&mut self, level: FeatureLevel) -> Result<(), StateError> {
+        if level > self.level {
+            level.check("the broker group")?;
+            // On another replica, the run may have ended before this entry.
+            self.caches.write_producers(&mut self.tables, self.level);
+            self.level = level;
+            self.put(TableId::Meta, keys::FEATURE_LEVEL.to_vec(), &level);
+        }
+        Ok(())
+    }
+
     pub(super) fn emit(&mut self, event: StateEvent) {
         self.events.push(event);
     }
 
     /// Writes the producers of the run, once each, and closes the run.
     pub(super) fn finish(mut self) -> (WriteSet, Vec<StateEvent>) {
-        self.caches.write_producers(&mut self.tables);
+        self.caches.write_producers(&mut self.tables, self.level);
         (self.tables.into_changes(), self.events)
     }
 }

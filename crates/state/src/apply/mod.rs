@@ -3,6 +3,7 @@
 //! Invariants, after every [`Machine::apply`]:
 //! - the tables' applied index is the index of the run's last entry; it grows by exactly one per entry;
 //! - the tables are a pure function of the log up to that index, however the log was split into runs;
+//! - the feature level is at least that of every applied command and barrier;
 //! - the caches match the tables.
 
 mod access;
@@ -27,7 +28,7 @@ mod transactions;
 
 use std::ops::{Range, RangeInclusive};
 
-use duolog_types::{BatchLocation, LogIndex};
+use duolog_types::{BatchLocation, FeatureLevel, LogIndex};
 
 use crate::codec;
 use crate::command::{Command, Response};
@@ -56,6 +57,7 @@ pub struct AppliedRun {
 pub struct Machine<T> {
     tables: T,
     applied: Option<Applied>,
+    level: FeatureLevel,
     validator: EntryValidator,
     caches: Caches,
     has_failed: bool,
@@ -69,15 +71,22 @@ impl<T: TableWriter> Machine<T> {
     pub fn open(tables: T) -> Result<Self, StateError> {
         let applied = reader::applied(&tables)?;
         let validator = EntryValidator::new(reader::open_run(&tables)?);
+        let level = reader::feature_level(&tables)?;
         let mut caches = Caches::default();
         caches.recent.drop_below(next_index(applied));
-        Ok(Self { tables, applied, validator, caches, has_failed: false })
+        Ok(Self { tables, applied, level, validator, caches, has_failed: false })
     }
 
     /// The last applied entry; `None` when nothing was applied.
     #[must_use]
     pub fn applied(&self) -> Option<Applied> {
         self.applied
+    }
+
+    /// See [`reader::feature_level`].
+    #[must_use]
+    pub fn feature_level(&self) -> FeatureLevel {
+        self.level
     }
 
     /// The last applied membership.
@@ -130,7 +139,7 @@ impl<T: TableWriter> Machine<T> {
             return Ok(AppliedRun::default());
         };
         let before = self.validator;
-        let mut context = Context::new(Overlay::new(&self.tables), &mut self.caches);
+        let mut context = Context::new(Overlay::new(&self.tables), &mut self.caches, self.level);
         let mut responses = Vec::with_capacity(run.len());
         let mut applied = self.applied;
         for entry in run {
@@ -140,7 +149,9 @@ impl<T: TableWriter> Machine<T> {
         }
         let position = Applied { term: last.term, index: last.index };
         context.put(TableId::Meta, keys::APPLIED.to_vec(), &position);
-        if let Some(open) = self.validator.open().filter(|_| self.validator != before) {
+        let level = context.level;
+        // Otherwise the level of this row would depend on where the run began.
+        if let Some(open) = self.validator.open().filter(|_| self.validator != before || level != self.level) {
             context.put(TableId::Meta, keys::RUN.to_vec(), &open);
         }
         let released = std::mem::take(&mut context.released);
@@ -151,6 +162,7 @@ impl<T: TableWriter> Machine<T> {
             self.caches.recent.drop_below(LogIndex(newest.min(last.index).0 + 1));
         }
         self.applied = Some(position);
+        self.level = level;
         Ok(AppliedRun { responses, events, released })
     }
 }
@@ -178,6 +190,11 @@ fn apply_entry(
     entry: &AppliedEntry,
 ) -> Result<Response, StateError> {
     let bad = |error: StateError| StateError::BadEntry { index: entry.index, reason: error.to_string() };
+    if matches!(entry.kind, EntryKind::Command | EntryKind::RunBarrier)
+        && let Some((level, _)) = codec::split(&entry.body)
+    {
+        context.raise_level(level).map_err(bad)?;
+    }
     match entry.kind {
         EntryKind::Blank => Ok(Response::Ok),
         EntryKind::Membership => {
@@ -197,6 +214,7 @@ fn apply_entry(
             Command::Rewrite(rewrite) => compaction::apply(context, entry, &rewrite),
             Command::Locks(changes) => locks::apply(context, changes),
             Command::Tier(command) => tiering::apply(context, command),
+            Command::RaiseLevel(level) => context.raise_level(level).map(|()| Response::Ok),
             Command::CatalogBatch(commands) => {
                 let responses = commands.into_iter().map(|command| catalog::apply(context, command));
                 responses.collect::<Result<_, _>>().map(Response::Each)

@@ -1,7 +1,7 @@
 //! Commands (log entries of kind `Command`) and their responses.
 //!
-//! The order of variants and fields is part of the format: append, never reorder. Changing a field requires a new
-//! version of [`Command`]. Errors that a client can cause are responses; apply never fails on a well-formed command.
+//! The order of variants and fields is part of the format: append, never reorder. Every change requires a new
+//! feature level. Errors that a client can cause are responses; apply never fails on a well-formed command.
 
 mod catalog;
 mod compaction;
@@ -14,7 +14,7 @@ mod tiering;
 mod transactions;
 
 use bytes::Bytes;
-use duolog_types::{Offset, ProducerId, TopicId};
+use duolog_types::{FeatureLevel, Offset, ProducerId, TopicId};
 use serde::{Deserialize, Serialize};
 
 pub use catalog::CatalogCommand;
@@ -55,20 +55,22 @@ pub enum Command {
     PartitionsBatch(Vec<PartitionCommand>),
     /// To the data group that hosts the partitions.
     Tier(TierCommand),
+    /// To a data group that is below the cluster's level.
+    RaiseLevel(FeatureLevel),
 }
-versioned!(Command = 1);
+versioned!(Command);
 
 impl Command {
-    /// The body of an entry.
+    /// The body of an entry. It raises its broker group to `level`, which MUST NOT exceed the cluster's level.
     #[must_use]
-    pub fn encode(&self) -> Bytes {
-        Bytes::from(codec::encode(self))
+    pub fn encode(&self, level: FeatureLevel) -> Bytes {
+        Bytes::from(codec::encode(self, level))
     }
 
     /// Reads the body of an entry.
     ///
     /// # Errors
-    /// `UnknownVersion`, `Undecodable`. The replica must stop, because other replicas may have applied the command.
+    /// `TooOld`, `Undecodable`. The replica must stop, because other replicas may have applied the command.
     pub fn decode(body: &[u8]) -> Result<Self, StateError> {
         codec::decode(body)
     }
@@ -76,14 +78,18 @@ impl Command {
     /// Whether applying an encoded command may touch thousands of rows. It is cheaper than decoding the command.
     #[must_use]
     pub fn may_be_slow(body: &[u8]) -> bool {
-        // The byte after the version is the variant: `Catalog`, `Partitions`, `Rewrite`, a batch or `Tier`.
-        matches!(body.get(1), Some(0 | 1 | 6 | 8..=10)) || body.len() > 64 << 10
+        // `Catalog`, `Partitions`, `Rewrite`, a batch or `Tier`.
+        matches!(Self::variant(body), Some(0 | 1 | 6 | 8..=10)) || body.len() > 64 << 10
     }
 
     /// Whether an encoded command is [`Command::Pop`].
     #[must_use]
     pub fn is_pop(body: &[u8]) -> bool {
-        body.get(1) == Some(&3)
+        Self::variant(body) == Some(3)
+    }
+
+    fn variant(body: &[u8]) -> Option<u8> {
+        codec::split(body)?.1.first().copied()
     }
 }
 
@@ -227,21 +233,21 @@ mod tests {
             Command::PartitionsBatch(Vec::new()),
             Command::Tier(TierCommand::CommitUpload { runs: Vec::new() }),
         ] {
-            let body = command.encode();
+            let body = command.encode(FeatureLevel::LATEST);
             assert!(Command::may_be_slow(&body) && !Command::is_pop(&body), "{command:?}");
         }
-        let body = Command::Pop(Vec::new()).encode();
+        let body = Command::Pop(Vec::new()).encode(FeatureLevel::LATEST);
         assert!(!Command::may_be_slow(&body) && Command::is_pop(&body));
     }
 
     #[test]
-    fn commands_round_trip_and_an_unknown_version_is_an_error() {
+    fn commands_round_trip_and_a_higher_level_is_an_error() {
         let command =
             Command::Partitions(PartitionCommand::DeleteTopic { topic_id: TopicId([7; 16]), catalog_version: 9 });
-        let body = command.encode();
+        let body = command.encode(FeatureLevel::LATEST);
         assert_eq!(Command::decode(&body).unwrap(), command);
         let mut newer = body.to_vec();
-        newer[0] = 2;
-        assert_eq!(Command::decode(&newer).unwrap_err().to_string(), "Command: unknown version 2, expected 1");
+        newer[0] = u8::MAX;
+        assert!(matches!(Command::decode(&newer), Err(StateError::TooOld(_))));
     }
 }

@@ -18,8 +18,8 @@ use duolog_record::group::{CommittedOffset, GroupId, GroupMetadata, GroupRecord,
 use duolog_record::light::LITE_TOPIC_HEADER;
 use duolog_record::{BatchBuilder, RecordHeader};
 use duolog_types::{
-    BrokerGroupId, Durability, GroupConfig, LogIndex, NodeId, Offset, ProducerEpoch, ProducerId, Term, TimestampMs,
-    TopicConfig, TopicId, TopicPartition,
+    BrokerGroupId, Durability, FeatureLevel, GroupConfig, LogIndex, NodeId, Offset, ProducerEpoch, ProducerId, Term,
+    TimestampMs, TopicConfig, TopicId, TopicPartition,
 };
 
 use crate::command::{CatalogCommand, Command, GroupCommand, OffsetTruncation, PartitionCommand, Progress};
@@ -142,10 +142,10 @@ impl SampleLog {
     fn next_entry(&mut self) -> (EntryKind, Bytes) {
         match (self.next_index, self.below(100)) {
             (0, _) => (EntryKind::Blank, Bytes::new()),
-            (1, _) => (EntryKind::RunBarrier, self.barrier.encode()),
+            (1, _) => (EntryKind::RunBarrier, self.barrier.encode(FeatureLevel::LATEST)),
             (_, 0..=1) => (EntryKind::Membership, Bytes::from(self.next_index.to_string())),
             (_, 2..=4) => self.new_term_or_run(),
-            (_, 5) => (EntryKind::RunBarrier, RunBarrier { run: 0, ..self.barrier }.encode()),
+            (_, 5) => (EntryKind::RunBarrier, RunBarrier { run: 0, ..self.barrier }.encode(FeatureLevel::LATEST)),
             (_, 6..=15) => self.upsert(),
             (_, 16) => self.delete_topic(),
             (_, 17..=22) => self.advance_log_start(),
@@ -166,7 +166,7 @@ impl SampleLog {
         } else {
             RunBarrier { run: self.barrier.run + 1, ..self.barrier }
         };
-        (EntryKind::RunBarrier, self.barrier.encode())
+        (EntryKind::RunBarrier, self.barrier.encode(FeatureLevel::LATEST))
     }
 
     fn upsert(&mut self) -> (EntryKind, Bytes) {
@@ -415,7 +415,7 @@ impl Iterator for SampleLog {
 }
 
 fn command(command: Command) -> (EntryKind, Bytes) {
-    (EntryKind::Command, command.encode())
+    (EntryKind::Command, command.encode(FeatureLevel::LATEST))
 }
 
 fn topic_id(topic: u32) -> TopicId {

@@ -57,6 +57,8 @@ pub use transactions::{
     open_transactions, pending_offsets, transaction, transaction_pause, transactions,
 };
 
+use duolog_types::FeatureLevel;
+
 use crate::codec::{self, Versioned};
 use crate::rows::{Applied, MembershipRow};
 use crate::run::OpenRun;
@@ -88,6 +90,14 @@ pub fn membership(tables: &dyn TableReader) -> Result<Option<MembershipRow>, Sta
 /// See [`applied`].
 pub fn open_run(tables: &dyn TableReader) -> Result<Option<OpenRun>, StateError> {
     get(tables, TableId::Meta, keys::RUN)
+}
+
+/// The level by which the broker group applies its next entry.
+///
+/// # Errors
+/// See [`applied`].
+pub fn feature_level(tables: &dyn TableReader) -> Result<FeatureLevel, StateError> {
+    Ok(get(tables, TableId::Meta, keys::FEATURE_LEVEL)?.unwrap_or(FeatureLevel::FIRST))
 }
 
 /// A row, decoded.

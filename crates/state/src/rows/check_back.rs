@@ -46,4 +46,4 @@ pub struct CheckBackCounts {
     pub failed_checks: u64,
 }
 
-versioned!(PreparedIdRow = 1, ExpiringIdRow = 1, CheckBackCounts = 1);
+versioned!(PreparedIdRow, ExpiringIdRow, CheckBackCounts);

@@ -40,4 +40,4 @@ pub struct RewrittenRow {
     pub size_bytes: u32,
 }
 
-versioned!(CompactionRow = 2, RewrittenRow = 1);
+versioned!(CompactionRow, RewrittenRow);

@@ -149,4 +149,4 @@ impl DeferredState {
     }
 }
 
-versioned!(DeferredRow = 3, ReferenceRow = 1, TimerRow = 1);
+versioned!(DeferredRow, ReferenceRow, TimerRow);

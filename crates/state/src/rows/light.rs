@@ -55,4 +55,4 @@ pub struct DeferredQueuesRow(pub BTreeSet<LightQueue>);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LiteCursorRow(pub Offset);
 
-versioned!(LightQueueRow = 1, LightMessageRow = 1, LightCommitsRow = 2, DeferredQueuesRow = 1, LiteCursorRow = 1);
+versioned!(LightQueueRow, LightMessageRow, LightCommitsRow, DeferredQueuesRow, LiteCursorRow);

@@ -64,4 +64,4 @@ impl RunRow {
     }
 }
 
-versioned!(RunRow = 1);
+versioned!(RunRow);

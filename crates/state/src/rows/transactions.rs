@@ -163,11 +163,4 @@ impl PauseRow {
     }
 }
 
-versioned!(
-    PauseRow = 1,
-    TransactionRow = 1,
-    OpenTransactionsRow = 1,
-    AbortedTransaction = 1,
-    PendingOffsetsRow = 1,
-    OffsetProducerRow = 1,
-);
+versioned!(PauseRow, TransactionRow, OpenTransactionsRow, AbortedTransaction, PendingOffsetsRow, OffsetProducerRow,);

@@ -3,7 +3,7 @@
 use duolog_state::command::{CatalogCommand, Command, Response};
 use duolog_state::{AppliedEntry, EntryKind, Machine, MemoryTables, reader};
 use duolog_types::{
-    Acl, AclOperation, AclPermission, AclResourceType, EncryptedSecret, LogIndex, PatternType, Term, User,
+    Acl, AclOperation, AclPermission, AclResourceType, EncryptedSecret, FeatureLevel, LogIndex, PatternType, Term, User,
 };
 
 struct Catalog {
@@ -17,7 +17,7 @@ impl Catalog {
     }
 
     fn apply(&mut self, command: CatalogCommand) -> Response {
-        let body = Command::Catalog(command).encode();
+        let body = Command::Catalog(command).encode(FeatureLevel::LATEST);
         let entry = AppliedEntry { index: LogIndex(self.next), term: Term(1), kind: EntryKind::Command, body };
         self.next += 1;
         self.machine.apply(&[entry]).unwrap().responses.pop().unwrap()

@@ -7,8 +7,10 @@ use duolog_state::conformance::{self, ModelPartition, SampleLog};
 use duolog_state::keys::TimerKind;
 use duolog_state::reader::{self, CurrentEpoch};
 use duolog_state::rows::DeferredState;
-use duolog_state::{AppliedEntry, Machine, MemoryTables, StateError, TableId, TableReader, state_hash};
-use duolog_types::{LeaderEpoch, LogIndex, Offset, Term, TimestampMs, TopicPartition};
+use duolog_state::{
+    AppliedEntry, Command, EntryKind, Machine, MemoryTables, StateError, TableId, TableReader, state_hash,
+};
+use duolog_types::{FeatureLevel, LeaderEpoch, LogIndex, Offset, Term, TimestampMs, TopicPartition, feature_level};
 use proptest::prelude::*;
 
 fn replay(log: &[AppliedEntry]) -> Machine<MemoryTables> {
@@ -36,6 +38,32 @@ fn runs<'a>(log: &'a [AppliedEntry], lengths: &'a [usize]) -> impl Iterator<Item
 #[test]
 fn memory_tables_conform() {
     conformance::check(MemoryTables::new).unwrap();
+}
+
+/// Some proposers learn of the raise later, so commands of both levels follow it.
+#[test]
+fn command_raises_the_level_wherever_its_run_begins() {
+    feature_level::enable_rehearsal();
+    for seed in 0..20 {
+        let mut log: Vec<_> = SampleLog::new(seed).take(150).collect();
+        let commands: Vec<_> = (0..log.len()).filter(|at| log[*at].kind == EntryKind::Command).collect();
+        let raised = &commands[commands.len() / 2..];
+        for at in raised.iter().step_by(2) {
+            log[*at].body = Command::decode(&log[*at].body).unwrap().encode(FeatureLevel::REHEARSAL);
+        }
+        for (end, level) in [
+            (raised[0], FeatureLevel::LATEST),
+            (raised[0] + 1, FeatureLevel::REHEARSAL),
+            (log.len(), FeatureLevel::REHEARSAL),
+        ] {
+            let mut machine = Machine::open(MemoryTables::new()).unwrap();
+            machine.apply(&log[..end]).unwrap();
+            assert_eq!(hash(&machine), hash(&replay(&log[..end])), "seed {seed}, {end} entries");
+            let row = machine.tables().get(TableId::Meta, duolog_state::keys::APPLIED).unwrap().unwrap();
+            let reopened = Machine::open(MemoryTables::restore(machine.tables().snapshot())).unwrap();
+            assert_eq!((row[0], reopened.feature_level()), (level.0, level));
+        }
+    }
 }
 
 proptest! {

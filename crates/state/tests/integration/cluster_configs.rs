@@ -2,7 +2,9 @@
 
 use duolog_state::command::{CatalogCommand, Command, Response};
 use duolog_state::{AppliedEntry, EntryKind, Machine, MemoryTables, reader};
-use duolog_types::{BrokerGroupId, LogIndex, QuotaEntity, QuotaKind, Term, TimestampMs, TopicConfig, TopicId, limits};
+use duolog_types::{
+    BrokerGroupId, FeatureLevel, LogIndex, QuotaEntity, QuotaKind, Term, TimestampMs, TopicConfig, TopicId, limits,
+};
 
 struct Catalog {
     machine: Machine<MemoryTables>,
@@ -22,7 +24,7 @@ impl Catalog {
     }
 
     fn apply(&mut self, command: CatalogCommand) -> Response {
-        let body = Command::Catalog(command).encode();
+        let body = Command::Catalog(command).encode(FeatureLevel::LATEST);
         let entry = AppliedEntry { index: LogIndex(self.next), term: Term(1), kind: EntryKind::Command, body };
         self.next += 1;
         self.machine.apply(&[entry]).unwrap().responses.pop().unwrap()

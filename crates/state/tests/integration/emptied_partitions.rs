@@ -6,7 +6,7 @@ use duolog_state::tables::Row;
 use duolog_state::{
     AppliedEntry, EntryKind, Machine, MemoryTables, StateError, TableId, TableReader, TableWriter, WriteSet, reader,
 };
-use duolog_types::{LogIndex, Offset};
+use duolog_types::{FeatureLevel, LogIndex, Offset};
 
 /// Tables that count the writes that empty a partition.
 struct Counting {
@@ -57,7 +57,14 @@ fn only_the_deletion_of_all_batches_empties_a_partition() {
     ] {
         index = LogIndex(index.0 + 1);
         let (before, command) = (machine.tables().emptying_writes, Command::Partitions(command));
-        machine.apply(&[AppliedEntry { index, term, kind: EntryKind::Command, body: command.encode() }]).unwrap();
+        machine
+            .apply(&[AppliedEntry {
+                index,
+                term,
+                kind: EntryKind::Command,
+                body: command.encode(FeatureLevel::LATEST),
+            }])
+            .unwrap();
         assert_eq!(machine.tables().emptying_writes - before, expected, "{command:?}");
     }
 }

@@ -6,7 +6,9 @@ use duolog_state::command::{CatalogCommand, Command, GroupCommand, Progress};
 use duolog_state::{
     AppliedEntry, CatalogChange, EntryKind, Machine, MemoryTables, Response, StateEvent, TableReader, reader,
 };
-use duolog_types::{BrokerGroupId, LogIndex, Offset, Term, TimestampMs, TopicConfig, TopicId, TopicPartition};
+use duolog_types::{
+    BrokerGroupId, FeatureLevel, LogIndex, Offset, Term, TimestampMs, TopicConfig, TopicId, TopicPartition,
+};
 
 const TOPIC: TopicId = TopicId([4; 16]);
 
@@ -21,7 +23,7 @@ impl Log {
     }
 
     fn apply(&mut self, command: Command) -> (Response, Vec<StateEvent>) {
-        let (index, body) = (LogIndex(self.next), command.encode());
+        let (index, body) = (LogIndex(self.next), command.encode(FeatureLevel::LATEST));
         self.next += 1;
         let run = [AppliedEntry { index, term: Term(1), kind: EntryKind::Command, body }];
         let mut applied = self.machine.apply(&run).unwrap();

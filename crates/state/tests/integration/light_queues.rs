@@ -10,7 +10,9 @@ use duolog_state::command::{Command, LightAction, LightChange, PartitionCommand,
 use duolog_state::rows::LightQueueRow;
 use duolog_state::run::RunBarrier;
 use duolog_state::{AppliedEntry, EntryKind, Machine, MemoryTables, TableId, TableReader, reader};
-use duolog_types::{Durability, LogIndex, Offset, Term, TimestampMs, TopicConfig, TopicId, TopicPartition};
+use duolog_types::{
+    Durability, FeatureLevel, LogIndex, Offset, Term, TimestampMs, TopicConfig, TopicId, TopicPartition,
+};
 
 const TP: TopicPartition = TopicPartition { topic: TopicId([5; 16]), partition: 0 };
 
@@ -22,7 +24,7 @@ struct Log {
 impl Log {
     fn new() -> Self {
         let mut log = Self { machine: Machine::open(MemoryTables::new()).unwrap(), batches: 0 };
-        log.apply(EntryKind::RunBarrier, RunBarrier { term: Term(1), run: 0 }.encode());
+        log.apply(EntryKind::RunBarrier, RunBarrier { term: Term(1), run: 0 }.encode(FeatureLevel::LATEST));
         let config = TopicConfig::default();
         log.command(PartitionCommand::UpsertTopic {
             topic_id: TP.topic,
@@ -39,7 +41,7 @@ impl Log {
     }
 
     fn command(&mut self, command: PartitionCommand) {
-        self.apply(EntryKind::Command, Command::Partitions(command).encode());
+        self.apply(EntryKind::Command, Command::Partitions(command).encode(FeatureLevel::LATEST));
     }
 
     fn append(&mut self, names: &[&str], flags: u8) {
@@ -106,7 +108,7 @@ fn expiry_deletes_all_rows_and_spares_newer_messages() {
     let (group, now) = (GroupId("g".to_owned()), TimestampMs(1));
     let lite_cursors = ["a", "unknown"].map(|name| (name.to_owned(), Offset(2))).into();
     let update = PopUpdate { lite_cursors, ..PopUpdate::new(group.clone(), TP) };
-    log.apply(EntryKind::Command, Command::Pop(vec![update]).encode());
+    log.apply(EntryKind::Command, Command::Pop(vec![update]).encode(FeatureLevel::LATEST));
     log.change(stale, LightAction::Commit { group, offset: Offset(1), now, keep_from: now });
     log.change(stale, LightAction::Expire);
     assert_eq!((log.messages(0), log.row_counts()), (vec![1, 2], [4, 1]));

@@ -8,7 +8,7 @@ use duolog_state::command::{Command, PartitionCommand};
 use duolog_state::conformance::SampleLog;
 use duolog_state::reader::{self, StoredBatch};
 use duolog_state::{AppliedEntry, EntryKind, Machine, MemoryTables, TableReader};
-use duolog_types::{BatchLocation, LogIndex, Offset, Term, TopicConfig, TopicId};
+use duolog_types::{BatchLocation, FeatureLevel, LogIndex, Offset, Term, TopicConfig, TopicId};
 use proptest::prelude::*;
 
 /// The batches that a consumer or a deferred message needs.
@@ -50,7 +50,7 @@ fn deleted_topic_releases_no_entry_before_its_creation() {
         index: LogIndex(index),
         term: Term(1),
         kind: EntryKind::Command,
-        body: Command::Partitions(command).encode(),
+        body: Command::Partitions(command).encode(FeatureLevel::LATEST),
     };
     let log: Vec<_> = commands.into_iter().zip(0_u64..).map(entry).collect();
     let released = Machine::open(MemoryTables::new()).unwrap().apply(&log).unwrap().released;

@@ -5,6 +5,7 @@ mod apply;
 mod cluster_configs;
 mod emptied_partitions;
 mod expiry;
+mod golden;
 mod light_queues;
 mod live;
 mod overlay;

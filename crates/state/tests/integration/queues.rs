@@ -4,7 +4,9 @@ use duolog_record::group::GroupId;
 use duolog_record::light::lock_key;
 use duolog_state::command::{CatalogCommand, Command, LockChange, PartitionCommand, Response};
 use duolog_state::{AppliedEntry, EntryKind, Machine, MemoryTables, reader};
-use duolog_types::{BrokerGroupId, LogIndex, Term, TimestampMs, TopicConfig, TopicId, TopicPartition, limits};
+use duolog_types::{
+    BrokerGroupId, FeatureLevel, LogIndex, Term, TimestampMs, TopicConfig, TopicId, TopicPartition, limits,
+};
 
 const GROUP: BrokerGroupId = BrokerGroupId(1);
 
@@ -23,7 +25,8 @@ impl Log {
 
     fn apply(&mut self, command: Command) -> Response {
         let index = LogIndex(self.0.applied().map_or(0, |applied| applied.index.0 + 1));
-        let entry = AppliedEntry { index, term: Term(1), kind: EntryKind::Command, body: command.encode() };
+        let entry =
+            AppliedEntry { index, term: Term(1), kind: EntryKind::Command, body: command.encode(FeatureLevel::LATEST) };
         self.0.apply(&[entry]).unwrap().responses.pop().unwrap()
     }
 

@@ -2,7 +2,7 @@
 
 use duolog_state::command::{Command, TransactionAction, TransactionCommand, TransactionResult, TransactionUpdate};
 use duolog_state::{AppliedEntry, EntryKind, Machine, MemoryTables, Response};
-use duolog_types::{LogIndex, ProducerId, Term, TimestampMs, TransactionError, TransactionalId};
+use duolog_types::{FeatureLevel, LogIndex, ProducerId, Term, TimestampMs, TransactionError, TransactionalId};
 
 fn init(now: i64) -> TransactionCommand {
     TransactionCommand::Update(vec![TransactionUpdate {
@@ -38,7 +38,7 @@ fn resume_succeeds_only_if_nothing_changed_during_the_pause() {
     ];
     let mut machine = Machine::open(MemoryTables::new()).unwrap();
     for ((step, command, is_accepted), index) in steps.into_iter().zip(0..) {
-        let body = Command::Transactions(command).encode();
+        let body = Command::Transactions(command).encode(FeatureLevel::LATEST);
         let entry = AppliedEntry { index: LogIndex(index), term: Term(1), kind: EntryKind::Command, body };
         let response = machine.apply(&[entry]).unwrap().responses.remove(0);
         let concurrent = Response::Transactions(vec![TransactionResult::Rejected(TransactionError::Concurrent)]);

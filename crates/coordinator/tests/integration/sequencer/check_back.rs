@@ -9,7 +9,7 @@ use duolog_state::command::{DeferredCommand, PartitionCommand};
 use duolog_state::keys::TimerKind;
 use duolog_state::rows::CheckBackCounts;
 use duolog_state::{Command, EntryKind, TableId, TableReader, reader};
-use duolog_types::{FlushPolicy, TimestampMs};
+use duolog_types::{FeatureLevel, FlushPolicy, TimestampMs};
 
 use super::cluster::*;
 
@@ -58,7 +58,7 @@ fn run(cluster: &mut Cluster, steps: &[(u8, Step)]) -> Option<ProduceError> {
 }
 
 fn apply(cluster: &mut Cluster, command: &Command) {
-    cluster.append(EntryKind::Command, command.encode());
+    cluster.append(EntryKind::Command, command.encode(FeatureLevel::LATEST));
     cluster.run_until_idle();
 }
 

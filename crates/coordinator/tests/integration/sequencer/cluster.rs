@@ -12,8 +12,8 @@ use duolog_state::command::PartitionCommand;
 use duolog_state::run::{EntryValidator, PendingEnds, RunBarrier, Verdict};
 use duolog_state::{AppliedEntry, Command, EntryKind, Machine, MemoryTables, Response, reader};
 use duolog_types::{
-    Durability, FlushPolicy, LogIndex, Offset, ProducerEpoch, ProducerId, Term, TimestampMs, TopicConfig, TopicId,
-    TopicPartition,
+    Durability, FeatureLevel, FlushPolicy, LogIndex, Offset, ProducerEpoch, ProducerId, Term, TimestampMs, TopicConfig,
+    TopicId, TopicPartition,
 };
 
 pub const TOPIC: TopicId = TopicId([5; 16]);
@@ -74,7 +74,7 @@ impl Cluster {
             partitions: (0..PARTITIONS).collect(),
             config: TopicConfig::default(),
         };
-        cluster.append(EntryKind::Command, Command::Partitions(upsert).encode());
+        cluster.append(EntryKind::Command, Command::Partitions(upsert).encode(FeatureLevel::LATEST));
         cluster.apply(1);
         cluster
     }
@@ -201,7 +201,7 @@ impl Cluster {
         match self.proposals.pop_front() {
             None => {}
             Some(SequencerProposal::Barrier(barrier)) if is_taken => {
-                self.append(EntryKind::RunBarrier, barrier.encode());
+                self.append(EntryKind::RunBarrier, barrier.encode(FeatureLevel::LATEST));
             }
             Some(SequencerProposal::Barrier(barrier)) => {
                 self.sequencer.barrier_rejected(barrier);

@@ -18,7 +18,9 @@ use duolog_record::entry::{DeferredReason, EntryView, NO_OFFSET};
 use duolog_state::command::PartitionCommand;
 use duolog_state::run::RunBarrier;
 use duolog_state::{Command, EntryKind, reader};
-use duolog_types::{AckPoint, Durability, FlushPolicy, LogIndex, Offset, ProducerEpoch, Term, TimestampMs, limits};
+use duolog_types::{
+    AckPoint, Durability, FeatureLevel, FlushPolicy, LogIndex, Offset, ProducerEpoch, Term, TimestampMs, limits,
+};
 use proptest::prelude::*;
 
 use cluster::*;
@@ -136,7 +138,7 @@ fn unknown_and_deleted_partitions_are_rejected() {
     cluster.run_until_idle();
     assert_eq!(cluster.rejection(unknown), Some(ProduceError::UnknownPartition));
     let delete = PartitionCommand::DeleteTopic { topic_id: TOPIC, catalog_version: 2 };
-    cluster.append(EntryKind::Command, Command::Partitions(delete).encode());
+    cluster.append(EntryKind::Command, Command::Partitions(delete).encode(FeatureLevel::LATEST));
     cluster.apply(1);
     cluster.sequencer.partitions_deleted(&[tp(0)].into());
     let deleted = cluster.submit(0, None, 1, SYNC);

@@ -30,7 +30,6 @@ use super::{
     size_bytes, to_json,
 };
 use crate::cluster::Shared;
-use crate::model::identity::FORMAT_VERSION;
 use crate::transport::codec::proto::BackupMessage;
 use crate::util::backoff::Backoff;
 
@@ -214,8 +213,12 @@ impl Backup<'_> {
         let broker_groups = counts.max().unwrap_or(0);
         let mut warnings: Vec<_> = uploaded.iter().flat_map(|part| &part.warnings).cloned().collect();
         let groups = uploaded.into_iter().map(|part| part.manifest).collect();
-        let manifest =
-            Manifest { format_version: FORMAT_VERSION, cluster_id: self.cluster_id.clone(), broker_groups, groups };
+        let manifest = Manifest {
+            feature_level: self.shared.identity.level(),
+            cluster_id: self.cluster_id.clone(),
+            broker_groups,
+            groups,
+        };
         for id in (0..broker_groups).map(BrokerGroupId).filter(|id| manifest.group(*id).is_none()) {
             if !self.with_uncommitted {
                 return Err(io::Error::other(format!("broker group {id} was added during the backup; retry")));
@@ -243,6 +246,7 @@ impl Backup<'_> {
             prefix: self.prefix.clone(),
             taken_at,
             manifest: object,
+            feature_level: manifest.feature_level,
             size_bytes: size_bytes(&objects),
             uploaded_bytes: objects
                 .iter()

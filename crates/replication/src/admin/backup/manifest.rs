@@ -9,15 +9,14 @@ use std::ops::Range;
 use std::path::Path;
 
 use bytes::Bytes;
-use duolog_bucket::{Bucket, BucketError, ErrorKind, Objects};
+use duolog_bucket::{Bucket, BucketError, Objects};
 use duolog_types::bucket::{BackupSummary, ObjectRef};
-use duolog_types::{BatchLocation, BrokerGroupId, LogIndex, NodeId};
+use duolog_types::{BatchLocation, BrokerGroupId, FeatureLevel, LogIndex, NodeId};
 use futures_util::future::BoxFuture;
 use prost::Message;
 use serde::{Deserialize, Serialize};
 
-use super::{is_lost, size_bytes, undecodable};
-use crate::model::identity::FORMAT_VERSION;
+use super::{from_json, is_lost, size_bytes, undecodable};
 use crate::transport::codec::{self, proto};
 use crate::util::blocking::blocking;
 use crate::util::files;
@@ -25,8 +24,8 @@ use crate::util::files;
 /// Lists all objects of a backup, those that earlier backups have uploaded included.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Manifest {
-    /// The format version of the node that wrote the backup.
-    pub format_version: u32,
+    /// No part of the backup has a higher level. A restored cluster has this one.
+    pub feature_level: FeatureLevel,
     /// The cluster that wrote it.
     pub cluster_id: String,
     /// The number of broker groups in the catalog.
@@ -94,16 +93,7 @@ pub fn read_manifest<'a>(
     Box::pin(async move {
         let objects = bucket.objects(&summary.prefix);
         let bytes = objects.download(summary.manifest).await?;
-        let manifest: Manifest =
-            serde_json::from_slice(&bytes).map_err(|error| undecodable(&objects.key(summary.manifest.id), error))?;
-        if manifest.format_version != FORMAT_VERSION {
-            let (id, found) = (&summary.id, manifest.format_version);
-            let message = format!(
-                "backup {id} has format version {found}, expected {FORMAT_VERSION}: use the duolog that wrote it"
-            );
-            return Err(BucketError { kind: ErrorKind::Corrupt, message });
-        }
-        Ok(manifest)
+        from_json(&objects.key(summary.manifest.id), &bytes)
     })
 }
 

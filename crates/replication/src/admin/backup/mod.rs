@@ -31,6 +31,7 @@ pub(crate) use self::collect::write;
 pub use self::manifest::{FilePart, GroupManifest, Manifest, Pack, StateFile, read_manifest};
 pub use self::plan::{PlannedRestore, RestoreOptions, plan_restore};
 pub use self::published::{find, list, publish, remove_standalone, unpublish, verify};
+use crate::model::identity::LevelField;
 
 /// The objects that a node uploads, downloads or copies at a time. Each is in memory.
 pub(crate) const TRANSFERS_MAX: usize = 2;
@@ -80,13 +81,19 @@ fn to_json(value: &impl Serialize) -> Bytes {
 }
 
 fn undecodable(key: &str, cause: impl std::fmt::Display) -> BucketError {
-    let message =
-        format!("object {key} cannot be decoded ({cause}): it is corrupt, or another Duolog version wrote it");
+    let message = format!("object {key} cannot be decoded ({cause}): it is corrupt");
     BucketError { kind: ErrorKind::Corrupt, message }
 }
 
 async fn get_json<T: DeserializeOwned>(bucket: &Bucket, key: &str) -> Result<T, BucketError> {
-    serde_json::from_slice(&bucket.get(key, None).await?).map_err(|error| undecodable(key, error))
+    from_json(key, &bucket.get(key, None).await?)
+}
+
+/// Parses a summary, a manifest or a plan. Its level comes first, because a higher one may have other fields.
+fn from_json<T: DeserializeOwned>(key: &str, bytes: &[u8]) -> Result<T, BucketError> {
+    let LevelField { feature_level } = serde_json::from_slice(bytes).map_err(|error| undecodable(key, error))?;
+    feature_level.check(key).map_err(|error| BucketError { kind: ErrorKind::Corrupt, message: error.to_string() })?;
+    serde_json::from_slice(bytes).map_err(|error| undecodable(key, error))
 }
 
 /// Writes a small object, and reads it back.

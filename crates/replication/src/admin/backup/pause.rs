@@ -72,7 +72,10 @@ impl Pause {
 impl Coordinators {
     /// Commits a command in all groups.
     async fn propose(&self, command: TransactionCommand) -> io::Result<(Vec<LogIndex>, Vec<Response>)> {
-        let (body, deadline) = (Command::Transactions(command).encode(), Instant::now() + PROPOSE_LIMIT);
+        let (body, deadline) = (
+            Command::Transactions(command).encode(self.shared.system().feature_level()),
+            Instant::now() + PROPOSE_LIMIT,
+        );
         let body = &body;
         let propose = |group: BrokerGroupId| async move {
             let proposed = self.shared.propose(group, body.clone(), FlushPolicy::Now, deadline).await;

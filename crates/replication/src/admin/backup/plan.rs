@@ -5,9 +5,9 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use duolog_bucket::{Bucket, BucketError, ErrorKind};
-use duolog_types::NodeId;
 use duolog_types::bucket::BackupSummary;
 use duolog_types::topology::{Placement, Topology};
+use duolog_types::{FeatureLevel, NodeId};
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
@@ -39,6 +39,8 @@ pub struct PlannedRestore {
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Plan {
+    /// That of the backup.
+    pub(crate) feature_level: FeatureLevel,
     pub(crate) backup: BackupSummary,
     pub(crate) topology: Topology,
     /// Since 1970.
@@ -74,7 +76,12 @@ pub fn plan_restore<'a>(
         }
         let warnings = summary.warnings.iter().cloned().chain(loss?).collect();
         let planned_at_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
-        let plan = Plan { backup: summary.clone(), topology: new_topology(&manifest, options), planned_at_ms };
+        let plan = Plan {
+            feature_level: manifest.feature_level,
+            backup: summary.clone(),
+            topology: new_topology(&manifest, options),
+            planned_at_ms,
+        };
         put_checked(bucket, &Plan::key(&cluster_id), to_json(&plan)).await?;
         Ok(PlannedRestore { cluster_id, warnings })
     })
@@ -84,6 +91,7 @@ pub fn plan_restore<'a>(
 fn new_topology(manifest: &Manifest, options: &RestoreOptions) -> Topology {
     let members = options.nodes.iter().map(|node| (node.id, node.member(uuid::Uuid::new_v4().to_string())));
     let mut topology = initial_topology(members.collect(), manifest.broker_groups, options.replication_factor);
+    topology.feature_level = manifest.feature_level;
     for group in &manifest.groups {
         topology.groups.entry(group.broker_group).and_modify(Placement::complete);
     }

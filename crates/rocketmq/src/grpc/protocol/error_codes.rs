@@ -119,9 +119,9 @@ fn code_of(error: &BrokerError) -> Code {
         | BrokerError::InvalidRequest(_)
         | BrokerError::Group(_) => Code::BadRequest,
         BrokerError::RequestTimedOut(_) => Code::MasterPersistenceTimeout,
-        BrokerError::Call(CallError::NoLeader(_) | CallError::NotSent(_) | CallError::NoResponse(_)) => {
-            Code::HaNotAvailable
-        }
+        BrokerError::Call(
+            CallError::NoLeader(_) | CallError::NotSent(_) | CallError::NotServed(_) | CallError::NoResponse(_),
+        ) => Code::HaNotAvailable,
         BrokerError::Call(CallError::OutcomeUnknown(_)) => Code::ProxyTimeout,
         BrokerError::Call(CallError::VersionMismatch(_)) => Code::InternalServerError,
         // Except for storage errors, requests of this front end cannot cause these.

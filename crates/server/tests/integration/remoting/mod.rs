@@ -13,3 +13,5 @@ mod shutdown;
 mod statistics;
 mod topics;
 mod withheld_errors;
+
+pub use client::Client;

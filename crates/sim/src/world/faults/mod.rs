@@ -172,7 +172,7 @@ impl World {
     }
 
     /// Logs a fault event and keeps it for the failure report.
-    fn log_fault(&self, text: &str) {
+    pub(super) fn log_fault(&self, text: &str) {
         let at_ms = self.now_ms();
         tracing::info!(target: "faults", at_ms, round = self.round, "{text}");
         self.fault_log.borrow_mut().push(format!("{at_ms} ms: {text}"));

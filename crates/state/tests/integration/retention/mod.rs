@@ -13,7 +13,8 @@ use duolog_state::run::RunBarrier;
 use duolog_state::tables::{MemorySnapshot, Row};
 use duolog_state::{AppliedEntry, EntryKind, Machine, MemoryTables, StateError, TableId, TableReader, reader};
 use duolog_types::{
-    Durability, LogIndex, Offset, ProducerEpoch, ProducerId, Term, TimestampMs, TopicConfig, TopicId, TopicPartition,
+    Durability, FeatureLevel, LogIndex, Offset, ProducerEpoch, ProducerId, Term, TimestampMs, TopicConfig, TopicId,
+    TopicPartition,
 };
 use proptest::prelude::*;
 
@@ -43,7 +44,7 @@ impl Log {
             batches: 0,
             now: 50,
         };
-        log.apply(EntryKind::RunBarrier, RunBarrier { term: Term(1), run: 0 }.encode());
+        log.apply(EntryKind::RunBarrier, RunBarrier { term: Term(1), run: 0 }.encode(FeatureLevel::LATEST));
         log.command(PartitionCommand::UpsertTopic {
             topic_id: TP.topic,
             catalog_version: 1,
@@ -61,7 +62,7 @@ impl Log {
     }
 
     fn command(&mut self, command: PartitionCommand) {
-        self.apply(EntryKind::Command, Command::Partitions(command).encode());
+        self.apply(EntryKind::Command, Command::Partitions(command).encode(FeatureLevel::LATEST));
     }
 
     fn append(&mut self, time: i64, value_bytes: usize) {

@@ -7,8 +7,8 @@ use duolog_record::entry::EntryView;
 use duolog_state::command::TierCommand;
 use duolog_state::rows::RunRow;
 use duolog_state::tiered_run::{self, ObjectBuilder, RunBatch};
-use duolog_types::TieringConfig;
 use duolog_types::bucket::{ObjectId, ObjectRef};
+use duolog_types::{FeatureLevel, TieringConfig};
 
 use super::*;
 
@@ -49,7 +49,7 @@ impl Log {
 
     /// An object with the runs between these offsets.
     fn upload(&self, boundaries: &[i64]) -> (Vec<u8>, Vec<(TopicPartition, RunRow)>) {
-        let mut object = ObjectBuilder::default();
+        let mut object = ObjectBuilder::new(FeatureLevel::LATEST);
         for pair in boundaries.windows(2) {
             object.push(TP, self.run_batches(pair[0]..pair[1]));
         }
@@ -57,12 +57,12 @@ impl Log {
     }
 
     fn commit(&mut self, runs: Vec<(TopicPartition, RunRow)>) {
-        self.apply(EntryKind::Command, Command::Tier(TierCommand::CommitUpload { runs }).encode());
+        self.apply(EntryKind::Command, Command::Tier(TierCommand::CommitUpload { runs }).encode(FeatureLevel::LATEST));
     }
 
     fn local_from(&mut self, offset: i64) {
         let command = TierCommand::AdvanceLocalStart { partition: TP, offset: Offset(offset) };
-        self.apply(EntryKind::Command, Command::Tier(command).encode());
+        self.apply(EntryKind::Command, Command::Tier(command).encode(FeatureLevel::LATEST));
     }
 
     /// The log start, the local start and the remote end.

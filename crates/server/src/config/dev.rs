@@ -1,0 +1,91 @@
+//! The config of `duolog start --dev`: a single open node. The environment overrides it, as it overrides a file.
+
+use super::Loaded;
+
+/// The image's environment moves the listeners from loopback to all interfaces.
+const CONFIG: &str = r#"
+cluster_name = "duolog-dev"
+node_id = 0
+data_dir = "duolog-data"
+broker_groups = 2
+
+[listen]
+kafka = "127.0.0.1:9092"
+rocketmq = "127.0.0.1:8081"
+remoting = "127.0.0.1:9876"
+http = "127.0.0.1:8090"
+grpc = "127.0.0.1:7070"
+allow_insecure = true
+
+[[nodes]]
+id = 0
+host = "127.0.0.1"
+kafka_port = 9092
+rocketmq_port = 8081
+remoting_port = 9876
+grpc_port = 7070
+
+[log]
+segment_size_bytes = 67108864
+disk_free_bytes_min = 268435456
+
+[broker]
+group_initial_rebalance_delay_ms = 0
+shutdown_wait_max_ms = 0
+"#;
+
+impl Loaded {
+    /// The development node's config, with environment overrides.
+    ///
+    /// # Errors
+    /// A variable is invalid, or names another node.
+    pub fn dev() -> anyhow::Result<Self> {
+        parse(&super::load::variables()).map_err(|error| anyhow::anyhow!("--dev: {}", error.trim_end()))
+    }
+}
+
+fn parse(variables: &[(String, String)]) -> Result<Loaded, String> {
+    // `--dev` is the image's default. A cluster whose command was forgotten must not inherit `allow_insecure`.
+    if let Some((name, _)) = variables.iter().find(|(name, _)| name == "DUOLOG_JOIN" || name == "DUOLOG_NODES_1_ID") {
+        return Err(format!(
+            "{name} names another node, but a development node runs alone. Use the command `start` without --dev"
+        ));
+    }
+    let mut loaded = super::load::parse(CONFIG, variables)?;
+    let access = if loaded.config.auth.authentication_enabled {
+        "this is a development node"
+    } else {
+        "this development node is open: whoever reaches its ports can read and change everything"
+    };
+    let listeners = loaded.config.client_listeners();
+    let advertised = listeners
+        .iter()
+        .map(|listener| format!("{} at {}", listener.key.trim_start_matches("listen."), listener.endpoint.address()));
+    let advertised = advertised.collect::<Vec<_>>().join(", ");
+    loaded.warnings.push(format!("{access}. Its data is not replicated. Clients must reach {advertised}"));
+    Ok(loaded)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with(name: &str, value: &str) -> Result<Loaded, String> {
+        parse(&[(name.to_owned(), value.to_owned())])
+    }
+
+    #[test]
+    fn a_mapped_port_is_advertised_but_not_bound() {
+        let Loaded { config, warnings, .. } = with("DUOLOG_NODES_0_KAFKA_PORT", "19092").unwrap();
+        assert_eq!(config.listen.kafka.to_string(), "127.0.0.1:9092");
+        assert!(warnings[0].contains("is open") && warnings[0].contains("kafka at 127.0.0.1:19092"), "{warnings:?}");
+    }
+
+    #[test]
+    fn the_environment_of_a_cluster_is_refused() {
+        for (name, value) in [("DUOLOG_JOIN", "other:7070"), ("DUOLOG_NODES_1_ID", "1")] {
+            let error = with(name, value).unwrap_err();
+            assert!(error.contains(name) && error.contains("without --dev"), "{error}");
+        }
+    }
+}

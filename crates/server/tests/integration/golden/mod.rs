@@ -1,0 +1,149 @@
+//! The data directories and backups of every feature level work in this build (`docs/reference/compatibility.md`).
+//!
+//! `tests/golden/level-N.tar.gz` is a cluster of one node. With `WRITE_GOLDEN` set, a missing archive of the highest level is written.
+//!
+//! ```text
+//! bucket/     tiered objects, a full backup and an incremental one
+//! killed/     the data directory after SIGKILL: its log is ahead of its state
+//! stopped/    the same after another start and a clean shutdown
+//! ```
+
+mod contents;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Once;
+use std::time::Duration;
+
+use duolog_types::FeatureLevel;
+use flate2::Compression;
+use flate2::read::GzDecoder;
+use flate2::write::GzEncoder;
+use tempfile::TempDir;
+
+use crate::common::{Cluster, Layout, duolog};
+use contents::{produce, query, read, run};
+
+const LIMIT: Duration = Duration::from_secs(90);
+/// Nothing expires within 300 years.
+const TABLES: &str = "[log]\nsegment_size_bytes = 1048576\n\
+    [auth]\nsecrets_key = 'the key of the golden cluster, which is no secret'\n\
+    [broker]\noffsets_retention_ms = 9_500_000_000_000\nproducer_id_expiration_ms = 9_500_000_000_000\n\
+    transactional_id_expiration_ms = 9_500_000_000_000\ngroup_initial_rebalance_delay_ms = 0\n\
+    retention_check_interval_ms = 200\ncompaction_check_interval_ms = 200\n\
+    offsets_retention_check_interval_ms = 200\nproducer_id_expiration_check_interval_ms = 200\n";
+/// With two data groups, the checks also depend on the hash that selects a coordinator.
+const LAYOUT: Layout = Layout { nodes: 1, broker_groups: 3, tables: TABLES };
+
+#[test]
+fn directory_of_a_killed_node_serves_its_contents() {
+    levels().for_each(|(level, files)| check_directory(level, files.path(), "killed"));
+}
+
+#[test]
+fn directory_of_a_stopped_node_serves_its_contents() {
+    levels().for_each(|(level, files)| check_directory(level, files.path(), "stopped"));
+}
+
+#[test]
+fn backup_is_restored_with_its_contents() {
+    for (level, files) in levels() {
+        let bucket = files.path().join("bucket");
+        let mut cluster = Cluster::restore(LAYOUT, &bucket, &backup_ids(&bucket)[1]);
+        assert_eq!(read(&cluster, "tail", "%v"), "");
+        assert_level(&cluster, level);
+        contents::check(&mut cluster);
+    }
+}
+
+fn check_directory(level: u8, files: &Path, name: &str) {
+    let mut cluster = Cluster::down(LAYOUT);
+    let node = cluster.node_mut(0);
+    let [full, _] = backup_ids(&files.join("bucket"));
+    fs::rename(files.join("bucket"), node.bucket_dir()).unwrap();
+    fs::rename(files.join(name), node.data()).unwrap();
+    let (is_intact, report) = node.verify();
+    assert!(is_intact, "{report}");
+    node.start();
+    cluster.wait_ready();
+    assert_eq!(read(&cluster, "tail", "%v"), "after the backups;");
+    run(&cluster, &format!("backup restore {full} --topic tiered --as copy"));
+    assert_eq!(read(&cluster, "copy", "%v"), "a;b;c;");
+    assert_level(&cluster, level);
+    contents::check(&mut cluster);
+}
+
+/// Only `duolog cluster upgrade` may raise the level.
+fn assert_level(cluster: &Cluster, level: u8) {
+    assert_eq!(query(cluster, "cluster upgrade --status")["level"], level);
+}
+
+/// The full backup and the incremental one.
+fn backup_ids(bucket: &Path) -> [String; 2] {
+    let output = duolog(&["backup", "list", "--bucket", &format!("file://{}", bucket.display()), "--output", "json"]);
+    let mut backups: [duolog_admin_api::Backup; 2] = serde_json::from_slice(&output.stdout).expect("two backups");
+    backups.sort_by_key(|backup| backup.taken_at_ms);
+    backups.map(|backup| backup.id)
+}
+
+/// Each level with its unpacked archive.
+fn levels() -> impl Iterator<Item = (u8, TempDir)> {
+    static WRITTEN: Once = Once::new();
+    let (highest, path) = (FeatureLevel::LATEST.0, |level| PathBuf::from(format!("tests/golden/level-{level}.tar.gz")));
+    WRITTEN.call_once(|| {
+        if std::env::var_os("WRITE_GOLDEN").is_some() && !path(highest).exists() {
+            fs::write(path(highest), write_archive()).unwrap();
+        }
+    });
+    (1..=highest).map(move |level| {
+        println!("level {level}");
+        let archive =
+            fs::read(path(level)).expect("every level has an archive: write that of a new level with WRITE_GOLDEN=1");
+        let files = tempfile::tempdir().unwrap();
+        tar::Archive::new(GzDecoder::new(&archive[..])).unpack(&files).unwrap();
+        (level, files)
+    })
+}
+
+type Archive = tar::Builder<GzEncoder<Vec<u8>>>;
+
+fn write_archive() -> Vec<u8> {
+    let mut archive = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::best()));
+    archive.mode(tar::HeaderMode::Deterministic);
+    archive.sparse(false);
+    let mut cluster = Cluster::down(LAYOUT);
+    // A node exits if a copy of it runs at its stored address. No test listens on port 1.
+    let start = |cluster: &mut Cluster| {
+        cluster.node_mut(0).start_with(|command| _ = command.env("DUOLOG_NODES_0_GRPC_PORT", "1")).unwrap();
+        cluster.wait_ready();
+    };
+    start(&mut cluster);
+    contents::write_older(&cluster);
+    cluster.node(0).back_up(&[]);
+    contents::write_newer(&cluster);
+    cluster.node(0).back_up(&[]);
+    produce(&cluster, "tail", "after the backups");
+    cluster.node_mut(0).kill();
+    append(&mut archive, &cluster.node(0).data(), Path::new("killed"));
+    start(&mut cluster);
+    assert_eq!(read(&cluster, "delayed", "%v"), "", "the writing took longer than the delay: repeat it");
+    assert!(cluster.node_mut(0).terminate().success());
+    append(&mut archive, &cluster.node(0).data(), Path::new("stopped"));
+    append(&mut archive, &cluster.node(0).bucket_dir(), Path::new("bucket"));
+    archive.into_inner().unwrap().finish().unwrap()
+}
+
+/// Adds a tree without the reserve file, which is large, and RocksDB's text logs, which name the machine and its paths.
+fn append(archive: &mut Archive, path: &Path, name: &Path) {
+    archive.append_path_with_name(path, name).unwrap();
+    if !path.is_dir() {
+        let text = String::from_utf8_lossy(&fs::read(path).unwrap()).into_owned();
+        assert!(!text.contains(std::env::temp_dir().to_str().unwrap()), "{} holds a local path", name.display());
+        return;
+    }
+    for child in fs::read_dir(path).unwrap().map(|child| child.unwrap().file_name().into_string().unwrap()) {
+        if child != "reserve" && !child.starts_with("LOG") {
+            append(archive, &path.join(&child), &name.join(&child));
+        }
+    }
+}
