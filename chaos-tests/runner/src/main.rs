@@ -28,6 +28,7 @@ use duolog_chaos::workload::topics::ConfigNames;
   duolog chaos --duration 60s
   duolog chaos --faults kill,partition,one-way --duration 10m --report chaos.html
   duolog chaos --scenario scale
+  duolog chaos --upgrade-from old/bin/duolog --binary new/bin/duolog
   duolog chaos --target 10.0.0.1:9092,10.0.0.2:9092 --duration 60s
   duolog chaos --check history.jsonl --report chaos.html
 
@@ -37,9 +38,12 @@ struct Options {
     /// The duolog binary to test. Default: the one next to this program, or in PATH.
     #[arg(long)]
     binary: Option<PathBuf>,
-    /// Test a rolling upgrade: start the nodes with this older binary and upgrade them one at a time during the faults.
+    /// Test an upgrade from this older binary under faults: upgrade, roll back, upgrade again, raise the feature level.
     #[arg(long, value_name = "BINARY")]
     upgrade_from: Option<PathBuf>,
+    /// Give --binary one more feature level than it has. Only the quick build supports this.
+    #[arg(long, requires = "upgrade_from")]
+    rehearsal_level: bool,
     /// Test a running cluster without faults, on temporary topics. HOST:PORT[,HOST:PORT…] of its Kafka listeners.
     #[arg(long, value_name = "ADDRESSES", conflicts_with_all = ["check", "faults", "upgrade_from", "nodes", "tls", "dir", "keep"])]
     target: Option<String>,
@@ -161,10 +165,14 @@ fn run_new(options: &Options) -> Result<Outcome> {
     let seed = seed(options)?;
     let name = format!("duolog-chaos-{seed}-{}", std::process::id());
     let binary = binary(options)?;
+    if options.rehearsal_level && Load::for_binary(&binary)? != Load::Light {
+        bail!("--rehearsal-level: {} is not a quick build; omit the option", binary.display());
+    }
     let settings = Settings {
         load: options.load.map_or_else(|| Load::for_binary(&binary), Ok)?,
         binary,
         upgrade_from: options.upgrade_from.clone(),
+        rehearsal_level: options.rehearsal_level,
         dir: options.dir.clone().unwrap_or_else(|| std::env::temp_dir().join(name)),
         duration: options.duration,
         seed,

@@ -51,6 +51,8 @@ pub struct Settings {
     pub binary: PathBuf,
     /// The binary that the nodes start with. Default: `binary`.
     pub upgrade_from: Option<PathBuf>,
+    /// Whether `binary` runs with one more feature level.
+    pub rehearsal_level: bool,
     /// Must be empty or absent.
     pub dir: PathBuf,
     pub duration: Duration,
@@ -91,6 +93,7 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
     let plan = Plan {
         load: settings.load,
         tls: settings.tls,
+        rehearsal_level: settings.rehearsal_level,
         scales: settings.scenario == Some(Scenario::Scale),
         relays: settings.faults.iter().any(|kind| kind.needs_network()),
         disk_space: settings.faults.contains(&Kind::FullDisk),
@@ -143,6 +146,7 @@ pub fn run(settings: &Settings, progress: &dyn Fn(&str), on_fault: &mut dyn FnMu
     let mut context = FaultContext::new(&shared, &leaders, &mut cluster, settings.seed, progress, on_fault);
     match settings.scenario {
         Some(Scenario::Scale) => scale::run(&mut context, settings.duration)?,
+        None if older.is_some() => faults::run_with_upgrade(&mut context, &settings.faults, settings.duration)?,
         None => faults::run(&mut context, &settings.faults, settings.duration)?,
     }
     // Four nodes of the quick build can saturate a small machine, and each election then restarts the snapshot of a new node.

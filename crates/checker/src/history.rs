@@ -357,6 +357,10 @@ pub enum Event {
     },
     /// The use of the bucket, at the end of a run.
     Bucket(BucketCounts),
+    /// A step of an upgrade failed, or was not refused when it had to be.
+    UpgradeFailed {
+        error: String,
+    },
     /// A backup could not be written or verified after the faults.
     BackupFailed {
         error: String,

@@ -46,6 +46,8 @@ pub struct Plan {
     pub preload: bool,
     /// Nodes use mutual TLS.
     pub tls: bool,
+    /// The newer build has one more feature level.
+    pub rehearsal_level: bool,
     /// The cluster grows to [`SCALED_NODES`].
     pub scales: bool,
     /// The interval of the garbage collection in the bucket, if it is not the default.

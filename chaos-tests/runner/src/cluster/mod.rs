@@ -24,13 +24,24 @@ use crate::preload::{self, Control};
 
 pub use config::{DISK_FREE_BYTES_MIN, Plan, SCALED_NODES, SCRUB_BYTES_PER_SECOND};
 pub use guest::{Guest, Step};
-pub use node::Node;
+pub use node::{Build, Node};
 
 const PAGE_LIMIT: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Copy)]
+pub struct FeatureLevels {
+    pub current: u64,
+    /// The highest level that any node supports.
+    pub highest: u64,
+    /// Whether all broker groups have the current level.
+    pub is_complete: bool,
+}
 
 pub struct Cluster {
     /// The binary under test. It also runs the operator's commands.
     binary: PathBuf,
+    /// The binary from which the cluster is upgraded, or else `binary`.
+    older: PathBuf,
     /// The preloaded library.
     preload: Option<PathBuf>,
     nodes: Vec<Node>,
@@ -53,7 +64,7 @@ impl Cluster {
             ensure!(binary.is_file(), "there is no duolog binary at {}", binary.display());
         }
         ensure!(
-            older != Some(binary),
+            older != Some(binary) || plan.rehearsal_level,
             "expected two binaries to upgrade from and to, found {} twice",
             binary.display()
         );
@@ -68,6 +79,7 @@ impl Cluster {
         let network = plan.relays.then(|| Network::start(slot_count, &routes)).transpose()?;
         let mut cluster = Cluster {
             binary: binary.to_path_buf(),
+            older: older.unwrap_or(binary).to_path_buf(),
             preload,
             nodes: Vec::new(),
             founder_count: node_count as usize,
@@ -81,7 +93,7 @@ impl Cluster {
         };
         cluster.set_bucket_reachable(true)?;
         for id in 0..node_count {
-            cluster.nodes.push(cluster.create_node(older.unwrap_or(binary), id, id)?);
+            cluster.nodes.push(cluster.create_node(older.map_or(Build::Newer, |_| Build::Older), id, id)?);
             cluster.spawn(id)?;
         }
         Ok(cluster)
@@ -157,14 +169,27 @@ impl Cluster {
         self.spawn(node)
     }
 
-    pub fn runs_older(&self, node: u32) -> bool {
-        self.nodes[node as usize].local.binary != self.binary
+    /// Restarts a stopped node with a build, which its later restarts keep.
+    pub fn restart_with(&mut self, node: u32, build: Build) -> Result<()> {
+        self.node(node).local.binary = self.binary_of(build).to_path_buf();
+        self.node(node).build = build;
+        self.restart(node)
     }
 
-    /// Restarts a stopped node with the newer binary, permanently.
-    pub fn upgrade(&mut self, node: u32) -> Result<()> {
-        self.node(node).local.binary = self.binary.clone();
-        self.restart(node)
+    fn binary_of(&self, build: Build) -> &Path {
+        match build {
+            Build::Older => &self.older,
+            Build::Newer => &self.binary,
+        }
+    }
+
+    /// `None` unless every node reports its level.
+    pub fn feature_levels(&self) -> Option<FeatureLevels> {
+        let page = self.staying().next()?.local.get("/api/v1/cluster/upgrade", PAGE_LIMIT).ok()?;
+        let status: serde_json::Value = serde_json::from_str(&page.body).ok()?;
+        let mut nodes = status["nodes"].as_array()?.iter();
+        let highest = nodes.try_fold(0, |highest, node| Some(node["highest_level"].as_u64()?.max(highest)))?;
+        Some(FeatureLevels { current: status["level"].as_u64()?, highest, is_complete: status["is_complete"] == true })
     }
 
     /// Sends SIGTERM and returns whether the node exited within `limit`. A failure status is recorded as an unexpected
@@ -286,21 +311,21 @@ impl Cluster {
     }
 
     /// Writes the files of the node in a network slot.
-    fn create_node(&self, binary: &Path, id: u32, slot: u32) -> Result<Node> {
+    fn create_node(&self, build: Build, id: u32, slot: u32) -> Result<Node> {
         let block = &self.port_blocks[slot as usize];
-        let node = local::Node::create(binary, &self.dir, id.into(), block.ports())?;
+        let node = local::Node::create(self.binary_of(build), &self.dir, id.into(), block.ports())?;
         let ports: Vec<_> = self.port_blocks.iter().map(|block| self.plan.advertised_ports(block)).collect();
         let mut config = self.plan.config(&node, ports[slot as usize], &ports[..self.founder_count]);
         if let Some(security) = &self.security {
             self.plan.add_tls(&mut config, block, security);
         }
         config.write(&node)?;
-        Node::new(node)
+        Node::new(node, build)
     }
 
     fn spawn(&mut self, id: u32) -> Result<()> {
         let node = &mut self.nodes[id as usize];
-        node.spawn(self.preload.as_deref())?;
+        node.spawn(self.preload.as_deref(), self.plan.rehearsal_level)?;
         if let Some(network) = &self.network {
             network.set_process(id, node.local.pid());
         }
@@ -312,7 +337,7 @@ impl Cluster {
     /// Starts the next node of a cluster that scales.
     pub fn join(&mut self) -> Result<()> {
         let id = self.nodes.len() as u32;
-        self.nodes.push(self.create_node(&self.binary, id, id)?);
+        self.nodes.push(self.create_node(Build::Newer, id, id)?);
         self.spawn(id)
     }
 
@@ -342,7 +367,7 @@ impl Cluster {
     /// Starts a node with a new id, which joins by itself.
     pub fn invite(&mut self) -> Result<u32> {
         let id = (self.nodes.len() + self.former.len()) as u32;
-        self.guest = Some(Guest::new(self.create_node(&self.binary, id, self.guest_slot())?));
+        self.guest = Some(Guest::new(self.create_node(Build::Newer, id, self.guest_slot())?));
         self.spawn_guest()?;
         Ok(id)
     }
@@ -378,7 +403,7 @@ impl Cluster {
     fn spawn_guest(&mut self) -> Result<()> {
         let slot = self.guest_slot();
         let Some(guest) = &mut self.guest else { return Ok(()) };
-        guest.node.spawn(self.preload.as_deref())?;
+        guest.node.spawn(self.preload.as_deref(), self.plan.rehearsal_level)?;
         if let Some(network) = &self.network {
             network.set_process(slot, guest.node.local.pid());
         }

@@ -23,21 +23,29 @@ const SHADOW_DIR: &str = "shadow";
 const AMPLE_FREE_BYTES: u64 = 100 << 30;
 const HEALTH_LIMIT: Duration = Duration::from_millis(400);
 
+/// The two sides of an upgrade. Without one, all nodes run the newer build.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Build {
+    Older,
+    Newer,
+}
+
 pub struct Node {
     pub id: u32,
     /// The number of earlier starts.
     pub incarnation: u32,
     /// Whether it was lost or is being removed. It is never restarted.
     pub is_gone: bool,
+    pub build: Build,
     /// Its ports are those of the runner's clients: without TLS and without relays.
     pub local: local::Node,
     pub(super) control: Control,
 }
 
 impl Node {
-    pub(super) fn new(local: local::Node) -> Result<Node> {
+    pub(super) fn new(local: local::Node, build: Build) -> Result<Node> {
         let control = Control::create(&local.path(CONTROL_FILE))?;
-        let node = Node { id: local.id.try_into()?, incarnation: 0, is_gone: false, local, control };
+        let node = Node { id: local.id.try_into()?, incarnation: 0, is_gone: false, build, local, control };
         node.write(BOOT_ID_FILE, "boot-0")?;
         node.set_free_bytes(None)?;
         Ok(node)
@@ -53,13 +61,17 @@ impl Node {
     }
 
     /// Starts the process, with the `preload` library if given.
-    pub(super) fn spawn(&mut self, preload: Option<&Path>) -> Result<()> {
+    pub(super) fn spawn(&mut self, preload: Option<&Path>, rehearsal_level: bool) -> Result<()> {
         let variables = [
             ("DUOLOG_CHAOS_CONTROL", self.local.path(CONTROL_FILE)),
             ("DUOLOG_CHAOS_DATA", self.local.data()),
             ("DUOLOG_CHAOS_SHADOW", self.local.path(SHADOW_DIR)),
         ];
         self.local.start_with(|command| {
+            if rehearsal_level && self.build == Build::Newer {
+                // Both builds read the same file, and a release rejects this key.
+                command.env("DUOLOG_TESTING_REHEARSAL_LEVEL", "true");
+            }
             if let Some(library) = preload {
                 command.env("LD_PRELOAD", library).envs(variables);
             }

@@ -1,4 +1,4 @@
-//! Rolling restarts and upgrades with SIGTERM. No mode may lose data.
+//! Rolling restarts with SIGTERM. No mode may lose data.
 
 use std::time::{Duration, Instant};
 
@@ -28,18 +28,7 @@ pub fn one(context: &mut FaultContext, node: u32) -> Result<()> {
     Ok(())
 }
 
-/// Upgrades one of the nodes that still run the older binary.
-pub fn upgrade_one(context: &mut FaultContext) -> Result<()> {
-    let Some(node) = context.shuffled().into_iter().find(|node| context.cluster.runs_older(*node)) else {
-        return Ok(());
-    };
-    stop(context, node, "SIGTERM, for an upgrade")?;
-    context.cluster.upgrade(node)?;
-    context.end(node);
-    Ok(())
-}
-
-fn stop(context: &mut FaultContext, node: u32, detail: &str) -> Result<()> {
+pub fn stop(context: &mut FaultContext, node: u32, detail: &str) -> Result<()> {
     context.begin(node, Fault::Stop, detail);
     if !context.cluster.stop_one(node, STOP_LIMIT, &context.shared.recorder) {
         context.begin(node, Fault::Kill, "did not exit after SIGTERM");

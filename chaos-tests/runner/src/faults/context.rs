@@ -10,6 +10,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
+use super::Kind;
 use crate::cluster::Cluster;
 use crate::observe::{self, Leaders};
 use crate::workload::Shared;
@@ -30,6 +31,8 @@ pub struct FaultContext<'a> {
     pub shared: &'a Shared,
     pub cluster: &'a mut Cluster,
     pub random: StdRng,
+    /// The faults that remain before the next shuffle.
+    pub deck: Vec<Kind>,
     leaders: &'a Leaders,
     round: u32,
     /// The number of undetected bit flips; `None` once a flip was detected.
@@ -50,7 +53,18 @@ impl<'a> FaultContext<'a> {
         on_fault: &'a mut dyn FnMut(&Event),
     ) -> FaultContext<'a> {
         let random = StdRng::seed_from_u64(seed);
-        FaultContext { shared, cluster, random, leaders, round: 0, unseen_flips: Some(0), again: 0, progress, on_fault }
+        FaultContext {
+            shared,
+            cluster,
+            random,
+            deck: Vec::new(),
+            leaders,
+            round: 0,
+            unseen_flips: Some(0),
+            again: 0,
+            progress,
+            on_fault,
+        }
     }
 
     pub fn node_count(&self) -> u32 {

@@ -21,6 +21,7 @@ mod network;
 mod pause;
 pub mod scale;
 mod transfer;
+mod upgrade;
 
 use std::time::{Duration, Instant};
 
@@ -29,9 +30,7 @@ use clap::ValueEnum;
 use rand::seq::SliceRandom;
 
 pub use context::FaultContext;
-
-/// The longest wait for a healthy cluster before each remaining upgrade, after the faults have ended.
-const UPGRADE_TIMEOUT: Duration = Duration::from_secs(20);
+use upgrade::Upgrade;
 
 /// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -145,15 +144,22 @@ impl Kind {
     }
 }
 
+/// Like [`run`], with the steps of an upgrade in between, so that faults hit every mix of binaries. The steps add to
+/// `duration`, of which a quarter follows the last.
+pub fn run_with_upgrade(context: &mut FaultContext, kinds: &[Kind], duration: Duration) -> Result<()> {
+    let mut next = Upgrade::begin(context)?;
+    let between = duration * 3 / 4 / next.as_ref().map_or(1, Upgrade::remaining_steps);
+    while let Some(upgrade) = next {
+        run(context, kinds, between)?;
+        next = upgrade.step(context)?;
+    }
+    run(context, kinds, duration / 4)
+}
+
 /// Injects faults for `duration`. On return, the nodes are running, but may not be healthy.
 /// All faults have ended, except a membership change: see [`members::finish`].
-///
-/// Nodes with an older binary are upgraded one at a time, so that faults hit every mix of versions.
 pub fn run(context: &mut FaultContext, kinds: &[Kind], duration: Duration) -> Result<()> {
-    let begin = Instant::now();
-    let end = begin + duration;
-    let mut upgrades = upgrade_times(begin, duration, context.node_count()).into_iter().peekable();
-    let mut deck: Vec<Kind> = Vec::new();
+    let end = Instant::now() + duration;
     while Instant::now() < end {
         context.calm()?;
         members::tend(context)?;
@@ -162,16 +168,12 @@ pub fn run(context: &mut FaultContext, kinds: &[Kind], duration: Duration) -> Re
             break;
         }
         match sick {
-            None if upgrades.next_if(|due| Instant::now() >= *due).is_some() => {
-                context.next_round();
-                clean_stop::upgrade_one(context)?;
-            }
             None => {
-                if deck.is_empty() {
-                    deck = kinds.iter().flat_map(|kind| std::iter::repeat_n(*kind, kind.weight())).collect();
-                    deck.shuffle(&mut context.random);
+                if context.deck.is_empty() {
+                    context.deck = kinds.iter().flat_map(|kind| std::iter::repeat_n(*kind, kind.weight())).collect();
+                    context.deck.shuffle(&mut context.random);
                 }
-                let kind = deck.pop().expect("a run has at least one kind of fault");
+                let kind = context.deck.pop().expect("a run has at least one kind of fault");
                 context.next_round();
                 kind.inject(context)?;
             }
@@ -183,17 +185,7 @@ pub fn run(context: &mut FaultContext, kinds: &[Kind], duration: Duration) -> Re
             Some(_) => {}
         }
     }
-    // Upgrades remain if the cluster was rarely healthy.
-    for _ in upgrades {
-        context.wait_healthy_within(UPGRADE_TIMEOUT, Instant::now() + UPGRADE_TIMEOUT)?;
-        clean_stop::upgrade_one(context)?;
-    }
     Ok(())
-}
-
-/// Returns one upgrade time per node, evenly spaced.
-fn upgrade_times(begin: Instant, duration: Duration, node_count: u32) -> Vec<Instant> {
-    (1..=node_count).map(|number| begin + duration * number / (node_count + 1)).collect()
 }
 
 #[cfg(test)]
@@ -212,13 +204,5 @@ mod tests {
     fn names_match_command_line() {
         assert_eq!(Kind::KillAll.name(), "kill-all");
         assert_eq!(Kind::all().count(), Kind::value_variants().len());
-    }
-
-    #[test]
-    fn run_covers_every_mix_of_binaries() {
-        let begin = Instant::now();
-        let seconds = |count| begin + Duration::from_secs(count);
-        assert_eq!(upgrade_times(begin, Duration::from_secs(60), 3), [15, 30, 45].map(seconds));
-        assert_eq!(upgrade_times(begin, Duration::from_secs(60), 1), [30].map(seconds));
     }
 }

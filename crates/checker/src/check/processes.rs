@@ -1,5 +1,5 @@
 //! Checks that no node exits unexpectedly, panics or leaves corruption unrepaired, and that no producer has a fatal
-//! error.
+//! error. It also reports the failed steps of an upgrade.
 
 use super::{Findings, View};
 use crate::history::Event;
@@ -16,6 +16,7 @@ pub fn check(view: &View, findings: &mut Findings) {
             Event::NotRepaired { time_ms, node, file } => {
                 findings.of_cluster("processes", format!("node {node} has not repaired {file} at {time_ms} ms"));
             }
+            Event::UpgradeFailed { error } => findings.of_cluster("processes", error.clone()),
             Event::NodePanicked { node, line } => {
                 findings.of_cluster("processes", format!("node {node} panicked: {line}"));
             }
@@ -42,6 +43,7 @@ mod tests {
             Event::NodeExited { time_ms: 5, node: 1, status: "exit status: 1".into() },
             Event::NodeNotEnded { time_ms: 5, node: 1, why: "its flushes fail".into() },
             Event::NotRepaired { time_ms: 5, node: 1, file: "1.segment".into() },
+            Event::UpgradeFailed { error: "the older binary has changed node.json".into() },
             Event::NodePanicked { node: 1, line: "panicked at".into() },
             Event::ProducerDied { time_ms: 5, topic: SYNC, producer: 1, error: "OUT_OF_ORDER_SEQUENCE".into() },
         ] {

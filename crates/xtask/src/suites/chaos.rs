@@ -5,7 +5,7 @@ use std::process::Command;
 use anyhow::{Context, Result, bail};
 use clap::Args;
 
-use crate::build::{self, ProfileArgs};
+use crate::build::{self, Profile, ProfileArgs};
 
 /// An inconclusive run has no violation, but too few faults or messages. A busy machine causes that.
 const ATTEMPTS_MAX: u32 = 3;
@@ -32,6 +32,9 @@ pub struct Options {
     /// The number of nodes: 1 or 3.
     #[arg(long, default_value_t = 3)]
     nodes: u32,
+    /// Upgrade to the quick build with one more feature level, roll back, upgrade again and raise the level.
+    #[arg(long)]
+    upgrade: bool,
     /// More options of the runner, after `--`; see `cargo xtask chaos -- --help`.
     #[arg(last = true)]
     rest: Vec<String>,
@@ -41,7 +44,12 @@ pub fn run(options: &Options) -> Result<()> {
     let profile = options.build.profile();
     let (server, runner) = (build::binary(build::SERVER, profile)?, build::compile(build::CHAOS_RUNNER, profile)?);
     let mut command = Command::new(&runner);
-    command.arg("--binary").arg(server);
+    if options.upgrade {
+        command.arg("--upgrade-from").arg(server);
+        command.args(["--rehearsal-level", "--binary"]).arg(build::compile(build::SERVER, Profile::Quick)?);
+    } else {
+        command.arg("--binary").arg(server);
+    }
     command.args(["--duration", &options.duration, "--nodes", &options.nodes.to_string()]);
     command.args(options.seed.map(|seed| format!("--seed={seed}")));
     command.args(options.faults.as_ref().map(|names| format!("--faults={names}")));
