@@ -40,3 +40,28 @@ test("without a quorum, values are unknown instead of zero", async ({ page, clus
   await expect(row(page, "stranded")).toContainText("3 offline");
   await expect(row(page, "stranded")).toContainText("unknown");
 });
+
+test("a node's page shows its build and its replicas, and whether it can stop", async ({ page, cluster }) => {
+  const { version } = await cluster.api("GET", "/session");
+  const { level } = await cluster.api("GET", "/cluster/upgrade");
+  const figure = (name: string) => page.locator(`dt:text-is("${name}") + dd`);
+  await page.goto(cluster.url());
+  await page.getByRole("link", { name: "Node 1" }).click();
+  await expect(figure("Version")).toHaveText(version);
+  await expect(figure("Highest feature level")).toHaveText(`${level}`);
+  await expect(row(page, "Group 1")).toContainText("Leader");
+  await expect(row(page, "Group 2")).toContainText("Follower");
+  await expect(row(page, "Kafka")).toContainText(cluster.address(1, "kafka"));
+  await expect(page.locator(".charts").getByText(/^Node \d/)).toHaveText([/^Node 1/]);
+  await expect(page.getByText("This node can stop.")).toBeVisible();
+
+  await cluster.kill(2);
+  await expect(page.getByText("This node cannot stop now.")).toBeVisible();
+  await page.goto(cluster.url("nodes/2"));
+  await expect(row(page, "Group 1")).toContainText("Unreachable");
+  await expect(figure("Cluster's feature level")).toHaveText(`${level}`);
+  await expect(figure("Highest feature level")).toHaveText("unknown");
+
+  await page.goto(cluster.url("nodes/9"));
+  await expect(page.getByText("The cluster has no node 9. Its nodes are 0, 1, 2.")).toBeVisible();
+});

@@ -9,7 +9,7 @@ import type { Cluster } from "./support/cluster";
 import { button, dialog, expect, row, submit, test } from "./support/test";
 
 const PAGES = ["overview", "durability", "topics", "producers", "groups", "transactions", "security"];
-const DETAILS = ["topics/orders", "topics/orders/partitions", "groups/billing"];
+const DETAILS = ["topics/orders", "topics/orders/partitions", "groups/billing", "nodes/1"];
 
 /** A topic, its partitions, its mode, and the records in each of its batches. */
 const TRAFFIC = [

@@ -8,6 +8,7 @@ import { BackupsPage } from "../backups/BackupsPage";
 import { DurabilityPage } from "../durability/DurabilityPage";
 import { GroupPage } from "../groups/GroupPage";
 import { GroupsPage } from "../groups/GroupsPage";
+import { NodePage } from "../nodes/NodePage";
 import { HEALTH, OverviewPage } from "../overview/OverviewPage";
 import { ProducersPage } from "../producers/ProducersPage";
 import { SecurityPage } from "../security/SecurityPage";
@@ -31,11 +32,15 @@ const SECTIONS = [
   ["backups", "Backups"],
   ["security", "Security"],
 ] as const;
+/** The sections of the pages that the navigation does not list. */
+const PARENTS: Record<string, string> = { nodes: "overview", "topic-defaults": "topics" };
 
 function page([section, name, tab]: string[], identity: Identity, cluster: Live<Cluster>) {
   switch (section || "overview") {
     case "overview":
       return <OverviewPage cluster={cluster} />;
+    case "nodes":
+      return name ? <NodePage key={name} id={name} cluster={cluster} /> : <OverviewPage cluster={cluster} />;
     case "durability":
       return <DurabilityPage topic={name} />;
     case "topics":
@@ -75,7 +80,7 @@ async function logOut() {
 
 export function Shell({ identity }: { identity: Identity }) {
   const { path } = route.value;
-  const section = path[0] === "topic-defaults" ? "topics" : path[0] || "overview";
+  const section = PARENTS[path[0] ?? ""] ?? (path[0] || "overview");
   const cluster = useLive(() => call(api.GET("/api/v1/cluster")), [], section === "overview" ? 2000 : 4000);
   const health = cluster.data && (cluster.error ? undefined : HEALTH[cluster.data.health.status]);
   const main = useRef<HTMLElement>(null);

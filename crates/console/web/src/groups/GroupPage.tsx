@@ -3,6 +3,7 @@ import { api, call, groupPath, type Maybe } from "../api/client";
 import { type History, intervalFor, record, useLive, useReloadingState } from "../api/live";
 import type { Group, GroupDetails, GroupOffset, Member, RocketmqMember } from "../api/schema";
 import { software } from "../producers/ProducersPage";
+import { nodeLink } from "../nodes/parts";
 import { Chart } from "../ui/Chart";
 import { ConfigTable } from "../ui/Configs";
 import { DialogButton, FormDialog } from "../ui/dialog";
@@ -65,7 +66,7 @@ export function GroupPage({ id, tab = "offsets" }: { id: string; tab?: string })
                 ["Protocol", PROTOCOLS[group.protocol]],
                 ["Members", memberCount(group)],
                 ["Assignment", strategy || NONE],
-                ["Coordinator", known(group.coordinator, (node) => `Node ${node}`)],
+                ["Coordinator", known(group.coordinator, nodeLink)],
                 group.protocol === "share" && ["In flight", known(group.in_flight, count)],
                 dead_letters && ["Dead letters", known(dead_letters.records, count)],
               ]}

@@ -19,6 +19,7 @@ const STARTS = {
   offset: "From offset",
   time: "From time",
   key: "With key",
+  value: "With text in value",
   id: "With message id",
 };
 const BATCH = 50;
@@ -26,8 +27,10 @@ const FOLLOWED_MAX = 200;
 
 interface Selection {
   show: string;
-  /** The offset, time in milliseconds, key or id. */
+  /** The offset, time in milliseconds, key, text or id. */
   at: string;
+  /** The time in milliseconds at which a search starts. */
+  since: string;
   partition: string;
   committed: string;
 }
@@ -40,10 +43,10 @@ interface Listing {
   hasMore?: boolean;
 }
 
-const isSearch = (show: string) => show === "key" || show === "id";
+const isSearch = (show: string) => ["key", "value", "id"].includes(show);
 
-async function search(topic: string, { show, at }: Selection): Promise<Listing> {
-  const query = { [show]: at, limit: BATCH };
+async function search(topic: string, selection: Selection): Promise<Listing> {
+  const query = { [selection.show]: selection.at, since_ms: optionalNumber(selection.since), limit: BATCH };
   const found = await call(api.GET("/api/v1/topics/{topic}/messages", { params: { ...topicPath(topic), query } }));
   const since = found.since_ms == null ? "" : ` since ${dateTime(found.since_ms)}`;
   const matches = `${found.records.length === BATCH ? "The first " : ""}${plural(found.records.length, "message")}`;
@@ -90,6 +93,7 @@ export function MessageBrowser({ topic }: { topic: Topic }) {
   const selection = {
     show: get("show") || "newest",
     at: get("at"),
+    since: get("since"),
     partition: get("partition"),
     committed: get("committed"),
   };
@@ -135,7 +139,10 @@ export function MessageBrowser({ topic }: { topic: Topic }) {
                 records={records}
                 empty={
                   warnings.length > 0 ? (
-                    <Empty icon="warning" title="No messages could be read" />
+                    <Empty
+                      icon="warning"
+                      title={isSearch(show) ? "No messages found so far" : "No messages could be read"}
+                    />
                   ) : show === "newest" ? (
                     <Empty icon="topics" title={isFollowing ? "Waiting for messages" : "No messages"}>
                       Send one here, or run <code>echo hello | duolog produce {topic.name}</code>.
@@ -179,7 +186,8 @@ function SelectionForm({ topic, selection }: { topic: Topic; selection: Selectio
     event.preventDefault();
     const fields = fieldsOf(event.currentTarget as HTMLFormElement);
     const at = show === "time" ? new Date(fields("at")).getTime() : fields("at");
-    const query = { show, at, partition: fields("partition"), committed: fields("committed") };
+    const since = fields("since") && new Date(fields("since")).getTime();
+    const query = { show, at, since, partition: fields("partition"), committed: fields("committed") };
     const link = href(["topics", topic.name, "messages"], query);
     if (link === location.hash) reloadAll();
     else navigate(link);
@@ -194,8 +202,17 @@ function SelectionForm({ topic, selection }: { topic: Topic; selection: Selectio
         <Input {...field} label="Local time" type="datetime-local" step={1} defaultValue={at && dateTime(Number(at))} />
       )}
       {show === "key" && <Input {...field} label="Key" size={32} />}
+      {show === "value" && <Input {...field} label="Text" size={32} placeholder="Case-sensitive" />}
       {show === "id" && <Input {...field} label="Message id" size={38} />}
-      {!isSearch(show) && (
+      {isSearch(show) ? (
+        <Input
+          label="Since"
+          name="since"
+          type="datetime-local"
+          step={1}
+          defaultValue={selection.since && dateTime(Number(selection.since))}
+        />
+      ) : (
         <>
           <Input
             label="Partition"

@@ -11,7 +11,7 @@ import { Properties } from "../ui/layout";
 import { href } from "../ui/route";
 import { Badge, Loaded, Warnings } from "../ui/status";
 import { preview } from "./payload";
-import { PayloadView, VALUE_BYTES_SHOWN } from "./PayloadView";
+import { PayloadLine, PayloadView, VALUE_BYTES_SHOWN } from "./PayloadView";
 
 interface MessageProps {
   topic: string;
@@ -68,12 +68,7 @@ export function MessageDrawer(props: MessageProps) {
           of={[
             ["Stored in", `${topic}, partition ${record.partition}`],
             ["Timestamp", timestamp(record.timestamp_ms)],
-            [
-              "Key",
-              <span class={record.key == null ? "mono muted" : "mono"}>
-                {preview(record.key, HEADER_CHARACTERS_SHOWN)}
-              </span>,
-            ],
+            ["Key", <PayloadLine of={record.key} length={HEADER_CHARACTERS_SHOWN} />],
             message.message_id && ["Message id", <span class="mono">{preview(message.message_id)}</span>],
             message.keys.length > 0 && ["Message keys", preview(message.keys.join(", "))],
             message.tag && ["Tag", preview(message.tag)],

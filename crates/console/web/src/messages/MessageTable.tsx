@@ -1,18 +1,13 @@
 import type { ComponentChildren } from "preact";
-import type { Maybe } from "../api/client";
-import type { Payload, Record } from "../api/schema";
+import type { Record } from "../api/schema";
 import { openDialog } from "../ui/dialog";
 import { bytes, timestamp } from "../ui/format";
 import { type Column, Table } from "../ui/Table";
 import { MessageDrawer } from "./MessageDrawer";
-import { preview } from "./payload";
+import { PayloadLine } from "./PayloadView";
 
 /** Lists load only the start of each value. */
 export const VALUE_BYTES_LISTED = 2048;
-
-const text = (payload: Maybe<Payload>) => (
-  <span class={payload == null ? "mono muted" : "mono"}>{preview(payload)}</span>
-);
 
 interface MessageTableProps {
   topic: string;
@@ -42,8 +37,15 @@ export function MessageTable({ topic, records, empty, extraColumns = [] }: Messa
         },
         { title: "Partition", kind: "number", cell: (record) => record.partition },
         { title: "Offset", kind: "number", cell: (record) => record.offset },
-        { title: "Key", cell: (record) => <span class="cut">{text(record.key ?? record.message.keys[0])}</span> },
-        { title: "Value", kind: "fill", cell: (record) => text(record.value) },
+        {
+          title: "Key",
+          cell: (record) => (
+            <span class="cut">
+              <PayloadLine of={record.key ?? record.message.keys[0]} />
+            </span>
+          ),
+        },
+        { title: "Value", kind: "fill", cell: (record) => <PayloadLine of={record.value} /> },
         { title: "Size", kind: "number", cell: (record) => bytes(record.value_bytes) },
         ...extraColumns,
       ]}

@@ -4,20 +4,31 @@ import type { Maybe } from "../api/client";
 import type { Payload } from "../api/schema";
 import { bytes } from "../ui/format";
 import { Segmented } from "../ui/layout";
-import { bytesOf, hexDump, jsonTokens, printable } from "./payload";
+import { Badge } from "../ui/status";
+import { decode, hex, hexDump, jsonTokens, printable } from "./payload";
 
 /** More would make the page slow. */
 export const VALUE_BYTES_SHOWN = 256 * 1024;
 
-/** A value as JSON, text or hex. `size` is that of the whole value. */
+const schemaBadge = (id?: number) => id !== undefined && <Badge tone="info">Schema {id}</Badge>;
+
+/** The first `length` bytes of a key or a value for one line. */
+export function PayloadLine({ of, length = 400 }: { of: Maybe<Payload>; length?: number }) {
+  if (of == null) return <span class="mono muted">null</span>;
+  const { schemaId, body, text, isText } = decode(of, length);
+  return (
+    <>
+      {schemaBadge(schemaId)} <span class="mono">{isText ? printable(text) : hex(body)}</span>
+    </>
+  );
+}
+
+/** A value as JSON, text or hex. Only the hex includes a schema id's bytes. `size` is that of the whole value. */
 export function PayloadView({ value, size }: { value: Maybe<Payload>; size: number }) {
-  const { data, text, json } = useMemo(() => {
-    const data = bytesOf(value ?? "").subarray(0, VALUE_BYTES_SHOWN);
-    const text = new TextDecoder().decode(data);
-    return { data, text, json: typeof value === "string" ? jsonTokens(text) : undefined };
-  }, [value]);
+  const { data, schemaId, text, isText } = useMemo(() => decode(value ?? "", VALUE_BYTES_SHOWN), [value]);
+  const json = useMemo(() => (isText ? jsonTokens(text) : undefined), [value]);
   const [choice, setChoice] = useState<string>();
-  const view = choice ?? (json ? "JSON" : typeof value === "string" ? "Text" : "Hex");
+  const view = choice ?? (json ? "JSON" : isText ? "Text" : "Hex");
 
   function content() {
     if (view === "JSON" && json) return json.map(({ text, kind }) => (kind ? <span class={kind}>{text}</span> : text));
@@ -33,7 +44,8 @@ export function PayloadView({ value, size }: { value: Maybe<Payload>; size: numb
             <span class="muted">
               {data.length < size ? `the first ${bytes(data.length)} of ${bytes(size)}` : bytes(size)}
             </span>
-          )}
+          )}{" "}
+          {schemaBadge(schemaId)}
         </h3>
         {data.length > 0 && (
           <Segmented

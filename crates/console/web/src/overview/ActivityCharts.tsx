@@ -23,22 +23,25 @@ interface Samples {
   endMs?: number;
 }
 
-async function load(previous?: Samples): Promise<Samples> {
+async function load(only?: number, previous?: Samples): Promise<Samples> {
   const query = { since_ms: previous?.endMs };
   const activity = await call(api.GET("/api/v1/cluster/activity", { params: { query } }));
-  const newest = activity.nodes.flatMap(({ samples }) => samples?.at(-1)?.time_ms ?? []);
+  const selected = activity.nodes.filter(({ node_id }) => only === undefined || node_id === only);
+  const newest = selected.flatMap(({ samples }) => samples?.at(-1)?.time_ms ?? []);
   const endMs = newest.length ? Math.max(Math.min(...newest), Math.max(...newest) - SKEW_MS) : previous?.endMs;
-  const nodes = activity.nodes.map(({ node_id, samples }) => {
+  const nodes = selected.map(({ node_id, samples }) => {
     const all = [...(previous?.nodes.get(node_id)?.values() ?? []), ...(samples ?? [])];
     const recent = all.filter((sample) => sample.time_ms >= (endMs ?? 0) - SPAN_MS);
     return [node_id, new Map(recent.map((sample) => [sample.time_ms, sample]))] as const;
   });
-  const silent = activity.nodes.filter(({ samples }) => !samples).map((node) => node.node_id);
+  const silent = selected.filter(({ samples }) => !samples).map((node) => node.node_id);
   return { nodes: new Map(nodes), silent, intervalMs: activity.interval_ms, endMs };
 }
 
-export function ActivityCharts() {
-  return <Loaded live={useLive(load, [])}>{(samples) => <Charts samples={samples} />}</Loaded>;
+/** The plots of one node, or of all. */
+export function ActivityCharts({ node }: { node?: number }) {
+  const live = useLive<Samples>((previous) => load(node, previous), [node]);
+  return <Loaded live={live}>{(samples) => <Charts samples={samples} />}</Loaded>;
 }
 
 function Charts({ samples }: { samples: Samples }) {
@@ -94,7 +97,7 @@ function Charts({ samples }: { samples: Samples }) {
       <Chart
         {...axis}
         title="Latency"
-        hint={without || "of the slowest node"}
+        hint={without || (nodes.size > 1 && "of the slowest node")}
         format={latency}
         emptyText="Nothing was produced or flushed"
         series={[

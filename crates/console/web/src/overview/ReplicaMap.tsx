@@ -2,6 +2,7 @@
 
 import { useRef } from "preact/hooks";
 import type { BrokerGroup, Cluster, Node, Replica, ReplicaMove } from "../api/schema";
+import { diskSpace, NodeBadges, nodeLink } from "../nodes/parts";
 import { bytes, count, duration, plural } from "../ui/format";
 import { Meter } from "../ui/layout";
 import { Badge, known } from "../ui/status";
@@ -41,41 +42,18 @@ export function ReplicaMap({ cluster, moves }: { cluster: Cluster; moves: Replic
 }
 
 function NodeHeading({ node }: { node: Node }) {
-  const { disk } = node;
-  const unfit = Object.keys(node.unfit ?? {}).join(", ");
-  const diskTone = disk && ({ writable: "neutral", nearly_full: "warn", full: "bad" } as const)[disk.state];
-  const addresses = {
-    Kafka: node.kafka_address,
-    RocketMQ: node.rocketmq_address,
-    "RocketMQ name server": node.remoting_address,
-    HTTP: node.http_address,
-  };
-  const tooltip = Object.entries(addresses).flatMap(([name, address]) => (address ? `${name} ${address}` : []));
   return (
     <th scope="col" class={node.reachable ? undefined : "down"}>
       <div class="row">
-        <strong>Node {node.id}</strong>
-        {node.reachable ? <Badge tone="ok">Up</Badge> : <Badge tone="bad">Unreachable</Badge>}
-        {node.rack && <Badge>Rack {node.rack}</Badge>}
-        {node.leaving && <Badge tone="info">Leaving</Badge>}
-        {node.drained && <Badge tone="info">Drained</Badge>}
-        {node.guarded && <Badge tone="warn">Guarded</Badge>}
-        {unfit && <Badge tone="warn">Unfit: {unfit}</Badge>}
-        {disk && disk.state !== "writable" && <Badge tone={diskTone!}>Disk {disk.state.replace("_", " ")}</Badge>}
+        <strong>{nodeLink(node.id)}</strong>
+        <NodeBadges node={node} />
       </div>
-      <small title={tooltip.join("\n")}>
+      <small>
         {node.kafka_address ?? node.address}
         {node.version && ` · v${node.version}`}
         {node.uptime_ms != null && ` · up ${duration(node.uptime_ms)}`}
       </small>
-      <small class="disk">
-        Disk
-        {known(disk, ({ free_bytes, total_bytes }) => (
-          <>
-            <Meter share={1 - free_bytes / total_bytes} tone={diskTone!} /> {bytes(free_bytes)} free
-          </>
-        ))}
-      </small>
+      <small class="disk">Disk {known(node.disk, diskSpace)}</small>
     </th>
   );
 }

@@ -5,6 +5,7 @@ import { ModeName } from "../durability/modes";
 import { GroupTable } from "../groups/GroupsPage";
 import { MessageBrowser } from "../messages/MessageBrowser";
 import { SendMessage } from "../messages/SendMessage";
+import { nodeLink } from "../nodes/parts";
 import { ConfigTable } from "../ui/Configs";
 import { DialogButton } from "../ui/dialog";
 import { byteRate, bytes, count, rate } from "../ui/format";
@@ -138,7 +139,7 @@ const partitionColumns = ({ name, restricted, tiered }: Topic): Column<Partition
   },
   { title: "Broker group", cell: (row) => row.broker_group },
   ...(restricted ? ACCESS_COLUMNS : []),
-  { title: "Leader", cell: (row) => (row.leader == null ? <Badge tone="bad">Offline</Badge> : `Node ${row.leader}`) },
+  { title: "Leader", cell: (row) => (row.leader == null ? <Badge tone="bad">Offline</Badge> : nodeLink(row.leader)) },
   {
     title: "Replicas",
     kind: "fill",
