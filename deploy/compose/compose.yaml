@@ -11,12 +11,13 @@ x-container: &container
 
 x-node: &node
   <<: *container
+  # The image's default is an open development node.
+  command: [start]
   depends_on:
     certificates: { condition: service_completed_successfully }
   restart: unless-stopped
   # On SIGTERM, a node transfers leadership, waits for at most broker.shutdown_wait_max_ms, and flushes.
   stop_grace_period: 120s
-  ulimits: { nofile: 65536 }
 
 # A node takes the id of the DUOLOG_NODES entry with its host name.
 x-environment: &environment

@@ -1,4 +1,5 @@
-# Required: image.repository, auth.existingSecret, and tls.existingSecret or tls.certManager.enabled. See ../README.md.
+# Required: image.repository. Unless plaintext is set, also auth.existingSecret, and tls.existingSecret or tls.certManager.enabled.
+# See ../README.md.
 
 image:
   # Built from deploy/Dockerfile. No image is published.
@@ -18,6 +19,15 @@ rackLabel: ""
 config: {}
 # Further environment variables, in the format of a container's `env`.
 extraEnv: []
+# Further volumes of each pod, and further mounts of its container `duolog`.
+extraVolumes: []
+extraVolumeMounts: []
+# Further containers of each pod. One without a securityContext gets the chart's.
+extraContainers: []
+extraInitContainers: []
+
+# A trial without TLS and authentication. Whoever reaches a pod can read and change everything.
+plaintext: false
 
 auth:
   # A Secret with the keys admin-password and secrets-key, and optionally admin-signing-secret for RocketMQ clients.
@@ -53,13 +63,35 @@ external:
   loadBalancerSourceRanges: []
   annotations: {}
 
-# Kubernetes does not let these change after the installation.
+# An Ingress for the console and the HTTP API. See "Console" in ../README.md.
+ingress:
+  enabled: false
+  className: ""
+  host: ""
+  # A Secret with the certificate for the host. Default: the controller's certificate.
+  tlsSecret: ""
+  annotations: {}
+  # For the Service behind the Ingress.
+  serviceAnnotations: {}
+
+# Limits incoming connections, if the cluster's network plugin enforces it. Only the nodes reach port 7070.
+networkPolicy:
+  enabled: true
+  # Who reaches the Kafka and RocketMQ ports, in the format of a rule's `from`. Default: everybody; with plaintext, this namespace.
+  clientsFrom: []
+  # The same for the HTTP port. Include Prometheus and the Ingress controller.
+  httpFrom: []
+  # Further ingress rules, for the ports of extraContainers and of listeners in config.
+  extraRules: []
+
+# An upgrade cannot change these. See "Grow the volumes" in ../README.md.
 persistence:
   size: 100Gi
   # Default: the cluster's default class.
   storageClass: ""
 
 # The bucket for backups and tiered storage. Set either url or existingClaim. Default: none.
+# Its other keys belong in config: {"bucket.upload_bytes_per_second": 50000000}.
 bucket:
   # s3://BUCKET, gs://BUCKET or az://CONTAINER, each with an optional path.
   url: ""
@@ -72,8 +104,13 @@ bucket:
   # The cluster id that `duolog backup restore` printed. See "Restore" in ../README.md.
   restore: ""
 
-# An existing service account, for a workload identity that grants access to the bucket.
-serviceAccountName: ""
+# The pods never call Kubernetes' API, so the account has no role, and its token is not mounted.
+serviceAccount:
+  create: true
+  # Default: the StatefulSet's name, or `default` if the chart creates none.
+  name: ""
+  # For a workload identity that grants access to the bucket.
+  annotations: {}
 
 serviceMonitor:
   enabled: false
@@ -103,6 +140,9 @@ resources:
 
 # required: no two pods share a machine. preferred: they may, and one failure may then stop the cluster.
 antiAffinity: required
+# A constraint without a labelSelector selects this release's pods.
+topologySpreadConstraints:
+  - { topologyKey: topology.kubernetes.io/zone, maxSkew: 1, whenUnsatisfiable: ScheduleAnyway }
 nodeAffinity: {}
 nodeSelector: {}
 tolerations: []

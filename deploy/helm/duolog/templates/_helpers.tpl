@@ -20,6 +20,24 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{ include "duolog.name" . }}-headless.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end }}
 
+{{/* The scheme of the HTTP port, which is also its name. */}}
+{{- define "duolog.scheme" -}}
+{{ ternary "http" "https" .Values.plaintext }}
+{{- end }}
+
+{{- define "duolog.serviceAccount" -}}
+{{ .Values.serviceAccount.name | default (ternary (include "duolog.name" .) "default" .Values.serviceAccount.create) }}
+{{- end }}
+
+{{/* Takes a list of objects, and the defaults for their missing keys. Unlike `merge`, it keeps a nested value as it is. */}}
+{{- define "duolog.withDefaults" -}}
+{{- $items := deepCopy (first .) }}
+{{- range $item := $items }}
+{{- range $key, $value := last $ }}{{ if not (hasKey $item $key) }}{{ $_ := set $item $key $value }}{{ end }}{{ end }}
+{{- end }}
+{{- toYaml $items }}
+{{- end }}
+
 {{- define "duolog.tlsSecret" -}}
 {{- if eq (empty .Values.tls.existingSecret) (not .Values.tls.certManager.enabled) -}}
 {{- fail "set either tls.existingSecret or tls.certManager.enabled: the nodes need one certificate" -}}
@@ -28,7 +46,7 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- end }}
 
 {{- define "duolog.authSecret" -}}
-{{- required "set auth.existingSecret to a Secret with the keys admin-password and secrets-key" .Values.auth.existingSecret -}}
+{{- required "set auth.existingSecret to a Secret with the keys admin-password and secrets-key, or plaintext for a trial" .Values.auth.existingSecret -}}
 {{- end }}
 
 {{- define "duolog.externalHost" -}}

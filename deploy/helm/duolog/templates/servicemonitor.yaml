@@ -15,10 +15,11 @@ spec:
       {{- include "duolog.selector" . | nindent 6 }}
       app.kubernetes.io/component: headless
   endpoints:
-    - port: https
+    - port: {{ include "duolog.scheme" . }}
       path: /metrics
-      scheme: https
+      scheme: {{ include "duolog.scheme" . }}
       interval: {{ .Values.serviceMonitor.interval | quote }}
+      {{- if not .Values.plaintext }}
       tlsConfig:
         # Prometheus connects to the pod's address, which is not in the certificate.
         serverName: {{ dig "tls.node_name" "duolog-node" .Values.config | quote }}
@@ -30,5 +31,6 @@ spec:
         password: { name: {{ .Values.serviceMonitor.credentialsSecret | quote }}, key: password }
       {{- else if ne (dig "auth.public_metrics" false .Values.config | toString) "true" }}
       {{- fail "set serviceMonitor.credentialsSecret, or auth.public_metrics in config: /metrics requires a user" }}
+      {{- end }}
       {{- end }}
 {{- end }}

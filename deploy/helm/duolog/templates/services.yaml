@@ -1,4 +1,5 @@
 {{- $name := include "duolog.name" . -}}
+{{- $scheme := include "duolog.scheme" . -}}
 # Gives each pod its name.
 apiVersion: v1
 kind: Service
@@ -19,7 +20,7 @@ spec:
     {{- range $port, $distance := include "duolog.remotingPorts" . | fromYaml }}
     - { name: {{ $port }}, port: {{ add 9876 $distance }}, targetPort: {{ add 9876 $distance }} }
     {{- end }}
-    - { name: https, port: 8090, targetPort: https }
+    - { name: {{ $scheme }}, port: 8090, targetPort: {{ $scheme }} }
     - { name: nodes, port: 7070, targetPort: nodes }
 ---
 # The bootstrap address of clients inside Kubernetes.
@@ -36,7 +37,7 @@ spec:
     - { name: rocketmq, port: 8081, targetPort: rocketmq }
     # The name server. Its routes lead to the pods.
     - { name: remoting, port: 9876, targetPort: remoting }
-    - { name: https, port: 8090, targetPort: https }
+    - { name: {{ $scheme }}, port: 8090, targetPort: {{ $scheme }} }
 {{- if .Values.external.enabled }}
 {{- $external := .Values.external }}
 {{- range $ordinal := until (int .Values.replicas) }}

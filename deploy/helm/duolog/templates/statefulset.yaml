@@ -1,5 +1,5 @@
 {{- $name := include "duolog.name" . -}}
-{{- $authSecret := include "duolog.authSecret" . -}}
+{{- $scheme := include "duolog.scheme" . -}}
 {{- $externalPorts := ternary (include "duolog.externalPorts" . | fromYaml) dict .Values.external.enabled -}}
 {{- $config := dict
   "cluster_name" $name
@@ -10,6 +10,15 @@
   "auth.authorization_enabled" true
   "auth.init_user" .Values.auth.adminUser
 -}}
+{{- if .Values.plaintext }}
+  {{- if or .Values.auth.existingSecret .Values.tls.existingSecret .Values.tls.certManager.enabled }}
+    {{- fail "set either plaintext, or auth and tls: plaintext turns both off" }}
+  {{- end }}
+  {{- if or .Values.external.enabled .Values.ingress.enabled }}
+    {{- fail "plaintext allows neither external nor ingress, which would publish an open cluster: set auth and tls instead" }}
+  {{- end }}
+  {{- $config = dict "cluster_name" $name "listen.allow_insecure" true }}
+{{- end }}
 {{- with .Values.bucket }}
   {{- if and .url .existingClaim }}{{ fail "set either bucket.url or bucket.existingClaim: a cluster has one bucket" }}{{ end }}
   {{- $_ := set $config "bucket.url" (ternary .url "file:///var/backups/duolog/bucket" (empty .existingClaim)) }}
@@ -60,6 +69,7 @@ spec:
       annotations: {{- toYaml . | nindent 8 }}
       {{- end }}
     spec:
+      serviceAccountName: {{ include "duolog.serviceAccount" . | quote }}
       automountServiceAccountToken: false
       # The variables for a Service named duolog-… would start with DUOLOG_, like those of the config.
       enableServiceLinks: false
@@ -72,7 +82,7 @@ spec:
         - name: {{ . | quote }}
         {{- end }}
       {{- end }}
-      {{- range $key, $value := pick .Values "nodeSelector" "tolerations" "priorityClassName" "serviceAccountName" }}
+      {{- range $key, $value := pick .Values "nodeSelector" "tolerations" "priorityClassName" }}
       {{- if $value }}{{ dict $key $value | toYaml | nindent 6 }}{{ end }}
       {{- end }}
       affinity:
@@ -80,23 +90,26 @@ spec:
         nodeAffinity: {{- toYaml . | nindent 10 }}
         {{- end }}
         podAntiAffinity:
-          {{- $spread := list "topology.kubernetes.io/zone" }}
           {{- if eq .Values.antiAffinity "required" }}
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
                 matchLabels: {{- include "duolog.selector" . | nindent 18 }}
           {{- else }}
-          {{- $spread = append $spread "kubernetes.io/hostname" }}
-          {{- end }}
           preferredDuringSchedulingIgnoredDuringExecution:
-            {{- range $spread }}
             - weight: 100
               podAffinityTerm:
-                topologyKey: {{ . }}
+                topologyKey: kubernetes.io/hostname
                 labelSelector:
-                  matchLabels: {{- include "duolog.selector" $ | nindent 20 }}
-            {{- end }}
+                  matchLabels: {{- include "duolog.selector" . | nindent 20 }}
+          {{- end }}
+      {{- with .Values.topologySpreadConstraints }}
+      {{- $selector := dict "labelSelector" (dict "matchLabels" (include "duolog.selector" $ | fromYaml)) }}
+      topologySpreadConstraints: {{- include "duolog.withDefaults" (list . $selector) | nindent 8 }}
+      {{- end }}
+      {{- with .Values.extraInitContainers }}
+      initContainers: {{- include "duolog.withDefaults" (list . (pick $.Values "securityContext")) | nindent 8 }}
+      {{- end }}
       containers:
         - name: duolog
           {{- $repository := required "set image.repository to an image built from deploy/Dockerfile" .Values.image.repository }}
@@ -122,6 +135,8 @@ spec:
             {{- range $key, $value := $config }}
             - { name: DUOLOG_{{ $key | replace "." "_" | upper }}, value: {{ $value | quote }} }
             {{- end }}
+            {{- if not .Values.plaintext }}
+            {{- $authSecret := include "duolog.authSecret" . }}
             - name: DUOLOG_AUTH_INIT_USER_PASSWORD
               valueFrom: { secretKeyRef: { name: {{ $authSecret | quote }}, key: admin-password } }
             - name: DUOLOG_AUTH_INIT_USER_SECRET
@@ -134,13 +149,14 @@ spec:
             - { name: DUOLOG_CLIENT_TLS_KEY, value: $(DUOLOG_TLS_KEY_PATH) }
             - { name: DUOLOG_CLIENT_USERNAME, value: $(DUOLOG_AUTH_INIT_USER) }
             - { name: DUOLOG_CLIENT_PASSWORD, value: $(DUOLOG_AUTH_INIT_USER_PASSWORD) }
+            {{- end }}
             {{- with .Values.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}
           ports:
             - { name: kafka, containerPort: 9092 }
             - { name: rocketmq, containerPort: 8081 }
             # The Services name the further remoting ports by number, so that adding a broker group restarts no pod.
             - { name: remoting, containerPort: 9876 }
-            - { name: https, containerPort: 8090 }
+            - { name: {{ $scheme }}, containerPort: 8090 }
             - { name: nodes, containerPort: 7070 }
             {{- range $portName, $port := pick $externalPorts "kafka" "remoting" "rocketmq" }}
             - { name: {{ $portName }}-ext, containerPort: {{ $port.container }} }
@@ -148,14 +164,16 @@ spec:
           {{- if .Values.maintenance }}
           command: [sleep, infinity]
           {{- else }}
+          # The image's default is an open development node.
+          args: [start]
           # /live responds during log recovery, so a long start needs no startup probe.
           livenessProbe:
-            httpGet: { path: /live, port: https, scheme: HTTPS }
+            httpGet: { path: /live, port: {{ $scheme }}, scheme: {{ upper $scheme }} }
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
-            httpGet: { path: /health, port: https, scheme: HTTPS }
+            httpGet: { path: /health, port: {{ $scheme }}, scheme: {{ upper $scheme }} }
             periodSeconds: 3
             timeoutSeconds: 3
           lifecycle:
@@ -175,20 +193,29 @@ spec:
             {{- if .Values.bucket.existingClaim }}
             - { name: bucket, mountPath: /var/backups/duolog }
             {{- end }}
+            {{- if not .Values.plaintext }}
             - { name: tls, mountPath: /etc/duolog/tls, readOnly: true }
+            {{- end }}
             - { name: nodes, mountPath: /etc/duolog/nodes, readOnly: true }
+            {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
+        {{- with .Values.extraContainers }}
+        {{- include "duolog.withDefaults" (list . (pick $.Values "securityContext")) | nindent 8 }}
+        {{- end }}
       volumes:
         - name: nodes
           configMap: { name: {{ $name }}-nodes }
+        {{- if not .Values.plaintext }}
         - name: tls
           secret:
             secretName: {{ include "duolog.tlsSecret" . | quote }}
             # 0440. The files belong to root and to fsGroup.
             defaultMode: 288
+        {{- end }}
         {{- with .Values.bucket.existingClaim }}
         - name: bucket
           persistentVolumeClaim: { claimName: {{ . | quote }} }
         {{- end }}
+        {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim
