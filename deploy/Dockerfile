@@ -1,7 +1,13 @@
 # The image of one node. Build it in the repository's root: docker build -f deploy/Dockerfile -t duolog:local .
-FROM mambaorg/micromamba:2 AS micromamba
+ARG BASE_IMAGE=docker.io/library/debian:13.8-slim
+ARG RUST_IMAGE=docker.io/library/rust:1.95.0-slim-trixie
+ARG MICROMAMBA_IMAGE=docker.io/mambaorg/micromamba:2.3.2
+# `build` compiles the sources. With `prebuilt`, the context is an unpacked archive.
+ARG PROGRAMS=build
 
-FROM rust:1.95-slim-trixie AS build
+FROM ${MICROMAMBA_IMAGE} AS micromamba
+
+FROM ${RUST_IMAGE} AS build
 # With micromamba, xtask downloads RocksDB instead of compiling it.
 COPY --from=micromamba /bin/micromamba /usr/local/bin/micromamba
 # Debian drops superseded versions, so pinned ones would break the build.
@@ -17,16 +23,39 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry \
     find crates chaos-tests -type f -exec touch {} + \
     && CARGO_TARGET_DIR=/root/target cargo xtask dist \
     && mkdir /out \
-    && tar -xzf dist/duolog-*.tar.gz -C /out --strip-components=1 --exclude=duolog-chaos --exclude=systemd
+    && tar -xzf dist/duolog-*.tar.gz -C /out --strip-components=1
 
-FROM debian:trixie-slim
+FROM scratch AS prebuilt
+COPY . /out
+
+# hadolint ignore=DL3006
+FROM ${PROGRAMS} AS programs
+# podman 4.3 fails to clean up after a stage without an instruction.
+WORKDIR /out
+
+FROM ${BASE_IMAGE} AS certificates
+# hadolint ignore=DL3008,DL3009
+RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates
+
+FROM ${BASE_IMAGE}
 # A new named volume takes the owner and mode of its directory in the image.
 RUN groupadd --gid 10001 duolog \
     && useradd --uid 10001 --gid 10001 --no-log-init --home-dir /var/lib/duolog --shell /usr/sbin/nologin duolog \
     && install -d -o duolog -g duolog -m 700 /var/lib/duolog /var/backups/duolog /etc/duolog/tls
 # For a bucket in a cloud, and for an https:// address in auth.oauth_jwks_url.
-COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
-COPY --from=build /out /usr/local
+COPY --from=certificates /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
+COPY --from=programs /out/bin/duolog /usr/local/bin/
+COPY --from=programs /out/lib/duolog /usr/local/lib/duolog
+COPY --from=programs /out/share /usr/local/share
+ARG VERSION
+ARG REVISION
+ARG SOURCE
+LABEL org.opencontainers.image.title="Duolog" \
+    org.opencontainers.image.description="A message broker for Kafka and RocketMQ clients" \
+    org.opencontainers.image.licenses="Apache-2.0" \
+    org.opencontainers.image.version="${VERSION}" \
+    org.opencontainers.image.revision="${REVISION}" \
+    org.opencontainers.image.source="${SOURCE}"
 # The data is below the mount point, whose mode and lost+found belong to the volume.
 ENV DUOLOG_DATA_DIR=/var/lib/duolog/data \
     DUOLOG_LISTEN_KAFKA=0.0.0.0:9092 \
@@ -39,4 +68,5 @@ USER 10001:10001
 EXPOSE 9092 8081 9876-9887 8090 7070
 HEALTHCHECK --interval=5s --timeout=5s --start-period=5m CMD ["duolog", "ready"]
 ENTRYPOINT ["duolog"]
-CMD ["start"]
+# A single open node. A node of a cluster needs the command `start`.
+CMD ["start", "--dev"]

@@ -1,6 +1,7 @@
-"""The entry point of `cargo xtask deploy-check`. run.sh installs the tools first."""
+"""The entry point of `cargo xtask deploy-check` and of the checks of `cargo xtask release`. run.sh installs the tools first."""
 
 import argparse
+import atexit
 import contextlib
 import os
 import shutil
@@ -11,35 +12,71 @@ import traceback
 from functools import partial
 from pathlib import Path
 
-import cluster
+import artifacts
+import compose
 import files
+import helm
 import monitoring
-from sandbox import Engine, Image, prepare_outside
-from tools import Failure
-from ways import Compose, Helm, Systemd
+import podman
+import ratios
+import systemd
+from tools import Failure, NotRun, prepare_outside
 
-# Each entry has the part, the variant's name, the deployment and the procedures.
+# Each entry has the part, the variant's name and the cluster.
 CLUSTERS = [
-    ("systemd", "systemd", Systemd, ["restart", "crash", "replace", "restore"]),
-    ("compose", "compose", Compose, ["restart", "replace", "restore"]),
-    ("helm", "helm-node-port", partial(Helm, service_type="NodePort"), ["restart", "replace", "scale", "restore"]),
-    ("helm", "helm-load-balancer", partial(Helm, service_type="LoadBalancer"), []),
+    ("systemd", "systemd", systemd.Systemd),
+    ("compose", "compose-dev", compose.Development),
+    ("compose", "compose", compose.Compose),
+    ("helm", "helm-trial", helm.Trial),
+    ("helm", "helm-node-port", helm.NodePorts),
+    ("helm", "helm-load-balancer", helm.LoadBalancers),
 ]
 # The parts that run no nodes.
 STATIC = {"files": files.check, "monitoring": monitoring.check}
 PARTS = [*STATIC, "systemd", "compose", "helm"]
+# The parts that need --archive.
+RELEASE_PARTS = ["archive", "image", "testcontainers", "ratios"]
 
 
-def run_cluster(binary, deployment, procedures, directory):
-    with contextlib.closing(Engine(directory, Image(directory, binary))) as engine:
-        cluster.check(deployment(engine), procedures)
+def run_cluster(engine, binary, cluster, directory):
+    with contextlib.ExitStack() as stack:
+        stack.callback(engine.clear)
+        cluster(stack, directory, engine, binary).check()
+
+
+def release_checks(engine, release, debian, ubuntu):
+    """Each entry has the part, the name and the check."""
+
+    def in_engine(check, *arguments):
+        def run(directory):
+            try:
+                check(*arguments, directory)
+            finally:
+                engine.clear()
+
+        return run
+
+    return [
+        ("archive", "archive-contents", partial(artifacts.check_contents, release)),
+        ("archive", "archive-debian", in_engine(artifacts.check_archive, release, engine, debian)),
+        ("archive", "archive-ubuntu", in_engine(artifacts.check_ubuntu, release, engine, ubuntu)),
+        ("image", "image", in_engine(artifacts.check_image, release, engine)),
+        ("testcontainers", "testcontainers-python", in_engine(artifacts.check_python, engine)),
+        ("testcontainers", "testcontainers-java", in_engine(artifacts.check_java, engine)),
+        ("ratios", "ratios", partial(ratios.report, release)),
+    ]
 
 
 def passes(name, check):
+    """Returns None for a check that was not run."""
     print(name)
     directory = Path(tempfile.mkdtemp(prefix=f"duolog-deploy-{name}-"))
     try:
         check(directory)
+    except NotRun as reason:
+        print(f"  NOT RUN: {reason}")
+        shutil.rmtree(directory)
+        return None
     except Exception as error:
         print(f"  FAILED: {error if isinstance(error, Failure) else traceback.format_exc()}\n  Files and logs: {directory}")
         return False
@@ -50,17 +87,24 @@ def passes(name, check):
 def main():
     parser = argparse.ArgumentParser(prog="cargo xtask deploy-check")
     parser.add_argument("--binary", type=lambda path: Path(path).resolve())
+    parser.add_argument("--archive", dest="release", type=lambda path: artifacts.Release(Path(path).resolve()))
+    parser.add_argument("--pull", action="store_true")
+    for name in ["--base-image", "--ubuntu-image", "--source"]:
+        parser.add_argument(name, default="")
     parser.add_argument("--isolated", action="store_true", help=argparse.SUPPRESS)
     parser.add_argument("parts", nargs="*")
     options = parser.parse_args()
-    parts = options.parts or PARTS
-    if unknown := set(parts) - set(PARTS):
-        parser.error(f"unknown part {unknown.pop()}: expected one of {', '.join(PARTS)}")
+    release = options.release
+    binary, known = (release.binary, PARTS + RELEASE_PARTS) if release else (options.binary, PARTS)
+    parts = options.parts or known
+    if unknown := set(parts) - set(known):
+        parser.error(f"unknown part {unknown.pop()}: expected one of {', '.join(known)}")
     checks = [(part, check) for part, check in STATIC.items() if part in parts]
-    if set(parts) - set(STATIC):
-        if not options.binary or os.geteuid() != 0:
+    if release or set(parts) - set(STATIC):
+        if not binary or os.geteuid() != 0:
             parser.error("all parts but `files` and `monitoring` need --binary, and root to create namespaces")
         if not options.isolated:
+            podman.keep_network()
             # No address, mount or process outlives these namespaces.
             unshare = ["unshare", "--net", "--mount", "--pid", "--mount-proc", "--kill-child"]
             os.execvp("unshare", [*unshare, *sys.orig_argv, "--isolated"])
@@ -68,12 +112,19 @@ def main():
         signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
         os.umask(0o022)
         prepare_outside()
-    for part, name, deployment, procedures in CLUSTERS:
+        engine = podman.Podman()
+        atexit.register(engine.close)
+        debian = options.base_image or (artifacts.DEBIAN_IMAGE if options.pull else None)
+        ubuntu = options.ubuntu_image or (artifacts.UBUNTU_IMAGE if options.pull else None)
+        if not passes("build", lambda _: release.build(engine, debian, options.source) if release else engine.build_from_binary(binary)):
+            return 1
+        checks += [(name, check) for part, name, check in release_checks(engine, release, debian, ubuntu) if part in parts]
+    for part, name, cluster in CLUSTERS:
         if part in parts:
-            checks.append((name, partial(run_cluster, options.binary, deployment, procedures)))
+            checks.append((name, partial(run_cluster, engine, binary, cluster)))
     results = [passes(name, check) for name, check in checks]
-    print(f"{results.count(True)} passed, {results.count(False)} failed")
-    return 0 if all(results) else 1
+    print(f"{results.count(True)} passed, {results.count(False)} failed, {results.count(None)} not run")
+    return 1 if False in results else 0
 
 
 if __name__ == "__main__":

@@ -2,19 +2,18 @@
 
 import json
 
-import kubernetes_validate
-from cloudcoil.models.cert_manager.v1 import Certificate, Issuer
-from cloudcoil.models.prometheus_operator.v1 import PrometheusRule, ServiceMonitor
-
 from tools import DEPLOY, attempt, compose_config, compose_project, expect, helm, helm_objects, expect_failure, run, succeeded
 
 # The oldest version that the chart allows, and the newest.
 KUBERNETES_VERSIONS = ["1.28", "1.37"]
-CUSTOM_RESOURCES = {model.__name__: model for model in [Certificate, Issuer, PrometheusRule, ServiceMonitor]}
 
 SECRET = {"tls": {"existingSecret": "tls"}}
+PLAINTEXT = {"plaintext": True, "auth": {}}
+PEERS = [{"namespaceSelector": {"matchLabels": {"a": "b"}}}]
 VALID_VALUES = [
     SECRET,
+    PLAINTEXT | {"serviceMonitor": {"enabled": True}},
+    SECRET | {"networkPolicy": {"enabled": False}, "serviceAccount": {"create": False}, "topologySpreadConstraints": []},
     SECRET | {"maintenance": True, "replicas": 1, "bucket": {"existingClaim": "bucket"}},
     {
         "tls": {"certManager": {"enabled": True}},
@@ -41,7 +40,9 @@ VALID_VALUES = [
         },
         "persistence": {"storageClass": "fast"},
         "bucket": {"url": "s3://b", "options": {"region": "r", "allow_http": True}, "existingSecret": "s3", "restore": "c"},
-        "serviceAccountName": "duolog",
+        "serviceAccount": {"name": "brokers", "annotations": {"a": "b"}},
+        "ingress": {"enabled": True, "className": "c", "host": "console.example", "annotations": {"a": "b"}},
+        "networkPolicy": {"clientsFrom": PEERS, "httpFrom": PEERS, "extraRules": [{"ports": [{"port": 9100}]}]},
         "serviceMonitor": {"enabled": True, "credentialsSecret": "prometheus", "labels": {"a": "b"}},
         "antiAffinity": "preferred",
         "nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 1, "preference": {}}]},
@@ -55,6 +56,11 @@ VALID_VALUES = [
 INVALID_VALUES = [
     ({}, "tls.existingSecret"),
     (SECRET | {"auth": {}}, "auth.existingSecret"),
+    (SECRET | PLAINTEXT, "turns both off"),
+    (PLAINTEXT | {"external": {"enabled": True, "host": "h"}}, "open cluster"),
+    (PLAINTEXT | {"ingress": {"enabled": True, "host": "h"}}, "open cluster"),
+    (SECRET | {"ingress": {"enabled": True}}, "ingress.host"),
+    (SECRET | {"extraContainers": [{"name": "sidecar"}]}, "image"),
     (SECRET | {"replica": 3}, "replica"),
     (SECRET | {"external": {"enabled": True, "host": "h"}, "replicas": 11}, "room for 10 pods"),
     (SECRET | {"external": {"enabled": True}}, "external.host"),
@@ -76,6 +82,7 @@ def check(directory):
     check_compose(directory)
     print("  docker compose config")
     check_chart()
+    check_network_policy()
     print(f"  helm lint, helm template, and the schemas of Kubernetes {' and '.join(KUBERNETES_VERSIONS)}")
 
 
@@ -90,13 +97,14 @@ def check_unit(directory):
 
 def check_compose(directory):
     project = compose_project(directory)
-    expect_failure(compose_config(project), "run ./setup.sh")
+    expect_failure(compose_config(project / "compose.yaml"), "run ./setup.sh")
     run(project / "setup.sh")
     expect_failure(attempt(project / "setup.sh"), "exists")
     expect((project / ".env").stat().st_mode & 0o077 == 0, "other users can read .env")
-    services = json.loads(succeeded(compose_config(project)))["services"].values()
-    addresses = {port["host_ip"] for service in services for port in service.get("ports", [])}
-    expect(addresses == {"127.0.0.1"}, f"ports are published on {addresses} by default")
+    for file in ["compose.yaml", "dev.yaml"]:
+        services = json.loads(succeeded(compose_config(project / file)))["services"].values()
+        addresses = {port["host_ip"] for service in services for port in service.get("ports", [])}
+        expect(addresses == {"127.0.0.1"}, f"{file} publishes ports on {addresses} by default")
 
 
 def check_chart():
@@ -117,10 +125,35 @@ def check_chart():
     options = {"name": "DUOLOG_BUCKET_OPTIONS", "value": "allow_http=true,region=r"}
     expect(options in container["env"], f"the pod lacks the bucket's options: {container['env']}")
     expect({"secretRef": {"name": "s3"}} in container["envFrom"], "the pod lacks the bucket's credentials")
+    # kubelet.py ignores these two settings.
+    expect(not pod(SECRET)["spec"]["enableServiceLinks"], "Kubernetes would add DUOLOG_ variables")
+    [headless] = [found["spec"] for found in helm_objects(SECRET) if found["metadata"]["name"] == "duolog-headless"]
+    expect(headless["publishNotReadyAddresses"], "the pods could not resolve each other before they are ready")
+
+
+def check_network_policy():
+    """No part enforces the policy, so it is compared with the Services. None stands for every source."""
+    for values, clients in [(SECRET, None), (PLAINTEXT, [{"podSelector": {}}]), (VALID_VALUES[-1], PEERS)]:
+        objects = helm_objects(values)
+        [policy] = [found["spec"] for found in objects if found["kind"] == "NetworkPolicy"]
+        nodes, *rules = policy["ingress"]
+        expect(nodes == {"from": [{"podSelector": policy["podSelector"]}]}, f"the rule for the nodes is {nodes}")
+        sources = {port["port"]: rule.get("from") for rule in rules for port in rule["ports"]}
+        for service in (found["spec"] for found in objects if found["kind"] == "Service"):
+            for port in service["ports"]:
+                number, expected = (port["targetPort"], None) if "type" in service else (port["port"], clients)
+                allowed = sources.get(number, "nodes")
+                expect(allowed == ("nodes" if number == 7070 else expected), f"port {number} is open to {allowed}")
 
 
 def validate(found):
-    if model := CUSTOM_RESOURCES.get(found["kind"]):
+    # These imports take seconds, which the other parts need not wait for.
+    import kubernetes_validate
+    from cloudcoil.models.cert_manager.v1 import Certificate, Issuer
+    from cloudcoil.models.prometheus_operator.v1 import PrometheusRule, ServiceMonitor
+
+    models = {model.__name__: model for model in [Certificate, Issuer, PrometheusRule, ServiceMonitor]}
+    if model := models.get(found["kind"]):
         known = model.model_validate(found).model_dump(mode="json", by_alias=True, exclude_unset=True)
         expect(known["spec"] == found["spec"], f"{found['kind']} has unknown fields: {found['spec']}")
     else:

@@ -10,8 +10,9 @@ fail() { echo "$1" >&2 && exit 1; }
 is_current() { cmp -s "$here/$2" "$cache/$1/.manifest"; }
 
 missing=()
-for need in bwrap:bubblewrap ip:iproute2 setpriv:util-linux systemd-analyze:systemd; do
-  PATH=$PATH:/usr/sbin command -v "${need%:*}" > /dev/null || missing+=("${need#*:}")
+for need in ip:iproute2 nsenter:util-linux openssl systemd-analyze:systemd \
+  podman runc debootstrap iptables catatonit patchelf netavark aardvark-dns; do
+  PATH=$PATH:/usr/sbin:/usr/lib/podman:/usr/libexec/podman command -v "${need%:*}" > /dev/null || missing+=("${need#*:}")
 done
 if [ ${#missing[@]} -gt 0 ]; then
   { [ "$(id -u)" = 0 ] && command -v apt-get > /dev/null; } || fail "Install these packages: ${missing[*]}"
@@ -20,7 +21,7 @@ if [ ${#missing[@]} -gt 0 ]; then
 fi
 
 if ! is_current tools conda-packages.txt; then
-  command -v micromamba > /dev/null || fail "Install micromamba. It downloads Helm, Compose and ShellCheck."
+  command -v micromamba > /dev/null || fail "Install micromamba. It downloads the tools in conda-packages.txt."
   rm -rf "$cache/tools"
   micromamba create --yes --quiet --override-channels --channel conda-forge --prefix "$cache/tools" --file "$here/conda-packages.txt"
   cp "$here/conda-packages.txt" "$cache/tools/.manifest"

@@ -1,8 +1,12 @@
 """Wrappers that run the deployment tools and return their output."""
 
+import contextlib
+import http.client
 import json
+import os
 import shutil
 import subprocess
+import threading
 import time
 from pathlib import Path
 
@@ -15,6 +19,10 @@ REQUIRED_VALUES = {"image": {"repository": "duolog"}, "auth": {"existingSecret":
 
 class Failure(Exception):
     """A check failed."""
+
+
+class NotRun(Exception):
+    """A check lacks something that it cannot install."""
 
 
 def expect(condition, problem):
@@ -55,6 +63,75 @@ def wait_while(problem, seconds=120):
         time.sleep(0.3)
 
 
+@contextlib.contextmanager
+def serving(directory, program, *arguments):
+    """Runs a server, with its log in `directory`."""
+    with (directory / f"{program}.log").open("w") as log:
+        with subprocess.Popen([program, *arguments], stdin=subprocess.DEVNULL, stdout=log, stderr=log) as process:
+            try:
+                yield
+            finally:
+                process.kill()
+
+
+def in_background(function, *arguments):
+    thread = threading.Thread(target=function, args=arguments, daemon=True)
+    thread.start()
+    return thread
+
+
+def fetch(host, port, context, path, method="GET", **options):
+    """Returns an HTTP response's status, text and headers. The status is 0 without a response. A `context` selects TLS."""
+    if context:
+        connection = http.client.HTTPSConnection(host, port, timeout=30, context=context)
+    else:
+        connection = http.client.HTTPConnection(host, port, timeout=30)
+    try:
+        connection.request(method, path, **options)
+        response = connection.getresponse()
+        return response.status, response.read().decode(), response.headers
+    except (OSError, http.client.HTTPException) as error:
+        return 0, repr(error), {}
+    finally:
+        connection.close()
+
+
+def install(directory, owner, group, mode, files=None, file_mode=0):
+    """Creates a directory if it is missing, and writes `files` into it: bytes by name."""
+    directory.mkdir(parents=True, exist_ok=True)
+    modes = {directory: mode}
+    for name, content in (files or {}).items():
+        (directory / name).write_bytes(content)
+        modes[directory / name] = file_mode
+    for path, path_mode in modes.items():
+        os.chown(path, owner, group)
+        os.chmod(path, path_mode)
+    return directory
+
+
+def prepare_outside():
+    """Sets up the check's own namespaces, which are outside of all containers."""
+    Path("/run/netns").mkdir(exist_ok=True)
+    run("mount", "-t", "tmpfs", "tmpfs", "/run/netns")
+    run("ip", "link", "set", "lo", "up")
+
+
+class Hosts:
+    """A file that replaces /etc/hosts in the check's mount namespace until `stack` is closed."""
+
+    def __init__(self, stack, directory):
+        self.file, self.addresses, self.lock = directory / "hosts", {}, threading.Lock()
+        self.set("localhost", "127.0.0.1")
+        run("mount", "--bind", self.file, "/etc/hosts")
+        stack.callback(run, "umount", "--lazy", "/etc/hosts")
+
+    def set(self, name, address):
+        # In place and without truncation, because the file is mounted and in use.
+        with self.lock, open(os.open(self.file, os.O_WRONLY | os.O_CREAT, 0o644), "w") as file:
+            self.addresses[name] = address
+            file.write("".join(f"{address} {name}\n" for name, address in self.addresses.items()).ljust(2048, "\n"))
+
+
 def helm(subcommand, values):
     name = ["duolog"] if subcommand == "template" else ["--strict"]
     options = ["--namespace", "streams", "--values", "-"]
@@ -71,5 +148,5 @@ def compose_project(directory):
     return Path(shutil.copytree(DEPLOY / "compose", directory / "deploy/compose", ignore=ignored))
 
 
-def compose_config(project):
-    return attempt("docker-compose", "--project-directory", project, "config", "--format", "json")
+def compose_config(file):
+    return attempt("docker-compose", "--file", file, "config", "--format", "json")

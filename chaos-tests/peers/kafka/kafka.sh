@@ -2,7 +2,9 @@
 # Runs Apache Kafka on loopback, and Kafka's own tools against any broker.
 #
 #   kafka.sh install              fetches the broker and the tools with Maven
+#   kafka.sh distribution         fetches the jars of the broker and Kafka Streams, and prints their directory
 #   kafka.sh start 1|3            starts an empty cluster of 1 or 3 nodes and waits until all of them serve
+#   kafka.sh prepare 1|3          only formats its storage, for launch-node
 #   kafka.sh settle               waits until all running nodes are registered
 #   kafka.sh stop                 stops it and deletes its data
 #   kafka.sh bootstrap            prints its bootstrap servers
@@ -34,6 +36,12 @@ logging=-Dlog4j2.configurationFile=$here/log4j2.yaml
 install() {
   fetch "$here/pom.xml" "$broker_libs" "-Dkafka.version=$broker_version"
   fetch "$here/pom.xml" "$tools_libs" "-Dkafka.version=$tools_version" -P tools
+}
+
+distribution() {
+  local libs=$peers_dir/kafka/libs/distribution-$broker_version
+  fetch "$here/pom.xml" "$libs" "-Dkafka.version=$broker_version" -P streams
+  echo "$libs"
 }
 
 ids() { seq 0 $(($1 - 1)); }
@@ -107,7 +115,7 @@ format() {
     --cluster-id "$2" --config "$run/node-$1/server.properties" "${@:3}" > /dev/null
 }
 
-start() {
+prepare() {
   local id cluster_id users=()
   [[ ${1:-} == [13] ]] || die "start takes the number of nodes: 1 or 3"
   install
@@ -125,6 +133,11 @@ start() {
     format "$id" "$cluster_id" "${users[@]}"
   done
   for id in $(ids "$1"); do echo "127.0.0.1:$(port "$id")"; done | paste -sd , > "$run/bootstrap"
+}
+
+start() {
+  local id
+  prepare "$@"
   for id in $(ids "$1"); do launch_node "$id"; done
   wait_for_nodes $(ids "$1")
 }
@@ -149,7 +162,7 @@ login=(${KAFKA_SECURITY:+--command-config "$KAFKA_SECURITY/client.properties"})
 tool() { java $quick_jvm "${tool_jvm[@]}" "$@" "${login[@]}"; }
 
 case ${1:-} in
-  install | start | stop | bootstrap | pids) "$@" ;;
+  install | distribution | prepare | start | stop | bootstrap | pids) "$@" ;;
   settle) wait_until "the registration of all nodes" all_are_listed ;;
   kill-node) kill -KILL "$(pid_of "node-${2:?kill-node takes a node id}")" ;;
   start-node) start_node "${2:?start-node takes a node id}" ;;
