@@ -9,10 +9,12 @@ use std::process::{Command, Stdio};
 use std::{env, fs};
 
 use anyhow::{Context, Result, ensure};
+use clap::Args;
 
 use crate::build::{self, Profile, tools};
 
 const PROGRAMS: [&str; 2] = [build::SERVER, build::CHAOS_RUNNER];
+const CARGO_ABOUT_VERSION: &str = "0.9.3";
 const LIBRARY_DIR: &str = "lib/duolog";
 const DOC_DIR: &str = "share/doc/duolog";
 /// The libraries of glibc, which must match the system's loader.
@@ -30,8 +32,16 @@ const COMPLETIONS: [(&str, &str); 3] = [
     ("fish", "share/fish/vendor_completions.d/duolog.fish"),
 ];
 
-/// Writes the archive and its checksum to `dist/`, and prints the archive's path.
-pub fn run() -> Result<()> {
+#[derive(Args)]
+#[group(skip)]
+pub struct Options {
+    /// A directory with `duolog` and `duolog-chaos` of this checkout. Default: build them.
+    #[arg(long, value_name = "DIR")]
+    programs: Option<PathBuf>,
+}
+
+/// Writes the archive and its checksum to `dist/`. Prints and returns the archive's path.
+pub fn archive(options: &Options) -> Result<PathBuf> {
     tools::ensure(&[tools::PATCHELF])?;
     let name = format!("duolog-{}-linux-{}", env!("CARGO_PKG_VERSION"), env::consts::ARCH);
     let dist = build::root().join("dist");
@@ -40,8 +50,14 @@ pub fn run() -> Result<()> {
         fs::remove_dir_all(&prefix).with_context(|| format!("cannot remove {}", prefix.display()))?;
     }
     for program in PROGRAMS {
-        add_program(&build::binary(program, Profile::Dist)?, &prefix)?;
+        let prebuilt = options.programs.as_ref().map(|dir| dir.join(program));
+        add_program(&prebuilt.map_or_else(|| build::binary(program, Profile::Dist), Ok)?, &prefix)?;
     }
+    if options.programs.is_some() {
+        // It writes the console's licences.
+        build::console::bundle()?;
+    }
+    add_crate_licences(&prefix.join(DOC_DIR).join("licences"))?;
     for program in PROGRAMS {
         verify(&prefix.join("bin").join(program), &prefix)?;
     }
@@ -58,8 +74,8 @@ pub fn run() -> Result<()> {
     output(tool("tar").current_dir(&dist).args(normalized).arg("-czf").arg(&archive).arg(&name))?;
     let checksum = output(tool("sha256sum").current_dir(&dist).arg(&archive))?;
     fs::write(dist.join(format!("{archive}.sha256")), checksum)?;
-    println!("{}", dist.join(archive).display());
-    Ok(())
+    println!("{}", dist.join(&archive).display());
+    Ok(dist.join(archive))
 }
 
 /// Copies a program and its libraries, stripped.
@@ -76,6 +92,32 @@ fn relocate(file: &Path, run_path: &str) -> Result<()> {
     // In this order, because strip can corrupt a file that patchelf has rearranged.
     output(tool("strip").arg("--strip-unneeded").arg(file))?;
     output(tool("patchelf").args(["--set-rpath", run_path]).arg(file)).map(drop)
+}
+
+/// Writes the licences of the workspace's dependencies, which include those of both programs.
+fn add_crate_licences(to: &Path) -> Result<()> {
+    fs::create_dir_all(to)?;
+    // With all sources at hand, cargo-about needs no network.
+    build::cargo(&["fetch", "--locked"])?;
+    let mut command = tool(cargo_about()?);
+    command.current_dir(build::root()).args(["generate", "--frozen", "--fail", "--workspace", "--all-features"]);
+    command.args(["--config", "deploy/licences/about.toml", "deploy/licences/about.hbs", "--output-file"]);
+    output(command.arg(to.join("crates.txt"))).map(drop)
+}
+
+/// Compiles cargo-about into the cache, once.
+fn cargo_about() -> Result<PathBuf> {
+    let prefix = build::cache_dir()?.join(format!("cargo-about-{CARGO_ABOUT_VERSION}"));
+    let program = prefix.join("bin/cargo-about");
+    if !program.exists() {
+        let mut command = build::cargo_command(&["install", "cargo-about", "--version", CARGO_ABOUT_VERSION]);
+        command.env_remove("CARGO_TARGET_DIR").args(["--locked", "--features=cli", "--debug", "--root"]).arg(&prefix);
+        // Only the comparison of texts is worth optimizing.
+        let profile =
+            ["debug=false", "debug-assertions=false", "package.spdx.opt-level=2", "package.regex-automata.opt-level=1"];
+        output(command.args(profile.map(|key| format!("--config=profile.dev.{key}"))).stderr(Stdio::inherit()))?;
+    }
+    Ok(program)
 }
 
 /// Copies the licences of a library that micromamba has installed.

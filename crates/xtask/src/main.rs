@@ -1,10 +1,15 @@
 //! `cargo xtask`: development commands.
 
+#[cfg(not(target_os = "linux"))]
+compile_error!("Duolog builds and runs only on Linux. On this system, use its container image: see README.md.");
+
 mod build;
 mod dist;
 mod docs;
 mod lint;
 mod local;
+mod release;
+mod site;
 mod suites;
 
 use std::process::ExitCode;
@@ -13,7 +18,7 @@ use anyhow::Result;
 use clap::{Parser, Subcommand};
 
 use crate::build::console;
-use crate::suites::{bench, bucket_test, chaos, conformance, deploy_check, fuzz, sim, soak, test};
+use crate::suites::{bench, bucket_test, chaos, conformance, deploy_check, fuzz, sim, soak, test, workflow_check};
 
 #[derive(Parser)]
 #[command(name = "cargo xtask", about = "Duolog's development commands")]
@@ -33,7 +38,9 @@ enum Command {
     /// Measure how long `up`, `test` and `.ci/run` take, and which crates cost most.
     BuildTimes(build::times::Options),
     /// Build the release archive in dist/. Its programs run on other machines.
-    Dist,
+    Dist(dist::Options),
+    /// Build the archive, the image and the chart package in dist/, and check them. It needs root, and publishes nothing.
+    Release(release::Options),
     /// Check the files in deploy/, and run the clusters that they describe in network namespaces.
     DeployCheck(deploy_check::Options),
     /// Run all fast tests.
@@ -58,6 +65,10 @@ enum Command {
     BucketTest(bucket_test::Options),
     /// Regenerate docs/reference/config.md and openapi.json from the server.
     Docs,
+    /// Build the documentation as a searchable site, and check its links.
+    Site,
+    /// Check the GitHub workflows with actionlint.
+    WorkflowCheck,
 }
 
 fn main() -> ExitCode {
@@ -87,7 +98,8 @@ fn run(command: Command) -> Result<()> {
             Ok(())
         }
         Command::BuildTimes(options) => build::times::run(&options),
-        Command::Dist => dist::run(),
+        Command::Dist(options) => dist::archive(&options).map(drop),
+        Command::Release(options) => release::run(&options),
         Command::DeployCheck(options) => deploy_check::run(&options),
         Command::Soak => soak::run(),
         Command::Test(options) => test::run(&options),
@@ -100,5 +112,7 @@ fn run(command: Command) -> Result<()> {
         Command::Conformance(options) => conformance::run(&options),
         Command::BucketTest(options) => bucket_test::run(&options),
         Command::Docs => docs::regenerate(),
+        Command::Site => site::run(),
+        Command::WorkflowCheck => workflow_check::run(),
     }
 }

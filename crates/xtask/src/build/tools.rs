@@ -31,6 +31,16 @@ pub const NPM: Tool = Tool { name: "npm", packages: ["npm"; 3], is_installed: ||
 pub const PATCHELF: Tool =
     Tool { name: "patchelf", packages: ["patchelf"; 3], is_installed: || is_on_path("patchelf") };
 
+/// The program of the conda-forge package `name` in this version, or else the one on the PATH.
+pub fn program(name: &str, version: &str) -> Result<PathBuf> {
+    let prefix = super::cache_dir()?.join(format!("{name}-{version}"));
+    if download(name, version, &prefix)? {
+        return Ok(prefix.join("bin").join(name));
+    }
+    find_on_path(name)
+        .with_context(|| format!("{name} is missing: install version {version}, or micromamba, which downloads it"))
+}
+
 /// Installs a package of conda-forge into `prefix`, if micromamba is installed. Returns whether the package is there.
 ///
 /// After an interruption, micromamba reuses the files that it has downloaded.

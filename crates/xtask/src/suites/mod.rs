@@ -9,3 +9,4 @@ pub mod fuzz;
 pub mod sim;
 pub mod soak;
 pub mod test;
+pub mod workflow_check;

@@ -1,0 +1,15 @@
+//! `workflow-check`: actionlint checks the files in `.github/workflows`, and ShellCheck their scripts.
+
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+
+use crate::build::{self, tools};
+
+pub fn run() -> Result<()> {
+    let mut command = Command::new(tools::program("actionlint", "1.7.12")?);
+    command.arg("-shellcheck").arg(tools::program("shellcheck", "0.11.0")?).current_dir(build::root());
+    let status = command.status().context("cannot run actionlint")?;
+    ensure!(status.success(), "actionlint failed ({status})");
+    Ok(())
+}
