@@ -1,0 +1,16 @@
+name: Set up
+description: Installs what `cargo xtask` needs on an Ubuntu runner.
+runs:
+  using: composite
+  steps:
+    - uses: mamba-org/setup-micromamba@v2
+    - uses: actions/setup-java@v5
+      with: { distribution: temurin, java-version: "17" }
+    - name: Install the packages, and the Rust version of Cargo.toml
+      shell: bash
+      run: |
+        sudo apt-get update
+        sudo apt-get install --yes --no-install-recommends g++ libclang-dev make patchelf kcat maven python3-venv
+        version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
+        rustup toolchain install "$version" --profile minimal --component clippy,rustfmt
+        rustup default "$version"
