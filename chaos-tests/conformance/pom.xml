@@ -52,6 +52,23 @@
       </dependencies>
     </profile>
     <profile>
+      <id>mqadmin</id>
+      <dependencies>
+        <dependency>
+          <groupId>org.apache.rocketmq</groupId>
+          <artifactId>rocketmq-tools</artifactId>
+          <version>5.5.0</version>
+          <exclusions>
+            <!-- The gRPC client has different classes of the same names. -->
+            <exclusion>
+              <groupId>org.apache.rocketmq</groupId>
+              <artifactId>rocketmq-proto</artifactId>
+            </exclusion>
+          </exclusions>
+        </dependency>
+      </dependencies>
+    </profile>
+    <profile>
       <id>postgresql</id>
       <dependencies>
         <dependency>

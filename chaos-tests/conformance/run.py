@@ -42,6 +42,7 @@ PARTS = {
     "check-back": Part("check-back/driver.py", (*JAVA, "micromamba"), needs_duolog=True),
     "follower-fetching": Part("followers/driver.py", (*JAVA, "go"), needs_duolog=True),
     "stateful": Part("stateful/driver.py", JAVA),
+    "ecosystem": Part("ecosystem/driver.py", (*JAVA, "micromamba"), needs_duolog=True),
     "security": Part("security/driver.py", (*JAVA, *NODE, "go", "openssl")),
     "security-differential": Part("security/lockstep.py", (*JAVA, "openssl"), needs_duolog=True),
     "rocketmq-cases": Part("cases/driver.py", ("go",)),
@@ -56,12 +57,14 @@ PARTS = {
     "rocketmq-classic-vip": Part("suites/driver.py", JAVA),
     "rocketmq-classic-clients": Part("clients/rocketmq-classic/driver.py", (*JAVA, "go", "kcat"), needs_duolog=True),
     "rocketmq-restart": Part("restart/driver.py", JAVA, needs_duolog=True),
+    "rocketmq-migration": Part("suites/driver.py", JAVA, needs_duolog=True),
     "rocketmq-cpp": Part("suites/driver.py"),
     "mqadmin": Part("suites/driver.py", JAVA),
     "mqadmin-4": Part("suites/driver.py", JAVA),
     "rocketmq-monitoring": Part("suites/driver.py", JAVA),
     "exchange": Part("suites/driver.py", JAVA),
     "bucket": Part("bucket/driver.py", JAVA, needs_duolog=True),
+    "docs": Part("docs/driver.py", (*JAVA, "micromamba", "kcat", "curl", "jq", "openssl", "git"), needs_duolog=True),
     "disk": Part("disk/driver.py", needs_duolog=True),
 }
 # It does not apply if an option sets the length of the part.

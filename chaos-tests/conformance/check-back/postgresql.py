@@ -11,6 +11,7 @@ from harness.waits import wait_until
 
 
 def start():
+    """Returns the directory of PostgreSQL's programs."""
     programs = install.conda("postgresql", "check-back/conda-packages.txt") / "bin"
     # PostgreSQL refuses to run as root. Another account might not be allowed to read the cache, so a user namespace renames root.
     as_user = ["unshare", "--map-user=65534", "--map-group=65534"] if os.geteuid() == 0 else []
@@ -21,6 +22,7 @@ def start():
     # After SIGTERM it would wait for its clients.
     brokers.running.callback(server.send_signal, signal.SIGINT)
     wait_until("PostgreSQL", lambda: query("postgres", "SELECT 1"), brokers.READY_LIMIT_S, retried=psycopg.OperationalError)
+    return programs
 
 
 def url(database):

@@ -74,6 +74,16 @@ class Duolog:
         subprocess.check_output(self.dev("kill", node))
         self.killed.add(node)
 
+    @contextmanager
+    def without_node(self, node):
+        """Kills the node before the block. All nodes are ready after it."""
+        subprocess.check_output(self.dev("kill", node))
+        try:
+            yield
+        finally:
+            subprocess.check_output(self.dev("restart", node, "--no-wait"))
+            wait_until(f"ready nodes after the restart of node {node}", self.is_ready, READY_LIMIT_S)
+
     def check_nodes(self):
         with recording_failure("(nodes)"):
             for node in self.status()["nodes"]:

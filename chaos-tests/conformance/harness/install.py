@@ -50,16 +50,21 @@ def python(script):
     return [sys.executable, ROOT / script]
 
 
-def java(profiles, sources, heap_mib=256):
-    """Compiles the files that match `sources`, with these profiles of pom.xml. The caller appends the main class."""
+def jars(profiles):
+    """Returns the directory with the dependencies of these profiles of pom.xml."""
     def download(directory):
         run("mvn", "-q", "-B", "-P", profiles, "dependency:copy-dependencies", "-DincludeScope=runtime", f"-DoutputDirectory={directory}")
 
-    jars, classes = cached(f"java-{profiles}", "pom.xml", download) / "*", CACHE / "classes" / Path(sources.replace("../", "")).parent
-    run("javac", "-J-XX:TieredStopAtLevel=1", "-proc:none", "-cp", jars, "-d", classes, *ROOT.glob(sources))
+    return cached(f"java-{profiles}", "pom.xml", download)
+
+
+def java(profiles, sources, heap_mib=256):
+    """Compiles the files that match `sources`, with these profiles of pom.xml. The caller appends the main class."""
+    libraries, classes = jars(profiles) / "*", CACHE / "classes" / Path(sources.replace("../", "")).parent
+    run("javac", "-J-XX:TieredStopAtLevel=1", "-proc:none", "-cp", libraries, "-d", classes, *ROOT.glob(sources))
     # RocketMQ's clients write logs below the home directory, and Kafka Streams unpacks RocksDB into the temporary directory.
     return ["java", f"-Xmx{heap_mib}m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Duser.home=.", "-Djava.io.tmpdir=.",
-            "-Dorg.slf4j.simpleLogger.showDateTime=true", "-cp", f"{classes}:{jars}"]
+            "-Dorg.slf4j.simpleLogger.showDateTime=true", "-cp", f"{classes}:{libraries}"]
 
 
 def node(script):

@@ -1,4 +1,4 @@
-"""Follows docs/operations/migration.md, with the configuration in it: MirrorMaker 2 copies two topics and a group from a real Kafka."""
+"""Follows docs/operations/migration.md, with its configurations: MirrorMaker 2 copies two topics and a group from a real Kafka, and back."""
 import re
 from pathlib import Path
 
@@ -6,6 +6,7 @@ from confluent_kafka import KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
 
 from application import WAIT_LIMIT_S, expect
+from harness import options
 from harness.brokers import SOURCE_KAFKA, address
 from harness.kafka_client import REQUEST_LIMIT_S, KafkaClient
 from harness.results import Failure
@@ -15,6 +16,8 @@ ORDERS, CUSTOMERS, GROUP = "orders", "customers", "billing"
 PARTITIONS = 3
 # Per partition, before MirrorMaker starts. The first ones are deleted, so that offsets differ between the clusters.
 BACKLOG, DELETED = 2000, 500
+# Kafka would refuse to create a topic with one of these.
+DUOLOG_CONFIGS = {"duolog.flush": "sync", "message.type": "MIXED"}
 REPLICATION_FACTORS = ["replication.factor"] + [f"{topic}.replication.factor" for topic in (
     "checkpoints.topic", "heartbeats.topic", "offset-syncs.topic", "config.storage", "offset.storage", "status.storage")]
 
@@ -39,8 +42,14 @@ def topic_config(cluster, topic, name):
     return cluster.admin.describe_configs([resource], request_timeout=REQUEST_LIMIT_S)[resource].result()[name].value
 
 
-def consume(test, cluster, expected, config):
-    """Consumes in the group until the `expected` values arrive. Returns the open consumer and all received values."""
+def set_configs(test, cluster, topic, configs):
+    changes = [ConfigEntry(name, value, incremental_operation=AlterConfigOpType.SET) for name, value in configs.items()]
+    resource = ConfigResource(ResourceType.TOPIC, topic, incremental_configs=changes)
+    test.wait_until(f"the change of {configs}", lambda: [cluster.admin.incremental_alter_configs([resource])[resource].result()])
+
+
+def consume(test, cluster, expected, config=None):
+    """Consumes in the group until the `expected` values arrive. Then commits, leaves the group and returns all received values."""
     consumer, values = cluster.consumer(GROUP, config), set()
     consumer.subscribe([ORDERS])
 
@@ -52,62 +61,101 @@ def consume(test, cluster, expected, config):
         return expected <= values
 
     test.wait_until(f"{len(expected)} records in the group on {cluster.bootstrap}", has_all)
-    return consumer, values
+    positions = [position for position in consumer.position(consumer.assignment()) if position.offset >= 0]
+    test.wait_until("the group's commit", lambda: not any(result.error for result in consumer.commit(offsets=positions, asynchronous=False)))
+    consumer.close()
+    return values
+
+
+class Migration:
+    """The producers write to `source`. `sent` has the values of all orders, and `consumed` those that the group has received."""
+
+    def __init__(self, test):
+        self.test, self.sent, self.consumed = test, [], set()
+        self.source, self.target = KafkaClient(test, address(SOURCE_KAFKA)), test.cluster
+        self.addresses = {"kafka.bootstrap.servers": self.source.bootstrap, "duolog.bootstrap.servers": self.target.bootstrap}
+
+    def send_orders(self, per_partition=2):
+        numbers = range(len(self.sent), len(self.sent) + per_partition * PARTITIONS)
+        self.sent.extend(f"order-{number}".encode() for number in numbers)
+        self.source.send(ORDERS, [
+            {"key": str(number), "value": self.sent[number], "partition": number % PARTITIONS, "headers": {"number": str(number)}} for number in numbers])
+
+    def unconsumed(self):
+        return set(self.sent[DELETED * PARTITIONS:]) - self.consumed
+
+    def await_copy(self, topic):
+        original = contents(self.test.wait_until(f"the original records of {topic}", lambda: self.source.read(topic)))
+
+        def whole_copy():
+            copy = contents(self.target.read(topic))
+            return len(copy) >= len(original) and copy
+
+        expect(f"the copy of {topic}", original, self.test.wait_until(f"the copy of {len(original)} records of {topic}", whole_copy))
+
+    def start_mirror_maker(self, configuration):
+        # This only shortens the start.
+        properties = self.addresses | {f"{cluster}.plugin.discovery": "service_load" for cluster in ("kafka", "duolog")}
+        if "," not in self.target.bootstrap:
+            properties |= dict.fromkeys(REPLICATION_FACTORS, 1)
+        return self.test.start_application("org.apache.kafka.connect.mirror.MirrorMaker", properties, configuration)
+
+    def move_group(self):
+        """The group stops on the source while the producer continues."""
+        self.consumed |= consume(self.test, self.source, self.unconsumed(), {"auto.offset.reset": "earliest"})
+        self.send_orders(20)
+        half = len(self.consumed) // PARTITIONS // 2
+        self.test.wait_until("the group's translated offsets", lambda: min(self.target.committed(GROUP, ORDERS), default=0) > half, meanwhile=self.send_orders)
+
+        # This wait times out if a translated offset is too high.
+        resumed = consume(self.test, self.target, self.unconsumed())
+        if len(repeated := resumed & self.consumed) > len(self.consumed) / 2:
+            raise Failure(f"the group received {len(repeated)} of {len(self.consumed)} records again")
+        self.test.log(f"the group missed no record, and received {len(repeated)} of {len(self.consumed)} again")
+        self.consumed |= resumed
+
+    def move(self, configuration, retention_ms):
+        """Steps 2 to 6 of the guide. Afterwards the clusters have exchanged their roles."""
+        test, target = self.test, self.target
+        mirror_maker = self.start_mirror_maker(configuration)
+        self.await_copy(ORDERS)
+        self.await_copy(CUSTOMERS)
+        expect("the copy's cleanup.policy", "compact", test.wait_until("a copied config", lambda: topic_config(target, CUSTOMERS, "cleanup.policy")))
+        set_configs(test, self.source, ORDERS, {"retention.ms": retention_ms})
+        test.wait_until("the copy of a changed config", lambda: topic_config(target, ORDERS, "retention.ms") == retention_ms, meanwhile=self.send_orders)
+        self.send_orders()
+        self.move_group()
+        self.await_copy(ORDERS)
+        mirror_maker.kill()
+        self.source, self.target = target, self.source
 
 
 def run(test):
-    source, target, sent = KafkaClient(test, address(SOURCE_KAFKA)), test.cluster, []
+    to_duolog, to_kafka = re.findall(r"```properties\n(.*?)```", GUIDE.read_text(), re.S)
+    migration = Migration(test)
+    kafka, duolog = migration.source, migration.target
 
-    def send_orders(per_partition=2):
-        numbers = range(len(sent), len(sent) + per_partition * PARTITIONS)
-        sent.extend(f"order-{number}".encode() for number in numbers)
-        source.send(ORDERS, [
-            {"key": str(number), "value": sent[number], "partition": number % PARTITIONS, "headers": {"number": str(number)}} for number in numbers])
-
-    def await_copy(topic):
-        original = contents(test.wait_until(f"the records of {topic} on Kafka", lambda: source.read(topic)))
-
-        def whole_copy():
-            copy = contents(target.read(topic))
-            return len(copy) >= len(original) and copy
-
-        expect(f"the copy of {topic}", original, test.wait_until(f"the copy of {len(original)} records of {topic}", whole_copy))
-
-    source.create(ORDERS, PARTITIONS, {"retention.ms": "86400000"})
-    source.create(CUSTOMERS, 1, {"cleanup.policy": "compact"})
-    source.send(CUSTOMERS, [{"key": str(number % 10), "value": str(number)} for number in range(100)] + [{"key": "0", "value": None}])
-    send_orders(BACKLOG)
-    write_aborted_order(source)
-    for deletion in source.admin.delete_records([TopicPartition(ORDERS, index, DELETED) for index in range(PARTITIONS)]).values():
+    kafka.create(ORDERS, PARTITIONS, {"retention.ms": "86400000"})
+    kafka.create(CUSTOMERS, 1, {"cleanup.policy": "compact"})
+    kafka.send(CUSTOMERS, [{"key": str(number % 10), "value": str(number)} for number in range(100)] + [{"key": "0", "value": None}])
+    migration.send_orders(BACKLOG)
+    write_aborted_order(kafka)
+    for deletion in kafka.admin.delete_records([TopicPartition(ORDERS, index, DELETED) for index in range(PARTITIONS)]).values():
         deletion.result()
+    migration.move(to_duolog, retention_ms="172800000")
 
-    properties = {"kafka.bootstrap.servers": source.bootstrap, "duolog.bootstrap.servers": target.bootstrap}
-    # This only shortens the start.
-    properties["duolog.plugin.discovery"] = "service_load"
-    if "," not in target.bootstrap:
-        properties |= dict.fromkeys(REPLICATION_FACTORS, 1)
-    test.start_application("org.apache.kafka.connect.mirror.MirrorMaker", properties, re.search(r"```properties\n(.*?)```", GUIDE.read_text(), re.S)[1])
-    await_copy(ORDERS)
-    await_copy(CUSTOMERS)
-    expect("the copy's cleanup.policy", "compact", test.wait_until("a copied config", lambda: topic_config(target, CUSTOMERS, "cleanup.policy")))
+    # Only Duolog has these changes. The aborted record makes the offsets differ again.
+    if not options.peer:
+        set_configs(test, duolog, ORDERS, DUOLOG_CONFIGS)
+    test.wait_until("an aborted record on Duolog", lambda: [write_aborted_order(duolog)])
+    migration.send_orders(BACKLOG)
+    duolog.send(CUSTOMERS, [{"key": "1", "value": None}, {"key": "10", "value": "new"}])
+    for deletion in kafka.admin.delete_topics([ORDERS, CUSTOMERS]).values():
+        deletion.result()
+    # The old producer's sequence numbers belong to the deleted topics.
+    migration.target = KafkaClient(test, kafka.bootstrap)
+    migration.move(to_kafka, retention_ms="259200000")
 
-    change = ConfigEntry("retention.ms", "172800000", incremental_operation=AlterConfigOpType.SET)
-    resource = ConfigResource(ResourceType.TOPIC, ORDERS, incremental_configs=[change])
-    source.admin.incremental_alter_configs([resource])[resource].result()
-    test.wait_until("the copy of a changed config", lambda: topic_config(target, ORDERS, "retention.ms") == change.value, meanwhile=send_orders)
-
-    # The group stops on Kafka while the producer continues.
-    consumer, consumed = consume(test, source, set(sent[DELETED * PARTITIONS:]), {"auto.offset.reset": "earliest"})
-    consumer.commit(asynchronous=False)
-    consumer.close()
-    send_orders(20)
-    half = (BACKLOG - DELETED) // 2
-    test.wait_until("the group's translated offsets", lambda: min(target.committed(GROUP, ORDERS), default=0) > half, meanwhile=send_orders)
-
-    # This wait times out if a translated offset is too high.
-    consumer, resumed = consume(test, target, set(sent[DELETED * PARTITIONS:]) - consumed, {})
-    consumer.close()
-    if len(repeated := resumed & consumed) > len(consumed) / 2:
-        raise Failure(f"the group received {len(repeated)} of {len(consumed)} records again")
-    test.log(f"the group missed no record, and received {len(repeated)} of {len(consumed)} again")
-    await_copy(ORDERS)
+    migration.send_orders()
+    consume(test, kafka, migration.unconsumed())
+    expect("the orders on Kafka", sorted(migration.sent[DELETED * PARTITIONS:]), sorted({record.value() for record in kafka.read(ORDERS)}))

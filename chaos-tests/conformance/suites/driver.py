@@ -84,6 +84,15 @@ match options.part:
         run_classic("classic-4", "Mqadmin.java")
     case "rocketmq-monitoring":
         run_classic("classic", "Monitoring.java")
+    case "rocketmq-migration":
+        # Migration.java runs its commands through Mqadmin.java.
+        java = install.java("clients,mqadmin", "suites/M[iq]*.java", heap_mib=512)
+        # With the defaults, both brokers would fail sends on a busy machine.
+        old = brokers.rocketmq("brokerFastFailureEnable=false", "osPageCacheBusyTimeOutMills=30000", "timerFlushIntervalMs=30000")
+        new = brokers.Duolog(3, raft_election_timeout_min_ms=2000, raft_election_timeout_max_ms=3000)
+        # The gRPC client has a worker thread per processor, and needs more than a small machine gives it.
+        run_suite(*java, "-XX:ActiveProcessorCount=32", "-Drocketmq.home.dir=.", "Migration", ROOT.parents[1] / "docs/operations/migration-rocketmq.md",
+                  old.name_servers, old.nodes[0]["rocketmq"], new.name_servers, new.nodes[0]["rocketmq"])
     case "exchange":
         java, broker = install.java("clients,classic", "suites/Exchange.java", heap_mib=512), brokers.for_rocketmq_clients(3)
         run_suite(*java, "Exchange", broker.name_servers, broker.nodes[0]["rocketmq"], broker.bootstrap)
