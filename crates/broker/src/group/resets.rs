@@ -242,7 +242,6 @@ impl ResetOffsets {
 
 impl Call for ResetOffsets {
     const NAME: &'static str = "groups.reset_offsets";
-    const VERSION: u32 = 2;
     type Service = GroupCoordinator;
     type Response = ();
 

@@ -124,7 +124,6 @@ pub(crate) struct ListGroups;
 
 impl Call for ListGroups {
     const NAME: &'static str = "groups.list";
-    const VERSION: u32 = 3;
     type Service = Broker;
     type Response = (Vec<BrokerGroupId>, Vec<GroupOverview>);
 
@@ -153,7 +152,6 @@ pub(crate) struct DescribeGroup(GroupId);
 
 impl Call for DescribeGroup {
     const NAME: &'static str = "groups.describe";
-    const VERSION: u32 = 3;
     type Service = Broker;
     type Response = Option<GroupOverview>;
 

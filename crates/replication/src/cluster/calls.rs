@@ -41,10 +41,8 @@ const REPLACED_LEADER_WAIT: Duration = Duration::from_millis(200);
 
 /// A request that one node serves for another. [`Calls::register`] makes a node serve it.
 pub trait Call: Serialize + DeserializeOwned + Send + 'static {
-    /// `service.operation`, unique among all calls.
+    /// `service.operation`, unique among all calls. A released call never changes: a new encoding needs a new name.
     const NAME: &'static str;
-    /// A node rejects another version. So a released call never changes: a new encoding needs a new name.
-    const VERSION: u32 = 1;
     /// What serves it.
     type Service: CallService;
     /// The result of a successful call.
@@ -149,7 +147,7 @@ pub enum CallError {
     /// A request that is not idempotent may have taken effect.
     #[error("node {0} did not respond; the request may have taken effect")]
     OutcomeUnknown(NodeId),
-    /// The node has another [`Call::VERSION`], or the request or its result cannot be decoded.
+    /// The request or its result cannot be decoded.
     #[error("node {0} runs a different Duolog version: finish the upgrade")]
     VersionMismatch(NodeId),
     /// The request had no effect, because the node has not registered the call.
@@ -194,7 +192,7 @@ impl Calls {
             let (call, service) = (C::Service::decode::<C>(payload)?, service.clone());
             Some(async move { C::Service::encode(&call.serve(&service).await) }.boxed())
         };
-        self.0.call_registry.insert(C::NAME, C::VERSION, TypeId::of::<C>(), Box::new(serve));
+        self.0.call_registry.insert(C::NAME, TypeId::of::<C>(), Box::new(serve));
     }
 
     /// Calls a member once. It may be this node.
@@ -316,7 +314,6 @@ impl Envelope {
         let options = call.options();
         let request = proto::CallRequest {
             name: Bytes::from_static(C::NAME.as_bytes()),
-            version: C::VERSION,
             payload: C::Service::encode(call).into(),
             is_long_poll: options.traffic == Traffic::LongPolls,
         };
@@ -348,7 +345,6 @@ type Serve = Box<dyn Fn(&[u8]) -> Option<BoxFuture<'static, Vec<u8>>> + Send + S
 
 struct Handler {
     call_type: TypeId,
-    version: u32,
     serve: Serve,
     in_service: Semaphore,
     long_polls: Semaphore,
@@ -359,9 +355,9 @@ struct Handler {
 pub(crate) struct CallRegistry(RwLock<BTreeMap<&'static [u8], Arc<Handler>>>);
 
 impl CallRegistry {
-    fn insert(&self, name: &'static str, version: u32, call_type: TypeId, serve: Serve) {
+    fn insert(&self, name: &'static str, call_type: TypeId, serve: Serve) {
         let (in_service, long_polls) = (Semaphore::new(IN_SERVICE_MAX), Semaphore::new(LONG_POLLS_MAX));
-        let handler = Arc::new(Handler { call_type, version, serve, in_service, long_polls });
+        let handler = Arc::new(Handler { call_type, serve, in_service, long_polls });
         let replaced = self.0.write().insert(name.as_bytes(), handler);
         assert!(replaced.is_none_or(|replaced| replaced.call_type == call_type), "two calls are named {name}");
     }
@@ -378,9 +374,9 @@ impl CallRegistry {
         let handler = handler.ok_or_else(|| Status::not_found("this node does not serve the call"))?;
         let limit = if request.is_long_poll { &handler.long_polls } else { &handler.in_service };
         let _permit = limit.try_acquire().map_err(|_| Status::failed_precondition("too many calls are in service"))?;
-        let response = if request.version == handler.version { (handler.serve)(&request.payload) } else { None };
+        let response = (handler.serve)(&request.payload);
         drop(request);
-        Ok(response.ok_or_else(|| Status::unimplemented("this node has another version of the call"))?.await.into())
+        Ok(response.ok_or_else(|| Status::unimplemented("this node cannot decode the call"))?.await.into())
     }
 }
 
@@ -395,7 +391,7 @@ mod tests {
     fn full_handler_rejects_only_its_own_calls() {
         let registry = CallRegistry::default();
         for name in ["a", "b"] {
-            registry.insert(name, 0, TypeId::of::<()>(), Box::new(|_| Some(std::future::pending().boxed())));
+            registry.insert(name, TypeId::of::<()>(), Box::new(|_| Some(std::future::pending().boxed())));
         }
         let mut held = Vec::new();
         let mut rejection = |name: &'static str, is_long_poll| {

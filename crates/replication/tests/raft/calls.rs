@@ -34,14 +34,13 @@ impl CallService for Inbox {
 }
 
 #[derive(Default, Serialize, Deserialize)]
-struct Text<const VERSION: u32> {
+struct Text {
     text: String,
     is_idempotent: bool,
 }
 
-impl<const VERSION: u32> Call for Text<VERSION> {
+impl Call for Text {
     const NAME: &'static str = "test.text";
-    const VERSION: u32 = VERSION;
     type Service = Inbox;
     type Response = String;
 
@@ -56,13 +55,30 @@ impl<const VERSION: u32> Call for Text<VERSION> {
     }
 }
 
+#[derive(Serialize, Deserialize)]
+struct OtherEncoding;
+
+impl Call for OtherEncoding {
+    const NAME: &'static str = Text::NAME;
+    type Service = Inbox;
+    type Response = ();
+
+    fn options(&self) -> CallOptions {
+        CallOptions::idempotent(TIMEOUT)
+    }
+
+    async fn serve(self, _: &Inbox) -> CallResult<Self> {
+        Ok(())
+    }
+}
+
 fn run<T>(nodes: &Nodes, test: impl Future<Output = T>) -> T {
     nodes.runtime.block_on(async { tokio::time::timeout(TIMEOUT, test).await.expect("the calls end") })
 }
 
 fn register(nodes: &Nodes, id: u64) -> mpsc::UnboundedReceiver<Received> {
     let (sender, calls) = mpsc::unbounded_channel();
-    nodes.node(id).calls().register::<Text<1>>(&Inbox(sender).into());
+    nodes.node(id).calls().register::<Text>(&Inbox(sender).into());
     calls
 }
 
@@ -74,7 +90,7 @@ fn start() -> (Nodes, mpsc::UnboundedReceiver<Received>) {
 }
 
 async fn call(nodes: &Nodes, text: &str) -> Result<String, CallError> {
-    nodes.node(1).calls().call(CALLED, Text::<1> { text: text.to_owned(), is_idempotent: false }).await
+    nodes.node(1).calls().call(CALLED, Text { text: text.to_owned(), is_idempotent: false }).await
 }
 
 #[test]
@@ -83,10 +99,10 @@ fn call_without_a_matching_handler_has_no_effect() {
     let calls = nodes.node(1).calls();
     run(&nodes, async {
         for node in [1, 3].map(NodeId) {
-            assert_eq!(calls.call(node, Text::<1>::default()).await, Err(CallError::NotServed(node)));
+            assert_eq!(calls.call(node, Text::default()).await, Err(CallError::NotServed(node)));
         }
-        assert_eq!(calls.call(NodeId(9), Text::<1>::default()).await, Err(CallError::NotSent(NodeId(9))));
-        assert_eq!(calls.call(CALLED, Text::<2>::default()).await, Err(CallError::VersionMismatch(CALLED)));
+        assert_eq!(calls.call(NodeId(9), Text::default()).await, Err(CallError::NotSent(NodeId(9))));
+        assert_eq!(calls.call(CALLED, OtherEncoding).await, Err(CallError::VersionMismatch(CALLED)));
     });
     assert!(received.is_empty());
 }
@@ -113,9 +129,7 @@ fn only_an_idempotent_call_is_retried_at_the_next_leader() {
     let mut at_old_leader = register(&nodes, 1);
     let [once, idempotent] = [false, true].map(|is_idempotent| {
         let calls = nodes.node(3).calls().clone();
-        nodes
-            .runtime
-            .spawn(async move { calls.call_leader(GROUP, Text::<1> { text: String::new(), is_idempotent }).await })
+        nodes.runtime.spawn(async move { calls.call_leader(GROUP, Text { text: String::new(), is_idempotent }).await })
     });
     let _held = run(&nodes, async { [at_old_leader.recv().await, at_old_leader.recv().await] });
     nodes.make_leader(CALLED.0);
