@@ -19,7 +19,7 @@ use std::time::Duration;
 use duolog_coordinator::locks::{Decision, LOCKS_MAX, LOCKS_PER_PARTITION_MAX, LockTable};
 use duolog_record::group::GroupId;
 use duolog_record::light::lock_host;
-use duolog_replication::{Proposal, outcome};
+use duolog_replication::outcome;
 use duolog_state::command::{Command, LockChange};
 use duolog_state::reader;
 use duolog_types::{BrokerGroupId, Term, TopicPartition};
@@ -258,10 +258,9 @@ impl Leader {
 
     /// Proposes changes until they are applied. They are idempotent, and a repetition follows its original in the log.
     async fn replicate(&self, changes: &[LockChange]) {
-        let body = Command::Locks(changes.to_vec()).encode(self.replica.group().feature_level());
+        let proposal = self.replica.group().proposal(&Command::Locks(changes.to_vec()));
         loop {
-            let proposal = Proposal::command(body.clone());
-            if let Ok(receiver) = self.replica.group().propose_as(self.term, proposal).await
+            if let Ok(receiver) = self.replica.group().propose_as(self.term, proposal.clone()).await
                 && matches!(receiver.await.map(outcome), Ok(Ok(_)))
             {
                 return;

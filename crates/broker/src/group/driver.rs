@@ -315,13 +315,12 @@ impl Driver {
     /// Submits a proposal to Raft, after all earlier ones.
     async fn propose(&mut self, GroupProposal { id, command }: GroupProposal) {
         let term = self.term.expect("the machine proposes only while it leads");
-        let body = entry(command.clone(), self.replica.clock().now()).encode(self.replica.group().feature_level());
-        if body.len() > COMMAND_BYTES_MAX {
+        let proposal = self.replica.group().proposal(&entry(command.clone(), self.replica.clock().now()));
+        if proposal.body.len() > COMMAND_BYTES_MAX {
             let result = Err(ProposalFailure::TooLarge);
             self.outcomes.push_back(Box::pin(std::future::ready(Outcome { id, command, result })));
             return;
         }
-        let proposal = duolog_replication::Proposal::command(body);
         let proposed = self.replica.group().propose_as(term, proposal).await;
         let bugs = self.replica.group().injected_bugs();
         let is_early = (bugs.offset_commits() && matches!(command, GroupCommand::Offsets(_)))

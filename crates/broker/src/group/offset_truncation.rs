@@ -187,9 +187,7 @@ async fn truncate_offset(
     truncation: OffsetTruncation,
 ) -> ItemResult<CommittedOffset> {
     let (group, partition) = (truncation.group.clone(), truncation.partition);
-    let body =
-        Command::Groups(GroupCommand::TruncateOffset(truncation)).encode(coordinator.replica.group().feature_level());
-    let proposal = duolog_replication::Proposal::command(body);
+    let proposal = coordinator.replica.group().proposal(&Command::Groups(GroupCommand::TruncateOffset(truncation)));
     let unknown = || BrokerError::CoordinatorNotAvailable;
     let proposed = coordinator.replica.group().propose_as(term, proposal).await.map_err(|_| unknown())?;
     let (_, response) = outcome(proposed.await.map_err(|_| unknown())?).map_err(|_| BrokerError::NotCoordinator)?;

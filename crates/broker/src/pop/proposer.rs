@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use duolog_coordinator::pop::PopUpdate;
-use duolog_replication::{Proposal, ProposeError, outcome};
+use duolog_replication::{ProposeError, outcome};
 use duolog_state::command::Command;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
@@ -40,11 +40,10 @@ pub(crate) async fn run(replica: Arc<Replica>, mut submitted: mpsc::UnboundedRec
 
 /// Returns whether the updates were applied; `false` as soon as the term ends.
 async fn propose(replica: &Replica, queue_epoch: QueueEpoch, updates: Vec<PopUpdate>) -> bool {
-    let body = Command::Pop(updates).encode(replica.group().feature_level());
+    let proposal = replica.group().proposal(&Command::Pop(updates));
     let retry_until = Instant::now() + RETRY_MAX;
     loop {
-        let proposal = Proposal::command(body.clone());
-        let Ok(receiver) = replica.group().propose_as(queue_epoch.term, proposal).await else { return false };
+        let Ok(receiver) = replica.group().propose_as(queue_epoch.term, proposal.clone()).await else { return false };
         if replica.group().injected_bugs().deliveries() {
             return true;
         }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use duolog_replication::{CommandResponse, Proposal, outcome};
+use duolog_replication::{CommandResponse, outcome};
 use duolog_state::command::{Command, TransactionAction, TransactionCommand, TransactionResult};
 use duolog_state::rows::TransactionRow;
 use duolog_state::{Response, StateError, reader};
@@ -122,9 +122,7 @@ impl<'a> Driver<'a> {
 
     async fn propose(&mut self, queued: Vec<QueuedUpdate>) {
         let (updates, waiters) = queued.into_iter().map(|(update, reply)| (update.clone(), (update.id, reply))).unzip();
-        let body = Command::Transactions(TransactionCommand::Update(updates))
-            .encode(self.shard.replica.group().feature_level());
-        let proposal = Proposal::command(body);
+        let proposal = self.shard.replica.group().proposal(&Command::Transactions(TransactionCommand::Update(updates)));
         let Ok(receiver) = self.shard.replica.group().propose_as(self.term, proposal).await else { return };
         self.entries.push(Box::pin(async move {
             match receiver.await.map(outcome) {

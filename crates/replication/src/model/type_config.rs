@@ -41,7 +41,7 @@ pub struct Proposal {
 impl Proposal {
     /// An encoded command that is flushed at once.
     #[must_use]
-    pub fn command(body: Bytes) -> Self {
+    pub(crate) fn command(body: Bytes) -> Self {
         Self { kind: EntryKind::Command, flush: FlushPolicy::Now, body }
     }
 }

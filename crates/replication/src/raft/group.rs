@@ -680,6 +680,12 @@ impl RaftGroup {
         self.propose_command(command.encode(self.feature_level()), FlushPolicy::Now).await
     }
 
+    /// The proposal of a command, encoded for this group's feature level. It is flushed at once.
+    #[must_use]
+    pub fn proposal(&self, command: &Command) -> Proposal {
+        Proposal::command(command.encode(self.feature_level()))
+    }
+
     /// Proposes a command on this node, which must lead; waits until it is applied here.
     ///
     /// # Errors
