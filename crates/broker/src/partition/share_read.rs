@@ -94,13 +94,13 @@ impl PartitionReader {
 
 /// The batch that was offered last, with only its acquired records, as if it were compacted. `None` if that is not worthwhile.
 fn trimmed(batch: &Bytes, acquisition: &ShareAcquisition) -> Option<Bytes> {
+    if batch.len() < TRIMMED_BYTES_MIN {
+        return None;
+    }
     let view = BatchView::parse(batch).ok()?;
     let mut taken = acquisition.taken_from(view.base_offset()).peekable();
     let count: i64 = taken.clone().map(|range| range.end.0 - range.start.0).sum();
-    if batch.len() < TRIMMED_BYTES_MIN
-        || 2 * count > i64::from(view.record_count())
-        || view.compression().ok()? != Compression::None
-    {
+    if 2 * count > i64::from(view.record_count()) || view.compression().ok()? != Compression::None {
         return None;
     }
     let retained = RecordBatch::parse(batch.clone()).ok()?.retain(batch.len(), |record| {

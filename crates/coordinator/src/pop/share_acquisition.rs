@@ -179,8 +179,10 @@ impl PopQueue {
     /// When the first lock of a member expires, if the limit of record locks holds back records below `end`.
     #[must_use]
     pub fn blocking_lock(&self, member: &str, end: Offset, config: &ShareConfig) -> Option<TimestampMs> {
-        let due = self.deliveries_of(member).iter().map(|id| self.deliveries[id].due).min()?;
-        (self.cursor < end && self.window_end(config) == self.cursor).then_some(due)
+        if self.cursor >= end || self.window_end(config) != self.cursor {
+            return None;
+        }
+        self.deliveries_of(member).iter().map(|id| self.deliveries[id].due).min()
     }
 
     fn available(&self, now: TimestampMs) -> impl Iterator<Item = DeliveryId> {
