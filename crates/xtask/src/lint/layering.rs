@@ -12,6 +12,7 @@ use crate::build::metadata::{Metadata, Package};
 const BELOW: &[(&str, &[&str])] = &[
     ("types", &[]),
     ("checksum", &[]),
+    ("base2histogram", &[]),
     ("bucket", &["types", "checksum"]),
     ("record", &["types", "checksum"]),
     ("state", &["record"]),
