@@ -90,8 +90,7 @@ match options.part:
         # With the defaults, both brokers would fail sends on a busy machine.
         old = brokers.rocketmq("brokerFastFailureEnable=false", "osPageCacheBusyTimeOutMills=30000", "timerFlushIntervalMs=30000")
         new = brokers.Duolog(3, raft_election_timeout_min_ms=2000, raft_election_timeout_max_ms=3000)
-        # The gRPC client has a worker thread per processor, and needs more than a small machine gives it.
-        run_suite(*java, "-XX:ActiveProcessorCount=32", "-Drocketmq.home.dir=.", "Migration", ROOT.parents[1] / "docs/operations/migration-rocketmq.md",
+        run_suite(*java, "-Drocketmq.home.dir=.", "Migration", ROOT.parents[1] / "docs/operations/migration-rocketmq.md",
                   old.name_servers, old.nodes[0]["rocketmq"], new.name_servers, new.nodes[0]["rocketmq"])
     case "exchange":
         java, broker = install.java("clients,classic", "suites/Exchange.java", heap_mib=512), brokers.for_rocketmq_clients(3)

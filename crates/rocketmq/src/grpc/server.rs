@@ -80,6 +80,7 @@ impl RocketmqServer {
         Box::pin(async move {
             let server = &self.state;
             let service = Arc::new(server.clone());
+            server.broker.calls().register::<transaction_check::FindProducers>(&service);
             server.broker.calls().register::<transaction_check::RelayCheck>(&service);
             server.broker.calls().register::<Forwarded>(&service);
             server.broker.calls().register::<SyncLite>(&service);

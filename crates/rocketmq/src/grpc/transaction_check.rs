@@ -1,7 +1,7 @@
 //! Transaction checks for gRPC producers.
 //!
-//! A check goes to a local producer if there is one. Otherwise another node relays it to one of its producers. A check
-//! contains the message, so only producers that currently may publish to the topic receive it.
+//! The checks of a message rotate over the producers of all nodes. A producer gets all its checks through one node, as it does
+//! from a RocketMQ proxy. A check contains the message, so only producers that currently may publish to the topic receive it.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -26,12 +26,29 @@ use crate::grpc::server_state::ServerState;
 use crate::proto::telemetry_command::Command;
 use crate::proto::{RecoverOrphanedTransactionCommand, Resource, TelemetryCommand};
 
-/// Sends a check to one of a node's producers of a topic. The response says whether the node has one.
-#[derive(Clone, Serialize, Deserialize)]
+/// Lists a node's producers of a topic: the client id, and whether it has sent half messages through that node.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct FindProducers {
+    topic: String,
+}
+
+impl Call for FindProducers {
+    const NAME: &'static str = "grpc.find_producers";
+    type Service = ServerState;
+    type Response = Vec<(String, bool)>;
+
+    async fn serve(self, server: &ServerState) -> CallResult<Self> {
+        Ok(server.clients.producers(&self.topic, |context| is_authorized(server, context, &self.topic)))
+    }
+}
+
+/// Sends a check to a producer of the called node. The response says whether it was queued.
+#[derive(Serialize, Deserialize)]
 pub(crate) struct RelayCheck {
     topic: String,
-    /// An encoded `TelemetryCommand`. `None` only queries whether such a producer is connected.
-    command: Option<Bytes>,
+    client_id: String,
+    /// An encoded `TelemetryCommand`.
+    command: Bytes,
 }
 
 impl Call for RelayCheck {
@@ -40,14 +57,16 @@ impl Call for RelayCheck {
     type Response = bool;
 
     async fn serve(self, server: &ServerState) -> CallResult<Self> {
-        let Self { topic, command } = self;
-        Ok(match command.map(TelemetryCommand::decode) {
-            None => server.clients.has_producer(&topic, |context| is_authorized(server, context, &topic)),
-            Some(command) => {
-                command.is_ok_and(|command| check_locally(server, &topic, server.next_turn().into(), &command))
-            }
-        })
+        let may = |context: &RequestContext| is_authorized(server, context, &self.topic);
+        Ok(TelemetryCommand::decode(self.command)
+            .is_ok_and(|command| server.clients.send_if(&self.client_id, &command, may)))
     }
+}
+
+struct Producer {
+    /// The lowest node to which it is connected. All leaders choose the same one.
+    node: NodeId,
+    sends_half_messages: bool,
 }
 
 impl Producers for ServerState {
@@ -57,26 +76,30 @@ impl Producers for ServerState {
 }
 
 async fn send_all(server: &ServerState, checks: Vec<TransactionCheck>) -> Vec<(DeferredHandle, u32)> {
-    let mut elsewhere: BTreeMap<String, Vec<NodeId>> = BTreeMap::new();
-    let mut sent = Vec::new();
-    for orphan in checks {
-        let command = check_command(server, &orphan);
-        // Rotate per message. With a shared counter, a message could reach the same producer every time.
-        let turn = orphan.handle.index.0 + u64::from(orphan.checks);
-        if check_locally(server, &orphan.topic, turn, &command) {
-            sent.push((orphan.handle, orphan.checks));
-            continue;
-        }
-        let nodes = match elsewhere.entry(orphan.topic.clone()) {
+    let (mut by_topic, mut failed_nodes, mut sent) = (BTreeMap::new(), Vec::new(), Vec::new());
+    'checks: for orphan in checks {
+        let producers = match by_topic.entry(orphan.topic.clone()) {
             Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(new) => new.insert(nodes_with_producers(server, &orphan.topic).await),
+            Entry::Vacant(new) => new.insert(find_producers(server, &orphan.topic).await),
         };
-        let relay = RelayCheck { topic: orphan.topic.clone(), command: Some(command.encode_to_vec().into()) };
-        if check_remotely(server, nodes, turn, relay).await {
-            sent.push((orphan.handle, orphan.checks));
-        } else {
-            tracing::debug!(topic = orphan.topic, checks = orphan.checks, "no producer for transaction check");
+        let command = Bytes::from(check_command(server, &orphan).encode_to_vec());
+        // Rotate per message. With a shared counter, a message could reach the same producer every time.
+        for (client_id, producer) in rotated(producers, orphan.handle.index.0 + u64::from(orphan.checks)) {
+            if failed_nodes.contains(&producer.node) {
+                continue;
+            }
+            let relay =
+                RelayCheck { topic: orphan.topic.clone(), client_id: client_id.clone(), command: command.clone() };
+            match server.broker.calls().call(producer.node, relay).await {
+                Ok(true) => {
+                    sent.push((orphan.handle, orphan.checks));
+                    continue 'checks;
+                }
+                Ok(false) => {}
+                Err(_) => failed_nodes.push(producer.node),
+            }
         }
+        tracing::debug!(topic = orphan.topic, checks = orphan.checks, "no producer for transaction check");
     }
     server.metrics.checks.inc_by(sent.len() as u64);
     sent
@@ -88,29 +111,30 @@ fn is_authorized(server: &ServerState, context: &RequestContext, topic: &str) ->
     verified.and_then(|()| authorize(server, context, || Ok(vec![permissions::publishing(topic)]))).is_ok()
 }
 
-/// Sends a check to a local producer, rotating with `turn`.
-fn check_locally(server: &ServerState, topic: &str, turn: u64, command: &TelemetryCommand) -> bool {
-    let may = |context: &RequestContext| is_authorized(server, context, topic);
-    server.clients.send_to_producer(topic, turn, command, may)
-}
-
-/// Returns the other reachable nodes to which a producer of the topic is connected.
-async fn nodes_with_producers(server: &ServerState, topic: &str) -> Vec<NodeId> {
-    let mut others = server.broker.calls().members();
-    others.retain(|node| *node != server.broker.node_id() && server.broker.metadata().is_reachable(*node));
-    let gathered = server.broker.calls().call_each(others, RelayCheck { topic: topic.to_owned(), command: None }).await;
-    gathered.responses.into_iter().filter_map(|(node, has_producer)| has_producer.then_some(node)).collect()
-}
-
-/// Sends a check through another node, rotating with `turn`.
-async fn check_remotely(server: &ServerState, nodes: &[NodeId], turn: u64, relay: RelayCheck) -> bool {
-    let first = (turn as usize).checked_rem(nodes.len()).unwrap_or(0);
-    for node in nodes[first..].iter().chain(&nodes[..first]) {
-        if server.broker.calls().call(*node, relay.clone()).await == Ok(true) {
-            return true;
+/// The producers of a topic on all reachable nodes, by client id.
+async fn find_producers(server: &ServerState, topic: &str) -> BTreeMap<String, Producer> {
+    let mut nodes = server.broker.calls().members();
+    nodes.retain(|node| *node == server.broker.node_id() || server.broker.metadata().is_reachable(*node));
+    let gathered = server.broker.calls().call_each(nodes, FindProducers { topic: topic.to_owned() }).await;
+    let mut producers = BTreeMap::new();
+    for (node, connected) in gathered.responses {
+        for (client_id, sends_half_messages) in connected {
+            let producer = producers.entry(client_id).or_insert(Producer { node, sends_half_messages });
+            producer.sends_half_messages |= sends_half_messages;
         }
     }
-    false
+    producers
+}
+
+/// The order in which producers are tried. Even turns prefer those that have sent half messages. Odd turns do not, because a
+/// restarted producer may know the outcome too.
+fn rotated(producers: &BTreeMap<String, Producer>, turn: u64) -> Vec<(&String, &Producer)> {
+    let mut order = Vec::from_iter(producers);
+    order.rotate_left((turn as usize / 2).checked_rem(producers.len()).unwrap_or(0));
+    if turn.is_multiple_of(2) {
+        order.sort_by_key(|(_, producer)| !producer.sends_half_messages);
+    }
+    order
 }
 
 fn check_command(server: &ServerState, orphan: &TransactionCheck) -> TelemetryCommand {
@@ -126,4 +150,21 @@ fn check_command(server: &ServerState, orphan: &TransactionCheck) -> TelemetryCo
     let transaction_id = receipt_handle::write_deferred(&orphan.handle, &message_id);
     let check = RecoverOrphanedTransactionCommand { message: Some(message), transaction_id };
     TelemetryCommand { status: None, command: Some(Command::RecoverOrphanedTransactionCommand(check)) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn checks_rotate_and_prefer_senders_of_half_messages() {
+        let orders = |sender| {
+            let producer = |id: &str| (id.to_owned(), Producer { node: NodeId(0), sends_half_messages: id == sender });
+            let producers = ["a", "b"].map(producer).into();
+            [0, 1, 2, 3].map(|turn| rotated(&producers, turn).iter().map(|(id, _)| id.as_str()).collect::<String>())
+        };
+        assert_eq!(orders(""), ["ab", "ab", "ba", "ba"]);
+        assert_eq!(orders("b"), ["ba", "ab", "ba", "ba"]);
+        assert!(rotated(&BTreeMap::new(), 2).is_empty());
+    }
 }

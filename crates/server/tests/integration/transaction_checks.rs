@@ -153,3 +153,17 @@ fn transaction_check_is_relayed_through_producers_node() {
         assert_eq!(producer.commit(check_request.transaction_id).await, Code::Ok);
     });
 }
+
+#[test]
+fn producer_with_several_streams_is_checked_through_the_lowest_node() {
+    let cluster = Cluster::start(Layout { nodes: 3, broker_groups: 2, tables: "" });
+    let mut kafka = cluster.node(0).client();
+    kafka.create_topic(TOPIC, &[("message.type", "TRANSACTION")]);
+    wait_for("another node leads", LIMIT, || kafka.leader(TOPIC).is_some_and(|leader| leader != 0));
+    tokio::runtime::Runtime::new().expect("a runtime").block_on(async {
+        let mut lowest = Producer::connect(cluster.node(0)).await;
+        let _others = (Producer::connect(cluster.node(1)).await, Producer::connect(cluster.node(2)).await);
+        send_half(cluster.node(1), "01A").await;
+        assert_eq!(lowest.check_request().await.message.expect("the message").body, "body of 01A");
+    });
+}

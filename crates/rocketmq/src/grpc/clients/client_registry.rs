@@ -260,46 +260,31 @@ impl Clients {
 
     /// Sends a command to a client, on its newest stream that has room. Returns whether it was queued.
     pub(crate) fn send_to(&self, id: &str, command: &TelemetryCommand) -> bool {
-        let takes = |stream: &Stream| stream.commands.try_send(Ok(command.clone())).is_ok();
-        self.known.lock().clients.get(id).is_some_and(|client| client.streams.iter().rev().any(takes))
+        self.send_if(id, command, |_| true)
     }
 
-    /// Whether a producer of the topic can receive a transaction check. `may` authorizes a stream's caller.
-    pub(crate) fn has_producer(&self, topic: &str, may: impl Fn(&RequestContext) -> bool) -> bool {
-        let mut streams = self.streams_of_producers(topic, 0).into_iter();
-        streams.any(|(context, commands)| !commands.is_closed() && may(&context))
+    /// The ids of the producers that can receive a transaction check of the topic, and whether each has sent half messages.
+    /// `may` authorizes a stream's caller. It may be slow, so it runs outside the lock, which every request needs.
+    pub(crate) fn producers(&self, topic: &str, may: impl Fn(&RequestContext) -> bool) -> Vec<(String, bool)> {
+        let mut producers: Vec<_> = (self.known.lock().clients.iter())
+            .filter(|(_, client)| client.is_producer_of(topic))
+            .map(|(id, client)| (id.clone(), client.sends_half_messages))
+            .collect();
+        producers.retain(|(id, _)| self.authorized_streams(id, &may).any(|commands| !commands.is_closed()));
+        producers
     }
 
-    /// Sends a command to one producer of the topic, rotating with `turn`. Returns whether it was queued. `may` is as
-    /// in [`Clients::has_producer`].
-    pub(crate) fn send_to_producer(
-        &self,
-        topic: &str,
-        turn: u64,
-        command: &TelemetryCommand,
-        may: impl Fn(&RequestContext) -> bool,
-    ) -> bool {
-        let mut streams = self.streams_of_producers(topic, turn).into_iter();
-        streams.any(|(context, commands)| may(&context) && commands.try_send(Ok(command.clone())).is_ok())
+    /// As [`Clients::send_to`], but only on a stream whose caller `may` authorizes.
+    pub(crate) fn send_if(&self, id: &str, command: &TelemetryCommand, may: impl Fn(&RequestContext) -> bool) -> bool {
+        self.authorized_streams(id, may).any(|commands| commands.try_send(Ok(command.clone())).is_ok())
     }
 
-    /// Returns the streams of a topic's producers, rotated by `turn`, with each producer's newest stream first. On even
-    /// turns, producers that have sent half messages come first. The streams are cloned so that slow authorization runs
-    /// outside the lock, which every request needs.
-    fn streams_of_producers(&self, topic: &str, turn: u64) -> Vec<(Arc<RequestContext>, Commands)> {
+    /// The newest stream comes first.
+    fn authorized_streams(&self, id: &str, may: impl Fn(&RequestContext) -> bool) -> impl Iterator<Item = Commands> {
         let known = self.known.lock();
-        let mut producers: Vec<(&String, &Client)> =
-            known.clients.iter().filter(|(_, client)| client.is_producer_of(topic)).collect();
-        producers.sort_by_key(|(id, _)| *id);
-        // Odd turns do not prefer them: a producer that sent its half messages through another node may know the
-        // outcome too.
-        let first = (turn as usize / 2).checked_rem(producers.len()).unwrap_or(0);
-        producers.rotate_left(first);
-        if turn.is_multiple_of(2) {
-            producers.sort_by_key(|(_, client)| !client.sends_half_messages);
-        }
-        let streams = producers.iter().flat_map(|(_, client)| client.streams.iter().rev());
-        streams.map(|stream| (stream.context.clone(), stream.commands.clone())).collect()
+        let streams = known.clients.get(id).into_iter().flat_map(|client| client.streams.iter().rev());
+        let streams: Vec<_> = streams.map(|stream| (stream.context.clone(), stream.commands.clone())).collect();
+        streams.into_iter().filter_map(move |(context, commands)| may(&context).then_some(commands))
     }
 
     /// Replaces the profile of a known client, except for its start time.
@@ -438,35 +423,17 @@ mod tests {
     }
 
     #[test]
-    fn checks_rotate_over_topic_producers() {
+    fn connected_producers_of_the_topic_are_listed() {
         let clients = clients();
-        let command = TelemetryCommand::default();
-        assert!(!clients.send_to_producer("t", 0, &command, anybody));
-        let mut requested = two_producers(&clients);
-        assert!(clients.has_producer("t", anybody) && !clients.has_producer("other", anybody));
-        assert!(
-            clients.send_to_producer("t", 0, &command, anybody) && clients.send_to_producer("t", 2, &command, anybody)
-        );
-        assert!(!clients.send_to_producer("other", 0, &command, anybody));
-        assert!(requested.iter_mut().all(|receiver| receiver.try_recv().is_ok() && receiver.try_recv().is_err()));
-        drop(requested.remove(0));
-        assert!(clients.send_to_producer("t", 0, &command, anybody), "the other one is there");
-        clients.remove("b");
-        assert!(!clients.send_to_producer("t", 0, &command, anybody));
-    }
-
-    #[test]
-    fn half_message_senders_are_checked_first() {
-        let clients = clients();
-        let send_check = |turn| clients.send_to_producer("t", turn, &TelemetryCommand::default(), anybody);
-        let mut requested = two_producers(&clients);
+        let listed = |topic| BTreeSet::from_iter(clients.producers(topic, anybody));
+        let mut streams = two_producers(&clients);
         clients.publishes("b", "t");
-        assert!(send_check(0) && send_check(2));
-        assert_eq!((requested[0].len(), requested[1].len()), (0, 2));
-        assert!(send_check(1));
-        assert_eq!((requested[0].len(), requested[1].len()), (1, 2), "the other one may know");
-        drop(requested.pop());
-        assert!(send_check(0), "it is there");
+        assert_eq!(listed("t"), [("a".to_owned(), false), ("b".to_owned(), true)].into());
+        assert!(listed("other").is_empty());
+        drop(streams.remove(0));
+        assert_eq!(listed("t"), [("b".to_owned(), true)].into());
+        clients.remove("b");
+        assert!(listed("t").is_empty());
     }
 
     #[test]
@@ -478,7 +445,7 @@ mod tests {
         clients.attach(&context("a"), older).unwrap();
         let newer = clients.attach(&context("a"), newer).unwrap();
         clients.detach("a", newer);
-        assert!(clients.send_to_producer("t", 0, &TelemetryCommand::default(), anybody));
+        assert!(clients.send_if("a", &TelemetryCommand::default(), anybody));
         assert!(received.try_recv().is_ok());
     }
 
@@ -489,23 +456,20 @@ mod tests {
             Settings { pub_sub: Some(PubSub::Subscription(Subscription::default())), ..Settings::default() };
         let (sender, mut received) = mpsc::channel(4);
         clients.attach(&context("a"), sender).unwrap();
-        let send_check = |may: &dyn Fn(&RequestContext) -> bool| {
-            let requested = clients.send_to_producer("t", 0, &TelemetryCommand::default(), may);
-            assert_eq!(clients.has_producer("t", may), requested);
-            requested
-        };
+        let is_listed = || !clients.producers("t", anybody).is_empty();
         clients.publishes("a", "t");
-        assert!(!send_check(&anybody), "its settings are not known yet");
+        assert!(!is_listed(), "its settings are not known yet");
         // Without a group.
         clients.described("a", &subscription, vec!["t".to_owned()], None).unwrap();
         clients.publishes("a", "t");
-        assert!(!send_check(&anybody), "it subscribes");
+        assert!(!is_listed(), "it subscribes");
         clients.described("a", &producer(), vec!["other".to_owned()], None).unwrap();
-        assert!(!send_check(&anybody), "it has subscribed once, but publishes to another topic");
+        assert!(!is_listed(), "it has subscribed once, but publishes to another topic");
         clients.publishes("a", "t");
-        assert!(!send_check(&|context| context.client_id != "a"));
+        let (command, others) = (TelemetryCommand::default(), |context: &RequestContext| context.client_id != "a");
+        assert!(clients.producers("t", others).is_empty() && !clients.send_if("a", &command, others));
         assert!(received.try_recv().is_err());
-        assert!(send_check(&anybody) && received.try_recv().is_ok());
+        assert!(is_listed() && clients.send_if("a", &command, anybody) && received.try_recv().is_ok());
     }
 
     #[test]
@@ -515,8 +479,8 @@ mod tests {
         clients.described("a", &producer(), vec!["t".to_owned()], None).unwrap();
         clients.attach(&context("a"), sender).unwrap();
         let is_free = |_: &RequestContext| clients.known.try_lock().is_some();
-        assert!(clients.has_producer("t", is_free));
-        assert!(clients.send_to_producer("t", 0, &TelemetryCommand::default(), is_free) && received.try_recv().is_ok());
+        assert_eq!(clients.producers("t", is_free).len(), 1);
+        assert!(clients.send_if("a", &TelemetryCommand::default(), is_free) && received.try_recv().is_ok());
     }
 
     #[test]
@@ -536,10 +500,7 @@ mod tests {
         clients.attach(&context("c"), sender).unwrap();
         assert_eq!(clients.consumers(&group, "t", "b"), ["b", "c"]);
         assert_eq!(clients.consumers(&group, "other", "b"), ["b"]);
-        assert!(
-            !clients.has_producer("t", anybody)
-                && !clients.send_to_producer("t", 0, &TelemetryCommand::default(), anybody)
-        );
+        assert!(clients.producers("t", anybody).is_empty());
         assert_eq!(clients.attempts_max("c"), Some(5));
         assert!(clients.is_simple_consumer("c") && !clients.is_simple_consumer("d"));
         clients.record_heartbeat("p", ClientType::PushConsumer).unwrap();
