@@ -52,6 +52,18 @@ fn parse(variables: &[(String, String)]) -> Result<Loaded, String> {
         ));
     }
     let mut loaded = super::load::parse(CONFIG, variables)?;
+    // Otherwise clients would be sent to whatever program has the default port.
+    let (listen, node) = (&loaded.config.listen, &mut loaded.config.nodes[0]);
+    for (key, address, port) in [
+        ("nodes[0].kafka_port", Some(listen.kafka), &mut node.kafka_port),
+        ("nodes[0].rocketmq_port", listen.rocketmq, &mut node.rocketmq_port),
+        ("nodes[0].remoting_port", listen.remoting, &mut node.remoting_port),
+        ("nodes[0].grpc_port", Some(listen.grpc), &mut node.grpc_port),
+    ] {
+        if !loaded.environment.iter().any(|set| set.key == key) {
+            *port = address.map_or(0, |address| address.port());
+        }
+    }
     let access = if loaded.config.auth.authentication_enabled {
         "this is a development node"
     } else {
@@ -79,6 +91,15 @@ mod tests {
         let Loaded { config, warnings, .. } = with("DUOLOG_NODES_0_KAFKA_PORT", "19092").unwrap();
         assert_eq!(config.listen.kafka.to_string(), "127.0.0.1:9092");
         assert!(warnings[0].contains("is open") && warnings[0].contains("kafka at 127.0.0.1:19092"), "{warnings:?}");
+    }
+
+    #[test]
+    fn a_moved_listener_is_advertised() {
+        let node = |name| with(name, "127.0.0.1:19000").unwrap().config.nodes.remove(0);
+        assert_eq!(node("DUOLOG_LISTEN_KAFKA").kafka_port, 19_000);
+        assert_eq!(node("DUOLOG_LISTEN_ROCKETMQ").rocketmq_port, 19_000);
+        assert_eq!(node("DUOLOG_LISTEN_REMOTING").remoting_port, 19_000);
+        assert_eq!(node("DUOLOG_LISTEN_GRPC").grpc_port, 19_000);
     }
 
     #[test]
