@@ -19,7 +19,7 @@ pub(super) const HEADING: &str = "Connection";
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Settings {
     /// The HTTP or Kafka address of any node: HOST:PORT, HOST (port 9092) or a URL, or several with commas. The other nodes are
-    /// discovered. Default: the profile's, or else the local cluster of `duolog dev`.
+    /// discovered. Default: the profile's, or else the default ports of `duolog dev`.
     #[arg(
         short = 'b', long, help_heading = HEADING,
         visible_aliases = ["bootstrap", "brokers"],

@@ -158,7 +158,7 @@ pub enum StartError {
     Missing(PathBuf),
     /// The inter-node address cannot be bound.
     #[error(
-        "cannot listen on {address} (listen.grpc in node.toml): check that the port is free and the address is local"
+        "cannot listen on {address} (config key listen.grpc): check that the port is free and the address is local"
     )]
     Listen {
         /// The address.

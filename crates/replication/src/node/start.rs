@@ -45,7 +45,7 @@ use crate::util::tasks::Tasks;
 /// Another process holds the lock, or the directory cannot be created or opened.
 pub fn lock_data_dir(data_dir: &Path) -> Result<File, StartError> {
     files::create_dir_all(data_dir)
-        .map_err(context(format!("cannot create {} (data_dir in node.toml)", data_dir.display())))?;
+        .map_err(context(format!("cannot create {} (config key data_dir)", data_dir.display())))?;
     let path = data_dir.join("LOCK");
     let file = File::options()
         .create(true)
@@ -72,7 +72,7 @@ pub(crate) async fn start(
     }
     let lock = lock_data_dir(&options.data_dir)?;
     NodeFile::check_level(&options.data_dir).map_err(IdentityError::from)?;
-    restore::run(&options, &prepare).await.map_err(context("failed to restore (bucket.restore in node.toml)"))?;
+    restore::run(&options, &prepare).await.map_err(context("failed to restore (config key bucket.restore)"))?;
     let fitness = Fitness::default();
     // This comes before the first write, which may need the space of the reserve file.
     let disk_monitor = DiskMonitor::open(

@@ -241,6 +241,10 @@ fn value_error(text: &str, environment: &[FromEnvironment], mut error: toml::de:
     let behind_text = error.span().and_then(|span| span.start.checked_sub(text.len() + 1));
     match behind_text.and_then(|index| environment.get(index)) {
         Some(FromEnvironment { variable, value, .. }) => format!("{variable}={value:?}: {}", error.message()),
+        None if text.is_empty() => format!(
+            "{}: set its variable, or name a file with --config. `duolog start --dev` runs a development node without a config",
+            error.message()
+        ),
         None => {
             error.set_input(Some(text));
             shown_error(text, &error)
@@ -296,6 +300,12 @@ mod tests {
         let variables: Vec<(String, String)> =
             variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         parse(GOOD, &variables)
+    }
+
+    #[test]
+    fn a_missing_config_is_explained() {
+        let error = parse("", &[]).unwrap_err();
+        assert!(error.starts_with("missing field `cluster_name`") && error.contains("--dev"), "{error}");
     }
 
     #[test]

@@ -40,10 +40,7 @@ fn check_access(path: &Path, key: &str) -> anyhow::Result<()> {
 }
 
 fn unusable(path: &Path, key: &str) -> String {
-    format!(
-        "cannot write to {} ({key} in node.toml): check the path, its owner, its mode and its mount",
-        path.display()
-    )
+    format!("cannot write to {} (config key {key}): check the path, its owner, its mode and its mount", path.display())
 }
 
 #[cfg(test)]

@@ -115,7 +115,7 @@ fn open_group(
 ) -> anyhow::Result<[Port; 2]> {
     let (key, first) = (&listener.key, listener.address.port().max(listener.endpoint.port));
     let last = u32::from(first) + BrokerPorts::STRIDE * (group.0 + 1) - 1;
-    anyhow::ensure!(u16::try_from(last).is_ok(), "it needs port {last}: choose a lower port for {key} in node.toml");
+    anyhow::ensure!(u16::try_from(last).is_ok(), "it needs port {last}: choose a lower port for {key}");
     let BrokerPorts { vip, main } = BrokerPorts::of(listener.address.port(), group);
     let bind_port = |port| {
         let mut address = listener.address;
@@ -140,7 +140,9 @@ fn bind(ResolvedListener { key, endpoint, .. }: &ResolvedListener, address: Sock
     socket.set_reuseaddr(true)?;
     socket.bind(address).with_context(|| {
         let note = if endpoint.protocol == Protocol::Remoting { ", with three ports per broker group" } else { "" };
-        format!("cannot listen on {address} ({key} in node.toml{note}): check that the port is free and the address is local")
+        format!(
+            "cannot listen on {address} (config key {key}{note}): check that the port is free and the address is local"
+        )
     })?;
     // Otherwise another process could bind the address before `listen`.
     socket.set_reuseaddr(false)?;

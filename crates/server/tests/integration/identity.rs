@@ -71,7 +71,7 @@ fn address_in_use_is_reported_with_key() {
     {
         let (used, free) = (format!("{key} = \"127.0.0.1:{used}\""), format!("{key} = \"127.0.0.1:{free}\""));
         edit_config(&cluster, 1, &free, &used);
-        let named = format!("(listen.{key} in node.toml)");
+        let named = format!("(config key listen.{key})");
         is_rejected(
             &mut cluster,
             1,
