@@ -101,7 +101,7 @@ fn release_two_of_three(wait: Duration) {
 
 #[test]
 fn a_guarded_node_is_released_under_load() {
-    let mut nodes = Nodes::start();
+    let mut nodes = Nodes::start_with(Settings::patient());
     nodes.make_leader(1);
     let leader = nodes.leader();
     let (index, _response) = nodes.append(leader, body("exposes", 0), LATER);
@@ -169,7 +169,7 @@ fn raft_must_13_restarted_node_rejects_votes_for_one_election_timeout() {
 /// The Raft core and the log watcher both see the error, in either order, and the process exits on the first report.
 #[test]
 fn io_error_is_recorded_before_node_exits() {
-    let mut nodes = Nodes::start();
+    let mut nodes = Nodes::start_with(Settings::patient());
     nodes.write_everywhere("before");
     let failed = nodes.others(nodes.leader())[0];
     let fatal = nodes.node(failed).fatal();

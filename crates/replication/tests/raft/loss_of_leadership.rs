@@ -88,7 +88,7 @@ fn raft_must_10_a_proposal_at_a_new_leader_is_retried_until_it_is_confirmed() {
 
 #[test]
 fn raft_must_12_proposal_of_stale_term_is_rejected() {
-    let nodes = Nodes::start();
+    let nodes = Nodes::start_with(Settings::patient());
     nodes.make_leader(1);
     let ended = Term(nodes.term(1));
     nodes.make_leader(2);

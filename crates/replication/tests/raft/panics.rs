@@ -2,9 +2,9 @@
 
 use duolog_types::{BrokerGroupId, FlushPolicy};
 
-use crate::common::Nodes;
 use crate::common::nodes::body;
 use crate::common::state::{PANIC, PANIC_APPLIED};
+use crate::common::{Nodes, Settings};
 
 #[test]
 fn raft_core_panic_stops_node() {
@@ -33,7 +33,7 @@ fn task_panic_stops_node() {
 
 /// No proposal follows the panic, so no later request would reveal the dead thread.
 fn ends_its_node(text: &str) {
-    let nodes = Nodes::start();
+    let nodes = Nodes::start_with(Settings::patient());
     let leader = nodes.leader();
     let fatal = nodes.node(leader).fatal();
     drop(nodes.propose(leader, body(text, 0), FlushPolicy::Now));

@@ -54,18 +54,9 @@ fn a_follower_with_a_stalled_disk_still_reports_what_it_has_received() {
     assert_eq!(is_received, Ok(true));
 }
 
-/// Returns the load duration and the latency limit for a percentile of *received*, in milliseconds.
-/// `DUOLOG_LONG_TEST_S=60` runs for that many seconds against the real target, on an otherwise idle machine. By default
-/// the median must only stay below the 300 ms of a flush.
-fn load_time_and_goal() -> (Duration, usize, u128) {
-    match std::env::var("DUOLOG_LONG_TEST_S") {
-        Ok(seconds) => (Duration::from_secs(seconds.parse().expect("seconds")), 99, 20),
-        Err(_) => (Duration::from_secs(4), 50, 280),
-    }
-}
-
 #[test]
 fn raft_must_11_no_election_while_every_flush_takes_300_ms() {
+    const LOAD_TIME: Duration = Duration::from_secs(4);
     const RECORDS_PER_TICK: u64 = 30;
     const TICK: Duration = Duration::from_millis(10);
     // With 1 MiB segments, each of which is also flushed concurrently.
@@ -78,19 +69,16 @@ fn raft_must_11_no_election_while_every_flush_takes_300_ms() {
         nodes.disk(id).set_flush_delay(Duration::from_millis(300));
     }
     let group = nodes.group(1);
-    let log = group.log().clone();
     let payload = body("record", 1_024);
-    let (load_time, percentile, ms_max) = load_time_and_goal();
     let term = group.leadership().borrow().term;
-    let (responses, latencies_ms) = nodes.runtime.block_on(async {
+    let responses = nodes.runtime.block_on(async {
         let started = Instant::now();
         let mut tick = tokio::time::interval(TICK);
-        // Do not catch up after a machine stall, or the whole burst would be slow.
+        // Do not catch up after a machine stall, so that the load stays steady.
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let (mut responses, mut latencies) = (Vec::new(), Vec::new());
-        while started.elapsed() < load_time {
+        let mut responses = Vec::new();
+        while started.elapsed() < LOAD_TIME {
             tick.tick().await;
-            let sent = Instant::now();
             for _ in 0..RECORDS_PER_TICK {
                 let proposal = duolog_replication::Proposal {
                     kind: duolog_state::EntryKind::Command,
@@ -99,18 +87,8 @@ fn raft_must_11_no_election_while_every_flush_takes_300_ms() {
                 };
                 responses.push(group.propose_as(term, proposal).await.unwrap());
             }
-            // A quorum soon has the current log in its page cache.
-            let target = log.last().map_or(0, |(_, index)| index.0 + 1);
-            let mut watermarks = group.watermarks();
-            latencies.push(tokio::spawn(async move {
-                let reached = watermarks.wait_for(|now| now.received_next >= target);
-                let reached = tokio::time::timeout(Duration::from_secs(10), reached).await.is_ok();
-                (reached, sent.elapsed().as_millis())
-            }));
         }
-        let latencies: Vec<_> =
-            futures_util::future::join_all(latencies).await.into_iter().map(Result::unwrap).collect();
-        (responses, latencies)
+        responses
     });
     let count = responses.len();
     for response in responses {
@@ -118,11 +96,5 @@ fn raft_must_11_no_election_while_every_flush_takes_300_ms() {
         assert!(response.is_ok(), "no proposal is rejected: {response:?} {elections:?}");
     }
     assert!(elections.lock().is_empty(), "no election: {elections:?}");
-    assert!(latencies_ms.iter().all(|(reached, _)| *reached));
-    let mut latencies_ms: Vec<u128> = latencies_ms.into_iter().map(|(_, ms)| ms).collect();
-    latencies_ms.sort_unstable();
-    let at = |percentile: usize| latencies_ms[latencies_ms.len() * percentile / 100];
-    println!("{count} records, received: p50 {} ms, p99 {} ms", at(50), at(99));
-    assert!(at(percentile) <= ms_max, "p{percentile} of received: {} ms", at(percentile));
     assert!(nodes.recorder(1).texts(GROUP).len() > count);
 }

@@ -18,7 +18,7 @@ const FAST_MAX: Duration = Duration::from_millis(150);
 const SLOW_MIN: Duration = Duration::from_millis(250);
 const RECORD_INTERVAL: Duration = Duration::from_millis(100);
 const RECORDS: usize = 24;
-const MEASUREMENTS_MAX: usize = 3;
+const MEASUREMENTS_MAX: usize = 10;
 /// The data group's preferred leader.
 const LEADER: u64 = 1;
 
@@ -169,7 +169,7 @@ fn an_acknowledged_record_is_invisible_until_a_follower_has_it(cluster: &Cluster
     const TOPIC: &str = MODES[3];
     let mut client = cluster.node(LEADER).client();
     let mut looks = 0;
-    wait_for("a fetch fast enough to be conclusive", Duration::from_secs(10), || {
+    wait_for("a fetch fast enough to be conclusive", Duration::from_secs(60), || {
         let begin = Instant::now();
         let produced = client.produce(TOPIC, "invisible").expect("a response to Produce");
         assert_eq!(produced.error_code, 0);

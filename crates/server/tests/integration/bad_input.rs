@@ -208,6 +208,7 @@ fn http_reports_unknown_routes() {
     assert_eq!(status("/nothing-here"), Some(404));
     // Keep the write half open: HTTP/1 treats a half-close before the response as a cancellation.
     let mut stream = connect(cluster.node(0).ports.http);
+    stream.set_read_timeout(Some(LIMIT)).expect("a socket option");
     stream.write_all(b"DELETE /metrics HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").expect("a request");
     let response = read_to_end(&mut stream);
     assert!(response.starts_with(b"HTTP/1.1 405"), "{}", String::from_utf8_lossy(&response));

@@ -33,13 +33,14 @@ fn seen(values: &[&str]) -> Vec<(i64, String)> {
 #[test]
 fn delayed_message_is_visible_only_when_due() {
     let node = Node::start_with_topic(&[]);
-    let deliver_at = after(2_000);
-    node.hide("delayed", Delivery::At(deliver_at));
+    node.hide("not due", Delivery::At(after(600_000)));
     let sent = node.send_message("plain", Delivery::Now);
     assert_eq!((sent.offset, sent.handle), (Some(Offset(0)), None));
     let past = node.send_message("past", Delivery::At(after(-5)));
     assert_eq!((past.offset, past.handle), (Some(Offset(1)), None), "a due message is visible at once");
     assert_eq!(node.seen(), seen(&["plain", "past"]));
+    let deliver_at = after(2_000);
+    node.hide("delayed", Delivery::At(deliver_at));
     while node.fetch(2, 5_000).is_empty() {
         assert!(now().0 < deliver_at.0 + 20_000, "it was never delivered");
     }
@@ -259,16 +260,17 @@ fn log_retains_deferred_batches_only_while_referenced() {
 #[test]
 fn thousand_delayed_messages_per_second_are_never_early() {
     let node = Node::start_with_topic(&[]);
-    let begin = after(3_000).0;
+    let mut begin = after(3_000).0;
     let count = 2_000;
     for chunk in (0..count).collect::<Vec<i64>>().chunks(200) {
+        // On a slow machine, postpone the remaining messages so that they are not yet due when they are sent.
+        begin = begin.max(after(1_000).0 - chunk[0]);
         let delayed = |number: &i64| {
             let time = begin + number;
             (time.to_string(), Delivery::At(duolog_types::TimestampMs(time)))
         };
         node.send_all(chunk.iter().map(delayed).collect());
     }
-    assert!(now().0 < begin + count / 2, "sending took too long for this test");
     let mut late_ms = Vec::new();
     while late_ms.len() < count as usize {
         assert!(now().0 < begin + 30_000, "{} came", late_ms.len());
