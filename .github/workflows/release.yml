@@ -20,14 +20,11 @@ jobs:
       - uses: actions/checkout@v5
         with: { persist-credentials: false }
       - uses: ./.github/actions/setup
-      - name: Compare the tag with Cargo.toml and the changelog
-        run: |
-          grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
-          grep -E "^## ${GITHUB_REF_NAME#v} - [0-9-]{10}$" CHANGELOG.md
+      - run: cargo xtask publish --repository "$GITHUB_REPOSITORY" --tag "$GITHUB_REF_NAME" --dry-run
       - run: sudo -E env "PATH=$PATH" cargo xtask release --pull --source "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" ${{ matrix.checks }}
       - uses: actions/upload-artifact@v6
         with:
-          name: dist-${{ matrix.arch }}
+          name: ${{ matrix.arch }}
           path: |
             dist/*.tar*
             dist/*.tgz*
@@ -42,18 +39,10 @@ jobs:
     env:
       GH_TOKEN: ${{ github.token }}
     steps:
+      - uses: actions/checkout@v5
+        with: { persist-credentials: false }
+      - uses: ./.github/actions/setup
       - uses: actions/download-artifact@v7
-        with: { pattern: dist-* }
-      - name: Push the image and the chart, and create the release
-        run: |
-          version=${GITHUB_REF_NAME#v} image=ghcr.io/${GITHUB_REPOSITORY,,}
-          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$GH_TOKEN"
-          for arch in x86_64 aarch64; do
-            docker load --input "dist-$arch/duolog-$version-linux-$arch.image.tar"
-            docker tag "localhost/duolog:$version" "$image:$version-$arch"
-            docker push "$image:$version-$arch"
-          done
-          docker buildx imagetools create --tag "$image:$version" "$image:$version"-{x86_64,aarch64}
-          helm push "dist-x86_64/duolog-$version.tgz" "oci://$image/charts"
-          gh release create "$GITHUB_REF_NAME" dist-*/*.tar.gz* dist-x86_64/*.tgz* --repo "$GITHUB_REPOSITORY" --verify-tag --title "Duolog $version" \
-            --notes "[Release notes]($GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/CHANGELOG.md). Image: \`$image:$version\`. Chart: \`oci://$image/charts/duolog\`."
+        with: { path: dist }
+      - run: docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$GH_TOKEN"
+      - run: cargo xtask publish --repository "$GITHUB_REPOSITORY" --tag "$GITHUB_REF_NAME"

@@ -8,6 +8,7 @@ mod dist;
 mod docs;
 mod lint;
 mod local;
+mod publish;
 mod release;
 mod site;
 mod suites;
@@ -41,6 +42,8 @@ enum Command {
     Dist(dist::Options),
     /// Build the archive, the image and the chart package in dist/, and check them. It needs root, and publishes nothing.
     Release(release::Options),
+    /// Upload the artifacts in dist/x86_64 and dist/aarch64 to GitHub. The release workflow calls it.
+    Publish(publish::Options),
     /// Check the files in deploy/, and run the clusters that they describe in network namespaces.
     DeployCheck(deploy_check::Options),
     /// Run all fast tests.
@@ -100,6 +103,7 @@ fn run(command: Command) -> Result<()> {
         Command::BuildTimes(options) => build::times::run(&options),
         Command::Dist(options) => dist::archive(&options).map(drop),
         Command::Release(options) => release::run(&options),
+        Command::Publish(options) => publish::run(&options),
         Command::DeployCheck(options) => deploy_check::run(&options),
         Command::Soak => soak::run(),
         Command::Test(options) => test::run(&options),
