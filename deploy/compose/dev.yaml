@@ -7,6 +7,8 @@ services:
     build: { context: ../.., dockerfile: deploy/Dockerfile }
     # No image is published. A registry's image of this name would be somebody else's.
     pull_policy: never
+    # Without it, podman 4.3 kills the node at once.
+    stop_grace_period: 30s
     read_only: true
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]
