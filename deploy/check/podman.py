@@ -57,6 +57,8 @@ class Podman:
         files = getrlimit(RLIMIT_NOFILE)[1]
         (home / "containers.conf").write_text(
             f'[containers]\ndefault_ulimits = ["nofile={files}:{files}", "nproc=4096:4096"]\nlog_driver = "k8s-file"\n'
+            # A copy of /etc/hosts would hide the new address of a restarted pod.
+            'base_hosts_file = "none"\n'
             '[engine]\nruntime = "runc"\ncgroup_manager = "cgroupfs"\nevents_logger = "file"\n'
             f'[network]\nnetwork_backend = "netavark"\nnetwork_config_dir = "{home}/networks"\n'
         )
