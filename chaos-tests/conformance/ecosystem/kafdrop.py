@@ -20,7 +20,7 @@ def check_cluster(test, live_nodes):
     test.await_value("the lag", LAGS, lags)
     for index in range(len(ENDS)):
         test.await_value(f"the records of partition {index}", [f"order-{index}-4", f"order-{index}-5"],
-                         lambda: [record["message"] for record in http(f"{PAGE}/messages?partition={index}&offset=4&count=2").json()])
+                         lambda: [record["message"] for record in http(f"{PAGE}/messages?partition={index}&offset=4&count=2&isAnyProto=false").json()])
     for path, text in {"/": TOPIC, "/broker/1": TOPIC, PAGE: GROUP, f"/consumer/{GROUP}": TOPIC, f"{PAGE}/allmessages": "order-2-29"}.items():
         test.wait_until(f"{text} on the page {path}", lambda: text in http(path, accept="text/html").text)
 
