@@ -9,7 +9,7 @@ from pathlib import Path
 
 from artifacts import first_record
 from podman import online
-from tools import DEPLOY, run
+from tools import DEPLOY, run, wait_while
 
 KAFKA = DEPLOY.parent / "chaos-tests/peers/kafka/kafka.sh"
 PORT = 9092
@@ -46,6 +46,8 @@ def kafka():
         return measure(started, run(KAFKA, "pids", env=environment).split()[1])
     finally:
         run(KAFKA, "stop", env=environment)
+        # A killed JVM keeps its sockets until its last thread has exited.
+        wait_while(lambda: run("ss", "--no-header", "--listening", "--tcp", f"sport = :{PORT}"))
 
 
 def compressed_mb(path):
