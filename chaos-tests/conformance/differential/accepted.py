@@ -20,7 +20,7 @@ def leader_epoch(difference):
 
 
 def own_configs(difference):
-    return re.search(r"configs\[(duolog\.[a-z.]+|message\.type)\]$", difference.mismatch.path) is not None
+    return re.search(r"configs\[(duolog\.[a-z.]+|message\.type|lite\.topic\.expiration)\]$", difference.mismatch.path) is not None
 
 
 def codes(difference, api):
