@@ -57,12 +57,12 @@ mod tests {
         fs::write(&file, "").unwrap();
         for bucket in [file.join("below"), file] {
             let error = create(&bucket, "bucket.url").unwrap_err().to_string();
-            assert!(error.contains(&format!("{} (bucket.url", bucket.display())), "{error}");
+            assert!(error.contains(&format!("{} (config key bucket.url", bucket.display())), "{error}");
         }
         let snapshots = data.join("groups/1/snapshot");
         fs::create_dir_all(&snapshots).unwrap();
         fs::set_permissions(&snapshots, fs::Permissions::from_mode(0o500)).unwrap();
-        let is_named = check(&data).is_err_and(|error| error.to_string().contains("snapshot (data_dir"));
+        let is_named = check(&data).is_err_and(|error| error.to_string().contains("snapshot (config key data_dir"));
         assert_eq!(is_named, !rustix::process::getuid().is_root());
     }
 }

@@ -64,7 +64,7 @@ fn remoting_listener_needs_the_port_of_every_broker_group() {
     node.start();
     assert!(!node.wait_for_end().success());
     let output = node.output();
-    assert!(output.contains(&format!("cannot listen on {last} (listen.remoting")), "{output}");
+    assert!(output.contains(&format!("cannot listen on {last} (config key listen.remoting")), "{output}");
 
     drop(taken);
     node.start();
