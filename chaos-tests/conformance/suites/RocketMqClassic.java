@@ -392,9 +392,10 @@ public class RocketMqClassic {
             c.spread("first", n);
             c.awaitCommitted(n);
             consumer.suspend();
-            // These end the held pulls.
+            // These end the held pulls. A pull that has just expired gets none, and the reset skips its message.
             c.spread("held", n);
-            in.reach(2 * n, 40);
+            long pullsExpireAt = System.currentTimeMillis() + 30_000;
+            await(40, () -> in.all.size() >= 2 * n || System.currentTimeMillis() > pullsExpireAt, () -> "pulls are held");
             c.spread("skipped", n);
             for (var q : c.queues) await(20, () -> c.producer.maxOffset(q) == 3, () -> "not stored");
             admin.resetOffsetByTimestamp(c.topic, c.group, -1, true);
