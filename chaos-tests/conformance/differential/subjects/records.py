@@ -168,6 +168,9 @@ def produce_oddly(session, partition, suffix):
         ("zstd before version 7", "zstd", {"version": session.random.randint(3, 6)}),
         ("transactional id, plain batch", "none", {"transactional_id": "id"}),
     ])
+    if session.replicas and fields.get("acks") == 1:
+        # As in `log.produce`, the next read could precede the high watermark.
+        case, fields = "acks=-1", {}
     log.produce(session, partition, log.random_batch(session, codec=codec), case + suffix, **fields)
 
 
