@@ -121,6 +121,8 @@ def closing(session):
     queue.produce(1)
     second.fetch("closing", batch(1, 1, ACCEPT), share_session_epoch=CLOSE)
     first.drain("after ShareFetch closed the session", 5)
+    # Without another open session, Kafka may drop its cached deliveries before it has counted the last one.
+    second.fetch("while another member holds every record")
     first.disconnect()
     second.drain("after the connection closed", 5)
     first.fetch("session of a closed connection")
