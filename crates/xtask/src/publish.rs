@@ -49,7 +49,7 @@ pub fn run(Options { repository, tag, dry_run }: &Options) -> Result<()> {
     let chart = format!("dist/{}/duolog-{VERSION}.tgz", ARCHITECTURES[0]);
     execute("helm push", &[chart.clone(), format!("oci://{image}/charts")])?;
 
-    let changelog = format!("/{repository}/blob/{tag}/CHANGELOG.md");
+    let changelog = format!("https://github.com/{repository}/blob/{tag}/CHANGELOG.md");
     let mut arguments = vec![
         format!("--title=Duolog {VERSION}"),
         format!(
