@@ -48,7 +48,7 @@ pub use node::group_overview::{GroupOverview, GroupProgress, MemberOverview, Reb
 pub use node::log_status::LogStatus;
 pub use node::ranges::{PartitionRange, Ranges};
 pub use partition::PartitionService;
-pub use partition::boundary::Boundary;
+pub use partition::read::boundary::Boundary;
 pub use partition::tiered::LOAD_WAIT;
 pub use pop::PopService;
 pub use pop::share::ShareConnection;

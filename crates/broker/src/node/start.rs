@@ -27,7 +27,7 @@ use crate::node::group_overview::{DescribeGroup, ListGroups};
 use crate::node::ranges::ListRanges;
 use crate::node::replicas::{OpenReplica, prepare};
 use crate::partition::append::AppendBatch;
-use crate::partition::boundary::FindBoundary;
+use crate::partition::read::boundary::FindBoundary;
 use crate::partition::share_state::{DescribeShares, ResetShares};
 use crate::partition::tiered::{self, RunCache};
 use crate::partition::{PartitionService, compaction, leader_query};

@@ -9,7 +9,7 @@ use futures_util::future::try_join_all;
 
 use crate::api::{ItemResult, TopicRef};
 use crate::error::BrokerError;
-use crate::partition::reader::PartitionReader;
+use crate::partition::read::reader::PartitionReader;
 use crate::partition::{PartitionService, log_start};
 
 /// Partitions whose log start offsets advance at the same time.

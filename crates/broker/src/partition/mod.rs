@@ -1,29 +1,20 @@
 //! The partition service: produce, fetch, pull, search, offset lookups, retention and compaction.
 
 pub(crate) mod append;
-pub(crate) mod boundary;
 pub(crate) mod compaction;
 pub(crate) mod delete_records;
 pub(crate) mod describe;
-mod fetch;
 pub(crate) mod leader_query;
 pub(crate) mod light_flags;
-pub(crate) mod list_offsets;
 pub(crate) mod log_start;
 pub(crate) mod produce;
 pub(crate) mod producer_expiry;
-mod pull;
-pub(crate) mod read_ahead;
-pub(crate) mod reader;
-pub(crate) mod records;
+pub(crate) mod read;
 pub(crate) mod retention;
-mod search;
-pub(crate) mod share_read;
 pub(crate) mod share_state;
 pub(crate) mod split;
 pub(crate) mod steps;
 pub(crate) mod tiered;
-mod tiered_read;
 pub(crate) mod validator;
 
 use std::sync::Arc;
@@ -32,8 +23,8 @@ use duolog_record::group::GroupId;
 
 use crate::activity::{NodeCounters, Volume};
 use crate::metadata::cache::MetadataCache;
-use crate::partition::read_ahead::ReadAhead;
-use crate::partition::reader::PartitionReader;
+use crate::partition::read::read_ahead::ReadAhead;
+use crate::partition::read::reader::PartitionReader;
 use crate::partition::tiered::RunCache;
 use crate::replica::manager::ReplicaManager;
 

@@ -13,7 +13,7 @@ use super::trace::TraceKind;
 use super::{bad_receipt, start_position};
 use crate::api::ItemResult;
 use crate::api::messages::{Consumer, ReceiptHandle};
-use crate::partition::reader::PartitionReader;
+use crate::partition::read::reader::PartitionReader;
 use crate::pop::PopService;
 use crate::replica::{PARK_MAX, Replica};
 

@@ -17,7 +17,7 @@ use crate::deferred::{Origin, send_one};
 use crate::error::BrokerError;
 use crate::metadata::consumers;
 use crate::metadata::image::MetadataImage;
-use crate::partition::reader::PartitionReader;
+use crate::partition::read::reader::PartitionReader;
 use crate::pop::PopService;
 use crate::pop::trace::TraceKind;
 

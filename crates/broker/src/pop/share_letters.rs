@@ -14,7 +14,7 @@ use crate::api::share::{
 };
 use crate::error::BrokerError;
 use crate::partition::append::append;
-use crate::partition::reader::PartitionReader;
+use crate::partition::read::reader::PartitionReader;
 use crate::partition::tiered::until_loaded;
 use crate::pop::PopService;
 use crate::replica::disk_read;

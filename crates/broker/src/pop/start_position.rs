@@ -23,9 +23,9 @@ use crate::group::resume_offset;
 use crate::group::stored_offsets::{HasOffsets, ReadOffsets, StoredOffset};
 use crate::metadata::consumers;
 use crate::metadata::image::Topic;
-use crate::partition::boundary::Boundary;
 use crate::partition::leader_query::{Leader, LeaderQuery, ask};
-use crate::partition::reader::PartitionReader;
+use crate::partition::read::boundary::Boundary;
+use crate::partition::read::reader::PartitionReader;
 use crate::pop::PopService;
 use crate::replica::{PARK_MAX, disk_read, storage};
 

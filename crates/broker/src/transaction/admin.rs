@@ -17,7 +17,7 @@ use super::{TransactionService, coordinator, markers};
 use crate::api::{ItemResult, TopicRef, TransactionView, TransactionalProducer};
 use crate::error::BrokerError;
 use crate::partition::leader_query::{Leader, LeaderQuery, ask};
-use crate::partition::reader::PartitionReader;
+use crate::partition::read::reader::PartitionReader;
 use crate::replica::{Replica, disk_read, storage};
 
 impl TransactionService {

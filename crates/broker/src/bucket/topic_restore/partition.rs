@@ -9,7 +9,7 @@ use duolog_state::rows::OpenTransaction;
 use duolog_state::{TableReader, reader};
 use duolog_types::{Offset, ProducerIdentity, TopicPartition, limits};
 
-use crate::partition::records::size_bytes;
+use crate::partition::read::records::size_bytes;
 
 /// A new batch ends at this size before compression. RocketMQ consumers decode a whole batch for a few records.
 const BATCH_BYTES: usize = 192 << 10;

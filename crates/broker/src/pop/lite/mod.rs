@@ -28,7 +28,7 @@ use crate::api::properties::text;
 use crate::error::BrokerError;
 use crate::metadata::consumers;
 use crate::metadata::image::Topic;
-use crate::partition::reader::PartitionReader;
+use crate::partition::read::reader::PartitionReader;
 use crate::pop::PopService;
 use crate::replica::{Replica, storage};
 

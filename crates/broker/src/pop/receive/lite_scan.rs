@@ -6,7 +6,7 @@ use duolog_types::{Offset, TimestampMs};
 
 use super::{COUNT_MAX, DELIVERIES_MAX, PopResult, QueueScan};
 use crate::api::ItemResult;
-use crate::partition::records::{self, DECOMPRESSED_BYTES_MAX};
+use crate::partition::read::records::{self, DECOMPRESSED_BYTES_MAX};
 use crate::partition::tiered::ReadResult;
 use crate::pop::lite::{self, Candidate, LiteSubscriptions, Subscriber};
 use crate::pop::queues::Queue;

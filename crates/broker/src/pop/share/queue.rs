@@ -10,7 +10,7 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::api::ItemResult;
 use crate::error::BrokerError;
-use crate::partition::reader::PartitionReader;
+use crate::partition::read::reader::PartitionReader;
 use crate::partition::share_state;
 use crate::pop::PopService;
 use crate::pop::committed::PublishedOffset;

@@ -19,8 +19,8 @@ use crate::api::share::{
 };
 use crate::api::{ItemResult, TopicRef};
 use crate::error::BrokerError;
-use crate::partition::reader::{LongPoll, MISS_WAIT, PartitionReader};
-use crate::partition::share_read::ShareRead;
+use crate::partition::read::reader::{LongPoll, MISS_WAIT, PartitionReader};
+use crate::partition::read::share_read::ShareRead;
 use crate::partition::tiered::{Miss, ReadError};
 use crate::pop::PopService;
 use crate::pop::queues::Queue;

@@ -16,7 +16,7 @@ use crate::api::ItemResult;
 use crate::api::properties::{CHECK_TIMES, is_transactional};
 use crate::error::BrokerError;
 use crate::filter::CompiledFilter;
-use crate::partition::reader::{BatchFacts, PartitionReader, ReadLimits};
+use crate::partition::read::reader::{BatchFacts, PartitionReader, ReadLimits};
 use crate::partition::tiered::{Access, ReadResult, until_loaded};
 use crate::replica::{Replica, storage};
 

@@ -127,7 +127,7 @@ impl PartitionReader {
     }
 
     /// Checks that this node may answer a Kafka client: as the leader, or as a follower if `check` allows that.
-    pub(super) async fn check_replica(&self, check: EpochCheck, deadline: Instant) -> ItemResult<EndOffsets> {
+    pub(crate) async fn check_replica(&self, check: EpochCheck, deadline: Instant) -> ItemResult<EndOffsets> {
         match self.check_leader_epoch(check, deadline).await {
             Err(BrokerError::NotLeader { epoch, .. })
                 if check.allows_follower

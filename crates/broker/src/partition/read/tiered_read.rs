@@ -14,7 +14,7 @@ use futures_util::stream::FuturesOrdered;
 use crate::activity::Volume;
 use crate::api::{ItemResult, NameSearch};
 use crate::filter::CompiledFilter;
-use crate::partition::reader::{BatchFacts, Batches, PartitionReader, ReadLimits};
+use crate::partition::read::reader::{BatchFacts, Batches, PartitionReader, ReadLimits};
 use crate::partition::tiered::{Access, CachedRun, Part, ReadResult, RunCache, Wanted};
 use crate::replica::{disk_read, storage};
 

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use crate::api::{EpochCheck, EpochEnd, FoundOffset, ItemResult, OffsetQuery, TopicRef};
 use crate::partition::PartitionService;
-use crate::partition::reader::{EndOffsets, PartitionReader};
+use crate::partition::read::reader::{EndOffsets, PartitionReader};
 use crate::partition::tiered::Part;
 use crate::replica::leader_log::TailBatch;
 use crate::replica::read::{self, BatchRef};

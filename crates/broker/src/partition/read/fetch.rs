@@ -17,7 +17,9 @@ use crate::activity::Volume;
 use crate::api::{Fetch, FetchPartition, Fetched, ItemResult};
 use crate::error::BrokerError;
 use crate::partition::PartitionService;
-use crate::partition::reader::{Batches, EndOffsets, FIRST_ROWS, LongPoll, MISS_WAIT, PartitionReader, ReadLimits};
+use crate::partition::read::reader::{
+    Batches, EndOffsets, FIRST_ROWS, LongPoll, MISS_WAIT, PartitionReader, ReadLimits,
+};
 use crate::partition::tiered::{Access, LOAD_WAIT, Miss, ReadError};
 use crate::replica::{PARK_MAX, disk_read};
 

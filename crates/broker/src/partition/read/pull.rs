@@ -10,9 +10,9 @@ use crate::api::ItemResult;
 use crate::api::messages::{Pull, Pulled};
 use crate::filter::CompiledFilter;
 use crate::partition::PartitionService;
-use crate::partition::read_ahead::{ReadAhead, WINDOW_BYTES_MAX, Window};
-use crate::partition::reader::{EndOffsets, LongPoll, PartitionReader};
-use crate::partition::records::{self, RecordScan};
+use crate::partition::read::read_ahead::{ReadAhead, WINDOW_BYTES_MAX, Window};
+use crate::partition::read::reader::{EndOffsets, LongPoll, PartitionReader};
+use crate::partition::read::records::{self, RecordScan};
 use crate::partition::tiered::ReadResult;
 
 /// The most pulls for which a cold pull reads ahead.

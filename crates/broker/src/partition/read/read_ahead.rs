@@ -10,7 +10,7 @@ use duolog_record::Record;
 use duolog_types::{Offset, Term, TopicPartition};
 use parking_lot::Mutex;
 
-use crate::partition::records::size_bytes;
+use crate::partition::read::records::size_bytes;
 
 /// The most bytes of records in a window.
 pub(super) const WINDOW_BYTES_MAX: usize = 256 << 10;

@@ -15,8 +15,8 @@ use crate::api::search::{Criterion, Search, Searched};
 use crate::api::{ItemResult, OffsetQuery};
 use crate::filter::CompiledFilter;
 use crate::partition::PartitionService;
-use crate::partition::reader::PartitionReader;
-use crate::partition::records::{self, RecordScan};
+use crate::partition::read::reader::PartitionReader;
+use crate::partition::read::records::{self, RecordScan};
 use crate::partition::tiered::{Part, until_loaded};
 
 /// The offsets in the first window.

@@ -6,7 +6,7 @@ use duolog_record::{BatchView, Compression, RecordBatch, Retained};
 use duolog_types::{IsolationLevel, Offset, ShareStart, TimestampMs};
 
 use crate::api::{AbortedTransaction, ItemResult, OffsetQuery};
-use crate::partition::reader::{EndOffsets, PartitionReader, ReadLimits};
+use crate::partition::read::reader::{EndOffsets, PartitionReader, ReadLimits};
 use crate::partition::tiered::{Access, ReadResult};
 use crate::replica::storage;
 
