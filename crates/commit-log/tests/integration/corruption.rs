@@ -108,7 +108,7 @@ fn corrupt_segment_header_never_loses_flushed_entries() {
     append_and_wait(&log, 0..100, 1);
     log.close().unwrap();
     // The segment that this restart creates holds little more than its header. An idle mark would leave no tail.
-    let (log, _) = open_with(&disk, LogOptions { idle_mark_after_ms: 3_600_000, ..small() }).unwrap();
+    let (log, _) = open_with(&disk, small_without_timers()).unwrap();
     append_and_wait(&log, 100..102, 1);
     append_and_wait(&log, 102..104, 1);
     disk.kill();
@@ -165,8 +165,7 @@ fn segment_embedded_in_message_is_not_corruption() {
     }
     let copy = other.file(&segment_files(&other).pop().unwrap());
     let disk = SimDisk::new();
-    let options = LogOptions { flush_delay_ms_max: 60_000, idle_mark_after_ms: 60_000, ..small() };
-    let (log, _) = open_with(&disk, options).unwrap();
+    let (log, _) = open_with(&disk, small_without_timers()).unwrap();
     append_and_wait(&log, 0..3, 1);
     // Large enough that the next entry starts a segment.
     for (index, body) in [(3, vec![1; 5_000]), (4, copy.clone())] {
@@ -230,12 +229,7 @@ fn corrupt_sealed_entry_is_not_served() {
 }
 
 fn killed_log_on(disk: SimDisk) -> (SimDisk, PathBuf, Vec<u8>, usize) {
-    let options = LogOptions {
-        flush_delay_ms_max: 3_600_000,
-        idle_mark_after_ms: 3_600_000,
-        segment_size_bytes: 1 << 20,
-        ..small()
-    };
+    let options = LogOptions { segment_size_bytes: 1 << 20, ..small_without_timers() };
     let (log, _) = open_with(&disk, options).unwrap();
     append_and_wait(&log, 0..10, 1);
     let path = segment_files(&disk).pop().unwrap();
@@ -268,8 +262,7 @@ fn assert_rejected_unchanged(disk: &SimDisk) {
 #[test]
 fn failed_open_changes_nothing_when_tail_spans_corrupt_segment() {
     let disk = SimDisk::new();
-    let options = LogOptions { flush_delay_ms_max: 3_600_000, idle_mark_after_ms: 3_600_000, ..small() };
-    let (log, _) = open_with(&disk, options).unwrap();
+    let (log, _) = open_with(&disk, small_without_timers()).unwrap();
     append_and_wait(&log, 0..120, 1);
     append_and_wait(&log, 120..123, 1);
     let segment = segment_files(&disk)[0].clone();

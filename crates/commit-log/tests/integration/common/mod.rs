@@ -34,6 +34,11 @@ pub fn small() -> LogOptions {
     }
 }
 
+/// The same without timed flushes and idle marks, so the files depend only on the test's calls.
+pub fn small_without_timers() -> LogOptions {
+    LogOptions { flush_delay_ms_max: 3_600_000, idle_mark_after_ms: 3_600_000, ..small() }
+}
+
 pub fn open_with(disk: &SimDisk, options: LogOptions) -> Result<(CommitLog, Recovered), LogError> {
     CommitLog::open(Arc::new(disk.process()), Path::new(DIR), options, Arc::new(NoopObserver))
 }
