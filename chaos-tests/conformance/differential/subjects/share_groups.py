@@ -35,11 +35,13 @@ def describe(group, case):
     def keep(response):
         """Kafka's choice among balanced assignments depends on hash order, so only their sizes are compared.
 
-        With more members than partitions, the sizes depend on it too: findings/kafka-share-assignment-depends-on-topic-id.sh.
+        With more members than partitions, the sizes depend on it too, unless every partition gets the same number of members.
+        See findings/kafka-share-assignment-depends-on-topic-id.sh.
         """
         found = without_epochs(response)["groups"][0]
         sizes = [len(topic["partitions"]) for member in found["members"] for topic in member.pop("assignment")["topic_partitions"]]
-        return found | {"sizes": sorted(sizes) if len(sizes) <= len(group.partitions) else None}
+        are_sizes_fixed = len(sizes) < len(group.partitions) or len(sizes) % len(group.partitions) == 0
+        return found | {"sizes": sorted(sizes) if are_sizes_fixed else None}
 
     session = group.session
     session.read("ShareGroupDescribe", 1, case, keep, group_ids=[group.id], include_authorized_operations=session.random.random() < 0.5)
