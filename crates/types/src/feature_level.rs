@@ -15,8 +15,10 @@ pub struct FeatureLevel(pub u8);
 impl FeatureLevel {
     /// The level of version 0.1.0.
     pub const FIRST: Self = Self(1);
+    /// The second level. `docs/operations/upgrades.md` lists what it adds.
+    pub const SECOND: Self = Self(2);
     /// The highest level of a release build.
-    pub const LATEST: Self = Self::FIRST;
+    pub const LATEST: Self = Self::SECOND;
     /// A level with another encoding, with which tests play the next release.
     #[cfg(feature = "test-util")]
     pub const REHEARSAL: Self = Self(Self::LATEST.0 + 1);
