@@ -9,15 +9,14 @@ use duolog_state::transaction;
 use duolog_types::{
     ProducerIdentity, TransactionError, TransactionNumber, TransactionOutcome, TransactionVersion, TransactionalId,
 };
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use super::TransactionService;
 use crate::api::{ItemResult, TopicRef, TransactionalProducer};
-use crate::clock::POLL_INTERVAL;
 use crate::error::BrokerError;
 use crate::group;
 
-/// How long a request waits for the markers of the previous transaction, or for the end of a pause.
+/// How long a request waits for the markers of the previous transaction.
 const CONCURRENT_WAIT: Duration = Duration::from_secs(1);
 
 /// Runs an action on a transactional id that this node coordinates. Returns the current producer and transaction.
@@ -42,13 +41,6 @@ pub(super) async fn update(
         (update.now, update.written) =
             (service.replicas.clock().now(), row.as_ref().and_then(|row| shard.written(row)));
         let result = match transaction::update(&mut row, &update) {
-            (_, true) if shard.is_paused(update.now)? => {
-                if Instant::now() >= deadline {
-                    return Err(TransactionError::Concurrent.into());
-                }
-                sleep(POLL_INTERVAL).await;
-                continue;
-            }
             (_, true) => shard.propose(update.clone()).await?,
             (result, false) => result,
         };

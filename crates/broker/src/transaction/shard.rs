@@ -62,11 +62,6 @@ impl Shard {
         reader::transaction(&*self.replica.tables(), id).map_err(storage)
     }
 
-    /// Whether a backup has paused the updates.
-    pub(super) fn is_paused(&self, now: TimestampMs) -> ItemResult<bool> {
-        Ok(reader::transaction_pause(&*self.replica.tables()).map_err(storage)?.is_some_and(|pause| pause.rejects(now)))
-    }
-
     /// Proposes an update and returns its result once it is applied.
     pub(super) async fn propose(&self, update: TransactionUpdate) -> ItemResult<TransactionResult> {
         let (reply, result) = oneshot::channel();

@@ -21,7 +21,7 @@ pub struct Args {
     #[command(flatten)]
     output: OutputArgs,
     /// Include log entries that are not known to be committed, acknowledged or not. Use it after permanent loss of the
-    /// majority. Kafka transactions are not paused, so the backup may hold only a part of the latest ones.
+    /// majority. Its broker groups are not from the same instant, so it may hold only a part of the latest transactions.
     #[arg(long)]
     with_uncommitted: bool,
     /// Do not wait for the backup. `duolog backup status` shows its progress.

@@ -17,7 +17,7 @@ use crate::error::{ApiError, ApiResult};
 use crate::extract::{Json, Path};
 use crate::routes::{Permission, Routes, route};
 
-/// Each backup pauses Kafka transactions, so backups must not follow each other without a break.
+/// Each backup pauses the log cleaners, so backups must not follow each other without a break.
 const INTERVAL_MS_MIN: u64 = 1_000;
 
 pub(super) fn add(routes: &mut Routes) {

@@ -41,6 +41,8 @@ pub(crate) fn register(calls: &Calls) {
     calls.register::<upgrade::DescribeNodeLevels>(&service);
     calls.register::<DescribeLevels>(&service);
     calls.register::<RaiseLevel>(&service);
+    calls.register::<backup::cut::HoldProposals>(&service);
+    calls.register::<backup::cut::ReleaseProposals>(&service);
 }
 
 /// Serves the admin calls of a node.

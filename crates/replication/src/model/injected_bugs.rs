@@ -86,6 +86,8 @@ injected_bugs! {
     lost_last_pack,
     /// A read takes the offsets below the local start for a gap.
     skipped_miss,
+    /// A backup has some broker groups from a later instant than the others.
+    uneven_cut,
     /// The record locks of share groups expire after a quarter of their time.
     share_locks,
     /// Backups and collections do not wait for those of other nodes. This alone must do no harm.

@@ -123,7 +123,7 @@ impl Cluster {
     /// Uploads a backup of the whole cluster, except its summary: see [`backup::publish`].
     ///
     /// # Errors
-    /// The bucket or a replica failed, transactions could not be paused, or uncommitted entries changed during the backup.
+    /// The bucket or a replica failed, a broker group has no leader, or uncommitted entries changed during the backup.
     ///
     /// # Cancel safety
     /// Dropping the future stops the uploads on all nodes. What they have uploaded is garbage.

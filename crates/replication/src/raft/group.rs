@@ -167,6 +167,8 @@ pub struct RaftGroup {
     pub(crate) sources: BatchSources,
     pub(crate) scrub: Arc<Scrub>,
     pub(crate) transferring_leadership: watch::Sender<bool>,
+    /// Proposals wait until this time, or until it is reset. The cut of a backup sets it.
+    pub(crate) held_until: watch::Sender<Option<tokio::time::Instant>>,
     /// Serializes leadership transfers.
     pub(crate) transfer: tokio::sync::Mutex<()>,
     injected_bugs: InjectedBugs,
@@ -343,6 +345,7 @@ impl RaftGroup {
             sources,
             scrub,
             transferring_leadership: watch::channel(false).0,
+            held_until: watch::Sender::new(None),
             transfer: tokio::sync::Mutex::default(),
             injected_bugs: options.hooks.injected_bugs,
         });
@@ -662,6 +665,10 @@ impl RaftGroup {
         term: Term,
         proposal: Proposal,
     ) -> Result<oneshot::Receiver<ProposalResult>, ProposeError> {
+        let held_until = self.held_until.borrow().filter(|until| *until > tokio::time::Instant::now());
+        if let Some(until) = held_until {
+            drop(tokio::time::timeout_at(until, self.held_until.subscribe().wait_for(Option::is_none)).await);
+        }
         let (responder, receiver) = ProgressResponder::complete_only();
         self.raft
             .write(proposal)

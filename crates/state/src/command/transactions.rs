@@ -32,8 +32,8 @@ pub enum TransactionCommand {
     },
     /// Deletes the rows of producers without pending offsets whose last transaction is still the one that was seen.
     ExpireOffsetProducers(Vec<(ProducerId, TransactionNumber)>),
-    /// Rejects all updates of transactional ids as `Concurrent`, so that a backup can copy every broker group with the
-    /// same decisions. It replaces another pause. A repeated command changes nothing.
+    /// Rejects all updates of transactional ids as `Concurrent`. Only the logs of feature level 1 contain it.
+    /// It replaces another pause. A repeated command changes nothing.
     Pause {
         /// The first update from this time on ends the pause. The time also identifies the pause.
         until: TimestampMs,

@@ -9,7 +9,7 @@ export function CreateBackup() {
   }
   return (
     <FormDialog title="Back up the cluster" action="Start" onSubmit={start}>
-      <p>The backup uploads what the previous one lacks. Kafka transactions pause while it takes its checkpoints.</p>
+      <p>The backup uploads what the previous one lacks. It holds all topics and offsets as of one instant.</p>
     </FormDialog>
   );
 }

@@ -1,27 +1,23 @@
 //! The node that leads a backup. It drives one replica of each broker group through the steps of [`source`].
 //!
-//! The checkpoints are taken together, so references between broker groups, such as committed offsets, are from the same
-//! time. Kafka transactions are paused while the data groups are checkpointed. The catalog follows them, so that it contains every
-//! topic that they hold.
+//! The replicas take their checkpoints first, and then advance them to the [`cut`]. So all broker groups are from the same instant.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use duolog_bucket::{Bucket, Objects};
 use duolog_types::bucket::{BackupSummary, ObjectRef};
 use duolog_types::topology::{BROKER_GROUPS_MAX, Member};
-use duolog_types::{BrokerGroupId, NodeId, TimestampMs};
+use duolog_types::{BrokerGroupId, LogIndex, NodeId, TimestampMs};
 use futures_util::StreamExt;
 use futures_util::future::{join_all, try_join_all};
 use tokio::sync::mpsc;
-use tokio::time::timeout;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Request, Status};
 
-use super::pause::{PAUSE_LIMIT, Pause};
+use super::cut;
 use super::published::{STANDALONE_PREFIX, delete_all};
 use super::source::{self, Base, Begin, Messages, Reply, Step, Uploaded};
 use super::upload::Work;
@@ -31,10 +27,7 @@ use super::{
 };
 use crate::cluster::Shared;
 use crate::transport::codec::proto::BackupMessage;
-use crate::util::backoff::Backoff;
 
-/// How long a backup waits for a leader of the system group. An election must not waste its uploads.
-const LEADER_LIMIT: Duration = Duration::from_secs(10);
 /// The cleaners pause after a round of uploads that was this small.
 const LAST_ROUND_BYTES: u64 = 64 << 20;
 
@@ -103,9 +96,11 @@ impl Backup<'_> {
         for part in &mut parts {
             part.step(Step::PauseCleaner, self.progress).await?;
         }
+        try_join_all(parts.iter_mut().map(|part| part.step(Step::Checkpoint, self.progress))).await?;
         let taken_at = self.shared.clock.now();
-        self.checkpoint(&mut parts).await?;
-        let uploaded = try_join_all(parts.iter_mut().map(|part| part.step(Step::Finish, self.progress))).await?;
+        let cut = self.cut(parts.iter().map(|part| part.group).collect()).await?;
+        let finished = parts.iter_mut().zip(cut).map(|(part, last)| part.step(Step::Finish { last }, self.progress));
+        let uploaded = try_join_all(finished).await?;
         let (mut manifest, mut warnings) = self.assemble(uploaded.into_iter().flatten().collect())?;
         if self.with_uncommitted {
             let lost =
@@ -185,27 +180,16 @@ impl Backup<'_> {
         }
     }
 
-    async fn checkpoint(&self, parts: &mut [Part]) -> io::Result<()> {
-        let (system, data) = parts.split_first_mut().expect("a backup has the system group");
-        let step = |applied_next: u64| Step::Checkpoint { applied_next };
+    /// The last entry of each group in the backup. Without a quorum there is no cut.
+    async fn cut(&self, groups: Vec<BrokerGroupId>) -> io::Result<Vec<Option<LogIndex>>> {
         if self.with_uncommitted {
-            try_join_all(data.iter_mut().map(|part| part.step(step(0), self.progress))).await?;
-            return system.step(step(0), self.progress).await.map(drop);
+            return Ok(vec![None; groups.len()]);
         }
-        let pause = Pause::new(self.shared.clone(), data.iter().map(|part| part.group).collect());
-        let checkpoints = async {
-            let indexes = pause.begin().await?;
-            try_join_all(data.iter_mut().zip(indexes).map(|(part, index)| part.step(step(index.0 + 1), self.progress)))
-                .await
-        };
-        let checkpoints = timeout(PAUSE_LIMIT, checkpoints).await.unwrap_or_else(|_| Err(Pause::ended_early()));
-        let resumed = pause.end().await;
-        checkpoints.and(resumed)?;
-        let no_leader =
-            || io::Error::other("the system group has no leader; retry, or use --with-uncommitted if it cannot commit");
-        let ask = || async { self.shared.leader_last(BrokerGroupId::SYSTEM).await.ok_or_else(no_leader) };
-        let (_, last) = Backoff::until(tokio::time::Instant::now() + LEADER_LIMIT).retry(ask, |_| true).await?;
-        system.step(step(last.0 + 1), self.progress).await.map(drop)
+        let mut cut = cut::take(self.shared, &groups).await?;
+        if self.shared.system().injected_bugs().uneven_cut() {
+            cut.splice(..2, cut::take(self.shared, &groups[..2]).await?);
+        }
+        Ok(cut.into_iter().map(Some).collect())
     }
 
     fn assemble(&self, uploaded: Vec<Uploaded>) -> io::Result<(Manifest, Vec<String>)> {

@@ -11,8 +11,8 @@
 //! which belong to the broker.
 
 mod collect;
+pub(super) mod cut;
 mod manifest;
-mod pause;
 pub(crate) mod plan;
 mod published;
 pub(crate) mod source;

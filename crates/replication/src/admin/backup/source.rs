@@ -59,11 +59,11 @@ pub(super) enum Step {
     /// Uploads the batches that are applied now.
     Packs,
     PauseCleaner,
-    /// Takes the checkpoint, once the replica has applied the entries below this index.
-    Checkpoint {
-        applied_next: u64,
+    Checkpoint,
+    /// Advances the checkpoint to this committed entry, or else to the end of the log, and uploads it.
+    Finish {
+        last: Option<LogIndex>,
     },
-    Finish,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -134,8 +134,6 @@ struct Source {
 struct Checkpoint {
     dir: Scratch,
     applied: Option<Mark>,
-    /// The entries below this index are still to be applied to it.
-    log_end: u64,
 }
 
 fn new_scratch(group: &RaftGroup) -> Scratch {
@@ -149,7 +147,7 @@ impl Source {
         self.until_applied(base.applied_next).await?;
         self.uploader.reuse(&group.live_batches(), base.packs).await?;
         let (mut paused, mut checkpoint) = (None, None);
-        loop {
+        let last = loop {
             match receive(&mut steps).await.map_err(io::Error::other)? {
                 Step::Packs => {
                     // Read this first: an entry must not be taken for dead because its rows do not exist yet.
@@ -158,14 +156,18 @@ impl Source {
                 }
                 // The checkpoint needs its batches even if log start offsets advance meanwhile.
                 Step::PauseCleaner => paused = Some(group.cleaner.files.lock().await),
-                Step::Checkpoint { applied_next } => checkpoint = Some(self.checkpoint(applied_next).await?),
-                Step::Finish => break,
+                Step::Checkpoint => checkpoint = Some(self.checkpoint().await?),
+                Step::Finish { last } => break last,
             }
             end_step();
-        }
+        };
+        let log_end = match last {
+            Some(last) => self.until_applied(last.0 + 1).await.map(|()| last.0 + 1)?,
+            None => group.log().last().map_or(0, |(_, index)| index.0 + 1),
+        };
         let (paused, checkpoint) =
             paused.zip(checkpoint).ok_or_else(|| io::Error::other("the backup has skipped a step"))?;
-        self.finish(checkpoint, paused, base.parts).await
+        self.finish(checkpoint, log_end, paused, base.parts).await
     }
 
     async fn until_applied(&self, applied_next: u64) -> io::Result<()> {
@@ -177,29 +179,35 @@ impl Source {
         Ok(())
     }
 
-    async fn checkpoint(&self, applied_next: u64) -> io::Result<Checkpoint> {
-        self.until_applied(applied_next).await?;
-        let (group, with_uncommitted) = (self.group.clone(), self.with_uncommitted);
+    async fn checkpoint(&self) -> io::Result<Checkpoint> {
+        let group = self.group.clone();
         blocking(move || {
             let dir = new_scratch(&group);
             let applied = group.cell.copy_to(&dir.0)?;
-            let log_end = group.log().last().filter(|_| with_uncommitted).map_or(0, |(_, index)| index.0 + 1);
-            Ok(Checkpoint { dir, applied, log_end })
+            Ok(Checkpoint { dir, applied })
         })
         .await
     }
 
     async fn finish(
         mut self,
-        Checkpoint { dir, applied, log_end }: Checkpoint,
+        Checkpoint { dir, applied }: Checkpoint,
+        log_end: u64,
         paused: MutexGuard<'_, ()>,
         known: Vec<FilePart>,
     ) -> io::Result<Uploaded> {
         let group = self.group.clone();
         let open = move || {
             // An open state adds and compacts files. The next backup can reuse only those that the replica has too.
-            let unopened = (log_end == 0).then(|| link(&dir, new_scratch(&group))).transpose()?;
+            let is_at_end = applied.is_some_and(|mark| mark.index + 1 >= log_end);
+            let unopened = new_scratch(&group);
+            if is_at_end {
+                link(&dir, &unopened)?;
+            }
             let state = group.cell.apply_to_copy(&dir.0, log_end)?;
+            if !is_at_end {
+                state.files().checkpoint(&unopened.0)?;
+            }
             Ok((dir, unopened, state.tiered_objects()?, state))
         };
         let (dir, unopened, tiered, state) = blocking(open).await?;
@@ -212,8 +220,8 @@ impl Source {
         let warnings = self.warnings(applied, last)?;
         drop(paused);
         let close = move || {
-            drop((live, state));
-            Ok(unopened.unwrap_or(dir))
+            drop((live, state, dir));
+            Ok(unopened)
         };
         let dir = blocking(close).await?;
         let state = self.uploader.state(&dir.0, known).await?;
@@ -246,8 +254,7 @@ impl Source {
 }
 
 /// Fills a new directory with hard links to the files of another. Blocks.
-fn link(from: &Scratch, to: Scratch) -> io::Result<Scratch> {
+fn link(from: &Scratch, to: &Scratch) -> io::Result<()> {
     fs::create_dir(&to.0)?;
-    file_sizes(&from.0)?.keys().try_for_each(|name| fs::hard_link(from.0.join(name), to.0.join(name)))?;
-    Ok(to)
+    file_sizes(&from.0)?.keys().try_for_each(|name| fs::hard_link(from.0.join(name), to.0.join(name)))
 }
