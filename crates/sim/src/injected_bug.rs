@@ -88,6 +88,8 @@ pub enum InjectedBug {
     LostLastPack,
     /// A read takes the offsets below the local start for a gap.
     SkippedMiss,
+    /// A backup has some broker groups from a later instant than the others.
+    UnevenCut,
     /// The record locks of share groups expire after a quarter of their time.
     EarlyUnlock,
     /// The stored cursors of share groups lag, so a new leader delivers settled records.
@@ -145,6 +147,7 @@ impl InjectedBug {
                 | Self::UnfencedUploads
                 | Self::DeposedCollector
                 | Self::DeposedBackup
+                | Self::UnevenCut
                 | Self::KeptGarbage
                 | Self::LostLastPack
                 | Self::SkippedMiss
@@ -183,6 +186,7 @@ impl InjectedBug {
             lost_last_pack: bug == Some(Self::LostLastPack),
             skipped_miss: bug == Some(Self::SkippedMiss),
             share_locks: bug == Some(Self::EarlyUnlock),
+            uneven_cut: bug == Some(Self::UnevenCut),
             bucket_turns: false,
         }
     }

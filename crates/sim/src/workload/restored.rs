@@ -11,7 +11,7 @@ use duolog_checker::recorder::Recorder;
 use duolog_types::TimestampMs;
 use tokio::time::timeout;
 
-use super::{Clients, RECOVERY, groups, partition_keys, replicas, transactions, wall_now};
+use super::{Clients, RECOVERY, backups, groups, partition_keys, replicas, transactions, wall_now};
 use crate::cluster::SimCluster;
 
 /// What the clients of the source knew at some time.
@@ -36,6 +36,7 @@ pub async fn check(source: &Clients, cluster: SimCluster, taken_at: TimestampMs)
     }
     let rest = async {
         check_offsets(&restored, committed).await?;
+        backups::pipeline::check(&restored).await?;
         transactions::check_restored(source, &restored, before_ms).await
     };
     timeout(RECOVERY, rest)

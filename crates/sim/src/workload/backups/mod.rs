@@ -2,6 +2,7 @@
 //!
 //! It usually writes only one backup after the faults, so the other retained ones were written during them.
 
+pub mod pipeline;
 mod races;
 
 use std::time::Duration;
@@ -29,6 +30,10 @@ enum Request {
 
 pub async fn run(clients: Clients, mut random: Random) {
     clients.is_backing_up.set(true);
+    // Its steady writes would hide the bugs that the next write corrects.
+    if random.one_in(2) {
+        spawn_local(pipeline::run(clients.clone()));
+    }
     let unscheduled = BackupPolicy { keep_count: Some(random.within(2..4) as u32), ..BackupPolicy::default() };
     let interval_ms = random.one_in(2).then(|| random.within(3_000..8_000));
     insist(&clients, &mut random, Request::SetPolicy(BackupPolicy { interval_ms, ..unscheduled })).await;
