@@ -270,6 +270,13 @@ impl Topology {
         self.nodes.get(&replica.node()).is_none_or(|node| replica.number() < node.first_replica_number)
     }
 
+    /// Whether a majority of a group's voters is intact and on nodes that respond. It ignores a move in progress.
+    #[must_use]
+    pub fn has_quorum(&self, group: BrokerGroupId, responds: impl Fn(NodeId) -> bool) -> bool {
+        let voters = self.groups.get(&group).map_or(&[][..], |placement| &placement.replicas);
+        2 * voters.iter().filter(|id| !self.is_lost(group, **id) && responds(id.node())).count() > voters.len()
+    }
+
     /// The replica of a group that a member's current data directory must hold.
     #[must_use]
     pub fn replica_on(&self, group: BrokerGroupId, node: NodeId) -> Option<ReplicaId> {

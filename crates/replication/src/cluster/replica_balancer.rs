@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 use crate::cluster::Shared;
 use crate::cluster::topology::TopologyError;
 use crate::model::balancer::{self, AlertKind, BalanceReport, ClusterLoad, MoveStatus, NodeLoad};
+use crate::model::leader_table::LEADER_MISSED_MAX;
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 /// A node is silent if its last report is older.
@@ -133,7 +134,11 @@ fn log_changes(before: &Topology, after: &Topology, load: &ClusterLoad) {
 impl Shared {
     /// The nodes and groups of `topology`, as this node sees them now.
     pub(crate) fn cluster_load(&self, topology: &Topology) -> ClusterLoad {
-        let leaderless = topology.groups.keys().copied().filter(|group| self.route(*group).leader.is_none()).collect();
+        // A follower without a quorum still names its last leader.
+        let is_leaderless = |group: &BrokerGroupId| {
+            self.leader_of(*group).1.is_none() || self.routes.missed_rounds(*group) >= LEADER_MISSED_MAX
+        };
+        let leaderless = topology.groups.keys().copied().filter(is_leaderless).collect();
         let (mut reports, now) = (self.reports(), Instant::now());
         let mut seen = self.balancer.lock();
         seen.watched_since.retain(|id, _| topology.nodes.contains_key(id));

@@ -90,12 +90,27 @@ fn check_group(topology: &Topology, group: BrokerGroupId) -> Result<(), String> 
         .ok_or_else(|| format!("there is no broker group {group}: expected 0 to {last}"))
 }
 
+/// Only its leader can move a group.
+fn check_quorum(topology: &Topology, load: &ClusterLoad, group: BrokerGroupId) -> Result<(), String> {
+    // A moving group may already have other voters.
+    let has_moved = topology.groups[&group].moving.is_some() && !load.leaderless.contains(&group);
+    if has_moved || topology.has_quorum(group, |node| load.responds(node)) {
+        return Ok(());
+    }
+    Err(format!(
+        "broker group {group} has no quorum, so it cannot move. Start its nodes {}. If they are lost, run `duolog cluster recover`",
+        list(nodes_of(&topology.groups[&group].replicas).into_iter().filter(|node| !load.responds(*node)))
+    ))
+}
+
 fn remove_node(topology: &mut Topology, load: &ClusterLoad, node: NodeId, force: bool) -> Result<(), String> {
     let (count_before, before) = (topology.replica_count(), plan::plan(topology, load).targets);
+    let reject = |reason: String| Err(format!("cannot remove node {node}: {reason}. Nothing was changed"));
+    let mut own = topology.groups.iter().filter(|(_, placement)| placement.all().any(|id| id.node() == node));
+    own.try_for_each(|(group, _)| check_quorum(topology, load, *group)).or_else(reject)?;
     if std::mem::replace(&mut member(topology, node)?.is_leaving, true) {
         return Ok(());
     }
-    let reject = |reason: String| Err(format!("cannot remove node {node}: {reason}. Nothing was changed"));
     let count = topology.replica_count();
     if count == 0 {
         return reject("it is the last node".to_owned());
@@ -203,6 +218,7 @@ fn move_group(
         member(topology, *node)?;
     }
     let reject = |reason: String| Err(format!("cannot move broker group {group} to nodes {}: {reason}", list(nodes)));
+    check_quorum(topology, load, group).or_else(reject)?;
     let (count, current) = (topology.replica_count(), nodes_of(topology.groups[&group].target()));
     if nodes.len() != count || nodes.iter().enumerate().any(|(at, node)| nodes[..at].contains(node)) {
         return reject(format!("expected {count} different nodes, which is the replication factor of the cluster"));

@@ -267,6 +267,19 @@ fn a_removal_is_rejected_with_its_reason() {
 }
 
 #[test]
+fn a_group_without_a_quorum_is_neither_moved_nor_evacuated() {
+    let (mut model, group) = (Model::new("------", 1), BrokerGroupId(1));
+    let nodes = nodes_of(&model.topology.groups[&group].replicas);
+    model.silent_ms = [(nodes[1].0, 5_000), (nodes[2].0, 5_000)].into();
+    let others = model.topology.nodes.keys().copied().filter(|node| !nodes.contains(node)).collect();
+    let removals = nodes.iter().map(|&node| TopologyChange::RemoveNode { node, force: true });
+    for change in removals.chain([TopologyChange::Move { group, nodes: others }]) {
+        let reason = model.change(&change).unwrap_err();
+        assert!(reason.contains("has no quorum") && reason.contains("duolog cluster recover"), "{reason}");
+    }
+}
+
+#[test]
 fn any_cluster_comes_to_rest_with_distinct_nodes_per_group() {
     for seed in 0..200 {
         let mut random = SplitMix64(seed);
