@@ -57,7 +57,7 @@ impl TopicChange for Growth {
             }
             let mut partitions = assigned(topic, request, &placement::voters(controller))?;
             let former = former_groups(controller, &request.topic)?;
-            spread.extend(&catalog, &request.topic, &mut partitions, request.count as usize, &former);
+            spread.extend(&controller.metadata, &request.topic, &mut partitions, request.count as usize, &former);
             if validate_only {
                 return Ok(Plan::Done(()));
             }

@@ -1,6 +1,6 @@
 //! The choice of broker groups for partitions without a manual assignment.
 //!
-//! A topic spreads evenly over the data groups. The partitions that remain go first to groups that have few.
+//! A topic spreads evenly over the data groups that have a quorum. The partitions that remain go first to groups that have few.
 
 use std::collections::BTreeMap;
 
@@ -10,11 +10,11 @@ use parking_lot::Mutex;
 
 use crate::api::ItemResult;
 use crate::controller::Controller;
-use crate::metadata::image::MetadataImage;
+use crate::metadata::cache::MetadataCache;
 use crate::metadata::routing::slot_of;
 use crate::replica::storage;
 
-/// The number of partitions in each data group.
+/// The number of partitions in each available data group.
 type Counts = BTreeMap<BrokerGroupId, usize>;
 
 /// Places the partitions of one request. It counts those that it has placed, because they are not in the catalog yet.
@@ -22,16 +22,16 @@ type Counts = BTreeMap<BrokerGroupId, usize>;
 pub(super) struct Spread(Mutex<Option<Counts>>);
 
 impl Spread {
-    /// Adds partitions to a topic until it has `count`. Each takes its group from `former`, if that has one.
+    /// Adds partitions to a topic until it has `count`. Each takes its group from `former`, if that has an available one.
     pub(super) fn extend(
         &self,
-        catalog: &MetadataImage,
+        metadata: &MetadataCache,
         name: &str,
         partitions: &mut Vec<BrokerGroupId>,
         count: usize,
         former: &[BrokerGroupId],
     ) {
-        extend(self.0.lock().get_or_insert_with(|| counts(catalog)), name, partitions, count, former);
+        extend(self.0.lock().get_or_insert_with(|| counts(metadata)), name, partitions, count, former);
     }
 }
 
@@ -49,10 +49,10 @@ pub(super) fn within_share(partitions: Vec<BrokerGroupId>, share: usize) -> Vec<
     partitions.into_iter().take_while(fits).collect()
 }
 
-fn counts(catalog: &MetadataImage) -> Counts {
-    let mut counts: Counts = catalog.data_groups.iter().map(|group| (*group, 0)).collect();
-    for (group, count) in catalog.topics().flat_map(|topic| topic.partition_counts()) {
-        *counts.entry(group).or_default() += count as usize;
+fn counts(metadata: &MetadataCache) -> Counts {
+    let mut counts: Counts = metadata.available_groups().into_iter().map(|group| (group, 0)).collect();
+    for (group, count) in metadata.catalog().topics().flat_map(|topic| topic.partition_counts()) {
+        counts.entry(group).and_modify(|sum| *sum += count as usize);
     }
     counts
 }
@@ -70,7 +70,8 @@ fn extend(
     }
     while partitions.len() < count {
         let emptiest = || order.iter().min_by_key(|group| own.get(*group).copied());
-        let group = *former.get(partitions.len()).or_else(emptiest).expect("a cluster has a data group");
+        let former = former.get(partitions.len()).filter(|group| order.contains(group));
+        let group = *former.or_else(emptiest).expect("a cluster has a data group");
         *own.entry(group).or_default() += 1;
         *counts.entry(group).or_default() += 1;
         partitions.push(group);
@@ -118,6 +119,7 @@ mod tests {
     #[test]
     fn recreated_partitions_return_to_their_groups() {
         assert_eq!(placed(&[9, 9, 9, 0], "a", &[], 3, &[1, 1]), [1, 1, 4]);
+        assert_eq!(placed(&[0, 0], "a", &[], 2, &[1, 3]), [1, 2], "group 3 has no quorum");
         assert_eq!(within_share([1, 2, 1, 3].map(BrokerGroupId).to_vec(), 1), [1, 2].map(BrokerGroupId));
     }
 

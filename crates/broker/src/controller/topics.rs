@@ -232,7 +232,7 @@ struct Creation {
 /// The data groups that get the partitions of a new topic.
 enum Hosts {
     Any(Arc<Spread>),
-    /// Each gets an equal share, even if a deleted topic of this name had other groups.
+    /// Each gets an equal share, even if a deleted topic of this name had other groups. The share of a group without a quorum is omitted.
     All,
     Only(BrokerGroupId),
 }
@@ -251,28 +251,31 @@ impl TopicChange for Creation {
                 wait_hosted(controller, found.id, found.row.version, deadline).await?;
                 return Err(BrokerError::TopicExists(topic.name));
             }
-            let created = |id: TopicId| CreatedTopic {
-                id,
-                partitions: i32::try_from(topic.partitions).unwrap_or(i32::MAX),
-                replication_factor: topic.replication_factor,
-                configs: topic.config.describe(controller.replicas.topic_environment()),
-            };
             let (id, count) = (TopicId(*uuid::Uuid::new_v4().as_bytes()), topic.partitions as usize);
             let mut partitions = placement::assigned(&topic.assignments, 0, &placement::voters(controller))?;
             match &self.hosts {
                 Hosts::Any(spread) => {
                     let former = former_groups(controller, &topic.name)?;
-                    spread.extend(&catalog, &topic.name, &mut partitions, count, &former);
+                    spread.extend(&controller.metadata, &topic.name, &mut partitions, count, &former);
                 }
                 Hosts::All => {
-                    let former =
-                        within_share(former_groups(controller, &topic.name)?, count / catalog.data_groups.len());
-                    Spread::default().extend(&catalog, &topic.name, &mut partitions, count, &former);
+                    let share = count / catalog.data_groups.len();
+                    let former = within_share(former_groups(controller, &topic.name)?, share);
+                    let omitted =
+                        catalog.data_groups.len().saturating_sub(controller.metadata.available_groups().len());
+                    let count = count - share * omitted;
+                    Spread::default().extend(&controller.metadata, &topic.name, &mut partitions, count, &former);
                 }
                 Hosts::Only(group) => partitions.resize(count, *group),
             }
+            let created = CreatedTopic {
+                id,
+                partitions: i32::try_from(partitions.len()).unwrap_or(i32::MAX),
+                replication_factor: topic.replication_factor,
+                configs: topic.config.describe(controller.replicas.topic_environment()),
+            };
             if validate_only {
-                return Ok(Plan::Done(created(id)));
+                return Ok(Plan::Done(created));
             }
             let command = CatalogCommand::CreateTopic {
                 name: topic.name.clone(),
@@ -281,7 +284,7 @@ impl TopicChange for Creation {
                 config: topic.config.clone(),
                 timestamp: controller.replicas.clock().now(),
             };
-            Ok(Plan::Propose(Box::new(command), created(id)))
+            Ok(Plan::Propose(Box::new(command), created))
         })
     }
 

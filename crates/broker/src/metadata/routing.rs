@@ -72,6 +72,14 @@ impl MetadataCache {
         self.coordinator_node(transaction_coordinator(&self.catalog(), id)?)
     }
 
+    /// The data groups that get new partitions: those with a quorum, or all if there is none.
+    pub(crate) fn available_groups(&self) -> Vec<BrokerGroupId> {
+        let groups = self.catalog().data_groups.clone();
+        let (lost, available): (Vec<_>, _) =
+            groups.into_iter().partition(|group| self.replicas.cluster.has_lost_quorum(*group));
+        if available.is_empty() { lost } else { available }
+    }
+
     /// The broker groups with coordinator slots. Groups that were added later have none.
     pub(crate) fn coordinating_groups(&self) -> BTreeSet<BrokerGroupId> {
         self.catalog().coordinator_slots.iter().copied().collect()

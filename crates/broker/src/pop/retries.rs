@@ -44,7 +44,7 @@ const DROPPED_HEADERS: [&str; 8] = [
 ];
 
 impl PopService {
-    /// Creates a consumer group's [retry topic](retry_topic), with a queue in each data group, unless it has one. Works
+    /// Creates a consumer group's [retry topic](retry_topic), with a queue in each available data group, unless it has one. Works
     /// on any node.
     ///
     /// # Errors
@@ -57,7 +57,8 @@ impl PopService {
             // Another request may have just created it.
             return wait_hosted(&self.controller, topic.id, topic.row.version, deadline).await;
         }
-        for broker_group in self.metadata.wait_data_groups(deadline).await? {
+        self.metadata.wait_data_groups(deadline).await?;
+        for broker_group in self.metadata.available_groups() {
             ensure_partition(self, group, broker_group).await?;
         }
         Ok(())

@@ -28,7 +28,7 @@ use crate::model::clock::ClusterClock;
 use crate::model::disk_space::DiskSpace;
 use crate::model::fitness::Fitness;
 use crate::model::identity::Identity;
-use crate::model::leader_table::GroupRoute;
+use crate::model::leader_table::{GroupRoute, LEADER_MISSED_MAX};
 use crate::model::power_loss_guard::PowerLossGuard;
 use crate::model::type_config::{CommandResponse, Member};
 use crate::node::opener::PrepareReplica;
@@ -315,6 +315,13 @@ impl Cluster {
     #[must_use]
     pub fn leader_missed(&self, group: BrokerGroupId) -> u32 {
         self.shared.routes.missed_rounds(group)
+    }
+
+    /// Whether a broker group has had no leader for some seconds, and too few of its voters respond to elect one.
+    #[must_use]
+    pub fn has_lost_quorum(&self, group: BrokerGroupId) -> bool {
+        self.leader_missed(group) >= LEADER_MISSED_MAX
+            && !self.topology().has_quorum(group, |node| !self.shared.reports.silent.borrow().contains(&node))
     }
 
     /// The last report of each member that has responded to a liveness probe, this node included, and when it arrived.
