@@ -24,8 +24,11 @@ use crate::transport::dialer::Address;
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 const ADOPT_TIMEOUT: Duration = Duration::from_secs(1);
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a node that lists no other waits for a cluster that has grown from it. Members probe a silent one twice in this time.
-const LONE_FOUNDER_DELAY: Duration = Duration::from_secs(5);
+/// How long the founders wait for a cluster that has grown from them. Its members call each of them twice per second, but may
+/// have to resolve a new address first.
+const FOUNDING_DELAY: Duration = Duration::from_secs(5);
+/// The same on loopback. A single node there does not wait.
+const LOCAL_FOUNDING_DELAY: Duration = Duration::from_secs(1);
 
 /// The reply of each peer, or why there is none.
 type Replies = BTreeMap<Address, Result<proto::ProbeReply, String>>;
@@ -115,7 +118,12 @@ async fn step(shared: &Shared, replies: &Replies, attempt: usize, started: Insta
         return Err("the node with the lowest id has not initialized the cluster yet".to_owned());
     }
     let is_local = matches!(shared.own_member().host.as_str(), "localhost" | "127.0.0.1" | "::1");
-    if shared.options.nodes.len() == 1 && !is_local && started.elapsed() < LONE_FOUNDER_DELAY {
+    let delay = match (is_local, shared.options.nodes.len()) {
+        (true, 1) => Duration::ZERO,
+        (true, _) => LOCAL_FOUNDING_DELAY,
+        (false, _) => FOUNDING_DELAY,
+    };
+    if started.elapsed() < delay {
         return Err("listening for a cluster that knows this node, before it founds a new one".to_owned());
     }
     found(shared, replies).await

@@ -38,12 +38,14 @@ pub(crate) fn expects_this_node(shared: &Shared, peer: &proto::ProbeReply) -> bo
     peer.cluster_name == shared.options.cluster_name && peer.members.iter().any(is_this_node)
 }
 
-/// Whether this node has founded a cluster while it is a member of the peer's. That happens when its disk is empty, its config
-/// names no other node, and no member reached it in time. Restored clusters are exempt, because they reuse addresses on purpose.
+/// Whether this node has founded a cluster while it is a member of the peer's. That happens when all founders have empty disks, and
+/// no later member reaches them in time. Restored clusters are exempt, because they reuse addresses on purpose.
 fn is_duplicate_cluster(shared: &Shared, peer: &proto::ProbeReply) -> bool {
     let own = shared.identity.get();
     let is_other = !peer.cluster_id.is_empty() && own.cluster_id.as_ref() != Some(&peer.cluster_id);
-    is_other && own.restored_from.is_none() && shared.members().len() == 1 && expects_this_node(shared, peer)
+    // With the id of a member, the peer is a node of this cluster that runs on the wrong disk.
+    let is_stranger = shared.is_initialized() && shared.known_member(NodeId(peer.node_id)).is_none();
+    is_other && is_stranger && own.restored_from.is_none() && expects_this_node(shared, peer)
 }
 
 /// Polls the peers round-robin until shutdown.
@@ -60,23 +62,28 @@ pub(crate) async fn watch(shared: Arc<Shared>) {
         if peers.is_empty() || !shared.is_initialized() {
             continue;
         }
-        // A silent member may have lost its disk, and with it the addresses of the others.
-        let (reports, mut silent) = (shared.reports(), shared.members());
+        // A silent member may have lost its disk, and with it the addresses of the others. A node that only announces itself may
+        // belong to an earlier cluster of this node.
+        let (reports, mut silent) = (shared.reports(), shared.dialer.announced());
+        silent.extend(shared.members());
         silent.retain(|node, _| reports.get(node).is_none_or(|(_, at)| at.elapsed() > POLL_INTERVAL));
         let mut polled = addresses::of_others(&shared, silent);
         polled.extend(peers.iter().nth(turn % peers.len()).cloned());
-        for address in polled {
-            shared.tasks.spawn("removal-watcher", None, poll(shared.clone(), address));
-        }
+        polled.into_iter().for_each(|address| poll(&shared, address));
     }
 }
 
-async fn poll(shared: Arc<Shared>, (host, port): Address) {
-    if shared.probe(&host, port).await.is_ok_and(|reply| is_duplicate_cluster(&shared, &reply)) {
-        shared.fail(format!(
-            "node {} founded a new cluster in an empty data directory, but it is a member of the cluster of {host}:{port}. To \
-             refill it from there, move data_dir away, set join = [\"{host}:{port}\"] in node.toml, and start it again",
-            shared.node_id()
-        ));
-    }
+/// Probes an address in the background.
+pub(super) fn poll(shared: &Arc<Shared>, (host, port): Address) {
+    let (tasks, shared) = (&shared.tasks, shared.clone());
+    tasks.spawn("removal-watcher", None, async move {
+        if shared.probe(&host, port).await.is_ok_and(|reply| is_duplicate_cluster(&shared, &reply)) {
+            shared.fail(format!(
+                "node {} founded a new cluster in an empty data directory, but it is a member of the cluster of {host}:{port}. To \
+                 refill it from there, move data_dir away, set join = [\"{host}:{port}\"] in node.toml, and start it again. To keep \
+                 the new cluster, stop the nodes of the old one first",
+                shared.node_id()
+            ));
+        }
+    });
 }

@@ -12,9 +12,9 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
-use tonic::Request;
+use tonic::{Code, Request};
 
-use crate::cluster::Shared;
+use crate::cluster::{Shared, decommission};
 use crate::model::clock::monotonic_us;
 use crate::model::disk_space::DiskState;
 use crate::model::type_config::Member;
@@ -78,7 +78,7 @@ impl Shared {
 
 /// Runs until shutdown.
 pub(crate) async fn run(shared: Arc<Shared>) {
-    let (shared, incarnation) = (&*shared, shared.identity.get().incarnation.0);
+    let (shared, incarnation) = (&shared, shared.identity.get().incarnation.0);
     let mut tick = tokio::time::interval(PROBE_INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -96,15 +96,22 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 }
 
 /// Returns whether the node has responded.
-async fn probe(shared: &Shared, node: NodeId, member: Member) -> bool {
+async fn probe(shared: &Arc<Shared>, node: NodeId, member: Member) -> bool {
     // A response from before the notice must not cancel it.
     let had_announced_stop = shared.stopping_peers.lock().contains(&node);
     let mut client = shared.dialer.connect(node, &member);
     let mut request = Request::new(proto::ReportRequest {});
     shared.identity.sign(&mut request, node, &member.incarnation);
     let (sent_at, sent_at_us) = (Instant::now(), monotonic_us());
-    let Ok(reply) = client::within(PROBE_INTERVAL, request, |request| client.report(request)).await else {
-        return false;
+    let reply = match client::within(PROBE_INTERVAL, request, |request| client.report(request)).await {
+        Ok(reply) => reply,
+        Err(status) => {
+            // The node has another data directory, which must learn of this cluster. Or it no longer accepts this node.
+            if status.code() == Code::FailedPrecondition {
+                decommission::poll(shared, shared.dialer.address(node, &member));
+            }
+            return false;
+        }
     };
     if let Some(clocks) = reply.clocks {
         shared.clock.observe(node, sent_at_us, codec::clocks_from_wire(clocks));

@@ -7,6 +7,7 @@ use duolog_types::{BrokerGroupId, FlushPolicy};
 use crate::common::nodes::{TIMEOUT, body};
 use crate::common::{Nodes, Settings};
 use crate::identity::{fatal_reason, until_voter};
+use crate::replicas::four_nodes;
 
 #[test]
 fn cluster_forms_although_its_founder_is_killed() {
@@ -47,6 +48,22 @@ fn wiped_founder_that_lists_no_other_node_exits_and_returns_with_join() {
     (1..=3).for_each(|id| nodes.start_node(id));
     until_voter(&nodes, 1);
     nodes.until_everywhere("before");
+}
+
+#[test]
+fn wiped_founders_of_a_second_cluster_exit_when_a_member_of_the_first_reaches_them() {
+    let mut nodes = four_nodes();
+    (1..=4).for_each(|id| nodes.kill(id));
+    nodes.join.clear();
+    (1..=3).for_each(|id| nodes.empty(id));
+    (1..=3).for_each(|id| nodes.start_node(id));
+    nodes.write_everywhere("second cluster");
+    nodes.start_node(4);
+    for id in 1..=3 {
+        let reason = fatal_reason(&nodes, id);
+        assert!(reason.contains("founded a new cluster") && reason.contains(&nodes.address(4)), "{reason}");
+    }
+    assert_eq!(*nodes.node(4).fatal().borrow(), None);
 }
 
 /// It needs them to repair a replica, and its config names no other node.
