@@ -1,7 +1,7 @@
 //! Table keys. Numbers are big endian, so keys sort numerically.
 //!
 //! ```text
-//! meta            "applied" | "membership" | "run" | "bucket_epoch" | "feature_level"
+//! meta            "applied" | "membership" | "run" | "bucket_epoch" | "feature_level" | "rebuilds"
 //! catalog         'c'                       cluster
 //!                 'v'                       catalog version
 //!                 'p'                       next producer id
@@ -80,6 +80,8 @@ pub const RUN: &[u8] = b"run";
 pub const BUCKET_EPOCH: &[u8] = b"bucket_epoch";
 /// Meta: the feature level of a broker group, unless it is the first.
 pub const FEATURE_LEVEL: &[u8] = b"feature_level";
+/// Key of the rebuilds of the broker group.
+pub const REBUILDS: &[u8] = b"rebuilds";
 /// Catalog: the cluster.
 pub const CLUSTER: &[u8] = b"c";
 /// Catalog: the topology.

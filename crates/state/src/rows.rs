@@ -51,6 +51,21 @@ pub struct MembershipRow {
     pub body: Vec<u8>,
 }
 
+/// A rebuild of the broker group from a survivor, which may have lacked the last committed entries (ADR 0072).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rebuild {
+    /// It is above the terms of all lost entries, and has no record.
+    pub term: Term,
+    /// The survivor's clock.
+    pub at: TimestampMs,
+    /// It is above the versions of all lost catalog changes. 0 in a data group.
+    pub catalog_version: u64,
+}
+
+/// The rebuilds of the broker group, oldest first.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RebuildsRow(pub Vec<Rebuild>);
+
 /// The cluster, as defined by the first `InitCluster`, with the data groups that were added since.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterRow {
@@ -447,6 +462,7 @@ versioned!(
     FeatureLevel,
     Applied,
     MembershipRow,
+    RebuildsRow,
     ClusterRow,
     Counter,
     UsedNumbers,

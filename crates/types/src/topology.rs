@@ -103,6 +103,8 @@ pub enum Departure {
     Removed,
     /// Its node joined again with another data directory.
     Superseded,
+    /// An operator declared it lost, and broker groups were rebuilt without it. Since level 2.
+    Lost,
 }
 
 /// Why replicas move, most urgent first.
@@ -301,8 +303,8 @@ impl Topology {
         let new = || NodeRecord { member: member.clone(), first_replica_number, is_drained: false, is_leaving: false };
         let node = self.nodes.entry(id).or_insert_with(new);
         if node.member.incarnation != member.incarnation {
-            self.departed.insert(node.member.incarnation.clone(), Departure::Superseded);
-            *node = NodeRecord { is_leaving: node.is_leaving, ..new() };
+            let departure = *self.departed.entry(node.member.incarnation.clone()).or_insert(Departure::Superseded);
+            *node = NodeRecord { is_leaving: node.is_leaving && departure != Departure::Lost, ..new() };
         }
         node.member = member;
     }

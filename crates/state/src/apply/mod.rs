@@ -22,6 +22,7 @@ mod partition_numbers;
 mod partitions;
 mod pop;
 mod producers;
+mod rebuild;
 mod recent;
 mod tiering;
 mod transactions;
@@ -215,6 +216,7 @@ fn apply_entry(
             Command::Locks(changes) => locks::apply(context, changes),
             Command::Tier(command) => tiering::apply(context, command),
             Command::RaiseLevel(level) => context.raise_level(level).map(|()| Response::Ok),
+            Command::Rebuild(at) => rebuild::apply(context, entry.term, at),
             Command::CatalogBatch(commands) => {
                 let responses = commands.into_iter().map(|command| catalog::apply(context, command));
                 responses.collect::<Result<_, _>>().map(Response::Each)

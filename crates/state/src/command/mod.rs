@@ -14,7 +14,7 @@ mod tiering;
 mod transactions;
 
 use bytes::Bytes;
-use duolog_types::{FeatureLevel, Offset, ProducerId, TopicId};
+use duolog_types::{FeatureLevel, Offset, ProducerId, TimestampMs, TopicId};
 use serde::{Deserialize, Serialize};
 
 pub use catalog::CatalogCommand;
@@ -57,6 +57,8 @@ pub enum Command {
     Tier(TierCommand),
     /// To a data group that is below the cluster's level.
     RaiseLevel(FeatureLevel),
+    /// The first command of a broker group that is rebuilt from a survivor, with that node's clock. Since level 2.
+    Rebuild(TimestampMs),
 }
 versioned!(Command);
 

@@ -60,7 +60,7 @@ pub use transactions::{
 use duolog_types::FeatureLevel;
 
 use crate::codec::{self, Versioned};
-use crate::rows::{Applied, MembershipRow};
+use crate::rows::{Applied, MembershipRow, Rebuild, RebuildsRow};
 use crate::run::OpenRun;
 use crate::tables::{TableId, TableReader};
 use crate::{StateError, keys};
@@ -82,6 +82,14 @@ pub fn applied(tables: &dyn TableReader) -> Result<Option<Applied>, StateError> 
 /// See [`applied`].
 pub fn membership(tables: &dyn TableReader) -> Result<Option<MembershipRow>, StateError> {
     get(tables, TableId::Meta, keys::MEMBERSHIP)
+}
+
+/// The rebuilds of the broker group, oldest first.
+///
+/// # Errors
+/// See [`applied`].
+pub fn rebuilds(tables: &dyn TableReader) -> Result<Vec<Rebuild>, StateError> {
+    Ok(get::<RebuildsRow>(tables, TableId::Meta, keys::REBUILDS)?.map_or_else(Vec::new, |row| row.0))
 }
 
 /// The run of the sequencer that is open in the applied state.

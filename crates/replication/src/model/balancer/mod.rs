@@ -52,8 +52,9 @@ pub(crate) fn advance(topology: &mut Topology, load: &ClusterLoad) -> Vec<Balanc
     }
     let hosts: BTreeSet<NodeId> =
         topology.groups.values().flat_map(|placement| placement.all()).map(|id| id.node()).collect();
-    let removed = topology.nodes.extract_if(.., |id, node| node.is_leaving && !hosts.contains(id));
-    topology.departed.extend(removed.map(|(_, node)| (node.member.incarnation, Departure::Removed)));
+    for (_, node) in topology.nodes.extract_if(.., |id, node| node.is_leaving && !hosts.contains(id)) {
+        topology.departed.entry(node.member.incarnation).or_insert(Departure::Removed);
+    }
     if !topology.balancer.is_paused && topology.groups.values().all(|placement| placement.moving.is_none()) {
         leaders::balance(topology, &load.available(topology));
     }

@@ -1,16 +1,16 @@
 //! The script's commands of the catalog.
 
 use duolog_record::group::GroupId;
-use duolog_state::Command;
 use duolog_state::command::CatalogCommand as Catalog;
+use duolog_state::{Command, reader};
 use duolog_types::bucket::{BackupPolicy, BackupSummary, BucketState};
 use duolog_types::topology::{
     BalancerSettings, Departure, Member, Move, MoveReason, NodeRecord, Placement, ReplicaId, Topology,
 };
 use duolog_types::{
-    Acl, AclOperation, AclPermission, AclResourceType, BrokerGroupId, EncryptedSecret, Endpoint, GROUP_CONFIG_KEYS,
-    GroupConfig, NodeId, PatternType, ProducerId, Protocol, QuotaEntity, QuotaKind, QuotaName, ScramMechanism,
-    ScramVerifier, TOPIC_CONFIG_KEYS, TimestampMs, TopicId, User, UserStatus, UserType,
+    Acl, AclOperation, AclPermission, AclResourceType, BrokerGroupId, EncryptedSecret, Endpoint, FeatureLevel,
+    GROUP_CONFIG_KEYS, GroupConfig, NodeId, PatternType, ProducerId, Protocol, QuotaEntity, QuotaKind, QuotaName,
+    ScramMechanism, ScramVerifier, TOPIC_CONFIG_KEYS, TimestampMs, TopicId, User, UserStatus, UserType,
 };
 
 use super::script::{OBJECT, Script, config, group};
@@ -169,4 +169,14 @@ pub fn bucket(script: &mut Script) {
     let policy = BackupPolicy { interval_ms: Some(25), keep_count: Some(26), keep_ms: Some(27) };
     let state = BucketState { version: 1, epoch: 2, marker: Some(OBJECT), policy, backups: vec![backup] };
     script.command(Command::Catalog(Catalog::PutBucketState(Box::new(state))));
+}
+
+pub fn rebuild(script: &mut Script) {
+    if script.level >= FeatureLevel::SECOND {
+        script.command(Command::Rebuild(TimestampMs(77)));
+        let mut topology = reader::topology(script.tables()).unwrap();
+        topology.version += 1;
+        topology.departed.insert("third".into(), Departure::Lost);
+        script.command(Command::Catalog(Catalog::PutTopology(Box::new(topology))));
+    }
 }

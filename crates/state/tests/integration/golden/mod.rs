@@ -117,6 +117,7 @@ fn script(level: FeatureLevel) -> Vec<AppliedEntry> {
         catalog::access,
         catalog::topology,
         catalog::bucket,
+        catalog::rebuild,
         records::append,
         records::filters,
         records::producers,
