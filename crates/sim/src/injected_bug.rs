@@ -90,6 +90,10 @@ pub enum InjectedBug {
     SkippedMiss,
     /// A backup has some broker groups from a later instant than the others.
     UnevenCut,
+    /// A rebuild does not fence the lost nodes.
+    UnfencedRebuild,
+    /// A broker group is rebuilt from the survivor with the oldest log.
+    WorstSurvivor,
     /// The record locks of share groups expire after a quarter of their time.
     EarlyUnlock,
     /// The stored cursors of share groups lag, so a new leader delivers settled records.
@@ -187,6 +191,8 @@ impl InjectedBug {
             skipped_miss: bug == Some(Self::SkippedMiss),
             share_locks: bug == Some(Self::EarlyUnlock),
             uneven_cut: bug == Some(Self::UnevenCut),
+            unfenced_rebuild: bug == Some(Self::UnfencedRebuild),
+            worst_survivor: bug == Some(Self::WorstSurvivor),
             bucket_turns: false,
         }
     }

@@ -337,7 +337,8 @@ impl Topology {
         placement.epoch += 1;
     }
 
-    fn replicas_for(&mut self, group: BrokerGroupId, nodes: &[NodeId]) -> Vec<ReplicaId> {
+    /// The replica of a group on each of these members. A node without one gets a new id.
+    pub fn replicas_for(&mut self, group: BrokerGroupId, nodes: &[NodeId]) -> Vec<ReplicaId> {
         let replica = |node: &NodeId| {
             self.replica_on(group, *node).unwrap_or_else(|| {
                 self.next_replica_number += 1;

@@ -5,6 +5,7 @@
 pub mod backup;
 mod membership;
 mod node;
+mod rebuild;
 mod status;
 mod topology;
 mod upgrade;
@@ -17,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::membership::{AddNode, FindMember};
 pub use self::node::{Clean, DescribeCleaners, Drain, Recover, TransferToPreferred};
+pub use self::rebuild::{Rebuild, RebuildPlan};
 pub(crate) use self::status::group_status;
 pub use self::status::{GroupStatus, ReplicaStatus};
 pub use self::topology::{ChangeTopology, DescribeBalance};
@@ -24,6 +26,7 @@ pub use self::upgrade::{DescribeLevels, Levels, NodeLevels, RaiseLevel};
 use crate::cluster::Shared;
 use crate::cluster::calls::{CallError, CallOptions, CallService, Calls};
 pub use crate::model::balancer::{AlertKind, BalanceAlert, BalanceReport, MoveStatus, NodeLoad, TopologyChange};
+pub use crate::model::rebuild::Survivor;
 use crate::raft::group::RaftGroup;
 use crate::util::thread_safe::ThreadSafe;
 
@@ -38,6 +41,9 @@ pub(crate) fn register(calls: &Calls) {
     calls.register::<DescribeCleaners>(&service);
     calls.register::<Clean>(&service);
     calls.register::<Recover>(&service);
+    calls.register::<Rebuild>(&service);
+    calls.register::<rebuild::survivor::Inspect>(&service);
+    calls.register::<rebuild::survivor::ForceMembership>(&service);
     calls.register::<upgrade::DescribeNodeLevels>(&service);
     calls.register::<DescribeLevels>(&service);
     calls.register::<RaiseLevel>(&service);

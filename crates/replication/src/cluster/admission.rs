@@ -131,7 +131,7 @@ async fn check_replaceable(
         None => Ok(()),
         Some((group, _)) => Err(AdmissionError::Unavailable(format!(
             "node {node} has lost its data directory, and broker group {group} has no leader to refill it from. Start the \
-             group's other replicas, or start node {node} on its previous directory"
+             group's other replicas, or start node {node} on its previous directory. If they are lost, run `duolog cluster recover`"
         ))),
     }
 }

@@ -22,7 +22,8 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(2);
 pub(crate) fn stop_if_departed(shared: &Shared, peer: &proto::ProbeReply) {
     let own = shared.identity.get();
     if let Some(reason) = client::removal(&own, peer) {
-        shared.is_removed.store(true, Ordering::Release);
+        // A lost node gets no time to redirect its clients, because it may have a quorum of its own.
+        shared.is_removed.store(!peer.lost.contains(&own.incarnation.0), Ordering::Release);
         shared.fail(reason);
     } else if peer.superseded.contains(&own.incarnation.0) {
         rollback::stop(shared, NodeId(peer.node_id));

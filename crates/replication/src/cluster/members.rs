@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use duolog_types::topology::{ReplicaId, Topology};
+use duolog_types::topology::{Departure, ReplicaId, Topology};
 use duolog_types::{BrokerGroupId, NodeId};
 use openraft::async_runtime::WatchReceiver;
 
@@ -26,6 +26,11 @@ impl Shared {
     pub(crate) fn known_member(&self, node: NodeId) -> Option<Member> {
         let stored = self.system().raft.server_metrics().borrow_watched().membership_config.clone();
         current(&self.topology(), stored.membership(), node)
+    }
+
+    /// Whether an operator has declared a data directory lost. A node that joined later knows that only from the topology.
+    pub(crate) fn is_fenced(&self, incarnation: &str) -> bool {
+        self.identity.is_fenced(incarnation) || self.topology().departed.get(incarnation) == Some(&Departure::Lost)
     }
 
     /// The groups that still count on a replica in an earlier data directory of this node.

@@ -309,9 +309,10 @@ impl Shared {
             None => self.members(),
         };
         let configured = self.options.nodes.iter().filter(|node| caller.is_none_or(|from| from.node_id == node.id.0));
+        let is_wanted = |name: &&String| incarnation.is_none_or(|own| own == name.as_str());
         let departed = |kind: Departure| -> Vec<String> {
             let of_kind = topology.departed.iter().filter(|(_, known)| **known == kind).map(|(name, _)| name);
-            of_kind.filter(|name| incarnation.is_none_or(|own| own == name.as_str())).cloned().collect()
+            of_kind.filter(is_wanted).cloned().collect()
         };
         proto::ProbeReply {
             cluster_name: file.cluster_name,
@@ -331,6 +332,7 @@ impl Shared {
             configured: configured.map(|node| codec::member_to_wire(node.id, node.member(String::new()))).collect(),
             removed: departed(Departure::Removed),
             superseded: departed(Departure::Superseded),
+            lost: file.fenced.into_iter().filter(|name| is_wanted(&name)).chain(departed(Departure::Lost)).collect(),
         }
     }
 

@@ -76,7 +76,9 @@ fn learner_change(
 ) -> Option<ChangeMembers<u64, Member>> {
     let mut replicas = topology.groups[&group].target().to_vec();
     if group.is_system() {
-        replicas.extend(topology.nodes.keys().filter_map(|node| topology.system_replica(*node)));
+        let current =
+            topology.nodes.iter().filter(|(_, node)| !topology.departed.contains_key(&node.member.incarnation));
+        replicas.extend(current.filter_map(|(node, _)| topology.system_replica(*node)));
     }
     replicas.retain(|replica| !topology.is_lost(group, *replica));
     let surplus: BTreeSet<u64> = membership.learner_ids().filter(|id| !replicas.contains(&ReplicaId(*id))).collect();

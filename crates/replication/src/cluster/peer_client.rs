@@ -80,6 +80,9 @@ impl Shared {
         }
         self.tls_mismatches.lock().remove(&address);
         let reply = reply.map_err(|status| format!("{host}:{grpc_port} is unreachable: {}", status.message()))?;
+        if self.is_fenced(&reply.incarnation) {
+            return Err(format!("{host}:{grpc_port} has a data directory that was declared lost"));
+        }
         decommission::stop_if_departed(self, &reply);
         if self.identity.get().cluster_id.as_ref() == Some(&reply.cluster_id) {
             self.accept_level(codec::level_from_wire(reply.stored_level))?;

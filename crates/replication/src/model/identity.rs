@@ -4,7 +4,7 @@
 //! ids, because it has lost acknowledged entries. An older copy of a directory has the same incarnation, and is
 //! recognized by its [generations](super::generations).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -50,6 +50,9 @@ pub struct NodeFile {
     /// The node that remembered more than this directory holds. The next start sets its contents aside.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) rollback_reported_by: Option<NodeId>,
+    /// The incarnations that an operator has declared lost. This node exchanges no vote or entry with them. Since level 2.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) fenced: BTreeSet<String>,
 }
 
 impl NodeFile {
@@ -81,6 +84,7 @@ impl NodeFile {
             history: History::default(),
             peers: BTreeMap::new(),
             rollback_reported_by: None,
+            fenced: BTreeSet::new(),
         }
     }
 
@@ -259,6 +263,18 @@ impl Identity {
         Ok(())
     }
 
+    /// Durably adds to [`NodeFile::fenced`]. Blocks.
+    pub(crate) fn fence(&self, incarnations: Vec<String>) -> io::Result<()> {
+        let _writing = self.writing.lock();
+        let mut file = self.get();
+        file.fenced.extend(incarnations);
+        self.save(file)
+    }
+
+    pub(crate) fn is_fenced(&self, incarnation: &str) -> bool {
+        self.file.read().fenced.contains(incarnation)
+    }
+
     /// The caller holds `writing`.
     fn save(&self, file: NodeFile) -> io::Result<()> {
         files::write_json(&self.path, &file)?;
@@ -326,7 +342,8 @@ impl Identity {
         put(FROM, &file.node_id.to_string());
         put(FROM_INCARNATION, &file.incarnation.0);
         put(TO, &to.to_string());
-        put(TO_INCARNATION, to_incarnation);
+        // No directory has this incarnation, so the target rejects the request.
+        put(TO_INCARNATION, if file.fenced.contains(to_incarnation) { "fenced" } else { to_incarnation });
         put(FROM_START, &self.start.to_string());
         if let Some(known) = self.peers.lock().get(to_incarnation) {
             put(TO_GENERATION, &known.to_string());

@@ -88,6 +88,10 @@ injected_bugs! {
     skipped_miss,
     /// A backup has some broker groups from a later instant than the others.
     uneven_cut,
+    /// A rebuild does not fence the lost nodes.
+    unfenced_rebuild,
+    /// A broker group is rebuilt from the survivor with the oldest log.
+    worst_survivor,
     /// The record locks of share groups expire after a quarter of their time.
     share_locks,
     /// Backups and collections do not wait for those of other nodes. This alone must do no harm.

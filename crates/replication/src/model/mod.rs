@@ -15,6 +15,7 @@ pub(crate) mod leader_table;
 pub(crate) mod lease;
 pub(crate) mod power_loss_guard;
 pub(crate) mod raft_times;
+pub(crate) mod rebuild;
 pub(crate) mod received_marks;
 pub(crate) mod replica_list;
 pub(crate) mod transfers;

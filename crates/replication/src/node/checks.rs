@@ -46,11 +46,20 @@ pub(super) fn verify_forwarder(shared: &Shared, metadata: &MetadataMap) -> Resul
         let reason = format!("node {} has joined again with another data directory", caller.node_id);
         return Err(Status::failed_precondition(reason));
     }
+    check_fence(shared, &caller)?;
     shared.accept_level(caller.level).map_err(Status::failed_precondition)?;
     if let Some(witness) = shared.identity.rollback_witness(&caller, metadata) {
         return Err(Status::failed_precondition(rollback::stop(shared, witness)));
     }
     Ok(caller)
+}
+
+/// Rejects a caller that an operator has declared lost.
+pub(super) fn check_fence(shared: &Shared, caller: &Caller) -> Result<(), Status> {
+    if shared.is_fenced(&caller.incarnation) {
+        return Err(Status::failed_precondition(format!("node {} was declared lost", caller.node_id)));
+    }
+    Ok(())
 }
 
 /// Rejects records that a full disk has no room for. The leader retries.

@@ -18,8 +18,9 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Status;
 use tonic::metadata::{AsciiMetadataKey, MetadataMap};
 
-use super::checks::{check_disk_space, find_replica, verify_caller};
+use super::checks::{check_disk_space, check_fence, find_replica, verify_caller};
 use crate::cluster::Shared;
+use crate::model::identity::Caller;
 use crate::model::type_config::{RaftVote, TypeConfig, has_records};
 use crate::raft::group::RaftGroup;
 use crate::transport::codec::proto::lane_response::Kind;
@@ -108,12 +109,16 @@ async fn open(
         }
     }
     let admit = || {
-        verify_caller(&shared, &identity)?;
-        hello.replica.map(|replica| find_replica(&shared, hello.group, replica)).transpose()
+        let caller = verify_caller(&shared, &identity)?;
+        hello
+            .replica
+            .map(|replica| find_replica(&shared, hello.group, replica))
+            .transpose()
+            .map(|group| (caller, group))
     };
     let id = BrokerGroupId(hello.group);
-    let group = match admit() {
-        Ok(group) => group,
+    let (caller, group) = match admit() {
+        Ok(admitted) => admitted,
         Err(status) => {
             end(lane, id.0, status.into()).await;
             return Ok(());
@@ -125,7 +130,7 @@ async fn open(
         let reason = match (lane.admit(), group) {
             (Err(error), _) => error.into(),
             (Ok(()), None) => serve_heartbeats(&shared, &identity, &mut lane).await.unwrap_err(),
-            (Ok(()), Some(group)) => serve_appends(&shared, &group, &mut lane).await.unwrap_err(),
+            (Ok(()), Some(group)) => serve_appends(&shared, &caller, &group, &mut lane).await.unwrap_err(),
         };
         end(lane, id.0, reason).await;
     };
@@ -160,7 +165,12 @@ fn reply(shared: &Shared, response: &AppendEntriesResponse<TypeConfig>) -> proto
 }
 
 /// Handles appends in order, and sends *received* marks as the log is written.
-async fn serve_appends(shared: &Shared, group: &RaftGroup, lane: &mut Lane) -> Result<Infallible, End> {
+async fn serve_appends(
+    shared: &Shared,
+    caller: &Caller,
+    group: &RaftGroup,
+    lane: &mut Lane,
+) -> Result<Infallible, End> {
     let mut in_flight = FuturesOrdered::new();
     let mut in_flight_bytes = 0;
     let mut written = group.progress.written.clone();
@@ -183,6 +193,8 @@ async fn serve_appends(shared: &Shared, group: &RaftGroup, lane: &mut Lane) -> R
             }
             event = lane.next(in_flight_bytes < IN_FLIGHT_BYTES_MAX) => {
                 let Event::Frame(proto::LaneRequest { append: Some(request) }, bodies) = event? else { continue };
+                // The lane of a paused leader may be older than the fence.
+                check_fence(shared, caller)?;
                 let bytes = bodies.len();
                 let request = codec::append_from_wire(request, bodies)?;
                 if request.entries.iter().any(has_records) {

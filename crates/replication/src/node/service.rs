@@ -327,6 +327,9 @@ impl proto::cluster_server::Cluster for ClusterService {
 
     async fn probe(&self, request: Request<proto::ProbeRequest>) -> Result<Response<proto::ProbeReply>, Status> {
         let request = request.into_inner();
+        if request.announced.as_ref().is_some_and(|peer| self.0.is_fenced(&peer.incarnation)) {
+            return Ok(Response::new(self.0.probe_reply(request.announced.as_ref())));
+        }
         if let (Some(peer), Some(directories)) = (&request.announced, &request.directories) {
             rollback::compare(&self.0, peer, directories);
         }

@@ -189,7 +189,8 @@ impl<'a> Sources<'a> {
         let replies =
             join_all(addresses.into_iter().map(|address| client::probe(dialer.open(address), Default::default())))
                 .await;
-        for reply in replies.into_iter().flatten() {
+        for reply in replies.into_iter().flatten().filter(|reply| !self.options.identity.is_fenced(&reply.incarnation))
+        {
             let own = self.options.identity.get();
             if let Some(reason) = client::removal(&own, &reply) {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
@@ -205,7 +206,8 @@ impl<'a> Sources<'a> {
             let members = reply.members.iter().filter(|member| member.node_id != own.node_id.0);
             for member in members.filter(|_| own.cluster_id.as_ref() == Some(&reply.cluster_id)) {
                 let known = self.nodes.entry(NodeId(member.node_id)).or_insert_with(|| member_from_wire(member));
-                if reply.superseded.contains(&known.incarnation) || reply.removed.contains(&known.incarnation) {
+                if [&reply.superseded, &reply.removed, &reply.lost].iter().any(|list| list.contains(&known.incarnation))
+                {
                     *known = member_from_wire(member);
                 }
             }

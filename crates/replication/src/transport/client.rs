@@ -96,8 +96,15 @@ pub(crate) async fn within<T, A, F: Future<Output = Result<Response<A>, Status>>
     reply.map_err(|_| Status::deadline_exceeded("timed out"))?.map(Response::into_inner)
 }
 
-/// Returns the fatal error message if a peer reports this node as removed.
+/// Returns the fatal error message if a peer reports this node as removed or lost.
 pub(crate) fn removal(own: &NodeFile, peer: &proto::ProbeReply) -> Option<String> {
+    if peer.lost.contains(&own.incarnation.0) {
+        return Some(format!(
+            "node {} was declared lost by `duolog cluster recover` (reported by node {}). Its data directory is fenced, and may \
+             hold records that the cluster lacks. To add the node again, start it with an empty data_dir",
+            own.node_id, peer.node_id,
+        ));
+    }
     peer.removed.contains(&own.incarnation.0).then(|| {
         format!(
             "node {} was removed from the cluster (reported by node {}). To add it again, start it with an empty data_dir",
