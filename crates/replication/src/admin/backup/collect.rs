@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use duolog_bucket::{Bucket, Objects};
 use duolog_types::bucket::{BackupSummary, ObjectRef};
 use duolog_types::topology::{BROKER_GROUPS_MAX, Member};
-use duolog_types::{BrokerGroupId, LogIndex, NodeId, TimestampMs};
+use duolog_types::{BrokerGroupId, LogIndex, NodeId, Term, TimestampMs};
 use futures_util::StreamExt;
 use futures_util::future::{join_all, try_join_all};
 use tokio::sync::mpsc;
@@ -140,7 +140,7 @@ impl Backup<'_> {
     fn base_of(&self, group: BrokerGroupId) -> Base {
         let Some(base) = self.base.as_ref().and_then(|base| base.group(group)) else { return Base::default() };
         let parts = base.state.iter().flat_map(|file| &file.parts).copied().collect();
-        Base { applied_next: base.index + 1, packs: base.packs.clone(), parts }
+        Base { term: Term(base.term), applied_next: base.index + 1, packs: base.packs.clone(), parts }
     }
 
     /// Prefers a replica that is in sync and does not move away. Among those it prefers the previous one, whose state files the bucket

@@ -23,6 +23,7 @@ use tonic::Status;
 use super::upload::{Uploader, Work, file_sizes};
 use super::{FilePart, GroupManifest, Pack, to_json};
 use crate::cluster::Shared;
+use crate::model::rebuild;
 use crate::model::watermarks::Mark;
 use crate::raft::group::RaftGroup;
 use crate::storage::copy::LiveBatches;
@@ -48,6 +49,8 @@ pub(super) struct Begin {
 /// What the bucket still has of the group's previous backup.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Base {
+    /// The term of its last entry.
+    pub(super) term: Term,
     /// It covers the entries below this index.
     pub(super) applied_next: u64,
     pub(super) packs: Vec<Pack>,
@@ -141,8 +144,13 @@ fn new_scratch(group: &RaftGroup) -> Scratch {
 }
 
 impl Source {
-    async fn run(mut self, base: Base, mut steps: Messages, end_step: impl Fn()) -> io::Result<Uploaded> {
+    async fn run(mut self, mut base: Base, mut steps: Messages, end_step: impl Fn()) -> io::Result<Uploaded> {
         let group = self.group.clone();
+        // A rebuild may have lost entries of the previous backup, and other entries then have their indexes.
+        let term = group.current_leadership().term;
+        if rebuild::is_between(base.term, term) {
+            base = Base::default();
+        }
         // An older state may point to batches that the reused packs lack.
         self.until_applied(base.applied_next).await?;
         self.uploader.reuse(&group.live_batches(), base.packs).await?;
@@ -165,6 +173,9 @@ impl Source {
             Some(last) => self.until_applied(last.0 + 1).await.map(|()| last.0 + 1)?,
             None => group.log().last().map_or(0, |(_, index)| index.0 + 1),
         };
+        if rebuild::is_between(term, group.current_leadership().term) {
+            return Err(io::Error::other("the broker group was rebuilt during the backup; retry"));
+        }
         let (paused, checkpoint) =
             paused.zip(checkpoint).ok_or_else(|| io::Error::other("the backup has skipped a step"))?;
         self.finish(checkpoint, log_end, paused, base.parts).await
