@@ -23,12 +23,13 @@ pub(super) struct HostedOffset {
 /// start or the end.
 fn check_catalog(service: &GroupCoordinator, tables: &dyn TableReader, group: &GroupId) -> ItemResult<()> {
     let (catalog, system) = (service.metadata.catalog(), service.replicas.system().tables());
-    for partition in reader::committed_offsets(tables, group).map_err(storage)?.into_keys() {
+    for (partition, committed) in reader::committed_offsets(tables, group).map_err(storage)? {
         let is_known = match catalog.by_id(partition.topic) {
             Some(topic) => (partition.partition as usize) < topic.row.partitions.len(),
             None => reader::deleted_topic(&*system, partition.topic).map_err(storage)?.is_some(),
         };
-        if !is_known {
+        // A rebuilt catalog may have lost the partition.
+        if !is_known && offset_truncation::later_rebuild(&*system, &committed).map_err(storage)?.is_none() {
             return Err(BrokerError::CoordinatorLoading);
         }
     }

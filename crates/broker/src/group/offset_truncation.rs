@@ -2,7 +2,8 @@
 //! records, and a consumer starting there would skip new ones. An offset is therefore compared with the partition
 //! leader's log before it is first returned in a partition term, and whenever it may be lost.
 //!
-//! Only leader epochs prove a loss: the commit names an epoch that has ended, and that epoch ends before the offset. Every other
+//! Only leader epochs prove a loss: the commit names an epoch that has ended, and that epoch ends before the offset. A commit without an
+//! epoch counts as one of the lost epochs if it is older than a rebuild of the partition's broker group. Every other
 //! offset is returned as it was committed, also one beyond the log end. The consumer then gets OFFSET_OUT_OF_RANGE, as in Kafka.
 
 use std::collections::{BTreeMap, HashMap};
@@ -155,6 +156,15 @@ fn ended_epoch(committed: &CommittedOffset, current: LeaderEpoch) -> Option<Lead
     committed.leader_epoch.filter(|epoch| *epoch < current && !committed.is_epoch_stale)
 }
 
+/// The epoch of the first rebuild of a broker group after a commit.
+pub(super) fn later_rebuild(
+    tables: &dyn TableReader,
+    committed: &CommittedOffset,
+) -> Result<Option<LeaderEpoch>, StateError> {
+    let later = reader::rebuilds(tables)?.into_iter().find(|rebuild| committed.commit_timestamp < rebuild.at);
+    Ok(later.map(|rebuild| rebuild.term.leader_epoch()))
+}
+
 /// The offset to truncate to, with the leader epoch of the preceding record; `None` if the offset is valid.
 fn beyond_end(
     tables: &dyn TableReader,
@@ -162,8 +172,12 @@ fn beyond_end(
     committed: &CommittedOffset,
     term: Term,
 ) -> Result<Option<(Offset, Option<LeaderEpoch>)>, StateError> {
-    // A group that does not know the partition yet has lost nothing of it.
-    let Some(log_end) = reader::log_end(tables, partition)? else { return Ok(None) };
+    // A group that does not know the partition yet has lost nothing of it, unless it was rebuilt without it.
+    let log_end = match reader::log_end(tables, partition)? {
+        Some(log_end) => log_end,
+        None if later_rebuild(tables, committed)?.is_some() => Offset(0),
+        None => return Ok(None),
+    };
     compare(tables, partition, committed, reader::CurrentEpoch { epoch: term.leader_epoch(), log_end })
 }
 
@@ -173,7 +187,8 @@ fn compare(
     committed: &CommittedOffset,
     current: reader::CurrentEpoch,
 ) -> Result<Option<(Offset, Option<LeaderEpoch>)>, StateError> {
-    let Some(epoch) = ended_epoch(committed, current.epoch) else { return Ok(None) };
+    let rebuild = later_rebuild(tables, committed)?;
+    let Some(epoch) = ended_epoch(committed, current.epoch).or(rebuild) else { return Ok(None) };
     let end = reader::epoch_end_offset(tables, partition, epoch, current)?.map(|end| end.end_offset);
     let Some(to) = end.filter(|end| *end < committed.offset) else { return Ok(None) };
     let before = if to > Offset(0) { reader::epoch_of(tables, partition, Offset(to.0 - 1))? } else { None };
@@ -200,7 +215,7 @@ async fn truncate_offset(
 
 #[cfg(test)]
 mod tests {
-    //! A partition with records 0 to 9 in term 1 and 10 to 14 in term 3.
+    //! A partition with records 0 to 9 in term 1 and 10 to 14 in term 3. Its broker group was rebuilt in between, at time 1.
 
     use duolog_record::BatchBuilder;
     use duolog_record::entry::{BatchMeta, EntryBuilder, EntryHeader};
@@ -239,6 +254,7 @@ mod tests {
         });
         let mut entries = vec![(Term(1), EntryKind::Command, upsert.encode(FeatureLevel::LATEST))];
         entries.extend(batch_of_term(1, 0, 10));
+        entries.push((Term(2), EntryKind::Command, Command::Rebuild(TimestampMs(1)).encode(FeatureLevel::LATEST)));
         entries.extend(batch_of_term(3, 10, 5));
         let log: Vec<_> = (0..)
             .map(LogIndex)
@@ -280,6 +296,18 @@ mod tests {
             assert_eq!(found, expected, "offset {offset}, epoch {epoch:?}");
             let elsewhere = TopicPartition { partition: 1, ..TP };
             assert_eq!(beyond_end(&tables, elsewhere, &committed, Term(4)).unwrap(), None);
+        }
+    }
+
+    #[test]
+    fn offset_from_before_a_rebuild_is_truncated_without_an_epoch() {
+        let (tables, unknown) = (tables(), TopicPartition { partition: 1, ..TP });
+        for (partition, offset, expected) in
+            [(TP, 10, None), (TP, 12, Some(10)), (TP, 99, Some(10)), (unknown, 3, Some(0))]
+        {
+            let committed = CommittedOffset::new(Offset(offset), String::new(), TimestampMs(0));
+            let found = beyond_end(&tables, partition, &committed, Term(4)).unwrap();
+            assert_eq!(found.map(|(to, _)| to.0), expected, "offset {offset}");
         }
     }
 
