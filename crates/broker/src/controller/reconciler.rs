@@ -10,8 +10,8 @@ use duolog_state::rows::TopicRow;
 use duolog_state::{StateError, TableReader, reader};
 use duolog_types::{BrokerGroupId, FeatureLevel, Term, limits};
 
-use crate::controller::Controller;
 use crate::controller::batch::CommandBatch;
+use crate::controller::{Controller, lost_changes};
 use crate::metadata::image::MetadataImage;
 use crate::replica::Replica;
 use crate::replica::catalog_journal::CatalogDelta;
@@ -128,6 +128,8 @@ pub(crate) async fn reconcile(controller: Controller, group: Arc<Replica>) {
         let before = complete.take().filter(|(known, _)| Some(*known) == term);
         if let Some(term) = term {
             let delta = before.and_then(|(_, before)| controller.metadata.delta(&before, &image));
+            // A rebuild of the catalog has no delta.
+            let is_repaired = delta.is_some() || lost_changes::repair(&controller, &group).await.is_ok();
             let changes = {
                 let system = controller.replicas.system().tables();
                 reader::feature_level(&*system).and_then(|level| Ok((level, missing(&image, &*system, &group, delta)?)))
@@ -136,7 +138,7 @@ pub(crate) async fn reconcile(controller: Controller, group: Arc<Replica>) {
                 Ok((level, commands)) => match propagate(&group, level, commands).await {
                     Ok(()) => {
                         controller.reconciled.raise(group.id(), image.version);
-                        complete = Some((term, image));
+                        complete = is_repaired.then_some((term, image));
                     }
                     Err(error) => {
                         tracing::debug!(broker_group = %group.id(), %error, "failed to propagate a catalog change; retrying");

@@ -7,7 +7,7 @@ use duolog_record::entry::MARKER_BATCH_BYTES;
 use duolog_state::command::{Command, TransactionCommand};
 use duolog_state::reader;
 use duolog_state::rows::{Participant, Participants};
-use duolog_types::{FlushPolicy, LeaderEpoch, TransactionMarker};
+use duolog_types::{FlushPolicy, LeaderEpoch, TopicPartition, TransactionMarker};
 use futures_util::future::{join, join_all};
 use tokio::time::{Instant, sleep};
 
@@ -56,11 +56,10 @@ pub(super) async fn send(
 /// partition of a deleted topic needs none. A full disk does not reject markers: they let consumers advance.
 pub(super) async fn append(service: &TransactionService, request: WriteMarkers) -> ItemResult<()> {
     let WriteMarkers { group, marker, coordinator_epoch, partitions } = request;
-    let (replica, catalog) = (service.replicas.get(group)?, service.metadata.catalog());
+    let replica = service.replicas.get(group)?;
     let mut responses = Vec::new();
     for partition in partitions {
-        let deletion = || reader::deleted_topic(&*service.replicas.system().tables(), partition.topic).map_err(storage);
-        if catalog.by_id(partition.topic).is_some() || deletion()?.is_none() {
+        if may_exist(service, partition).await? {
             let item = MarkerItem {
                 waiter: replica.inbox().waiter(),
                 partition,
@@ -82,4 +81,21 @@ pub(super) async fn append(service: &TransactionService, request: WriteMarkers) 
         reached.map_err(|_| replica.not_leader())?;
     }
     Ok(())
+}
+
+/// False if the partition's topic was deleted, or if a rebuild of the catalog has lost the partition.
+async fn may_exist(service: &TransactionService, partition: TopicPartition) -> ItemResult<bool> {
+    if service.metadata.locate_by_id(partition).is_ok() {
+        return Ok(true);
+    }
+    let system = service.replicas.system();
+    if reader::deleted_topic(&*system.tables(), partition.topic).map_err(storage)?.is_some() {
+        return Ok(false);
+    }
+    let is_rebuilt = !reader::rebuilds(&*system.tables()).map_err(storage)?.is_empty();
+    if !is_rebuilt || service.replicas.catch_up(&system, Instant::now() + CALL_TIMEOUT).await.is_none() {
+        return Ok(true);
+    }
+    let topic = reader::topic_by_id(&*system.tables(), partition.topic).map_err(storage)?;
+    Ok(topic.is_some_and(|topic| (partition.partition as usize) < topic.partitions.len()))
 }
