@@ -106,6 +106,7 @@ impl OpenReplica {
         groups.start_driver(&replica, config, group_requests);
         let driver = transaction::driver::run(transactions.clone(), Shard::of(replica.clone()), transaction_updates);
         tasks.spawn("transaction-coordinator", id, driver);
+        tasks.spawn("hanging-transactions", id, transaction::hanging::run(transactions.clone(), replica.clone()));
         tasks.spawn("queue-locks", id, locks::run(replica.clone(), lock_requests));
         tasks.spawn("share-timers", id, pop::share::run_timers(pop.clone(), replica.clone()));
         tasks.spawn("pop-offset-sync", id, pop::publish(pop.clone(), replica.clone(), groups.reset_applied.clone()));

@@ -205,6 +205,7 @@ impl Broker {
         leader_query::register::<ResetShares>(&partitions);
         leader_query::register::<FindLightCommits>(&partitions);
         leader_query::register::<FindTransaction>(&partitions);
+        leader_query::register::<transaction::hanging::ListParticipants>(&partitions);
         calls.register::<WaitReconciled>(&Arc::new(self.controller().clone()));
         self.groups().register_calls(&partitions);
         self.replication().serve_calls();

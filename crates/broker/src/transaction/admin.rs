@@ -11,9 +11,9 @@ use futures_util::future::{BoxFuture, try_join_all};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::calls::{self, CALL_TIMEOUT, WriteMarkers};
+use super::calls::{self, CALL_TIMEOUT};
 use super::shard::Shard;
-use super::{TransactionService, coordinator, markers};
+use super::{TransactionService, coordinator, hanging};
 use crate::api::{ItemResult, TopicRef, TransactionView, TransactionalProducer};
 use crate::error::BrokerError;
 use crate::partition::leader_query::{Leader, LeaderQuery, ask};
@@ -52,7 +52,7 @@ impl TransactionService {
     /// `InvalidProducerEpoch`; `TransactionError::InvalidState` if its commit is already decided.
     pub async fn abort_txn(&self, topic: TopicRef, partition: i32, producer: ProducerIdentity) -> ItemResult<()> {
         let reader = self.partitions.reader(&topic, partition)?;
-        let term = reader.check_leader().await?.term;
+        reader.check_leader().await?;
         let PartitionReader { replica, partition, .. } = reader;
         let deadline = Instant::now() + CALL_TIMEOUT;
         // An acknowledged batch may not be applied yet.
@@ -74,20 +74,8 @@ impl TransactionService {
                 return calls::update(self, id, TransactionAction::Abort(number)).await.map(drop);
             }
         }
-        let current = reader::producer(&*replica.tables(), partition, producer.id).map_err(storage)?;
-        if current.is_none_or(|current| current.transaction_start != stored.transaction_start) {
-            // It has ended in the meantime.
-            return Ok(());
-        }
-        // Only a backup without a pause leaves a transaction that no coordinator knows.
-        tracing::warn!(producer_id = producer.id.0, "aborting a transaction that has no coordinator");
-        let marker = TransactionMarker {
-            producer: ProducerIdentity { epoch: stored.epoch, ..producer },
-            number: TransactionNumber(stored.last_marker.map_or(0, |marker| marker.number.0) + 1),
-            outcome: TransactionOutcome::Abort,
-        };
-        let (group, partitions) = (replica.id(), vec![partition]);
-        markers::append(self, WriteMarkers { group, marker, coordinator_epoch: term.leader_epoch(), partitions }).await
+        // It has ended in the meantime, or it hangs.
+        hanging::check(self, &replica, None).await.map(drop).map_err(|_| BrokerError::CoordinatorNotAvailable)
     }
 
     /// Aborts the ongoing transaction of an id that this node coordinates, and fences its producer. It also succeeds if
@@ -136,7 +124,7 @@ async fn list(service: &TransactionService, shard: Shard) -> ItemResult<Vec<Tran
     Ok(rows(&shard.replica).await?.into_iter().map(|(id, row)| view(service, &shard, id, row)).collect())
 }
 
-async fn rows(replica: &Replica) -> ItemResult<Vec<(TransactionalId, TransactionRow)>> {
+pub(super) async fn rows(replica: &Replica) -> ItemResult<Vec<(TransactionalId, TransactionRow)>> {
     disk_read::cold(|| reader::transactions(&*replica.tables())).await.map_err(storage)
 }
 

@@ -20,6 +20,7 @@ pub(crate) mod admin;
 pub(crate) mod calls;
 pub(crate) mod coordinator;
 pub(crate) mod driver;
+pub(crate) mod hanging;
 mod markers;
 pub(crate) mod shard;
 pub(crate) mod writes;
