@@ -24,6 +24,7 @@
 //! | `GET /cluster/activity` | ?[`ActivityQuery`] | [`Activity`] |
 //! | `GET /cluster/state-hashes` | ?[`StateHashQuery`] | [`StateHashes`] |
 //! | `GET`, `POST /cluster/upgrade` | [`Upgrade`] | [`FeatureLevels`]; 409 if a node is too old, 503 if one is down |
+//! | `POST /cluster/recovery` | [`RecoverCluster`] | [`Recovery`]; 409 if a lost node responds, or a silent one is not named |
 //! | `GET /durability` | ?[`TopicFilter`] | [`DurabilityReport`] |
 //! | `GET /nodes/{node}/diagnostics` | | [`Diagnostics`] |
 //! | `GET /nodes/{node}/can-stop` | | [`StopCheck`] |

@@ -1,5 +1,7 @@
 //! Node administration: draining, cleaning and recovery.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -61,4 +63,49 @@ pub struct Cleaner {
     pub completed: u64,
     /// Why the last pass left a file, or which file is missing.
     pub problem: Option<String>,
+}
+
+/// Rebuilds the broker groups that have lost their quorum for good.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct RecoverCluster {
+    /// The nodes that are stopped for good, or whose disks are lost.
+    pub lost_nodes: Vec<u64>,
+    /// Without it, the request changes nothing.
+    pub accept_loss: bool,
+}
+
+/// The plan of a recovery. With `accept_loss`, it was carried out.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Recovery {
+    /// Whether a broker group has no quorum, or an earlier recovery was interrupted.
+    pub is_needed: bool,
+    /// The members that do not respond with their data.
+    pub lost_nodes: Vec<u64>,
+    /// Those of them that run with an empty disk. They are refilled, and the others are removed.
+    pub emptied_nodes: Vec<u64>,
+    /// The broker groups without a quorum.
+    pub broker_groups: Vec<LostQuorum>,
+}
+
+/// A broker group without a quorum. It loses what its best survivor lacks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct LostQuorum {
+    pub broker_group: u32,
+    /// Null if no replica with data is left. The group then starts empty.
+    pub survivor: Option<SurvivingReplica>,
+    /// Its partitions, by the topics that the caller may describe. A node that has restarted without a quorum may not know all.
+    pub partitions: BTreeMap<String, Vec<u32>>,
+}
+
+/// The replica with the newest log.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SurvivingReplica {
+    pub node_id: u64,
+    /// The index of its last log entry.
+    pub last_index: u64,
+    /// Whether it is the last leader that it knows.
+    pub was_leader: bool,
+    /// The time since it heard from another leader. Null if it has not since its node started.
+    pub leader_silence_ms: Option<u64>,
 }

@@ -52,7 +52,7 @@ pub enum ClusterCommand {
     Upgrade(upgrade::UpgradeCommand),
     /// Frees all reclaimable disk space now, and sorts the retained records by partition.
     Clean(clean::CleanCommand),
-    /// Releases the power-loss guard of a node that cannot catch up because the other nodes are permanently lost.
+    /// Recovers from permanently lost nodes: rebuilds the broker groups without a quorum, or releases a power-loss guard.
     Recover(recover::RecoverCommand),
 }
 

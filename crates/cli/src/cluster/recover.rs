@@ -1,7 +1,10 @@
 //! `duolog cluster recover`.
 
+use std::time::Duration;
+
 use clap::Args;
-use duolog_admin_api::Outcome;
+use duolog_admin_api::{LostQuorum, Outcome, RecoverCluster, Recovery};
+use duolog_types::list;
 use serde_json::json;
 
 use super::{CommonArgs, member};
@@ -9,16 +12,29 @@ use crate::connection::Retry;
 use crate::terminal::output::Out;
 use crate::terminal::run::confirm;
 
+/// Longer than the server's own limit.
+const REBUILD_LIMIT: Duration = Duration::from_secs(60);
+/// The text lists this many topics of a broker group.
+const TOPICS_SHOWN: usize = 20;
+
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  duolog cluster recover --id 1                  # dry run: reports the possible data loss
-  duolog cluster recover --id 1 --accept-loss    # confirms, then lets the node vote again")]
+  duolog cluster recover                             # dry run: the broker groups without a quorum, and the possible loss
+  duolog cluster recover --lost 3,4 --accept-loss    # confirms, then rebuilds them from their best survivors
+  duolog cluster recover --id 1                      # dry run for a node that is guarded after a power loss
+  duolog cluster recover --id 1 --accept-loss        # confirms, then lets that node vote again
+
+Start every node that still has its disk first, and make sure that the lost ones are stopped. Their data directories can
+never rejoin. If the command is interrupted, repeat it.")]
 pub struct RecoverCommand {
     #[command(flatten)]
     common: CommonArgs,
-    /// Id of the guarded node.
-    #[arg(long)]
-    id: u64,
+    /// Ids of the nodes that are stopped for good, or whose disks are lost.
+    #[arg(long, value_delimiter = ',', value_name = "IDS")]
+    lost: Vec<u64>,
+    /// Only release the power-loss guard of this node.
+    #[arg(long, conflicts_with = "lost")]
+    id: Option<u64>,
     /// Accept the reported data loss.
     #[arg(long)]
     accept_loss: bool,
@@ -28,7 +44,78 @@ pub struct RecoverCommand {
 }
 
 pub async fn run(command: RecoverCommand) -> anyhow::Result<()> {
-    let RecoverCommand { common, id, accept_loss, yes } = command;
+    match command.id {
+        Some(id) => release_guard(command, id).await,
+        None => rebuild(command).await,
+    }
+}
+
+async fn rebuild(RecoverCommand { common, lost, accept_loss, yes, .. }: RecoverCommand) -> anyhow::Result<()> {
+    let (api, output) = (common.connection.api().await?, common.output);
+    let api = api.with(api.limit().max(REBUILD_LIMIT), Retry::Never);
+    let request = RecoverCluster { lost_nodes: lost, accept_loss: false };
+    let plan: Recovery = api.post("/cluster/recovery", &request).await?;
+    if !plan.is_needed {
+        let hint = if plan.lost_nodes.is_empty() { "" } else { ". `duolog cluster remove-node` removes a lost node" };
+        return output.print(&plan, &format!("every broker group has a quorum: nothing to recover{hint}"));
+    }
+    if !accept_loss {
+        let ids = list(&plan.lost_nodes).replace(' ', "");
+        let lost = if plan.lost_nodes.is_empty() { String::new() } else { format!(" --lost {ids}") };
+        let next = format!(
+            "To accept this loss, make sure that no lost disk is in use, and run: duolog cluster recover{lost} --accept-loss"
+        );
+        return output.print(&plan, &format!("{}\n\nNothing was changed. {next}", describe(&plan)));
+    }
+    crate::note!("{}\n\n", describe(&plan));
+    if !yes {
+        let prompt = "this permanently accepts the loss above. A lost node that still runs on its disk would serve clients \
+            as a second cluster. Confirm that these nodes are stopped";
+        confirm(prompt, "stopped")?;
+    }
+    let done: Recovery = api.post("/cluster/recovery", &RecoverCluster { accept_loss, ..request }).await?;
+    let line = format!(
+        "done: rebuilt broker groups {}. They tolerate no failure until they have new replicas: see `duolog cluster balancer status`. \
+         Restart the clients of their topics",
+        list(done.broker_groups.iter().map(|group| group.broker_group))
+    );
+    output.print(&done, &line)
+}
+
+fn describe(plan: &Recovery) -> String {
+    let nodes = plan.lost_nodes.iter().map(|id| match plan.emptied_nodes.contains(id) {
+        true => format!("node {id} has an empty disk: its former disk is fenced, and the node is refilled"),
+        false => format!("node {id} does not respond: its disk is fenced, and the node is removed"),
+    });
+    Vec::from_iter(nodes.chain(plan.broker_groups.iter().map(describe_group))).join("\n")
+}
+
+fn describe_group(LostQuorum { broker_group, survivor, partitions }: &LostQuorum) -> String {
+    let (source, extent) = match survivor {
+        None => ("has NO SURVIVOR, and starts empty. Only a backup has its data".to_owned(), "lost: all"),
+        Some(best) => {
+            let contact = match best.leader_silence_ms {
+                _ if best.was_leader => "was its last known leader".to_owned(),
+                Some(ms) => format!("last heard from its leader {} s ago", ms / 1_000),
+                None => "has not heard from a leader since it started".to_owned(),
+            };
+            let (node, index) = (best.node_id, best.last_index);
+            (format!("continues after log index {index} of node {node}, which {contact}"), "may be lost: later")
+        }
+    };
+    if *broker_group == 0 {
+        let loss = "changes of users, ACLs, quotas and configs, and later topics with their records";
+        return format!("broker group 0 (the catalog) {source}\n  {extent} {loss}");
+    }
+    let shown = partitions.iter().take(TOPICS_SHOWN).map(|(topic, ids)| format!("{topic} [{}]", list(ids)));
+    let more = (partitions.len() > TOPICS_SHOWN).then(|| "and more (--output json lists all)".to_owned());
+    format!(
+        "broker group {broker_group} {source}\n  {extent} records, offset commits and transactions of this group\n  known partitions: {}",
+        list(shown.chain(more))
+    )
+}
+
+async fn release_guard(RecoverCommand { common, accept_loss, yes, .. }: RecoverCommand, id: u64) -> anyhow::Result<()> {
     let ((api, cluster), output) = (common.connect().await?, common.output);
     member(&cluster, id)?;
     let (api, path) = (api.with(api.limit(), Retry::Never), format!("/nodes/{id}/recovery"));

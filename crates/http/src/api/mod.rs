@@ -9,6 +9,7 @@ mod diagnostics;
 mod durability;
 mod nodes;
 mod quotas;
+mod recovery;
 mod session;
 mod transactions;
 mod upgrade;
@@ -25,6 +26,7 @@ pub(super) fn add(routes: &mut Routes) {
     cluster::add(routes);
     nodes::add(routes);
     balancer::add(routes);
+    recovery::add(routes);
     upgrade::add(routes);
     backups::add(routes);
     diagnostics::add(routes);
