@@ -27,6 +27,7 @@ mod http_data;
 mod identity;
 mod kafka_transactions;
 mod login;
+mod lost_quorum;
 mod membership;
 mod metrics;
 mod missing_files;

@@ -26,13 +26,13 @@ fn command_at(cluster: &Cluster, node: u64, arguments: &[&str]) -> (bool, String
 }
 
 #[track_caller]
-fn succeeds(cluster: &Cluster, arguments: &[&str], message: &str) {
+pub fn succeeds(cluster: &Cluster, arguments: &[&str], message: &str) {
     let (done, text) = command(cluster, arguments);
     assert!(done && text.contains(message), "{arguments:?}: {text}");
 }
 
 #[track_caller]
-fn is_rejected(cluster: &Cluster, arguments: &[&str], message: &str) {
+pub fn is_rejected(cluster: &Cluster, arguments: &[&str], message: &str) {
     let (done, text) = command(cluster, arguments);
     assert!(!done && text.contains(message), "{arguments:?}: {text}");
 }
