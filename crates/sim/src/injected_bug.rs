@@ -126,7 +126,8 @@ impl InjectedBug {
                 | Self::EndlessCancellation
                 | Self::RestlessBalancer
         );
-        needs_moves.then_some(Theme::Scale)
+        let needs_rebuild = matches!(self, Self::UnfencedRebuild | Self::WorstSurvivor);
+        needs_moves.then_some(Theme::Scale).or(needs_rebuild.then_some(Theme::LostQuorum))
     }
 
     /// The workload without which the bug has no effect.

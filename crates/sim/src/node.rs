@@ -122,6 +122,8 @@ pub enum End {
 
 /// Part of the exit reason of a removed node.
 pub const REMOVED: &str = "was removed from the cluster";
+/// The same for a node that was lost before a rebuild.
+pub const FENCED: &str = "was declared lost";
 
 /// The faults for which a node may exit.
 #[derive(Debug, Clone, Copy, Default)]

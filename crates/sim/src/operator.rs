@@ -37,6 +37,8 @@ pub enum Command {
     AwaitReplaced(u32),
     /// Sets the number of broker groups.
     SetGroups(u32),
+    /// Sets the replication factor.
+    SetReplicationFactor(u32),
     /// Moves a random broker group to random nodes, and cancels that.
     CancelMove,
     /// Raises the feature level to that of the rehearsal.
@@ -105,6 +107,7 @@ impl Operator {
                 require(replicas.all(|replica| replica.node() != node_id(node)))
             }
             Command::SetGroups(count) => self.change(TopologyChange::SetBrokerGroups(count)).await,
+            Command::SetReplicationFactor(factor) => self.change(TopologyChange::SetReplicationFactor(factor)).await,
             Command::CancelMove => self.cancel_move(&topology).await,
             Command::RaiseLevel => {
                 let request = RaiseLevel { level: Some(FeatureLevel::REHEARSAL), dry_run: false };

@@ -7,6 +7,7 @@ use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use duolog_broker::{StateReader, StateStore, StoredTables};
 use duolog_replication::{Mark, StateFiles};
@@ -103,6 +104,9 @@ pub fn forget_states() {
     STATES.lock().clear();
 }
 
+/// Whether two histories of the cluster exist at the same time, so that states cannot be compared.
+pub static HAS_FORKED: AtomicBool = AtomicBool::new(false);
+
 /// The tables of one replica.
 #[derive(Clone)]
 pub struct SimTables {
@@ -145,7 +149,7 @@ impl SimTables {
     /// Checks that all replicas have the same state at the same log index.
     fn compare(&self) -> Result<(), StateError> {
         let index = reader::applied(&self.tables)?.map_or(0, |applied| applied.index.0);
-        if index > 0 && index.is_multiple_of(COMPARED_EVERY) {
+        if index > 0 && index.is_multiple_of(COMPARED_EVERY) && !HAS_FORKED.load(Ordering::Relaxed) {
             let hash = state_hash(&self.tables)?;
             let known = *STATES.lock().entry((self.group, index)).or_insert(hash);
             assert_eq!(hash, known, "the state of broker group {} at log index {index} differs", self.group);

@@ -22,6 +22,8 @@ pub enum Theme {
     Scale,
     /// Like `modes`, while the cluster grows to 30 nodes in three racks. Its control traffic is measured. No seed has it by default.
     Large,
+    /// The majority of a broker group is lost, the operator rebuilds it, and the lost nodes return. It has its own clients.
+    LostQuorum,
 }
 
 impl Theme {
@@ -29,6 +31,7 @@ impl Theme {
     pub fn of(seed: u64) -> Self {
         match Random::new(!seed).below(4) {
             _ if seed.is_multiple_of(SCALE_EVERY) => Self::Scale,
+            _ if matches!(seed % SCALE_EVERY, 9 | 17) => Self::LostQuorum,
             0 => Self::Deletions,
             1 => Self::Power,
             _ => Self::Modes,
@@ -38,7 +41,7 @@ impl Theme {
     /// The most nodes of a run, removed ones included.
     pub fn nodes_max(self) -> u32 {
         match self {
-            Self::Modes | Self::Deletions | Self::Power => 6,
+            Self::Modes | Self::Deletions | Self::Power | Self::LostQuorum => 6,
             Self::Scale => 7,
             Self::Large => 30,
         }
@@ -48,7 +51,7 @@ impl Theme {
     pub fn broker_groups(self) -> u32 {
         match self {
             Self::Modes | Self::Deletions | Self::Power => 3,
-            Self::Scale => 4,
+            Self::Scale | Self::LostQuorum => 4,
             Self::Large => 31,
         }
     }
@@ -65,7 +68,7 @@ impl Theme {
                 Self::Modes | Self::Scale | Self::Large => (replication, flush),
                 // Consumed records are deleted, so they must not be lost and rewritten.
                 Self::Deletions => (Sync::Sync, flush),
-                Self::Power => (Sync::Sync, Sync::Sync),
+                Self::Power | Self::LostQuorum => (Sync::Sync, Sync::Sync),
             };
             Topic {
                 name: format!("{number}-{}-{}", replication.as_str(), flush.as_str()),

@@ -20,6 +20,7 @@ mod final_read;
 mod groups;
 mod lite;
 mod log_files;
+pub mod lost_quorum;
 mod messages;
 mod producers;
 mod replay;

@@ -98,7 +98,7 @@ pub fn run(plan: Plan, home: &Path) -> Outcome {
     let Plan { theme, profile, bug, .. } = plan;
     let has_racks = theme == Theme::Large || theme == Theme::Scale && random.one_in(2);
     let auto_join = theme == Theme::Large || random.one_in(2);
-    let bucket = BucketSetup::choose(&mut random, bug).filter(|_| theme != Theme::Large);
+    let bucket = BucketSetup::choose(&mut random, bug).filter(|_| !matches!(theme, Theme::Large | Theme::LostQuorum));
     let store = Arc::new(Mutex::new(SimBucket::new(random.fork())));
     let setup = Setup { broker_groups: theme.broker_groups(), has_racks, auto_join, bucket, profile, bug };
     let nodes: Vec<Arc<SimNode>> = (0..theme.nodes_max())
@@ -162,7 +162,11 @@ pub fn run(plan: Plan, home: &Path) -> Outcome {
         load_begin_ms: load.0,
         load_end_ms: load.1.max(load.0 + 1),
     };
-    let (topics, message_topics) = (cluster.topics.to_vec(), cluster.message_topics.to_vec());
+    // The clients of a lost quorum check their own results. The history then has only the events of the nodes.
+    let (topics, message_topics) = match theme {
+        Theme::LostQuorum => Default::default(),
+        _ => (cluster.topics.to_vec(), cluster.message_topics.to_vec()),
+    };
     let history = History { run, topics, message_topics, events: recorder.take() };
     let mut findings = check::check(&history);
     // Without the final read, every record would count as lost.
@@ -216,6 +220,9 @@ impl World {
             Ok(())
         });
         self.steps(|_| !is_created.get())?;
+        if self.theme == Theme::LostQuorum {
+            return self.lose_quorum();
+        }
         self.load.0 = self.now_ms();
         let (clients, random) = (self.clients.clone(), self.random.fork());
         self.sim.client(CLIENT, workload::run(clients, random));

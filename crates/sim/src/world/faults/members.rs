@@ -35,6 +35,7 @@ enum Change {
     /// A node is lost for good. It is removed after the balancer has replaced its replicas.
     Lose,
     AddGroup,
+    FiveReplicas,
     CancelMove,
     EmptyDisk,
     CopyDisk,
@@ -103,6 +104,10 @@ impl World {
                 self.members.planned = planned.into();
             }
             Theme::Large => self.members.planned.push_back(Join(self.node_count() - NODES)),
+            Theme::LostQuorum => {
+                let variants: [&[Change]; 3] = [&[], &[Join(3)], &[Join(2), FiveReplicas]];
+                self.members.planned.extend(variants[self.random.below(3) as usize]);
+            }
             Theme::Modes | Theme::Deletions | Theme::Power => {}
         }
     }
@@ -168,6 +173,7 @@ impl World {
                 self.count("fault: added broker group");
                 commands.push(Command::SetGroups(self.group_count() + 1));
             }
+            Change::FiveReplicas => commands.push(Command::SetReplicationFactor(5)),
             Change::CancelMove => {
                 self.count("fault: cancelled move");
                 commands.push(Command::CancelMove);

@@ -6,6 +6,7 @@ mod clock;
 mod disk;
 mod drain;
 mod lost_disks;
+mod lost_quorum;
 mod members;
 mod network;
 mod nodes;

@@ -7,7 +7,7 @@ use duolog_checker::history::{Event, Fault};
 use duolog_types::{BrokerGroupId, NodeId};
 
 use super::{Ending, World};
-use crate::node::{Crash, MembershipStatus, REMOVED, SimNode, host};
+use crate::node::{Crash, FENCED, MembershipStatus, REMOVED, SimNode, host};
 use crate::process::Process;
 use crate::theme::Theme;
 
@@ -97,7 +97,7 @@ impl World {
         self.record_end(node);
     }
 
-    fn power_on(&mut self, node: u32) {
+    pub(super) fn power_on(&mut self, node: u32) {
         self.node(node).renew_machine();
         self.sim.bounce(host(node));
         self.start_process(node);
@@ -159,6 +159,7 @@ impl World {
 
     /// Handles nodes that have exited on their own.
     pub fn handle_exits(&mut self) {
+        let departure = if self.theme == Theme::LostQuorum { FENCED } else { REMOVED };
         for node in 0..self.node_count() {
             let Some(end) = self.node(node).take_end() else { continue };
             self.log_fault(&format!("node {node} exited: {end:?}"));
@@ -168,7 +169,7 @@ impl World {
                     let time = self.random.ms(DOWN_MS);
                     self.end_after(time, Ending::Start(node));
                 }
-                crate::node::End::Failed { reason, .. } if self.is_leaving(node) && reason.contains(REMOVED) => {
+                crate::node::End::Failed { reason, .. } if self.is_leaving(node) && reason.contains(departure) => {
                     self.take_down(node, Crash::Kill);
                     self.node(node).set_membership(MembershipStatus::Gone);
                 }
