@@ -28,7 +28,7 @@ pub struct BackupList {
     pub backups: Vec<Backup>,
 }
 
-/// A complete backup.
+/// A backup whose upload has ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Backup {
     /// Unique in the bucket.
@@ -47,6 +47,10 @@ pub struct Backup {
     pub tiered_bytes: u64,
     /// Whether it was written without a quorum.
     pub with_uncommitted: bool,
+    /// The broker groups that it lacks. With any, it is partial, and a restore must accept the loss.
+    pub missing_broker_groups: Vec<u32>,
+    /// Whether the cluster has taken it over from another writer of the bucket. It then never expires.
+    pub adopted: bool,
     /// What it lacks.
     pub warnings: Vec<String>,
 }

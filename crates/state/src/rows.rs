@@ -6,7 +6,6 @@ use std::ops::Range;
 use duolog_record::BatchFilter;
 use duolog_record::consumer_group::{ConsumerGroupHeader, ConsumerMember};
 use duolog_record::group::{CommittedOffset, GroupMetadata};
-use duolog_types::bucket::BucketState;
 use duolog_types::topology::Topology;
 use duolog_types::{
     Acl, BrokerGroupId, ClientQuotas, Durability, FeatureLevel, GroupConfig, LogIndex, Offset, ProducerEpoch, Term,
@@ -16,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::versioned;
 
+mod bucket;
 mod check_back;
 mod compaction;
 mod deferred;
@@ -23,6 +23,7 @@ mod light;
 mod tiering;
 mod transactions;
 
+pub use bucket::BucketStateV1;
 pub use check_back::{CheckBackCounts, ExpiringIdRow, PreparedIdRow};
 pub use compaction::{CompactionRow, Horizon, RewrittenRow};
 pub use deferred::{DeferredRow, DeferredState, ReferenceRow, TimerRow};
@@ -483,7 +484,6 @@ versioned!(
     CatalogUser,
     AclRow,
     Topology,
-    BucketState,
     PopCursorRow,
     DeliveryRow,
     LockRow,

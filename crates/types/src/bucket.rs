@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{FeatureLevel, TimestampMs};
+use crate::{BrokerGroupId, FeatureLevel, TimestampMs};
 
 /// The name of a data object. Each upload attempt has its own, so an object is written once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -48,7 +48,7 @@ pub struct ObjectRef {
     pub checksum: u32,
 }
 
-/// A complete backup.
+/// A backup whose upload has ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupSummary {
     /// Unique in the bucket: the UTC time and a random suffix, such as `20261230-071500-3fa9c1`.
@@ -73,6 +73,20 @@ pub struct BackupSummary {
     pub warnings: Vec<String>,
     /// The level that a build needs to read it.
     pub feature_level: FeatureLevel,
+    /// The broker groups that it lacks, ascending. The catalog stores them from level 2 on.
+    #[serde(default)]
+    pub missing_groups: Vec<BrokerGroupId>,
+    /// Whether another writer has left it (ADR 0075). It never expires, and no backup builds on it. Since level 2.
+    #[serde(default)]
+    pub is_adopted: bool,
+}
+
+impl BackupSummary {
+    /// Whether it lacks a broker group.
+    #[must_use]
+    pub fn is_partial(&self) -> bool {
+        !self.missing_groups.is_empty()
+    }
 }
 
 /// When the cluster writes backups, and how long it keeps them. The newest backup never expires.
@@ -99,4 +113,11 @@ pub struct BucketState {
     pub policy: BackupPolicy,
     /// The retained backups, oldest first.
     pub backups: Vec<BackupSummary>,
+}
+
+impl BucketState {
+    /// The retained backups that were not adopted, oldest first.
+    pub fn own_backups(&self) -> impl DoubleEndedIterator<Item = &BackupSummary> {
+        self.backups.iter().filter(|backup| !backup.is_adopted)
+    }
 }

@@ -193,6 +193,8 @@ mod tests {
             tiered_bytes: 0,
             with_uncommitted: false,
             warnings: Vec::new(),
+            missing_groups: Vec::new(),
+            is_adopted: false,
         })
     }
 

@@ -165,6 +165,8 @@ pub fn describe_backup(summary: &BackupSummary) -> Backup {
         uploaded_bytes: summary.uploaded_bytes,
         tiered_bytes: summary.tiered_bytes,
         with_uncommitted: summary.with_uncommitted,
+        missing_broker_groups: summary.missing_groups.iter().map(|group| group.0).collect(),
+        adopted: summary.is_adopted,
         warnings: summary.warnings.clone(),
     }
 }

@@ -228,7 +228,7 @@ impl Restore<'_> {
         let next = ProducerId(i64::try_from(self.plan.planned_at_ms).unwrap_or(i64::MAX / 2));
         Ok([
             CatalogCommand::PutTopology(Box::new(topology)),
-            CatalogCommand::PutBucketState(Box::new(bucket)),
+            CatalogCommand::put_bucket_state(bucket, self.plan.feature_level),
             CatalogCommand::SkipProducerIds { next },
         ])
     }

@@ -48,6 +48,7 @@ pub(super) fn apply(context: &mut Context<'_>, command: CatalogCommand) -> Resul
         CatalogCommand::AddAcls(acls) => access::add_acls(context, acls),
         CatalogCommand::DeleteAcls(acls) => access::delete_acls(context, &acls),
         CatalogCommand::PutTopology(topology) => put_topology(context, &topology),
+        CatalogCommand::PutBucketStateV1(state) => put_bucket_state(context, &(*state).into()),
         CatalogCommand::PutBucketState(state) => put_bucket_state(context, &state),
         CatalogCommand::SkipProducerIds { next } => {
             let next = reader::next_producer_id(&context.tables)?.max(u64::try_from(next.0).unwrap_or(0));

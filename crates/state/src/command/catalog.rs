@@ -4,10 +4,12 @@ use duolog_record::group::GroupId;
 use duolog_types::bucket::BucketState;
 use duolog_types::topology::Topology;
 use duolog_types::{
-    Acl, BrokerGroupId, GroupConfig, NodeId, ProducerId, QuotaChange, QuotaEntity, TimestampMs, TopicConfig, TopicId,
-    User,
+    Acl, BrokerGroupId, FeatureLevel, GroupConfig, NodeId, ProducerId, QuotaChange, QuotaEntity, TimestampMs,
+    TopicConfig, TopicId, User,
 };
 use serde::{Deserialize, Serialize};
+
+use crate::rows::BucketStateV1;
 
 /// A catalog change. Each successful one increments the catalog version, except those for producer ids, which no node
 /// tracks.
@@ -126,6 +128,19 @@ pub enum CatalogCommand {
         /// The topic version that the decision is based on.
         expected_version: u64,
     },
+    /// [`Self::PutBucketState`] at level 1.
+    PutBucketStateV1(Box<BucketStateV1>),
     /// Replaces the row about the bucket, if the new one has the next version. The catalog version stays.
     PutBucketState(Box<BucketState>),
+}
+
+impl CatalogCommand {
+    /// [`Self::PutBucketState`] in the form that a level has.
+    #[must_use]
+    pub fn put_bucket_state(state: BucketState, level: FeatureLevel) -> Self {
+        match level {
+            FeatureLevel::FIRST => Self::PutBucketStateV1(Box::new(state.into())),
+            _ => Self::PutBucketState(Box::new(state)),
+        }
+    }
 }

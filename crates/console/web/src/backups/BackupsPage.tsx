@@ -103,7 +103,16 @@ function ScheduleFigures({ status }: { status: BucketStatus }) {
 }
 
 const BACKUP_COLUMNS: Column<Backup>[] = [
-  { title: "Backup", sort: (row) => row.id, cell: (row) => <code>{row.id}</code> },
+  {
+    title: "Backup",
+    sort: (row) => row.id,
+    cell: (row) => (
+      <>
+        <code>{row.id}</code> {row.missing_broker_groups.length > 0 && <Badge tone="bad">Partial</Badge>}{" "}
+        {row.adopted && <Badge tone="info">Adopted</Badge>}
+      </>
+    ),
+  },
   { title: "Taken", kind: "wrap", cell: (row) => [dateTime(row.taken_at_ms), ...row.warnings.map(sentence)].join(" ") },
   numberColumn("Size", (row) => row.size_bytes, bytes),
   numberColumn("New", (row) => row.uploaded_bytes, bytes),

@@ -240,6 +240,8 @@ impl Backup<'_> {
             tiered_bytes: size_bytes(&manifest.tiered()),
             with_uncommitted: self.with_uncommitted,
             warnings,
+            missing_groups: manifest.missing_groups(),
+            is_adopted: false,
         }
     }
 }

@@ -30,7 +30,7 @@ pub struct Manifest {
     pub cluster_id: String,
     /// The number of broker groups in the catalog.
     pub broker_groups: u32,
-    /// Ascending. A broker group that had lost all its replicas is absent.
+    /// Ascending. A broker group without a quorum or without a replica is absent.
     pub groups: Vec<GroupManifest>,
 }
 
@@ -106,6 +106,12 @@ impl Manifest {
     #[must_use]
     pub fn group(&self, id: BrokerGroupId) -> Option<&GroupManifest> {
         self.groups.iter().find(|group| group.broker_group == id)
+    }
+
+    /// The broker groups that the backup lacks, ascending.
+    #[must_use]
+    pub fn missing_groups(&self) -> Vec<BrokerGroupId> {
+        (0..self.broker_groups).map(BrokerGroupId).filter(|id| self.group(*id).is_none()).collect()
     }
 
     /// Every object that it names, once. [`BackupSummary::manifest`] is not among them.

@@ -165,10 +165,15 @@ pub fn bucket(script: &mut Script) {
         tiered_bytes: 24,
         with_uncommitted: true,
         warnings: vec!["warning".into()],
+        missing_groups: vec![BrokerGroupId(28)],
+        is_adopted: true,
     };
     let policy = BackupPolicy { interval_ms: Some(25), keep_count: Some(26), keep_ms: Some(27) };
     let state = BucketState { version: 1, epoch: 2, marker: Some(OBJECT), policy, backups: vec![backup] };
-    script.command(Command::Catalog(Catalog::PutBucketState(Box::new(state))));
+    script.command(Command::Catalog(Catalog::put_bucket_state(state.clone(), FeatureLevel::FIRST)));
+    if script.level >= FeatureLevel::SECOND {
+        script.command(Command::Catalog(Catalog::put_bucket_state(BucketState { version: 2, ..state }, script.level)));
+    }
 }
 
 pub fn rebuild(script: &mut Script) {
