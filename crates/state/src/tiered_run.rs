@@ -190,7 +190,7 @@ fn decode_index(run: &RunRow, bytes: &[u8]) -> Result<Vec<(Batch, u32)>, String>
         next = batch.end_offset();
         rows.push((batch, checks));
     }
-    if next != run.end_offset {
+    if next < run.end_offset {
         return Err(format!("the run at byte {} ends at offset {next}, expected {}", run.start, run.end_offset));
     }
     Ok(rows)

@@ -3,6 +3,7 @@
 //! Invariants: a partition's runs cover the offsets from its log start to its remote end, without a gap or an overlap. The
 //! local start exceeds the log start only within them. Only a tiered topic has runs.
 
+use duolog_types::bucket::ObjectId;
 use duolog_types::{Offset, TopicPartition};
 
 use super::context::Context;
@@ -22,6 +23,7 @@ pub(super) fn apply(context: &mut Context<'_>, command: TierCommand) -> Result<R
         }
         TierCommand::CommitUpload { runs } => commit_upload(context, &runs),
         TierCommand::AdvanceLocalStart { partition, offset } => advance_local_start(context, partition, offset),
+        TierCommand::ReplaceRuns { lost, runs } => replace_runs(context, lost, &runs),
     }
 }
 
@@ -39,6 +41,30 @@ fn commit_upload(context: &mut Context<'_>, runs: &[(TopicPartition, RunRow)]) -
             context.put(TableId::Topics, keys::topic_partition(tp), &row);
             response = Response::Ok;
         }
+    }
+    Ok(response)
+}
+
+/// ```text
+///                  local start
+///  before   [── lost ───│────────────)
+///  after    [── lost ──)[─── new ────)
+/// ```
+fn replace_runs(
+    context: &mut Context<'_>,
+    lost: ObjectId,
+    runs: &[(TopicPartition, RunRow)],
+) -> Result<Response, StateError> {
+    let (epoch, mut response) = (reader::bucket_epoch(&context.tables)?, Response::Unchanged);
+    for &(tp, run) in runs.iter().filter(|(_, run)| !run.object.id.is_fenced(epoch)) {
+        let old = reader::find_run(&context.tables, tp, run.base_offset)?;
+        let Some(old) = old.filter(|old| old.object.id == lost && old.end_offset == run.end_offset) else { continue };
+        if old.base_offset.max(reader::log_start(&context.tables, tp)?) < run.base_offset {
+            let rest = RunRow { end_offset: run.base_offset, ..old };
+            context.put(TableId::TieredRuns, keys::tiered_run(tp, rest.end_offset.plus(-1)), &rest);
+        }
+        context.put(TableId::TieredRuns, keys::tiered_run(tp, run.end_offset.plus(-1)), &run);
+        response = Response::Ok;
     }
     Ok(response)
 }

@@ -1,5 +1,6 @@
 //! Commands of tiered storage (ADR 0066).
 
+use duolog_types::bucket::ObjectId;
 use duolog_types::{Offset, TopicPartition};
 use serde::{Deserialize, Serialize};
 
@@ -27,5 +28,15 @@ pub enum TierCommand {
         partition: TopicPartition,
         /// The batch that holds this offset is the first that stays local.
         offset: Offset,
+    },
+    /// Moves the local batches of a lost object's runs to a new object (ADR 0075). Since level 2. The response is `Unchanged`
+    /// if all runs are skipped.
+    ///
+    /// A run is skipped if its object is fenced, or if it is not the last part of a run in the lost object.
+    ReplaceRuns {
+        /// The missing or corrupt object. It keeps the offsets that the new runs lack.
+        lost: ObjectId,
+        /// The new runs with their partitions.
+        runs: Vec<(TopicPartition, RunRow)>,
     },
 }

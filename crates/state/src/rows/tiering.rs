@@ -14,7 +14,8 @@ use crate::codec::versioned;
 pub struct RunRow {
     /// The offset of its first record. The log start may have passed it.
     pub base_offset: Offset,
-    /// The offset after its last record.
+    /// The offset after its last record. If another run has replaced its last batches, only this field is lowered: the bytes
+    /// and the other fields still cover those batches.
     pub end_offset: Offset,
     /// The object that holds it.
     pub object: ObjectRef,

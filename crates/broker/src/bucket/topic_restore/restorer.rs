@@ -117,10 +117,11 @@ impl Restorer<'_> {
             let key = self.objects.key(run.object.id);
             BackupError::Failed(format!("object {key} is corrupt ({cause}): restore an earlier version of it"))
         })?;
-        let batches = batches.into_iter().map(|each| SourceBatch {
-            offsets: each.batch.base_offset..each.batch.end_offset(),
-            records: Some(RecordBatch::parse(each.bytes).expect("the batches of a run are verified")),
-        });
+        let batches =
+            batches.into_iter().take_while(|each| each.batch.base_offset < run.end_offset).map(|each| SourceBatch {
+                offsets: each.batch.base_offset..each.batch.end_offset(),
+                records: Some(RecordBatch::parse(each.bytes).expect("the batches of a run are verified")),
+            });
         Ok(batches.collect())
     }
 

@@ -104,6 +104,33 @@ fn an_upload_survives_a_deletion_of_its_first_records() {
 }
 
 #[test]
+fn only_the_last_part_of_a_run_in_the_lost_object_is_replaced() {
+    const UNCHANGED: &[(Range<i64>, u128)] = &[(0..3, 1), (3..6, 1)];
+    for (log_start, epoch, lost, boundaries, expected) in [
+        (0, 0, 1, &[0, 3, 6][..], &[(0..3, 2), (3..6, 2)][..]),
+        (0, 0, 1, &[2, 3], &[(0..2, 1), (2..3, 2), (3..6, 1)]),
+        (2, 0, 1, &[2, 3], &[(2..3, 2), (3..6, 1)]),
+        (3, 0, 1, &[2, 3], &[(3..6, 1)]),
+        (0, 0, 1, &[0, 2, 6], UNCHANGED),
+        (0, 0, 9, &[0, 3], UNCHANGED),
+        (0, 2, 1, &[0, 3], UNCHANGED),
+    ] {
+        let mut log = Log::tiered([(1, 1); 6]);
+        log.commit(log.upload(&[0, 3, 6]).1);
+        let (_, mut runs) = log.upload(boundaries);
+        runs.iter_mut().for_each(|(_, run)| run.object.id.random = 2);
+        log.start_at(log_start);
+        let lost = ObjectId { epoch: 0, random: lost };
+        for command in [TierCommand::RaiseEpoch { epoch }, TierCommand::ReplaceRuns { lost, runs }] {
+            log.apply(EntryKind::Command, Command::Tier(command).encode(FeatureLevel::LATEST));
+        }
+        let found = reader::runs_from(log.tables(), TP, Offset(0), 9).unwrap();
+        let found = found.iter().map(|run| (run.base_offset.0..run.end_offset.0, run.object.id.random));
+        assert_eq!(Vec::from_iter(found), expected, "{boundaries:?} from {log_start}");
+    }
+}
+
+#[test]
 fn disabling_deletes_the_runs_and_voids_late_commands() {
     let mut log = Log::tiered([(1, 1); 6]);
     let (_, runs) = log.upload(&[0, 2, 5]);
