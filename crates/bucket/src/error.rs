@@ -30,6 +30,12 @@ impl BucketError {
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
         Self { kind, message: message.into() }
     }
+
+    /// Whether the object itself is missing or corrupt, so that a retry cannot help.
+    #[must_use]
+    pub fn is_lost(&self) -> bool {
+        matches!(self.kind, ErrorKind::NotFound | ErrorKind::Corrupt)
+    }
 }
 
 impl ErrorKind {

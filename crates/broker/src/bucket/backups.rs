@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use duolog_bucket::ErrorKind;
+use duolog_bucket::{BucketError, ErrorKind};
 use duolog_replication::backup::{self, BackupRequest, Progress};
 use duolog_types::bucket::{BackupSummary, BucketState};
 use futures_util::future::BoxFuture;
@@ -109,7 +109,7 @@ impl BucketService {
     pub(super) async fn verify(&self, summary: &BackupSummary, progress: &Progress) -> Result<(), BackupError> {
         let result = backup::verify(self.bucket()?, summary, progress).await;
         let damage = result.as_ref().err();
-        if damage.is_none_or(|error| matches!(error.kind, ErrorKind::NotFound | ErrorKind::Corrupt)) {
+        if damage.is_none_or(BucketError::is_lost) {
             let (state, mut verified) = (self.state()?, self.local.verified.lock());
             verified.retain(|id, _| state.backups.iter().any(|backup| backup.id == *id));
             verified.insert(summary.id.clone(), (self.replicas.clock().now(), damage.map(ToString::to_string)));

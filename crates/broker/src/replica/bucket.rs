@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use duolog_bucket::{ErrorKind, Objects};
+use duolog_bucket::Objects;
 use duolog_replication::{Call, CallOptions, CallResult, CallService};
 use duolog_state::command::{CatalogCommand, Command};
 use duolog_state::{Response, reader};
@@ -149,7 +149,7 @@ impl ReplicaManager {
         }
         match self.objects()?.download(marker).await {
             Ok(_) => Ok(true),
-            Err(error) if matches!(error.kind, ErrorKind::NotFound | ErrorKind::Corrupt) => Ok(false),
+            Err(error) if error.is_lost() => Ok(false),
             Err(error) => Err(error.into()),
         }
     }

@@ -22,8 +22,7 @@ use super::published::{STANDALONE_PREFIX, delete_all};
 use super::source::{self, Base, Begin, Messages, Reply, Step, Uploaded};
 use super::upload::Work;
 use super::{
-    BackupRequest, Manifest, NO_BUCKET, Progress, copy_tiered, describe_lost_tiered, is_lost, read_manifest,
-    size_bytes, to_json,
+    BackupRequest, Manifest, NO_BUCKET, Progress, copy_tiered, describe_lost_tiered, read_manifest, size_bytes, to_json,
 };
 use crate::cluster::Shared;
 use crate::transport::codec::proto::BackupMessage;
@@ -60,7 +59,7 @@ pub(crate) async fn write(
 /// The manifest of the previous backup, without the objects that the bucket has lost.
 async fn read_base(bucket: &Bucket, base: &BackupSummary) -> io::Result<Option<Manifest>> {
     let mut manifest = match read_manifest(bucket, base).await {
-        Err(error) if is_lost(&error) => {
+        Err(error) if error.is_lost() => {
             tracing::warn!(backup = base.id, %error, "the previous backup is unreadable; uploading everything");
             return Ok(None);
         }

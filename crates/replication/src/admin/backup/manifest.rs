@@ -16,7 +16,7 @@ use futures_util::future::BoxFuture;
 use prost::Message;
 use serde::{Deserialize, Serialize};
 
-use super::{from_json, is_lost, size_bytes, undecodable};
+use super::{from_json, size_bytes, undecodable};
 use crate::transport::codec::{self, proto};
 use crate::util::blocking::blocking;
 use crate::util::files;
@@ -142,7 +142,7 @@ impl Manifest {
         let mut lost = Vec::new();
         for object in tiered {
             match objects.verify(object).await {
-                Err(error) if is_lost(&error) => lost.push((object, error)),
+                Err(error) if error.is_lost() => lost.push((object, error)),
                 verified => verified?,
             }
         }

@@ -71,11 +71,6 @@ fn size_bytes(objects: &[ObjectRef]) -> u64 {
     objects.iter().map(|object| object.size_bytes).sum()
 }
 
-/// Whether the object itself is missing or corrupt, so that a retry cannot help.
-fn is_lost(error: &BucketError) -> bool {
-    matches!(error.kind, ErrorKind::NotFound | ErrorKind::Corrupt)
-}
-
 fn to_json(value: &impl Serialize) -> Bytes {
     serde_json::to_vec(value).expect("plain data").into()
 }
@@ -119,7 +114,7 @@ async fn copy_tiered(
     let mut copies = stream::iter(tiered).map(copy).buffered(TRANSFERS_MAX).boxed();
     while let Some((object, copied)) = copies.next().await {
         match copied {
-            Err(error) if is_lost(&error) => lost.push((object, error)),
+            Err(error) if error.is_lost() => lost.push((object, error)),
             copied => copied?,
         }
         progress.advance(object.size_bytes);

@@ -5,7 +5,7 @@ use duolog_types::bucket::{BackupSummary, ObjectRef};
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
 
-use super::{Progress, TRANSFERS_MAX, get_json, is_lost, put_checked, read_manifest, size_bytes, to_json};
+use super::{Progress, TRANSFERS_MAX, get_json, put_checked, read_manifest, size_bytes, to_json};
 
 const DIR: &str = "backups";
 /// Begins the prefix of a backup that was written without a quorum. No cluster id begins so.
@@ -114,7 +114,7 @@ pub fn verify<'a>(
         let mut checks = stream::iter(named).map(check).buffered(TRANSFERS_MAX).boxed();
         while let Some((object, checked)) = checks.next().await {
             match checked {
-                Err(mut error) if is_lost(&error) && !manifest.tiered().contains(&object) => {
+                Err(mut error) if error.is_lost() && !manifest.tiered().contains(&object) => {
                     error.message += ". Later backups may share the object. Once it is deleted, the next backup uploads its data again";
                     return Err(error);
                 }
