@@ -94,6 +94,8 @@ pub enum InjectedBug {
     UnfencedRebuild,
     /// A broker group is rebuilt from the survivor with the oldest log.
     WorstSurvivor,
+    /// Local retention deletes batches without a check of their objects.
+    UncheckedObjects,
     /// The record locks of share groups expire after a quarter of their time.
     EarlyUnlock,
     /// The stored cursors of share groups lag, so a new leader delivers settled records.
@@ -156,6 +158,7 @@ impl InjectedBug {
                 | Self::KeptGarbage
                 | Self::LostLastPack
                 | Self::SkippedMiss
+                | Self::UncheckedObjects
         )
     }
 
@@ -190,6 +193,7 @@ impl InjectedBug {
             kept_garbage: bug == Some(Self::KeptGarbage),
             lost_last_pack: bug == Some(Self::LostLastPack),
             skipped_miss: bug == Some(Self::SkippedMiss),
+            unchecked_objects: bug == Some(Self::UncheckedObjects),
             share_locks: bug == Some(Self::EarlyUnlock),
             uneven_cut: bug == Some(Self::UnevenCut),
             unfenced_rebuild: bug == Some(Self::UnfencedRebuild),

@@ -4,7 +4,7 @@
 //! takes it from a group or an earlier backup, which starts a new epoch. So an object that is fenced and has no name throughout
 //! one epoch is garbage for good, however late its deletion arrives.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::atomic::Ordering;
 
@@ -25,6 +25,7 @@ use crate::api::bucket::{BackupError, Collection};
 use crate::partition::leader_query::{self, Leader, LeaderQuery};
 use crate::replica::bucket::STATE_TIMEOUT;
 use crate::replica::storage;
+use crate::tiering::ReportLost;
 
 const CONCURRENT_DELETES: usize = 16;
 
@@ -56,7 +57,9 @@ impl BucketService {
         Box::pin(async move {
             let turn = self.take_turn().await;
             let (objects, state) = self.raise_epoch(&turn).await?;
-            let mut named = self.named_objects(&state).await?;
+            let mut named = self.retained_objects(&state).await?;
+            let tiered = self.tiered_objects(state.epoch).await?;
+            named.extend(tiered.values().flatten());
             let stored = objects.list().await?;
             let published = self.list_backups().await?;
             let epoch = state.epoch;
@@ -79,6 +82,7 @@ impl BucketService {
                     first = objects.key(*first),
                     "objects are missing from the bucket"
                 );
+                self.request_repairs(tiered, &named).await;
             }
             delete_all(&objects, &garbage).await?;
             let [stored_bytes, deleted_bytes] = [kept, garbage].map(|all| all.iter().map(|(_, size)| size).sum());
@@ -89,8 +93,8 @@ impl BucketService {
         })
     }
 
-    /// The marker, and the objects of all retained backups and broker groups.
-    async fn named_objects(&self, state: &BucketState) -> Result<BTreeSet<ObjectId>, BackupError> {
+    /// The marker, and the objects of all retained backups.
+    async fn retained_objects(&self, state: &BucketState) -> Result<BTreeSet<ObjectId>, BackupError> {
         let mut named: BTreeSet<_> = state.marker.iter().map(|marker| marker.id).collect();
         for summary in &state.backups {
             let manifest = backup::read_manifest(self.bucket()?, summary).await.map_err(|error| {
@@ -102,13 +106,19 @@ impl BucketService {
             named.insert(summary.manifest.id);
             named.extend(manifest.objects().into_iter().map(|object| object.id));
         }
+        Ok(named)
+    }
+
+    /// Raises the epoch of each data group, and lists the objects that it names.
+    async fn tiered_objects(&self, epoch: u64) -> Result<BTreeMap<BrokerGroupId, Vec<ObjectId>>, BackupError> {
         // A group that is added after this read uploads only in this epoch or a later one.
         self.replicas.current_bucket_state().await?;
         let topology = reader::topology(&*self.replicas.system().tables()).map_err(storage)?;
         let groups: Vec<_> = topology.data_groups().collect();
+        let mut named = BTreeMap::new();
         for group in groups {
-            let tiered = self.fence_and_list(group, state.epoch).await;
-            named.extend(tiered.map_err(|error| BackupError::Failed(format!("broker group {group}: {error}")))?);
+            let tiered = self.fence_and_list(group, epoch).await;
+            named.insert(group, tiered.map_err(|error| BackupError::Failed(format!("broker group {group}: {error}")))?);
         }
         Ok(named)
     }
@@ -118,6 +128,17 @@ impl BucketService {
         let command = Command::Tier(TierCommand::RaiseEpoch { epoch });
         self.replicas.propose(group, &command, FlushPolicy::Now, Instant::now() + STATE_TIMEOUT).await?;
         leader_query::ask(&self.replicas, group, ListTieredObjects { epoch }, Instant::now() + STATE_TIMEOUT).await
+    }
+
+    async fn request_repairs(&self, tiered: BTreeMap<BrokerGroupId, Vec<ObjectId>>, missing: &BTreeSet<ObjectId>) {
+        for (group, mut lost) in tiered {
+            lost.retain(|id| missing.contains(id));
+            if !lost.is_empty() {
+                // The next collection repeats the report, and local retention checks each object itself.
+                let _ =
+                    leader_query::ask(&self.replicas, group, ReportLost(lost), Instant::now() + STATE_TIMEOUT).await;
+            }
+        }
     }
 
     /// Publishes exactly the backups of `state`. `published` must be the older of the two, or a deleted backup could return.

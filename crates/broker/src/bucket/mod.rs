@@ -16,6 +16,7 @@ pub use service::BucketService;
 
 use crate::partition::leader_query;
 use crate::replica::bucket::FindMarker;
+use crate::tiering::ReportLost;
 
 impl BucketService {
     /// Registers the calls of the service and starts its tasks.
@@ -29,6 +30,7 @@ impl BucketService {
         calls.register::<schedule::SetPolicy>(&service);
         calls.register::<status::GetReport>(&service);
         leader_query::register::<collector::ListTieredObjects>(&Arc::new(self.partitions.clone()));
+        leader_query::register::<ReportLost>(&Arc::new(self.partitions.clone()));
         topic_restore::start(self);
         cluster.tasks().spawn("backup-schedule", None, schedule::run(self.clone()));
         if cluster.bucket().is_some() {

@@ -12,7 +12,7 @@ use super::schedule::next_backup_at;
 use super::service::{BucketService, Chore, Verified};
 use crate::api::bucket::{BackupError, BucketStatus, Collection, Job};
 use crate::replica::manager::ReplicaManager;
-use crate::tiering::Uploads;
+use crate::tiering::{LocalRetention, Uploads};
 
 /// Finds a failing or foreign bucket before a read or a backup needs it.
 pub(super) async fn check(service: BucketService) {
@@ -77,12 +77,19 @@ impl BucketService {
         // The broker groups of a node usually fail for the same reason.
         let upload = self.replicas.all().find_map(|replica| replica.state::<Uploads>().failure());
         let upload = upload.map(|error| format!("the upload of tiered records failed on node {node}: {error}"));
-        failed.chain(upload).chain(missing).collect()
+        let retention = self.local_retention_failure();
+        let retention = retention.map(|error| format!("local retention failed on node {node}: {error}"));
+        failed.chain(upload).chain(retention).chain(missing).collect()
     }
 
     /// The name of each chore, and whether its last attempt failed.
-    pub(crate) fn failing_chores(&self) -> [(&'static str, bool); 3] {
-        Chore::ALL.map(|chore| (chore.name(), self.failure(chore).is_some()))
+    pub(crate) fn failing_chores(&self) -> impl Iterator<Item = (&'static str, bool)> {
+        let chores = Chore::ALL.map(|chore| (chore.name(), self.failure(chore).is_some()));
+        chores.into_iter().chain([("local_retention", self.local_retention_failure().is_some())])
+    }
+
+    fn local_retention_failure(&self) -> Option<String> {
+        self.replicas.all().find_map(|replica| replica.state::<LocalRetention>().failure())
     }
 
     /// `None` unless this node leads and has collected.

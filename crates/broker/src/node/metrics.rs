@@ -23,7 +23,7 @@ use crate::node::lag;
 use crate::partition::share_state;
 use crate::prometheus;
 use crate::replica::Replica;
-use crate::tiering::Uploads;
+use crate::tiering::{LocalRetention, Uploads};
 use crate::transaction::shard::Shard;
 use crate::transaction::shard::TransactionStats;
 
@@ -311,6 +311,11 @@ impl Broker {
         ] {
             family(encoder, name, kind, help, [(Labels::new(), value)])?;
         }
+        let repaired = self.0.replicas.all().map(|replica| {
+            let count = replica.state::<LocalRetention>().repaired_objects.load(Ordering::Relaxed);
+            (vec![("broker_group", replica.id().to_string())], count)
+        });
+        family(encoder, "tiered_repaired_objects", Counter, "Lost objects that were uploaded again.", repaired)?;
         let last = self.bucket().last_collection();
         let stored = last.map(|last| (Labels::new(), last.stored_bytes));
         family(encoder, "bucket_stored_bytes", Gauge, "Size of the cluster's objects at the last collection.", stored)?;

@@ -20,7 +20,7 @@ use crate::replica::append_hook::AppendHook;
 use crate::replica::sequencer::{self, SequencerEvent};
 use crate::replica::store::{Factory, StateStore};
 use crate::replica::{Replica, scrubber};
-use crate::tiering::{self, Uploads};
+use crate::tiering::{self, LocalRetention, Uploads, local_retention};
 use crate::transaction;
 use crate::transaction::shard::{QueuedUpdate, Shard, ShardState};
 
@@ -64,6 +64,7 @@ pub(super) fn prepare(
                 Arc::new(pop::share::RESET_QUEUES),
                 run_cache.clone(),
                 uploads,
+                Arc::new(LocalRetention::default()),
             ],
         );
         let sender = sender.clone();
@@ -113,6 +114,7 @@ impl OpenReplica {
         let interval = every(settings.retention_check_interval_ms);
         tasks.spawn("light-retention", id, pop::trim_light_queues(pop.clone(), replica.clone(), interval));
         tasks.spawn("uploader", id, tiering::run(replicas.clone(), replica.clone(), interval));
+        tasks.spawn("local-retention", id, local_retention::run(replicas.clone(), replica.clone(), interval));
         tasks.spawn("state-corruption", id, scrubber::watch(replica.clone()));
         tasks.spawn("state-scrubber", id, scrubber::verify(replica.clone()));
         tasks.spawn("retention", id, retention::run(replica.clone(), every(settings.retention_check_interval_ms)));

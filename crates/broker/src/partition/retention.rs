@@ -1,6 +1,6 @@
-//! Retention: leaders advance log start offsets, and the local starts of tiered topics.
+//! Retention: leaders advance log start offsets.
 //!
-//! Both are replicated, which deletes rows. The log cleaner of each replica then frees the disk.
+//! They are replicated, which deletes rows. The log cleaner of each replica then frees the disk.
 
 use std::io;
 use std::sync::Arc;
@@ -28,15 +28,15 @@ pub(crate) async fn run(replica: Arc<Replica>, interval: Duration) {
         if replica.subscribe_serving().borrow().is_some() {
             let group = replica.clone();
             match blocking(move || overdue(&group).map_err(io::Error::other)).await {
-                Ok(starts) => advance(&replica, starts).await,
+                Ok(starts) => _ = advance(&replica, Start::Log, starts).await,
                 Err(error) => tracing::error!(broker_group = %replica.id(), %error, "failed to check retention"),
             }
         }
     }
 }
 
-/// The new starts that retention and local retention require.
-fn overdue(replica: &Replica) -> Result<Vec<(TopicPartition, Start, Offset)>, StateError> {
+/// The new log starts that retention requires.
+fn overdue(replica: &Replica) -> Result<Vec<(TopicPartition, Offset)>, StateError> {
     let (tables, now) = (replica.tables(), replica.clock().confirmed());
     let mut starts = Vec::new();
     for (topic, row) in reader::hosted_topics(&*tables)? {
@@ -53,34 +53,22 @@ fn overdue(replica: &Replica) -> Result<Vec<(TopicPartition, Start, Offset)>, St
             };
             // `None` is below every offset.
             if let Some(offset) = by_time.max(by_size).filter(|offset| *offset > row.log_start) {
-                starts.push((partition, Start::Log, offset));
-            }
-            if let Some((tiering, now)) = config.tiering().zip(now)
-                && row.local_start < row.upload_start()
-                && let Ok(Some((high_watermark, _))) = replica.ends(partition)
-            {
-                // The leader's tail still points to the applied batches that are not visible yet.
-                let end = row.upload_start().min(high_watermark);
-                let offset = reader::local_retention_end(&*tables, partition, tiering, now)?.min(end);
-                if offset > row.local_start {
-                    starts.push((partition, Start::Local, offset));
-                }
+                starts.push((partition, offset));
             }
         }
     }
     Ok(starts)
 }
 
-/// Bounded by a timeout, because a proposal waits for ever without a quorum.
-async fn advance(replica: &Replica, starts: Vec<(TopicPartition, Start, Offset)>) {
+/// Bounded by a timeout, because a proposal waits for ever without a quorum. Returns whether it has finished.
+pub(crate) async fn advance(replica: &Replica, start: Start, starts: Vec<(TopicPartition, Offset)>) -> bool {
     // Advances that are applied together cost little more than one.
     let late_max = log_start::LATE_MAX / starts.len().clamp(1, ADVANCED_AT_ONCE);
-    let advanced =
-        stream::iter(starts).map(Ok).try_for_each_concurrent(ADVANCED_AT_ONCE, |(partition, start, offset)| {
-            log_start::advance(replica, partition, start, offset, late_max).map_ok(drop)
-        });
+    let advanced = stream::iter(starts).map(Ok).try_for_each_concurrent(ADVANCED_AT_ONCE, |(partition, offset)| {
+        log_start::advance(replica, partition, start, offset, late_max).map_ok(drop)
+    });
     match tokio::time::timeout(ADVANCE_TIMEOUT, advanced).await {
-        Ok(Ok(())) => {}
+        Ok(Ok(())) => return true,
         Ok(Err(error)) => {
             tracing::debug!(broker_group = %replica.id(), %error, "failed to advance a log start offset");
         }
@@ -88,4 +76,5 @@ async fn advance(replica: &Replica, starts: Vec<(TopicPartition, Start, Offset)>
             tracing::warn!(broker_group = %replica.id(), "timed out advancing log start offsets: no quorum, or much to delete");
         }
     }
+    false
 }

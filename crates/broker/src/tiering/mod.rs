@@ -1,10 +1,12 @@
 //! The uploader of tiered storage (ADR 0066). The leader of a broker group copies applied batches to the bucket.
 //!
 //! It keeps no durable state: each round starts at the remote ends. An upload that is not committed leaves only garbage.
-//! [`crate::partition::retention`] deletes the local batches.
+//! [`local_retention`] deletes the local batches.
 
+pub(crate) mod local_retention;
 mod object;
 mod plan;
+mod repair;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,9 +16,12 @@ use duolog_state::Response;
 use duolog_state::command::{Command, TierCommand};
 use duolog_state::rows::RunRow;
 use duolog_types::TopicPartition;
+use duolog_types::bucket::ObjectId;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
+pub(crate) use self::local_retention::LocalRetention;
+pub(crate) use self::repair::ReportLost;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::{Replica, disk_read};
 use crate::tiering::plan::{Backlog, TieredTopic};
@@ -134,7 +139,7 @@ async fn round(
         while backlog.is_due() {
             let runs = upload(replicas, replica, &mut backlog, &mut unreadable).await?;
             if !runs.is_empty() {
-                commit(replica, runs).await?;
+                commit(replica, runs[0].1.object.id, TierCommand::CommitUpload { runs }).await?;
             }
         }
     }
@@ -158,9 +163,8 @@ async fn upload(
     Ok(object.into_rows(uploaded))
 }
 
-async fn commit(replica: &Replica, runs: Vec<(TopicPartition, RunRow)>) -> Result<(), String> {
-    let object = runs[0].1.object.id;
-    let command = Command::Tier(TierCommand::CommitUpload { runs });
+async fn commit(replica: &Replica, object: ObjectId, command: TierCommand) -> Result<(), String> {
+    let command = Command::Tier(command);
     let response = match timeout(COMMIT_TIMEOUT, replica.group().propose(&command)).await {
         Ok(Ok((_, CommandResponse(response)))) => response,
         Ok(Err(error)) => return Err(format!("the upload of object {object} was not committed: {error}")),

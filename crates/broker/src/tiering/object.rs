@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use duolog_record::entry::Address;
 use duolog_state::reader::{self, Batch};
-use duolog_state::rows::TopicRow;
+use duolog_state::rows::{PartitionRow, TopicRow};
 use duolog_state::tiered_run::{ObjectBuilder, RunBatch};
 use duolog_state::{StateError, TableReader};
 use duolog_types::{Offset, TopicPartition};
@@ -29,7 +29,7 @@ pub(super) async fn read(replica: &Replica, backlog: &mut Backlog, unreadable: &
         {
             let partition = pending.partition;
             let from = previous.filter(|(of, _)| *of == partition).map_or(Offset(0), |(_, end)| end);
-            match read_run(replica, partition, from..pending.end) {
+            match read_run(replica, partition, from..pending.end, PartitionRow::upload_start) {
                 Ok(run) => {
                     let Some(last) = run.last() else { continue };
                     previous = Some((partition, last.batch.end_offset()));
@@ -44,10 +44,37 @@ pub(super) async fn read(replica: &Replica, backlog: &mut Backlog, unreadable: &
     disk_read::cold(fill).await
 }
 
-/// The first run of the batches in `offsets` that are neither uploaded nor deleted. Empty if there is nothing to upload.
-fn read_run(replica: &Replica, partition: TopicPartition, offsets: Range<Offset>) -> ItemResult<Vec<RunBatch>> {
+/// Reads runs that were uploaded before. It omits those that it cannot read, and sets `unreadable` then.
+pub(super) async fn read_again(
+    replica: &Replica,
+    runs: Vec<(TopicPartition, Range<Offset>)>,
+    unreadable: &mut Option<String>,
+) -> ObjectBuilder {
+    let fill = || {
+        let mut object = ObjectBuilder::new(replica.group().feature_level());
+        for (partition, offsets) in runs {
+            match read_run(replica, partition, offsets.clone(), |row| row.local_start) {
+                Ok(run) => match run.last().map(|last| last.batch.end_offset()).filter(|end| *end < offsets.end) {
+                    Some(end) => *unreadable = Some(format!("cannot read the local record {end} of {partition}")),
+                    None => object.push(partition, run),
+                },
+                Err(error) => *unreadable = Some(format!("cannot read the local records of {partition}: {error}")),
+            }
+        }
+        object
+    };
+    disk_read::cold(fill).await
+}
+
+/// The first run of the batches in `offsets`, from the partition's current `start` on. Empty if there is nothing to upload.
+fn read_run(
+    replica: &Replica,
+    partition: TopicPartition,
+    offsets: Range<Offset>,
+    start: fn(&PartitionRow) -> Offset,
+) -> ItemResult<Vec<RunBatch>> {
     let tables = replica.tables();
-    let rows = run_rows(&*tables, partition, offsets).map_err(storage)?;
+    let rows = run_rows(&*tables, partition, offsets, start).map_err(storage)?;
     let located: Vec<_> = rows.iter().map(|batch| BatchRef::of_row(partition, batch)).collect();
     let mut run = Vec::with_capacity(rows.len());
     for (batch, bytes) in rows.into_iter().zip(read_all(replica, &located)) {
@@ -69,11 +96,12 @@ fn run_rows(
     tables: &dyn TableReader,
     partition: TopicPartition,
     offsets: Range<Offset>,
+    start: fn(&PartitionRow) -> Offset,
 ) -> Result<Vec<Batch>, StateError> {
     let topic = reader::hosted_topic(tables, partition.topic)?;
     let uploads = matches!(topic, Some(TopicRow::Live { config, .. }) if config.tiering().is_some());
     let Some(row) = reader::partition_row(tables, partition)?.filter(|_| uploads) else { return Ok(Vec::new()) };
-    let first = reader::find_batch(tables, partition, offsets.start.max(row.upload_start()))?;
+    let first = reader::find_batch(tables, partition, offsets.start.max(start(&row)))?;
     let Some(first) = first.filter(|first| first.base_offset < offsets.end) else { return Ok(Vec::new()) };
     let (mut rows, mut next, mut bytes) = (vec![first], first.end_offset(), u64::from(first.row.size_bytes));
     while bytes < RUN_BYTES {

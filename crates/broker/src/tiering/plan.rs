@@ -24,8 +24,14 @@ enum Sharing {
 pub(super) struct TieredTopic {
     id: TopicId,
     pub(super) partitions: Vec<u32>,
-    config: TieringConfig,
+    pub(super) config: TieringConfig,
     sharing: Sharing,
+}
+
+impl TieredTopic {
+    pub(super) fn topic_partitions(&self) -> impl Iterator<Item = TopicPartition> {
+        self.partitions.iter().map(|&partition| TopicPartition { topic: self.id, partition })
+    }
 }
 
 /// The stable batches of a partition that are not uploaded.
@@ -86,8 +92,7 @@ pub(super) fn backlogs(
 ) -> Result<Vec<Backlog>, StateError> {
     let mut backlogs = BTreeMap::<Sharing, Backlog>::new();
     for topic in topics {
-        for &partition in &topic.partitions {
-            let partition = TopicPartition { topic: topic.id, partition };
+        for partition in topic.topic_partitions() {
             let Some(row) = reader::partition_row(tables, partition)? else { continue };
             let Some(pending) = pending(tables, partition, row.upload_start())? else { continue };
             let backlog = backlogs.entry(topic.sharing).or_default();

@@ -2,10 +2,11 @@
 //! Method: nodes whose bucket is a directory. Renaming the directory is an outage.
 
 use std::fs;
+use std::path::PathBuf;
 
 use duolog_broker::api::{ConfigChange, ConfigEdit};
 use duolog_broker::{BrokerError, PartitionRange};
-use duolog_test_broker::{DATA_GROUP, TestNode, batch, move_group, until};
+use duolog_test_broker::{DATA_GROUP, TestNode, batch, move_group, tier, until};
 
 use crate::common::fetch_request;
 
@@ -135,4 +136,69 @@ fn a_new_leader_continues_at_the_remote_end() {
         let fetched = nodes[1].run(nodes[1].partitions().fetch(fetch_request(0, offset, 1, 30_000))).remove(0).unwrap();
         assert!(fetched.records[0].ends_with(value.as_bytes()), "offset {offset}");
     }
+}
+
+fn value(offset: i64) -> String {
+    format!("record {offset} ").repeat(100)
+}
+
+/// Uploads three records as one run, of which the last two stay local. Returns the path of the object.
+fn upload_partly_local_run(node: &TestNode) -> PathBuf {
+    node.create_topic("t", 1, &[FOREVER]);
+    (0..3).for_each(|offset| node.produce("t", 0, batch(value(offset))));
+    node.run(tier(node, "t", 2 * batch(value(0)).len(), 1));
+    only_object(node)
+}
+
+fn only_object(node: &TestNode) -> PathBuf {
+    assert_eq!(object_sizes(node).len(), 1);
+    let objects = node.replication().objects().unwrap();
+    let (id, _) = node.run(objects.list()).unwrap().into_iter().max_by_key(|(_, size)| *size).unwrap();
+    node.bucket_dir().join(objects.key(id))
+}
+
+fn is_readable(node: &TestNode, offset: i64) -> bool {
+    let fetched = node.run(node.partitions().fetch(fetch_request(0, offset, 1, 0))).remove(0);
+    let first = fetched.ok().and_then(|fetched| fetched.records.into_iter().next());
+    first.is_some_and(|batch| String::from_utf8_lossy(&batch).contains(&value(offset)))
+}
+
+#[test]
+fn local_retention_uploads_the_local_part_of_a_missing_object_again() {
+    let node = start();
+    let path = upload_partly_local_run(&node);
+    let intact = fs::read(&path).unwrap();
+    fs::remove_file(&path).unwrap();
+    node.run(tier(&node, "t", 0, 3));
+    until("the local records have survived", || (1..3).all(|offset| is_readable(&node, offset)));
+    assert!(!is_readable(&node, 0));
+    fs::write(&path, intact).unwrap();
+    until("the rest of the object is read once it is back", || is_readable(&node, 0));
+}
+
+#[test]
+fn a_collection_starts_the_repair_and_a_corrupt_object_is_repaired_too() {
+    let node = start();
+    fs::remove_file(upload_partly_local_run(&node)).unwrap();
+    assert_eq!(node.run(node.bucket().collect_garbage()).unwrap().missing_objects, 1);
+    until("the object is repaired", || node.render_metrics().contains("repaired_objects_total{broker_group=\"1\"} 1"));
+
+    let path = only_object(&node);
+    let mut corrupt = fs::read(&path).unwrap();
+    corrupt[500] ^= 1;
+    fs::write(path, corrupt).unwrap();
+    node.run(tier(&node, "t", 0, 3));
+    until("the local records have survived", || (1..3).all(|offset| is_readable(&node, offset)));
+}
+
+#[test]
+fn uploaded_records_stay_local_until_an_emptied_bucket_has_them_again() {
+    let node = start();
+    fs::remove_dir_all(upload_partly_local_run(&node).parent().unwrap()).unwrap();
+    alter(&node, &[NOTHING_LOCAL], false).unwrap();
+    until("local retention fails", || node.render_metrics().contains("failing{work=\"local_retention\"} 1"));
+    assert_eq!(range_when(&node, "t", 0, |_| true).local_start, 1);
+    node.run(node.bucket().adopt_bucket()).unwrap();
+    range_when(&node, "t", 0, |range| range.local_start == 3);
+    until("the local records have survived", || (1..3).all(|offset| is_readable(&node, offset)));
 }

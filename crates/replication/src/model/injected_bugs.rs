@@ -92,6 +92,8 @@ injected_bugs! {
     unfenced_rebuild,
     /// A broker group is rebuilt from the survivor with the oldest log.
     worst_survivor,
+    /// Local retention deletes batches without a check of their objects.
+    unchecked_objects,
     /// The record locks of share groups expire after a quarter of their time.
     share_locks,
     /// Backups and collections do not wait for those of other nodes. This alone must do no harm.
