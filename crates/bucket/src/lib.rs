@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! <prefix>/data/<object id>    written once, and read back before anything names it
+//! <prefix>/epochs/<id>         a stamp: its name tells that a writer has begun a bucket epoch
 //! backups/<backup id>.json     the summary of a backup
 //! checks/<random>              exists during `Bucket::check`
 //! ```

@@ -24,6 +24,12 @@ impl Bucket {
     pub fn objects(&self, prefix: &str) -> Objects {
         Objects { bucket: self.clone(), dir: format!("{prefix}/data").into() }
     }
+
+    /// The stamps below `prefix`. Only their names matter.
+    #[must_use]
+    pub fn stamps(&self, prefix: &str) -> Objects {
+        Objects { bucket: self.clone(), dir: format!("{prefix}/epochs").into() }
+    }
 }
 
 impl Objects {

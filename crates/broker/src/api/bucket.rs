@@ -86,6 +86,15 @@ pub struct BucketStatus {
     pub problems: Vec<String>,
 }
 
+/// The ids of the backups that the adoption of a bucket has changed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Adoption {
+    /// The bucket lacks them.
+    pub forgotten: Vec<String>,
+    /// Another writer has left them. The cluster retains them until they are deleted.
+    pub adopted: Vec<String>,
+}
+
 /// The result of a garbage collection.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Collection {

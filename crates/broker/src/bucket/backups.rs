@@ -7,7 +7,6 @@
 //! A restore sees only published backups, and the collector keeps those of the catalog. The collector completes a step that a
 //! crash has left out.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -17,7 +16,7 @@ use duolog_types::bucket::{BackupSummary, BucketState};
 use futures_util::future::BoxFuture;
 
 use super::epoch::{Turn, check_epoch, fenced};
-use super::service::{BucketService, Chore};
+use super::service::BucketService;
 use crate::api::bucket::BackupError;
 
 /// The catalog keeps all backups in one row.
@@ -41,12 +40,17 @@ impl BucketService {
     /// belongs to no cluster, and goes at once.
     ///
     /// # Errors
-    /// `NotFound`; `Invalid` if another cluster wrote it.
+    /// `NotFound`; `Invalid` if another cluster wrote it; `Failed` while the bucket has another writer.
     pub fn delete_backup<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<(), BackupError>> {
         Box::pin(async move {
             let bucket = self.bucket()?;
             if self.replicas.current_bucket_state().await?.backups.iter().any(|backup| backup.id == id) {
+                self.check_writers().await?.check_deletion()?;
                 let remove = |state: &mut BucketState| {
+                    // A summary that stays or returns must not look like the work of another writer.
+                    if state.backups.iter().any(|backup| backup.id == id && backup.manifest.id.epoch == state.epoch) {
+                        state.epoch += 1;
+                    }
                     state.backups.retain(|backup| backup.id != id);
                     Ok(())
                 };
@@ -64,37 +68,8 @@ impl BucketService {
                      delete backups/{id}.json with the store's tools, and {prefix}/ after its last backup"
                 )));
             }
+            self.check_writers().await?.check_deletion()?;
             Ok(backup::unpublish(bucket, id).await?)
-        })
-    }
-
-    /// Accepts a bucket that was emptied or replaced. It writes a new marker, and forgets the backups whose manifests are gone.
-    /// Returns their ids. Tiered records that the bucket lacks stay unreadable.
-    ///
-    /// # Errors
-    /// The bucket failed, or the nodes do not share it.
-    pub fn adopt_bucket(&self) -> BoxFuture<'_, Result<Vec<String>, BackupError>> {
-        Box::pin(async move {
-            let objects = self.replicas.objects()?;
-            let before = self.replicas.current_bucket_state().await?;
-            let marker = self.replicas.write_marker(&objects, before.epoch).await?;
-            let stored: BTreeSet<_> = objects.list().await?.into_iter().map(|(id, _)| id).collect();
-            let gone = before.backups.iter().filter(|backup| !stored.contains(&backup.manifest.id));
-            let gone: Vec<_> = gone.map(|backup| backup.id.clone()).collect();
-            let adopt = |state: &mut BucketState| {
-                if state.marker != Some(marker) {
-                    check_epoch(state, before.epoch)?;
-                    // A running backup may count on lost objects.
-                    state.epoch += 1;
-                    state.marker = Some(marker);
-                    state.backups.retain(|backup| !gone.contains(&backup.id));
-                }
-                Ok(())
-            };
-            self.replicas.update_bucket_state(&adopt).await?;
-            self.record(Chore::Check, None);
-            tracing::info!(forgotten_backups = gone.len(), "adopted the bucket");
-            Ok(gone)
         })
     }
 
@@ -123,16 +98,18 @@ impl BucketService {
         turn: Turn<'_>,
         progress: Arc<Progress>,
     ) -> Result<BackupSummary, BackupError> {
-        let (_, BucketState { epoch, mut backups, .. }) = self.raise_epoch(&turn).await.map_err(|error| {
+        let raise = async { self.raise_epoch(&self.prepare_epoch(&turn).await?.1).await };
+        let state = raise.await.map_err(|error| {
             let system = self.replicas.cluster.system();
             if system.lease_is_valid(system.current_leadership().term) { error } else { without_quorum(error) }
         })?;
-        if backups.len() >= BACKUPS_MAX {
+        if state.own_backups().count() >= BACKUPS_MAX {
             return Err(BackupError::Invalid(format!(
                 "the cluster has {BACKUPS_MAX} backups, which is the limit: set `duolog backup schedule --keep-count`"
             )));
         }
-        let request = BackupRequest { epoch, base: backups.pop(), with_uncommitted: false };
+        let epoch = state.epoch;
+        let request = BackupRequest { epoch, base: state.own_backups().next_back().cloned(), with_uncommitted: false };
         let checks_epoch = !self.replicas.cluster.system().injected_bugs().deposed_backup();
         let summary = tokio::select! {
             biased;

@@ -2,7 +2,7 @@
 //!
 //! An object gets a name in two ways. A broker group commits its upload, which it refuses once the object is fenced. Or a backup
 //! takes it from a group or an earlier backup, which starts a new epoch. So an object that is fenced and has no name throughout
-//! one epoch is garbage for good, however late its deletion arrives.
+//! one epoch is garbage for good, however late its deletion arrives. This holds only for one writer, which [`super::writers`] checks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -56,12 +56,16 @@ impl BucketService {
     pub fn collect_garbage(&self) -> BoxFuture<'_, Result<Collection, BackupError>> {
         Box::pin(async move {
             let turn = self.take_turn().await;
-            let (objects, state) = self.raise_epoch(&turn).await?;
+            let (objects, traces) = self.prepare_epoch(&turn).await?;
+            traces.check_deletion()?;
+            let state = self.raise_epoch(&traces).await?;
             let mut named = self.retained_objects(&state).await?;
             let tiered = self.tiered_objects(state.epoch).await?;
             named.extend(tiered.values().flatten());
             let stored = objects.list().await?;
             let published = self.list_backups().await?;
+            // Another writer may have begun the same epoch.
+            self.check_stamps().await?.check_deletion()?;
             let epoch = state.epoch;
             let bugs = self.replicas.cluster.system().injected_bugs();
             let commit =

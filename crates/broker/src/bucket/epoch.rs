@@ -14,6 +14,7 @@ use tokio::sync::MutexGuard;
 use tokio::time::sleep;
 
 use super::service::BucketService;
+use super::writers::Traces;
 use crate::api::bucket::BackupError;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -41,14 +42,24 @@ impl BucketService {
         Turn { has_turn: &self.local.has_turn, _queue: queue }
     }
 
-    /// Checks the bucket, and starts an epoch that belongs to the caller alone.
-    pub(super) async fn raise_epoch(&self, _: &Turn<'_>) -> Result<(Objects, BucketState), BackupError> {
+    /// The checks of the bucket that precede an epoch.
+    pub(super) async fn prepare_epoch(&self, _: &Turn<'_>) -> Result<(Objects, Traces), BackupError> {
         let (objects, _) = self.replicas.upload_target().await.map_err(BackupError::Failed)?;
+        Ok((objects, self.check_writers().await?))
+    }
+
+    /// Starts an epoch that belongs to the caller alone.
+    pub(super) async fn raise_epoch(&self, traces: &Traces) -> Result<BucketState, BackupError> {
         let raise = |state: &mut BucketState| {
             state.epoch += 1;
             Ok(())
         };
-        Ok((objects, self.replicas.update_bucket_state(&raise).await?))
+        let state = self.replicas.update_bucket_state(&raise).await?;
+        // A full bucket must not stop the collector, nor one that refuses deletions the backups.
+        if let Err(error) = self.stamp_epoch(state.epoch, traces).await {
+            tracing::warn!(%error, "failed to replace the stamp of the bucket epoch");
+        }
+        Ok(state)
     }
 
     /// Resolves when this node has seen the end of `epoch`.

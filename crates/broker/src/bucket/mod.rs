@@ -1,5 +1,6 @@
 //! Control of the bucket: backups and their schedule, jobs, and the garbage collector (ADR 0064).
 
+mod adoption;
 mod backups;
 mod collector;
 mod epoch;
@@ -8,6 +9,7 @@ mod schedule;
 mod service;
 mod status;
 mod topic_restore;
+mod writers;
 
 use std::sync::Arc;
 

@@ -97,7 +97,7 @@ impl BucketService {
 
     async fn expire_backups(&self) -> Result<(), BackupError> {
         let (state, now) = (self.state()?, self.replicas.clock().confirmed());
-        let (Some(newest), Ok(bucket)) = (state.backups.last(), self.bucket()) else { return Ok(()) };
+        let (Some(newest), Ok(bucket)) = (state.own_backups().next_back(), self.bucket()) else { return Ok(()) };
         // Its writer may have failed after the commit. The older backups are then the only ones that a restore finds.
         if newest.manifest.id.epoch > self.local.published_epoch.load(Ordering::Relaxed) {
             self.replicas.upload_target().await.map_err(BackupError::Failed)?;
@@ -109,6 +109,7 @@ impl BucketService {
         if due.is_empty() {
             return Ok(());
         }
+        self.check_writers().await?.check_deletion()?;
         let remove = |state: &mut BucketState| {
             // The policy or the backups may have changed.
             let still_due = expired(state, now);
@@ -129,18 +130,23 @@ impl BucketService {
 /// When the next backup is due, which may be in the past. The first one is due at once.
 pub(super) fn next_backup_at(state: &BucketState, now: TimestampMs) -> Option<TimestampMs> {
     let interval_ms = state.policy.interval_ms?;
-    Some(state.backups.last().map_or(now, |newest| TimestampMs(newest.taken_at.0.saturating_add_unsigned(interval_ms))))
+    Some(
+        state
+            .own_backups()
+            .next_back()
+            .map_or(now, |newest| TimestampMs(newest.taken_at.0.saturating_add_unsigned(interval_ms))),
+    )
 }
 
 /// The newest backup that lacks nothing.
 pub(crate) fn last_complete(state: &BucketState) -> Option<&BackupSummary> {
-    state.backups.iter().rfind(|backup| backup.warnings.is_empty())
+    state.own_backups().rfind(|backup| backup.warnings.is_empty())
 }
 
 /// The oldest backups, as far as they have expired. Age counts only with a confirmed time. The last complete backup stays, because
 /// it may have the only copy of what the later ones lack.
 fn expired(state: &BucketState, now: Option<TimestampMs>) -> Vec<BackupSummary> {
-    let BucketState { policy, backups, .. } = state;
+    let (policy, backups) = (state.policy, Vec::from_iter(state.own_backups().cloned()));
     let by_count = policy.keep_count.map_or(0, |count| backups.len().saturating_sub(count as usize));
     let by_age = policy.keep_ms.zip(now).map_or(0, |(keep_ms, now)| {
         backups.iter().take_while(|backup| backup.taken_at.0.saturating_add_unsigned(keep_ms) < now.0).count()

@@ -11,6 +11,7 @@ use tokio::time::sleep;
 use super::schedule::next_backup_at;
 use super::service::{BucketService, Chore, Verified};
 use crate::api::bucket::{BackupError, BucketStatus, Collection, Job};
+use crate::replica::bucket::OTHER_WRITER;
 use crate::replica::manager::ReplicaManager;
 use crate::tiering::{LocalRetention, Uploads};
 
@@ -39,6 +40,7 @@ impl BucketService {
             for report in reports.responses.into_values() {
                 state = std::cmp::max_by_key(state, report.state, |state| state.version);
                 jobs.extend(report.jobs);
+                problems.retain(|known| !report.problems.contains(known));
                 problems.extend(report.problems);
                 verified.push(report.verified);
             }
@@ -79,7 +81,11 @@ impl BucketService {
         let upload = upload.map(|error| format!("the upload of tiered records failed on node {node}: {error}"));
         let retention = self.local_retention_failure();
         let retention = retention.map(|error| format!("local retention failed on node {node}: {error}"));
-        failed.chain(upload).chain(retention).chain(missing).collect()
+        let mut problems: Vec<_> = failed.chain(upload).chain(retention).chain(missing).collect();
+        // The work that it has stopped fails until its next attempt.
+        problems.retain(|problem| !problem.ends_with(OTHER_WRITER));
+        problems.extend(self.replicas.has_other_writer().then(|| OTHER_WRITER.to_owned()));
+        problems
     }
 
     /// The name of each chore, and whether its last attempt failed.
@@ -102,14 +108,12 @@ impl BucketService {
     }
 
     async fn check_bucket(&self) -> Result<(), BackupError> {
-        let Some(marker) = self.state()?.marker else {
-            self.replicas.objects()?.list().await?;
-            return Ok(());
-        };
-        if self.replicas.finds_marker(marker).await? {
-            return Ok(());
+        if let Some(marker) = self.state()?.marker
+            && !self.replicas.finds_marker(marker).await?
+        {
+            return Err(BackupError::Failed(ReplicaManager::marker_missing(self.replicas.node_id)));
         }
-        Err(BackupError::Failed(ReplicaManager::marker_missing(self.replicas.node_id)))
+        self.check_stamps().await.map(drop)
     }
 }
 

@@ -3,6 +3,7 @@
 //! The *marker* is a small object that the catalog names. A node that does not find it has another bucket. It could not read
 //! what the others upload, so nothing is uploaded while such a node responds.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -27,6 +28,8 @@ pub(crate) const STATE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long it counts that the other nodes have found the marker.
 const CONFIRMATION_TTL: Duration = Duration::from_secs(30);
 const MARKER: &[u8] = b"Duolog reads this object to check that all nodes use the same bucket. Do not delete it.\n";
+pub(crate) const OTHER_WRITER: &str = "the bucket has work of this cluster that its catalog does not know, so nothing is deleted: \
+    the cluster went back in time, or a copy of it uses the bucket; stop any copy, and run `duolog backup adopt-bucket`";
 
 impl ReplicaManager {
     /// The row as this node has applied it.
@@ -90,6 +93,12 @@ impl ReplicaManager {
             Ok::<_, BackupError>((objects, state.epoch))
         };
         Box::pin(async move { target.await.map_err(|error| error.to_string()) })
+    }
+
+    /// Whether this node's last check has found another writer, and the bucket was not adopted since (ADR 0075).
+    pub(crate) fn has_other_writer(&self) -> bool {
+        let stop_epoch = self.stop_epoch.load(Ordering::Relaxed);
+        stop_epoch > 0 && !self.bucket_state().is_ok_and(|state| state.epoch >= stop_epoch)
     }
 
     /// The objects under the cluster's prefix.

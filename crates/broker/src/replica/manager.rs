@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use duolog_replication::{Cluster, ClusterClock, ProposeError};
 use duolog_state::Response;
@@ -24,6 +25,8 @@ pub(crate) struct ReplicaManager {
     pub(crate) cluster: Cluster,
     /// The marker that the other nodes have found in their buckets, and when.
     pub(super) confirmed_marker: Mutex<Option<(ObjectRef, Instant)>>,
+    /// Nothing is deleted below this bucket epoch, because the last check has found another writer. Otherwise 0.
+    pub(crate) stop_epoch: AtomicU64,
     system: Arc<Replica>,
     by_group: watch::Sender<BTreeMap<BrokerGroupId, Arc<Replica>>>,
 }
@@ -48,6 +51,7 @@ impl ReplicaManager {
             data_dir,
             cluster,
             confirmed_marker: Mutex::default(),
+            stop_epoch: AtomicU64::new(0),
             system,
             by_group: watch::Sender::default(),
         }

@@ -20,6 +20,7 @@ use tokio::time::MissedTickBehavior;
 
 use crate::partition::log_start::Start;
 use crate::partition::retention;
+use crate::replica::bucket::OTHER_WRITER;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::{Replica, disk_read};
 use crate::tiering::{plan, repair};
@@ -94,6 +95,9 @@ impl Task<'_> {
         let mut due = disk_read::cold(|| overdue(replica)).await.map_err(|error| error.to_string())?;
         let mut failure = None;
         while !due.is_empty() {
+            if self.replicas.has_other_writer() {
+                return Err(OTHER_WRITER.to_owned());
+            }
             let step = due.split_off(due.len().saturating_sub(STEP_PARTITIONS_MAX));
             let read = || step.iter().map(|(partition, end)| next_runs(replica, *partition, *end)).collect();
             let runs: Result<Vec<_>, StateError> = disk_read::cold(read).await;

@@ -8,8 +8,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use duolog_broker::api::bucket::{BackupError, Collection, JobRequest};
 use duolog_bucket::{Bucket, BucketError, ErrorKind, Store};
+use duolog_state::command::{CatalogCommand, Command};
 use duolog_test_broker::{TIMEOUT, TestNode, batch, eventually, topic_ref, until};
-use duolog_types::bucket::{BackupPolicy, BackupSummary};
+use duolog_types::bucket::{BackupPolicy, BackupSummary, BucketState, ObjectId};
+use duolog_types::{FeatureLevel, FlushPolicy};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 
@@ -31,8 +33,9 @@ impl MemoryStore {
         self.contents.lock().clone()
     }
 
+    /// Without the stamps.
     fn keys(&self) -> BTreeSet<String> {
-        self.contents().lock().keys().cloned().collect()
+        self.contents().lock().keys().filter(|key| !key.contains("/epochs/")).cloned().collect()
     }
 
     pub fn bucket(self: &Arc<Self>) -> Option<Bucket> {
@@ -145,6 +148,15 @@ fn marker_key(node: &TestNode) -> String {
     node.replication().objects().unwrap().key(node.bucket().state().unwrap().marker.unwrap().id)
 }
 
+fn prefix(node: &TestNode) -> String {
+    node.replication().identity().get().cluster_id.unwrap()
+}
+
+/// The start of the requests for one of the cluster's directories.
+fn request(node: &TestNode, verb: &str, dir: &str) -> &'static str {
+    format!("{verb} {}/{dir}", prefix(node)).leak()
+}
+
 #[track_caller]
 fn assert_fails<T: std::fmt::Debug>(result: Result<T, BackupError>, text: &str) {
     let error = result.unwrap_err().to_string();
@@ -185,14 +197,17 @@ fn a_deposed_collector_deletes_nothing_and_late_deletions_hit_only_garbage() {
     let store = Arc::default();
     let node = start(&store);
     delete(&node, &back_up(&node)).unwrap();
-    assert_eq!(collect(&node).unwrap().deleted_bytes, 0, "the objects are not fenced yet");
+    let (objects, epoch) = (node.replication().objects().unwrap(), node.bucket().state().unwrap().epoch);
+    let unnamed = node.run(objects.upload(epoch, vec!["unnamed".into()])).unwrap();
+    collect(&node).unwrap();
+    assert!(store.keys().contains(&objects.key(unnamed.id)), "the object is not fenced yet");
 
     let garbage = store.keys();
     let raise_epoch = || drop(node.run(node.bucket().adopt_bucket()).unwrap());
-    assert_fails(store.interrupt("list backups", || collect(&node), raise_epoch), "has taken over");
+    assert_fails(store.interrupt(request(&node, "put", "epochs"), || collect(&node), raise_epoch), "has taken over");
     assert!(store.keys().is_superset(&garbage));
 
-    store.interrupt("delete", || collect(&node), || drop(back_up(&node))).unwrap();
+    store.interrupt(request(&node, "delete", "data"), || collect(&node), || drop(back_up(&node))).unwrap();
     assert!(store.keys().is_disjoint(&garbage));
     verify(&node, &published(&node)[0]);
 }
@@ -253,7 +268,7 @@ fn an_emptied_bucket_is_reported_and_unused_until_it_is_adopted() {
     assert!(node.run(node.bucket().status()).unwrap().problems[0].contains("adopt-bucket"));
     assert_fails(node.run(node.bucket().run_job(BACKUP)), "adopt-bucket");
 
-    assert_eq!(node.run(node.bucket().adopt_bucket()).unwrap(), [lost.id]);
+    assert_eq!(node.run(node.bucket().adopt_bucket()).unwrap().forgotten, [lost.id]);
     verify(&node, &back_up(&node));
     until("the problems end", || node.bucket().problems().is_empty());
 }
@@ -285,4 +300,72 @@ fn a_backup_expires_only_after_a_newer_one_is_published() {
 
     set_interval(Some(1));
     until("the schedule replaces it", || !published(&node).contains(&second[0]));
+}
+
+/// Takes the catalog's row back in time.
+fn roll_back(node: &TestNode, older: BucketState) {
+    let state = BucketState { version: node.bucket().state().unwrap().version + 1, ..older };
+    let command = Command::Catalog(CatalogCommand::PutBucketState(Box::new(state))).encode(FeatureLevel::LATEST);
+    node.run(node.replication().system().propose_command(command, FlushPolicy::Now)).unwrap();
+}
+
+fn has_other_writer(node: &TestNode) -> bool {
+    node.render_metrics().contains("\nduolog_bucket_other_writer 1")
+}
+
+#[test]
+fn a_catalog_that_went_back_deletes_nothing_and_an_adoption_keeps_the_newer_backup() {
+    // The older catalog is from before the newer backup, or from during its upload.
+    for begun_epochs in [0, 1] {
+        let store = Arc::default();
+        let node = start(&store);
+        let (first, older) = (back_up(&node), node.bucket().state().unwrap());
+        node.produce("t", 0, batch("later"));
+        let newer = back_up(&node);
+        roll_back(&node, BucketState { epoch: older.epoch + begun_epochs, ..older });
+        let objects = store.keys();
+
+        // Backups go on, and their epochs do not end the alarm.
+        let [_, last] = [back_up(&node), back_up(&node)];
+        node.run(node.bucket().set_policy(BackupPolicy { keep_count: Some(1), ..BackupPolicy::default() })).unwrap();
+        until("the expiry fails", || node.render_metrics().contains("duolog_bucket_failing{work=\"schedule\"} 1"));
+        assert_fails(collect(&node), "went back in time");
+        assert_fails(delete(&node, &first), "went back in time");
+        assert_fails(delete(&node, &newer), "went back in time");
+        assert!(has_other_writer(&node) && store.keys().is_superset(&objects));
+
+        assert_eq!(node.run(node.bucket().adopt_bucket()).unwrap().adopted, [newer.id.as_str()]);
+        assert!(!has_other_writer(&node) && node.bucket().problems().is_empty());
+        node.run(node.bucket().set_policy(BackupPolicy { keep_ms: Some(1), ..BackupPolicy::default() })).unwrap();
+        let expected = [BackupSummary { is_adopted: true, ..newer }, last];
+        until("the other backups expire", || published(&node) == expected);
+        collect_twice(&node);
+        assert!(!store.keys().is_superset(&objects));
+        verify(&node, &expected[0]);
+        delete(&node, &expected[0]).unwrap();
+    }
+}
+
+#[test]
+fn a_writer_that_begins_the_same_epoch_stops_a_collection_but_late_requests_do_not() {
+    let store: Arc<MemoryStore> = Arc::default();
+    let node = start(&store);
+    let backup = back_up(&node);
+    let written = store.contents().lock().clone();
+    delete(&node, &backup).unwrap();
+    let repeat_puts = || store.contents().lock().extend(written.clone());
+    for _ in 0..2 {
+        repeat_puts();
+        collect(&node).unwrap();
+    }
+    assert_eq!(store.contents().lock().len(), 2, "the marker and one stamp");
+
+    repeat_puts();
+    let garbage = store.keys();
+    let stamp_too = || {
+        let id = ObjectId { epoch: node.bucket().state().unwrap().epoch, random: 1 };
+        store.contents().lock().insert(format!("{}/epochs/{id}", prefix(&node)), Bytes::new());
+    };
+    assert_fails(store.interrupt(request(&node, "put", "epochs"), || collect(&node), stamp_too), "a copy of it");
+    assert_eq!(store.keys(), garbage);
 }

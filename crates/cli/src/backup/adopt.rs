@@ -11,7 +11,10 @@ use crate::terminal::run::confirm;
   duolog backup adopt-bucket
 
 A cluster stops its uploads if the bucket lacks its objects, because a wrong URL or a missing mount looks the same.
-Use this command only if the old contents are lost or no longer needed.")]
+Use this command only if the old contents are lost or no longer needed.
+
+A cluster stops deleting if it went back in time, or if a copy of it uses the bucket. Stop that copy first. The command
+then keeps the other writer's backups until you delete them, and lets the collector delete its other objects.")]
 pub struct Args {
     #[command(flatten)]
     connection: ConnectionArgs,
@@ -26,7 +29,8 @@ pub(super) async fn run(Args { connection, output, yes }: Args) -> anyhow::Resul
     let api = connection.api().await?;
     if !yes {
         confirm(
-            "the cluster forgets the backups that the bucket lacks; missing tiered records stay unreadable",
+            "the cluster forgets the backups that the bucket lacks, and deletes the objects that no backup and none of its \
+             topics needs; no copy of the cluster may use the bucket",
             "adopt",
         )?;
     }

@@ -43,7 +43,7 @@ pub enum Command {
     Schedule(schedule::Args),
     /// Restores a backup as a new cluster, or one of its topics into a running cluster.
     Restore(restore::Args),
-    /// Accepts a bucket that was emptied or replaced.
+    /// Accepts a bucket that was emptied or replaced, or that another writer has used.
     AdoptBucket(adopt::Args),
 }
 

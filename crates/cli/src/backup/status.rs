@@ -29,7 +29,7 @@ pub(super) async fn run(Args { connection, output }: Args) -> anyhow::Result<()>
     }
     out.line(&format!("bucket: {}", status.url.as_deref().unwrap_or("none; set bucket.url on every node")))?;
     out.line(&schedule::describe(status.schedule))?;
-    out.line(&match status.backups.iter().rfind(|backup| backup.warnings.is_empty()) {
+    out.line(&match status.backups.iter().rfind(|backup| backup.warnings.is_empty() && !backup.adopted) {
         Some(last) => format!("last backup: {}, {} ago", last.id, format_elapsed(last.taken_at_ms, status.now_ms)),
         None => "last backup: none".to_owned(),
     })?;

@@ -5,7 +5,7 @@ use duolog_admin_api::{
     AlterBackupSchedule, Backup, BackupJob, BackupJobKind, BackupJobState, BackupList, BackupSchedule, BucketStatus,
     CreateBackup, Outcome, RestoreTopic,
 };
-use duolog_broker::api::bucket::{self, Job, JobRequest};
+use duolog_broker::api::bucket::{self, Adoption, Job, JobRequest};
 use duolog_types::AclOperation::{Alter, Describe};
 use duolog_types::Action;
 use duolog_types::bucket::{BackupPolicy, BackupSummary};
@@ -48,13 +48,14 @@ async fn status(node: NodeHandles, caller: Caller) -> ApiResult<Json<BucketStatu
     }))
 }
 
-/// Accepts a bucket that was emptied or replaced, and forgets the backups that it lacks.
+/// Accepts a bucket that was emptied or replaced, or that another writer has used. The cluster retains the backups that it finds there.
 #[utoipa::path(post, path = "/bucket/adoption", responses((status = 200, body = Outcome)))]
 async fn adopt(node: NodeHandles, caller: Caller) -> ApiResult<Json<Outcome>> {
     let _open = caller.keep_open();
-    let forgotten = node.broker.bucket().adopt_bucket().await?;
+    let Adoption { forgotten, adopted } = node.broker.bucket().adopt_bucket().await?;
     let mut lines = vec!["adopted the bucket".to_owned()];
     lines.extend(forgotten.iter().map(|id| format!("forgot backup {id}, which the bucket lacks")));
+    lines.extend(adopted.iter().map(|id| format!("adopted backup {id}, which stays until you delete it")));
     caller.changed(lines.join("; "));
     Ok(Json(Outcome { lines }))
 }

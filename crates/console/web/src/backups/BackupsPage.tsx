@@ -12,7 +12,7 @@ export const useBucket = (intervalMs?: number) => useLive(() => call(api.GET("/a
 
 /** The age of the last complete backup. It is overdue once a whole interval has passed since the next one was due. */
 export function LastBackup({ status: { backups, now_ms, schedule } }: { status: BucketStatus }) {
-  const last = backups.filter((backup) => backup.warnings.length === 0).at(-1);
+  const last = backups.filter((backup) => backup.warnings.length === 0 && !backup.adopted).at(-1);
   if (!last) return <>none</>;
   const age = now_ms - last.taken_at_ms;
   return (

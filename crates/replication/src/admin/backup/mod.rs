@@ -30,7 +30,7 @@ use serde::de::DeserializeOwned;
 pub(crate) use self::collect::write;
 pub use self::manifest::{FilePart, GroupManifest, Manifest, Pack, StateFile, read_manifest};
 pub use self::plan::{PlannedRestore, RestoreOptions, plan_restore};
-pub use self::published::{find, list, publish, remove_standalone, unpublish, verify};
+pub use self::published::{find, list, list_except, publish, remove_standalone, unpublish, verify};
 use crate::model::identity::LevelField;
 
 /// The objects that a node uploads, downloads or copies at a time. Each is in memory.

@@ -80,9 +80,22 @@ pub fn find<'a>(bucket: &'a Bucket, id: &'a str) -> BoxFuture<'a, Result<BackupS
 /// # Errors
 /// The bucket fails.
 pub fn list(bucket: &Bucket) -> BoxFuture<'_, Result<Vec<BackupSummary>, BucketError>> {
+    list_except(bucket, &[])
+}
+
+/// As [`list`], without the backups that are `known`. It does not read their summaries.
+///
+/// # Errors
+/// The bucket fails.
+pub fn list_except<'a>(
+    bucket: &'a Bucket,
+    known: &'a [BackupSummary],
+) -> BoxFuture<'a, Result<Vec<BackupSummary>, BucketError>> {
     Box::pin(async move {
+        let mut names = bucket.list(DIR).await?;
+        names.retain(|(name, _)| known.iter().all(|backup| backup.id != name.trim_end_matches(".json")));
         let read = |(name, _): (String, u64)| async move { find(bucket, name.trim_end_matches(".json")).await };
-        let mut reads = stream::iter(bucket.list(DIR).await?).map(read).buffered(READS_MAX).boxed();
+        let mut reads = stream::iter(names).map(read).buffered(READS_MAX).boxed();
         let mut summaries = Vec::new();
         while let Some(read) = reads.next().await {
             match read {
