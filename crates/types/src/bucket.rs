@@ -116,6 +116,12 @@ pub struct BucketState {
 }
 
 impl BucketState {
+    /// Whether the cluster may have objects. A restored cluster has objects and an epoch before it has a marker.
+    #[must_use]
+    pub fn is_in_use(&self) -> bool {
+        self.marker.is_some() || self.epoch > 0
+    }
+
     /// The retained backups that were not adopted, oldest first.
     pub fn own_backups(&self) -> impl DoubleEndedIterator<Item = &BackupSummary> {
         self.backups.iter().filter(|backup| !backup.is_adopted)

@@ -84,6 +84,8 @@ pub struct BucketStatus {
     pub jobs: Vec<Job>,
     /// What an operator must put right, one sentence each.
     pub problems: Vec<String>,
+    /// The further problems that keep a node from serving stored records. They degrade the health of the cluster.
+    pub outages: Vec<String>,
 }
 
 /// The ids of the backups that the adoption of a bucket has changed.

@@ -35,8 +35,7 @@ pub(super) async fn run(service: BucketService) {
     loop {
         // Only one retry comes early, because quick epochs fence the uploads in progress.
         sleep(if failures == 1 { service.check_interval() } else { service.settings.bucket_collect_interval }).await;
-        // A restored cluster has objects and an epoch before it has a marker.
-        if service.leads() && service.state().is_ok_and(|state| state.marker.is_some() || state.epoch > 0) {
+        if service.leads() && service.state().is_ok_and(|state| state.is_in_use()) {
             let result = service.collect_garbage().await;
             failures = if result.is_ok() { 0 } else { failures + 1 };
             service.record(Chore::Collection, result.err().as_ref());

@@ -2,6 +2,7 @@
 
 mod adoption;
 mod backups;
+mod check;
 mod collector;
 mod epoch;
 mod jobs;
@@ -37,7 +38,7 @@ impl BucketService {
         cluster.tasks().spawn("backup-schedule", None, schedule::run(self.clone()));
         if cluster.bucket().is_some() {
             cluster.tasks().spawn("bucket-collector", None, collector::run(self.clone()));
-            cluster.tasks().spawn("bucket-check", None, status::check(self.clone()));
         }
+        cluster.tasks().spawn("bucket-check", None, check::run(self.clone()));
     }
 }

@@ -46,6 +46,8 @@ pub(crate) struct LocalState {
     pub(super) published_epoch: AtomicU64,
     /// The error of each chore whose last attempt failed.
     pub(super) failures: Mutex<BTreeMap<Chore, String>>,
+    /// Set while this node has tiered records, and its check of the bucket fails.
+    pub(super) outage: Mutex<Option<String>>,
     /// The last collection, unless another node has taken over.
     pub(super) collection: Mutex<Option<Collection>>,
     pub(super) verified: Mutex<Verified>,

@@ -1,4 +1,4 @@
-//! The status of the bucket, and each node's periodic check of it.
+//! The status of the bucket, and of the reads that need it.
 
 use std::time::Duration;
 
@@ -6,26 +6,14 @@ use duolog_replication::{Call, CallOptions, CallResult};
 use duolog_types::bucket::BucketState;
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
-use tokio::time::sleep;
+use tokio::time::Instant;
 
 use super::schedule::next_backup_at;
 use super::service::{BucketService, Chore, Verified};
 use crate::api::bucket::{BackupError, BucketStatus, Collection, Job};
+use crate::partition::read::failures::ReadFailures;
 use crate::replica::bucket::OTHER_WRITER;
-use crate::replica::manager::ReplicaManager;
 use crate::tiering::{LocalRetention, Uploads};
-
-/// Finds a failing or foreign bucket before a read or a backup needs it.
-pub(super) async fn check(service: BucketService) {
-    loop {
-        sleep(service.check_interval()).await;
-        // An older catalog may name a marker that was replaced.
-        if service.replicas.system().group().has_caught_up() {
-            let result = service.check_bucket().await;
-            service.record(Chore::Check, result.err().as_ref());
-        }
-    }
-}
 
 impl BucketService {
     /// Gathers the status from the nodes that respond. It needs neither a quorum nor the bucket.
@@ -36,13 +24,14 @@ impl BucketService {
         Box::pin(async move {
             let reports = self.replicas.cluster.calls().call_each(self.live_nodes(), GetReport).await;
             let (mut state, mut jobs, mut problems) = (self.state()?, Vec::new(), Vec::new());
-            let mut verified = Vec::new();
+            let (mut verified, mut outages) = (Vec::new(), Vec::new());
             for report in reports.responses.into_values() {
                 state = std::cmp::max_by_key(state, report.state, |state| state.version);
                 jobs.extend(report.jobs);
                 problems.retain(|known| !report.problems.contains(known));
                 problems.extend(report.problems);
                 verified.push(report.verified);
+                outages.extend(report.outages);
             }
             problems.extend(state.backups.iter().filter_map(|backup| {
                 let (_, damage) = verified.iter().filter_map(|of_node| of_node.get(&backup.id)).max()?;
@@ -56,6 +45,7 @@ impl BucketService {
                 backups: state.backups,
                 jobs,
                 problems,
+                outages,
             })
         })
     }
@@ -88,6 +78,23 @@ impl BucketService {
         problems
     }
 
+    /// Why this node cannot serve stored records, one sentence each.
+    fn outages(&self) -> Vec<String> {
+        let (node, unreadable) = (self.replicas.node_id, self.unreadable_partitions());
+        let reads = unreadable.first().map(|first| {
+            format!(
+                "consumers are stuck at unreadable records on node {node} (partitions: {}): {first}",
+                unreadable.len()
+            )
+        });
+        self.local.outage.lock().clone().into_iter().chain(reads).collect()
+    }
+
+    /// The error of each partition whose reads keep failing on this node.
+    pub(crate) fn unreadable_partitions(&self) -> Vec<String> {
+        self.replicas.all().flat_map(|replica| replica.state::<ReadFailures>().lasting(Instant::now())).collect()
+    }
+
     /// The name of each chore, and whether its last attempt failed.
     pub(crate) fn failing_chores(&self) -> impl Iterator<Item = (&'static str, bool)> {
         let chores = Chore::ALL.map(|chore| (chore.name(), self.failure(chore).is_some()));
@@ -106,15 +113,6 @@ impl BucketService {
     fn failure(&self, chore: Chore) -> Option<String> {
         self.local.failures.lock().get(&chore).cloned().filter(|_| chore == Chore::Check || self.leads())
     }
-
-    async fn check_bucket(&self) -> Result<(), BackupError> {
-        if let Some(marker) = self.state()?.marker
-            && !self.replicas.finds_marker(marker).await?
-        {
-            return Err(BackupError::Failed(ReplicaManager::marker_missing(self.replicas.node_id)));
-        }
-        self.check_stamps().await.map(drop)
-    }
 }
 
 /// Reads a node's part of the status.
@@ -126,6 +124,7 @@ pub(super) struct Report {
     state: BucketState,
     jobs: Vec<Job>,
     problems: Vec<String>,
+    outages: Vec<String>,
     verified: Verified,
 }
 
@@ -142,6 +141,6 @@ impl Call for GetReport {
         // The jobs are read first, so that the state has the backup of each finished one.
         let jobs = service.local_jobs();
         let verified = service.local.verified.lock().clone();
-        Ok(Report { state: service.state()?, jobs, problems: service.problems(), verified })
+        Ok(Report { state: service.state()?, jobs, problems: service.problems(), outages: service.outages(), verified })
     }
 }

@@ -297,6 +297,7 @@ impl Broker {
         family(encoder, "bucket_failing", Gauge, "1 if the last attempt of this background work failed.", failing)?;
         let collected_bytes = self.bucket().local.collected_bytes.load(Ordering::Relaxed);
         let has_other_writer = u64::from(self.0.replicas.has_other_writer());
+        let unreadable = self.bucket().unreadable_partitions().len() as u64;
         let cache = self.0.partitions.run_cache.stats();
         for (name, kind, help, value) in [
             ("bucket_failures", Counter, "Requests to the bucket that failed.", stats.failures),
@@ -304,6 +305,7 @@ impl Broker {
             ("bucket_downloaded_bytes", Counter, "Bytes read from the bucket.", stats.downloaded_bytes),
             ("bucket_collected_bytes", Counter, "Bytes of garbage deleted from the bucket.", collected_bytes),
             ("bucket_other_writer", Gauge, "1 while another writer stops all deletions.", has_other_writer),
+            ("partitions_unreadable", Gauge, "Partitions whose reads keep failing.", unreadable),
             ("tiered_cache_bytes", Gauge, "Memory that holds tiered records.", cache.used_bytes),
             ("tiered_cache_capacity_bytes", Gauge, "The limit of that memory.", cache.capacity_bytes),
             ("tiered_cache_hits", Counter, "Reads of tiered records from the cache.", cache.hits),

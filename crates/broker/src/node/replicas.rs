@@ -13,6 +13,7 @@ use crate::deferred::{self, Timers};
 use crate::group::{self, Coordinator, CoordinatorState, GroupRequest};
 use crate::locks::{self, LockQueue};
 use crate::node::broker::Services;
+use crate::partition::read::failures::ReadFailures;
 use crate::partition::tiered::RunCache;
 use crate::partition::{producer_expiry, retention};
 use crate::pop::{self, LiteSubscriptions, PopQueues, Submitted};
@@ -63,6 +64,7 @@ pub(super) fn prepare(
                 Arc::new(pop::share::ShareTimers::default()),
                 Arc::new(pop::share::RESET_QUEUES),
                 run_cache.clone(),
+                Arc::new(ReadFailures::default()),
                 uploads,
                 Arc::new(LocalRetention::default()),
             ],

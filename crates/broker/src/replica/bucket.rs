@@ -182,7 +182,7 @@ impl CallService for ReplicaManager {
 
 /// Asks whether a node's bucket has a marker.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct FindMarker(ObjectRef);
+pub(crate) struct FindMarker(pub(crate) ObjectRef);
 
 impl Call for FindMarker {
     const NAME: &'static str = "bucket.find_marker";

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use duolog_broker::api::bucket::{BackupError, Collection, JobRequest};
 use duolog_bucket::{Bucket, BucketError, ErrorKind, Store};
 use duolog_state::command::{CatalogCommand, Command};
-use duolog_test_broker::{TIMEOUT, TestNode, batch, eventually, topic_ref, until};
+use duolog_test_broker::{DATA_GROUP, TIMEOUT, TestNode, batch, eventually, tier, topic_ref, until};
 use duolog_types::bucket::{BackupPolicy, BackupSummary, BucketState, ObjectId};
 use duolog_types::{FeatureLevel, FlushPolicy};
 use futures_util::future::BoxFuture;
@@ -368,4 +368,27 @@ fn a_writer_that_begins_the_same_epoch_stops_a_collection_but_late_requests_do_n
     };
     assert_fails(store.interrupt(request(&node, "put", "epochs"), || collect(&node), stamp_too), "a copy of it");
     assert_eq!(store.keys(), garbage);
+}
+
+#[test]
+fn a_node_that_cannot_read_its_tiered_records_leads_only_if_no_other_can() {
+    let (stores, shared) = (<[Arc<MemoryStore>; 3]>::default(), Contents::default());
+    stores.iter().for_each(|store| *store.contents.lock() = shared.clone());
+    let nodes = TestNode::cluster::<3>(&|settings, options| {
+        (settings.bucket_collect_interval, settings.retention_check_interval_ms) = (Duration::from_secs(1), 50);
+        options.bucket = stores[options.node_id.0 as usize].bucket();
+    });
+    nodes[0].create_topic("t", 1, &[("retention.ms", "-1")]);
+    nodes[0].produce("t", 0, batch("cold"));
+    nodes[0].run(tier(&nodes[0], "t", 0, 1));
+    let outages = || nodes[2].run(nodes[2].bucket().status()).unwrap().outages.len();
+    let all_are_fit = || nodes.iter().all(|node| node.replication().fitness().is_fit());
+
+    *stores[0].refused.lock() = Some("");
+    let leader = || nodes[2].replication().leader_of(DATA_GROUP).1;
+    until("another node leads", || outages() == 1 && leader().is_some_and(|leader| leader.0 != 0));
+    stores.iter().for_each(|store| *store.refused.lock() = Some(""));
+    until("an outage of the store moves no leader", || outages() == 3 && all_are_fit());
+    stores.iter().for_each(|store| *store.refused.lock() = None);
+    until("the outage has ended", || outages() == 0 && all_are_fit());
 }

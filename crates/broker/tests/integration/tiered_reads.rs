@@ -305,6 +305,11 @@ fn corrupt_or_missing_object_is_named_and_skips_no_record() {
     assert_all_fail("is corrupt");
     std::fs::remove_file(&path).unwrap();
     assert_all_fail("nothing else deletes");
+    until("the operator is told", || {
+        assert_all_fail("nothing else deletes");
+        node.broker.render_metrics().contains("\nduolog_partitions_unreadable 1")
+    });
+    assert!(node.runtime.block_on(node.broker.bucket().status()).unwrap().outages[0].contains(&objects.key(id)));
     std::fs::write(&path, intact).unwrap();
     until("the object is read again", || node.runtime.block_on(fetch(&node, 0)).is_ok());
     assert_eq!(values(&receive(&node, 2)), [&value, "local"]);

@@ -23,7 +23,8 @@ Exit codes:
   0  healthy: every broker group has a leader, every voter is in sync and fit to lead, no node is guarded
   1  degraded: all groups are available, but a node is unreachable, not in sync, guarded or unfit; another failure may cause an outage
   2  unavailable: a broker group has no leader, no quorum, or is read-only because disks are full; or no node is reachable
-A problem of the bucket or of the backup schedule is a warning. It does not change the exit code.
+A node that cannot use the bucket of its tiered records, or whose reads keep failing, also degrades the cluster.
+Any other problem of the bucket or of the backup schedule is a warning. It does not change the exit code.
 While a broker group has a reachable majority but no leader, the command waits up to 5 s for the election.
 A failed login or a missing permission is an error: the command prints no verdict, and its exit code is 1.")]
 pub struct HealthCommand {

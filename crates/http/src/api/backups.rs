@@ -44,7 +44,7 @@ async fn status(node: NodeHandles, caller: Caller) -> ApiResult<Json<BucketStatu
         next_backup_ms: status.next_backup_at.map(|time| time.0),
         backups: status.backups.iter().map(describe_backup).collect(),
         jobs: status.jobs.into_iter().map(describe_job).collect(),
-        problems: status.problems,
+        problems: [status.outages, status.problems].concat(),
     }))
 }
 

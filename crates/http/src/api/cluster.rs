@@ -55,8 +55,12 @@ fn address(member: &Member, protocol: Protocol, caller: &Caller) -> Option<Strin
 async fn describe(node: NodeHandles, caller: Caller) -> Json<Cluster> {
     let ((reports, groups), bucket) = join(survey(&node), node.broker.bucket().status()).await;
     let mut health = health::evaluate(&groups);
-    // These are only warnings: a rolling restart waits for `healthy`, and correcting the bucket's settings needs one.
-    let warnings = bucket.map(|status| status.problems).unwrap_or_default();
+    let (outages, warnings) = bucket.map(|status| (status.outages, status.problems)).unwrap_or_default();
+    for message in outages {
+        health.status = health.status.max(HealthStatus::Degraded);
+        health.problems.push(Problem { status: HealthStatus::Degraded, message });
+    }
+    // These affect no client, so they must not block a rolling restart that waits for `healthy`.
     health.problems.extend(warnings.into_iter().map(|message| Problem { status: HealthStatus::Healthy, message }));
     let (known, partitions) = (node.broker.replication().members(), node.broker.partition_counts());
     let topology = node.broker.replication().topology();

@@ -1,4 +1,4 @@
-//! Whether this node is fit to lead (ADR 0047). The monitors of the disk, the clock and the config each set and clear
+//! Whether this node is fit to lead (ADR 0047). The monitors of the disk, the clock, the config and the bucket each set and clear
 //! their own reason. The leader balancer moves leadership away from a node with any reason.
 
 use std::collections::BTreeMap;
@@ -16,11 +16,13 @@ pub enum UnfitReason {
     Clock,
     /// Its addresses or timeouts contradict the cluster's.
     Config,
+    /// It cannot read its tiered records, although another node reads the bucket.
+    Bucket,
 }
 
 impl UnfitReason {
     /// All reasons.
-    pub const ALL: [Self; 3] = [Self::Disk, Self::Clock, Self::Config];
+    pub const ALL: [Self; 4] = [Self::Disk, Self::Clock, Self::Config, Self::Bucket];
 
     /// The name in logs, in metrics and between nodes.
     #[must_use]
@@ -29,6 +31,7 @@ impl UnfitReason {
             Self::Disk => "disk",
             Self::Clock => "clock",
             Self::Config => "config",
+            Self::Bucket => "bucket",
         }
     }
 }

@@ -23,6 +23,7 @@ use crate::api::{AbortedTransaction, EpochCheck, ItemResult, TopicRef};
 use crate::error::BrokerError;
 use crate::metadata::image::{PartitionLocation, Topic};
 use crate::partition::PartitionService;
+use crate::partition::read::failures::ReadFailures;
 use crate::partition::tiered::{Access, LOAD_WAIT, Miss, ReadError, ReadResult};
 use crate::replica::leader_log::LeaderLog;
 use crate::replica::purgatory::Registration;
@@ -224,6 +225,28 @@ impl PartitionReader {
 
     /// As [`Self::read_batches`]. `facts` gets those of each returned batch, which takes a row per batch.
     pub(super) fn read_batches_with(
+        &self,
+        offsets: Range<Offset>,
+        limits: ReadLimits,
+        facts: Option<&mut Vec<BatchFacts>>,
+    ) -> ReadResult<Batches> {
+        let offset = offsets.start;
+        self.read_pages(offsets, limits, facts).inspect_err(|error| match error {
+            ReadError::Failed(error) => self.record_failure(offset, error),
+            ReadError::Miss(miss) => miss.failure().iter().for_each(|error| self.record_failure(offset, error)),
+        })
+    }
+
+    pub(super) fn record_failure(&self, offset: Offset, error: &BrokerError) {
+        if let BrokerError::Storage(cause) = error
+            && self.replica.state::<ReadFailures>().record(self.partition, cause, Instant::now())
+        {
+            let (topic, partition) = (&self.topic.row.name, self.partition.partition);
+            tracing::error!(%topic, partition, %offset, "consumers are stuck at unreadable records: {cause}");
+        }
+    }
+
+    fn read_pages(
         &self,
         offsets: Range<Offset>,
         limits: ReadLimits,

@@ -41,7 +41,8 @@ impl PartitionReader {
 
     /// See [`RunCache::load`].
     pub(super) async fn load_run(&self, run: RunRow, part: Part) -> ItemResult<CachedRun> {
-        self.replica.state::<RunCache>().load(&Wanted { partition: self.partition, run, part }).await
+        let loaded = self.replica.state::<RunCache>().load(&Wanted { partition: self.partition, run, part }).await;
+        loaded.inspect_err(|error| self.record_failure(run.base_offset, error))
     }
 
     /// As [`Self::read_batches_with`], for the result of [`Self::tiered_from`]. It ends before a run that is not loaded.
