@@ -41,6 +41,7 @@ pub use model::type_config::{CommandResponse, Member, Proposal, TypeConfig};
 pub use model::watermarks::{Mark, Watermarks, quorum_received_next};
 pub use node::cluster::Cluster;
 pub use node::opener::{PrepareReplica, ReplicaParts};
+pub use node::peers::reaches_member;
 pub use node::start::lock_data_dir;
 pub use raft::group::{Leadership, MemberView, ProposalResult, ProposeError, RaftGroup, outcome};
 pub use storage::cleaning::{CleanerOptions, CleanerStatus};

@@ -4,6 +4,7 @@ mod checks;
 pub(crate) mod cluster;
 mod lanes;
 pub(crate) mod opener;
+pub(crate) mod peers;
 mod replicas;
 mod restore;
 pub(crate) mod service;

@@ -32,12 +32,15 @@ use crate::model::identity::NodeFile;
 use crate::model::replica_list::{self, ReplicaList};
 use crate::model::type_config::{Proposal, RaftEntry, RaftMembership, RaftVote, raft_log_id};
 use crate::node::opener::PrepareReplica;
+use crate::node::peers::probe_members;
 use crate::node::replicas::remove_files;
 use crate::storage::copy::{finish_pack, write_page};
 use crate::storage::log_store::{ProgressObserver, encode_vote, flushed};
 use crate::storage::state_dir::{ReplicatedState, write_current};
 use crate::storage::state_machine::applied_entry;
+use crate::transport::codec::proto::ProbeReply;
 use crate::transport::codec::to_log_entry;
+use crate::transport::dialer::Dialer;
 use crate::util::files;
 
 /// The future `node.json`.
@@ -50,7 +53,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 const SKIPPED_EPOCHS: u64 = 1 << 20;
 
 /// Restores the locked data directory if it is empty and [`ClusterOptions::restore`] is set. Blocks, because nothing else runs yet.
-pub(super) async fn run(options: &ClusterOptions, prepare: &PrepareReplica) -> io::Result<()> {
+pub(super) async fn run(options: &ClusterOptions, prepare: &PrepareReplica, dialer: &Dialer) -> io::Result<()> {
     let [pending, node_file, list] = [PENDING, "node.json", replica_list::FILE].map(|name| options.data_dir.join(name));
     let interrupted = files::read_json::<NodeFile>(&pending)?;
     let Some(cluster_id) = &options.restore else {
@@ -65,6 +68,13 @@ pub(super) async fn run(options: &ClusterOptions, prepare: &PrepareReplica) -> i
     }
     if interrupted.is_none() && (list.exists() || options.group_dir(BrokerGroupId::SYSTEM).exists()) {
         return Err(io::Error::other("data_dir has replicas but no node.json: use an empty directory"));
+    }
+    let members = probe_members(options, dialer).await;
+    if members.iter().any(|member| member.cluster_id == *cluster_id && rules_out_restore(member, options)) {
+        tracing::info!(
+            "the restored cluster runs, and does not wait for this node's restore; it joins as an empty node"
+        );
+        return discard(options);
     }
     let bucket = options.bucket.as_ref().ok_or_else(|| io::Error::other(NO_BUCKET))?;
     let used = Plan::node_key(cluster_id, options.node_id);
@@ -98,6 +108,18 @@ pub(super) async fn run(options: &ClusterOptions, prepare: &PrepareReplica) -> i
     fs::rename(pending, node_file)?;
     tracing::info!(cluster_id, "restored this node's replicas");
     files::sync_dir(&options.data_dir)
+}
+
+/// Whether a member has seen this node run, or knows that it is not a member.
+fn rules_out_restore(reply: &ProbeReply, options: &ClusterOptions) -> bool {
+    let Some(own) = reply.members.iter().find(|member| member.node_id == options.node_id.0) else {
+        // A member that is being refilled may not know the others yet.
+        return !reply.members.is_empty();
+    };
+    reply.directories.as_ref().is_some_and(|known| {
+        known.peers.iter().any(|peer| peer.incarnation == own.incarnation)
+            || known.flushed.iter().any(|peer| peer.incarnation == own.incarnation)
+    })
 }
 
 /// Deletes what an interrupted restore has left, in the reverse order.

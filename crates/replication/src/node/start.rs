@@ -32,9 +32,8 @@ use crate::model::power_loss_guard::PowerLossGuard;
 use crate::model::replica_list::{self, ReplicaList};
 use crate::node::opener::{Opened, Opener, PrepareReplica};
 use crate::node::replicas::{self, Replicas};
-use crate::node::{restore, service};
+use crate::node::{peers, restore, service};
 use crate::raft::shards::Shards;
-use crate::transport::dialer::Dialer;
 use crate::transport::hooks::Hooks;
 use crate::util::files;
 use crate::util::tasks::Tasks;
@@ -72,7 +71,10 @@ pub(crate) async fn start(
     }
     let lock = lock_data_dir(&options.data_dir)?;
     NodeFile::check_level(&options.data_dir).map_err(IdentityError::from)?;
-    restore::run(&options, &prepare).await.map_err(context("failed to restore (config key bucket.restore)"))?;
+    let dialer = Arc::new(peers::dialer(&options, hooks.clone()));
+    restore::run(&options, &prepare, &dialer)
+        .await
+        .map_err(context("failed to restore (config key bucket.restore)"))?;
     let fitness = Fitness::default();
     // This comes before the first write, which may need the space of the reserve file.
     let disk_monitor = DiskMonitor::open(
@@ -100,10 +102,6 @@ pub(crate) async fn start(
     let drain = Drain::open(&options.data_dir).map_err(context("failed to read the drain marker"))?;
     let tasks = Tasks::default();
     tasks.spawn("disk-space-watcher", None, disk_monitor.clone().run());
-    let others = options.nodes.iter().filter(|node| node.id != options.node_id);
-    let configured = others.map(|node| (node.host.clone(), node.grpc_port)).chain(options.join.clone()).collect();
-    let connector = options.tls.as_ref().map(|tls| tls.connector.clone());
-    let dialer = Arc::new(Dialer::new(hooks.clone(), connector, configured));
     let saved_time = clock_monitor::saved_time(&options.data_dir);
     let clock = Arc::new(ClusterClock::new(options.node_id, saved_time, hooks.injected_bugs));
     let opener = Opener {

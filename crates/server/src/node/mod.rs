@@ -106,7 +106,9 @@ pub fn run(loaded: Loaded) -> anyhow::Result<()> {
     let listen = || runtime.block_on(async { ShutdownSignals::listen() });
     let (signals, early_exit) = (listen()?, runtime.spawn(listen()?.exit_during_recovery()));
     let http = runtime.spawn(duolog_http::serve(listener, limits.http, http_state.clone()));
-    let check = options.bucket.as_ref().map(|bucket| bucket_check::run(bucket, &config.bucket, &config.data_dir));
+    let check = options.bucket.as_ref().map(|bucket| {
+        bucket_check::run(bucket, &config.bucket, &config.data_dir, duolog_replication::reaches_member(&options))
+    });
     let bucket_setting = check.map(|check| runtime.block_on(check)).transpose()?;
     // A start that fails to set the directory aside must not be repeated forever.
     let was_rolled_back = Identity::is_rolled_back(&config.data_dir);

@@ -105,7 +105,10 @@ fn a_restored_cluster_has_everything_up_to_the_backup() {
     assert_eq!(new.fetch_all(TOPIC).last().map(String::as_str), Some("after the restore"));
     let (is_intact, report) = new.node(leader).verify();
     assert!(is_intact, "{report}");
-    // A wiped node must not restore again, because it has voted since.
+    // A wiped node must not restore again, because it has voted since. Its refill needs no bucket.
+    let bucket = old.node(0).bucket_dir();
+    fs::rename(&bucket, bucket.with_extension("away")).expect("the bucket");
+    fs::write(&bucket, "not a directory").expect("a file");
     let restored = node_file(new.node(leader));
     fs::remove_dir_all(new.node(leader).data()).expect("the directory of a node that is down");
     new.node_mut(leader).start();

@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::json;
 
 use crate::cli::Commands;
-use crate::common::{Cluster, Layout, wait_for, wait_for_some};
+use crate::common::{Cluster, Layout, duolog, wait_for, wait_for_some};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -32,7 +32,7 @@ fn assert_contains(text: &str, part: &str) {
 #[test]
 fn any_node_creates_verifies_restores_and_deletes() {
     let tables = "[broker]\nretention_check_interval_ms = 200\n";
-    let cluster = Cluster::start(Layout { nodes: 3, broker_groups: 2, tables });
+    let mut cluster = Cluster::start(Layout { nodes: 3, broker_groups: 2, tables });
     // Node 0 is the preferred leader of the system group.
     let mut commands = Commands::of(&cluster);
     commands.bootstrap = cluster.node(2).http_address();
@@ -80,6 +80,18 @@ fn any_node_creates_verifies_restores_and_deletes() {
         assert_contains(&commands.fails(&["backup", "verify", unknown]), "duolog backup list");
     }
     assert_eq!(cluster.node(1).get("/api/v1/backup-jobs/none").unwrap().0, 404);
+
+    // A node whose records are in a bucket that it does not have is not healthy.
+    let address = cluster.node(2).http_address();
+    for (tables, verdict) in [("[bucket]\nurl = ''", "degraded"), (tables, "healthy")] {
+        cluster.node_mut(1).terminate();
+        cluster.node(1).configure(tables);
+        cluster.node_mut(1).start();
+        wait_for(verdict, LIMIT, || {
+            let health = String::from_utf8(duolog(&["cluster", "health", "-b", &address]).stdout).unwrap();
+            health.starts_with(verdict) && health.contains("node 1 cannot use the bucket") == (verdict == "degraded")
+        });
+    }
 }
 
 #[test]
