@@ -93,6 +93,9 @@ pub struct RestoreTopic {
     pub topic: String,
     /// The name of the topic to create.
     pub new_name: String,
+    /// Whether to restore what exists of a partial or damaged backup. The notes of the job list the missing offsets.
+    #[serde(default)]
+    pub accept_loss: bool,
 }
 
 /// A long operation. A restart of its node ends it and forgets it.

@@ -33,6 +33,8 @@ pub struct RestoreTopic {
     pub topic: String,
     /// The name of the topic to create.
     pub new_name: String,
+    /// Whether to leave out the records that the backup has lost. Otherwise they fail the restore.
+    pub accept_loss: bool,
 }
 
 /// A running or recently ended job. Its node keeps it in memory.

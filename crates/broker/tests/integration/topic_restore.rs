@@ -31,6 +31,7 @@ fn request(backup: &BackupSummary, topic: &str, new_name: &str) -> JobRequest {
         backup_id: backup.id.clone(),
         topic: topic.to_owned(),
         new_name: new_name.to_owned(),
+        accept_loss: false,
     })
 }
 
@@ -122,6 +123,44 @@ fn tiered_and_local_records_are_joined_from_the_log_start() {
     let notes = node.run(back_up_and_restore(&node));
     check_notes(&notes, &["partition 0: offsets 1 to 3 are now 0 to 2; subtract 1"]);
     assert_eq!(values(&node.run(read(&node, "new", 0)).unwrap()), ["tiered", "in both", "local"]);
+}
+
+#[test]
+fn an_accepted_loss_restores_every_record_that_has_a_copy_and_lists_the_others() {
+    let node = TestNode::start_with(&|settings, _| settings.retention_check_interval_ms = 20);
+    node.create_topic("t", 1, &[("retention.ms", "-1")]);
+    // The runs hold the offsets 0 to 1, 2, and 3 to 4. The pack holds 4 to 5.
+    for (values, local_bytes, local_start) in [(&["0", "1"][..], 0, 2), (&["2"], 0, 3), (&["3", "4"], 1, 4)] {
+        values.iter().for_each(|value| node.produce("t", 0, batch(format!("value {value}"))));
+        node.run(tier(&node, "t", local_bytes, local_start));
+    }
+    node.produce("t", 0, batch("value 5"));
+    let backup = node.run(back_up(&node));
+    let manifest = node.run(backup::read_manifest(node.replication().bucket().unwrap(), &backup)).unwrap();
+    let (group, objects) = (manifest.group(DATA_GROUP).unwrap(), node.replication().objects().unwrap());
+    let path = |id| node.bucket_dir().join(objects.key(id));
+    let run_with = |value| {
+        let mut paths = group.tiered.iter().map(|object| path(object.id));
+        paths.find(|path| String::from_utf8_lossy(&std::fs::read(path).unwrap()).contains(value)).unwrap()
+    };
+    let state = group.state.iter().flat_map(|file| &file.parts).next().unwrap().object;
+    for (name, lost, expected, note) in [
+        ("a", run_with("value 0"), "2345", "partition 0: offsets 0 to 1 are MISSING"),
+        ("b", run_with("value 3"), "01245", "partition 0: offsets 3 to 3 are MISSING"),
+        ("c", path(group.packs[0].object.id), "01234", "partition 0: offsets 5 to 5 are MISSING"),
+        ("d", path(state.id), "", "partitions that are MISSING"),
+    ] {
+        let intact = std::fs::read(&lost).unwrap();
+        std::fs::remove_file(&lost).unwrap();
+        let error = node.run(node.bucket().run_job(request(&backup, "t", "rejected"))).unwrap_err().to_string();
+        assert!(error.contains("--accept-loss"), "{error}");
+        std::fs::write(&lost, vec![0; intact.len()]).unwrap();
+        let (backup_id, topic, new_name) = (backup.id.clone(), "t".to_owned(), name.to_owned());
+        let accepting = JobRequest::RestoreTopic(RestoreTopic { backup_id, topic, new_name, accept_loss: true });
+        check_notes(&node.run(node.bucket().run_job(accepting)).unwrap().notes, &[note, "the first loss"]);
+        assert_eq!(values(&node.run(read(&node, name, 0)).unwrap()).concat().replace("value ", ""), expected);
+        std::fs::write(&lost, intact).unwrap();
+    }
 }
 
 /// Commits a transaction in partition 0 whose marker never arrives, because the coordinator sends it to no existing broker group.

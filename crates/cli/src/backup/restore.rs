@@ -26,8 +26,9 @@ pub struct Args {
     pub source: BucketArgs,
     /// Id of the backup.
     pub id: String,
-    /// Create the cluster even if objects of tiered storage are missing or corrupt. Reads of their records then fail.
-    #[arg(long, conflicts_with = "topic")]
+    /// Restore what exists of a partial backup, or of one with missing or corrupt objects. A topic restore lists the missing
+    /// offsets. In a restored cluster, missing broker groups are empty, and reads of lost tiered records fail.
+    #[arg(long)]
     pub accept_loss: bool,
     /// Restore only this topic, into the running cluster.
     #[arg(short, long, requires = "new_name", conflicts_with_all = ["bucket", "config"])]
@@ -39,7 +40,8 @@ pub struct Args {
 
 pub(super) async fn run(args: Args) -> anyhow::Result<()> {
     let (topic, new_name) = args.topic.zip(args.new_name).expect("only a topic restore uses a cluster");
-    let (api, request) = (args.connection.api().await?, RestoreTopic { topic, new_name });
+    let (api, request) =
+        (args.connection.api().await?, RestoreTopic { topic, new_name, accept_loss: args.accept_loss });
     let job = api.post(&format!("{}/restore", path(&args.id)), &request).await?;
     let (backup, notes) = Progress::new("restored").follow(&api, job).await?;
     warn(&backup.warnings);

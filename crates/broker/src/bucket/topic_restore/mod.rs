@@ -10,6 +10,7 @@
 mod append;
 mod checkpoint;
 mod configs;
+mod losses;
 mod packs;
 mod partition;
 mod report;
@@ -28,6 +29,7 @@ use duolog_types::{BrokerGroupId, TopicId};
 use self::append::Target;
 use self::checkpoint::Checkpoint;
 use self::configs::Configs;
+use self::losses::Losses;
 use self::report::Report;
 use self::restorer::Restorer;
 use super::service::BucketService;
@@ -64,6 +66,8 @@ pub(super) async fn run(
     progress: &Progress,
 ) -> Result<Vec<String>, BackupError> {
     let (manifest, objects) = (backup::read_manifest(bucket, backup).await?, bucket.objects(&backup.prefix));
+    let losses = Losses::new(request.accept_loss);
+    manifest.describe_partial().map_or(Ok(()), |cause| losses.accept(cause))?;
     let not_found = || {
         let (id, topic) = (&backup.id, &request.topic);
         BackupError::NotFound(format!("backup {id} has no topic {topic}: choose a backup from a time when it existed"))
@@ -85,7 +89,8 @@ pub(super) async fn run(
     let id = service.controller.create_topics(vec![topic], CATALOG_TIMEOUT, false).await.swap_remove(0)?.id;
 
     let target = Target { partitions: service.partitions.clone(), topic: id, producer };
-    let restorer = Restorer { manifest, objects, source: source_id, target, progress, commits: Default::default() };
+    let restorer =
+        Restorer { manifest, objects, source: source_id, target, progress, losses, commits: Default::default() };
     let groups: BTreeSet<BrokerGroupId> = source.partitions.iter().copied().collect();
     let restored = async {
         let mut report = Report::default();
@@ -101,7 +106,9 @@ pub(super) async fn run(
         Ok::<_, BackupError>(report)
     };
     match restored.await {
-        Ok(report) => Ok([report.into_notes(&request.new_name), configs.notes].concat()),
+        Ok(report) => {
+            Ok([report.into_notes(&request.new_name), Vec::from_iter(restorer.losses.note()), configs.notes].concat())
+        }
         Err(error) => Err(abandon(service, &request.new_name, id, error).await),
     }
 }

@@ -8,13 +8,15 @@ use std::io;
 
 use bytes::Bytes;
 use duolog_bucket::{BucketError, ErrorKind, Objects};
+use duolog_record::RecordBatch;
 use duolog_replication::Backoff;
 use duolog_replication::backup::GroupManifest;
 use duolog_state::TableReader;
 use duolog_state::reader::{self, Batch, StoredBatch};
-use duolog_types::{LogIndex, Offset, TopicPartition};
+use duolog_types::{BatchLocation, LogIndex, Offset, TopicPartition};
 
 use super::RETRY_TIME;
+use super::losses::Losses;
 use super::partition::SourceBatch;
 use crate::api::bucket::BackupError;
 use crate::clock::deadline;
@@ -70,6 +72,7 @@ pub(super) async fn load(
     objects: &Objects,
     group: &GroupManifest,
     mut window: Vec<(TopicPartition, Batch)>,
+    losses: &Losses,
 ) -> Result<BTreeMap<TopicPartition, Vec<SourceBatch>>, BackupError> {
     window.sort_by_key(|(_, batch)| batch.row.index);
     let (mut loaded, mut rest) = (BTreeMap::<_, Vec<_>>::new(), &window[..]);
@@ -80,20 +83,14 @@ pub(super) async fn load(
                 "the backup has no pack with entry {index} of broker group {group}: use another backup"
             ))
         })?;
-        let batches = retrying(|| pack.download(objects)).await?;
+        let batches = losses.check(retrying(|| pack.download(objects)).await)?;
         let (rows, later) = rest.split_at(rest.partition_point(|(_, batch)| batch.row.index < pack.entries.end));
         for (partition, batch) in rows {
-            let corrupt = |cause: String| {
+            let found = batches.as_ref().map(|batches| find_batch(batches, &StoredBatch::of_row(*partition, batch)));
+            let records = found.transpose().or_else(|cause| {
                 let (key, offset) = (objects.key(pack.object.id), batch.base_offset);
-                BackupError::Failed(format!(
-                    "object {key} is corrupt at offset {offset} of {partition} ({cause}): use another backup"
-                ))
-            };
-            let stored = StoredBatch::of_row(*partition, batch);
-            let at = batches.binary_search_by_key(&stored.location, |(location, _)| *location);
-            // A slice would keep the whole pack in memory.
-            let bytes = Bytes::copy_from_slice(&batches[at.map_err(|_| corrupt("no such batch".to_owned()))?].1);
-            let records = (!bytes.is_empty()).then(|| stored.verify(bytes)).transpose().map_err(corrupt)?;
+                losses.accept(format!("object {key} lacks offset {offset} of {partition} ({cause})")).map(|()| None)
+            })?;
             loaded
                 .entry(*partition)
                 .or_default()
@@ -105,6 +102,15 @@ pub(super) async fn load(
         batches.sort_by_key(|batch| batch.offsets.start);
     }
     Ok(loaded)
+}
+
+fn find_batch(pack: &[(BatchLocation, Bytes)], stored: &StoredBatch) -> Result<RecordBatch, String> {
+    let at = pack.binary_search_by_key(&stored.location, |(location, _)| *location).map_err(|_| "no such batch")?;
+    if pack[at].1.is_empty() {
+        return Err("every replica had lost it".to_owned());
+    }
+    // A slice would keep the whole pack in memory.
+    stored.verify(Bytes::copy_from_slice(&pack[at].1))
 }
 
 /// Repeats a read during an outage of the store.

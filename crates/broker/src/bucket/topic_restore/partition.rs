@@ -19,7 +19,7 @@ const BATCH_RECORDS_MAX: i32 = 4_096;
 /// A batch of the backup.
 pub(super) struct SourceBatch {
     pub(super) offsets: Range<Offset>,
-    /// `None` if every replica had lost it.
+    /// `None` if these offsets are lost.
     pub(super) records: Option<RecordBatch>,
 }
 
@@ -39,7 +39,8 @@ pub(super) struct PartitionCopy {
     pub(super) records: i64,
     /// The records of aborted and undecided transactions.
     pub(super) uncommitted_records: i64,
-    pub(super) lost_records: i64,
+    /// The old offsets that the backup has lost: ascending, with a copied record between any two.
+    pub(super) missing: Vec<Range<Offset>>,
 }
 
 impl PartitionCopy {
@@ -52,7 +53,7 @@ impl PartitionCopy {
             copied: None,
             records: 0,
             uncommitted_records: 0,
-            lost_records: 0,
+            missing: Vec::new(),
         })
     }
 
@@ -75,7 +76,13 @@ impl PartitionCopy {
             Output { producer, base_offset: Offset(self.records), builder: BatchBuilder::new(), built: Vec::new() };
         for SourceBatch { offsets, records } in batches {
             let Some(batch) = records else {
-                self.lost_records += offsets.end.0 - offsets.start.max(self.next).0;
+                match self.missing.last_mut() {
+                    // Compaction leaves gaps between batches.
+                    Some(last) if self.copied.as_ref().is_none_or(|copied| copied.end <= last.start) => {
+                        last.end = offsets.end
+                    }
+                    Some(_) | None => self.missing.push(offsets.start.max(self.next)..offsets.end),
+                }
                 continue;
             };
             let (view, id) = (batch.view(), batch.view().producer_id());

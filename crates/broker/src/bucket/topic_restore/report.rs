@@ -2,13 +2,13 @@
 
 use super::partition::PartitionCopy;
 
-/// The offsets of further partitions are only logged, because every status of the bucket carries the notes.
-const LISTED_PARTITIONS_MAX: usize = 256;
+/// Further ranges of offsets are only logged, because every status of the bucket carries the notes.
+const LISTED_MAX: usize = 256;
 
 #[derive(Default)]
 pub(super) struct Report {
     pub(super) partitions: Vec<PartitionCopy>,
-    /// The partitions whose broker group the backup lacks.
+    /// The partitions whose broker group or state the backup lacks. Their offsets are unknown.
     pub(super) lost_partitions: Vec<u32>,
     /// Half and delayed messages that were not visible yet.
     pub(super) pending_messages: i64,
@@ -25,8 +25,16 @@ impl Report {
                 self.lost_partitions
             ));
         }
+        let mut missing: Vec<String> = self.partitions.iter().flat_map(describe_missing).collect();
+        for offsets in &missing {
+            tracing::warn!(topic, offsets, "a restored partition lacks records");
+        }
+        if missing.len() > LISTED_MAX {
+            missing.truncate(LISTED_MAX);
+            missing.push("the node's log has further MISSING offsets".to_owned());
+        }
+        notes.extend(missing);
         let omitted = [
-            ("records that are MISSING from the backup", sum(|copy| copy.lost_records)),
             ("records of aborted or open transactions, left out", sum(|copy| copy.uncommitted_records)),
             ("pending half and delayed messages, left out", self.pending_messages),
         ];
@@ -35,18 +43,25 @@ impl Report {
         let mut moved: Vec<String> = self.partitions.iter().filter_map(describe_offsets).collect();
         let last = match moved.len() {
             0 => Some("all records keep their offsets"),
-            count if count > LISTED_PARTITIONS_MAX => Some("the node's log has the offsets of further partitions"),
+            count if count > LISTED_MAX => Some("the node's log has the offsets of further partitions"),
             count => {
                 (count < self.partitions.len()).then_some("the records of the other partitions keep their offsets")
             }
         };
-        for offsets in moved.drain(moved.len().min(LISTED_PARTITIONS_MAX)..) {
+        for offsets in moved.drain(moved.len().min(LISTED_MAX)..) {
             tracing::info!(topic, offsets, "a restored partition has new offsets");
         }
         notes.extend(moved.into_iter().chain(last.map(str::to_owned)));
         notes.push("committed offsets and ACLs are not copied".to_owned());
         notes
     }
+}
+
+fn describe_missing(copy: &PartitionCopy) -> impl Iterator<Item = String> {
+    copy.missing.iter().map(|offsets| {
+        let (number, first, last) = (copy.source.partition, offsets.start, offsets.end.0 - 1);
+        format!("partition {number}: offsets {first} to {last} are MISSING from the backup")
+    })
 }
 
 /// `None` if no offset has changed.

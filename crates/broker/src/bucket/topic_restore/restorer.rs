@@ -6,18 +6,19 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::atomic::Ordering;
 
-use duolog_bucket::Objects;
+use duolog_bucket::{BucketError, ErrorKind, Objects};
 use duolog_record::RecordBatch;
 use duolog_replication::backup::{GroupManifest, Manifest, Progress};
 use duolog_state::rows::{Participant, RunRow};
 use duolog_state::{TableReader, reader, tiered_run};
-use duolog_types::{BrokerGroupId, ProducerId, TopicId, TopicPartition, TransactionOutcome};
+use duolog_types::{BrokerGroupId, Offset, ProducerId, TopicId, TopicPartition, TransactionOutcome};
 use futures_util::future::{BoxFuture, try_join_all};
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use tokio::sync::OnceCell;
 
 use super::append::Target;
 use super::checkpoint::Checkpoint;
+use super::losses::Losses;
 use super::packs::{self, MergedRows, retrying};
 use super::partition::{PartitionCopy, SourceBatch};
 use super::report::Report;
@@ -40,6 +41,7 @@ pub(super) struct Restorer<'a> {
     pub(super) source: TopicId,
     pub(super) target: Target,
     pub(super) progress: &'a Progress,
+    pub(super) losses: Losses,
     pub(super) commits: OnceCell<Commits>,
 }
 
@@ -51,11 +53,11 @@ impl Restorer<'_> {
         is_last: bool,
         report: &mut Report,
     ) -> Result<(), BackupError> {
-        let Some(group) = self.manifest.group(id) else {
+        let Some((group, state)) = self.download(id).await? else {
             report.lost_partitions.extend(numbers);
             return Ok(());
         };
-        let (state, topic) = (self.download(group).await?, self.source);
+        let topic = self.source;
         let (mut copies, rows, bytes) = state.clone().read(move |tables| survey(tables, topic, &numbers)).await?;
         let total_bytes = self.progress.done_bytes.load(Ordering::Relaxed) + bytes;
         // Only the state of a group has its size. A total that grew with each group would make the percentage fall.
@@ -78,16 +80,21 @@ impl Restorer<'_> {
         Ok(())
     }
 
-    async fn download(&self, group: &GroupManifest) -> io::Result<Checkpoint> {
-        Checkpoint::download(&self.target.partitions.replicas, &self.objects, group).await
+    /// `None` if the backup lacks the group, or has lost its state.
+    async fn download(&self, id: BrokerGroupId) -> Result<Option<(&GroupManifest, Checkpoint)>, BackupError> {
+        let Some(group) = self.manifest.group(id) else { return Ok(None) };
+        let state = Checkpoint::download(&self.target.partitions.replicas, &self.objects, group).await;
+        Ok(self.losses.check(state)?.map(|state| (group, state)))
     }
 
     /// A commit is acknowledged before its markers are written, so only the coordinator's state may have it.
-    async fn find_commits(&self) -> io::Result<Commits> {
+    async fn find_commits(&self) -> Result<Commits, BackupError> {
         let mut commits = Commits::new();
         for group in &self.manifest.groups {
-            if !group.broker_group.is_system() {
-                commits.extend(self.download(group).await?.read(prepared_commits).await?);
+            if !group.broker_group.is_system()
+                && let Some((_, state)) = self.download(group.broker_group).await?
+            {
+                commits.extend(state.read(prepared_commits).await?);
             }
         }
         Ok(commits)
@@ -104,25 +111,55 @@ impl Restorer<'_> {
                     "the backup has no tiered run with offset {next} of {source}: use another backup"
                 )));
             }
-            let reads: Vec<_> = runs.into_iter().map(|run| self.read_run(source, run)).collect();
-            let batches = try_join_all(reads).await?.into_iter().flatten().collect();
+            let reads: Vec<_> = runs.iter().map(|run| self.read_run(source, *run)).collect();
+            let mut batches = Vec::new();
+            for (run, read) in runs.iter().zip(try_join_all(reads).await?) {
+                // The packs have the offsets from the local start on.
+                let offsets = run.base_offset..run.end_offset.min(copy.local_start);
+                batches.extend(read.unwrap_or_else(|| vec![SourceBatch { offsets, records: None }]));
+            }
             self.write(state, copy, batches).await?;
         }
         Ok(())
     }
 
-    async fn read_run(&self, source: TopicPartition, run: RunRow) -> Result<Vec<SourceBatch>, BackupError> {
-        let bytes = retrying(|| self.objects.read(run.object.id, run.byte_range())).await?;
-        let batches = tiered_run::decode(source, &run, &bytes).map_err(|cause| {
-            let key = self.objects.key(run.object.id);
-            BackupError::Failed(format!("object {key} is corrupt ({cause}): restore an earlier version of it"))
-        })?;
+    /// `None` if the run is lost.
+    async fn read_run(&self, source: TopicPartition, run: RunRow) -> Result<Option<Vec<SourceBatch>>, BackupError> {
+        let read = retrying(|| self.objects.read(run.object.id, run.byte_range())).await.and_then(|bytes| {
+            tiered_run::decode(source, &run, &bytes).map_err(|cause| {
+                let key = self.objects.key(run.object.id);
+                BucketError::new(ErrorKind::Corrupt, format!("object {key} is corrupt ({cause})"))
+            })
+        });
+        let Some(batches) = self.losses.check(read)? else { return Ok(None) };
         let batches =
             batches.into_iter().take_while(|each| each.batch.base_offset < run.end_offset).map(|each| SourceBatch {
                 offsets: each.batch.base_offset..each.batch.end_offset(),
                 records: Some(RecordBatch::parse(each.bytes).expect("the batches of a run are verified")),
             });
-        Ok(batches.collect())
+        Ok(Some(batches.collect()))
+    }
+
+    /// Takes the batches of a lost pack from the tiered runs that hold them too.
+    async fn fill_from_runs(
+        &self,
+        state: &Checkpoint,
+        source: TopicPartition,
+        batches: &mut [SourceBatch],
+    ) -> Result<(), BackupError> {
+        let (mut loaded, mut loaded_end) = (Vec::<SourceBatch>::new(), Offset(0));
+        for batch in batches {
+            let offset = batch.offsets.start;
+            if batch.records.is_none() && offset >= loaded_end {
+                let run = state.clone().read(move |tables| Ok(reader::find_run(tables, source, offset)?)).await?;
+                let Some(run) = run else { break };
+                (loaded, loaded_end) = (self.read_run(source, run).await?.unwrap_or_default(), run.end_offset);
+            }
+            if let Ok(at) = loaded.binary_search_by_key(&offset, |each| each.offsets.start) {
+                batch.records = loaded[at].records.take();
+            }
+        }
+        Ok(())
     }
 
     async fn copy_packs(
@@ -139,9 +176,10 @@ impl Restorer<'_> {
             if window.is_empty() {
                 return Ok(());
             }
-            let (mut loaded, mut steps) = (packs::load(&self.objects, group, window).await?, Vec::new());
+            let (mut loaded, mut steps) = (packs::load(&self.objects, group, window, &self.losses).await?, Vec::new());
             for copy in copies.iter_mut() {
-                if let Some(batches) = loaded.remove(&copy.source) {
+                if let Some(mut batches) = loaded.remove(&copy.source) {
+                    self.fill_from_runs(state, copy.source, &mut batches).await?;
                     steps.push(self.write(state, copy, batches).boxed());
                 }
             }

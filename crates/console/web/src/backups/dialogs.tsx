@@ -1,6 +1,6 @@
 import { api, call } from "../api/client";
 import { type Fields, FormDialog } from "../ui/dialog";
-import { Input } from "../ui/fields";
+import { Checkbox, Input } from "../ui/fields";
 
 export function CreateBackup() {
   async function start() {
@@ -28,7 +28,11 @@ export function VerifyBackup({ id }: { id: string }) {
 
 export function RestoreTopic({ id }: { id: string }) {
   async function start(fields: Fields) {
-    const body = { topic: fields("topic").trim(), new_name: fields("new_name").trim() };
+    const body = {
+      topic: fields("topic").trim(),
+      new_name: fields("new_name").trim(),
+      accept_loss: fields("accept_loss") !== "",
+    };
     await call(api.POST("/api/v1/backups/{id}/restore", { params: { path: { id } }, body }));
     return `Started to restore ${body.topic}.`;
   }
@@ -36,6 +40,7 @@ export function RestoreTopic({ id }: { id: string }) {
     <FormDialog title={`Restore a topic of backup ${id}`} action="Start" onSubmit={start}>
       <Input label="Topic" name="topic" required hint="Its name in the backup." />
       <Input label="New name" name="new_name" required hint="The restore creates this topic. Offsets may differ." />
+      <Checkbox label="Accept loss: restore what exists, and list the missing offsets" name="accept_loss" />
     </FormDialog>
   );
 }

@@ -114,6 +114,13 @@ impl Manifest {
         (0..self.broker_groups).map(BrokerGroupId).filter(|id| self.group(*id).is_none()).collect()
     }
 
+    /// Why a restore must accept a loss, if the backup is partial.
+    #[must_use]
+    pub fn describe_partial(&self) -> Option<String> {
+        let missing = Some(self.missing_groups()).filter(|groups| !groups.is_empty())?;
+        Some(format!("the backup is partial (missing broker groups: {})", duolog_types::list(missing)))
+    }
+
     /// Every object that it names, once. [`BackupSummary::manifest`] is not among them.
     #[must_use]
     pub fn objects(&self) -> Vec<ObjectRef> {
