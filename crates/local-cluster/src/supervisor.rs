@@ -42,7 +42,7 @@ pub struct Settings {
     pub bucket: Option<String>,
     /// The id of a backup that the empty nodes restore.
     pub restore: Option<String>,
-    /// Whether the restore goes on without lost objects of tiered storage.
+    /// Whether the restore goes on without missing broker groups and lost tiered objects.
     pub accepts_loss: bool,
 }
 

@@ -19,12 +19,18 @@ use super::epoch::{Turn, check_epoch, fenced};
 use super::service::BucketService;
 use crate::api::bucket::BackupError;
 
-/// The catalog keeps all backups in one row.
+/// The catalog keeps all backups in one row. Partial and adopted ones do not count, so they cannot block a complete one.
 pub(super) const BACKUPS_MAX: usize = 1_000;
 
 /// The error of a backup that the system group cannot start.
 pub(super) fn without_quorum(cause: impl std::fmt::Display) -> BackupError {
     BackupError::Failed(format!("{cause}; retry, or use --with-uncommitted if the cluster has lost its quorum"))
+}
+
+/// The newest backup and, if it is partial, the newest one that has all broker groups.
+pub(super) fn newest(state: &BucketState) -> Vec<BackupSummary> {
+    let partial = state.own_backups().next_back().filter(|backup| backup.is_partial());
+    partial.into_iter().chain(state.own_backups().rfind(|backup| !backup.is_partial())).cloned().collect()
 }
 
 impl BucketService {
@@ -103,13 +109,13 @@ impl BucketService {
             let system = self.replicas.cluster.system();
             if system.lease_is_valid(system.current_leadership().term) { error } else { without_quorum(error) }
         })?;
-        if state.own_backups().count() >= BACKUPS_MAX {
+        if state.own_backups().filter(|backup| !backup.is_partial()).count() >= BACKUPS_MAX {
             return Err(BackupError::Invalid(format!(
                 "the cluster has {BACKUPS_MAX} backups, which is the limit: set `duolog backup schedule --keep-count`"
             )));
         }
         let epoch = state.epoch;
-        let request = BackupRequest { epoch, base: state.own_backups().next_back().cloned(), with_uncommitted: false };
+        let request = BackupRequest { epoch, bases: newest(&state), with_uncommitted: false };
         let checks_epoch = !self.replicas.cluster.system().injected_bugs().deposed_backup();
         let summary = tokio::select! {
             biased;
@@ -132,7 +138,7 @@ impl BucketService {
 
     /// Writes and publishes a backup without the catalog.
     pub(super) async fn write_uncommitted(&self, progress: Arc<Progress>) -> Result<BackupSummary, BackupError> {
-        let request = BackupRequest { epoch: self.state()?.epoch, base: None, with_uncommitted: true };
+        let request = BackupRequest { epoch: self.state()?.epoch, bases: Vec::new(), with_uncommitted: true };
         let summary = self.replicas.cluster.write_backup(request, progress).await?;
         backup::publish(self.bucket()?, &summary).await?;
         Ok(summary)

@@ -6,7 +6,7 @@ use std::time::Duration;
 use duolog_replication::{Call, CallOptions, CallResult, backup};
 use duolog_types::bucket::{BackupPolicy, BackupSummary, BucketState};
 use duolog_types::{BrokerGroupId, TimestampMs};
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
@@ -16,6 +16,8 @@ use super::service::{BucketService, Chore};
 use crate::api::bucket::BackupError;
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
+/// Older partial backups expire under any policy.
+const PARTIAL_BACKUPS_MAX: usize = 100;
 
 /// Runs until shutdown. A leader change does not interrupt a round.
 pub(super) async fn run(service: BucketService) {
@@ -74,17 +76,22 @@ impl BucketService {
         written.and(self.expire_backups().await)
     }
 
+    /// After a partial backup, the next one is due as soon as the missing groups have leaders.
+    async fn is_due(&self, state: BucketState) -> bool {
+        let now = self.replicas.clock().now();
+        let Some(due_at) = next_backup_at(&state, now) else { return false };
+        let missing = state.own_backups().next_back().map_or(&[][..], |newest| &newest.missing_groups);
+        let leaders: Vec<_> = missing.iter().map(|group| self.replicas.cluster.leader_last(*group)).collect();
+        due_at <= now || !leaders.is_empty() && join_all(leaders).await.iter().all(Option::is_some)
+    }
+
     async fn back_up_if_due(&self) -> Result<(), BackupError> {
-        let is_due = |state: BucketState| {
-            let now = self.replicas.clock().now();
-            next_backup_at(&state, now).is_some_and(|due| due <= now)
-        };
-        if !is_due(self.state()?) {
+        if !self.is_due(self.state()?).await {
             return Ok(());
         }
         let turn = self.take_turn().await;
         // The previous turn may have been a backup.
-        if is_due(self.replicas.current_bucket_state().await?)
+        if self.is_due(self.replicas.current_bucket_state().await?).await
             && self.leads()
             && let (job, Some(progress)) = self.begin_job(rand::random(), BACKUP)
         {
@@ -110,6 +117,10 @@ impl BucketService {
             return Ok(());
         }
         self.check_writers().await?.check_deletion()?;
+        // A restore must also find the newest backup that has all broker groups.
+        if let [_, whole] = &super::backups::newest(&self.state()?)[..] {
+            self.publish(whole).await?;
+        }
         let remove = |state: &mut BucketState| {
             // The policy or the backups may have changed.
             let still_due = expired(state, now);
@@ -143,16 +154,27 @@ pub(crate) fn last_complete(state: &BucketState) -> Option<&BackupSummary> {
     state.own_backups().rfind(|backup| backup.warnings.is_empty())
 }
 
-/// The oldest backups, as far as they have expired. Age counts only with a confirmed time. The last complete backup stays, because
-/// it may have the only copy of what the later ones lack.
+/// The backups that have expired, oldest first. Age counts only with a confirmed time. A partial backup replaces only partial ones.
+/// The last complete backup stays, because it may have the only copy of what the later ones lack.
 fn expired(state: &BucketState, now: Option<TimestampMs>) -> Vec<BackupSummary> {
-    let (policy, backups) = (state.policy, Vec::from_iter(state.own_backups().cloned()));
-    let by_count = policy.keep_count.map_or(0, |count| backups.len().saturating_sub(count as usize));
-    let by_age = policy.keep_ms.zip(now).map_or(0, |(keep_ms, now)| {
-        backups.iter().take_while(|backup| backup.taken_at.0.saturating_add_unsigned(keep_ms) < now.0).count()
-    });
-    let (count, kept) = (by_count.max(by_age).min(backups.len().saturating_sub(1)), last_complete(state));
-    backups[..count].iter().filter(|backup| Some(*backup) != kept).cloned().collect()
+    let (BackupPolicy { keep_count, keep_ms, .. }, kept) = (state.policy, last_complete(state));
+    let (mut later_whole, mut later_partial, mut expired) = (0, 0, Vec::new());
+    for backup in state.own_backups().rev() {
+        let successors = later_whole + if backup.is_partial() { later_partial } else { 0 };
+        let is_surplus = keep_count.is_some_and(|count| successors >= count as usize)
+            || backup.is_partial() && later_partial >= PARTIAL_BACKUPS_MAX;
+        let is_old = keep_ms.zip(now).is_some_and(|(ms, now)| backup.taken_at.0.saturating_add_unsigned(ms) < now.0);
+        if (is_surplus || is_old) && successors > 0 && Some(backup) != kept {
+            expired.push(backup.clone());
+        }
+        if backup.is_partial() {
+            later_partial += 1;
+        } else {
+            later_whole += 1;
+        }
+    }
+    expired.reverse();
+    expired
 }
 
 /// Commits a policy, and wakes the schedule of the called node.
@@ -211,6 +233,30 @@ mod tests {
         let policy = BackupPolicy { interval_ms: None, keep_count: Some(1), keep_ms: Some(1) };
         let state = BucketState { policy, backups: backups.to_vec(), ..BucketState::default() };
         assert_eq!(expired(&state, Some(TimestampMs(900))), &backups[1..2]);
+    }
+
+    #[test]
+    fn partial_backups_replace_only_partial_ones_and_adopted_ones_stay() {
+        // A backup is complete, partial or adopted.
+        let many = format!("c{}", "p".repeat(PARTIAL_BACKUPS_MAX + 1));
+        for (kinds, keep_count, keep_ms, expected) in [
+            ("ccppp", Some(2), None, &["2"][..]),
+            ("cpp", None, Some(1), &["1"]),
+            ("cpc", Some(1), None, &["0", "1"]),
+            ("aca", Some(1), Some(1), &[]),
+            (&many, None, None, &["1"]),
+        ] {
+            let backups = kinds.char_indices().map(|(at, kind)| BackupSummary {
+                id: at.to_string(),
+                missing_groups: Vec::from_iter((kind == 'p').then_some(BrokerGroupId(1))),
+                is_adopted: kind == 'a',
+                ..backups()[0].clone()
+            });
+            let policy = BackupPolicy { interval_ms: None, keep_count, keep_ms };
+            let state = BucketState { policy, backups: backups.collect(), ..BucketState::default() };
+            let ids = expired(&state, Some(TimestampMs(900))).into_iter().map(|backup| backup.id);
+            assert_eq!(Vec::from_iter(ids), expected, "{kinds}");
+        }
     }
 
     #[test]

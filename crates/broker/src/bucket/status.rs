@@ -37,6 +37,9 @@ impl BucketService {
                 let (_, damage) = verified.iter().filter_map(|of_node| of_node.get(&backup.id)).max()?;
                 Some(format!("backup {} has failed its last verification: {}", backup.id, damage.as_ref()?))
             }));
+            let partial = state.own_backups().next_back().filter(|newest| newest.is_partial());
+            problems
+                .extend(partial.map(|newest| format!("the newest backup is partial: {}", newest.warnings.join("; "))));
             jobs.sort_by_key(|job: &Job| job.started_at);
             Ok(BucketStatus {
                 url: self.replicas.cluster.bucket().map(|bucket| bucket.url().to_owned()),

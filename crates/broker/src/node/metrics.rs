@@ -340,12 +340,15 @@ impl Broker {
         let interval_ms = state.as_ref().and_then(|state| state.policy.interval_ms);
         let newest = state.as_ref().and_then(crate::bucket::last_complete);
         let age_ms = newest.map(|backup| non_negative(self.clock().now().0.saturating_sub(backup.taken_at.0)));
+        let missing =
+            state.as_ref().and_then(|state| Some(state.own_backups().next_back()?.missing_groups.len() as u64));
         let failures = self.bucket().local.failed_backups.load(Ordering::Relaxed);
         for (name, kind, help, value) in [
             ("backups_retained", Gauge, "Backups that the cluster retains.", count),
             ("backup_interval_seconds", Gauge, "Interval of the schedule.", interval_ms.map(|ms| ms.div_ceil(1_000))),
             ("backup_age_seconds", Gauge, "Age of the last complete backup.", age_ms.map(|ms| ms / 1_000)),
             ("backup_size_bytes", Gauge, "Size of that backup.", newest.map(|backup| backup.size_bytes)),
+            ("backup_missing_groups", Gauge, "Broker groups that the newest backup lacks.", missing),
             ("backup_failures", Counter, "Backups that failed on this node.", Some(failures)),
         ] {
             family(encoder, name, kind, help, value.map(|value| (Labels::new(), value)))?;

@@ -38,5 +38,6 @@ pub(super) async fn run(Args { connection, output, with_uncommitted, no_wait }: 
     let (backup, _) = Progress::new("backed up").follow(&api, job).await?;
     warn(&backup.warnings);
     let (total, uploaded) = (size(backup.size_bytes), size(backup.uploaded_bytes));
-    output.print(&backup, &format!("created backup {}: {total}, of which {uploaded} are new", backup.id))
+    let kind = if backup.missing_broker_groups.is_empty() { "backup" } else { "partial backup" };
+    output.print(&backup, &format!("created {kind} {}: {total}, of which {uploaded} are new", backup.id))
 }

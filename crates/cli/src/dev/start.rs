@@ -52,7 +52,7 @@ pub(super) struct StartArgs {
     /// Start as a restore of this backup in the bucket. With --fresh, the credentials of --secure are kept.
     #[arg(long, value_name = "ID")]
     restore: Option<String>,
-    /// Restore even if objects of tiered storage are lost. --fresh then does not verify the backup first.
+    /// Restore even if the backup is partial or lacks tiered objects. --fresh then does not verify the backup first.
     #[arg(long, requires = "restore")]
     accept_loss: bool,
     /// Create one topic per durability mode, and print commands to try.

@@ -16,7 +16,7 @@ struct Series(Option<BackupSummary>);
 impl Series {
     fn back_up(&mut self, nodes: &Nodes) -> GroupManifest {
         let live = nodes.recorder(1).live(GROUP);
-        let request = BackupRequest { base: self.0.take(), ..BackupRequest::default() };
+        let request = BackupRequest { bases: Vec::from_iter(self.0.take()), ..BackupRequest::default() };
         let summary = self.0.insert(nodes.back_up(1, request).unwrap());
         let bucket = nodes.node(1).bucket().unwrap();
         let group = nodes.runtime.block_on(backup::read_manifest(bucket, summary)).unwrap().groups.remove(0);
@@ -78,9 +78,9 @@ fn frequent_backups_merge_their_small_packs() {
 }
 
 #[test]
-fn a_complete_backup_needs_a_replica_of_every_group() {
+fn even_a_partial_backup_needs_a_quorum_of_the_system_group() {
     let mut nodes = four_nodes();
     [1, 2, 3].into_iter().for_each(|id| nodes.kill(id));
     let rejected = nodes.back_up(4, BackupRequest::default()).unwrap_err().to_string();
-    assert!(rejected.contains("no replica of broker group 1"), "{rejected}");
+    assert!(rejected.contains("--with-uncommitted"), "{rejected}");
 }

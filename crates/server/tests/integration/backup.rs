@@ -37,6 +37,18 @@ fn restore(old: &Cluster, backup: &Backup, nodes: u64) -> Cluster {
     Cluster::restore(Layout { nodes, broker_groups: 5, ..LAYOUT }, &old.node(0).bucket_dir(), &backup.id)
 }
 
+/// Restores a partial backup onto one node, which takes `--accept-loss`.
+fn restore_partial(old: &Cluster, backup: &Backup) -> Cluster {
+    const ONE: Layout = Layout { nodes: 1, broker_groups: 5, ..LAYOUT };
+    let bucket = old.node(0).bucket_dir();
+    let rejected = Cluster::plan_restore(ONE, &bucket, &[&backup.id]).err().expect("a loss");
+    assert!(rejected.contains("is partial") && rejected.contains("--accept-loss"), "{rejected}");
+    let mut new = Cluster::plan_restore(ONE, &bucket, &[&backup.id, "--accept-loss"]).unwrap();
+    new.node_mut(0).start();
+    new.wait_ready();
+    new
+}
+
 fn node_file(node: &Node) -> serde_json::Value {
     serde_json::from_slice(&fs::read(node.data().join("node.json")).expect("node.json")).expect("JSON")
 }
@@ -171,16 +183,53 @@ fn a_backup_of_five_nodes_is_restored_onto_fewer() {
 
     // The other groups can be saved after one has lost all its replicas.
     lost.iter().for_each(|id| old.node_mut(*id).kill());
-    let (done, text) = run(&["backup", "create", "-b", &old.node(survivor).http_address()]);
-    // The system group may have lost its quorum too.
-    assert!(!done && text.contains("--with-uncommitted"), "{text}");
     let partial = old.node(survivor).back_up(&["--with-uncommitted"]);
     assert!(partial.warnings.concat().contains("broker group 1: MISSING"), "{partial:?}");
-    let new = restore(&old, &partial, 1);
+    let new = restore_partial(&old, &partial);
     let mut offsets =
         topics.map(|topic| new.produce(topic, "after the restore")).map(|sent| (sent.error_code, sent.offset));
     offsets.sort_unstable();
     assert_eq!(offsets, [(0, 0), (0, 1), (0, 1)]);
+}
+
+#[test]
+fn the_other_groups_are_backed_up_while_one_has_no_quorum() {
+    let mut old = Cluster::start(Layout { nodes: 5, broker_groups: 3, ..LAYOUT });
+    let placements = old.wait_balanced(5).placements;
+    // Two nodes that share no broker group but the first data group.
+    let mut pairs = (0..5).flat_map(|first| (0..first).map(move |second| [first, second]));
+    let stops_only_group_1 = |pair: &[u64; 2]| {
+        placements.iter().all(|group| pair.iter().all(|id| group.nodes.contains(id)) == (group.broker_group == 1))
+    };
+    let lost = pairs.find(stops_only_group_1).unwrap_or_else(|| panic!("{placements:?}"));
+    let survivor = (0..5).find(|id| !lost.contains(id)).expect("three other nodes");
+    let address = old.node(survivor).http_address();
+    let command = |line: &'static str| line.split(' ').chain(["-b", &address]).collect::<Vec<_>>();
+    let topics = ["a", "b", "c", "t"];
+    for topic in topics {
+        old.node(0).client().create_topic(topic, &[]);
+        assert_eq!(old.produce(topic, &"v".repeat(500_000)).error_code, 0);
+    }
+    let complete = old.node(survivor).back_up(&[]);
+    succeeds(&command("backup schedule --every 1d --keep-count 1"));
+    let listed = || serde_json::from_str::<Vec<Backup>>(&succeeds(&command("backup list --output json"))).unwrap();
+
+    lost.iter().for_each(|id| old.node_mut(*id).kill());
+    let partial = old.node(survivor).back_up(&[]);
+    assert_eq!(partial.missing_broker_groups, [1]);
+    assert!(succeeds(&command("backup status")).contains("the newest backup is partial"));
+    is_rejected(&[&command("backup restore --topic a --as copy")[..], &[&partial.id]].concat(), "--accept-loss");
+    let new = restore_partial(&old, &partial);
+    let counts = topics.map(|topic| new.produce(topic, "after the restore").offset);
+    assert!(counts.contains(&0) && counts.contains(&1), "{counts:?}");
+    assert_eq!(listed(), [complete, partial.clone()]);
+    drop(new);
+
+    lost.iter().for_each(|id| old.node_mut(*id).start());
+    wait_for("a complete backup replaces both", LIMIT, || listed().len() == 1);
+    let next = listed().remove(0);
+    assert!(next.warnings.is_empty() && next.taken_at_ms > partial.taken_at_ms, "{next:?}");
+    assert!(next.uploaded_bytes < 500_000, "each group reuses its packs: {next:?}");
 }
 
 fn large_value(number: usize) -> String {

@@ -22,7 +22,8 @@ use super::published::{STANDALONE_PREFIX, delete_all};
 use super::source::{self, Base, Begin, Messages, Reply, Step, Uploaded};
 use super::upload::Work;
 use super::{
-    BackupRequest, Manifest, NO_BUCKET, Progress, copy_tiered, describe_lost_tiered, read_manifest, size_bytes, to_json,
+    BackupRequest, GroupManifest, Manifest, NO_BUCKET, Progress, copy_tiered, describe_lost_tiered, quorum,
+    read_manifest, size_bytes, to_json,
 };
 use crate::cluster::Shared;
 use crate::transport::codec::proto::BackupMessage;
@@ -36,18 +37,32 @@ pub(crate) async fn write(
     request: BackupRequest,
     progress: &Progress,
 ) -> io::Result<BackupSummary> {
-    let BackupRequest { epoch, base, with_uncommitted } = request;
+    let BackupRequest { epoch, bases, with_uncommitted } = request;
     let bucket = shared.options.bucket.as_ref().ok_or_else(|| io::Error::other(NO_BUCKET))?;
     let cluster_id =
         shared.identity.get().cluster_id.ok_or_else(|| io::Error::other("this node has not joined a cluster yet"))?;
     let prefix =
         if with_uncommitted { format!("{STANDALONE_PREFIX}{}", uuid::Uuid::new_v4()) } else { cluster_id.clone() };
-    let base = match base.filter(|base| base.prefix == prefix) {
-        Some(base) => read_base(bucket, &base).await?,
-        None => None,
-    };
+    let omitted = if with_uncommitted { Vec::new() } else { quorum::groups_without(shared).await };
+    let mut manifests = Vec::new();
+    for base in bases {
+        if base.prefix == prefix {
+            manifests.extend(read_base(bucket, &base).await?);
+        }
+    }
     let objects = bucket.objects(&prefix);
-    let backup = Backup { shared, bucket, objects, cluster_id, prefix, epoch, base, with_uncommitted, progress };
+    let backup = Backup {
+        shared,
+        bucket,
+        objects,
+        cluster_id,
+        prefix,
+        epoch,
+        bases: manifests,
+        omitted,
+        with_uncommitted,
+        progress,
+    };
     let written = backup.write().await;
     if written.is_err() && with_uncommitted {
         // No garbage collection covers this prefix. The first error has the cause.
@@ -82,7 +97,9 @@ struct Backup<'a> {
     cluster_id: String,
     prefix: String,
     epoch: u64,
-    base: Option<Manifest>,
+    bases: Vec<Manifest>,
+    /// The data groups without a quorum.
+    omitted: Vec<BrokerGroupId>,
     with_uncommitted: bool,
     progress: &'a Progress,
 }
@@ -121,7 +138,8 @@ impl Backup<'_> {
         let Self { shared, epoch, with_uncommitted, .. } = *self;
         // A node that has restarted without a quorum may not know all groups.
         let count = if with_uncommitted { BROKER_GROUPS_MAX } else { shared.topology().groups.len().max(1) as u32 };
-        let groups = (0..count).map(BrokerGroupId);
+        let groups = (0..count).map(BrokerGroupId).filter(|group| !self.omitted.contains(group));
+        let groups = Vec::from_iter(groups).into_iter();
         let sources = join_all(groups.clone().map(|group| self.choose_source(group))).await;
         let mut parts = Vec::new();
         for (group, source) in groups.zip(sources) {
@@ -136,8 +154,13 @@ impl Backup<'_> {
         Ok(parts)
     }
 
+    /// The part of a broker group in the newest base that has it.
+    fn previous(&self, group: BrokerGroupId) -> Option<&GroupManifest> {
+        self.bases.iter().find_map(|base| base.group(group))
+    }
+
     fn base_of(&self, group: BrokerGroupId) -> Base {
-        let Some(base) = self.base.as_ref().and_then(|base| base.group(group)) else { return Base::default() };
+        let Some(base) = self.previous(group) else { return Base::default() };
         let parts = base.state.iter().flat_map(|file| &file.parts).copied().collect();
         Base { term: Term(base.term), applied_next: base.index + 1, packs: base.packs.clone(), parts }
     }
@@ -150,7 +173,7 @@ impl Backup<'_> {
         let (members, in_sync, topology) = (shared.members(), shared.route(group).in_sync, shared.topology());
         let statuses = join_all(members.iter().map(|(node, member)| shared.query_status(group, *node, member))).await;
         let target = topology.groups.get(&group).map(|placement| placement.target()).unwrap_or_default();
-        let previous = self.base.as_ref().and_then(|base| base.group(group)).map(|base| base.node_id);
+        let previous = self.previous(group).map(|base| base.node_id);
         let ranked = members.into_iter().zip(statuses).filter_map(|((node, member), status)| {
             let status = status?;
             let (last, is_in_sync) = (status.last?, in_sync.contains(&node));
@@ -202,12 +225,17 @@ impl Backup<'_> {
             broker_groups,
             groups,
         };
-        for id in (0..broker_groups).map(BrokerGroupId).filter(|id| manifest.group(*id).is_none()) {
-            if !self.with_uncommitted {
+        for id in manifest.missing_groups() {
+            let cause = if self.omitted.contains(&id) {
+                "it has no quorum"
+            } else if self.with_uncommitted {
+                "no replica responds"
+            } else {
                 return Err(io::Error::other(format!("broker group {id} was added during the backup; retry")));
-            }
-            warnings
-                .push(format!("broker group {id}: MISSING, because no replica responds; a restore leaves it empty"));
+            };
+            warnings.push(format!(
+                "broker group {id}: MISSING, because {cause}; a restore needs --accept-loss, and leaves it empty"
+            ));
         }
         Ok((manifest, warnings))
     }
@@ -220,7 +248,7 @@ impl Backup<'_> {
         warnings: Vec<String>,
     ) -> BackupSummary {
         let reused: BTreeSet<_> =
-            self.base.iter().flat_map(Manifest::states_and_packs).map(|object| object.id).collect();
+            self.bases.iter().flat_map(Manifest::states_and_packs).map(|object| object.id).collect();
         let objects = manifest.states_and_packs();
         let time = jiff::Timestamp::from_millisecond(taken_at.0).unwrap_or_default();
         BackupSummary {

@@ -15,6 +15,7 @@ pub(super) mod cut;
 mod manifest;
 pub(crate) mod plan;
 mod published;
+mod quorum;
 pub(crate) mod source;
 mod upload;
 
@@ -42,8 +43,8 @@ pub(crate) const NO_BUCKET: &str = "the node has no bucket: set bucket.url in no
 pub struct BackupRequest {
     /// The bucket epoch of its objects.
     pub epoch: u64,
-    /// The previous backup. Its objects are reused, so they must not be collected meanwhile.
-    pub base: Option<BackupSummary>,
+    /// Earlier backups, newest first. A broker group reuses the objects of the first that has it, so they must not be collected meanwhile.
+    pub bases: Vec<BackupSummary>,
     /// Whether to work without a quorum, and include unapplied entries as if they were committed. Such a backup has its own prefix.
     pub with_uncommitted: bool,
 }

@@ -22,7 +22,7 @@ pub struct RestoreOptions {
     pub nodes: Vec<NodeAddress>,
     /// The voters of each broker group, if there are enough nodes.
     pub replication_factor: u32,
-    /// Whether to continue if objects of tiered storage are missing or corrupt. Reads of their records then fail.
+    /// Whether to continue if the backup is partial, or objects of tiered storage are missing or corrupt.
     pub accept_loss: bool,
 }
 
@@ -61,13 +61,15 @@ pub fn plan_restore<'a>(
         let cluster_id = uuid::Uuid::new_v4().to_string();
         let (from, to) = (bucket.objects(&summary.prefix), bucket.objects(&cluster_id));
         let manifest = read_manifest(bucket, summary).await?;
-        let accept = |lost: Vec<_>| match describe_lost_tiered(&lost) {
+        let accept = |loss: Option<String>| match loss {
             Some(loss) if !options.accept_loss => Err(BucketError {
                 kind: ErrorKind::Corrupt,
                 message: format!("{loss}. To restore the rest, add --accept-loss"),
             }),
             loss => Ok(loss),
         };
+        accept(manifest.describe_partial())?;
+        let accept = |lost: Vec<_>| accept(describe_lost_tiered(&lost));
         accept(manifest.check_presence(&from).await?)?;
         let loss = copy_tiered(&manifest, &from, &to, progress).await.and_then(accept);
         if loss.is_err() {
