@@ -2,7 +2,7 @@
 //!
 //! A write can take effect long after it has failed or succeeded, and after its process has died.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -79,6 +79,10 @@ pub struct SimBucket {
     /// One request in this many has a mishap. `None` outside the faults.
     pub mishap_one_in: Option<u64>,
     pub counts: BTreeMap<&'static str, u64>,
+    /// The objects that the store has deleted or corrupted by itself.
+    pub lost: BTreeSet<String>,
+    /// How often each object was read completely.
+    downloads: BTreeMap<String, u64>,
     /// The key of the newest manifest, until it is read.
     unread_manifest: Option<String>,
     stalled_until: Instant,
@@ -86,7 +90,7 @@ pub struct SimBucket {
     random: Random,
 }
 
-/// The count of range reads, which only readers of tiered records send.
+/// The count of range reads of more than one byte, which only readers of tiered records send.
 pub const TIERED_READS: &str = "reads of tiered records from the bucket";
 
 #[derive(Debug, Clone, Copy)]
@@ -135,6 +139,8 @@ impl SimBucket {
             hold: None,
             mishap_one_in: None,
             counts,
+            lost: BTreeSet::new(),
+            downloads: BTreeMap::new(),
             unread_manifest: None,
             stalled_until: Instant::now(),
             late,
@@ -155,6 +161,21 @@ impl SimBucket {
 
     pub fn count(&mut self, what: &'static str) {
         *self.counts.entry(what).or_default() += 1;
+    }
+
+    /// Deletes or corrupts an object, if only its upload has read it. Nothing can prevent a loss just after a later check.
+    pub fn lose(&mut self, key: &str) {
+        if self.downloads.get(key) == Some(&1)
+            && let Some(bytes) = self.objects.get(key).cloned()
+            && self.lost.insert(key.to_owned())
+        {
+            self.count("fault: object lost while its records are local");
+            match self.random.one_in(3) {
+                true => self.objects.insert(key.to_owned(), vec![0; bytes.len()].into()),
+                false => self.objects.remove(key),
+            };
+            self.late.retain(|(_, (repeated, _))| repeated != key);
+        }
     }
 
     fn draw_mishap(&mut self) -> Option<Mishap> {
@@ -256,7 +277,12 @@ impl Client {
 
     async fn download(&self, key: String) -> Result<Bytes, BucketError> {
         let requested = key.clone();
-        let bytes = self.request(move |bucket, _| bucket.read(&requested)).await?;
+        let bytes = self
+            .request(move |bucket, _| {
+                *bucket.downloads.entry(requested.clone()).or_default() += 1;
+                bucket.read(&requested)
+            })
+            .await?;
         if key.contains("/data/") {
             let is_held = self.bucket.lock().starts_hold(self.node, &key, &bytes);
             while is_held && self.bucket.lock().hold == Some(Hold::Held) {
@@ -295,7 +321,9 @@ impl Store for Client {
         let Some(range) = range else { return Box::pin(self.download(key)) };
         self.request(move |bucket, mishap| {
             let bytes = bucket.read(&key)?;
-            bucket.count(TIERED_READS);
+            if range.end - range.start > 1 {
+                bucket.count(TIERED_READS);
+            }
             let [start, end] = [range.start, range.end].map(|position| bytes.len().min(position as usize));
             let mut part = bytes[start..end].to_vec();
             if mishap == Some(Mishap::Corrupt) && start < end {

@@ -1,6 +1,7 @@
 //! The simulation of one seed: a cluster and its clients run with faults, then without, and the history is checked.
 
 mod faults;
+mod last_copy;
 mod objects;
 mod placement;
 mod restore;
@@ -355,6 +356,8 @@ impl World {
         let step = self.advance()?;
         if step.is_multiple_of(OBJECTS_CHECKED_EVERY) && self.clients.cluster.has_bucket() {
             self.check_named_objects()?;
+            self.check_last_copies()?;
+            self.check_single_writer()?;
         }
         self.crash_trapped();
         self.handle_exits();

@@ -1,7 +1,8 @@
 //! Checks the objects of the bucket, without the help of the collector:
 //!
-//! - Whatever a broker group or a retained backup names exists, at all times.
-//! - After the faults, nothing else remains.
+//! - Whatever a broker group or a retained backup names exists, at all times, unless the store has lost it.
+//! - No node reports another writer.
+//! - After the faults, nothing else remains, and no broker group names a lost object.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,7 +11,7 @@ use duolog_replication::backup::Manifest;
 use duolog_state::reader;
 use duolog_state::tables::MemoryTables;
 use duolog_types::BrokerGroupId;
-use duolog_types::bucket::{BackupSummary, ObjectRef};
+use duolog_types::bucket::{BackupSummary, ObjectId, ObjectRef};
 
 use super::World;
 use crate::workload::RECOVERY;
@@ -21,6 +22,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 struct Named {
     /// The size of each object and who names it, by key.
     objects: BTreeMap<String, (u64, String)>,
+    /// The keys of its own tiered objects.
+    tiered: Vec<String>,
     backups: Vec<BackupSummary>,
 }
 
@@ -29,14 +32,31 @@ impl World {
     pub(super) fn check_named_objects(&self) -> turmoil::Result {
         let groups = self.observer.topology.groups.keys().filter_map(|group| self.named_by(*group));
         for (key, (size_bytes, owner)) in groups.flat_map(|named| named.objects) {
-            if self.clients.cluster.bucket().objects.get(&key).is_none_or(|bytes| bytes.len() as u64 != size_bytes) {
+            let bucket = self.clients.cluster.bucket();
+            if !bucket.lost.contains(&key)
+                && bucket.objects.get(&key).is_none_or(|bytes| bytes.len() as u64 != size_bytes)
+            {
                 return Err(format!("at {} ms, the bucket lacks {key}, which {owner} needs", self.now_ms()).into());
             }
         }
         Ok(())
     }
 
-    /// Waits until the bucket holds exactly the named objects and the summaries of the retained backups. Returns those backups.
+    /// Fails if a node has written a stop stamp. The cluster is the only writer, however late its requests take effect.
+    pub(super) fn check_single_writer(&self) -> turmoil::Result {
+        match self.stamps().into_iter().find(|(_, id)| id.random == 0) {
+            Some((key, _)) => Err(format!("at {} ms, a node has reported another writer: {key}", self.now_ms()).into()),
+            None => Ok(()),
+        }
+    }
+
+    /// The stamps with their keys, oldest first.
+    fn stamps(&self) -> Vec<(String, ObjectId)> {
+        let parse = |key: &String| Some((key.clone(), ObjectId::parse(key.split_once("/epochs/")?.1)?));
+        self.clients.cluster.bucket().objects.keys().filter_map(parse).collect()
+    }
+
+    /// Waits until the bucket holds exactly the named objects, the newest stamp and the summaries of the retained backups. Returns those backups.
     pub(super) fn await_no_garbage(&mut self) -> turmoil::Result<Vec<BackupSummary>> {
         let end = self.sim.elapsed() + RECOVERY;
         loop {
@@ -52,10 +72,17 @@ impl World {
         let (mut expected, mut backups) = (BTreeSet::new(), Vec::new());
         for group in self.observer.topology.groups.keys() {
             let named = self.named_by(*group).ok_or(format!("broker group {group} has no leader"))?;
-            expected.extend(named.objects.into_keys());
+            let bucket = self.clients.cluster.bucket();
+            if let Some(key) = named.tiered.iter().find(|key| bucket.lost.contains(*key)) {
+                return Err(format!("broker group {group} has not replaced the lost {key}"));
+            }
+            expected.extend(
+                named.objects.into_keys().filter(|key| !bucket.lost.contains(key) || bucket.objects.contains_key(key)),
+            );
             backups.extend(named.backups);
         }
         expected.extend(backups.iter().map(|backup| format!("backups/{}.json", backup.id)));
+        expected.extend(self.stamps().pop().map(|(key, _)| key));
         let stored = self.clients.cluster.bucket().objects.keys().cloned().collect();
         match expected.symmetric_difference(&stored).next() {
             Some(key) if expected.contains(key) => Err(format!("the bucket lacks {key}")),
@@ -71,7 +98,7 @@ impl World {
         let tiered = reader::tiered_objects(&tables).expect("the tables are readable");
         let key = |object: ObjectRef| format!("{prefix}/data/{}", object.id);
         let mut objects = BTreeMap::new();
-        for object in tiered.into_iter().chain(state.marker) {
+        for object in tiered.iter().copied().chain(state.marker) {
             objects.insert(key(object), (object.size_bytes, format!("broker group {group}")));
         }
         for backup in &state.backups {
@@ -81,11 +108,11 @@ impl World {
                 objects.insert(key(object), (object.size_bytes, format!("backup {}", backup.id)));
             }
         }
-        Some(Named { objects, backups: state.backups })
+        Some(Named { objects, tiered: tiered.into_iter().map(key).collect(), backups: state.backups })
     }
 
     /// The tables of the current leader, and the cluster id. An older state may name objects that were rightly deleted.
-    fn newest_state(&self, group: BrokerGroupId) -> Option<(MemoryTables, String)> {
+    pub(super) fn newest_state(&self, group: BrokerGroupId) -> Option<(MemoryTables, String)> {
         self.clients.cluster.nodes.iter().filter(|node| self.reach.is_up(node.id)).find_map(|node| {
             let (replica, tables) = node.replica(group).zip(node.tables(group))?;
             let (leadership, applied) = (replica.current_leadership(), reader::applied(&tables).ok()??);

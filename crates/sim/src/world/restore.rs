@@ -21,7 +21,9 @@ impl World {
         if !cluster.bucket().counts.contains_key(TIERED_READS) {
             return Err("no record was read from the bucket".into());
         }
-        let backups = self.await_no_garbage()?;
+        let mut backups = self.await_no_garbage()?;
+        // The history does not say which records a partial backup has.
+        backups.retain(|backup| !backup.is_partial());
         self.faults.extend(&cluster.bucket().counts);
         self.faults.insert("backups restored", backups.len() as u64);
         if backups.is_empty() {
@@ -40,13 +42,17 @@ impl World {
 
     fn restore(&mut self, backup_id: String, node: Arc<SimNode>) -> turmoil::Result {
         let (id, bucket) = (node.id, SimBucket::connect(&node.bucket, node.id));
-        let (summary, planned) = self.complete(&node, "planner", async move {
+        let lost = node.bucket.lock().lost.clone();
+        let (summary, planned, accept_loss) = self.complete(&node, "planner", async move {
             let summary = backup::find(&bucket, &backup_id).await?;
-            let options = RestoreOptions { nodes: vec![address(id)], replication_factor: 1, accept_loss: false };
+            // Its packs have the records of these objects, so the restored node must still serve everything.
+            let named = backup::read_manifest(&bucket, &summary).await?.objects();
+            let accept_loss = named.iter().any(|object| lost.contains(&bucket.objects(&summary.prefix).key(object.id)));
+            let options = RestoreOptions { nodes: vec![address(id)], replication_factor: 1, accept_loss };
             let planned = backup::plan_restore(&bucket, &summary, &options, &Progress::default()).await?;
-            Ok((summary, planned))
+            Ok((summary, planned, accept_loss))
         })?;
-        if !planned.warnings.is_empty() {
+        if planned.warnings.iter().any(|warning| !(accept_loss && warning.starts_with("objects of tiered storage"))) {
             return Err(planned.warnings.join("; ").into());
         }
         store::forget_states();
