@@ -410,6 +410,66 @@ tests:
         exp_samples:
           - { labels: '{alertname="DuologBucketObjectsMissing", job="duolog"}', value: 1 }
 
+  - name: DuologRecordsUnreadable
+    interval: 1m
+    input_series:
+      - { series: 'duolog_partitions_unreadable{job="duolog", instance="a"}', values: 0x9 1x50 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 11m
+      - expr: *firing
+        eval_time: 12m
+        exp_samples:
+          - { labels: '{alertname="DuologRecordsUnreadable", job="duolog", instance="a"}', value: 1 }
+
+  - name: DuologBucketOtherWriter
+    interval: 1m
+    input_series:
+      - { series: 'duolog_bucket_other_writer{job="duolog", instance="a"}', values: 0x9 1x50 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 9m
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="DuologBucketOtherWriter", job="duolog"}', value: 1 }
+
+  - name: DuologLocalRetentionFailing
+    interval: 1m
+    input_series:
+      - { series: 'duolog_bucket_failing{job="duolog", instance="a", work="local_retention"}', values: 0x9 1x50 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 24m
+      - expr: *firing
+        eval_time: 25m
+        exp_samples:
+          - { labels: '{alertname="DuologLocalRetentionFailing", job="duolog"}', value: 1 }
+
+  - name: DuologBucketObjectsRepaired
+    interval: 1m
+    input_series:
+      - { series: 'duolog_tiered_repaired_objects_total{job="duolog", instance="a", broker_group="1"}', values: 0x9 1x50 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 9m
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="DuologBucketObjectsRepaired", job="duolog"}', value: 1 }
+
+  - name: DuologBackupPartial
+    interval: 1m
+    input_series:
+      - { series: 'duolog_backup_missing_groups{job="duolog", instance="a"}', values: 0x9 1x50 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 19m
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="DuologBackupPartial", job="duolog"}', value: 1 }
+
   - name: DuologBucketFailing
     interval: 1m
     input_series:

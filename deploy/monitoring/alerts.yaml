@@ -45,6 +45,21 @@ groups:
           summary: "Objects of backups or of tiered topics are missing from the bucket: {{ $value }}."
           runbook_url: docs/operations/runbook.md#when-the-bucket-or-a-backup-fails
 
+      - alert: DuologRecordsUnreadable
+        expr: duolog_partitions_unreadable > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "Consumers of {{ $value }} partitions are stuck at records that {{ $labels.instance }} cannot read."
+          runbook_url: docs/operations/runbook.md#when-records-are-unreadable
+
+      - alert: DuologBucketOtherWriter
+        expr: max by (job, namespace) (duolog_bucket_other_writer) == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "The cluster went back in time, or a copy of it uses the bucket. Nothing is deleted."
+          runbook_url: docs/operations/runbook.md#when-the-bucket-or-a-backup-fails
+
       - alert: DuologNodeDown
         expr: up{job="duolog"} == 0
         for: 2m
@@ -207,6 +222,29 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Records have waited {{ $value | humanizeDuration }} for their upload to the bucket, and fill the disks."
+          runbook_url: docs/operations/runbook.md#when-the-bucket-or-a-backup-fails
+
+      - alert: DuologLocalRetentionFailing
+        expr: max by (job, namespace) (duolog_bucket_failing{work="local_retention"}) == 1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Uploaded records stay on the disks, because their objects cannot be checked or repaired."
+          runbook_url: docs/operations/runbook.md#when-the-bucket-or-a-backup-fails
+
+      - alert: DuologBucketObjectsRepaired
+        expr: sum by (job, namespace) (increase(duolog_tiered_repaired_objects_total[1d])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "The bucket has lost objects within the last day. Their local records were uploaded again."
+          runbook_url: docs/operations/runbook.md#when-the-bucket-or-a-backup-fails
+
+      - alert: DuologBackupPartial
+        expr: min by (job, namespace) (duolog_backup_missing_groups) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The newest backup lacks broker groups that had no quorum: {{ $value }}."
           runbook_url: docs/operations/runbook.md#when-the-bucket-or-a-backup-fails
 
       - alert: DuologBackupsFailing
