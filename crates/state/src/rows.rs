@@ -8,12 +8,13 @@ use duolog_record::consumer_group::{ConsumerGroupHeader, ConsumerMember};
 use duolog_record::group::{CommittedOffset, GroupMetadata};
 use duolog_types::topology::Topology;
 use duolog_types::{
-    Acl, BrokerGroupId, ClientQuotas, Durability, FeatureLevel, GroupConfig, LogIndex, Offset, ProducerEpoch, Term,
-    TimestampMs, TopicConfig, TopicId, User,
+    Acl, BrokerGroupId, ClientQuotas, Durability, FeatureLevel, GroupConfig, GroupHash, LogIndex, Offset,
+    ProducerEpoch, Term, TimestampMs, TopicConfig, TopicId, User,
 };
 use serde::{Deserialize, Serialize};
 
-use crate::codec::versioned;
+use crate::StateError;
+use crate::codec::{Versioned, versioned};
 
 mod bucket;
 mod check_back;
@@ -101,11 +102,45 @@ pub struct CatalogTopic {
     pub was_compacted: bool,
     /// When it was created, by the leader's clock.
     pub created: TimestampMs,
+    /// The feature level at its creation. From level 2 on, it is stored after the other fields.
+    #[serde(skip)]
+    pub created_level: FeatureLevel,
     /// Catalog version of its last change.
     pub version: u64,
 }
 
+#[derive(Serialize, Deserialize)]
+struct CatalogTopicLevel1(CatalogTopic);
+#[derive(Serialize, Deserialize)]
+struct CatalogTopicLevel2(CatalogTopic, FeatureLevel);
+versioned!(CatalogTopicLevel1, CatalogTopicLevel2);
+
+impl Versioned for CatalogTopic {
+    const NAME: &'static str = "CatalogTopic";
+
+    fn write(&self, level: FeatureLevel, bytes: &mut Vec<u8>) {
+        match level {
+            FeatureLevel::FIRST => CatalogTopicLevel1(self.clone()).write(level, bytes),
+            _ => CatalogTopicLevel2(self.clone(), self.created_level).write(level, bytes),
+        }
+    }
+
+    fn read(level: FeatureLevel, body: &[u8]) -> Result<Self, StateError> {
+        match level {
+            FeatureLevel::FIRST => CatalogTopicLevel1::read(level, body).map(|row| row.0),
+            _ => CatalogTopicLevel2::read(level, body).map(|row| Self { created_level: row.1, ..row.0 }),
+        }
+    }
+}
+
 impl CatalogTopic {
+    /// The hash of its message groups. An upgrade does not change it, because that would reorder them.
+    #[must_use]
+    pub fn group_hash(&self) -> GroupHash {
+        let default = if self.created_level == FeatureLevel::FIRST { GroupHash::SipHash } else { GroupHash::Murmur2 };
+        self.config.group_hash().unwrap_or(default)
+    }
+
     /// The topic with other configs, which include the inherited ones.
     ///
     /// # Errors
@@ -467,7 +502,6 @@ versioned!(
     ClusterRow,
     Counter,
     UsedNumbers,
-    CatalogTopic,
     DeletedTopic,
     TopicDefaultsRow,
     QuotasRow,

@@ -53,7 +53,7 @@ pub use latency::{LatencyCounts, LatencyHistogram};
 pub use list::list;
 pub use machine_rooms::MachineRooms;
 pub use nearest::nearest;
-pub use partitioner::{partition_of_key, partition_of_message_group};
+pub use partitioner::{GroupHash, Partitioner, PlaceBy, partition_of_key};
 pub use quota::{ClientQuotas, QuotaChange, QuotaEntity, QuotaError, QuotaKind, QuotaName};
 pub use share_config::{ShareConfig, ShareStart};
 pub use topic_config::{

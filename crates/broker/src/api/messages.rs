@@ -15,7 +15,9 @@ use duolog_record::entry::Address;
 use duolog_record::group::GroupId;
 pub use duolog_record::{KEYS_HEADER, MESSAGE_ID_HEADER, TAG_HEADER};
 pub use duolog_types::DeliveryId;
-use duolog_types::{LogIndex, MessageType, Offset, Term, TimestampMs, TimestampType, TopicId, TopicPartition, limits};
+use duolog_types::{
+    GroupHash, LogIndex, MessageType, Offset, Term, TimestampMs, TimestampType, TopicId, TopicPartition, limits,
+};
 
 use crate::api::{AckLease, TopicRef};
 
@@ -41,6 +43,8 @@ pub struct TopicHead {
     pub message_type: MessageType,
     /// The timestamp type of its records.
     pub timestamp_type: TimestampType,
+    /// The hash of its message groups.
+    pub group_hash: GroupHash,
 }
 
 /// A message to store.

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 
 use duolog_record::Record;
 use duolog_record::light::LITE_TOPIC_HEADER;
-use duolog_types::TimestampMs;
+use duolog_types::{MessageType, PlaceBy, TimestampMs};
 
 use crate::api::messages::{
     BORN_TIME_HEADER, DELIVER_AT_HEADER, FIFO_HEADER, KEYS_HEADER, MESSAGE_ID_HEADER, STORE_TIME_HEADER, TAG_HEADER,
@@ -99,6 +99,21 @@ fn is_own(header: &str) -> bool {
 pub fn message_group(record: &Record, is_fifo_topic: bool) -> Option<&[u8]> {
     let is_marked = || record.headers.iter().any(|header| header.key == FIFO_HEADER.as_bytes());
     record.key.as_deref().filter(|_| is_fifo_topic || is_marked())
+}
+
+/// What determines the partition of a record in a topic of this type; `None` if any partition will do.
+#[must_use]
+pub fn placement(record: &Record, message_type: MessageType) -> Option<PlaceBy<'_>> {
+    let by_type = match message_type {
+        MessageType::Lite => text(record, LITE_TOPIC_HEADER).map(PlaceBy::LiteTopic),
+        MessageType::Priority => {
+            text(record, PRIORITY_HEADER).and_then(|text| text.parse().ok()).map(PlaceBy::Priority)
+        }
+        _ => None,
+    };
+    by_type
+        .or_else(|| message_group(record, false).map(PlaceBy::MessageGroup))
+        .or(record.key.as_deref().map(PlaceBy::Key))
 }
 
 /// Whether a record was sent as a half message.

@@ -81,6 +81,7 @@ impl Topic {
             partitions: u32::try_from(self.row.partitions.len()).unwrap_or(u32::MAX),
             message_type: self.row.config.message_type(),
             timestamp_type: self.row.config.timestamp_type(),
+            group_hash: self.row.group_hash(),
         }
     }
 
@@ -395,6 +396,7 @@ mod tests {
                 numbers,
                 config,
                 was_compacted: false,
+                created_level: FeatureLevel::LATEST,
                 created: TimestampMs(1),
                 version: 1,
             };
@@ -445,6 +447,7 @@ mod tests {
                 numbers: vec![0],
                 config: config("async"),
                 was_compacted: false,
+                created_level: FeatureLevel::LATEST,
                 created: TimestampMs(0),
                 version,
             };

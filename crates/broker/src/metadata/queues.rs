@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use duolog_types::{BrokerGroupId, QueueSettings, TopicId, TopicPartition};
+use duolog_types::{BrokerGroupId, Partitioner, QueueSettings, TopicId, TopicPartition};
 
 use crate::api::ItemResult;
+use crate::api::messages::TopicHead;
 use crate::api::queues::Queue;
 use crate::error::BrokerError;
 use crate::metadata::cache::MetadataCache;
@@ -69,6 +70,15 @@ impl MetadataCache {
     /// The partitions that routes offer to RocketMQ producers, ascending. `None` means all.
     pub fn write_partitions(&self, topic: TopicId) -> Option<Arc<[u32]>> {
         self.catalog().by_id(topic)?.write_partitions.clone()
+    }
+
+    /// The placement of a topic's records.
+    pub fn partitioner(&self, topic: &TopicHead) -> Partitioner {
+        Partitioner {
+            partitions: topic.partitions,
+            written: self.write_partitions(topic.id),
+            group_hash: topic.group_hash,
+        }
     }
 
     /// Checks that RocketMQ consumers may read a partition.

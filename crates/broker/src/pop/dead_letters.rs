@@ -143,6 +143,7 @@ mod tests {
                 numbers,
                 config,
                 was_compacted: false,
+                created_level: FeatureLevel::LATEST,
                 created: TimestampMs(1),
                 version: 1,
             };

@@ -4,14 +4,11 @@ use duolog_broker::Broker;
 use duolog_broker::api::lite::LIGHT_QUEUE_PREFIX;
 use duolog_broker::api::messages::TopicHead;
 use duolog_record::light::{invalid_lite_topic, is_lite_topic_name};
-use duolog_types::partition_of_key;
+use duolog_types::PlaceBy;
 
 /// The partition for the messages of a lite topic. Kafka's Java producer chooses the same one if the name is the key.
 pub(crate) fn partition_of(broker: &Broker, parent: &TopicHead, name: &str) -> u32 {
-    match broker.metadata().write_partitions(parent.id).filter(|written| !written.is_empty()) {
-        Some(written) => written[partition_of_key(name.as_bytes(), written.len() as u32) as usize],
-        None => partition_of_key(name.as_bytes(), parent.partitions),
-    }
+    broker.metadata().partitioner(parent).choose(PlaceBy::LiteTopic(name))
 }
 
 pub(crate) fn check_name(name: &str) -> Result<(), String> {

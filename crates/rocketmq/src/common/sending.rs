@@ -24,11 +24,6 @@ pub(crate) fn on_commit(requested_ms: Option<u64>, immunity: Option<&str>, now: 
     Delivery::OnCommit { check_at: TimestampMs(now.0.saturating_add(after_ms)) }
 }
 
-/// The partition for a priority among `written`, which is ascending: the next lower one, or else the lowest.
-pub(crate) fn nearest_priority(written: &[u32], priority: u32) -> Option<u32> {
-    written.get(written.partition_point(|partition| *partition <= priority).saturating_sub(1)).copied()
-}
-
 /// Checks that a message may still be acknowledged. No await may come between this call and the response.
 pub(crate) fn confirm_lease(broker: &Broker, sent: &Sent) -> ItemResult<()> {
     if sent.lease.is_none() {

@@ -11,7 +11,7 @@ use duolog_replication::testing::{Ballot, request_vote};
 use duolog_rocketmq::proto::*;
 use duolog_rocketmq::{RocketmqConfig, transaction_id};
 use duolog_test_broker::{DATA_GROUP, eventually};
-use duolog_types::{NodeId, TopicPartition, partition_of_message_group};
+use duolog_types::{NodeId, TopicPartition, partition_of_key};
 
 async fn send(client: &mut Client, messages: Vec<Message>) -> Vec<Code> {
     let sent = client.send_message(SendMessageRequest { messages }).await.unwrap().into_inner();
@@ -231,7 +231,7 @@ async fn message_group_overrides_client_partition() {
         message
     };
     assert_eq!(send(&mut client, (0..4).map(fifo).collect()).await, [Code::Ok; 4]);
-    assert_eq!(nodes[0].broker.log_end("f", partition_of_message_group("group", 4).cast_signed()), 4);
+    assert_eq!(nodes[0].broker.log_end("f", partition_of_key(b"group", 4).cast_signed()), 4);
 }
 
 /// Two nodes lead alternate partitions. The highest priority comes first, whichever node gets the request.

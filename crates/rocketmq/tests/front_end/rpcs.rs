@@ -10,7 +10,7 @@ use duolog_broker::api::GroupId;
 use duolog_rocketmq::proto::receive_message_response::Content;
 use duolog_rocketmq::proto::*;
 use duolog_test_broker::{TIMEOUT, batch, eventually, topic_ref};
-use duolog_types::{Offset, TopicPartition, partition_of_message_group};
+use duolog_types::{Offset, TopicPartition, partition_of_key};
 use tonic::IntoRequest;
 
 async fn send(client: &mut Client, messages: Vec<Message>) -> SendMessageResponse {
@@ -447,7 +447,7 @@ async fn receive_requests_are_validated() {
     // A queue of a FIFO topic is one partition.
     let fifo = change(message("f", "01A", 0), |system| system.message_group = Some("a".to_owned()));
     assert_eq!(code(&send(&mut client, vec![fifo]).await.status), Code::Ok);
-    let queue = partition_of_message_group("a", 2).cast_signed();
+    let queue = partition_of_key(b"a", 2).cast_signed();
     assert_eq!(receive(&mut client, receive_request("f", 1 - queue, 1)).await.0.code(), Code::MessageNotFound);
     assert_eq!(receive(&mut client, receive_request("f", queue, WAIT_MS)).await.1.len(), 1);
 }

@@ -159,7 +159,16 @@ fn create_topic(
     };
     let version = bump_version(context, CatalogChange::Topic(id))?;
     context.put(TableId::Catalog, keys::catalog_name(&name), &NameRow(id));
-    let topic = CatalogTopic { name, partitions, numbers, config, was_compacted: false, created, version };
+    let topic = CatalogTopic {
+        name,
+        partitions,
+        numbers,
+        config,
+        was_compacted: false,
+        created,
+        created_level: context.level,
+        version,
+    };
     context.put(TableId::Catalog, keys::catalog_topic(id), &topic);
     Ok(Response::TopicCreated { id, version })
 }

@@ -101,6 +101,13 @@ pub const TOPIC_CONFIG_KEYS: &[ConfigKey] = &[
         kind: Kind::OneOf(&["sync", "async"]),
     },
     ConfigKey {
+        name: "duolog.message.group.hash",
+        default: "murmur2",
+        doc: "The hash that maps a RocketMQ message group to a partition. murmur2 is that of keys in Kafka's Java producer. A topic that was created at feature level 1 has siphash by default. A change moves the groups, so consume all messages first.",
+        expected: "murmur2 or siphash",
+        kind: Kind::OneOf(&["murmur2", "siphash"]),
+    },
+    ConfigKey {
         name: "duolog.permission",
         default: "read-write",
         doc: "RocketMQ's perm, for all clients. Without write, producers get an error. Without read, consumers get no messages and keep their offsets.",

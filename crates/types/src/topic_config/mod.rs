@@ -18,7 +18,7 @@ pub use self::keys::TOPIC_CONFIG_KEYS;
 pub use self::queues::{PartitionAccess, QueueSettings, TopicPermission};
 pub use self::tiering::TieringConfig;
 use crate::config::{ConfigError, ConfigKey, ConfigKeys, ConfigSource, ConfigValue};
-use crate::{Durability, FlushMode, FlushPolicy, ReplicationMode};
+use crate::{Durability, FlushMode, FlushPolicy, GroupHash, ReplicationMode};
 
 const KEYS: ConfigKeys = ConfigKeys { what: "topic", keys: TOPIC_CONFIG_KEYS };
 
@@ -259,6 +259,13 @@ impl TopicConfig {
             Some("MIXED") => MessageType::Mixed,
             _ => MessageType::Normal,
         }
+    }
+
+    /// The hash of message groups, if it is set.
+    #[must_use]
+    pub fn group_hash(&self) -> Option<GroupHash> {
+        let name = self.set_value(GroupHash::CONFIG)?;
+        [GroupHash::Murmur2, GroupHash::SipHash].into_iter().find(|hash| hash.name() == name)
     }
 
     /// How long a lite topic lives without a new message, in milliseconds; `None` if only retention applies.

@@ -28,7 +28,7 @@ use duolog_types::{BrokerGroupId, TopicId};
 
 use self::append::Target;
 use self::checkpoint::Checkpoint;
-use self::configs::Configs;
+use self::configs::{Configs, kept_group_hash};
 use self::losses::Losses;
 use self::report::Report;
 use self::restorer::Restorer;
@@ -78,7 +78,8 @@ pub(super) async fn run(
     let (source_id, source) = found.ok_or_else(not_found)?;
 
     let defaults = service.metadata.catalog().topic_defaults.config.clone();
-    let configs = Configs::new(&source.config, &defaults, service.replicas.topic_environment())?;
+    let hash = kept_group_hash(&source, service.replicas.cluster.feature_level(BrokerGroupId::SYSTEM));
+    let configs = Configs::new(&source.config, hash, &defaults, service.replicas.topic_environment())?;
     let producer = service.controller.init_producer_id().await?;
     let topic = NewTopic {
         name: request.new_name.clone(),

@@ -321,6 +321,7 @@ mod tests {
             numbers: vec![0],
             config,
             was_compacted: false,
+            created_level: duolog_types::FeatureLevel::LATEST,
             created: TimestampMs(1),
             version: 1,
         };

@@ -10,7 +10,7 @@ use duolog_admin_api::{
     self as api, Deliver, Delivered, ErrorCode, GroupProgress, Resend, Resent, SearchQuery, SearchResult, Trace,
     TraceEvent,
 };
-use duolog_broker::api::messages::{BORN_TIME_HEADER, FIFO_HEADER};
+use duolog_broker::api::messages::BORN_TIME_HEADER;
 use duolog_broker::api::properties::{ORIGIN_TOPIC_HEADER, RETRIES_HEADER};
 use duolog_broker::api::search::Criterion;
 use duolog_broker::api::share::{
@@ -21,9 +21,7 @@ use duolog_broker::{BrokerError, PartitionRange};
 use duolog_record::{Compression, Record, RecordHeader};
 use duolog_rocketmq::clients::DirectMessage;
 use duolog_types::limits::{DEAD_LETTER_TOPIC_PREFIX, RETRY_TOPIC_PREFIX, TRACE_TOPIC};
-use duolog_types::{
-    AclOperation, Action, Offset, QuotaKind, TimestampMs, TopicPartition, partition_of_key, partition_of_message_group,
-};
+use duolog_types::{AclOperation, Action, Offset, QuotaKind, TimestampMs, TopicPartition};
 
 use super::cursor::Position;
 use super::fields::{ORIGIN_PREFIX, header, made_ms};
@@ -155,12 +153,12 @@ pub(super) async fn resend(
 ) -> ApiResult<Resent> {
     let view = topic(context, AclOperation::Read, name)?;
     let stored = decoded_at(context, &view, partition, offset).await?;
-    let (origin, partition, record) = original(context, &view, partition, stored).await?;
+    let (origin, _, record) = original(context, &view, partition, stored).await?;
     let to = request.to.unwrap_or(origin);
     let target = topic(context, AclOperation::Write, &to).map_err(|failure| {
         ApiError::new(failure.code, format!("cannot resend to topic {to:?}: {}", failure.message))
     })?;
-    let partition = partition_for(&record, partition, target.partitions.len() as u32);
+    let partition = produce::placer(context, &target)?(&record);
     let records = vec![(partition, copy(record, now(context)))];
     // The original may have met the size limit only because it was compressed.
     let stored = produce::store(context, &target, records, Compression::Zstd).await?;
@@ -233,16 +231,6 @@ async fn decoded_at(context: &Context, view: &TopicView, partition: u32, offset:
     let api::Record { key, value, headers, timestamp_ms, .. } = record_at(context, view, partition, offset).await?;
     let stored = api::NewRecord { key, value, headers, partition: None, timestamp_ms: None };
     Ok(Record { timestamp: TimestampMs(timestamp_ms), ..produce::decode(0, stored, now(context))?.1 })
-}
-
-/// The partition that the original kind of producer would choose. A keyless record keeps its partition number modulo the count.
-fn partition_for(record: &Record, partition: u32, partitions: u32) -> u32 {
-    let group = record.key.as_deref().filter(|_| header(record, FIFO_HEADER).is_some());
-    match (group.and_then(|group| std::str::from_utf8(group).ok()), &record.key) {
-        (Some(group), _) => partition_of_message_group(group, partitions),
-        (None, Some(key)) => partition_of_key(key, partitions),
-        (None, None) => partition % partitions,
-    }
 }
 
 /// Copies a message without the dead-letter origin headers. Retries and retention start again, and a header keeps the

@@ -11,10 +11,11 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use duolog_admin_api::{ErrorCode, NewRecord, Payload, Produced, RecordPosition};
+use duolog_broker::api::properties::placement;
 use duolog_broker::api::{Acks, ProducePartition, TopicRef, TopicView};
 use duolog_broker::{Broker, BrokerError, Call, CallOptions, CallResult, Traffic};
 use duolog_record::{BatchBuilder, BuildError, Compression, Record, RecordHeader};
-use duolog_types::{AclOperation, NodeId, Offset, QuotaKind, TimestampMs, TopicId, partition_of_key};
+use duolog_types::{AclOperation, NodeId, Offset, PlaceBy, QuotaKind, TimestampMs, TopicId};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
@@ -57,12 +58,19 @@ pub(super) async fn produce(context: &Context, name: &str, records: Vec<(Option<
     if records.is_empty() {
         return Err(ApiError::invalid("`records` is empty: expected at least one record"));
     }
-    let (count, turn) = (view.partitions.len() as u32, TURN.fetch_add(1, Ordering::Relaxed));
-    let placed = records.into_iter().map(|(partition, record)| {
-        let by_key = || record.key.as_deref().map_or(turn % count, |key| partition_of_key(key, count));
-        (partition.unwrap_or_else(by_key), record)
-    });
+    let place = placer(context, &view)?;
+    let placed = records.into_iter().map(|(partition, record)| (partition.unwrap_or_else(|| place(&record)), record));
     Ok(Produced { records: store(context, &view, placed.collect(), Compression::None).await? })
+}
+
+/// Chooses the partitions for the records of one request.
+pub(super) fn placer(context: &Context, view: &TopicView) -> ApiResult<impl Fn(&Record) -> u32 + use<>> {
+    let metadata = context.node.broker.metadata();
+    let topic = metadata.topic_head(&TopicRef::Id(view.id))?;
+    let (partitioner, turn) = (metadata.partitioner(&topic), TURN.fetch_add(1, Ordering::Relaxed));
+    Ok(move |record: &Record| {
+        partitioner.choose(placement(record, topic.message_type).unwrap_or(PlaceBy::Any { preferred: turn, turn }))
+    })
 }
 
 /// Stores records in their partitions, and returns at the topic's ack point. The caller has been authorized.

@@ -8,11 +8,11 @@ use duolog_broker::api::lite::LIGHT_QUEUES_HEADER;
 use duolog_broker::api::messages::{Delivery, SendMessage, Sent};
 use duolog_broker::api::properties::CHECK_IMMUNITY;
 use duolog_types::limits::DELAY_MS_MAX;
-use duolog_types::{NodeId, SplitMix64, TimestampMs, TimestampType, TopicPartition, fnv1a, partition_of_message_group};
+use duolog_types::{NodeId, PlaceBy, TimestampMs, TimestampType, TopicPartition};
 use tokio::time::Instant;
 
-use crate::common::sending::{confirm_lease, nearest_priority, on_commit};
-use crate::common::{lite, receipt_handle};
+use crate::common::receipt_handle;
+use crate::common::sending::{confirm_lease, on_commit};
 use crate::grpc::names;
 use crate::grpc::protocol::convert::{Stamp, to_batch};
 use crate::grpc::protocol::error_codes::{RequestError, ok, overall};
@@ -103,16 +103,12 @@ fn prepare(
     let kind = validator::message(&message, topic.message_type)?;
     let system = message.system_properties.get_or_insert_default();
     let turn = server.next_turn();
-    let partition = match system.lite_topic.as_ref().filter(|_| kind == Kind::Lite) {
-        Some(name) => lite::partition_of(&server.broker, &topic, name),
-        None => {
-            let own = || server.broker.metadata().own_partition(topic.id, turn);
-            let partition = choose_partition(system, topic.partitions, context.is_forwarded, own)
-                .unwrap_or(turn % topic.partitions.max(1));
-            let written = server.broker.metadata().write_partitions(topic.id);
-            written.and_then(|written| redirect(system, partition, &written, turn)).unwrap_or(partition)
-        }
-    };
+    let by = placement(system, kind).unwrap_or_else(|| {
+        let own = || server.broker.metadata().own_partition(topic.id, turn);
+        let preferred = preferred_partition(system, topic.partitions, context.is_forwarded, own).unwrap_or(turn);
+        PlaceBy::Any { preferred, turn }
+    });
+    let partition = server.broker.metadata().partitioner(&topic).choose(by);
     // Pin the choice, so that a remote leader selects the same partition.
     system.queue_id = i32::try_from(partition).unwrap_or(i32::MAX);
     let now = server.broker.clock().now();
@@ -131,22 +127,21 @@ fn prepare(
     Ok((target, Ready { topic: TopicRef::Id(topic.id), partition, kind, batch, delivery, message }))
 }
 
-/// Selects the partition; `None` means any. A message group maps to a fixed partition. A priority maps to the partition
-/// of that number, or the last one. Otherwise the producer's queue id is used, except 0, which most clients send by
-/// default. For 0 the locally led partitions rotate, since clients spread across nodes. A forwarded message keeps any
-/// queue id, including 0.
-fn choose_partition(
+/// What overrides the producer's queue id.
+fn placement(system: &SystemProperties, kind: Kind) -> Option<PlaceBy<'_>> {
+    let lite_topic = system.lite_topic.as_deref().filter(|_| kind == Kind::Lite).map(PlaceBy::LiteTopic);
+    let group = system.message_group.as_ref().map(|group| PlaceBy::MessageGroup(group.as_bytes()));
+    lite_topic.or(group).or(system.priority.map(|priority| PlaceBy::Priority(priority.max(0).cast_unsigned())))
+}
+
+/// The producer's queue id; `None` means any. Most clients send 0 by default, so the locally led partitions rotate for it.
+/// A forwarded message keeps any queue id, including 0.
+fn preferred_partition(
     system: &SystemProperties,
     partitions: u32,
     is_forwarded: bool,
     own: impl FnOnce() -> Option<u32>,
 ) -> Option<u32> {
-    if let Some(group) = &system.message_group {
-        return Some(partition_of_message_group(group, partitions));
-    }
-    if let Some(priority) = system.priority {
-        return Some(u32::try_from(priority).unwrap_or(0).min(partitions.saturating_sub(1)));
-    }
     let chosen = u32::try_from(system.queue_id).ok().filter(|chosen| *chosen < partitions);
     match chosen {
         Some(0) if !is_forwarded => own(),
@@ -154,21 +149,6 @@ fn choose_partition(
         None if is_forwarded => None,
         None => own(),
     }
-}
-
-/// The substitute for a chosen partition that is not among `written`, which is ascending. The message groups of the other
-/// partitions do not move, so they keep their order.
-fn redirect(system: &SystemProperties, chosen: u32, written: &[u32], turn: u32) -> Option<u32> {
-    if written.is_empty() || written.binary_search(&chosen).is_ok() {
-        return None;
-    }
-    // Mixing makes this choice independent of the first one, so all substitutes get a share.
-    let hash = match (&system.message_group, system.priority) {
-        (Some(group), _) => fnv1a(group.as_bytes()),
-        (None, Some(_)) => return nearest_priority(written, chosen),
-        (None, None) => u64::from(turn),
-    };
-    Some(written[(SplitMix64::mix(hash) % written.len() as u64) as usize])
 }
 
 /// `immunity` is the value of the property [`CHECK_IMMUNITY`]. One that is not a positive number is ignored.
@@ -279,31 +259,17 @@ mod tests {
     #[test]
     fn message_group_overrides_producers_partition() {
         let free = |queue_id| SystemProperties { queue_id, ..SystemProperties::default() };
-        let choose = |system: &SystemProperties, is_forwarded| choose_partition(system, 4, is_forwarded, || Some(3));
+        let choose = |system: &SystemProperties, is_forwarded| preferred_partition(system, 4, is_forwarded, || Some(3));
         assert_eq!((choose(&free(2), false), choose(&free(2), true)), (Some(2), Some(2)));
         assert_eq!((choose(&free(0), false), choose(&free(0), true)), (Some(3), Some(0)), "what the node leads");
         assert_eq!((choose(&free(-1), false), choose(&free(-1), true)), (Some(3), None));
         assert_eq!((choose(&free(4), false), choose(&free(4), true)), (Some(3), None), "there is none");
-        assert_eq!(choose_partition(&free(0), 4, false, || None), None, "the node leads nothing");
+        assert_eq!(preferred_partition(&free(0), 4, false, || None), None, "the node leads nothing");
         let grouped = SystemProperties { message_group: Some("abc".to_owned()), ..free(0) };
-        assert_eq!(choose(&grouped, false), Some(partition_of_message_group("abc", 4)));
-        assert_eq!(choose(&grouped, false), choose(&grouped, true));
-        let urgent = |priority| SystemProperties { priority: Some(priority), ..free(1) };
-        assert_eq!([0, 2, 3, 9].map(|priority| choose(&urgent(priority), false)), [0, 2, 3, 3].map(Some));
-    }
-
-    #[test]
-    fn only_messages_for_other_than_write_queues_are_redirected() {
-        let (plain, written) = (SystemProperties::default(), [1, 2, 5]);
-        let targets = |system: &SystemProperties, chosen| -> std::collections::BTreeSet<u32> {
-            (0..64).filter_map(|round| redirect(system, chosen, &written, 6 * round)).collect()
-        };
-        assert!(targets(&plain, 2).is_empty());
-        assert!(targets(&plain, 3).into_iter().eq(written));
-        let grouped = SystemProperties { message_group: Some("abc".to_owned()), ..plain.clone() };
-        assert_eq!(targets(&grouped, 3).len(), 1);
-        let urgent = SystemProperties { priority: Some(0), ..plain };
-        assert_eq!([0, 4, 6].map(|chosen| redirect(&urgent, chosen, &written, 0)), [1, 2, 5].map(Some));
+        assert_eq!(placement(&grouped, Kind::Fifo), Some(PlaceBy::MessageGroup(b"abc")));
+        let urgent = SystemProperties { priority: Some(9), ..free(1) };
+        assert_eq!(placement(&urgent, Kind::Priority), Some(PlaceBy::Priority(9)));
+        assert_eq!(placement(&free(1), Kind::Normal), None);
     }
 
     #[test]

@@ -7,7 +7,13 @@ use duolog_types::{BrokerGroupId, MessageType, TimestampType, TopicId, TopicPart
 /// A queue of the topic `t`, with partition number 1.
 pub(super) fn queue_at(group: BrokerGroupId, id: u32) -> Queue {
     let (message_type, timestamp_type) = (MessageType::Mixed, TimestampType::CreateTime);
-    let head = TopicHead { id: TopicId([1; 16]), partitions: 8, message_type, timestamp_type };
+    let head = TopicHead {
+        id: TopicId([1; 16]),
+        partitions: 8,
+        message_type,
+        timestamp_type,
+        group_hash: duolog_types::GroupHash::Murmur2,
+    };
     let partition = TopicPartition { topic: head.id, partition: 5 };
     Queue { topic: "t".into(), head, broker_group: group, id, partition, number: 1 }
 }

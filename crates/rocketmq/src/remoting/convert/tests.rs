@@ -29,8 +29,13 @@ const CLIENT: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1));
 const TEXT: &[u8] = b"hello hello hello";
 
 fn queue(message_type: MessageType) -> Queue {
-    let head =
-        TopicHead { id: TopicId([1; 16]), partitions: 8, message_type, timestamp_type: TimestampType::CreateTime };
+    let head = TopicHead {
+        id: TopicId([1; 16]),
+        partitions: 8,
+        message_type,
+        timestamp_type: TimestampType::CreateTime,
+        group_hash: duolog_types::GroupHash::Murmur2,
+    };
     let partition = TopicPartition { topic: head.id, partition: 5 };
     Queue { topic: "t".into(), head, broker_group: BrokerGroupId(1), id: 2, partition, number: 70 }
 }

@@ -9,8 +9,8 @@ use duolog_types::topology::{
 };
 use duolog_types::{
     Acl, AclOperation, AclPermission, AclResourceType, BrokerGroupId, EncryptedSecret, Endpoint, FeatureLevel,
-    GROUP_CONFIG_KEYS, GroupConfig, NodeId, PatternType, ProducerId, Protocol, QuotaEntity, QuotaKind, QuotaName,
-    ScramMechanism, ScramVerifier, TOPIC_CONFIG_KEYS, TimestampMs, TopicId, User, UserStatus, UserType,
+    GROUP_CONFIG_KEYS, GroupConfig, GroupHash, NodeId, PatternType, ProducerId, Protocol, QuotaEntity, QuotaKind,
+    QuotaName, ScramMechanism, ScramVerifier, TOPIC_CONFIG_KEYS, TimestampMs, TopicId, User, UserStatus, UserType,
 };
 
 use super::script::{OBJECT, Script, config, group};
@@ -54,7 +54,9 @@ pub fn topics(script: &mut Script) {
 
 /// Every config key with its default, so that a change of either changes the bytes.
 pub fn configs(script: &mut Script) {
-    let topics = TOPIC_CONFIG_KEYS.iter().zip(10..).map(|(key, id)| Catalog::CreateTopic {
+    let level = script.level;
+    let keys = TOPIC_CONFIG_KEYS.iter().filter(|key| key.name != GroupHash::CONFIG || level >= FeatureLevel::SECOND);
+    let topics = keys.zip(10..).map(|(key, id)| Catalog::CreateTopic {
         name: key.name.into(),
         id: TopicId([id; 16]),
         partitions: vec![DATA],

@@ -77,6 +77,7 @@ mod tests {
             partitions: 8,
             message_type: MessageType::Mixed,
             timestamp_type: TimestampType::CreateTime,
+            group_hash: duolog_types::GroupHash::Murmur2,
         };
         let queue = Queue { topic: "t".into(), head, broker_group: BrokerGroupId(2), id: 3, partition, number: 9 };
         let receipt = ReceiptHandle { partition, offset: Offset(41), delivery: DeliveryId(u128::MAX) };

@@ -8,12 +8,11 @@
 use std::time::Duration;
 
 use duolog_broker::BrokerError;
+use duolog_broker::api::properties::SHARDING_KEY;
 use duolog_broker::api::queues::Queue;
 use duolog_broker::api::{CreatedTopic, ItemResult, NewTopic};
-use duolog_types::{AclOperation, BrokerGroupId, MessageType, TopicPartition, limits};
+use duolog_types::{AclOperation, BrokerGroupId, MessageType, PlaceBy, TopicPartition, limits};
 
-use crate::common::lite;
-use crate::common::sending::nearest_priority;
 use crate::remoting::access;
 use crate::remoting::api::name_server::{REPLY_TOPIC_SUFFIX, TEMPLATE_QUEUES, TEMPLATE_TOPIC};
 use crate::remoting::protocol::codes;
@@ -88,26 +87,16 @@ fn candidates(server: &Server, topic: &str) -> ItemResult<Vec<Queue>> {
     Ok(queues)
 }
 
-/// The queue that replaces the producer's choice in a PRIORITY or LITE topic.
+/// The queue that replaces the producer's choice in a PRIORITY or LITE topic. A message group counts only if it has made no choice.
 fn by_properties(server: &Server, header: &SendHeader<'_>, queue: &Queue) -> Option<Queue> {
-    match queue.head.message_type {
-        MessageType::Priority => by_priority(server, header, queue),
-        MessageType::Lite => {
-            let name = find_property(header.properties, property::LITE_TOPIC)?;
-            let partition = lite::partition_of(&server.broker, &queue.head, name);
-            server.broker.metadata().queue_of(TopicPartition { topic: queue.head.id, partition })
-        }
-        _ => None,
-    }
-}
-
-/// In a PRIORITY topic, a message's priority is its partition, capped at the last one.
-fn by_priority(server: &Server, header: &SendHeader<'_>, queue: &Queue) -> Option<Queue> {
-    let priority: u32 = find_property(header.properties, property::PRIORITY)?.parse().ok()?;
-    let partition = match server.broker.metadata().write_partitions(queue.head.id) {
-        Some(written) => nearest_priority(&written, priority)?,
-        None => priority.min(queue.head.partitions.saturating_sub(1)),
+    let find = |name| find_property(header.properties, name);
+    let by = match queue.head.message_type {
+        MessageType::Priority => PlaceBy::Priority(find(property::PRIORITY)?.parse().ok()?),
+        MessageType::Lite => PlaceBy::LiteTopic(find(property::LITE_TOPIC)?),
+        _ if header.queue_id.is_none() => PlaceBy::MessageGroup(find(SHARDING_KEY)?.as_bytes()),
+        _ => return None,
     };
+    let partition = server.broker.metadata().partitioner(&queue.head).choose(by);
     server.broker.metadata().queue_of(TopicPartition { topic: queue.head.id, partition })
 }
 
